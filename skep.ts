@@ -93,12 +93,12 @@ async function bench(args: string[]): Promise<number> {
 async function completions(args: string[]): Promise<number> {
   const { completionCommand } = await import('./cli/options/completion.ts')
   const { OPTION_TABLE } = await import('./tracker/config/table.ts')
-  const { CTL_COMPLETIONS } = await import('./tracker/commands/ctl/main.ts')
+  const { CTL_SHELL_COMPLETIONS } = await import('./tracker/commands/ctl/main.ts')
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
-  const { AGENT_FLAGS } = await import('./agent/options.ts')
-  const { PUBLISH_COMPLETIONS } = await import('./tracker/commands/publish.ts')
-  const { startFlags } = await import('./tracker/server/launcher/flags.ts')
-  const { SWARMS_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
+  const { AGENT_FLAG_NAMES } = await import('./agent/options.ts')
+  const { PUBLISH_SHELL_COMPLETIONS } = await import('./tracker/commands/publish.ts')
+  const { startCommandExtraFlags } = await import('./tracker/server/launcher/flags.ts')
+  const { SWARMS_SHELL_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
   const { DISCOVER_COMPLETIONS, MULTICAST_COMPLETIONS } = await import(
     './tracker/multicast/common/options.ts'
   )
@@ -106,14 +106,14 @@ async function completions(args: string[]): Promise<number> {
     commands: COMMANDS.map(([name, note]) => [name, note]),
     commandsWithOptions: ['start', 'tracker'],
     table: OPTION_TABLE,
-    extraFlags: { start: startFlags() },
+    extraFlags: { start: startCommandExtraFlags() },
     subcommands: {
-      ctl: CTL_COMPLETIONS,
+      ctl: CTL_SHELL_COMPLETIONS,
       bench: ['udp', 'bridge'],
-      publish: PUBLISH_COMPLETIONS,
-      swarms: SWARMS_COMPLETIONS,
+      publish: PUBLISH_SHELL_COMPLETIONS,
+      swarms: SWARMS_SHELL_COMPLETIONS,
 
-      agent: [...AGENT_WORDS, ...AGENT_FLAGS],
+      agent: [...AGENT_WORDS, ...AGENT_FLAG_NAMES],
       multicast: MULTICAST_COMPLETIONS,
       discover: DISCOVER_COMPLETIONS,
     },
@@ -122,7 +122,9 @@ async function completions(args: string[]): Promise<number> {
 
 async function run(args: string[]): Promise<number> {
   if (process.env.XDP_USER)
-    (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchUser(args[0] === 'tracker')
+    (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchFromRootToXdpUser(
+      args[0] === 'tracker',
+    )
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
   const program = newCommand('skep', 'A highly available BitTorrent tracker, replicated with Raft.')

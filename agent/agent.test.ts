@@ -38,7 +38,7 @@ test('downloads a published torrent according to file priorities and keeps its s
   await writeFile(join(dirA, 'files/album/one.mp3'), data[0]!)
   await writeFile(join(dirA, 'files/album/two.txt'), data[1]!)
   const path = join(dirA, 'files/album')
-  // A hybrid torrent has pad files between its files. They do not count in file indexes.
+  // Publish a hybrid torrent, to check that its pad files are not counted in the API's file indexes.
   const { infoHash: torrent } = await seeder.client.request({ command: 'publish', path, version: 'hybrid' })
   const exported = await seeder.client.request({ command: 'export', torrent })
 
@@ -137,7 +137,7 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
   assert.ok(progress > 0.4 && progress < 0.6, `progress is ${progress}`)
   const { pieces } = await client.request({ command: 'show', torrent, parts: ['pieces'] })
   assert.match(pieces!.have, /[^A=]/)
-  // The agent reconnects to a peer as soon as its ban is lifted.
+  // Resume, then lift the seeder's ban: the agent must reconnect to it and finish the download.
   await client.request({ command: 'resume', torrents: [torrent] })
   await waitForTorrent(client, ({ state }) => state === 'downloading')
   await client.request({ command: 'prioritize', torrent, ...peer('normal') })
@@ -150,7 +150,7 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
     completed.downloadedBytes,
     'the transfer counters never decrease',
   )
-  // A .torrent file already contains the metadata, so the torrent pauses immediately.
+  // With `start: 'metadata'`, a torrent added from a .torrent file pauses at once, since it has its metadata.
   const { torrent: bytes } = await client.request({ command: 'export', torrent })
   await client.request({ command: 'remove', torrents: [torrent], data: true })
   await client.request({ command: 'add', source: { kind: 'torrent', torrent: bytes }, start: 'metadata' })

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
-test('responds to all concurrent limit changes and applies the last one', async (t) => {
+test('responds to each of several concurrent rate limit changes and applies the last one', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   const downs = [10_000, 20_000, 30_000, 40_000]
   await Promise.all(downs.map((down) => client.request({ command: 'settings', down })))
@@ -73,7 +73,7 @@ test('reports errors and keeps running while the data directory is unavailable',
 test('locks the data directory against a second agent, even under a different path', async (t) => {
   const baseDir = await makeTempDir(t)
   const { stop } = await startTestAgent(baseDir)
-  // Simulates a volume that two containers mount at different paths.
+  // Rename the data directory, to simulate a volume that two containers mount at different paths.
   await rename(join(baseDir, 'data'), join(baseDir, 'volume'))
   const second = { dataDir: join(baseDir, 'volume') }
   await assert.rejects(startTestAgent(baseDir, second), /in use by another agent/)

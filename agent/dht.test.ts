@@ -12,15 +12,15 @@ import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
 import { openDht } from './discovery/dht/dht.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
-const HOST = '127.0.0.1'
+const LOOPBACK_ADDRESS = '127.0.0.1'
 
 test('downloads a trackerless magnet link, also after a restart with an unreachable bootstrap node', async (t) => {
   const bootstrapNode = await openDht({
-    host: HOST,
+    host: LOOPBACK_ADDRESS,
     port: 0,
-    bootstrap: [],
+    bootstrapHostPorts: [],
     mode: 'on',
-    saved: null,
+    savedState: null,
     readOnly: false,
     warn: () => {},
   })
@@ -28,11 +28,11 @@ test('downloads a trackerless magnet link, also after a restart with an unreacha
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const seeder = await startTestAgent(dirA, {
     dht: 'fallback',
-    dhtBootstrap: [`${HOST}:${bootstrapNode.port}`],
+    dhtBootstrap: [`${LOOPBACK_ADDRESS}:${bootstrapNode.port}`],
   })
   let leecher = await startTestAgent(dirB, {
     dht: 'fallback',
-    dhtBootstrap: [`${HOST}:${bootstrapNode.port}`],
+    dhtBootstrap: [`${LOOPBACK_ADDRESS}:${bootstrapNode.port}`],
   })
   for (const name of ['one', 'two']) {
     const data = randomBytes(100_000)
@@ -44,18 +44,22 @@ test('downloads a trackerless magnet link, also after a restart with an unreacha
     await waitForTorrent(leecher.client, (row) => row.name === name && isSeeding(row))
     assert.ok((await readFile(join(dirB, 'files', name))).equals(data))
     await leecher.stop()
-    leecher = await startTestAgent(dirB, { dht: 'fallback', dhtBootstrap: [`${HOST}:1`], dhtReadOnly: true })
+    leecher = await startTestAgent(dirB, {
+      dht: 'fallback',
+      dhtBootstrap: [`${LOOPBACK_ADDRESS}:1`],
+      dhtReadOnly: true,
+    })
   }
 })
 
 test('queries the DHT for a public torrent but not for a private one', async (t) => {
-  const bootstrapNode = createSocket('udp4').bind(0, HOST)
+  const bootstrapNode = createSocket('udp4').bind(0, LOOPBACK_ADDRESS)
   t.after(() => bootstrapNode.close())
   await once(bootstrapNode, 'listening')
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir, {
     dht: 'on',
-    dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`],
+    dhtBootstrap: [`${LOOPBACK_ADDRESS}:${bootstrapNode.address().port}`],
   })
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
     const path = join(baseDir, 'files', name)
@@ -65,7 +69,7 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
   }
   await publish('private', true)
   const open = await publish('open', false)
-  // The private torrent was added first, so a query for it would arrive first.
+  // The private torrent was added first, so if the first `get_peers` is for the public one, it was skipped.
   const id = randomBytes(20)
   for await (const [bytes, { address, port }] of on(bootstrapNode, 'message')) {
     const message = decodeDht(bytes)

@@ -5,7 +5,14 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { album, CONCURRENT_TEST_OPTIONS, edited, Fixture, filesOf, film } from './ownership.case.ts'
+import {
+  CONCURRENT_TEST_OPTIONS,
+  copyWithUserEdit,
+  Fixture,
+  fileContentsByPath,
+  singleFileTorrent,
+  twoFileTorrent,
+} from './ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from './seeder.case.ts'
 
 const torrentWithPaths = (name: string, paths: readonly string[]): TestTorrent =>
@@ -25,58 +32,65 @@ describe('file names', {
     'paths of 2000 bytes': torrentWithPaths('deep', [`${`${'d'.repeat(199)}/`.repeat(10)}file`]),
   })) {
     test(`existing files with ${title} are seeded without being renamed`, async (t) => {
-      const f = await Fixture.start(t, filesOf(torrent))
-      assert.equal((await f.add(torrent)).state, 'seeding')
-      f.assertFiles(filesOf(torrent))
+      const f = await Fixture.startWithFiles(t, fileContentsByPath(torrent))
+      assert.equal((await f.addAndCheck(torrent)).state, 'seeding')
+      f.assertExactFiles(fileContentsByPath(torrent))
     })
 
-    test(`a download keeps ${title}, also when it moves`, async (t) => {
-      const f = await Fixture.start(t)
-      await f.download(torrent)
-      f.assertFiles(filesOf(torrent))
-      await f.move(torrent, f.shared)
-      f.assertFiles(filesOf(torrent), f.shared)
-      await f.removeData(torrent)
-      for (const directory of [f.downloads, f.shared]) assert.deepEqual(fs.readdirSync(directory), [])
+    test(`a torrent with ${title} keeps its file names when it is downloaded and moved`, async (t) => {
+      const f = await Fixture.startWithFiles(t)
+      await f.addAndDownload(torrent)
+      f.assertExactFiles(fileContentsByPath(torrent))
+      await f.move(torrent, f.shareDir)
+      f.assertExactFiles(fileContentsByPath(torrent), f.shareDir)
+      await f.removeWithData(torrent)
+      for (const directory of [f.downloadDir, f.shareDir]) assert.deepEqual(fs.readdirSync(directory), [])
     })
   }
 
-  test('names that the file system rejects are shortened, stay distinct and keep their extension', async (t) => {
+  test('file names that are too long for the file system are shortened, stay distinct and keep their extension', async (t) => {
     const long = '語'.repeat(100)
-    const [f, torrent] = [await Fixture.start(t), torrentWithPaths(long, [`${long}1.mkv`, `${long}2.mkv`])]
-    await f.download(torrent)
-    await f.restart()
+    const [f, torrent] = [
+      await Fixture.startWithFiles(t),
+      torrentWithPaths(long, [`${long}1.mkv`, `${long}2.mkv`]),
+    ]
+    await f.addAndDownload(torrent)
+    await f.restartAgent()
     for (const path of await f.assertComplete(torrent)) assert.match(path, /^語+\/語+.*\.mkv$/)
   })
 
   test('a 255-byte file name that is already in use still gets a number suffix', async (t) => {
     const name = `${'f'.repeat(251)}.mkv`
-    const [f, first, second] = [await Fixture.start(t), film(name), film(name)]
-    for (const torrent of [first, second]) await f.download(torrent)
+    const [f, first, second] = [
+      await Fixture.startWithFiles(t),
+      singleFileTorrent(name),
+      singleFileTorrent(name),
+    ]
+    for (const torrent of [first, second]) await f.addAndDownload(torrent)
     for (const torrent of [first, second]) await f.assertComplete(torrent)
   })
 
   test('no file name in a torrent can escape the download directory', async (t) => {
-    const f = await Fixture.start(t)
+    const f = await Fixture.startWithFiles(t)
     for (const torrent of [torrentWithPaths('..', ['outside/a']), torrentWithPaths('a', ['../../outside/b'])])
-      await f.add(torrent).then(
-        () => f.fetch(torrent),
+      await f.addAndCheck(torrent).then(
+        () => f.fetchFromSeeder(torrent),
         () => {},
       )
-    f.assertFiles({}, f.outside)
+    f.assertExactFiles({}, f.forbiddenDir)
   })
 
   test('a download that version 0.4.0 started keeps its file paths after an upgrade', async (t) => {
     const torrent = torrentWithPaths('Live: 1999', ['Why?.flac', 'aux.c', 'Docs/a', 'docs/b', 'R.E.M./a'])
     const paths = ['Why_.flac', '_aux.c', 'Docs/a', 'Docs/b', 'R.E.M_/a'].map((path) => `Live_ 1999/${path}`)
     const files = Object.fromEntries(paths.map((path, i) => [path, torrent.files[i]!.data]))
-    const f = await Fixture.create(t)
-    f.write(files)
-    f.writeOldState(torrent, { paths })
+    const f = await Fixture.createWithoutAgent(t)
+    f.writeFiles(files)
+    f.writeVersion040State(torrent, { paths })
     for (let start = 0; start < 2; start++) {
-      await f.restart()
-      assert.equal((await f.checked(torrent)).state, 'seeding')
-      f.assertFiles(files)
+      await f.restartAgent()
+      assert.equal((await f.waitUntilChecked(torrent)).state, 'seeding')
+      f.assertExactFiles(files)
     }
     assert.deepEqual(await f.assertComplete(torrent), paths)
   })
@@ -88,40 +102,44 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
     'a file and a subdirectory': ['album/one.flac', 'album/cd2'],
   })) {
     const linked = async (f: Fixture, torrent: TestTorrent): Promise<void> => {
-      f.write(filesOf(torrent, f.outside))
-      for (const link of links) f.symlink(join(f.outside, link), link)
-      assert.equal((await f.add(torrent)).state, 'seeding')
+      f.writeFiles(fileContentsByPath(torrent, f.forbiddenDir))
+      for (const link of links) f.createSymlink(join(f.forbiddenDir, link), link)
+      assert.equal((await f.addAndCheck(torrent)).state, 'seeding')
     }
 
     test(`the agent seeds data that it reaches through symlinks to ${title}`, async (t) => {
-      const [f, peer, torrent] = [await Fixture.start(t), await Fixture.start(t), album()]
+      const [f, peer, torrent] = [
+        await Fixture.startWithFiles(t),
+        await Fixture.startWithFiles(t),
+        twoFileTorrent(),
+      ]
       await linked(f, torrent)
-      await peer.add(torrent)
+      await peer.addAndCheck(torrent)
       const { listenPort } = (await f.client.request({ command: 'list' })).agent
       const peers = [`127.0.0.1:${listenPort}`]
       await peer.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
       await peer.assertComplete(torrent)
-      f.assertFiles({})
+      f.assertExactFiles({})
     })
 
     test(`rename, move and remove leave the targets of links to ${title} alone`, async (t) => {
-      const [f, torrent] = [await Fixture.start(t), album()]
+      const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
       await linked(f, torrent)
       await f.rename(torrent, 1, 'renamed').catch(() => {})
       await f.move(torrent, 'done')
       await f.assertComplete(torrent)
-      await f.removeData(torrent, { adopted: true })
-      f.assertFiles(filesOf(torrent), f.outside)
+      await f.removeWithData(torrent, { adopted: true })
+      f.assertExactFiles(fileContentsByPath(torrent), f.forbiddenDir)
     })
   }
 
-  test('remove keeps preexisting files behind a symlink that leads out of the allowed directories', async (t) => {
-    const [f, torrent] = [await Fixture.start(t), album()]
-    f.write(filesOf(torrent, f.outside))
-    f.symlink(join(f.outside, 'album'), 'album')
-    await f.add(torrent)
-    await f.removeData(torrent, { adopted: true })
-    f.assertFiles(filesOf(torrent), f.outside)
+  test('remove --data --adopted keeps preexisting files behind a symlink that leads out of the allowed directories', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
+    f.writeFiles(fileContentsByPath(torrent, f.forbiddenDir))
+    f.createSymlink(join(f.forbiddenDir, 'album'), 'album')
+    await f.addAndCheck(torrent)
+    await f.removeWithData(torrent, { adopted: true })
+    f.assertExactFiles(fileContentsByPath(torrent), f.forbiddenDir)
   })
 
   for (const [title, link, target] of [
@@ -131,55 +149,55 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
     ['a missing file', 'album/one.flac', 'missing'],
   ] as const)
     test(`nothing is written through a symlink to ${title} outside the allowed directories`, async (t) => {
-      const [f, torrent] = [await Fixture.start(t), album()]
-      f.symlink(join(f.outside, target), link)
-      await f.download(torrent)
+      const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
+      f.createSymlink(join(f.forbiddenDir, target), link)
+      await f.addAndDownload(torrent)
       await f.assertComplete(torrent)
-      await f.removeData(torrent)
-      assert.deepEqual(fs.readdirSync(f.outside), [])
-      assert.ok(fs.lstatSync(f.path(link)).isSymbolicLink())
+      await f.removeWithData(torrent)
+      assert.deepEqual(fs.readdirSync(f.forbiddenDir), [])
+      assert.ok(fs.lstatSync(f.downloadPath(link)).isSymbolicLink())
     })
 
   test('nothing is written through a symlink that appears after the torrent was added', async (t) => {
-    const [f, torrent] = [await Fixture.start(t), album()]
-    await f.add(torrent)
-    fs.rmSync(f.path('album'), { recursive: true, force: true })
-    f.symlink(f.outside, 'album')
-    await f.fetch(torrent)
-    assert.deepEqual(fs.readdirSync(f.outside), [])
+    const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
+    await f.addAndCheck(torrent)
+    fs.rmSync(f.downloadPath('album'), { recursive: true, force: true })
+    f.createSymlink(f.forbiddenDir, 'album')
+    await f.fetchFromSeeder(torrent)
+    assert.deepEqual(fs.readdirSync(f.forbiddenDir), [])
     await f.assertComplete(torrent)
   })
 
-  test('a partial download behind a symlink out of the allowed directories is completed on a copy', async (t) => {
-    const [f, torrent] = [await Fixture.start(t), film()]
+  test('a partial file that a symlink reaches outside the allowed directories is left alone; a copy is completed', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
     const partial = Buffer.from(torrent.data).fill(0, PIECE_BYTES)
-    f.write({ [join(f.outside, 'partial')]: partial })
-    f.symlink(join(f.outside, 'partial'), 'film.mkv')
-    await f.download(torrent)
-    f.assertFiles({ partial }, f.outside)
+    f.writeFiles({ [join(f.forbiddenDir, 'partial')]: partial })
+    f.createSymlink(join(f.forbiddenDir, 'partial'), 'film.mkv')
+    await f.addAndDownload(torrent)
+    f.assertExactFiles({ partial }, f.forbiddenDir)
     await f.assertComplete(torrent)
   })
 
   test('a symlink that points to itself does not stop the download', async (t) => {
-    const [f, torrent] = [await Fixture.start(t), album()]
-    f.symlink('album', 'album')
-    await f.download(torrent)
+    const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
+    f.createSymlink('album', 'album')
+    await f.addAndDownload(torrent)
     await f.assertComplete(torrent)
   })
 
-  test('a download directory that is a link works', async (t) => {
-    const [f, torrent] = [await Fixture.create(t), album()]
-    fs.rmdirSync(f.downloads)
-    fs.symlinkSync(f.outside, f.downloads)
-    await f.restart()
-    await f.download(torrent)
-    f.assertFiles(filesOf(torrent), f.outside)
-    await f.removeData(torrent)
-    f.assertFiles({}, f.outside)
+  test('files are downloaded and removed normally if the download directory is a symlink', async (t) => {
+    const [f, torrent] = [await Fixture.createWithoutAgent(t), twoFileTorrent()]
+    fs.rmdirSync(f.downloadDir)
+    fs.symlinkSync(f.forbiddenDir, f.downloadDir)
+    await f.restartAgent()
+    await f.addAndDownload(torrent)
+    f.assertExactFiles(fileContentsByPath(torrent), f.forbiddenDir)
+    await f.removeWithData(torrent)
+    f.assertExactFiles({}, f.forbiddenDir)
   })
 })
 
-describe('reusing data', CONCURRENT_TEST_OPTIONS, () => {
+describe('reusing data that is already on disk', CONCURRENT_TEST_OPTIONS, () => {
   for (const [title, nfoBytes] of [
     ['the same length', 700],
     ['another length', 900],
@@ -193,73 +211,73 @@ describe('reusing data', CONCURRENT_TEST_OPTIONS, () => {
             position === 'before' ? { 'a.nfo': nfo, 'film.mkv': data } : { 'film.mkv': data, 'z.nfo': nfo },
           )
         const [f, first, second] = [
-          await Fixture.start(t),
+          await Fixture.startWithFiles(t),
           release(randomBytes(700)),
           release(randomBytes(nfoBytes)),
         ]
-        await f.download(first)
-        await f.download(second)
+        await f.addAndDownload(first)
+        await f.addAndDownload(second)
         await f.assertComplete(first)
         assert.ok((await f.assertComplete(second)).includes('Film/film.mkv'), 'the film was copied')
         assert.ok(f.seeder.sentBytes(second) <= PIECE_BYTES)
-        await f.removeData(first)
+        await f.removeWithData(first)
         await f.assertComplete(second)
-        await f.removeData(second)
-        f.assertFiles({})
+        await f.removeWithData(second)
+        f.assertExactFiles({})
       })
 
   test('an existing file is not overwritten if it differs only in a piece that spans the next file', async (t) => {
     const data = randomBytes(2 * PIECE_BYTES + 5000)
     const torrent = testTorrent('Film', { 'film.mkv': data, 'z.nfo': randomBytes(700) })
-    const tagged = edited(data, data.length - 20)
-    const f = await Fixture.start(t, { 'Film/film.mkv': tagged })
-    await f.download(torrent)
-    f.assertFile('Film/film.mkv', tagged)
+    const tagged = copyWithUserEdit(data, data.length - 20)
+    const f = await Fixture.startWithFiles(t, { 'Film/film.mkv': tagged })
+    await f.addAndDownload(torrent)
+    f.assertFileContent('Film/film.mkv', tagged)
     await f.assertComplete(torrent)
   })
 
   for (const state of ['running', 'stopped'])
     test(`move finds data that the user moved while the agent was ${state}`, async (t) => {
-      const [f, torrent] = [await Fixture.start(t), album()]
-      await f.download(torrent, { folder: f.path('old') })
-      if (state === 'stopped') await f.stop()
-      fs.cpSync(f.path('old'), f.shared, { recursive: true })
-      fs.rmSync(f.path('old'), { recursive: true })
-      if (state === 'stopped') await f.restart()
-      await f.move(torrent, f.shared)
+      const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
+      await f.addAndDownload(torrent, { folder: f.downloadPath('old') })
+      if (state === 'stopped') await f.stopAgent()
+      fs.cpSync(f.downloadPath('old'), f.shareDir, { recursive: true })
+      fs.rmSync(f.downloadPath('old'), { recursive: true })
+      if (state === 'stopped') await f.restartAgent()
+      await f.move(torrent, f.shareDir)
       await f.assertComplete(torrent)
-      f.assertFiles(filesOf(torrent), f.shared)
-      assert.deepEqual(fs.readdirSync(f.downloads), [])
+      f.assertExactFiles(fileContentsByPath(torrent), f.shareDir)
+      assert.deepEqual(fs.readdirSync(f.downloadDir), [])
     })
 
   test('move does not mistake unrelated files in the target directory for missing torrent data', async (t) => {
-    const [f, torrent] = [await Fixture.start(t), film()]
-    await f.download(torrent, { folder: f.path('old') })
-    fs.rmSync(f.path('old'), { recursive: true })
-    const user = filesOf(film(), 'new')
-    f.write(user)
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndDownload(torrent, { folder: f.downloadPath('old') })
+    fs.rmSync(f.downloadPath('old'), { recursive: true })
+    const user = fileContentsByPath(singleFileTorrent(), 'new')
+    f.writeFiles(user)
     await f.move(torrent, 'new').catch(() => {})
-    await f.removeData(torrent)
-    f.assertFiles(user)
+    await f.removeWithData(torrent)
+    f.assertExactFiles(user)
   })
 
-  test('a download that the user hard-linked is still deleted by remove, and the link stays', async (t) => {
-    const [f, torrent] = [await Fixture.start(t), film()]
-    await f.download(torrent)
-    fs.linkSync(f.path('film.mkv'), f.path('imported.mkv'))
-    await f.restart()
+  test("remove --data deletes a download that the user hard-linked, and the user's link keeps the data", async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndDownload(torrent)
+    fs.linkSync(f.downloadPath('film.mkv'), f.downloadPath('imported.mkv'))
+    await f.restartAgent()
     await f.assertComplete(torrent)
-    await f.removeData(torrent)
-    f.assertFiles({ 'imported.mkv': torrent.data })
+    await f.removeWithData(torrent)
+    f.assertExactFiles({ 'imported.mkv': torrent.data })
   })
 
-  test('a change of permissions or times does not make the torrent copy its file', async (t) => {
-    const [f, torrent] = [await Fixture.start(t), film()]
-    await f.download(torrent)
-    fs.chmodSync(f.path('film.mkv'), 0o444)
-    fs.utimesSync(f.path('film.mkv'), 1, 1)
-    await f.restart()
+  test("changing a downloaded file's permissions or timestamps is not treated as an edit, so no copy is made", async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndDownload(torrent)
+    fs.chmodSync(f.downloadPath('film.mkv'), 0o444)
+    fs.utimesSync(f.downloadPath('film.mkv'), 1, 1)
+    await f.restartAgent()
     await f.assertComplete(torrent)
-    f.assertFiles(filesOf(torrent))
+    f.assertExactFiles(fileContentsByPath(torrent))
   })
 })

@@ -13,22 +13,27 @@ import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient, AgentRequest } from './commands/connection.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 import { readTorrent } from './session/sources.ts'
-import { namesOf, POSIX_RULES } from './storage/fs/names.ts'
+import { POSIX_RULES, sanitizedFilePaths } from './storage/fs/names.ts'
 import { hash } from './storage/hashing/hash.ts'
 
-const DATA = Buffer.from('hello')
-const INFO = { name: 'a', length: DATA.length, 'piece length': 16_384, pieces: hash('sha1', DATA) }
+const FILE_CONTENT = Buffer.from('hello')
+const INFO_DICTIONARY = {
+  name: 'a',
+  length: FILE_CONTENT.length,
+  'piece length': 16_384,
+  pieces: hash('sha1', FILE_CONTENT),
+}
 
-const addTorrentFile = (link: AgentClient, bytes: Uint8Array) =>
-  link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
-const exportTorrentBytes = async (link: AgentClient, torrent: string): Promise<Buffer> =>
-  Buffer.from((await link.request({ command: 'export', torrent })).torrent, 'base64')
+const addTorrentFile = (client: AgentClient, bytes: Uint8Array) =>
+  client.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
+const exportTorrentBytes = async (client: AgentClient, torrent: string): Promise<Buffer> =>
+  Buffer.from((await client.request({ command: 'export', torrent })).torrent, 'base64')
 const nestedList = (depth: number): Encodable => (depth === 0 ? 0 : [nestedList(depth - 1)])
 
 test('a .torrent file of 32 MiB is added and exported; one more byte is rejected', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
-  const withComment = (length: number) => encode({ info: INFO, comment: new Uint8Array(length) })
-  // The length prefix of the comment grows from one digit to eight.
+  const withComment = (length: number) => encode({ info: INFO_DICTIONARY, comment: new Uint8Array(length) })
+  // Subtract 7 bytes, because the bencode length prefix of the torrent's comment grows from 1 digit to 8.
   const length = METAINFO_LIMITS.bytes - withComment(0).length - 7
   const bytes = withComment(length)
   assert.equal(bytes.length, 32 * 1024 * 1024)
@@ -39,9 +44,9 @@ test('a .torrent file of 32 MiB is added and exported; one more byte is rejected
   )
 })
 
-test('metadata at the limits survives a restart, although its .torrent file exceeds them', async (t) => {
+test('stored metadata at the bencode depth limit loads after a restart, although its .torrent is one level deeper', async (t) => {
   const baseDir = await makeTempDir(t)
-  const info = encode({ ...INFO, extra: nestedList(METAINFO_LIMITS.depth - 1) })
+  const info = encode({ ...INFO_DICTIONARY, extra: nestedList(METAINFO_LIMITS.depth - 1) })
   const infoHash = hash('sha1', info).toHex()
   const first = await startTestAgent(baseDir)
   await first.client.request({
@@ -57,7 +62,7 @@ test('metadata at the limits survives a restart, although its .torrent file exce
 
 test('command fields are accepted at their limits, and one past the limit gives an error that names the field', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
-  const { infoHash: torrent } = await addTorrentFile(client, encode({ info: INFO }))
+  const { infoHash: torrent } = await addTorrentFile(client, encode({ info: INFO_DICTIONARY }))
   await waitForTorrent(client, ({ state }) => state === 'downloading')
   const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'a'.repeat(40)}&dn=` } as const
   const otherSource = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'b'.repeat(40)}` } as const
@@ -76,7 +81,7 @@ test('command fields are accepted at their limits, and one past the limit gives 
     ['trackers', 100, (n) => ({ ...paused, trackers: many(n, String) })],
     ['trackers.0', 4096, (n) => ({ ...paused, trackers: ['x'.repeat(n)] })],
     ['labels', 20, (n) => ({ ...paused, labels: many(n, String) })],
-    // Adding a known torrent adds to its labels, and the one above already has the maximum.
+    // Test the label length on a second torrent, because the first already has the maximum number of labels.
     ['labels.0', 50, (n) => ({ ...paused, source: otherSource, labels: ['x'.repeat(n)] })],
     ['up', Number.MAX_SAFE_INTEGER, (up) => ({ command: 'limit', up })],
   ]
@@ -92,7 +97,7 @@ test('a very long torrent name is shortened in the torrent list and in the magne
   const { client } = await startTestAgent(await makeTempDir(t))
   const { infoHash: torrent } = await addTorrentFile(
     client,
-    encode({ info: { ...INFO, name: 'é'.repeat(100_000) } }),
+    encode({ info: { ...INFO_DICTIONARY, name: 'é'.repeat(100_000) } }),
   )
   assert.equal((await client.request({ command: 'list' })).torrents[0]!.name, 'é'.repeat(1024))
   assert.ok(readMagnet((await client.request({ command: 'export', torrent })).magnet).ok)
@@ -101,7 +106,10 @@ test('a very long torrent name is shortened in the torrent list and in the magne
 test('an invalid tracker URL after a valid one is shown as failing', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   const tiers = [['udp://127.0.0.1:9'], ['tracker.example:80/announce']]
-  const { infoHash: torrent } = await addTorrentFile(client, encode({ info: INFO, 'announce-list': tiers }))
+  const { infoHash: torrent } = await addTorrentFile(
+    client,
+    encode({ info: INFO_DICTIONARY, 'announce-list': tiers }),
+  )
   const { state } = await waitForTorrent(client, ({ state }) => state !== 'checking')
   const { trackers } = await client.request({ command: 'show', torrent, parts: ['trackers'] })
   assert.equal(state, 'downloading')
@@ -112,7 +120,7 @@ test('publish rejects a torrent name that is . or .., or contains a slash or NUL
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/a')
-  await writeFile(path, DATA)
+  await writeFile(path, FILE_CONTENT)
   for (const name of ['.', '..', 'a\0b', 'a/b'])
     await assert.rejects(
       client.request({ command: 'publish', path, name, version: 'hybrid' }),
@@ -120,7 +128,7 @@ test('publish rejects a torrent name that is . or .., or contains a slash or NUL
     )
 })
 
-test('a URL with port 0 is rejected with the reason', async (t) => {
+test('adding a torrent from a URL with port 0 fails with an error about the host and port', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   const source = { kind: 'url', url: 'http://127.0.0.1:0/a.torrent' } as const
   await assert.rejects(client.request({ command: 'add', source }), /no valid host and port/)
@@ -128,13 +136,13 @@ test('a URL with port 0 is rejected with the reason', async (t) => {
 
 test('a torrent with .. in its paths downloads inside its directory and keeps its info-hash across a restart', async (t) => {
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
-  const files = [{ length: DATA.length, path: ['', '..', 'a'] }]
-  const info = encode({ ...INFO, name: '../AC/DC', length: undefined, files })
+  const files = [{ length: FILE_CONTENT.length, path: ['', '..', 'a'] }]
+  const info = encode({ ...INFO_DICTIONARY, name: '../AC/DC', length: undefined, files })
   const bytes = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e\r\n')])
-  const path = join('files', ...namesOf(readTorrent(bytes).file!.contents, POSIX_RULES)[0]!)
+  const path = join('files', ...sanitizedFilePaths(readTorrent(bytes).file!.contents, POSIX_RULES)[0]!)
   assert.equal(path.split(sep).length, 4)
   await mkdir(dirname(join(dirA, path)), { recursive: true })
-  await writeFile(join(dirA, path), DATA)
+  await writeFile(join(dirA, path), FILE_CONTENT)
   const seeder = await startTestAgent(dirA)
   const { infoHash: torrent } = await addTorrentFile(seeder.client, bytes)
   assert.equal(torrent, hash('sha1', info).toHex())
@@ -145,7 +153,7 @@ test('a torrent with .. in its paths downloads inside its directory and keeps it
   await waitForTorrent(first.client, ({ state }) => state === 'downloading')
   await first.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
   await waitForTorrent(first.client, isSeeding)
-  assert.deepEqual(await readFile(join(dirB, path)), DATA)
+  assert.deepEqual(await readFile(join(dirB, path)), FILE_CONTENT)
   await first.stop()
   const { client } = await startTestAgent(dirB)
   await waitForTorrent(client, isSeeding)
@@ -162,7 +170,7 @@ test('a .torrent file that holds only a magnet link is added as that link', asyn
   assert.deepEqual(await addTorrentFile(client, stub), { infoHash: b.toHex(), name: 'b', known: false })
 })
 
-test('a rejected background promise is logged, and does not end the process', async (t) => {
+test('an unhandled promise rejection is logged and does not end the agent process', async (t) => {
   const baseDir = await makeTempDir(t)
   const inject = `data:text/javascript,process.stdin.once('data', () => Promise.reject(new Error('injected')))`
   const skep = join(import.meta.dirname, '../skep.ts')

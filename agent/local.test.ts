@@ -47,7 +47,7 @@ test('uses LSD and PEX for a public torrent but not for a private one', async (t
     await writeFile(path, randomBytes(100))
     return (await client.request({ command: 'publish', path, private: isPrivate, version: 'v1' })).infoHash
   }
-  // The private torrent is added first, so an announce for it would arrive first.
+  // Publish the private torrent first, so that a wrongly sent LSD announce for it would arrive first.
   const [secret, open] = [await publish('private', true), await publish('open', false)]
   for await (const [bytes] of on(group, 'message')) {
     const announced = (decodeLocalAnnounce(bytes)?.infoHashes ?? []).map((infoHash) => infoHash.toHex())

@@ -18,17 +18,18 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
-const SHM_DIR = '/dev/shm'
-const hasSecondFileSystem = existsSync(SHM_DIR) && statSync(SHM_DIR).dev !== statSync(tmpdir()).dev
-const NEEDS_SECOND_FILE_SYSTEM = {
+const SECOND_FILE_SYSTEM_DIR = '/dev/shm'
+const hasSecondFileSystem =
+  existsSync(SECOND_FILE_SYSTEM_DIR) && statSync(SECOND_FILE_SYSTEM_DIR).dev !== statSync(tmpdir()).dev
+const SKIP_WITHOUT_SECOND_FS = {
   skip: !hasSecondFileSystem && 'shm: needs /dev/shm as a second file system',
 }
-/** Enough files that another command arrives before the last one is copied. */
+/** The number of files in the test torrent: enough that another command arrives before a move has ended. */
 const FILE_COUNT = 200
 
 async function startWithPublishedTorrent(t: TestContext) {
   const baseDir = await makeTempDir(t)
-  const other = mkdtempSync(join(SHM_DIR, 'skep-moves-'))
+  const other = mkdtempSync(join(SECOND_FILE_SYSTEM_DIR, 'skep-moves-'))
   t.after(() => rmSync(other, { recursive: true }))
   const open = () => startTestAgent(baseDir, { shareDirs: [other] })
   const opened = await open()
@@ -44,7 +45,8 @@ async function startWithPublishedTorrent(t: TestContext) {
   return { ...opened, open, torrent: infoHash, files, other }
 }
 
-const countFiles = (path: string): number => (existsSync(path) ? readdirSync(join(path, 'film')).length : 0)
+const countFilesInFilmDir = (path: string): number =>
+  existsSync(path) ? readdirSync(join(path, 'film')).length : 0
 
 /** Resolves when the copy into `path` has started. */
 async function waitForCopyStart(path: string): Promise<void> {
@@ -55,13 +57,13 @@ async function waitForCopyStart(path: string): Promise<void> {
 
 test(
   'a move interrupted by a pause fails, and resumes when repeated or at the next start',
-  NEEDS_SECOND_FILE_SYSTEM,
+  SKIP_WITHOUT_SECOND_FS,
   async (t) => {
     const { client, stop, open, torrent, files, other } = await startWithPublishedTorrent(t)
     const pauseMidway = async (): Promise<void> => {
       const copying = waitForCopyStart(other)
       const moved = client.request({ command: 'move', torrent, folder: other }).then(
-        () => assert.equal(countFiles(other), FILE_COUNT),
+        () => assert.equal(countFilesInFilmDir(other), FILE_COUNT),
         (error: Error) => assert.match(error.message, /interrupted; run it again to finish/),
       )
       await copying
@@ -70,20 +72,20 @@ test(
     }
     await pauseMidway()
     await client.request({ command: 'move', torrent, folder: other })
-    assert.equal(countFiles(other), FILE_COUNT)
+    assert.equal(countFilesInFilmDir(other), FILE_COUNT)
     await client.request({ command: 'move', torrent, folder: files })
-    assert.equal(countFiles(files), FILE_COUNT)
+    assert.equal(countFilesInFilmDir(files), FILE_COUNT)
 
     await pauseMidway()
     await stop()
     await waitForTorrent((await open()).client, ({ state }) => state === 'paused')
-    assert.equal(countFiles(other), FILE_COUNT)
+    assert.equal(countFilesInFilmDir(other), FILE_COUNT)
   },
 )
 
 test(
-  'a second move during the first leaves all files in the second directory',
-  NEEDS_SECOND_FILE_SYSTEM,
+  'if a torrent is moved again while a move is running, all files end up in the second target directory',
+  SKIP_WITHOUT_SECOND_FS,
   async (t) => {
     const { client, torrent, other } = await startWithPublishedTorrent(t)
     const [first, second] = [join(other, 'first'), join(other, 'second')]
@@ -93,6 +95,6 @@ test(
     await copying
     await client.request({ command: 'move', torrent, folder: second })
     await moved
-    assert.equal(countFiles(second), FILE_COUNT)
+    assert.equal(countFilesInFilmDir(second), FILE_COUNT)
   },
 )

@@ -28,7 +28,7 @@ import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import type { EncryptionPolicy } from './peer/connection-manager.ts'
 
 export type AgentConfig = {
-  /** Display name that is sent to peers. If null, no name is sent. */
+  /** The agent's display name, which is sent to peers. If null, no name is sent. */
   readonly name: string | null
   readonly dataDir: string
   readonly downloadDir: string
@@ -66,14 +66,14 @@ export type AgentConfig = {
   readonly dhtBootstrap: readonly string[]
   readonly dhtReadOnly: boolean
   readonly lsd: boolean
-  /** Global rate limits in bytes per second. Null means unlimited. */
+  /** Global download limit in bytes per second. Null means unlimited. */
   readonly maxDown: number | null
   readonly maxUp: number | null
   readonly logLevel: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal'
   readonly logFormat: 'auto' | 'json' | 'pretty'
 }
 
-const OPTION_GROUPS = {
+const OPTION_GROUP_TITLES = {
   agent: 'General and storage',
   peers: 'Peers',
   control: 'Control port, probes and logging',
@@ -342,7 +342,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
 
 export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
   options: OPTIONS,
-  groups: OPTION_GROUPS,
+  groups: OPTION_GROUP_TITLES,
   common: [
     'name',
     'dataDir',
@@ -376,32 +376,33 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
  * Returns the announce URLs of the tracker that `skep start` runs alongside this agent. They are passed in an
  * environment variable, which leaves `--tracker` to the user.
  */
-export const colocatedTrackers = ({ SKEP_AGENT_BESIDE = '' }: NodeJS.ProcessEnv): readonly string[] =>
+export const colocatedAnnounceUrls = ({ SKEP_AGENT_BESIDE = '' }: NodeJS.ProcessEnv): readonly string[] =>
   SKEP_AGENT_BESIDE === '' ? [] : SKEP_AGENT_BESIDE.split(',')
 
 /**
  * Returns the Connect API URL of the tracker that `skep start` runs alongside this agent, such as
  * `http://127.0.0.1:8168`.
  */
-export const colocatedServices = ({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] =>
+export const colocatedTrackerApiUrls = ({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] =>
   SKEP_AGENT_SERVICE === '' ? [] : [SKEP_AGENT_SERVICE]
 
 /**
  * Returns the path of the client key that `skep start` provides for its tracker, or null if there is none.
  * The key is used only for configured trackers, never for a torrent's own.
  */
-export const colocatedKeyFile = ({ SKEP_AGENT_BESIDE_KEY_FILE: path }: NodeJS.ProcessEnv): string | null =>
-  path || null
+export const colocatedClientKeyFile = ({
+  SKEP_AGENT_BESIDE_KEY_FILE: path,
+}: NodeJS.ProcessEnv): string | null => path || null
 
 /**
  * Returns the HTTP origins of the tracker replicas that `skep start` runs alongside this agent and the token
  * file for the web UI, or null if they are not set.
  */
-export const colocatedCluster = ({
+export const colocatedClusterFromEnv = ({
   SKEP_AGENT_CLUSTER: origins = '',
   SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile = '',
 }: NodeJS.ProcessEnv): { readonly origins: readonly string[]; readonly tokenFile: string } | null =>
   origins === '' || tokenFile === '' ? null : { origins: origins.split(','), tokenFile }
 
 /** All flag names, for shell completion. */
-export const AGENT_FLAGS = optionKeys(AGENT_OPTION_TABLE).map((key) => `--${OPTIONS[key].flag}`)
+export const AGENT_FLAG_NAMES = optionKeys(AGENT_OPTION_TABLE).map((key) => `--${OPTIONS[key].flag}`)

@@ -19,37 +19,39 @@ import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.cas
 /** The tests mostly wait for state updates, so they run concurrently. */
 export const CONCURRENT_TEST_OPTIONS = { concurrency: 12 }
 const WAIT_TIMEOUT_MS = 120_000
-const SHM_DIR = '/dev/shm'
+const SECOND_FILE_SYSTEM_DIR = '/dev/shm'
 
-export const TWO_FILE_SYSTEMS = {
+export const SKIP_WITHOUT_SECOND_FS = {
   skip:
-    !(fs.existsSync(SHM_DIR) && fs.statSync(SHM_DIR).dev !== fs.statSync(tmpdir()).dev) &&
-    'shm: needs /dev/shm as a second file system',
+    !(
+      fs.existsSync(SECOND_FILE_SYSTEM_DIR) &&
+      fs.statSync(SECOND_FILE_SYSTEM_DIR).dev !== fs.statSync(tmpdir()).dev
+    ) && 'shm: needs /dev/shm as a second file system',
 }
 
 /** Returns a single-file torrent of three pieces with random content. */
-export const film = (name = 'film.mkv'): TestTorrent => testTorrent(name, randomBytes(40_000))
+export const singleFileTorrent = (name = 'film.mkv'): TestTorrent => testTorrent(name, randomBytes(40_000))
 
 /** Returns a multi-file torrent with random content, whose files share pieces. */
-export const album = (): TestTorrent =>
+export const twoFileTorrent = (): TestTorrent =>
   testTorrent('album', { 'one.flac': randomBytes(40_000), 'cd2/two.flac': randomBytes(50_000) })
 
 /** Returns a torrent with the same files and another info-hash. */
-export function crossSeed({ name, files, data }: TestTorrent): TestTorrent {
+export function makeCrossSeedTorrent({ name, files, data }: TestTorrent): TestTorrent {
   const entries = files.map((file) => [file.path.slice(name.length + 1), file.data])
   return testTorrent(name, files[0]!.path === name ? data : Object.fromEntries(entries), 'other tracker')
 }
 
 /** Returns a torrent's files by path, optionally below a directory. */
-export const filesOf = ({ files }: TestTorrent, directory = ''): Record<string, Buffer> =>
+export const fileContentsByPath = ({ files }: TestTorrent, directory = ''): Record<string, Buffer> =>
   Object.fromEntries(files.map(({ path, data }) => [join(directory, path), data]))
 
 /** Simulates a user's edit: returns a copy of `data` in which 12 bytes at `offset` are overwritten. */
-export const edited = (data: Buffer, offset = 100): Buffer =>
+export const copyWithUserEdit = (data: Buffer, offset = 100): Buffer =>
   Buffer.from(data).fill('user edit 12', offset, offset + 12)
 
-type Ref = { readonly infoHash: string }
-type Options<C> = Partial<Omit<Extract<AgentRequest, { command: C }>, 'command'>>
+type TorrentRef = { readonly infoHash: string }
+type CommandOptions<C> = Partial<Omit<Extract<AgentRequest, { command: C }>, 'command'>>
 
 /**
  * An agent, a seeder and their temporary directories. Its methods resolve relative paths against the download
@@ -58,62 +60,66 @@ type Options<C> = Partial<Omit<Extract<AgentRequest, { command: C }>, 'command'>
 export class Fixture {
   readonly baseDir = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'skep-ownership-')))
   /** A directory that the agent may not use. */
-  readonly outside = join(this.baseDir, 'outside')
+  readonly forbiddenDir = join(this.baseDir, 'outside')
   /** An allowed directory, on another file system if there is one. */
-  readonly shared = fs.mkdtempSync(join(TWO_FILE_SYSTEMS.skip ? this.baseDir : SHM_DIR, 'skep-ownership-'))
-  readonly downloads = join(this.baseDir, 'files')
+  readonly shareDir = fs.mkdtempSync(
+    join(SKIP_WITHOUT_SECOND_FS.skip ? this.baseDir : SECOND_FILE_SYSTEM_DIR, 'skep-ownership-'),
+  )
+  readonly downloadDir = join(this.baseDir, 'files')
   seeder!: Seeder
   client!: AgentClient
-  stop = async (): Promise<void> => {}
+  stopAgent = async (): Promise<void> => {}
 
   /** Creates the directories and the seeder. The agent is not started. */
-  static async create(t: TestContext): Promise<Fixture> {
+  static async createWithoutAgent(t: TestContext): Promise<Fixture> {
     const f = new Fixture()
-    for (const path of [f.downloads, f.outside]) fs.mkdirSync(path)
+    for (const path of [f.downloadDir, f.forbiddenDir]) fs.mkdirSync(path)
     f.seeder = await Seeder.open()
     t.after(async () => {
-      await f.stop()
+      await f.stopAgent()
       f.seeder.close()
-      for (const path of [f.shared, f.baseDir]) fs.rmSync(path, { recursive: true })
+      for (const path of [f.shareDir, f.baseDir]) fs.rmSync(path, { recursive: true })
     })
     return f
   }
 
   /** Writes the user's files and starts the agent. */
-  static async start(t: TestContext, files: Record<string, Buffer> = {}): Promise<Fixture> {
-    const f = await Fixture.create(t)
-    f.write(files)
-    await f.restart()
+  static async startWithFiles(t: TestContext, files: Record<string, Buffer> = {}): Promise<Fixture> {
+    const f = await Fixture.createWithoutAgent(t)
+    f.writeFiles(files)
+    await f.restartAgent()
     return f
   }
 
-  async restart(config: Partial<AgentConfig> = {}): Promise<void> {
-    await this.stop()
-    const { client, stop } = await startTestAgent(this.baseDir, { shareDirs: [this.shared], ...config })
+  async restartAgent(config: Partial<AgentConfig> = {}): Promise<void> {
+    await this.stopAgent()
+    const { client, stop } = await startTestAgent(this.baseDir, { shareDirs: [this.shareDir], ...config })
     this.client = client
-    this.stop = stop
+    this.stopAgent = stop
   }
 
-  path(path: string): string {
-    return resolve(this.downloads, path)
+  downloadPath(path: string): string {
+    return resolve(this.downloadDir, path)
   }
 
   /** Creates files, or overwrites them in place. */
-  write(files: Record<string, Buffer>): void {
+  writeFiles(files: Record<string, Buffer>): void {
     for (const [path, data] of Object.entries(files)) {
-      fs.mkdirSync(dirname(this.path(path)), { recursive: true })
-      fs.writeFileSync(this.path(path), data, { flag: fs.existsSync(this.path(path)) ? 'r+' : 'wx' })
+      fs.mkdirSync(dirname(this.downloadPath(path)), { recursive: true })
+      fs.writeFileSync(this.downloadPath(path), data, {
+        flag: fs.existsSync(this.downloadPath(path)) ? 'r+' : 'wx',
+      })
     }
   }
 
-  symlink(target: string, path: string): void {
-    fs.mkdirSync(dirname(this.path(path)), { recursive: true })
-    fs.symlinkSync(this.path(target), this.path(path))
+  createSymlink(target: string, path: string): void {
+    fs.mkdirSync(dirname(this.downloadPath(path)), { recursive: true })
+    fs.symlinkSync(this.downloadPath(target), this.downloadPath(path))
   }
 
   /** Asserts that the regular files below `directory` are exactly these. Symlinks are not followed. */
-  assertFiles(expected: Record<string, Buffer>, directory = '.'): void {
-    const root = this.path(directory)
+  assertExactFiles(expected: Record<string, Buffer>, directory = '.'): void {
+    const root = this.downloadPath(directory)
     const list = (path: string): string[] =>
       fs.readdirSync(path, { withFileTypes: true }).flatMap((entry) => {
         const child = join(path, entry.name)
@@ -121,11 +127,11 @@ export class Fixture {
       })
     const [found, wanted] = [list(root).sort(), Object.keys(expected).sort()]
     assert.deepEqual(found, wanted, `found files [${found}], expected [${wanted}]`)
-    for (const [path, data] of Object.entries(expected)) this.assertFile(join(root, path), data)
+    for (const [path, data] of Object.entries(expected)) this.assertFileContent(join(root, path), data)
   }
 
-  assertFile(path: string, data: Buffer): void {
-    const found = fs.readFileSync(this.path(path))
+  assertFileContent(path: string, data: Buffer): void {
+    const found = fs.readFileSync(this.downloadPath(path))
     assert.ok(
       found.equals(data),
       `${path} has other content (${found.length} bytes, expected ${data.length})`,
@@ -134,22 +140,23 @@ export class Fixture {
 
   /** Asserts that the torrent's data is where the agent reports it. Returns the paths below its folder. */
   async assertComplete(torrent: TestTorrent): Promise<string[]> {
-    const { folder } = await this.until(torrent, 'seeding')
+    const { folder } = await this.waitForState(torrent, 'seeding')
     const { files } = await this.client.request({
       command: 'show',
       torrent: torrent.infoHash,
       parts: ['files'],
     })
     const paths = files!.map(({ savedAs }, i) => savedAs ?? torrent.files[i]!.path)
-    for (const [i, path] of paths.entries()) this.assertFile(join(folder, path), torrent.files[i]!.data)
+    for (const [i, path] of paths.entries())
+      this.assertFileContent(join(folder, path), torrent.files[i]!.data)
     return paths
   }
 
   /**
    * Waits until the torrent reaches a state or meets a condition. A timeout error shows the last state seen.
    */
-  async until(
-    { infoHash }: Ref,
+  async waitForState(
+    { infoHash }: TorrentRef,
     wanted: TorrentRow['state'] | ((row: TorrentRow) => boolean),
   ): Promise<TorrentRow> {
     const reached = typeof wanted === 'string' ? (row: TorrentRow) => row.state === wanted : wanted
@@ -166,18 +173,18 @@ export class Fixture {
   }
 
   /** Waits until the torrent has finished checking its files. */
-  checked(torrent: Ref): Promise<TorrentRow> {
-    return this.until(torrent, ({ state }) => state !== 'checking')
+  waitUntilChecked(torrent: TorrentRef): Promise<TorrentRow> {
+    return this.waitForState(torrent, ({ state }) => state !== 'checking')
   }
 
-  async add(torrent: TestTorrent, options: Options<'add'> = {}): Promise<TorrentRow> {
-    const source = { kind: 'torrent', torrent: torrent.bytes.toString('base64') } as const
+  async addAndCheck(torrent: TestTorrent, options: CommandOptions<'add'> = {}): Promise<TorrentRow> {
+    const source = { kind: 'torrent', torrent: torrent.torrentFileBytes.toString('base64') } as const
     await this.client.request({ command: 'add', source, ...options })
-    return this.checked(torrent)
+    return this.waitUntilChecked(torrent)
   }
 
   /** Connects the seeder and waits until the torrent has its first `pieces` pieces, by default all. */
-  async fetch(torrent: TestTorrent, pieces = Number.POSITIVE_INFINITY): Promise<void> {
+  async fetchFromSeeder(torrent: TestTorrent, pieces = Number.POSITIVE_INFINITY): Promise<void> {
     const size = torrent.data.length
     const missingBytes = (Math.ceil(size / PIECE_BYTES) - pieces) * PIECE_BYTES
     this.seeder.offerPieces(torrent, pieces)
@@ -186,43 +193,47 @@ export class Fixture {
       torrent: torrent.infoHash,
       peers: [this.seeder.address],
     })
-    await this.until(
+    await this.waitForState(
       torrent,
       missingBytes <= 0 ? 'seeding' : (row) => (1 - row.progress) * size < missingBytes + 1,
     )
   }
 
-  async download(torrent: TestTorrent, options: Options<'add'> = {}): Promise<void> {
-    await this.add(torrent, options)
-    await this.fetch(torrent)
+  async addAndDownload(torrent: TestTorrent, options: CommandOptions<'add'> = {}): Promise<void> {
+    await this.addAndCheck(torrent, options)
+    await this.fetchFromSeeder(torrent)
   }
 
-  async publish(path: string): Promise<Ref> {
+  async publishAndSeed(path: string): Promise<TorrentRef> {
     const options = { version: 'v1', pieceLengthBytes: PIECE_BYTES } as const
-    const published = await this.client.request({ command: 'publish', path: this.path(path), ...options })
-    return this.until(published, 'seeding')
+    const published = await this.client.request({
+      command: 'publish',
+      path: this.downloadPath(path),
+      ...options,
+    })
+    return this.waitForState(published, 'seeding')
   }
 
-  async run(command: 'pause' | 'resume' | 'verify', torrent: Ref): Promise<TorrentRow> {
+  async runAndWaitForCheck(command: 'pause' | 'resume' | 'verify', torrent: TorrentRef): Promise<TorrentRow> {
     await this.client.request({ command, torrents: [torrent.infoHash] })
-    return this.checked(torrent)
+    return this.waitUntilChecked(torrent)
   }
 
-  async move({ infoHash }: Ref, folder: string): Promise<void> {
-    await this.client.request({ command: 'move', torrent: infoHash, folder: this.path(folder) })
+  async move({ infoHash }: TorrentRef, folder: string): Promise<void> {
+    await this.client.request({ command: 'move', torrent: infoHash, folder: this.downloadPath(folder) })
   }
 
-  async rename({ infoHash }: Ref, file: number, name: string): Promise<void> {
+  async rename({ infoHash }: TorrentRef, file: number, name: string): Promise<void> {
     await this.client.request({ command: 'rename', torrent: infoHash, file, name })
   }
 
   /** Runs `remove --data`. */
-  removeData({ infoHash }: Ref, options: Options<'remove'> = {}): Promise<Removed> {
+  removeWithData({ infoHash }: TorrentRef, options: CommandOptions<'remove'> = {}): Promise<Removed> {
     return this.client.request({ command: 'remove', torrents: [infoHash], data: true, ...options })
   }
 
   /** Changes fields of a torrent's stored record, as a crash could have left them. */
-  editRecord({ infoHash }: Ref, fields: Record<string, unknown>): void {
+  editStoredRecord({ infoHash }: TorrentRef, fields: Record<string, unknown>): void {
     const path = join(this.baseDir, 'data/torrents', `${infoHash}.json`)
     fs.writeFileSync(path, JSON.stringify({ ...JSON.parse(fs.readFileSync(path, 'utf8')), ...fields }))
   }
@@ -231,7 +242,7 @@ export class Fixture {
    * Writes a torrent's state as version 0.4.0 did, for files that are already at `paths`. The format is
    * spelled out here so that it does not follow the agent's code.
    */
-  writeOldState(
+  writeVersion040State(
     torrent: TestTorrent,
     { paths = torrent.files.map(({ path }) => path), pieces = Number.POSITIVE_INFINITY, fields = {} } = {},
   ): void {
@@ -241,7 +252,7 @@ export class Fixture {
     for (let i = 0; i < Math.min(pieces, data.length / PIECE_BYTES); i++) have[i >> 3]! |= 0x80 >> (i & 7)
     const marks = Buffer.alloc((paths.length + 1) * 32)
     for (const [i, path] of paths.entries()) {
-      const stats = fs.statSync(this.path(path), { bigint: true })
+      const stats = fs.statSync(this.downloadPath(path), { bigint: true })
       for (const [j, word] of [stats.size, stats.mtimeNs, stats.ctimeNs, stats.ino].entries())
         marks.writeBigUInt64BE(word, i * 32 + j * 8)
     }
@@ -251,9 +262,9 @@ export class Fixture {
     head.writeUInt32BE(crc32(body), 8)
     const downloadedBytes = Math.min(data.length, pieces * PIECE_BYTES)
     const completedAt = downloadedBytes === data.length ? 2 : null
-    const record = { infoHash, name, folder: this.downloads, addedAt: 1, completedAt, downloadedBytes }
-    this.write({
-      [`${base}.torrent`]: torrent.bytes,
+    const record = { infoHash, name, folder: this.downloadDir, addedAt: 1, completedAt, downloadedBytes }
+    this.writeFiles({
+      [`${base}.torrent`]: torrent.torrentFileBytes,
       [`${base}.resume`]: Buffer.concat([head, body]),
       [`${base}.json`]: Buffer.from(JSON.stringify({ ...record, ...fields })),
     })
@@ -264,7 +275,7 @@ export class Fixture {
  * Asserts that `remove --data` reported exactly the `expected` files as kept. `expected` maps a path suffix
  * to the reason for keeping that file.
  */
-export function assertKept(removed: Removed, expected: Record<string, string>): void {
+export function assertReportedKeptFiles(removed: Removed, expected: Record<string, string>): void {
   assert.ok(removed, 'remove did not report which files it kept')
   const shorten = (path: string): string => Object.keys(expected).find((end) => path.endsWith(end)) ?? path
   assert.deepEqual(

@@ -12,28 +12,28 @@ import { watchAgentState } from './commands/watch.ts'
 import { AGENT_OPTION_TABLE, type AgentConfig } from './options.ts'
 import { openAgent } from './startup/agent.ts'
 
-const DEFAULT_CONFIG = Object.fromEntries(
+const DEFAULT_AGENT_CONFIG = Object.fromEntries(
   optionKeys(AGENT_OPTION_TABLE).map((key) => [key, AGENT_OPTION_TABLE.options[key].default]),
 ) as unknown as AgentConfig
 
-const stopCallbacks: (() => Promise<void>)[] = []
+const agentStopCallbacks: (() => Promise<void>)[] = []
 
 export async function makeTempDir(t: TestContext): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skep-agent-'))
   t.after(async () => {
-    // Stop the agents first, because they write to the directory until then.
-    for (const stop of stopCallbacks.splice(0)) await stop()
+    // Stop the agents first, because running agents still write to the temporary directory.
+    for (const stop of agentStopCallbacks.splice(0)) await stop()
     await rm(path, { recursive: true })
   })
   return path
 }
 
-export async function startTestAgent(baseDir: string, more: Partial<AgentConfig> = {}) {
-  const dataDir = more.dataDir ?? join(baseDir, 'data')
+export async function startTestAgent(baseDir: string, configOverrides: Partial<AgentConfig> = {}) {
+  const dataDir = configOverrides.dataDir ?? join(baseDir, 'data')
   const downloadDir = join(baseDir, 'files')
   const opened = await openAgent({
     config: {
-      ...DEFAULT_CONFIG,
+      ...DEFAULT_AGENT_CONFIG,
       dataDir,
       downloadDir,
       listenHost: '127.0.0.1',
@@ -41,13 +41,13 @@ export async function startTestAgent(baseDir: string, more: Partial<AgentConfig>
       controlPort: 0,
       dht: 'off',
       lsd: false,
-      ...more,
+      ...configOverrides,
     },
-    isDefault: () => false,
+    isOptionAtDefault: () => false,
     version: '1',
     log: openLogger({ level: 'silent', format: 'json', name: '' }),
   })
-  stopCallbacks.push(opened.stop)
+  agentStopCallbacks.push(opened.stop)
   const token = (await readFile(join(dataDir, 'control-token'), 'utf8')).trim()
   const client = await AgentClient.open(opened.control, token)
   return { ...opened, client, peer: `127.0.0.1:${opened.listenPort}` }

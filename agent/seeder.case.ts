@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
-/** One block per piece, so that a piece is never partially downloaded. */
+/** The piece length of test torrents. It is one block, so that a piece is never partially downloaded. */
 export const PIECE_BYTES = 16 * 1024
 
 const HANDSHAKE_BYTES = 68
@@ -16,10 +16,10 @@ export type TestTorrent = {
   readonly infoHash: string
   readonly name: string
   /** The .torrent file. */
-  readonly bytes: Buffer
+  readonly torrentFileBytes: Buffer
   /** The files in the torrent's order. `path` is relative to the download directory. */
   readonly files: readonly { readonly path: string; readonly data: Buffer }[]
-  /** All files, concatenated. */
+  /** The contents of all files of the torrent, concatenated. */
   readonly data: Buffer
 }
 
@@ -50,18 +50,23 @@ export function testTorrent(
   return {
     infoHash: hash('sha1', encode(info)),
     name,
-    bytes: Buffer.from(encode({ info })),
+    torrentFileBytes: Buffer.from(encode({ info })),
     files: entries.map(([path, bytes]) => ({ path: single ? path : `${name}/${path}`, data: bytes })),
     data,
   }
 }
 
-type Swarm = { readonly data: Buffer; readonly sockets: Set<Socket>; pieces: number; sentBytes: number }
+type SeededTorrent = {
+  readonly data: Buffer
+  readonly sockets: Set<Socket>
+  offeredPieceCount: number
+  sentBytes: number
+}
 
 export class Seeder {
-  private readonly swarms = new Map<string, Swarm>()
+  private readonly torrentsByInfoHash = new Map<string, SeededTorrent>()
   private readonly sockets = new Set<Socket>()
-  private readonly server = createServer({ noDelay: true }, (socket) => this.accept(socket))
+  private readonly server = createServer({ noDelay: true }, (socket) => this.servePeerConnection(socket))
 
   static async open(): Promise<Seeder> {
     const seeder = new Seeder()
@@ -76,15 +81,20 @@ export class Seeder {
 
   /** Makes the first `pieces` pieces available, also to peers that are already connected. */
   offerPieces({ infoHash, data }: TestTorrent, pieces = Number.POSITIVE_INFINITY): void {
-    const swarm = this.swarms.get(infoHash) ?? { data, sockets: new Set(), pieces: 0, sentBytes: 0 }
-    this.swarms.set(infoHash, swarm)
-    for (; swarm.pieces < Math.min(pieces, data.length / PIECE_BYTES); swarm.pieces++)
-      for (const socket of swarm.sockets) socket.write(encodePeerMessage(HAVE, [swarm.pieces]))
+    const swarm = this.torrentsByInfoHash.get(infoHash) ?? {
+      data,
+      sockets: new Set(),
+      offeredPieceCount: 0,
+      sentBytes: 0,
+    }
+    this.torrentsByInfoHash.set(infoHash, swarm)
+    for (; swarm.offeredPieceCount < Math.min(pieces, data.length / PIECE_BYTES); swarm.offeredPieceCount++)
+      for (const socket of swarm.sockets) socket.write(encodePeerMessage(HAVE, [swarm.offeredPieceCount]))
   }
 
   /** Returns the payload bytes uploaded for a torrent. */
   sentBytes({ infoHash }: TestTorrent): number {
-    return this.swarms.get(infoHash)?.sentBytes ?? 0
+    return this.torrentsByInfoHash.get(infoHash)?.sentBytes ?? 0
   }
 
   close(): void {
@@ -92,9 +102,9 @@ export class Seeder {
     for (const socket of this.sockets) socket.destroy()
   }
 
-  private accept(socket: Socket): void {
+  private servePeerConnection(socket: Socket): void {
     let input = Buffer.alloc(0)
-    let swarm: Swarm | undefined
+    let swarm: SeededTorrent | undefined
     this.sockets.add(socket)
     socket.on('error', () => {})
     socket.on('close', () => {
@@ -105,11 +115,13 @@ export class Seeder {
       input = Buffer.concat([input, chunk])
       if (swarm === undefined) {
         if (input.length < HANDSHAKE_BYTES) return
-        swarm = this.swarms.get(input.toString('hex', 28, 48))
+        swarm = this.torrentsByInfoHash.get(input.toString('hex', 28, 48))
         if (swarm === undefined) return void socket.destroy()
         swarm.sockets.add(socket)
         const handshake = Buffer.from(input.subarray(0, HANDSHAKE_BYTES)).fill(0, 20, 28).fill('s', 48)
-        const haves = Array.from({ length: swarm.pieces }, (_, piece) => encodePeerMessage(HAVE, [piece]))
+        const haves = Array.from({ length: swarm.offeredPieceCount }, (_, piece) =>
+          encodePeerMessage(HAVE, [piece]),
+        )
         socket.write(Buffer.concat([handshake, ...haves, encodePeerMessage(UNCHOKE, [])]))
         input = input.subarray(HANDSHAKE_BYTES)
       }
@@ -126,10 +138,14 @@ export class Seeder {
   }
 }
 
-function encodePeerMessage(id: number, words: readonly number[], payload: Buffer = Buffer.alloc(0)): Buffer {
-  const head = Buffer.alloc(5 + 4 * words.length)
+function encodePeerMessage(
+  id: number,
+  uint32Fields: readonly number[],
+  payload: Buffer = Buffer.alloc(0),
+): Buffer {
+  const head = Buffer.alloc(5 + 4 * uint32Fields.length)
   head.writeUInt32BE(head.length - 4 + payload.length)
   head[4] = id
-  for (const [i, word] of words.entries()) head.writeUInt32BE(word, 5 + 4 * i)
+  for (const [i, word] of uint32Fields.entries()) head.writeUInt32BE(word, 5 + 4 * i)
   return Buffer.concat([head, payload])
 }

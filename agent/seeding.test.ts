@@ -10,7 +10,7 @@ import { isOnlySeed, slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
 import { NotificationDetector } from './push/events.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
-const ROW: TorrentRow = {
+const SEEDING_TORRENT_ROW: TorrentRow = {
   infoHash: 'a'.repeat(40),
   name: 'film',
   state: 'seeding',
@@ -71,26 +71,26 @@ test('keeps labels across a restart, and limits the upload rate of a torrent tha
 
 test('never limits the upload rate of the only seed in a swarm', () => {
   const rule = { ratio: 2, up: 5000 }
-  assert.equal(slowSeedingLimit(rule, ROW), 5000)
-  assert.equal(slowSeedingLimit(null, ROW), null)
-  assert.equal(slowSeedingLimit({ ...rule, ratio: 2.1 }, ROW), null)
-  const only = { ...ROW, seeders: 1 }
+  assert.equal(slowSeedingLimit(rule, SEEDING_TORRENT_ROW), 5000)
+  assert.equal(slowSeedingLimit(null, SEEDING_TORRENT_ROW), null)
+  assert.equal(slowSeedingLimit({ ...rule, ratio: 2.1 }, SEEDING_TORRENT_ROW), null)
+  const only = { ...SEEDING_TORRENT_ROW, seeders: 1 }
   assert.equal(isOnlySeed(only), true)
   assert.equal(slowSeedingLimit(rule, only), null)
   assert.equal(isOnlySeed({ ...only, leechers: 0 }), false)
 })
 
-test('notifies once of completion or failure, but not of existing data or a flapping error', () => {
-  const downloading: TorrentRow = { ...ROW, state: 'downloading', completedAt: null }
+test('notifies once when a download fails or finishes, but not for a repeated error or data already on disk', () => {
+  const downloading: TorrentRow = { ...SEEDING_TORRENT_ROW, state: 'downloading', completedAt: null }
   const full = { ...downloading, problem: 'the disk is full' }
   const detector = new NotificationDetector()
   const kinds = (row: TorrentRow, nowMs: number): string[] =>
-    detector.detect([row], nowMs).map(({ kind }) => kind)
+    detector.detectNotifications([row], nowMs).map(({ kind }) => kind)
   assert.deepEqual(kinds(downloading, 0), [])
   assert.deepEqual(kinds(full, 1), ['failed'])
   assert.deepEqual(kinds(downloading, 2), [])
   assert.deepEqual(kinds(full, 3), [])
-  assert.deepEqual(kinds(ROW, 4), ['done'])
-  assert.deepEqual(kinds({ ...ROW, uploadedBytes: 9 }, 5), [])
-  assert.equal(notificationFor(undefined, { ...ROW, downloadedBytes: 0 }), null)
+  assert.deepEqual(kinds(SEEDING_TORRENT_ROW, 4), ['done'])
+  assert.deepEqual(kinds({ ...SEEDING_TORRENT_ROW, uploadedBytes: 9 }, 5), [])
+  assert.equal(notificationFor(undefined, { ...SEEDING_TORRENT_ROW, downloadedBytes: 0 }), null)
 })

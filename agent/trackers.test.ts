@@ -23,8 +23,8 @@ test('announces `completed` once after a download, and never for data that alrea
     await mkdir(join(baseDir, 'files'))
     await writeFile(join(baseDir, 'files', 'one'), data)
   }
-  // The other trackers are fallbacks in case the first one fails.
-  const trackers = [tracker.udp, 'udp://127.0.0.1:1', 'udp://127.0.0.1:2']
+  // The two unreachable trackers are only fallbacks, which are not needed while the first one works.
+  const trackers = [tracker.udpUrl, 'udp://127.0.0.1:1', 'udp://127.0.0.1:2']
   const agents = await Promise.all(baseDirs.map((baseDir) => startTestAgent(baseDir, { trackers })))
   const [publisher, downloader, leecher] = agents as [
     (typeof agents)[0],
@@ -40,7 +40,7 @@ test('announces `completed` once after a download, and never for data that alrea
   }
   for (const { stop } of agents) await stop()
   const eventsFrom = (port: number): string[] =>
-    tracker.announces.filter((announce) => announce.port === port).map(({ event }) => event)
+    tracker.receivedAnnounces.filter((announce) => announce.port === port).map(({ event }) => event)
   assert.deepEqual(eventsFrom(leecher.listenPort), ['started', 'completed', 'stopped'])
   assert.deepEqual(eventsFrom(downloader.listenPort), ['started', 'stopped'])
   assert.deepEqual(eventsFrom(publisher.listenPort), ['started', 'stopped'])
@@ -50,7 +50,7 @@ test('a missing short last piece counts with its actual length in the announced 
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const baseDir = await makeTempDir(t)
-  const { client } = await startTestAgent(baseDir, { trackers: [tracker.udp] })
+  const { client } = await startTestAgent(baseDir, { trackers: [tracker.udpUrl] })
   const [first, last] = [randomBytes(16_384), randomBytes(4096)]
   const pieces = Buffer.concat([hash('sha1', first), hash('sha1', last)])
   const info = { name: 'film', length: 20_480, 'piece length': 16_384, pieces }
@@ -58,7 +58,7 @@ test('a missing short last piece counts with its actual length in the announced 
   const source = { kind: 'torrent', torrent: encode({ info }).toBase64() } as const
   const { infoHash } = await client.request({ command: 'add', source })
   await tracker.waitForAnnounce(({ event }) => event === 'started')
-  assert.equal(Number(tracker.announces[0]!.left), last.length)
+  assert.equal(Number(tracker.receivedAnnounces[0]!.bytesLeft), last.length)
   assert.equal((await waitForTorrent(client, ({ state }) => state === 'downloading')).progress, 0.8)
   await client.request({ command: 'pause', torrents: [infoHash] })
   assert.equal((await waitForTorrent(client, ({ state }) => state === 'paused')).progress, 0.8)
@@ -77,15 +77,18 @@ test('adding a torrent again adds its new trackers', async (t) => {
       ...(trackers && { trackers }),
     })
   }
-  // This is a loopback URL, which is allowed only if the user specifies it.
-  assert.equal((await add([userTracker.udp])).known, false)
-  assert.equal((await add([torrentTracker.http], [userTracker.udp, torrentTracker.http])).known, true)
+  // A loopback tracker in a magnet link is blocked until the second `add` passes it explicitly.
+  assert.equal((await add([userTracker.udpUrl])).known, false)
+  assert.equal(
+    (await add([torrentTracker.httpUrl], [userTracker.udpUrl, torrentTracker.httpUrl])).known,
+    true,
+  )
   await Promise.all(
     [userTracker, torrentTracker].map((one) => one.waitForAnnounce(({ event }) => event === 'started')),
   )
   await stop()
   assert.deepEqual(
-    [userTracker, torrentTracker].map(({ announces }) => announces.map(({ event }) => event)),
+    [userTracker, torrentTracker].map(({ receivedAnnounces }) => receivedAnnounces.map(({ event }) => event)),
     [
       ['started', 'stopped'],
       ['started', 'stopped'],
@@ -98,8 +101,8 @@ test('sends a passkey to its tracker and omits it from all output that is shared
   t.after(() => tracker.close())
   const passkey = '__4AB12HehRdzKVdNRDM5YZwr7Q'
   const personal = [
-    `${tracker.http}?t=${passkey}`,
-    tracker.udp.replace('/announce', `/t/${passkey}/announce`),
+    `${tracker.httpUrl}?t=${passkey}`,
+    tracker.udpUrl.replace('/announce', `/t/${passkey}/announce`),
   ]
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const publisher = await startTestAgent(dirA, { trackers: personal })
@@ -132,16 +135,17 @@ test('sends a passkey to its tracker and omits it from all output that is shared
   const withPasskeys = await other.client.request({ command: 'export', torrent: infoHash, passkeys: true })
   assert.match(withPasskeys.magnet, new RegExp(passkey))
   await Promise.all([publisher.stop(), other.stop()])
-  assert.ok(tracker.announces.length > 0)
-  for (const { url } of tracker.announces) assert.match(url, new RegExp(`t[=/]${passkey}`))
+  assert.ok(tracker.receivedAnnounces.length > 0)
+  for (const { url } of tracker.receivedAnnounces) assert.match(url, new RegExp(`t[=/]${passkey}`))
 })
 
 test('does not announce `completed` after a restart or when existing files are selected again', async (t) => {
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
-  const events = (): string[] => tracker.announces.splice(0).map(({ event, left }) => `${event} ${left}`)
-  const trackers = { trackers: [tracker.udp] }
+  const events = (): string[] =>
+    tracker.receivedAnnounces.splice(0).map(({ event, bytesLeft }) => `${event} ${bytesLeft}`)
+  const trackers = { trackers: [tracker.udpUrl] }
 
   const publisher = await startTestAgent(dirA, trackers)
   const path = join(dirA, 'files/film')
@@ -162,7 +166,7 @@ test('does not announce `completed` after a restart or when existing files are s
   await downloader.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
   await waitForTorrent(downloader.client, isSeeding)
   await tracker.waitForAnnounce(() => true)
-  // The reselected file is still complete.
+  // Skip the complete file and select it again. This must not trigger a `completed` announce.
   for (const priority of ['skip', 'normal'] as const)
     await downloader.client.request({
       command: 'prioritize',
@@ -177,8 +181,10 @@ test('does not announce `completed` after a restart or when existing files are s
   assert.deepEqual(events(), ['started 0', 'stopped 0'], 'when the files already existed')
 })
 
-/** Publishes two files of two pieces each, and returns the commands of a second agent that downloads them. */
-async function swarmOfTwo(t: TestContext) {
+/**
+ * Starts a tracker and a seeder of two files. Returns the magnet link and a function that starts a leecher.
+ */
+async function setUpSeederAndTracker(t: TestContext) {
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const [dirA, baseDir] = [await makeTempDir(t), await makeTempDir(t)]
@@ -192,13 +198,13 @@ async function swarmOfTwo(t: TestContext) {
     baseDir,
     infoHash,
     magnet: `magnet:?xt=urn:btih:${infoHash}&x.pe=${seeder.peer}`,
-    start: () => startTestAgent(baseDir, { trackers: [tracker.http] }),
+    start: () => startTestAgent(baseDir, { trackers: [tracker.httpUrl] }),
   }
 }
 
-test('`completed` is sent once, when the skipped files have been downloaded too', async (t) => {
-  const { tracker, baseDir, infoHash, magnet, start } = await swarmOfTwo(t)
-  const events = (): string[] => tracker.announces.splice(0).map(({ event }) => event)
+test('`completed` is announced once, and only after previously skipped files are downloaded too', async (t) => {
+  const { tracker, baseDir, infoHash, magnet, start } = await setUpSeederAndTracker(t)
+  const events = (): string[] => tracker.receivedAnnounces.splice(0).map(({ event }) => event)
   const partial = await start()
   await partial.client.request({ command: 'add', source: { kind: 'magnet', magnet: `${magnet}&so=0` } })
   await waitForTorrent(partial.client, isSeeding)
@@ -210,11 +216,11 @@ test('`completed` is sent once, when the skipped files have been downloaded too'
   await client.request({ command: 'prioritize', torrent: infoHash, files: [{ file: 1, priority: 'normal' }] })
   const peers = [magnet.split('x.pe=')[1]!]
   await client.request({ command: 'add-peers', torrent: infoHash, peers })
-  assert.equal((await tracker.waitForAnnounce(({ event }) => event === 'completed')).left, 0)
+  assert.equal((await tracker.waitForAnnounce(({ event }) => event === 'completed')).bytesLeft, 0)
   await stop()
   assert.deepEqual(events(), ['started', 'completed', 'stopped'])
 
-  // Repairing a damaged file is not a second download.
+  // Downloading a damaged file again must not announce `completed` a second time.
   await writeFile(join(baseDir, 'files/album/b'), Buffer.alloc(32_768))
   const repairing = await start()
   await tracker.waitForAnnounce(({ event }) => event === 'started')
@@ -225,24 +231,24 @@ test('`completed` is sent once, when the skipped files have been downloaded too'
 })
 
 test('a `completed` that no tracker acknowledged is sent after a restart, once', async (t) => {
-  const { tracker, magnet, start } = await swarmOfTwo(t)
-  tracker.onHttp = (url, response) =>
+  const { tracker, magnet, start } = await setUpSeederAndTracker(t)
+  tracker.interceptHttpRequest = (url, response) =>
     url.includes('event=completed') && Boolean(response.writeHead(503).end())
   const first = await start()
   await first.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
   await waitForTorrent(first.client, isSeeding)
   await first.stop()
-  tracker.onHttp = () => false
+  tracker.interceptHttpRequest = () => false
   for (const expected of ['completed', 'started']) {
-    tracker.announces.length = 0
+    tracker.receivedAnnounces.length = 0
     const { stop } = await start()
     const { url } = await tracker.waitForAnnounce(() => true)
     await stop()
     assert.deepEqual(
-      tracker.announces.map(({ event }) => event),
+      tracker.receivedAnnounces.map(({ event }) => event),
       [expected, 'stopped'],
     )
-    // The agents of these tests have version 1.
+    // The peer ID encodes the version of the test agent, which is 1.
     assert.match(url, /peer_id=-SK1000-/)
   }
 })

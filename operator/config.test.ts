@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { UsageError } from '@skep/cli/command.ts'
-import { readConfig } from './config.ts'
+import { parseOperatorOptions } from './config.ts'
 
 test('a flag overrides its environment variable, which overrides the default', () => {
-  const { config } = readConfig(['--namespaces=a, b', '--leader-elect'], {
+  const { config } = parseOperatorOptions(['--namespaces=a, b', '--leader-elect'], {
     SKEP_OPERATOR_NAMESPACES: 'c',
     SKEP_OPERATOR_WORKERS: '9',
     SKEP_OPERATOR_LEADER_ELECT: 'off',
@@ -15,11 +15,13 @@ test('a flag overrides its environment variable, which overrides the default', (
   assert.equal(config.workers, 9)
   assert.equal(config.leaderElect, true)
   assert.equal(config.metricsPort, 8080)
-  assert.equal(readConfig(['--leader-elect=off'], {}).config.leaderElect, false)
+  assert.equal(parseOperatorOptions(['--leader-elect=off'], {}).config.leaderElect, false)
 })
 
 test('--print-config shows the source of each value', () => {
-  const { configText } = readConfig(['--print-config', '--metrics-port', '0'], { SKEP_OPERATOR_LEASE: 'x' })
+  const { configText } = parseOperatorOptions(['--print-config', '--metrics-port', '0'], {
+    SKEP_OPERATOR_LEASE: 'x',
+  })
   assert.match(configText ?? '', /--metrics-port.*\nmetrics-port: 0$/m)
   assert.match(configText ?? '', /SKEP_OPERATOR_LEASE.*\nlease: x$/m)
   assert.match(configText ?? '', /default.*\nworkers: 4$/m)
@@ -34,8 +36,8 @@ test('errors name the invalid option or value', () => {
     [['--log-level', 'loud'], /must be one of debug/],
   ] as const)
     assert.throws(
-      () => readConfig(args, {}),
+      () => parseOperatorOptions(args, {}),
       (error) => error instanceof UsageError && expected.test(error.message),
     )
-  assert.throws(() => readConfig(['--worker', '1'], {}), /--workers/)
+  assert.throws(() => parseOperatorOptions(['--worker', '1'], {}), /--workers/)
 })

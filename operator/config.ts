@@ -1,4 +1,4 @@
-// The option table of `skep operator`. Per-cluster settings are fields of the custom resources instead.
+// Command-line options of `skep operator`. Per-cluster settings are fields of the custom resources instead.
 
 import { newCommand } from '@skep/cli/command.ts'
 import { addFlags, type ResolvedConfig, resolveConfig } from '@skep/cli/options/flags.ts'
@@ -27,7 +27,7 @@ export type OperatorConfig = {
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error'
 }
 
-const DNS_LABEL = /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/
+const DNS_LABEL_PATTERN = /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/
 
 const nameOptionType = (limits: string, isValid: (text: string) => boolean): OptionType<string> => ({
   placeholder: 'name',
@@ -35,7 +35,10 @@ const nameOptionType = (limits: string, isValid: (text: string) => boolean): Opt
   schema: v.pipe(v.string(), v.check(isValid)),
   format: (value) => value,
 })
-const OBJECT_NAME = nameOptionType('a valid Kubernetes name', (text) => text === '' || DNS_LABEL.test(text))
+const OBJECT_NAME_OPTION_TYPE = nameOptionType(
+  'a valid Kubernetes name',
+  (text) => text === '' || DNS_LABEL_PATTERN.test(text),
+)
 
 const OPTION_TABLE: OptionTable<OperatorConfig> = {
   prefix: 'SKEP_OPERATOR',
@@ -46,7 +49,7 @@ const OPTION_TABLE: OptionTable<OperatorConfig> = {
     namespaces: {
       flag: 'namespaces',
       group: 'reconcile',
-      type: listOption('name,...', 'namespace names', 0, (text) => DNS_LABEL.test(text), 1000),
+      type: listOption('name,...', 'namespace names', 0, (text) => DNS_LABEL_PATTERN.test(text), 1000),
       default: [],
       defaultText: 'all namespaces',
       description: 'Namespaces to watch.',
@@ -83,14 +86,14 @@ const OPTION_TABLE: OptionTable<OperatorConfig> = {
     lease: {
       flag: 'lease',
       group: 'election',
-      type: OBJECT_NAME,
+      type: OBJECT_NAME_OPTION_TYPE,
       default: 'skep-operator',
       description: 'Name of the leader election Lease.',
     },
     leaseNamespace: {
       flag: 'lease-namespace',
       group: 'election',
-      type: OBJECT_NAME,
+      type: OBJECT_NAME_OPTION_TYPE,
       default: '',
       defaultText: "the service account's namespace",
       description: 'Namespace of the Lease.',
@@ -122,7 +125,7 @@ const OPTION_TABLE: OptionTable<OperatorConfig> = {
 }
 
 /** Parses the options. Throws `UsageError` for invalid values, and a commander error for unknown flags. */
-export function readConfig(
+export function parseOperatorOptions(
   args: readonly string[],
   environment: NodeJS.ProcessEnv,
 ): ResolvedConfig<OperatorConfig> {

@@ -12,35 +12,35 @@ import { reportError } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { startProbeServer } from '@skep/cli/probe-server.ts'
-import { ApiError, CONFLICT } from './api/clients.ts'
-import { type OperatorConfig, readConfig } from './config.ts'
-import { type AccessLists, liveAccessLists } from './controller/access-lists.ts'
+import { ApiError, HTTP_CONFLICT } from './api/clients.ts'
+import { type OperatorConfig, parseOperatorOptions } from './config.ts'
+import { type AccessListClient, createAccessListClient } from './controller/access-lists.ts'
 import { reconcileBackup } from './controller/backup.ts'
-import { clusterKey, type ReconcileContext } from './controller/context.ts'
+import { namespacedClusterKey, type ReconcileContext } from './controller/context.ts'
 import { issueCertificate } from './controller/issuer.ts'
-import { controlClients, liveMembers } from './controller/members.ts'
+import { createControlClientFactory, createReplicaControlApi } from './controller/members.ts'
 import { reconcilePolicy } from './controller/policy.ts'
-import { type ReconcileResult, reasonOf, reconcile } from './controller/reconcile.ts'
-import { syncSettings } from './controller/settings.ts'
-import { keyOf, keysToReconcile, parseQueueKey, startWorkers } from './controller/workers.ts'
-import { type LiveApi, liveApi } from './kube/api.ts'
-import { type Kube, openKube } from './kube/client.ts'
+import { errorMessageOf, type ReconcileResult, reconcileCluster } from './controller/reconcile.ts'
+import { syncClusterSettingsWithSpec } from './controller/settings.ts'
+import { keysToReconcile, parseQueueKey, queueKeyOf, startReconcileWorkers } from './controller/workers.ts'
+import { type CachingKubernetesApi, createCachingKubernetesApi } from './kube/api.ts'
+import { createKubeClient, type KubeClient } from './kube/client.ts'
 import { REAL_CLOCK } from './kube/clock.ts'
 import { runLeaderElection } from './kube/leader-elector.ts'
-import { newQueue, type Queue } from './kube/queue.ts'
-import { STALE_AFTER_MS } from './kube/watch.ts'
-import { type Metrics, newMetrics } from './metrics.ts'
+import { createWorkQueue, type WorkQueue } from './kube/queue.ts'
+import { CACHE_STALE_AFTER_MS } from './kube/watch.ts'
+import { createOperatorMetrics, type OperatorMetrics } from './metrics.ts'
 
 /** Grace period for running reconciles after a stop signal. */
 const SHUTDOWN_TIMEOUT_MS = 10_000
 /** Liveness fails if a watch has neither received data nor retried for this long. */
-const WATCH_STUCK_AFTER_MS = 2 * STALE_AFTER_MS
+const LIVENESS_WATCH_TIMEOUT_MS = 2 * CACHE_STALE_AFTER_MS
 
 export async function operatorCommand(args: string[]): Promise<number> {
-  const job = args[0] === undefined ? undefined : JOB_COMMANDS[args[0]]
+  const job = args[0] === undefined ? undefined : JOB_SUBCOMMAND_LOADERS[args[0]]
   if (job !== undefined) return await (await job())(args.slice(1))
   try {
-    const { config, configText } = readConfig(args, process.env)
+    const { config, configText } = parseOperatorOptions(args, process.env)
     if (configText !== null) {
       process.stdout.write(configText)
       return OK
@@ -52,11 +52,11 @@ export async function operatorCommand(args: string[]): Promise<number> {
 }
 
 /** Subcommands that run in Job pods. */
-const JOB_COMMANDS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<number>>>> = {
+const JOB_SUBCOMMAND_LOADERS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<number>>>> = {
   'backup-run': async () => (await import('./jobs/backup.ts')).runBackupJob,
   'restore-run': async () => (await import('./jobs/backup.ts')).runRestoreJob,
   'purge-run': async () => (await import('./jobs/purge.ts')).runPurgeJob,
-  crds: async () => (await import('./jobs/hooks.ts')).crdsCommand,
+  crds: async () => (await import('./jobs/hooks.ts')).applyCrdsCommand,
   'delete-cluster': async () => (await import('./jobs/hooks.ts')).deleteClusterCommand,
 }
 
@@ -64,59 +64,59 @@ async function runOperator(config: OperatorConfig): Promise<number> {
   const log = openLogger({ level: config.logLevel, format: 'json', name: 'operator' })
   const stop = new AbortController()
   const stopReason = stopOnSignals(stop, log)
-  let kube: Kube
+  let kube: KubeClient
   try {
-    kube = openKube()
+    kube = createKubeClient()
   } catch (error) {
     log.error(
-      `cannot locate the Kubernetes API server: ${reasonOf(error)}; use a service account in a pod, or KUBECONFIG or ~/.kube/config elsewhere`,
+      `cannot locate the Kubernetes API server: ${errorMessageOf(error)}; use a service account in a pod, or KUBECONFIG or ~/.kube/config elsewhere`,
     )
     return UNAVAILABLE
   }
-  const queue = newQueue()
+  const queue = createWorkQueue()
   const fingerprints = new Map<string, string>()
   let wake = (): void => {}
-  const api = liveApi(kube, REAL_CLOCK, {
-    namespaces: config.namespaces,
+  const api = createCachingKubernetesApi(kube, REAL_CLOCK, {
+    watchedNamespaces: config.namespaces,
     reportingInstance: hostname(),
-    onChange(kind, change) {
+    onCacheChange(kind, change) {
       for (const key of keysToReconcile(kind, change, fingerprints)) queue.add(key, REAL_CLOCK.nowMs())
       wake()
     },
-    onError: (message) => log.warn({ reason: message }, 'watch failed, restarting'),
+    onWatchError: (message) => log.warn({ reason: message }, 'watch failed, restarting'),
   })
-  const metrics = newMetrics(() => api.caches, queue.size)
+  const metrics = createOperatorMetrics(() => api.watchCaches, queue.queuedKeyCount)
   const server = await serveMetricsAndProbes(config, api, metrics, log)
   if (server === 'taken') return UNAVAILABLE
   const namespaces = config.namespaces.length === 0 ? 'all' : config.namespaces
-  log.info({ version: ownVersion(), server: kube.server, namespaces }, 'started')
+  log.info({ version: readOperatorVersion(), server: kube.serverUrl, namespaces }, 'started')
 
-  const watching = api.run(stop.signal)
+  const watching = api.runWatches(stop.signal)
   await Promise.race([api.whenSynced, once(stop.signal, 'abort')])
-  const { context, lists } = newContext(api, config.imageRepository)
+  const { context, lists } = createReconcileContext(api, config.imageRepository)
   const startReconciling = (): Promise<void> => {
-    metrics.setLeader(true)
-    const working = startWorkers(
+    metrics.setLeaderGauge(true)
+    const working = startReconcileWorkers(
       queue,
       config.workers,
       REAL_CLOCK,
       stop.signal,
-      reconcilerOf(context, lists, metrics, log),
+      createQueueKeyReconciler(context, lists, metrics, log),
       (key, error, ms) =>
-        log[isConflict(error) ? 'debug' : 'warn'](
-          { resource: key, reason: reasonOf(error), retry_ms: Math.round(ms) },
+        log[isWriteConflict(error) ? 'debug' : 'warn'](
+          { resource: key, reason: errorMessageOf(error), retry_ms: Math.round(ms) },
           'reconcile failed',
         ),
     )
-    wake = working.notify
-    resync(api, queue, config, stop.signal, working.notify)
+    wake = working.wakeWorkers
+    requeueAllPeriodically(api, queue, config, stop.signal, working.wakeWorkers)
     return working.whenStopped
   }
   const code = config.leaderElect
     ? await runWhileLeader(kube, config, stop, log, startReconciling)
     : await runWithoutElection(startReconciling)
   stop.abort()
-  metrics.setLeader(false)
+  metrics.setLeaderGauge(false)
   // Wait for the watches to end only on a clean stop. After losing the Lease, exit immediately.
   if (code === OK) await Promise.race([watching, sleep(SHUTDOWN_TIMEOUT_MS)])
   server?.close()
@@ -134,13 +134,13 @@ const runWithoutElection = async (startReconciling: () => Promise<void>): Promis
  * running reconciles must not continue alongside a new leader.
  */
 const runWhileLeader = async (
-  kube: Kube,
+  kube: KubeClient,
   config: OperatorConfig,
   stop: AbortController,
   log: Logger,
   startReconciling: () => Promise<void>,
 ): Promise<number> => {
-  const namespace = config.leaseNamespace === '' ? kube.namespace : config.leaseNamespace
+  const namespace = config.leaseNamespace === '' ? kube.ownNamespace : config.leaseNamespace
   const holderIdentity = `${hostname()}_${randomBytes(4).toString('hex')}`
   const released = new AbortController()
   let working: Promise<void> | null = null
@@ -161,30 +161,30 @@ const runWhileLeader = async (
   return FAILURE
 }
 
-const newContext = (
-  api: LiveApi,
+const createReconcileContext = (
+  api: CachingKubernetesApi,
   defaultImageRepository: string,
-): { context: ReconcileContext; lists: AccessLists } => {
-  const clusterStates: ReconcileContext['clusterStates'] = new Map()
+): { context: ReconcileContext; lists: AccessListClient } => {
+  const statesByClusterKey: ReconcileContext['statesByClusterKey'] = new Map()
   const noCredentials = { networkKeys: [], pinnedCertificates: [] }
-  const clients = controlClients(
-    (at) => clusterStates.get(clusterKey(at.namespace, at.clusterName)) ?? noCredentials,
+  const clients = createControlClientFactory(
+    (at) => statesByClusterKey.get(namespacedClusterKey(at.namespace, at.clusterName)) ?? noCredentials,
   )
   const context: ReconcileContext = {
     api,
-    replicaControl: liveMembers(clients),
+    replicaControl: createReplicaControlApi(clients),
     nowMs: () => Date.now(),
     generateNetworkKey: () => randomBytes(32).toString('hex'),
     issueCertificate,
     defaultImageRepository,
-    version: ownVersion(),
-    clusterStates,
+    operatorVersion: readOperatorVersion(),
+    statesByClusterKey,
   }
-  return { context, lists: liveAccessLists(clients) }
+  return { context, lists: createAccessListClient(clients) }
 }
 
-const reconcilerOf =
-  (context: ReconcileContext, lists: AccessLists, metrics: Metrics, log: Logger) =>
+const createQueueKeyReconciler =
+  (context: ReconcileContext, lists: AccessListClient, metrics: OperatorMetrics, log: Logger) =>
   async (key: string): Promise<number | null> => {
     const { kind, namespace, name } = parseQueueKey(key)
     const cluster = `${namespace}/${name}`
@@ -207,12 +207,12 @@ const reconcilerOf =
         record('done', null)
         return requeueAfterMs
       }
-      const outcome = await reconcile(context, namespace, name)
+      const outcome = await reconcileCluster(context, namespace, name)
       record('done', outcome)
-      if (outcome === null) metrics.removeCluster(cluster)
+      if (outcome === null) metrics.removeClusterGauges(cluster)
       else if (outcome.plan.step.kind !== 'none')
         log.info({ cluster, step: outcome.plan.step.kind, reason: outcome.plan.reason }, outcome.plan.message)
-      else await syncSettings(context, lists, namespace, name)
+      else await syncClusterSettingsWithSpec(context, lists, namespace, name)
       return outcome?.plan.requeueAfterMs ?? null
     } catch (error) {
       record('failed', null)
@@ -221,29 +221,29 @@ const reconcilerOf =
   }
 
 /** True for a write conflict, which is routine and resolved by the next reconcile. */
-const isConflict = (error: unknown): boolean => error instanceof ApiError && error.code === CONFLICT
+const isWriteConflict = (error: unknown): boolean => error instanceof ApiError && error.code === HTTP_CONFLICT
 
-const resync = async (
-  api: LiveApi,
-  queue: Queue,
+const requeueAllPeriodically = async (
+  api: CachingKubernetesApi,
+  queue: WorkQueue,
   { resyncSeconds }: OperatorConfig,
   signal: AbortSignal,
   wake: () => void,
 ): Promise<void> => {
   while (!signal.aborted) {
-    await REAL_CLOCK.wait(resyncSeconds * 1000, signal)
+    await REAL_CLOCK.sleep(resyncSeconds * 1000, signal)
     for (const kind of ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup'] as const)
-      for (const cache of api.caches.filter((c) => c.target.kind === kind))
-        for (const { metadata } of cache.all())
-          queue.add(keyOf(kind, metadata.namespace ?? '', metadata.name), REAL_CLOCK.nowMs())
+      for (const cache of api.watchCaches.filter((c) => c.watchTarget.kind === kind))
+        for (const { metadata } of cache.allObjects())
+          queue.add(queueKeyOf(kind, metadata.namespace ?? '', metadata.name), REAL_CLOCK.nowMs())
     wake()
   }
 }
 
 const serveMetricsAndProbes = async (
   config: OperatorConfig,
-  api: LiveApi,
-  metrics: Metrics,
+  api: CachingKubernetesApi,
+  metrics: OperatorMetrics,
   log: Logger,
 ): Promise<Server | null | 'taken'> => {
   if (config.metricsPort === 0) return null
@@ -251,17 +251,17 @@ const serveMetricsAndProbes = async (
     return await startProbeServer(config.metricsHost, config.metricsPort, {
       live: () => {
         // An unreachable API server does not fail liveness, since a restart would not help.
-        const stuck = api.caches.find((c) => c.msSinceLastActivity() > WATCH_STUCK_AFTER_MS)
+        const stuck = api.watchCaches.find((c) => c.msSinceContactOrAttempt() > LIVENESS_WATCH_TIMEOUT_MS)
         return stuck === undefined
           ? ''
-          : `the watch of ${stuck.target.kind} has been stalled for ${Math.round(stuck.msSinceLastActivity() / 1000)} s`
+          : `the watch of ${stuck.watchTarget.kind} has been stalled for ${Math.round(stuck.msSinceContactOrAttempt() / 1000)} s`
       },
       ready: () => (api.hasSynced() ? '' : `waiting for caches to sync: ${api.unsyncedKinds().join(', ')}`),
       metrics: metrics.renderPrometheusText,
       metricsType: metrics.contentType,
     })
   } catch (error) {
-    log.error(`--metrics-port ${config.metricsPort}: ${reasonOf(error)}`)
+    log.error(`--metrics-port ${config.metricsPort}: ${errorMessageOf(error)}`)
     return 'taken'
   }
 }
@@ -282,6 +282,6 @@ const stopOnSignals = (stop: AbortController, log: Logger): (() => string) => {
   return () => reason
 }
 
-const ownVersion = (): string =>
+const readOperatorVersion = (): string =>
   (JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8')) as { version: string })
     .version

@@ -2,11 +2,11 @@
 // pod names or messages.
 
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
-import type { Plan } from './api/steps.ts'
+import type { ReconcilePlan } from './api/steps.ts'
 import { CONDITION_TYPES, type Condition } from './api/types.ts'
-import type { Cache } from './kube/watch.ts'
+import type { WatchCache } from './kube/watch.ts'
 
-export type Metrics = {
+export type OperatorMetrics = {
   /**
    * Records a finished reconcile. `plan` is null if it failed, the resource is gone, or the resource is not a
    * TrackerCluster.
@@ -16,17 +16,20 @@ export type Metrics = {
     cluster: string,
     seconds: number,
     result: 'done' | 'failed',
-    plan: Plan | null,
+    plan: ReconcilePlan | null,
     wroteStatus: boolean,
   ): void
-  setLeader(isLeader: boolean): void
-  removeCluster(cluster: string): void
+  setLeaderGauge(isLeader: boolean): void
+  removeClusterGauges(cluster: string): void
   renderPrometheusText(): Promise<string>
   readonly contentType: string
 }
 
 /** Creates the metrics. `caches` and `queued` are called on each scrape. */
-export const newMetrics = (caches: () => readonly Cache[], queued: () => number): Metrics => {
+export const createOperatorMetrics = (
+  caches: () => readonly WatchCache[],
+  queued: () => number,
+): OperatorMetrics => {
   const registers = [new Registry()]
   const [registry] = registers as [Registry]
   collectDefaultMetrics({ register: registry })
@@ -72,7 +75,7 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
     help: '1 if this operator holds the leader lease.',
     registers,
   })
-  registerGauges(registers, caches, queued)
+  registerQueueAndWatchMetrics(registers, caches, queued)
   return {
     contentType: registry.contentType,
     recordReconcile(kind, cluster, seconds, result, plan, wroteStatus) {
@@ -86,8 +89,8 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
       const counts = { desired: desiredReplicas, current: replicas, ready: readyReplicas, voters }
       for (const [state, n] of Object.entries(counts)) size.set({ cluster, state }, n ?? 0)
     },
-    setLeader: (isLeader) => leader.set(isLeader ? 1 : 0),
-    removeCluster(cluster) {
+    setLeaderGauge: (isLeader) => leader.set(isLeader ? 1 : 0),
+    removeClusterGauges(cluster) {
       for (const type of CONDITION_TYPES) condition.remove({ cluster, type })
       for (const state of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, state })
     },
@@ -111,9 +114,9 @@ const setConditionGauges = (
   }
 }
 
-const registerGauges = (
+const registerQueueAndWatchMetrics = (
   registers: Registry[],
-  caches: () => readonly Cache[],
+  caches: () => readonly WatchCache[],
   queued: () => number,
 ): void => {
   new Gauge({
@@ -133,7 +136,10 @@ const registerGauges = (
       this.reset()
       const oldest = new Map<string, number>()
       for (const c of caches())
-        oldest.set(c.target.kind, Math.max(oldest.get(c.target.kind) ?? 0, c.msSinceLastContact() / 1000))
+        oldest.set(
+          c.watchTarget.kind,
+          Math.max(oldest.get(c.watchTarget.kind) ?? 0, c.msSinceLastContact() / 1000),
+        )
       for (const [kind, seconds] of oldest) this.set({ kind }, seconds)
     },
   })
@@ -144,7 +150,7 @@ const registerGauges = (
     registers,
     collect() {
       this.reset()
-      for (const c of caches()) this.inc({ kind: c.target.kind }, c.requestCounts.errors)
+      for (const c of caches()) this.inc({ kind: c.watchTarget.kind }, c.watchListAndErrorCounts.errors)
     },
   })
 }

@@ -11,43 +11,44 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import type { PushSubscriptionJson } from '@skep/wire/agent/control-fields.ts'
 
-/** Commands that the control port handles itself instead of passing them to `run`. */
-export type AgentCommand =
+/** Commands that the control port handles itself instead of passing them to `runCommand`. */
+export type ControlPortCommandName =
   | ('subscribe' | 'unsubscribe' | 'watch' | 'media' | 'read' | 'pair' | 'devices' | 'revoke')
   | ('push-key' | 'push' | 'push-end' | 'push-test')
 
 /** Web Push operations. All methods reject with a command error on failure. */
 export type PushApi = {
   /** Returns the agent's VAPID public key. */
-  publicKey(): Promise<string>
-  /** Adds a subscription. `device` is the paired device that owns it, or null for the local user. */
+  getVapidPublicKey(): Promise<string>
+  /** Adds a Web Push subscription. `device` is the paired device that owns it, or null for the local user. */
   subscribe(subscription: PushSubscriptionJson, device: string | null): Promise<void>
   unsubscribe(endpoint: string): Promise<void>
   /** Sends a test notification. Resolves once the push service has accepted it. */
-  test(endpoint: string): Promise<void>
+  sendTestNotification(endpoint: string): Promise<void>
 }
 
 export type ControlledAgent = {
-  agentRow(): AgentRow
+  getAgentRow(): AgentRow
   /** Returns one row per torrent. An unchanged torrent yields the same object as on the previous call. */
-  torrentRows(): Iterable<TorrentRow>
+  listTorrentRows(): Iterable<TorrentRow>
   /**
-   * Returns null if the torrent does not exist. Unchanged file rows keep their object identity between calls.
+   * Returns the requested parts of a torrent's details, or null if the torrent does not exist. Unchanged file
+   * rows keep their object identity between calls.
    */
-  details(infoHash: string, parts: readonly DetailsPart[]): Details | null
+  getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null
   /**
    * Executes a command, or rejects with a command error. Long-running commands call `progress` with a value
    * from 0 to 1.
    */
-  run(
-    command: Exclude<Command, { command: AgentCommand }>,
+  runCommand(
+    command: Exclude<Command, { command: ControlPortCommandName }>,
     progress: (part: number) => void,
   ): Promise<Results[keyof Results] | null>
   /**
-   * Returns null if the torrent or file does not exist. Throws a command error if the file cannot be read at
-   * the moment.
+   * Returns a torrent's file for streaming, or null if the torrent or file does not exist. Throws a command
+   * error if the file cannot be read at the moment.
    */
-  mediaFile(infoHash: string, file: number): MediaFile | null
+  openMediaFile(infoHash: string, file: number): MediaFile | null
 }
 
 export type MediaFile = {

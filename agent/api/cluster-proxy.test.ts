@@ -15,9 +15,9 @@ async function startHttpServer(t: TestContext, listener: RequestListener): Promi
 }
 
 /** Sends one call through a proxy whose second replica works. Returns the HTTP status. */
-async function callThroughProxy(t: TestContext, first: string): Promise<number> {
+async function statusOfProxiedCall(t: TestContext, firstReplicaOrigin: string): Promise<number> {
   const proxy = new ClusterProxy(
-    [first, await startHttpServer(t, (_, response) => response.end('{}'))],
+    [firstReplicaOrigin, await startHttpServer(t, (_, response) => response.end('{}'))],
     'token',
   )
   const origin = await startHttpServer(t, (request, response) => void proxy.proxyCall(request, response))
@@ -26,10 +26,10 @@ async function callThroughProxy(t: TestContext, first: string): Promise<number> 
 
 test('a call goes to the next replica if the first one is unreachable', async (t) => {
   // The kernel rejects a TCP connection to a multicast address without sending a packet.
-  for (const first of ['http://127.0.0.1:1', 'http://224.0.0.1:1'])
-    assert.equal(await callThroughProxy(t, first), 200)
+  for (const firstReplicaOrigin of ['http://127.0.0.1:1', 'http://224.0.0.1:1'])
+    assert.equal(await statusOfProxiedCall(t, firstReplicaOrigin), 200)
 })
 
 test('a call that one replica has received is not retried on another replica', async (t) => {
-  assert.equal(await callThroughProxy(t, await startHttpServer(t, ({ socket }) => socket.destroy())), 504)
+  assert.equal(await statusOfProxiedCall(t, await startHttpServer(t, ({ socket }) => socket.destroy())), 504)
 })

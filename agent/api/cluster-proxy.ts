@@ -14,10 +14,10 @@ import { readRequestBody } from './body.ts'
  * Paths that are proxied: the Cluster service and the swarm listings. `AddToken` is excluded, because a
  * device could use a cluster token to keep its access after being revoked here.
  */
-const PROXIED_PATHS =
+const PROXIED_PATH_PATTERN =
   /^\/skep\.(cluster\.v1\.Cluster\/(?!AddToken$)\w+|tracker\.v1\.Tracker\/(List|Watch)Swarms)$/
 const MAX_REQUEST_BYTES = 16 * 1024
-const FORWARDED_HEADERS = [
+const FORWARDED_REQUEST_HEADERS = [
   'content-type',
   'accept',
   'connect-protocol-version',
@@ -27,24 +27,24 @@ const FORWARDED_HEADERS = [
 /** Response timeout in milliseconds. A suspended replica accepts connections but never responds. */
 const RESPONSE_TIMEOUT_MS = 15_000
 
-export const isProxiedCall = (path: string): boolean => PROXIED_PATHS.test(path)
+export const isClusterApiPath = (path: string): boolean => PROXIED_PATH_PATTERN.test(path)
 
 export class ClusterProxy {
   private readonly replicaOrigins: readonly string[]
-  private readonly token: string
+  private readonly clusterToken: string
   /** Index of the replica to try first, normally the last one that responded. */
   private preferredReplicaIndex = 0
 
   /** `origins` are the replicas' HTTP origins, such as `http://127.0.0.1:8168`. */
   constructor(origins: readonly string[], token: string) {
     this.replicaOrigins = origins
-    this.token = token
+    this.clusterToken = token
   }
 
   async proxyCall(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const body = await readRequestBody(request, MAX_REQUEST_BYTES)
     if (body === null)
-      return sendConnectError(response, 413, 'resource_exhausted', 'the request is too large')
+      return sendConnectError(response, 413, 'resource_exhausted', 'the request body is too large')
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
     const { replicaOrigins, preferredReplicaIndex } = this
@@ -52,10 +52,10 @@ export class ClusterProxy {
       const at = (preferredReplicaIndex + tried) % replicaOrigins.length
       const upstreamResponse = await this.callReplica(replicaOrigins[at]!, request, body, clientClosed.signal)
       if (upstreamResponse === null) continue
-      // After a timeout, start with the next replica, even if the client has already disconnected.
-      this.preferredReplicaIndex = upstreamResponse === 'silent' ? (at + 1) % replicaOrigins.length : at
+      // If this replica did not respond, later calls try the next one first, even if this client has left.
+      this.preferredReplicaIndex = upstreamResponse === 'no-response' ? (at + 1) % replicaOrigins.length : at
       if (clientClosed.signal.aborted) return
-      if (upstreamResponse === 'silent')
+      if (upstreamResponse === 'no-response')
         return sendConnectError(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')
       const { 'content-type': type = 'application/json' } = upstreamResponse.headers
       response.writeHead(upstreamResponse.statusCode ?? 502, {
@@ -118,19 +118,21 @@ export class ClusterProxy {
   }
 
   /**
-   * Sends the call to one replica. Resolves to null if no connection was established, and to `'silent'` on
-   * a later timeout or error.
+   * Sends the call to one replica. Resolves to null if no connection was established, and to `'no-response'`
+   * on a later timeout or error.
    */
   private callReplica(
     origin: string,
     { url, headers }: IncomingMessage,
     body: Buffer,
     signal: AbortSignal,
-  ): Promise<IncomingMessage | 'silent' | null> {
+  ): Promise<IncomingMessage | 'no-response' | null> {
     const forwarded = Object.fromEntries(
-      FORWARDED_HEADERS.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])),
+      FORWARDED_REQUEST_HEADERS.flatMap((name) =>
+        headers[name] === undefined ? [] : [[name, headers[name]]],
+      ),
     )
-    const authorization = `Bearer ${this.token}`
+    const authorization = `Bearer ${this.clusterToken}`
     return new Promise((resolve) => {
       const upstreamRequest: ClientRequest = ask(
         `${origin}${url}`,
@@ -150,7 +152,7 @@ export class ClusterProxy {
       let isConnected = false
       upstreamRequest.on('socket', (socket) => socket.once('connect', () => (isConnected = true)))
       upstreamRequest.on('timeout', () => upstreamRequest.destroy(new Error('timeout')))
-      upstreamRequest.on('error', () => resolve(isConnected || signal.aborted ? 'silent' : null))
+      upstreamRequest.on('error', () => resolve(isConnected || signal.aborted ? 'no-response' : null))
       upstreamRequest.end(body)
     })
   }

@@ -19,21 +19,21 @@ import {
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
 import { CommandError } from './auth/command-error.ts'
-import { DATA_SAVER_INTERVAL_MS, type Feed, type FeedSubscriber } from './feed.ts'
+import { DATA_SAVER_INTERVAL_MS, type FeedSubscriber, type StateFeed } from './feed.ts'
 import type { MediaReadRequest } from './media.ts'
 import type { IdempotencyCache } from './result-cache.ts'
 
 /** Maximum number of commands in flight per connection. */
 const MAX_COMMANDS_IN_FLIGHT = 64
 /** State updates are withheld while more than this many bytes are buffered for the client. */
-const BACKPRESSURE_BYTES = 1024 * 1024
+const BACKPRESSURE_THRESHOLD_BYTES = 1024 * 1024
 /** Polling interval for the watched torrent's details, in milliseconds. */
 const DETAILS_POLL_INTERVAL_MS = 1000
 /** The WebSocket close code for an internal server error (RFC 6455, section 7.4.1). */
 const CLOSE_INTERNAL_ERROR = 1011
 
-const DATA_SAVER_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
-const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_PARTS, 'pieces']
+const DATA_SAVER_DETAILS_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
+const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 'pieces']
 
 /** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
 const READ_ONLY_COMMANDS: readonly Command['command'][] = [
@@ -43,7 +43,7 @@ const READ_ONLY_COMMANDS: readonly Command['command'][] = [
 
 export type CommandResult = Results[keyof Results] | null
 
-export type Socket = {
+export type ControlSocket = {
   send(text: string): void
   /** Number of buffered bytes that the client has not read yet. */
   readonly bufferedAmount: number
@@ -51,26 +51,26 @@ export type Socket = {
 }
 
 export type DeviceApi = {
-  offer(): PairingOffer
-  rows(): readonly DeviceRow[]
+  issuePairingOffer(): PairingOffer
+  listDevices(): readonly DeviceRow[]
   /** Returns the names of the revoked devices, or rejects with a command error. */
   revoke(device: string): Promise<readonly string[]>
 }
 
 export type ControlConnectionOptions = {
-  readonly socket: Socket
+  readonly socket: ControlSocket
   readonly agent: ControlledAgent
-  readonly feed: Feed
-  /** Slower feed for clients in data-saver mode. */
-  readonly dataSaverFeed: Feed
+  readonly stateFeed: StateFeed
+  /** A feed that sends state updates less often, for clients in data-saver mode. */
+  readonly dataSaverFeed: StateFeed
   readonly resultCache: IdempotencyCache<CommandResult>
-  readonly media: (infoHash: string, file: number) => Media
-  readonly read: (wanted: MediaReadRequest, signal: AbortSignal) => Promise<FileChunk>
-  /** Device management on behalf of this connection. Its own device is marked in the rows. */
+  readonly createMediaUrl: (infoHash: string, file: number) => Media
+  readonly readFileChunk: (wanted: MediaReadRequest, signal: AbortSignal) => Promise<FileChunk>
+  /** Pairs, lists and revokes devices on behalf of this connection's user or device. */
   readonly devices: DeviceApi
   readonly push: PushApi
   /** The connection's device name, or null for the local user. */
-  readonly device: string | null
+  readonly deviceName: string | null
   readonly now: () => number
   /** Reports an unexpected exception thrown by a command. */
   readonly onInternalError: (error: unknown, command: string) => void
@@ -81,28 +81,28 @@ export class ControlConnection implements FeedSubscriber {
   private commandsInFlight = 0
   private watchedTorrent: WatchedTorrent | null = null
   private isClosed = false
-  private readonly closeController = new AbortController()
+  private readonly abortOnClose = new AbortController()
 
   constructor(options: ControlConnectionOptions) {
     this.options = options
-    this.sendMessage({ kind: 'welcome', agent: options.agent.agentRow() })
+    this.sendMessage({ kind: 'welcome', agent: options.agent.getAgentRow() })
   }
 
   /**
-   * Handles a client message. A bug in parsing it or in replying does not throw, but closes this connection.
+   * Handles a client message. Never throws: an unexpected exception is logged and closes this connection.
    */
   receive(text: string): void {
-    this.handleMessage(text).catch((error: unknown) => this.abort(error, 'message'))
+    this.handleMessage(text).catch((error: unknown) => this.closeAfterInternalError(error, 'message'))
   }
 
-  private abort(error: unknown, operation: string): void {
+  private closeAfterInternalError(error: unknown, operation: string): void {
     this.options.onInternalError(error, operation)
     this.options.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
   }
 
   private async handleMessage(text: string): Promise<void> {
     const read = readCommand(text)
-    if (read.ok) await this.respond(read.command)
+    if (read.ok) await this.runCommandAndReply(read.command)
     else if (read.id !== null)
       this.sendMessage({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })
     else this.options.socket.close(CLOSE.malformed, read.reason)
@@ -112,13 +112,13 @@ export class ControlConnection implements FeedSubscriber {
     if (!this.isClosed) this.options.socket.send(message)
   }
 
-  isBehind(): boolean {
-    return this.options.socket.bufferedAmount > BACKPRESSURE_BYTES
+  isSendBufferFull(): boolean {
+    return this.options.socket.bufferedAmount > BACKPRESSURE_THRESHOLD_BYTES
   }
 
   onClose(): void {
     this.isClosed = true
-    this.closeController.abort()
+    this.abortOnClose.abort()
     this.unsubscribe()
     this.watchTorrent(null, [], false)
   }
@@ -127,7 +127,7 @@ export class ControlConnection implements FeedSubscriber {
     this.send(JSON.stringify(message))
   }
 
-  private async respond(command: Command): Promise<void> {
+  private async runCommandAndReply(command: Command): Promise<void> {
     const { id } = command
     let reply: Reply
     this.commandsInFlight++
@@ -137,7 +137,7 @@ export class ControlConnection implements FeedSubscriber {
           'busy',
           `${MAX_COMMANDS_IN_FLIGHT} commands are in progress, which is the limit; wait for a response`,
         )
-      reply = { kind: 'reply', id, result: await this.runIdempotent(command) }
+      reply = { kind: 'reply', id, result: await this.runCommandAtMostOnce(command) }
     } catch (error) {
       if (!(error instanceof CommandError)) this.options.onInternalError(error, command.command)
       reply = {
@@ -152,20 +152,20 @@ export class ControlConnection implements FeedSubscriber {
       this.commandsInFlight--
     }
     this.sendMessage(reply)
-    // Send the first snapshot after the reply, so that the client can associate it with this subscription.
+    // For `subscribe`, send the first state snapshot after the reply, so that the client can match the two.
     if (command.command !== 'subscribe' || this.isClosed) return
     this.unsubscribe()
-    const { feed, dataSaverFeed } = this.options
-    const selectedFeed = command.dataSaver ? dataSaverFeed : feed
+    const { stateFeed, dataSaverFeed } = this.options
+    const selectedFeed = command.dataSaver ? dataSaverFeed : stateFeed
     selectedFeed.subscribe(this)
   }
 
   private unsubscribe(): void {
-    this.options.feed.unsubscribe(this)
+    this.options.stateFeed.unsubscribe(this)
     this.options.dataSaverFeed.unsubscribe(this)
   }
 
-  private runIdempotent(command: Command): Promise<CommandResult> {
+  private runCommandAtMostOnce(command: Command): Promise<CommandResult> {
     const { id, key, ...request } = command
     if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.runCommand(command)
     const { resultCache, now } = this.options
@@ -173,7 +173,7 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   private async runCommand(command: Command): Promise<CommandResult> {
-    const { agent, media, read, devices, push, device } = this.options
+    const { agent, createMediaUrl, readFileChunk, devices, push, deviceName } = this.options
     switch (command.command) {
       case 'subscribe':
         return null
@@ -183,53 +183,63 @@ export class ControlConnection implements FeedSubscriber {
       case 'watch':
         this.watchTorrent(
           command.torrent,
-          command.parts ?? (command.dataSaver ? DATA_SAVER_PARTS : ALL_DETAILS_PARTS),
+          command.parts ?? (command.dataSaver ? DATA_SAVER_DETAILS_PARTS : ALL_DETAILS_PARTS),
           command.dataSaver,
         )
         return null
       case 'media':
-        return media(command.torrent, command.file)
+        return createMediaUrl(command.torrent, command.file)
       case 'read':
-        return await read(command, this.closeController.signal)
+        return await readFileChunk(command, this.abortOnClose.signal)
       case 'pair':
-        return devices.offer()
+        return devices.issuePairingOffer()
       case 'devices':
-        return { devices: devices.rows() }
+        return { devices: devices.listDevices() }
       case 'revoke':
         return { revoked: await devices.revoke(command.device) }
       case 'push-key':
-        return { publicKey: await push.publicKey() }
+        return { publicKey: await push.getVapidPublicKey() }
       case 'push':
-        await push.subscribe(command.subscription, device)
+        await push.subscribe(command.subscription, deviceName)
         return null
       case 'push-end':
         await push.unsubscribe(command.endpoint)
         return null
       case 'push-test':
-        await push.test(command.endpoint)
+        await push.sendTestNotification(command.endpoint)
         return null
       default:
-        return await agent.run(command, (progress) =>
+        return await agent.runCommand(command, (progress) =>
           this.sendMessage({ kind: 'progress', id: command.id, progress }),
         )
     }
   }
 
-  private watchTorrent(infoHash: string | null, parts: readonly DetailsPart[], dataSaver: boolean): void {
-    clearInterval(this.watchedTorrent?.timer)
+  private watchTorrent(
+    infoHash: string | null,
+    detailsParts: readonly DetailsPart[],
+    dataSaver: boolean,
+  ): void {
+    clearInterval(this.watchedTorrent?.pollTimer)
     this.watchedTorrent = null
     if (infoHash === null || this.isClosed) return
-    if (this.options.agent.details(infoHash, []) === null)
+    if (this.options.agent.getTorrentDetails(infoHash, []) === null)
       throw new CommandError('unknown', `unknown torrent ${infoHash}`)
-    const watched: WatchedTorrent = { infoHash, parts, files: [], lastSent: new Map(), timer: undefined }
+    const watched: WatchedTorrent = {
+      infoHash,
+      detailsParts,
+      lastSentFileRows: [],
+      lastSentJsonByPart: new Map(),
+      pollTimer: undefined,
+    }
     this.watchedTorrent = watched
-    this.pollDetails(watched)
-    watched.timer = setInterval(
+    this.sendChangedDetails(watched)
+    watched.pollTimer = setInterval(
       () => {
         try {
-          this.pollDetails(watched)
+          this.sendChangedDetails(watched)
         } catch (error) {
-          this.abort(error, 'watch')
+          this.closeAfterInternalError(error, 'watch')
         }
       },
       dataSaver ? DATA_SAVER_INTERVAL_MS : DETAILS_POLL_INTERVAL_MS,
@@ -237,21 +247,21 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   /** Sends the watched torrent's details that have changed since the last poll. */
-  private pollDetails(watched: WatchedTorrent): void {
-    if (this.isBehind()) return
-    const found = this.options.agent.details(watched.infoHash, watched.parts)
+  private sendChangedDetails(watched: WatchedTorrent): void {
+    if (this.isSendBufferFull()) return
+    const found = this.options.agent.getTorrentDetails(watched.infoHash, watched.detailsParts)
     if (found === null) return
     const { infoHash, files, ...others } = found
     const changed: Record<string, unknown> = {}
     for (const [part, value] of Object.entries(others)) {
       const text = JSON.stringify(value)
-      if (watched.lastSent.get(part) === text) continue
-      watched.lastSent.set(part, text)
+      if (watched.lastSentJsonByPart.get(part) === text) continue
+      watched.lastSentJsonByPart.set(part, text)
       changed[part] = value
     }
     if (files !== undefined) {
-      const rows = files.filter((row, i) => row !== watched.files[i])
-      watched.files = files
+      const rows = files.filter((row, i) => row !== watched.lastSentFileRows[i])
+      watched.lastSentFileRows = files
       if (rows.length > 0) changed.files = rows
     }
     if (Object.keys(changed).length > 0)
@@ -261,9 +271,9 @@ export class ControlConnection implements FeedSubscriber {
 
 type WatchedTorrent = {
   readonly infoHash: string
-  readonly parts: readonly DetailsPart[]
-  /** The file rows that were last sent. */
-  files: readonly FileRow[]
-  readonly lastSent: Map<string, string>
-  timer: NodeJS.Timeout | undefined
+  readonly detailsParts: readonly DetailsPart[]
+  /** The watched torrent's file rows as of the last update to the client. */
+  lastSentFileRows: readonly FileRow[]
+  readonly lastSentJsonByPart: Map<string, string>
+  pollTimer: NodeJS.Timeout | undefined
 }

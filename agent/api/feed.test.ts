@@ -3,58 +3,59 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
-import { Feed, type FeedSubscriber } from './feed.ts'
+import { type FeedSubscriber, StateFeed } from './feed.ts'
 
 class FakeSubscriber implements FeedSubscriber {
   readonly torrents = new Map<string, TorrentRow>()
-  sequenceNumber = 0
-  behind = false
-  snapshotCount = 0
+  lastPatchNumber = 0
+  hasFullSendBuffer = false
+  receivedSnapshotCount = 0
 
   send(message: string): void {
     const parsed = JSON.parse(message) as State | Patch
     if (parsed.kind === 'state') {
-      this.snapshotCount++
+      this.receivedSnapshotCount++
       this.torrents.clear()
       for (const row of parsed.torrents) this.torrents.set(row.infoHash, row)
     } else {
-      assert.equal(parsed.number, this.sequenceNumber + 1, 'a patch is missing')
+      assert.equal(parsed.number, this.lastPatchNumber + 1, 'a patch is missing')
       for (const row of parsed.torrents ?? [])
         this.torrents.set(row.infoHash, { ...this.torrents.get(row.infoHash), ...row } as TorrentRow)
       for (const infoHash of parsed.removed ?? []) this.torrents.delete(infoHash)
     }
-    this.sequenceNumber = parsed.number
+    this.lastPatchNumber = parsed.number
   }
 
-  isBehind(): boolean {
-    return this.behind
+  isSendBufferFull(): boolean {
+    return this.hasFullSendBuffer
   }
 }
 
 const makeTorrentRow = (infoHash: string, peers: number): TorrentRow =>
   ({ infoHash, name: infoHash, peers }) as TorrentRow
 
-test('subscribers converge on the current state even after missing patches', (t) => {
+test('a slow subscriber that missed patches gets a new snapshot and ends with the current torrent list', (t) => {
   t.mock.timers.enable({ apis: ['setInterval'] })
   const rows = new Map([['a', makeTorrentRow('a', 0)]])
-  const feed = new Feed({ agentRow: () => ({}) as AgentRow, torrentRows: () => rows.values() })
+  const feed = new StateFeed({ getAgentRow: () => ({}) as AgentRow, listTorrentRows: () => rows.values() })
   const [quick, slow] = [new FakeSubscriber(), new FakeSubscriber()]
   feed.subscribe(quick)
   feed.subscribe(slow)
-  slow.behind = true
+  slow.hasFullSendBuffer = true
   rows.set('a', makeTorrentRow('a', 1)).set('b', makeTorrentRow('b', 2))
   feed.broadcastChanges()
   assert.equal(slow.torrents.get('a')?.peers, 0)
   rows.delete('a')
   feed.broadcastChanges()
-  slow.behind = false
+  slow.hasFullSendBuffer = false
   feed.broadcastChanges()
-  // Remove one torrent and add another, so that the count is unchanged.
+  // Remove one torrent and add another, so that the number of torrents is unchanged.
   rows.delete('b')
   rows.set('c', makeTorrentRow('c', 3))
   feed.broadcastChanges()
-  for (const page of [quick, slow]) assert.deepEqual([...page.torrents.values()], [makeTorrentRow('c', 3)])
-  assert.deepEqual([quick.snapshotCount, slow.snapshotCount], [1, 2])
+  for (const subscriber of [quick, slow])
+    assert.deepEqual([...subscriber.torrents.values()], [makeTorrentRow('c', 3)])
+  assert.deepEqual([quick.receivedSnapshotCount, slow.receivedSnapshotCount], [1, 2])
   // The feed does not poll without subscribers. The next subscriber must still get the current state.
   feed.unsubscribe(quick)
   feed.unsubscribe(slow)

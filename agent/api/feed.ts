@@ -13,50 +13,50 @@ export const DATA_SAVER_INTERVAL_MS = 5000
 export type FeedSubscriber = {
   send(message: string): void
   /** True if the subscriber's send buffer is too full for further messages. */
-  isBehind(): boolean
+  isSendBufferFull(): boolean
 }
 
-export class Feed {
-  private readonly agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>
+export class StateFeed {
+  private readonly agent: Pick<ControlledAgent, 'getAgentRow' | 'listTorrentRows'>
   private readonly subscribers = new Set<FeedSubscriber>()
   /** Subscribers that missed a patch. They get a full snapshot once their buffer has drained. */
   private readonly subscribersNeedingSnapshot = new Set<FeedSubscriber>()
-  private readonly torrents = new Map<string, TorrentRow>()
+  private readonly lastRowsByInfoHash = new Map<string, TorrentRow>()
   private lastAgentRow: AgentRow | null = null
-  private sequenceNumber = 0
-  private timer: NodeJS.Timeout | undefined
-  private readonly tickMs: number
+  private lastPatchNumber = 0
+  private broadcastTimer: NodeJS.Timeout | undefined
+  private readonly patchIntervalMs: number
 
-  constructor(agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>, tickMs = PATCH_INTERVAL_MS) {
+  constructor(agent: Pick<ControlledAgent, 'getAgentRow' | 'listTorrentRows'>, tickMs = PATCH_INTERVAL_MS) {
     this.agent = agent
-    this.tickMs = tickMs
+    this.patchIntervalMs = tickMs
   }
 
   /** Adds a subscriber. It receives a full snapshot, followed by patches. */
   subscribe(subscriber: FeedSubscriber): void {
     if (this.subscribers.size === 0) {
-      this.torrents.clear()
+      this.lastRowsByInfoHash.clear()
       this.lastAgentRow = null
       this.computePatch()
-      this.timer = setInterval(() => this.broadcastChanges(), this.tickMs)
+      this.broadcastTimer = setInterval(() => this.broadcastChanges(), this.patchIntervalMs)
     }
     this.subscribers.add(subscriber)
-    if (subscriber.isBehind()) this.subscribersNeedingSnapshot.add(subscriber)
+    if (subscriber.isSendBufferFull()) this.subscribersNeedingSnapshot.add(subscriber)
     else this.sendSnapshot(subscriber)
   }
 
   unsubscribe(subscriber: FeedSubscriber): void {
     this.subscribers.delete(subscriber)
     this.subscribersNeedingSnapshot.delete(subscriber)
-    if (this.subscribers.size === 0) clearInterval(this.timer)
+    if (this.subscribers.size === 0) clearInterval(this.broadcastTimer)
   }
 
-  /** Sends the changes since the last tick to all subscribers. */
+  /** Sends the state changes since the previous broadcast to all subscribers. */
   broadcastChanges(): void {
     const patch = this.computePatch()
     const message = patch === null ? '' : JSON.stringify(patch)
     for (const subscriber of this.subscribers)
-      if (subscriber.isBehind()) {
+      if (subscriber.isSendBufferFull()) {
         if (patch !== null) this.subscribersNeedingSnapshot.add(subscriber)
       } else if (this.subscribersNeedingSnapshot.has(subscriber)) this.sendSnapshot(subscriber)
       else if (patch !== null) subscriber.send(message)
@@ -66,9 +66,9 @@ export class Feed {
     this.subscribersNeedingSnapshot.delete(subscriber)
     const state: State = {
       kind: 'state',
-      number: this.sequenceNumber,
+      number: this.lastPatchNumber,
       agent: this.lastAgentRow!,
-      torrents: [...this.torrents.values()],
+      torrents: [...this.lastRowsByInfoHash.values()],
     }
     subscriber.send(JSON.stringify(state))
   }
@@ -76,22 +76,22 @@ export class Feed {
   private computePatch(): Patch | null {
     const changed: NonNullable<Patch['torrents']>[number][] = []
     let seen = 0
-    for (const row of this.agent.torrentRows()) {
+    for (const row of this.agent.listTorrentRows()) {
       seen++
-      const before = this.torrents.get(row.infoHash)
+      const before = this.lastRowsByInfoHash.get(row.infoHash)
       if (before === row) continue
-      this.torrents.set(row.infoHash, row)
+      this.lastRowsByInfoHash.set(row.infoHash, row)
       const difference = before === undefined ? row : changedProperties(before, row)
       if (difference !== null) changed.push({ ...difference, infoHash: row.infoHash })
     }
-    const removed = this.torrents.size === seen ? [] : this.pruneRemovedTorrents()
-    const agentRow = this.agent.agentRow()
+    const removed = this.lastRowsByInfoHash.size === seen ? [] : this.pruneRemovedTorrents()
+    const agentRow = this.agent.getAgentRow()
     const agent = this.lastAgentRow === null ? agentRow : changedProperties(this.lastAgentRow, agentRow)
     this.lastAgentRow = agentRow
     if (agent === null && changed.length === 0 && removed.length === 0) return null
     return {
       kind: 'patch',
-      number: ++this.sequenceNumber,
+      number: ++this.lastPatchNumber,
       ...(agent !== null && { agent }),
       ...(changed.length > 0 && { torrents: changed }),
       ...(removed.length > 0 && { removed }),
@@ -100,9 +100,9 @@ export class Feed {
 
   private pruneRemovedTorrents(): string[] {
     const present = new Set<string>()
-    for (const { infoHash } of this.agent.torrentRows()) present.add(infoHash)
-    const removed = [...this.torrents.keys()].filter((infoHash) => !present.has(infoHash))
-    for (const infoHash of removed) this.torrents.delete(infoHash)
+    for (const { infoHash } of this.agent.listTorrentRows()) present.add(infoHash)
+    const removed = [...this.lastRowsByInfoHash.keys()].filter((infoHash) => !present.has(infoHash))
+    for (const infoHash of removed) this.lastRowsByInfoHash.delete(infoHash)
     return removed
   }
 }

@@ -7,7 +7,7 @@ import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { FileChunk, Media as MediaUrl } from '@skep/wire/agent/control.ts'
 import type { ControlledAgent, MediaFile } from './agent.ts'
-import type { Access } from './auth/access.ts'
+import type { AccessControl } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
 import type { Principal } from './auth/devices.ts'
 
@@ -43,31 +43,31 @@ const MEDIA_TYPES_BY_EXTENSION: Readonly<Record<string, string>> = {
  * Maximum bytes returned by one `read` command. It is small because several reads share the connection with
  * state updates.
  */
-const READ_CHUNK_BYTES = 128 * 1024
-const ATTACHMENT_TYPE = 'application/octet-stream'
+const MAX_READ_CHUNK_BYTES = 128 * 1024
+const ATTACHMENT_CONTENT_TYPE = 'application/octet-stream'
 /** Content Security Policy for attachments: no scripts and no subresources. */
 const ATTACHMENT_CSP = "sandbox; default-src 'none'"
 /**
  * Content Security Policy for inline media. It allows the same origin, because the browser's built-in player
  * fetches the file again.
  */
-const INLINE_CSP = "sandbox allow-same-origin; default-src 'none'; img-src 'self'; media-src 'self'"
+const INLINE_MEDIA_CSP = "sandbox allow-same-origin; default-src 'none'; img-src 'self'; media-src 'self'"
 /** Maximum number of concurrent file streams. A player opens two or three. */
-const MAX_CONCURRENT_READS = 32
+const MAX_CONCURRENT_STREAMS = 32
 const MEDIA_PATH_PATTERN = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/[^/]*$/
 
 export type MediaReadRequest = { readonly torrent: string; readonly file: number; readonly from: number }
 
-export class Media {
+export class MediaServer {
   private readonly agent: ControlledAgent
-  private readonly access: Access
+  private readonly accessControl: AccessControl
   private readonly now: () => number
   private readonly stopController = new AbortController()
-  private activeReadCount = 0
+  private activeStreamCount = 0
 
-  constructor(agent: ControlledAgent, access: Access, now: () => number) {
+  constructor(agent: ControlledAgent, access: AccessControl, now: () => number) {
     this.agent = agent
-    this.access = access
+    this.accessControl = access
     this.now = now
   }
 
@@ -75,14 +75,19 @@ export class Media {
    * Returns a signed URL, which is valid until it expires or `principal` is revoked. Throws a command error
    * if the file is unknown or unreadable.
    */
-  urlOf(infoHash: string, file: number, principal: Principal): MediaUrl {
-    const found = this.agent.mediaFile(infoHash, file)
-    if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${infoHash}`)
-    const { signature, expiresAt } = this.access.signMedia({ infoHash, file }, principal, this.now())
+  createSignedUrl(infoHash: string, fileIndex: number, principal: Principal): MediaUrl {
+    const found = this.agent.openMediaFile(infoHash, fileIndex)
+    if (found === null)
+      throw new CommandError('unknown', `file ${fileIndex} not found in torrent ${infoHash}`)
+    const { signature, expiresAt } = this.accessControl.signMediaUrl(
+      { infoHash, fileIndex },
+      principal,
+      this.now(),
+    )
     const name = encodeURIComponent(found.name.toWellFormed())
     return {
-      path: `/media/${infoHash}/${file}/${expiresAt}/${signature}/${name}`,
-      type: mediaTypeOf(found.name) ?? ATTACHMENT_TYPE,
+      path: `/media/${infoHash}/${fileIndex}/${expiresAt}/${signature}/${name}`,
+      type: mediaTypeOf(found.name) ?? ATTACHMENT_CONTENT_TYPE,
       expiresAt,
     }
   }
@@ -91,10 +96,10 @@ export class Media {
    * Reads one chunk of a file. Rejects with a command error if the file is unknown or the torrent is paused.
    */
   async readChunk({ torrent, file, from }: MediaReadRequest, signal: AbortSignal): Promise<FileChunk> {
-    const found = this.agent.mediaFile(torrent, file)
+    const found = this.agent.openMediaFile(torrent, file)
     if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${torrent}`)
     const { name, sizeBytes } = found
-    const to = Math.min(sizeBytes, from + READ_CHUNK_BYTES)
+    const to = Math.min(sizeBytes, from + MAX_READ_CHUNK_BYTES)
     const parts: Uint8Array[] = []
     if (from < to)
       for await (const part of found.read(from, to, AbortSignal.any([signal, this.stopController.signal])))
@@ -102,16 +107,21 @@ export class Media {
     const bytes = Buffer.concat(parts)
     if (from + bytes.length < to)
       throw new CommandError('impossible', 'the torrent is paused; resume it first')
-    return { bytes: bytes.toString('base64'), sizeBytes, type: mediaTypeOf(name) ?? ATTACHMENT_TYPE }
+    return { bytes: bytes.toString('base64'), sizeBytes, type: mediaTypeOf(name) ?? ATTACHMENT_CONTENT_TYPE }
   }
 
-  /** Handles a request under `/media/`. Returns false for any other path. */
+  /** Serves an HTTP request under `/media/` and returns true. Returns false for any other path. */
   async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
     const path = request.url ?? ''
     if (!path.startsWith('/media/')) return false
     const [, infoHash = '', file = '', expiresAt = '', signature = ''] = MEDIA_PATH_PATTERN.exec(path) ?? []
-    const fileRef = { infoHash, file: Number(file) }
-    const principal = this.access.verifyMediaSignature(fileRef, Number(expiresAt), signature, this.now())
+    const fileRef = { infoHash, fileIndex: Number(file) }
+    const principal = this.accessControl.verifyMediaSignature(
+      fileRef,
+      Number(expiresAt),
+      signature,
+      this.now(),
+    )
     if (principal === null)
       return sendError(
         response,
@@ -125,7 +135,7 @@ export class Media {
     const type = mediaTypeOf(found.name)
     response.setHeader('accept-ranges', 'bytes')
     response.setHeader('cache-control', 'private, no-store')
-    response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_CSP)
+    response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_MEDIA_CSP)
     response.setHeader('cross-origin-resource-policy', 'same-site')
     if (type === null)
       response.setHeader(
@@ -137,18 +147,21 @@ export class Media {
       return sendError(response, 416, 'range not satisfiable')
     }
     const { from, to } = range
-    if (range.partial) response.setHeader('content-range', `bytes ${from}-${to - 1}/${found.sizeBytes}`)
+    if (range.isPartialContent)
+      response.setHeader('content-range', `bytes ${from}-${to - 1}/${found.sizeBytes}`)
     response.setHeader('content-length', to - from)
-    response.writeHead(range.partial ? 206 : 200, { 'content-type': type ?? ATTACHMENT_TYPE })
+    response.writeHead(range.isPartialContent ? 206 : 200, {
+      'content-type': type ?? ATTACHMENT_CONTENT_TYPE,
+    })
     if (request.method === 'HEAD' || from === to) response.end()
-    else if (this.activeReadCount >= MAX_CONCURRENT_READS) response.destroy()
+    else if (this.activeStreamCount >= MAX_CONCURRENT_STREAMS) response.destroy()
     else await this.streamBody(found.read(from, to, this.streamAbortSignal(response, principal)), response)
     return true
   }
 
   private findMediaFile(infoHash: string, file: number): MediaFile | CommandError | null {
     try {
-      return this.agent.mediaFile(infoHash, file)
+      return this.agent.openMediaFile(infoHash, file)
     } catch (error) {
       if (error instanceof CommandError) return error
       throw error
@@ -159,14 +172,14 @@ export class Media {
     this.stopController.abort()
   }
 
-  private streamAbortSignal(response: ServerResponse, { revoked }: Principal): AbortSignal {
+  private streamAbortSignal(response: ServerResponse, { revokedSignal }: Principal): AbortSignal {
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
-    return AbortSignal.any([clientClosed.signal, this.stopController.signal, revoked])
+    return AbortSignal.any([clientClosed.signal, this.stopController.signal, revokedSignal])
   }
 
   private async streamBody(bytes: AsyncIterable<Uint8Array>, response: ServerResponse): Promise<void> {
-    this.activeReadCount++
+    this.activeStreamCount++
     try {
       await pipeline(Readable.from(bytes, { objectMode: false }), response)
     } catch {
@@ -174,7 +187,7 @@ export class Media {
       // `Content-Length`.
       response.destroy()
     } finally {
-      this.activeReadCount--
+      this.activeStreamCount--
     }
   }
 }
@@ -190,21 +203,21 @@ function sendError(response: ServerResponse, code: number, text: string): true {
   return true
 }
 
-type ByteRange = { readonly from: number; readonly to: number; readonly partial: boolean }
+type ByteRange = { readonly from: number; readonly to: number; readonly isPartialContent: boolean }
 
 /**
  * Parses a `Range` header into [from, to). Returns null if the range is unsatisfiable. A missing, invalid or
  * multi-range header selects the whole file.
  */
 function parseRange(header: string | undefined, sizeBytes: number): ByteRange | null {
-  const fullRange = { from: 0, to: sizeBytes, partial: false }
+  const fullRange = { from: 0, to: sizeBytes, isPartialContent: false }
   const [, first = '', last = ''] = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '') ?? []
   if (first === '' && last === '') return fullRange
   if (first === '') {
     const from = Math.max(0, sizeBytes - Number(last))
-    return Number(last) === 0 || sizeBytes === 0 ? null : { from, to: sizeBytes, partial: true }
+    return Number(last) === 0 || sizeBytes === 0 ? null : { from, to: sizeBytes, isPartialContent: true }
   }
   if (last !== '' && Number(last) < Number(first)) return fullRange
   const to = last === '' ? sizeBytes : Math.min(sizeBytes, Number(last) + 1)
-  return Number(first) >= sizeBytes ? null : { from: Number(first), to, partial: true }
+  return Number(first) >= sizeBytes ? null : { from: Number(first), to, isPartialContent: true }
 }

@@ -4,12 +4,12 @@
 import type { IncomingMessage } from 'node:http'
 import { readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from './auth/command-error.ts'
-import type { Devices } from './auth/devices.ts'
+import type { DeviceRegistry } from './auth/devices.ts'
 import { readRequestBody } from './body.ts'
 
 const MAX_REQUEST_BYTES = 2048
 
-type PairingResponse = { readonly code: number; readonly text: string; readonly type?: string }
+type PairingHttpResponse = { readonly code: number; readonly text: string; readonly type?: string }
 
 /**
  * Handles a pairing request. Status 200 carries a `PairingReply`, even for a rejected code. Other statuses
@@ -17,9 +17,9 @@ type PairingResponse = { readonly code: number; readonly text: string; readonly 
  */
 export async function handlePairingRequest(
   request: IncomingMessage,
-  devices: Devices,
+  devices: DeviceRegistry,
   nowMs: number,
-): Promise<PairingResponse> {
+): Promise<PairingHttpResponse> {
   const body = await readRequestBody(request, MAX_REQUEST_BYTES)
   const parsed = body === null ? null : readPairingRequest(String(body))
   if (parsed === null) return { code: 400, text: 'a pairing request must be JSON with code and name\n' }

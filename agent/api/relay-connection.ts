@@ -17,11 +17,11 @@ import { PAIRING_CODE_TTL_MS } from './auth/pairing.ts'
 import { RelaySession, type RelaySessionOptions } from './relayed-session.ts'
 
 /** Maximum number of concurrent relayed sessions. */
-const MAX_SESSIONS = 64
+const MAX_RELAYED_SESSIONS = 64
 /** Initial reconnect delay in milliseconds. It doubles after each failed attempt. */
-const MIN_RETRY_MS = 500
-const MAX_RETRY_MS = 30_000
-/** The replica is considered dead if no heartbeat or other message arrives for this long. */
+const MIN_RECONNECT_DELAY_MS = 500
+const MAX_RECONNECT_DELAY_MS = 30_000
+/** The agent reconnects if the relay sends no heartbeat or other message for this many milliseconds. */
 const HEARTBEAT_TIMEOUT_MS = 2.5 * RELAY_HEARTBEAT_MS
 
 export type RelayOptions = {
@@ -30,20 +30,20 @@ export type RelayOptions = {
    * URLs of replicas or load balancers, as `wss://HOST:PORT/relay`. They are functions because a signed URL
    * must be regenerated for each attempt.
    */
-  readonly urls: readonly (() => string)[]
+  readonly relayUrlFactories: readonly (() => string)[]
   /**
-   * Called when the relay connection is established, fails or is lost. The same reason may be repeated.
+   * Called when the relay connection is established, fails or is lost. Each failed retry calls it again.
    */
-  readonly onStatus: (isConnected: boolean, reason: string) => void
+  readonly onConnectionStatus: (isConnected: boolean, reason: string) => void
 }
 
 export class RelayClient {
   private readonly options: RelayOptions
   private socket: WebSocket | null = null
-  private readonly sessions = new Map<number, RelaySession>()
+  private readonly sessionsByChannel = new Map<number, RelaySession>()
   /** Public prefix (nameplate) of the current pairing code, or empty if there is none. */
-  private nameplate = ''
-  private nameplateTimer: NodeJS.Timeout | undefined
+  private pairingCodePrefix = ''
+  private codePrefixExpiryTimer: NodeJS.Timeout | undefined
   private nextUrlIndex = 0
   private reconnectDelayMs = 0
   private heartbeatOrReconnectTimer: NodeJS.Timeout | undefined
@@ -56,20 +56,21 @@ export class RelayClient {
   }
 
   /** Registers a pairing code's prefix with the relay, so that clients with the code can reach this agent. */
-  registerCode(code: string): void {
-    this.nameplate = code.slice(0, NAMEPLATE_LENGTH)
-    this.sendNameplate()
+  registerPairingCode(code: string): void {
+    this.pairingCodePrefix = code.slice(0, NAMEPLATE_LENGTH)
+    this.sendPairingCodePrefix()
     // Unregister the prefix when the pairing code expires. A stale prefix could collide with another agent's
     // code.
-    clearTimeout(this.nameplateTimer)
-    this.nameplateTimer = setTimeout(() => {
-      this.nameplate = ''
-      this.sendNameplate()
+    clearTimeout(this.codePrefixExpiryTimer)
+    this.codePrefixExpiryTimer = setTimeout(() => {
+      this.pairingCodePrefix = ''
+      this.sendPairingCodePrefix()
     }, PAIRING_CODE_TTL_MS).unref()
   }
 
-  private sendNameplate(): void {
-    if (this.isConnected) this.sendFrame(FRAME_KIND.nameplate, 0, new TextEncoder().encode(this.nameplate))
+  private sendPairingCodePrefix(): void {
+    if (this.isConnected)
+      this.sendFrame(FRAME_KIND.nameplate, 0, new TextEncoder().encode(this.pairingCodePrefix))
   }
 
   private sendFrame(kind: number, channel: number, body: Uint8Array): void {
@@ -77,19 +78,22 @@ export class RelayClient {
   }
 
   private connectToRelay(): void {
-    const { urls, sessionOptions } = this.options
-    const socket = new WebSocket(urls[this.nextUrlIndex++ % urls.length]!(), AGENT_PROTOCOL)
+    const { relayUrlFactories, sessionOptions } = this.options
+    const socket = new WebSocket(
+      relayUrlFactories[this.nextUrlIndex++ % relayUrlFactories.length]!(),
+      AGENT_PROTOCOL,
+    )
     this.socket = socket
     socket.binaryType = 'arraybuffer'
     this.resetHeartbeatTimeout(socket)
-    socket.onopen = () => socket.send(Uint8Array.from(publicKeyOf(sessionOptions.secret)))
+    socket.onopen = () => socket.send(Uint8Array.from(publicKeyOf(sessionOptions.agentPrivateKey)))
     let isAuthenticated = false
     socket.onmessage = ({ data }) => {
       if (socket !== this.socket || typeof data === 'string') return
       this.resetHeartbeatTimeout(socket)
       const bytes = new Uint8Array(data as ArrayBuffer)
       if (isAuthenticated) return this.onFrame(bytes)
-      const proof = noiseRespond(sessionOptions.secret, REGISTER_PROLOGUE, bytes)
+      const proof = noiseRespond(sessionOptions.agentPrivateKey, REGISTER_PROLOGUE, bytes)
       if (proof === null) return socket.close()
       isAuthenticated = true
       socket.send(Uint8Array.from(proof.message))
@@ -99,7 +103,6 @@ export class RelayClient {
     socket.onerror = () => {}
   }
 
-  /** Restarts the heartbeat timeout. */
   private resetHeartbeatTimeout(socket: WebSocket): void {
     clearTimeout(this.heartbeatOrReconnectTimer)
     this.heartbeatOrReconnectTimer = setTimeout(() => {
@@ -115,37 +118,44 @@ export class RelayClient {
     if (kind === FRAME_KIND.heartbeat && !this.isConnected) {
       this.isConnected = true
       this.reconnectDelayMs = 0
-      this.options.onStatus(true, '')
-      this.sendNameplate()
+      this.options.onConnectionStatus(true, '')
+      this.sendPairingCodePrefix()
     }
-    const session = this.sessions.get(channel)
-    if (kind === FRAME_KIND.open && session === undefined && this.sessions.size < MAX_SESSIONS)
+    const session = this.sessionsByChannel.get(channel)
+    if (
+      kind === FRAME_KIND.open &&
+      session === undefined &&
+      this.sessionsByChannel.size < MAX_RELAYED_SESSIONS
+    )
       this.openSession(channel, body)
     else session?.handleFrame(kind, body)
-    if (kind === FRAME_KIND.end) this.sessions.delete(channel)
+    if (kind === FRAME_KIND.end) this.sessionsByChannel.delete(channel)
   }
 
-  private openSession(channel: number, first: Uint8Array): void {
+  private openSession(channel: number, handshakeBytes: Uint8Array): void {
     const sendFrame = (kind: number, body: Uint8Array): void => {
       this.sendFrame(kind, channel, body)
-      if (kind === FRAME_KIND.end) this.sessions.delete(channel)
+      if (kind === FRAME_KIND.end) this.sessionsByChannel.delete(channel)
     }
-    const session = new RelaySession(first, this.options.sessionOptions, sendFrame)
-    if (!session.isEnded) this.sessions.set(channel, session)
+    const session = new RelaySession(handshakeBytes, this.options.sessionOptions, sendFrame)
+    if (!session.isEnded) this.sessionsByChannel.set(channel, session)
   }
 
   private onDisconnect(socket: WebSocket, code: number, reason: string): void {
     if (socket !== this.socket || this.isStopped) return
     this.socket = null
     clearTimeout(this.heartbeatOrReconnectTimer)
-    clearTimeout(this.nameplateTimer)
-    for (const session of this.sessions.values()) session.closeSilently()
-    this.sessions.clear()
+    clearTimeout(this.codePrefixExpiryTimer)
+    for (const session of this.sessionsByChannel.values()) session.closeWithoutEndFrame()
+    this.sessionsByChannel.clear()
     // Reconnect immediately the first time, then back off. An authorization failure waits the maximum delay.
-    const wait = code === CLOSE.unauthorized ? MAX_RETRY_MS : this.reconnectDelayMs
-    this.reconnectDelayMs = Math.min(Math.max(this.reconnectDelayMs * 2, MIN_RETRY_MS), MAX_RETRY_MS)
+    const wait = code === CLOSE.unauthorized ? MAX_RECONNECT_DELAY_MS : this.reconnectDelayMs
+    this.reconnectDelayMs = Math.min(
+      Math.max(this.reconnectDelayMs * 2, MIN_RECONNECT_DELAY_MS),
+      MAX_RECONNECT_DELAY_MS,
+    )
     this.isConnected = false
-    this.options.onStatus(false, reason || 'the relay is unreachable')
+    this.options.onConnectionStatus(false, reason || 'the relay is unreachable')
     this.heartbeatOrReconnectTimer = setTimeout(
       () => this.connectToRelay(),
       wait * (0.75 + Math.random() / 2),
@@ -155,7 +165,7 @@ export class RelayClient {
   stop(): void {
     this.isStopped = true
     clearTimeout(this.heartbeatOrReconnectTimer)
-    for (const session of this.sessions.values()) session.closeSilently()
+    for (const session of this.sessionsByChannel.values()) session.closeWithoutEndFrame()
     this.socket?.close()
   }
 }

@@ -17,42 +17,41 @@ import { PUBLIC_SHARE_BYTES, SESSION_ID_BYTES, startExchange } from '@skep/wire/
 import { type Ciphers, deriveCiphers, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
 import { CommandError } from './auth/command-error.ts'
-import type { Devices, Principal } from './auth/devices.ts'
-import type { Socket } from './connection.ts'
+import type { DeviceRegistry, Principal } from './auth/devices.ts'
+import type { ControlSocket } from './connection.ts'
 import type { ConnectionHandlers } from './server.ts'
 
 /** Timeout for the client's first encrypted message, in milliseconds. */
 const FIRST_MESSAGE_TIMEOUT_MS = 10_000
 /** A session's first message is parsed as a pairing request only if it is at most this long. */
-const MAX_FIRST_MESSAGE_BYTES = 4096
+const MAX_PAIRING_REQUEST_LENGTH = 4096
 /**
  * The session is closed if more than this many bytes are buffered. A full snapshot of many torrents fits
  * easily.
  */
-const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
+const MAX_SEND_BUFFER_BYTES = 64 * 1024 * 1024
 /** The WebSocket close code for a normal closure (RFC 6455, section 7.4.1). */
 const CLOSE_NORMAL = 1000
 
 export type RelaySessionOptions = {
   /** The agent's static private key. */
-  readonly secret: Uint8Array
+  readonly agentPrivateKey: Uint8Array
   /** The agent's display name. */
-  readonly name: string
-  readonly devices: Devices
+  readonly agentName: string
+  readonly devices: DeviceRegistry
   readonly now: () => number
   /** Attaches the authenticated session to the control server, and returns its message and close handlers. */
-  readonly attach: (principal: Principal, socket: Socket) => ConnectionHandlers
+  readonly attachToControlServer: (principal: Principal, socket: ControlSocket) => ConnectionHandlers
 }
 
 export class RelaySession {
   private readonly options: RelaySessionOptions
-  private readonly send: (kind: number, body: Uint8Array) => void
-  private channel: EncryptedChannel | null = null
-  private handlers: ConnectionHandlers | null = null
+  private readonly sendFrame: (kind: number, body: Uint8Array) => void
+  private encryptedChannel: EncryptedChannel | null = null
+  private connectionHandlers: ConnectionHandlers | null = null
   /** The pairing code used for the handshake, or null if the agent's key was used. */
   private pairingCode: string | null = null
-  private gotFirstMessage = false
-  /** True once the session has ended. */
+  private hasReceivedFirstMessage = false
   isEnded = false
   private readonly firstMessageTimer: NodeJS.Timeout
 
@@ -63,29 +62,29 @@ export class RelaySession {
     send: (kind: number, body: Uint8Array) => void,
   ) {
     this.options = options
-    this.send = send
+    this.sendFrame = send
     this.firstMessageTimer = setTimeout(
-      () => this.end(CLOSE.unauthorized, 'handshake timed out'),
+      () => this.sendEndFrameAndClose(CLOSE.unauthorized, 'handshake timed out'),
       FIRST_MESSAGE_TIMEOUT_MS,
     )
-    if (first[0] === TARGET_KIND.key) this.handshakeWithKey(first.subarray(1))
-    else this.handshakeWithCode(first.subarray(1))
+    if (first[0] === TARGET_KIND.key) this.handshakeWithAgentKey(first.subarray(1))
+    else this.handshakeWithPairingCode(first.subarray(1))
   }
 
-  private handshakeWithKey(message: Uint8Array): void {
-    const handshake = noiseRespond(this.options.secret, SESSION_PROLOGUE, message)
+  private handshakeWithAgentKey(message: Uint8Array): void {
+    const handshake = noiseRespond(this.options.agentPrivateKey, SESSION_PROLOGUE, message)
     if (handshake === null) {
-      this.end(CLOSE.malformed, 'invalid handshake')
+      this.sendEndFrameAndClose(CLOSE.malformed, 'invalid handshake')
       return
     }
-    this.send(FRAME_KIND.data, handshake.message)
-    this.openChannel(handshake.ciphers)
+    this.sendFrame(FRAME_KIND.data, handshake.message)
+    this.openEncryptedChannel(handshake.ciphers)
   }
 
-  private handshakeWithCode(payload: Uint8Array): void {
-    const offered = this.options.devices.currentCode(this.options.now())
+  private handshakeWithPairingCode(payload: Uint8Array): void {
+    const offered = this.options.devices.currentPairingCode(this.options.now())
     if ('refused' in offered) {
-      this.end(RELAY_CLOSE.code, offered.refused)
+      this.sendEndFrameAndClose(RELAY_CLOSE.code, offered.refused)
       return
     }
     this.pairingCode = offered.code
@@ -94,95 +93,104 @@ export class RelaySession {
     const shared = startExchange({ password: offered.code, channel, session, isInitiator: false })
     const secret = peerShare.length === PUBLIC_SHARE_BYTES ? shared.finish(peerShare) : null
     if (secret === null) {
-      this.end(CLOSE.malformed, 'invalid handshake')
+      this.sendEndFrameAndClose(CLOSE.malformed, 'invalid handshake')
       return
     }
-    this.send(FRAME_KIND.data, shared.share)
-    this.openChannel(deriveCiphers(secret, channel, false))
+    this.sendFrame(FRAME_KIND.data, shared.share)
+    this.openEncryptedChannel(deriveCiphers(secret, channel, false))
   }
 
-  private openChannel(ciphers: Ciphers): void {
-    const sealed = new EncryptedChannel({
+  private openEncryptedChannel(ciphers: Ciphers): void {
+    const encrypted = new EncryptedChannel({
       ciphers,
       maxMessageBytes: MAX_CONTROL_MESSAGE_BYTES,
-      send: (record) => this.send(FRAME_KIND.data, record),
+      send: (record) => this.sendFrame(FRAME_KIND.data, record),
       onMessage: (text) => this.onMessage(text),
       onClose: (code, reason) => {
-        // A wrong code yields a different key, so the first record fails to decrypt.
+        // A wrong pairing code yields a different session key, so the first record fails to decrypt.
         const isWrongCode =
-          code === CLOSE_ABNORMAL && this.pairingCode !== null && !this.gotFirstMessage && !this.isEnded
+          code === CLOSE_ABNORMAL &&
+          this.pairingCode !== null &&
+          !this.hasReceivedFirstMessage &&
+          !this.isEnded
         if (isWrongCode)
-          this.end(RELAY_CLOSE.code, this.options.devices.recordFailedAttempt(this.options.now()))
-        else this.end(code === CLOSE_ABNORMAL ? CLOSE.malformed : code, reason)
+          this.sendEndFrameAndClose(
+            RELAY_CLOSE.code,
+            this.options.devices.recordFailedPairing(this.options.now()),
+          )
+        else this.sendEndFrameAndClose(code === CLOSE_ABNORMAL ? CLOSE.malformed : code, reason)
       },
     })
-    this.channel = sealed
+    this.encryptedChannel = encrypted
   }
 
   /** Handles a frame received on this session's channel. */
   handleFrame(kind: number, body: Uint8Array): void {
-    if (kind === FRAME_KIND.data) this.channel?.receive(body)
-    else if (kind === FRAME_KIND.end) this.closeSilently()
+    if (kind === FRAME_KIND.data) this.encryptedChannel?.receive(body)
+    else if (kind === FRAME_KIND.end) this.closeWithoutEndFrame()
   }
 
   private onMessage(text: string): void {
-    if (this.handlers !== null) {
-      this.handlers.receive(text)
+    if (this.connectionHandlers !== null) {
+      this.connectionHandlers.receive(text)
       return
     }
-    if (this.gotFirstMessage) return
-    this.gotFirstMessage = true
+    if (this.hasReceivedFirstMessage) return
+    this.hasReceivedFirstMessage = true
     clearTimeout(this.firstMessageTimer)
-    const request = text.length > MAX_FIRST_MESSAGE_BYTES ? null : readPairingRequest(text)
-    if (request !== null) void this.pair({ ...request, code: this.pairingCode ?? request.code })
-    else if (this.pairingCode === null) this.attachWithToken(text)
-    else this.channel!.close(CLOSE.malformed, 'a pairing request must be JSON with code and name')
+    const request = text.length > MAX_PAIRING_REQUEST_LENGTH ? null : readPairingRequest(text)
+    if (request !== null) void this.pairDeviceAndClose({ ...request, code: this.pairingCode ?? request.code })
+    else if (this.pairingCode === null) this.authenticateAndAttach(text)
+    else this.encryptedChannel!.close(CLOSE.malformed, 'a pairing request must be JSON with code and name')
   }
 
-  private async pair(request: Parameters<Devices['pair']>[0]): Promise<void> {
-    const { devices, now, name, secret } = this.options
+  private async pairDeviceAndClose(request: Parameters<DeviceRegistry['pair']>[0]): Promise<void> {
+    const { devices, now, agentName, agentPrivateKey } = this.options
     try {
       const reply: PairingReply = await devices.pair(request, now())
-      this.channel!.send(JSON.stringify({ ...reply, agent: name, key: encodeKey(publicKeyOf(secret)) }))
-      this.channel!.close(CLOSE_NORMAL, '')
+      this.encryptedChannel!.send(
+        JSON.stringify({ ...reply, agent: agentName, key: encodeKey(publicKeyOf(agentPrivateKey)) }),
+      )
+      this.encryptedChannel!.close(CLOSE_NORMAL, '')
     } catch (error) {
       if (!(error instanceof CommandError)) throw error
-      this.channel!.close(CLOSE.busy, error.message)
+      this.encryptedChannel!.close(CLOSE.busy, error.message)
     }
   }
 
-  private attachWithToken(token: string): void {
+  private authenticateAndAttach(token: string): void {
     const principal = this.options.devices.findPrincipal(token)
-    const sealed = this.channel!
+    const encrypted = this.encryptedChannel!
     if (principal === null) {
-      sealed.close(CLOSE.unauthorized, 'this device is not paired')
+      encrypted.close(CLOSE.unauthorized, 'this device is not paired')
       return
     }
-    this.handlers = this.options.attach(principal, {
+    this.connectionHandlers = this.options.attachToControlServer(principal, {
       send: (text) => {
-        if (sealed.bufferedAmount > MAX_BUFFERED_BYTES) this.end(CLOSE.busy, 'send buffer limit exceeded')
-        else sealed.send(text)
+        if (encrypted.bufferedAmount > MAX_SEND_BUFFER_BYTES)
+          this.sendEndFrameAndClose(CLOSE.busy, 'send buffer limit exceeded')
+        else encrypted.send(text)
       },
       get bufferedAmount() {
-        return sealed.bufferedAmount
+        return encrypted.bufferedAmount
       },
-      close: (code, reason) => sealed.close(code, reason),
+      close: (code, reason) => encrypted.close(code, reason),
     })
   }
 
-  /** Sends an end frame and closes the session. */
-  private end(code: number, reason: string): void {
+  /** Sends the close code and reason to the client, and closes the session. */
+  private sendEndFrameAndClose(code: number, reason: string): void {
     if (this.isEnded) return
-    this.send(FRAME_KIND.end, encodeEndBody(code, reason))
-    this.closeSilently()
+    this.sendFrame(FRAME_KIND.end, encodeEndBody(code, reason))
+    this.closeWithoutEndFrame()
   }
 
   /** Closes the session without notifying the client. */
-  closeSilently(): void {
+  closeWithoutEndFrame(): void {
     if (this.isEnded) return
     this.isEnded = true
     clearTimeout(this.firstMessageTimer)
-    this.channel?.abort()
-    this.handlers?.onClose()
+    this.encryptedChannel?.abort()
+    this.connectionHandlers?.onClose()
   }
 }

@@ -8,13 +8,17 @@ import { CommandError } from './auth/command-error.ts'
 const RESULT_TTL_MS = 3600_000
 const MAX_ENTRIES = 10_000
 
-type CacheEntry<T> = { readonly requestHash: string; readonly atMs: number; readonly result: Promise<T> }
+type CacheEntry<T> = {
+  readonly requestHash: string
+  readonly cachedAtMs: number
+  readonly result: Promise<T>
+}
 
 export class IdempotencyCache<T> {
-  private readonly entries = new Map<string, CacheEntry<T>>()
+  private readonly entriesByIdempotencyKey = new Map<string, CacheEntry<T>>()
 
   get size(): number {
-    return this.entries.size
+    return this.entriesByIdempotencyKey.size
   }
 
   /**
@@ -23,19 +27,19 @@ export class IdempotencyCache<T> {
    */
   runOnce(key: string, request: string, nowMs: number, execute: () => Promise<T>): Promise<T> {
     const requestHash = createHash('sha256').update(request).digest('base64')
-    const known = this.entries.get(key)
-    if (known !== undefined && nowMs - known.atMs < RESULT_TTL_MS) {
+    const known = this.entriesByIdempotencyKey.get(key)
+    if (known !== undefined && nowMs - known.cachedAtMs < RESULT_TTL_MS) {
       if (known.requestHash === requestHash) return known.result
       return Promise.reject(new CommandError('malformed', 'key: already used for a different command'))
     }
-    this.entries.delete(key)
+    this.entriesByIdempotencyKey.delete(key)
     // The map iterates in insertion order, so the oldest entries are evicted first.
-    for (const [old, { atMs }] of this.entries) {
-      if (this.entries.size < MAX_ENTRIES && nowMs - atMs < RESULT_TTL_MS) break
-      this.entries.delete(old)
+    for (const [old, { cachedAtMs }] of this.entriesByIdempotencyKey) {
+      if (this.entriesByIdempotencyKey.size < MAX_ENTRIES && nowMs - cachedAtMs < RESULT_TTL_MS) break
+      this.entriesByIdempotencyKey.delete(old)
     }
     const result = execute()
-    this.entries.set(key, { requestHash, atMs: nowMs, result })
+    this.entriesByIdempotencyKey.set(key, { requestHash, cachedAtMs: nowMs, result })
     return result
   }
 }

@@ -9,14 +9,14 @@ import type { DeviceRow, Media, MessageFromAgent, PairingOffer, Reply } from '@s
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
 import type { ControlledAgent } from './agent.ts'
-import { Access } from './auth/access.ts'
+import { AccessControl } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
-import { Devices, type StoredDevice } from './auth/devices.ts'
-import { type ControlOptions, ControlServer } from './server.ts'
+import { DeviceRegistry, type StoredDevice } from './auth/devices.ts'
+import { ControlServer, type ControlServerOptions } from './server.ts'
 
-const TOKEN = 'a-token-of-more-than-32-characters-0'
+const CONTROL_TOKEN = 'a-token-of-more-than-32-characters-0'
 const INFO_HASH = 'a'.repeat(40)
-const AGENT_ROW = {
+const FAKE_AGENT_ROW = {
   name: 'a',
   version: '1',
   listenPort: 1,
@@ -30,24 +30,24 @@ const AGENT_ROW = {
   upLimit: null,
   alternative: false,
 }
-const FILES: Readonly<Record<number, string>> = { 0: 'film.mp4', 1: 'page.html', 2: 'draw.svg' }
+const FILE_NAMES_BY_INDEX: Readonly<Record<number, string>> = { 0: 'film.mp4', 1: 'page.html', 2: 'draw.svg' }
 
 /** Returns a fake agent that has one torrent with three files and records the commands it runs. */
 function fakeAgent(): ControlledAgent & { runs: string[] } {
   const runs: string[] = []
   return {
     runs,
-    agentRow: () => AGENT_ROW,
-    torrentRows: () => [],
-    details: (infoHash) => (infoHash === INFO_HASH ? { infoHash } : null),
-    async run({ command }) {
+    getAgentRow: () => FAKE_AGENT_ROW,
+    listTorrentRows: () => [],
+    getTorrentDetails: (infoHash) => (infoHash === INFO_HASH ? { infoHash } : null),
+    async runCommand({ command }) {
       runs.push(command)
       if (command === 'verify') throw new CommandError('unknown', 'there is no such torrent')
       if (command === 'move') throw new Error('a bug')
       return null
     },
-    mediaFile(infoHash, file) {
-      const name = infoHash === INFO_HASH ? FILES[file] : undefined
+    openMediaFile(infoHash, file) {
+      const name = infoHash === INFO_HASH ? FILE_NAMES_BY_INDEX[file] : undefined
       if (name === undefined) return null
       const bytes = Buffer.from('0123456789')
       async function* read(from: number, to: number): AsyncGenerator<Uint8Array> {
@@ -58,32 +58,32 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
   }
 }
 
-async function startControlServer(t: TestContext, enableTls: ControlOptions['enableTls'] = null) {
+async function startControlServer(t: TestContext, enableTls: ControlServerOptions['enableTls'] = null) {
   const agent = fakeAgent()
   const bugs: string[] = []
   const clock = { now: 1000 }
   const saved: (readonly StoredDevice[])[] = []
-  const devices = new Devices({
+  const devices = new DeviceRegistry({
     stored: [],
-    save: async (all) => void saved.push(all),
-    onChange: () => {},
+    saveDevices: async (all) => void saved.push(all),
+    onDeviceChange: () => {},
   })
   const server = new ControlServer({
-    cluster: null,
+    clusterProxy: null,
     devices,
     webUiAddresses: () => ({ origins: ['http://192.0.2.1:5550'], local: false, relay: null }),
-    onCodeIssued: () => {},
+    onPairingCodeIssued: () => {},
     push: {
-      publicKey: async () => 'key',
+      getVapidPublicKey: async () => 'key',
       subscribe: async () => {},
       unsubscribe: async () => {},
-      test: async () => {},
+      sendTestNotification: async () => {},
     },
     agent,
-    access: new Access(TOKEN, [], devices),
+    accessControl: new AccessControl(CONTROL_TOKEN, [], devices),
     now: () => clock.now,
     enableTls,
-    handleGet: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
+    handleProbeOrMetrics: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
     onInternalError: (_error, command) => bugs.push(command),
   })
   const port = await server.listen('127.0.0.1', 0)
@@ -91,11 +91,11 @@ async function startControlServer(t: TestContext, enableTls: ControlOptions['ena
   return { agent, bugs, clock, saved, port }
 }
 
-const openControlSocket = (port: number, token = TOKEN): WebSocket =>
+const openControlSocket = (port: number, token = CONTROL_TOKEN): WebSocket =>
   new WebSocket(`ws://127.0.0.1:${port}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
 
 /** Returns a function that resolves to the socket's next message on each call. */
-function messageReader(socket: WebSocket): () => Promise<MessageFromAgent> {
+function createMessageReader(socket: WebSocket): () => Promise<MessageFromAgent> {
   const received: MessageFromAgent[] = []
   let wake = (): void => {}
   socket.addEventListener('message', ({ data }) => {
@@ -128,7 +128,7 @@ async function httpGet(
 
 test('closes a connection with a wrong token as unauthorized and runs no commands', async (t) => {
   const { port, agent } = await startControlServer(t)
-  const socket = openControlSocket(port, TOKEN.replace('0', '1'))
+  const socket = openControlSocket(port, CONTROL_TOKEN.replace('0', '1'))
   socket.onopen = () => socket.send(JSON.stringify({ id: 1, command: 'list' }))
   const [{ code }] = await once(socket, 'close')
   assert.equal(code, CLOSE.unauthorized)
@@ -149,10 +149,10 @@ test('rejects requests with an unknown Host or a foreign Origin', async (t) => {
   assert.equal(await statusFor({ origin: 'http://127.0.0.1:1' }), 403)
 })
 
-test('replies by command id for success, failure, a malformed command and an internal error', async (t) => {
+test('each reply carries the id of its command, whether that succeeds, fails, is malformed or throws', async (t) => {
   const { port, bugs } = await startControlServer(t)
   const socket = openControlSocket(port)
-  const next = messageReader(socket)
+  const next = createMessageReader(socket)
   assert.equal((await next()).kind, 'welcome')
   const send = async (command: object): Promise<Reply> => {
     socket.send(JSON.stringify(command))
@@ -193,11 +193,11 @@ test('runs a command once when it is resent with the same idempotency key on ano
   const remove = { command: 'remove', torrents: [INFO_HASH], key: 'a-random-key' }
   for (const id of [1, 2]) {
     const socket = openControlSocket(port)
-    const next = messageReader(socket)
+    const next = createMessageReader(socket)
     await next()
     socket.send(JSON.stringify({ id, ...remove }))
     assert.deepEqual(await next(), { kind: 'reply', id, result: null })
-    // Reusing the key for a different command is an error.
+    // Reusing the idempotency key for a different command is an error.
     socket.send(JSON.stringify({ id, ...remove, data: true }))
     assert.ok('error' in (await next()))
     socket.close()
@@ -205,9 +205,13 @@ test('runs a command once when it is resent with the same idempotency key on ano
   assert.deepEqual(agent.runs, ['remove'])
 })
 
-async function runTorrentCommand(port: number, command: object, token = TOKEN): Promise<unknown> {
+async function sendCommandForTestTorrent(
+  port: number,
+  command: object,
+  token = CONTROL_TOKEN,
+): Promise<unknown> {
   const socket = openControlSocket(port, token)
-  const next = messageReader(socket)
+  const next = createMessageReader(socket)
   await next()
   socket.send(JSON.stringify({ id: 1, torrent: INFO_HASH, ...command }))
   const reply = (await next()) as Extract<Reply, { result: unknown }>
@@ -215,12 +219,13 @@ async function runTorrentCommand(port: number, command: object, token = TOKEN): 
   return reply.result
 }
 
-const requestMediaUrl = async (port: number, file: number, token = TOKEN): Promise<Media> =>
-  (await runTorrentCommand(port, { command: 'media', file }, token)) as Media
+const requestMediaUrl = async (port: number, file: number, token = CONTROL_TOKEN): Promise<Media> =>
+  (await sendCommandForTestTorrent(port, { command: 'media', file }, token)) as Media
 
-test('reads a file over the control connection', async (t) => {
+test("the `read` command returns a torrent file's bytes from an offset, and no bytes at the end of the file", async (t) => {
   const { port } = await startControlServer(t)
-  const read = (from: number): Promise<unknown> => runTorrentCommand(port, { command: 'read', file: 0, from })
+  const read = (from: number): Promise<unknown> =>
+    sendCommandForTestTorrent(port, { command: 'read', file: 0, from })
   assert.deepEqual(await read(4), { bytes: btoa('456789'), sizeBytes: 10, type: 'video/mp4' })
   assert.deepEqual(await read(10), { bytes: '', sizeBytes: 10, type: 'video/mp4' })
 })
@@ -234,7 +239,7 @@ test('serves byte ranges for a signed media URL until it expires', async (t) => 
   assert.deepEqual([part.code, part.text, part.headers['content-range']], [206, '234', 'bytes 2-4/10'])
   assert.equal((await httpGet(port, path, { range: 'bytes=-3' })).text, '789')
   assert.equal((await httpGet(port, path, { range: 'bytes=10-' })).code, 416)
-  // A signature is valid for one file only.
+  // A media URL's signature is rejected for another file of the same torrent.
   assert.equal((await httpGet(port, path.replace(`${INFO_HASH}/0`, `${INFO_HASH}/1`))).code, 403)
   clock.now = expiresAt
   assert.equal((await httpGet(port, path)).code, 403)
@@ -267,9 +272,9 @@ test('with a certificate, redirects remote clients to HTTPS and rejects their pl
 })
 
 /** Sends a command with the given token and returns its result. */
-async function sendCommand<T>(port: number, command: object, token = TOKEN): Promise<T> {
+async function sendCommand<T>(port: number, command: object, token = CONTROL_TOKEN): Promise<T> {
   const socket = openControlSocket(port, token)
-  const next = messageReader(socket)
+  const next = createMessageReader(socket)
   await next()
   socket.send(JSON.stringify({ id: 1, ...command }))
   const reply = (await next()) as Extract<Reply, { result: unknown }>
@@ -277,7 +282,7 @@ async function sendCommand<T>(port: number, command: object, token = TOKEN): Pro
   return reply.result as T
 }
 
-const requestPairingCode = async (port: number, token = TOKEN): Promise<string> =>
+const requestPairingCode = async (port: number, token = CONTROL_TOKEN): Promise<string> =>
   (await sendCommand<PairingOffer>(port, { command: 'pair' }, token)).code
 
 async function redeemPairingCode(port: number, code: string, more: object = {}): Promise<PairingReply> {
@@ -286,7 +291,10 @@ async function redeemPairingCode(port: number, code: string, more: object = {}):
   return (await response.json()) as PairingReply
 }
 
-const pairDevice = async (port: number, issuerToken = TOKEN): Promise<{ token: string; name: string }> =>
+const pairDevice = async (
+  port: number,
+  issuerToken = CONTROL_TOKEN,
+): Promise<{ token: string; name: string }> =>
   (await redeemPairingCode(port, await requestPairingCode(port, issuerToken))) as {
     token: string
     name: string
@@ -329,7 +337,7 @@ test('a pairing code expires after two minutes or five wrong attempts', async (t
   assert.ok('token' in (await redeemPairingCode(port, await requestPairingCode(port))))
 })
 
-test('revoking a device immediately ends its connections, media URLs and the devices it paired', async (t) => {
+test('revoking a device closes its connections, invalidates its media URLs and revokes devices it paired', async (t) => {
   const { port, saved } = await startControlServer(t)
   const phone = await pairDevice(port)
   const thief = await pairDevice(port, phone.token)

@@ -19,48 +19,48 @@ import { PAIRING_PATH } from '@skep/wire/agent/pairing.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { WebUiFiles } from '../../pwa/files.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
-import type { Access } from './auth/access.ts'
+import type { AccessControl } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
-import type { Devices, Principal } from './auth/devices.ts'
-import { type ClusterProxy, isProxiedCall, sendConnectError } from './cluster-proxy.ts'
-import { type CommandResult, ControlConnection, type DeviceApi, type Socket } from './connection.ts'
-import { DATA_SAVER_INTERVAL_MS, Feed } from './feed.ts'
-import { Media } from './media.ts'
+import type { DeviceRegistry, Principal } from './auth/devices.ts'
+import { type ClusterProxy, isClusterApiPath, sendConnectError } from './cluster-proxy.ts'
+import { type CommandResult, ControlConnection, type ControlSocket, type DeviceApi } from './connection.ts'
+import { DATA_SAVER_INTERVAL_MS, StateFeed } from './feed.ts'
+import { MediaServer } from './media.ts'
 import { handlePairingRequest } from './pairing-endpoint.ts'
 import { IdempotencyCache } from './result-cache.ts'
 
 /** Maximum number of control WebSockets. */
 const MAX_WEBSOCKETS = 64
 /** Maximum number of TCP connections. */
-const MAX_CONNECTIONS = 256
+const MAX_TCP_CONNECTIONS = 256
 /**
  * A connection is terminated if more than this many bytes are buffered. A full snapshot of many torrents fits
  * easily.
  */
-const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
+const MAX_SEND_BUFFER_BYTES = 64 * 1024 * 1024
 /** Ping interval in milliseconds. A connection that has not responded by the next ping is terminated. */
 const PING_INTERVAL_MS = 20_000
 /** Time to wait for the client to complete the close handshake, in milliseconds. */
-const CLOSE_TIMEOUT_MS = 1000
+const CLOSE_HANDSHAKE_TIMEOUT_MS = 1000
 const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
 const TLS_REQUIRED_MESSAGE = 'remote clients must use https:// or wss:// on this port'
 
-export type ControlResponse = { readonly code: number; readonly text: string; readonly type?: string }
+export type ControlHttpResponse = { readonly code: number; readonly text: string; readonly type?: string }
 
-export type ControlOptions = {
+export type ControlServerOptions = {
   readonly agent: ControlledAgent
-  readonly access: Access
-  readonly devices: Devices
+  readonly accessControl: AccessControl
+  readonly devices: DeviceRegistry
   readonly push: PushApi
   /** Returns the addresses at which the web UI is reachable, for a `PairingOffer`. */
   readonly webUiAddresses: () => Omit<PairingOffer, 'code' | 'expiresAt'>
   /** Called when a pairing code has been issued. */
-  readonly onCodeIssued: (code: string) => void
-  /** Handles other GET paths (probes, metrics). Resolves to null if the path is unknown. */
-  readonly handleGet: (path: string) => Promise<ControlResponse | null>
+  readonly onPairingCodeIssued: (code: string) => void
+  /** Handles a GET request for a health probe or the metrics. Resolves to null if the path is unknown. */
+  readonly handleProbeOrMetrics: (path: string) => Promise<ControlHttpResponse | null>
   readonly now: () => number
   /** Proxy to the local tracker cluster, or null if there is none. */
-  readonly cluster: ClusterProxy | null
+  readonly clusterProxy: ClusterProxy | null
   /**
    * Enables TLS on the server's port and returns a function that closes all connections. Null disables TLS.
    */
@@ -72,9 +72,9 @@ export type ControlOptions = {
 export type ConnectionHandlers = { receive(text: string): void; onClose(): void }
 
 export class ControlServer {
-  private readonly options: ControlOptions
+  private readonly options: ControlServerOptions
   private readonly httpServer: Server
-  private readonly webSockets = new WebSocketServer({
+  private readonly webSocketServer = new WebSocketServer({
     noServer: true,
     clientTracking: false,
     perMessageDeflate: false,
@@ -82,28 +82,28 @@ export class ControlServer {
     handleProtocols: () => PROTOCOL,
   })
   /** A second WebSocket server, which accepts rejected clients only to send them a close code. */
-  private readonly rejectingServer = new WebSocketServer({
+  private readonly closeCodeOnlyServer = new WebSocketServer({
     noServer: true,
     clientTracking: false,
     maxPayload: 1024,
     handleProtocols: () => PROTOCOL,
   })
-  private readonly connections = new Map<WebSocket, { gotPong: boolean }>()
-  private readonly feed: Feed
-  private readonly dataSaverFeed: Feed
-  private readonly media: Media
+  private readonly pingStateByWebSocket = new Map<WebSocket, { hasRespondedToPing: boolean }>()
+  private readonly stateFeed: StateFeed
+  private readonly dataSaverFeed: StateFeed
+  private readonly mediaServer: MediaServer
   private readonly resultCache = new IdempotencyCache<CommandResult>()
   private readonly webUiFiles = new WebUiFiles()
   private pingTimer: NodeJS.Timeout | undefined
   private readonly closeAllSockets: () => void
 
-  constructor(options: ControlOptions) {
+  constructor(options: ControlServerOptions) {
     this.options = options
-    this.feed = new Feed(options.agent)
-    this.dataSaverFeed = new Feed(options.agent, DATA_SAVER_INTERVAL_MS)
-    this.media = new Media(options.agent, options.access, options.now)
+    this.stateFeed = new StateFeed(options.agent)
+    this.dataSaverFeed = new StateFeed(options.agent, DATA_SAVER_INTERVAL_MS)
+    this.mediaServer = new MediaServer(options.agent, options.accessControl, options.now)
     this.httpServer = createServer((request, response) => void this.handleRequest(request, response))
-    this.httpServer.maxConnections = MAX_CONNECTIONS
+    this.httpServer.maxConnections = MAX_TCP_CONNECTIONS
     this.httpServer.headersTimeout = 10_000
     this.httpServer.requestTimeout = 10_000
     this.closeAllSockets =
@@ -125,17 +125,17 @@ export class ControlServer {
 
   /** Number of open control WebSockets. */
   get connectionCount(): number {
-    return this.connections.size
+    return this.pingStateByWebSocket.size
   }
 
   async stop(): Promise<void> {
     clearInterval(this.pingTimer)
     const closed = new Promise((resolve) => this.httpServer.close(resolve))
-    for (const webSocket of this.connections.keys())
+    for (const webSocket of this.pingStateByWebSocket.keys())
       closeWebSocket(webSocket, CLOSE.stopping, 'the agent is shutting down')
-    this.media.stop()
+    this.mediaServer.stop()
     this.httpServer.closeIdleConnections()
-    const timeout = setTimeout(this.closeAllSockets, CLOSE_TIMEOUT_MS)
+    const timeout = setTimeout(this.closeAllSockets, CLOSE_HANDSHAKE_TIMEOUT_MS)
     await closed
     clearTimeout(timeout)
   }
@@ -143,24 +143,28 @@ export class ControlServer {
   private async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { method = '', headers, url = '' } = request
     response.setHeader('x-content-type-options', 'nosniff')
-    const respond = ({ code, text, type = 'text/plain; charset=utf-8' }: ControlResponse): void => {
+    const respond = ({ code, text, type = 'text/plain; charset=utf-8' }: ControlHttpResponse): void => {
       response.writeHead(code, { 'content-type': type })
       response.end(method === 'HEAD' ? undefined : text)
     }
-    const rejection = this.options.access.checkOrigin(headers.host, headers.origin)
+    const rejection = this.options.accessControl.findOriginViolation(headers.host, headers.origin)
     if (rejection !== null) return respond({ code: 403, text: `${rejection}\n` })
     if (this.isRemotePlaintext(request)) {
       response.setHeader('location', `https://${headers.host}${url}`)
       return respond({ code: 308, text: `${TLS_REQUIRED_MESSAGE}\n` })
     }
-    if (isProxiedCall(url)) return await this.callCluster(request, response)
-    const pairs = method === 'POST' && url === PAIRING_PATH
-    if (!pairs && method !== 'GET' && method !== 'HEAD') return respond({ code: 405, text: 'GET only\n' })
+    if (isClusterApiPath(url)) return await this.authenticateAndProxyCall(request, response)
+    const isPairingRequest = method === 'POST' && url === PAIRING_PATH
+    if (!isPairingRequest && method !== 'GET' && method !== 'HEAD')
+      return respond({ code: 405, text: 'method not allowed: use GET or HEAD\n' })
     try {
-      if (pairs) return respond(await handlePairingRequest(request, this.options.devices, this.options.now()))
-      if (await this.media.handleRequest(request, response)) return
-      if (this.serveWebUi(request, response)) return
-      respond((await this.options.handleGet(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' })
+      if (isPairingRequest)
+        return respond(await handlePairingRequest(request, this.options.devices, this.options.now()))
+      if (await this.mediaServer.handleRequest(request, response)) return
+      if (this.tryServeWebUiFile(request, response)) return
+      respond(
+        (await this.options.handleProbeOrMetrics(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' },
+      )
     } catch (error) {
       this.options.onInternalError(error, `GET ${url.split('?')[0]}`)
       if (response.headersSent) response.destroy()
@@ -168,9 +172,9 @@ export class ControlServer {
     }
   }
 
-  private async callCluster(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const { access, cluster } = this.options
-    const principal = access.authenticateBearer(request.headers.authorization)
+  private async authenticateAndProxyCall(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const { accessControl, clusterProxy } = this.options
+    const principal = accessControl.authenticateBearer(request.headers.authorization)
     if (principal === null)
       return sendConnectError(
         response,
@@ -178,16 +182,19 @@ export class ControlServer {
         'unauthenticated',
         'a valid token is required (authorization: Bearer ...)',
       )
-    if (cluster === null)
+    if (clusterProxy === null)
       return sendConnectError(response, 404, 'unimplemented', 'this agent has no local tracker cluster')
     const revoked = (): void => void response.destroy()
-    principal.revoked.addEventListener('abort', revoked)
-    await cluster.proxyCall(request, response).catch((error: Error) => response.destroy(error))
-    principal.revoked.removeEventListener('abort', revoked)
+    principal.revokedSignal.addEventListener('abort', revoked)
+    await clusterProxy.proxyCall(request, response).catch((error: Error) => response.destroy(error))
+    principal.revokedSignal.removeEventListener('abort', revoked)
   }
 
   /** Serves a web UI file. Returns false if the path is not part of the web UI. */
-  private serveWebUi({ method, headers, url = '' }: IncomingMessage, response: ServerResponse): boolean {
+  private tryServeWebUiFile(
+    { method, headers, url = '' }: IncomingMessage,
+    response: ServerResponse,
+  ): boolean {
     const requestInfo = {
       encoding: String(headers['accept-encoding'] ?? ''),
       etag: headers['if-none-match'] ?? '',
@@ -202,19 +209,19 @@ export class ControlServer {
   /** True if a remote client uses plaintext although this port supports TLS. */
   private isRemotePlaintext({ socket }: IncomingMessage): boolean {
     const { remoteAddress = '', localAddress } = socket
-    const isHere = remoteAddress === localAddress || LOOPBACK_ADDRESS_PATTERN.test(remoteAddress)
-    return this.options.enableTls !== null && !('encrypted' in socket) && !isHere
+    const isLocalClient = remoteAddress === localAddress || LOOPBACK_ADDRESS_PATTERN.test(remoteAddress)
+    return this.options.enableTls !== null && !('encrypted' in socket) && !isLocalClient
   }
 
   private handleUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     const { headers, url } = request
     socket.on('error', () => socket.destroy())
-    const { access } = this.options
+    const { accessControl } = this.options
     const rejection =
-      access.checkOrigin(headers.host, headers.origin) ??
+      accessControl.findOriginViolation(headers.host, headers.origin) ??
       (this.isRemotePlaintext(request) ? TLS_REQUIRED_MESSAGE : null)
-    if (rejection === null && url === RELAY_PATH && this.options.cluster !== null) {
-      this.proxyToRelay(this.options.cluster, request, socket, head)
+    if (rejection === null && url === RELAY_PATH && this.options.clusterProxy !== null) {
+      this.proxyToRelay(this.options.clusterProxy, request, socket, head)
       return
     }
     if (rejection !== null || url !== CONTROL_PATH) {
@@ -225,15 +232,15 @@ export class ControlServer {
       socket.end(`HTTP/1.1 ${code}\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n${text}\n`)
       return
     }
-    const principal = access.authenticateWebSocket(headers['sec-websocket-protocol'])
+    const principal = accessControl.authenticateWebSocket(headers['sec-websocket-protocol'])
     const [code, reason] =
       principal === null
         ? [CLOSE.unauthorized, 'invalid token; pair this device with skep agent pair']
-        : this.connections.size >= MAX_WEBSOCKETS
+        : this.pingStateByWebSocket.size >= MAX_WEBSOCKETS
           ? [CLOSE.busy, `too many connections (limit ${MAX_WEBSOCKETS})`]
           : [null, '']
     // Browsers do not expose why a handshake failed, so accept it and send a close code instead.
-    const server = code === null ? this.webSockets : this.rejectingServer
+    const server = code === null ? this.webSocketServer : this.closeCodeOnlyServer
     server.handleUpgrade(request, socket, head, (webSocket) => {
       webSocket.on('error', () => webSocket.terminate())
       if (code === null) this.acceptWebSocket(webSocket, principal!, socket)
@@ -243,7 +250,7 @@ export class ControlServer {
 
   /** Proxies a web UI connection to another agent that is connected to the local cluster's relay. */
   private proxyToRelay(cluster: ClusterProxy, request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    const principal = this.options.access.authenticateWebSocket(
+    const principal = this.options.accessControl.authenticateWebSocket(
       request.headers['sec-websocket-protocol'],
       WEB_UI_PROTOCOL,
     )
@@ -252,15 +259,15 @@ export class ControlServer {
       return
     }
     const revoked = (): void => void socket.destroy()
-    principal.revoked.addEventListener('abort', revoked)
-    socket.once('close', () => principal.revoked.removeEventListener('abort', revoked))
+    principal.revokedSignal.addEventListener('abort', revoked)
+    socket.once('close', () => principal.revokedSignal.removeEventListener('abort', revoked))
     cluster.proxyWebSocket(request, socket, head)
   }
 
   private acceptWebSocket(webSocket: WebSocket, principal: Principal, socket: Duplex): void {
     const handlers = this.attachConnection(principal, {
       send: (text: string) => {
-        if (webSocket.bufferedAmount > MAX_BUFFERED_BYTES) webSocket.terminate()
+        if (webSocket.bufferedAmount > MAX_SEND_BUFFER_BYTES) webSocket.terminate()
         else webSocket.send(text)
       },
       get bufferedAmount() {
@@ -268,8 +275,8 @@ export class ControlServer {
       },
       close: (code: number, reason: string) => closeWebSocket(webSocket, code, reason),
     })
-    const connected = { gotPong: true }
-    this.connections.set(webSocket, connected)
+    const connected = { hasRespondedToPing: true }
+    this.pingStateByWebSocket.set(webSocket, connected)
     webSocket.on('message', (data: RawData, binary) => {
       if (binary) closeWebSocket(webSocket, CLOSE.malformed, 'binary messages are not supported')
       else if (webSocket.readyState === webSocket.OPEN) handlers.receive(String(data))
@@ -277,10 +284,10 @@ export class ControlServer {
     // Any received bytes count as a pong, because the real pong may be queued behind the slow upload of a
     // large .torrent file.
     socket.on('data', () => {
-      connected.gotPong = true
+      connected.hasRespondedToPing = true
     })
     webSocket.once('close', () => {
-      this.connections.delete(webSocket)
+      this.pingStateByWebSocket.delete(webSocket)
       handlers.onClose()
     })
   }
@@ -289,40 +296,40 @@ export class ControlServer {
    * Attaches an authenticated connection, either direct or through a cluster's relay. Returns its message and
    * close handlers.
    */
-  attachConnection(principal: Principal, socket: Socket, isRelayed = false): ConnectionHandlers {
+  attachConnection(principal: Principal, socket: ControlSocket, isRelayed = false): ConnectionHandlers {
     const { agent, devices, push, now, onInternalError } = this.options
-    const media = (infoHash: string, file: number): MediaPlaced => {
+    const createMediaUrl = (infoHash: string, file: number): MediaPlaced => {
       if (isRelayed)
         throw new CommandError('impossible', 'media URLs are not available through the relay; use `read`')
-      return this.media.urlOf(infoHash, file, principal)
+      return this.mediaServer.createSignedUrl(infoHash, file, principal)
     }
     const deviceApi: DeviceApi = {
-      offer: () => this.issuePairingOffer(principal),
-      rows: () => devices.listDeviceRows(principal),
+      issuePairingOffer: () => this.issuePairingOffer(principal),
+      listDevices: () => devices.listDeviceRows(principal),
       revoke: (device) => devices.revoke(device),
     }
-    const { feed, dataSaverFeed, resultCache } = this
+    const { stateFeed, dataSaverFeed, resultCache } = this
     const connection = new ControlConnection({
       socket,
       agent,
-      feed,
+      stateFeed,
       resultCache,
-      media,
+      createMediaUrl,
       devices: deviceApi,
       now,
       onInternalError,
       push,
       dataSaverFeed,
-      device: principal.device,
-      read: (wanted, signal) => this.media.readChunk(wanted, signal),
+      deviceName: principal.deviceName,
+      readFileChunk: (wanted, signal) => this.mediaServer.readChunk(wanted, signal),
     })
     const revoked = (): void => socket.close(CLOSE.unauthorized, 'this device was revoked')
-    principal.revoked.addEventListener('abort', revoked)
+    principal.revokedSignal.addEventListener('abort', revoked)
     const onDisconnect = devices.trackConnection(principal, now)
     return {
       receive: (text) => connection.receive(text),
       onClose: () => {
-        principal.revoked.removeEventListener('abort', revoked)
+        principal.revokedSignal.removeEventListener('abort', revoked)
         onDisconnect()
         connection.onClose()
       },
@@ -331,16 +338,16 @@ export class ControlServer {
 
   /** Issues a pairing code on behalf of the given user or device. */
   issuePairingOffer(principal: Principal): PairingOffer {
-    const issued = this.options.devices.issueCode(principal, this.options.now())
-    this.options.onCodeIssued(issued.code)
+    const issued = this.options.devices.issuePairingCode(principal, this.options.now())
+    this.options.onPairingCodeIssued(issued.code)
     return { ...issued, ...this.options.webUiAddresses() }
   }
 
   private pingConnections(): void {
-    for (const [webSocket, connected] of this.connections)
-      if (!connected.gotPong) webSocket.terminate()
+    for (const [webSocket, connected] of this.pingStateByWebSocket)
+      if (!connected.hasRespondedToPing) webSocket.terminate()
       else {
-        connected.gotPong = false
+        connected.hasRespondedToPing = false
         webSocket.ping()
       }
   }
@@ -349,6 +356,6 @@ export class ControlServer {
 /** Closes a WebSocket with a code and reason, and terminates it if the client does not respond in time. */
 function closeWebSocket(webSocket: WebSocket, code: number, reason: string): void {
   webSocket.close(code, Buffer.from(encodeCloseReason(reason)))
-  const timeout = setTimeout(() => webSocket.terminate(), CLOSE_TIMEOUT_MS)
+  const timeout = setTimeout(() => webSocket.terminate(), CLOSE_HANDSHAKE_TIMEOUT_MS)
   webSocket.once('close', () => clearTimeout(timeout))
 }

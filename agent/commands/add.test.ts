@@ -10,11 +10,11 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
-import { ADD_COMMANDS } from './add.ts'
+import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import type { AgentClient } from './connection.ts'
 
 const SKEP_ENTRY_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
-const makeMagnetLink = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
+const magnetLinkOfRepeatedDigit = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
 
 async function runSubcommand(
   client: AgentClient,
@@ -23,11 +23,14 @@ async function runSubcommand(
   ...args: string[]
 ) {
   const [out, errors]: [string[], string[]] = [[], []]
-  const { signal } = new AbortController()
+  const { signal: interruptSignal } = new AbortController()
   const print = (line: string): void => void out.push(line)
-  const printStatus = (line: string): void => void errors.push(line)
-  const context = { client, json: options.json === true, options, print, printStatus, signal }
-  const code = await ADD_COMMANDS.find((subcommand) => subcommand.name === name)!.run(context, ...args)
+  const printToStderr = (line: string): void => void errors.push(line)
+  const context = { client, json: options.json === true, options, print, printToStderr, interruptSignal }
+  const code = await ADD_PUBLISH_EXPORT_COMMANDS.find((subcommand) => subcommand.name === name)!.run(
+    context,
+    ...args,
+  )
   return { code, out, errors }
 }
 
@@ -40,9 +43,16 @@ test('add continues after an invalid source and reports every result', async (t)
     join(baseDir, 'c.magnet'),
   ]
   await writeFile(broken, 'junk')
-  await writeFile(list, `${makeMagnetLink('4')}\n`)
-  const pasted = `${makeMagnetLink('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`
-  const args = [makeMagnetLink('1'), missing, pasted, broken, 'http://127.0.0.1:1/a?key=secret', list]
+  await writeFile(list, `${magnetLinkOfRepeatedDigit('4')}\n`)
+  const pasted = `${magnetLinkOfRepeatedDigit('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`
+  const args = [
+    magnetLinkOfRepeatedDigit('1'),
+    missing,
+    pasted,
+    broken,
+    'http://127.0.0.1:1/a?key=secret',
+    list,
+  ]
   const { code, out, errors } = await runSubcommand(client, 'add', { json: true }, ...args)
   const results = out.map((line) => JSON.parse(line)).map((one) => one.infoHash?.[0] ?? one.source)
   assert.deepEqual(results, ['1', missing, '2', 'magnet:?dn=x', '3', broken, 'http://127.0.0.1:1/a', '4'])
@@ -53,21 +63,21 @@ test('add continues after an invalid source and reports every result', async (t)
 test('adding a torrent again applies the new labels, and reports that --folder does not move it', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
-  await runSubcommand(client, 'add', { label: ['old'] }, makeMagnetLink('1'))
+  await runSubcommand(client, 'add', { label: ['old'] }, magnetLinkOfRepeatedDigit('1'))
   const secondAdd = await runSubcommand(
     client,
     'add',
     { label: ['new'], folder: join(baseDir, 'files/other') },
-    makeMagnetLink('1'),
+    magnetLinkOfRepeatedDigit('1'),
   )
   const [row] = (await client.request({ command: 'list' })).torrents
   assert.deepEqual(row!.labels, ['old', 'new'])
   assert.match(secondAdd.errors.join(), /stays in \S+files; .*skep agent move/)
   for (const options of [{}, { folder: row!.folder }])
-    assert.deepEqual((await runSubcommand(client, 'add', options, makeMagnetLink('1'))).errors, [])
+    assert.deepEqual((await runSubcommand(client, 'add', options, magnetLinkOfRepeatedDigit('1'))).errors, [])
 })
 
-test('add --wait waits for valid and duplicate sources, and exits with a failure if another source failed', async (t) => {
+test('add --wait succeeds for a torrent given twice; if one source fails, it waits for the rest and then fails', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
@@ -79,7 +89,7 @@ test('add --wait waits for valid and duplicate sources, and exits with a failure
   assert.match(out.at(-1)!, /seeding/)
 })
 
-test('add - reads links from standard input', async (t) => {
+test('`skep agent add -` reads magnet links from standard input', async (t) => {
   const baseDir = await makeTempDir(t)
   await startTestAgent(baseDir)
   const child = spawn(process.execPath, [
@@ -90,12 +100,12 @@ test('add - reads links from standard input', async (t) => {
     '--data-dir',
     join(baseDir, 'data'),
   ])
-  child.stdin.end(`${makeMagnetLink('1')}\n${makeMagnetLink('2')}\n`)
+  child.stdin.end(`${magnetLinkOfRepeatedDigit('1')}\n${magnetLinkOfRepeatedDigit('2')}\n`)
   const [out, [code]] = await Promise.all([text(child.stdout), once(child, 'exit')])
   assert.deepEqual([code, out], [OK, `${'1'.repeat(40)}\n${'2'.repeat(40)}\n`])
 })
 
-test('export includes the passkey with --with-passkeys, and with its old name --with-tickets, which warns', async (t) => {
+test('export --with-passkeys includes the passkey; the deprecated alias --with-tickets does too, and warns', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
@@ -114,7 +124,7 @@ test('export includes the passkey with --with-passkeys, and with its old name --
   assert.match(deprecated![1]!, /--with-tickets is deprecated.*use --with-passkeys/)
 })
 
-test('export overwrites a different file only with --force', async (t) => {
+test('export overwrites an existing file with different content only with --force', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')

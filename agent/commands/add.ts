@@ -18,10 +18,10 @@ import { formatCount } from '@skep/wire/format.ts'
 import { AgentError } from './connection.ts'
 import { selectTorrent } from './selectors.ts'
 import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
-import { waitForTorrents } from './watch.ts'
+import { waitForTorrentsToFinish } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
-const PROGRESS_DELAY_MS = 1500
+const FIRST_PROGRESS_DELAY_MS = 1500
 /** Maximum size of a .torrent file. It matches the agent's limit in `METAINFO_LIMITS`. */
 const MAX_TORRENT_FILE_BYTES = 32 * 1024 * 1024
 
@@ -30,11 +30,11 @@ const WITH_PASSKEYS_OPTION = [
   'Include all tracker URLs, web seeds and comments. Anyone who gets them can use your passkey.',
 ] as const
 
-export const ADD_COMMANDS: readonly Subcommand[] = [
+export const ADD_PUBLISH_EXPORT_COMMANDS: readonly Subcommand[] = [
   {
     name: 'add',
     summary: 'Download torrents, then seed them.',
-    positionals: [
+    positionalArguments: [
       [
         '<magnet|file|url...>',
         'magnet links, info-hashes, URLs, .torrent or .magnet files; - is standard input',
@@ -42,15 +42,15 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
     ],
     options: [
       ['--folder <folder>', "Download directory, on the agent's machine."],
-      ['--tracker <url...>', 'Additional tracker.'],
-      ['--label <label...>', 'Label to assign.'],
+      ['--tracker <url...>', 'Announce URL of an additional tracker.'],
+      ['--label <label...>', 'Label to assign to the added torrents.'],
       ['--paused', 'Add the torrent without starting it.'],
       ['--choose', 'Download only the file list; continue with prioritize and resume.'],
       ['--sequential', 'Download pieces in order, for streaming.'],
       ['--overwrite', 'Overwrite existing files that differ. Default: keep them and use a numbered name.'],
       ['--wait', 'Show progress and exit when the download is complete.'],
     ],
-    help:
+    extraHelpText:
       'An argument or standard input can list several sources, one per line. A source that fails does not\n' +
       'stop the others; the exit code is that of the first failure. --json prints one line per source.',
     run: runAddCommand,
@@ -58,7 +58,9 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
   {
     name: 'publish',
     summary: 'Create a torrent from a file or directory, and seed it.',
-    positionals: [['<path>', "on the agent's machine, inside --download-dir or a --share-dir"]],
+    positionalArguments: [
+      ['<path>', "file or directory on the agent's machine, in --download-dir or a --share-dir"],
+    ],
     options: [
       ['--name <name>', 'Torrent name. Default: the name of the file or directory.'],
       ['--tracker <url...>', "Tracker to use instead of the agent's trackers."],
@@ -73,22 +75,22 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
   {
     name: 'export',
     summary: 'Write a .torrent file and print the magnet link.',
-    positionals: [
+    positionalArguments: [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'output file (default: NAME.torrent); - is standard output'],
     ],
     options: [WITH_PASSKEYS_OPTION, ['--force', 'Overwrite a different file that has the same name.']],
-    run: exportTorrent,
+    run: runExportCommand,
   },
 ]
 
-type Source = Extract<CommandInput, { command: 'add' }>['source']
+type TorrentSource = Extract<CommandInput, { command: 'add' }>['source']
 
 /**
  * One link or .torrent file to add. `label` names it in errors. `source` is an error if the input cannot be
  * read.
  */
-type AddInput = { readonly label: string; readonly source: Source | AgentError }
+type AddInput = { readonly label: string; readonly source: TorrentSource | AgentError }
 
 const invalidInput = (label: string, reason: string): AddInput => ({
   label,
@@ -99,25 +101,25 @@ const invalidInput = (label: string, reason: string): AddInput => ({
  * Yields the links and .torrent files that one argument of `add` names. Files are read one at a time, when
  * they are needed.
  */
-async function* expandArgument(arg: string): AsyncIterable<AddInput> {
-  if (arg === '-') yield* readInputs('standard input', process.stdin, true)
+async function* expandArgumentToInputs(arg: string): AsyncIterable<AddInput> {
+  if (arg === '-') yield* readInputsFromStream('standard input', process.stdin, true)
   else if (/[\r\n]/.test(arg) || isLink(arg.trim().split(/\s/)[0]!)) yield* parseInputList('argument', arg)
-  else yield* inputsOfEntry(arg)
+  else yield* inputsFromLinkOrPath(arg)
 }
 
 async function* parseInputList(label: string, text: string): AsyncIterable<AddInput> {
   const entries = splitLinks(text)
-  if (entries.length === 0) yield invalidInput(label, 'it contains no link')
-  for (const entry of entries) yield* inputsOfEntry(entry)
+  if (entries.length === 0) yield invalidInput(label, 'contains no magnet link, info-hash or URL')
+  for (const entry of entries) yield* inputsFromLinkOrPath(entry)
 }
 
-async function* inputsOfEntry(entry: string): AsyncIterable<AddInput> {
+async function* inputsFromLinkOrPath(entry: string): AsyncIterable<AddInput> {
   if (/^(magnet:|https?:\/\/)/i.test(entry)) {
     yield parseLinkInput(entry)
     return
   }
   const missing = await stat(entry).then(() => null, describeFileError)
-  if (missing === null) yield* readInputs(entry, createReadStream(entry), false)
+  if (missing === null) yield* readInputsFromStream(entry, createReadStream(entry), false)
   else if (readInfoHash(entry) !== null) yield parseLinkInput(entry)
   else yield invalidInput(entry, `${missing}, and it is not a magnet link, info-hash or URL`)
 }
@@ -133,14 +135,18 @@ function parseLinkInput(link: string): AddInput {
 /**
  * Reads a .torrent file, a .magnet file, or standard input, which holds a .torrent file or a list of links.
  */
-async function* readInputs(label: string, stream: Readable, isStdin: boolean): AsyncIterable<AddInput> {
+async function* readInputsFromStream(
+  label: string,
+  stream: Readable,
+  isStdin: boolean,
+): AsyncIterable<AddInput> {
   const bytes = await readWithSizeLimit(stream).catch(describeFileError)
   if (typeof bytes === 'string') yield invalidInput(label, bytes)
   else if (isStdin && !/^d\d+:/.test(bytes.toString('latin1', 0, 16)))
     yield* parseInputList(label, String(bytes))
   else if (/\.magnet$/i.test(label)) {
     const links = splitLinks(String(bytes))
-    if (links.length === 0) yield invalidInput(label, 'it contains no link')
+    if (links.length === 0) yield invalidInput(label, 'contains no magnet link, info-hash or URL')
     yield* links.map((link) => ({ ...parseLinkInput(link), label: `${label}: ${linkLabel(link)}` }))
   } else yield { label, source: { kind: 'torrent', torrent: bytes.toString('base64') } }
 }
@@ -161,16 +167,16 @@ async function readWithSizeLimit(stream: Readable): Promise<Buffer> {
 
 /** Adds every given torrent, even after one has failed. The exit code is that of the first failure. */
 async function runAddCommand(context: CommandContext, ...args: string[]): Promise<number> {
-  const { json, print, printStatus, options, signal } = context
+  const { json, print, printToStderr, options, interruptSignal } = context
   const added = new Set<string>()
   let code = OK
   for (const arg of args)
-    for await (const { label, source } of expandArgument(arg)) {
-      if (signal.aborted) return FAILURE
-      const result = source instanceof AgentError ? source : await addSource(context, source)
+    for await (const { label, source } of expandArgumentToInputs(arg)) {
+      if (interruptSignal.aborted) return FAILURE
+      const result = source instanceof AgentError ? source : await sendAddRequest(context, source)
       if (result instanceof AgentError) {
         if (code === OK) code = result.exitCode
-        printStatus(`${sanitizeForTerminal(label)}: ${sanitizeForTerminal(result.message)}`)
+        printToStderr(`${sanitizeForTerminal(label)}: ${sanitizeForTerminal(result.message)}`)
         if (json) print(JSON.stringify({ source: label, error: result.message }))
         continue
       }
@@ -179,16 +185,19 @@ async function runAddCommand(context: CommandContext, ...args: string[]): Promis
       added.add(infoHash)
       print(json ? JSON.stringify(result) : `${infoHash}  ${sanitizeForTerminal(name)}${suffix}`.trimEnd())
       if (existingFolder !== undefined)
-        printStatus(
+        printToStderr(
           `${infoHash} stays in ${sanitizeForTerminal(existingFolder)}; to change its folder, use skep agent move`,
         )
     }
   const waitExitCode =
-    options.wait === true && added.size > 0 ? await waitForTorrents(context, [...added]) : OK
+    options.wait === true && added.size > 0 ? await waitForTorrentsToFinish(context, [...added]) : OK
   return code === OK ? waitExitCode : code
 }
 
-async function addSource(context: CommandContext, source: Source): Promise<AddResult | AgentError> {
+async function sendAddRequest(
+  context: CommandContext,
+  source: TorrentSource,
+): Promise<AddResult | AgentError> {
   const { folder, tracker, label, paused, choose, sequential, overwrite } = context.options
   return await context.client
     .request({
@@ -205,7 +214,7 @@ async function addSource(context: CommandContext, source: Source): Promise<AddRe
 }
 
 async function runPublishCommand(context: CommandContext, path = ''): Promise<number> {
-  const { client, json, print, printStatus, options } = context
+  const { client, json, print, printToStderr, options } = context
   const { name, tracker, version, comment, pieceLength } = options
   const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
   if (pieceLengthBytes === null)
@@ -228,9 +237,10 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<nu
     },
     (fraction) => {
       // Report progress in steps of 10%, which suits both logs and terminals.
-      if (json || fraction < lastReported + 0.1 || performance.now() - startedAt < PROGRESS_DELAY_MS) return
+      if (json || fraction < lastReported + 0.1 || performance.now() - startedAt < FIRST_PROGRESS_DELAY_MS)
+        return
       lastReported = fraction
-      printStatus(`hashed ${Math.floor(fraction * 100)} %`)
+      printToStderr(`hashed ${Math.floor(fraction * 100)} %`)
     },
   )
   reportOmittedPasskeyFields(context, published)
@@ -240,7 +250,7 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<nu
 }
 
 function reportOmittedPasskeyFields(
-  { printStatus }: CommandContext,
+  { printToStderr }: CommandContext,
   { omittedTrackersCount, omittedFields }: PublishResult | ExportResult,
 ): void {
   const parts = [
@@ -248,8 +258,8 @@ function reportOmittedPasskeyFields(
     ...omittedFields.map((field) => (field === 'url-list' ? 'web seeds' : `"${sanitizeForTerminal(field)}"`)),
   ]
   if (parts.length === 0) return
-  printStatus(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
-  printStatus(
+  printToStderr(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
+  printToStderr(
     'add --with-passkeys to include them, or let the recipient use their own URL with add --tracker',
   )
 }
@@ -257,7 +267,7 @@ function reportOmittedPasskeyFields(
 const isTorrentVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
   arg === 'v1' || arg === 'v2' || arg === 'hybrid'
 
-async function exportTorrent(context: CommandContext, arg = '', file?: string): Promise<number> {
+async function runExportCommand(context: CommandContext, arg = '', file?: string): Promise<number> {
   const { client, json, print, options } = context
   const { infoHash } = selectTorrent(arg, (await client.request({ command: 'list' })).torrents)
   const passkeys = options.withPasskeys === true
@@ -272,7 +282,7 @@ async function exportTorrent(context: CommandContext, arg = '', file?: string): 
   const path = file ?? `${toSafeFileName(name)}.torrent`
   try {
     if (!passkeys) process.umask(originalUmask)
-    await writeExport(path, bytes, options.force === true)
+    await writeExportedTorrentFile(path, bytes, options.force === true)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
     const reasons = {
@@ -287,7 +297,7 @@ async function exportTorrent(context: CommandContext, arg = '', file?: string): 
 }
 
 /** Writes an exported .torrent file. Without `force`, rejects with `EEXIST` if `path` is a different file. */
-async function writeExport(path: string, bytes: Buffer, force: boolean): Promise<void> {
+async function writeExportedTorrentFile(path: string, bytes: Buffer, force: boolean): Promise<void> {
   const existing = await stat(path).catch(() => null)
   if (existing?.isFile() && existing.size === bytes.length && bytes.equals(await readFile(path))) return
   const isStream = existing !== null && (existing.isFIFO() || existing.isCharacterDevice())

@@ -2,9 +2,9 @@
 
 import type { ListResult, MessageFromAgent, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
 
-export class WatchedState {
+export class AgentStateMirror {
   private state: State | null = null
-  private readonly torrents = new Map<string, TorrentRow>()
+  private readonly torrentsByInfoHash = new Map<string, TorrentRow>()
 
   /**
    * Applies a state snapshot or patch from the agent. Returns false if a patch was missed; the caller must
@@ -13,8 +13,8 @@ export class WatchedState {
   applyMessage(message: MessageFromAgent): boolean {
     if (message.kind === 'state') {
       this.state = message
-      this.torrents.clear()
-      for (const torrent of message.torrents) this.torrents.set(torrent.infoHash, torrent)
+      this.torrentsByInfoHash.clear()
+      for (const torrent of message.torrents) this.torrentsByInfoHash.set(torrent.infoHash, torrent)
     } else if (message.kind === 'patch') return this.applyPatch(message)
     return true
   }
@@ -23,14 +23,19 @@ export class WatchedState {
     if (this.state === null) return true
     if (number !== this.state.number + 1) return false
     this.state = { ...this.state, number, agent: { ...this.state.agent, ...agent } }
-    for (const infoHash of removed) this.torrents.delete(infoHash)
+    for (const infoHash of removed) this.torrentsByInfoHash.delete(infoHash)
     for (const changed of torrents)
-      this.torrents.set(changed.infoHash, { ...this.torrents.get(changed.infoHash)!, ...changed })
+      this.torrentsByInfoHash.set(changed.infoHash, {
+        ...this.torrentsByInfoHash.get(changed.infoHash)!,
+        ...changed,
+      })
     return true
   }
 
   /** The current state, or null until the first snapshot arrives. */
-  get current(): ListResult | null {
-    return this.state === null ? null : { agent: this.state.agent, torrents: [...this.torrents.values()] }
+  get currentState(): ListResult | null {
+    return this.state === null
+      ? null
+      : { agent: this.state.agent, torrents: [...this.torrentsByInfoHash.values()] }
   }
 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
-import { WatchedState } from './agent-state.ts'
+import { AgentStateMirror } from './agent-state.ts'
 import { formatPercent, formatSchedule, formatTorrentTable } from './format.ts'
 import { parseSchedule } from './limit.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
@@ -73,7 +73,7 @@ test('resolves a file by a path suffix if the suffix is unique', () => {
   assert.throws(() => selectFiles('ong.jpg', files), /no file matches ong.jpg/)
 })
 
-test('resolves files by index, path or directory, and prefers a path to an index', () => {
+test('selects files by index, path or directory; a number that is also a file path selects that path', () => {
   const files = [makeFileRow(0, 'a/1'), makeFileRow(1, 'a/2'), makeFileRow(2, '0'), makeFileRow(3, 'ab')]
   const selected = (selector: string): number[] =>
     selectFiles(selector, files).map((selectFile) => selectFile.file)
@@ -86,7 +86,7 @@ test('resolves files by index, path or directory, and prefers a path to an index
   assert.throws(() => selectFiles('0', []), /not available until the metadata/)
 })
 
-test('parses schedules with and without days, including ranges that span midnight or the end of the week', () => {
+test('parses --schedule with and without days, including ranges that span midnight or the end of the week', () => {
   assert.deepEqual(parseSchedule('22:00-06:30/fri-mon'), {
     fromMinute: 1320,
     toMinute: 390,
@@ -116,7 +116,7 @@ test('rounds progress down, escapes control characters in names, and fits rows t
 })
 
 test('applies state patches from the agent and reports a gap in their sequence numbers', () => {
-  const watched = new WatchedState()
+  const watched = new AgentStateMirror()
   const agent = { name: 'a' } as never
   const first = makeTorrentRow('ab', 'one')
   assert.ok(
@@ -130,6 +130,6 @@ test('applies state patches from the agent and reports a gap in their sequence n
       torrents: [{ infoHash: first.infoHash, progress: 1 }],
     }),
   )
-  assert.deepEqual(watched.current?.torrents, [{ ...first, progress: 1 }])
+  assert.deepEqual(watched.currentState?.torrents, [{ ...first, progress: 1 }])
   assert.equal(watched.applyMessage({ kind: 'patch', number: 10 }), false)
 })

@@ -6,18 +6,18 @@ import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
-import { ADD_COMMANDS } from './add.ts'
+import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import { type AgentClient, AgentError } from './connection.ts'
 import { addConnectionOptions, connectToAgent } from './connection-options.ts'
 import { LIMIT_COMMANDS } from './limit.ts'
 import { MODIFY_COMMANDS } from './modify.ts'
 import { PAIRING_COMMANDS } from './pair.ts'
-import { SHOW_COMMANDS } from './show.ts'
+import { READ_ONLY_SUBCOMMANDS } from './show.ts'
 import type { Subcommand } from './subcommand.ts'
 
 export const SUBCOMMANDS: readonly Subcommand[] = [
-  ...ADD_COMMANDS,
-  ...SHOW_COMMANDS,
+  ...ADD_PUBLISH_EXPORT_COMMANDS,
+  ...READ_ONLY_SUBCOMMANDS,
   ...MODIFY_COMMANDS,
   ...LIMIT_COMMANDS,
   ...PAIRING_COMMANDS,
@@ -33,8 +33,8 @@ export async function runAgentCommands(args: string[]): Promise<number> {
   for (const subcommand of SUBCOMMANDS) {
     const command = registerSubcommand(program, subcommand)
     command.action(async (...actionArgs: unknown[]) => {
-      // Commander appends the options and the command. The rest are positional arguments, some of them
-      // arrays.
+      // Commander passes the positional arguments first (arrays if variadic), then the options and the
+      // command. Drop those last two.
       const positionals = actionArgs.slice(0, -2).flat() as (string | undefined)[]
       code = await runSubcommand(
         subcommand,
@@ -49,14 +49,14 @@ export async function runAgentCommands(args: string[]): Promise<number> {
 
 function registerSubcommand(program: Command, subcommand: Subcommand): Command {
   const command = program.command(subcommand.name).description(subcommand.summary)
-  for (const [syntax, text] of subcommand.positionals ?? []) command.argument(syntax, text)
+  for (const [syntax, text] of subcommand.positionalArguments ?? []) command.argument(syntax, text)
   // Make list options repeatable instead of variadic. A variadic option would consume the torrent arguments
   // after it.
   for (const [flags, text] of subcommand.options ?? [])
     if (flags.endsWith('...>'))
       command.option(flags.replace('...', ''), `${text} Can be repeated.`, collectRepeatedOption)
     else command.option(flags, text)
-  if (subcommand.help !== undefined) command.addHelpText('after', `\n${subcommand.help}`)
+  if (subcommand.extraHelpText !== undefined) command.addHelpText('after', `\n${subcommand.extraHelpText}`)
   addFlagAliases(command, ALIASES.agent)
   return addConnectionOptions(command)
     .option('--json', 'Print JSON.')
@@ -84,9 +84,9 @@ async function runSubcommand(
   let client: AgentClient | null = null
   try {
     client = await connectToAgent(command, process.env)
-    const signal = watches ? catchSignals().startupSignal : new AbortController().signal
+    const interruptSignal = watches ? catchSignals().startupSignal : new AbortController().signal
     return await subcommand.run(
-      { client, json, options, print, printStatus: printErrorLines, signal },
+      { client, json, options, print, printToStderr: printErrorLines, interruptSignal },
       ...positionals,
     )
   } catch (error) {

@@ -11,9 +11,10 @@ import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { AgentClient, AgentError } from './connection.ts'
 
 const DEFAULT_DATA_DIR = './skep-data/agent'
-/** Files in the agent's data directory that contain the control token and the control address. */
-const TOKEN_FILE = 'control-token'
-const ADDRESS_FILE = 'control-place'
+/** The file in the agent's data directory that contains the token for its control port. */
+const CONTROL_TOKEN_FILE_NAME = 'control-token'
+/** The file in the agent's data directory that contains the HOST:PORT of its control port. */
+const CONTROL_ADDRESS_FILE_NAME = 'control-place'
 const TOKEN_PATTERN = /^[\w.~+/=-]{16,256}$/
 
 export const addConnectionOptions = (command: Command): Command =>
@@ -42,15 +43,16 @@ export async function connectToAgent(command: Command, environment: NodeJS.Proce
   await trustCaFile(ca ?? null)
   const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DEFAULT_DATA_DIR)
   const address =
-    agent ?? (await readTrimmedFile(join(folder, ADDRESS_FILE)).catch(() => `127.0.0.1:${CONTROL_PORT}`))
+    agent ??
+    (await readTrimmedFile(join(folder, CONTROL_ADDRESS_FILE_NAME)).catch(() => `127.0.0.1:${CONTROL_PORT}`))
   return await AgentClient.open(
-    parseAddress(address),
+    normalizeAgentAddress(address),
     await loadControlToken(folder, tokenFile, environment.SKEP_AGENT_TOKEN),
   )
 }
 
 /** Normalizes an address to `HOST:PORT` or `https://HOST:PORT`, adding the default port if needed. */
-function parseAddress(text: string): string {
+function normalizeAgentAddress(text: string): string {
   const [, secure = '', hostPort = ''] = /^(https:\/\/)?([^/?#@]+)\/?$/i.exec(text) ?? []
   const url = URL.parse(`ws://${hostPort}`)
   if (url === null || url.host === '')
@@ -59,16 +61,16 @@ function parseAddress(text: string): string {
 }
 
 async function loadControlToken(folder: string, file: string | undefined, variable = ''): Promise<string> {
-  const path = file ?? join(folder, TOKEN_FILE)
+  const path = file ?? join(folder, CONTROL_TOKEN_FILE_NAME)
   const fromFile = file !== undefined || variable === ''
   const token = fromFile
-    ? await readTrimmedFile(path).catch((error: unknown) => throwTokenError(path, error))
+    ? await readTrimmedFile(path).catch((error: unknown) => throwTokenFileError(path, error))
     : variable
   if (TOKEN_PATTERN.test(token)) return token
   throw new UsageError(`${fromFile ? path : 'SKEP_AGENT_TOKEN'} contains no valid token`)
 }
 
-function throwTokenError(path: string, error: unknown): never {
+function throwTokenFileError(path: string, error: unknown): never {
   const isMissing = (error as NodeJS.ErrnoException).code === 'ENOENT'
   throw new AgentError(
     isMissing

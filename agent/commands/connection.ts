@@ -31,37 +31,37 @@ const EXIT_CODE_BY_ERROR: { readonly [code in ErrorCode]: number } = {
 /** `Omit`, distributed over the members of a union. */
 type DistributiveOmit<T, K extends string> = T extends unknown ? Omit<T, K> : never
 export type AgentRequest = DistributiveOmit<CommandInput, 'id' | 'key'>
-type ResultOf<A> = A extends { command: infer C extends keyof Results } ? Results[C] : null
+type ResultOfRequest<A> = A extends { command: infer C extends keyof Results } ? Results[C] : null
 
 type PendingRequest = {
   readonly resolve: (result: never) => void
   readonly reject: (error: AgentError) => void
-  readonly progress: (share: number) => void
+  readonly onProgress: (fraction: number) => void
 }
 
 export class AgentClient {
   private readonly socket: WebSocket
-  private readonly pendingRequests = new Map<number, PendingRequest>()
-  private lastId = 0
+  private readonly pendingRequestsById = new Map<number, PendingRequest>()
+  private lastRequestId = 0
   private closeError: AgentError | null = null
   /** The agent's address, as HOST:PORT. */
-  readonly address: string
+  readonly agentHostPort: string
   /** Origin of the agent's HTTP URLs for browsers and media players. */
-  readonly origin: string
+  readonly httpOrigin: string
   /** Called for each message that is not a reply or progress report, such as states, patches and details. */
   onMessage: (message: MessageFromAgent) => void = () => {}
   /** Called once when the agent or the network closes the connection. */
   onDisconnect: (error: AgentError) => void = () => {}
 
   private constructor(address: string, secure: boolean, socket: WebSocket) {
-    this.address = address
-    this.origin = `${secure ? 'https' : 'http'}://${address}`
+    this.agentHostPort = address
+    this.httpOrigin = `${secure ? 'https' : 'http'}://${address}`
     this.socket = socket
   }
 
   /** True if the agent is on a loopback address, so that it shares the CLI's file system paths. */
-  get isLocal(): boolean {
-    return /^(localhost|127\.[0-9.]+|\[::1\]):/.test(this.address)
+  get isAgentOnLoopback(): boolean {
+    return /^(localhost|127\.[0-9.]+|\[::1\]):/.test(this.agentHostPort)
   }
 
   /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `AgentError`. */
@@ -91,23 +91,23 @@ export class AgentClient {
     }
     client.onDisconnect = () => {}
     client.onMessage = () => {}
-    // From here on, `onclose` reports a failure as a lost connection rather than an unreachable agent.
+    // Now that the socket is connected, let `onclose` report errors, as a lost connection.
     socket.onerror = null
     return client
   }
 
   /**
-   * Sends a command and returns its result. For long-running commands, `progress` is called with a fraction
-   * from 0 to 1. Rejects with an `AgentError`.
+   * Sends a command and returns its result. For long-running commands, `onProgress` is called with a
+   * fraction from 0 to 1. Rejects with an `AgentError`.
    */
   request<const A extends AgentRequest>(
     command: A,
-    progress: (share: number) => void = () => {},
-  ): Promise<ResultOf<A>> {
+    onProgress: (fraction: number) => void = () => {},
+  ): Promise<ResultOfRequest<A>> {
     return new Promise((resolve, reject) => {
       if (this.closeError !== null) return reject(this.closeError)
-      const id = ++this.lastId
-      this.pendingRequests.set(id, { resolve, reject, progress })
+      const id = ++this.lastRequestId
+      this.pendingRequestsById.set(id, { resolve, reject, onProgress })
       this.socket.send(JSON.stringify({ ...command, id }))
     })
   }
@@ -118,11 +118,11 @@ export class AgentClient {
   }
 
   private handleMessage(message: MessageFromAgent): void {
-    if (message.kind === 'progress') this.pendingRequests.get(message.id)?.progress(message.progress)
+    if (message.kind === 'progress') this.pendingRequestsById.get(message.id)?.onProgress(message.progress)
     else if (message.kind !== 'reply') this.onMessage(message)
     else {
-      const waiting = this.pendingRequests.get(message.id)
-      this.pendingRequests.delete(message.id)
+      const waiting = this.pendingRequestsById.get(message.id)
+      this.pendingRequestsById.delete(message.id)
       if ('error' in message)
         waiting?.reject(
           new AgentError(message.error.message, EXIT_CODE_BY_ERROR[message.error.code] ?? FAILURE),
@@ -134,14 +134,14 @@ export class AgentClient {
   private closeWithError(error: AgentError): void {
     if (this.closeError !== null) return
     this.closeError = error
-    for (const { reject } of this.pendingRequests.values()) reject(error)
-    this.pendingRequests.clear()
+    for (const { reject } of this.pendingRequestsById.values()) reject(error)
+    this.pendingRequestsById.clear()
     this.onDisconnect(error)
     this.socket.close()
   }
 }
 
-/** The WebSocket API does not expose why a TLS handshake failed, so the message lists both likely causes. */
+/** Returns the error for a failed connection. The WebSocket API hides the cause, so it suggests a fix. */
 const unreachableError = (address: string, secure: boolean): AgentError =>
   new AgentError(
     secure

@@ -17,47 +17,48 @@ import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 
 /** Terminals narrower than this show only a prefix of the info-hash. All commands accept such a prefix. */
-const WIDE_TERMINAL_COLUMNS = 120
+const FULL_INFO_HASH_MIN_COLUMNS = 120
 /** Terminals narrower than this omit the size and info-hash columns to leave space for names. */
-const MEDIUM_TERMINAL_COLUMNS = 104
-const SHORT_HASH_DIGITS = 8
+const ALL_FIELDS_MIN_COLUMNS = 104
+const SHORT_INFO_HASH_DIGITS = 8
 
-type Column = {
+type TorrentTableColumn = {
   readonly title: string
   readonly width: number
   /** True if the column is omitted on narrow terminals. */
-  readonly optional?: true
-  readonly text: (torrent: TorrentRow) => string
+  readonly isHiddenWhenNarrow?: true
+  readonly formatCell: (torrent: TorrentRow) => string
 }
 
 const formatRate = (bytesPerSecond: number): string =>
   bytesPerSecond < 1 ? '-' : `${formatSize(Math.round(bytesPerSecond))}/s`
 
 /** Formats a fraction as a percentage. Rounds down, so that 100% always means complete. */
-export const formatPercent = (share: number): string => `${(Math.floor(share * 1000) / 10).toFixed(1)} %`
+export const formatPercent = (fraction: number): string =>
+  `${(Math.floor(fraction * 1000) / 10).toFixed(1)} %`
 
-const torrentTableColumns = (digits: number): readonly Column[] => [
-  { title: 'state', width: 12, text: ({ state }) => state },
-  { title: 'done', width: 8, text: ({ progress }) => formatPercent(progress) },
+const torrentTableColumns = (infoHashDigits: number): readonly TorrentTableColumn[] => [
+  { title: 'state', width: 12, formatCell: ({ state }) => state },
+  { title: 'done', width: 8, formatCell: ({ progress }) => formatPercent(progress) },
   {
     title: 'size',
     width: 11,
-    optional: true,
-    text: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : formatSize(sizeBytes)),
+    isHiddenWhenNarrow: true,
+    formatCell: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : formatSize(sizeBytes)),
   },
-  { title: 'down', width: 13, text: ({ downBytesPerSecond }) => formatRate(downBytesPerSecond) },
-  { title: 'up', width: 13, text: ({ upBytesPerSecond }) => formatRate(upBytesPerSecond) },
+  { title: 'down', width: 13, formatCell: ({ downBytesPerSecond }) => formatRate(downBytesPerSecond) },
+  { title: 'up', width: 13, formatCell: ({ upBytesPerSecond }) => formatRate(upBytesPerSecond) },
   {
     title: 'left',
     width: 8,
-    text: ({ secondsLeft }) => (secondsLeft === null ? '-' : formatDuration(secondsLeft)),
+    formatCell: ({ secondsLeft }) => (secondsLeft === null ? '-' : formatDuration(secondsLeft)),
   },
-  { title: 'peers', width: 6, text: ({ peers }) => peers.toLocaleString('en') },
+  { title: 'peers', width: 6, formatCell: ({ peers }) => peers.toLocaleString('en') },
   {
     title: 'info-hash',
-    width: Math.max(digits, 9) + 2,
-    optional: true,
-    text: ({ infoHash }) => infoHash.slice(0, digits),
+    width: Math.max(infoHashDigits, 9) + 2,
+    isHiddenWhenNarrow: true,
+    formatCell: ({ infoHash }) => infoHash.slice(0, infoHashDigits),
   },
 ]
 
@@ -71,9 +72,9 @@ function formatDuration(seconds: number): string {
  * Returns the lines of the torrent table. `columns` is the terminal width, or Infinity to disable truncation.
  */
 export function formatTorrentTable(torrents: readonly TorrentRow[], columns: number): readonly string[] {
-  const visibleColumns = torrentTableColumns(columns < WIDE_TERMINAL_COLUMNS ? SHORT_HASH_DIGITS : 40).filter(
-    ({ optional }) => optional !== true || columns >= MEDIUM_TERMINAL_COLUMNS,
-  )
+  const visibleColumns = torrentTableColumns(
+    columns < FULL_INFO_HASH_MIN_COLUMNS ? SHORT_INFO_HASH_DIGITS : 40,
+  ).filter(({ isHiddenWhenNarrow }) => isHiddenWhenNarrow !== true || columns >= ALL_FIELDS_MIN_COLUMNS)
   const line = (cells: readonly string[], name: string): string =>
     truncateToColumns(
       `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`.slice(1),
@@ -86,7 +87,7 @@ export function formatTorrentTable(torrents: readonly TorrentRow[], columns: num
     ),
     ...torrents.map((torrent) =>
       line(
-        visibleColumns.map(({ text }) => text(torrent)),
+        visibleColumns.map(({ formatCell }) => formatCell(torrent)),
         sanitizeForTerminal(torrent.problem === null ? torrent.name : `${torrent.name}: ${torrent.problem}`),
       ),
     ),
@@ -148,7 +149,7 @@ export function formatTorrentDetails(
         `  tracker ${tier + 1}  ${sanitizeForTerminal(url)}  ${problem === null ? state : `${state}: ${sanitizeForTerminal(problem)}`}` +
         `${lastEndpoint === null ? '' : `, response from ${lastEndpoint}`}`,
     ),
-    ...(webSeeds ?? []).flatMap(webSeedLines),
+    ...(webSeeds ?? []).flatMap(formatWebSeedLines),
     ...(files ?? []).map(
       ({ file, path, sizeBytes, progress, priority, savedAs }) =>
         `  file ${String(file).padEnd(4)} ${formatPercent(progress).padStart(7)} ${formatSize(sizeBytes).padStart(10)}  ` +
@@ -165,7 +166,7 @@ const formatRateLimit = (limit: number | null): string => (limit === null ? 'non
 export const formatRateLimits = (limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): string =>
   `down ${formatRateLimit(limits.downLimit)}, up ${formatRateLimit(limits.upLimit)}`
 
-function webSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRow): string[] {
+function formatWebSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRow): string[] {
   const more = failedFilesCount - failedFiles.length
   return [
     `  web seed  ${sanitizeForTerminal(url)}${problem === null ? '' : `  failing: ${sanitizeForTerminal(problem)}`}`,
@@ -181,7 +182,7 @@ const formatPeerLine = ({ peer, name, client, progress, priority, ...peerRow }: 
   `up ${formatRate(peerRow.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
   `${priority === 'normal' ? '' : `, ${priority}`}`
 
-const EVENT_LABELS: Readonly<Record<LogRow['kind'], string>> = {
+const LOG_LABEL_BY_EVENT_KIND: Readonly<Record<LogRow['kind'], string>> = {
   started: 'started',
   paused: 'paused',
   metadata: 'metadata received',
@@ -199,11 +200,11 @@ const EVENT_LABELS: Readonly<Record<LogRow['kind'], string>> = {
 }
 
 const formatLogLine = ({ at, kind, detail }: LogRow): string =>
-  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${EVENT_LABELS[kind]} ${sanitizeForTerminal(detail)}`.trimEnd()
+  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${LOG_LABEL_BY_EVENT_KIND[kind]} ${sanitizeForTerminal(detail)}`.trimEnd()
 
 /** Day names, indexed by the day numbers of `Settings`. */
 export const DAY_NAMES = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
-type Schedule = NonNullable<Settings['alternative']['schedule']>
+type AlternativeLimitSchedule = NonNullable<Settings['alternative']['schedule']>
 
 export function formatLimitSettings(
   { down, up, alternative, slowSeeding }: Settings,
@@ -222,7 +223,7 @@ export function formatLimitSettings(
 }
 
 /** Formats a schedule in the syntax of `--schedule`. */
-export function formatSchedule({ fromMinute, toMinute, days }: Schedule): string {
+export function formatSchedule({ fromMinute, toMinute, days }: AlternativeLimitSchedule): string {
   const hours = `${formatTimeOfDay(fromMinute)}-${formatTimeOfDay(toMinute)}`
   return days.length === DAY_NAMES.length ? hours : `${hours}/${days.map((day) => DAY_NAMES[day]).join(',')}`
 }

@@ -10,14 +10,14 @@ import { DAY_NAMES, formatLimitSettings, formatRateLimits } from './format.ts'
 import { selectTorrents } from './selectors.ts'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 
-/** Default upload rate for slow seeding: enough to keep a swarm alive with little load on the link. */
-const DEFAULT_SLOW_RATE = '50KiB'
+/** Default upload limit for a torrent that has reached the `--slow-after` share ratio. */
+const DEFAULT_SLOW_SEEDING_RATE = '50KiB'
 
 export const LIMIT_COMMANDS: readonly Subcommand[] = [
   {
     name: 'limit',
     summary: 'Set or show the rate limits of the agent, torrents or a peer.',
-    positionals: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
+    positionalArguments: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
     options: [
       ['--down <rate>', 'Download limit in bytes per second, such as 500KiB or 20MB, or none.'],
       ['--up <rate>', 'Upload limit in bytes per second, or none.'],
@@ -27,7 +27,10 @@ export const LIMIT_COMMANDS: readonly Subcommand[] = [
       ['--alternative-up <rate>', 'Alternative upload limit.'],
       ['--schedule <hours>', 'Hours of the alternative limits: 08:00-18:00, 08:00-18:00/mon-fri, or off.'],
       ['--slow-after <ratio>', 'Share ratio from which --slow-up applies, or none.'],
-      ['--slow-up <rate>', `Upload limit per torrent after that ratio. Default: ${DEFAULT_SLOW_RATE}.`],
+      [
+        '--slow-up <rate>',
+        `Upload limit per torrent above the --slow-after ratio. Default: ${DEFAULT_SLOW_SEEDING_RATE}.`,
+      ],
     ],
     run: runLimitCommand,
   },
@@ -61,7 +64,7 @@ async function runLimitCommand(context: CommandContext, ...args: string[]): Prom
     const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
     if (down === undefined && up === undefined) {
       if (peer !== undefined) throw new UsageError('--peer needs --down or --up')
-      showLimits(context, selected)
+      printTorrentLimits(context, selected)
       return OK
     }
     const torrents = selected.map(({ infoHash }) => infoHash)
@@ -102,7 +105,7 @@ async function runLimitCommand(context: CommandContext, ...args: string[]): Prom
   return OK
 }
 
-function showLimits(context: CommandContext, torrents: readonly TorrentRow[]): void {
+function printTorrentLimits(context: CommandContext, torrents: readonly TorrentRow[]): void {
   const limits = torrents.map(({ infoHash, name, downLimit, upLimit }) => {
     return { infoHash, name, downLimit, upLimit }
   })
@@ -112,7 +115,10 @@ function showLimits(context: CommandContext, torrents: readonly TorrentRow[]): v
       context.print(`${sanitizeForTerminal(torrent.name)}: ${formatRateLimits(torrent)}`)
 }
 
-/** Returns the new slow seeding setting: null to disable it, or undefined if neither option was given. */
+/**
+ * Returns the upload limit and share ratio that `--slow-up` and `--slow-after` set. Returns null if either is
+ * `none`, and undefined if neither was given.
+ */
 function parseSlowSeedingOptions(
   { slowSeeding }: Settings,
   after: unknown,
@@ -124,10 +130,10 @@ function parseSlowSeedingOptions(
   if (ratio === undefined) throw new UsageError('--slow-up needs --slow-after')
   if (!(ratio >= 0.1 && ratio <= 1000))
     throw new UsageError(`--slow-after ${after}: expected a ratio such as 2, or none`)
-  return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(DEFAULT_SLOW_RATE)! }
+  return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(DEFAULT_SLOW_SEEDING_RATE)! }
 }
 
-type AlternativeOptions = {
+type AlternativeLimitOptions = {
   readonly down: number | null | undefined
   readonly up: number | null | undefined
   readonly on: unknown
@@ -137,11 +143,11 @@ type AlternativeOptions = {
 /** Merges the options into the current alternative limits. Returns null if none of the options was given. */
 function mergeAlternativeLimits(
   { alternative }: Settings,
-  { down, up, on, schedule }: AlternativeOptions,
+  { down, up, on, schedule }: AlternativeLimitOptions,
 ): Settings['alternative'] | null {
   if (on !== undefined && on !== 'on' && on !== 'off')
     throw new UsageError(`--alternative ${on}: expected on or off`)
-  if ([down, up, on, schedule].every((torrent) => torrent === undefined)) return null
+  if ([down, up, on, schedule].every((option) => option === undefined)) return null
   const changed = {
     down: down === undefined ? alternative.down : down,
     up: up === undefined ? alternative.up : up,
@@ -152,7 +158,7 @@ function mergeAlternativeLimits(
     on === 'on' ? '--alternative on' : schedule !== undefined && schedule !== 'off' ? '--schedule' : null
   if (flag !== null && changed.down === null && changed.up === null)
     throw new UsageError(
-      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as ${DEFAULT_SLOW_RATE}`,
+      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as ${DEFAULT_SLOW_SEEDING_RATE}`,
     )
   return changed
 }
@@ -171,7 +177,7 @@ export function parseSchedule(text: string): Settings['alternative']['schedule']
     throw new UsageError(
       `--schedule ${text}: expected hours such as 08:00-18:00, 22:00-06:00/mon-fri, or off`,
     )
-  return { fromMinute, toMinute, days: [...new Set(chosen.flatMap((torrent) => torrent ?? []))] }
+  return { fromMinute, toMinute, days: [...new Set(chosen.flatMap((range) => range ?? []))] }
 }
 
 function parseMinuteOfDay(text: string): number | null {

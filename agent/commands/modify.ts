@@ -16,7 +16,7 @@ import type {
 import { formatCount } from '@skep/wire/format.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
-import { waitForTorrents } from './watch.ts'
+import { waitForTorrentsToFinish } from './watch.ts'
 
 const TORRENTS_ARGUMENT = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
 const TORRENT_ARGUMENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
@@ -25,29 +25,29 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'pause',
     summary: 'Pause torrents.',
-    positionals: [TORRENTS_ARGUMENT],
+    positionalArguments: [TORRENTS_ARGUMENT],
     run: createStateCommandAction('pause'),
   },
   {
     name: 'resume',
     summary: 'Resume paused torrents.',
-    positionals: [TORRENTS_ARGUMENT],
+    positionalArguments: [TORRENTS_ARGUMENT],
     run: createStateCommandAction('resume'),
   },
   {
     name: 'remove',
     summary: 'Remove torrents. Their files stay unless --data is given.',
-    positionals: [TORRENTS_ARGUMENT],
+    positionalArguments: [TORRENTS_ARGUMENT],
     options: [
       ['--data', 'Also delete the files that the agent downloaded, unless they were modified or are shared.'],
-      ['--adopted', 'With --data: also delete their files that the agent did not create.'],
+      ['--adopted', "With --data: also delete the torrents' files that the agent did not create."],
     ],
     run: runRemoveCommand,
   },
   {
     name: 'label',
-    summary: 'Add, remove or show labels.',
-    positionals: [TORRENTS_ARGUMENT],
+    summary: 'Add, remove or show the labels of torrents.',
+    positionalArguments: [TORRENTS_ARGUMENT],
     options: [
       ['--add <label...>', 'Label to add: up to 50 characters, no comma.'],
       ['--remove <label...>', 'Label to remove.'],
@@ -57,7 +57,7 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'verify',
     summary: 'Recheck all files, and download missing or corrupt pieces.',
-    positionals: [TORRENTS_ARGUMENT],
+    positionalArguments: [TORRENTS_ARGUMENT],
     options: [
       ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
       ['--wait', 'Show progress and exit when all data is verified.'],
@@ -67,13 +67,16 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'move',
     summary: "Move a torrent's files to another directory.",
-    positionals: [TORRENT_ARGUMENT, ['<folder>', 'inside --download-dir or a --share-dir']],
+    positionalArguments: [
+      TORRENT_ARGUMENT,
+      ['<folder>', 'destination, inside --download-dir or a --share-dir'],
+    ],
     run: runMoveCommand,
   },
   {
     name: 'rename',
     summary: 'Rename a file of a torrent.',
-    positionals: [
+    positionalArguments: [
       TORRENT_ARGUMENT,
       ['<file>', 'file number or path, as listed by skep agent show'],
       ['<name>', 'the new name; the file stays in its directory'],
@@ -83,30 +86,31 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
     name: 'prioritize',
     summary: 'Set file priorities, peer priorities and sequential mode.',
-    positionals: [
+    positionalArguments: [
       TORRENT_ARGUMENT,
       ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban'],
     ],
     options: [['--sequential <on|off>', 'Download pieces in order, for streaming.']],
-    help: 'FILE is a number or path from skep agent show, a directory, or all. PEER is ADDRESS:PORT.',
-    run: runPriorityCommand,
+    extraHelpText:
+      'FILE is a number or path from skep agent show, a directory, or all. PEER is ADDRESS:PORT.',
+    run: runPrioritizeCommand,
   },
   {
     name: 'connect',
     summary: 'Add peers to a torrent.',
-    positionals: [TORRENT_ARGUMENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
-    run: runConnectCommand,
+    positionalArguments: [TORRENT_ARGUMENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
+    run: runConnectPeersCommand,
   },
 ]
 
-type StateCommand = 'pause' | 'resume' | 'verify'
-const CONFIRMATION_BY_COMMAND: { readonly [change in StateCommand]: string } = {
+type TorrentStateCommand = 'pause' | 'resume' | 'verify'
+const CONFIRMATION_BY_COMMAND: { readonly [change in TorrentStateCommand]: string } = {
   pause: 'paused',
   resume: 'resumed',
   verify: 'verifying',
 }
 
-function createStateCommandAction(command: StateCommand) {
+function createStateCommandAction(command: TorrentStateCommand) {
   return async (context: CommandContext, ...args: string[]): Promise<number> => {
     const { client, json, print, options } = context
     const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
@@ -118,9 +122,9 @@ function createStateCommandAction(command: StateCommand) {
           ? { command, torrents, overwrite: true }
           : { command, torrents },
       )
-    if (options.wait === true && torrents.length > 0) return await waitForTorrents(context, torrents)
+    if (options.wait === true && torrents.length > 0) return await waitForTorrentsToFinish(context, torrents)
     if (json) printJson(context, torrents)
-    else print(`${CONFIRMATION_BY_COMMAND[command]}: ${describeTorrents(selected)}`)
+    else print(`${CONFIRMATION_BY_COMMAND[command]}: ${formatNameOrTorrentCount(selected)}`)
     return OK
   }
 }
@@ -138,8 +142,8 @@ async function runRemoveCommand(context: CommandContext, ...args: string[]): Pro
       : await client.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
   const deleted = data && result !== null ? `; deleted ${formatCount(result.deleted, 'file')}` : ''
   if (json) printJson(context, data ? { torrents, ...result } : torrents)
-  else print(`removed: ${describeTorrents(selected)}${deleted}`)
-  printKeptFiles(context, result)
+  else print(`removed: ${formatNameOrTorrentCount(selected)}${deleted}`)
+  printUndeletedFiles(context, result)
   return OK
 }
 
@@ -154,7 +158,7 @@ const KEPT_FILE_REASON_TEXTS: Readonly<Record<KeptFile['reason'], string>> = {
   duplicate: 'the target already had the same file',
 }
 
-function printKeptFiles({ json, print }: CommandContext, result: KeptFiles | null): void {
+function printUndeletedFiles({ json, print }: CommandContext, result: KeptFiles | null): void {
   if (json || result === null) return
   const { kept, keptCount } = result
   for (const { path, reason } of kept)
@@ -162,7 +166,7 @@ function printKeptFiles({ json, print }: CommandContext, result: KeptFiles | nul
   if (keptCount > kept.length) print(`kept: ${formatCount(keptCount - kept.length, 'more file')}`)
 }
 
-const describeTorrents = (torrents: readonly TorrentRow[]): string =>
+const formatNameOrTorrentCount = (torrents: readonly TorrentRow[]): string =>
   torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : formatCount(torrents.length, 'torrent')
 
 async function runLabelCommand(context: CommandContext, ...args: string[]): Promise<number> {
@@ -198,7 +202,7 @@ async function runMoveCommand(context: CommandContext, arg = '', folder = ''): P
   const newFolder = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
   if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: newFolder, ...result })
   else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(newFolder)}`)
-  printKeptFiles(context, result)
+  printUndeletedFiles(context, result)
   return OK
 }
 
@@ -212,7 +216,7 @@ async function runRenameCommand(context: CommandContext, arg = '', fileArg = '',
   const result = await client.request({ command: 'rename', torrent, file: found!.file, name })
   if (json) printJson(context, { infoHash: torrent, file: found!.file, name, ...result })
   else print(`renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`)
-  printKeptFiles(context, result)
+  printUndeletedFiles(context, result)
   return OK
 }
 
@@ -220,7 +224,7 @@ const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high
 const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban']
 const PEER_ENDPOINT_PATTERN = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
 
-async function runPriorityCommand(
+async function runPrioritizeCommand(
   context: CommandContext,
   arg = '',
   ...assignments: string[]
@@ -232,7 +236,7 @@ async function runPriorityCommand(
   if (sequential === undefined && assignments.length === 0)
     throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
   const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
-  const read = assignments.map(parseAssignment)
+  const read = assignments.map(parsePriorityAssignment)
   const fileAssignments = read.filter(({ target }) => !PEER_ENDPOINT_PATTERN.test(target))
   const { files: rows = [] } =
     fileAssignments.length === 0 ? {} : await client.request({ command: 'show', torrent, parts: ['files'] })
@@ -258,7 +262,7 @@ async function runPriorityCommand(
 }
 
 /** Parses `target=priority`. Splits at the last `=` because paths can contain that character. */
-function parseAssignment(arg: string): { readonly target: string; readonly priority: string } {
+function parsePriorityAssignment(arg: string): { readonly target: string; readonly priority: string } {
   const at = arg.lastIndexOf('=')
   if (at < 1) throw new UsageError(`${sanitizeForTerminal(arg)}: expected FILE=high or PEER=pin`)
   return { target: arg.slice(0, at), priority: arg.slice(at + 1) }
@@ -272,7 +276,11 @@ function parsePriority<P extends string>(priority: string, priorities: readonly 
   )
 }
 
-async function runConnectCommand(context: CommandContext, arg = '', ...peers: string[]): Promise<number> {
+async function runConnectPeersCommand(
+  context: CommandContext,
+  arg = '',
+  ...peers: string[]
+): Promise<number> {
   const torrent = selectTorrent(arg, (await context.client.request({ command: 'list' })).torrents)
   await context.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
   if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })

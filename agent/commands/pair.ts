@@ -25,7 +25,7 @@ export const PAIRING_COMMANDS: readonly Subcommand[] = [
   {
     name: 'devices',
     summary: 'List or revoke paired devices.',
-    positionals: [
+    positionalArguments: [
       ['[revoke]', 'revoke a device and all devices that it paired'],
       ['[device]', 'device name'],
     ],
@@ -41,7 +41,7 @@ async function runPairCommand(context: CommandContext): Promise<number> {
   const address = pairingUrl(offer.origins[0]!, offer.code)
   const display = {
     showQrCode: process.stdout.isTTY,
-    hostFlag: '--control-host',
+    listenHostFlagName: '--control-host',
     newCodeHint: 'run this command again',
   }
   const relayUrl =
@@ -61,7 +61,7 @@ export type PairingInstructionOptions = {
   /** Whether to draw a QR code. Set for terminals. */
   readonly showQrCode: boolean
   /** Name of the flag that sets the listen address in the program that runs the agent. */
-  readonly hostFlag: string
+  readonly listenHostFlagName: string
   /** Instruction that tells the user how to get a new code. */
   readonly newCodeHint: string
 }
@@ -79,7 +79,7 @@ export function formatPairingInstructions(
       ? ['', ...renderQrCodeLines(relayUrl ?? address).map((line) => `    ${line}`), '']
       : []
   const more = local
-    ? `To connect from other devices, set ${display.hostFlag} 0.0.0.0 and a TLS certificate`
+    ? `To connect from other devices, set ${display.listenHostFlagName} 0.0.0.0 and a TLS certificate`
     : origin.startsWith('https:')
       ? null
       : 'Without TLS, others on this network can read the traffic'
@@ -113,7 +113,7 @@ async function runDevicesCommand(context: CommandContext, action?: string, name?
   if (action !== 'revoke' || name === undefined)
     throw new UsageError('expected skep agent devices, or skep agent devices revoke NAME')
   const names = known.map((device) => device.name)
-  // Fall back to a case-insensitive match.
+  // Prefer the device with exactly this name, and fall back to a case-insensitive match.
   const device = names.find((candidate) => candidate === name) ?? selectDevice(names, name)
   const { revoked } = await client.request({ command: 'revoke', device })
   if (json) printJson(context, revoked)

@@ -9,15 +9,15 @@ import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { AgentError } from './connection.ts'
 
 /** Minimum number of hex digits in an info-hash prefix. */
-const MIN_PREFIX_DIGITS = 4
+const MIN_INFO_HASH_PREFIX_DIGITS = 4
 
-type Selectable = Pick<TorrentRow, 'infoHash' | 'name'>
+type SelectableTorrent = Pick<TorrentRow, 'infoHash' | 'name'>
 
 /**
  * Returns the matching torrents in argument order, without duplicates. Throws an `AgentError` if an argument
  * matches no torrent or is ambiguous.
  */
-export function selectTorrents<T extends Selectable>(
+export function selectTorrents<T extends SelectableTorrent>(
   args: readonly string[],
   torrents: readonly T[],
 ): readonly T[] {
@@ -25,10 +25,10 @@ export function selectTorrents<T extends Selectable>(
   return [...new Set(found)]
 }
 
-export function selectTorrent<T extends Selectable>(arg: string, torrents: readonly T[]): T {
+export function selectTorrent<T extends SelectableTorrent>(arg: string, torrents: readonly T[]): T {
   const digits = readInfoHash(arg) ?? (/^[0-9a-f]+$/i.test(arg) ? arg.toLowerCase() : null)
   const byHash =
-    digits === null || digits.length < MIN_PREFIX_DIGITS
+    digits === null || digits.length < MIN_INFO_HASH_PREFIX_DIGITS
       ? []
       : torrents.filter(({ infoHash }) => infoHash.startsWith(digits))
   const found = byHash.length > 0 ? byHash : torrents.filter(({ name }) => name === arg)

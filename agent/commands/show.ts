@@ -6,9 +6,9 @@ import { AgentError } from './connection.ts'
 import { formatAgentSummary, formatProgressLine, formatTorrentDetails, formatTorrentTable } from './format.ts'
 import { selectFiles, selectTorrent } from './selectors.ts'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
-import { redrawUntil, watchAgentState } from './watch.ts'
+import { redrawOnStateUpdates, watchAgentState } from './watch.ts'
 
-export const SHOW_COMMANDS: readonly Subcommand[] = [
+export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
   {
     name: 'list',
     summary: 'List torrents with their state, progress, rates and peers.',
@@ -21,22 +21,22 @@ export const SHOW_COMMANDS: readonly Subcommand[] = [
   {
     name: 'show',
     summary: 'Show the files, peers and trackers of a torrent.',
-    positionals: [['<torrent>', 'info-hash, info-hash prefix or name']],
+    positionalArguments: [['<torrent>', 'info-hash, info-hash prefix or name']],
     run: runShowCommand,
   },
   {
     name: 'media',
     summary: 'Print a URL that streams a file, even while it downloads.',
-    positionals: [
+    positionalArguments: [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'file number or path (default: the largest file)'],
     ],
-    run: runMediaCommand,
+    run: runMediaUrlCommand,
   },
 ]
 
 async function runListCommand(context: CommandContext): Promise<number> {
-  const { client, json, print, options, signal } = context
+  const { client, json, print, options, interruptSignal } = context
   const label = options.label as string | undefined
   const filterByLabel = ({ agent, torrents }: ListResult): ListResult => ({
     agent,
@@ -50,9 +50,9 @@ async function runListCommand(context: CommandContext): Promise<number> {
       for (const line of [...formatTorrentTable(listed.torrents, columns), formatAgentSummary(listed)])
         print(line)
   } else if (json || !process.stdout.isTTY) {
-    // Print only lines that changed, so that agent-level updates such as free disk space produce no output.
+    // Print only torrent lines that changed, so that a change in, say, free disk space produces no output.
     let last = new Set<string>()
-    await watchAgentState(client, signal, (listed) => {
+    await watchAgentState(client, interruptSignal, (listed) => {
       const { torrents } = filterByLabel(listed)
       const lines = new Set(json ? [JSON.stringify(torrents)] : torrents.map(formatProgressLine))
       for (const line of lines) if (!last.has(line)) print(line)
@@ -60,7 +60,7 @@ async function runListCommand(context: CommandContext): Promise<number> {
       return false
     })
   } else
-    await redrawUntil(context, (listed, width) => {
+    await redrawOnStateUpdates(context, (listed, width) => {
       const { torrents } = filterByLabel(listed)
       return [formatAgentSummary(listed), ...formatTorrentTable(torrents, width)]
     })
@@ -73,7 +73,7 @@ async function runShowCommand(context: CommandContext, arg = ''): Promise<number
   const show = { command: 'show', torrent: torrent.infoHash } as const
   const parts = ['files', 'peers', 'pieces', 'trackers'] as const
   const details = await context.client.request({ ...show, parts: [...parts, 'log'] }).catch((error) => {
-    // Agents up to 0.4.0 have no event log and reject the `log` part.
+    // Agents up to 0.4.0 have no event log and reject a request for it, so retry without `log`.
     if (error instanceof AgentError && error.exitCode === USAGE)
       return context.client.request({ ...show, parts: [...parts] })
     throw error
@@ -84,7 +84,7 @@ async function runShowCommand(context: CommandContext, arg = ''): Promise<number
   return OK
 }
 
-async function runMediaCommand(context: CommandContext, arg = '', fileArg?: string): Promise<number> {
+async function runMediaUrlCommand(context: CommandContext, arg = '', fileArg?: string): Promise<number> {
   const { client } = context
   const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
   const { files = [] } = await client.request({ command: 'show', torrent, parts: ['files'] })
@@ -93,7 +93,7 @@ async function runMediaCommand(context: CommandContext, arg = '', fileArg?: stri
       ? [...selectFiles('all', files)].sort((a, b) => b.sizeBytes - a.sizeBytes)
       : selectFiles(fileArg, files)
   const found = await client.request({ command: 'media', torrent, file: file?.file ?? 0 })
-  const url = client.origin + found.path
+  const url = client.httpOrigin + found.path
   if (context.json) printJson(context, { ...found, url })
   else context.print(url)
   return OK

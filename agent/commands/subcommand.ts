@@ -11,18 +11,18 @@ export type CommandContext = {
   /** Writes a line to standard output. */
   readonly print: (text: string) => void
   /** Writes a human-readable line to standard error. */
-  readonly printStatus: (text: string) => void
+  readonly printToStderr: (text: string) => void
   /** This signal is aborted when the user interrupts the command. */
-  readonly signal: AbortSignal
+  readonly interruptSignal: AbortSignal
 }
 
 export type Subcommand = {
   readonly name: string
   readonly summary: string
-  /** Positional arguments. These and `options` use commander's syntax. */
-  readonly positionals?: readonly (readonly [syntax: string, text: string])[]
+  /** The positional arguments, each as its commander syntax (such as `<torrent>`) and its help text. */
+  readonly positionalArguments?: readonly (readonly [syntax: string, text: string])[]
   readonly options?: readonly (readonly [flags: string, text: string])[]
-  readonly help?: string
+  readonly extraHelpText?: string
   /** Runs the command and returns its exit code. Rejects with a `UsageError` or an `AgentError`. */
   run(context: CommandContext, ...args: string[]): Promise<number>
 }
@@ -32,7 +32,7 @@ export type Subcommand = {
  * unchanged.
  */
 export const resolvePathForAgent = ({ client }: CommandContext, path: string): string =>
-  client.isLocal ? resolve(path) : path
+  client.isAgentOnLoopback ? resolve(path) : path
 
 export const printJson = ({ print }: CommandContext, value: unknown): void =>
   print(JSON.stringify(value, null, 2))

@@ -5,13 +5,13 @@ import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import type { ListResult, TorrentRow } from '@skep/wire/agent/control.ts'
-import { WatchedState } from './agent-state.ts'
+import { AgentStateMirror } from './agent-state.ts'
 import type { AgentClient, AgentError } from './connection.ts'
 import { formatProgressLine, formatTorrentTable } from './format.ts'
 import type { CommandContext } from './subcommand.ts'
 
 /** Minimum interval between progress lines when there is no live terminal view, in milliseconds. */
-const PROGRESS_INTERVAL_MS = 5000
+const PROGRESS_LINE_INTERVAL_MS = 5000
 
 /**
  * Calls the callback on every state update until it returns true or `signal` aborts. Rejects with an
@@ -22,14 +22,14 @@ export async function watchAgentState(
   signal: AbortSignal,
   onUpdate: (listed: ListResult) => boolean,
 ): Promise<void> {
-  const watched = new WatchedState()
+  const watched = new AgentStateMirror()
   await new Promise<void>((resolve, reject: (error: AgentError) => void) => {
     signal.addEventListener('abort', () => resolve(), { once: true })
     if (signal.aborted) resolve()
     client.onDisconnect = reject
     client.onMessage = (message) => {
       if (!watched.applyMessage(message)) client.request({ command: 'subscribe' }).catch(reject)
-      else if (watched.current !== null && onUpdate(watched.current)) resolve()
+      else if (watched.currentState !== null && onUpdate(watched.currentState)) resolve()
     }
     client.request({ command: 'subscribe' }).catch(reject)
   })
@@ -41,8 +41,8 @@ export async function watchAgentState(
  * Redraws the terminal on every state update until the stop condition holds or the user interrupts. `lines`
  * must truncate its output to the terminal width.
  */
-export async function redrawUntil(
-  { client, signal }: CommandContext,
+export async function redrawOnStateUpdates(
+  { client, interruptSignal }: CommandContext,
   lines: (listed: ListResult, columns: number) => readonly string[],
   isDone: (listed: ListResult) => boolean = () => false,
 ): Promise<void> {
@@ -53,7 +53,7 @@ export async function redrawUntil(
       : [...lines(listed, columns).slice(0, rows - 1), truncateToColumns('Press Ctrl-C to exit', columns)],
   )
   try {
-    await watchAgentState(client, signal, (now) => {
+    await watchAgentState(client, interruptSignal, (now) => {
       listed = now
       screen.draw()
       return isDone(now)
@@ -68,17 +68,20 @@ const isCompleteOrStopped = ({ state }: TorrentRow): boolean =>
   state === 'seeding' || state === 'failed' || state === 'paused'
 
 /** Tells the user about files that were saved under another name. */
-async function printConflicts({ client, printStatus }: CommandContext, torrent: string): Promise<void> {
+async function printFileNameConflicts(
+  { client, printToStderr }: CommandContext,
+  torrent: string,
+): Promise<void> {
   const { log = [] } = await client
     .request({ command: 'show', torrent, parts: ['log'] })
     .catch(() => ({ log: [] }))
   const conflicts = log.filter(({ kind }) => kind === 'conflict')
-  for (const { detail } of conflicts) printStatus(sanitizeForTerminal(detail))
-  if (conflicts.length > 0) printStatus('to replace such files instead, add the torrent with --overwrite')
+  for (const { detail } of conflicts) printToStderr(sanitizeForTerminal(detail))
+  if (conflicts.length > 0) printToStderr('to replace such files instead, add the torrent with --overwrite')
 }
 
 /** Shows progress until every torrent is seeding, failed or paused. Returns `OK` only if all are seeding. */
-export async function waitForTorrents(
+export async function waitForTorrentsToFinish(
   context: CommandContext,
   infoHashes: readonly string[],
 ): Promise<number> {
@@ -88,7 +91,7 @@ export async function waitForTorrents(
   let last: readonly TorrentRow[] = []
   const live = !context.json && process.stdout.isTTY === true
   if (live)
-    await redrawUntil(
+    await redrawOnStateUpdates(
       context,
       (listed, columns) => formatTorrentTable(selected(listed), columns),
       (listed) => {
@@ -98,17 +101,17 @@ export async function waitForTorrents(
     )
   else {
     let lastPrintedAt = 0
-    await watchAgentState(context.client, context.signal, (listed) => {
+    await watchAgentState(context.client, context.interruptSignal, (listed) => {
       last = selected(listed)
       const now = performance.now()
-      if (!context.json && !isDone(listed) && now - lastPrintedAt >= PROGRESS_INTERVAL_MS) {
+      if (!context.json && !isDone(listed) && now - lastPrintedAt >= PROGRESS_LINE_INTERVAL_MS) {
         lastPrintedAt = now
-        for (const torrent of last) context.printStatus(formatProgressLine(torrent))
+        for (const torrent of last) context.printToStderr(formatProgressLine(torrent))
       }
       return isDone(listed)
     })
   }
   if (!context.json) for (const torrent of last) context.print(formatProgressLine(torrent))
-  if (!context.json) for (const { infoHash } of last) await printConflicts(context, infoHash)
+  if (!context.json) for (const { infoHash } of last) await printFileNameConflicts(context, infoHash)
   return last.length === infoHashes.length && last.every(({ state }) => state === 'seeding') ? OK : FAILURE
 }

@@ -68,7 +68,7 @@ test('produces the same info-hashes as libtorrent and mktorrent', async (t: Test
     actual.push(`${hybrid.infoHashV1!.toHex()} ${hybrid.infoHashV2!.toHex()}`)
     assert.deepEqual(output.stdout.trim().split('\n'), actual, `${path}: ${output.stderr}`)
 
-    // mktorrent does not record the executable flag.
+    // Clear the executable bits before comparing info-hashes, because mktorrent does not record them.
     spawnSync('chmod', ['-R', '-x+X', path])
     const file = join(baseDir, `${i}.torrent`)
     const other = spawnSync('mktorrent', ['-l', '16', '-o', file, path])

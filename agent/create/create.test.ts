@@ -47,47 +47,50 @@ test('matches the info-hashes that libtorrent and mktorrent compute for the same
     'e0b2764b84c43698755d5f84e29586a2bf0ce010',
     '9900395ed689f82d093d9a2e769d7576c22c1fc8a1b0326a1e297be5db07a8b0',
   ])
-  // mktorrent does not record the executable flag.
+  // Clear the executable bit before comparing info-hashes, because mktorrent does not record it.
   chmodSync(join(folder, 'made/c.run'), 0o644)
   assert.deepEqual(await hashes('v1'), ['6128379fbbc722cc4859db61d1d156833cb9152a', undefined])
 })
 
-test('skips links, and includes hidden and system files only on request', async () => {
+test('skips symbolic links, and includes hidden and system files only on request', async () => {
   writeTestFile('mixed/kept', 5)
   writeTestFile('mixed/.hidden', 5)
   writeTestFile('mixed/.folder/in-it', 5)
   writeTestFile('mixed/Thumbs.db', 5)
   symlinkSync('/etc/passwd', join(folder, 'mixed/link'))
-  const names = async (includeHidden: boolean): Promise<unknown> => {
-    const { metainfo, skippedCount } = await createTestTorrent({ path: join(folder, 'mixed'), includeHidden })
-    return [skippedCount, ...metainfo.files.map(({ path }) => path.join('/'))]
+  const names = async (includeHiddenFiles: boolean): Promise<unknown> => {
+    const { metainfo, skippedEntryCount } = await createTestTorrent({
+      path: join(folder, 'mixed'),
+      includeHiddenFiles,
+    })
+    return [skippedEntryCount, ...metainfo.files.map(({ path }) => path.join('/'))]
   }
   assert.deepEqual(await names(false), [4, 'kept'])
   assert.deepEqual(await names(true), [1, '.folder/in-it', '.hidden', 'Thumbs.db', 'kept'])
 })
 
 test('stores the name, trackers and web seeds, and maps a renamed torrent to its source files', async () => {
-  const tiers = [['http://a.example/announce', 'http://b.example/announce'], ['udp://c.example:1']]
+  const trackerTiers = [['http://a.example/announce', 'http://b.example/announce'], ['udp://c.example:1']]
   const shares: number[] = []
   const {
     metainfo,
-    names,
-    folder: from,
+    customPathsByFileIndex,
+    seedDirectory: from,
   } = await createTestTorrent({
     path: join(folder, 'made/b'),
     name: 'Other',
     version: 'hybrid',
     private: true,
-    tiers,
+    trackerTiers,
     webSeeds: ['http://w.example/'],
-    progress: (share) => shares.push(share),
+    onProgress: (share) => shares.push(share),
   })
-  assert.deepEqual([metainfo.name, metainfo.private, metainfo.tiers], ['Other', true, tiers])
+  assert.deepEqual([metainfo.name, metainfo.private, metainfo.tiers], ['Other', true, trackerTiers])
   assert.deepEqual(metainfo.webSeeds, ['http://w.example/'])
   assert.equal(shares.at(-1), 1)
   assert.equal(from, join(folder, 'made'))
   assert.deepEqual(
-    [...names].map(([file, path]) => [metainfo.files[file]!.path.join('/'), path]),
+    [...customPathsByFileIndex].map(([file, path]) => [metainfo.files[file]!.path.join('/'), path]),
     [
       ['c/y', 'b/c/y'],
       ['empty', 'b/empty'],
@@ -96,7 +99,7 @@ test('stores the name, trackers and web seeds, and maps a renamed torrent to its
   )
 })
 
-test('returns a readable reason for invalid input', async () => {
+test('createTorrent returns a readable reason for a missing or empty source, a bad piece length or a bad name', async () => {
   writeTestFile('nothing/empty', 0)
   writeTestFile('blank/ /a', 1)
   for (const [options, reason] of [
@@ -116,7 +119,7 @@ test('fails if a file changes while it is being hashed', async () => {
   writeTestFile('changing/a', 100_000)
   writeTestFile('changing/b', 100_000)
   const path = join(folder, 'changing')
-  const progress = (): void => writeTestFile('changing/a', 99_999)
-  const done = await createTorrent({ path, version: 'v2', hashPool, progress })
+  const onProgress = (): void => writeTestFile('changing/a', 99_999)
+  const done = await createTorrent({ path, version: 'v2', hashPool, onProgress })
   assert(!done.ok && /changed during hashing/.test(done.reason), JSON.stringify(done))
 })

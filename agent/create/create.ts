@@ -6,23 +6,23 @@ import { basename, dirname, join } from 'node:path'
 import type { Hash } from '../../wire/bittorrent/contents.ts'
 import { NODE_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '../../wire/bittorrent/metainfo.ts'
-import { filesAt } from '../storage/fs/file-state.ts'
+import { statRegularFiles } from '../storage/fs/file-state.ts'
 import { FileHandleCache } from '../storage/fs/handles.ts'
-import { Layout } from '../storage/fs/layout.ts'
+import { FileLayout } from '../storage/fs/layout.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
-import { Ledger } from '../storage/guard/ledger.ts'
-import { Registry } from '../storage/guard/registry.ts'
-import { HASH_BYTES } from '../storage/hashing/job.ts'
+import { OwnershipLedger } from '../storage/guard/ledger.ts'
+import { LedgerRegistry } from '../storage/guard/registry.ts'
+import { HASH_BYTES_BY_KIND } from '../storage/hashing/job.ts'
 import type { HashPool } from '../storage/hashing/pool.ts'
 import { hashPieces } from '../storage/io/check.ts'
-import { Folder } from '../storage/io/file-set.ts'
-import { defaultPaths } from '../storage/ownership/place.ts'
-import { findFiles, InvalidSourceError, type SourceFile, statSourceFile } from './files.ts'
+import { TorrentFileSet } from '../storage/io/file-set.ts'
+import { preferredFilePaths } from '../storage/ownership/place.ts'
+import { InvalidSourceError, listSourceFiles, type SourceFile, statSourceFile } from './files.ts'
 import {
+  defaultPieceLengthFor,
   encodeTorrentFile,
+  findPieceLengthError,
   layOutFiles,
-  pieceLengthError,
-  pieceLengthFor,
   type TorrentFields,
   type TorrentVersion,
 } from './info.ts'
@@ -36,10 +36,10 @@ export type CreateTorrentOptions = {
   /** If omitted, the piece length is chosen from the total size of the files. */
   readonly pieceLengthBytes?: number | undefined
   /** Include hidden and system files. */
-  readonly includeHidden?: boolean | undefined
+  readonly includeHiddenFiles?: boolean | undefined
   readonly hashPool: HashPool
   /** Reports the hashing progress as a fraction from 0 to 1, at most 100 times. */
-  readonly progress?: (share: number) => void
+  readonly onProgress?: (fraction: number) => void
   /** Cancels creation, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
 }
@@ -47,17 +47,17 @@ export type CreateTorrentOptions = {
 export type CreatedTorrent = {
   readonly ok: true
   /** The encoded .torrent file. */
-  readonly bytes: Uint8Array
+  readonly torrentFileBytes: Uint8Array
   readonly metainfo: Metainfo
   /** The directory to seed from. */
-  readonly folder: string
+  readonly seedDirectory: string
   /**
-   * Paths relative to `folder`, by file index, for files that are not at their default path. The store uses
-   * them unchanged.
+   * Paths relative to the seed directory, by file index, for files that are not at their default path. They
+   * are used as they are, without sanitizing.
    */
-  readonly names: ReadonlyMap<number, string>
+  readonly customPathsByFileIndex: ReadonlyMap<number, string>
   /** Number of skipped entries, such as hidden files and links. */
-  readonly skippedCount: number
+  readonly skippedEntryCount: number
 }
 
 const MAX_OPEN_FILES = 64
@@ -78,12 +78,14 @@ export async function createTorrent(
 
 async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorrent> {
   const { path, version } = options
-  const sources = await findFiles(path, options.includeHidden ?? false)
+  const sources = await listSourceFiles(path, options.includeHiddenFiles ?? false)
   const sizeBytes = sources.files.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
   if (sizeBytes === 0)
-    throw new InvalidSourceError(`${path}: no data to publish${formatSkippedCount(sources.skippedCount)}`)
-  const pieceLengthBytes = options.pieceLengthBytes ?? pieceLengthFor(sizeBytes)
-  const problem = pieceLengthError(pieceLengthBytes, sizeBytes)
+    throw new InvalidSourceError(
+      `${path}: no data to publish${formatSkippedCount(sources.skippedEntryCount)}`,
+    )
+  const pieceLengthBytes = options.pieceLengthBytes ?? defaultPieceLengthFor(sizeBytes)
+  const problem = findPieceLengthError(pieceLengthBytes, sizeBytes)
   if (problem !== null) throw new InvalidSourceError(problem)
   const name = options.name || basename(path)
   if (/^\.\.?$|\0/.test(name))
@@ -91,7 +93,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   if (name.includes('/'))
     throw new InvalidSourceError(`the name ${JSON.stringify(name)} contains "/": choose another one`)
   if (version === 'v1') for (const file of sources.files) assertPortablePath([name, ...file.path])
-  const layout = new Layout(layOutFiles(sources, name, pieceLengthBytes, version))
+  const layout = new FileLayout(layOutFiles(sources, name, pieceLengthBytes, version))
   const sourcePaths = sources.files.map((file) => join(basename(path), ...file.path))
   const hashes = await hashAllPieces(options, layout, sourcePaths)
   for (const file of sources.files)
@@ -99,32 +101,41 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   const fields: TorrentFields = {
     name,
     private: options.private ?? false,
-    tiers: options.tiers ?? [],
+    trackerTiers: options.trackerTiers ?? [],
     webSeeds: options.webSeeds ?? [],
     comment: options.comment,
     createdBy: options.createdBy,
-    createdAt: options.createdAt,
+    createdAtUnixSeconds: options.createdAtUnixSeconds,
   }
-  const bytes = encodeTorrentFile(layout.contents, hashes, fields, hash)
-  const read = readMetainfo(bytes, hash)
+  const torrentFileBytes = encodeTorrentFile(layout.contents, hashes, fields, hash)
+  const read = readMetainfo(torrentFileBytes, hash)
   if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
   const { metainfo } = read
   const dataFiles = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
-  const defaults = await defaultPaths(metainfo, dirname(path))
+  const defaults = await preferredFilePaths(metainfo, dirname(path))
   const sourceByFile = dataFiles.map((file, i) => [file, sourcePaths[i]!] as const)
-  const names = new Map(sourceByFile.filter(([file, sourcePath]) => defaults[file] !== sourcePath))
-  return { ok: true, bytes, metainfo, folder: dirname(path), names, skippedCount: sources.skippedCount }
+  const customPathsByFileIndex = new Map(
+    sourceByFile.filter(([file, sourcePath]) => defaults[file] !== sourcePath),
+  )
+  return {
+    ok: true,
+    torrentFileBytes,
+    metainfo,
+    seedDirectory: dirname(path),
+    customPathsByFileIndex,
+    skippedEntryCount: sources.skippedEntryCount,
+  }
 }
 
 /**
  * Matches file names for which common clients reject a torrent: aria2 1.36 rejects tabs and line breaks, and
  * Transmission 3.00 rejects names of only dots and spaces.
  */
-const UNPORTABLE_NAME = /[\t-\r]|^[. ]+$/
+const UNPORTABLE_NAME_PATTERN = /[\t-\r]|^[. ]+$/
 
 /** Throws if a path in the torrent would make a common client reject the whole torrent. */
 function assertPortablePath(path: readonly string[]): void {
-  if (path.some((name) => UNPORTABLE_NAME.test(name)))
+  if (path.some((name) => UNPORTABLE_NAME_PATTERN.test(name)))
     throw new InvalidSourceError(
       `cannot publish ${JSON.stringify(path.join('/'))}: some clients reject a name that has a tab or line ` +
         'break, or only spaces and dots; rename it',
@@ -147,45 +158,52 @@ const fileChangedError = (path: string): InvalidSourceError =>
  * `path`.
  */
 async function hashAllPieces(
-  { path, version, hashPool, progress, signal = new AbortController().signal }: CreateTorrentOptions,
-  layout: Layout,
+  { path, version, hashPool, onProgress, signal = new AbortController().signal }: CreateTorrentOptions,
+  layout: FileLayout,
   sourcePaths: readonly string[],
-): Promise<{ sha1: Uint8Array | null; roots: Uint8Array | null }> {
+): Promise<{ sha1: Uint8Array | null; merkleRoots: Uint8Array | null }> {
   const { piecesCount, files } = layout.contents
-  const sha1 = version === 'v2' ? null : new Uint8Array(piecesCount * HASH_BYTES.sha1)
-  const roots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
+  const sha1 = version === 'v2' ? null : new Uint8Array(piecesCount * HASH_BYTES_BY_KIND.sha1)
+  const merkleRoots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
   const dataFiles = [...files.keys()].filter((file) => !files[file]!.padding)
   const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
-  const handles = new FileHandleCache(MAX_OPEN_FILES)
-  const ledger = new Ledger(layout.contents, null)
+  const fileHandleCache = new FileHandleCache(MAX_OPEN_FILES)
+  const ledger = new OwnershipLedger(layout.contents, null)
   ledger.files = files.map((_, file) => ({
     root: dirname(path),
     path: names.get(file) ?? '',
     role: 'published',
   }))
-  const stamps = await filesAt(files.map((_, file) => ledger.pathOf(file)))
-  const guard = new FileGuard({ ledger, registry: new Registry(), handles, rootId: '', stamps })
-  const folder = new Folder(layout, { handles, preallocate: null }, guard)
+  const lastKnownFileStats = await statRegularFiles(files.map((_, file) => ledger.pathOf(file)))
+  const guard = new FileGuard({
+    ledger,
+    registry: new LedgerRegistry(),
+    fileHandleCache,
+    downloadDirDeviceAndInode: '',
+    lastKnownFileStats,
+  })
+  const folder = new TorrentFileSet(layout, { fileHandleCache, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1
   await hashPieces({
-    files: folder,
-    pool: hashPool,
+    fileSet: folder,
+    hashPool,
     signal,
-    pieces: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),
+    pieceIndexes: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),
     hashKind: version === 'v1' ? 'sha1' : version === 'v2' ? 'merkle' : 'both',
     onHashed(piece, sum) {
       if (sum === null) unread = piece
       else {
-        sha1?.set(sum.subarray(0, HASH_BYTES.sha1), piece * HASH_BYTES.sha1)
-        roots?.set(sum.subarray(-NODE_BYTES), piece * NODE_BYTES)
+        sha1?.set(sum.subarray(0, HASH_BYTES_BY_KIND.sha1), piece * HASH_BYTES_BY_KIND.sha1)
+        merkleRoots?.set(sum.subarray(-NODE_BYTES), piece * NODE_BYTES)
       }
-      const share = Math.floor((++done / piecesCount) * 100) / 100
-      if (share > reported) progress?.((reported = share))
+      const fraction = Math.floor((++done / piecesCount) * 100) / 100
+      if (fraction > reported) onProgress?.((reported = fraction))
     },
   })
-  await handles.close()
+  await fileHandleCache.close()
   signal.throwIfAborted()
-  if (unread >= 0) throw fileChangedError(join(dirname(path), names.get(layout.filesOf(unread)[0]!)!))
-  return { sha1, roots }
+  if (unread >= 0)
+    throw fileChangedError(join(dirname(path), names.get(layout.filesOverlappingPiece(unread)[0]!)!))
+  return { sha1, merkleRoots }
 }

@@ -15,17 +15,17 @@ export type SourceFile = {
 }
 
 export type SourceListing = {
-  readonly folder: boolean
+  readonly isDirectory: boolean
   readonly files: readonly SourceFile[]
   /** Number of skipped entries: hidden files, system files, links and special files. */
-  readonly skippedCount: number
+  readonly skippedEntryCount: number
 }
 
 /** Thrown if a torrent cannot be created from the given files. */
 export class InvalidSourceError extends Error {}
 
 /** Maximum number of files in a torrent. */
-const MAX_FILES = 1_000_000
+const MAX_FILES_PER_TORRENT = 1_000_000
 /** Maximum directory depth that keeps the torrent parseable within `METAINFO_LIMITS`. */
 const MAX_DIRECTORY_DEPTH = 90
 
@@ -33,35 +33,37 @@ const MAX_DIRECTORY_DEPTH = 90
 const SYSTEM_FILE_PATTERN =
   /^(thumbs\.db|ehthumbs\.db|desktop\.ini|__macosx|\$recycle\.bin|system volume information|lost\+found)$/i
 
-export const isHidden = (name: string): boolean => name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name)
+export const isHiddenOrSystemFile = (name: string): boolean =>
+  name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name)
 
 /**
- * Lists the files at `path`. If `hidden` is set, hidden and system files are included. Rejects with an
- * `InvalidSourceError`.
+ * Lists the files at `path`. Hidden and system files are included only with `includeHidden`. Rejects
+ * with an `InvalidSourceError`.
  */
-export async function findFiles(path: string, hidden: boolean): Promise<SourceListing> {
+export async function listSourceFiles(path: string, includeHidden: boolean): Promise<SourceListing> {
   const top = await lstat(path, { bigint: true }).catch((error: Error) => {
     throw new InvalidSourceError(error.message)
   })
-  if (top.isFile()) return { folder: false, files: [statSourceFile(path, [])], skippedCount: 0 }
+  if (top.isFile()) return { isDirectory: false, files: [statSourceFile(path, [])], skippedEntryCount: 0 }
   if (!top.isDirectory()) throw new InvalidSourceError(`${path} is not a regular file or directory`)
   const files: SourceFile[] = []
-  let skippedCount = 0
+  let skippedEntryCount = 0
   const walk = async (below: readonly string[]): Promise<void> => {
     if (below.length > MAX_DIRECTORY_DEPTH)
       throw new InvalidSourceError(`directories are nested more than ${MAX_DIRECTORY_DEPTH} levels deep`)
     const entries = await readdir(join(path, ...below), { withFileTypes: true, encoding: 'buffer' })
     for (const entry of entries.sort((a, b) => Buffer.compare(a.name, b.name))) {
       const name = decodeFileName(entry, join(path, ...below))
-      if (name.startsWith('.skep-') || (isHidden(name) && !hidden)) skippedCount++
+      if (name.startsWith('.skep-') || (isHiddenOrSystemFile(name) && !includeHidden)) skippedEntryCount++
       else if (entry.isDirectory()) await walk([...below, name])
       else if (entry.isFile()) files.push(statSourceFile(path, [...below, name]))
-      else skippedCount++
-      if (files.length > MAX_FILES) throw new InvalidSourceError(`more than ${MAX_FILES} files`)
+      else skippedEntryCount++
+      if (files.length > MAX_FILES_PER_TORRENT)
+        throw new InvalidSourceError(`more than ${MAX_FILES_PER_TORRENT} files`)
     }
   }
   await walk([])
-  return { folder: true, files, skippedCount }
+  return { isDirectory: true, files, skippedEntryCount }
 }
 
 /** Decodes a file name. Torrents require UTF-8, but a file system allows any bytes. */

@@ -23,13 +23,13 @@ export type TorrentVersion = 'v1' | 'v2' | 'hybrid'
 export type TorrentFields = {
   readonly name: string
   readonly private: boolean
-  /** Announce URLs (BEP 12). */
-  readonly tiers: readonly (readonly string[])[]
+  /** Tracker announce URLs, grouped into tiers (BEP 12). */
+  readonly trackerTiers: readonly (readonly string[])[]
   readonly webSeeds: readonly string[]
   readonly comment: string | undefined
   readonly createdBy: string | undefined
-  /** Unix time in seconds. */
-  readonly createdAt: number | undefined
+  /** The torrent's `creation date`, as Unix time in seconds. */
+  readonly createdAtUnixSeconds: number | undefined
 }
 
 const SHA1_BYTES = 20
@@ -40,14 +40,14 @@ const MAX_DEFAULT_PIECE_BYTES = 16 * 1024 * 1024
  * Returns the default piece length, chosen as in libtorrent. The hash list grows with the square root of the
  * size: pieces are 16 KiB up to 2.7 MB, and 16 MiB from 704 GB.
  */
-export function pieceLengthFor(sizeBytes: number): number {
+export function defaultPieceLengthFor(sizeBytes: number): number {
   let length = LEAF_BYTES
   while (length < MAX_DEFAULT_PIECE_BYTES && sizeBytes > Math.round((length / 10) ** 2)) length *= 2
   return length
 }
 
 /** Returns why a piece length is invalid for a torrent of this size, or null if it is valid. */
-export function pieceLengthError(lengthBytes: number, sizeBytes: number): string | null {
+export function findPieceLengthError(lengthBytes: number, sizeBytes: number): string | null {
   if (lengthBytes < LEAF_BYTES || lengthBytes > MAX_PIECE_BYTES || !Number.isInteger(Math.log2(lengthBytes)))
     return `invalid piece length of ${lengthBytes} bytes: expected a power of two from 16 KiB to 256 MiB`
   const [pieces, maxPieces] = [
@@ -64,7 +64,7 @@ export function pieceLengthError(lengthBytes: number, sizeBytes: number): string
  * file to a piece boundary.
  */
 export function layOutFiles(
-  { files, folder }: SourceListing,
+  { files, isDirectory }: SourceListing,
   name: string,
   pieceLengthBytes: number,
   version: TorrentVersion,
@@ -85,11 +85,11 @@ export function layOutFiles(
   for (const file of files) {
     add(file.path, file.lengthBytes, file.executable, false)
     const gap = (pieceLengthBytes - (file.lengthBytes % pieceLengthBytes)) % pieceLengthBytes
-    if (version !== 'v1' && folder && gap > 0) add(['.pad', String(gap)], gap, false, true)
+    if (version !== 'v1' && isDirectory && gap > 0) add(['.pad', String(gap)], gap, false, true)
   }
   return {
     name,
-    folder,
+    folder: isDirectory,
     files: laidOut,
     lengthBytes,
     pieceLengthBytes,
@@ -109,45 +109,45 @@ export function layOutFiles(
  * The concatenated SHA-1 hashes and the concatenated Merkle roots of all pieces. Each is null if the torrent
  * version does not use it.
  */
-export type PieceHashes = { readonly sha1: Uint8Array | null; readonly roots: Uint8Array | null }
+export type PieceHashes = { readonly sha1: Uint8Array | null; readonly merkleRoots: Uint8Array | null }
 
 /** Returns the encoded .torrent file. */
 export function encodeTorrentFile(
   contents: Contents,
-  { sha1, roots }: PieceHashes,
+  { sha1, merkleRoots }: PieceHashes,
   fields: TorrentFields,
   hash: Hash,
 ): Uint8Array {
-  const { tiers, webSeeds, comment, createdBy, createdAt } = fields
+  const { trackerTiers, webSeeds, comment, createdBy, createdAtUnixSeconds } = fields
   const layers = new Map<string, Uint8Array>()
-  const urls = tiers.flat()
+  const urls = trackerTiers.flat()
   const info = {
     name: fields.name,
     'piece length': contents.pieceLengthBytes,
     private: fields.private ? 1 : undefined,
     ...(sha1 === null ? {} : { pieces: sha1, ...buildV1FileFields(contents) }),
-    ...(roots === null
+    ...(merkleRoots === null
       ? {}
-      : { 'meta version': 2, 'file tree': buildV2FileTree(contents, roots, layers, hash) }),
+      : { 'meta version': 2, 'file tree': buildV2FileTree(contents, merkleRoots, layers, hash) }),
   }
   return encode({
     announce: urls[0],
-    'announce-list': urls.length > 1 ? tiers : undefined,
+    'announce-list': urls.length > 1 ? trackerTiers : undefined,
     comment: comment || undefined,
     'created by': createdBy || undefined,
-    'creation date': createdAt,
+    'creation date': createdAtUnixSeconds,
     info,
-    'piece layers': roots === null ? undefined : layers,
+    'piece layers': merkleRoots === null ? undefined : layers,
     'url-list': webSeeds.length > 1 ? webSeeds : webSeeds[0],
   })
 }
 
-const attributesOf = ({ executable, padding }: ContentFile): string | undefined =>
+const bep47AttributeOf = ({ executable, padding }: ContentFile): string | undefined =>
   padding ? 'p' : executable ? 'x' : undefined
 
 function buildV1FileFields({ files, folder }: Contents): Record<string, Encodable | undefined> {
   const encoded = files.map((file) => ({
-    attr: attributesOf(file),
+    attr: bep47AttributeOf(file),
     length: file.lengthBytes,
     path: file.path,
   }))
@@ -177,7 +177,7 @@ function buildV2FileTree(
       folder = inner
     }
     const root = computePiecesRoot(contents, file, roots, layers, hash)
-    const encoded = { attr: attributesOf(file), length: file.lengthBytes, 'pieces root': root }
+    const encoded = { attr: bep47AttributeOf(file), length: file.lengthBytes, 'pieces root': root }
     folder.set(toBencodeKey(path.at(-1)!), { '': encoded })
   }
   return tree
@@ -199,7 +199,7 @@ function computePiecesRoot(
   const count = Math.ceil(lengthBytes / pieceLengthBytes)
   const nodes = roots.slice(first * NODE_BYTES, (first + count) * NODE_BYTES)
   if (count === 1) return nodes
-  // Pad the last piece's tree to the same number of leaves as the others.
+  // Pad the Merkle tree of the file's last piece to the same number of leaves as a full piece.
   const rest = treeWidthFor(Math.ceil((lengthBytes - (count - 1) * pieceLengthBytes) / LEAF_BYTES))
   const last = nodes.subarray((count - 1) * NODE_BYTES)
   last.set(merkleRoot(last, pieceLengthBytes / LEAF_BYTES / rest, hash, treeHeightFor(rest)))

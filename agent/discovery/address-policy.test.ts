@@ -5,11 +5,11 @@ import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
-import { hostPortOf, isOnOwnNetwork, mayReferTo, newAddressPolicy } from './address-policy.ts'
+import { hostPortOf, isOnOwnNetwork, maySourceAdvertisePeer, newAddressPolicy } from './address-policy.ts'
 
-const makeNetwork = (address: string, bits: number) => ({
+const makeNetwork = (address: string, prefixBits: number) => ({
   prefix: (parseIPv4(address) ?? parseIPv6(address))!,
-  bits,
+  prefixBits,
 })
 /** The test machine's own networks. */
 const OWN_NETWORKS = [makeNetwork('192.168.5.7', 24), makeNetwork('fd00:5::7', 64)]
@@ -28,7 +28,7 @@ test('classifies addresses by scope and decides whether a torrent may reach them
   )
 })
 
-test('allows a host and port that the user configured, but no other port or name for it', async () => {
+test('allows a private host and port that the user configured, but not another port or host name for that IP', async () => {
   const allowedUrls = ['udp://127.0.0.1:6969/announce', 'http://Tracker.lan/announce', 'http://[::1]:8168/']
   const names: Record<string, string[]> = { 'tracker.lan': ['10.1.1.1'], 'rebound.example': ['10.1.1.1'] }
   const addressPolicy = newAddressPolicy(
@@ -36,20 +36,20 @@ test('allows a host and port that the user configured, but no other port or name
     () => OWN_NETWORKS,
     async (host) => names[host] ?? [],
   )
-  const ok = async (url: string) => (await addressPolicy.resolve(hostPortOf(url)!)).ok
+  const ok = async (url: string) => (await addressPolicy.resolveAllowedAddresses(hostPortOf(url)!)).ok
   assert.equal(await ok('udp://127.0.0.1:6969'), true)
   assert.equal(await ok('udp://127.0.0.1:5550'), false)
   assert.equal(await ok('http://tracker.lan/'), true)
   assert.equal(await ok('http://tracker.lan:8080/'), false)
   assert.equal(await ok('http://[::1]:8168/announce'), true)
   assert.equal(await ok('http://rebound.example/'), false)
-  addressPolicy.allow(['udp://127.0.0.1:5550/'])
+  addressPolicy.addToAllowlist(['udp://127.0.0.1:5550/'])
   assert.equal(await ok('udp://127.0.0.1:5550'), true)
-  assert.deepEqual(await addressPolicy.resolve(hostPortOf('udp://10.0.0.1:1')!), {
+  assert.deepEqual(await addressPolicy.resolveAllowedAddresses(hostPortOf('udp://10.0.0.1:1')!), {
     ok: false,
     reason: '10.0.0.1 is a private address; allow it with --tracker',
   })
-  assert.deepEqual(await addressPolicy.resolve(hostPortOf('http://rebound.example/')!), {
+  assert.deepEqual(await addressPolicy.resolveAllowedAddresses(hostPortOf('http://rebound.example/')!), {
     ok: false,
     reason: 'rebound.example resolves to 10.1.1.1, which is a private address; allow it with --tracker',
   })
@@ -61,7 +61,7 @@ test('returns only the allowed addresses of a name that also resolves to forbidd
     () => OWN_NETWORKS,
     async () => ['127.0.0.1', '8.8.8.8', '::ffff:10.0.0.1', '2606:4700::1'],
   )
-  assert.deepEqual(await addressPolicy.resolve({ host: 'mixed.example', port: 80 }), {
+  assert.deepEqual(await addressPolicy.resolveAllowedAddresses({ host: 'mixed.example', port: 80 }), {
     ok: true,
     addresses: ['8.8.8.8', '2606:4700::1'],
   })
@@ -74,13 +74,13 @@ test('treats a link-local address with a zone ID as being on the local network',
 })
 
 test('rejects peers whose address scope is more local than that of their source', () => {
-  assert.equal(mayReferTo('8.8.8.8', '1.2.3.4'), true)
-  assert.equal(mayReferTo('8.8.8.8', '192.168.5.9'), false)
-  assert.equal(mayReferTo('8.8.8.8', '127.0.0.1'), false)
-  assert.equal(mayReferTo('192.168.5.1', '192.168.5.9'), true)
-  assert.equal(mayReferTo('192.168.5.1', '127.0.0.1'), false)
-  assert.equal(mayReferTo('fe80::1%eth0', '127.0.0.1'), false)
-  assert.equal(mayReferTo('127.0.0.1', '127.0.0.1'), true)
-  assert.equal(mayReferTo('127.0.0.1', '224.0.0.1'), false)
-  assert.equal(mayReferTo('127.0.0.1', 'a.name'), false)
+  assert.equal(maySourceAdvertisePeer('8.8.8.8', '1.2.3.4'), true)
+  assert.equal(maySourceAdvertisePeer('8.8.8.8', '192.168.5.9'), false)
+  assert.equal(maySourceAdvertisePeer('8.8.8.8', '127.0.0.1'), false)
+  assert.equal(maySourceAdvertisePeer('192.168.5.1', '192.168.5.9'), true)
+  assert.equal(maySourceAdvertisePeer('192.168.5.1', '127.0.0.1'), false)
+  assert.equal(maySourceAdvertisePeer('fe80::1%eth0', '127.0.0.1'), false)
+  assert.equal(maySourceAdvertisePeer('127.0.0.1', '127.0.0.1'), true)
+  assert.equal(maySourceAdvertisePeer('127.0.0.1', '224.0.0.1'), false)
+  assert.equal(maySourceAdvertisePeer('127.0.0.1', 'a.name'), false)
 })

@@ -8,7 +8,7 @@
 import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
-import { createDnsCache, type Lookup } from './resolver.ts'
+import { createDnsCache, type ResolveHostName } from './resolver.ts'
 
 const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
 
@@ -26,7 +26,7 @@ const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
  * the source's. A LAN host can therefore name its neighbors, but an Internet host cannot make us connect to
  * them.
  */
-export const mayReferTo = (source: string, peer: string): boolean => {
+export const maySourceAdvertisePeer = (source: string, peer: string): boolean => {
   const locality = LOCALITY_RANK_BY_SCOPE[scopeOf(peer)]
   return (
     locality <= LOCALITY_RANK_BY_SCOPE[scopeOf(source.split('%')[0]!)] &&
@@ -47,7 +47,7 @@ export type AddressPolicy = {
    * Allows the hosts and ports of URLs that the user configured, such as with `--tracker`, whatever they
    * resolve to.
    */
-  allow(urls: readonly string[]): void
+  addToAllowlist(urls: readonly string[]): void
   isAllowlisted(hostPort: HostPort): boolean
   /**
    * Returns null if the address may be dialed. Otherwise returns the reason, phrased to follow the address
@@ -55,7 +55,7 @@ export type AddressPolicy = {
    */
   rejectionReason(address: string, hostPort: HostPort): string | null
   /** Resolves the host and filters its addresses. Callers must dial these addresses, not the name. */
-  resolve(hostPort: HostPort): Promise<ResolveResult>
+  resolveAllowedAddresses(hostPort: HostPort): Promise<ResolveResult>
 }
 
 const DEFAULT_PORT_BY_SCHEME: Readonly<Record<string, number>> = {
@@ -76,34 +76,41 @@ export function hostPortOf(url: string): HostPort | null {
   return port === 0 ? null : { host, port }
 }
 
-export type Network = { readonly prefix: Uint8Array; readonly bits: number }
+export type IpNetwork = { readonly prefix: Uint8Array; readonly prefixBits: number }
 
-/** Cache lifetime of the interface list. Listing interfaces costs as much as an announce. */
-const NETWORKS_TTL_MS = 2000
-let cachedNetworks: { readonly networks: readonly Network[]; readonly atMs: number } | null = null
+/** Time for which the list of network interfaces is cached, because listing them is slow. */
+const OWN_NETWORKS_CACHE_TTL_MS = 2000
+let cachedNetworks: { readonly networks: readonly IpNetwork[]; readonly atMs: number } | null = null
 
 /** Returns the networks of this machine's non-loopback interfaces. */
-function ownNetworks(): readonly Network[] {
+function listInterfaceNetworks(): readonly IpNetwork[] {
   const nowMs = performance.now()
-  if (cachedNetworks !== null && nowMs - cachedNetworks.atMs < NETWORKS_TTL_MS) return cachedNetworks.networks
+  if (cachedNetworks !== null && nowMs - cachedNetworks.atMs < OWN_NETWORKS_CACHE_TTL_MS)
+    return cachedNetworks.networks
   const networks = Object.values(networkInterfaces())
     .flatMap((addresses) => addresses ?? [])
     .filter(({ internal, cidr }) => !internal && cidr !== null)
-    .map(({ address, cidr }) => ({ prefix: parseIpAddress(address)!, bits: Number(cidr!.split('/')[1]) }))
+    .map(({ address, cidr }) => ({
+      prefix: parseIpAddress(address)!,
+      prefixBits: Number(cidr!.split('/')[1]),
+    }))
   cachedNetworks = { networks, atMs: nowMs }
   return networks
 }
 
 /** True if the address is loopback or on a network that this machine is attached to. */
-export function isOnOwnNetwork(address: string, networks: readonly Network[] = ownNetworks()): boolean {
-  // An address with a zone ID was received on one of our links.
+export function isOnOwnNetwork(
+  address: string,
+  networks: readonly IpNetwork[] = listInterfaceNetworks(),
+): boolean {
+  // A link-local address with an IPv6 zone ID is on a link that this machine is attached to.
   const [withoutZone, zone] = address.split('%') as [string, string?]
   const bytes = parseIpAddress(withoutZone)
   if (bytes === null) return false
   return (
     (zone !== undefined && scopeOfBytes(bytes) === 'link-local') ||
     scopeOfBytes(bytes) === 'loopback' ||
-    networks.some(({ prefix, bits }) => matchesPrefix(bytes, prefix, bits))
+    networks.some(({ prefix, prefixBits }) => matchesPrefix(bytes, prefix, prefixBits))
   )
 }
 
@@ -111,20 +118,20 @@ export function isOnOwnNetwork(address: string, networks: readonly Network[] = o
 const MAX_ADDRESSES_PER_NAME = 16
 
 /**
- * Creates the SSRF address policy. `allowedUrls` is passed to `AddressPolicy.allow`. The other parameters are
- * for tests.
+ * Creates the SSRF address policy. `allowedUrls` is passed to `addToAllowlist`. `networks` lists this
+ * machine's networks, and `names` resolves host names.
  */
 export function newAddressPolicy(
   allowedUrls: readonly string[],
-  networks: () => readonly Network[] = ownNetworks,
-  names: Lookup = createDnsCache(),
+  networks: () => readonly IpNetwork[] = listInterfaceNetworks,
+  names: ResolveHostName = createDnsCache(),
 ): AddressPolicy {
   const allowedHostPorts = new Set<string>()
-  const allow = (urls: readonly string[]): void => {
+  const addToAllowlist = (urls: readonly string[]): void => {
     for (const hostPort of urls.map(hostPortOf))
       if (hostPort !== null) allowedHostPorts.add(`${hostPort.host} ${hostPort.port}`)
   }
-  allow(allowedUrls)
+  addToAllowlist(allowedUrls)
   const isAllowlisted = ({ host, port }: HostPort): boolean =>
     allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
   const rejectionReason = (address: string, hostPort: HostPort): string | null => {
@@ -137,10 +144,10 @@ export function newAddressPolicy(
     return `is a ${scope} address; allow it with --tracker`
   }
   return {
-    allow,
+    addToAllowlist,
     isAllowlisted,
     rejectionReason,
-    async resolve(hostPort) {
+    async resolveAllowedAddresses(hostPort) {
       const found = parseIpAddress(hostPort.host) === null ? await names(hostPort.host) : [hostPort.host]
       const addresses = new Set(found.filter((address) => rejectionReason(address, hostPort) === null))
       if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES_PER_NAME) }

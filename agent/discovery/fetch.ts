@@ -13,7 +13,7 @@ import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
 import { type AddressPolicy, type HostPort, hostPortOf } from './address-policy.ts'
 
 /** If one IP address of a host has not responded after this long, the next is tried in parallel. */
-const FALLBACK_DELAY_MS = 1500
+const NEXT_ADDRESS_DELAY_MS = 1500
 const MAX_REDIRECTS = 5
 const REDIRECT_STATUSES = new Set([301, 302, 303, 307, 308])
 
@@ -23,12 +23,12 @@ export type FetchLimits = {
   readonly maxBytes: number
   /** Timeout for the whole fetch, including redirects. */
   readonly timeoutMs: number
-  /** Restricts the request to this address family. */
+  /** Restricts the request to IPv4 or IPv6. By default, both are tried. */
   readonly family?: 4 | 6
   readonly headers?: Readonly<Record<string, string>>
   readonly signal?: AbortSignal
   /** Keep-alive agents, keyed by protocol (`http:`, `https:`). */
-  readonly agents?: Readonly<Record<string, Agent>>
+  readonly httpAgentsByProtocol?: Readonly<Record<string, Agent>>
 }
 
 export type FetchResult =
@@ -36,21 +36,21 @@ export type FetchResult =
       readonly ok: true
       readonly status: number
       /** Lowercase media type, or empty if the header is missing. */
-      readonly type: string
+      readonly mediaType: string
       readonly retryAfterSeconds: number | null
       readonly bytes: Uint8Array
       /** IP address of the server that responded. */
-      readonly address: string
+      readonly serverAddress: string
     }
-  /** `reason` is shown to users. It contains no part of the URL except the host. */
-  | { readonly ok: false; readonly reason: string; readonly magnet?: MagnetRedirect }
+  /** A failed fetch. `reason` is shown to users, so it contains no part of the URL except the host. */
+  | { readonly ok: false; readonly reason: string; readonly magnetRedirect?: MagnetRedirect }
 
 /** A redirect to a magnet link, and the address of the server that sent it. */
-type MagnetRedirect = { readonly link: string; readonly address: string }
+type MagnetRedirect = { readonly link: string; readonly serverAddress: string }
 
 /** An expected failure whose message can be shown to users. */
 class FetchError extends Error {
-  magnet?: MagnetRedirect
+  magnetRedirect?: MagnetRedirect
 }
 
 /**
@@ -64,21 +64,25 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
   const signal =
     limits.signal === undefined ? timeout.signal : AbortSignal.any([timeout.signal, limits.signal])
   try {
-    const { response, address } = await openFollowingRedirects(url, { ...limits, signal })
+    const { response, serverAddress } = await openFollowingRedirects(url, { ...limits, signal })
     const { statusCode = 0, headers } = response
     return {
       ok: true,
       status: statusCode,
-      address,
+      serverAddress,
       bytes: await readBody(response, limits.maxBytes),
-      type: (headers['content-type'] ?? '').split(';')[0]!.trim().toLowerCase(),
+      mediaType: (headers['content-type'] ?? '').split(';')[0]!.trim().toLowerCase(),
       retryAfterSeconds: parseRetryAfterSeconds(response),
     }
   } catch (error) {
     if (timeout.signal.aborted)
       return { ok: false, reason: `no response within ${limits.timeoutMs / 1000} s` }
-    const magnet = error instanceof FetchError ? error.magnet : undefined
-    return { ok: false, reason: describeFetchError(error as Error), ...(magnet && { magnet }) }
+    const magnetRedirect = error instanceof FetchError ? error.magnetRedirect : undefined
+    return {
+      ok: false,
+      reason: describeFetchError(error as Error),
+      ...(magnetRedirect && { magnetRedirect }),
+    }
   } finally {
     clearTimeout(timer)
   }
@@ -88,7 +92,10 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
 export const parseRetryAfterSeconds = ({ headers }: IncomingMessage): number | null =>
   /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
 
-export type HttpRequestOptions = Pick<FetchLimits, 'addressPolicy' | 'family' | 'headers' | 'agents'> & {
+export type HttpRequestOptions = Pick<
+  FetchLimits,
+  'addressPolicy' | 'family' | 'headers' | 'httpAgentsByProtocol'
+> & {
   readonly signal: AbortSignal
 }
 
@@ -106,7 +113,7 @@ export async function openFollowingRedirects(
       throw new FetchError('not an http:// or https:// URL')
     const hostPort = hostPortOf(url.href)
     if (hostPort === null) throw new FetchError('the URL has no valid host and port')
-    const resolved = await limits.addressPolicy.resolve(hostPort)
+    const resolved = await limits.addressPolicy.resolveAllowedAddresses(hostPort)
     if (!resolved.ok) throw new FetchError(resolved.reason)
     const { family } = limits
     const addresses = resolved.addresses.filter(
@@ -114,16 +121,19 @@ export async function openFollowingRedirects(
     )
     if (addresses.length === 0) throw new FetchError(`${hostPort.host} has no IPv${family} address`)
     const from = url
-    const { response, address } = await raceAddresses(addresses, limits.signal, (one, signal) =>
-      sendRequest(from, hostPort, one, { ...limits, signal }),
+    const { response, serverAddress } = await requestFirstRespondingAddress(
+      addresses,
+      limits.signal,
+      (one, signal) => sendRequest(from, hostPort, one, { ...limits, signal }),
     )
     const { statusCode = 0, headers } = response
-    if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined) return { response, address }
+    if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined)
+      return { response, serverAddress }
     response.destroy()
     if (/^magnet:/i.test(headers.location)) {
       const failed = new FetchError(`${hostPort.host} redirects to a magnet link`)
       // Node decodes headers as Latin-1, but servers send unescaped names in UTF-8.
-      failed.magnet = { link: Buffer.from(headers.location, 'latin1').toString(), address }
+      failed.magnetRedirect = { link: Buffer.from(headers.location, 'latin1').toString(), serverAddress }
       throw failed
     }
     if (redirects === MAX_REDIRECTS) throw new FetchError(`more than ${MAX_REDIRECTS} redirects`)
@@ -133,13 +143,13 @@ export async function openFollowingRedirects(
   }
 }
 
-export type OpenedResponse = { readonly response: IncomingMessage; readonly address: string }
+export type OpenedResponse = { readonly response: IncomingMessage; readonly serverAddress: string }
 
 /**
  * Tries the addresses in order, starting the next when one fails or is slow. Resolves to the first response
  * and aborts the other attempts.
  */
-function raceAddresses(
+function requestFirstRespondingAddress(
   addresses: readonly string[],
   signal: AbortSignal,
   sendRequest: (address: string, signal: AbortSignal) => Promise<OpenedResponse>,
@@ -154,7 +164,7 @@ function raceAddresses(
       if (address === undefined) return
       const attemptAbort = new AbortController()
       attempts.push(attemptAbort)
-      if (attempts.length < addresses.length) timer = setTimeout(next, FALLBACK_DELAY_MS)
+      if (attempts.length < addresses.length) timer = setTimeout(next, NEXT_ADDRESS_DELAY_MS)
       sendRequest(address, AbortSignal.any([signal, attemptAbort.signal])).then(
         (opened) => {
           clearTimeout(timer)
@@ -176,20 +186,22 @@ function raceAddresses(
 async function sendRequest(
   url: URL,
   hostPort: HostPort,
-  address: string,
+  serverAddress: string,
   limits: HttpRequestOptions,
 ): Promise<OpenedResponse> {
   const secure = url.protocol === 'https:'
-  const isHostName = hostPort.host !== address
+  const isHostName = hostPort.host !== serverAddress
   const send = (): ClientRequest =>
     (secure ? requestHttps : requestHttp)({
-      host: address,
+      host: serverAddress,
       port: hostPort.port,
       path: url.pathname + url.search,
       signal: limits.signal,
       ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
       ...(secure && isHostName ? { servername: hostPort.host } : {}),
-      ...(limits.agents === undefined ? {} : { agent: limits.agents[url.protocol] }),
+      ...(limits.httpAgentsByProtocol === undefined
+        ? {}
+        : { agent: limits.httpAgentsByProtocol[url.protocol] }),
       // Other clients accept sloppy headers, such as lines that end without CR. Nothing is forwarded from
       // here, so request smuggling, which the strict parser prevents, does not apply.
       insecureHTTPParser: true,
@@ -197,7 +209,7 @@ async function sendRequest(
     })
   for (;;) {
     const sent = send()
-    // An abort while the body is being read also emits an error here.
+    // Ignore request errors after the headers, such as from an abort. Reading the body reports those.
     sent.on('error', () => {})
     // For HTTP status 101, Node without this listener reports neither a response nor an error, and ignores
     // the abort signal.
@@ -208,7 +220,7 @@ async function sendRequest(
     sent.end()
     try {
       const [response] = (await once(sent, 'response')) as [IncomingMessage]
-      return { response, address }
+      return { response, serverAddress }
     } catch (error) {
       // The server may close a keep-alive connection just as it is reused. Retry in that case.
       if (!sent.reusedSocket || limits.signal.aborted) throw error
@@ -238,7 +250,7 @@ async function readBody(response: IncomingMessage, maxBytes: number): Promise<Ui
   })
 }
 
-const UNTRUSTED_CERTIFICATE = 'the certificate is not signed by a trusted CA; add the CA with --ca'
+const UNTRUSTED_CERTIFICATE_MESSAGE = 'the certificate is not signed by a trusted CA; add the CA with --ca'
 
 const MESSAGE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'the connection was refused',
@@ -246,11 +258,11 @@ const MESSAGE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
   EHOSTUNREACH: 'the host is unreachable',
   ENETUNREACH: 'the host is unreachable',
   ETIMEDOUT: 'the connection timed out',
-  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_CERTIFICATE,
-  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED_CERTIFICATE,
-  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED_CERTIFICATE,
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED_CERTIFICATE,
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_CERTIFICATE,
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_CERTIFICATE_MESSAGE,
+  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED_CERTIFICATE_MESSAGE,
+  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED_CERTIFICATE_MESSAGE,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED_CERTIFICATE_MESSAGE,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_CERTIFICATE_MESSAGE,
 }
 
 /** Returns a user-facing description of the error. It contains no part of the URL except the host. */

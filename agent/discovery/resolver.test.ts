@@ -10,12 +10,12 @@ test('refreshes cached addresses, and serves saved or stale ones for a day while
   const saved: Record<string, readonly string[]> = { 'tracker.lan': ['10.0.0.1'] }
   const names = createDnsCache({
     now: () => nowMs,
-    saved: { ...saved },
+    savedAddressesByHost: { ...saved },
     lookup: async () => {
       if (servers === null) throw new Error('no name server')
       return servers()
     },
-    onFound: (host, addresses) => {
+    onAddressesChanged: (host, addresses) => {
       saved[host] = addresses
     },
   })

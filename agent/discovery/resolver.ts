@@ -9,9 +9,9 @@ import { limitConcurrency } from './concurrency.ts'
  */
 const CACHE_TTL_MS = 30_000
 /** Cache lifetime of a failed lookup. */
-const NEGATIVE_TTL_MS = 60_000
+const FAILED_LOOKUP_TTL_MS = 60_000
 /** While lookups fail, the last result is served for this long. */
-const MAX_STALE_MS = 24 * 3_600_000
+const MAX_STALE_RESULT_AGE_MS = 24 * 3_600_000
 const MAX_CONCURRENT_LOOKUPS = 2
 /** Maximum number of cached host names. They come from untrusted torrents, so the oldest are evicted. */
 const MAX_CACHED_NAMES = 4096
@@ -20,23 +20,24 @@ type CacheEntry = {
   /** Result of the last successful lookup. */
   addresses: readonly string[]
   resolvedAtMs: number
-  /** No new lookup is made before this time. */
+  /** Until this time, the cached addresses are returned without a new DNS lookup. */
   expiresAtMs: number
-  pending: Promise<readonly string[]> | null
+  pendingLookup: Promise<readonly string[]> | null
 }
 
-export type Lookup = (host: string) => Promise<readonly string[]>
+export type ResolveHostName = (host: string) => Promise<readonly string[]>
 
-const systemLookup: Lookup = async (host) => (await lookup(host, { all: true })).map(({ address }) => address)
+const systemLookup: ResolveHostName = async (host) =>
+  (await lookup(host, { all: true })).map(({ address }) => address)
 
 export type DnsCacheOptions = {
-  readonly lookup?: Lookup
+  readonly lookup?: ResolveHostName
   /** Returns the time in milliseconds. */
   readonly now?: () => number
-  /** Results from an earlier run, served while lookups fail. */
-  readonly saved?: Readonly<Record<string, readonly string[]>>
+  /** IP addresses by host name, saved by an earlier run of the agent. They are used while DNS fails. */
+  readonly savedAddressesByHost?: Readonly<Record<string, readonly string[]>>
   /** Called when a name resolves to different addresses than before. */
-  onFound?(host: string, addresses: readonly string[]): void
+  onAddressesChanged?(host: string, addresses: readonly string[]): void
 }
 
 /**
@@ -45,36 +46,36 @@ export type DnsCacheOptions = {
 export function createDnsCache({
   lookup = systemLookup,
   now = () => performance.now(),
-  saved = {},
-  onFound,
-}: DnsCacheOptions = {}): Lookup {
+  savedAddressesByHost = {},
+  onAddressesChanged,
+}: DnsCacheOptions = {}): ResolveHostName {
   const names = new Map<string, CacheEntry>()
-  for (const [host, addresses] of Object.entries(saved))
-    names.set(host, { addresses, resolvedAtMs: now(), expiresAtMs: 0, pending: null })
+  for (const [host, addresses] of Object.entries(savedAddressesByHost))
+    names.set(host, { addresses, resolvedAtMs: now(), expiresAtMs: 0, pendingLookup: null })
   const limit = limitConcurrency(MAX_CONCURRENT_LOOKUPS)
   const refresh = async (host: string, entry: CacheEntry): Promise<readonly string[]> => {
     try {
       const addresses = await limit(() => lookup(host))
-      if (String(addresses) !== String(entry.addresses)) onFound?.(host, addresses)
+      if (String(addresses) !== String(entry.addresses)) onAddressesChanged?.(host, addresses)
       entry.addresses = addresses
       entry.resolvedAtMs = now()
       entry.expiresAtMs = now() + CACHE_TTL_MS
     } catch {
-      if (now() - entry.resolvedAtMs > MAX_STALE_MS) entry.addresses = []
-      entry.expiresAtMs = now() + NEGATIVE_TTL_MS
+      if (now() - entry.resolvedAtMs > MAX_STALE_RESULT_AGE_MS) entry.addresses = []
+      entry.expiresAtMs = now() + FAILED_LOOKUP_TTL_MS
     } finally {
-      entry.pending = null
+      entry.pendingLookup = null
     }
     return entry.addresses
   }
   return (host) => {
     let entry = names.get(host)
     if (entry === undefined) {
-      entry = { addresses: [], resolvedAtMs: Number.NEGATIVE_INFINITY, expiresAtMs: 0, pending: null }
+      entry = { addresses: [], resolvedAtMs: Number.NEGATIVE_INFINITY, expiresAtMs: 0, pendingLookup: null }
       names.set(host, entry)
       if (names.size > MAX_CACHED_NAMES) names.delete(names.keys().next().value!)
     }
-    if (entry.pending === null && now() < entry.expiresAtMs) return Promise.resolve(entry.addresses)
-    return (entry.pending ??= refresh(host, entry))
+    if (entry.pendingLookup === null && now() < entry.expiresAtMs) return Promise.resolve(entry.addresses)
+    return (entry.pendingLookup ??= refresh(host, entry))
   }
 }

@@ -7,7 +7,7 @@ import { readTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-
 
 const CACHE_TTL_MS = 3_600_000
 /** Cache lifetime after a DNS failure. */
-const FAILURE_TTL_MS = 600_000
+const FAILED_LOOKUP_TTL_MS = 600_000
 const MAX_LOOKUP_WAIT_MS = 1000
 /** Timeout for one query to one name server. */
 const QUERY_TIMEOUT_MS = 3000
@@ -16,9 +16,13 @@ const MAX_CACHED_HOSTS = 4096
 /** Matches local host names, for which no BEP 34 TXT record is looked up. */
 const LOCAL_HOST_PATTERN = /^[^.]+$|\.(local|localhost|internal|home\.arpa)$/i
 
-type CacheEntry = { ports: readonly TrackerPort[] | null; expiresAtMs: number; pending: Promise<void> | null }
+type CacheEntry = {
+  trackerPorts: readonly TrackerPort[] | null
+  expiresAtMs: number
+  pendingLookup: Promise<void> | null
+}
 
-export class TrackerRecords {
+export class Bep34RecordCache {
   private readonly cacheByHost = new Map<string, CacheEntry>()
   private readonly resolver = new Resolver({ timeout: QUERY_TIMEOUT_MS, tries: 1 })
 
@@ -28,38 +32,38 @@ export class TrackerRecords {
   }
 
   /**
-   * Returns the trackers that the host declares, or null if it has no record or the lookup is still pending.
-   * Never rejects.
+   * Returns the trackers in the host's DNS TXT record (BEP 34), or null if it has no such record or the
+   * lookup is still pending. Never rejects.
    */
-  async lookup(host: string): Promise<readonly TrackerPort[] | null> {
+  async lookUpDeclaredTrackers(host: string): Promise<readonly TrackerPort[] | null> {
     if (isIP(host) !== 0 || LOCAL_HOST_PATTERN.test(host)) return null
     let entry = this.cacheByHost.get(host)
     if (entry === undefined) {
-      entry = { ports: null, expiresAtMs: 0, pending: null }
+      entry = { trackerPorts: null, expiresAtMs: 0, pendingLookup: null }
       this.cacheByHost.set(host, entry)
       if (this.cacheByHost.size > MAX_CACHED_HOSTS)
         this.cacheByHost.delete(this.cacheByHost.keys().next().value!)
     }
-    if (entry.pending === null && performance.now() < entry.expiresAtMs) return entry.ports
-    entry.pending ??= this.query(host, entry)
+    if (entry.pendingLookup === null && performance.now() < entry.expiresAtMs) return entry.trackerPorts
+    entry.pendingLookup ??= this.queryTxtRecordIntoEntry(host, entry)
     const { promise: timeout, resolve } = Promise.withResolvers<void>()
     const timer = setTimeout(resolve, MAX_LOOKUP_WAIT_MS)
-    await Promise.race([entry.pending, timeout])
+    await Promise.race([entry.pendingLookup, timeout])
     clearTimeout(timer)
-    return entry.ports
+    return entry.trackerPorts
   }
 
-  private async query(host: string, entry: CacheEntry): Promise<void> {
+  private async queryTxtRecordIntoEntry(host: string, entry: CacheEntry): Promise<void> {
     try {
       const records = await this.resolver.resolveTxt(host)
-      entry.ports = readTrackerRecord(records.map((parts) => parts.join('')))
+      entry.trackerPorts = readTrackerRecord(records.map((parts) => parts.join('')))
       entry.expiresAtMs = performance.now() + CACHE_TTL_MS
     } catch (error) {
       const isNone = ['ENODATA', 'ENOTFOUND'].includes((error as NodeJS.ErrnoException).code ?? '')
-      if (isNone) entry.ports = null
-      entry.expiresAtMs = performance.now() + (isNone ? CACHE_TTL_MS : FAILURE_TTL_MS)
+      if (isNone) entry.trackerPorts = null
+      entry.expiresAtMs = performance.now() + (isNone ? CACHE_TTL_MS : FAILED_LOOKUP_TTL_MS)
     } finally {
-      entry.pending = null
+      entry.pendingLookup = null
     }
   }
 

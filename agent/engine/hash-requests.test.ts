@@ -12,13 +12,13 @@ import { type TestContext, test } from 'node:test'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { decodeHandshake, encodeHandshake, HANDSHAKE_BYTES } from '@skep/wire/bittorrent/peer-wire.ts'
 import { createTorrent } from '../create/create.ts'
-import { Disk } from '../storage/io/disk.ts'
+import { SharedDiskResources } from '../storage/io/disk.ts'
 import { openPeerManager, type PeerManager } from './peer-manager.ts'
 
 const PIECE_BYTES = 4 * 1024 * 1024
 
 async function openTestPeerManager(t: TestContext): Promise<PeerManager> {
-  const disk = new Disk({ memoryBytes: 16 * 1024 * 1024 })
+  const disk = new SharedDiskResources({ bufferMemoryBytes: 16 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
     await peers.stop()
@@ -28,7 +28,7 @@ async function openTestPeerManager(t: TestContext): Promise<PeerManager> {
 }
 
 for (const version of ['v2', 'hybrid'] as const)
-  test(`bans the sender of a corrupt block (${version})`, async (t) => {
+  test(`bans the peer that sent a corrupt block of a ${version} torrent`, async (t) => {
     const baseDir = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
     const pathOf = (name: string): string => join(baseDir, name)
     for (const name of ['honest', 'liar', 'leecher']) mkdirSync(pathOf(name))
@@ -53,38 +53,38 @@ for (const version of ['v2', 'hybrid'] as const)
     const { pieceLayers } = metainfo
     const common = { infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers }
     for (const [peers, name] of [[honest, 'honest'] as const, [liar, 'liar'] as const])
-      await peers.open({
+      await peers.openTorrent({
         ...common,
         folder: pathOf(name),
-        published: true,
-        hashedSinceMs: Date.now() + 1000,
+        isCreatedFromLocalFiles: true,
+        hashingStartedAtMs: Date.now() + 1000,
         events: { onComplete: () => {} },
       })
 
     const complete = Promise.withResolvers<void>()
-    const run = await leecher.open({
+    const run = await leecher.openTorrent({
       ...common,
       folder: pathOf('leecher'),
       events: { onComplete: complete.resolve },
     })
     // Limit the rate, so that the leaf hashes arrive before the piece is downloaded again.
-    run.limit({ down: 4 * PIECE_BYTES, up: null })
+    run.setRateLimits({ down: 4 * PIECE_BYTES, up: null })
     const eventKinds: string[] = []
     const handleEvent = run.handleEvent.bind(run)
     run.handleEvent = (event) => {
       eventKinds.push(event.kind)
       handleEvent(event)
     }
-    const seeders = [honest, liar].map(({ port }) => ({ address: '127.0.0.1', port }))
-    run.addCandidates('manual', seeders)
+    const seeders = [honest, liar].map(({ listenPort }) => ({ address: '127.0.0.1', port: listenPort }))
+    run.addPeerCandidates('manual', seeders)
     await complete.promise
     assert(readFileSync(pathOf('leecher/file')).equals(data))
-    // Either peer can be asked first. Hashes from the malicious peer fail their proof.
+    // The leecher may ask either seeder for block hashes. Those from the malicious one fail the Merkle proof.
     assert(
       eventKinds.includes('block-hashes') || eventKinds.includes('bad-hashes'),
       'block hashes were requested',
     )
-    assert.equal(run.torrent.counts.banned, 1)
+    assert.equal(run.torrent.anomalyCounts.banned, 1)
   })
 
 test('responds with the v2 info-hash to a v1 handshake for a hybrid torrent that offers v2', async (t) => {
@@ -99,15 +99,15 @@ test('responds with the v2 info-hash to a v1 handshake for a hybrid torrent that
   })
   assert(created.ok)
   const infoHashes = swarmHashes(created.metainfo)
-  await peers.open({
+  await peers.openTorrent({
     infoHashes,
     contents: created.metainfo,
     folder,
-    published: true,
+    isCreatedFromLocalFiles: true,
     events: { onComplete() {} },
   })
   for (const v2 of [false, true]) {
-    const socket = connect(peers.port, '127.0.0.1')
+    const socket = connect(peers.listenPort, '127.0.0.1')
     const flags = { dht: false, fast: false, extended: false, v2 }
     socket.write(encodeHandshake({ infoHash: infoHashes[0]!, peerId: randomBytes(20), ...flags }))
     const [bytes] = await once(socket, 'data')

@@ -11,85 +11,91 @@ import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { PeerNumber } from '../torrent/state/events.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 
-const BLOCK_HASH_BYTES = 20
-/** Maximum number of outstanding requests, in total and per peer. */
-const MAX_PENDING_REQUESTS = 64
+const TRUNCATED_LEAF_HASH_BYTES = 20
+/** Maximum number of outstanding hash requests, to all peers together. */
+const MAX_PENDING_HASH_REQUESTS = 64
 const MAX_REQUESTS_PER_PEER = 8
 /** A hash request that has no response after this time is sent again, possibly to another peer. */
 const REQUEST_TIMEOUT_MS = 10_000
 /** Interval at which `hash reject` responses are forgotten, since the peer may have the hashes by then. */
-const REJECTION_RESET_MS = 30_000
-/** Requests from a peer are ignored while its send buffer exceeds this size. */
-const MAX_UNSENT_BYTES = 1024 * 1024
+const FORGET_REJECTS_INTERVAL_MS = 30_000
+/** A peer's hash requests are ignored while more than this many bytes wait to be sent to it. */
+const MAX_PEER_SEND_BUFFER_BYTES = 1024 * 1024
 
 /** Maximum number of failed pieces whose leaf hashes are being requested. The oldest is dropped first. */
-const MAX_FAILED_PIECES = 16
+const MAX_TRACKED_CORRUPT_PIECES = 16
 /** Maximum number of queued leaf hash requests from peers. Each one requires reading and hashing a piece. */
-const MAX_QUEUED_READS = 8
+const MAX_QUEUED_LEAF_HASH_READS = 8
 /**
  * Maximum number of leaf hash requests served per connection. Honest peers send them only after a hash
  * failure.
  */
-const MAX_READS_PER_PEER = 32
+const MAX_LEAF_HASH_READS_PER_PEER = 32
 
-export type HashEvents = {
+export type HashExchangeCallbacks = {
   /** All piece layers are known, so every piece can be verified and the .torrent file is complete. */
-  onLayersComplete(): void
+  onAllPieceLayersKnown(): void
   onInvalidHashes(peer: PeerNumber): void
-  /** Delivers the correct 32-byte leaf hashes of a failed piece. */
+  /** Called with the verified 32-byte Merkle leaf hashes of a piece that failed its hash check. */
   onBlockHashes(piece: number, hashes: Uint8Array): void
   /** Returns the leaf hashes of a piece, or null if the piece is missing or unreadable. */
-  read(piece: number): Promise<Uint8Array | null>
+  readLeafHashes(piece: number): Promise<Uint8Array | null>
 }
 
-type PendingRequest = { readonly peer: PeerNumber; readonly atMs: number }
+type PendingRequest = { readonly peer: PeerNumber; readonly sentAtMs: number }
 
 export class HashExchange {
   private readonly infoHashV2: Uint8Array
-  private readonly roots: PieceRoots
+  private readonly pieceRoots: PieceRoots
   private readonly peers: ReadonlyMap<PeerNumber, PeerConnection>
-  private readonly events: HashEvents
-  /** Outstanding requests, keyed by pieces root, layer and index. */
+  private readonly callbacks: HashExchangeCallbacks
+  /** Outstanding hash requests, keyed by pieces root, layer and index. */
   private readonly pendingRequests = new Map<string, PendingRequest>()
   private rejectedRequestKeys = new Set<string>()
-  private readonly failedPieces = new Map<string, { readonly piece: number; readonly request: HashRequest }>()
-  private readQueue: Promise<void> = Promise.resolve()
-  private queuedReadCount = 0
+  private readonly corruptPiecesByRequestKey = new Map<
+    string,
+    { readonly piece: number; readonly request: HashRequest }
+  >()
+  private leafHashReadQueue: Promise<void> = Promise.resolve()
+  private queuedLeafHashReadCount = 0
   private readonly leafReadCountByPeer = new WeakMap<PeerConnection, number>()
-  private rejectionsResetAtMs = 0
+  private rejectsLastClearedAtMs = 0
 
   constructor(
     infoHashV2: Uint8Array,
     roots: PieceRoots,
     peers: ReadonlyMap<PeerNumber, PeerConnection>,
-    events: HashEvents,
+    events: HashExchangeCallbacks,
   ) {
     this.infoHashV2 = infoHashV2
-    this.roots = roots
+    this.pieceRoots = roots
     this.peers = peers
-    this.events = events
+    this.callbacks = events
   }
 
-  /** Expires and sends requests. Call it once per second and when a peer connects. */
-  sendRequests(nowMs: number): void {
-    if (this.roots.complete && this.failedPieces.size === 0) return
-    if (nowMs > this.rejectionsResetAtMs + REJECTION_RESET_MS) {
-      this.rejectionsResetAtMs = nowMs
+  /** Drops timed-out hash requests and sends new ones. Call it once per second and when a peer connects. */
+  sendDueHashRequests(nowMs: number): void {
+    if (this.pieceRoots.hasAllHashes && this.corruptPiecesByRequestKey.size === 0) return
+    if (nowMs > this.rejectsLastClearedAtMs + FORGET_REJECTS_INTERVAL_MS) {
+      this.rejectsLastClearedAtMs = nowMs
       this.rejectedRequestKeys.clear()
     }
-    const counts = new Map<PeerNumber, number>()
-    for (const [key, { peer, atMs }] of this.pendingRequests)
-      if (!this.peers.has(peer) || nowMs > atMs + REQUEST_TIMEOUT_MS) this.pendingRequests.delete(key)
-      else counts.set(peer, 1 + (counts.get(peer) ?? 0))
-    const leafRequests = [...this.failedPieces.values()].map(({ request }) => request)
-    for (const request of [...leafRequests, ...this.roots.missingRequests(MAX_PENDING_REQUESTS)]) {
+    const pendingCountByPeer = new Map<PeerNumber, number>()
+    for (const [key, { peer, sentAtMs }] of this.pendingRequests)
+      if (!this.peers.has(peer) || nowMs > sentAtMs + REQUEST_TIMEOUT_MS) this.pendingRequests.delete(key)
+      else pendingCountByPeer.set(peer, 1 + (pendingCountByPeer.get(peer) ?? 0))
+    const leafRequests = [...this.corruptPiecesByRequestKey.values()].map(({ request }) => request)
+    for (const request of [
+      ...leafRequests,
+      ...this.pieceRoots.requestsForMissingHashes(MAX_PENDING_HASH_REQUESTS),
+    ]) {
       const key = hashRequestKey(request)
       if (this.pendingRequests.has(key)) continue
-      const peer = this.pickPeer(key, counts)
+      const peer = this.pickLeastLoadedV2Peer(key, pendingCountByPeer)
       if (peer === null) continue
-      counts.set(peer.number, 1 + (counts.get(peer.number) ?? 0))
-      this.pendingRequests.set(key, { peer: peer.number, atMs: nowMs })
-      peer.sendLongMessage(MESSAGE.hashRequest, encodeHashes(request))
+      pendingCountByPeer.set(peer.peerNumber, 1 + (pendingCountByPeer.get(peer.peerNumber) ?? 0))
+      this.pendingRequests.set(key, { peer: peer.peerNumber, sentAtMs: nowMs })
+      peer.sendMessageWithPayload(MESSAGE.hashRequest, encodeHashes(request))
     }
   }
 
@@ -97,29 +103,33 @@ export class HashExchange {
    * Requests the leaf hashes of a failed piece that came from several peers, to identify the sender of the
    * bad block.
    */
-  onCorruptPiece(piece: number, nowMs: number): void {
-    const request = this.roots.blockHashRequest(piece)
+  requestLeafHashesOfBadPiece(piece: number, nowMs: number): void {
+    const request = this.pieceRoots.blockHashRequest(piece)
     if (request === null) return
-    this.failedPieces.set(hashRequestKey(request), { piece, request })
-    if (this.failedPieces.size > MAX_FAILED_PIECES)
-      this.failedPieces.delete(this.failedPieces.keys().next().value!)
-    this.sendRequests(nowMs)
+    this.corruptPiecesByRequestKey.set(hashRequestKey(request), { piece, request })
+    if (this.corruptPiecesByRequestKey.size > MAX_TRACKED_CORRUPT_PIECES)
+      this.corruptPiecesByRequestKey.delete(this.corruptPiecesByRequestKey.keys().next().value!)
+    this.sendDueHashRequests(nowMs)
   }
 
   /** Stops requesting leaf hashes for a piece that has now passed its hash check. */
   onPieceVerified(piece: number): void {
-    for (const [key, failed] of this.failedPieces) if (failed.piece === piece) this.failedPieces.delete(key)
+    for (const [key, failed] of this.corruptPiecesByRequestKey)
+      if (failed.piece === piece) this.corruptPiecesByRequestKey.delete(key)
   }
 
-  /** Returns the eligible peer with the fewest outstanding requests, or null if there is none. */
-  private pickPeer(key: string, counts: ReadonlyMap<PeerNumber, number>): PeerConnection | null {
+  /** Returns the least loaded v2 peer that has not rejected the request `key`, or null if there is none. */
+  private pickLeastLoadedV2Peer(
+    key: string,
+    pendingCountByPeer: ReadonlyMap<PeerNumber, number>,
+  ): PeerConnection | null {
     let [best, fewest]: [PeerConnection | null, number] = [null, MAX_REQUESTS_PER_PEER]
     for (const peer of this.peers.values()) {
-      const count = counts.get(peer.number) ?? 0
+      const count = pendingCountByPeer.get(peer.peerNumber) ?? 0
       if (
         count >= fewest ||
-        !this.supportsV2(peer.handshake) ||
-        this.rejectedRequestKeys.has(`${peer.number} ${key}`)
+        !this.supportsV2(peer.remoteHandshake) ||
+        this.rejectedRequestKeys.has(`${peer.peerNumber} ${key}`)
       )
         continue
       best = peer
@@ -139,59 +149,71 @@ export class HashExchange {
     if (decoded === null) return
     const { request, hashes } = decoded
     if (kind === MESSAGE.hashRequest) {
-      this.respond(peer, request)
+      this.respondToHashRequest(peer, request)
       return
     }
     const key = hashRequestKey(request)
-    if (this.pendingRequests.get(key)?.peer !== peer.number) return
+    if (this.pendingRequests.get(key)?.peer !== peer.peerNumber) return
     this.pendingRequests.delete(key)
-    const failed = this.failedPieces.get(key)
-    if (kind === MESSAGE.hashReject) this.rejectedRequestKeys.add(`${peer.number} ${key}`)
+    const failed = this.corruptPiecesByRequestKey.get(key)
+    if (kind === MESSAGE.hashReject) this.rejectedRequestKeys.add(`${peer.peerNumber} ${key}`)
     else if (failed !== undefined) {
-      if (this.roots.verifyBlockHashes(failed.piece, hashes)) {
-        this.failedPieces.delete(key)
-        this.events.onBlockHashes(failed.piece, hashes)
-      } else this.events.onInvalidHashes(peer.number)
-    } else if (!this.roots.addHashes(request, hashes)) this.events.onInvalidHashes(peer.number)
-    else if (this.roots.complete) this.events.onLayersComplete()
-    this.sendRequests(nowMs)
+      if (this.pieceRoots.verifyBlockHashes(failed.piece, hashes)) {
+        this.corruptPiecesByRequestKey.delete(key)
+        this.callbacks.onBlockHashes(failed.piece, hashes)
+      } else this.callbacks.onInvalidHashes(peer.peerNumber)
+    } else if (!this.pieceRoots.verifyAndAddHashes(request, hashes))
+      this.callbacks.onInvalidHashes(peer.peerNumber)
+    else if (this.pieceRoots.hasAllHashes) this.callbacks.onAllPieceLayersKnown()
+    this.sendDueHashRequests(nowMs)
   }
 
-  private respond(peer: PeerConnection, request: HashRequest): void {
-    if (peer.transport.bufferedBytes > MAX_UNSENT_BYTES) return
-    const piece = this.roots.requestedPiece(request)
+  private respondToHashRequest(peer: PeerConnection, request: HashRequest): void {
+    if (peer.transport.unsentBytes > MAX_PEER_SEND_BUFFER_BYTES) return
+    const piece = this.pieceRoots.pieceOfBlockHashRequest(request)
     const before = this.leafReadCountByPeer.get(peer) ?? 0
-    if (piece === null || this.queuedReadCount >= MAX_QUEUED_READS || before >= MAX_READS_PER_PEER)
-      sendHashes(peer, request, this.roots.hashesFor(request))
+    if (
+      piece === null ||
+      this.queuedLeafHashReadCount >= MAX_QUEUED_LEAF_HASH_READS ||
+      before >= MAX_LEAF_HASH_READS_PER_PEER
+    )
+      sendHashesOrReject(peer, request, this.pieceRoots.hashesFor(request))
     else {
-      // Copy the root, because the request points into a reused receive buffer.
+      // Copy the pieces root, because the request points into a reused receive buffer.
       const copy = { ...request, piecesRoot: Uint8Array.from(request.piecesRoot) }
-      this.queuedReadCount++
+      this.queuedLeafHashReadCount++
       this.leafReadCountByPeer.set(peer, before + 1)
-      this.readQueue = this.readQueue.then(async () => {
-        const leaves = await this.events.read(piece)
-        this.queuedReadCount--
-        if (!this.peers.has(peer.number)) return
-        sendHashes(peer, copy, leaves === null ? null : this.roots.blockHashResponse(copy, piece, leaves))
+      this.leafHashReadQueue = this.leafHashReadQueue.then(async () => {
+        const leaves = await this.callbacks.readLeafHashes(piece)
+        this.queuedLeafHashReadCount--
+        if (!this.peers.has(peer.peerNumber)) return
+        sendHashesOrReject(
+          peer,
+          copy,
+          leaves === null ? null : this.pieceRoots.blockHashResponse(copy, piece, leaves),
+        )
       })
     }
   }
 }
 
 /** Sends the hashes, or a `hash reject` if `hashes` is null. */
-function sendHashes(peer: PeerConnection, request: HashRequest, hashes: Uint8Array | null): void {
-  if (hashes === null) peer.sendLongMessage(MESSAGE.hashReject, encodeHashes(request))
-  else peer.sendLongMessage(MESSAGE.hashes, encodeHashes(request, hashes))
+function sendHashesOrReject(peer: PeerConnection, request: HashRequest, hashes: Uint8Array | null): void {
+  if (hashes === null) peer.sendMessageWithPayload(MESSAGE.hashReject, encodeHashes(request))
+  else peer.sendMessageWithPayload(MESSAGE.hashes, encodeHashes(request, hashes))
 }
 
 const hashRequestKey = ({ piecesRoot, baseLayer, index }: HashRequest): string =>
   `${latin1(piecesRoot)} ${baseLayer} ${index}`
 
-/** Truncates the first `blocks` leaf hashes to the 20 bytes that the torrent core compares. */
+/** Truncates the first `blocks` leaf hashes to 20 bytes each, as smart ban compares them. */
 export function truncateLeafHashes(hashes: Uint8Array, blocks: number): Uint8Array {
   const count = Math.min(blocks, hashes.length / NODE_BYTES)
-  const truncated = new Uint8Array(count * BLOCK_HASH_BYTES)
+  const truncated = new Uint8Array(count * TRUNCATED_LEAF_HASH_BYTES)
   for (let i = 0; i < count; i++)
-    truncated.set(hashes.subarray(i * NODE_BYTES, i * NODE_BYTES + BLOCK_HASH_BYTES), i * BLOCK_HASH_BYTES)
+    truncated.set(
+      hashes.subarray(i * NODE_BYTES, i * NODE_BYTES + TRUNCATED_LEAF_HASH_BYTES),
+      i * TRUNCATED_LEAF_HASH_BYTES,
+    )
   return truncated
 }

@@ -10,76 +10,76 @@ import {
 } from '../peer/connection-manager.ts'
 import { TokenBucket } from '../peer/rate-limit.ts'
 import { SendScheduler } from '../peer/write-scheduler.ts'
-import type { Disk } from '../storage/io/disk.ts'
-import { type MagnetOptions, MetadataDownload } from './metadata-loop.ts'
-import type { DhtNode, SwarmResources, TorrentLimits } from './peer-set.ts'
-import { openTorrentRun, type RateLimits, type RunOptions, type TorrentRun } from './torrent-loop.ts'
+import type { SharedDiskResources } from '../storage/io/disk.ts'
+import { MetadataDownload, type MetadataDownloadOptions } from './metadata-loop.ts'
+import type { DhtNode, SharedTorrentResources, TorrentLimits } from './peer-set.ts'
+import { openTorrentRun, type RateLimits, type TorrentRun, type TorrentRunOptions } from './torrent-loop.ts'
 
 export type PeerManagerOptions = {
-  readonly disk: Disk
+  readonly disk: SharedDiskResources
   /** The address on which to listen for peers. `::` means all IPv4 and IPv6 addresses. */
   readonly listenHost?: string
   /** The TCP port on which to listen for peers. 0 means any free port. */
   readonly listenPort: number
-  readonly limits?: Partial<ConnectionLimits>
+  readonly connectionLimits?: Partial<ConnectionLimits>
   readonly torrentLimits?: TorrentLimits
   readonly encryption?: EncryptionPolicy
   /** The program version that is reported to peers. */
   readonly version?: string
   /** The user's name for this agent, which other Skep agents display. */
-  readonly name?: string
+  readonly agentName?: string
 }
 
 /** Transfer statistics. Byte counts cover block payloads only. */
 export type TransferTotals = {
-  down: number
-  up: number
+  downloadedBytes: number
+  uploadedBytes: number
   /** Bytes that were downloaded but discarded as corrupt or duplicate. */
   wastedBytes: number
-  failedPieces: number
-  bannedPeers: number
+  hashFailedPieceCount: number
+  bannedPeerCount: number
 }
 
-const emptyTotals = (): TransferTotals => ({
-  down: 0,
-  up: 0,
+const zeroTransferTotals = (): TransferTotals => ({
+  downloadedBytes: 0,
+  uploadedBytes: 0,
   wastedBytes: 0,
-  failedPieces: 0,
-  bannedPeers: 0,
+  hashFailedPieceCount: 0,
+  bannedPeerCount: 0,
 })
 
-function addTotals(totals: TransferTotals, { torrent }: TorrentRun): void {
-  totals.down += torrent.downBytes
-  totals.up += torrent.upBytes
+function addTorrentToTotals(totals: TransferTotals, { torrent }: TorrentRun): void {
+  totals.downloadedBytes += torrent.downloadedBytes
+  totals.uploadedBytes += torrent.uploadedBytes
   totals.wastedBytes += torrent.wastedBytes
-  totals.failedPieces += torrent.counts.failedPieces
-  totals.bannedPeers += torrent.counts.banned
+  totals.hashFailedPieceCount += torrent.anomalyCounts.failedPieces
+  totals.bannedPeerCount += torrent.anomalyCounts.banned
 }
 
 export class PeerManager {
   readonly connectionManager: ConnectionManager
-  private readonly resources: SwarmResources
+  private readonly sharedResources: SharedTorrentResources
   private readonly torrentRuns = new Set<TorrentRun>()
-  private readonly closedTotals = emptyTotals()
+  private readonly totalsOfClosedTorrents = zeroTransferTotals()
   private readonly metadataDownloads = new Set<MetadataDownload>()
   private readonly tickTimer: NodeJS.Timeout
 
   constructor(options: PeerManagerOptions) {
-    this.connectionManager = new ConnectionManager(options.limits, options.encryption)
-    const { name = '', version = '' } = options
-    this.resources = {
+    this.connectionManager = new ConnectionManager(options.connectionLimits, options.encryption)
+    const { agentName = '', version = '' } = options
+    this.sharedResources = {
       disk: options.disk,
       connectionManager: this.connectionManager,
-      scheduler: new SendScheduler(),
-      down: new TokenBucket(),
-      up: new TokenBucket(),
-      self: {
+      sendScheduler: new SendScheduler(),
+      globalDownloadBucket: new TokenBucket(),
+      globalUploadBucket: new TokenBucket(),
+      localIdentity: {
         peerId: Buffer.concat([Buffer.from(peerIdPrefix(version), 'latin1'), randomBytes(12)]),
-        client: `Skep ${version}`.trim(),
-        name,
-        port: 0,
+        clientVersion: `Skep ${version}`.trim(),
+        agentName,
+        listenPort: 0,
       },
-      limits: options.torrentLimits ?? {},
+      torrentLimits: options.torrentLimits ?? {},
       dht: null,
     }
     options.disk.onMemoryAvailable = () => {
@@ -92,50 +92,50 @@ export class PeerManager {
   }
 
   get peerId(): Uint8Array {
-    return this.resources.self.peerId
+    return this.sharedResources.localIdentity.peerId
   }
 
   /** The listen port, or 0 before the listener is open. */
-  get port(): number {
-    return this.resources.self.port
+  get listenPort(): number {
+    return this.sharedResources.localIdentity.listenPort
   }
 
   async listen(host: string, port: number): Promise<void> {
-    this.resources.self.port = await this.connectionManager.listen(host, port)
+    this.sharedResources.localIdentity.listenPort = await this.connectionManager.listen(host, port)
   }
 
   /** Starts the metadata download for a magnet link. The result is delivered through `options.events`. */
-  openMagnet(options: MagnetOptions): MetadataDownload {
-    const magnet = new MetadataDownload(options, this.resources)
+  startMetadataDownload(options: MetadataDownloadOptions): MetadataDownload {
+    const magnet = new MetadataDownload(options, this.sharedResources)
     this.metadataDownloads.add(magnet)
     return magnet
   }
 
-  /** Ends a metadata download. Must also be called after its connections have moved to the torrent. */
-  closeMagnet(magnet: MetadataDownload): void {
+  /** Ends a metadata download. Call it even if the download succeeded and the torrent took over its peers. */
+  stopMetadataDownload(magnet: MetadataDownload): void {
     this.metadataDownloads.delete(magnet)
     magnet.stop()
   }
 
-  get disk(): Disk {
-    return this.resources.disk
+  get disk(): SharedDiskResources {
+    return this.sharedResources.disk
   }
 
-  async open(options: RunOptions): Promise<TorrentRun> {
-    const run = await openTorrentRun(options, this.resources)
+  async openTorrent(options: TorrentRunOptions): Promise<TorrentRun> {
+    const run = await openTorrentRun(options, this.sharedResources)
     this.torrentRuns.add(run)
     return run
   }
 
-  async close(run: TorrentRun): Promise<void> {
-    if (this.torrentRuns.delete(run)) addTotals(this.closedTotals, run)
+  async closeTorrent(run: TorrentRun): Promise<void> {
+    if (this.torrentRuns.delete(run)) addTorrentToTotals(this.totalsOfClosedTorrents, run)
     await run.stop()
   }
 
-  /** Returns the totals of all torrents since the process started. They never decrease. */
-  totals(): TransferTotals {
-    const totals = { ...this.closedTotals }
-    for (const run of this.torrentRuns) addTotals(totals, run)
+  /** Returns the transfer totals of all torrents since the process started. They never decrease. */
+  transferTotals(): TransferTotals {
+    const totals = { ...this.totalsOfClosedTorrents }
+    for (const run of this.torrentRuns) addTorrentToTotals(totals, run)
     return totals
   }
 
@@ -143,20 +143,20 @@ export class PeerManager {
    * Enables DHT `port` messages (BEP 5) for torrents opened from now on. Peers learn the port of the agent's
    * DHT node, and their own DHT nodes are added to its routing table.
    */
-  useDht(node: DhtNode): void {
-    this.resources.dht = node
+  enableDhtPortMessages(node: DhtNode): void {
+    this.sharedResources.dht = node
   }
 
-  setRateLimits({ down, up }: RateLimits): void {
-    this.resources.down.setRate(down, performance.now())
-    this.resources.up.setRate(up, performance.now())
+  setGlobalRateLimits({ down, up }: RateLimits): void {
+    this.sharedResources.globalDownloadBucket.setRate(down, performance.now())
+    this.sharedResources.globalUploadBucket.setRate(up, performance.now())
   }
 
   async stop(): Promise<void> {
     clearInterval(this.tickTimer)
-    for (const magnet of this.metadataDownloads) this.closeMagnet(magnet)
+    for (const magnet of this.metadataDownloads) this.stopMetadataDownload(magnet)
     this.connectionManager.stop()
-    await Promise.all([...this.torrentRuns].map((run) => this.close(run)))
+    await Promise.all([...this.torrentRuns].map((run) => this.closeTorrent(run)))
   }
 }
 

@@ -4,55 +4,60 @@
 
 import { decodePex, EXTENDED_MESSAGE_ID } from '@skep/wire/bittorrent/extensions.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
-import { mayReferTo } from '../discovery/address-policy.ts'
+import { maySourceAdvertisePeer } from '../discovery/address-policy.ts'
 import type { ConnectableTorrent, ConnectionManager } from '../peer/connection-manager.ts'
 import type { LocalIdentity } from '../peer/extensions.ts'
-import { PeerConnection, type PeerLimiters, type PeerOwner } from '../peer/peer-connection.ts'
+import { PeerConnection, type PeerOwner, type PeerRateLimiters } from '../peer/peer-connection.ts'
 import type { TokenBucket } from '../peer/rate-limit.ts'
 import type { PeerTransport } from '../peer/transport/transport.ts'
 import type { SendScheduler } from '../peer/write-scheduler.ts'
-import type { Disk } from '../storage/io/disk.ts'
-import type { Candidate, PeerNumber, Source, TorrentEvent } from '../torrent/state/events.ts'
+import type { SharedDiskResources } from '../storage/io/disk.ts'
+import type { Candidate, PeerDiscoverySource, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
-import type { Settings } from '../torrent/state/torrent.ts'
+import type { TorrentSettings } from '../torrent/state/torrent.ts'
 
 /** The agent's DHT node, as needed to exchange `port` messages with peers (BEP 5). */
 export type DhtNode = { readonly port: number; addNode(address: string, port: number): void }
 
-/** Per-torrent limits. Omitted fields use the state machine's defaults. */
-export type TorrentLimits = Partial<Pick<Settings, 'uploadSlots' | 'maxConnections'>>
+/** Limits on each torrent's upload slots and connections. Omitted fields use the defaults. */
+export type TorrentLimits = Partial<Pick<TorrentSettings, 'uploadSlots' | 'maxConnections'>>
 
 /** Resources shared by all torrents in the process. */
-export type SwarmResources = {
-  readonly disk: Disk
+export type SharedTorrentResources = {
+  readonly disk: SharedDiskResources
   readonly connectionManager: ConnectionManager
-  readonly scheduler: SendScheduler
-  readonly down: TokenBucket
-  readonly up: TokenBucket
-  readonly self: LocalIdentity
-  readonly limits: TorrentLimits
+  readonly sendScheduler: SendScheduler
+  readonly globalDownloadBucket: TokenBucket
+  readonly globalUploadBucket: TokenBucket
+  readonly localIdentity: LocalIdentity
+  readonly torrentLimits: TorrentLimits
   /** The DHT node, or null if the DHT is disabled. */
   dht: DhtNode | null
 }
 
-/** `E` is the type of the events that the subclass handles in addition to `TorrentEvent`. */
+/** The peer connections of one torrent. `E` is the type of the subclass's events besides `TorrentEvent`. */
 export abstract class Swarm<E extends { readonly kind: string } = never> implements ConnectableTorrent {
   readonly infoHashes: readonly Uint8Array[]
-  readonly handshake: Handshake
+  readonly localHandshake: Handshake
   readonly connections = new Map<PeerNumber, PeerConnection>()
-  protected readonly resources: SwarmResources
-  lastPeer: PeerNumber = 0
-  stopped = false
-  private isStepping = false
+  protected readonly sharedResources: SharedTorrentResources
+  lastPeerNumber: PeerNumber = 0
+  isStopped = false
+  private isHandlingEvent = false
   private readonly queuedEvents: (E | TorrentEvent)[] = []
 
   /** `v2` is true if the torrent has a v2 info-hash, regardless of which hash a handshake uses. */
-  constructor(infoHashes: readonly Uint8Array[], isPrivate: boolean, v2: boolean, resources: SwarmResources) {
+  constructor(
+    infoHashes: readonly Uint8Array[],
+    isPrivate: boolean,
+    v2: boolean,
+    resources: SharedTorrentResources,
+  ) {
     this.infoHashes = infoHashes
-    this.resources = resources
-    this.handshake = {
+    this.sharedResources = resources
+    this.localHandshake = {
       infoHash: infoHashes[0]!,
-      peerId: resources.self.peerId,
+      peerId: resources.localIdentity.peerId,
       dht: resources.dht !== null && isSourceAllowed('dht', isPrivate),
       fast: true,
       extended: true,
@@ -60,103 +65,114 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     }
   }
 
-  protected abstract step(event: E | TorrentEvent, nowMs: number): void
+  protected abstract stepStateMachine(event: E | TorrentEvent, nowMs: number): void
   /** The object that supplies buffers and blocks to connections. Subclasses set it to `this`. */
   protected abstract readonly peerOwner: PeerOwner
   /** Number of pieces, or null while the metadata is unknown. */
   protected abstract readonly piecesCount: number | null
-  protected abstract limitersOf(address: string): PeerLimiters
+  protected abstract createRateLimitersFor(address: string): PeerRateLimiters
   abstract admitsAddress(address: string): boolean
 
   handleEvent(event: E | TorrentEvent): void {
     // Callers may reuse the event object, so copy it before queueing.
-    if (this.isStepping) {
+    if (this.isHandlingEvent) {
       this.queuedEvents.push({ ...event })
       return
     }
-    const nowMs = this.beginStep()
-    this.step(event, nowMs)
-    this.endStep(nowMs)
+    const nowMs = this.beginHandlingEvent()
+    this.stepStateMachine(event, nowMs)
+    this.handleQueuedEventsAndEnd(nowMs)
   }
 
-  /** Starts a state machine step and returns the current time. Events are queued until `endStep`. */
-  protected beginStep(): number {
-    this.isStepping = true
+  /** Starts a state machine step and returns the current time. New events are queued until it ends. */
+  protected beginHandlingEvent(): number {
+    this.isHandlingEvent = true
     return performance.now()
   }
 
-  protected endStep(nowMs: number): void {
-    for (let i = 0; i < this.queuedEvents.length; i++) this.step(this.queuedEvents[i]!, nowMs)
+  protected handleQueuedEventsAndEnd(nowMs: number): void {
+    for (let i = 0; i < this.queuedEvents.length; i++) this.stepStateMachine(this.queuedEvents[i]!, nowMs)
     this.queuedEvents.length = 0
-    this.isStepping = false
+    this.isHandlingEvent = false
   }
 
-  addCandidates(source: Source, peers: readonly Candidate[]): void {
+  addPeerCandidates(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
     this.handleEvent({ kind: 'found', source, peers })
   }
 
   /** Runs the periodic work of each connection and of the state machine. Call it once per second. */
   tick(): void {
-    for (const connection of this.connections.values()) connection.tick()
+    for (const connection of this.connections.values()) connection.checkIdleAndKeepAlive()
     this.handleEvent({ kind: 'tick' })
   }
 
   /** Stops accepting and making connections. */
-  protected detach(): void {
-    this.stopped = true
-    this.resources.connectionManager.unregister(this)
+  protected stopNewConnections(): void {
+    this.isStopped = true
+    this.sharedResources.connectionManager.unregister(this)
   }
 
-  // Callbacks for the connection manager.
+  // The following methods are called by the connection manager.
 
-  onHandshake(transport: PeerTransport, remoteHandshake: Handshake): void {
-    const { address, port, incoming } = transport
+  onHandshakeComplete(transport: PeerTransport, remoteHandshake: Handshake): void {
+    const { address, port, isIncoming } = transport
     if (!this.admitsAddress(address)) {
       transport.close()
-      this.resources.connectionManager.release(transport)
+      this.sharedResources.connectionManager.releaseConnectionSlot(transport)
       return
     }
-    const peer = ++this.lastPeer
+    const peer = ++this.lastPeerNumber
     const { peerOwner, piecesCount } = this
-    const limiters = this.limitersOf(address)
-    const { scheduler } = this.resources
+    const limiters = this.createRateLimitersFor(address)
+    const { sendScheduler } = this.sharedResources
     const connection = new PeerConnection(
       peer,
       transport,
       remoteHandshake,
       peerOwner,
-      scheduler,
+      sendScheduler,
       limiters,
       piecesCount,
     )
     this.connections.set(peer, connection)
-    const { peerId, fast, extended } = remoteHandshake
-    this.handleEvent({ kind: 'connected', peer, address, port, incoming, peerId, fast, extended })
+    const { peerId, fast: supportsFastExtension, extended: supportsExtensionProtocol } = remoteHandshake
+    this.handleEvent({
+      kind: 'connected',
+      peer,
+      address,
+      port,
+      incoming: isIncoming,
+      peerId,
+      supportsFastExtension,
+      supportsExtensionProtocol,
+    })
   }
 
-  onUnreachable({ address, port }: Candidate): void {
-    if (!this.stopped) this.handleEvent({ kind: 'unreachable', address, port })
+  onPeerUnreachable({ address, port }: Candidate): void {
+    if (!this.isStopped) this.handleEvent({ kind: 'unreachable', address, port })
   }
 
-  // Callbacks for peer connections.
+  // The following methods are called by peer connections.
 
   onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
     const added = number === EXTENDED_MESSAGE_ID.pex ? decodePex(body) : null
     if (added === null) return
-    const allowed = added.filter(({ address }) => mayReferTo(connection.transport.address, address))
-    this.handleEvent({ kind: 'pex', peer: connection.number, added: allowed })
+    const allowed = added.filter(({ address }) =>
+      maySourceAdvertisePeer(connection.transport.address, address),
+    )
+    this.handleEvent({ kind: 'pex', peer: connection.peerNumber, added: allowed })
   }
 
   /** Handles v2 hash messages (BEP 52). The default implementation ignores them. */
   onHashMessage(_from: PeerConnection, _kind: number, _body: Uint8Array): void {}
 
   onDhtPort({ transport }: PeerConnection, port: number): void {
-    if (this.handshake.dht && port > 0) this.resources.dht?.addNode(transport.address, port)
+    if (this.localHandshake.dht && port > 0) this.sharedResources.dht?.addNode(transport.address, port)
   }
 
   onConnectionClosed(connection: PeerConnection): void {
-    this.connections.delete(connection.number)
-    this.resources.connectionManager.release(connection.transport)
-    this.handleEvent({ kind: 'disconnected', peer: connection.number })
+    this.connections.delete(connection.peerNumber)
+    this.sharedResources.connectionManager.releaseConnectionSlot(connection.transport)
+    this.handleEvent({ kind: 'disconnected', peer: connection.peerNumber })
   }
 }

@@ -12,12 +12,12 @@ import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { EXTENDED_MESSAGE_ID, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { Disk } from '../storage/io/disk.ts'
+import { SharedDiskResources } from '../storage/io/disk.ts'
 import { openPeerManager, type PeerManager, type PeerManagerOptions } from './peer-manager.ts'
 
 const PIECE_BYTES = 256 * 1024
 
-function buildContents(data: Buffer): Contents {
+function buildSingleFileTorrent(data: Buffer): Contents {
   const hashes = Array.from({ length: Math.ceil(data.length / PIECE_BYTES) }, (_, i) =>
     hash('sha1', data.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES)),
   )
@@ -40,7 +40,7 @@ async function openTestPeerManager(
   t: TestContext,
   options: Partial<PeerManagerOptions> = {},
 ): Promise<PeerManager> {
-  const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
+  const disk = new SharedDiskResources({ bufferMemoryBytes: 8 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0, ...options })
   t.after(async () => {
     await peers.stop()
@@ -49,9 +49,9 @@ async function openTestPeerManager(
   return peers
 }
 
-test('downloads from a seeder, and then from the peer that just finished', async (t) => {
+test('one leecher downloads from a seeder, and a second leecher then downloads from the first', async (t) => {
   const data = randomBytes(3 * 1024 * 1024 + 777)
-  const contents = buildContents(data)
+  const contents = buildSingleFileTorrent(data)
   const infoHashes = [contents.infoHashV1!]
   const [seeder, first, second] = [
     await openTestPeerManager(t),
@@ -60,27 +60,27 @@ test('downloads from a seeder, and then from the peer that just finished', async
   ]
   const source = await makeTempDir(t)
   await writeFile(join(source, 'file'), data)
-  await seeder.open({
+  await seeder.openTorrent({
     infoHashes,
     contents,
     folder: source,
-    published: true,
+    isCreatedFromLocalFiles: true,
     events: { onComplete: () => {} },
   })
 
   let from = seeder
   for (const leecher of [first, second]) {
-    const dirA = await makeTempDir(t)
+    const downloadDir = await makeTempDir(t)
     const complete = Promise.withResolvers<void>()
-    const run = await leecher.open({
+    const run = await leecher.openTorrent({
       infoHashes,
       contents,
-      folder: dirA,
+      folder: downloadDir,
       events: { onComplete: complete.resolve },
     })
-    run.addCandidates('manual', [{ address: '127.0.0.1', port: from.port }])
+    run.addPeerCandidates('manual', [{ address: '127.0.0.1', port: from.listenPort }])
     await complete.promise
-    assert.ok((await readFile(join(dirA, 'file'))).equals(data))
+    assert.ok((await readFile(join(downloadDir, 'file'))).equals(data))
     from = leecher
   }
 })
@@ -88,89 +88,99 @@ test('downloads from a seeder, and then from the peer that just finished', async
 for (const encryption of ['prefer', 'require'] as const)
   test(`downloads when the leecher's encryption policy is ${encryption}`, async (t) => {
     const data = randomBytes(700_000)
-    const contents = buildContents(data)
+    const contents = buildSingleFileTorrent(data)
     const infoHashes = [contents.infoHashV1!]
     const seeder = await openTestPeerManager(t, { encryption: 'allow' })
-    const leecher = await openTestPeerManager(t, { encryption, name: 'kitchen' })
-    const [source, dirA] = [await makeTempDir(t), await makeTempDir(t)]
+    const leecher = await openTestPeerManager(t, { encryption, agentName: 'kitchen' })
+    const [source, downloadDir] = [await makeTempDir(t), await makeTempDir(t)]
     await writeFile(join(source, 'file'), data)
     const complete = Promise.withResolvers<void>()
-    const from = await seeder.open({
+    const from = await seeder.openTorrent({
       infoHashes,
       contents,
       folder: source,
-      published: true,
+      isCreatedFromLocalFiles: true,
       events: { onComplete() {} },
     })
-    const to = await leecher.open({
+    const to = await leecher.openTorrent({
       infoHashes,
       contents,
-      folder: dirA,
+      folder: downloadDir,
       events: { onComplete: complete.resolve },
     })
-    to.addCandidates('manual', [{ address: '127.0.0.1', port: seeder.port }])
+    to.addPeerCandidates('manual', [{ address: '127.0.0.1', port: seeder.listenPort }])
     while (from.connections.size === 0) await setImmediate()
     const [{ transport }] = [...from.connections.values()] as [PeerConnection]
-    // With `prefer`, the initiator lets the receiver choose, and the receiver picks plaintext to save CPU.
-    assert.equal(transport.encrypted, encryption === 'require')
+    // With the policy `prefer`, the leecher offers RC4 and plaintext, and the seeder picks plaintext.
+    assert.equal(transport.isEncrypted, encryption === 'require')
     await complete.promise
-    assert.ok((await readFile(join(dirA, 'file'))).equals(data))
+    assert.ok((await readFile(join(downloadDir, 'file'))).equals(data))
   })
 
 test('fetches the metadata of a magnet link and reuses the connection for the pieces', async (t) => {
   const data = randomBytes(900_000)
-  const contents = buildContents(data)
+  const contents = buildSingleFileTorrent(data)
   const { infoHashV1, infoHashV2 } = contents
   const infoHashes = [infoHashV1!]
   const [seeder, leecher] = [await openTestPeerManager(t), await openTestPeerManager(t)]
-  const [source, dirA] = [await makeTempDir(t), await makeTempDir(t)]
+  const [source, downloadDir] = [await makeTempDir(t), await makeTempDir(t)]
   await writeFile(join(source, 'file'), data)
-  const from = await seeder.open({
+  const from = await seeder.openTorrent({
     infoHashes,
     contents,
     folder: source,
-    published: true,
+    isCreatedFromLocalFiles: true,
     events: { onComplete() {} },
   })
   const metadata = Promise.withResolvers<Contents>()
-  const events = { onMetadata: metadata.resolve, onInvalid: metadata.reject }
-  const magnet = leecher.openMagnet({ infoHashV1, infoHashV2, events })
-  magnet.addCandidates('manual', [{ address: '127.0.0.1', port: seeder.port }])
+  const events = { onMetadata: metadata.resolve, onInvalidMetadata: metadata.reject }
+  const magnet = leecher.startMetadataDownload({ infoHashV1, infoHashV2, events })
+  magnet.addPeerCandidates('manual', [{ address: '127.0.0.1', port: seeder.listenPort }])
   const received = await metadata.promise
   assert.deepEqual(received, contents)
   const complete = Promise.withResolvers<void>()
-  await leecher.open({
+  await leecher.openTorrent({
     infoHashes,
     contents: received,
-    folder: dirA,
+    folder: downloadDir,
     magnet,
     events: { onComplete: complete.resolve },
   })
   await complete.promise
-  assert.ok((await readFile(join(dirA, 'file'))).equals(data))
-  assert.equal(from.lastPeer, 1, 'one connection was enough')
+  assert.ok((await readFile(join(downloadDir, 'file'))).equals(data))
+  assert.equal(from.lastPeerNumber, 1, 'the seeder should have had only one connection')
 })
 
 test('sends `have` to the peer that supplied the piece, even if no other message follows', async (t) => {
   const data = randomBytes(2 * PIECE_BYTES)
-  const contents = buildContents(data)
+  const contents = buildSingleFileTorrent(data)
   const infoHashes = [contents.infoHashV1!]
   const [partialSeed, leecher] = [await openTestPeerManager(t), await openTestPeerManager(t)]
-  const [source, dirA] = [await makeTempDir(t), await makeTempDir(t)]
+  const [source, downloadDir] = [await makeTempDir(t), await makeTempDir(t)]
   await writeFile(join(source, 'file'), data.subarray(0, PIECE_BYTES))
-  const from = await partialSeed.open({ infoHashes, contents, folder: source, events: { onComplete() {} } })
-  const to = await leecher.open({ infoHashes, contents, folder: dirA, events: { onComplete() {} } })
-  to.addCandidates('manual', [{ address: '127.0.0.1', port: partialSeed.port }])
-  const announcedPieces = (): number => [...from.torrent.peers.values()][0]?.pieces ?? 0
+  const from = await partialSeed.openTorrent({
+    infoHashes,
+    contents,
+    folder: source,
+    events: { onComplete() {} },
+  })
+  const to = await leecher.openTorrent({
+    infoHashes,
+    contents,
+    folder: downloadDir,
+    events: { onComplete() {} },
+  })
+  to.addPeerCandidates('manual', [{ address: '127.0.0.1', port: partialSeed.listenPort }])
+  const announcedPieces = (): number => [...from.torrent.peers.values()][0]?.havePieceCount ?? 0
   while (announcedPieces() === 0) await setImmediate()
   assert.ok(to.hasPiece(0))
 })
 
 test('ignores local and private addresses in PEX messages from Internet peers', async (t) => {
-  const contents = buildContents(randomBytes(100))
+  const contents = buildSingleFileTorrent(randomBytes(100))
   const peers = await openTestPeerManager(t)
   const events = { onComplete() {} }
-  const run = await peers.open({
+  const run = await peers.openTorrent({
     infoHashes: [contents.infoHashV1!],
     contents,
     folder: await makeTempDir(t),
@@ -180,7 +190,7 @@ test('ignores local and private addresses in PEX messages from Internet peers', 
   const addresses = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
   const added = addresses.map((address) => ({ address, port: 6881, seeder: false }))
   for (const address of ['30.0.0.1', '192.168.5.1']) {
-    const sender = { number: 1, transport: { address } } as PeerConnection
+    const sender = { peerNumber: 1, transport: { address } } as PeerConnection
     run.onExtensionMessage(
       sender,
       EXTENDED_MESSAGE_ID.pex,

@@ -15,13 +15,18 @@ import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { CertificateError } from '@skep/cli/tls/certificates.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
 import { formatPairingInstructions } from '../commands/pair.ts'
-import { AGENT_OPTION_TABLE, colocatedCluster, colocatedServices, colocatedTrackers } from '../options.ts'
+import {
+  AGENT_OPTION_TABLE,
+  colocatedAnnounceUrls,
+  colocatedClusterFromEnv,
+  colocatedTrackerApiUrls,
+} from '../options.ts'
 import { DataDirInUseError, openAgent } from '../startup/agent.ts'
 import { PortInUseError } from '../startup/ports.ts'
 
 /** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
 const SHUTDOWN_TIMEOUT_MS = 12_000
-const COMMAND_NAME_WIDTH = 12
+const HELP_COMMAND_COLUMN_WIDTH = 12
 
 export async function runAgent(args: string[]): Promise<number> {
   const command = addFlags(
@@ -35,7 +40,7 @@ export async function runAgent(args: string[]): Promise<number> {
     process.stdout.write(configText)
     return OK
   }
-  const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedTrackers(process.env)] }
+  const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedAnnounceUrls(process.env)] }
   process.title = 'skep agent'
   // Limit heap growth. Otherwise V8 keeps 60 MB of garbage while idle after a burst. Blocks are stored
   // off-heap.
@@ -43,28 +48,28 @@ export async function runAgent(args: string[]): Promise<number> {
   // Downloads follow the user's umask. The agent's private files have explicit modes.
   process.umask(originalUmask)
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
-  // A bug in the background work for one torrent must not stop all the others at every start.
+  // Log unhandled rejections instead of exiting, so that a bug that affects one torrent spares the others.
   process.on('unhandledRejection', (err) =>
     log.error({ err }, 'a background task failed; please report this bug'),
   )
   const signals = catchSignals()
-  const isDefault = (key: keyof typeof config): boolean => sources.get(key) === 'default'
+  const isOptionAtDefault = (key: keyof typeof config): boolean => sources.get(key) === 'default'
   try {
-    const { stop, offer, ...endpoints } = await openAgent({
+    const { stop, issuePairingOffer, ...endpoints } = await openAgent({
       config,
-      isDefault,
+      isOptionAtDefault,
       version: readPackageVersion(),
       log,
-      services: colocatedServices(process.env),
-      cluster: colocatedCluster(process.env),
+      trackerApiUrls: colocatedTrackerApiUrls(process.env),
+      colocatedCluster: colocatedClusterFromEnv(process.env),
     })
     log.info({ ...endpoints, pid: process.pid }, 'ready')
-    // `skep start` waits for the IPC message sent below.
+    // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
     const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]
     const newCodeHint = `${skepCommand()} ${quoteShellWords(['agent', 'pair', ...dataDirFlags])}`
-    const display = { showQrCode: true, hostFlag: '--agent-control-host', newCodeHint }
-    process.send?.({ ...endpoints, invitation: formatPairingInstructions(offer(), display) })
+    const display = { showQrCode: true, listenHostFlagName: '--agent-control-host', newCodeHint }
+    process.send?.({ ...endpoints, invitation: formatPairingInstructions(issuePairingOffer(), display) })
     log.info({ reason: await signals.first }, 'shutting down; notifying trackers')
     const timeout = setTimeout(SHUTDOWN_TIMEOUT_MS, true, { ref: false })
     if (await Promise.race([stop().then(() => false), signals.second, timeout]))
@@ -74,7 +79,7 @@ export async function runAgent(args: string[]): Promise<number> {
     log.info('stopped')
     return OK
   } catch (error) {
-    return reportFatal(error, log)
+    return logFatalAndGetExitCode(error, log)
   }
 }
 
@@ -82,11 +87,11 @@ export async function runAgent(args: string[]): Promise<number> {
 const formatCommandList = (): string =>
   [
     '\nCommands for a running agent (each has its own --help):',
-    ...SUBCOMMANDS.map(({ name, summary }) => `  ${name.padEnd(COMMAND_NAME_WIDTH)}${summary}`),
+    ...SUBCOMMANDS.map(({ name, summary }) => `  ${name.padEnd(HELP_COMMAND_COLUMN_WIDTH)}${summary}`),
   ].join('\n')
 
 /** Logs a fatal error and returns the exit code for its cause. */
-function reportFatal(error: unknown, log: Logger): number {
+function logFatalAndGetExitCode(error: unknown, log: Logger): number {
   const { code, syscall, message } = error as NodeJS.ErrnoException
   if (error instanceof ForcedExitError) {
     log.fatal(message)

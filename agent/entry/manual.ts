@@ -7,10 +7,10 @@ import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { AGENT_OPTION_TABLE } from '../options.ts'
 import { createAgentMetrics } from '../startup/metrics.ts'
 
-const EMPTY_SOURCES = {
+const STUB_METRIC_SOURCES = {
   agent: {
-    torrentRows: () => [],
-    agentRow: () => ({
+    listTorrentRows: () => [],
+    getAgentRow: () => ({
       name: '',
       version: '',
       listenPort: 0,
@@ -25,13 +25,19 @@ const EMPTY_SOURCES = {
       trackers: [],
     }),
   },
-  totals: () => ({ down: 0, up: 0, wastedBytes: 0, failedPieces: 0, bannedPeers: 0 }),
-  dht: () => null,
+  getTransferTotals: () => ({
+    downloadedBytes: 0,
+    uploadedBytes: 0,
+    wastedBytes: 0,
+    hashFailedPieceCount: 0,
+    bannedPeerCount: 0,
+  }),
+  getDhtStatus: () => null,
 }
 
 /** Returns the full text of docs/agent-options.md. */
 export async function renderOptionsDocument(): Promise<string> {
-  const metrics = await createAgentMetrics(EMPTY_SOURCES).getMetricsAsJSON()
+  const metrics = await createAgentMetrics(STUB_METRIC_SOURCES).getMetricsAsJSON()
   const lines = [
     '# Agent options and metrics',
     '',

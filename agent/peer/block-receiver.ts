@@ -6,15 +6,15 @@ import type { PeerNumber } from '../torrent/state/events.ts'
 
 /** The piece memory that a torrent provides for incoming blocks. */
 export type BlockSink = {
-  /** The buffer that the offsets returned by `offsetFor` refer to. */
-  readonly memory: Buffer
+  /** The buffer that the offsets from `slabOffsetOf` refer to. */
+  readonly bufferSlab: Buffer
   /**
    * Returns how to receive a block. 0: discard it, since it was not requested from this peer. 1: write it in
    * place. 2: buffer it first, since another peer may be writing the same block.
    */
-  expects(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2
-  /** Returns the offset in `memory` for byte `begin` of the piece, or -1 if no memory is available. */
-  offsetFor(piece: number, begin: number): number
+  receiveModeFor(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2
+  /** Returns the offset in `bufferSlab` for byte `begin` of the piece, or -1 if no piece buffer is free. */
+  slabOffsetOf(piece: number, begin: number): number
   onBlockReceived(piece: number, begin: number): void
   onBlockAbandoned(piece: number, begin: number): void
 }
@@ -40,24 +40,24 @@ export class IncomingBlock {
     this.begin = begin
     this.length = length
     this.receivedBytes = 0
-    this.receiveMode = this.expectedMode()
+    this.receiveMode = this.currentReceiveMode()
   }
 
-  private expectedMode(): 0 | 1 | 2 {
-    return this.sink.expects(this.peer, this.piece, this.begin, this.length)
+  private currentReceiveMode(): 0 | 1 | 2 {
+    return this.sink.receiveModeFor(this.peer, this.piece, this.begin, this.length)
   }
 
   /**
-   * Consumes a chunk. Returns false if no memory is available, in which case the caller must offer the same
-   * bytes again.
+   * Stores a received chunk of the current block. Returns false if no piece buffer is available, in which
+   * case the caller must pass the same bytes again.
    */
-  consume(bytes: Buffer, from: number, to: number): boolean {
-    if (this.receivedBytes > 0 && this.receiveMode !== 0 && this.expectedMode() !== this.receiveMode)
+  storeChunk(bytes: Buffer, from: number, to: number): boolean {
+    if (this.receivedBytes > 0 && this.receiveMode !== 0 && this.currentReceiveMode() !== this.receiveMode)
       this.receiveMode = 0
     if (this.receiveMode === 1) {
-      const at = this.sink.offsetFor(this.piece, this.begin + this.receivedBytes)
+      const at = this.sink.slabOffsetOf(this.piece, this.begin + this.receivedBytes)
       if (at < 0) return false
-      bytes.copy(this.sink.memory, at, from, to)
+      bytes.copy(this.sink.bufferSlab, at, from, to)
     } else if (this.receiveMode === 2) {
       if (this.stagingBuffer === null || this.stagingBuffer.length < this.length)
         this.stagingBuffer = Buffer.allocUnsafeSlow(this.length)
@@ -73,10 +73,10 @@ export class IncomingBlock {
     this.receiveMode = 0
     if (mode === 0) return false
     if (mode === 2) {
-      if (this.expectedMode() !== 2) return false
-      const at = this.sink.offsetFor(this.piece, this.begin)
+      if (this.currentReceiveMode() !== 2) return false
+      const at = this.sink.slabOffsetOf(this.piece, this.begin)
       if (at < 0) return false
-      this.stagingBuffer!.copy(this.sink.memory, at, 0, this.length)
+      this.stagingBuffer!.copy(this.sink.bufferSlab, at, 0, this.length)
     }
     this.sink.onBlockReceived(this.piece, this.begin)
     return true

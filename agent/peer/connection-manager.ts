@@ -7,7 +7,7 @@ import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
-import { type HandshakeCallbacks, PeerHandshake, ProtocolDetector } from './handshake.ts'
+import { EncryptionDetector, type HandshakeCallbacks, PeerHandshake } from './handshake.ts'
 import { dialTcp, listenTcp } from './transport/tcp.ts'
 import type { PeerTransport } from './transport/transport.ts'
 
@@ -19,11 +19,11 @@ export type ConnectableTorrent = {
    */
   readonly infoHashes: readonly Uint8Array[]
   /** Our handshake for this torrent. */
-  readonly handshake: Handshake
+  readonly localHandshake: Handshake
   /** True if the torrent accepts a connection with this address. */
   admitsAddress(address: string): boolean
-  onHandshake(transport: PeerTransport, remoteHandshake: Handshake): void
-  onUnreachable(candidate: Candidate): void
+  onHandshakeComplete(transport: PeerTransport, remoteHandshake: Handshake): void
+  onPeerUnreachable(candidate: Candidate): void
 }
 
 /**
@@ -42,16 +42,16 @@ export type ConnectionLimits = {
   /**
    * Maximum number of incoming connections that have not completed the handshake. The oldest is closed first.
    */
-  readonly maxPendingIncoming: number
+  readonly maxIncomingHandshakes: number
   /** Maximum number of incoming connections from one IP address that have not completed the handshake. */
-  readonly maxPendingIncomingPerAddress: number
+  readonly maxIncomingHandshakesPerIp: number
 }
 
 const DEFAULT_CONNECTION_LIMITS: ConnectionLimits = {
   maxConnections: 1000,
   maxHalfOpen: 50,
-  maxPendingIncoming: 100,
-  maxPendingIncomingPerAddress: 8,
+  maxIncomingHandshakes: 100,
+  maxIncomingHandshakesPerIp: 8,
 }
 /** Share of the connection limit that is reserved for outgoing connections. */
 const RESERVED_OUTGOING_FRACTION = 0.1
@@ -63,21 +63,21 @@ const MAX_QUEUED_DIALS = 2000
 
 const infoHashKey = (infoHash: Uint8Array): string => Buffer.from(infoHash).toString('latin1')
 
-type PendingIncoming = { readonly transport: PeerTransport; readonly timeout: NodeJS.Timeout }
+type PendingIncomingHandshake = { readonly transport: PeerTransport; readonly handshakeTimer: NodeJS.Timeout }
 
 export class ConnectionManager {
   private readonly limits: ConnectionLimits
   private readonly encryption: EncryptionPolicy
-  private readonly torrents = new Map<string, ConnectableTorrent>()
+  private readonly torrentsByInfoHash = new Map<string, ConnectableTorrent>()
   /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
-  private readonly byObfuscatedHash = new Map<string, Uint8Array>()
+  private readonly infoHashByObfuscatedHash = new Map<string, Uint8Array>()
   private readonly queuedDials: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
-  private readonly transports = new Set<PeerTransport>()
-  private readonly pendingIncoming = new Set<PendingIncoming>()
-  private halfOpen = 0
+  private readonly openTransports = new Set<PeerTransport>()
+  private readonly pendingIncomingHandshakes = new Set<PendingIncomingHandshake>()
+  private halfOpenCount = 0
   private server: Server | null = null
   /** Number of incoming connections rejected by a limit, for metrics. */
-  rejectedCount = 0
+  rejectedIncomingCount = 0
 
   constructor(limits: Partial<ConnectionLimits> = {}, encryption: EncryptionPolicy = 'allow') {
     this.limits = { ...DEFAULT_CONNECTION_LIMITS, ...limits }
@@ -86,87 +86,87 @@ export class ConnectionManager {
 
   /** Resolves to the bound port, or rejects if binding fails. */
   async listen(host: string, port: number): Promise<number> {
-    this.server = await listenTcp(host, port, (transport) => this.onIncoming(transport))
+    this.server = await listenTcp(host, port, (transport) => this.onIncomingConnection(transport))
     return (this.server.address() as { port: number }).port
   }
 
   get connectionCount(): number {
-    return this.transports.size
+    return this.openTransports.size
   }
 
   register(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
-      this.torrents.set(infoHashKey(infoHash), torrent)
-      this.byObfuscatedHash.set(infoHashKey(obfuscatedInfoHash(infoHash)), infoHash)
+      this.torrentsByInfoHash.set(infoHashKey(infoHash), torrent)
+      this.infoHashByObfuscatedHash.set(infoHashKey(obfuscatedInfoHash(infoHash)), infoHash)
     }
   }
 
   /** Stops new connections for a torrent. The torrent must close its existing ones. */
   unregister(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
-      if (this.torrents.get(infoHashKey(infoHash)) !== torrent) continue
-      this.torrents.delete(infoHashKey(infoHash))
-      this.byObfuscatedHash.delete(infoHashKey(obfuscatedInfoHash(infoHash)))
+      if (this.torrentsByInfoHash.get(infoHashKey(infoHash)) !== torrent) continue
+      this.torrentsByInfoHash.delete(infoHashKey(infoHash))
+      this.infoHashByObfuscatedHash.delete(infoHashKey(obfuscatedInfoHash(infoHash)))
     }
   }
 
   dial(torrent: ConnectableTorrent, candidate: Candidate): void {
-    if (this.queuedDials.length >= MAX_QUEUED_DIALS) torrent.onUnreachable(candidate)
+    if (this.queuedDials.length >= MAX_QUEUED_DIALS) torrent.onPeerUnreachable(candidate)
     else {
       this.queuedDials.push({ torrent, candidate })
-      this.dialNext()
+      this.startQueuedDials()
     }
   }
 
   /** Frees the slot of a closed connection. */
-  release(transport: PeerTransport): void {
-    if (this.transports.delete(transport)) this.dialNext()
+  releaseConnectionSlot(transport: PeerTransport): void {
+    if (this.openTransports.delete(transport)) this.startQueuedDials()
   }
 
   stop(): void {
     this.queuedDials.length = 0
     this.server?.close()
-    for (const transport of [...this.transports]) transport.close()
+    for (const transport of [...this.openTransports]) transport.close()
   }
 
-  private dialNext(): void {
+  private startQueuedDials(): void {
     while (
       this.queuedDials.length > 0 &&
-      this.halfOpen < this.limits.maxHalfOpen &&
-      this.transports.size < this.limits.maxConnections
+      this.halfOpenCount < this.limits.maxHalfOpen &&
+      this.openTransports.size < this.limits.maxConnections
     ) {
       const { torrent, candidate } = this.queuedDials.shift()!
-      if (this.torrents.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
+      if (this.torrentsByInfoHash.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
       if (torrent.admitsAddress(candidate.address))
         this.connect(torrent, candidate, this.encryption !== 'allow')
-      else torrent.onUnreachable(candidate)
+      else torrent.onPeerUnreachable(candidate)
     }
   }
 
   private connect(target: ConnectableTorrent, candidate: Candidate, encrypted: boolean): void {
-    this.halfOpen++
+    this.halfOpenCount++
     let timeout: NodeJS.Timeout | undefined
     let timedOut = false
     const failed = (closedEarly: boolean): void => {
       clearTimeout(timeout)
-      this.halfOpen--
+      this.halfOpenCount--
       // If the peer closed the connection, retry once with the other encryption mode.
       const first = encrypted === (this.encryption === 'prefer')
       const retry = closedEarly && !timedOut && first && this.encryption !== 'require'
       if (retry) this.connect(target, candidate, !encrypted)
-      this.release(tcp)
-      if (!retry) target.onUnreachable(candidate)
+      this.releaseConnectionSlot(tcp)
+      if (!retry) target.onPeerUnreachable(candidate)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
-      lookup: (infoHash) => this.findTorrent(infoHash),
+      findTorrentByInfoHash: (infoHash) => this.findTorrent(infoHash),
       onHandshake: (transport, remoteHandshake, torrent) => {
         clearTimeout(timeout)
-        this.halfOpen--
+        this.halfOpenCount--
         this.replaceTransport(tcp, transport)
-        torrent.onHandshake(transport, remoteHandshake)
-        this.dialNext()
+        torrent.onHandshakeComplete(transport, remoteHandshake)
+        this.startQueuedDials()
       },
-      failed: (_, closedEarly) => failed(closedEarly),
+      onFailure: (_, closedEarly) => failed(closedEarly),
     }
     const gotNoResponse = { onData: () => {}, onClose: () => failed(false) }
     const tcp = dialTcp(candidate.address, candidate.port, CONNECT_TIMEOUT_MS, gotNoResponse, () => {
@@ -180,82 +180,84 @@ export class ConnectionManager {
         new MseInitiator(tcp, infoHash, this.encryption === 'require', {
           onEstablished: (transport, first) =>
             feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
-          failed: () => failed(true),
+          onFailure: () => failed(true),
         })
     })
-    this.transports.add(tcp)
+    this.openTransports.add(tcp)
   }
 
-  private onIncoming(transport: PeerTransport): void {
+  private onIncomingConnection(transport: PeerTransport): void {
     const { maxConnections } = this.limits
     if (
-      this.transports.size >= maxConnections * (1 - RESERVED_OUTGOING_FRACTION) ||
-      !this.admitIncoming(transport.address)
+      this.openTransports.size >= maxConnections * (1 - RESERVED_OUTGOING_FRACTION) ||
+      !this.admitIncomingHandshake(transport.address)
     ) {
-      this.rejectedCount++
+      this.rejectedIncomingCount++
       transport.close()
       return
     }
-    this.transports.add(transport)
-    const caller = { transport, timeout: setTimeout(() => transport.close(), HANDSHAKE_TIMEOUT_MS) }
-    this.pendingIncoming.add(caller)
+    this.openTransports.add(transport)
+    const caller = { transport, handshakeTimer: setTimeout(() => transport.close(), HANDSHAKE_TIMEOUT_MS) }
+    this.pendingIncomingHandshakes.add(caller)
     const cleanUp = (): void => {
-      clearTimeout(caller.timeout)
-      this.pendingIncoming.delete(caller)
+      clearTimeout(caller.handshakeTimer)
+      this.pendingIncomingHandshakes.delete(caller)
     }
-    const failed = (): void => {
+    const onFailure = (): void => {
       cleanUp()
-      this.release(transport)
+      this.releaseConnectionSlot(transport)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
-      lookup: (infoHash) => this.findTorrent(infoHash),
+      findTorrentByInfoHash: (infoHash) => this.findTorrent(infoHash),
       onHandshake: (established, remoteHandshake, torrent) => {
         cleanUp()
         this.replaceTransport(transport, established)
-        torrent.onHandshake(established, remoteHandshake)
+        torrent.onHandshakeComplete(established, remoteHandshake)
       },
-      failed,
+      onFailure,
     }
     const onDetected = (isPlaintext: boolean): void => {
       if (!isPlaintext)
         new MseReceiver(
           transport,
-          (name) => this.byObfuscatedHash.get(infoHashKey(name)) ?? null,
+          (name) => this.infoHashByObfuscatedHash.get(infoHashKey(name)) ?? null,
           this.encryption === 'require',
           {
             onEstablished: (established, first) =>
               feedInitialBytes(new PeerHandshake(established, null, callbacks), first),
-            failed,
+            onFailure,
           },
         )
       else if (this.encryption !== 'require') new PeerHandshake(transport, null, callbacks)
       else transport.close()
     }
-    new ProtocolDetector(transport, onDetected, failed)
+    new EncryptionDetector(transport, onDetected, onFailure)
   }
 
   /**
    * True if another incoming handshake from this address is allowed. Closes the oldest pending one at the
    * total limit.
    */
-  private admitIncoming(address: string): boolean {
+  private admitIncomingHandshake(address: string): boolean {
     let same = 0
-    for (const { transport } of this.pendingIncoming) same += Number(transport.address === address)
-    if (same >= this.limits.maxPendingIncomingPerAddress) return false
-    const [oldest] = this.pendingIncoming
-    if (this.pendingIncoming.size >= this.limits.maxPendingIncoming) oldest!.transport.close()
+    for (const { transport } of this.pendingIncomingHandshakes) same += Number(transport.address === address)
+    if (same >= this.limits.maxIncomingHandshakesPerIp) return false
+    const [oldest] = this.pendingIncomingHandshakes
+    if (this.pendingIncomingHandshakes.size >= this.limits.maxIncomingHandshakes) oldest!.transport.close()
     return true
   }
 
-  /** Tracks the encrypted wrapper in place of its underlying transport. */
+  /** Replaces a transport in the set of open connections, such as a TCP transport by its RC4 wrapper. */
   private replaceTransport(before: PeerTransport, after: PeerTransport): void {
-    this.transports.delete(before)
-    this.transports.add(after)
+    this.openTransports.delete(before)
+    this.openTransports.add(after)
   }
 
-  private findTorrent(infoHash: Uint8Array): { handshake: Handshake; torrent: ConnectableTorrent } | null {
-    const torrent = this.torrents.get(infoHashKey(infoHash))
-    return torrent === undefined ? null : { handshake: torrent.handshake, torrent }
+  private findTorrent(
+    infoHash: Uint8Array,
+  ): { localHandshake: Handshake; torrent: ConnectableTorrent } | null {
+    const torrent = this.torrentsByInfoHash.get(infoHashKey(infoHash))
+    return torrent === undefined ? null : { localHandshake: torrent.localHandshake, torrent }
   }
 }
 

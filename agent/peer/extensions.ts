@@ -19,11 +19,11 @@ export type LocalIdentity = {
   /** The agent's 20-byte peer ID. */
   readonly peerId: Uint8Array
   /** Client name and version. */
-  readonly client: string
+  readonly clientVersion: string
   /** User-assigned agent name, or empty. */
-  readonly name: string
+  readonly agentName: string
   /** Listen port, or 0 if the agent is not listening. */
-  port: number
+  listenPort: number
 }
 
 /**
@@ -32,15 +32,15 @@ export type LocalIdentity = {
  */
 export function sendExtendedHandshake(
   to: PeerConnection,
-  { client, name, port }: LocalIdentity,
+  { clientVersion, agentName, listenPort }: LocalIdentity,
   contents: Contents | null,
   uploadOnly: boolean,
 ): void {
-  if (!to.handshake.extended) return
+  if (!to.remoteHandshake.extended) return
   const body = encodeExtendedHandshake({
-    client,
-    name,
-    port,
+    client: clientVersion,
+    name: agentName,
+    port: listenPort,
     uploadOnly,
     metadata: EXTENDED_MESSAGE_ID.metadata,
     // PEX is disabled for private torrents (BEP 27).
@@ -49,13 +49,13 @@ export function sendExtendedHandshake(
     yourAddress: to.transport.address,
     metadataBytes: contents?.infoBytes.length ?? 0,
   })
-  to.sendLongMessage(MESSAGE.extended, body)
+  to.sendMessageWithPayload(MESSAGE.extended, body)
 }
 
-/** A peer may download the metadata this many times. */
-const MAX_METADATA_COPIES = 2
+/** Maximum number of times that a peer may download the whole metadata over one connection. */
+const MAX_METADATA_COPIES_PER_PEER = 2
 /** Metadata requests are rejected while this many bytes are buffered for the peer. */
-const MAX_BUFFERED_BYTES = 256 * 1024
+const METADATA_BACKPRESSURE_BYTES = 256 * 1024
 
 /** Responds to a metadata request with the piece or a reject message. */
 export function sendMetadataPiece(to: PeerConnection, { infoBytes }: Contents, part: number): void {
@@ -65,12 +65,12 @@ export function sendMetadataPiece(to: PeerConnection, { infoBytes }: Contents, p
   const begin = part * METADATA_PART_BYTES
   const mayServe =
     part < parts &&
-    to.waitingBytes < MAX_BUFFERED_BYTES &&
-    to.metadataPiecesSent < MAX_METADATA_COPIES * parts
+    to.unsentBytes < METADATA_BACKPRESSURE_BYTES &&
+    to.metadataPiecesSent < MAX_METADATA_COPIES_PER_PEER * parts
   if (mayServe) to.metadataPiecesSent++
   const bytes = infoBytes.subarray(begin, begin + METADATA_PART_BYTES)
   const message: MetadataMessage = mayServe
     ? { kind: 'data', part, totalBytes: infoBytes.length, bytes }
     : { kind: 'reject', part }
-  to.sendLongMessage(MESSAGE.extended, encodeMetadata(number, message))
+  to.sendMessageWithPayload(MESSAGE.extended, encodeMetadata(number, message))
 }

@@ -12,11 +12,13 @@ import type { PeerTransport, TransportListener } from './transport/transport.ts'
 
 export type HandshakeCallbacks<T> = {
   /** Returns the torrent and our handshake for it, or null if the infohash is unknown. */
-  lookup(infoHash: Uint8Array): { readonly handshake: Handshake; readonly torrent: T } | null
+  findTorrentByInfoHash(
+    infoHash: Uint8Array,
+  ): { readonly localHandshake: Handshake; readonly torrent: T } | null
   /** Called when the handshake is complete. It must set the transport's next listener before it returns. */
   onHandshake(transport: PeerTransport, remote: Handshake, torrent: T): void
-  /** `closedEarly` is true if the peer closed the connection without sending anything. */
-  failed(reason: string, closedEarly: boolean): void
+  /** Called if the handshake fails. `closedEarly` is true if the peer hung up without sending anything. */
+  onFailure(reason: string, closedEarly: boolean): void
 }
 
 /** A torrent with its infohashes. A hybrid torrent has two, with the v2 hash last. */
@@ -27,54 +29,56 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
   private readonly callbacks: HandshakeCallbacks<T>
   private readonly handshakeBuffer = Buffer.allocUnsafe(HANDSHAKE_BYTES)
   private receivedBytes = 0
-  private finished = false
+  private isFinished = false
   /** The torrent of an outgoing connection, or null for an incoming one. */
-  private readonly outgoingTorrent: T | null
+  private readonly dialedTorrent: T | null
 
   /** `infoHash` is the torrent of an outgoing connection, or null for an incoming one. */
   constructor(transport: PeerTransport, infoHash: Uint8Array | null, callbacks: HandshakeCallbacks<T>) {
     this.transport = transport
     this.callbacks = callbacks
     transport.listener = this
-    const local = infoHash === null ? null : callbacks.lookup(infoHash)
-    this.outgoingTorrent = local?.torrent ?? null
-    if (local !== null) transport.write(encodeHandshake(local.handshake))
-    else if (infoHash !== null) this.end('the torrent was removed')
+    const local = infoHash === null ? null : callbacks.findTorrentByInfoHash(infoHash)
+    this.dialedTorrent = local?.torrent ?? null
+    if (local !== null) transport.write(encodeHandshake(local.localHandshake))
+    else if (infoHash !== null) this.failHandshake('the torrent was removed')
   }
 
   onData(bytes: Buffer, from: number, to: number): void {
     const end = Math.min(to, from + HANDSHAKE_BYTES - this.receivedBytes)
     bytes.copy(this.handshakeBuffer, this.receivedBytes, from, end)
     this.receivedBytes += end - from
-    if (this.receivedBytes < HANDSHAKE_BYTES || this.finished) return
+    if (this.receivedBytes < HANDSHAKE_BYTES || this.isFinished) return
     const remote = decodeHandshake(this.handshakeBuffer)
-    const local = remote === null ? null : this.callbacks.lookup(remote.infoHash)
-    if (remote === null) this.end('not a BitTorrent handshake')
-    else if (local === null || (this.outgoingTorrent ?? local.torrent) !== local.torrent)
-      this.end('unknown info-hash')
-    else if (Buffer.compare(remote.peerId, local.handshake.peerId) === 0) this.end('connected to self')
+    const local = remote === null ? null : this.callbacks.findTorrentByInfoHash(remote.infoHash)
+    if (remote === null) this.failHandshake('not a BitTorrent handshake')
+    else if (local === null || (this.dialedTorrent ?? local.torrent) !== local.torrent)
+      this.failHandshake('unknown info-hash')
+    else if (Buffer.compare(remote.peerId, local.localHandshake.peerId) === 0)
+      this.failHandshake('connected to self')
     else {
-      this.finished = true
+      this.isFinished = true
       // Respond with the v2 infohash if the peer supports v2 (BEP 52). This upgrade is optional, but without
       // it libtorrent disconnects if a tracker has listed us in the v2 swarm since it connected.
       const infoHash = remote.v2 ? local.torrent.infoHashes.at(-1)! : remote.infoHash
-      if (this.transport.incoming) this.transport.write(encodeHandshake({ ...local.handshake, infoHash }))
+      if (this.transport.isIncoming)
+        this.transport.write(encodeHandshake({ ...local.localHandshake, infoHash }))
       this.callbacks.onHandshake(this.transport, remote, local.torrent)
       if (end < to) this.transport.listener.onData(bytes, end, to)
     }
   }
 
   onClose(reason: string): void {
-    if (this.finished) return
-    this.finished = true
-    this.callbacks.failed(reason, this.receivedBytes === 0)
+    if (this.isFinished) return
+    this.isFinished = true
+    this.callbacks.onFailure(reason, this.receivedBytes === 0)
   }
 
-  private end(reason: string): void {
-    if (this.finished) return
-    this.finished = true
+  private failHandshake(reason: string): void {
+    if (this.isFinished) return
+    this.isFinished = true
     this.transport.close()
-    this.callbacks.failed(reason, false)
+    this.callbacks.onFailure(reason, false)
   }
 }
 
@@ -82,15 +86,15 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
  * Buffers the first bytes of an incoming connection to distinguish a plaintext handshake from an encrypted
  * one.
  */
-export class ProtocolDetector implements TransportListener {
-  private buffered: Buffer = Buffer.alloc(0)
+export class EncryptionDetector implements TransportListener {
+  private bufferedInput: Buffer = Buffer.alloc(0)
   private readonly onDetected: (isPlaintext: boolean) => void
   private readonly transport: PeerTransport
   readonly onClose: (reason: string) => void
 
   /**
-   * The detection callback must either set the next listener, which then gets the buffered bytes, or close
-   * the connection.
+   * `onDetected` must either close the connection or set the transport's next listener, which then gets the
+   * buffered bytes.
    */
   constructor(
     transport: PeerTransport,
@@ -104,8 +108,8 @@ export class ProtocolDetector implements TransportListener {
   }
 
   onData(bytes: Buffer, from: number, to: number): void {
-    this.buffered = Buffer.concat([this.buffered, bytes.subarray(from, to)])
-    const { buffered: received, transport } = this
+    this.bufferedInput = Buffer.concat([this.bufferedInput, bytes.subarray(from, to)])
+    const { bufferedInput: received, transport } = this
     const isPlaintext = isHandshakePrefix(received)
     if (isPlaintext && received.length < HANDSHAKE_BYTES) return
     this.onDetected(isPlaintext)

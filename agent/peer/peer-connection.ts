@@ -22,26 +22,26 @@ import { type BlockSink, IncomingBlock } from './block-receiver.ts'
 import type { RateLimiter } from './rate-limit.ts'
 import type { PeerTransport, TransportListener } from './transport/transport.ts'
 import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './upload-queue.ts'
-import { type Sender, type SendScheduler, YIELD_MS } from './write-scheduler.ts'
+import { type SchedulableSender, type SendScheduler, YIELD_TO_OTHER_SENDERS_MS } from './write-scheduler.ts'
 
 /** A peer that sends nothing for this long is disconnected (BEP 3: two minutes). */
 const IDLE_TIMEOUT_SECONDS = 120
 /** Keep-alive interval, safely below the peer's timeout. */
-const KEEP_ALIVE_SECONDS = 90
-const INITIAL_OUTPUT_BYTES = 256
+const KEEP_ALIVE_INTERVAL_SECONDS = 90
+const MIN_OUTPUT_BUFFER_BYTES = 256
 /** An output buffer larger than this is not reused. */
-const MAX_REUSED_OUT_BYTES = 4096
+const MAX_REUSED_BUFFER_BYTES = 4096
 /**
  * A peer is disconnected if a flush finds more than this many bytes unsent. Queued blocks are not counted.
  */
-const MAX_BUFFERED_BYTES = 4 * 1024 * 1024
+const MAX_SEND_BUFFER_BYTES = 4 * 1024 * 1024
 const KEEP_ALIVE_MESSAGE = new Uint8Array(4)
 
 /** The torrent that owns a peer connection. */
 export type PeerOwner = BlockSink &
   BlockSource & {
     handleEvent(event: TorrentEvent): void
-    /** Handles an extension message other than the handshake. `number` is one of `EXTENDED_MESSAGE_ID`. */
+    /** Handles a BEP 10 message other than the extended handshake. `number` is its extended message ID. */
     onExtensionMessage(peer: PeerConnection, number: number, body: Uint8Array): void
     /** Handles a hash request, hashes or hash reject message (BEP 52). */
     onHashMessage(peer: PeerConnection, kind: number, body: Uint8Array): void
@@ -50,38 +50,38 @@ export type PeerOwner = BlockSink &
     onConnectionClosed(peer: PeerConnection, reason: string): void
   }
 
-export type PeerLimiters = { readonly down: RateLimiter; readonly up: RateLimiter }
+export type PeerRateLimiters = { readonly down: RateLimiter; readonly up: RateLimiter }
 
 /** Event kinds of the messages without a payload, indexed by message ID. */
-const SIMPLE_EVENTS: readonly ('choke' | 'unchoke' | 'interested' | 'not-interested')[] = [
+const EVENT_KIND_BY_MESSAGE_ID: readonly ('choke' | 'unchoke' | 'interested' | 'not-interested')[] = [
   'choke',
   'unchoke',
   'interested',
   'not-interested',
 ]
 
-export class PeerConnection implements PeerMessages, TransportListener, Sender {
-  readonly number: PeerNumber
+export class PeerConnection implements PeerMessages, TransportListener, SchedulableSender {
+  readonly peerNumber: PeerNumber
   readonly transport: PeerTransport
-  readonly handshake: Handshake
+  readonly remoteHandshake: Handshake
   /** The peer's extended handshake (BEP 10), or null if none has arrived. */
   extendedHandshake: ExtendedHandshake | null = null
   /** Number of metadata pieces sent to the peer. */
   metadataPiecesSent = 0
-  isScheduled = false
-  madeProgress = false
-  private owner: PeerOwner
+  isScheduledForFlush = false
+  didSendRateLimitedData = false
+  private owningTorrent: PeerOwner
   private readonly scheduler: SendScheduler
-  private limiters: PeerLimiters
+  private rateLimiters: PeerRateLimiters
   private readonly decoder: PeerDecoder
   private incomingBlock: IncomingBlock
-  private uploads: UploadQueue
+  private uploadQueue: UploadQueue
   /** Our requests that the download rate limit is holding back. */
   private readonly throttledRequests = new BlockQueue(MAX_QUEUED_REQUESTS)
   private outputBuffer: Buffer | null = null
-  private outputBytes = 0
-  /** Input that is waiting for piece memory to become available. */
-  private pendingInput: Buffer | null = null
+  private outputBufferUsedBytes = 0
+  /** Received bytes that cannot be processed until a piece buffer is free. */
+  private unprocessedInput: Buffer | null = null
   private isClosed = false
   private secondsSinceReceive = 0
   private secondsSinceSend = 0
@@ -95,27 +95,28 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     handshake: Handshake,
     owner: PeerOwner,
     scheduler: SendScheduler,
-    limiters: PeerLimiters,
+    limiters: PeerRateLimiters,
     piecesCount: number | null,
   ) {
-    this.number = number
+    this.peerNumber = number
     this.transport = transport
-    this.handshake = handshake
-    this.owner = owner
+    this.remoteHandshake = handshake
+    this.owningTorrent = owner
     this.scheduler = scheduler
-    this.limiters = limiters
+    this.rateLimiters = limiters
     this.decoder = new PeerDecoder(this, piecesCount)
     this.incomingBlock = new IncomingBlock(number, owner)
-    this.uploads = this.newUploadQueue()
+    this.uploadQueue = this.newUploadQueue()
     this.reusedBlockEvent = { kind: 'block', peer: number, piece: 0, begin: 0, length: 0 }
     this.reusedRequestEvent = { kind: 'request', peer: number, piece: 0, begin: 0, length: 0 }
     transport.listener = this
   }
 
   private newUploadQueue(): UploadQueue {
-    return new UploadQueue(this.transport, this.owner, this.limiters.up, (blocks, bytes) => {
-      this.scheduler.add(this)
-      if (!this.isClosed) this.owner.handleEvent({ kind: 'served', peer: this.number, blocks, bytes })
+    return new UploadQueue(this.transport, this.owningTorrent, this.rateLimiters.up, (blocks, bytes) => {
+      this.scheduler.scheduleFlush(this)
+      if (!this.isClosed)
+        this.owningTorrent.handleEvent({ kind: 'served', peer: this.peerNumber, blocks, bytes })
     })
   }
 
@@ -123,11 +124,11 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    * Hands the connection to a new owner once the metadata is known. No blocks may have been requested or
    * served yet.
    */
-  moveTo(owner: PeerOwner, limiters: PeerLimiters, piecesCount: number): void {
-    this.owner = owner
-    this.limiters = limiters
-    this.incomingBlock = new IncomingBlock(this.number, owner)
-    this.uploads = this.newUploadQueue()
+  transferToOwner(owner: PeerOwner, limiters: PeerRateLimiters, piecesCount: number): void {
+    this.owningTorrent = owner
+    this.rateLimiters = limiters
+    this.incomingBlock = new IncomingBlock(this.peerNumber, owner)
+    this.uploadQueue = this.newUploadQueue()
     this.decoder.setPieceCount(piecesCount)
   }
 
@@ -138,18 +139,18 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     const end = this.decoder.feed(bytes, from, to)
     if (this.decoder.error !== null) this.close(this.decoder.error)
     else if (end < to) {
-      this.pendingInput = Buffer.from(bytes.subarray(end, to))
+      this.unprocessedInput = Buffer.from(bytes.subarray(end, to))
       this.transport.pause()
     }
   }
 
   /** Processes the received bytes that were waiting for a piece buffer, after one was freed. */
-  onMemoryAvailable(): void {
-    const pendingInput = this.pendingInput
+  onPieceBufferFreed(): void {
+    const pendingInput = this.unprocessedInput
     if (pendingInput === null) return
-    this.pendingInput = null
+    this.unprocessedInput = null
     this.onData(pendingInput, 0, pendingInput.length)
-    if (this.pendingInput === null && !this.isClosed) this.transport.resume()
+    if (this.unprocessedInput === null && !this.isClosed) this.transport.resume()
   }
 
   onBlockStart(piece: number, begin: number, length: number): void {
@@ -157,36 +158,40 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   onBlockData(bytes: Uint8Array, from: number, to: number): boolean {
-    return this.incomingBlock.consume(bytes as Buffer, from, to)
+    return this.incomingBlock.storeChunk(bytes as Buffer, from, to)
   }
 
   onBlockEnd(): void {
     const { piece, begin, length } = this.incomingBlock
     if (!this.incomingBlock.finish()) {
-      this.owner.handleEvent({ kind: 'unrequested-block', peer: this.number, bytes: length })
+      this.owningTorrent.handleEvent({ kind: 'unrequested-block', peer: this.peerNumber, bytes: length })
       return
     }
     this.reusedBlockEvent.piece = piece
     this.reusedBlockEvent.begin = begin
     this.reusedBlockEvent.length = length
-    this.owner.handleEvent(this.reusedBlockEvent)
+    this.owningTorrent.handleEvent(this.reusedBlockEvent)
   }
 
   onShortMessage(kind: number, first: number, second: number, third: number): void {
-    const simpleEvent = SIMPLE_EVENTS[kind]
+    const simpleEvent = EVENT_KIND_BY_MESSAGE_ID[kind]
     if (kind === MESSAGE.request) this.emitRequestEvent('request', first, second, third)
-    else if (kind === MESSAGE.have) this.owner.handleEvent({ kind: 'have', peer: this.number, piece: first })
+    else if (kind === MESSAGE.have)
+      this.owningTorrent.handleEvent({ kind: 'have', peer: this.peerNumber, piece: first })
     else if (kind === MESSAGE.choke) this.onChoked()
-    else if (simpleEvent !== undefined) this.owner.handleEvent({ kind: simpleEvent, peer: this.number })
+    else if (simpleEvent !== undefined)
+      this.owningTorrent.handleEvent({ kind: simpleEvent, peer: this.peerNumber })
     else if (kind === MESSAGE.cancel) this.emitRequestEvent('cancel', first, second, third)
-    else if (kind === MESSAGE.port) this.owner.onDhtPort(this, first)
-    else if (!this.handshake.fast) this.close('sent a Fast Extension message without negotiating it')
+    else if (kind === MESSAGE.port) this.owningTorrent.onDhtPort(this, first)
+    else if (!this.remoteHandshake.fast) this.close('sent a Fast Extension message without negotiating it')
     else if (kind === MESSAGE.reject) this.emitRequestEvent('reject', first, second, third)
-    else if (kind === MESSAGE.haveAll) this.owner.handleEvent({ kind: 'have-all', peer: this.number })
-    else if (kind === MESSAGE.haveNone) this.owner.handleEvent({ kind: 'have-none', peer: this.number })
+    else if (kind === MESSAGE.haveAll)
+      this.owningTorrent.handleEvent({ kind: 'have-all', peer: this.peerNumber })
+    else if (kind === MESSAGE.haveNone)
+      this.owningTorrent.handleEvent({ kind: 'have-none', peer: this.peerNumber })
     else {
       const hint = kind === MESSAGE.suggest ? 'suggest' : 'allowed-fast'
-      this.owner.handleEvent({ kind: hint, peer: this.number, piece: first })
+      this.owningTorrent.handleEvent({ kind: hint, peer: this.peerNumber, piece: first })
     }
   }
 
@@ -200,38 +205,38 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     this.reusedRequestEvent.piece = piece
     this.reusedRequestEvent.begin = begin
     this.reusedRequestEvent.length = length
-    this.owner.handleEvent(this.reusedRequestEvent)
+    this.owningTorrent.handleEvent(this.reusedRequestEvent)
   }
 
   /**
-   * With the fast extension, a choke does not cancel requests implicitly (BEP 6). Synthesize rejects for
-   * those that were never sent.
+   * Handles a `choke` from the peer. With the fast extension, the peer rejects each request explicitly (BEP
+   * 6), so this emits `reject` events for the requests that our rate limit kept us from sending.
    */
   private onChoked(): void {
     const throttled: [number, number, number][] = []
-    if (this.handshake.fast)
+    if (this.remoteHandshake.fast)
       this.throttledRequests.visitWhile((piece, begin, length) => throttled.push([piece, begin, length]) > 0)
     this.throttledRequests.clear()
-    this.owner.handleEvent({ kind: 'choke', peer: this.number })
+    this.owningTorrent.handleEvent({ kind: 'choke', peer: this.peerNumber })
     for (const [piece, begin, length] of throttled) this.emitRequestEvent('reject', piece, begin, length)
   }
 
   onLongMessage(kind: number, body: Uint8Array): void {
     if (kind === MESSAGE.bitfield)
-      this.owner.handleEvent({ kind: 'bitfield', peer: this.number, bitfield: body })
-    else if (kind === MESSAGE.extended && this.handshake.extended) {
+      this.owningTorrent.handleEvent({ kind: 'bitfield', peer: this.peerNumber, bitfield: body })
+    else if (kind === MESSAGE.extended && this.remoteHandshake.extended) {
       if (body[0] === EXTENDED_MESSAGE_ID.handshake) this.onExtendedHandshake(body.subarray(1))
-      else this.owner.onExtensionMessage(this, body[0]!, body.subarray(1))
-    } else if (kind >= MESSAGE.hashRequest) this.owner.onHashMessage(this, kind, body)
+      else this.owningTorrent.onExtensionMessage(this, body[0]!, body.subarray(1))
+    } else if (kind >= MESSAGE.hashRequest) this.owningTorrent.onHashMessage(this, kind, body)
   }
 
   private onExtendedHandshake(body: Uint8Array): void {
     const decoded = decodeExtendedHandshake(body)
     if (decoded === null) return
     this.extendedHandshake = decoded
-    this.owner.handleEvent({
+    this.owningTorrent.handleEvent({
       kind: 'extended-handshake',
-      peer: this.number,
+      peer: this.peerNumber,
       maxRequests: decoded.maxRequests,
       listenPort: decoded.port,
       uploadOnly: decoded.uploadOnly,
@@ -243,36 +248,45 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   // The following methods send messages to the peer.
 
   sendMessage(kind: number, first = 0, second = 0, third = 0): void {
-    const out = this.reserveOutput(MAX_SHORT_MESSAGE_BYTES)
-    this.outputBytes = encodeShortMessage(out, this.outputBytes, kind, first, second, third)
-    this.scheduler.add(this)
+    const out = this.ensureOutputCapacity(MAX_SHORT_MESSAGE_BYTES)
+    this.outputBufferUsedBytes = encodeShortMessage(
+      out,
+      this.outputBufferUsedBytes,
+      kind,
+      first,
+      second,
+      third,
+    )
+    this.scheduler.scheduleFlush(this)
   }
 
   /**
-   * Queues a message without a flush. It goes out with the next message or within a second, since a write of
-   * its own costs as much as a block.
+   * Buffers a message without scheduling a write. It goes out with the next message or within a second, since
+   * a separate write costs as much CPU as sending a block.
    */
-  queueMessage(kind: number, first: number): void {
-    const out = this.reserveOutput(MAX_SHORT_MESSAGE_BYTES)
-    this.outputBytes = encodeShortMessage(out, this.outputBytes, kind, first, 0, 0)
+  bufferMessageWithoutFlush(kind: number, first: number): void {
+    const out = this.ensureOutputCapacity(MAX_SHORT_MESSAGE_BYTES)
+    this.outputBufferUsedBytes = encodeShortMessage(out, this.outputBufferUsedBytes, kind, first, 0, 0)
   }
 
-  sendLongMessage(kind: number, body: Uint8Array): void {
+  sendMessageWithPayload(kind: number, body: Uint8Array): void {
     const message = encodeLongMessage(kind, body)
-    this.reserveOutput(message.length).set(message, this.outputBytes)
-    this.outputBytes += message.length
-    this.scheduler.add(this)
+    this.ensureOutputCapacity(message.length).set(message, this.outputBufferUsedBytes)
+    this.outputBufferUsedBytes += message.length
+    this.scheduler.scheduleFlush(this)
   }
 
   /** Bytes queued but not yet accepted by the OS. */
-  get waitingBytes(): number {
-    return this.outputBytes + this.transport.bufferedBytes
+  get unsentBytes(): number {
+    return this.outputBufferUsedBytes + this.transport.unsentBytes
   }
 
-  private reserveOutput(bytes: number): Buffer {
-    if (this.outputBuffer === null || this.outputBuffer.length < this.outputBytes + bytes) {
-      const larger = Buffer.allocUnsafeSlow(Math.max(INITIAL_OUTPUT_BYTES, 2 * (this.outputBytes + bytes)))
-      this.outputBuffer?.copy(larger, 0, 0, this.outputBytes)
+  private ensureOutputCapacity(bytes: number): Buffer {
+    if (this.outputBuffer === null || this.outputBuffer.length < this.outputBufferUsedBytes + bytes) {
+      const larger = Buffer.allocUnsafeSlow(
+        Math.max(MIN_OUTPUT_BUFFER_BYTES, 2 * (this.outputBufferUsedBytes + bytes)),
+      )
+      this.outputBuffer?.copy(larger, 0, 0, this.outputBufferUsedBytes)
       this.outputBuffer = larger
     }
     return this.outputBuffer
@@ -280,9 +294,9 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
 
   /** Requests a block, immediately or once the rate limit allows it. */
   requestBlock(piece: number, begin: number, length: number): void {
-    if (this.throttledRequests.count === 0 && !this.limiters.down.isLimited)
+    if (this.throttledRequests.blockCount === 0 && !this.rateLimiters.down.hasLimit)
       this.sendMessage(MESSAGE.request, piece, begin, length)
-    else if (this.throttledRequests.push(piece, begin, length)) this.scheduler.add(this)
+    else if (this.throttledRequests.push(piece, begin, length)) this.scheduler.scheduleFlush(this)
     else this.sendMessage(MESSAGE.request, piece, begin, length)
   }
 
@@ -292,62 +306,62 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   queueUpload(piece: number, begin: number, length: number): void {
-    if (this.uploads.add(piece, begin, length)) this.scheduler.add(this)
+    if (this.uploadQueue.add(piece, begin, length)) this.scheduler.scheduleFlush(this)
     else this.rejectRequest(piece, begin, length)
   }
 
   cancelUpload(piece: number, begin: number, length: number): void {
-    if (this.uploads.cancel(piece, begin, length)) this.rejectRequest(piece, begin, length)
+    if (this.uploadQueue.cancel(piece, begin, length)) this.rejectRequest(piece, begin, length)
   }
 
   /** Chokes the peer and drops its queued requests. */
   choke(): void {
     this.sendMessage(MESSAGE.choke)
-    this.uploads.clear((piece, begin, length) => {
-      if (this.handshake.fast) this.sendMessage(MESSAGE.reject, piece, begin, length)
+    this.uploadQueue.clear((piece, begin, length) => {
+      if (this.remoteHandshake.fast) this.sendMessage(MESSAGE.reject, piece, begin, length)
     })
   }
 
   private rejectRequest(piece: number, begin: number, length: number): void {
-    if (this.handshake.fast) this.sendMessage(MESSAGE.reject, piece, begin, length)
-    this.owner.handleEvent({ kind: 'served', peer: this.number, blocks: 1, bytes: 0 })
+    if (this.remoteHandshake.fast) this.sendMessage(MESSAGE.reject, piece, begin, length)
+    this.owningTorrent.handleEvent({ kind: 'served', peer: this.peerNumber, blocks: 1, bytes: 0 })
   }
 
   /** Rejects the peer's queued requests for a piece that we no longer have. */
   onPieceLost(piece: number): void {
-    for (const { begin, length } of this.uploads.queuedRequestsOf(piece))
+    for (const { begin, length } of this.uploadQueue.queuedRequestsOf(piece))
       this.cancelUpload(piece, begin, length)
     this.onPieceLoaded(piece)
   }
 
   /** Resumes uploading once the awaited piece has been read from disk. */
   onPieceLoaded(piece: number): void {
-    if (this.uploads.loadingPiece !== piece) return
-    this.uploads.loadingPiece = -1
-    this.scheduler.add(this)
+    if (this.uploadQueue.pieceAwaitedFromDisk !== piece) return
+    this.uploadQueue.pieceAwaitedFromDisk = -1
+    this.scheduler.scheduleFlush(this)
   }
 
   flushMessages(): void {
-    if (this.outputBytes === 0 || this.isClosed) return
-    if (this.waitingBytes > MAX_BUFFERED_BYTES) {
+    if (this.outputBufferUsedBytes === 0 || this.isClosed) return
+    if (this.unsentBytes > MAX_SEND_BUFFER_BYTES) {
       this.close('send buffer limit exceeded')
       return
     }
     const out = this.outputBuffer!
-    this.transport.write(out.subarray(0, this.outputBytes))
-    this.outputBytes = 0
+    this.transport.write(out.subarray(0, this.outputBufferUsedBytes))
+    this.outputBufferUsedBytes = 0
     this.secondsSinceSend = 0
-    // The buffer can be reused only if the OS accepted all of it.
-    if (this.transport.bufferedBytes > 0 || out.length > MAX_REUSED_OUT_BYTES) this.outputBuffer = null
+    // The output buffer is reused only if it is small and the OS has accepted all of its bytes.
+    if (this.transport.unsentBytes > 0 || out.length > MAX_REUSED_BUFFER_BYTES) this.outputBuffer = null
   }
 
-  sendRateLimited(nowMs: number): number {
-    this.madeProgress = false
+  sendRateLimitedAndGetWaitMs(nowMs: number): number {
+    this.didSendRateLimitedData = false
     if (this.isClosed) return 0
-    const before = this.uploads.queuedCount
+    const before = this.uploadQueue.queuedRequestCount
     const requestWaitMs = this.sendThrottledRequests(nowMs)
-    const uploadWaitMs = this.uploads.sendNextBatch(nowMs)
-    if (this.uploads.queuedCount < before) this.madeProgress = true
+    const uploadWaitMs = this.uploadQueue.sendNextBatch(nowMs)
+    if (this.uploadQueue.queuedRequestCount < before) this.didSendRateLimitedData = true
     return requestWaitMs === 0 || uploadWaitMs === 0
       ? requestWaitMs + uploadWaitMs
       : Math.min(requestWaitMs, uploadWaitMs)
@@ -358,29 +372,30 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    * milliseconds, or 0 if none are left.
    */
   private sendThrottledRequests(nowMs: number): number {
-    const { down } = this.limiters
-    while (this.throttledRequests.count > 0) {
-      const wait = down.waitMs(nowMs)
+    const { down } = this.rateLimiters
+    while (this.throttledRequests.blockCount > 0) {
+      const wait = down.msUntilAllowed(nowMs)
       if (wait > 0) return wait
-      const { piece, begin, length } = this.throttledRequests
-      this.sendMessage(MESSAGE.request, piece, begin, length)
-      down.spend(length)
+      const { headPiece, headBegin, headLength } = this.throttledRequests
+      this.sendMessage(MESSAGE.request, headPiece, headBegin, headLength)
+      down.spend(headLength)
       this.throttledRequests.shift()
-      this.madeProgress = true
-      // Send one request per round, so that rate-limited peers share the bandwidth.
-      if (down.isLimited && this.throttledRequests.count > 0) return Math.max(YIELD_MS, down.waitMs(nowMs))
+      this.didSendRateLimitedData = true
+      // Yield after each request, so that all rate-limited peers get a share of the bandwidth.
+      if (down.hasLimit && this.throttledRequests.blockCount > 0)
+        return Math.max(YIELD_TO_OTHER_SENDERS_MS, down.msUntilAllowed(nowMs))
     }
     return 0
   }
 
   /** Handles timeouts and keep-alives. Must be called once per second. */
-  tick(): void {
+  checkIdleAndKeepAlive(): void {
     this.secondsSinceReceive++
     this.secondsSinceSend++
-    if (this.outputBytes > 0) this.scheduler.add(this)
-    if (this.secondsSinceReceive > IDLE_TIMEOUT_SECONDS && this.pendingInput === null)
+    if (this.outputBufferUsedBytes > 0) this.scheduler.scheduleFlush(this)
+    if (this.secondsSinceReceive > IDLE_TIMEOUT_SECONDS && this.unprocessedInput === null)
       this.close(`no message for ${IDLE_TIMEOUT_SECONDS} seconds`)
-    else if (this.secondsSinceSend >= KEEP_ALIVE_SECONDS) {
+    else if (this.secondsSinceSend >= KEEP_ALIVE_INTERVAL_SECONDS) {
       this.transport.write(KEEP_ALIVE_MESSAGE)
       this.secondsSinceSend = 0
     }
@@ -388,21 +403,21 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
 
   close(reason: string): void {
     if (this.isClosed) return
-    this.end(reason)
+    this.handleDisconnect(reason)
     this.transport.close()
   }
 
   /** Called when the peer or the network closes the connection. */
   onClose(reason: string): void {
-    if (!this.isClosed) this.end(reason)
+    if (!this.isClosed) this.handleDisconnect(reason)
   }
 
-  private end(reason: string): void {
+  private handleDisconnect(reason: string): void {
     this.isClosed = true
     this.decoder.stop()
     this.incomingBlock.abandon()
     this.scheduler.remove(this)
-    this.pendingInput = null
-    this.owner.onConnectionClosed(this, reason)
+    this.unprocessedInput = null
+    this.owningTorrent.onConnectionClosed(this, reason)
   }
 }

@@ -13,7 +13,7 @@ function measureBytesPerSecond(limiter: RateLimiter, timerDelayMs: number): numb
   const random = new Random(1)
   let bytes = 0
   for (let nowMs = 0; nowMs < DURATION_SECONDS * 1000; ) {
-    const wait = limiter.waitMs(nowMs)
+    const wait = limiter.msUntilAllowed(nowMs)
     if (wait === 0) {
       limiter.spend(BLOCK_BYTES)
       bytes += BLOCK_BYTES
@@ -37,7 +37,7 @@ for (const bytesPerSecond of [300_000, 5_000_000, 100_000_000])
     assert.ok(Math.abs(off) < 0.03, `${(100 * off).toFixed(1)} %`)
   })
 
-test('the lowest of several limits applies', () => {
+test('a rate limiter with several token buckets enforces the lowest rate', () => {
   const rate = measureBytesPerSecond(
     new RateLimiter(bucketWithRate(2_000_000), bucketWithRate(400_000), bucketWithRate(1_000_000)),
     10,
@@ -45,9 +45,9 @@ test('the lowest of several limits applies', () => {
   assert.ok(Math.abs(rate / 400_000 - 1) < 0.03)
 })
 
-test('idle time does not accumulate into a large burst', () => {
+test('a token bucket that was idle for an hour does not allow a large burst', () => {
   const bucket = bucketWithRate(1_000_000)
-  assert.equal(bucket.waitMs(3_600_000), 0)
+  assert.equal(bucket.msUntilAllowed(3_600_000), 0)
   bucket.spend(1_000_000)
-  assert.ok(bucket.waitMs(3_600_000) >= 800)
+  assert.ok(bucket.msUntilAllowed(3_600_000) >= 800)
 })

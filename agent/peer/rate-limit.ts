@@ -8,18 +8,19 @@ const BURST_SECONDS = 0.2
 export class TokenBucket {
   /** Bytes per second, or null for no limit. */
   private bytesPerSecond: number | null = null
-  private tokens = 0
+  private balanceBytes = 0
   private refilledAtMs = 0
 
-  get isLimited(): boolean {
+  get hasLimit(): boolean {
     return this.bytesPerSecond !== null
   }
 
-  /** Sets the rate. Existing debt is capped at 0.2 s of the new rate. */
+  /** Sets the rate. A negative token balance is reduced to at most 0.2 s of traffic at the new rate. */
   setRate(bytesPerSecond: number | null, nowMs: number): void {
     if (this.bytesPerSecond !== null) this.refill(nowMs)
     this.bytesPerSecond = bytesPerSecond
-    this.tokens = bytesPerSecond === null ? 0 : Math.max(this.tokens, -bytesPerSecond * BURST_SECONDS)
+    this.balanceBytes =
+      bytesPerSecond === null ? 0 : Math.max(this.balanceBytes, -bytesPerSecond * BURST_SECONDS)
     this.refilledAtMs = nowMs
   }
 
@@ -27,21 +28,21 @@ export class TokenBucket {
    * Returns the milliseconds until spending is allowed: 0 for now, or Infinity if the bucket is in debt and
    * the limit is 0.
    */
-  waitMs(nowMs: number): number {
+  msUntilAllowed(nowMs: number): number {
     if (this.bytesPerSecond === null) return 0
     this.refill(nowMs)
-    return this.tokens >= 0 ? 0 : (-this.tokens * 1000) / this.bytesPerSecond
+    return this.balanceBytes >= 0 ? 0 : (-this.balanceBytes * 1000) / this.bytesPerSecond
   }
 
   spend(bytes: number): void {
-    if (this.bytesPerSecond !== null) this.tokens -= bytes
+    if (this.bytesPerSecond !== null) this.balanceBytes -= bytes
   }
 
   private refill(nowMs: number): void {
     const bytesPerSecond = this.bytesPerSecond!
-    this.tokens = Math.min(
+    this.balanceBytes = Math.min(
       bytesPerSecond * BURST_SECONDS,
-      this.tokens + ((nowMs - this.refilledAtMs) / 1000) * bytesPerSecond,
+      this.balanceBytes + ((nowMs - this.refilledAtMs) / 1000) * bytesPerSecond,
     )
     this.refilledAtMs = nowMs
   }
@@ -55,14 +56,14 @@ export class RateLimiter {
     this.buckets = buckets
   }
 
-  get isLimited(): boolean {
-    for (const bucket of this.buckets) if (bucket.isLimited) return true
+  get hasLimit(): boolean {
+    for (const bucket of this.buckets) if (bucket.hasLimit) return true
     return false
   }
 
-  waitMs(nowMs: number): number {
+  msUntilAllowed(nowMs: number): number {
     let wait = 0
-    for (const bucket of this.buckets) wait = Math.max(wait, bucket.waitMs(nowMs))
+    for (const bucket of this.buckets) wait = Math.max(wait, bucket.msUntilAllowed(nowMs))
     return wait
   }
 

@@ -13,48 +13,50 @@ import { PushNotifier, type StoredPushState } from './subscriptions.ts'
 
 const PUSH_STATE_FILE = 'push.json'
 /** Interval at which the torrents are checked for events to notify about, in milliseconds. */
-const POLL_INTERVAL_MS = 2000
+const TORRENT_POLL_INTERVAL_MS = 2000
 
 export type OpenPushOptions = {
   readonly dataDir: string
-  readonly name: string | null
+  readonly agentName: string | null
   /** VAPID contact: a `mailto:` or `https:` URL. */
-  readonly contact: string
+  readonly vapidContactUrl: string
   /** URLs of push services that are allowed on private networks. */
-  readonly services: readonly string[]
-  readonly torrents: () => Iterable<TorrentRow>
+  readonly allowedPushServiceUrls: readonly string[]
+  readonly listTorrentRows: () => Iterable<TorrentRow>
   readonly log: Logger
   readonly cleanups: (() => unknown)[]
 }
 
 /** Starts Web Push notifications. Rejects with `UsageError` if the state file is invalid. */
 export async function openPushNotifier(options: OpenPushOptions): Promise<PushNotifier> {
-  const { dataDir, name, contact, services, torrents, log, cleanups } = options
+  const { dataDir, agentName, vapidContactUrl, allowedPushServiceUrls, listTorrentRows, log, cleanups } =
+    options
   const path = join(dataDir, PUSH_STATE_FILE)
   const text = await readFileIfExists(path)
-  const pushes = new PushNotifier({
-    stored: text === null ? null : parsePushState(String(text), path),
+  const notifier = new PushNotifier({
+    storedState: text === null ? null : parsePushState(String(text), path),
     save: (state) =>
       writeFileAtomic(path, `${JSON.stringify(state, null, 1)}\n`).catch(({ message }: Error) => {
         throw new CommandError('impossible', `cannot save the push subscriptions: ${message}`)
       }),
-    contact,
-    from: name,
-    checkAddress: pushAddressPolicy(services),
-    onError: (reason) => log.warn({ reason }, 'cannot send a notification'),
+    contact: vapidContactUrl,
+    agentName,
+    checkAddress: pushAddressPolicy(allowedPushServiceUrls),
+    onSendError: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })
   const detector = new NotificationDetector()
   // Poll even without subscribers, so that a new subscriber gets the very next event.
   const poll = (): void => {
-    for (const notification of detector.detect(torrents(), Date.now())) pushes.notify(notification)
+    for (const notification of detector.detectNotifications(listTorrentRows(), Date.now()))
+      notifier.notifyAllSubscribers(notification)
   }
   poll()
-  const timer = setInterval(poll, POLL_INTERVAL_MS)
+  const timer = setInterval(poll, TORRENT_POLL_INTERVAL_MS)
   cleanups.push(() => {
     clearInterval(timer)
-    pushes.stop()
+    notifier.stop()
   })
-  return pushes
+  return notifier
 }
 
 /** Parses the state file. Throws `UsageError` if it is invalid. */
@@ -63,7 +65,7 @@ function parsePushState(text: string, path: string): StoredPushState {
     const { keys, browsers } = JSON.parse(text) as Partial<StoredPushState>
     if (typeof keys?.privateKey === 'string' && Array.isArray(browsers)) return { keys, browsers }
   } catch {
-    // Invalid JSON is reported by the error below.
+    // Invalid JSON gets the same `UsageError` as JSON with the wrong shape.
   }
   throw new UsageError(`${path} cannot be read; fix it, or delete it and enable notifications again`)
 }

@@ -30,12 +30,12 @@ export type StoredPushState = { readonly keys: PushKeys; readonly browsers: read
 
 export type PushNotifierOptions = Omit<PushOptions, 'keys'> & {
   /** The persisted state, or null if there is none yet. */
-  readonly stored: StoredPushState | null
+  readonly storedState: StoredPushState | null
   /** Persists the state. Resolves once it is on disk, or rejects with a command error. */
   readonly save: (state: StoredPushState) => Promise<void>
   /** The agent's name, included in notifications to tell several agents apart. */
-  readonly from: string | null
-  readonly onError: (text: string) => void
+  readonly agentName: string | null
+  readonly onSendError: (text: string) => void
 }
 
 export class PushNotifier implements PushApi {
@@ -46,11 +46,11 @@ export class PushNotifier implements PushApi {
 
   constructor(options: PushNotifierOptions) {
     this.options = options
-    this.keys = options.stored?.keys ?? null
-    this.subscriptions = options.stored?.browsers ?? []
+    this.keys = options.storedState?.keys ?? null
+    this.subscriptions = options.storedState?.browsers ?? []
   }
 
-  async publicKey(): Promise<string> {
+  async getVapidPublicKey(): Promise<string> {
     if (this.keys === null) {
       this.keys = newPushKeys()
       await this.save()
@@ -59,7 +59,7 @@ export class PushNotifier implements PushApi {
   }
 
   async subscribe(subscription: PushSubscriptionInfo, device: string | null): Promise<void> {
-    // A device has one subscription, so a new one replaces the old.
+    // A paired device has at most one push subscription, so a new one replaces the old.
     const others = this.subscriptions.filter(
       (known) => known.endpoint !== subscription.endpoint && (device === null || known.device !== device),
     )
@@ -69,7 +69,7 @@ export class PushNotifier implements PushApi {
         `${MAX_SUBSCRIPTIONS} browsers are subscribed, which is the limit; disable notifications on one first`,
       )
     this.subscriptions = [...others, { ...subscription, device }]
-    await this.publicKey()
+    await this.getVapidPublicKey()
     await this.save()
   }
 
@@ -82,47 +82,48 @@ export class PushNotifier implements PushApi {
     void this.retainSubscriptions((known) => known.device !== device).catch(() => {})
   }
 
-  async test(endpoint: string): Promise<void> {
+  async sendTestNotification(endpoint: string): Promise<void> {
     const browser = this.subscriptions.find((known) => known.endpoint === endpoint)
     if (browser === undefined)
       throw new CommandError('unknown', 'this browser is not subscribed to notifications')
-    const pushed = await this.send(browser, { kind: 'test' })
+    const pushed = await this.sendOnce(browser, { kind: 'test' })
     if (pushed.kind === 'expired')
       throw new CommandError('impossible', 'the push subscription of this browser has expired')
     if (pushed.kind !== 'sent') throw new CommandError('impossible', pushed.reason)
   }
 
   /** Sends a notification to all subscriptions, retrying temporary failures. */
-  notify(notification: AgentNotification): void {
-    for (const browser of this.subscriptions) void this.sendWithRetry(browser, notification, 0)
+  notifyAllSubscribers(notification: AgentNotification): void {
+    for (const browser of this.subscriptions) void this.sendWithRetries(browser, notification, 0)
   }
 
   stop(): void {
     for (const timer of this.retryTimers) clearTimeout(timer)
   }
 
-  private async sendWithRetry(
+  private async sendWithRetries(
     browser: StoredSubscription,
     notification: AgentNotification,
-    tries: number,
+    retryCount: number,
   ): Promise<void> {
-    const pushed = await this.send(browser, notification)
-    if (pushed.kind === 'failed') this.options.onError(pushed.reason)
+    const pushed = await this.sendOnce(browser, notification)
+    if (pushed.kind === 'failed') this.options.onSendError(pushed.reason)
     if (pushed.kind !== 'retry') return
-    const afterMs = RETRY_DELAYS_MS[tries]
+    const afterMs = RETRY_DELAYS_MS[retryCount]
     if (afterMs === undefined || this.retryTimers.size >= MAX_PENDING_RETRIES)
-      return this.options.onError(pushed.reason)
+      return this.options.onSendError(pushed.reason)
     const timer = setTimeout(() => {
       this.retryTimers.delete(timer)
-      if (this.subscriptions.includes(browser)) void this.sendWithRetry(browser, notification, tries + 1)
+      if (this.subscriptions.includes(browser))
+        void this.sendWithRetries(browser, notification, retryCount + 1)
     }, afterMs)
     timer.unref()
     this.retryTimers.add(timer)
   }
 
-  private async send(browser: StoredSubscription, notification: AgentNotification): Promise<PushResult> {
-    const { from } = this.options
-    const text = JSON.stringify(from === null ? notification : { ...notification, from })
+  private async sendOnce(browser: StoredSubscription, notification: AgentNotification): Promise<PushResult> {
+    const { agentName } = this.options
+    const text = JSON.stringify(agentName === null ? notification : { ...notification, from: agentName })
     const pushed = await sendPushMessage(browser, text, pushTopicOf(notification), {
       ...this.options,
       keys: this.keys!,

@@ -4,34 +4,34 @@ import type { Logger } from '@skep/cli/log.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
-import type { Clusters } from '../discovery/local/clusters.ts'
-import type { LocalPeers } from '../discovery/local/local.ts'
-import type { Signer } from '../discovery/trackers/signer.ts'
-import type { Trackers } from '../discovery/trackers/trackers.ts'
+import type { LanTrackerDiscovery } from '../discovery/local/clusters.ts'
+import type { LocalServiceDiscovery } from '../discovery/local/local.ts'
+import type { TrackerRequestSigner } from '../discovery/trackers/signer.ts'
+import type { TrackerClient } from '../discovery/trackers/trackers.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
 import type { TorrentRecordStore } from './state/state-store.ts'
 
 export type SessionContext = {
   readonly log: Logger
   readonly recordStore: TorrentRecordStore
-  readonly peers: PeerManager
-  readonly trackers: Trackers
+  readonly peerManager: PeerManager
+  readonly trackerClient: TrackerClient
   /** Signs requests with the agent's client key. Null if there is no key. */
-  readonly signer: Signer | null
+  readonly signer: TrackerRequestSigner | null
   /** Policy for which addresses the URLs in torrents may reach. */
   readonly addressPolicy: AddressPolicy
   /** The `User-Agent` header of HTTP requests. */
   readonly userAgent: string
   /** Limits the concurrent downloads from the `xs` URLs of all magnet links. */
-  readonly exactSourceLimit: ConcurrencyLimit
+  readonly magnetXsDownloadLimit: ConcurrencyLimit
   /** The DHT node, or null if the DHT is disabled. */
   readonly dht: Dht | null
   /** Local service discovery (BEP 14), or null if it is disabled. */
-  readonly localDiscovery: LocalPeers | null
+  readonly localServiceDiscovery: LocalServiceDiscovery | null
   /** Discovery of trackers on the local network, or null if it is disabled. */
-  readonly clusters: Clusters | null
+  readonly lanTrackerDiscovery: LanTrackerDiscovery | null
   /** Trackers from `--tracker`, which are used for all public torrents. */
-  readonly extraTrackers: readonly string[]
+  readonly extraTrackerUrls: readonly string[]
   /** Returns Unix time in milliseconds. */
   readonly now: () => number
 }

@@ -11,14 +11,14 @@ import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
 import { readTorrent } from './sources.ts'
 
 const PASSKEY = 'Zq7secretkey'
-const HOST = '127.0.0.1:1'
-const PUBLIC_TRACKER_URL = `udp://${HOST}/announce`
-const PERSONAL_TRACKER_URLS = [
-  `http://${HOST}/${PASSKEY}/announce`,
-  `http://${HOST}/announce/${PASSKEY}`,
-  `http://${HOST}/announce.php?pid=${PASSKEY}`,
-  `http://me:${PASSKEY}@${HOST}/announce`,
-  `udp://${HOST}/announce#${PASSKEY}`,
+const TRACKER_HOST_PORT = '127.0.0.1:1'
+const PUBLIC_TRACKER_URL = `udp://${TRACKER_HOST_PORT}/announce`
+const TRACKER_URLS_WITH_PASSKEY = [
+  `http://${TRACKER_HOST_PORT}/${PASSKEY}/announce`,
+  `http://${TRACKER_HOST_PORT}/announce/${PASSKEY}`,
+  `http://${TRACKER_HOST_PORT}/announce.php?pid=${PASSKEY}`,
+  `http://me:${PASSKEY}@${TRACKER_HOST_PORT}/announce`,
+  `udp://${TRACKER_HOST_PORT}/announce#${PASSKEY}`,
 ]
 
 /** Adds a paused torrent with these top-level fields, and exports it with and without passkeys. */
@@ -39,33 +39,33 @@ async function addAndExport(
   assert.doesNotMatch(JSON.stringify(result) + atob(result.torrent), new RegExp(PASSKEY), name)
   const full = await link.request({ command: 'export', torrent: infoHash, passkeys: true })
   assert.deepEqual([full.torrent, full.omittedTrackersCount, full.omittedFields], [original, 0, []])
-  return { ...result, original, tiers: read.tiers }
+  return { ...result, original, trackerTiers: read.tiers }
 }
 
 test('`export` leaves out every field of a private torrent that can hold a passkey', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   const result = await addAndExport(client, 'private', true, {
     announce: `http://${PASSKEY}.invalid/announce`,
-    'announce-list': [PERSONAL_TRACKER_URLS, [` ${PUBLIC_TRACKER_URL}`]],
+    'announce-list': [TRACKER_URLS_WITH_PASSKEY, [` ${PUBLIC_TRACKER_URL}`]],
     comment: `https://site.invalid/details?id=1&key=${PASSKEY}`,
     'creation date': 1,
-    httpseeds: [PERSONAL_TRACKER_URLS[0]!],
-    'url-list': [PERSONAL_TRACKER_URLS[0]!],
+    httpseeds: [TRACKER_URLS_WITH_PASSKEY[0]!],
+    'url-list': [TRACKER_URLS_WITH_PASSKEY[0]!],
     'x-user': { key: PASSKEY },
   })
-  assert.deepEqual(result.tiers, [])
+  assert.deepEqual(result.trackerTiers, [])
   assert.equal(result.omittedTrackersCount, 7)
   assert.deepEqual(result.omittedFields, ['comment', 'httpseeds', 'url-list', 'x-user'])
 })
 
-test('`export` of a public torrent keeps only the tracker URLs that have no room for a passkey', async (t) => {
+test('`export` of a public torrent keeps only the tracker URLs that cannot contain a passkey', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
-  for (const [i, url] of PERSONAL_TRACKER_URLS.entries()) {
+  for (const [i, url] of TRACKER_URLS_WITH_PASSKEY.entries()) {
     const listed = await addAndExport(client, `listed ${i}`, false, {
       'announce-list': [[url], [PUBLIC_TRACKER_URL]],
       comment: url,
     })
-    assert.deepEqual([listed.tiers, listed.omittedTrackersCount], [[[PUBLIC_TRACKER_URL]], 1])
+    assert.deepEqual([listed.trackerTiers, listed.omittedTrackersCount], [[[PUBLIC_TRACKER_URL]], 1])
     await addAndExport(client, `ignored ${i}`, false, {
       announce: url,
       'announce-list': [[PUBLIC_TRACKER_URL]],
@@ -74,7 +74,7 @@ test('`export` of a public torrent keeps only the tracker URLs that have no room
   const fields = {
     'announce-list': [[PUBLIC_TRACKER_URL]],
     comment: 'Hello',
-    'url-list': `http://${HOST}/files/`,
+    'url-list': `http://${TRACKER_HOST_PORT}/files/`,
   }
   const ordinary = await addAndExport(client, 'ordinary', false, fields)
   assert.equal(ordinary.torrent, ordinary.original)
@@ -82,7 +82,7 @@ test('`export` of a public torrent keeps only the tracker URLs that have no room
 
 test('a torrent added by magnet link cannot be exported before its metadata has arrived', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
-  const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(PERSONAL_TRACKER_URLS[0]!)}`
+  const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(TRACKER_URLS_WITH_PASSKEY[0]!)}`
   const { infoHash: torrent } = await client.request({ command: 'add', source: { kind: 'magnet', magnet } })
   await assert.rejects(client.request({ command: 'export', torrent }))
   const details = await client.request({ command: 'show', torrent, parts: ['trackers', 'log'] })
@@ -92,10 +92,10 @@ test('a torrent added by magnet link cannot be exported before its metadata has 
   )
 })
 
-test('`publish` includes passkeys only when asked, also for a torrent that it published before', async (t) => {
+test('the .torrent file and magnet link from `publish` have passkeys only on request, also when republishing', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir, {
-    trackers: [...PERSONAL_TRACKER_URLS, PUBLIC_TRACKER_URL],
+    trackers: [...TRACKER_URLS_WITH_PASSKEY, PUBLIC_TRACKER_URL],
   })
   assert.doesNotMatch(JSON.stringify(await client.request({ command: 'list' })), new RegExp(PASSKEY))
   const path = join(baseDir, 'files/film')
@@ -112,9 +112,9 @@ test('`publish` includes passkeys only when asked, also for a torrent that it pu
       const file = await readFile(result.torrent, 'latin1')
       assert.deepEqual([file.includes(PASSKEY), result.magnet.includes(PASSKEY)], [passkeys, passkeys])
       assert.deepEqual([file.includes(PUBLIC_TRACKER_URL), file.includes('Mine')], [true, true])
-      assert.doesNotMatch(result.magnet, /btmh/, 'the default is v1')
-      assert.equal(result.omittedTrackersCount, passkeys ? 0 : PERSONAL_TRACKER_URLS.length)
+      assert.doesNotMatch(result.magnet, /btmh/, '`publish` creates a v1 torrent by default')
+      assert.equal(result.omittedTrackersCount, passkeys ? 0 : TRACKER_URLS_WITH_PASSKEY.length)
       const full = await client.request({ command: 'export', torrent: result.infoHash, passkeys: true })
-      for (const url of PERSONAL_TRACKER_URLS) assert.ok(atob(full.torrent).includes(url), url)
+      for (const url of TRACKER_URLS_WITH_PASSKEY) assert.ok(atob(full.torrent).includes(url), url)
     }
 })

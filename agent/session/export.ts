@@ -6,62 +6,64 @@ import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/benco
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { STORED_TORRENT_LIMITS } from './sources.ts'
+import { STORED_TORRENT_PARSE_LIMITS } from './sources.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
-const TRACKER_FIELDS = ['announce', 'announce-list']
+const TRACKER_BENCODE_KEYS = ['announce', 'announce-list']
 /** The top-level fields that describe the content. All others can contain a passkey. */
-const CONTENT_FIELDS = ['info', 'piece layers', 'encoding', 'creation date']
-const MAX_FIELDS_REPORTED = 20
+const CONTENT_BENCODE_KEYS = ['info', 'piece layers', 'encoding', 'creation date']
+const MAX_OMITTED_FIELDS_LISTED = 20
 const MAX_FIELD_NAME_LENGTH = 40
 
-export type OriginalTorrent = {
+export type TorrentToExport = {
   /** A valid .torrent file. */
   readonly bytes: Uint8Array
   readonly contents: Contents
   /** The announce URLs, which replace those in the file. */
-  readonly tiers: TorrentRecord['tiers']
+  readonly trackerTiers: TorrentRecord['tiers']
   /** True if this agent created the file: its comment and tracker URLs are the user's own text. */
-  readonly isOwn: boolean
+  readonly isCreatedByThisAgent: boolean
 }
 
-export type SharedTorrent = Pick<ExportResult, 'magnet' | 'omittedTrackersCount' | 'omittedFields'> & {
+export type ShareableTorrent = Pick<ExportResult, 'magnet' | 'omittedTrackersCount' | 'omittedFields'> & {
   readonly bytes: Uint8Array
 }
 
 /**
- * Returns a version of the torrent that is safe to share, with the same info-hash.
- * Unless `withPasskeys` is set:
+ * Returns a version of the torrent that is safe to share, with the same info-hash. Unless `withPasskeys` is
+ * set:
  *
- * - A private torrent (BEP 27) loses all tracker URLs, unless `isOwn` is set: it has no other way to find
- *   peers. All other torrents keep the URLs that `shareableUrl` accepts.
+ * - A private torrent (BEP 27) loses all tracker URLs, unless the agent created it: it has no other way to
+ *   find peers. All other torrents keep the URLs that `shareableUrl` accepts.
  * - A private torrent, or one that lost a tracker URL, also loses its web seeds, comment and unknown fields.
  */
 export function exportForSharing(
-  { bytes, contents, tiers, isOwn }: OriginalTorrent,
+  { bytes, contents, trackerTiers, isCreatedByThisAgent }: TorrentToExport,
   withPasskeys: boolean,
-): SharedTorrent {
-  const decoded = decodeMembers(bytes, STORED_TORRENT_LIMITS)
+): ShareableTorrent {
+  const decoded = decodeMembers(bytes, STORED_TORRENT_PARSE_LIMITS)
   if (!decoded.ok) throw new RangeError(decoded.reason)
   const shared = (url: string): string | null =>
-    withPasskeys ? url : contents.private && !isOwn ? null : shareableUrl(url)
-  const sharedTiers = tiers
+    withPasskeys ? url : contents.private && !isCreatedByThisAgent ? null : shareableUrl(url)
+  const sharedTiers = trackerTiers
     .map((urls) => urls.flatMap((url) => shared(url) ?? []))
     .filter((urls) => urls.length)
   const urls = sharedTiers.flat()
   // The .torrent file can have tracker URLs that the agent ignores, such as `announce` beside
   // `announce-list`.
-  const inFile = TRACKER_FIELDS.flatMap((field) => collectStrings(decoded.value.get(field)?.value))
-  const omittedTrackersCount = [...new Set([...tiers.flat(), ...inFile])].filter(
+  const inFile = TRACKER_BENCODE_KEYS.flatMap((field) => collectStrings(decoded.value.get(field)?.value))
+  const omittedTrackersCount = [...new Set([...trackerTiers.flat(), ...inFile])].filter(
     (url) => shared(url) !== url,
   ).length
-  const isPersonal = !withPasskeys && !isOwn && (contents.private || omittedTrackersCount > 0)
+  const isPersonal = !withPasskeys && !isCreatedByThisAgent && (contents.private || omittedTrackersCount > 0)
   const fields = new Map([...decoded.value].map(([field, { raw }]) => [field, raw]))
   const leftOut = isPersonal
-    ? [...fields.keys()].filter((field) => !CONTENT_FIELDS.includes(field) && !TRACKER_FIELDS.includes(field))
+    ? [...fields.keys()].filter(
+        (field) => !CONTENT_BENCODE_KEYS.includes(field) && !TRACKER_BENCODE_KEYS.includes(field),
+      )
     : []
   const isUnchanged = omittedTrackersCount === 0 && !isPersonal && urls.every((url) => inFile.includes(url))
-  for (const field of [...leftOut, ...TRACKER_FIELDS]) fields.delete(field)
+  for (const field of [...leftOut, ...TRACKER_BENCODE_KEYS]) fields.delete(field)
   if (urls.length > 0) fields.set('announce', encode(urls[0]!))
   if (urls.length > 1) fields.set('announce-list', encode(sharedTiers))
   const { infoHashV1, infoHashV2, name } = contents
@@ -76,7 +78,7 @@ export function exportForSharing(
     }),
     omittedTrackersCount,
     omittedFields: leftOut
-      .slice(0, MAX_FIELDS_REPORTED)
+      .slice(0, MAX_OMITTED_FIELDS_LISTED)
       .map((field) => field.slice(0, MAX_FIELD_NAME_LENGTH)),
   }
 }

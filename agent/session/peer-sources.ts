@@ -6,41 +6,41 @@ import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { DhtSubscription } from '../discovery/dht/dht.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
-import type { TrackerView } from '../discovery/trackers/trackers.ts'
+import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
-import type { Candidate, Source } from '../torrent/state/events.ts'
+import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/state-store.ts'
-import { leftBytes } from './status.ts'
+import { bytesLeftToAnnounce } from './status.ts'
 
 /** Target number of connected peers. An announce requests as many peers as are missing to reach it. */
 const TARGET_PEER_COUNT = 50
-const MAX_DHT_NODES = 20
+const MAX_DHT_NODES_FROM_TORRENT = 20
 
 /**
  * The `left` value announced while the size is unknown. It is nonzero so that the agent does not count as a
  * seeder.
  */
-const LEFT_ASSUMED_BYTES = 16 * 1024
+const BYTES_LEFT_IF_SIZE_UNKNOWN = 16 * 1024
 
 /**
- * Returns the statistics for an announce. `run` is null during a metadata download, which has `metadataPeers`
- * connections.
+ * Returns the transfer statistics for a tracker announce. While the metadata is being downloaded, `run` is
+ * null and `metadataPeers` is the number of connected peers.
  */
 export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): AnnounceStats {
   if (run === null) {
     const peersWanted = Math.max(0, TARGET_PEER_COUNT - metadataPeers)
-    return { uploaded: 0, downloaded: 0, left: LEFT_ASSUMED_BYTES, peersWanted }
+    return { uploaded: 0, downloaded: 0, left: BYTES_LEFT_IF_SIZE_UNKNOWN, peersWanted }
   }
-  const { complete, peers, upBytes, downBytes } = run.torrent
-  const peersWanted = complete ? 0 : Math.max(0, TARGET_PEER_COUNT - peers.size)
-  const bytesLeft = leftBytes(run)
+  const { hasAllWantedPieces, peers, uploadedBytes, downloadedBytes } = run.torrent
+  const peersWanted = hasAllWantedPieces ? 0 : Math.max(0, TARGET_PEER_COUNT - peers.size)
+  const bytesLeft = bytesLeftToAnnounce(run)
   return {
-    uploaded: upBytes,
-    downloaded: downBytes,
+    uploaded: uploadedBytes,
+    downloaded: downloadedBytes,
     left: bytesLeft,
-    isPartialSeed: complete && bytesLeft > 0,
+    isPartialSeed: hasAllWantedPieces && bytesLeft > 0,
     peersWanted,
   }
 }
@@ -49,7 +49,7 @@ export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): 
  * Returns the connected peers to save for the next start. Private torrents save none, because their peers
  * must come from the tracker (BEP 27).
  */
-export const peersToRemember = ({ torrent }: TorrentRun): Candidate[] =>
+export const peersToSaveForNextStart = ({ torrent }: TorrentRun): Candidate[] =>
   torrent.contents.private
     ? []
     : [...torrent.peers.values()]
@@ -62,49 +62,53 @@ export type PeerDiscoveryOptions = {
   readonly infoHashes: readonly Uint8Array[]
   readonly record: Pick<TorrentRecord, 'tiers' | 'trackers'>
   readonly isPrivate: boolean
-  /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
+  /** True if the download finished earlier and no tracker has acknowledged the `completed` event yet. */
   readonly completed: boolean
   readonly onCompletedAcknowledged: () => Promise<void>
   readonly stats: () => AnnounceStats
-  readonly onPeers: (source: Source, peers: readonly Candidate[]) => void
+  readonly onPeers: (source: PeerDiscoverySource, peers: readonly Candidate[]) => void
   /** Called when a tracker's status changes. */
-  readonly onTrackerChange: () => void
+  readonly onTrackerStatusChange: () => void
 }
 
 export type PeerDiscovery = {
   readonly infoHashes: readonly Uint8Array[]
   readonly isPrivate: boolean
-  trackers(): readonly TrackerView[]
+  trackerStatuses(): readonly TrackerStatus[]
   /** Announces that the download has just completed. */
   completed(): void
-  /** Updates the tracker list. Trackers that remain are not announced to again. */
+  /** Replaces the tracker list. Trackers that were already listed get no extra announce. */
   updateTrackers(record: Pick<TorrentRecord, 'tiers' | 'trackers'>): void
   /** Stops discovery. The `stopped` announces are sent in the background; agent shutdown waits for them. */
   stop(): void
 }
 
 /** Periodically scrapes one tracker for a paused torrent, without looking for peers. */
-export function watchSwarm(
-  { trackers, extraTrackers }: SessionContext,
+export function startPeriodicScrape(
+  { trackerClient, extraTrackerUrls }: SessionContext,
   {
     infoHashes,
     record,
     isPrivate,
-    onTrackerChange,
-  }: Pick<PeerDiscoveryOptions, 'infoHashes' | 'record' | 'isPrivate' | 'onTrackerChange'>,
+    onTrackerStatusChange,
+  }: Pick<PeerDiscoveryOptions, 'infoHashes' | 'record' | 'isPrivate' | 'onTrackerStatusChange'>,
 ): PeerDiscovery {
-  const others = isSourceAllowed('other-trackers', isPrivate) ? extraTrackers : []
-  let views: readonly TrackerView[] = []
-  trackers.allow(record.trackers)
-  const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackers]).flat()
-  const stop = trackers.scrape(infoHashes[0]!, [...ownUrls, ...record.trackers, ...others], (view) => {
-    views = [view]
-    onTrackerChange()
-  })
+  const others = isSourceAllowed('other-trackers', isPrivate) ? extraTrackerUrls : []
+  let views: readonly TrackerStatus[] = []
+  trackerClient.addToAllowlist(record.trackers)
+  const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls]).flat()
+  const stop = trackerClient.startPeriodicScrape(
+    infoHashes[0]!,
+    [...ownUrls, ...record.trackers, ...others],
+    (view) => {
+      views = [view]
+      onTrackerStatusChange()
+    },
+  )
   return {
     infoHashes: [],
     isPrivate,
-    trackers: () => views,
+    trackerStatuses: () => views,
     completed: () => {},
     updateTrackers: () => {},
     stop,
@@ -119,15 +123,16 @@ export function addDhtNodes(
   torrent: Pick<Metainfo, 'private'> & Partial<Pick<Metainfo, 'nodes'>>,
 ): void {
   if (dht === null || !isSourceAllowed('dht', torrent.private)) return
-  for (const node of torrent.nodes?.slice(0, MAX_DHT_NODES) ?? [])
-    void addressPolicy.resolve(node).then((resolved) => {
+  for (const node of torrent.nodes?.slice(0, MAX_DHT_NODES_FROM_TORRENT) ?? [])
+    void addressPolicy.resolveAllowedAddresses(node).then((resolved) => {
       for (const address of resolved.ok ? resolved.addresses.slice(0, 2) : []) dht.addNode(address, node.port)
     })
 }
 
 export function startPeerDiscovery(shared: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
-  const { trackers, dht, localDiscovery, clusters, peers, extraTrackers } = shared
-  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, stats, onPeers, onTrackerChange } =
+  const { trackerClient, dht, localServiceDiscovery, lanTrackerDiscovery, peerManager, extraTrackerUrls } =
+    shared
+  const { infoHashes, isPrivate, completed, onCompletedAcknowledged, stats, onPeers, onTrackerStatusChange } =
     options
   let { record } = options
   let dhtSubscriptions: readonly DhtSubscription[] = []
@@ -135,14 +140,15 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
   /** Announce tiers of the clusters discovered on the local network. */
   let localTiers: readonly (readonly string[])[] = []
   const lists = () => {
-    trackers.allow(record.trackers)
-    const extraTiers = [...record.trackers, ...(others ? extraTrackers : [])].map((url) => [url])
-    const tiers = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackers])
-    // Local clusters are the last resort for a torrent without its own trackers, after the user's trackers.
+    trackerClient.addToAllowlist(record.trackers)
+    const extraTiers = [...record.trackers, ...(others ? extraTrackerUrls : [])].map((url) => [url])
+    const tiers = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls])
+    // Skep trackers discovered on the LAN are used only for a torrent without trackers of its own. They are
+    // listed after the user's trackers.
     return { tiers, extraTiers: record.tiers.length === 0 ? [...extraTiers, ...localTiers] : extraTiers }
   }
-  const announced = trackers.add({
-    peerId: peers.peerId,
+  const announced = trackerClient.addTorrent({
+    peerId: peerManager.peerId,
     infoHashes,
     ...lists(),
     private: isPrivate,
@@ -150,17 +156,18 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
     onCompletedAcknowledged,
     stats,
     onPeers: (peers) => onPeers('tracker', peers),
-    onState() {
-      onTrackerChange()
-      for (const subscription of dhtSubscriptions) subscription.trackersFail(announced.isFailing())
+    onTrackerStatusChange() {
+      onTrackerStatusChange()
+      for (const subscription of dhtSubscriptions)
+        subscription.trackersFail(announced.needsOtherPeerSources())
     },
   })
   if (dht !== null && isSourceAllowed('dht', isPrivate))
     dhtSubscriptions = infoHashes.map((infoHash) =>
       dht.subscribe({
         infoHash,
-        port: peers.port,
-        trackersFail: announced.isFailing(),
+        port: peerManager.listenPort,
+        trackersFail: announced.needsOtherPeerSources(),
         onPeers: (peers) => onPeers('dht', peers),
       }),
     )
@@ -170,22 +177,22 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
   }
   const leaveClusters =
     others && record.tiers.length === 0
-      ? clusters?.subscribe((tiers) => {
+      ? lanTrackerDiscovery?.subscribe((tiers) => {
           localTiers = tiers
           setLists()
         })
       : undefined
   const leaveLocal = isSourceAllowed('lsd', isPrivate)
-    ? localDiscovery?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
+    ? localServiceDiscovery?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
     : undefined
   return {
     infoHashes,
     isPrivate,
-    trackers: () => announced.view(),
+    trackerStatuses: () => announced.listTrackerStatuses(),
     completed: () => announced.completed(),
     updateTrackers(now) {
-      // Retry the trackers that the user has just added. The address policy may have blocked their URLs while
-      // only the torrent listed them.
+      // Announce again to the trackers that the user has just added. The address policy may have blocked
+      // these URLs earlier, when they came only from the torrent and not from the user.
       const retryUrls = now.trackers.filter((url) => !record.trackers.includes(url))
       record = now
       setLists(retryUrls)

@@ -15,20 +15,25 @@ import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { exists } from '../storage/fs/file-state.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
-import type { Deletion } from '../storage/ownership/remove.ts'
+import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
-import { readTorrent, STORED_TORRENT_LIMITS, type TorrentSource } from './sources.ts'
+import { readTorrent, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from './sources.ts'
 import { agentStoppingError } from './state/errors.ts'
-import type { LimitsUpdate } from './state/priorities.ts'
-import { type ActiveLimits, activeLimitsAt } from './state/speed-schedule.ts'
-import { RECORD_DEFAULTS, type TorrentRecord, withTrackers, withWebSeeds } from './state/state-store.ts'
-import { keptFiles } from './status.ts'
+import type { RateLimitsUpdate } from './state/priorities.ts'
+import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
+import {
+  mergeNewTrackers,
+  mergeNewWebSeeds,
+  RECORD_DEFAULTS,
+  type TorrentRecord,
+} from './state/state-store.ts'
+import { summarizeKeptFiles } from './status.ts'
 import { TorrentHandle } from './torrent-handle.ts'
 
 /** Interval at which the alternative limit schedule and slow seeding are reevaluated, in milliseconds. */
 const LIMITS_CHECK_INTERVAL_MS = 10_000
 /** Interval between saves of the transfer counters, in milliseconds. */
-const SAVE_COUNTERS_MS = 5 * 60_000
+const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
 /**
  * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of running torrents are checked for changes by
  * other programs.
@@ -36,9 +41,9 @@ const SAVE_COUNTERS_MS = 5 * 60_000
 const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
 const MAX_TORRENTS = 100_000
-const MAX_LABELS = 20
+const MAX_LABELS_PER_TORRENT = 20
 
-const NO_LIMITS: Settings = {
+const UNLIMITED_SETTINGS: Settings = {
   down: null,
   up: null,
   alternative: { down: null, up: null, on: false, schedule: null },
@@ -46,7 +51,7 @@ const NO_LIMITS: Settings = {
 }
 
 /** A settings update. Undefined fields stay unchanged. */
-type SettingsUpdate = LimitsUpdate & {
+type SettingsUpdate = RateLimitsUpdate & {
   readonly alternative?: Settings['alternative'] | undefined
   readonly slowSeeding?: Settings['slowSeeding'] | undefined
 }
@@ -55,108 +60,111 @@ export type AddOptions = {
   readonly folder: string
   readonly paused: boolean
   /** Pause as soon as the metadata has been received. */
-  readonly untilMetadata: boolean
+  readonly pauseAfterMetadata: boolean
   readonly sequential: boolean
   readonly trackers: readonly string[]
   readonly labels: readonly string[]
   /** True if the torrent was just created from local files (`publish`). */
-  readonly whole: boolean
+  readonly isCreatedFromLocalFiles: boolean
   /** For a torrent from `publish`: when the hashing of its files began, as Unix time in milliseconds. */
-  readonly hashedSinceMs?: number
+  readonly hashingStartedAtMs?: number
   /** If true, the torrent may overwrite existing files when it first starts. */
   readonly overwrite?: boolean
-  readonly names?: TorrentRecord['names'] & {}
-  readonly origin?: TorrentRecord['origin']
+  readonly customPathsByFileIndex?: TorrentRecord['names'] & {}
+  readonly publishDirOrigin?: TorrentRecord['origin']
 }
 
 /** Default options: start immediately, with no overrides. */
 export const DEFAULT_ADD_OPTIONS: Omit<AddOptions, 'folder'> = {
   paused: false,
-  untilMetadata: false,
+  pauseAfterMetadata: false,
   sequential: false,
   trackers: [],
   labels: [],
-  whole: false,
+  isCreatedFromLocalFiles: false,
 }
 
 export type SessionOptions = {
   readonly context: SessionContext
   readonly dataDir: string
   /** Limits from the startup options. They apply until limits are set at runtime. */
-  readonly limits: Pick<Settings, 'down' | 'up'>
+  readonly initialRateLimits: Pick<Settings, 'down' | 'up'>
 }
 
 export class Session {
-  readonly entries = new Map<string, TorrentHandle>()
+  readonly torrentsByInfoHash = new Map<string, TorrentHandle>()
   settings: Settings
   private readonly context: SessionContext
   private readonly settingsPath: string
-  private activeLimits: ActiveLimits
+  private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly pendingRemovals = new Map<string, Promise<unknown>>()
-  private readonly timers: NodeJS.Timeout[] = []
+  private readonly intervalTimers: NodeJS.Timeout[] = []
   /**
-   * Removals run one at a time, so that each sees which shared files the previous one has deleted or kept.
+   * The tail of the queue of torrent removals. They run one at a time, so that each sees whether the previous
+   * one deleted the files that both torrents share.
    */
-  private removalQueue: Promise<unknown> = Promise.resolve()
+  private lastQueuedRemoval: Promise<unknown> = Promise.resolve()
   /** The torrents that the current round of `scanForChangedFiles` has not finished, last one first. */
   private torrentsToScan: TorrentHandle[] = []
-  private scanTimer: NodeJS.Timeout | undefined
-  private stopped = false
+  private fileScanTimer: NodeJS.Timeout | undefined
+  private isStopped = false
 
-  constructor({ context, dataDir, limits }: SessionOptions) {
+  constructor({ context, dataDir, initialRateLimits }: SessionOptions) {
     this.context = context
     this.settingsPath = join(dataDir, 'settings.json')
-    this.settings = { ...NO_LIMITS, ...limits }
-    this.activeLimits = activeLimitsAt(this.settings, new Date(context.now()))
+    this.settings = { ...UNLIMITED_SETTINGS, ...initialRateLimits }
+    this.activeRateLimits = activeLimitsAt(this.settings, new Date(context.now()))
   }
 
   /** Loads the settings and all torrents. The torrents then start one at a time in the background. */
-  async open(): Promise<void> {
+  async loadAndStartTorrents(): Promise<void> {
     const { log, recordStore } = this.context
     const saved = await readFileIfExists(this.settingsPath)
     if (saved !== null) this.settings = { ...this.settings, ...(JSON.parse(String(saved)) as Settings) }
-    this.applyLimits()
+    this.applyRateLimits()
     const all = await recordStore.loadAll((path, reason) =>
       log.error({ path, reason }, 'cannot load a torrent'),
     )
     for (const record of all) {
-      const bytes = await recordStore.torrent(record.infoHash)
+      const bytes = await recordStore.readTorrentFile(record.infoHash)
       try {
-        const contents = bytes === null ? null : readTorrent(bytes, STORED_TORRENT_LIMITS).file!.contents
+        const contents =
+          bytes === null ? null : readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
         const entry = new TorrentHandle(record, contents, this.context)
-        await entry.files?.load()
-        this.entries.set(record.infoHash, entry)
+        await entry.fileManager?.loadOwnershipLedger()
+        this.torrentsByInfoHash.set(record.infoHash, entry)
       } catch (error) {
         log.error({ torrent: record.name, reason: (error as Error).message }, 'cannot load a torrent')
       }
     }
-    this.timers.push(setInterval(() => this.applyLimits(), LIMITS_CHECK_INTERVAL_MS))
-    this.timers.push(setInterval(() => void this.saveCounters(), SAVE_COUNTERS_MS))
+    this.intervalTimers.push(setInterval(() => this.applyRateLimits(), LIMITS_CHECK_INTERVAL_MS))
+    this.intervalTimers.push(setInterval(() => void this.saveTransferCounters(), SAVE_COUNTERS_INTERVAL_MS))
     // Finish removals that a crash interrupted. They delete only files that the agent created, even if
     // `--adopted` was given, because the user may have added files since.
-    const interrupted = [...this.entries.values()].filter(({ record }) => record.removing)
+    const interrupted = [...this.torrentsByInfoHash.values()].filter(({ record }) => record.removing)
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
-    this.scanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
-    void this.startAll()
+    this.fileScanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
+    void this.startAllTorrents()
   }
 
-  private async startAll(): Promise<void> {
-    for (const entry of this.entries.values()) await entry.reconcile()
+  private async startAllTorrents(): Promise<void> {
+    for (const entry of this.torrentsByInfoHash.values()) await entry.startOrStopAsConfigured()
   }
 
   private async scanForChangedFiles(): Promise<void> {
-    if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.entries.values()].reverse()
+    if (this.torrentsToScan.length === 0)
+      this.torrentsToScan = [...this.torrentsByInfoHash.values()].reverse()
     for (let filesLeft = FILES_PER_SCAN; filesLeft > 0 && this.torrentsToScan.length > 0; ) {
-      const checked = await this.torrentsToScan.at(-1)!.scan(filesLeft)
+      const checked = await this.torrentsToScan.at(-1)!.scanFilesForChanges(filesLeft)
       if (checked < filesLeft) this.torrentsToScan.pop()
       filesLeft -= checked
     }
-    if (!this.stopped) this.scanTimer!.refresh()
+    if (!this.isStopped) this.fileScanTimer!.refresh()
   }
 
-  private async saveCounters(): Promise<void> {
-    for (const entry of this.entries.values()) await entry.saveCounters()
+  private async saveTransferCounters(): Promise<void> {
+    for (const entry of this.torrentsByInfoHash.values()) await entry.saveTransferCounters()
   }
 
   /**
@@ -167,14 +175,22 @@ export class Session {
     const { infoHashV1, infoHashV2, name, tiers, webSeeds, file, link } = found
     const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
     while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)
-    if (this.stopped) throw agentStoppingError()
+    if (this.isStopped) throw agentStoppingError()
     const [known, ...duplicates] = this.findByInfoHashes(found)
     if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, options)
-    if (this.entries.size >= MAX_TORRENTS)
+    if (this.torrentsByInfoHash.size >= MAX_TORRENTS)
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
-    const { folder, untilMetadata, sequential, whole, names = {}, origin = null } = options
-    // A .torrent file already has the metadata, so `untilMetadata` means pausing immediately.
-    const paused = options.paused || (untilMetadata && file !== null)
+    const {
+      folder,
+      pauseAfterMetadata,
+      sequential,
+      isCreatedFromLocalFiles,
+      customPathsByFileIndex = {},
+      publishDirOrigin = null,
+    } = options
+    // `pauseAfterMetadata` pauses a torrent once it has its metadata, which for a .torrent file is
+    // immediately.
+    const paused = options.paused || (pauseAfterMetadata && file !== null)
     const record: TorrentRecord = {
       ...RECORD_DEFAULTS,
       infoHash,
@@ -187,32 +203,32 @@ export class Session {
       addedAt: this.context.now(),
       folder,
       paused,
-      untilMetadata,
+      untilMetadata: pauseAfterMetadata,
       sequential,
-      whole,
-      origin,
-      names,
+      whole: isCreatedFromLocalFiles,
+      origin: publishDirOrigin,
+      names: customPathsByFileIndex,
       labels: options.labels,
       overwrite: options.overwrite ?? false,
       hasLedger: true,
     }
     const entry = new TorrentHandle(record, file?.contents ?? null, this.context)
-    entry.hashedSinceMs = options.hashedSinceMs ?? null
-    // Register before the first await, so that concurrent adds create only one entry.
-    this.entries.set(infoHash, entry)
+    entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
+    // Register the torrent before the first await, so that concurrent `add` commands create it only once.
+    this.torrentsByInfoHash.set(infoHash, entry)
     try {
-      if (file !== null) await this.context.recordStore.saveTorrent(infoHash, file.bytes)
+      if (file !== null) await this.context.recordStore.saveTorrentFile(infoHash, file.bytes)
       await this.context.recordStore.save(record)
     } catch (error) {
-      this.entries.delete(infoHash)
-      await entry.files?.release().catch(() => {})
+      this.torrentsByInfoHash.delete(infoHash)
+      await entry.fileManager?.releaseOwnership().catch(() => {})
       throw error
     }
-    void entry.reconcile()
+    void entry.startOrStopAsConfigured()
     return { infoHash, name, known: false }
   }
 
-  /** The entries for this torrent, those with metadata first. Either hash identifies a hybrid torrent. */
+  /** Returns the existing torrents that match either info-hash of the source, those with metadata first. */
   private findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
@@ -220,7 +236,7 @@ export class Session {
       keys.includes(record.infoHash) ||
       (v1 === undefined && record.infoHashV2 === v2) ||
       (v2 === undefined && record.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
-    const all = [...this.entries.values()].filter(matches)
+    const all = [...this.torrentsByInfoHash.values()].filter(matches)
     return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
   }
 
@@ -231,35 +247,39 @@ export class Session {
     found: TorrentSource,
     options: AddOptions,
   ): Promise<AddResult> {
-    const { folder, whole, names = {}, origin = null } = options
+    const { folder, isCreatedFromLocalFiles, customPathsByFileIndex = {}, publishDirOrigin = null } = options
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
     const waiting = duplicates.filter(({ contents }) => contents === null)
     await this.remove(waiting, false)
     const metadataAdded =
       found.file !== null &&
-      (await entry.supplyMetadata(found, found.file.contents.private, {
-        ...((options.paused || options.untilMetadata) && { paused: true }),
+      (await entry.applyTorrentFile(found, found.file.contents.private, {
+        ...((options.paused || options.pauseAfterMetadata) && { paused: true }),
         // Published files are seeded from where they are.
-        ...(whole && { folder, whole, names, origin, files: {} }),
+        ...(isCreatedFromLocalFiles && {
+          folder,
+          whole: isCreatedFromLocalFiles,
+          names: customPathsByFileIndex,
+          origin: publishDirOrigin,
+          files: {},
+        }),
         ...(options.overwrite && { overwrite: true }),
       }))
     // A private torrent accepts new trackers only from the user.
     const urls = entry.contents?.private === true ? RECORD_DEFAULTS : found
-    const more = withTrackers(entry.record, options.trackers, urls.tiers)
-    if (more !== null) await entry.change(more)
-    const webSeeds = withWebSeeds(entry.record, found.webSeeds)
-    if (webSeeds !== null) await entry.change({ webSeeds })
+    const more = mergeNewTrackers(entry.record, options.trackers, urls.tiers)
+    if (more !== null) await entry.updateRecord(more)
+    const webSeeds = mergeNewWebSeeds(entry.record, found.webSeeds)
+    if (webSeeds !== null) await entry.updateRecord({ webSeeds })
     if (options.labels.length > 0) await this.updateLabels([entry], options.labels, [])
     const { infoHash, name } = entry.record
     return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
   }
 
-  /**
-   * Returns the entries for the info-hashes. Throws an `unknown` error for the first one that does not exist.
-   */
-  find(infoHashes: readonly string[]): TorrentHandle[] {
+  /** Returns the torrents with these info-hashes. Throws a `CommandError` if one does not exist. */
+  requireTorrents(infoHashes: readonly string[]): TorrentHandle[] {
     return infoHashes.map((infoHash) => {
-      const entry = this.entries.get(infoHash)
+      const entry = this.torrentsByInfoHash.get(infoHash)
       if (entry === undefined) throw new CommandError('unknown', `unknown torrent ${infoHash}`)
       return entry
     })
@@ -273,9 +293,9 @@ export class Session {
     const all = entries.map(({ record }) =>
       [...new Set([...record.labels, ...add])].filter((label) => !remove.includes(label)),
     )
-    if (all.some(({ length }) => length > MAX_LABELS))
-      throw new CommandError('busy', `a torrent can have at most ${MAX_LABELS} labels`)
-    await Promise.all(entries.map((entry, i) => entry.change({ labels: all[i]! })))
+    if (all.some(({ length }) => length > MAX_LABELS_PER_TORRENT))
+      throw new CommandError('busy', `a torrent can have at most ${MAX_LABELS_PER_TORRENT} labels`)
+    await Promise.all(entries.map((entry, i) => entry.updateRecord({ labels: all[i]! })))
   }
 
   async pause(entries: readonly TorrentHandle[]): Promise<void> {
@@ -286,8 +306,8 @@ export class Session {
   async resume(entries: readonly TorrentHandle[]): Promise<void> {
     await Promise.all(
       entries.map((entry) => {
-        const saved = entry.change({ paused: false, untilMetadata: false })
-        void entry.reconcile()
+        const saved = entry.updateRecord({ paused: false, untilMetadata: false })
+        void entry.startOrStopAsConfigured()
         return saved
       }),
     )
@@ -299,20 +319,22 @@ export class Session {
    * are removed even then.
    */
   async remove(entries: readonly TorrentHandle[], data: boolean, adopted = false): Promise<Removed> {
-    if (data) for (const entry of entries) entry.requireOutsidePublishDir('delete the data of')
+    if (data) for (const entry of entries) entry.throwIfInPublishDir('delete the data of')
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
-      this.entries.delete(infoHash)
-      const removal = Promise.all([entry.end(), this.removalQueue]).then(() => entry.remove(data, adopted))
-      this.removalQueue = removal.catch(() => {})
+      this.torrentsByInfoHash.delete(infoHash)
+      const removal = Promise.all([entry.stopPermanently(), this.lastQueuedRemoval]).then(() =>
+        entry.remove(data, adopted),
+      )
+      this.lastQueuedRemoval = removal.catch(() => {})
       this.pendingRemovals.set(
         infoHash,
-        this.removalQueue.then(() => this.pendingRemovals.delete(infoHash)),
+        this.lastQueuedRemoval.then(() => this.pendingRemovals.delete(infoHash)),
       )
       return removal
     })
     await Promise.allSettled(removals)
-    return await combineDeletions((await Promise.all(removals)).filter((deletion) => deletion !== null))
+    return await combineDeletionResults((await Promise.all(removals)).filter((deletion) => deletion !== null))
   }
 
   async updateSettings(changed: SettingsUpdate): Promise<Settings> {
@@ -323,16 +345,16 @@ export class Session {
       alternative: changed.alternative ?? alternative,
       slowSeeding: changed.slowSeeding === undefined ? slowSeeding : changed.slowSeeding,
     }
-    this.applyLimits()
+    this.applyRateLimits()
     await writeFileAtomic(this.settingsPath, JSON.stringify(this.settings))
     return this.settings
   }
 
-  private applyLimits(): void {
-    this.activeLimits = activeLimitsAt(this.settings, new Date(this.context.now()))
-    this.context.peers.setRateLimits(this.activeLimits)
-    for (const entry of this.entries.values())
-      entry.setSlowSeedingLimit(slowSeedingLimit(this.settings.slowSeeding, entry.toRow()))
+  private applyRateLimits(): void {
+    this.activeRateLimits = activeLimitsAt(this.settings, new Date(this.context.now()))
+    this.context.peerManager.setGlobalRateLimits(this.activeRateLimits)
+    for (const entry of this.torrentsByInfoHash.values())
+      entry.setSlowSeedingLimit(slowSeedingLimit(this.settings.slowSeeding, entry.toStatusRow()))
   }
 
   /** Returns the total transfer rates and the active limits for an `AgentRow`. */
@@ -341,11 +363,11 @@ export class Session {
     'downBytesPerSecond' | 'upBytesPerSecond' | 'downLimit' | 'upLimit' | 'alternative'
   > {
     let [down, up] = [0, 0]
-    for (const row of this.rows()) {
+    for (const row of this.torrentRows()) {
       down += row.downBytesPerSecond
       up += row.upBytesPerSecond
     }
-    const { activeLimits: limits } = this
+    const { activeRateLimits: limits } = this
     return {
       downBytesPerSecond: down,
       upBytesPerSecond: up,
@@ -355,22 +377,22 @@ export class Session {
     }
   }
 
-  *rows(): Iterable<TorrentRow> {
-    for (const entry of this.entries.values()) yield entry.toRow()
+  *torrentRows(): Iterable<TorrentRow> {
+    for (const entry of this.torrentsByInfoHash.values()) yield entry.toStatusRow()
   }
 
   /** Stops all torrents and saves their transfer counters. */
   async stop(): Promise<void> {
-    this.stopped = true
-    for (const timer of this.timers) clearInterval(timer)
-    clearTimeout(this.scanTimer)
-    await Promise.all([...this.entries.values()].map((entry) => entry.end()))
-    await this.removalQueue
+    this.isStopped = true
+    for (const timer of this.intervalTimers) clearInterval(timer)
+    clearTimeout(this.fileScanTimer)
+    await Promise.all([...this.torrentsByInfoHash.values()].map((entry) => entry.stopPermanently()))
+    await this.lastQueuedRemoval
   }
 }
 
 /** Combines the results of several deletions. Throws if any of them failed. */
-async function combineDeletions(deletions: readonly Deletion[]): Promise<Removed> {
+async function combineDeletionResults(deletions: readonly FileDeletionResult[]): Promise<Removed> {
   const error = deletions.find((deletion) => deletion.error !== null)?.error
   if (error)
     throw new CommandError(
@@ -383,6 +405,6 @@ async function combineDeletions(deletions: readonly Deletion[]): Promise<Removed
     if (file.reason !== 'shared' || (await exists(file.path))) keptByPath.set(file.path, file)
   return {
     deleted: deletions.reduce((sum, { deleted }) => sum + deleted, 0),
-    ...keptFiles([...keptByPath.values()]),
+    ...summarizeKeptFiles([...keptByPath.values()]),
   }
 }

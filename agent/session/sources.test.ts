@@ -15,21 +15,27 @@ import type { AgentClient } from '../commands/connection.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { peersOf, readTorrent, resolveSource } from './sources.ts'
+import { peersInMagnetLink, readTorrent, resolveTorrentSource } from './sources.ts'
 
-const DATA = randomBytes(1000)
+const FILE_CONTENT = randomBytes(1000)
 
 function makeTorrentFile(name: string, top: Record<string, Encodable> = {}, isPrivate = false) {
-  const pieces = hash('sha1', DATA)
-  const info = { name, length: DATA.length, 'piece length': 16_384, pieces, private: Number(isPrivate) }
+  const pieces = hash('sha1', FILE_CONTENT)
+  const info = {
+    name,
+    length: FILE_CONTENT.length,
+    'piece length': 16_384,
+    pieces,
+    private: Number(isPrivate),
+  }
   const bytes = encode({ ...top, info })
   const infoHash = readTorrent(bytes).infoHashV1!.toHex()
   return { bytes, infoHash, magnet: `magnet:?xt=urn:btih:${infoHash}` }
 }
 
-const addFile = (link: AgentClient, bytes: Uint8Array, start: 'now' | 'paused' = 'now') =>
+const addTorrentFile = (link: AgentClient, bytes: Uint8Array, start: 'now' | 'paused' = 'now') =>
   link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() }, start })
-const addLink = (link: AgentClient, magnet: string, start: 'now' | 'paused' = 'now') =>
+const addMagnetLink = (link: AgentClient, magnet: string, start: 'now' | 'paused' = 'now') =>
   link.request({ command: 'add', source: { kind: 'magnet', magnet }, start })
 const listTorrentRows = async (link: AgentClient) => (await link.request({ command: 'list' })).torrents
 
@@ -41,13 +47,13 @@ async function startHttpServer(t: TestContext, listener: RequestListener): Promi
 }
 
 test('adding the .torrent file of a magnet link supplies its metadata, private flag, trackers and web seeds', async (t) => {
-  const origin = await startHttpServer(t, (_, response) => response.end(DATA))
+  const origin = await startHttpServer(t, (_, response) => response.end(FILE_CONTENT))
   const baseDir = await makeTempDir(t)
   const first = await startTestAgent(baseDir, { trackers: [`${origin}/all`] })
   const top = { announce: `${origin}/own`, 'url-list': `${origin}/data` }
   const { bytes, infoHash, magnet } = makeTorrentFile('film', top, true)
-  await addLink(first.client, `${magnet}&tr=http://127.0.0.1:1/public`)
-  const added = await addFile(first.client, bytes)
+  await addMagnetLink(first.client, `${magnet}&tr=http://127.0.0.1:1/public`)
+  const added = await addTorrentFile(first.client, bytes)
   assert.deepEqual(added, { infoHash, name: 'film', known: true, metadataAdded: true })
   assert.equal((await waitForTorrent(first.client, isSeeding)).private, true)
   await first.stop()
@@ -68,24 +74,24 @@ test('a torrent added by both magnet link and .torrent file is paused if either 
     ['now', 'paused'],
   ] as const) {
     const { bytes, infoHash, magnet } = makeTorrentFile(first)
-    await addLink(client, magnet, first)
-    await addFile(client, bytes, second)
+    await addMagnetLink(client, magnet, first)
+    await addTorrentFile(client, bytes, second)
     const row = (await listTorrentRows(client)).find((row) => row.infoHash === infoHash)!
-    assert.deepEqual([row.name, row.state, row.sizeBytes], [first, 'paused', DATA.length])
+    assert.deepEqual([row.name, row.state, row.sizeBytes], [first, 'paused', FILE_CONTENT.length])
   }
 })
 
-test('a hybrid torrent is one torrent, whichever hash its magnet links name', async (t) => {
+test('a hybrid torrent is listed once, whether it is added by its v1 or v2 magnet link or by file', async (t) => {
   const bytes = await readFile(new URL('../../wire/testdata/metainfo/hybrid.torrent', import.meta.url))
   const { infoHashV1, infoHashV2, name } = readTorrent(bytes)
   const v1 = magnetLink({ infoHashV1, infoHashV2: null })
   const v2 = magnetLink({ infoHashV1: null, infoHashV2 })
   const { client } = await startTestAgent(await makeTempDir(t))
   for (const links of [[v2], [v1], [v2, v1]]) {
-    for (const magnet of links) await addLink(client, magnet)
-    const { infoHash } = await addFile(client, bytes)
+    for (const magnet of links) await addMagnetLink(client, magnet)
+    const { infoHash } = await addTorrentFile(client, bytes)
     for (const magnet of [v1, v2])
-      assert.deepEqual(await addLink(client, magnet), { infoHash, name, known: true })
+      assert.deepEqual(await addMagnetLink(client, magnet), { infoHash, name, known: true })
     assert.deepEqual(
       (await listTorrentRows(client)).map((row) => row.name),
       [name],
@@ -98,7 +104,7 @@ test('publishing the files of a magnet link that still lacks its metadata starts
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
-  await writeFile(path, DATA)
+  await writeFile(path, FILE_CONTENT)
   const { infoHash, magnet } = await client.request({ command: 'publish', path })
   await client.request({ command: 'remove', torrents: [infoHash] })
   await client.request({
@@ -111,23 +117,25 @@ test('publishing the files of a magnet link that still lacks its metadata starts
 })
 
 test('adding a torrent again with a new web seed downloads from that web seed', async (t) => {
-  const origin = await startHttpServer(t, (_, response) => response.end(DATA))
+  const origin = await startHttpServer(t, (_, response) => response.end(FILE_CONTENT))
   const { client } = await startTestAgent(await makeTempDir(t), { trackers: [origin] })
   const { bytes, magnet } = makeTorrentFile('film')
-  await addFile(client, bytes)
+  await addTorrentFile(client, bytes)
   await waitForTorrent(client, ({ state }) => state === 'downloading')
-  await addLink(client, `${magnet}&ws=${origin}/data`)
+  await addMagnetLink(client, `${magnet}&ws=${origin}/data`)
   await waitForTorrent(client, isSeeding)
 })
 
 test('a magnet xs URL supplies the metadata; forbidden addresses and wrong files are reported and skipped', async (t) => {
   const { bytes, infoHash, magnet } = makeTorrentFile('film')
-  const forbidden = await startHttpServer(t, () => assert.fail('a loopback address was requested'))
+  const forbidden = await startHttpServer(t, () =>
+    assert.fail('the agent fetched an xs URL that the address policy forbids'),
+  )
   const origin = await startHttpServer(t, ({ url }, response) =>
     response.end(url === '/a' ? bytes : makeTorrentFile('b').bytes),
   )
   const { client } = await startTestAgent(await makeTempDir(t), { trackers: [origin] })
-  await addLink(client, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
+  await addMagnetLink(client, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
   await waitForTorrent(client, ({ name }) => name === 'film')
   const { log } = await client.request({ command: 'show', torrent: infoHash, parts: ['log'] })
   const errors = log!.filter(({ kind }) => kind === 'source-error').map(({ detail }) => detail)
@@ -145,9 +153,10 @@ test('at most 8 .torrent files from magnet xs parameters download at once, and t
     void released.promise.then(() => response.end(wanted.bytes))
   })
   const { client } = await startTestAgent(await makeTempDir(t), { trackers: [origin] })
-  for (const { magnet, infoHash } of torrents) await addLink(client, `${magnet}&xs=${origin}/${infoHash}`)
+  for (const { magnet, infoHash } of torrents)
+    await addMagnetLink(client, `${magnet}&xs=${origin}/${infoHash}`)
   await full.promise
-  // A request that had been sent by now would arrive before this one.
+  // Make one more HTTP round trip, so that a ninth `xs` download would have reached the server by now.
   await assert.rejects(client.request({ command: 'add', source: { kind: 'url', url: origin } }))
   assert.equal(requests, 8)
   released.resolve()
@@ -160,27 +169,27 @@ test('the metadata of a zero-length torrent can be fetched from a peer by magnet
     await startTestAgent(await makeTempDir(t)),
   ]
   const info = { name: 'empty', length: 0, 'piece length': 16_384, pieces: '' }
-  const { infoHash } = await addFile(seed.client, encode({ info }))
+  const { infoHash } = await addTorrentFile(seed.client, encode({ info }))
   await waitForTorrent(seed.client, isSeeding)
   const { listenPort } = (await seed.client.request({ command: 'list' })).agent
-  await addLink(other.client, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
+  await addMagnetLink(other.client, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
   assert.equal((await waitForTorrent(other.client, isSeeding)).name, 'empty')
 })
 
-test('a URL can redirect to a magnet link', async (t) => {
+test('adding a torrent by URL follows an HTTP redirect to a magnet link', async (t) => {
   const { magnet, infoHash } = makeTorrentFile('film')
   const origin = await startHttpServer(t, ({ url, headers }, response) => {
     assert.equal(headers['user-agent'], 'Skep/1')
     const location = url === '/get' ? '/next' : `${magnet}&dn=film&x.pe=127.0.0.1:1&x.pe=224.0.0.1:1`
     response.writeHead(302, { location }).end()
   })
-  const found = await resolveSource(
+  const found = await resolveTorrentSource(
     { kind: 'url', url: `${origin}/get` },
     (url) => newAddressPolicy([url]),
     'Skep/1',
   )
   assert.deepEqual([found.infoHashV1!.toHex(), found.name], [infoHash, 'film'])
-  assert.deepEqual(peersOf(found.link), [{ address: '127.0.0.1', port: 1 }])
+  assert.deepEqual(peersInMagnetLink(found.link), [{ address: '127.0.0.1', port: 1 }])
 })
 
 test('downloading a .torrent file fails if the server responds with 101 Switching Protocols', async (t) => {
@@ -188,7 +197,7 @@ test('downloading a .torrent file fails if the server responds with 101 Switchin
     socket.end('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n'),
   )
   await assert.rejects(
-    resolveSource({ kind: 'url', url }, () => newAddressPolicy([url]), 'test'),
+    resolveTorrentSource({ kind: 'url', url }, () => newAddressPolicy([url]), 'test'),
     /switches to another protocol/,
   )
 })
@@ -206,8 +215,11 @@ test('DHT nodes of a torrent are contacted, unless it is private or their addres
   )
   const trackers = [allowed, ofPrivate].map((socket) => `udp://${node(socket).join(':')}`)
   const { client } = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [], trackers })
-  await addFile(client, makeTorrentFile('private', { nodes: [node(ofPrivate)] }, true).bytes)
+  await addTorrentFile(client, makeTorrentFile('private', { nodes: [node(ofPrivate)] }, true).bytes)
   await waitForTorrent(client, ({ state }) => state === 'downloading')
-  await addFile(client, makeTorrentFile('public', { nodes: ['junk', node(forbidden), node(allowed)] }).bytes)
+  await addTorrentFile(
+    client,
+    makeTorrentFile('public', { nodes: ['junk', node(forbidden), node(allowed)] }).bytes,
+  )
   await contacted
 })

@@ -9,7 +9,7 @@ import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.t
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { CommandError } from '../api/auth/command-error.ts'
-import { type AddressPolicy, mayReferTo } from '../discovery/address-policy.ts'
+import { type AddressPolicy, maySourceAdvertisePeer } from '../discovery/address-policy.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 import { fetchWithLimits } from '../discovery/fetch.ts'
 import { hash } from '../storage/hashing/hash.ts'
@@ -20,21 +20,21 @@ import type { TorrentRecord } from './state/state-store.ts'
  * Parser limits for the .torrent files that the agent stores. They are looser than `METAINFO_LIMITS`, because
  * metadata from peers can reach those limits before trackers and piece layers are added.
  */
-export const STORED_TORRENT_LIMITS = {
+export const STORED_TORRENT_PARSE_LIMITS = {
   depth: METAINFO_LIMITS.depth + 1,
   bytes: Infinity,
   values: Infinity,
   lenient: true,
 }
 const FETCH_TIMEOUT_MS = 30_000
-const MAX_EXACT_SOURCES = 8
+const MAX_XS_URLS_PER_MAGNET = 8
 /**
  * Maximum number of concurrent .torrent downloads from the `xs` URLs of all magnet links. Each download can
  * buffer `METAINFO_LIMITS.bytes`.
  */
-export const MAX_CONCURRENT_EXACT_SOURCES = 8
-const MIN_RETRY_MS = 30_000
-const MAX_RETRY_MS = 3_600_000
+export const MAX_CONCURRENT_XS_DOWNLOADS = 8
+const MIN_XS_RETRY_DELAY_MS = 30_000
+const MAX_XS_RETRY_DELAY_MS = 3_600_000
 
 export type TorrentSource = {
   readonly infoHashV1: Uint8Array | null
@@ -49,14 +49,14 @@ export type TorrentSource = {
   readonly file: { readonly bytes: Uint8Array; readonly contents: Metainfo } | null
 }
 
-type Source = Extract<Command, { command: 'add' }>['source']
+type AddCommandSource = Extract<Command, { command: 'add' }>['source']
 
 /**
  * Resolves a source. `addressPolicy` returns the address policy for a user-supplied URL. Rejects if the
  * source is invalid or cannot be downloaded.
  */
-export async function resolveSource(
-  source: Source,
+export async function resolveTorrentSource(
+  source: AddCommandSource,
   addressPolicy: (url: string) => AddressPolicy,
   userAgent: string,
 ): Promise<TorrentSource> {
@@ -66,7 +66,7 @@ export async function resolveSource(
     case 'torrent':
       return readTorrent(Uint8Array.fromBase64(source.torrent))
     case 'url':
-      return await fetchSource(source.url, { addressPolicy: addressPolicy(source.url), userAgent })
+      return await fetchTorrentFromUrl(source.url, { addressPolicy: addressPolicy(source.url), userAgent })
   }
 }
 
@@ -80,7 +80,10 @@ type FetchOptions = {
  * Downloads a .torrent file, or follows a redirect to a magnet link. Rejects if the download fails or the
  * result is invalid.
  */
-async function fetchSource(url: string, { userAgent, ...options }: FetchOptions): Promise<TorrentSource> {
+async function fetchTorrentFromUrl(
+  url: string,
+  { userAgent, ...options }: FetchOptions,
+): Promise<TorrentSource> {
   const headers = { 'user-agent': userAgent }
   const response = await fetchWithLimits(url, {
     ...options,
@@ -88,8 +91,10 @@ async function fetchSource(url: string, { userAgent, ...options }: FetchOptions)
     maxBytes: METAINFO_LIMITS.bytes,
     timeoutMs: FETCH_TIMEOUT_MS,
   })
-  if (!response.ok && response.magnet !== undefined)
-    return parseMagnetLink(withAllowedPeers(response.magnet.link, response.magnet.address))
+  if (!response.ok && response.magnetRedirect !== undefined)
+    return parseMagnetLink(
+      stripForbiddenMagnetPeers(response.magnetRedirect.link, response.magnetRedirect.serverAddress),
+    )
   if (!response.ok)
     throw new CommandError('impossible', `cannot download the .torrent file: ${response.reason}`)
   if (response.status !== 200)
@@ -101,10 +106,12 @@ async function fetchSource(url: string, { userAgent, ...options }: FetchOptions)
  * Removes from a magnet link the `x.pe` peers that `server` may not refer the agent to. The link came from an
  * HTTP redirect, so the user has not approved its peers.
  */
-function withAllowedPeers(link: string, server: string): string {
+function stripForbiddenMagnetPeers(link: string, server: string): string {
   const read = readMagnet(link)
   if (!read.ok) return link
-  const peers = read.magnet.peers.filter(({ address }) => isIP(address) !== 0 && mayReferTo(server, address))
+  const peers = read.magnet.peers.filter(
+    ({ address }) => isIP(address) !== 0 && maySourceAdvertisePeer(server, address),
+  )
   return magnetLink({ ...read.magnet, peers })
 }
 
@@ -112,7 +119,7 @@ function withAllowedPeers(link: string, server: string): string {
  * Downloads the .torrent file that a magnet link names in `xs`. Tries the URLs in order and retries with
  * backoff. Resolves with null if the link has no HTTP source or `signal` aborts. Never rejects.
  */
-export async function fetchExactSource(
+export async function fetchTorrentFromMagnetXs(
   link: string | null,
   { limit, ...options }: Required<FetchOptions> & { readonly limit: ConcurrencyLimit },
   onError: (reason: string) => void,
@@ -121,14 +128,18 @@ export async function fetchExactSource(
   if (!read?.ok) return null
   const { signal } = options
   const { exactSources, infoHashV1, infoHashV2 } = read.magnet
-  const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_EXACT_SOURCES)
+  const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_XS_URLS_PER_MAGNET)
   const equals = (wanted: Uint8Array | null, response: Uint8Array | null): boolean =>
     wanted === null || wanted.toHex() === response?.toHex()
-  for (let waitMs = MIN_RETRY_MS; urls.length > 0; waitMs = Math.min(2 * waitMs, MAX_RETRY_MS)) {
+  for (
+    let waitMs = MIN_XS_RETRY_DELAY_MS;
+    urls.length > 0;
+    waitMs = Math.min(2 * waitMs, MAX_XS_RETRY_DELAY_MS)
+  ) {
     for (const url of urls) {
-      const found = await limit(async () => (signal.aborted ? null : await fetchSource(url, options))).catch(
-        (error: Error) => error,
-      )
+      const found = await limit(async () =>
+        signal.aborted ? null : await fetchTorrentFromUrl(url, options),
+      ).catch((error: Error) => error)
       if (found === null || signal.aborted) return null
       const failed = found instanceof Error
       if (
@@ -161,13 +172,13 @@ export function parseMagnetLink(link: string): TorrentSource {
  * Returns the peers in a link's `x.pe` parameters. Host names are ignored, so that a link cannot trigger
  * arbitrary DNS lookups.
  */
-export function peersOf(link: string | null): readonly Candidate[] {
+export function peersInMagnetLink(link: string | null): readonly Candidate[] {
   const read = link === null ? null : readMagnet(link)
   return read?.ok ? read.magnet.peers.filter(({ address }) => isIP(address) !== 0) : []
 }
 
 /** Returns file priorities that skip all files outside the link's `so` selection (BEP 53). */
-export function filesOf(link: string | null, { files }: Contents): TorrentRecord['files'] {
+export function filePrioritiesFromMagnet(link: string | null, { files }: Contents): TorrentRecord['files'] {
   const read = link === null ? null : readMagnet(link)
   const runs = read?.ok ? read.magnet.files : null
   if (runs === null) return {}
@@ -179,7 +190,7 @@ export function filesOf(link: string | null, { files }: Contents): TorrentRecord
 }
 
 /** Builds a .torrent file from metadata that peers sent. The info dictionary is copied byte for byte. */
-export function torrentOf(
+export function buildTorrentFile(
   { infoBytes, pieceLayers = new Map() }: Contents & Partial<Pick<Metainfo, 'pieceLayers'>>,
   tiers: TorrentRecord['tiers'],
 ): Uint8Array {

@@ -13,17 +13,17 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { displayName } from '@skep/wire/bittorrent/magnet.ts'
-import type { TrackerView } from '../discovery/trackers/trackers.ts'
+import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
-import { visibleFiles, wantedBytes, wantedFiles } from './state/priorities.ts'
+import { nonPadFileIndexes, numericFilePriorities, unskippedFilesBytes } from './state/priorities.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
-const MAX_PARTIAL_PIECES = 1000
+const MAX_LISTED_PARTIAL_PIECES = 1000
 const MAX_UINT8 = 255
 
 const hasPiece = (bits: Uint8Array, piece: number): boolean =>
@@ -42,66 +42,78 @@ function verifiedBytes({ pieceLengthBytes }: Contents, have: Uint8Array, from: n
 }
 
 /** Returns the `left` value for announces. It covers the whole torrent, including skipped files. */
-export function leftBytes({ torrent }: TorrentRun): number {
-  const { contents, have, havePieces, seeding } = torrent
+export function bytesLeftToAnnounce({ torrent }: TorrentRun): number {
+  const { contents, have, verifiedPieceCount, hasAllPieces } = torrent
   const { piecesCount } = contents
-  return seeding ? 0 : bytesOfPieces(contents, piecesCount - havePieces, !hasPiece(have, piecesCount - 1))
+  return hasAllPieces
+    ? 0
+    : totalBytesOfPieces(contents, piecesCount - verifiedPieceCount, !hasPiece(have, piecesCount - 1))
 }
 
 /**
  * Returns the total size of `count` pieces. `withLast` is true if they include the torrent's last piece,
  * which can be shorter.
  */
-const bytesOfPieces = (contents: Contents, count: number, withLast: boolean): number =>
+const totalBytesOfPieces = (contents: Contents, count: number, withLast: boolean): number =>
   withLast
     ? contents.lengthBytes - (contents.piecesCount - count) * contents.pieceLengthBytes
     : count * contents.pieceLengthBytes
 
-/** Returns the lifetime transfer totals, including the current run. */
-export const countsOf = (
+/** Returns the bytes downloaded and uploaded since the torrent was added, including the current run. */
+export const transferTotalsOf = (
   { downloadedBytes, uploadedBytes }: TorrentRecord,
   run: TorrentRun | null,
 ): Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'> => ({
-  downloadedBytes: downloadedBytes + (run?.torrent.downBytes ?? 0),
-  uploadedBytes: uploadedBytes + (run?.torrent.upBytes ?? 0),
+  downloadedBytes: downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
+  uploadedBytes: uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
 })
 
 export type TorrentRowInput = {
   readonly record: TorrentRecord
   readonly contents: Contents | null
   /** The running torrent with its peer connections, or null if it is not running. */
-  readonly run: TorrentRun | null
+  readonly runningTorrent: TorrentRun | null
   /** Bitfield of the verified pieces when the torrent last ran, or null if it has never run. */
-  readonly stoppedHave: Uint8Array | null
+  readonly bitfieldWhenStopped: Uint8Array | null
   readonly state: TorrentState
   /** Progress from 0 to 1 while the state is `checking`. */
   readonly checkProgress: number
-  readonly failure: string | null
-  readonly slowed: boolean
-  readonly swarm: readonly TrackerView[]
+  readonly errorMessage: string | null
+  readonly isSlowSeeding: boolean
+  readonly trackerStatuses: readonly TrackerStatus[]
   /** Number of connected peers. */
-  readonly peers: number
+  readonly peerCount: number
   readonly downloadedBytes: number
   readonly uploadedBytes: number
 }
 
 export function torrentRow(input: TorrentRowInput): TorrentRow {
-  const { record, contents, run, state, checkProgress, failure, swarm, downloadedBytes, uploadedBytes } =
-    input
+  const {
+    record,
+    contents,
+    runningTorrent,
+    state,
+    checkProgress,
+    errorMessage,
+    trackerStatuses,
+    downloadedBytes,
+    uploadedBytes,
+  } = input
   let [down, up] = [0, 0]
-  for (const { downRate, upRate } of run?.torrent.peers.values() ?? []) {
-    down += downRate
-    up += upRate
+  for (const { downloadBytesPerSecond, uploadBytesPerSecond } of runningTorrent?.torrent.peers.values() ??
+    []) {
+    down += downloadBytesPerSecond
+    up += uploadBytesPerSecond
   }
-  const sizeBytes = contents === null ? 0 : wantedBytes(contents, record.files)
-  const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingBytes(contents, input))
-  const known = run !== null || input.stoppedHave !== null
+  const sizeBytes = contents === null ? 0 : unskippedFilesBytes(contents, record.files)
+  const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingWantedBytes(contents, input))
+  const known = runningTorrent !== null || input.bitfieldWhenStopped !== null
   const progress = !known
     ? Number(record.completedAt !== null)
     : sizeBytes === 0
       ? 1
       : 1 - bytesLeft / sizeBytes
-  const working = swarm.filter((tracker) => tracker.state === 'working')
+  const working = trackerStatuses.filter((tracker) => tracker.state === 'working')
   return {
     name: displayName(record.name),
     infoHash: record.infoHash,
@@ -109,11 +121,11 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     sizeBytes,
     downloadedBytes,
     uploadedBytes,
-    problem: failure ?? run?.torrent.diskError ?? null,
+    problem: errorMessage ?? runningTorrent?.torrent.diskError ?? null,
     progress: state === 'checking' ? checkProgress : progress,
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
-    peers: input.peers,
+    peers: input.peerCount,
     seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
     leechers: working.length === 0 ? null : Math.max(...working.map(({ leechers }) => leechers)),
     secondsLeft: state === 'downloading' && down > 0 ? Math.ceil(bytesLeft / down) : null,
@@ -121,7 +133,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     completedAt: record.completedAt,
     private: contents?.private ?? false,
     sequential: record.sequential,
-    slowed: input.slowed,
+    slowed: input.isSlowSeeding,
     labels: record.labels,
     downLimit: record.downLimit,
     upLimit: record.upLimit,
@@ -130,18 +142,23 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
 }
 
 /** Returns the total size of the pieces that are wanted but not yet downloaded. */
-function missingBytes(contents: Contents, { run, stoppedHave, record }: TorrentRowInput): number {
+function missingWantedBytes(
+  contents: Contents,
+  { runningTorrent, bitfieldWhenStopped, record }: TorrentRowInput,
+): number {
   const last = contents.piecesCount - 1
-  if (run !== null) {
-    const { complete, picker } = run.torrent
-    return complete ? 0 : bytesOfPieces(contents, picker.missingCount, picker.wants(last))
+  if (runningTorrent !== null) {
+    const { hasAllWantedPieces, picker } = runningTorrent.torrent
+    return hasAllWantedPieces
+      ? 0
+      : totalBytesOfPieces(contents, picker.missingWantedCount, picker.isWantedAndMissing(last))
   }
-  if (stoppedHave === null) return 0
-  const wanted = priorityOfPieces(contents, wantedFiles(contents, record.files))
-  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasPiece(stoppedHave, piece)
+  if (bitfieldWhenStopped === null) return 0
+  const wanted = priorityOfPieces(contents, numericFilePriorities(contents, record.files))
+  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasPiece(bitfieldWhenStopped, piece)
   let count = 0
   for (let piece = 0; piece <= last; piece++) if (isMissing(piece)) count++
-  return bytesOfPieces(contents, count, count > 0 && isMissing(last))
+  return totalBytesOfPieces(contents, count, count > 0 && isMissing(last))
 }
 
 /** Returns a row for each file except pad files. A null `have` means that nothing is downloaded. */
@@ -151,7 +168,7 @@ export const fileRows = (
   record: TorrentRecord,
   savedPath: (file: number) => string | undefined,
 ): FileRow[] =>
-  visibleFiles(contents).map((at, file) => {
+  nonPadFileIndexes(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
     const savedAs = savedPath(at)
@@ -166,11 +183,11 @@ export const fileRows = (
     }
   })
 
-/** Maximum number of files that a `KeptFiles` result lists. */
-const MAX_KEPT_FILES = 100
+/** Maximum number of files listed as left in place after a torrent is moved or removed. */
+const MAX_LISTED_KEPT_FILES = 100
 
-export const keptFiles = (files: readonly KeptFile[]): KeptFiles => ({
-  kept: files.slice(0, MAX_KEPT_FILES),
+export const summarizeKeptFiles = (files: readonly KeptFile[]): KeptFiles => ({
+  kept: files.slice(0, MAX_LISTED_KEPT_FILES),
   keptCount: files.length,
 })
 
@@ -184,7 +201,7 @@ export const reuseUnchangedRows = (before: readonly FileRow[], now: readonly Fil
   })
 
 export const peerRows = ({ torrent, connections }: TorrentRun, record: TorrentRecord): PeerRow[] =>
-  [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.number), torrent, record))
+  [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.peerNumber), torrent, record))
 
 /**
  * Returns why a peer is unchoked, or null if it is not being served. Mirrors the logic of
@@ -192,12 +209,12 @@ export const peerRows = ({ torrent, connections }: TorrentRun, record: TorrentRe
  */
 function unchokeReason(peer: Peer, { peers, settings, optimisticPeer }: Torrent): PeerRow['unchokeReason'] {
   if (!peer.peerInterested || peer.amChoking) return null
-  if (peer.rank === 'pinned' || peer.rank === 'boosted') return peer.rank
+  if (peer.userPriority === 'pinned' || peer.userPriority === 'boosted') return peer.userPriority
   let interestedCount = 0
-  for (const { peerInterested, rank } of peers.values())
-    if (peerInterested && rank !== 'pinned') interestedCount++
+  for (const { peerInterested, userPriority } of peers.values())
+    if (peerInterested && userPriority !== 'pinned') interestedCount++
   if (interestedCount <= settings.uploadSlots) return 'free-slot'
-  return peer.number === optimisticPeer ? 'optimistic' : 'rate'
+  return peer.peerNumber === optimisticPeer ? 'optimistic' : 'rate'
 }
 
 function peerRow(
@@ -212,14 +229,14 @@ function peerRow(
     peer: name,
     name: connection?.extendedHandshake?.name || null,
     client: connection?.extendedHandshake?.client || clientNameFromPeerId(peer.peerId),
-    source: peer.incoming ? 'incoming' : 'dialled',
-    incoming: peer.incoming,
-    encrypted: connection?.transport.encrypted ?? false,
-    progress: peer.bitfield === null ? 1 : peer.pieces / torrent.contents.piecesCount,
-    downBytesPerSecond: Math.round(peer.downRate),
-    upBytesPerSecond: Math.round(peer.upRate),
-    downloadedBytes: peer.downBytes,
-    uploadedBytes: peer.upBytes,
+    source: peer.isIncoming ? 'incoming' : 'dialled',
+    incoming: peer.isIncoming,
+    encrypted: connection?.transport.isEncrypted ?? false,
+    progress: peer.bitfield === null ? 1 : peer.havePieceCount / torrent.contents.piecesCount,
+    downBytesPerSecond: Math.round(peer.downloadBytesPerSecond),
+    upBytesPerSecond: Math.round(peer.uploadBytesPerSecond),
+    downloadedBytes: peer.downloadedBytes,
+    uploadedBytes: peer.uploadedBytes,
     downloading: peer.amInterested && !peer.peerChoking,
     uploading: peer.peerInterested && !peer.amChoking,
     unchokeReason: unchokeReason(peer, torrent),
@@ -247,25 +264,28 @@ export function pieceMap(
   const have = run?.torrent.have ?? stoppedHave
   if (have === null) return {}
   const counts = new Uint8Array(piecesCount)
-  const partial = run === null ? [] : countAvailability(run.torrent, counts)
+  const partial = run === null ? [] : fillAvailabilityListPartial(run.torrent, counts)
   const [count, lengthBytes] = [piecesCount, pieceLengthBytes]
   return { pieces: { count, lengthBytes, partial, have: have.toBase64(), peers: counts.toBase64() } }
 }
 
 /** Writes the availability of each piece to `counts` and returns the partial pieces. */
-function countAvailability({ peers, picker, inFlight }: Torrent, counts: Uint8Array): number[] {
+function fillAvailabilityListPartial(
+  { peers, picker, inFlightPieces }: Torrent,
+  counts: Uint8Array,
+): number[] {
   const partial: number[] = []
   let seeds = 0
   for (const { bitfield } of peers.values()) if (bitfield === null) seeds++
   for (let piece = 0; piece < counts.length; piece++) {
     counts[piece] = Math.min(MAX_UINT8, seeds + picker.availabilityOf(piece))
-    if (partial.length < MAX_PARTIAL_PIECES && inFlight.get(piece) !== null) partial.push(piece)
+    if (partial.length < MAX_LISTED_PARTIAL_PIECES && inFlightPieces.get(piece) !== null) partial.push(piece)
   }
   return partial
 }
 
 /** Maps internal tracker states to those of the control protocol. */
-const PROTOCOL_TRACKER_STATES = {
+const CONTROL_STATE_BY_TRACKER_STATE = {
   idle: 'waiting',
   queued: 'announcing',
   announcing: 'announcing',
@@ -275,15 +295,15 @@ const PROTOCOL_TRACKER_STATES = {
 } as const
 
 /** Converts tracker states to rows of the control protocol. `nowMs` is Unix time in milliseconds. */
-export const trackerRows = (views: readonly TrackerView[], nowMs: number): TrackerRow[] =>
-  views.map(({ tracker, tier, state, message, lastEndpoint, seeders, leechers, nextMs }) => ({
+export const trackerRows = (views: readonly TrackerStatus[], nowMs: number): TrackerRow[] =>
+  views.map(({ tracker, tier, state, message, lastEndpoint, seeders, leechers, msUntilNextAnnounce }) => ({
     url: tracker,
     tier,
-    state: PROTOCOL_TRACKER_STATES[state],
+    state: CONTROL_STATE_BY_TRACKER_STATE[state],
     seeders,
     leechers,
     problem: message === '' ? null : message,
     lastEndpoint: lastEndpoint === '' ? null : lastEndpoint,
-    // Round to seconds, so that clock jitter does not cause state updates.
-    nextAt: nextMs === null ? null : Math.round((nowMs + nextMs) / 1000) * 1000,
+    // Round the next announce time to seconds, so that clock jitter does not send updates to control clients.
+    nextAt: msUntilNextAnnounce === null ? null : Math.round((nowMs + msUntilNextAnnounce) / 1000) * 1000,
   }))

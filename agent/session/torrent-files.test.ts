@@ -5,21 +5,24 @@ import { existsSync, renameSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
-import { Disk } from '../storage/io/disk.ts'
-import { downloadAll, newStoragePaths, openTestStore } from '../storage/sim/restarts.ts'
-import { fingerprintOf } from './torrent-files.ts'
+import { SharedDiskResources } from '../storage/io/disk.ts'
+import { downloadAllPiecesAndClose, newStoragePaths, openTestStore } from '../storage/sim/restarts.ts'
+import { fileMetadataFingerprint } from './torrent-files.ts'
 
-test('a missing file that is restored while the check still hashes counts as a change', async (t) => {
-  const [paths, disk] = [newStoragePaths(), new Disk()]
+test('a missing file that is restored during the hash check no longer matches the error’s fingerprint', async (t) => {
+  const [paths, disk] = [newStoragePaths(), new SharedDiskResources()]
   t.after(() => disk.close())
-  await downloadAll(paths)
-  const path = join(paths.folder, 'torrent/in/0')
+  await downloadAllPiecesAndClose(paths)
+  const path = join(paths.downloadDir, 'torrent/in/0')
   renameSync(path, `${path}.away`)
-  utimesSync(join(paths.folder, 'torrent/in/1'), 1, 1)
+  utimesSync(join(paths.downloadDir, 'torrent/in/1'), 1, 1)
   const progress = (): void => {
     if (!existsSync(path)) renameSync(`${path}.away`, path)
   }
   const error = await openTestStore(paths, { progress }, disk).catch((error: Error) => error)
   assert.ok(error instanceof DataUnavailableError)
-  assert.notEqual(await fingerprintOf(error.paths, error.states), await fingerprintOf(error.paths))
+  assert.notEqual(
+    await fileMetadataFingerprint(error.missingOrChangedPaths, error.fileStatsAtCheckStart),
+    await fileMetadataFingerprint(error.missingOrChangedPaths),
+  )
 })

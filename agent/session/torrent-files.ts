@@ -5,107 +5,138 @@ import { sep } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
-import { directoryId, fileAt } from '../storage/fs/file-state.ts'
-import { Layout } from '../storage/fs/layout.ts'
-import { isWritable, Ledger } from '../storage/guard/ledger.ts'
+import { directoryDeviceAndInode, statRegularFile } from '../storage/fs/file-state.ts'
+import { FileLayout } from '../storage/fs/layout.ts'
+import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import type { Disk } from '../storage/io/disk.ts'
-import type { TorrentData } from '../storage/ownership/inspect.ts'
-import { importLegacy } from '../storage/ownership/legacy.ts'
-import { moveFiles, renamedPath, renameTorrentFile } from '../storage/ownership/move.ts'
-import { defaultPaths } from '../storage/ownership/place.ts'
-import { type Deletion, deleteFiles } from '../storage/ownership/remove.ts'
-import { type DataOptions, loadData, loadResume, type StoreOptions } from '../storage/store.ts'
+import type { SharedDiskResources } from '../storage/io/disk.ts'
+import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
+import { buildLedgerForOldTorrent } from '../storage/ownership/legacy.ts'
+import { moveFiles, renameTorrentFile, validatedPathForNewName } from '../storage/ownership/move.ts'
+import { preferredFilePaths } from '../storage/ownership/place.ts'
+import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
+import {
+  loadResumeData,
+  loadTorrentFilesContext,
+  type StoreOptions,
+  type TorrentFilesOptions,
+} from '../storage/store.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 
 /** Metadata with the v2 piece layers, if they are known. */
-type Metadata = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
+type MetadataWithPieceLayers = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
 
 /** The current record and metadata of the torrent that the files belong to. */
-export type Owner = { readonly record: TorrentRecord; readonly contents: Metadata | null }
+export type OwningTorrent = {
+  readonly record: TorrentRecord
+  readonly contents: MetadataWithPieceLayers | null
+}
 
-export type Operation = Pick<DataOptions, 'signal' | 'progress'>
+export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progress'>
 
 export class TorrentFiles {
-  readonly ledger: Ledger
-  private readonly owner: Owner
-  private readonly disk: Disk
-  private readonly stateFile: string
+  readonly ledger: OwnershipLedger
+  private readonly owningTorrent: OwningTorrent
+  private readonly disk: SharedDiskResources
+  private readonly resumeDataPath: string
 
-  /** The torrent's metadata (`owner.contents`) must already be known. */
-  constructor(owner: Owner, disk: Disk, recordStore: TorrentRecordStore) {
+  /** The torrent's metadata must already be known. */
+  constructor(owner: OwningTorrent, disk: SharedDiskResources, recordStore: TorrentRecordStore) {
     const { infoHash } = owner.record
-    this.owner = owner
+    this.owningTorrent = owner
     this.disk = disk
-    this.stateFile = recordStore.statePath(infoHash)
-    this.ledger = new Ledger(owner.contents!, recordStore.ledgerPath(infoHash))
+    this.resumeDataPath = recordStore.resumeDataPath(infoHash)
+    this.ledger = new OwnershipLedger(owner.contents!, recordStore.ownershipLedgerPath(infoHash))
     disk.registry.ledgers.add(this.ledger)
   }
 
-  /** Reads the stored ledger, or derives one from the state of an earlier version. */
-  async load(): Promise<void> {
+  /** Loads the file ownership ledger. For a torrent added by version 0.4.0 or earlier, it builds one. */
+  async loadOwnershipLedger(): Promise<void> {
     const { ledger } = this
-    const { hasLedger, folder, from, whole } = this.owner.record
+    const { hasLedger, folder, from, whole } = this.owningTorrent.record
     await ledger.load()
-    if (from.length > 0) this.disk.registry.beginMove(ledger, folder)
-    if (ledger.placed) return
+    if (from.length > 0) this.disk.registry.reserveMoveTargets(ledger, folder)
+    if (ledger.hasFinalPaths) return
     if (!hasLedger) {
-      const torrent = { root: folder, previousRoots: from, names: this.names, published: whole }
-      await importLegacy(ledger, torrent, await loadResume(ledger.contents, this.stateFile))
+      const torrent = {
+        downloadDir: folder,
+        previousDownloadDirs: from,
+        customPathsByFileIndex: this.customPathsByFileIndex,
+        isCreatedFromLocalFiles: whole,
+      }
+      await buildLedgerForOldTorrent(
+        ledger,
+        torrent,
+        await loadResumeData(ledger.contents, this.resumeDataPath),
+      )
     } else if (whole) {
-      // A crash has interrupted `publish`. Claim the published files now, so that other torrents do not
-      // change or delete them before this one starts.
-      ledger.propose(folder, await defaultPaths(ledger.contents, folder, this.names), 'published')
-      ledger.placed = true
+      // A crash interrupted `publish` before the file paths were stored. Record the files as published now,
+      // so that other torrents do not change or delete them before this one starts.
+      ledger.setTentativePaths(
+        folder,
+        await preferredFilePaths(ledger.contents, folder, this.customPathsByFileIndex),
+        'published',
+      )
+      ledger.hasFinalPaths = true
     }
   }
 
-  /** The options that open the torrent's storage with this ledger. */
+  /**
+   * The options for opening this torrent's storage: ownership ledger, resume data path and file selection.
+   */
   get storeOptions(): StoreOptions {
-    const { record } = this.owner
+    const { record } = this.owningTorrent
     return {
       ledger: this.ledger,
-      stateFile: this.stateFile,
-      history: record,
-      names: this.names,
-      published: record.whole,
-      isWanted: (file) => record.files[file] !== 'skip',
+      resumeDataPath: this.resumeDataPath,
+      oldVersionHistory: record,
+      customPathsByFileIndex: this.customPathsByFileIndex,
+      isCreatedFromLocalFiles: record.whole,
+      isFileWanted: (file) => record.files[file] !== 'skip',
     }
   }
 
   /** The paths of all files below the download directory. Empty until the torrent has started. */
-  get paths(): string[] {
+  get relativePaths(): string[] {
     return this.ledger.files.map(({ path }) => path)
   }
 
   /** True if the torrent has an incomplete file at or below `path` that it would continue to write. */
   isDownloadingInto(path: string): boolean {
     const { ledger } = this
-    const { contents, have } = ledger
-    const { completedAt, files: priorities } = this.owner.record
-    const layout = new Layout(contents)
+    const { contents, verifiedBitfield } = ledger
+    const { completedAt, files: priorities } = this.owningTorrent.record
+    const layout = new FileLayout(contents)
     return contents.files.some((_, file) => {
-      if (!ledger.placed || !isWritable(ledger.files[file]!.role) || priorities[file] === 'skip') return false
-      const isComplete = have === null ? completedAt !== null : layout.hasAllPieces(file, have)
+      if (!ledger.hasFinalPaths || !isWritableRole(ledger.files[file]!.role) || priorities[file] === 'skip')
+        return false
+      const isComplete =
+        verifiedBitfield === null ? completedAt !== null : layout.hasAllPiecesOfFile(file, verifiedBitfield)
       return !isComplete && (ledger.pathOf(file) + sep).startsWith(path + sep)
     })
   }
 
   /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
-  async savedPieces(): Promise<Uint8Array | null> {
-    return (await loadResume(this.ledger.contents, this.stateFile))?.have ?? null
+  async loadSavedBitfield(): Promise<Uint8Array | null> {
+    return (await loadResumeData(this.ledger.contents, this.resumeDataPath))?.have ?? null
   }
 
   /** Returns a file's path below the download directory, with `/` as separator, once it is known. */
-  savedPath(file: number): string | undefined {
-    const path = this.ledger.placed ? this.ledger.files[file]!.path : this.owner.record.names[file]
+  relativePathOnDisk(file: number): string | undefined {
+    const path = this.ledger.hasFinalPaths
+      ? this.ledger.files[file]!.path
+      : this.owningTorrent.record.names[file]
     return path?.replaceAll(sep, '/')
   }
 
   /** Moves the files to the directory `root`, and returns those that also remain at the old location. */
-  async move(root: string, operation: Operation, onPlanned: () => Promise<void>): Promise<KeptFile[]> {
+  async move(
+    root: string,
+    operation: FileOperationControls,
+    onPlanned: () => Promise<void>,
+  ): Promise<KeptFile[]> {
     return await moveFiles(await this.loadTorrentData(operation), root, onPlanned)
   }
 
@@ -113,62 +144,72 @@ export class TorrentFiles {
   async rename(
     file: number,
     name: string,
-    operation: Operation,
+    operation: FileOperationControls,
     onPlanned: (path: string) => Promise<void>,
   ): Promise<KeptFile[]> {
-    if (this.ledger.placed) return await renameTorrentFile(await this.loadTorrentData(operation), file, name)
-    const { folder } = this.owner.record
+    if (this.ledger.hasFinalPaths)
+      return await renameTorrentFile(await this.loadTorrentData(operation), file, name)
+    const { folder } = this.owningTorrent.record
     await onPlanned(
-      await renamedPath(folder, await defaultPaths(this.ledger.contents, folder, this.names), file, name),
+      await validatedPathForNewName(
+        folder,
+        await preferredFilePaths(this.ledger.contents, folder, this.customPathsByFileIndex),
+        file,
+        name,
+      ),
     )
     return []
   }
 
   /**
-   * Deletes the files that the agent created. With `includeAdopted`, it also deletes preexisting files that
+   * Deletes the files that the agent created. Optionally, it also deletes preexisting files that
    * hold the torrent's data.
    */
-  async delete(includeAdopted: boolean): Promise<Deletion> {
-    return await deleteFiles(await this.loadTorrentData({}), this.owner.record.folder, {
-      includeAdopted,
-      names: this.names,
+  async deleteDataFiles(includePreexistingFiles: boolean): Promise<FileDeletionResult> {
+    return await deleteFiles(await this.loadTorrentData({}), this.owningTorrent.record.folder, {
+      includePreexistingFiles,
+      customPathsByFileIndex: this.customPathsByFileIndex,
     })
   }
 
   /**
-   * Ends the torrent's claim on its files and deletes its ledger. Only the parts file, which holds fragments
-   * of skipped files, is deleted with it, since no other program can use that file.
+   * Deletes the torrent's ownership ledger, so that other torrents may use its paths. The downloaded files
+   * stay. Only the parts file, which holds fragments of skipped files, is deleted.
    */
-  async release(): Promise<void> {
+  async releaseOwnership(): Promise<void> {
     this.disk.registry.ledgers.delete(this.ledger)
-    this.disk.registry.endMove(this.ledger)
+    this.disk.registry.releaseMoveTargets(this.ledger)
     await deletePartsFile(this.ledger).catch(() => {})
     await this.ledger.delete()
   }
 
-  private get names(): Map<number, string> {
-    return new Map(Object.entries(this.owner.record.names).map(([file, path]) => [Number(file), path]))
+  private get customPathsByFileIndex(): Map<number, string> {
+    return new Map(
+      Object.entries(this.owningTorrent.record.names).map(([file, path]) => [Number(file), path]),
+    )
   }
 
-  private loadTorrentData(operation: Operation): Promise<TorrentData> {
-    const contents = this.owner.contents!
+  private loadTorrentData(operation: FileOperationControls): Promise<TorrentFilesContext> {
+    const contents = this.owningTorrent.contents!
     const { infoHashV2, pieceLayers = new Map() } = contents
-    const roots = infoHashV2 === null ? {} : { roots: new PieceRoots(contents, pieceLayers, hash) }
-    return loadData(contents, this.disk, { ...this.storeOptions, ...operation, ...roots })
+    const roots = infoHashV2 === null ? {} : { v2PieceRoots: new PieceRoots(contents, pieceLayers, hash) }
+    return loadTorrentFilesContext(contents, this.disk, { ...this.storeOptions, ...operation, ...roots })
   }
 }
 
 /**
- * Returns a text that changes when one of the files or directories appears, disappears or is modified. With
- * `states`, it describes the files as they were in those states.
+ * Returns a string that changes when one of the files or directories appears, disappears or is modified. If
+ * `states` is given, that earlier file metadata is used instead of the current one.
  */
-export async function fingerprintOf(
+export async function fileMetadataFingerprint(
   paths: readonly string[],
   states?: readonly (FileState | null)[],
 ): Promise<string> {
   const describe = async (path: string, index: number): Promise<string | null> => {
-    const file = states === undefined ? await fileAt(path) : states[index]!
-    return file === null ? await directoryId(path) : `${file.id} ${file.sizeBytes} ${file.ctimeNs}`
+    const file = states === undefined ? await statRegularFile(path) : states[index]!
+    return file === null
+      ? await directoryDeviceAndInode(path)
+      : `${file.inodeAndBirthTime} ${file.sizeBytes} ${file.ctimeNs}`
   }
   return (await Promise.all(paths.map(describe))).join()
 }

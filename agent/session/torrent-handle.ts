@@ -16,47 +16,53 @@ import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { MediaFile } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
-import type { RunEvents, TorrentRun } from '../engine/torrent-loop.ts'
+import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
-import type { Deletion } from '../storage/ownership/remove.ts'
-import type { Candidate, Source } from '../torrent/state/events.ts'
+import type { FileDeletionResult } from '../storage/ownership/remove.ts'
+import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
 import {
   addDhtNodes,
   announceStatsOf,
   type PeerDiscovery,
-  peersToRemember,
+  peersToSaveForNextStart,
   startPeerDiscovery,
-  watchSwarm,
+  startPeriodicScrape,
 } from './peer-sources.ts'
-import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
+import {
+  buildTorrentFile,
+  fetchTorrentFromMagnetXs,
+  filePrioritiesFromMagnet,
+  peersInMagnetLink,
+  type TorrentSource,
+} from './sources.ts'
 import { agentStoppingError, metadataUnknownError, notRunningError } from './state/errors.ts'
 import { EventLog } from './state/event-log.ts'
 import {
   applyPeerSettings,
   applySavedSettings,
-  candidateOf,
-  type LimitsUpdate,
+  nonPadFileIndexes,
+  numericFilePriorities,
   type PeerSettings,
-  visibleFiles,
-  wantedFiles,
-  withFiles,
+  parsePeerAddress,
+  type RateLimitsUpdate,
+  withFilePriorityChanges,
   withPeerSettings,
 } from './state/priorities.ts'
-import { hashesOf, type TorrentRecord, withFileUrls } from './state/state-store.ts'
-import { mediaOf } from './state/stream-reader.ts'
+import { handshakeInfoHashes, mergeTorrentFileUrls, type TorrentRecord } from './state/state-store.ts'
+import { streamableFileOf } from './state/stream-reader.ts'
 import {
-  countsOf,
   fileRows,
   peerRows,
   pieceMap,
   reuseUnchangedRows,
   torrentRow,
   trackerRows,
+  transferTotalsOf,
 } from './status.ts'
-import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
+import { type FileOperationControls, fileMetadataFingerprint, TorrentFiles } from './torrent-files.ts'
 
-type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
+type PriorityChanges = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
 
 /** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
 type KnownMetadata = Contents & Partial<Pick<Metainfo, 'pieceLayers' | 'nodes'>>
@@ -66,86 +72,87 @@ export class TorrentHandle {
   /** The metadata, or null while only the info-hash is known. */
   contents: KnownMetadata | null
   /** Manages the torrent's files on disk. Null until the metadata is known. */
-  files: TorrentFiles | null
+  fileManager: TorrentFiles | null
   /**
    * When `publish` began to hash the files, as Unix time in milliseconds. If no file has changed since, the
    * torrent's first start does not hash them again.
    */
-  hashedSinceMs: number | null = null
-  private readonly context: SessionContext
+  hashingStartedAtMs: number | null = null
+  private readonly sessionContext: SessionContext
   private readonly eventLog: EventLog
-  private run: TorrentRun | null = null
+  private runningTorrent: TorrentRun | null = null
   /** The metadata download, which runs while only the info-hash is known. */
-  private magnet: MetadataDownload | null = null
-  private discovery: PeerDiscovery | null = null
+  private metadataDownload: MetadataDownload | null = null
+  private peerDiscovery: PeerDiscovery | null = null
   /** Set while the files are being checked or moved. Aborting it cancels the operation. */
-  private operation: AbortController | null = null
+  private fileOperationAborter: AbortController | null = null
   /** Progress of the running file check or move, from 0 to 1. */
   private checkProgress = 0
-  /** The missing or changed files that caused `failure`, with fingerprints to detect their restoration. */
+  /** The missing or changed files that stopped the torrent, with fingerprints to detect their restoration. */
   private unavailableFiles: {
     readonly paths: readonly string[]
     readonly fingerprintAtFailure: string
     lastFingerprint?: string
   } | null = null
-  /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
-  private filesChanged = false
+  /** True if another program has changed a file of the running torrent. The next file scan restarts it. */
+  private filesChangedExternally = false
   /** The error that stops the torrent, or null if there is none. */
-  private failure: string | null = null
+  private errorMessage: string | null = null
   /** Additional upload limit for slow seeding, in bytes per second. Null if slow seeding does not apply. */
-  private slowSeedingLimit: number | null = null
-  private row: TorrentRow | null = null
-  /** Number of verified pieces when `row` was built. */
-  private rowPieces = -1
+  private slowSeedingBytesPerSecond: number | null = null
+  private cachedStatusRow: TorrentRow | null = null
+  /** Number of verified pieces when the cached status row was built. */
+  private pieceCountOfCachedRow = -1
   /** Bitfield of the verified pieces while the torrent is stopped, or null if it is not known. */
-  private stoppedHave: Uint8Array | null = null
-  private ended = false
-  /** Set once the torrent is removed. Its state is no longer saved. */
-  private removed = false
-  /** Set by `verify`: the next start hashes all files. */
-  private recheck: { readonly overwrite: boolean } | null
+  private bitfieldWhenStopped: Uint8Array | null = null
+  private isStoppedPermanently = false
+  /** True once the torrent is removed. Its state is no longer saved. */
+  private isRemoved = false
+  /** The pending `verify` request, or null. If it is set, the torrent's next start hashes all files. */
+  private pendingRecheck: { readonly overwrite: boolean } | null
   /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
   private needsReopen: boolean
-  /** Bytes transferred in this run as of the last `saveCounters` call. */
+  /** Bytes downloaded plus uploaded since the torrent started, when its counters were last saved. */
   private lastSavedTransferBytes = 0
   /** Tail of the queue that serializes lifecycle operations. */
-  private queue: Promise<void> = Promise.resolve()
+  private lastLifecycleTask: Promise<void> = Promise.resolve()
 
   constructor(record: TorrentRecord, contents: KnownMetadata | null, shared: SessionContext) {
     this.record = record
     this.contents = contents
-    this.context = shared
+    this.sessionContext = shared
     this.eventLog = new EventLog(shared.now)
     // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
-    this.recheck = record.verifying ? { overwrite: false } : null
+    this.pendingRecheck = record.verifying ? { overwrite: false } : null
     this.needsReopen = contents !== null && record.from.length > 0
-    this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.recordStore)
+    this.fileManager =
+      contents === null ? null : new TorrentFiles(this, shared.peerManager.disk, shared.recordStore)
   }
 
   /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two. */
   get infoHashes(): Uint8Array[] {
-    return this.contents === null ? hashesOf(this.record) : swarmHashes(this.contents)
+    return this.contents === null ? handshakeInfoHashes(this.record) : swarmHashes(this.contents)
   }
 
   /**
-   * Updates the persisted state and resolves once it is on disk. If saving fails, it rejects, but the change
+   * Updates the torrent's record and resolves once it is on disk. If saving fails, it rejects, but the update
    * still applies until the agent exits.
    */
-  async change(changed: Partial<TorrentRecord>): Promise<void> {
+  async updateRecord(changed: Partial<TorrentRecord>): Promise<void> {
     this.record = { ...this.record, ...changed }
-    this.row = null
-    if (changed.trackers !== undefined) this.discovery?.updateTrackers(this.record)
-    if (changed.webSeeds !== undefined) this.run?.webSeeds?.add(changed.webSeeds)
-    if (!this.removed) await this.context.recordStore.save(this.record)
+    this.cachedStatusRow = null
+    if (changed.trackers !== undefined) this.peerDiscovery?.updateTrackers(this.record)
+    if (changed.webSeeds !== undefined) this.runningTorrent?.webSeeds?.add(changed.webSeeds)
+    if (!this.isRemoved) await this.sessionContext.recordStore.save(this.record)
   }
 
   /**
-   * Like `change`, but logs a failure instead of rejecting. A full disk must not crash the agent, and the
-   * next save writes the whole state.
+   * Updates and saves the torrent's record, but logs a failure instead of rejecting. A full disk must not
+   * crash the agent, and the next save writes the whole record.
    */
-  private async saveInBackground(changed: Partial<TorrentRecord>): Promise<void> {
-    await this.change(changed).catch(({ message }: Error) =>
-      this.context.log.warn({ torrent: this.record.name }, message),
+  private async updateRecordOrLogError(changed: Partial<TorrentRecord>): Promise<void> {
+    await this.updateRecord(changed).catch(({ message }: Error) =>
+      this.sessionContext.log.warn({ torrent: this.record.name }, message),
     )
   }
 
@@ -153,17 +160,21 @@ export class TorrentHandle {
    * Starts or stops the torrent to match its persisted state. Never rejects; errors become the torrent's
    * state. After a stop, no more data is transferred, but trackers may still be contacted.
    */
-  reconcile(): Promise<void> {
-    if (this.ended) this.operation?.abort()
-    this.queue = this.queue.then(async () => {
-      if (this.needsReopen && this.run !== null) await this.close(this.run)
-      if (this.contents === null && this.shouldRun) this.fetchMetadata()
-      else if ((this.shouldRun || (this.needsReopen && !this.ended)) && this.run === null)
-        await this.open(this.contents!)
-      if (!this.shouldRun) await this.deactivate()
-      this.row = null
+  startOrStopAsConfigured(): Promise<void> {
+    if (this.isStoppedPermanently) this.fileOperationAborter?.abort()
+    this.lastLifecycleTask = this.lastLifecycleTask.then(async () => {
+      if (this.needsReopen && this.runningTorrent !== null)
+        await this.closeRunningTorrent(this.runningTorrent)
+      if (this.contents === null && this.shouldRun) this.startMetadataDownload()
+      else if (
+        (this.shouldRun || (this.needsReopen && !this.isStoppedPermanently)) &&
+        this.runningTorrent === null
+      )
+        await this.checkFilesAndStart(this.contents!)
+      if (!this.shouldRun) await this.stopTransfers()
+      this.cachedStatusRow = null
     })
-    return this.queue
+    return this.lastLifecycleTask
   }
 
   /**
@@ -171,11 +182,11 @@ export class TorrentHandle {
    * file check or move.
    */
   async pause(): Promise<void> {
-    const saved = this.change({ paused: true })
-    if (!this.needsReopen) this.operation?.abort()
-    if (this.unavailableFiles !== null) this.failure = null
+    const saved = this.updateRecord({ paused: true })
+    if (!this.needsReopen) this.fileOperationAborter?.abort()
+    if (this.unavailableFiles !== null) this.errorMessage = null
     this.unavailableFiles = null
-    await Promise.all([saved, this.reconcile()])
+    await Promise.all([saved, this.startOrStopAsConfigured()])
   }
 
   /**
@@ -183,33 +194,33 @@ export class TorrentHandle {
    * are repaired in place. Resolves once the request is saved. Rejects if the metadata is unknown, or if
    * `overwrite` is set for a published torrent.
    */
-  async verify(overwrite: boolean): Promise<void> {
+  async requestRecheck(overwrite: boolean): Promise<void> {
     if (this.contents === null) throw metadataUnknownError()
     if (overwrite && this.record.whole)
       throw new CommandError(
         'impossible',
         `cannot overwrite the files of ${this.record.name}: published files are read-only`,
       )
-    this.recheck = { overwrite }
+    this.pendingRecheck = { overwrite }
     this.restart()
-    await this.change({ verifying: true })
+    await this.updateRecord({ verifying: true })
   }
 
   /**
    * Checks up to `limit` files for changes by other programs, and restarts the torrent if there are any.
    * Returns the number of checked files, which is less than `limit` when the torrent's last file was reached.
    */
-  async scan(limit: number): Promise<number> {
-    const { run, unavailableFiles } = this
-    if (run !== null) {
-      const checked = await run.scan(limit)
-      if (this.filesChanged && this.run === run) this.restart()
+  async scanFilesForChanges(limit: number): Promise<number> {
+    const { runningTorrent, unavailableFiles } = this
+    if (runningTorrent !== null) {
+      const checked = await runningTorrent.scanForChangedFiles(limit)
+      if (this.filesChangedExternally && this.runningTorrent === runningTorrent) this.restart()
       return checked
     }
     if (unavailableFiles === null) return 0
-    const fingerprint = await fingerprintOf(unavailableFiles.paths)
-    // Wait until the files are the same in two scans, so that a file is not checked while it is being
-    // restored.
+    const fingerprint = await fileMetadataFingerprint(unavailableFiles.paths)
+    // Restart the torrent only once its missing or changed files are the same in two consecutive scans, so
+    // that a file is not hashed while the user is still restoring it.
     const isStable = fingerprint === unavailableFiles.lastFingerprint
     unavailableFiles.lastFingerprint = fingerprint
     if (
@@ -223,8 +234,8 @@ export class TorrentHandle {
 
   private restart(): void {
     this.needsReopen = true
-    this.row = null
-    void this.reconcile()
+    this.cachedStatusRow = null
+    void this.startOrStopAsConfigured()
   }
 
   /**
@@ -232,13 +243,14 @@ export class TorrentHandle {
    * another torrent. Rejects if the move is not allowed or fails.
    */
   async move(folder: string): Promise<KeptFile[]> {
-    this.requireOutsidePublishDir('move')
-    if (this.files === null) {
-      await this.change({ folder })
+    this.throwIfInPublishDir('move')
+    if (this.fileManager === null) {
+      await this.updateRecord({ folder })
       return []
     }
-    if (folder === this.record.folder && this.record.from.length === 0 && this.operation === null) return []
-    return await this.runWhileClosed((files, operation) => this.moveFiles(files, folder, operation))
+    if (folder === this.record.folder && this.record.from.length === 0 && this.fileOperationAborter === null)
+      return []
+    return await this.runWithTorrentClosed((files, operation) => this.moveFiles(files, folder, operation))
   }
 
   /**
@@ -246,17 +258,17 @@ export class TorrentHandle {
    * another torrent. Rejects if the rename is not allowed or fails.
    */
   async rename(file: number, name: string): Promise<KeptFile[]> {
-    this.requireOutsidePublishDir('rename a file of')
+    this.throwIfInPublishDir('rename a file of')
     if (this.contents === null) throw metadataUnknownError()
-    const at = visibleFiles(this.contents)[file]
+    const at = nonPadFileIndexes(this.contents)[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
-      this.change({ names: { ...this.record.names, [at]: path } })
-    return await this.runWhileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
+      this.updateRecord({ names: { ...this.record.names, [at]: path } })
+    return await this.runWithTorrentClosed((files, operation) => files.rename(at, name, operation, onPlanned))
   }
 
   /** Throws a `forbidden` error for a torrent from --publish-dir, whose files the agent never changes. */
-  requireOutsidePublishDir(operation: string): void {
+  throwIfInPublishDir(operation: string): void {
     const { origin, name } = this.record
     if (origin === null) return
     throw new CommandError(
@@ -268,24 +280,28 @@ export class TorrentHandle {
   /**
    * Saves the new directory before moving the first file, so that a restart can finish an interrupted move.
    */
-  private async moveFiles(files: TorrentFiles, folder: string, operation: Operation): Promise<KeptFile[]> {
+  private async moveFiles(
+    files: TorrentFiles,
+    folder: string,
+    operation: FileOperationControls,
+  ): Promise<KeptFile[]> {
     const from = [...new Set([...this.record.from, this.record.folder])]
-    const kept = await files.move(folder, operation, () => this.change({ folder, from }))
-    await this.change({ from: [] })
+    const kept = await files.move(folder, operation, () => this.updateRecord({ folder, from }))
+    await this.updateRecord({ from: [] })
     this.eventLog.add('moved', folder)
     return kept
   }
 
   /** Closes the torrent, runs `work` on its files, and starts the torrent again unless it is paused. */
-  private async runWhileClosed<T>(
-    work: (files: TorrentFiles, operation: Operation) => Promise<T>,
+  private async runWithTorrentClosed<T>(
+    work: (files: TorrentFiles, operation: FileOperationControls) => Promise<T>,
   ): Promise<T> {
-    const done = this.queue.then(async () => {
-      if (this.ended) throw agentStoppingError()
-      const operation = this.beginOperation()
+    const done = this.lastLifecycleTask.then(async () => {
+      if (this.isStoppedPermanently) throw agentStoppingError()
+      const operation = this.beginFileOperation()
       try {
-        if (this.run !== null) await this.close(this.run)
-        return await work(this.files!, operation)
+        if (this.runningTorrent !== null) await this.closeRunningTorrent(this.runningTorrent)
+        return await work(this.fileManager!, operation)
       } catch (error) {
         const { aborted } = operation.signal
         const reason = aborted
@@ -293,29 +309,29 @@ export class TorrentHandle {
           : (error as Error).message
         throw error instanceof CommandError ? error : new CommandError('impossible', reason)
       } finally {
-        this.operation = null
+        this.fileOperationAborter = null
       }
     })
-    this.queue = done.then(() => {}).catch(() => {})
+    this.lastLifecycleTask = done.then(() => {}).catch(() => {})
     try {
       return await done
     } finally {
-      await this.reconcile()
+      await this.startOrStopAsConfigured()
     }
   }
 
   /**
-   * Puts the torrent in the `checking` state for a file check or move. The caller ends that state by setting
-   * `this.operation` to null.
+   * Puts the torrent in the `checking` state for a file check or move, and returns the abort signal and
+   * progress callback for it. The caller ends that state by clearing the abort controller.
    */
-  private beginOperation(): Required<Operation> {
-    this.operation = new AbortController()
+  private beginFileOperation(): Required<FileOperationControls> {
+    this.fileOperationAborter = new AbortController()
     this.checkProgress = 0
-    this.failure = null
+    this.errorMessage = null
     this.unavailableFiles = null
-    this.row = null
+    this.cachedStatusRow = null
     return {
-      signal: this.operation.signal,
+      signal: this.fileOperationAborter.signal,
       progress: (count, all) => {
         this.checkProgress = count / all
       },
@@ -323,28 +339,28 @@ export class TorrentHandle {
   }
 
   private get shouldRun(): boolean {
-    return !this.ended && !this.record.paused
+    return !this.isStoppedPermanently && !this.record.paused
   }
 
   /** Starts to fetch the metadata from peers (BEP 9) and from the link's `xs` URL. */
-  private fetchMetadata(): void {
-    if (this.magnet !== null) return
+  private startMetadataDownload(): void {
+    if (this.metadataDownload !== null) return
     const { infoHash, infoHashV2, link } = this.record
     const isV2 = infoHashV2?.startsWith(infoHash) === true
-    this.failure = null
-    this.magnet = this.context.peers.openMagnet({
+    this.errorMessage = null
+    this.metadataDownload = this.sessionContext.peerManager.startMetadataDownload({
       infoHashV1: isV2 ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
         onMetadata: (contents) => void this.onMetadata(contents),
-        onInvalid: (reason) => this.fail(new Error(reason)),
+        onInvalidMetadata: (reason) => this.markFailed(new Error(reason)),
       },
     })
     this.startDiscovery(false)
-    this.magnet.addCandidates('manual', peersOf(link))
-    const { addressPolicy, userAgent, exactSourceLimit: limit } = this.context
-    const options = { addressPolicy, userAgent, limit, signal: this.magnet.signal }
-    void fetchExactSource(link, options, (reason) => this.eventLog.add('source-error', reason)).then(
+    this.metadataDownload.addPeerCandidates('manual', peersInMagnetLink(link))
+    const { addressPolicy, userAgent, magnetXsDownloadLimit: limit } = this.sessionContext
+    const options = { addressPolicy, userAgent, limit, signal: this.metadataDownload.signal }
+    void fetchTorrentFromMagnetXs(link, options, (reason) => this.eventLog.add('source-error', reason)).then(
       (found) => found && this.onMetadata(found),
     )
   }
@@ -352,11 +368,11 @@ export class TorrentHandle {
   /** Handles metadata that peers have sent, or a .torrent file from the magnet link's `xs` URL. */
   private async onMetadata(source: Contents | TorrentSource): Promise<void> {
     try {
-      if ('file' in source) await this.supplyMetadata(source, false)
-      else await this.setMetadata(source, torrentOf(source, this.record.tiers), () => ({}))
+      if ('file' in source) await this.applyTorrentFile(source, false)
+      else await this.setMetadata(source, buildTorrentFile(source, this.record.tiers), () => ({}))
     } catch (error) {
-      if (this.contents === null) this.fail(error as Error)
-      else this.context.log.warn({ torrent: this.record.name }, (error as Error).message)
+      if (this.contents === null) this.markFailed(error as Error)
+      else this.sessionContext.log.warn({ torrent: this.record.name }, (error as Error).message)
     }
   }
 
@@ -364,27 +380,28 @@ export class TorrentHandle {
    * Takes the metadata, trackers and web seeds of a magnet link from its .torrent file. Resolves with false
    * if the metadata is already known. Rejects if they cannot be saved.
    */
-  supplyMetadata(
+  applyTorrentFile(
     found: TorrentSource,
     replaceTrackers: boolean,
     changed: Partial<TorrentRecord> = {},
   ): Promise<boolean> {
     const { contents, bytes } = found.file!
     return this.setMetadata(contents, bytes, () => {
-      // Discovery restarts with the file's trackers. A private torrent drops the peers found so far (BEP 27).
-      this.discovery?.stop()
-      this.discovery = null
-      if (contents.private && this.magnet !== null) {
-        this.context.peers.closeMagnet(this.magnet)
-        this.magnet = null
+      // Stop peer discovery, so that it restarts with the trackers of the .torrent file. A private torrent
+      // also drops the peers found so far (BEP 27).
+      this.peerDiscovery?.stop()
+      this.peerDiscovery = null
+      if (contents.private && this.metadataDownload !== null) {
+        this.sessionContext.peerManager.stopMetadataDownload(this.metadataDownload)
+        this.metadataDownload = null
       }
-      return { ...withFileUrls(this.record, found, replaceTrackers), ...changed }
+      return { ...mergeTorrentFileUrls(this.record, found, replaceTrackers), ...changed }
     })
   }
 
   /**
-   * Stores the torrent's metadata, and resolves with false if another source has supplied it first. Only if
-   * it is stored, `accepted` is called and returns further changes to the torrent's record.
+   * Stores the torrent's metadata, or resolves with false if another source has supplied it first. After
+   * storing, it calls `accepted` for further changes to the torrent's record.
    */
   private setMetadata(
     contents: KnownMetadata,
@@ -392,29 +409,33 @@ export class TorrentHandle {
     accepted: () => Partial<TorrentRecord>,
   ): Promise<boolean> {
     if (this.contents !== null) return Promise.resolve(false)
-    const done = this.queue.then(async () => {
-      if (this.contents !== null || this.ended) return false
-      await this.context.recordStore.saveTorrent(this.record.infoHash, torrent)
+    const done = this.lastLifecycleTask.then(async () => {
+      if (this.contents !== null || this.isStoppedPermanently) return false
+      await this.sessionContext.recordStore.saveTorrentFile(this.record.infoHash, torrent)
       const { link, paused, untilMetadata } = this.record
       this.contents = contents
-      this.files = new TorrentFiles(this, this.context.peers.disk, this.context.recordStore)
-      this.failure = null
-      this.context.log.info({ torrent: contents.name }, 'metadata received')
+      this.fileManager = new TorrentFiles(
+        this,
+        this.sessionContext.peerManager.disk,
+        this.sessionContext.recordStore,
+      )
+      this.errorMessage = null
+      this.sessionContext.log.info({ torrent: contents.name }, 'metadata received')
       this.eventLog.add('metadata')
-      const saved = this.change({
+      const saved = this.updateRecord({
         hasLedger: true,
         name: contents.name,
         paused: paused || untilMetadata,
-        files: filesOf(link, contents),
+        files: filePrioritiesFromMagnet(link, contents),
         infoHashV2: contents.infoHashV2?.toHex() ?? null,
         ...accepted(),
       })
-      // Awaiting `reconcile` would deadlock, because it is queued behind this operation.
-      void this.reconcile()
+      // Start the torrent without awaiting it: the start is queued behind this task and would deadlock.
+      void this.startOrStopAsConfigured()
       await saved
       return true
     })
-    this.queue = done.then(() => {}).catch(() => {})
+    this.lastLifecycleTask = done.then(() => {}).catch(() => {})
     return done
   }
 
@@ -422,198 +443,226 @@ export class TorrentHandle {
   private async onPieceLayers(contents: KnownMetadata): Promise<void> {
     this.contents = contents
     // With the piece hashes known, a restart can check the files that already exist on disk.
-    if (!this.files!.ledger.placed) this.restart()
+    if (!this.fileManager!.ledger.hasFinalPaths) this.restart()
     const { infoHash, tiers } = this.record
     // If saving fails, the piece layers are requested from peers again after a restart.
-    await this.context.recordStore.saveTorrent(infoHash, torrentOf(contents, tiers)).catch(() => {})
+    await this.sessionContext.recordStore
+      .saveTorrentFile(infoHash, buildTorrentFile(contents, tiers))
+      .catch(() => {})
   }
 
-  private async deactivate(): Promise<void> {
-    this.discovery?.stop()
-    this.discovery = null
-    if (this.magnet !== null) this.context.peers.closeMagnet(this.magnet)
-    this.magnet = null
-    if (this.run !== null) await this.close(this.run)
-    if (this.ended) return
+  private async stopTransfers(): Promise<void> {
+    this.peerDiscovery?.stop()
+    this.peerDiscovery = null
+    if (this.metadataDownload !== null)
+      this.sessionContext.peerManager.stopMetadataDownload(this.metadataDownload)
+    this.metadataDownload = null
+    if (this.runningTorrent !== null) await this.closeRunningTorrent(this.runningTorrent)
+    if (this.isStoppedPermanently) return
     this.eventLog.add('paused')
-    this.stoppedHave ??= (await this.files?.savedPieces()) ?? null
-    this.discovery = watchSwarm(this.context, {
+    this.bitfieldWhenStopped ??= (await this.fileManager?.loadSavedBitfield()) ?? null
+    this.peerDiscovery = startPeriodicScrape(this.sessionContext, {
       infoHashes: this.infoHashes,
       isPrivate: this.contents?.private ?? false,
       record: this.record,
-      onTrackerChange: () => {
-        this.row = null
+      onTrackerStatusChange: () => {
+        this.cachedStatusRow = null
       },
     })
   }
 
-  private async open(contents: KnownMetadata): Promise<void> {
-    const { magnet, recheck } = this
-    const files = this.files!
-    const operation = this.beginOperation()
-    this.recheck = null
+  private async checkFilesAndStart(contents: KnownMetadata): Promise<void> {
+    const { metadataDownload, pendingRecheck } = this
+    const files = this.fileManager!
+    const operation = this.beginFileOperation()
+    this.pendingRecheck = null
     this.needsReopen = false
-    this.filesChanged = false
+    this.filesChangedExternally = false
     try {
       if (this.record.from.length > 0) await this.moveFiles(files, this.record.folder, operation)
-      if (this.shouldRun || recheck !== null) await this.start(contents, operation, recheck)
+      if (this.shouldRun || pendingRecheck !== null)
+        await this.startRunningTorrent(contents, operation, pendingRecheck)
     } catch (error) {
-      if (!files.ledger.placed) files.ledger.files = []
-      if (operation.signal.aborted) this.recheck ??= recheck
-      else this.fail(error as Error)
+      if (!files.ledger.hasFinalPaths) files.ledger.files = []
+      if (operation.signal.aborted) this.pendingRecheck ??= pendingRecheck
+      else this.markFailed(error as Error)
       if (error instanceof DataUnavailableError)
         this.unavailableFiles = {
-          paths: error.paths,
-          fingerprintAtFailure: await fingerprintOf(error.paths, error.states),
+          paths: error.missingOrChangedPaths,
+          fingerprintAtFailure: await fileMetadataFingerprint(
+            error.missingOrChangedPaths,
+            error.fileStatsAtCheckStart,
+          ),
         }
     }
-    if (this.record.verifying && this.recheck === null) await this.saveInBackground({ verifying: false })
-    if (magnet !== null) this.context.peers.closeMagnet(magnet)
-    this.magnet = null
-    this.operation = null
+    if (this.record.verifying && this.pendingRecheck === null)
+      await this.updateRecordOrLogError({ verifying: false })
+    if (metadataDownload !== null) this.sessionContext.peerManager.stopMetadataDownload(metadataDownload)
+    this.metadataDownload = null
+    this.fileOperationAborter = null
   }
 
-  private runEvents(contents: KnownMetadata): RunEvents {
+  private createRunCallbacks(contents: KnownMetadata): TorrentRunCallbacks {
     return {
       onComplete: () => void this.onDownloadComplete(),
       onAllDownloaded: () => {
-        if (this.record.completedEvent === 'waiting') void this.saveInBackground({ completedEvent: 'due' })
+        if (this.record.completedEvent === 'waiting')
+          void this.updateRecordOrLogError({ completedEvent: 'due' })
       },
       logEvent: this.eventLog.add,
       onFileChanged: () => {
-        this.filesChanged = true
+        this.filesChangedExternally = true
       },
       onPieceLayers: (pieceLayers) => void this.onPieceLayers({ ...contents, pieceLayers }),
     }
   }
 
-  private onConflict(from: string, to: string): void {
+  private onFileNameConflict(from: string, to: string): void {
     const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
     this.eventLog.add('conflict', message)
-    this.context.log.warn({ torrent: this.record.name }, message)
+    this.sessionContext.log.warn({ torrent: this.record.name }, message)
   }
 
-  private async start(
+  private async startRunningTorrent(
     contents: KnownMetadata,
-    operation: Operation,
-    recheck: TorrentHandle['recheck'],
+    operation: FileOperationControls,
+    recheck: TorrentHandle['pendingRecheck'],
   ): Promise<void> {
-    const { infoHashes, magnet, hashedSinceMs, context } = this
+    const { infoHashes, metadataDownload, hashingStartedAtMs, sessionContext } = this
     const priorities = this.record.files
-    this.hashedSinceMs = null
-    this.run = await context.peers.open({
-      ...this.files!.storeOptions,
+    this.hashingStartedAtMs = null
+    this.runningTorrent = await sessionContext.peerManager.openTorrent({
+      ...this.fileManager!.storeOptions,
       ...operation,
       infoHashes,
       contents,
-      magnet,
-      hashedSinceMs,
+      magnet: metadataDownload,
+      hashingStartedAtMs,
       folder: this.record.folder,
-      recheck: recheck !== null,
+      rehashAllFiles: recheck !== null,
       overwrite: this.record.overwrite || recheck?.overwrite === true,
-      filePriorities: wantedFiles(contents, this.record.files),
+      filePriorities: numericFilePriorities(contents, this.record.files),
       pieceLayers: contents.pieceLayers,
       webSeeds: {
         urls: this.record.webSeeds,
-        addressPolicy: context.addressPolicy,
-        userAgent: context.userAgent,
+        addressPolicy: sessionContext.addressPolicy,
+        userAgent: sessionContext.userAgent,
       },
-      events: this.runEvents(contents),
-      onConflict: (from, to) => this.onConflict(from, to),
+      events: this.createRunCallbacks(contents),
+      onFileNameConflict: (from, to) => this.onFileNameConflict(from, to),
     })
     // A `prioritize` command may have arrived while the files were being checked.
     if (this.record.files !== priorities)
-      await this.run.setFilePriorities(wantedFiles(contents, this.record.files))
+      await this.runningTorrent.setFilePriorities(numericFilePriorities(contents, this.record.files))
     // `--overwrite` applies only to the files that existed at the torrent's first start, so clear it now.
-    if (this.record.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
+    if (this.record.overwrite && this.fileManager!.ledger.hasFinalPaths)
+      await this.updateRecordOrLogError({ overwrite: false })
     if (this.shouldRun) this.eventLog.add('started')
-    this.applyLimits()
-    applySavedSettings(this.run, this.record)
-    const found = this.run.isComplete && this.run.torrent.seeding && this.record.completedAt === null
+    this.applyRateLimits()
+    applySavedSettings(this.runningTorrent, this.record)
+    const found =
+      this.runningTorrent.isComplete &&
+      this.runningTorrent.torrent.hasAllPieces &&
+      this.record.completedAt === null
     if (this.shouldRun) this.startDiscovery(contents.private)
-    if (this.shouldRun) addDhtNodes(this.context, contents)
-    this.run.addCandidates('manual', peersOf(this.record.link))
-    this.run.addCandidates('resume', this.record.met)
+    if (this.shouldRun) addDhtNodes(this.sessionContext, contents)
+    this.runningTorrent.addPeerCandidates('manual', peersInMagnetLink(this.record.link))
+    this.runningTorrent.addPeerCandidates('resume', this.record.met)
     // Announce `completed` only for data that was downloaded, not for files that already existed.
-    if (this.run.torrent.seeding && this.record.completedEvent === 'waiting')
-      await this.saveInBackground({
+    if (this.runningTorrent.torrent.hasAllPieces && this.record.completedEvent === 'waiting')
+      await this.updateRecordOrLogError({
         completedEvent: 'done',
-        ...(found && { completedAt: this.context.now() }),
+        ...(found && { completedAt: this.sessionContext.now() }),
       })
-    else if (found) await this.saveInBackground({ completedAt: this.context.now() })
+    else if (found) await this.updateRecordOrLogError({ completedAt: this.sessionContext.now() })
   }
 
-  private fail({ message }: Error): void {
-    this.failure = message
+  private markFailed({ message }: Error): void {
+    this.errorMessage = message
     this.eventLog.add('failed', message)
-    this.context.log.warn({ torrent: this.record.name, reason: this.failure }, 'torrent failed')
+    this.sessionContext.log.warn({ torrent: this.record.name, reason: this.errorMessage }, 'torrent failed')
   }
 
-  private async close(run: TorrentRun): Promise<void> {
-    this.discovery?.stop()
-    this.discovery = null
-    this.run = null
-    // Update progress and counters before closing, so that they never appear to decrease.
-    this.stoppedHave = run.torrent.have
-    const saved = this.saveInBackground({ ...countsOf(this.record, run), met: peersToRemember(run) })
-    await this.context.peers.close(run)
+  private async closeRunningTorrent(run: TorrentRun): Promise<void> {
+    this.peerDiscovery?.stop()
+    this.peerDiscovery = null
+    this.runningTorrent = null
+    // Copy the verified pieces and transfer totals before closing, so that the status never shows a decrease.
+    this.bitfieldWhenStopped = run.torrent.have
+    const saved = this.updateRecordOrLogError({
+      ...transferTotalsOf(this.record, run),
+      met: peersToSaveForNextStart(run),
+    })
+    await this.sessionContext.peerManager.closeTorrent(run)
     await saved
   }
 
-  /** Saves the transfer counters, so that a crash loses little of them. */
-  async saveCounters(): Promise<void> {
-    const { run } = this
-    if (run === null || run.torrent.downBytes + run.torrent.upBytes === this.lastSavedTransferBytes) return
-    this.lastSavedTransferBytes = run.torrent.downBytes + run.torrent.upBytes
-    const counted = { ...countsOf(this.record, run), met: peersToRemember(run) }
-    await this.context.recordStore.save({ ...this.record, ...counted }).catch(() => {})
+  /** Saves the downloaded and uploaded byte totals and the connected peers, to limit the loss in a crash. */
+  async saveTransferCounters(): Promise<void> {
+    const { runningTorrent } = this
+    if (
+      runningTorrent === null ||
+      runningTorrent.torrent.downloadedBytes + runningTorrent.torrent.uploadedBytes ===
+        this.lastSavedTransferBytes
+    )
+      return
+    this.lastSavedTransferBytes =
+      runningTorrent.torrent.downloadedBytes + runningTorrent.torrent.uploadedBytes
+    const counted = {
+      ...transferTotalsOf(this.record, runningTorrent),
+      met: peersToSaveForNextStart(runningTorrent),
+    }
+    await this.sessionContext.recordStore.save({ ...this.record, ...counted }).catch(() => {})
   }
 
-  /** Stops the torrent permanently. */
-  async end(): Promise<void> {
-    this.ended = true
-    await this.reconcile()
+  /** Stops the torrent for the rest of this process, at removal or agent shutdown. */
+  async stopPermanently(): Promise<void> {
+    this.isStoppedPermanently = true
+    await this.startOrStopAsConfigured()
   }
 
   /**
-   * Deletes the saved state of a torrent after `end` has stopped it. With `deleteData`, it first deletes the
-   * torrent's files and returns which were deleted or kept.
+   * Deletes the saved state of a stopped torrent. With `deleteData`, it first deletes the torrent's files and
+   * returns which were deleted or kept.
    */
-  async remove(deleteData: boolean, includeAdopted: boolean): Promise<Deletion | null> {
+  async remove(deleteData: boolean, includeAdopted: boolean): Promise<FileDeletionResult | null> {
     // A full disk must not prevent the deletion that frees it, so a failed save is only logged.
-    if (deleteData) await this.saveInBackground({ removing: true })
-    this.removed = true
-    const failed = (error: Error): Deletion => ({ deleted: 0, kept: [], error })
-    const deletion = deleteData ? await this.files?.delete(includeAdopted).catch(failed) : null
-    await this.files?.release()
-    await this.context.recordStore.forget(this.record.infoHash)
+    if (deleteData) await this.updateRecordOrLogError({ removing: true })
+    this.isRemoved = true
+    const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
+    const deletion = deleteData ? await this.fileManager?.deleteDataFiles(includeAdopted).catch(failed) : null
+    await this.fileManager?.releaseOwnership()
+    await this.sessionContext.recordStore.deleteTorrentState(this.record.infoHash)
     return deletion ?? null
   }
 
-  async limit({ down = this.record.downLimit, up = this.record.upLimit }: LimitsUpdate): Promise<void> {
-    const saved = this.change({ downLimit: down, upLimit: up })
-    this.applyLimits()
+  async setRateLimits({
+    down = this.record.downLimit,
+    up = this.record.upLimit,
+  }: RateLimitsUpdate): Promise<void> {
+    const saved = this.updateRecord({ downLimit: down, upLimit: up })
+    this.applyRateLimits()
     await saved
   }
 
   /** Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies. */
   setSlowSeedingLimit(up: number | null): void {
-    if (up === this.slowSeedingLimit) return
-    this.slowSeedingLimit = up
-    this.row = null
-    this.applyLimits()
+    if (up === this.slowSeedingBytesPerSecond) return
+    this.slowSeedingBytesPerSecond = up
+    this.cachedStatusRow = null
+    this.applyRateLimits()
   }
 
-  private applyLimits(): void {
+  private applyRateLimits(): void {
     const { downLimit: down, upLimit } = this.record
     const up =
-      this.slowSeedingLimit === null
+      this.slowSeedingBytesPerSecond === null
         ? upLimit
-        : Math.min(upLimit ?? this.slowSeedingLimit, this.slowSeedingLimit)
-    this.run?.limit({ down, up })
+        : Math.min(upLimit ?? this.slowSeedingBytesPerSecond, this.slowSeedingBytesPerSecond)
+    this.runningTorrent?.setRateLimits({ down, up })
   }
 
-  async limitPeer(peer: Candidate, { down, up }: LimitsUpdate): Promise<void> {
+  async setPeerRateLimits(peer: Candidate, { down, up }: RateLimitsUpdate): Promise<void> {
     await this.updatePeerSettings(peer, {
       ...(down !== undefined && { down }),
       ...(up !== undefined && { up }),
@@ -621,161 +670,177 @@ export class TorrentHandle {
   }
 
   /** Applies the given priorities and leaves the others unchanged. Rejects if a file does not exist. */
-  async prioritize({ files = [], peers = [], sequential }: Priorities): Promise<void> {
-    const { contents, run } = this
+  async setPriorities({ files = [], peers = [], sequential }: PriorityChanges): Promise<void> {
+    const { contents, runningTorrent } = this
     if (files.length > 0) {
       if (contents === null) throw metadataUnknownError()
-      const updated = withFiles(contents, this.record.files, files)
-      await this.change({ files: updated })
+      const updated = withFilePriorityChanges(contents, this.record.files, files)
+      await this.updateRecord({ files: updated })
       // If missing files stopped the torrent, retry it: the new priorities may skip those files.
       if (this.unavailableFiles !== null) this.restart()
-      await run?.setFilePriorities(wantedFiles(contents, updated)).catch((error: Error) => {
-        throw new CommandError('impossible', error.message)
-      })
+      await runningTorrent
+        ?.setFilePriorities(numericFilePriorities(contents, updated))
+        .catch((error: Error) => {
+          throw new CommandError('impossible', error.message)
+        })
     }
     if (sequential !== undefined) {
-      run?.handleEvent({ kind: 'sequential', enabled: sequential })
-      await this.change({ sequential })
+      runningTorrent?.handleEvent({ kind: 'sequential', enabled: sequential })
+      await this.updateRecord({ sequential })
     }
-    for (const { peer, priority } of peers) await this.updatePeerSettings(candidateOf(peer), { priority })
+    for (const { peer, priority } of peers)
+      await this.updatePeerSettings(parsePeerAddress(peer), { priority })
   }
 
   private async updatePeerSettings(peer: Candidate, updated: Partial<PeerSettings>): Promise<void> {
     const { peers: before } = this.record
     const peers = withPeerSettings(before, peer, updated)
-    if (this.run !== null)
-      applyPeerSettings(this.run, peer.address, peers[peer.address], before[peer.address])
-    await this.change({ peers })
+    if (this.runningTorrent !== null)
+      applyPeerSettings(this.runningTorrent, peer.address, peers[peer.address], before[peer.address])
+    await this.updateRecord({ peers })
   }
 
   /** Connects to peers that the user specified. Throws if the torrent is paused. */
-  connect(peers: readonly Candidate[]): void {
+  connectToPeers(peers: readonly Candidate[]): void {
     if (!this.shouldRun) throw notRunningError()
-    void this.queue.then(() => this.addCandidates('manual', peers))
+    void this.lastLifecycleTask.then(() => this.addCandidatePeers('manual', peers))
   }
 
   /**
    * Returns a file for streaming, or null if there is no such file. Throws if its data cannot arrive, for
    * example because the torrent is paused.
    */
-  mediaFile(file: number): MediaFile | null {
-    const { run, contents, record } = this
-    const at = contents === null ? undefined : visibleFiles(contents)[file]
+  streamableFile(file: number): MediaFile | null {
+    const { runningTorrent, contents, record } = this
+    const at = contents === null ? undefined : nonPadFileIndexes(contents)[file]
     if (contents === null || at === undefined) return null
-    if (run === null) throw notRunningError()
-    return mediaOf(run, contents, record, at)
+    if (runningTorrent === null) throw notRunningError()
+    return streamableFileOf(runningTorrent, contents, record, at)
   }
 
   /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
   async torrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
-    const bytes = await this.context.recordStore.torrent(this.record.infoHash)
+    const bytes = await this.sessionContext.recordStore.readTorrentFile(this.record.infoHash)
     if (bytes === null || this.contents === null) throw metadataUnknownError()
     return { contents: this.contents, bytes }
   }
 
   /**
-   * Starts peer discovery with all permitted sources. Discovery that was started for the magnet link
-   * continues if it still applies.
+   * Starts peer discovery with all permitted sources. Discovery that is already running continues, unless the
+   * torrent's private flag or number of info-hashes has changed.
    */
   private startDiscovery(isPrivate: boolean): void {
-    const { infoHashes, discovery: seeking } = this
+    const { infoHashes, peerDiscovery: seeking } = this
     if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
     seeking?.stop()
-    this.discovery = startPeerDiscovery(this.context, {
+    this.peerDiscovery = startPeerDiscovery(this.sessionContext, {
       infoHashes,
       isPrivate,
       record: this.record,
       completed: this.needsCompletedAnnounce,
-      onCompletedAcknowledged: () => this.saveInBackground({ completedEvent: 'done' }),
-      stats: () => announceStatsOf(this.run, this.magnet?.connections.size ?? 0),
-      onPeers: (source, peers) => this.addCandidates(source, peers),
-      onTrackerChange: () => {
-        this.row = null
-        this.eventLog.recordTrackerStatus(this.discovery?.trackers() ?? [])
+      onCompletedAcknowledged: () => this.updateRecordOrLogError({ completedEvent: 'done' }),
+      stats: () => announceStatsOf(this.runningTorrent, this.metadataDownload?.connections.size ?? 0),
+      onPeers: (source, peers) => this.addCandidatePeers(source, peers),
+      onTrackerStatusChange: () => {
+        this.cachedStatusRow = null
+        this.eventLog.recordTrackerStatus(this.peerDiscovery?.trackerStatuses() ?? [])
       },
     })
   }
 
-  private addCandidates(source: Source, peers: readonly Candidate[]): void {
-    const target = this.run ?? this.magnet
-    target?.addCandidates(source, peers)
+  private addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
+    const target = this.runningTorrent ?? this.metadataDownload
+    target?.addPeerCandidates(source, peers)
   }
 
   private get needsCompletedAnnounce(): boolean {
-    return this.record.completedEvent === 'due' && this.run?.torrent.seeding === true
+    return this.record.completedEvent === 'due' && this.runningTorrent?.torrent.hasAllPieces === true
   }
 
   private async onDownloadComplete(): Promise<void> {
-    if (this.needsCompletedAnnounce) this.discovery?.completed()
+    if (this.needsCompletedAnnounce) this.peerDiscovery?.completed()
     if (this.record.completedAt !== null) return
-    this.context.log.info({ torrent: this.record.name }, 'complete')
+    this.sessionContext.log.info({ torrent: this.record.name }, 'complete')
     this.eventLog.add('complete')
-    await this.saveInBackground({ completedAt: this.context.now() })
+    await this.updateRecordOrLogError({ completedAt: this.sessionContext.now() })
   }
 
   private get state(): TorrentState {
-    if (this.operation !== null || this.needsReopen) return 'checking'
-    if (this.failure !== null) return 'failed'
+    if (this.fileOperationAborter !== null || this.needsReopen) return 'checking'
+    if (this.errorMessage !== null) return 'failed'
     if (this.record.paused) return 'paused'
     if (this.contents === null) return 'metadata'
-    if (this.run === null) return this.shouldRun ? 'checking' : 'paused'
-    if (this.run.checkProgress !== null) return 'checking'
-    return this.run.torrent.complete ? 'seeding' : 'downloading'
+    if (this.runningTorrent === null) return this.shouldRun ? 'checking' : 'paused'
+    if (this.runningTorrent.finalCheckProgress !== null) return 'checking'
+    return this.runningTorrent.torrent.hasAllWantedPieces ? 'seeding' : 'downloading'
   }
 
   /** True if the torrent is idle, so that the cached row is still accurate. */
-  private isIdle({ state, problem, uploadedBytes }: TorrentRow): boolean {
-    if (this.operation !== null || this.magnet !== null) return false
-    const torrent = this.run?.torrent
+  private isCachedRowCurrent({ state, problem, uploadedBytes }: TorrentRow): boolean {
+    if (this.fileOperationAborter !== null || this.metadataDownload !== null) return false
+    const torrent = this.runningTorrent?.torrent
     if (torrent === undefined) return true
-    // A peer can connect, download and disconnect between two calls.
-    if (this.record.uploadedBytes + torrent.upBytes !== uploadedBytes) return false
+    // The cached status row is stale if the upload total has changed, even if no peer is connected now.
+    if (this.record.uploadedBytes + torrent.uploadedBytes !== uploadedBytes) return false
     return (
-      torrent.peers.size === 0 && torrent.complete === (state === 'seeding') && torrent.diskError === problem
+      torrent.peers.size === 0 &&
+      torrent.hasAllWantedPieces === (state === 'seeding') &&
+      torrent.diskError === problem
     )
   }
 
   /** Returns the torrent's status row. Returns the same object as long as nothing changes. */
-  toRow(): TorrentRow {
-    const { run, row } = this
-    const pieces = run?.torrent.havePieces ?? -1
-    if (row !== null && row.peers === 0 && this.isIdle(row) && pieces === this.rowPieces) return row
-    this.rowPieces = pieces
-    const { record, contents, stoppedHave, state, failure } = this
-    const checkProgress = run?.checkProgress ?? this.checkProgress
-    const swarm = this.discovery?.trackers() ?? []
-    const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0
+  toStatusRow(): TorrentRow {
+    const { runningTorrent, cachedStatusRow } = this
+    const pieces = runningTorrent?.torrent.verifiedPieceCount ?? -1
+    if (
+      cachedStatusRow !== null &&
+      cachedStatusRow.peers === 0 &&
+      this.isCachedRowCurrent(cachedStatusRow) &&
+      pieces === this.pieceCountOfCachedRow
+    )
+      return cachedStatusRow
+    this.pieceCountOfCachedRow = pieces
+    const { record, contents, bitfieldWhenStopped, state, errorMessage } = this
+    const checkProgress = runningTorrent?.finalCheckProgress ?? this.checkProgress
+    const trackerStatuses = this.peerDiscovery?.trackerStatuses() ?? []
+    const peerCount = runningTorrent?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
     const next = torrentRow({
       record,
       contents,
-      run,
-      stoppedHave,
+      runningTorrent,
+      bitfieldWhenStopped,
       state,
       checkProgress,
-      failure,
-      swarm,
-      peers,
-      ...countsOf(record, run),
-      slowed: this.slowSeedingLimit !== null,
+      errorMessage,
+      trackerStatuses,
+      peerCount,
+      ...transferTotalsOf(record, runningTorrent),
+      isSlowSeeding: this.slowSeedingBytesPerSecond !== null,
     })
-    if (row === null || Object.entries(next).some(([key, value]) => row[key as keyof TorrentRow] !== value))
-      this.row = next
-    return this.row!
+    if (
+      cachedStatusRow === null ||
+      Object.entries(next).some(([key, value]) => cachedStatusRow[key as keyof TorrentRow] !== value)
+    )
+      this.cachedStatusRow = next
+    return this.cachedStatusRow!
   }
 
   details(parts: readonly DetailsPart[]): Details {
-    const { record, contents, run } = this
+    const { record, contents, runningTorrent } = this
     const isRequested = (part: DetailsPart): boolean => parts.includes(part)
     return {
       infoHash: record.infoHash,
       ...(isRequested('files') && { files: contents === null ? [] : this.fileRows(contents) }),
-      ...(isRequested('peers') && { peers: run === null ? [] : peerRows(run, record) }),
+      ...(isRequested('peers') && { peers: runningTorrent === null ? [] : peerRows(runningTorrent, record) }),
       ...(isRequested('trackers') && {
-        trackers: trackerRows(this.discovery?.trackers() ?? [], this.context.now()),
+        trackers: trackerRows(this.peerDiscovery?.trackerStatuses() ?? [], this.sessionContext.now()),
       }),
-      ...(isRequested('trackers') && { webSeeds: run?.webSeeds?.view ?? [] }),
+      ...(isRequested('trackers') && { webSeeds: runningTorrent?.webSeeds?.statusRows ?? [] }),
       ...(isRequested('log') && { log: this.eventLog.entries }),
-      ...(isRequested('pieces') && contents !== null && pieceMap(contents, run, this.stoppedHave)),
+      ...(isRequested('pieces') &&
+        contents !== null &&
+        pieceMap(contents, runningTorrent, this.bitfieldWhenStopped)),
     }
   }
 
@@ -783,8 +848,8 @@ export class TorrentHandle {
 
   /** Returns the file rows. Unchanged rows keep their object identity. */
   private fileRows(contents: Contents): readonly FileRow[] {
-    const have = this.run?.torrent.have ?? this.stoppedHave
-    const rows = fileRows(contents, have, this.record, (file) => this.files?.savedPath(file))
+    const have = this.runningTorrent?.torrent.have ?? this.bitfieldWhenStopped
+    const rows = fileRows(contents, have, this.record, (file) => this.fileManager?.relativePathOnDisk(file))
     this.lastFileRows = reuseUnchangedRows(this.lastFileRows, rows)
     return this.lastFileRows
   }

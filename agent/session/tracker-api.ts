@@ -9,21 +9,21 @@ import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import type { SessionContext } from './context.ts'
 
-const SERVICE_PATH = '/skep.tracker.v1.Tracker/'
-const TIMEOUT_MS = 10_000
+const TRACKER_API_PATH_PREFIX = '/skep.tracker.v1.Tracker/'
+const API_CALL_TIMEOUT_MS = 10_000
 /**
  * Initial retry delay for reporting the name, and the maximum delay while there is no torrent to announce, in
  * milliseconds. The delay doubles each time.
  */
-const [FIRST_RETRY_MS, MAX_IDLE_RETRY_MS] = [500, 60_000]
+const [FIRST_NAME_REPORT_RETRY_MS, MAX_IDLE_RETRY_MS] = [500, 60_000]
 /** HTTP statuses of a server without the tracker API: Not Found, Method Not Allowed, Not Implemented. */
-const UNSUPPORTED_STATUSES: readonly unknown[] = [404, 405, 501]
+const NO_API_HTTP_STATUSES: readonly unknown[] = [404, 405, 501]
 /**
  * Interval at which the agent's name is reported again. A tracker replica forgets it after three intervals.
  */
-const NAME_REFRESH_MS = 10 * 60_000
+const NAME_REPORT_INTERVAL_MS = 10 * 60_000
 
-type ApiCallContext = Pick<SessionContext, 'peers' | 'signer' | 'log'>
+type ApiCallContext = Pick<SessionContext, 'peerManager' | 'signer' | 'log'>
 
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
 export type ApiEndpoint = { readonly origin: string; readonly passkey: string | null }
@@ -36,7 +36,7 @@ export function distinctApiEndpoints(origins: readonly string[], urls: readonly 
   return [...passkeys].map(([origin, passkey]) => ({ origin, passkey }))
 }
 
-export function reportPublication(
+export function reportPublishedTorrent(
   caller: ApiCallContext,
   services: readonly ApiEndpoint[],
   metainfo: Metainfo,
@@ -48,7 +48,7 @@ export function reportPublication(
     pieceLengthBytes,
     filesCount,
     private: metainfo.private,
-    port: caller.peers.port,
+    port: caller.peerManager.listenPort,
   }
   for (const service of services)
     for (const infoHash of swarmHashes(metainfo))
@@ -60,7 +60,7 @@ export function reportPublication(
  * `Announce` (port 0) for a torrent that these trackers already know. After a failure it retries with backoff
  * and the next torrent. It gives up on servers that lack the method.
  */
-export function reportAgentName(
+export function startReportingAgentName(
   caller: ApiCallContext,
   services: readonly ApiEndpoint[],
   peerName: string,
@@ -68,45 +68,50 @@ export function reportAgentName(
 ): () => void {
   const ended = new AbortController()
   const reportTo = async (service: ApiEndpoint): Promise<void> => {
-    let [waitMs, failures] = [FIRST_RETRY_MS, 0]
+    let [waitMs, failures] = [FIRST_NAME_REPORT_RETRY_MS, 0]
     while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
-      const announced = [...torrents()].filter(isAnnounced)
+      const announced = [...torrents()].filter(isActivePublicTorrent)
       const infoHash = announced[failures % announced.length]?.infoHash.slice(0, 40)
       if (infoHash === undefined) {
         waitMs = Math.min(2 * waitMs, MAX_IDLE_RETRY_MS)
         continue
       }
       const outcome = await callTrackerApi(caller, service, 'Announce', { peerName, infoHash, numwant: 0 })
-      if (UNSUPPORTED_STATUSES.includes(outcome)) return
+      if (NO_API_HTTP_STATUSES.includes(outcome)) return
       if (outcome !== 200) failures++
-      waitMs = Math.min(outcome === 200 ? NAME_REFRESH_MS : FIRST_RETRY_MS * 2 ** failures, NAME_REFRESH_MS)
+      waitMs = Math.min(
+        outcome === 200 ? NAME_REPORT_INTERVAL_MS : FIRST_NAME_REPORT_RETRY_MS * 2 ** failures,
+        NAME_REPORT_INTERVAL_MS,
+      )
     }
   }
   for (const service of services) void reportTo(service)
   return () => ended.abort()
 }
 
-const isAnnounced = (row: TorrentRow): boolean =>
+const isActivePublicTorrent = (row: TorrentRow): boolean =>
   !row.private && (row.state === 'downloading' || row.state === 'seeding')
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
 async function callTrackerApi(
-  { peers, signer, log }: ApiCallContext,
+  { peerManager, signer, log }: ApiCallContext,
   { origin, passkey }: ApiEndpoint,
   method: string,
   request: object,
 ): Promise<number | string> {
-  // Trackers up to 0.4.0 know the passkey field only by its deprecated name, which newer ones still accept.
+  // Send the passkey as `ticket`: trackers up to 0.4.0 know only that field name, and newer ones accept it.
   const credentials = passkey === null ? {} : { ticket: passkey }
-  const body = Buffer.from(JSON.stringify({ ...request, ...credentials, peerId: peers.peerId.toBase64() }))
-  const signed = passkey === null ? signer?.signatureHeaders(SERVICE_PATH + method, body) : {}
-  const response = await fetch(origin + SERVICE_PATH + method, {
+  const body = Buffer.from(
+    JSON.stringify({ ...request, ...credentials, peerId: peerManager.peerId.toBase64() }),
+  )
+  const signed = passkey === null ? signer?.signatureHeaders(TRACKER_API_PATH_PREFIX + method, body) : {}
+  const response = await fetch(origin + TRACKER_API_PATH_PREFIX + method, {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...signed },
     body,
-    // Contact only the host that the user configured.
+    // Do not follow redirects, so that only the tracker that the user configured is contacted.
     redirect: 'error',
-    signal: AbortSignal.timeout(TIMEOUT_MS),
+    signal: AbortSignal.timeout(API_CALL_TIMEOUT_MS),
   }).catch((error: Error) => error)
   const outcome = response instanceof Error ? response.message : response.status
   if (!(response instanceof Error)) await response.body?.cancel().catch(() => {})

@@ -3,15 +3,15 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
-import type { Member } from './member.ts'
-import type { World } from './world.ts'
+import type { SimulatedAgent } from './member.ts'
+import type { SimulatedPeerNetwork } from './world.ts'
 
 /** Maximum duration of an injected fault, in simulated milliseconds. */
-const MAX_DURATION_MS = 20_000
+const MAX_FAULT_DURATION_MS = 20_000
 
-type Fault = (member: Member, random: Random, world: World) => () => void
+type FaultInjector = (member: SimulatedAgent, random: Random, world: SimulatedPeerNetwork) => () => void
 
-const FAULTS: readonly Fault[] = [
+const FAULT_INJECTORS: readonly FaultInjector[] = [
   (member) => {
     member.handleEvent({ kind: 'pause' })
     return () => member.handleEvent({ kind: 'resume' })
@@ -22,15 +22,17 @@ const FAULTS: readonly Fault[] = [
   },
   (member) => {
     member.handleEvent({ kind: 'buffers', pieces: 3 })
-    return () => member.handleEvent({ kind: 'buffers', pieces: member.options.buffers })
+    return () => member.handleEvent({ kind: 'buffers', pieces: member.options.maxPieceBuffers })
   },
   (member) => {
-    member.isStalled = true
-    return () => member.endStall()
+    member.isUploadStalled = true
+    return () => member.resumeStalledUploads()
   },
   (member, random, world) => {
     const piece = random.below(world.contents.piecesCount)
-    const owners = [...world.members.values()].filter(({ torrent }) => hasBit(torrent.have, piece))
+    const owners = [...world.onlineAgentsByAddress.values()].filter(({ torrent }) =>
+      hasBit(torrent.have, piece),
+    )
     if (owners.length > 2 && owners.includes(member)) member.handleEvent({ kind: 'lost', piece })
     return () => {}
   },
@@ -46,8 +48,8 @@ const FAULTS: readonly Fault[] = [
 ]
 
 /** Injects a random fault now and schedules its end. */
-export function injectRandomFault(member: Member, world: World, random: Random): void {
-  const fault = random.pick(FAULTS)
+export function injectRandomFault(member: SimulatedAgent, world: SimulatedPeerNetwork, random: Random): void {
+  const fault = random.pick(FAULT_INJECTORS)
   const end = fault(member, random, world)
-  world.clock.after(random.below(MAX_DURATION_MS), end)
+  world.clock.after(random.below(MAX_FAULT_DURATION_MS), end)
 }

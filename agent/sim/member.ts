@@ -5,120 +5,125 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
-import type { Effects, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
+import type { PeerNumber, TorrentEffects, TorrentEvent } from '../torrent/state/events.ts'
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
-import { newTorrent, type Settings, type Torrent } from '../torrent/state/torrent.ts'
+import { newTorrent, type Torrent, type TorrentSettings } from '../torrent/state/torrent.ts'
 import { blockReceiveMode, step } from '../torrent/step.ts'
-import type { Link, World } from './world.ts'
+import type { SimulatedConnection, SimulatedPeerNetwork } from './world.ts'
 
-/** Block contents: valid or corrupt. */
+/** The number that stands for the data of a valid block in the simulation. */
 const VALID_BLOCK = 1
 const CORRUPT_BLOCK = 2
 /** Size of a SHA-1 hash. */
-const HASH_BYTES = 20
+const SHA1_HASH_BYTES = 20
 
-export type MemberOptions = {
+export type SimulatedAgentOptions = {
   readonly name: string
   readonly address: string
   readonly upBytesPerSecond: number
   readonly downBytesPerSecond: number
   readonly latencyMs: number
-  readonly buffers: number
-  readonly have: Uint8Array | null
+  readonly maxPieceBuffers: number
+  readonly initialBitfield: Uint8Array | null
   /** Returns true to corrupt a block. Undefined for an honest peer. */
-  readonly corruptsBlock?: (piece: number, begin: number) => boolean
-  /** Overrides of the default settings. */
-  readonly settings?: Partial<Settings>
+  readonly shouldCorruptBlock?: (piece: number, begin: number) => boolean
+  /** Overrides of the torrent's default settings, such as its connection limit. */
+  readonly torrentSettings?: Partial<TorrentSettings>
 }
 
 type QueuedUpload = { piece: number; begin: number; length: number }
 
-export class Member {
+export class SimulatedAgent {
   readonly name: string
   readonly address: string
-  readonly options: MemberOptions
+  readonly options: SimulatedAgentOptions
   readonly torrent: Torrent
-  readonly links = new Map<PeerNumber, Link>()
+  readonly linksByPeerNumber = new Map<PeerNumber, SimulatedConnection>()
   readonly peerId: Uint8Array
-  finishedMs: number | null = null
+  completedAtMs: number | null = null
   hasLeft = false
   /** True while an injected fault blocks this agent's uploads. Its torrent state machine is not told. */
-  isStalled = false
+  isUploadStalled = false
   /** True once this agent has finished downloading and the simulation has decided whether it leaves. */
-  leaving = false
+  hasDecidedWhetherToLeave = false
   /** Number of blocks received that were cancelled or never requested. */
-  wastedBlocks = 0
-  private readonly world: World
-  private readonly uploadQueues = new Map<PeerNumber, QueuedUpload[]>()
-  private readonly pieceBuffers = new Map<number, Uint32Array>()
-  private isSending = false
+  wastedBlockCount = 0
+  private readonly world: SimulatedPeerNetwork
+  private readonly uploadQueueByPeer = new Map<PeerNumber, QueuedUpload[]>()
+  private readonly blockBufferByPiece = new Map<number, Uint32Array>()
+  private isUploadingBlock = false
   /** Round-robin queue of peers with pending uploads. */
-  private readonly uploadOrder: PeerNumber[] = []
-  downlinkFreeAtMs = 0
-  private readonly effects: Effects
+  private readonly roundRobinUploadPeers: PeerNumber[] = []
+  downlinkBusyUntilMs = 0
+  private readonly stateMachineEffects: TorrentEffects
 
-  constructor(world: World, contents: Contents, options: MemberOptions, random: Random) {
+  constructor(
+    world: SimulatedPeerNetwork,
+    contents: Contents,
+    options: SimulatedAgentOptions,
+    random: Random,
+  ) {
     this.world = world
     this.options = options
     this.name = options.name
     this.address = options.address
     this.peerId = random.bytes(20)
-    const settings = { peerId: this.peerId, ...options.settings }
-    this.torrent = newTorrent(contents, options.have, () => random.nextFraction(), settings)
-    this.effects = this.makeEffects()
-    this.handleEvent({ kind: 'buffers', pieces: options.buffers })
+    const settings = { peerId: this.peerId, ...options.torrentSettings }
+    this.torrent = newTorrent(contents, options.initialBitfield, () => random.nextFraction(), settings)
+    this.stateMachineEffects = this.makeEffects()
+    this.handleEvent({ kind: 'buffers', pieces: options.maxPieceBuffers })
   }
 
   handleEvent(event: TorrentEvent): void {
-    if (!this.hasLeft) step(this.torrent, event, this.world.clock.now(), this.effects)
+    if (!this.hasLeft) step(this.torrent, event, this.world.clock.now(), this.stateMachineEffects)
   }
 
-  /** Delivers a message from a link. */
-  deliver(link: Link, event: TorrentEvent, data: number): void {
-    if (this.hasLeft || !this.links.has(link.numberAt(this))) return
-    if (event.kind === 'block') this.deliverBlock(event, data)
+  /** Receives a peer message from a simulated connection. For a block, `data` marks it valid or corrupt. */
+  receiveMessage(link: SimulatedConnection, event: TorrentEvent, data: number): void {
+    if (this.hasLeft || !this.linksByPeerNumber.has(link.peerNumberSeenBy(this))) return
+    if (event.kind === 'block') this.receiveBlock(event, data)
     else this.handleEvent(event)
   }
 
-  private deliverBlock(event: Extract<TorrentEvent, { kind: 'block' }>, data: number): void {
+  private receiveBlock(event: Extract<TorrentEvent, { kind: 'block' }>, data: number): void {
     const { peer, piece, begin, length } = event
     if (blockReceiveMode(this.torrent, peer, piece, begin, length) === 0) {
-      this.wastedBlocks++
+      this.wastedBlockCount++
       this.handleEvent({ kind: 'unrequested-block', peer, bytes: length })
       return
     }
-    let buffer = this.pieceBuffers.get(piece)
+    let buffer = this.blockBufferByPiece.get(piece)
     if (buffer === undefined) {
       buffer = new Uint32Array(Math.ceil(this.torrent.contents.pieceLengthBytes / BLOCK_BYTES))
-      this.pieceBuffers.set(piece, buffer)
-      if (this.pieceBuffers.size > this.options.buffers)
-        this.world.fail(`${this.name} exceeded its buffer limit`)
+      this.blockBufferByPiece.set(piece, buffer)
+      if (this.blockBufferByPiece.size > this.options.maxPieceBuffers)
+        this.world.recordInvariantViolation(`${this.name} exceeded its buffer limit`)
     }
     buffer[begin / BLOCK_BYTES] = data
     this.handleEvent(event)
   }
 
   private verifyPiece(piece: number, withHashes: boolean): void {
-    const buffer = this.pieceBuffers.get(piece)!
-    const blocks = Math.ceil(this.torrent.lengthOf(piece) / BLOCK_BYTES)
+    const buffer = this.blockBufferByPiece.get(piece)!
+    const blocks = Math.ceil(this.torrent.pieceLengthOf(piece) / BLOCK_BYTES)
     const ok = buffer.subarray(0, blocks).every((data) => data === VALID_BLOCK)
-    this.world.clock.after(this.world.diskMs, () => {
-      this.pieceBuffers.delete(piece)
+    this.world.clock.after(this.world.pieceWriteDelayMs, () => {
+      this.blockBufferByPiece.delete(piece)
       if (ok && hasBit(this.torrent.have, piece))
-        this.world.fail(`${this.name} has written piece ${piece} twice`)
+        this.world.recordInvariantViolation(`${this.name} has written piece ${piece} twice`)
       this.handleEvent({
         kind: 'verified',
         piece,
         ok,
-        hashes: ok && !withHashes ? null : blockHashes(buffer, blocks),
+        hashes: ok && !withHashes ? null : fakeBlockHashes(buffer, blocks),
       })
     })
   }
 
-  private makeEffects(): Effects {
+  private makeEffects(): TorrentEffects {
     const sendTo = (peer: PeerNumber, event: (peer: PeerNumber) => TorrentEvent): void => {
-      const link = this.links.get(peer)
-      link?.send(this, event(link.numberAt(link.otherEnd(this))), 0)
+      const link = this.linksByPeerNumber.get(peer)
+      link?.send(this, event(link.peerNumberSeenBy(link.agentAtOtherEnd(this))), 0)
     }
     const simple = (kind: 'unchoke' | 'interested' | 'not-interested') => (to: PeerNumber) =>
       sendTo(to, (peer) => ({ kind, peer }))
@@ -126,70 +131,71 @@ export class Member {
       return (to: PeerNumber, piece: number, begin: number, length: number) =>
         sendTo(to, (peer) => ({ kind, peer, piece, begin, length }))
     }
-    const reject = block('reject')
+    const sendReject = block('reject')
     return {
-      choke: (to) => {
-        const queue = this.uploadQueues.get(to) ?? []
+      sendChoke: (to) => {
+        const queue = this.uploadQueueByPeer.get(to) ?? []
         sendTo(to, (peer) => ({ kind: 'choke', peer }))
-        for (const { piece, begin, length } of queue.splice(0)) reject(to, piece, begin, length)
+        for (const { piece, begin, length } of queue.splice(0)) sendReject(to, piece, begin, length)
       },
-      unchoke: simple('unchoke'),
-      interested: simple('interested'),
-      notInterested: simple('not-interested'),
+      sendUnchoke: simple('unchoke'),
+      sendInterested: simple('interested'),
+      sendNotInterested: simple('not-interested'),
       sendBitfield: (to) => {
-        const { have, havePieces, seeding } = this.torrent
-        if (seeding) sendTo(to, (peer) => ({ kind: 'have-all', peer }))
-        else if (havePieces === 0) sendTo(to, (peer) => ({ kind: 'have-none', peer }))
+        const { have, verifiedPieceCount, hasAllPieces } = this.torrent
+        if (hasAllPieces) sendTo(to, (peer) => ({ kind: 'have-all', peer }))
+        else if (verifiedPieceCount === 0) sendTo(to, (peer) => ({ kind: 'have-none', peer }))
         else sendTo(to, (peer) => ({ kind: 'bitfield', peer, bitfield: have.slice() }))
       },
-      have: (to, piece) => sendTo(to, (peer) => ({ kind: 'have', peer, piece })),
-      request: block('request'),
-      cancel: block('cancel'),
-      reject,
-      serve: (to, piece, begin, length) => {
-        const queue = this.uploadQueues.get(to)
-        if (queue === undefined) this.uploadQueues.set(to, [{ piece, begin, length }])
+      sendHave: (to, piece) => sendTo(to, (peer) => ({ kind: 'have', peer, piece })),
+      sendRequest: block('request'),
+      sendCancel: block('cancel'),
+      sendReject,
+      uploadBlock: (to, piece, begin, length) => {
+        const queue = this.uploadQueueByPeer.get(to)
+        if (queue === undefined) this.uploadQueueByPeer.set(to, [{ piece, begin, length }])
         else queue.push({ piece, begin, length })
-        if (!this.uploadOrder.includes(to)) this.uploadOrder.push(to)
+        if (!this.roundRobinUploadPeers.includes(to)) this.roundRobinUploadPeers.push(to)
         this.uploadNextBlock()
       },
       cancelUpload: (to, piece, begin, length) => {
-        const queue = this.uploadQueues.get(to) ?? []
+        const queue = this.uploadQueueByPeer.get(to) ?? []
         const at = queue.findIndex((one) => one.piece === piece && one.begin === begin)
         if (at < 0) return
         queue.splice(at, 1)
-        reject(to, piece, begin, length)
+        sendReject(to, piece, begin, length)
         this.world.clock.after(0, () => this.handleEvent({ kind: 'served', peer: to, blocks: 1, bytes: 0 }))
       },
-      verify: (piece, withHashes) => this.verifyPiece(piece, withHashes),
-      discard: (piece) => this.pieceBuffers.delete(piece),
-      suggest: (to, piece) => sendTo(to, (peer) => ({ kind: 'suggest', peer, piece })),
-      allowedFast: (to, piece) => sendTo(to, (peer) => ({ kind: 'allowed-fast', peer, piece })),
+      verifyPiece: (piece, withHashes) => this.verifyPiece(piece, withHashes),
+      discardPiece: (piece) => this.blockBufferByPiece.delete(piece),
+      sendSuggestPiece: (to, piece) => sendTo(to, (peer) => ({ kind: 'suggest', peer, piece })),
+      sendAllowedFast: (to, piece) => sendTo(to, (peer) => ({ kind: 'allowed-fast', peer, piece })),
       pex: (to, added) => sendTo(to, (peer) => ({ kind: 'pex', peer, added })),
-      connect: (candidate) => this.world.dial(this, candidate),
-      disconnect: (peer, reason) => this.links.get(peer)?.disconnect(reason),
+      connect: (candidate) => this.world.connectAfterLatency(this, candidate),
+      disconnect: (peer, reason) => this.linksByPeerNumber.get(peer)?.disconnect(reason),
       onComplete: () => {
-        this.finishedMs = this.world.clock.now()
+        this.completedAtMs = this.world.clock.now()
       },
     }
   }
 
   /** Sends one block at a time, rotating through the peers. */
   private uploadNextBlock(): void {
-    if (this.isSending || this.hasLeft || this.isStalled) return
-    let to = this.uploadOrder.shift()
-    while (to !== undefined && !this.uploadQueues.get(to)?.length) to = this.uploadOrder.shift()
+    if (this.isUploadingBlock || this.hasLeft || this.isUploadStalled) return
+    let to = this.roundRobinUploadPeers.shift()
+    while (to !== undefined && !this.uploadQueueByPeer.get(to)?.length)
+      to = this.roundRobinUploadPeers.shift()
     if (to === undefined) return
-    const queue = this.uploadQueues.get(to)!
+    const queue = this.uploadQueueByPeer.get(to)!
     const { piece, begin, length } = queue.shift()!
-    if (queue.length > 0) this.uploadOrder.push(to)
-    this.isSending = true
+    if (queue.length > 0) this.roundRobinUploadPeers.push(to)
+    this.isUploadingBlock = true
     this.world.clock.after((length * 1000) / this.options.upBytesPerSecond, () => {
-      this.isSending = false
-      const link = this.links.get(to)
+      this.isUploadingBlock = false
+      const link = this.linksByPeerNumber.get(to)
       if (link !== undefined) {
-        const peer = link.numberAt(link.otherEnd(this))
-        const data = this.options.corruptsBlock?.(piece, begin) ? CORRUPT_BLOCK : VALID_BLOCK
+        const peer = link.peerNumberSeenBy(link.agentAtOtherEnd(this))
+        const data = this.options.shouldCorruptBlock?.(piece, begin) ? CORRUPT_BLOCK : VALID_BLOCK
         link.send(this, { kind: 'block', peer, piece, begin, length }, data)
       }
       this.handleEvent({ kind: 'served', peer: to, blocks: 1, bytes: length })
@@ -198,21 +204,21 @@ export class Member {
   }
 
   /** Resumes this simulated agent's uploads after an injected stall. */
-  endStall(): void {
-    this.isStalled = false
+  resumeStalledUploads(): void {
+    this.isUploadStalled = false
     this.uploadNextBlock()
   }
 
-  forgetPeer(peer: PeerNumber): void {
-    this.links.delete(peer)
-    this.uploadQueues.delete(peer)
+  onPeerDisconnected(peer: PeerNumber): void {
+    this.linksByPeerNumber.delete(peer)
+    this.uploadQueueByPeer.delete(peer)
     this.handleEvent({ kind: 'disconnected', peer })
   }
 }
 
 /** Returns fake block hashes that differ exactly where the data differs. */
-function blockHashes(buffer: Uint32Array, blocks: number): Uint8Array {
-  const hashes = new Uint8Array(blocks * HASH_BYTES)
-  for (let block = 0; block < blocks; block++) hashes[block * HASH_BYTES] = buffer[block]!
+function fakeBlockHashes(buffer: Uint32Array, blocks: number): Uint8Array {
+  const hashes = new Uint8Array(blocks * SHA1_HASH_BYTES)
+  for (let block = 0; block < blocks; block++) hashes[block * SHA1_HASH_BYTES] = buffer[block]!
   return hashes
 }

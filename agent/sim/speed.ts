@@ -3,10 +3,10 @@
 
 import { getHeapStatistics } from 'node:v8'
 import { Random } from '@skep/testing/sim/random.ts'
-import type { Effects, TorrentEvent } from '../torrent/state/events.ts'
+import type { TorrentEffects, TorrentEvent } from '../torrent/state/events.ts'
 import { newTorrent } from '../torrent/state/torrent.ts'
 import { step } from '../torrent/step.ts'
-import { makeContents } from './world.ts'
+import { makeFakeTorrentContents } from './world.ts'
 
 const PIECE_LENGTH_BYTES = 1024 * 1024
 const BLOCKS_PER_PIECE = 64
@@ -14,35 +14,47 @@ const PIECE_BUFFER_COUNT = 64
 /** Capacity of the ring of outstanding requests. */
 const REQUEST_RING_CAPACITY = 1 << 18
 
-export type BlockCost = { readonly nanoseconds: number; readonly bytes: number }
+export type BlockCost = { readonly nanosecondsPerBlock: number; readonly allocatedBytesPerBlock: number }
 
 /** Downloads `pieces` pieces from `peers` seeders and returns the average cost per block. */
-export function costOfBlock(peers: number, pieces: number): BlockCost {
+export function measureCostPerBlock(peers: number, pieces: number): BlockCost {
   const random = new Random(1)
   const ring = new Uint32Array(4 * REQUEST_RING_CAPACITY)
   let [head, tail] = [0, 0]
   const toVerify: number[] = []
   const nothing = (): void => {}
-  const effects: Effects = {
-    ...(Object.fromEntries(IGNORED_EFFECTS.map((name) => [name, nothing])) as unknown as Effects),
-    request: (peer, piece, begin, length) => {
+  const effects: TorrentEffects = {
+    ...(Object.fromEntries(IGNORED_EFFECTS.map((name) => [name, nothing])) as unknown as TorrentEffects),
+    sendRequest: (peer, piece, begin, length) => {
       const at = 4 * (head++ & (REQUEST_RING_CAPACITY - 1))
       ring[at] = peer
       ring[at + 1] = piece
       ring[at + 2] = begin
       ring[at + 3] = length
     },
-    verify: (piece) => toVerify.push(piece),
+    verifyPiece: (piece) => toVerify.push(piece),
   }
-  const t = newTorrent(makeContents(pieces, PIECE_LENGTH_BYTES), null, () => random.nextFraction(), {
-    maxConnections: peers,
-  })
+  const t = newTorrent(
+    makeFakeTorrentContents(pieces, PIECE_LENGTH_BYTES),
+    null,
+    () => random.nextFraction(),
+    {
+      maxConnections: peers,
+    },
+  )
   let now = 0
   const dispatch = (event: TorrentEvent): void => step(t, event, now, effects)
   dispatch({ kind: 'buffers', pieces: PIECE_BUFFER_COUNT })
   for (let peer = 1; peer <= peers; peer++) {
     const endpoint = { address: `10.1.${peer >> 8}.${peer & 255}`, port: 6881, incoming: false }
-    dispatch({ kind: 'connected', peer, ...endpoint, peerId: random.bytes(20), fast: true, extended: true })
+    dispatch({
+      kind: 'connected',
+      peer,
+      ...endpoint,
+      peerId: random.bytes(20),
+      supportsFastExtension: true,
+      supportsExtensionProtocol: true,
+    })
     dispatch({ kind: 'have-all', peer })
     dispatch({ kind: 'unchoke', peer })
   }
@@ -66,26 +78,26 @@ export function costOfBlock(peers: number, pieces: number): BlockCost {
       dispatch(verified)
     }
   }
-  const nanoseconds = ((performance.now() - startedAt) * 1e6) / blocks
-  if (!t.complete) throw new Error(`${t.picker.missingCount} pieces are missing`)
-  return { nanoseconds, bytes: (totalAllocatedBytes() - before) / blocks }
+  const nanosecondsPerBlock = ((performance.now() - startedAt) * 1e6) / blocks
+  if (!t.hasAllWantedPieces) throw new Error(`${t.picker.missingWantedCount} pieces are missing`)
+  return { nanosecondsPerBlock, allocatedBytesPerBlock: (totalAllocatedBytes() - before) / blocks }
 }
 
 /** Effects that the benchmark ignores. */
-const IGNORED_EFFECTS: readonly (keyof Effects)[] = [
-  'choke',
-  'unchoke',
-  'interested',
-  'notInterested',
+const IGNORED_EFFECTS: readonly (keyof TorrentEffects)[] = [
+  'sendChoke',
+  'sendUnchoke',
+  'sendInterested',
+  'sendNotInterested',
   'sendBitfield',
-  'have',
-  'cancel',
-  'serve',
+  'sendHave',
+  'sendCancel',
+  'uploadBlock',
   'cancelUpload',
-  'reject',
-  'discard',
-  'suggest',
-  'allowedFast',
+  'sendReject',
+  'discardPiece',
+  'sendSuggestPiece',
+  'sendAllowedFast',
   'pex',
   'connect',
   'disconnect',

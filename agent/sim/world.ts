@@ -6,90 +6,97 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Candidate, TorrentEvent } from '../torrent/state/events.ts'
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
-import { Member, type MemberOptions } from './member.ts'
+import { SimulatedAgent, type SimulatedAgentOptions } from './member.ts'
 
 /** A connection that delivers messages in order, after the latency of both ends. */
-export class Link {
-  private readonly world: World
-  private readonly ends: readonly [Member, Member]
-  private readonly numbers: readonly [number, number]
+export class SimulatedConnection {
+  private readonly world: SimulatedPeerNetwork
+  private readonly agentsAtBothEnds: readonly [SimulatedAgent, SimulatedAgent]
+  private readonly peerNumberAtEachEnd: readonly [number, number]
   private readonly lastArrivalMsBySender: [number, number] = [0, 0]
-  private open = true
+  private isOpen = true
 
-  constructor(world: World, ends: [Member, Member], numbers: [number, number]) {
+  constructor(
+    world: SimulatedPeerNetwork,
+    ends: [SimulatedAgent, SimulatedAgent],
+    numbers: [number, number],
+  ) {
     this.world = world
-    this.ends = ends
-    this.numbers = numbers
+    this.agentsAtBothEnds = ends
+    this.peerNumberAtEachEnd = numbers
   }
 
-  otherEnd(member: Member): Member {
-    return this.ends[0] === member ? this.ends[1] : this.ends[0]
+  agentAtOtherEnd(member: SimulatedAgent): SimulatedAgent {
+    return this.agentsAtBothEnds[0] === member ? this.agentsAtBothEnds[1] : this.agentsAtBothEnds[0]
   }
 
-  /** Returns the peer number under which `member` knows this link. */
-  numberAt(member: Member): number {
-    return this.numbers[this.ends[0] === member ? 0 : 1]
+  /** Returns the number by which the agent `member` identifies the peer at the other end. */
+  peerNumberSeenBy(member: SimulatedAgent): number {
+    return this.peerNumberAtEachEnd[this.agentsAtBothEnds[0] === member ? 0 : 1]
   }
 
-  send(from: Member, event: TorrentEvent, data: number): void {
-    const to = this.otherEnd(from)
-    const side = this.ends[0] === from ? 0 : 1
+  send(from: SimulatedAgent, event: TorrentEvent, data: number): void {
+    const to = this.agentAtOtherEnd(from)
+    const side = this.agentsAtBothEnds[0] === from ? 0 : 1
     let at = this.world.clock.now() + from.options.latencyMs + to.options.latencyMs
     if (event.kind === 'block') {
-      at = Math.max(at, to.downlinkFreeAtMs) + (event.length * 1000) / to.options.downBytesPerSecond
-      to.downlinkFreeAtMs = at
+      at = Math.max(at, to.downlinkBusyUntilMs) + (event.length * 1000) / to.options.downBytesPerSecond
+      to.downlinkBusyUntilMs = at
     }
     at = Math.max(at, this.lastArrivalMsBySender[side])
     this.lastArrivalMsBySender[side] = at
     this.world.clock.after(at - this.world.clock.now(), () => {
-      if (this.open) to.deliver(this, event, data)
+      if (this.isOpen) to.receiveMessage(this, event, data)
     })
   }
 
   disconnect(reason: string): void {
-    if (!this.open) return
-    this.open = false
-    this.world.trace(`${this.ends[0].name} - ${this.ends[1].name}: ${reason}`)
-    for (const end of this.ends) this.world.clock.after(0, () => end.forgetPeer(this.numberAt(end)))
+    if (!this.isOpen) return
+    this.isOpen = false
+    this.world.appendTraceLine(
+      `${this.agentsAtBothEnds[0].name} - ${this.agentsAtBothEnds[1].name}: ${reason}`,
+    )
+    for (const end of this.agentsAtBothEnds)
+      this.world.clock.after(0, () => end.onPeerDisconnected(this.peerNumberSeenBy(end)))
   }
 }
 
-export class World {
+export class SimulatedPeerNetwork {
   readonly clock = new VirtualClock()
   readonly random: Random
   readonly contents: Contents
   /** The simulated agents that are currently online, by IP address. */
-  readonly members = new Map<string, Member>()
-  private readonly tickTimers = new Map<Member, Timer>()
-  readonly failures: string[] = []
+  readonly onlineAgentsByAddress = new Map<string, SimulatedAgent>()
+  private readonly tickTimerByAgent = new Map<SimulatedAgent, Timer>()
+  readonly invariantViolations: string[] = []
   readonly traceLines: string[] = []
-  readonly diskMs = 5
-  private numbers = 0
+  readonly pieceWriteDelayMs = 5
+  private lastPeerNumber = 0
 
   constructor(random: Random, piecesCount: number, pieceLengthBytes: number) {
     this.random = random
-    this.contents = makeContents(piecesCount, pieceLengthBytes)
+    this.contents = makeFakeTorrentContents(piecesCount, pieceLengthBytes)
   }
 
-  join(options: MemberOptions): Member {
-    const member = new Member(this, this.contents, options, this.random.fork())
-    this.members.set(options.address, member)
-    this.tickTimers.set(
+  addAgent(options: SimulatedAgentOptions): SimulatedAgent {
+    const member = new SimulatedAgent(this, this.contents, options, this.random.fork())
+    this.onlineAgentsByAddress.set(options.address, member)
+    this.tickTimerByAgent.set(
       member,
       this.clock.every(1000, () => member.handleEvent({ kind: 'tick' })),
     )
     return member
   }
 
-  connect(a: Member, b: Member): void {
-    const link = new Link(this, [a, b], [++this.numbers, ++this.numbers])
-    for (const end of [a, b]) end.links.set(link.numberAt(end), link)
+  connect(a: SimulatedAgent, b: SimulatedAgent): void {
+    const link = new SimulatedConnection(this, [a, b], [++this.lastPeerNumber, ++this.lastPeerNumber])
+    for (const end of [a, b]) end.linksByPeerNumber.set(link.peerNumberSeenBy(end), link)
     for (const [end, incoming] of [
       [a, false],
       [b, true],
     ] as const) {
-      const { address, peerId } = link.otherEnd(end)
-      const peer = link.numberAt(end)
+      const { address, peerId } = link.agentAtOtherEnd(end)
+      const peer = link.peerNumberSeenBy(end)
       end.handleEvent({
         kind: 'connected',
         peer,
@@ -97,8 +104,8 @@ export class World {
         port: 6881,
         incoming,
         peerId,
-        fast: true,
-        extended: true,
+        supportsFastExtension: true,
+        supportsExtensionProtocol: true,
       })
       const [maxRequests, metadataBytes] = [1000, 0]
       this.clock.after(end.options.latencyMs, () =>
@@ -115,34 +122,34 @@ export class World {
     }
   }
 
-  dial(from: Member, { address, port }: Candidate): void {
+  connectAfterLatency(from: SimulatedAgent, { address, port }: Candidate): void {
     this.clock.after(from.options.latencyMs * 2, () => {
-      const to = this.members.get(address)
+      const to = this.onlineAgentsByAddress.get(address)
       if (to === undefined || to === from) from.handleEvent({ kind: 'unreachable', address, port })
       else this.connect(from, to)
     })
   }
 
-  leave(member: Member): void {
+  removeAgent(member: SimulatedAgent): void {
     if (member.hasLeft) return
-    for (const link of [...member.links.values()]) link.disconnect(`${member.name} leaves`)
+    for (const link of [...member.linksByPeerNumber.values()]) link.disconnect(`${member.name} leaves`)
     member.hasLeft = true
-    this.members.delete(member.address)
-    this.clock.cancel(this.tickTimers.get(member)!)
-    this.tickTimers.delete(member)
+    this.onlineAgentsByAddress.delete(member.address)
+    this.clock.cancel(this.tickTimerByAgent.get(member)!)
+    this.tickTimerByAgent.delete(member)
   }
 
-  fail(message: string): void {
-    this.failures.push(`${(this.clock.now() / 1000).toFixed(3)} s: ${message}`)
+  recordInvariantViolation(message: string): void {
+    this.invariantViolations.push(`${(this.clock.now() / 1000).toFixed(3)} s: ${message}`)
   }
 
-  trace(message: string): void {
+  appendTraceLine(message: string): void {
     this.traceLines.push(`${(this.clock.now() / 1000).toFixed(3)} s: ${message}`)
   }
 }
 
-export const makeContents = (piecesCount: number, pieceLengthBytes: number): Contents => {
-  // Make the last piece and its last block short.
+export const makeFakeTorrentContents = (piecesCount: number, pieceLengthBytes: number): Contents => {
+  // Make the last piece and its last block shorter than the others, to exercise that edge case.
   const lengthBytes = (piecesCount - 1) * pieceLengthBytes + Math.min(pieceLengthBytes, BLOCK_BYTES + 1000)
   const file = { path: ['swarm'], lengthBytes, offsetBytes: 0 }
   return {

@@ -12,31 +12,31 @@ import { DEFAULT_ADD_OPTIONS, Session } from '../session/session.ts'
 import type { TorrentSource } from '../session/sources.ts'
 import { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { agentStoppingError } from '../session/state/errors.ts'
-import { distinctApiEndpoints, reportAgentName } from '../session/tracker-api.ts'
+import { distinctApiEndpoints, startReportingAgentName } from '../session/tracker-api.ts'
 import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
-import { Boundary } from '../storage/guard/boundary.ts'
-import { openPublishDir, watchPublishFolder } from '../watchers/publish-dir.ts'
-import { watchFolder } from '../watchers/watch-dir.ts'
+import { WriteBoundary } from '../storage/guard/boundary.ts'
+import { createAndCheckPublishDir, watchPublishFolder } from '../watchers/publish-dir.ts'
+import { startWatchDirPolling } from '../watchers/watch-dir.ts'
 import { openControlApi } from './api.ts'
 import { lockDataDir } from './data-dir-lock.ts'
 import { openSharedServices } from './services.ts'
 
 /**
- * The context for starting an agent. `isDefault` tells which options the user did not set, so that a fallback
- * may be chosen.
+ * The configuration and services for starting an agent. `isOptionAtDefault` tells whether the user left an
+ * option unset, in which case a fallback, such as another port, may be chosen.
  */
 export type StartupContext = {
   readonly config: AgentConfig
-  readonly isDefault: (key: keyof AgentConfig) => boolean
+  readonly isOptionAtDefault: (key: keyof AgentConfig) => boolean
   readonly version: string
   readonly log: Logger
   /** Connect API URLs to notify of published torrents, in addition to those derived from HTTP trackers. */
-  readonly services?: readonly string[]
+  readonly trackerApiUrls?: readonly string[]
   /** The tracker cluster that runs alongside the agent, if any. The web UI shows its status. */
-  readonly cluster?: { readonly origins: readonly string[]; readonly tokenFile: string } | null
+  readonly colocatedCluster?: { readonly origins: readonly string[]; readonly tokenFile: string } | null
   /** Cleanup functions, which run in reverse order at shutdown. */
-  readonly cleanups: (() => unknown)[]
+  readonly shutdownCleanups: (() => unknown)[]
 }
 
 export type RunningAgent = {
@@ -45,7 +45,7 @@ export type RunningAgent = {
   readonly listenPort: number
   readonly downloadDir: string
   /** Creates a code for pairing a device. */
-  offer(): PairingOffer
+  issuePairingOffer(): PairingOffer
   /** Stops the agent. Waits a few seconds at most for `stopped` announces to reach the trackers. */
   stop(): Promise<void>
 }
@@ -54,24 +54,24 @@ export type RunningAgent = {
 export class DataDirInUseError extends Error {}
 
 /** Returns the directories that torrents may use, and those that hold Skep's own state. */
-function directoryBoundaryOf({ config, cluster }: StartupContext): Boundary {
+function directoryBoundaryOf({ config, colocatedCluster }: StartupContext): WriteBoundary {
   const { dataDir } = config
-  // `skep start` puts the agent's data directory inside the tracker's.
-  const reserved = cluster ? [dataDir, dirname(resolve(dataDir))] : [dataDir]
-  return new Boundary(allowedDirectories(config), reserved)
+  // Under `skep start`, the parent directory holds the tracker's state, so torrents must not use it either.
+  const reserved = colocatedCluster ? [dataDir, dirname(resolve(dataDir))] : [dataDir]
+  return new WriteBoundary(allowedDirectories(config), reserved)
 }
 
 /**
  * Starts an agent. Rejects if the data directory is in use, a port cannot be bound, an option is invalid, or
  * a file system call fails.
  */
-export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Promise<RunningAgent> {
-  const context: StartupContext = { ...options, cleanups: [] }
-  const { config, cleanups } = context
+export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'>): Promise<RunningAgent> {
+  const context: StartupContext = { ...options, shutdownCleanups: [] }
+  const { config, shutdownCleanups } = context
   const { dataDir, maxDown, maxUp } = config
   const downloadDir = resolve(config.downloadDir)
   const stop = async (): Promise<void> => {
-    for (const end of cleanups.splice(0).reverse()) await end()
+    for (const end of shutdownCleanups.splice(0).reverse()) await end()
   }
   try {
     await makePrivateFolder(dataDir)
@@ -79,33 +79,37 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
     const unlock = lockDataDir(dataDir)
     if (unlock === null)
       throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
-    cleanups.push(unlock)
+    shutdownCleanups.push(unlock)
 
     const boundary = directoryBoundaryOf(context)
     const shared = await openSharedServices(context, boundary)
-    const session = new Session({ context: shared, dataDir, limits: { down: maxDown, up: maxUp } })
-    await session.open()
-    cleanups.push(() => session.stop())
-    const services = distinctApiEndpoints(context.services ?? [], shared.extraTrackers)
+    const session = new Session({ context: shared, dataDir, initialRateLimits: { down: maxDown, up: maxUp } })
+    await session.loadAndStartTorrents()
+    shutdownCleanups.push(() => session.stop())
+    const services = distinctApiEndpoints(context.trackerApiUrls ?? [], shared.extraTrackerUrls)
     if (config.name !== null)
-      cleanups.push(reportAgentName(shared, services, config.name, () => session.rows()))
+      shutdownCleanups.push(
+        startReportingAgentName(shared, services, config.name, () => session.torrentRows()),
+      )
 
     if (config.watchDir !== null) {
-      const add = (found: TorrentSource): Promise<unknown> =>
+      const addTorrent = (found: TorrentSource): Promise<unknown> =>
         session.add(found, { ...DEFAULT_ADD_OPTIONS, folder: downloadDir })
-      cleanups.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
+      shutdownCleanups.push(
+        await startWatchDirPolling({ folder: config.watchDir, addTorrent, log: options.log }),
+      )
     }
 
     const commands = await openCommandHandler(context, shared, session, boundary)
     const control = await openControlApi(context, {
       agent: commands,
-      totals: () => shared.peers.totals(),
-      dht: () => shared.dht?.view() ?? null,
+      getTransferTotals: () => shared.peerManager.transferTotals(),
+      getDhtStatus: () => shared.dht?.getStatus() ?? null,
     })
     return {
       control: control.address,
-      offer: control.offer,
-      listenPort: shared.peers.port,
+      issuePairingOffer: control.issuePairingOffer,
+      listenPort: shared.peerManager.listenPort,
       downloadDir,
       stop,
     }
@@ -120,45 +124,46 @@ async function openCommandHandler(
   context: StartupContext,
   shared: SessionContext,
   session: Session,
-  boundary: Boundary,
+  boundary: WriteBoundary,
 ): Promise<CommandHandler> {
-  const { config, cleanups } = context
+  const { config, shutdownCleanups } = context
   const downloadDir = resolve(config.downloadDir)
-  const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
+  const folder = config.publishDir === null ? null : await createAndCheckPublishDir(config.publishDir, config)
   const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
-  const freeSpace = new FreeSpaceMonitor(downloadDir)
-  await freeSpace.refresh()
+  const freeSpaceMonitor = new FreeSpaceMonitor(downloadDir)
+  await freeSpaceMonitor.refresh()
   const stopping = new AbortController()
   let publishing = Promise.resolve()
-  cleanups.push(() => {
+  shutdownCleanups.push(() => {
     stopping.abort(agentStoppingError())
     return publishing
   })
   const commands = new CommandHandler({
-    freeSpace,
-    signal: stopping.signal,
-    context: shared,
+    freeSpaceMonitor,
+    shutdownSignal: stopping.signal,
+    sessionContext: shared,
     session,
     allowedPaths,
     downloadDir,
-    name: config.name ?? 'agent',
-    version: context.version,
-    services: context.services ?? [],
-    hasCluster: (context.cluster ?? null) !== null,
-    addressPolicy: (url) => newAddressPolicy([url]),
+    agentName: config.name ?? 'agent',
+    agentVersion: context.version,
+    trackerApiUrls: context.trackerApiUrls ?? [],
+    hasLocalTrackerCluster: (context.colocatedCluster ?? null) !== null,
+    addressPolicyForUrl: (url) => newAddressPolicy([url]),
   })
   if (folder !== null)
     publishing = watchPublishFolder({
       folder,
       log: context.log,
       signal: stopping.signal,
-      torrents: () =>
-        Array.from(session.entries.values(), ({ record, files }) => ({
+      listTorrents: () =>
+        Array.from(session.torrentsByInfoHash.values(), ({ record, fileManager }) => ({
           ...record,
-          names: files?.paths ?? record.names,
+          names: fileManager?.relativePaths ?? record.names,
         })),
-      publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
-      remove: async (infoHash) => void (await session.remove(session.find([infoHash]), false)),
+      publish: (origin, hybridHash) => commands.publishAndGetMagnetLink(origin, hybridHash),
+      removeTorrentKeepFiles: async (infoHash) =>
+        void (await session.remove(session.requireTorrents([infoHash]), false)),
     })
   return commands
 }

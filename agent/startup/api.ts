@@ -11,40 +11,40 @@ import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certific
 import { enableTls } from '@skep/cli/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import type { ControlledAgent } from '../api/agent.ts'
-import { Access, LOCAL_USER } from '../api/auth/access.ts'
+import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
 import { ClusterProxy } from '../api/cluster-proxy.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
-import { type ControlResponse, ControlServer } from '../api/server.ts'
+import { type ControlHttpResponse, ControlServer } from '../api/server.ts'
 import type { AgentConfig } from '../options.ts'
 import { openPushNotifier } from '../push/open.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
-import { openDevices } from './devices.ts'
+import { loadPairedDevices } from './devices.ts'
 import { createAgentMetrics, type MetricSources } from './metrics.ts'
-import { openPort } from './ports.ts'
-import { openRelay, type RunningRelay } from './relay.ts'
-import { loadOrCreateToken } from './token.ts'
+import { listenWithPortFallback } from './ports.ts'
+import { connectToRelayIfConfigured, type RunningRelay } from './relay.ts'
+import { loadOrCreateControlToken } from './token.ts'
 import { webUiOrigins } from './ui-origins.ts'
 
 /** Interval between checks for certificate warnings, in milliseconds. */
-const CERTIFICATE_CHECK_MS = 60_000
+const CERTIFICATE_CHECK_INTERVAL_MS = 60_000
 
 export type RunningControlApi = {
   /** The control address, as `HOST:PORT`. */
   readonly address: string
   /** Creates a pairing code on behalf of the local user. */
-  offer(): PairingOffer
+  issuePairingOffer(): PairingOffer
 }
 
 /** Opens the control port and, if configured, the health port. Rejects if a port cannot be bound. */
 export async function openControlApi(
-  { config, isDefault, log, cleanups, cluster = null }: StartupContext,
+  { config, isOptionAtDefault, log, shutdownCleanups, colocatedCluster = null }: StartupContext,
   sources: MetricSources & { readonly agent: ControlledAgent },
 ): Promise<RunningControlApi> {
   const { agent } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
-  const certificate = await openTls(config, log)
-  cleanups.push(() => certificate?.stop())
+  const certificate = await loadTlsCertificate(config, log)
+  shutdownCleanups.push(() => certificate?.stop())
   const metrics = createAgentMetrics(sources)
   const handlers: ProbeHandlers = {
     live: () => '',
@@ -54,69 +54,77 @@ export async function openControlApi(
   }
   const push = await openPushNotifier({
     dataDir,
-    name: config.name,
+    agentName: config.name,
     log,
-    cleanups,
-    torrents: () => agent.torrentRows(),
-    contact: config.pushContact,
-    services: config.pushServices,
+    cleanups: shutdownCleanups,
+    listTorrentRows: () => agent.listTorrentRows(),
+    vapidContactUrl: config.pushContact,
+    allowedPushServiceUrls: config.pushServices,
   })
-  const devices = await openDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
+  const devices = await loadPairedDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const control = new ControlServer({
     agent,
     devices,
     push,
     now: Date.now,
-    cluster: cluster === null ? null : new ClusterProxy(cluster.origins, await readToken(cluster.tokenFile)),
-    access: new Access(await loadOrCreateToken(dataDir), names, devices),
+    clusterProxy:
+      colocatedCluster === null
+        ? null
+        : new ClusterProxy(colocatedCluster.origins, await readClusterToken(colocatedCluster.tokenFile)),
+    accessControl: new AccessControl(await loadOrCreateControlToken(dataDir), names, devices),
     webUiAddresses: () => ({
       ...webUiOrigins({
         host,
         port,
-        names: config.controlNames,
+        extraHostNames: config.controlNames,
         certificateNames: certificate?.value.names ?? null,
       }),
       relay: relay?.pairingInfo ?? null,
     }),
-    onCodeIssued: (code) => relay?.client.registerCode(code),
-    handleGet: (path) => handleProbe(path, handlers),
+    onPairingCodeIssued: (code) => relay?.client.registerPairingCode(code),
+    handleProbeOrMetrics: (path) => respondToProbeOrMetrics(path, handlers),
     enableTls: certificate === null ? null : (server) => enableTls(server, certificate),
     onInternalError: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
   })
-  const sessionOptions: Omit<RelaySessionOptions, 'secret'> = {
-    name: config.name ?? hostname(),
+  const sessionOptions: Omit<RelaySessionOptions, 'agentPrivateKey'> = {
+    agentName: config.name ?? hostname(),
     devices,
     now: Date.now,
-    attach: (principal, socket) => control.attachConnection(principal, socket, true),
+    attachToControlServer: (principal, socket) => control.attachConnection(principal, socket, true),
   }
-  const relay: RunningRelay | null = await openRelay(config, sessionOptions, log)
-  cleanups.push(() => relay?.client.stop())
-  const port: number = await openPort(
-    { flag: '--control-port', port: config.controlPort, isDefault: isDefault('controlPort') },
+  const relay: RunningRelay | null = await connectToRelayIfConfigured(config, sessionOptions, log)
+  shutdownCleanups.push(() => relay?.client.stop())
+  const port: number = await listenWithPortFallback(
+    { flagName: '--control-port', port: config.controlPort, isDefaultPort: isOptionAtDefault('controlPort') },
     log,
     (port) => control.listen(host, port),
   )
-  cleanups.push(() => control.stop())
+  shutdownCleanups.push(() => control.stop())
   if (healthPort !== null) {
-    const wanted = { flag: '--health-port', port: healthPort, isDefault: false }
-    const health = await openPort(wanted, log, (port) => startProbeServer(healthHost, port, handlers))
-    cleanups.push(() => health.close())
+    const wanted = { flagName: '--health-port', port: healthPort, isDefaultPort: false }
+    const health = await listenWithPortFallback(wanted, log, (port) =>
+      startProbeServer(healthHost, port, handlers),
+    )
+    shutdownCleanups.push(() => health.close())
   }
   const address = formatEndpoint({ host, port })
-  // Lets the CLI find the control port from the data directory alone.
+  // Write the control address to the data directory, where the CLI looks it up.
   await writeFileAtomic(join(dataDir, 'control-place'), `${address}\n`)
-  return { address, offer: () => control.issuePairingOffer(LOCAL_USER) }
+  return { address, issuePairingOffer: () => control.issuePairingOffer(LOCAL_USER_PRINCIPAL) }
 }
 
 /** Reads the cluster token that was issued for this agent. */
-const readToken = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
+const readClusterToken = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
 
 /**
  * Loads the TLS certificate and logs its warnings periodically. Returns null if none is configured. Rejects
  * with a `UsageError` or a `CertificateError`.
  */
-async function openTls({ tlsCert, tlsKey }: AgentConfig, log: Logger): Promise<WatchedCertificate | null> {
+async function loadTlsCertificate(
+  { tlsCert, tlsKey }: AgentConfig,
+  log: Logger,
+): Promise<WatchedCertificate | null> {
   if (tlsCert === null || tlsKey === null) return null
   const certificate = await openCertificate({ cert: tlsCert, key: tlsKey })
   let lastWarnings = ''
@@ -126,14 +134,14 @@ async function openTls({ tlsCert, tlsKey }: AgentConfig, log: Logger): Promise<W
     lastWarnings = warnings
   }
   logWarnings()
-  setInterval(logWarnings, CERTIFICATE_CHECK_MS).unref()
+  setInterval(logWarnings, CERTIFICATE_CHECK_INTERVAL_MS).unref()
   return certificate
 }
 
-async function handleProbe(
+async function respondToProbeOrMetrics(
   path: string,
   { metrics, metricsType }: ProbeHandlers,
-): Promise<ControlResponse | null> {
+): Promise<ControlHttpResponse | null> {
   if (path === '/metrics') return { code: 200, text: await metrics(), type: metricsType }
   return path === '/livez' || path === '/readyz' ? { code: 200, text: 'ok\n' } : null
 }

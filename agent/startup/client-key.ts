@@ -4,19 +4,22 @@ import { readFile } from 'node:fs/promises'
 import { UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { readClientKey } from '@skep/wire/crypto/signing.ts'
-import { Signer } from '../discovery/trackers/signer.ts'
+import { TrackerRequestSigner } from '../discovery/trackers/signer.ts'
 
 /**
- * Returns a signer for the key at `path`, or null if `path` is null. See `Signer` for `forPrivate`. Rejects
+ * Returns a signer of announces for the client key at `path`, or null if `path` is null. Rejects
  * with a `UsageError` if the file is unreadable or contains no key.
  */
-export async function openSigner(path: string | null, forPrivate: boolean): Promise<Signer | null> {
+export async function loadAnnounceSigner(
+  path: string | null,
+  signsForPrivateTorrents: boolean,
+): Promise<TrackerRequestSigner | null> {
   if (path === null) return null
   const text = await readFile(path, 'utf8').catch((error: unknown) => {
     throw new UsageError(`--client-key-file ${path}: ${describeFileError(error)}`)
   })
   const key = readClientKey(text)
-  if (key !== null) return new Signer(key, forPrivate)
+  if (key !== null) return new TrackerRequestSigner(key, signsForPrivateTorrents)
   throw new UsageError(
     `--client-key-file ${path} contains no client key; create one with skep ctl keys add NAME`,
   )

@@ -5,7 +5,7 @@ import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
 import type { ControlledAgent } from '../api/agent.ts'
-import type { DhtView } from '../discovery/dht/dht.ts'
+import type { DhtStatus } from '../discovery/dht/dht.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
 
 const TORRENT_STATES: readonly TorrentState[] = [
@@ -13,32 +13,36 @@ const TORRENT_STATES: readonly TorrentState[] = [
 ]
 
 export type MetricSources = {
-  readonly agent: Pick<ControlledAgent, 'torrentRows' | 'agentRow'>
-  readonly totals: () => TransferTotals
+  readonly agent: Pick<ControlledAgent, 'listTorrentRows' | 'getAgentRow'>
+  readonly getTransferTotals: () => TransferTotals
   /** Returns the DHT's status, or null if the DHT is disabled. */
-  readonly dht: () => DhtView | null
+  readonly getDhtStatus: () => DhtStatus | null
 }
 
 /** The DHT's counters for rejected input, each with the value of its `reason` label. */
-const DHT_REJECT_REASONS = [
+const DHT_REJECT_COUNTER_LABELS = [
   ['malformed', 'malformed'],
   ['unsolicited', 'unsolicited'],
   ['rateLimited', 'rate_limited'],
   ['invalidTokens', 'invalid_token'],
   ['outOfScope', 'out_of_scope'],
-  ['dropped', 'evicted'],
+  ['evicted', 'evicted'],
 ] as const
 
 const TRANSFER_COUNTERS: readonly (readonly [name: string, help: string, total: keyof TransferTotals])[] = [
-  ['skep_agent_downloaded_bytes_total', 'Payload bytes downloaded', 'down'],
-  ['skep_agent_uploaded_bytes_total', 'Payload bytes uploaded', 'up'],
+  ['skep_agent_downloaded_bytes_total', 'Payload bytes downloaded', 'downloadedBytes'],
+  ['skep_agent_uploaded_bytes_total', 'Payload bytes uploaded', 'uploadedBytes'],
   ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wastedBytes'],
-  ['skep_agent_failed_pieces_total', 'Pieces that failed the hash check', 'failedPieces'],
-  ['skep_agent_banned_peers_total', 'Peers banned for corrupt data or protocol violations', 'bannedPeers'],
+  ['skep_agent_failed_pieces_total', 'Pieces that failed the hash check', 'hashFailedPieceCount'],
+  [
+    'skep_agent_banned_peers_total',
+    'Peers banned for corrupt data or protocol violations',
+    'bannedPeerCount',
+  ],
 ]
 
 /** Returns the metrics registry. Values are collected at scrape time. */
-export function createAgentMetrics({ agent, totals, dht }: MetricSources): Registry {
+export function createAgentMetrics({ agent, getTransferTotals, getDhtStatus }: MetricSources): Registry {
   const registry = new Registry()
   const registers = [registry]
   new Gauge({
@@ -48,7 +52,7 @@ export function createAgentMetrics({ agent, totals, dht }: MetricSources): Regis
     registers,
     collect() {
       const counts = new Map(TORRENT_STATES.map((state) => [state, 0]))
-      for (const { state } of agent.torrentRows()) counts.set(state, counts.get(state)! + 1)
+      for (const { state } of agent.listTorrentRows()) counts.set(state, counts.get(state)! + 1)
       for (const [state, count] of counts) this.set({ state }, count)
     },
   })
@@ -58,7 +62,7 @@ export function createAgentMetrics({ agent, totals, dht }: MetricSources): Regis
     registers,
     collect() {
       let peers = 0
-      for (const row of agent.torrentRows()) peers += row.peers
+      for (const row of agent.listTorrentRows()) peers += row.peers
       this.set(peers)
     },
   })
@@ -67,10 +71,10 @@ export function createAgentMetrics({ agent, totals, dht }: MetricSources): Regis
     help: 'Responsive DHT nodes; 0 if the DHT is off',
     registers,
     collect() {
-      this.set(agent.agentRow().dhtNodes ?? 0)
+      this.set(agent.getAgentRow().dhtNodes ?? 0)
     },
   })
-  registry.registerMetric(createDhtRejectionCounter(dht))
+  registry.registerMetric(createDhtRejectionCounter(getDhtStatus))
   for (const [name, help, total] of TRANSFER_COUNTERS)
     new Counter({
       name,
@@ -78,7 +82,7 @@ export function createAgentMetrics({ agent, totals, dht }: MetricSources): Regis
       registers,
       collect() {
         this.reset()
-        this.inc(totals()[total])
+        this.inc(getTransferTotals()[total])
       },
     })
   new Gauge({
@@ -86,14 +90,14 @@ export function createAgentMetrics({ agent, totals, dht }: MetricSources): Regis
     help: 'Free space on the file system of the download directory',
     registers,
     collect() {
-      this.set(agent.agentRow().freeBytes ?? Number.NaN)
+      this.set(agent.getAgentRow().freeBytes ?? Number.NaN)
     },
   })
   addProcessMetrics(registry)
   return registry
 }
 
-function createDhtRejectionCounter(dht: MetricSources['dht']): Counter {
+function createDhtRejectionCounter(dht: MetricSources['getDhtStatus']): Counter {
   return new Counter({
     name: 'skep_agent_dht_rejected_total',
     help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',
@@ -102,7 +106,7 @@ function createDhtRejectionCounter(dht: MetricSources['dht']): Counter {
     collect() {
       const view = dht()
       this.reset()
-      for (const [counter, reason] of DHT_REJECT_REASONS)
+      for (const [counter, reason] of DHT_REJECT_COUNTER_LABELS)
         this.inc({ reason }, (view?.[4]?.counters[counter] ?? 0) + (view?.[6]?.counters[counter] ?? 0))
     },
   })

@@ -6,20 +6,20 @@ import type { Logger } from '@skep/cli/log.ts'
 /** Thrown if a port cannot be bound. The message names the option to change. */
 export class PortInUseError extends Error {}
 
-export type Port = {
+export type ListenPortOption = {
   /** The flag that sets the port, such as `--control-port`. */
-  readonly flag: string
+  readonly flagName: string
   readonly port: number
   /** True if the user did not specify the port. */
-  readonly isDefault: boolean
+  readonly isDefaultPort: boolean
 }
 
 /**
- * Calls `open` with the port, or with 0 if a default port is taken. Rejects with `PortInUseError` if there is
- * no fallback.
+ * Calls `open` with the port. If that is a default port and is taken, calls `open` again with 0, for any free
+ * port. Other failures of the first call reject with `PortInUseError`.
  */
-export async function openPort<T>(
-  { flag, port, isDefault }: Port,
+export async function listenWithPortFallback<T>(
+  { flagName, port, isDefaultPort }: ListenPortOption,
   log: Logger,
   open: (port: number) => Promise<T>,
 ): Promise<T> {
@@ -27,14 +27,14 @@ export async function openPort<T>(
     return await open(port)
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
-    if (code !== 'EADDRINUSE' || !isDefault || port === 0)
+    if (code !== 'EADDRINUSE' || !isDefaultPort || port === 0)
       throw new PortInUseError(
         code === 'EADDRINUSE'
-          ? `port ${port} is already in use; choose another with ${flag}`
-          : `cannot listen on port ${port}: ${message}; choose another with ${flag}`,
+          ? `port ${port} is already in use; choose another with ${flagName}`
+          : `cannot listen on port ${port}: ${message}; choose another with ${flagName}`,
         { cause: error },
       )
-    log.warn(`port ${port} is already in use; using a free port instead (set one with ${flag})`)
+    log.warn(`port ${port} is already in use; using a free port instead (set one with ${flagName})`)
     return await open(0)
   }
 }

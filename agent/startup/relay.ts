@@ -13,7 +13,7 @@ import { RelayClient } from '../api/relay-connection.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
 import type { AgentConfig } from '../options.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
-import { openSigner } from './client-key.ts'
+import { loadAnnounceSigner } from './client-key.ts'
 
 export type RunningRelay = {
   /** The relay origin and the agent's public key, for pairing offers. */
@@ -25,15 +25,15 @@ export type RunningRelay = {
  * Opens the relay connection, or returns null if no relay is configured. Rejects with a `UsageError` for an
  * invalid key file.
  */
-export async function openRelay(
+export async function connectToRelayIfConfigured(
   { relays, dataDir, clientKeyFile }: AgentConfig,
-  sessionOptions: Omit<RelaySessionOptions, 'secret'>,
+  sessionOptions: Omit<RelaySessionOptions, 'agentPrivateKey'>,
   log: Logger,
 ): Promise<RunningRelay | null> {
   if (relays.length === 0) return null
-  const secret = await loadOrCreateSecret(join(dataDir, 'relay-key'))
-  const signer = await openSigner(clientKeyFile, true)
-  const urls = relays.map((relayUrl) => {
+  const agentPrivateKey = await loadOrCreateRelayPrivateKey(join(dataDir, 'relay-key'))
+  const signer = await loadAnnounceSigner(clientKeyFile, true)
+  const relayUrlFactories = relays.map((relayUrl) => {
     const { origin } = new URL(relayUrl)
     const passkey = skepPasskeyOf(relayUrl)
     const url = `${origin}${passkey === null ? '' : `/t/${passkey}`}${RELAY_PATH}`
@@ -42,9 +42,9 @@ export async function openRelay(
   })
   let lastReason = ''
   const client = new RelayClient({
-    sessionOptions: { ...sessionOptions, secret },
-    urls,
-    onStatus: (reached, reason) => {
+    sessionOptions: { ...sessionOptions, agentPrivateKey },
+    relayUrlFactories,
+    onConnectionStatus: (reached, reason) => {
       if (lastReason === reason && !reached) return
       lastReason = reason
       if (reached) log.info('connected to the relay')
@@ -52,10 +52,10 @@ export async function openRelay(
     },
   })
   const { origin } = new URL(relays[0]!)
-  return { pairingInfo: { origin, key: encodeKey(publicKeyOf(secret)) }, client }
+  return { pairingInfo: { origin, key: encodeKey(publicKeyOf(agentPrivateKey)) }, client }
 }
 
-async function loadOrCreateSecret(path: string): Promise<Uint8Array> {
+async function loadOrCreateRelayPrivateKey(path: string): Promise<Uint8Array> {
   const text = (await readFileIfExists(path))?.toString().trim()
   if (text === undefined) {
     const secret = newSecret()

@@ -7,44 +7,48 @@ import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
 import { DEFAULT_BOOTSTRAP_NODES, type Dht, openDht } from '../discovery/dht/dht.ts'
-import { openClusters } from '../discovery/local/clusters.ts'
+import { openLanTrackerDiscovery } from '../discovery/local/clusters.ts'
 import { openLocalDiscovery } from '../discovery/local/local.ts'
 import { createDnsCache } from '../discovery/resolver.ts'
 import { openTrackers } from '../discovery/trackers/trackers.ts'
 import { openPeerManager, type PeerManager, type PeerManagerOptions } from '../engine/peer-manager.ts'
-import { colocatedKeyFile } from '../options.ts'
+import { colocatedClientKeyFile } from '../options.ts'
 import type { SessionContext } from '../session/context.ts'
-import { MAX_CONCURRENT_EXACT_SOURCES } from '../session/sources.ts'
+import { MAX_CONCURRENT_XS_DOWNLOADS } from '../session/sources.ts'
 import { TorrentRecordStore } from '../session/state/state-store.ts'
 import { createPreallocator } from '../storage/fs/preallocate.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
-import type { Boundary } from '../storage/guard/boundary.ts'
-import { Disk } from '../storage/io/disk.ts'
+import type { WriteBoundary } from '../storage/guard/boundary.ts'
+import { SharedDiskResources } from '../storage/io/disk.ts'
 import type { StartupContext } from './agent.ts'
-import { openSigner } from './client-key.ts'
-import { openPort } from './ports.ts'
+import { loadAnnounceSigner } from './client-key.ts'
+import { listenWithPortFallback } from './ports.ts'
 import { openTrackerCache } from './tracker-cache.ts'
 
 /** Interval between saves of the DHT routing table, in milliseconds. */
-const DHT_SAVE_MS = 30 * 60_000
+const DHT_SAVE_INTERVAL_MS = 30 * 60_000
 
 /** Opens the shared services. Rejects if the peer port cannot be bound. */
 export async function openSharedServices(
-  { config, isDefault, version, log, cleanups }: StartupContext,
-  boundary: Boundary,
+  { config, isOptionAtDefault, version, log, shutdownCleanups }: StartupContext,
+  boundary: WriteBoundary,
 ): Promise<SessionContext> {
   const signer =
     config.clientKeyFile === null
-      ? await openSigner(colocatedKeyFile(process.env), false)
-      : await openSigner(config.clientKeyFile, true)
+      ? await loadAnnounceSigner(colocatedClientKeyFile(process.env), false)
+      : await loadAnnounceSigner(config.clientKeyFile, true)
   await trustCaFile(config.ca)
   const preallocate = config.allocation === 'full' ? createPreallocator() : null
   if (config.allocation === 'full' && preallocate === null)
     log.warn('--allocation full needs Linux; using sparse files')
-  const disk = new Disk({ recheckAll: config.recheck === 'all', preallocate, boundary })
-  cleanups.push(() => disk.close())
-  const peers = await openPort(
-    { flag: '--listen-port', port: config.listenPort, isDefault: isDefault('listenPort') },
+  const disk = new SharedDiskResources({
+    rehashCompletedFiles: config.recheck === 'all',
+    preallocate,
+    boundary,
+  })
+  shutdownCleanups.push(() => disk.close())
+  const peerManager = await listenWithPortFallback(
+    { flagName: '--listen-port', port: config.listenPort, isDefaultPort: isOptionAtDefault('listenPort') },
     log,
     (listenPort) =>
       openPeerListener(
@@ -52,9 +56,9 @@ export async function openSharedServices(
           disk,
           listenPort,
           version,
-          name: config.name ?? '',
+          agentName: config.name ?? '',
           encryption: config.encryption,
-          limits: { maxConnections: config.maxConnections },
+          connectionLimits: { maxConnections: config.maxConnections },
           torrentLimits: {
             maxConnections: config.maxTorrentConnections,
             uploadSlots: config.uploadSlots,
@@ -63,36 +67,43 @@ export async function openSharedServices(
         config.listenHost,
       ),
   )
-  cleanups.push(() => peers.stop())
+  shutdownCleanups.push(() => peerManager.stop())
   const found = await openTrackerCache(config.dataDir, config.trackers, log)
-  const names = createDnsCache({ saved: found.names, onFound: found.onName })
+  const names = createDnsCache({
+    savedAddressesByHost: found.names,
+    onAddressesChanged: found.saveResolvedAddresses,
+  })
   const userAgent = `Skep/${version}`
-  const trackers = openTrackers({
+  const trackerClient = openTrackers({
     addressPolicy: newAddressPolicy(config.trackers, undefined, names),
-    key: randomInt(2 ** 32 - 1),
-    port: () => peers.port,
+    announceKey: randomInt(2 ** 32 - 1),
+    getListenPort: () => peerManager.listenPort,
     userAgent,
     signer,
   })
-  cleanups.push(() => trackers.stop())
-  const localDiscovery = config.lsd ? openLocalDiscovery({ port: () => peers.port }) : null
-  cleanups.push(() => localDiscovery?.stop())
-  const clusters = config.lsd ? openClusters({ saved: found.tiers, onFound: found.onTiers }) : null
-  cleanups.push(() => clusters?.stop())
+  shutdownCleanups.push(() => trackerClient.stop())
+  const localServiceDiscovery = config.lsd
+    ? openLocalDiscovery({ getListenPort: () => peerManager.listenPort })
+    : null
+  shutdownCleanups.push(() => localServiceDiscovery?.stop())
+  const lanTrackerDiscovery = config.lsd
+    ? openLanTrackerDiscovery({ savedTiers: found.tiers, onTiersChanged: found.saveDiscoveredTiers })
+    : null
+  shutdownCleanups.push(() => lanTrackerDiscovery?.stop())
   return {
     log,
-    peers,
-    trackers,
+    peerManager,
+    trackerClient,
     signer,
-    localDiscovery,
-    clusters,
+    localServiceDiscovery,
+    lanTrackerDiscovery,
     now: Date.now,
     addressPolicy: newAddressPolicy(config.trackers),
     userAgent,
-    exactSourceLimit: limitConcurrency(MAX_CONCURRENT_EXACT_SOURCES),
-    dht: await startDht({ config, isDefault, version, log, cleanups }, peers),
+    magnetXsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
+    dht: await startDht({ config, isOptionAtDefault, version, log, shutdownCleanups }, peerManager),
     recordStore: new TorrentRecordStore(config.dataDir),
-    extraTrackers: config.trackers,
+    extraTrackerUrls: config.trackers,
   }
 }
 
@@ -111,34 +122,37 @@ async function openPeerListener(options: PeerManagerOptions, listenHost: string)
  * Opens the DHT, preferably on the UDP port with the same number as the peer port. Returns null if it is
  * disabled or fails to start.
  */
-async function startDht({ config, log, cleanups }: StartupContext, peers: PeerManager): Promise<Dht | null> {
+async function startDht(
+  { config, log, shutdownCleanups }: StartupContext,
+  peers: PeerManager,
+): Promise<Dht | null> {
   const { dht: mode, dhtBootstrap, dhtReadOnly: readOnly, dataDir, listenHost: host } = config
-  const { port } = peers
+  const { listenPort } = peers
   if (mode === 'off') return null
   const path = join(dataDir, 'dht')
-  const saved = await readFileIfExists(path)
+  const savedState = await readFileIfExists(path)
   const open = (port: number): Promise<Dht> =>
     openDht({
       host,
       port,
       mode,
-      saved,
+      savedState,
       readOnly,
-      bootstrap: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
+      bootstrapHostPorts: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
       warn: (line) => log.warn(line),
     })
   try {
-    const dht = await open(port).catch((error: Error) => {
-      log.warn(`UDP port ${port} is not available for the DHT; using a free port (${error.message})`)
+    const dht = await open(listenPort).catch((error: Error) => {
+      log.warn(`UDP port ${listenPort} is not available for the DHT; using a free port (${error.message})`)
       return open(0)
     })
-    peers.useDht(dht)
+    peers.enableDhtPortMessages(dht)
     const save = (): Promise<void> =>
-      writeFileAtomic(path, dht.save()).catch((error: Error) =>
+      writeFileAtomic(path, dht.encodeState()).catch((error: Error) =>
         log.warn({ reason: error.message }, 'cannot save the DHT routing table'),
       )
-    const timer = setInterval(() => void save(), DHT_SAVE_MS)
-    cleanups.push(async () => {
+    const timer = setInterval(() => void save(), DHT_SAVE_INTERVAL_MS)
+    shutdownCleanups.push(async () => {
       clearInterval(timer)
       await save()
       await dht.close()

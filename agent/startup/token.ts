@@ -11,7 +11,7 @@ const MIN_TOKEN_LENGTH = 32
  * Returns the token, generating it at the first start. Rejects if the stored token is too short or has
  * invalid characters.
  */
-export async function loadOrCreateToken(dataDir: string): Promise<string> {
+export async function loadOrCreateControlToken(dataDir: string): Promise<string> {
   const path = join(dataDir, 'control-token')
   const found = (await readFileIfExists(path))?.toString().trim()
   if (found === undefined) {
@@ -19,7 +19,7 @@ export async function loadOrCreateToken(dataDir: string): Promise<string> {
     await writeFileAtomic(path, `${token}\n`)
     return token
   }
-  // The token must be valid in an HTTP header.
+  // Accept a stored token only if it is long enough and its characters are valid in an HTTP header.
   if (found.length >= MIN_TOKEN_LENGTH && /^[\w-]+$/.test(found)) return found
   throw new Error(
     `${path} contains no valid token: expected at least ${MIN_TOKEN_LENGTH} letters, digits, _ or -; delete the file to generate one`,

@@ -9,6 +9,7 @@ import type { AnnounceTiers } from '../discovery/local/clusters.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 
 type SavedTrackerCache = {
+  /** The resolved IP addresses, by tracker host name. */
   readonly names: Record<string, readonly string[]>
   tiers: AnnounceTiers
 }
@@ -17,8 +18,8 @@ export type TrackerCache = SavedTrackerCache & {
   /**
    * Records the addresses of a host. Only user-configured tracker hosts are saved, not those from torrents.
    */
-  onName(host: string, addresses: readonly string[]): void
-  onTiers(tiers: AnnounceTiers): void
+  saveResolvedAddresses(host: string, addresses: readonly string[]): void
+  saveDiscoveredTiers(tiers: AnnounceTiers): void
 }
 
 /** Loads the cache. `configuredUrls` lists the announce URLs that the user configured. */
@@ -38,12 +39,12 @@ export async function openTrackerCache(
   }
   return {
     ...saved,
-    onName(host, addresses) {
+    saveResolvedAddresses(host, addresses) {
       if (!hosts.has(host)) return
       saved.names[host] = addresses
       save()
     },
-    onTiers(tiers) {
+    saveDiscoveredTiers(tiers) {
       saved.tiers = tiers
       log.info({ trackers: tiers.flat() }, 'discovered trackers on the local network')
       save()
@@ -55,6 +56,6 @@ async function readCacheFile(path: string): Promise<SavedTrackerCache> {
   const { names, tiers } = JSON.parse(String(await readFileIfExists(path))) as SavedTrackerCache
   // The file may have been edited, so validate its shape.
   if (![...Object.values(names), ...tiers].flat().every((one) => typeof one === 'string'))
-    throw new Error('no such file')
+    throw new Error(`${path} is not a valid tracker cache`)
   return { names, tiers }
 }

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { webUiOrigins } from './ui-origins.ts'
 
-test('prefers non-loopback addresses and names that the certificate covers', () => {
-  const at = (host: string, certificateNames: string | null = null, names: string[] = []) =>
-    webUiOrigins({ host, port: 5550, names, certificateNames })
+test('web UI origins use non-loopback addresses if there are any, and with TLS the names in the certificate', () => {
+  const at = (host: string, certificateNames: string | null = null, extraHostNames: string[] = []) =>
+    webUiOrigins({ host, port: 5550, extraHostNames, certificateNames })
   assert.deepEqual(at('127.0.0.1'), { origins: ['http://127.0.0.1:5550'], local: true })
   assert.deepEqual(at('192.0.2.1'), { origins: ['http://192.0.2.1:5550'], local: false })
   assert.deepEqual(at('192.0.2.1', 'DNS:nas.lan, IP Address:192.0.2.9', ['nas.lan']), {

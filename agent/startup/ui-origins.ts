@@ -10,7 +10,7 @@ export type ControlEndpoint = {
   readonly host: string
   readonly port: number
   /** Additional host names from `--control-names`. */
-  readonly names: readonly string[]
+  readonly extraHostNames: readonly string[]
   /** The certificate's subject alternative names, as in `Certificate.names`. Null if TLS is off. */
   readonly certificateNames: string | null
 }
@@ -18,7 +18,7 @@ export type ControlEndpoint = {
 export function webUiOrigins({
   host,
   port,
-  names,
+  extraHostNames,
   certificateNames,
 }: ControlEndpoint): Pick<PairingOffer, 'origins' | 'local'> {
   // `::` also accepts IPv4. List those addresses first, because they are easier to type.
@@ -26,7 +26,7 @@ export function webUiOrigins({
     host === '::' ? [...addressesForHost('0.0.0.0'), ...addressesForHost('::')] : addressesForHost(host)
   const outside = addresses.filter((address) => !LOOPBACK_HOST_PATTERN.test(address))
   const local = outside.length === 0
-  const all = local ? addresses : [...outside, ...names]
+  const all = local ? addresses : [...outside, ...extraHostNames]
   const scheme = certificateNames === null ? 'http' : 'https'
   const covered =
     certificateNames === null ? all : all.filter((one) => certificateCovers(certificateNames, one))
@@ -36,5 +36,7 @@ export function webUiOrigins({
 /**
  * True if the certificate lists `name`. IPv6 addresses never match, because OpenSSL formats them differently.
  */
-const certificateCovers = (certified: string, name: string): boolean =>
-  certified.split(', ').some((one) => one.slice(one.indexOf(':') + 1).toLowerCase() === name.toLowerCase())
+const certificateCovers = (subjectAltNames: string, name: string): boolean =>
+  subjectAltNames
+    .split(', ')
+    .some((one) => one.slice(one.indexOf(':') + 1).toLowerCase() === name.toLowerCase())

@@ -7,26 +7,26 @@ import { mkdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { createPreallocator } from './fs/preallocate.ts'
-import { Disk } from './io/disk.ts'
+import { SharedDiskResources } from './io/disk.ts'
 import {
-  CONTENTS,
   closeTestStore,
   downloadPieces,
+  integerRange,
   newStoragePaths,
   openTestStore,
   PIECE_COUNT,
-  range,
+  TEST_TORRENT_METADATA,
   TORRENT_DATA,
   verifiedPieces,
 } from './sim/restarts.ts'
 import { readConcatenatedFiles } from './sim/torrent.ts'
 
-/** The test torrent is about 1.2 MB. */
-const DISK_BYTES = 2 * 1024 * 1024
+/** Size of the tmpfs. The test torrent, about 1.2 MB, fits unless a filler file takes the space. */
+const TMPFS_SIZE_BYTES = 2 * 1024 * 1024
 
-function mountSmallDisk(t: TestContext, folder: string): boolean {
+function tryMountSmallTmpfs(t: TestContext, folder: string): boolean {
   mkdirSync(folder, { recursive: true })
-  const options = ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]
+  const options = ['-t', 'tmpfs', '-o', `size=${TMPFS_SIZE_BYTES}`, 'tmpfs', folder]
   if (spawnSync('mount', options).status !== 0) return false
   t.after(() => spawnSync('umount', ['-l', folder]))
   return true
@@ -34,58 +34,69 @@ function mountSmallDisk(t: TestContext, folder: string): boolean {
 
 test('pauses a download when the disk is full and resumes it automatically', async (t) => {
   const paths = newStoragePaths()
-  if (!mountSmallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
-  const ballast = join(paths.folder, 'ballast')
+  if (!tryMountSmallTmpfs(t, paths.downloadDir)) return t.skip('root: needed to mount a small file system')
+  const ballast = join(paths.downloadDir, 'ballast')
   const opened = await openTestStore(paths)
-  await downloadPieces(opened, range(0, 3))
-  const { bavail, bsize } = statfsSync(paths.folder)
+  await downloadPieces(opened, integerRange(0, 3))
+  const { bavail, bsize } = statfsSync(paths.downloadDir)
   writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
-  const rest = downloadPieces(opened, range(3, PIECE_COUNT))
-  const [reason] = await opened.events.next('onDiskError')
+  const rest = downloadPieces(opened, integerRange(3, PIECE_COUNT))
+  const [reason] = await opened.events.waitForEvent('onDiskError')
   assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
-  await opened.events.next('onDiskReady')
+  await opened.events.waitForEvent('onDiskReady')
   await rest
-  assert.ok(readConcatenatedFiles(paths.folder, CONTENTS).equals(TORRENT_DATA))
+  assert.ok(readConcatenatedFiles(paths.downloadDir, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
   await closeTestStore(opened)
   const reopened = await openTestStore(paths)
-  assert.deepEqual(verifiedPieces(reopened), range(0, PIECE_COUNT))
+  assert.deepEqual(verifiedPieces(reopened), integerRange(0, PIECE_COUNT))
   await closeTestStore(reopened)
 })
 
 test('preallocation waits until the whole file fits, and then keeps the space reserved', async (t) => {
   const paths = newStoragePaths()
-  if (!mountSmallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
-  const ballast = join(paths.folder, 'ballast')
-  const { path, lengthBytes } = CONTENTS.files[0]!
-  const file = join(paths.folder, 'torrent', ...path)
-  writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes / 2))
-  const opened = await openTestStore(paths, {}, new Disk({ preallocate: createPreallocator() }))
+  if (!tryMountSmallTmpfs(t, paths.downloadDir)) return t.skip('root: needed to mount a small file system')
+  const ballast = join(paths.downloadDir, 'ballast')
+  const { path, lengthBytes } = TEST_TORRENT_METADATA.files[0]!
+  const file = join(paths.downloadDir, 'torrent', ...path)
+  writeFileSync(ballast, Buffer.alloc(TMPFS_SIZE_BYTES - lengthBytes / 2))
+  const opened = await openTestStore(
+    paths,
+    {},
+    new SharedDiskResources({ preallocate: createPreallocator() }),
+  )
   t.after(() => closeTestStore(opened))
   const first = downloadPieces(opened, [3])
   assert.match(
-    String(await Promise.race([opened.events.next('onDiskError'), first])),
+    String(await Promise.race([opened.events.waitForEvent('onDiskError'), first])),
     /when space is available|free some space to continue/,
   )
   assert.equal(statSync(file).blocks, 0)
   rmSync(ballast)
   await first
   assert.equal(statSync(file).blocks * 512, lengthBytes)
-  writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes))
-  await downloadPieces(opened, [...range(0, 3), ...range(4, 10)])
+  writeFileSync(ballast, Buffer.alloc(TMPFS_SIZE_BYTES - lengthBytes))
+  await downloadPieces(opened, [...integerRange(0, 3), ...integerRange(4, 10)])
   rmSync(ballast)
-  await downloadPieces(opened, range(10, PIECE_COUNT))
-  assert.ok(readConcatenatedFiles(paths.folder, CONTENTS).equals(TORRENT_DATA))
+  await downloadPieces(opened, integerRange(10, PIECE_COUNT))
+  assert.ok(readConcatenatedFiles(paths.downloadDir, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
 })
 
 test('skipping a file that cannot be preallocated unblocks the download', async (t) => {
   const paths = newStoragePaths()
-  if (!mountSmallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
-  writeFileSync(join(paths.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
-  const opened = await openTestStore(paths, {}, new Disk({ preallocate: createPreallocator() }))
+  if (!tryMountSmallTmpfs(t, paths.downloadDir)) return t.skip('root: needed to mount a small file system')
+  writeFileSync(
+    join(paths.downloadDir, 'ballast'),
+    Buffer.alloc(TMPFS_SIZE_BYTES - TEST_TORRENT_METADATA.files[0]!.lengthBytes / 2),
+  )
+  const opened = await openTestStore(
+    paths,
+    {},
+    new SharedDiskResources({ preallocate: createPreallocator() }),
+  )
   t.after(() => closeTestStore(opened))
   const first = downloadPieces(opened, [3])
-  assert.match(String(await opened.events.next('onDiskError')), /needs 655360 more bytes/)
-  await opened.store.skip(new Set([0]))
+  assert.match(String(await opened.events.waitForEvent('onDiskError')), /needs 655360 more bytes/)
+  await opened.store.setSkippedFiles(new Set([0]))
   await first
 })

@@ -19,56 +19,56 @@ import {
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { test } from 'node:test'
-import { recoverTransfers } from './guard/transfer.ts'
+import { recoverInterruptedTransfers } from './guard/transfer.ts'
 import { moveFiles, renameTorrentFile } from './ownership/move.ts'
 import { deleteFiles } from './ownership/remove.ts'
 import {
-  CONTENTS,
   closeTestStore,
-  downloadAll,
+  downloadAllPiecesAndClose,
   downloadPieces,
+  integerRange,
   newStoragePaths,
   openTestStore,
   PIECE_BYTES,
   PIECE_COUNT,
-  range,
   type StoragePaths,
+  TEST_TORRENT_METADATA,
   TORRENT_DATA,
   verifiedPieces,
-  withData,
+  withClosedTorrentFiles,
 } from './sim/restarts.ts'
 import { readConcatenatedFiles } from './sim/torrent.ts'
 
 /** Moves the torrent and opens it at its new location. */
-async function moveAndReopen(paths: StoragePaths, folder: string): ReturnType<typeof openTestStore> {
-  await withData(paths, (data) => moveFiles(data, folder, async () => {}))
-  return await openTestStore({ ...paths, folder })
+async function moveAndReopen(paths: StoragePaths, downloadDir: string): ReturnType<typeof openTestStore> {
+  await withClosedTorrentFiles(paths, (data) => moveFiles(data, downloadDir, async () => {}))
+  return await openTestStore({ ...paths, downloadDir })
 }
 
 test('moves all files without a recheck and removes the old directories', async () => {
   const paths = newStoragePaths()
-  await downloadAll(paths)
-  const folder = `${paths.folder}-new`
+  await downloadAllPiecesAndClose(paths)
+  const folder = `${paths.downloadDir}-new`
   const moved = await moveAndReopen(paths, folder)
-  assert.deepEqual([verifiedPieces(moved), moved.hashedCount], [range(0, PIECE_COUNT), 0])
-  assert.ok(readConcatenatedFiles(folder, CONTENTS).equals(TORRENT_DATA))
-  assert.deepEqual(readdirSync(paths.folder), [])
+  assert.deepEqual([verifiedPieces(moved), moved.piecesHashedOnOpen], [integerRange(0, PIECE_COUNT), 0])
+  assert.ok(readConcatenatedFiles(folder, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
+  assert.deepEqual(readdirSync(paths.downloadDir), [])
   await closeTestStore(moved)
 })
 
 test('resumes an interrupted move and does not overwrite an unrelated file', async () => {
   const paths = newStoragePaths()
-  await downloadAll(paths)
-  const folder = `${paths.folder}-new`
+  await downloadAllPiecesAndClose(paths)
+  const folder = `${paths.downloadDir}-new`
   mkdirSync(join(folder, 'torrent/in'), { recursive: true })
-  renameSync(join(paths.folder, 'torrent/in/0'), join(folder, 'torrent/in/0'))
+  renameSync(join(paths.downloadDir, 'torrent/in/0'), join(folder, 'torrent/in/0'))
   writeFileSync(join(folder, 'torrent/in/2'), 'written by another program')
   await assert.rejects(moveAndReopen(paths, folder), /in\/2: another file has that name/)
-  assert.deepEqual(readdirSync(join(paths.folder, 'torrent/in')), ['1', '2'])
+  assert.deepEqual(readdirSync(join(paths.downloadDir, 'torrent/in')), ['1', '2'])
   rmSync(join(folder, 'torrent/in/2'))
   const moved = await moveAndReopen(paths, folder)
-  assert.deepEqual(verifiedPieces(moved), range(0, PIECE_COUNT))
-  assert.ok(readConcatenatedFiles(folder, CONTENTS).equals(TORRENT_DATA))
+  assert.deepEqual(verifiedPieces(moved), integerRange(0, PIECE_COUNT))
+  assert.ok(readConcatenatedFiles(folder, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
   await closeTestStore(moved)
 })
 
@@ -79,123 +79,126 @@ test('copies files to another file system and resumes a move interrupted before 
   skip: !hasSecondFileSystem && 'shm: needs /dev/shm as a second file system',
 }, async (t) => {
   const paths = newStoragePaths()
-  await downloadAll(paths)
-  const folder = mkdtempSync(join(SHM_DIR, 'skep-move-'))
-  t.after(() => rmSync(folder, { recursive: true }))
-  const old = join(paths.folder, 'torrent/in')
-  // A timestamp that cannot be represented exactly in floating-point seconds.
+  await downloadAllPiecesAndClose(paths)
+  const downloadDir = mkdtempSync(join(SHM_DIR, 'skep-move-'))
+  t.after(() => rmSync(downloadDir, { recursive: true }))
+  const old = join(paths.downloadDir, 'torrent/in')
+  // Give the files an mtime that cannot be represented exactly in floating-point seconds.
   for (const name of readdirSync(old)) execFileSync('touch', ['-d', '@1797985098.727362693', join(old, name)])
   chmodSync(join(old, '0'), 0o640)
-  // A hard link shows the source as it was when its copy got its final name.
-  const otherDir = `${paths.folder}-kept`
-  execFileSync('cp', ['-al', paths.folder, otherDir])
-  const { ledger } = await withData(paths, async (data) => data)
-  const crashed = { ...paths, stateFile: `${paths.stateFile}-crashed` }
-  copyFileSync(paths.stateFile, crashed.stateFile)
-  await withData(paths, (data) => {
-    const sync = data.ledger.sync.bind(data.ledger)
-    data.ledger.sync = async () => {
+  // Keep hard links to the source files, to restore them later as if a crash had preceded their deletion.
+  const otherDir = `${paths.downloadDir}-kept`
+  execFileSync('cp', ['-al', paths.downloadDir, otherDir])
+  const { ledger } = await withClosedTorrentFiles(paths, async (data) => data)
+  const crashed = { ...paths, resumeDataPath: `${paths.resumeDataPath}-crashed` }
+  copyFileSync(paths.resumeDataPath, crashed.resumeDataPath)
+  await withClosedTorrentFiles(paths, (data) => {
+    const sync = data.ledger.writeAndFsyncChanges.bind(data.ledger)
+    data.ledger.writeAndFsyncChanges = async () => {
       await sync()
-      if (!existsSync(`${crashed.stateFile}.files`))
-        copyFileSync(`${paths.stateFile}.files`, `${crashed.stateFile}.files`)
+      if (!existsSync(`${crashed.resumeDataPath}.files`))
+        copyFileSync(`${paths.resumeDataPath}.files`, `${crashed.resumeDataPath}.files`)
     }
-    return moveFiles(data, folder, async () => {})
+    return moveFiles(data, downloadDir, async () => {})
   })
-  const first = await openTestStore({ ...paths, folder })
-  assert.deepEqual(verifiedPieces(first), range(0, PIECE_COUNT))
+  const first = await openTestStore({ ...paths, downloadDir })
+  assert.deepEqual(verifiedPieces(first), integerRange(0, PIECE_COUNT))
   await closeTestStore(first)
-  assert.deepEqual(readdirSync(paths.folder), [])
-  assert.equal(statSync(join(folder, 'torrent/in/0')).mode & 0o777, 0o640)
+  assert.deepEqual(readdirSync(paths.downloadDir), [])
+  assert.equal(statSync(join(downloadDir, 'torrent/in/0')).mode & 0o777, 0o640)
 
-  // The state after a crash between the first copy and the deletion of its source.
-  rmSync(paths.folder, { recursive: true })
-  renameSync(otherDir, paths.folder)
-  for (const name of ['1', '2']) rmSync(join(folder, 'torrent/in', name))
-  const temporary = `.skep-${basename(ledger.pathOf(ledger.partsFile))}-1.part`
-  writeFileSync(join(folder, 'torrent/in', temporary), 'a part', { mode: 0o444 })
-  const second = await moveAndReopen(crashed, folder)
-  assert.deepEqual(verifiedPieces(second), range(0, PIECE_COUNT))
-  assert.ok(readConcatenatedFiles(folder, CONTENTS).equals(TORRENT_DATA))
+  // Simulate a crash after the first file was copied but before its source was deleted.
+  rmSync(paths.downloadDir, { recursive: true })
+  renameSync(otherDir, paths.downloadDir)
+  for (const name of ['1', '2']) rmSync(join(downloadDir, 'torrent/in', name))
+  const temporary = `.skep-${basename(ledger.pathOf(ledger.partsFileIndex))}-1.part`
+  writeFileSync(join(downloadDir, 'torrent/in', temporary), 'a part', { mode: 0o444 })
+  const second = await moveAndReopen(crashed, downloadDir)
+  assert.deepEqual(verifiedPieces(second), integerRange(0, PIECE_COUNT))
+  assert.ok(readConcatenatedFiles(downloadDir, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
   await closeTestStore(second)
   assert.deepEqual(
-    [readdirSync(paths.folder), readdirSync(join(folder, 'torrent/in'))],
+    [readdirSync(paths.downloadDir), readdirSync(join(downloadDir, 'torrent/in'))],
     [[], ['0', '1', '2']],
   )
 })
 
 test('a renamed file is not hashed again, and an interrupted rename is finished', async () => {
   const paths = newStoragePaths()
-  await downloadAll(paths)
+  await downloadAllPiecesAndClose(paths)
   const rename = (name: string): Promise<unknown> =>
-    withData(paths, (data) => renameTorrentFile(data, 0, name))
+    withClosedTorrentFiles(paths, (data) => renameTorrentFile(data, 0, name))
   await assert.rejects(rename('1'), /the name is taken/)
   for (const name of ['../x', 'a/b', '', '..']) await assert.rejects(rename(name), /would work/)
   await rename('new')
   const renamed = await openTestStore(paths)
-  assert.deepEqual([verifiedPieces(renamed), renamed.hashedCount], [range(0, PIECE_COUNT), 0])
+  assert.deepEqual([verifiedPieces(renamed), renamed.piecesHashedOnOpen], [integerRange(0, PIECE_COUNT), 0])
   await closeTestStore(renamed)
-  assert.deepEqual(readdirSync(join(paths.folder, 'torrent/in')).sort(), ['1', '2', 'new'])
-  // The state after a crash between the rename and its record.
-  await withData(paths, ({ ledger }) => {
-    ledger.update(0, { transfer: { root: paths.folder, path: 'torrent/in/last' } })
-    return ledger.commit()
+  assert.deepEqual(readdirSync(join(paths.downloadDir, 'torrent/in')).sort(), ['1', '2', 'new'])
+  // Simulate a crash after a file was renamed but before the ledger recorded its new path.
+  await withClosedTorrentFiles(paths, ({ ledger }) => {
+    ledger.updateFileRecord(0, { transfer: { root: paths.downloadDir, path: 'torrent/in/last' } })
+    return ledger.writeSnapshotIfChanged()
   })
-  renameSync(join(paths.folder, 'torrent/in/new'), join(paths.folder, 'torrent/in/last'))
+  renameSync(join(paths.downloadDir, 'torrent/in/new'), join(paths.downloadDir, 'torrent/in/last'))
   const reopened = await openTestStore(paths)
-  assert.deepEqual(verifiedPieces(reopened), range(0, PIECE_COUNT))
+  assert.deepEqual(verifiedPieces(reopened), integerRange(0, PIECE_COUNT))
   await closeTestStore(reopened)
 })
 
-test('an interrupted move does not mistake its placeholder for a source that the user has deleted', async () => {
+test('recovery of a move deletes the empty placeholder at the target if the source file is gone', async () => {
   const paths = newStoragePaths()
-  await downloadAll(paths)
-  const target = { root: paths.folder, path: 'torrent/in/last' }
+  await downloadAllPiecesAndClose(paths)
+  const target = { root: paths.downloadDir, path: 'torrent/in/last' }
   writeFileSync(join(target.root, target.path), '')
-  rmSync(join(paths.folder, 'torrent/in/0'))
-  await withData(paths, async ({ ledger }) => {
-    ledger.update(0, { transfer: target })
-    await recoverTransfers(ledger)
+  rmSync(join(paths.downloadDir, 'torrent/in/0'))
+  await withClosedTorrentFiles(paths, async ({ ledger }) => {
+    ledger.updateFileRecord(0, { transfer: target })
+    await recoverInterruptedTransfers(ledger)
     assert.equal(ledger.files[0]!.path, 'torrent/in/0')
   })
-  assert.deepEqual(readdirSync(join(paths.folder, 'torrent/in')).sort(), ['1', '2'])
+  assert.deepEqual(readdirSync(join(paths.downloadDir, 'torrent/in')).sort(), ['1', '2'])
 })
 
-test('deleting the data leaves other files, and files behind a symlink out of the download directory', async () => {
+test('deleting the data keeps unrelated files, and files behind a symlink that leaves the download directory', async () => {
   const paths = newStoragePaths()
-  await downloadAll(paths)
-  const remove = () => withData(paths, (data) => deleteFiles(data, paths.folder, { includeAdopted: true }))
-  writeFileSync(join(paths.folder, 'torrent/mine'), 'mine')
-  const outside = `${paths.folder}-outside`
-  renameSync(join(paths.folder, 'torrent/in'), outside)
-  symlinkSync(outside, join(paths.folder, 'torrent/in'))
+  await downloadAllPiecesAndClose(paths)
+  const remove = () =>
+    withClosedTorrentFiles(paths, (data) =>
+      deleteFiles(data, paths.downloadDir, { includePreexistingFiles: true }),
+    )
+  writeFileSync(join(paths.downloadDir, 'torrent/mine'), 'mine')
+  const outside = `${paths.downloadDir}-outside`
+  renameSync(join(paths.downloadDir, 'torrent/in'), outside)
+  symlinkSync(outside, join(paths.downloadDir, 'torrent/in'))
   assert.deepEqual(
     (await remove()).kept.map(({ reason }) => reason),
     ['outside', 'outside', 'outside'],
   )
   assert.deepEqual(readdirSync(outside), ['0', '1', '2'])
-  rmSync(join(paths.folder, 'torrent/in'))
-  renameSync(outside, join(paths.folder, 'torrent/in'))
+  rmSync(join(paths.downloadDir, 'torrent/in'))
+  renameSync(outside, join(paths.downloadDir, 'torrent/in'))
   assert.deepEqual(await remove(), { deleted: 3, kept: [], error: null })
-  assert.deepEqual(readdirSync(join(paths.folder, 'torrent')), ['mine'])
+  assert.deepEqual(readdirSync(join(paths.downloadDir, 'torrent')), ['mine'])
 })
 
 test('does not create a skipped file, and restores its downloaded bytes once it is selected again', async () => {
   const paths = newStoragePaths()
-  const file = join(paths.folder, 'torrent/in/2')
+  const file = join(paths.downloadDir, 'torrent/in/2')
   const first = await openTestStore(paths)
-  await first.store.skip(new Set([2]))
-  await downloadPieces(first, range(0, 15))
+  await first.store.setSkippedFiles(new Set([2]))
+  await downloadPieces(first, integerRange(0, 15))
   await closeTestStore(first)
   assert.equal(existsSync(file), false)
   const second = await openTestStore(paths)
-  assert.deepEqual([verifiedPieces(second), second.hashedCount], [range(0, 15), 0])
-  await second.store.skip(new Set())
+  assert.deepEqual([verifiedPieces(second), second.piecesHashedOnOpen], [integerRange(0, 15), 0])
+  await second.store.setSkippedFiles(new Set())
   assert.ok(readFileSync(file).equals(TORRENT_DATA.subarray(15 * PIECE_BYTES - 100, 15 * PIECE_BYTES)))
-  assert.equal(existsSync(join(paths.folder, '.skep-parts')), false)
-  await downloadPieces(second, range(15, PIECE_COUNT))
+  assert.equal(existsSync(join(paths.downloadDir, '.skep-parts')), false)
+  await downloadPieces(second, integerRange(15, PIECE_COUNT))
   await closeTestStore(second)
   const third = await openTestStore(paths)
-  assert.deepEqual([verifiedPieces(third), third.hashedCount], [range(0, PIECE_COUNT), 0])
-  assert.ok(readConcatenatedFiles(paths.folder, CONTENTS).equals(TORRENT_DATA))
+  assert.deepEqual([verifiedPieces(third), third.piecesHashedOnOpen], [integerRange(0, PIECE_COUNT), 0])
+  assert.ok(readConcatenatedFiles(paths.downloadDir, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
   await closeTestStore(third)
 })

@@ -6,19 +6,19 @@ import { LEAF_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { hasBit, setBit } from '../torrent/state/bitfield.ts'
 import { sleepUnlessAborted } from './fs/sleep.ts'
 import { FileChangedError } from './guard/errors.ts'
-import type { Part } from './hashing/job.ts'
+import type { HashInputRange } from './hashing/job.ts'
 import type { PieceVerifier } from './io/digest.ts'
-import type { Disk, MemoryConsumer } from './io/disk.ts'
-import type { Folder } from './io/file-set.ts'
-import { ReadBackCheck } from './io/final-check.ts'
+import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
+import type { TorrentFileSet } from './io/file-set.ts'
+import { CompletedFileCheck } from './io/final-check.ts'
 import { PieceBuffers } from './io/piece-buffers.ts'
 import { ReadCache } from './io/read-cache.ts'
-import type { Resume } from './io/resume.ts'
+import type { ResumeData } from './io/resume.ts'
 
 /** Retry interval after a disk error. */
 const DISK_RETRY_INTERVAL_MS = 1000
 /** Maximum delay between a change and saving the resume data. */
-const MAX_SAVE_DELAY_MS = 30_000
+const MAX_RESUME_SAVE_DELAY_MS = 30_000
 /** Delay before the resume data is saved once the download, or the final check of a file, completes. */
 const SAVE_DELAY_AFTER_COMPLETION_MS = 500
 
@@ -27,23 +27,25 @@ const SAVE_DELAY_AFTER_COMPLETION_MS = 500
  */
 export type StoreEvents = {
   /**
-   * The result of `verify`. If `ok`, the piece has been written. `hashes` holds a 20-byte hash per block, if
-   * requested or if the piece failed.
+   * Called after a piece's hash check. If `ok`, the piece has been written. `hashes` holds a 20-byte hash per
+   * block, if requested or if the piece failed.
    */
-  onVerified(piece: number, ok: boolean, hashes: Uint8Array | null): void
-  /** A `load` has finished, so `lend` can be retried. */
-  onLoaded(piece: number): void
+  onPieceHashChecked(piece: number, ok: boolean, hashes: Uint8Array | null): void
+  /** Called when requested blocks of the piece are in the read cache and can be uploaded. */
+  onPieceLoaded(piece: number): void
   /** A verified piece is no longer available because its file is corrupt, truncated or unreadable. */
   onPieceLost(piece: number, reason: string): void
   /**
    * Disk access fails, for example because the disk is full, missing or not writable. Pending operations wait
-   * until `onDiskReady`.
+   * until `onDiskRecovered`.
    */
   onDiskError(reason: string): void
-  onDiskReady(): void
-  /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
+  onDiskRecovered(): void
+  /**
+   * Called if another program has changed or removed `path`. Access to it waits until the store is reopened.
+   */
   onFileChanged(path: string): void
-  /** All completely downloaded files have been verified on disk. */
+  /** Called when all completely downloaded files have been verified on disk. */
   onCompleteFilesChecked(): void
   /** Sets the maximum number of pieces that may be downloaded at once. */
   setMaxPartialPieces(pieces: number): void
@@ -52,108 +54,111 @@ export type StoreEvents = {
 class StoreClosedError extends Error {}
 
 /** The state found when the storage was opened, and the piece verifier. */
-export type InitialStoreState = Pick<Resume, 'have' | 'partial' | 'unverified' | 'extra'> & {
+export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedCompleteFiles' | 'extra'> & {
   readonly verifier: PieceVerifier
   /** Bitfield of the pieces that were hashed while opening, high bit first. */
-  readonly hashed: Uint8Array
+  readonly newlyVerifiedBitfield: Uint8Array
 }
 
-/** Persists the resume data. `extra` is called at each save and returns the owner's part of the data. */
-export type ResumeWriter = { readonly extra: () => unknown; write(state: Resume): Promise<void> }
+/** Persists the resume data. At each save, a callback supplies the caller's own JSON to store with it. */
+export type ResumeWriter = { readonly callerData: () => unknown; write(state: ResumeData): Promise<void> }
 
-export class Store implements MemoryConsumer {
+export class TorrentStore implements MemoryConsumer {
   /** Bitfield of the verified pieces on disk, high bit first (BEP 3). */
   readonly have: Uint8Array
   /** For each partial piece from a previous run, a bitfield of its blocks on disk, high bit first. */
-  readonly partial: ReadonlyMap<number, Uint8Array>
-  /** The owner's `extra` value from the resume data that was loaded. */
-  readonly extra: unknown
+  readonly blockBitfieldByPartialPiece: ReadonlyMap<number, Uint8Array>
+  /** The caller's own JSON that was stored with the resume data. */
+  readonly callerData: unknown
   readonly pieceLengthBytes: number
-  private readonly disk: Disk
+  private readonly disk: SharedDiskResources
   private readonly events: StoreEvents
-  private readonly files: Folder
+  private readonly fileSet: TorrentFileSet
   private readonly resumeWriter: ResumeWriter | null
   private readonly pieceBuffers: PieceBuffers
   private readonly readCache: ReadCache
-  private readonly readBackCheck: ReadBackCheck
+  private readonly completedFileCheck: CompletedFileCheck
   private readonly closeController = new AbortController()
-  /** Pieces that this process has hashed. */
-  private readonly hashedPieces: Uint8Array
+  /** Bitfield of the pieces that have passed a hash check since the store was opened. */
+  private readonly hashedSinceOpenBitfield: Uint8Array
   private missingPieceCount: number
-  private saveQueue: Promise<void> = Promise.resolve()
+  private lastQueuedSave: Promise<void> = Promise.resolve()
   private scheduledSave: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
   /** Number of disk operations that have failed and are being retried. */
   private retryingOperationCount = 0
 
   constructor(
-    files: Folder,
+    fileSet: TorrentFileSet,
     found: InitialStoreState,
-    disk: Disk,
+    disk: SharedDiskResources,
     events: StoreEvents,
     resumeWriter: ResumeWriter | null,
   ) {
-    const { contents } = files.layout
+    const { contents } = fileSet.layout
     this.pieceLengthBytes = contents.pieceLengthBytes
     this.have = found.have
-    files.guard.ledger.have = found.have
-    this.hashedPieces = found.hashed
-    this.partial = found.partial
-    this.extra = found.extra
+    fileSet.fileGuard.ledger.verifiedBitfield = found.have
+    this.hashedSinceOpenBitfield = found.newlyVerifiedBitfield
+    this.blockBitfieldByPartialPiece = found.partial
+    this.callerData = found.extra
     this.missingPieceCount = contents.piecesCount - countSetBits(found.have)
     this.disk = disk
     this.events = events
-    this.files = files
+    this.fileSet = fileSet
     this.resumeWriter = resumeWriter
     const read = (piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> =>
       this.read(piece * this.pieceLengthBytes + begin, views)
-    const pieceBytes = (piece: number): number => files.layout.pieceBytes(piece)
+    const pieceBytes = (piece: number): number => fileSet.layout.pieceBytes(piece)
     const { verifier } = found
     this.pieceBuffers = new PieceBuffers(disk.slab, {
       pieceBytes,
       read,
-      digest: verifier.digest,
+      digest: verifier.createDigest,
       write: (piece, begin, views) => this.write(piece * this.pieceLengthBytes + begin, views),
-      keep: (piece, chunk, memoryChunk) => this.readCache.keep(piece, chunk, memoryChunk),
-      hash: verifier.blockHash,
+      moveChunkToReadCache: (piece, chunk, memoryChunk) =>
+        this.readCache.addDownloadedChunk(piece, chunk, memoryChunk),
+      hashBlock: verifier.blockHash,
     })
-    const onUnreadable = (piece: number, error: Error): void => this.markLost(piece, error.message)
-    const cacheBackend = { pieceBytes, read, onLoaded: events.onLoaded, onUnreadable }
+    const onPieceReadError = (piece: number, error: Error): void => this.markPieceLost(piece, error.message)
+    const cacheBackend = { pieceBytes, read, onPieceLoaded: events.onPieceLoaded, onPieceReadError }
     this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
-    for (const [piece, blocks] of found.partial) this.pieceBuffers.resume(piece, blocks)
-    const readBackOptions = {
-      files,
+    for (const [piece, blocks] of found.partial) this.pieceBuffers.markBlocksOnDisk(piece, blocks)
+    const fileCheckOptions = {
+      fileSet,
       verifier,
-      pool: disk.hashPool,
+      hashPool: disk.hashPool,
       signal: this.closeController.signal,
-      has: (piece: number) => this.has(piece),
-      wasHashed: (piece: number) => hasBit(this.hashedPieces, piece),
-      all: disk.recheckAll,
+      hasPiece: (piece: number) => this.hasPiece(piece),
+      wasHashedByThisProcess: (piece: number) => hasBit(this.hashedSinceOpenBitfield, piece),
+      rehashAllPieces: disk.rehashCompletedFiles,
       onHashFailure: (piece: number) =>
-        this.markLost(piece, 'the data read back differs from the data written'),
+        this.markPieceLost(piece, 'the data read back differs from the data written'),
       onFileChanged: events.onFileChanged,
-      onDone: () => {
-        this.scheduleSave(SAVE_DELAY_AFTER_COMPLETION_MS)
+      onAllFilesChecked: () => {
+        this.scheduleResumeDataSave(SAVE_DELAY_AFTER_COMPLETION_MS)
         events.onCompleteFilesChecked()
       },
     }
-    this.readBackCheck = new ReadBackCheck(readBackOptions, found.unverified)
+    this.completedFileCheck = new CompletedFileCheck(fileCheckOptions, found.unverifiedCompleteFiles)
     disk.register(this, this.missingPieceCount > 0)
   }
 
   /** Progress of verifying completed files on disk, from 0 to 1. Null if no check is pending. */
   get checkProgress(): number | null {
-    return this.readBackCheck.unverified.size === 0 ? null : this.readBackCheck.progress
+    return this.completedFileCheck.unverifiedCompleteFiles.size === 0
+      ? null
+      : this.completedFileCheck.progressFraction
   }
 
   /**
-   * Returns the offset in `Disk.memory` for the piece's byte at `begin`. Returns -1 if memory is full; retry
-   * after `Disk.onMemoryAvailable`.
+   * Returns the offset in the shared buffer for the piece's byte at `begin`. Returns -1 if the buffer is
+   * full; retry after `onMemoryAvailable`.
    */
-  offsetFor(piece: number, begin: number): number {
-    return this.pieceBuffers.offsetFor(piece, begin)
+  slabOffsetOf(piece: number, begin: number): number {
+    return this.pieceBuffers.slabOffsetOf(piece, begin)
   }
 
-  /** Marks a block as completely received at the offset that `offsetFor` returned. */
+  /** Marks a block as completely received into its piece buffer. */
   onBlockReceived(piece: number, begin: number): void {
     this.pieceBuffers.onBlockReceived(piece, begin)
   }
@@ -163,41 +168,44 @@ export class Store implements MemoryConsumer {
     this.pieceBuffers.onBlockAbandoned(piece, begin)
   }
 
-  /** Verifies a piece whose blocks have all been received. The result arrives as an `onVerified` event. */
-  verify(piece: number, withHashes = false): void {
-    this.pieceBuffers.verify(piece, withHashes).then(
+  /**
+   * Verifies a piece whose blocks have all been received. The result arrives as an `onPieceHashChecked`
+   * event.
+   */
+  verifyPiece(piece: number, withHashes = false): void {
+    this.pieceBuffers.verifyPiece(piece, withHashes).then(
       ({ ok, blockHashes: hashes }) => {
         if (ok) {
-          setBit(this.hashedPieces, piece)
-          this.setHave(piece, true)
+          setBit(this.hashedSinceOpenBitfield, piece)
+          this.setHasPiece(piece, true)
         }
-        if (!this.closeController.signal.aborted) this.events.onVerified(piece, ok, hashes)
+        if (!this.closeController.signal.aborted) this.events.onPieceHashChecked(piece, ok, hashes)
       },
       // The store was closed, or reading the piece back failed. In the second case it is downloaded again.
       () => {
-        if (!this.closeController.signal.aborted) this.events.onVerified(piece, false, null)
+        if (!this.closeController.signal.aborted) this.events.onPieceHashChecked(piece, false, null)
       },
     )
   }
 
-  discard(piece: number): void {
-    this.pieceBuffers.discard(piece)
+  discardPiece(piece: number): void {
+    this.pieceBuffers.discardPiece(piece)
   }
 
   /**
-   * Returns bytes of a verified piece. Pass them to `Disk.release` after writing them to a socket. Returns
-   * null if they need a `load` first.
+   * Borrows bytes of a verified piece from the read cache. Pass them to `returnBorrowedBlock` after writing
+   * them to a socket. Returns null if they must be read from disk first.
    */
-  lend(piece: number, begin: number, length: number): Uint8Array | null {
-    return this.readCache.lend(piece, begin, length)
+  borrowCachedBlock(piece: number, begin: number, length: number): Uint8Array | null {
+    return this.readCache.borrowCachedBlock(piece, begin, length)
   }
 
   /**
-   * Reads a range into the cache, then emits `onLoaded` or `onPieceLost`. Adjacent requests from the same
-   * event loop iteration are merged.
+   * Reads a range into the cache, then emits `onPieceLoaded` or `onPieceLost`. Adjacent requests from the
+   * same event loop iteration are merged.
    */
-  load(piece: number, begin: number, length: number): void {
-    this.readCache.load(piece, begin, length)
+  loadBlockIntoCache(piece: number, begin: number, length: number): void {
+    this.readCache.loadBlockIntoCache(piece, begin, length)
   }
 
   /**
@@ -205,9 +213,9 @@ export class Store implements MemoryConsumer {
    * files cannot be opened.
    */
   leafHashes(piece: number, lengthBytes: number): Promise<Uint8Array> {
-    const work = (parts: readonly Part[]): Promise<Uint8Array> =>
-      this.disk.hashPool.hash({ parts, pieceLengthBytes: LEAF_BYTES, kind: 'merkle' })
-    return this.files.open(piece * this.pieceLengthBytes, lengthBytes, work)
+    const work = (inputRanges: readonly HashInputRange[]): Promise<Uint8Array> =>
+      this.disk.hashPool.hash({ inputRanges, pieceLengthBytes: LEAF_BYTES, kind: 'merkle' })
+    return this.fileSet.withHashInputRanges(piece * this.pieceLengthBytes, lengthBytes, work)
   }
 
   setMaxPartialPieces(pieces: number): void {
@@ -223,28 +231,28 @@ export class Store implements MemoryConsumer {
    * Files that are no longer skipped get their bytes from there. After a file system error, the change may be
    * partly applied.
    */
-  async skip(files: ReadonlySet<number>): Promise<void> {
-    const restored = await this.files.skip(
+  async setSkippedFiles(files: ReadonlySet<number>): Promise<void> {
+    const restored = await this.fileSet.setSkippedFiles(
       files,
-      (piece) => this.has(piece) || this.pieceBuffers.isInProgress(piece),
+      (piece) => this.hasPiece(piece) || this.pieceBuffers.isInProgress(piece),
     )
-    await this.save()
-    if (this.files.skipped.size === 0)
-      await this.files.withWritesPaused(() => this.files.guard.deletePartsFile())
-    this.readBackCheck.onFilesUnskipped(restored)
+    await this.saveResumeData()
+    if (this.fileSet.skippedFileIndexes.size === 0)
+      await this.fileSet.withWritesPaused(() => this.fileSet.fileGuard.deletePartsFile())
+    this.completedFileCheck.onFilesUnskipped(restored)
   }
 
   /** Checks up to `limit` files for changes by other programs, and returns how many it checked. */
-  async scan(limit: number): Promise<number> {
-    const { checked, changed } = await this.files.guard.scan(limit)
-    if (changed !== null && !this.closeController.signal.aborted) this.events.onFileChanged(changed)
-    return checked
+  async scanFilesForChanges(limit: number): Promise<number> {
+    const { checkedFileCount, changedPath } = await this.fileSet.fileGuard.scanFilesForChanges(limit)
+    if (changedPath !== null && !this.closeController.signal.aborted) this.events.onFileChanged(changedPath)
+    return checkedFileCount
   }
 
   /** Saves the current resume data. The store also saves automatically some time after each change. */
-  save(): Promise<void> {
-    const next = this.saveQueue.catch(() => {}).then(() => this.saveNow())
-    this.saveQueue = next
+  saveResumeData(): Promise<void> {
+    const next = this.lastQueuedSave.catch(() => {}).then(() => this.syncAndWriteResumeData())
+    this.lastQueuedSave = next
     return next
   }
 
@@ -255,50 +263,52 @@ export class Store implements MemoryConsumer {
   async close(): Promise<void> {
     this.closeController.abort()
     if (this.scheduledSave !== null) clearTimeout(this.scheduledSave.timer)
-    this.files.guard.stop()
+    this.fileSet.fileGuard.abortCopies()
     this.disk.unregister(this)
     await this.pieceBuffers.whenIdle()
-    await this.readBackCheck.whenIdle()
+    await this.completedFileCheck.whenIdle()
     await this.saveAndClearDirtyFlags().catch(() => {})
-    this.readCache.clear(null)
+    this.readCache.invalidate(null)
     this.pieceBuffers.clear()
-    await this.files.close()
+    await this.fileSet.close()
   }
 
   /** Saves the final resume data. It then covers all writes, so the ledger's `dirty` flags are cleared. */
   private async saveAndClearDirtyFlags(): Promise<void> {
-    await this.save()
-    const { ledger } = this.files.guard
-    if (this.resumeWriter === null || this.files.dirty.size > 0) return
-    for (const file of ledger.files.keys()) ledger.update(file, { dirty: undefined })
-    await ledger.commit()
+    await this.saveResumeData()
+    const { ledger } = this.fileSet.fileGuard
+    if (this.resumeWriter === null || this.fileSet.recentlyWrittenFiles.size > 0) return
+    for (const file of ledger.files.keys()) ledger.updateFileRecord(file, { dirty: undefined })
+    await ledger.writeSnapshotIfChanged()
   }
 
-  private has(piece: number): boolean {
+  private hasPiece(piece: number): boolean {
     return hasBit(this.have, piece)
   }
 
-  private setHave(piece: number, present: boolean): void {
-    if (this.has(piece) === present) return
-    if (present) this.readBackCheck.onPieceWritten(piece)
-    else this.readBackCheck.onPieceLost(piece)
+  private setHasPiece(piece: number, present: boolean): void {
+    if (this.hasPiece(piece) === present) return
+    if (present) this.completedFileCheck.onPieceWritten(piece)
+    else this.completedFileCheck.onPieceLost(piece)
     this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
     this.missingPieceCount += present ? -1 : 1
     if (!this.closeController.signal.aborted) this.disk.register(this, this.missingPieceCount > 0)
-    this.scheduleSave(this.missingPieceCount === 0 ? SAVE_DELAY_AFTER_COMPLETION_MS : MAX_SAVE_DELAY_MS)
+    this.scheduleResumeDataSave(
+      this.missingPieceCount === 0 ? SAVE_DELAY_AFTER_COMPLETION_MS : MAX_RESUME_SAVE_DELAY_MS,
+    )
   }
 
-  private markLost(piece: number, reason: string): void {
-    this.readCache.clear(piece)
-    if (this.closeController.signal.aborted || !this.has(piece)) return
-    this.setHave(piece, false)
+  private markPieceLost(piece: number, reason: string): void {
+    this.readCache.invalidate(piece)
+    if (this.closeController.signal.aborted || !this.hasPiece(piece)) return
+    this.setHasPiece(piece, false)
     this.events.onPieceLost(piece, reason)
   }
 
   /** Writes the bytes, retrying indefinitely after disk errors. Throws only if the store is closed. */
   private write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     return this.retryOnDiskError(
-      () => this.files.write(offsetBytes, views),
+      () => this.fileSet.write(offsetBytes, views),
       () => true,
     )
   }
@@ -309,8 +319,9 @@ export class Store implements MemoryConsumer {
    */
   private read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     return this.retryOnDiskError(
-      () => this.files.read(offsetBytes, views),
-      async (error) => error instanceof FileChangedError || !(await this.files.guard.rootExists()),
+      () => this.fileSet.read(offsetBytes, views),
+      async (error) =>
+        error instanceof FileChangedError || !(await this.fileSet.fileGuard.isDownloadDirPresent()),
     )
   }
 
@@ -336,59 +347,60 @@ export class Store implements MemoryConsumer {
       }
     } finally {
       if (waiting && --this.retryingOperationCount === 0 && !this.closeController.signal.aborted)
-        this.events.onDiskReady()
+        this.events.onDiskRecovered()
     }
   }
 
-  private scheduleSave(withinMs: number): void {
+  private scheduleResumeDataSave(withinMs: number): void {
     if (this.resumeWriter === null || this.closeController.signal.aborted) return
     const atMs = performance.now() + withinMs
     if (this.scheduledSave !== null && this.scheduledSave.atMs <= atMs) return
     if (this.scheduledSave !== null) clearTimeout(this.scheduledSave.timer)
     const timer = setTimeout(() => {
       this.scheduledSave = null
-      // Writes already report disk errors. The previous resume data is outdated but still valid, so just
-      // retry later.
-      this.save().catch(() => this.scheduleSave(MAX_SAVE_DELAY_MS))
+      // If saving the resume data fails, retry later without reporting it. Data writes already report disk
+      // errors, and the previous resume data is still valid.
+      this.saveResumeData().catch(() => this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS))
     }, withinMs)
     this.scheduledSave = { atMs, timer: timer.unref() }
   }
 
-  /** Syncs the data, then the ledger, then writes the resume data. */
-  private async saveNow(): Promise<void> {
+  /** Syncs the downloaded files and the ownership ledger to disk, then writes the resume data. */
+  private async syncAndWriteResumeData(): Promise<void> {
     if (this.resumeWriter === null) return
-    const { files, pieceBuffers: arrivals } = this
-    const { guard } = files
-    const partial = await arrivals
+    const { fileSet, pieceBuffers } = this
+    const { fileGuard } = fileSet
+    const partial = await pieceBuffers
       .flushPartialPieces(this.retryingOperationCount === 0)
-      .catch(() => arrivals.flushPartialPieces(false))
-    await guard.settle()
-    // A file that is written after this point no longer matches its saved metadata, so the next start hashes
-    // it. If another torrent writes to the same files, it may have added pieces that this one lacks; saving
-    // inode 0 then forces a rehash of all files. The saved size and mtime still reveal an edit.
-    const mayLag = guard.ledger.coWriters.size > 0 && this.missingPieceCount > 0
-    const stamps = guard.stamps.map((stamp) => (mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp))
+      .catch(() => pieceBuffers.flushPartialPieces(false))
+    await fileGuard.waitForWrites()
+    // If another torrent writes to the same files, it may have added pieces that this one lacks. Save inode 0
+    // in that case, so that the next start hashes all files. The saved size and mtime still reveal an edit.
+    const mayLag = fileGuard.ledger.ledgersSharingFiles.size > 0 && this.missingPieceCount > 0
+    const fileStats = fileGuard.lastKnownFileStats.map((stamp) =>
+      mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp,
+    )
     const have = Uint8Array.from(this.have)
-    const unverified = new Set(this.readBackCheck.unverified)
-    const skipped = new Set(files.skipped)
-    const written = [...files.dirty]
-    files.dirty.clear()
+    const unverifiedCompleteFiles = new Set(this.completedFileCheck.unverifiedCompleteFiles)
+    const skippedFileIndexes = new Set(fileSet.skippedFileIndexes)
+    const written = [...fileSet.recentlyWrittenFiles]
+    fileSet.recentlyWrittenFiles.clear()
     try {
-      for (const file of written) await files.sync(file)
+      for (const file of written) await fileSet.fsyncFile(file)
     } catch (error) {
-      for (const file of written) files.dirty.add(file)
+      for (const file of written) fileSet.recentlyWrittenFiles.add(file)
       throw error
     }
-    if (files.dirty.size > 0) this.scheduleSave(MAX_SAVE_DELAY_MS)
-    await guard.ledger.sync()
+    if (fileSet.recentlyWrittenFiles.size > 0) this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
+    await fileGuard.ledger.writeAndFsyncChanges()
     await this.resumeWriter.write({
       have,
       partial,
-      stamps,
-      skipped,
+      fileStats,
+      skippedFileIndexes,
       names: new Map(),
-      unverified,
-      extra: this.resumeWriter.extra(),
+      unverifiedCompleteFiles,
+      extra: this.resumeWriter.callerData(),
     })
   }
 }

@@ -6,46 +6,49 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Disk } from './io/disk.ts'
+import { SharedDiskResources } from './io/disk.ts'
 import {
-  BLOCK,
+  BLOCK_BYTES,
+  createTempDir,
+  deliverBlockToStore,
   KIB,
-  newFolder,
+  makeTorrentMetadata,
   readBlock,
   readConcatenatedFiles,
   recordStoreEvents,
-  send,
-  torrent,
 } from './sim/torrent.ts'
 import { openStore } from './store.ts'
 
 for (const [name, lengths, pieceLength, memory] of [
   ['files of all sizes', [100_000, 1, 300_000, '~33333', 50_000, 64 * KIB], 64 * KIB, 2048 * KIB],
-  ['odd pieces', [500_000, 123_457], 50_001, 2048 * KIB],
+  ['a piece length that is not a multiple of the block size', [500_000, 123_457], 50_001, 2048 * KIB],
   ['pieces larger than the memory', [9_000_000, 7_000_000], 8192 * KIB, 1024 * KIB],
 ] as const)
   test(`${name}: writes blocks received in any order and reads them back`, async () => {
     const random = new Random(1)
-    const folder = newFolder()
+    const folder = createTempDir()
     const bytes = random.bytes(lengths.reduce<number>((sum, l) => sum + Number(`${l}`.replace('~', '')), 0))
-    const contents = torrent(lengths, pieceLength, bytes)
-    const disk = new Disk({ memoryBytes: memory, maxOpenFiles: 2 })
+    const contents = makeTorrentMetadata(lengths, pieceLength, bytes)
+    const disk = new SharedDiskResources({ bufferMemoryBytes: memory, maxOpenFiles: 2 })
     const events = recordStoreEvents()
     const store = await openStore(contents, folder, disk, events)
     for (let piece = 0; piece < contents.piecesCount; piece++) {
       const pieceData = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
-      const begins = Array.from({ length: Math.ceil(pieceData.length / BLOCK) }, (_, i) => i * BLOCK)
+      const begins = Array.from(
+        { length: Math.ceil(pieceData.length / BLOCK_BYTES) },
+        (_, i) => i * BLOCK_BYTES,
+      )
       for (const begin of random.shuffle(begins))
-        await send(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK))
-      store.verify(piece)
-      assert.deepEqual(await events.next('onVerified'), [piece, true, null])
+        await deliverBlockToStore(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK_BYTES))
+      store.verifyPiece(piece)
+      assert.deepEqual(await events.waitForEvent('onVerified'), [piece, true, null])
     }
     assert.ok(readConcatenatedFiles(folder, contents).equals(bytes))
     for (let i = 0; i < 50; i++) {
       const piece = random.below(contents.piecesCount)
       const pieceData = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
       const begin = random.below(pieceData.length)
-      const length = Math.min(BLOCK, pieceData.length - begin)
+      const length = Math.min(BLOCK_BYTES, pieceData.length - begin)
       const actual = await readBlock(disk, store, events, piece, begin, length)
       assert.ok(actual.equals(pieceData.subarray(begin, begin + length)), `piece ${piece} from ${begin}`)
     }
@@ -54,21 +57,21 @@ for (const [name, lengths, pieceLength, memory] of [
   })
 
 test('does not write a corrupt piece, and its block hashes identify the bad block', async () => {
-  const folder = newFolder()
+  const folder = createTempDir()
   const bytes = new Random(2).bytes(64 * KIB)
-  const contents = torrent([64 * KIB], 64 * KIB, bytes)
-  const disk = new Disk()
+  const contents = makeTorrentMetadata([64 * KIB], 64 * KIB, bytes)
+  const disk = new SharedDiskResources()
   const events = recordStoreEvents()
   const store = await openStore(contents, folder, disk, events)
   const tries = [Uint8Array.from(bytes), bytes]
-  tries[0]![BLOCK + 5]! ^= 1
+  tries[0]![BLOCK_BYTES + 5]! ^= 1
   const hashes: Uint8Array[] = []
   for (const [i, pieceData] of tries.entries()) {
-    for (let begin = 0; begin < pieceData.length; begin += BLOCK)
-      await send(disk, store, 0, begin, pieceData.subarray(begin, begin + BLOCK))
+    for (let begin = 0; begin < pieceData.length; begin += BLOCK_BYTES)
+      await deliverBlockToStore(disk, store, 0, begin, pieceData.subarray(begin, begin + BLOCK_BYTES))
     if (i === 1) assert.throws(() => statSync(join(folder, 'torrent/in/0')), /ENOENT/)
-    store.verify(0, true)
-    const [piece, ok, failedHashes] = await events.next('onVerified')
+    store.verifyPiece(0, true)
+    const [piece, ok, failedHashes] = await events.waitForEvent('onVerified')
     assert.deepEqual([piece, ok], [0, i === 1])
     hashes.push(failedHashes!)
   }
@@ -88,39 +91,41 @@ for (const [name, length, memory] of [
 ] as const)
   test(`${name}: blocks downloaded again after a ban replace the original blocks`, async () => {
     const bytes = new Random(3).bytes(length)
-    const contents = torrent([length], length, bytes)
-    const disk = new Disk({ memoryBytes: memory })
+    const contents = makeTorrentMetadata([length], length, bytes)
+    const disk = new SharedDiskResources({ bufferMemoryBytes: memory })
     const events = recordStoreEvents()
-    const folder = newFolder()
+    const folder = createTempDir()
     const store = await openStore(contents, folder, disk, events)
-    for (let begin = 0; begin < length; begin += BLOCK)
-      await send(
+    for (let begin = 0; begin < length; begin += BLOCK_BYTES)
+      await deliverBlockToStore(
         disk,
         store,
         0,
         begin,
-        begin % (5 * BLOCK) === 0 ? new Uint8Array(BLOCK) : bytes.subarray(begin, begin + BLOCK),
+        begin % (5 * BLOCK_BYTES) === 0
+          ? new Uint8Array(BLOCK_BYTES)
+          : bytes.subarray(begin, begin + BLOCK_BYTES),
       )
-    for (let begin = 0; begin < length; begin += 5 * BLOCK)
-      await send(disk, store, 0, begin, bytes.subarray(begin, begin + BLOCK))
-    store.verify(0)
-    assert.deepEqual(await events.next('onVerified'), [0, true, null])
+    for (let begin = 0; begin < length; begin += 5 * BLOCK_BYTES)
+      await deliverBlockToStore(disk, store, 0, begin, bytes.subarray(begin, begin + BLOCK_BYTES))
+    store.verifyPiece(0)
+    assert.deepEqual(await events.waitForEvent('onVerified'), [0, true, null])
     assert.ok(readConcatenatedFiles(folder, contents).equals(bytes))
     await store.close()
     await disk.close()
   })
 
 test('pieces that consist only of padding are complete from the start, also after a restart', async () => {
-  const disk = new Disk()
+  const disk = new SharedDiskResources()
   for (const [lengths, have] of [
-    [[100, `~${3 * BLOCK - 100}`, 100, `~${2 * BLOCK - 100}`], 0b0110_1000],
-    [[0, `~${2 * BLOCK}`], 0b1100_0000],
+    [[100, `~${3 * BLOCK_BYTES - 100}`, 100, `~${2 * BLOCK_BYTES - 100}`], 0b0110_1000],
+    [[0, `~${2 * BLOCK_BYTES}`], 0b1100_0000],
   ] as const) {
-    const folder = newFolder()
-    const contents = torrent(lengths, BLOCK, new Random(4).bytes(5 * BLOCK))
+    const folder = createTempDir()
+    const contents = makeTorrentMetadata(lengths, BLOCK_BYTES, new Random(4).bytes(5 * BLOCK_BYTES))
     for (let run = 0; run < 2; run++) {
       const store = await openStore(contents, folder, disk, recordStoreEvents(), {
-        stateFile: join(folder, 'state'),
+        resumeDataPath: join(folder, 'state'),
       })
       assert.deepEqual([...store.have], [have])
       await store.close()

@@ -1,44 +1,49 @@
-// Opens a torrent's storage: loads its resume data, locates and checks its files, and returns the `Store`.
+// Opens a torrent's storage: loads its resume data, locates and checks its files, and returns the
+// `TorrentStore`.
 
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import type { Contents } from '../../wire/bittorrent/contents.ts'
-import { bytesOfBits } from '../torrent/state/bitfield.ts'
+import { bitfieldByteLength } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
-import { replaceFile } from './fs/atomic-write.ts'
-import { directoryId, isUnchanged } from './fs/file-state.ts'
-import { Layout } from './fs/layout.ts'
+import { replaceFileAtomically } from './fs/atomic-write.ts'
+import { directoryDeviceAndInode, isFileStatUnchanged } from './fs/file-state.ts'
+import { FileLayout } from './fs/layout.ts'
 import { FileGuard } from './guard/guard.ts'
-import { isWritable, Ledger } from './guard/ledger.ts'
+import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
 import { createPieceVerifier } from './io/digest.ts'
-import type { Disk } from './io/disk.ts'
-import { Folder } from './io/file-set.ts'
-import { type Resume, readResume, writeResume } from './io/resume.ts'
-import type { LegacyHistory } from './ownership/decide.ts'
-import type { TorrentData } from './ownership/inspect.ts'
-import { awaitsHashes, type PlaceOptions, placeFiles } from './ownership/place.ts'
-import { Store, type StoreEvents } from './storage.ts'
+import type { SharedDiskResources } from './io/disk.ts'
+import { TorrentFileSet } from './io/file-set.ts'
+import { decodeResumeData, encodeResumeData, type ResumeData } from './io/resume.ts'
+import type { OldVersionTorrentHistory } from './ownership/decide.ts'
+import type { TorrentFilesContext } from './ownership/inspect.ts'
+import {
+  checkFilesAndResolvePaths,
+  needsV2HashesToCheckFiles,
+  type PrepareFilesOptions,
+} from './ownership/place.ts'
+import { type StoreEvents, TorrentStore } from './storage.ts'
 
-export type { Store, StoreEvents } from './storage.ts'
+export type { StoreEvents, TorrentStore } from './storage.ts'
 
-export type DataOptions = {
+export type TorrentFilesOptions = {
   /** Path of the resume data. Without it, the existing files are hashed at each start. */
-  readonly stateFile?: string
+  readonly resumeDataPath?: string
   /** The torrent's ledger. Without it, ownership is not remembered after the store is closed. */
-  readonly ledger?: Ledger
-  readonly history?: LegacyHistory
+  readonly ledger?: OwnershipLedger
+  readonly oldVersionHistory?: OldVersionTorrentHistory
   /** The piece hashes of a v2 torrent. */
-  readonly roots?: PieceRoots
-  /** Reports hashed pieces or copied bytes. */
+  readonly v2PieceRoots?: PieceRoots
+  /** Reports progress, counted in pieces while hashing and in bytes while copying. */
   readonly progress?: (done: number, total: number) => void
   /** Cancels the operation, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal
 }
 
-export type StoreOptions = DataOptions &
-  PlaceOptions & {
-    /** Returns JSON to store with the resume data. It comes back as `Store.extra`. */
-    readonly extra?: () => unknown
+export type StoreOptions = TorrentFilesOptions &
+  PrepareFilesOptions & {
+    /** Returns JSON to store with the resume data. The store provides it again when it is next opened. */
+    readonly callerData?: () => unknown
   }
 
 /**
@@ -50,51 +55,64 @@ function throwUnlessReadOnlyError(error: NodeJS.ErrnoException): void {
 }
 
 /** Returns the stored resume data, or null if it is missing or invalid. */
-export async function loadResume(contents: Contents, stateFile: string): Promise<Resume | null> {
+export async function loadResumeData(contents: Contents, stateFile: string): Promise<ResumeData | null> {
   const bytes = await readFile(stateFile).catch(() => null)
-  return bytes === null ? null : readResume(contents, bytes)
+  return bytes === null ? null : decodeResumeData(contents, bytes)
 }
 
-/** Loads what is needed to open, move or delete a torrent's files. */
-export async function loadData(contents: Contents, disk: Disk, options: DataOptions): Promise<TorrentData> {
-  const { stateFile, ledger = new Ledger(contents, null) } = options
+/** Loads the resume data and builds the file layout and piece verifier, to open, move or delete the files. */
+export async function loadTorrentFilesContext(
+  contents: Contents,
+  disk: SharedDiskResources,
+  options: TorrentFilesOptions,
+): Promise<TorrentFilesContext> {
+  const { resumeDataPath, ledger = new OwnershipLedger(contents, null) } = options
   return {
-    layout: new Layout(contents),
+    layout: new FileLayout(contents),
     ledger,
     disk,
-    verifier: createPieceVerifier(contents, options.roots ?? null, disk.hashBatcher),
-    // Resume data describes the files at the ledger's paths, so it is worthless without a ledger.
-    saved: stateFile !== undefined && ledger.placed ? await loadResume(contents, stateFile) : null,
-    async save(state) {
-      if (stateFile === undefined) return
-      await mkdir(dirname(stateFile), { recursive: true })
-      await replaceFile(stateFile, writeResume(contents, state))
+    verifier: createPieceVerifier(contents, options.v2PieceRoots ?? null, disk.hashBatcher),
+    // Ignore the resume data unless the ownership ledger has the file paths that it refers to.
+    resumeData:
+      resumeDataPath !== undefined && ledger.hasFinalPaths
+        ? await loadResumeData(contents, resumeDataPath)
+        : null,
+    async saveResumeData(state) {
+      if (resumeDataPath === undefined) return
+      await mkdir(dirname(resumeDataPath), { recursive: true })
+      await replaceFileAtomically(resumeDataPath, encodeResumeData(contents, state))
     },
-    history: options.history ?? null,
+    oldVersionHistory: options.oldVersionHistory ?? null,
     signal: options.signal ?? new AbortController().signal,
     progress: options.progress ?? (() => {}),
   }
 }
 
 /** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
-async function openEmptyStore(
-  { layout, ledger, disk, verifier }: TorrentData,
+async function openStoreAwaitingV2Hashes(
+  { layout, ledger, disk, verifier }: TorrentFilesContext,
   events: StoreEvents,
-): Promise<Store> {
-  const { registry, handles } = disk
-  const rootId = (await directoryId(ledger.root)) ?? ''
-  const guard = new FileGuard({ ledger, registry, handles, rootId, stamps: ledger.files.map(() => null) })
-  const none = (): Uint8Array => new Uint8Array(bytesOfBits(layout.contents.piecesCount))
+): Promise<TorrentStore> {
+  const { registry, fileHandleCache } = disk
+  const downloadDirDeviceAndInode = (await directoryDeviceAndInode(ledger.root)) ?? ''
+  const guard = new FileGuard({
+    ledger,
+    registry,
+    fileHandleCache,
+    downloadDirDeviceAndInode,
+    lastKnownFileStats: ledger.files.map(() => null),
+  })
+  const none = (): Uint8Array => new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
   const found = {
     have: none(),
-    hashed: none(),
+    newlyVerifiedBitfield: none(),
     partial: new Map(),
-    unverified: new Set<number>(),
+    unverifiedCompleteFiles: new Set<number>(),
     extra: null,
     verifier,
   }
   events.onDiskError('waiting for peers to send the piece hashes that are needed to check the existing files')
-  return new Store(new Folder(layout, disk, guard), found, disk, events, null)
+  return new TorrentStore(new TorrentFileSet(layout, disk, guard), found, disk, events, null)
 }
 
 /**
@@ -104,45 +122,68 @@ async function openEmptyStore(
 export async function openStore(
   contents: Contents,
   root: string,
-  disk: Disk,
+  disk: SharedDiskResources,
   events: StoreEvents,
   options: StoreOptions = {},
-): Promise<Store> {
-  const data = await loadData(contents, disk, options)
-  const { layout, ledger, verifier, saved } = data
-  if (await awaitsHashes(data, root, options)) return await openEmptyStore(data, events)
-  const { states, have, hashed, partial } = await placeFiles(data, root, options)
-  const rootId = (await directoryId(root)) ?? ''
+): Promise<TorrentStore> {
+  const data = await loadTorrentFilesContext(contents, disk, options)
+  const { layout, ledger, verifier, resumeData } = data
+  if (await needsV2HashesToCheckFiles(data, root, options))
+    return await openStoreAwaitingV2Hashes(data, events)
+  const { fileStats, have, newlyVerifiedBitfield, blockBitfieldByPartialPiece } =
+    await checkFilesAndResolvePaths(data, root, options)
+  const downloadDirDeviceAndInode = (await directoryDeviceAndInode(root)) ?? ''
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
   // count that later checks compare with.
-  const stamps = states.map((now, file) =>
-    isUnchanged(saved?.stamps[file] ?? null, now) ? saved!.stamps[file]! : now,
+  const lastKnownFileStats = fileStats.map((now, file) =>
+    isFileStatUnchanged(resumeData?.fileStats[file] ?? null, now) ? resumeData!.fileStats[file]! : now,
   )
-  const guard = new FileGuard({ ledger, registry: disk.registry, handles: disk.handles, rootId, stamps })
-  for (const [file, state] of states.entries())
-    if (state !== null && isWritable(ledger.files[file]!.role)) ledger.written.set(file, state)
-  if (options.onConflict !== undefined) guard.onConflict = options.onConflict
-  const files = new Folder(layout, disk, guard, saved?.skipped)
+  const guard = new FileGuard({
+    ledger,
+    registry: disk.registry,
+    fileHandleCache: disk.fileHandleCache,
+    downloadDirDeviceAndInode,
+    lastKnownFileStats,
+  })
+  for (const [file, state] of fileStats.entries())
+    if (state !== null && isWritableRole(ledger.files[file]!.role))
+      ledger.statAfterLastWriteByFile.set(file, state)
+  if (options.onFileNameConflict !== undefined) guard.onFileNameConflict = options.onFileNameConflict
+  const files = new TorrentFileSet(layout, disk, guard, resumeData?.skippedFileIndexes)
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
-      if (lengthBytes === 0 && !padding && stamps[file] === null)
+      if (lengthBytes === 0 && !padding && lastKnownFileStats[file] === null)
         await files.writeFile(file, 0, []).catch(throwUnlessReadOnlyError)
   } catch (error) {
     await files.close()
     throw error
   }
-  const unverified = new Set(
-    saved?.unverified.values().filter((file) => stamps[file] === saved.stamps[file] && stamps[file] !== null),
+  const unverifiedCompleteFiles = new Set(
+    resumeData?.unverifiedCompleteFiles
+      .values()
+      .filter(
+        (file) =>
+          lastKnownFileStats[file] === resumeData.fileStats[file] && lastKnownFileStats[file] !== null,
+      ),
   )
-  const found = { have, partial, hashed, unverified, extra: saved?.extra, verifier }
+  const found = {
+    have,
+    partial: blockBitfieldByPartialPiece,
+    newlyVerifiedBitfield,
+    unverifiedCompleteFiles,
+    extra: resumeData?.extra,
+    verifier,
+  }
   const resumeWriter =
-    options.stateFile === undefined ? null : { extra: options.extra ?? (() => null), write: data.save }
-  const store = new Store(files, found, disk, events, resumeWriter)
+    options.resumeDataPath === undefined
+      ? null
+      : { callerData: options.callerData ?? (() => null), write: data.saveResumeData }
+  const store = new TorrentStore(files, found, disk, events, resumeWriter)
   const isCurrent =
-    saved !== null &&
-    Buffer.compare(saved.have, have) === 0 &&
-    stamps.every((stamp, file) => stamp === saved.stamps[file])
+    resumeData !== null &&
+    Buffer.compare(resumeData.have, have) === 0 &&
+    lastKnownFileStats.every((stamp, file) => stamp === resumeData.fileStats[file])
   // If this save fails, the next start only has to hash the files again.
-  if (!isCurrent) await store.save().catch(() => {})
+  if (!isCurrent) await store.saveResumeData().catch(() => {})
   return store
 }

@@ -2,27 +2,27 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { makeContents } from '../sim/world.ts'
-import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
+import { makeFakeTorrentContents } from '../sim/world.ts'
+import type { PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
 import { newTorrent, type Torrent } from './state/torrent.ts'
 import { step } from './step.ts'
 
-type TestSide = {
+type TestPeer = {
   readonly torrent: Torrent
-  readonly closed: PeerNumber[]
+  readonly closedConnections: PeerNumber[]
   handleEvent(event: TorrentEvent): void
 }
 
-/** Creates one side. Both sides share `clock`. */
-function newTestSide(id: number, clock: { nowMs: number }): TestSide {
-  const closed: PeerNumber[] = []
-  const effects = new Proxy({} as Effects, {
-    get: (_, name) => (name === 'disconnect' ? (peer: PeerNumber) => closed.push(peer) : () => {}),
+/** Creates the torrent state of one of the two connected peers. Both peers share `clock`. */
+function newTestPeer(id: number, clock: { nowMs: number }): TestPeer {
+  const closedConnections: PeerNumber[] = []
+  const effects = new Proxy({} as TorrentEffects, {
+    get: (_, name) => (name === 'disconnect' ? (peer: PeerNumber) => closedConnections.push(peer) : () => {}),
   })
-  const torrent = newTorrent(makeContents(4, 65_536), null, () => 0.5, {
+  const torrent = newTorrent(makeFakeTorrentContents(4, 65_536), null, () => 0.5, {
     peerId: new Uint8Array(20).fill(id),
   })
-  return { torrent, closed, handleEvent: (event) => step(torrent, event, clock.nowMs, effects) }
+  return { torrent, closedConnections, handleEvent: (event) => step(torrent, event, clock.nowMs, effects) }
 }
 
 /** Returns which of connections 1 and 2 each side still has after 20 seconds. */
@@ -32,23 +32,30 @@ function survivingConnections(
   busy: boolean,
 ): number[][] {
   const clock = { nowMs: 1000 }
-  const [a, b] = [newTestSide(1, clock), newTestSide(2, clock)]
-  const meet = (end: TestSide, peer: 1 | 2): void => {
+  const [a, b] = [newTestPeer(1, clock), newTestPeer(2, clock)]
+  const meet = (end: TestPeer, peer: 1 | 2): void => {
     const id = end === a ? 2 : 1
     const incoming = dialedByA[peer - 1] !== (end === a)
     const endpoint = { address: `10.0.0.${id}`, port: 6881, incoming }
     const peerId = new Uint8Array(20).fill(id)
-    end.handleEvent({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
+    end.handleEvent({
+      kind: 'connected',
+      peer,
+      ...endpoint,
+      peerId,
+      supportsFastExtension: true,
+      supportsExtensionProtocol: true,
+    })
   }
   meet(a, 1)
   meet(b, firstAtB)
-  // A has sent a block that B has not received yet.
+  // In the busy case, peer A has uploaded a block on connection 1 that peer B has not received yet.
   if (busy) a.handleEvent({ kind: 'served', peer: 1, blocks: 1, bytes: 16_384 })
   meet(a, 2)
   meet(b, firstAtB === 1 ? 2 : 1)
   for (let second = 0; second < 20; second++, clock.nowMs += 1000) {
-    for (const peer of a.closed.splice(0)) b.handleEvent({ kind: 'disconnected', peer })
-    for (const peer of b.closed.splice(0)) a.handleEvent({ kind: 'disconnected', peer })
+    for (const peer of a.closedConnections.splice(0)) b.handleEvent({ kind: 'disconnected', peer })
+    for (const peer of b.closedConnections.splice(0)) a.handleEvent({ kind: 'disconnected', peer })
     for (const end of [a, b]) end.handleEvent({ kind: 'tick' })
   }
   return [a, b].map(({ torrent }) => [...torrent.peers.keys()])
@@ -69,7 +76,7 @@ test('when two peers have two connections to each other, both keep the same one'
 
 test('allows at most two connections with the same peer ID, and after a grace period keeps only the first', () => {
   const clock = { nowMs: 1000 }
-  const end = newTestSide(1, clock)
+  const end = newTestPeer(1, clock)
   const same = { port: 6881, incoming: true, peerId: new Uint8Array(20).fill(2), fast: true, extended: true }
   for (let peer = 1; peer <= 9; peer++)
     end.handleEvent({ kind: 'connected', peer, address: `10.0.0.${peer}`, ...same })

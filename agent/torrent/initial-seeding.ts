@@ -2,53 +2,66 @@
 // other peer has and that have not been uploaded yet, so that peers do not download the same piece at the
 // same time. It stops once every piece has been uploaded or seen elsewhere.
 
-import { bytesOfBits, hasBit, setBit } from './state/bitfield.ts'
-import type { Effects } from './state/events.ts'
+import { bitfieldByteLength, hasBit, setBit } from './state/bitfield.ts'
+import type { TorrentEffects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
 import type { InitialSeedingState, Torrent } from './state/torrent.ts'
 
 /** Number of pieces suggested when a peer is unchoked. */
-const INITIAL_SUGGESTION_COUNT = 8
+const PIECES_SUGGESTED_ON_UNCHOKE = 8
 /** Maximum number of pieces scanned per suggestion. */
-const MAX_PIECES_SCANNED = 256
+const MAX_SCANNED_PER_SUGGESTION = 256
 
-/** Sends the initial suggestions to a peer that is about to be unchoked. */
-export function sendInitialSuggestions(t: Torrent, peer: Peer, effects: Effects): void {
-  if (!t.seeding || !peer.fast || peer.bitfield === null) return
+/** While seeding, suggests (BEP 6) pieces that no other peer has to a peer that is about to be unchoked. */
+export function sendInitialSuggestions(t: Torrent, peer: Peer, effects: TorrentEffects): void {
+  if (!t.hasAllPieces || !peer.supportsFastExtension || peer.bitfield === null) return
   const { piecesCount } = t.contents
-  const next = t.initialSeeding === null ? Math.floor(t.random() * piecesCount) : 0
-  t.initialSeeding ??= { distributed: new Uint8Array(bytesOfBits(piecesCount)), remaining: piecesCount, next }
-  for (let i = 0; i < INITIAL_SUGGESTION_COUNT; i++) suggestNextPiece(t, t.initialSeeding, peer, effects)
+  const nextPieceToSuggest = t.initialSeeding === null ? Math.floor(t.random() * piecesCount) : 0
+  t.initialSeeding ??= {
+    distributedBitfield: new Uint8Array(bitfieldByteLength(piecesCount)),
+    undistributedPieceCount: piecesCount,
+    nextPieceToSuggest,
+  }
+  for (let i = 0; i < PIECES_SUGGESTED_ON_UNCHOKE; i++) suggestNextPiece(t, t.initialSeeding, peer, effects)
 }
 
 /** Records that a peer requested a piece's first block, and suggests another piece. */
-export function recordUpload(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
+export function recordUploadAndSuggestNext(
+  t: Torrent,
+  peer: Peer,
+  piece: number,
+  effects: TorrentEffects,
+): void {
   const { initialSeeding: state } = t
-  if (state === null || state.remaining === 0) return
-  markDistributed(state, piece)
-  if (peer.fast) suggestNextPiece(t, state, peer, effects)
+  if (state === null || state.undistributedPieceCount === 0) return
+  markPieceDistributed(state, piece)
+  if (peer.supportsFastExtension) suggestNextPiece(t, state, peer, effects)
 }
 
-function markDistributed(state: InitialSeedingState, piece: number): void {
-  if (hasBit(state.distributed, piece)) return
-  setBit(state.distributed, piece)
-  state.remaining--
+function markPieceDistributed(state: InitialSeedingState, piece: number): void {
+  if (hasBit(state.distributedBitfield, piece)) return
+  setBit(state.distributedBitfield, piece)
+  state.undistributedPieceCount--
 }
 
-function suggestNextPiece(t: Torrent, state: InitialSeedingState, peer: Peer, effects: Effects): void {
-  for (let scanned = 0; scanned < MAX_PIECES_SCANNED && state.remaining > 0; scanned++) {
-    const piece = state.next
-    state.next = (piece + 1) % t.contents.piecesCount
-    if (hasBit(state.distributed, piece)) continue
-    if (isDistributed(t, piece)) markDistributed(state, piece)
+function suggestNextPiece(t: Torrent, state: InitialSeedingState, peer: Peer, effects: TorrentEffects): void {
+  for (
+    let scanned = 0;
+    scanned < MAX_SCANNED_PER_SUGGESTION && state.undistributedPieceCount > 0;
+    scanned++
+  ) {
+    const piece = state.nextPieceToSuggest
+    state.nextPieceToSuggest = (piece + 1) % t.contents.piecesCount
+    if (hasBit(state.distributedBitfield, piece)) continue
+    if (anyLeecherHasPiece(t, piece)) markPieceDistributed(state, piece)
     else {
-      effects.suggest(peer.number, piece)
+      effects.sendSuggestPiece(peer.peerNumber, piece)
       return
     }
   }
 }
 
-function isDistributed(t: Torrent, piece: number): boolean {
+function anyLeecherHasPiece(t: Torrent, piece: number): boolean {
   for (const { bitfield } of t.peers.values()) if (bitfield !== null && hasBit(bitfield, piece)) return true
   return false
 }

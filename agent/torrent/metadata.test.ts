@@ -5,29 +5,40 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { Metadata, type MetadataEffects, stepMetadata } from './metadata.ts'
+import { handleMetadataEvent, MetadataDownloadState, type MetadataEffects } from './metadata.ts'
 import { transferPeers } from './metadata-handoff.ts'
-import type { Effects, PeerNumber } from './state/events.ts'
+import type { PeerNumber, TorrentEffects } from './state/events.ts'
 import { newTorrent } from './state/torrent.ts'
 
-const METADATA_PART_SIZE = 16 * 1024
-const INFO = new Random(1).bytes(5 * METADATA_PART_SIZE + 100)
+const METADATA_PART_BYTES = 16 * 1024
+const INFO_DICTIONARY_BYTES = new Random(1).bytes(5 * METADATA_PART_BYTES + 100)
 const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => Buffer.from(a).equals(b)
 
-/** A scripted peer. `part` returns the bytes that it sends for a metadata piece, or null for no response. */
-type ScriptedPeer = { readonly size: number; readonly part: (part: number) => Uint8Array | null }
-const honestPeer: ScriptedPeer = {
-  size: INFO.length,
-  part: (part) =>
-    INFO.subarray(part * METADATA_PART_SIZE, Math.min(INFO.length, (part + 1) * METADATA_PART_SIZE)),
+/**
+ * A fake peer: the metadata size that it claims, and its response to each metadata request (null for none).
+ */
+type ScriptedPeer = {
+  readonly claimedMetadataBytes: number
+  readonly part: (part: number) => Uint8Array | null
 }
-const silentPeer: ScriptedPeer = { size: INFO.length, part: () => null }
+const honestPeer: ScriptedPeer = {
+  claimedMetadataBytes: INFO_DICTIONARY_BYTES.length,
+  part: (part) =>
+    INFO_DICTIONARY_BYTES.subarray(
+      part * METADATA_PART_BYTES,
+      Math.min(INFO_DICTIONARY_BYTES.length, (part + 1) * METADATA_PART_BYTES),
+    ),
+}
+const silentPeer: ScriptedPeer = { claimedMetadataBytes: INFO_DICTIONARY_BYTES.length, part: () => null }
 const corruptPeer: ScriptedPeer = {
-  size: INFO.length,
+  claimedMetadataBytes: INFO_DICTIONARY_BYTES.length,
   part: (part) => honestPeer.part(part)!.map((byte) => byte ^ 1),
 }
-const smallSizePeer: ScriptedPeer = { size: 10, part: () => new Uint8Array(10) }
-const hugeSizePeer: ScriptedPeer = { size: 16 * 1024 * 1024, part: () => new Uint8Array(METADATA_PART_SIZE) }
+const peerClaimingTinyMetadata: ScriptedPeer = { claimedMetadataBytes: 10, part: () => new Uint8Array(10) }
+const peerClaimingHugeMetadata: ScriptedPeer = {
+  claimedMetadataBytes: 16 * 1024 * 1024,
+  part: () => new Uint8Array(METADATA_PART_BYTES),
+}
 
 function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
   const requests: [PeerNumber, number][] = []
@@ -37,23 +48,30 @@ function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
     sendBitfield: () => {},
     connect: () => {},
     disconnect: (peer) => disconnected.push(peer),
-    askMetadata: (peer, part) => requests.push([peer, part]),
+    requestMetadataPart: (peer, part) => requests.push([peer, part]),
     onMetadata: (info) => {
       metadata = info
     },
   }
-  const state = new Metadata({
+  const state = new MetadataDownloadState({
     peerId: new Uint8Array(20),
-    matchesInfoHash: (info) => bytesEqual(info, INFO),
+    matchesInfoHash: (info) => bytesEqual(info, INFO_DICTIONARY_BYTES),
   })
   let nowMs = 0
-  const handleEvent = (event: Parameters<typeof stepMetadata>[1]): void =>
-    stepMetadata(state, event, nowMs, effects)
-  scriptedPeers.forEach(({ size }, i) => {
+  const handleEvent = (event: Parameters<typeof handleMetadataEvent>[1]): void =>
+    handleMetadataEvent(state, event, nowMs, effects)
+  scriptedPeers.forEach(({ claimedMetadataBytes }, i) => {
     const peer = i + 1
     const peerId = new Uint8Array(20).fill(peer)
     const endpoint = { address: `10.0.0.${peer}`, port: 6881, incoming: true }
-    handleEvent({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
+    handleEvent({
+      kind: 'connected',
+      peer,
+      ...endpoint,
+      peerId,
+      supportsFastExtension: true,
+      supportsExtensionProtocol: true,
+    })
     const flags = { uploadOnly: false, pex: true }
     handleEvent({
       kind: 'extended-handshake',
@@ -61,7 +79,7 @@ function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
       maxRequests: 0,
       listenPort: 6881,
       ...flags,
-      metadataBytes: size,
+      metadataBytes: claimedMetadataBytes,
     })
   })
   const run = (): void => {
@@ -69,7 +87,7 @@ function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
       for (let next = requests.shift(); next !== undefined; next = requests.shift()) {
         const [peer, part] = next
         const bytes = disconnected.includes(peer) ? null : scriptedPeers[peer - 1]!.part(part)
-        const totalBytes = scriptedPeers[peer - 1]!.size
+        const totalBytes = scriptedPeers[peer - 1]!.claimedMetadataBytes
         if (bytes !== null)
           handleEvent({ kind: 'metadata', peer, message: { kind: 'data', part, totalBytes, bytes } })
       }
@@ -85,14 +103,14 @@ test('gets the metadata although most peers are corrupt, unresponsive or claim a
     silentPeer,
     silentPeer,
     silentPeer,
-    hugeSizePeer,
-    smallSizePeer,
+    peerClaimingHugeMetadata,
+    peerClaimingTinyMetadata,
     corruptPeer,
     honestPeer,
   ]
   const { run, disconnected, onMetadata: metadata, nowMs } = simulateMetadataDownload(scriptedPeers)
   run()
-  assert.ok(metadata() !== null && bytesEqual(metadata()!, INFO))
+  assert.ok(metadata() !== null && bytesEqual(metadata()!, INFO_DICTIONARY_BYTES))
   assert.ok(nowMs() < 10_000, `${nowMs()} ms`)
   assert.ok(disconnected.includes(6), 'the peer that sent a false size is disconnected')
   assert.ok(!disconnected.includes(8), 'the honest peer stays connected')
@@ -103,7 +121,7 @@ test('accepts no metadata and disconnects all peers when all are corrupt', () =>
     run,
     disconnected,
     onMetadata: metadata,
-  } = simulateMetadataDownload([corruptPeer, smallSizePeer, corruptPeer])
+  } = simulateMetadataDownload([corruptPeer, peerClaimingTinyMetadata, corruptPeer])
   run()
   assert.ok(metadata() === null)
   assert.deepEqual(disconnected.toSorted(), [1, 2, 3])
@@ -116,8 +134,8 @@ const contents: Contents = {
   private: false,
   folder: false,
   files: [],
-  lengthBytes: 20 * METADATA_PART_SIZE,
-  pieceLengthBytes: METADATA_PART_SIZE,
+  lengthBytes: 20 * METADATA_PART_BYTES,
+  pieceLengthBytes: METADATA_PART_BYTES,
   piecesCount: 20,
   pieceHashes: null,
   infoBytes: new Uint8Array(),
@@ -131,24 +149,24 @@ test('peers stay connected and keep their state when a magnet link gets its meta
   handleEvent({ kind: 'bitfield', peer: 3, bitfield: new Uint8Array([255, 255, 255]) })
   run()
   const calls: unknown[][] = []
-  const effects = new Proxy({} as Effects, {
+  const effects = new Proxy({} as TorrentEffects, {
     get:
       (_, name) =>
       (...args: unknown[]) =>
         void calls.push([name, ...args]),
   })
   const t = newTorrent(contents, null, () => 0.5)
-  t.inFlight.setCapacity(10)
+  t.inFlightPieces.setMaxPiecesInFlight(10)
   transferPeers(state, t, 5000, effects)
   assert.deepEqual([...t.peers.keys()], [1, 2])
-  assert.equal(t.peers.get(2)!.pieces, 1)
+  assert.equal(t.peers.get(2)!.havePieceCount, 1)
   assert.ok(
-    calls.some(([name, peer]) => name === 'request' && peer === 1),
+    calls.some(([name, peer]) => name === 'sendRequest' && peer === 1),
     'blocks are requested from a seeder immediately',
   )
   assert.ok(
     calls.some(([name, peer]) => name === 'disconnect' && peer === 3),
-    'spare bits do not count as pieces',
+    'a peer whose bitfield has spare bits set is disconnected',
   )
   assert.ok(!calls.some(([name]) => name === 'sendBitfield'), 'no peer gets a second bitfield')
 })
@@ -164,13 +182,13 @@ test('a private torrent drops peers that were found through the DHT', () => {
     port: 1,
     incoming: false,
     peerId,
-    fast: true,
-    extended: true,
+    supportsFastExtension: true,
+    supportsExtensionProtocol: true,
   })
   assert.equal(state.peers.size, 2)
   const t = newTorrent({ ...contents, private: true }, null, () => 0.5)
   const sent: PeerNumber[] = []
-  const effects = new Proxy({} as Effects, {
+  const effects = new Proxy({} as TorrentEffects, {
     get: (_, name) => (peer: PeerNumber) => void (name === 'disconnect' && sent.push(peer)),
   })
   transferPeers(state, t, 0, effects)
@@ -186,11 +204,11 @@ test("copies a peer's bitfield out of the reused read buffer", () => {
 })
 
 const MIB = 1024 * 1024
-const makePartEvent = (peer: PeerNumber, part: number, totalBytes: number) =>
+const makeMetadataPartEvent = (peer: PeerNumber, part: number, totalBytes: number) =>
   ({
     kind: 'metadata',
     peer,
-    message: { kind: 'data', part, totalBytes, bytes: new Uint8Array(METADATA_PART_SIZE) },
+    message: { kind: 'data', part, totalBytes, bytes: new Uint8Array(METADATA_PART_BYTES) },
   }) as const
 
 test('a peer that claims the maximum metadata size and stalls does not hold up an honest peer', () => {
@@ -199,37 +217,40 @@ test('a peer that claims the maximum metadata size and stalls does not hold up a
     run,
     onMetadata: metadata,
     nowMs,
-  } = simulateMetadataDownload([{ size: 32 * MIB, part: () => null }, honestPeer])
-  handleEvent(makePartEvent(1, 0, 32 * MIB))
+  } = simulateMetadataDownload([{ claimedMetadataBytes: 32 * MIB, part: () => null }, honestPeer])
+  handleEvent(makeMetadataPartEvent(1, 0, 32 * MIB))
   run()
   assert.ok(metadata() !== null && nowMs() <= 1000)
 })
 
 test('unverified metadata of all peers together stays within 64 MiB', () => {
-  const size = 32 * MIB
+  const claimedMetadataBytes = 32 * MIB
   const { state, handleEvent, disconnected } = simulateMetadataDownload(
-    Array.from({ length: 6 }, () => ({ size, part: () => null })),
+    Array.from({ length: 6 }, () => ({ claimedMetadataBytes, part: () => null })),
   )
   let peak = 0
-  for (let i = 0; i < size / METADATA_PART_SIZE; i++)
+  for (let i = 0; i < claimedMetadataBytes / METADATA_PART_BYTES; i++)
     for (const peer of [...state.peers.keys()]) {
-      handleEvent(makePartEvent(peer, i, size))
+      handleEvent(makeMetadataPartEvent(peer, i, claimedMetadataBytes))
       const held = [...state.peers.values()].reduce(
-        (sum, { parts, receivedCount }) => sum + (parts ? receivedCount : 0),
+        (sum, { receivedParts, receivedPartCount }) => sum + (receivedParts ? receivedPartCount : 0),
         0,
       )
-      peak = Math.max(peak, held * METADATA_PART_SIZE)
+      peak = Math.max(peak, held * METADATA_PART_BYTES)
     }
   assert.equal(peak, 64 * MIB)
-  assert.ok(disconnected.length > 0, 'a transfer is still completed and checked')
+  assert.ok(
+    disconnected.length > 0,
+    'despite the memory limit, one download finishes and its corrupt sender is dropped',
+  )
 })
 
 test('a peer that changes the metadata size during the transfer has its transfer restarted', () => {
   const { state, handleEvent } = simulateMetadataDownload([
-    { size: 2 * METADATA_PART_SIZE, part: () => null },
+    { claimedMetadataBytes: 2 * METADATA_PART_BYTES, part: () => null },
   ])
-  handleEvent(makePartEvent(1, 1, 2 * METADATA_PART_SIZE))
-  handleEvent({ ...state.peers.get(1)!.extendedHandshake!, metadataBytes: METADATA_PART_SIZE })
-  handleEvent(makePartEvent(1, 0, METADATA_PART_SIZE))
-  assert.equal(state.peers.get(1)!.parts, null)
+  handleEvent(makeMetadataPartEvent(1, 1, 2 * METADATA_PART_BYTES))
+  handleEvent({ ...state.peers.get(1)!.extendedHandshake!, metadataBytes: METADATA_PART_BYTES })
+  handleEvent(makeMetadataPartEvent(1, 0, METADATA_PART_BYTES))
+  assert.equal(state.peers.get(1)!.receivedParts, null)
 })

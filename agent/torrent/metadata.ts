@@ -6,17 +6,17 @@
 // torrent afterwards.
 
 import { MAX_METADATA_BYTES, type MetadataMessage } from '@skep/wire/bittorrent/extensions.ts'
-import { bytesOfBits, setBit } from './state/bitfield.ts'
-import { Candidates } from './state/candidates.ts'
-import type { Effects, PeerInfo, PeerNumber, TorrentEvent } from './state/events.ts'
+import { bitfieldByteLength, setBit } from './state/bitfield.ts'
+import { CandidatePeerList } from './state/candidates.ts'
+import type { PeerInfo, PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
 
 const PART_BYTES = 16 * 1024
 /** Maximum number of peers that metadata is downloaded from at once, not counting stalled ones. */
-const MAX_TRANSFERS = 3
+const MAX_CONCURRENT_DOWNLOADS = 3
 const STALLED_AFTER_MS = 3000
-/** A transfer with no progress for this long is abandoned, and restarted later. */
-const TRANSFER_TIMEOUT_MS = 20_000
-const TRANSFER_RETRY_MS = 30_000
+/** A metadata download from a peer is abandoned after this long without progress, and retried later. */
+const NO_PROGRESS_TIMEOUT_MS = 20_000
+const PEER_RETRY_DELAY_MS = 30_000
 /** Maximum number of outstanding metadata requests per peer. */
 const MAX_OUTSTANDING_PARTS = 8
 const MAX_CONNECTIONS = 30
@@ -26,17 +26,17 @@ const MAX_CONNECTIONS = 30
  */
 const MAX_UNVERIFIED_PARTS = (2 * MAX_METADATA_BYTES) / PART_BYTES
 /** Weight of the latest sample in the smoothed time between two metadata parts from a peer. */
-const PART_TIME_SMOOTHING_WEIGHT = 0.1
+const PART_INTERVAL_EWMA_WEIGHT = 0.1
 /** Maximum piece count accepted from a peer while the real count is unknown. */
-const MAX_PIECES = 2 ** 21
+const MAX_PIECES_BEFORE_METADATA = 2 ** 21
 
-/** An input to `stepMetadata`, the state machine that downloads a torrent's metadata from peers (BEP 9). */
-export type MetadataEvent =
+/** An input to the state machine that downloads a torrent's metadata from peers (BEP 9). */
+export type MetadataInputEvent =
   | TorrentEvent
   | { readonly kind: 'metadata'; readonly peer: PeerNumber; readonly message: MetadataMessage }
 
-export type MetadataEffects = Pick<Effects, 'sendBitfield' | 'connect' | 'disconnect'> & {
-  askMetadata(peer: PeerNumber, part: number): void
+export type MetadataEffects = Pick<TorrentEffects, 'sendBitfield' | 'connect' | 'disconnect'> & {
+  requestMetadataPart(peer: PeerNumber, part: number): void
   /**
    * Delivers the verified info dictionary. Keep feeding peer events until the peers are transferred to the
    * torrent.
@@ -46,21 +46,21 @@ export type MetadataEffects = Pick<Effects, 'sendBitfield' | 'connect' | 'discon
 
 /** A peer's state during the metadata phase. */
 type MetadataPeer = {
-  readonly info: PeerInfo
+  readonly handshakeInfo: PeerInfo
   extendedHandshake: Extract<TorrentEvent, { kind: 'extended-handshake' }> | null
   /** The peer's bitfield, or null if it has all pieces. */
   bitfield: Uint8Array | null
   peerChoking: boolean
-  interested: boolean
+  peerInterested: boolean
   /** The metadata parts received, or null if no transfer is running. */
-  parts: (Uint8Array | undefined)[] | null
-  receivedCount: number
+  receivedParts: (Uint8Array | undefined)[] | null
+  receivedPartCount: number
   /** Index of the next 16 KiB metadata part to request from this peer. */
-  next: number
-  lastProgressMs: number
+  nextPartToRequest: number
+  lastProgressAtMs: number
   /** Smoothed time between two metadata parts from this peer. */
-  partMs: number
-  notBeforeMs: number
+  smoothedMsPerPart: number
+  nextAttemptAtMs: number
 }
 
 type MetadataOptions = {
@@ -70,10 +70,10 @@ type MetadataOptions = {
   readonly matchesInfoHash: (info: Uint8Array) => boolean
 }
 
-export class Metadata {
+export class MetadataDownloadState {
   readonly options: MetadataOptions
   readonly peerId: string
-  readonly candidates = new Candidates(false)
+  readonly candidates = new CandidatePeerList(false)
   readonly peers = new Map<PeerNumber, MetadataPeer>()
   hasMetadata = false
   nowMs = 0
@@ -85,9 +85,9 @@ export class Metadata {
 }
 
 /** Processes one event. `nowMs` must be monotonic. */
-export function stepMetadata(
-  state: Metadata,
-  event: MetadataEvent,
+export function handleMetadataEvent(
+  state: MetadataDownloadState,
+  event: MetadataInputEvent,
   nowMs: number,
   effects: MetadataEffects,
 ): void {
@@ -99,12 +99,12 @@ export function stepMetadata(
   } else if (event.kind === 'found')
     for (const candidate of event.peers) state.candidates.add(candidate, event.source)
   else if (event.kind === 'unreachable') state.candidates.recordUnreachable(event.address, event.port, nowMs)
-  if (event.kind === 'tick') for (const peer of state.peers.values()) checkTimeout(state, peer)
-  startTransfers(state, effects)
+  if (event.kind === 'tick') for (const peer of state.peers.values()) abandonDownloadIfTimedOut(state, peer)
+  startMetadataDownloads(state, effects)
   if (event.kind === 'tick' || event.kind === 'found' || event.kind === 'pex') dialCandidates(state, effects)
 }
 
-function onConnected(state: Metadata, info: PeerInfo, effects: MetadataEffects): void {
+function onConnected(state: MetadataDownloadState, info: PeerInfo, effects: MetadataEffects): void {
   const { peer, address, port, incoming } = info
   const isSelf = String.fromCharCode(...info.peerId) === state.peerId
   if (isSelf || state.candidates.isBanned(address) || state.peers.size >= MAX_CONNECTIONS) {
@@ -115,32 +115,37 @@ function onConnected(state: Metadata, info: PeerInfo, effects: MetadataEffects):
   }
   if (!incoming) state.candidates.recordConnected(address, port, peer)
   state.peers.set(peer, {
-    info: { ...info, peerId: new Uint8Array(info.peerId) },
+    handshakeInfo: { ...info, peerId: new Uint8Array(info.peerId) },
     extendedHandshake: null,
     bitfield: new Uint8Array(),
     peerChoking: true,
-    interested: false,
-    parts: null,
-    receivedCount: 0,
-    next: 0,
-    lastProgressMs: state.nowMs,
-    notBeforeMs: 0,
-    partMs: 0,
+    peerInterested: false,
+    receivedParts: null,
+    receivedPartCount: 0,
+    nextPartToRequest: 0,
+    lastProgressAtMs: state.nowMs,
+    nextAttemptAtMs: 0,
+    smoothedMsPerPart: 0,
   })
   effects.sendBitfield(peer)
 }
 
-type PeerEvent = Exclude<Extract<MetadataEvent, { peer: PeerNumber }>, { kind: 'connected' }>
+type PeerEvent = Exclude<Extract<MetadataInputEvent, { peer: PeerNumber }>, { kind: 'connected' }>
 
-function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effects: MetadataEffects): void {
+function onPeerEvent(
+  state: MetadataDownloadState,
+  peer: MetadataPeer,
+  event: PeerEvent,
+  effects: MetadataEffects,
+): void {
   switch (event.kind) {
     case 'metadata':
       onMetadataMessage(state, peer, event.message, effects)
       break
     case 'extended-handshake':
       // If the peer now claims a different metadata size, the parts received so far are useless.
-      if (peer.parts !== null && event.metadataBytes !== claimedMetadataBytes(peer))
-        abandonTransfer(state, peer)
+      if (peer.receivedParts !== null && event.metadataBytes !== claimedMetadataBytes(peer))
+        abandonDownloadFromPeer(state, peer)
       peer.extendedHandshake = { ...event }
       break
     case 'pex':
@@ -153,14 +158,15 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
       break
     case 'interested':
     case 'not-interested':
-      peer.interested = event.kind === 'interested'
+      peer.peerInterested = event.kind === 'interested'
       break
     case 'have-all':
       peer.bitfield = null
       break
     case 'bitfield':
-      // Copy explicitly: `slice` on a Node buffer returns a view.
-      if (event.bitfield.length <= bytesOfBits(MAX_PIECES)) peer.bitfield = new Uint8Array(event.bitfield)
+      // Copy the bitfield out of the reused read buffer. `slice` on a Node buffer would return only a view.
+      if (event.bitfield.length <= bitfieldByteLength(MAX_PIECES_BEFORE_METADATA))
+        peer.bitfield = new Uint8Array(event.bitfield)
       break
     case 'have':
       onHave(peer, event.piece)
@@ -172,12 +178,12 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
   }
 }
 
-const endpointOf = ({ info }: MetadataPeer) => ({ ...info, number: info.peer })
+const endpointOf = ({ handshakeInfo }: MetadataPeer) => ({ ...handshakeInfo, peerNumber: handshakeInfo.peer })
 
 function onHave(peer: MetadataPeer, piece: number): void {
-  if (peer.bitfield === null || piece >= MAX_PIECES) return
+  if (peer.bitfield === null || piece >= MAX_PIECES_BEFORE_METADATA) return
   if (piece >= peer.bitfield.length * 8) {
-    const larger = new Uint8Array(Math.max(2 * peer.bitfield.length, bytesOfBits(piece + 1)))
+    const larger = new Uint8Array(Math.max(2 * peer.bitfield.length, bitfieldByteLength(piece + 1)))
     larger.set(peer.bitfield)
     peer.bitfield = larger
   }
@@ -191,40 +197,41 @@ const claimedPartCount = (peer: MetadataPeer): number => Math.ceil(claimedMetada
  * Starts metadata downloads from peers. Peers that claim the smallest size go first, because a false claim is
  * then exposed quickly.
  */
-function startTransfers(state: Metadata, effects: MetadataEffects): void {
+function startMetadataDownloads(state: MetadataDownloadState, effects: MetadataEffects): void {
   if (state.hasMetadata) return
   for (;;) {
     let active = 0
     let best: MetadataPeer | null = null
     for (const peer of state.peers.values())
-      if (peer.parts !== null) active += Number(state.nowMs - peer.lastProgressMs < STALLED_AFTER_MS)
-      else if (claimedMetadataBytes(peer) > 0 && peer.notBeforeMs <= state.nowMs)
+      if (peer.receivedParts !== null)
+        active += Number(state.nowMs - peer.lastProgressAtMs < STALLED_AFTER_MS)
+      else if (claimedMetadataBytes(peer) > 0 && peer.nextAttemptAtMs <= state.nowMs)
         if (best === null || claimedMetadataBytes(peer) < claimedMetadataBytes(best)) best = peer
-    if (best === null || active >= MAX_TRANSFERS) return
-    best.parts = new Array(claimedPartCount(best))
-    best.receivedCount = 0
-    best.next = 0
-    best.lastProgressMs = state.nowMs
-    while (best.next < Math.min(MAX_OUTSTANDING_PARTS, best.parts.length))
-      effects.askMetadata(best.info.peer, best.next++)
+    if (best === null || active >= MAX_CONCURRENT_DOWNLOADS) return
+    best.receivedParts = new Array(claimedPartCount(best))
+    best.receivedPartCount = 0
+    best.nextPartToRequest = 0
+    best.lastProgressAtMs = state.nowMs
+    while (best.nextPartToRequest < Math.min(MAX_OUTSTANDING_PARTS, best.receivedParts.length))
+      effects.requestMetadataPart(best.handshakeInfo.peer, best.nextPartToRequest++)
   }
 }
 
 function onMetadataMessage(
-  state: Metadata,
+  state: MetadataDownloadState,
   peer: MetadataPeer,
   message: MetadataMessage,
   effects: MetadataEffects,
 ): void {
-  const { parts } = peer
-  if (parts === null || state.hasMetadata) return
+  const { receivedParts } = peer
+  if (receivedParts === null || state.hasMetadata) return
   if (message.kind !== 'data') {
     // A metadata request from the peer is ignored, because we do not have the metadata yet.
-    if (message.kind === 'reject') abandonTransfer(state, peer)
+    if (message.kind === 'reject') abandonDownloadFromPeer(state, peer)
     return
   }
   const { part, bytes, totalBytes } = message
-  if (part >= peer.next || parts[part] !== undefined) return
+  if (part >= peer.nextPartToRequest || receivedParts[part] !== undefined) return
   if (
     totalBytes !== claimedMetadataBytes(peer) ||
     bytes.length !== Math.min(PART_BYTES, totalBytes - part * PART_BYTES)
@@ -232,12 +239,15 @@ function onMetadataMessage(
     banPeer(state, peer, effects)
     return
   }
-  parts[part] = new Uint8Array(bytes)
-  peer.receivedCount++
-  peer.partMs += PART_TIME_SMOOTHING_WEIGHT * (state.nowMs - peer.lastProgressMs - peer.partMs)
-  peer.lastProgressMs = state.nowMs
-  if (peer.receivedCount === parts.length) verifyMetadata(state, peer, parts as Uint8Array[], effects)
-  else if (peer.next < parts.length) effects.askMetadata(peer.info.peer, peer.next++)
+  receivedParts[part] = new Uint8Array(bytes)
+  peer.receivedPartCount++
+  peer.smoothedMsPerPart +=
+    PART_INTERVAL_EWMA_WEIGHT * (state.nowMs - peer.lastProgressAtMs - peer.smoothedMsPerPart)
+  peer.lastProgressAtMs = state.nowMs
+  if (peer.receivedPartCount === receivedParts.length)
+    verifyMetadata(state, peer, receivedParts as Uint8Array[], effects)
+  else if (peer.nextPartToRequest < receivedParts.length)
+    effects.requestMetadataPart(peer.handshakeInfo.peer, peer.nextPartToRequest++)
   limitUnverifiedParts(state)
 }
 
@@ -245,25 +255,26 @@ function onMetadataMessage(
  * Limits the memory for unverified metadata, counting received parts rather than claimed sizes. Over the
  * limit, the transfer that would finish last is dropped, so the fastest one always completes.
  */
-function limitUnverifiedParts(state: Metadata): void {
+function limitUnverifiedParts(state: MetadataDownloadState): void {
   const sending = [...state.peers.values()].filter(
-    ({ parts, receivedCount }) => parts !== null && receivedCount > 0,
+    ({ receivedParts, receivedPartCount }) => receivedParts !== null && receivedPartCount > 0,
   )
-  if (sending.reduce((sum, { receivedCount }) => sum + receivedCount, 0) <= MAX_UNVERIFIED_PARTS) return
+  if (sending.reduce((sum, { receivedPartCount }) => sum + receivedPartCount, 0) <= MAX_UNVERIFIED_PARTS)
+    return
   const remainingMs = (peer: MetadataPeer): number => {
-    const idleMs = state.nowMs - peer.lastProgressMs
+    const idleMs = state.nowMs - peer.lastProgressAtMs
     return idleMs >= STALLED_AFTER_MS
       ? Number.MAX_VALUE
-      : (claimedPartCount(peer) - peer.receivedCount) * Math.max(1, peer.partMs)
+      : (claimedPartCount(peer) - peer.receivedPartCount) * Math.max(1, peer.smoothedMsPerPart)
   }
-  abandonTransfer(
+  abandonDownloadFromPeer(
     state,
     sending.reduce((a, b) => (remainingMs(b) > remainingMs(a) ? b : a)),
   )
 }
 
 function verifyMetadata(
-  state: Metadata,
+  state: MetadataDownloadState,
   peer: MetadataPeer,
   parts: readonly Uint8Array[],
   effects: MetadataEffects,
@@ -277,28 +288,28 @@ function verifyMetadata(
     return
   }
   state.hasMetadata = true
-  for (const other of state.peers.values()) other.parts = null
+  for (const other of state.peers.values()) other.receivedParts = null
   effects.onMetadata(info)
 }
 
-function banPeer(state: Metadata, peer: MetadataPeer, effects: MetadataEffects): void {
-  state.peers.delete(peer.info.peer)
-  state.candidates.ban(peer.info.address)
-  effects.disconnect(peer.info.peer, 'sent invalid metadata')
+function banPeer(state: MetadataDownloadState, peer: MetadataPeer, effects: MetadataEffects): void {
+  state.peers.delete(peer.handshakeInfo.peer)
+  state.candidates.ban(peer.handshakeInfo.address)
+  effects.disconnect(peer.handshakeInfo.peer, 'sent invalid metadata')
 }
 
-/** Abandons the peer's transfer and schedules a retry. */
-function abandonTransfer(state: Metadata, peer: MetadataPeer): void {
-  peer.parts = null
-  peer.notBeforeMs = state.nowMs + TRANSFER_RETRY_MS
+/** Abandons the metadata download from this peer and schedules a retry. */
+function abandonDownloadFromPeer(state: MetadataDownloadState, peer: MetadataPeer): void {
+  peer.receivedParts = null
+  peer.nextAttemptAtMs = state.nowMs + PEER_RETRY_DELAY_MS
 }
 
-function checkTimeout(state: Metadata, peer: MetadataPeer): void {
-  if (peer.parts !== null && state.nowMs - peer.lastProgressMs >= TRANSFER_TIMEOUT_MS)
-    abandonTransfer(state, peer)
+function abandonDownloadIfTimedOut(state: MetadataDownloadState, peer: MetadataPeer): void {
+  if (peer.receivedParts !== null && state.nowMs - peer.lastProgressAtMs >= NO_PROGRESS_TIMEOUT_MS)
+    abandonDownloadFromPeer(state, peer)
 }
 
-function dialCandidates(state: Metadata, effects: MetadataEffects): void {
+function dialCandidates(state: MetadataDownloadState, effects: MetadataEffects): void {
   while (!state.hasMetadata && state.peers.size + state.candidates.dialingCount < MAX_CONNECTIONS) {
     const candidate = state.candidates.takeNextToDial(state.nowMs, false)
     if (candidate === null) return

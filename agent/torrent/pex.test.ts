@@ -3,23 +3,28 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodePex, encodePex } from '@skep/wire/bittorrent/extensions.ts'
-import { makeContents } from '../sim/world.ts'
-import type { Effects } from './state/events.ts'
+import { makeFakeTorrentContents } from '../sim/world.ts'
+import type { TorrentEffects } from './state/events.ts'
 import { newTorrent } from './state/torrent.ts'
 import { step } from './step.ts'
 
 test('omits link-local addresses with a zone ID from PEX messages', () => {
   const sent: Uint8Array[] = []
-  const effects = new Proxy({} as Effects, {
+  const effects = new Proxy({} as TorrentEffects, {
     get: (_, name) =>
       name === 'pex' ? (_to: number, ...args: [never, never]) => sent.push(encodePex(1, ...args)) : () => {},
   })
-  const t = newTorrent(makeContents(4, 65_536), null, () => 0.5)
+  const t = newTorrent(makeFakeTorrentContents(4, 65_536), null, () => 0.5)
   const flags = { maxRequests: 0, uploadOnly: false, pex: true, metadataBytes: 0 }
   for (const [i, address] of ['10.0.0.1', 'fe80::1%eth0', '2001:db8::1'].entries()) {
     const peer = i + 1
     const info = { address, port: 5, incoming: true, peerId: new Uint8Array(20).fill(peer) }
-    step(t, { kind: 'connected', peer, ...info, fast: true, extended: true }, 0, effects)
+    step(
+      t,
+      { kind: 'connected', peer, ...info, supportsFastExtension: true, supportsExtensionProtocol: true },
+      0,
+      effects,
+    )
     step(t, { kind: 'extended-handshake', peer, listenPort: 6881, ...flags }, 0, effects)
   }
   step(t, { kind: 'tick' }, 10_000, effects)

@@ -3,8 +3,8 @@
 
 import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
 import { dialCandidates } from './admission.ts'
-import { chargeFloodCost } from './smart-ban.ts'
-import type { Candidate, Effects } from './state/events.ts'
+import { addFloodPenalty } from './smart-ban.ts'
+import type { Candidate, TorrentEffects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
 import { isSourceAllowed } from './state/private-sources.ts'
 import type { Torrent } from './state/torrent.ts'
@@ -12,22 +12,25 @@ import type { Torrent } from './state/torrent.ts'
 /** Minimum interval between messages to a peer (BEP 11). */
 const SEND_INTERVAL_MS = 60_000
 /** Delay before the first PEX message to a peer. It is short because the peer may know no others. */
-const FIRST_SEND_MS = 5000
-/** Incoming messages closer together than this are ignored. It is below a minute to allow for jitter. */
+const FIRST_MESSAGE_DELAY_MS = 5000
+/**
+ * A PEX message that follows the peer's previous one sooner than this is ignored. It is below the one minute
+ * of BEP 11 to allow for jitter.
+ */
 const MIN_RECEIVE_INTERVAL_MS = 45_000
-const EXCESS_MESSAGE_COST = 50
+const UNWANTED_PEX_PENALTY_POINTS = 50
 /** Maximum number of added peers, and of dropped peers, per message (BEP 11). */
 const MAX_PEERS_PER_MESSAGE = 50
 
 /** Sends the PEX messages that are due. Call it frequently. */
-export function sendPex(t: Torrent, effects: Effects): void {
+export function sendDuePexMessages(t: Torrent, effects: TorrentEffects): void {
   if (!isSourceAllowed('pex', t.contents.private)) return
   for (const peer of t.peers.values()) {
-    if (!peer.supportsPex || t.nowMs < peer.nextPexMs) continue
-    peer.nextPexMs = t.nowMs + SEND_INTERVAL_MS
+    if (!peer.supportsPex || t.nowMs < peer.nextPexSendAtMs) continue
+    peer.nextPexSendAtMs = t.nowMs + SEND_INTERVAL_MS
     const added = addedPeersFor(t, peer)
     const dropped = droppedPeersFor(t, peer)
-    if (added.length + dropped.length > 0) effects.pex(peer.number, added, dropped)
+    if (added.length + dropped.length > 0) effects.pex(peer.peerNumber, added, dropped)
   }
 }
 
@@ -37,33 +40,37 @@ function addedPeersFor(t: Torrent, peer: Peer): PexPeer[] {
     if (added.length === MAX_PEERS_PER_MESSAGE) break
     const { address, port } = other
     // An address with a zone ID is meaningful only on this machine.
-    if (other === peer || port === 0 || address.includes('%') || peer.pexSent.has(other.number)) continue
-    peer.pexSent.set(other.number, { address, port })
-    added.push({ address, port, seeder: other.pieces === t.contents.piecesCount })
+    if (other === peer || port === 0 || address.includes('%') || peer.peersSentByPex.has(other.peerNumber))
+      continue
+    peer.peersSentByPex.set(other.peerNumber, { address, port })
+    added.push({ address, port, seeder: other.havePieceCount === t.contents.piecesCount })
   }
   return added
 }
 
 function droppedPeersFor(t: Torrent, peer: Peer): Candidate[] {
   const dropped: Candidate[] = []
-  for (const [number, candidate] of peer.pexSent) {
+  for (const [number, candidate] of peer.peersSentByPex) {
     if (dropped.length === MAX_PEERS_PER_MESSAGE) break
     if (t.peers.has(number)) continue
-    peer.pexSent.delete(number)
+    peer.peersSentByPex.delete(number)
     dropped.push(candidate)
   }
   return dropped
 }
 
 /** Handles an incoming PEX message. */
-export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: Effects): void {
-  if (!isSourceAllowed('pex', t.contents.private) || t.nowMs - peer.lastPexMs < MIN_RECEIVE_INTERVAL_MS) {
-    chargeFloodCost(t, peer, EXCESS_MESSAGE_COST, effects)
+export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: TorrentEffects): void {
+  if (
+    !isSourceAllowed('pex', t.contents.private) ||
+    t.nowMs - peer.lastPexReceivedAtMs < MIN_RECEIVE_INTERVAL_MS
+  ) {
+    addFloodPenalty(t, peer, UNWANTED_PEX_PENALTY_POINTS, effects)
     return
   }
-  peer.lastPexMs = t.nowMs
+  peer.lastPexReceivedAtMs = t.nowMs
   for (const candidate of added.slice(0, MAX_PEERS_PER_MESSAGE))
-    t.candidates.add(candidate, 'pex', candidate.seeder, peer.number)
+    t.candidates.add(candidate, 'pex', candidate.seeder, peer.peerNumber)
   dialCandidates(t, effects)
 }
 
@@ -71,5 +78,5 @@ export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects
 export function enablePex(t: Torrent, peer: Peer): void {
   if (peer.supportsPex) return
   peer.supportsPex = true
-  peer.nextPexMs = t.nowMs + FIRST_SEND_MS
+  peer.nextPexSendAtMs = t.nowMs + FIRST_MESSAGE_DELAY_MS
 }

@@ -1,16 +1,16 @@
 // Handles whole pieces: verification results, pieces lost on disk, partial pieces from resume data, and
 // completion of the torrent.
 
-import { dropIfUseless } from './admission.ts'
+import { dropIfNeitherSideInterested } from './admission.ts'
 import {
-  adjustStartableCounts,
-  adjustWantedCounts,
+  adjustUnstartedPieceCounts,
+  adjustWantedPieceCounts,
   returnPieceToPicker,
   updateInterest,
 } from './picking/interest.ts'
 import { onHashFailure, onHashSuccess } from './smart-ban.ts'
 import { clearBit, hasBit, setBit } from './state/bitfield.ts'
-import type { Effects } from './state/events.ts'
+import type { TorrentEffects } from './state/events.ts'
 import type { Torrent } from './state/torrent.ts'
 
 export function onPieceVerified(
@@ -18,46 +18,46 @@ export function onPieceVerified(
   piece: number,
   ok: boolean,
   hashes: Uint8Array | null,
-  effects: Effects,
+  effects: TorrentEffects,
 ): void {
-  const partial = t.inFlight.get(piece)
+  const partial = t.inFlightPieces.get(piece)
   if (partial === null) return
-  t.hasFreedBlocks = true
+  t.needsPipelineRefill = true
   if (ok) {
     onHashSuccess(t, partial, hashes, effects)
-    t.inFlight.endPiece(partial)
+    t.inFlightPieces.endPiece(partial)
     markComplete(t, piece, effects)
   } else {
     onHashFailure(t, partial, hashes, effects)
-    t.inFlight.endPiece(partial)
+    t.inFlightPieces.endPiece(partial)
     returnPieceToPicker(t, piece)
   }
 }
 
 /** Marks a verified piece as complete and sends `have` to all peers. */
-function markComplete(t: Torrent, piece: number, effects: Effects): void {
-  if (t.picker.wants(piece)) adjustWantedCounts(t, piece, -1)
+function markComplete(t: Torrent, piece: number, effects: TorrentEffects): void {
+  if (t.picker.isWantedAndMissing(piece)) adjustWantedPieceCounts(t, piece, -1)
   t.picker.markComplete(piece)
   setBit(t.have, piece)
-  t.havePieces++
+  t.verifiedPieceCount++
   for (const peer of t.peers.values()) {
-    effects.have(peer.number, piece, peer.bitfield !== null && !hasBit(peer.bitfield, piece))
+    effects.sendHave(peer.peerNumber, piece, peer.bitfield !== null && !hasBit(peer.bitfield, piece))
     updateInterest(t, peer, effects)
   }
   updateCompletion(t, effects)
 }
 
 /** Updates the torrent's completion state and handles the transition in either direction. */
-export function updateCompletion(t: Torrent, effects: Effects): void {
-  if (t.picker.missingCount > 0) {
-    if (t.complete) t.candidates.resetBackoff()
-    t.complete = false
-  } else if (!t.complete) {
-    t.complete = true
-    t.picker.deactivate()
-    t.inFlight.releaseIfIdle()
+export function updateCompletion(t: Torrent, effects: TorrentEffects): void {
+  if (t.picker.missingWantedCount > 0) {
+    if (t.hasAllWantedPieces) t.candidates.resetBackoff()
+    t.hasAllWantedPieces = false
+  } else if (!t.hasAllWantedPieces) {
+    t.hasAllWantedPieces = true
+    t.picker.freeRarityTables()
+    t.inFlightPieces.freeMemoryIfEmpty()
     effects.onComplete()
-    for (const peer of t.peers.values()) dropIfUseless(t, peer, effects)
+    for (const peer of t.peers.values()) dropIfNeitherSideInterested(t, peer, effects)
   }
 }
 
@@ -65,28 +65,33 @@ export function updateCompletion(t: Torrent, effects: Effects): void {
  * Handles a piece lost on disk. A `have` cannot be retracted, so requests for the piece are rejected from now
  * on.
  */
-export function onPieceLost(t: Torrent, piece: number, effects: Effects): void {
+export function onPieceLost(t: Torrent, piece: number, effects: TorrentEffects): void {
   if (piece >= t.contents.piecesCount || !hasBit(t.have, piece)) return
   clearBit(t.have, piece)
-  t.havePieces--
-  if (t.picker.isActive) {
+  t.verifiedPieceCount--
+  if (t.picker.hasRarityTables) {
     returnPieceToPicker(t, piece)
-    if (t.picker.wants(piece)) adjustWantedCounts(t, piece, 1)
+    if (t.picker.isWantedAndMissing(piece)) adjustWantedPieceCounts(t, piece, 1)
   } else t.rebuildPicker()
   updateCompletion(t, effects)
   for (const peer of t.peers.values()) updateInterest(t, peer, effects)
 }
 
 /** Restores a partial piece from resume data. `blocks` is a bitfield of the blocks in its buffer. */
-export function restorePartialPiece(t: Torrent, piece: number, blocks: Uint8Array, effects: Effects): void {
-  if (!t.picker.isStartable(piece) || t.inFlight.isFull) {
-    effects.discard(piece)
+export function restorePartialPiece(
+  t: Torrent,
+  piece: number,
+  blocks: Uint8Array,
+  effects: TorrentEffects,
+): void {
+  if (!t.picker.isWantedAndUnstarted(piece) || t.inFlightPieces.isFull) {
+    effects.discardPiece(piece)
     return
   }
   t.picker.markStarted(piece)
-  adjustStartableCounts(t, piece, -1)
-  const partial = t.inFlight.beginPiece(piece, t.lengthOf(piece), t.nowMs)
-  partial.restore((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
-  t.inFlight.updateOpen(partial)
-  if (partial.receivedCount === partial.blockCount) effects.verify(piece, false)
+  adjustUnstartedPieceCounts(t, piece, -1)
+  const partial = t.inFlightPieces.beginPiece(piece, t.pieceLengthOf(piece), t.nowMs)
+  partial.markResumedBlocksReceived((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
+  t.inFlightPieces.updateRequestableList(partial)
+  if (partial.receivedBlockCount === partial.blockCount) effects.verifyPiece(piece, false)
 }

@@ -6,29 +6,32 @@
 
 import { dropPeer } from './admission.ts'
 import { removePeerPiece } from './picking/interest.ts'
-import type { Effects, PeerNumber } from './state/events.ts'
+import type { PeerNumber, TorrentEffects } from './state/events.ts'
 import type { PartialPiece } from './state/partial-piece.ts'
 import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Size of a block hash (SHA-1). */
-const HASH_BYTES = 20
+const BLOCK_HASH_BYTES = 20
 const NO_HASHES = new Uint8Array()
 /** Maximum number of unresolved hash failures to remember. */
-const MAX_HASH_FAILURES = 64
-/** Maximum number of unrequested blocks per connection. */
+const MAX_REMEMBERED_HASH_FAILURES = 64
+/** A peer is banned once it has sent more than this many unrequested blocks over one connection. */
 const MAX_UNREQUESTED_BLOCKS = 12
-/** A peer is banned if its messages cost more than this in ten seconds. A redundant message costs 1. */
-const MAX_FLOOD_COST = 20_000
+/**
+ * A peer is banned if its messages earn more penalty points than this in one ten-second choking round. A
+ * redundant message earns 1 point.
+ */
+const MAX_FLOOD_PENALTY_POINTS = 20_000
 
 /** Disconnects a peer and bans its address. Pinned peers are exempt. */
-export function disconnectAndBan(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
-  if (peer.rank === 'pinned') return
+export function disconnectAndBan(t: Torrent, peer: Peer, reason: string, effects: TorrentEffects): void {
+  if (peer.userPriority === 'pinned') return
   t.candidates.ban(peer.address)
-  t.counts.banned++
+  t.anomalyCounts.banned++
   dropPeer(t, peer, reason, effects)
   // Discard the blocks that the banned peer contributed to partial pieces.
-  t.inFlight.discardBlocksFrom(peer.number)
+  t.inFlightPieces.discardBlocksFrom(peer.peerNumber)
 }
 
 /**
@@ -40,11 +43,11 @@ function penalizeCorruptSender(
   peer: Peer,
   piece: number,
   reason: string,
-  effects: Effects,
+  effects: TorrentEffects,
 ): void {
-  if (peer.webSeed) {
+  if (peer.isWebSeed) {
     removePeerPiece(t, peer, piece)
-    effects.onCorruptPiece?.(peer.number, piece)
+    effects.onCorruptPiece?.(peer.peerNumber, piece)
   } else disconnectAndBan(t, peer, reason, effects)
 }
 
@@ -53,42 +56,47 @@ export function onHashFailure(
   t: Torrent,
   partial: PartialPiece,
   hashes: Uint8Array | null,
-  effects: Effects,
+  effects: TorrentEffects,
 ): void {
-  t.counts.failedPieces++
+  t.anomalyCounts.failedPieces++
   t.wastedBytes += partial.lengthBytes
-  const senders = new Set(partial.receivedFrom.subarray(0, partial.blockCount))
+  const senders = new Set(partial.senderByBlock.subarray(0, partial.blockCount))
   const peers = [...senders].map((number) => t.peers.get(number)).filter((peer) => peer !== undefined)
   if (senders.size === 1) {
     for (const peer of peers) penalizeCorruptSender(t, peer, partial.piece, 'sent a corrupt piece', effects)
     return
   }
-  for (const peer of peers) peer.onParole = true
-  if (hashes === null || hashes.length !== partial.blockCount * HASH_BYTES) return
-  if (t.hashFailures.length >= MAX_HASH_FAILURES) t.hashFailures.shift()
+  for (const peer of peers) peer.isSuspectedOfCorruption = true
+  if (hashes === null || hashes.length !== partial.blockCount * BLOCK_HASH_BYTES) return
+  if (t.hashFailures.length >= MAX_REMEMBERED_HASH_FAILURES) t.hashFailures.shift()
   t.hashFailures.push({
     piece: partial.piece,
-    hashes: new Uint8Array(hashes),
-    senders: partial.receivedFrom.slice(0, partial.blockCount),
-    addresses: new Map(peers.filter((peer) => !peer.webSeed).map((peer) => [peer.number, peer.address])),
+    blockHashes: new Uint8Array(hashes),
+    senderByBlock: partial.senderByBlock.slice(0, partial.blockCount),
+    addressBySender: new Map(
+      peers.filter((peer) => !peer.isWebSeed).map((peer) => [peer.peerNumber, peer.address]),
+    ),
   })
 }
 
-/** Handles a verified piece. A sole sender leaves parole, and earlier failures of the piece are resolved. */
+/**
+ * Handles a piece that passed its hash check. A peer that sent all of it is no longer suspected of corrupt
+ * data. If the piece failed before, the peers that sent the bad blocks are banned.
+ */
 export function onHashSuccess(
   t: Torrent,
   partial: PartialPiece,
   hashes: Uint8Array | null,
-  effects: Effects,
+  effects: TorrentEffects,
 ): void {
-  const first = t.peers.get(partial.receivedFrom[0]!)
+  const first = t.peers.get(partial.senderByBlock[0]!)
   if (
     first !== undefined &&
-    !(first.hasVerifiedPiece && !first.onParole) &&
-    sentAllBlocks(partial, first.number)
+    !(first.hasVerifiedPiece && !first.isSuspectedOfCorruption) &&
+    sentAllBlocks(partial, first.peerNumber)
   ) {
     first.hasVerifiedPiece = true
-    first.onParole = false
+    first.isSuspectedOfCorruption = false
   }
   if (t.hasHashFailure(partial.piece)) banCorruptSenders(t, partial.piece, hashes ?? NO_HASHES, effects)
 }
@@ -97,14 +105,22 @@ export function onHashSuccess(
  * Given the correct block hashes of a piece, bans the peers that sent different blocks and forgets the
  * failures.
  */
-export function banCorruptSenders(t: Torrent, piece: number, hashes: Uint8Array, effects: Effects): void {
+export function banCorruptSenders(
+  t: Torrent,
+  piece: number,
+  hashes: Uint8Array,
+  effects: TorrentEffects,
+): void {
   const corruptSenders = new Map<PeerNumber, string>()
-  const known = hashes.length / HASH_BYTES
+  const known = hashes.length / BLOCK_HASH_BYTES
   for (const failure of t.hashFailures) {
     if (failure.piece !== piece) continue
-    for (let block = 0; block < Math.min(known, failure.senders.length); block++)
-      if (!blockHashesEqual(failure.hashes, hashes, block))
-        corruptSenders.set(failure.senders[block]!, failure.addresses.get(failure.senders[block]!) ?? '')
+    for (let block = 0; block < Math.min(known, failure.senderByBlock.length); block++)
+      if (!blockHashesEqual(failure.blockHashes, hashes, block))
+        corruptSenders.set(
+          failure.senderByBlock[block]!,
+          failure.addressBySender.get(failure.senderByBlock[block]!) ?? '',
+        )
   }
   t.hashFailures = t.hashFailures.filter((failure) => failure.piece !== piece)
   for (const [number, address] of corruptSenders) {
@@ -116,26 +132,30 @@ export function banCorruptSenders(t: Torrent, piece: number, hashes: Uint8Array,
 
 function sentAllBlocks(partial: PartialPiece, peer: PeerNumber): boolean {
   for (let block = 0; block < partial.blockCount; block++)
-    if (partial.receivedFrom[block] !== peer) return false
+    if (partial.senderByBlock[block] !== peer) return false
   return true
 }
 
 function blockHashesEqual(a: Uint8Array, b: Uint8Array, block: number): boolean {
-  for (let i = block * HASH_BYTES; i < (block + 1) * HASH_BYTES; i++) if (a[i] !== b[i]) return false
+  for (let i = block * BLOCK_HASH_BYTES; i < (block + 1) * BLOCK_HASH_BYTES; i++)
+    if (a[i] !== b[i]) return false
   return true
 }
 
 /** Handles a block that was never requested or has been cancelled. */
-export function onUnrequestedBlock(t: Torrent, peer: Peer, bytes: number, effects: Effects): void {
+export function onUnrequestedBlock(t: Torrent, peer: Peer, bytes: number, effects: TorrentEffects): void {
   t.wastedBytes += bytes
-  if (peer.canceledInFlight > 0) peer.canceledInFlight--
-  else if (++peer.unrequestedBlocks > MAX_UNREQUESTED_BLOCKS)
+  if (peer.canceledBlocksInTransit > 0) peer.canceledBlocksInTransit--
+  else if (++peer.unrequestedBlockCount > MAX_UNREQUESTED_BLOCKS)
     disconnectAndBan(t, peer, 'sent unrequested blocks', effects)
 }
 
-/** Charges `cost` to the peer's flood budget and bans it when the budget is exceeded. */
-export function chargeFloodCost(t: Torrent, peer: Peer, cost: number, effects: Effects): void {
-  peer.floodCost += cost
-  if (peer.floodCost > MAX_FLOOD_COST && peer.floodCost - cost <= MAX_FLOOD_COST)
+/** Adds penalty points for a redundant or expensive message, and bans the peer when it exceeds the limit. */
+export function addFloodPenalty(t: Torrent, peer: Peer, cost: number, effects: TorrentEffects): void {
+  peer.floodPenaltyPoints += cost
+  if (
+    peer.floodPenaltyPoints > MAX_FLOOD_PENALTY_POINTS &&
+    peer.floodPenaltyPoints - cost <= MAX_FLOOD_PENALTY_POINTS
+  )
     disconnectAndBan(t, peer, 'sent too many messages', effects)
 }

@@ -3,17 +3,17 @@
 
 import {
   applyPeerRank,
+  closeDuplicateConnections,
   dialCandidates,
-  dropIfUseless,
+  dropIfNeitherSideInterested,
   onPeerConnected,
   onPeerDisconnected,
   recordListenPort,
-  resolveDuplicates,
 } from './admission.ts'
-import { choke, fillUploadSlots, rechoke } from './choker.ts'
+import { choke, fillUploadSlots, runChokeRoundIfDue } from './choker.ts'
 import { measurePeerRates } from './peer-rates.ts'
-import { enablePex, onPex, sendPex } from './pex.ts'
-import { recordHint, sendAllowedFast } from './picking/fast.ts'
+import { enablePex, onPex, sendDuePexMessages } from './pex.ts'
+import { recordSuggestOrAllowedFast, sendAllowedFast } from './picking/fast.ts'
 import {
   addPeerPiece,
   applyBitfield,
@@ -22,25 +22,28 @@ import {
   removePeerPiece,
   updateInterest,
 } from './picking/interest.ts'
-import { onReject, restoreRejected, restoreRejectedIfDue } from './picking/rejects.ts'
+import { makeRejectedPiecesAvailable, onReject, retryRejectedPiecesIfDue } from './picking/rejects.ts'
 import {
   fillPipeline,
-  fillStarvedPipelines,
   onBlockStored,
+  refillUnderfilledPipelines,
   releaseExclusivePieces,
-  releaseRequests,
+  releaseOutstandingRequests,
 } from './picking/requests.ts'
 import { setReaderRange } from './picking/sequential.ts'
 import { markPieceStalled } from './picking/stalled-pieces.ts'
 import { onPieceLost, onPieceVerified, restorePartialPiece, updateCompletion } from './pieces.ts'
-import { banCorruptSenders, chargeFloodCost, disconnectAndBan, onUnrequestedBlock } from './smart-ban.ts'
-import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
+import { addFloodPenalty, banCorruptSenders, disconnectAndBan, onUnrequestedBlock } from './smart-ban.ts'
+import type { PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
 import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 import { onBlocksServed, onUploadRequest } from './uploads.ts'
 
-/** Flood cost of a choke, unchoke or interest message, each of which can make us scan all peers. */
-const STATE_CHANGE_COST = 50
+/**
+ * Penalty points toward a flooding ban for each choke, unchoke or interest message from a peer. Each of these
+ * can make us scan all peers.
+ */
+const STATE_CHANGE_PENALTY_POINTS = 50
 
 /**
  * Returns how to receive an incoming block.
@@ -57,34 +60,34 @@ export const blockReceiveMode = (
   piece: number,
   begin: number,
   length: number,
-): 0 | 1 | 2 => t.inFlight.get(piece)?.expects(peer, begin, length) ?? 0
+): 0 | 1 | 2 => t.inFlightPieces.get(piece)?.receiveModeFor(peer, begin, length) ?? 0
 
 /** Processes one event. `nowMs` must be monotonic. */
-export function step(t: Torrent, event: TorrentEvent, nowMs: number, effects: Effects): void {
+export function step(t: Torrent, event: TorrentEvent, nowMs: number, effects: TorrentEffects): void {
   // Round the time down, because V8 stores and passes small integers without allocating.
   t.nowMs = Math.floor(nowMs)
   if ('peer' in event && event.kind !== 'connected') {
     const peer = t.peers.get(event.peer)
     if (peer !== undefined) onPeerEvent(t, peer, event, effects)
   } else onTorrentEvent(t, event, effects)
-  if (t.hasFreedBlocks) {
-    t.hasFreedBlocks = false
-    fillStarvedPipelines(t, effects)
+  if (t.needsPipelineRefill) {
+    t.needsPipelineRefill = false
+    refillUnderfilledPipelines(t, effects)
   }
 }
 
 type PeerEvent = Exclude<Extract<TorrentEvent, { peer: PeerNumber }>, { kind: 'connected' }>
 
 /** Handles events that do not belong to a connected peer. */
-function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: Effects): void {
+function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: TorrentEffects): void {
   switch (event.kind) {
     case 'tick':
       measurePeerRates(t, effects)
-      retryRequests(t, effects)
-      resolveDuplicates(t, effects)
-      rechoke(t, effects)
+      retryRejectedAndIdlePeers(t, effects)
+      closeDuplicateConnections(t, effects)
+      runChokeRoundIfDue(t, effects)
       dialCandidates(t, effects)
-      sendPex(t, effects)
+      sendDuePexMessages(t, effects)
       break
     case 'block-hashes':
       banCorruptSenders(t, event.piece, event.hashes, effects)
@@ -108,8 +111,8 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       applyPeerRank(t, event.address, event.rank, effects)
       break
     case 'buffers':
-      t.inFlight.setCapacity(event.pieces)
-      t.hasFreedBlocks = true
+      t.inFlightPieces.setMaxPiecesInFlight(event.pieces)
+      t.needsPipelineRefill = true
       break
     case 'partial':
       restorePartialPiece(t, event.piece, event.blocks, effects)
@@ -125,7 +128,7 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       dialCandidates(t, effects)
       break
     case 'sequential':
-      t.sequential = event.enabled ? { first: 0, last: t.contents.piecesCount - 1 } : null
+      t.sequentialRange = event.enabled ? { first: 0, last: t.contents.piecesCount - 1 } : null
       break
     case 'read':
       setReaderRange(t, event.reader, event.first, event.last)
@@ -147,7 +150,7 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
 }
 
 /** Handles events of a connected peer. */
-function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void {
+function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: TorrentEffects): void {
   switch (event.kind) {
     case 'block':
       onBlockStored(t, peer, event.piece, event.begin, effects)
@@ -168,7 +171,7 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
     case 'bitfield':
     case 'have-all':
     case 'have-none':
-      onInitialPieces(t, peer, event, effects)
+      onBitfieldOrHaveAllOrNone(t, peer, event, effects)
       break
     case 'choke':
     case 'unchoke':
@@ -176,18 +179,18 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
       break
     case 'interested':
     case 'not-interested':
-      chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
+      addFloodPenalty(t, peer, STATE_CHANGE_PENALTY_POINTS, effects)
       peer.peerInterested = event.kind === 'interested'
       if (peer.peerInterested) sendAllowedFast(t, peer, effects)
       fillUploadSlots(t, effects)
       break
     case 'cancel':
-      effects.cancelUpload(peer.number, event.piece, event.begin, event.length)
+      effects.cancelUpload(peer.peerNumber, event.piece, event.begin, event.length)
       break
     case 'reject':
-      if (onReject(t, peer, event.piece, event.begin)) t.hasFreedBlocks = true
-      else if (peer.canceledInFlight > 0) peer.canceledInFlight--
-      else chargeFloodCost(t, peer, 1, effects)
+      if (onReject(t, peer, event.piece, event.begin)) t.needsPipelineRefill = true
+      else if (peer.canceledBlocksInTransit > 0) peer.canceledBlocksInTransit--
+      else addFloodPenalty(t, peer, 1, effects)
       break
     case 'extended-handshake':
       onExtendedHandshake(t, peer, event, effects)
@@ -209,30 +212,35 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
       break
     case 'suggest':
     case 'allowed-fast':
-      if (!recordHint(t, peer, event.kind, event.piece)) chargeFloodCost(t, peer, 1, effects)
+      if (!recordSuggestOrAllowedFast(t, peer, event.kind, event.piece)) addFloodPenalty(t, peer, 1, effects)
       else if (event.kind === 'allowed-fast') fillPipeline(t, peer, effects)
   }
 }
 
 type ExtendedHandshake = Extract<TorrentEvent, { kind: 'extended-handshake' }>
 
-function onExtendedHandshake(t: Torrent, peer: Peer, event: ExtendedHandshake, effects: Effects): void {
+function onExtendedHandshake(
+  t: Torrent,
+  peer: Peer,
+  event: ExtendedHandshake,
+  effects: TorrentEffects,
+): void {
   if (event.maxRequests > 0) {
     peer.maxRequests = event.maxRequests
-    peer.sentReqq = true
+    peer.hasAdvertisedReqq = true
   }
   peer.uploadOnly = event.uploadOnly
   recordListenPort(t, peer, event.listenPort)
   if (event.pex) enablePex(t, peer)
-  dropIfUseless(t, peer, effects)
+  dropIfNeitherSideInterested(t, peer, effects)
 }
 
 type WebSeedEvent = Extract<TorrentEvent, { kind: 'web-seed' | 'dont-have' }>
 
-function onWebSeedEvent(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Effects): void {
+function onWebSeedEvent(t: Torrent, peer: Peer, event: WebSeedEvent, effects: TorrentEffects): void {
   if (event.kind === 'web-seed') {
-    peer.webSeed = true
-    peer.ignoresRange = event.ignoresRange
+    peer.isWebSeed = true
+    peer.ignoresHttpRange = event.ignoresRange
     return
   }
   removePeerPiece(t, peer, event.piece)
@@ -240,8 +248,8 @@ function onWebSeedEvent(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Ef
   updateInterest(t, peer, effects)
 }
 
-function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: Effects): void {
-  chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
+function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: TorrentEffects): void {
+  addFloodPenalty(t, peer, STATE_CHANGE_PENALTY_POINTS, effects)
   if (peer.peerChoking === choking) return
   peer.peerChoking = choking
   if (!choking) {
@@ -249,73 +257,80 @@ function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: Effect
     return
   }
   // Some clients reject requests before they choke, so treat recent rejects as caused by the choke.
-  restoreRejected(t, peer)
+  makeRejectedPiecesAvailable(t, peer)
   peer.rejectBackoffMs = 0
-  if (!peer.sentReqq) peer.maxRequests = DEFAULT_PEER_REQQ
+  if (!peer.hasAdvertisedReqq) peer.maxRequests = DEFAULT_PEER_REQQ
   // With the fast extension, the peer rejects each request explicitly (BEP 6).
-  if (peer.fast) releaseExclusivePieces(t, peer)
-  else releaseRequests(t, peer, null)
+  if (peer.supportsFastExtension) releaseExclusivePieces(t, peer)
+  else releaseOutstandingRequests(t, peer, null)
 }
 
-type InitialPiecesEvent = Extract<TorrentEvent, { kind: 'bitfield' | 'have-all' | 'have-none' }>
+type BitfieldOrHaveAllNoneEvent = Extract<TorrentEvent, { kind: 'bitfield' | 'have-all' | 'have-none' }>
 
 /**
  * Handles bitfield, have-all and have-none, which are valid only as the first message about pieces (BEP 3,
  * 6).
  */
-function onInitialPieces(t: Torrent, peer: Peer, event: InitialPiecesEvent, effects: Effects): void {
-  if (peer.sentBitfield || peer.pieces > 0) {
-    chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
+function onBitfieldOrHaveAllOrNone(
+  t: Torrent,
+  peer: Peer,
+  event: BitfieldOrHaveAllNoneEvent,
+  effects: TorrentEffects,
+): void {
+  if (peer.hasReceivedBitfield || peer.havePieceCount > 0) {
+    addFloodPenalty(t, peer, STATE_CHANGE_PENALTY_POINTS, effects)
     return
   }
-  peer.sentBitfield = true
+  peer.hasReceivedBitfield = true
   if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bitfield)) {
     disconnectAndBan(t, peer, 'sent an invalid bitfield', effects)
     return
   }
   if (event.kind === 'have-all') markSeeder(t, peer)
-  onNewPieces(t, peer, effects)
+  onPeerGainedPieces(t, peer, effects)
 }
 
-function onHave(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
+function onHave(t: Torrent, peer: Peer, piece: number, effects: TorrentEffects): void {
   if (piece >= t.contents.piecesCount)
     disconnectAndBan(t, peer, 'announced a piece index out of range', effects)
-  else if (addPeerPiece(t, peer, piece)) onNewPieces(t, peer, effects)
-  else chargeFloodCost(t, peer, 1, effects)
+  else if (addPeerPiece(t, peer, piece)) onPeerGainedPieces(t, peer, effects)
+  else addFloodPenalty(t, peer, 1, effects)
 }
 
-function retryRequests(t: Torrent, effects: Effects): void {
-  for (const peer of t.peers.values()) if (restoreRejectedIfDue(t, peer)) onNewPieces(t, peer, effects)
-  // Let idle peers take over slow blocks in endgame mode or when the buffers are full.
-  if (t.picker.missingCount > 0 && (t.picker.startableCount === 0 || t.inFlight.isFull))
-    t.hasFreedBlocks = true
+function retryRejectedAndIdlePeers(t: Torrent, effects: TorrentEffects): void {
+  for (const peer of t.peers.values())
+    if (retryRejectedPiecesIfDue(t, peer)) onPeerGainedPieces(t, peer, effects)
+  // In endgame mode or when the piece buffers are full, retry the peers that had nothing to request, so that
+  // they can take over slow blocks.
+  if (t.picker.missingWantedCount > 0 && (t.picker.wantedUnstartedCount === 0 || t.inFlightPieces.isFull))
+    t.needsPipelineRefill = true
 }
 
 /** Reacts to a peer having gained pieces. */
-function onNewPieces(t: Torrent, peer: Peer, effects: Effects): void {
+function onPeerGainedPieces(t: Torrent, peer: Peer, effects: TorrentEffects): void {
   updateInterest(t, peer, effects)
-  if (peer.pieces === t.contents.piecesCount) dropIfUseless(t, peer, effects)
-  if (peer.isStarved) fillPipeline(t, peer, effects)
+  if (peer.havePieceCount === t.contents.piecesCount) dropIfNeitherSideInterested(t, peer, effects)
+  if (peer.hadNothingToRequest) fillPipeline(t, peer, effects)
 }
 
 /** Cancels all requests, chokes all peers and drops our interest. Connections stay open. */
-function pauseTorrent(t: Torrent, effects: Effects): void {
-  t.paused = true
+function pauseTorrent(t: Torrent, effects: TorrentEffects): void {
+  t.isPaused = true
   for (const peer of t.peers.values()) {
-    releaseRequests(t, peer, effects)
+    releaseOutstandingRequests(t, peer, effects)
     choke(peer, effects)
     updateInterest(t, peer, effects)
   }
 }
 
-function resumeTorrent(t: Torrent, effects: Effects): void {
-  t.paused = false
+function resumeTorrent(t: Torrent, effects: TorrentEffects): void {
+  t.isPaused = false
   for (const peer of t.peers.values()) updateInterest(t, peer, effects)
   fillUploadSlots(t, effects)
   fillAllPipelines(t, effects)
   dialCandidates(t, effects)
 }
 
-function fillAllPipelines(t: Torrent, effects: Effects): void {
+function fillAllPipelines(t: Torrent, effects: TorrentEffects): void {
   for (const peer of t.peers.values()) fillPipeline(t, peer, effects)
 }

@@ -1,10 +1,10 @@
 // Validates peers' block requests and queues them for upload. An invalid request gets the peer banned. A
 // request is rejected if the peer is choked, its queue is full or we lack the piece.
 
-import { recordUpload } from './initial-seeding.ts'
-import { chargeFloodCost, disconnectAndBan } from './smart-ban.ts'
+import { recordUploadAndSuggestNext } from './initial-seeding.ts'
+import { addFloodPenalty, disconnectAndBan } from './smart-ban.ts'
 import { hasBit } from './state/bitfield.ts'
-import type { Effects } from './state/events.ts'
+import type { TorrentEffects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
@@ -19,32 +19,33 @@ export function onUploadRequest(
   piece: number,
   begin: number,
   length: number,
-  effects: Effects,
+  effects: TorrentEffects,
 ): void {
   if (
     piece >= t.contents.piecesCount ||
     length === 0 ||
     length > MAX_REQUEST_BYTES ||
-    begin + length > t.lengthOf(piece)
+    begin + length > t.pieceLengthOf(piece)
   )
     disconnectAndBan(t, peer, 'requested a block out of range', effects)
   else if (
     (peer.amChoking && !peer.allowedFastSent?.includes(piece)) ||
-    peer.queuedUploads >= MAX_QUEUED_UPLOADS ||
+    peer.queuedUploadBlockCount >= MAX_QUEUED_UPLOADS ||
     !hasBit(t.have, piece)
   ) {
-    // The request may have crossed our choke message, so the penalty is small.
-    chargeFloodCost(t, peer, 1, effects)
-    if (peer.fast) effects.reject(peer.number, piece, begin, length)
+    // Count only one penalty point toward a flooding ban: the peer may have sent the request before our choke
+    // message arrived.
+    addFloodPenalty(t, peer, 1, effects)
+    if (peer.supportsFastExtension) effects.sendReject(peer.peerNumber, piece, begin, length)
   } else {
-    peer.queuedUploads++
-    if (begin === 0) recordUpload(t, peer, piece, effects)
-    effects.serve(peer.number, piece, begin, length)
+    peer.queuedUploadBlockCount++
+    if (begin === 0) recordUploadAndSuggestNext(t, peer, piece, effects)
+    effects.uploadBlock(peer.peerNumber, piece, begin, length)
   }
 }
 
 export function onBlocksServed(t: Torrent, peer: Peer, blocks: number, bytes: number): void {
-  peer.queuedUploads = Math.max(0, peer.queuedUploads - blocks)
-  peer.upBytes += bytes
-  t.upBytes += bytes
+  peer.queuedUploadBlockCount = Math.max(0, peer.queuedUploadBlockCount - blocks)
+  peer.uploadedBytes += bytes
+  t.uploadedBytes += bytes
 }

@@ -9,18 +9,18 @@ import { basename, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
-import { type PublishOptions, watchPublishFolder } from './publish-dir.ts'
+import { type PublishDirWatcherOptions, watchPublishFolder } from './publish-dir.ts'
 
 /** Starts the publisher on an empty directory. The test triggers each scan. */
 async function startTestPublisher(t: TestContext) {
   const baseDir = await makeTempDir(t)
   const [looks, stop, events] = [new EventEmitter(), new AbortController(), [] as string[]]
-  const torrents = new Map<string, ReturnType<PublishOptions['torrents']>[number]>()
+  const torrents = new Map<string, ReturnType<PublishDirWatcherOptions['listTorrents']>[number]>()
   void watchPublishFolder({
     folder: baseDir,
     signal: stop.signal,
     log: openLogger({ level: 'silent', format: 'json', name: '' }),
-    torrents: () => [...torrents.values()],
+    listTorrents: () => [...torrents.values()],
     async publish(origin) {
       const name = basename(origin.path)
       events.push(`+${name}`)
@@ -28,8 +28,8 @@ async function startTestPublisher(t: TestContext) {
       torrents.set(name, { infoHash: name, infoHashV2: null, name, folder: baseDir, names: {}, origin })
       return 'magnet:'
     },
-    remove: async (name) => void (torrents.delete(name) && events.push(`-${name}`)),
-    pause: () => Promise.all([once(looks, 'go'), looks.emit('over')]),
+    removeTorrentKeepFiles: async (name) => void (torrents.delete(name) && events.push(`-${name}`)),
+    sleepBetweenScans: () => Promise.all([once(looks, 'go'), looks.emit('over')]),
   })
   t.after(() => stop.abort())
   await once(looks, 'over')
@@ -53,7 +53,7 @@ test('waits for growing files, unpublishes changed or deleted ones, and does not
   assert.deepEqual([await scan(), await scan(), await scan()], ['-album -film', '+film +unfit', ''])
 })
 
-test('hidden names, links and downloads are not published', async (t) => {
+test("--publish-dir skips hidden files, symbolic links and the files of the agent's downloads", async (t) => {
   const { baseDir, torrents, scan } = await startTestPublisher(t)
   const download = { infoHash: '', infoHashV2: null, name: 'film', names: {}, origin: null }
   torrents.set('a', { ...download, folder: baseDir, names: { 0: 'film (2)' } })
@@ -65,7 +65,7 @@ test('hidden names, links and downloads are not published', async (t) => {
   assert.deepEqual([await scan(), await scan()], ['', '+film (2)b'])
 })
 
-test("seeds the directory's files and never overwrites a changed file with the old data", async (t) => {
+test('a file in --publish-dir is seeded, and if it is edited later, it is not restored from other peers', async (t) => {
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const publishDir = join(dirA, 'public')
   const path = join(publishDir, 'report')
@@ -87,7 +87,7 @@ test("seeds the directory's files and never overwrites a changed file with the o
   assert.equal(await readFile(path, 'utf8'), 'the other version')
 })
 
-test('hybrid torrents of an earlier version keep their info-hash until their content changes', async (t) => {
+test('hybrid torrents published by an older Skep release keep their info-hash until their content changes', async (t) => {
   const baseDir = await makeTempDir(t)
   const publishDir = join(baseDir, 'public')
   const names = ['same', 'touched', 'edited']
@@ -100,7 +100,7 @@ test('hybrid torrents of an earlier version keep their info-hash until their con
     hashes.push((await old.client.request({ command: 'publish', path, version: 'hybrid' })).infoHash)
   }
   await old.stop()
-  // Gives each record the `origin` that --publish-dir wrote in the earlier version.
+  // Add to each saved torrent record the `origin` field as --publish-dir wrote it in an older Skep release.
   for (const [i, name] of names.entries()) {
     const [path, record] = [join(publishDir, name), join(baseDir, `data/torrents/${hashes[i]}.json`)]
     const { size, mtimeNs } = await stat(path, { bigint: true })

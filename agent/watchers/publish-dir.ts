@@ -8,59 +8,59 @@ import { join, sep } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { findFiles, isHidden } from '../create/files.ts'
+import { isHiddenOrSystemFile, listSourceFiles } from '../create/files.ts'
 import type { AgentConfig } from '../options.ts'
-import type { PublishOrigin, TorrentRecord } from '../session/state/state-store.ts'
+import type { PublishDirOrigin, TorrentRecord } from '../session/state/state-store.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 
 /**
  * Minimum interval between scans, in milliseconds. An entry that is the same in two consecutive scans counts
  * as complete.
  */
-const SCAN_INTERVAL_MS = 5000
+const MIN_SCAN_INTERVAL_MS = 5000
 /**
  * The pause between scans is at least this multiple of the scan duration, which limits the load for large
  * directories.
  */
-const SCAN_PAUSE_FACTOR = 50
+const PAUSE_TO_SCAN_TIME_RATIO = 50
 /**
- * Number of scans after which a failed entry is retried, since the cause, such as a full disk, may be gone.
+ * Publishing a file that failed is retried after this many scans, since a cause such as a full disk may pass.
  */
-const RETRY_AFTER_SCANS = 60
+const SCANS_PER_PUBLISH_RETRY = 60
 
-export type PublishOptions = {
-  /** The directory, with symbolic links resolved. */
+export type PublishDirWatcherOptions = {
+  /** The publish directory, with symbolic links resolved. */
   readonly folder: string
-  readonly torrents: () => readonly Pick<
+  readonly listTorrents: () => readonly Pick<
     TorrentRecord,
     'infoHash' | 'infoHashV2' | 'name' | 'folder' | 'names' | 'origin'
   >[]
-  /** Publishes an entry and resolves to its magnet link. See `ScannedEntry` for `hybridHash`. */
-  readonly publish: (origin: PublishOrigin, hybridHash: string | undefined) => Promise<string>
+  /** Creates and seeds a torrent for a file or subdirectory. Resolves to its magnet link. */
+  readonly publish: (origin: PublishDirOrigin, previousHybridInfoHash: string | undefined) => Promise<string>
   /** Removes a torrent and keeps its files. */
-  readonly remove: (infoHash: string) => Promise<void>
+  readonly removeTorrentKeepFiles: (infoHash: string) => Promise<void>
   readonly log: Logger
   readonly signal: AbortSignal
-  readonly pause?: (ms: number) => Promise<unknown>
+  readonly sleepBetweenScans?: (ms: number) => Promise<unknown>
 }
 
 /**
- * The scan state of an entry. `look` is its fingerprint, `scans` counts the scans since it last changed, and
- * `isHandled` is true once this version was published.
+ * The scan state of a file or subdirectory in the publish directory. `fingerprint` covers the names, sizes
+ * and mtimes of its files.
  */
 type ScannedEntry = {
-  readonly look: string | Error
-  scans: number
-  isHandled: boolean
+  readonly fingerprint: string | Error
+  scansSinceLastChange: number
+  isPublished: boolean
   /** The info-hash of the hybrid torrent under which this entry was published before its metadata changed. */
-  hybridHash?: string | undefined
+  previousHybridInfoHash?: string | undefined
 }
 
 /**
  * Creates the directory and returns its resolved path. Rejects with a `UsageError` if it contains the data,
  * download or watch directory.
  */
-export async function openPublishDir(path: string, config: AgentConfig): Promise<string> {
+export async function createAndCheckPublishDir(path: string, config: AgentConfig): Promise<string> {
   await makeFolder(path)
   const folder = await realpath(path)
   const reservedDirs = {
@@ -77,18 +77,19 @@ export async function openPublishDir(path: string, config: AgentConfig): Promise
 }
 
 /** Scans the directory periodically. Resolves after `signal` aborts and the current scan has ended. */
-export async function watchPublishFolder(options: PublishOptions): Promise<void> {
+export async function watchPublishFolder(options: PublishDirWatcherOptions): Promise<void> {
   const { folder, log, signal } = options
-  const pause = options.pause ?? ((ms) => setTimeout(ms, null, { signal }).catch(() => {}))
+  const pause = options.sleepBetweenScans ?? ((ms) => setTimeout(ms, null, { signal }).catch(() => {}))
   let seen = new Map<string, ScannedEntry>()
   while (!signal.aborted) {
     const startMs = performance.now()
-    let delayMs = SCAN_INTERVAL_MS
+    let delayMs = MIN_SCAN_INTERVAL_MS
     try {
       seen = await scanDirectory(folder, seen)
-      delayMs = Math.max(SCAN_INTERVAL_MS, SCAN_PAUSE_FACTOR * (performance.now() - startMs))
-      await removeStaleTorrents(options, seen)
-      for (const [path, entry] of seen) if (!signal.aborted) await publishIfStable(options, path, entry)
+      delayMs = Math.max(MIN_SCAN_INTERVAL_MS, PAUSE_TO_SCAN_TIME_RATIO * (performance.now() - startMs))
+      await unpublishChangedEntries(options, seen)
+      for (const [path, entry] of seen)
+        if (!signal.aborted) await publishIfUnchangedSinceScan(options, path, entry)
     } catch (error) {
       // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
       log.debug({ folder, reason: (error as Error).message }, 'cannot scan the publish directory')
@@ -103,15 +104,20 @@ async function scanDirectory(
 ): Promise<Map<string, ScannedEntry>> {
   const seen = new Map<string, ScannedEntry>()
   for (const name of await readdir(folder)) {
-    if (isHidden(name)) continue
+    if (isHiddenOrSystemFile(name)) continue
     const path = join(folder, name)
-    const [fingerprint, last] = [await computeFingerprint(path), before.get(path)]
-    const same = last !== undefined && String(last.look) === String(fingerprint)
+    const [fingerprint, last] = [await fingerprintFilesAt(path), before.get(path)]
+    const same = last !== undefined && String(last.fingerprint) === String(fingerprint)
     seen.set(
       path,
       same
-        ? { ...last, scans: last.scans + 1 }
-        : { look: fingerprint, scans: 0, isHandled: false, hybridHash: last?.hybridHash },
+        ? { ...last, scansSinceLastChange: last.scansSinceLastChange + 1 }
+        : {
+            fingerprint,
+            scansSinceLastChange: 0,
+            isPublished: false,
+            previousHybridInfoHash: last?.previousHybridInfoHash,
+          },
     )
   }
   return seen
@@ -121,54 +127,61 @@ async function scanDirectory(
  * Returns a fingerprint of the names, sizes and mtimes of all files at `path`, or the error from listing
  * them.
  */
-const computeFingerprint = (path: string): Promise<string | Error> =>
-  findFiles(path, false).then(
+const fingerprintFilesAt = (path: string): Promise<string | Error> =>
+  listSourceFiles(path, false).then(
     ({ files }) => hash('sha256', files.map((file) => [file.path, file.lengthBytes, file.mtimeNs]).join('/')),
     (error: Error) => error,
   )
 
-async function removeStaleTorrents(
-  options: PublishOptions,
+async function unpublishChangedEntries(
+  options: PublishDirWatcherOptions,
   seen: ReadonlyMap<string, ScannedEntry>,
 ): Promise<void> {
-  for (const { infoHash, infoHashV2, folder, origin } of options.torrents()) {
+  for (const { infoHash, infoHashV2, folder, origin } of options.listTorrents()) {
     if (origin === null || folder !== options.folder) continue
     const now = seen.get(origin.path)
-    if (now?.look === origin.look) now.isHandled = true
+    if (now?.fingerprint === origin.look) now.isPublished = true
     else {
-      if (now !== undefined) now.hybridHash = infoHashV2 === null ? undefined : infoHash
-      await options.remove(infoHash)
+      if (now !== undefined) now.previousHybridInfoHash = infoHashV2 === null ? undefined : infoHash
+      await options.removeTorrentKeepFiles(infoHash)
       options.log.info(
         { path: origin.path, infoHash },
-        'no longer published: the files changed or were removed',
+        'unpublished a torrent because its files changed or were removed',
       )
     }
   }
 }
 
-async function publishIfStable(options: PublishOptions, path: string, entry: ScannedEntry): Promise<void> {
-  const { look: fingerprint, scans } = entry
-  if (entry.isHandled || scans % RETRY_AFTER_SCANS !== 1) return
+async function publishIfUnchangedSinceScan(
+  options: PublishDirWatcherOptions,
+  path: string,
+  entry: ScannedEntry,
+): Promise<void> {
+  const { fingerprint, scansSinceLastChange } = entry
+  if (entry.isPublished || scansSinceLastChange % SCANS_PER_PUBLISH_RETRY !== 1) return
   if (
     options
-      .torrents()
+      .listTorrents()
       .some((torrent) => torrentFilePaths(torrent).some((torrentPath) => isWithin(torrentPath, path)))
   )
     return
   try {
     if (fingerprint instanceof Error) throw fingerprint
     options.log.info(
-      { path, magnet: await options.publish({ path, look: fingerprint }, entry.hybridHash) },
+      { path, magnet: await options.publish({ path, look: fingerprint }, entry.previousHybridInfoHash) },
       'published from the publish directory',
     )
-    entry.isHandled = true
+    entry.isPublished = true
   } catch (error) {
-    if (scans === 1 && !options.signal.aborted)
-      options.log.warn({ path, reason: (error as Error).message }, 'cannot publish')
+    if (scansSinceLastChange === 1 && !options.signal.aborted)
+      options.log.warn(
+        { path, reason: (error as Error).message },
+        'cannot publish an entry of the publish directory',
+      )
   }
 }
 
-/** Returns the current or future paths of a torrent's files. Downloads must not be published. */
+/** Returns the paths that a torrent's files have or will have, so that they are excluded from publishing. */
 const torrentFilePaths = ({
   folder,
   name,

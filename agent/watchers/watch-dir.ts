@@ -12,17 +12,21 @@ import { makeFolder } from '../storage/fs/state-files.ts'
 
 /** Polling interval in milliseconds. Polling also works on file systems without change notifications. */
 const POLL_INTERVAL_MS = 1000
-const MAX_RENAME_ATTEMPTS = 10_000
+const MAX_ADDED_SUFFIX_NUMBER = 10_000
 
-export type WatchOptions = {
+export type WatchDirOptions = {
   readonly folder: string
-  /** Rejects with the reason why the torrent cannot be added. */
-  readonly add: (found: TorrentSource) => Promise<unknown>
+  /** Adds a torrent that was found in the watch directory. Rejects with the reason if that fails. */
+  readonly addTorrent: (found: TorrentSource) => Promise<unknown>
   readonly log: Logger
 }
 
 /** Starts watching and returns a function that stops it. Rejects if the directory cannot be created. */
-export async function watchFolder({ folder, add, log }: WatchOptions): Promise<() => Promise<void>> {
+export async function startWatchDirPolling({
+  folder,
+  addTorrent,
+  log,
+}: WatchDirOptions): Promise<() => Promise<void>> {
   await makeFolder(folder)
   /**
    * For each file in the directory: its size and mtime at the last scan, and whether it was processed since.
@@ -42,9 +46,9 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     if (isMagnet && !stable) return
     try {
       if (stats.size > METAINFO_LIMITS.bytes)
-        throw new Error(`it is larger than ${METAINFO_LIMITS.bytes} bytes`)
+        throw new Error(`the file is larger than ${METAINFO_LIMITS.bytes} bytes`)
       const bytes = await readFile(path)
-      await (isMagnet ? addLinks(String(bytes), add) : add(readTorrent(bytes)))
+      await (isMagnet ? addMagnetLinks(String(bytes), addTorrent) : addTorrent(readTorrent(bytes)))
     } catch (error) {
       // Report the error only once the file has stopped changing, because it may still be being written.
       if (stable)
@@ -54,12 +58,12 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     log.info({ path }, 'added from the watch directory')
     seen.set(name, { version, isHandled: true })
     if (fileFingerprint(await stat(path)) !== version) return
-    await renameToAdded(path).then(
+    await renameWithAddedSuffix(path).then(
       () => seen.delete(name),
       (error: Error) =>
         log.warn(
           { path, reason: error.message },
-          'cannot rename the file; it may be added again at the next start',
+          'cannot rename the watched file to NAME.added; it may be added again at the next start',
         ),
     )
   }
@@ -67,7 +71,7 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
   const scan = async (): Promise<void> => {
     const names = new Set((await readdir(folder)).filter((name) => /\.(torrent|magnet)$/i.test(name)))
     for (const name of seen.keys()) if (!names.has(name)) seen.delete(name)
-    // A file that has vanished, or a dangling link, must not hold up the others.
+    // A file that has vanished, or a dangling link, must not keep the other files from being added.
     for (const name of names) await processFile(name).catch(() => {})
   }
 
@@ -92,9 +96,9 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
 const fileFingerprint = ({ size, mtimeMs }: Stats): string => `${size} ${mtimeMs}`
 
 /** Adds every valid link of a .magnet file, then rejects with the first failure, if there was one. */
-async function addLinks(text: string, add: WatchOptions['add']): Promise<void> {
+async function addMagnetLinks(text: string, add: WatchDirOptions['addTorrent']): Promise<void> {
   const links = splitLinks(text)
-  let failure = links.length === 0 ? 'it contains no magnet link' : null
+  let failure = links.length === 0 ? 'the file contains no magnet link' : null
   for (const [i, link] of links.entries())
     try {
       await add(parseMagnetLink(link))
@@ -105,14 +109,14 @@ async function addLinks(text: string, add: WatchOptions['add']): Promise<void> {
 }
 
 /** Renames `path` to `path.added`, or to `path.2.added` and so on. Never replaces an existing file. */
-async function renameToAdded(path: string): Promise<void> {
+async function renameWithAddedSuffix(path: string): Promise<void> {
   for (let number = 1; ; number++) {
     const target = number === 1 ? `${path}.added` : `${path}.${number}.added`
     try {
       // `rename` replaces its target, so the name is first reserved with an empty file.
       await writeFile(target, '', { flag: 'wx' })
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EEXIST' && number < MAX_RENAME_ATTEMPTS) continue
+      if ((error as NodeJS.ErrnoException).code === 'EEXIST' && number < MAX_ADDED_SUFFIX_NUMBER) continue
       throw error
     }
     return await rename(path, target).catch(async (error: Error) => {

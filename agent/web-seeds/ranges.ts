@@ -3,14 +3,14 @@
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 
 /**
- * A byte range of one file, starting at `fromBytes`. `atBytes` is its offset within the torrent byte range
+ * A byte range of one file. `offsetInRequestedRange` is its position within the byte range of the torrent
  * that was passed to `fileRangesOf`.
  */
 export type FileRange = {
-  readonly file: number
-  readonly fromBytes: number
+  readonly fileIndex: number
+  readonly offsetInFile: number
   readonly lengthBytes: number
-  readonly atBytes: number
+  readonly offsetInRequestedRange: number
 }
 
 /** Yields the file ranges that a byte range of the torrent covers, in order. Padding files are left out. */
@@ -27,12 +27,17 @@ export function* fileRangesOf(
     if (files[middle]!.offsetBytes <= offsetBytes) low = middle
     else high = middle - 1
   }
-  for (let file = low; file < files.length && files[file]!.offsetBytes < end; file++) {
-    const { offsetBytes: start, lengthBytes: size, padding } = files[file]!
+  for (let fileIndex = low; fileIndex < files.length && files[fileIndex]!.offsetBytes < end; fileIndex++) {
+    const { offsetBytes: start, lengthBytes: size, padding } = files[fileIndex]!
     const from = Math.max(offsetBytes, start)
     const length = Math.min(end, start + size) - from
     if (length > 0 && !padding)
-      yield { file, fromBytes: from - start, lengthBytes: length, atBytes: from - offsetBytes }
+      yield {
+        fileIndex,
+        offsetInFile: from - start,
+        lengthBytes: length,
+        offsetInRequestedRange: from - offsetBytes,
+      }
   }
 }
 

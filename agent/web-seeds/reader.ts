@@ -14,46 +14,48 @@ const MIB = 1024 * 1024
  * Initial length of an HTTP range request. It grows while responses are read to their end, and shrinks when
  * one is abandoned.
  */
-const FIRST_RANGE_BYTES = 16 * MIB
-const MIN_RANGE_BYTES = MIB
-const MAX_RANGE_BYTES = 1024 * MIB
+const INITIAL_HTTP_RANGE_BYTES = 16 * MIB
+const MIN_HTTP_RANGE_BYTES = MIB
+const MAX_HTTP_RANGE_BYTES = 1024 * MIB
 /** Up to this many unneeded response bytes are read and discarded, which is cheaper than a new connection. */
-const MAX_GAP_BYTES = 256 * 1024
-/** A response that ends early is resumed with a new request if it has delivered this much. */
-const MIN_PROGRESS_BYTES = 16 * 1024
-const TIMEOUT_MS = 30_000
-/** Request Timeout, Too Many Requests, Service Unavailable: these are about the server, not about a file. */
+const MAX_SKIPPED_RESPONSE_BYTES = 256 * 1024
+/**
+ * An HTTP response that ends early is resumed with a new request if it delivered at least this many bytes.
+ */
+const MIN_DELIVERED_BYTES_TO_RESUME = 16 * 1024
+const SERVER_SILENCE_TIMEOUT_MS = 30_000
+/** HTTP statuses (408, 429, 503) that count as a failure of the whole server, not of the requested file. */
 const SERVER_BUSY_STATUSES = [408, 429, 503]
 
-export type ReaderOptions = {
+export type WebSeedReaderOptions = {
   readonly url: string
   readonly contents: Contents
   readonly addressPolicy: AddressPolicy
   readonly userAgent: string
-  /** Connection pools by protocol. */
-  readonly agents: Readonly<Record<string, Agent>>
+  /** HTTP connection pools by URL protocol (`http:` or `https:`). */
+  readonly httpAgentsByProtocol: Readonly<Record<string, Agent>>
   /** The download rate limiter. The reader charges it for the response bytes that it discards. */
-  readonly limiter: RateLimiter
+  readonly downloadLimiter: RateLimiter
   /**
    * True if the piece will probably be requested. An HTTP range ends before the first piece that will not.
    */
-  readonly isNeeded: (piece: number) => boolean
+  readonly isPieceNeeded: (piece: number) => boolean
   /** Called when the server sends a whole file instead of a range. */
-  readonly onRangeIgnored: () => void
+  readonly onRangeHeaderIgnored: () => void
 }
 
-/** Thrown if the server works, but does not have the file from the offset `fromBytes` on. */
-export class FileError extends Error {
-  readonly fromBytes: number
+/** Thrown if the server works, but does not have the file, or not from a certain offset on. */
+export class FileUnavailableError extends Error {
+  readonly unavailableFromOffset: number
 
   constructor(message: string, fromBytes = 0) {
     super(message)
-    this.fromBytes = fromBytes
+    this.unavailableFromOffset = fromBytes
   }
 }
 
 /** Thrown if the web seed as a whole has failed, rather than one of its files. */
-export class ServerError extends Error {
+export class WebSeedServerError extends Error {
   readonly retryAfterSeconds: number | null
 
   constructor(message: string, retryAfterSeconds: number | null = null) {
@@ -63,157 +65,187 @@ export class ServerError extends Error {
 }
 
 /** An open response. Offsets are in bytes from the start of the file. */
-type OpenResponse = {
-  readonly file: number
+type OpenHttpResponse = {
+  readonly fileIndex: number
   readonly response: IncomingMessage
   readonly chunks: AsyncIterator<Buffer>
   /** True for HTTP status 206 (Partial Content). Otherwise the body is the whole file. */
-  readonly partial: boolean
-  readonly end: number
-  /** The file offset of the first byte in `buffered`. */
-  position: number
-  buffered: Buffer
+  readonly isPartialContent: boolean
+  readonly endFileOffset: number
+  /** The file offset of the first byte in `unreadChunk`. */
+  currentFileOffset: number
+  unreadChunk: Buffer
   deliveredBytes: number
 }
 
-export class Reader {
-  private readonly options: ReaderOptions
+export class WebSeedReader {
+  private readonly options: WebSeedReaderOptions
   private readonly host: string
-  private readonly closeController = new AbortController()
-  private body: OpenResponse | null = null
-  private maxRangeLengthBytes = FIRST_RANGE_BYTES
-  private timedOut = false
+  private readonly abortOnClose = new AbortController()
+  private openResponse: OpenHttpResponse | null = null
+  private maxRangeLengthBytes = INITIAL_HTTP_RANGE_BYTES
+  private hasTimedOut = false
 
-  constructor(options: ReaderOptions) {
+  constructor(options: WebSeedReaderOptions) {
     this.options = options
     this.host = new URL(options.url).hostname
   }
 
-  /** Copies a file range to `into` at `range.atBytes`. Rejects with `FileError` or `ServerError`. */
-  async read({ file, fromBytes, lengthBytes, atBytes }: FileRange, into: Buffer): Promise<void> {
-    const end = fromBytes + lengthBytes
+  /** Downloads a file range into `into`. Rejects with `FileUnavailableError` or `WebSeedServerError`. */
+  async read(
+    { fileIndex, offsetInFile, lengthBytes, offsetInRequestedRange }: FileRange,
+    into: Buffer,
+  ): Promise<void> {
+    const end = offsetInFile + lengthBytes
     try {
-      for (let from = fromBytes; from < end; ) {
-        const body = this.reusableResponse(file, from) ?? (await this.requestRange(file, from, end))
-        if (body.buffered.length === 0 && !(await this.readNextChunk(body))) continue
-        const skipped = Math.min(from - body.position, body.buffered.length)
-        const length = Math.min(body.buffered.length - skipped, end - from, body.end - from)
-        body.buffered.copy(into, atBytes + from - fromBytes, skipped, skipped + length)
-        body.buffered = body.buffered.subarray(skipped + length)
-        body.position += skipped + length
+      for (let from = offsetInFile; from < end; ) {
+        const body =
+          this.reuseOrCloseResponse(fileIndex, from) ?? (await this.requestRange(fileIndex, from, end))
+        if (body.unreadChunk.length === 0 && !(await this.readNextChunk(body))) continue
+        const skipped = Math.min(from - body.currentFileOffset, body.unreadChunk.length)
+        const length = Math.min(body.unreadChunk.length - skipped, end - from, body.endFileOffset - from)
+        body.unreadChunk.copy(into, offsetInRequestedRange + from - offsetInFile, skipped, skipped + length)
+        body.unreadChunk = body.unreadChunk.subarray(skipped + length)
+        body.currentFileOffset += skipped + length
         body.deliveredBytes += length
         from += length
-        if (skipped > 0) await this.throttle(skipped)
-        if (body.position === body.end) await this.drainResponse(body)
+        if (skipped > 0) await this.waitForRateLimit(skipped)
+        if (body.currentFileOffset === body.endFileOffset) await this.finishResponse(body)
       }
     } catch (error) {
-      this.discardResponse()
-      if (this.timedOut) throw new ServerError(`${this.host} sent nothing for ${TIMEOUT_MS / 1000} s`)
-      throw error instanceof FileError || error instanceof ServerError
+      this.closeOpenResponse()
+      if (this.hasTimedOut)
+        throw new WebSeedServerError(`${this.host} sent nothing for ${SERVER_SILENCE_TIMEOUT_MS / 1000} s`)
+      throw error instanceof FileUnavailableError || error instanceof WebSeedServerError
         ? error
-        : new ServerError(describeFetchError(error as Error))
+        : new WebSeedServerError(describeFetchError(error as Error))
     }
   }
 
   close(): void {
-    this.closeController.abort()
-    this.discardResponse()
+    this.abortOnClose.abort()
+    this.closeOpenResponse()
   }
 
-  private discardResponse(): void {
-    this.body?.response.destroy()
-    this.body = null
+  private closeOpenResponse(): void {
+    this.openResponse?.response.destroy()
+    this.openResponse = null
   }
 
   /** Returns the open response if it can cheaply reach file offset `from`. Otherwise closes it. */
-  private reusableResponse(file: number, from: number): OpenResponse | null {
-    const { body } = this
-    if (body === null) return null
-    const ahead = body.file === file && from >= body.position && from < body.end
-    if (ahead && (!body.partial || from - body.position <= MAX_GAP_BYTES + body.buffered.length)) return body
-    this.maxRangeLengthBytes = Math.max(MIN_RANGE_BYTES, this.maxRangeLengthBytes / 4)
-    this.discardResponse()
+  private reuseOrCloseResponse(file: number, from: number): OpenHttpResponse | null {
+    const { openResponse } = this
+    if (openResponse === null) return null
+    const ahead =
+      openResponse.fileIndex === file &&
+      from >= openResponse.currentFileOffset &&
+      from < openResponse.endFileOffset
+    if (
+      ahead &&
+      (!openResponse.isPartialContent ||
+        from - openResponse.currentFileOffset <= MAX_SKIPPED_RESPONSE_BYTES + openResponse.unreadChunk.length)
+    )
+      return openResponse
+    this.maxRangeLengthBytes = Math.max(MIN_HTTP_RANGE_BYTES, this.maxRangeLengthBytes / 4)
+    this.closeOpenResponse()
     return null
   }
 
-  /** Requests the bytes from `from` to `minEnd`, and as many of the following ones as are needed. */
-  private async requestRange(file: number, from: number, minEnd: number): Promise<OpenResponse> {
-    const { url, contents, addressPolicy, agents, userAgent } = this.options
-    const size = contents.files[file]!.lengthBytes
-    const wantedEnd = Math.max(minEnd, this.rangeEnd(file, from))
+  /** Sends an HTTP range request from `from` to at least `minEnd`, extended over following needed pieces. */
+  private async requestRange(fileIndex: number, from: number, minEnd: number): Promise<OpenHttpResponse> {
+    const { url, contents, addressPolicy, httpAgentsByProtocol, userAgent } = this.options
+    const size = contents.files[fileIndex]!.lengthBytes
+    const wantedEnd = Math.max(minEnd, this.chooseRangeEndOffset(fileIndex, from))
     const headers = {
       range: `bytes=${from}-${wantedEnd - 1}`,
       'accept-encoding': 'identity',
       'user-agent': userAgent,
     }
     // Use a new abort signal for each request, because listeners on the reader's own signal would pile up.
-    const signal = AbortSignal.any([this.closeController.signal])
-    const { response } = await this.withTimeout(
-      openFollowingRedirects(webSeedFileUrl(url, contents, file), { addressPolicy, agents, headers, signal }),
+    const signal = AbortSignal.any([this.abortOnClose.signal])
+    const { response } = await this.closeIfTimedOut(
+      openFollowingRedirects(webSeedFileUrl(url, contents, fileIndex), {
+        addressPolicy,
+        httpAgentsByProtocol,
+        headers,
+        signal,
+      }),
     )
     const range = responseRangeOf(response, from, size, this.host)
     if (range instanceof Error) {
       response.destroy()
       throw range
     }
-    const partial = response.statusCode === 206
-    if (!partial && range.end === size && wantedEnd - from < size) this.options.onRangeIgnored()
+    const isPartialContent = response.statusCode === 206
+    if (!isPartialContent && range.endFileOffset === size && wantedEnd - from < size)
+      this.options.onRangeHeaderIgnored()
     const chunks = response[Symbol.asyncIterator]()
-    this.body = { file, response, chunks, partial, ...range, buffered: Buffer.alloc(0), deliveredBytes: 0 }
-    return this.body
+    this.openResponse = {
+      fileIndex,
+      response,
+      chunks,
+      isPartialContent,
+      ...range,
+      unreadChunk: Buffer.alloc(0),
+      deliveredBytes: 0,
+    }
+    return this.openResponse
   }
 
-  private rangeEnd(file: number, from: number): number {
+  private chooseRangeEndOffset(file: number, from: number): number {
     const { pieceLengthBytes, files } = this.options.contents
     const { offsetBytes, lengthBytes } = files[file]!
     const limit = offsetBytes + Math.min(lengthBytes, from + this.maxRangeLengthBytes)
     let piece = Math.floor((offsetBytes + from) / pieceLengthBytes) + 1
-    while (piece * pieceLengthBytes < limit && this.options.isNeeded(piece)) piece++
+    while (piece * pieceLengthBytes < limit && this.options.isPieceNeeded(piece)) piece++
     return Math.min(lengthBytes, piece * pieceLengthBytes - offsetBytes)
   }
 
-  /** Reads the next chunk. Resolves with false if the response broke off and a new request can continue. */
-  private async readNextChunk(body: OpenResponse): Promise<boolean> {
-    const next = await this.withTimeout(body.chunks.next()).catch(() => null)
+  /** Reads the next chunk of an HTTP response. Resolves to false if it broke off and should be resumed. */
+  private async readNextChunk(body: OpenHttpResponse): Promise<boolean> {
+    const next = await this.closeIfTimedOut(body.chunks.next()).catch(() => null)
     if (next !== null && !next.done) {
-      body.buffered = next.value
+      body.unreadChunk = next.value
       return true
     }
-    this.closeController.signal.throwIfAborted()
-    if (next !== null && !body.partial)
-      throw fileTooShortError(body.position, this.options.contents.files[body.file]!.lengthBytes)
-    if (body.deliveredBytes < MIN_PROGRESS_BYTES)
-      throw new ServerError(`${this.host} sent a truncated response`)
-    this.discardResponse()
+    this.abortOnClose.signal.throwIfAborted()
+    if (next !== null && !body.isPartialContent)
+      throw fileTooShortError(
+        body.currentFileOffset,
+        this.options.contents.files[body.fileIndex]!.lengthBytes,
+      )
+    if (body.deliveredBytes < MIN_DELIVERED_BYTES_TO_RESUME)
+      throw new WebSeedServerError(`${this.host} sent a truncated response`)
+    this.closeOpenResponse()
     return false
   }
 
   /** Reads the end of a response, so that its connection can be used again. */
-  private async drainResponse(body: OpenResponse): Promise<void> {
+  private async finishResponse(body: OpenHttpResponse): Promise<void> {
     const next =
-      body.buffered.length > 0
+      body.unreadChunk.length > 0
         ? { done: false }
-        : await this.withTimeout(body.chunks.next()).catch(() => null)
-    if (next?.done === false && body.partial)
-      throw new ServerError(`${this.host} sent more than the requested range`)
+        : await this.closeIfTimedOut(body.chunks.next()).catch(() => null)
+    if (next?.done === false && body.isPartialContent)
+      throw new WebSeedServerError(`${this.host} sent more than the requested range`)
     if (body.deliveredBytes >= this.maxRangeLengthBytes)
-      this.maxRangeLengthBytes = Math.min(MAX_RANGE_BYTES, 4 * this.maxRangeLengthBytes)
-    this.discardResponse()
+      this.maxRangeLengthBytes = Math.min(MAX_HTTP_RANGE_BYTES, 4 * this.maxRangeLengthBytes)
+    this.closeOpenResponse()
   }
 
-  private async throttle(bytes: number): Promise<void> {
-    const { limiter } = this.options
-    limiter.spend(bytes)
-    const waitMs = limiter.waitMs(performance.now())
-    if (waitMs > 0) await sleep(waitMs, null, { signal: this.closeController.signal })
+  private async waitForRateLimit(bytes: number): Promise<void> {
+    const { downloadLimiter } = this.options
+    downloadLimiter.spend(bytes)
+    const waitMs = downloadLimiter.msUntilAllowed(performance.now())
+    if (waitMs > 0) await sleep(waitMs, null, { signal: this.abortOnClose.signal })
   }
 
-  /** Closes the reader if `step` takes too long. */
-  private async withTimeout<T>(step: Promise<T>): Promise<T> {
+  /** Awaits `step`, and closes the reader if that takes longer than `SERVER_SILENCE_TIMEOUT_MS`. */
+  private async closeIfTimedOut<T>(step: Promise<T>): Promise<T> {
     const timer = setTimeout(() => {
-      this.timedOut = true
+      this.hasTimedOut = true
       this.close()
-    }, TIMEOUT_MS)
+    }, SERVER_SILENCE_TIMEOUT_MS)
     try {
       return await step
     } finally {
@@ -222,8 +254,8 @@ export class Reader {
   }
 }
 
-const fileTooShortError = (length: number, size: number): FileError =>
-  new FileError(`the server's file has ${length} bytes instead of ${size}`, length)
+const fileTooShortError = (length: number, size: number): FileUnavailableError =>
+  new FileUnavailableError(`the server's file has ${length} bytes instead of ${size}`, length)
 
 /** Returns the byte range of the file that a response carries, or an error if it lacks the offset `from`. */
 function responseRangeOf(
@@ -231,22 +263,26 @@ function responseRangeOf(
   from: number,
   size: number,
   host: string,
-): Pick<OpenResponse, 'position' | 'end'> | Error {
+): Pick<OpenHttpResponse, 'currentFileOffset' | 'endFileOffset'> | Error {
   const { statusCode = 0, headers } = response
   if (SERVER_BUSY_STATUSES.includes(statusCode))
-    return new ServerError(
+    return new WebSeedServerError(
       `${host} responded with HTTP status ${statusCode}`,
       parseRetryAfterSeconds(response),
     )
   if (statusCode === 200) {
     const length = Number(headers['content-length'] ?? size)
-    return length <= from ? fileTooShortError(length, size) : { position: 0, end: Math.min(length, size) }
+    return length <= from
+      ? fileTooShortError(length, size)
+      : { currentFileOffset: 0, endFileOffset: Math.min(length, size) }
   }
   // Parse the `Content-Range` header (RFC 9110, section 14.4).
   const [, first, last, total] =
     /^bytes[ =](?:(\d+)-(\d+)|\*)\/(\d+|\*)$/i.exec(headers['content-range'] ?? '') ?? []
   if (Number(total) <= from) return fileTooShortError(Number(total), size)
-  if (statusCode !== 206) return new FileError(`HTTP status ${statusCode}`, statusCode === 416 ? from : 0)
-  if (Number(first) <= from && from <= Number(last)) return { position: Number(first), end: Number(last) + 1 }
-  return new FileError('the response does not contain the requested range')
+  if (statusCode !== 206)
+    return new FileUnavailableError(`HTTP status ${statusCode}`, statusCode === 416 ? from : 0)
+  if (Number(first) <= from && from <= Number(last))
+    return { currentFileOffset: Number(first), endFileOffset: Number(last) + 1 }
+  return new FileUnavailableError('the response does not contain the requested range')
 }

@@ -17,18 +17,18 @@ import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { openPeerManager } from '../engine/peer-manager.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { Disk } from '../storage/io/disk.ts'
+import { SharedDiskResources } from '../storage/io/disk.ts'
 
 const PIECE_BYTES = 64 * 1024
-const PATHS = [['one & only'], ['sub', 'zwölf.bin'], ['last']]
-const FILES = [400_000, 100, 1_200_000].map((length, i) => new Random(i).bytes(length))
-const DATA = Buffer.concat(FILES)
+const TEST_FILE_PATHS = [['one & only'], ['sub', 'zwölf.bin'], ['last']]
+const TEST_FILE_CONTENTS = [400_000, 100, 1_200_000].map((length, i) => new Random(i).bytes(length))
+const TORRENT_BYTES = Buffer.concat(TEST_FILE_CONTENTS)
 
-function buildContents(): Contents {
+function buildTestTorrent(): Contents {
   const pieces: Uint8Array[] = []
-  for (let at = 0; at < DATA.length; at += PIECE_BYTES)
-    pieces.push(hash('sha1', DATA.subarray(at, at + PIECE_BYTES)))
-  const files = FILES.map(({ length }, i) => ({ length, path: PATHS[i]! }))
+  for (let at = 0; at < TORRENT_BYTES.length; at += PIECE_BYTES)
+    pieces.push(hash('sha1', TORRENT_BYTES.subarray(at, at + PIECE_BYTES)))
+  const files = TEST_FILE_CONTENTS.map(({ length }, i) => ({ length, path: TEST_FILE_PATHS[i]! }))
   const read = readContents(
     encode({ files, name: 'album', 'piece length': PIECE_BYTES, pieces: Buffer.concat(pieces) }),
     hash,
@@ -42,7 +42,8 @@ type RequestHandler = (request: IncomingMessage, response: ServerResponse) => vo
 /** A well-behaved server with `Range` support. */
 const serveWithRanges: RequestHandler = ({ url, headers }, response) => {
   const path = decodeURIComponent(url!)
-  const bytes = FILES[PATHS.findIndex((parts) => path === `/pub/album/${parts.join('/')}`)]
+  const bytes =
+    TEST_FILE_CONTENTS[TEST_FILE_PATHS.findIndex((parts) => path === `/pub/album/${parts.join('/')}`)]
   const [, from, last] = /^bytes=(\d+)-(\d+)$/.exec(headers.range ?? '') ?? []
   if (bytes === undefined || last === undefined) response.writeHead(404).end()
   else {
@@ -70,16 +71,16 @@ async function startDownload(
   filePriorities: number[] | null = null,
 ): Promise<Download> {
   const folder = await mkdtemp(join(tmpdir(), 'skep-web-seeds-'))
-  const disk = new Disk({ memoryBytes: 4 * 1024 * 1024 })
+  const disk = new SharedDiskResources({ bufferMemoryBytes: 4 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
     await peers.stop()
     await disk.close()
     await rm(folder, { recursive: true })
   })
-  const torrent = buildContents()
+  const torrent = buildTestTorrent()
   const { promise, resolve } = Promise.withResolvers<void>()
-  const run = await peers.open({
+  const run = await peers.openTorrent({
     infoHashes: [torrent.infoHashV1!],
     contents: torrent,
     folder,
@@ -93,8 +94,8 @@ async function startDownload(
 
 async function assertDownloaded({ complete, folder }: Download): Promise<void> {
   await complete
-  for (const [i, path] of PATHS.entries())
-    assert.ok((await readFile(join(folder, 'album', ...path))).equals(FILES[i]!), path.join('/'))
+  for (const [i, path] of TEST_FILE_PATHS.entries())
+    assert.ok((await readFile(join(folder, 'album', ...path))).equals(TEST_FILE_CONTENTS[i]!), path.join('/'))
 }
 
 test('downloads all files with range requests from a plain HTTP server', async (t) => {
@@ -113,7 +114,7 @@ test('reports corrupt pieces from one server and downloads them from another', a
   const result = await startDownload(t, [corrupting, await startHttpServer(t, '127.0.0.1', serveWithRanges)])
   await assertDownloaded(result)
   assert.ok(corruptResponses > 0)
-  assert.match(result.run.webSeeds!.view[0]!.failedFiles[0]!.problem, /fails the hash check/)
+  assert.match(result.run.webSeeds!.statusRows[0]!.failedFiles[0]!.problem, /fails the hash check/)
 })
 
 test('waits for `Retry-After` before retrying a server that responds with 503', async (t) => {
@@ -124,8 +125,8 @@ test('waits for `Retry-After` before retrying a server that responds with 503', 
   })
   const result = await startDownload(t, [url])
   const seeds = result.run.webSeeds!
-  while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
-  assert.equal(seeds.view[0]!.problem, '127.0.0.1 responded with HTTP status 503')
+  while (seeds.statusRows[0]!.problem === null) await new Promise(setImmediate)
+  assert.equal(seeds.statusRows[0]!.problem, '127.0.0.1 responded with HTTP status 503')
   seeds.tick(performance.now() + 50_000)
   assert.equal(result.run.connections.size, 0)
   seeds.tick(performance.now() + 61_000)
@@ -142,75 +143,75 @@ test('disconnects from a server that sends more than the requested range', async
   })
   const { run } = await startDownload(t, [url])
   const seeds = run.webSeeds!
-  while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
-  assert.equal(seeds.view[0]!.problem, '127.0.0.1 sent more than the requested range')
+  while (seeds.statusRows[0]!.problem === null) await new Promise(setImmediate)
+  assert.equal(seeds.statusRows[0]!.problem, '127.0.0.1 sent more than the requested range')
 })
 
-test('does not contact a loopback URL that comes from the torrent', async (t) => {
+test('does not contact a web seed on a loopback address unless the user has allowed it', async (t) => {
   const url = await startHttpServer(t, '127.0.0.1', () => assert.fail('the web seed received a request'))
   const { run } = await startDownload(t, [url], [])
   const seeds = run.webSeeds!
-  while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
-  assert.match(seeds.view[0]!.problem!, /is a loopback address; allow it with --tracker/)
+  while (seeds.statusRows[0]!.problem === null) await new Promise(setImmediate)
+  assert.match(seeds.statusRows[0]!.problem!, /is a loopback address; allow it with --tracker/)
 })
 
 /** Waits until the torrent has `count` pieces and no request is outstanding. */
-async function waitUntilIdle({ torrent }: TorrentRun, count: number): Promise<void> {
+async function waitForPiecesAndIdle({ torrent }: TorrentRun, count: number): Promise<void> {
   while (
-    torrent.havePieces < count ||
+    torrent.verifiedPieceCount < count ||
     [...torrent.peers.values()].some(({ outstandingRequests }) => outstandingRequests > 0)
   )
     await setTimeout(5)
-  assert.equal(torrent.havePieces, count)
+  assert.equal(torrent.verifiedPieceCount, count)
 }
 
-const PIECE_COUNT = Math.ceil(DATA.length / PIECE_BYTES)
-const requestsSmallFile = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
+const PIECE_COUNT = Math.ceil(TORRENT_BYTES.length / PIECE_BYTES)
+const isRequestForSmallFile = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
 
-for (const [torrent, handler, problem] of [
+for (const [failureKind, handler, problem] of [
   ['missing', (_, response) => response.writeHead(404).end(), /^HTTP status 404$/],
   ['a server error', (_, response) => response.writeHead(500).end(), /^HTTP status 500$/],
   ['too short', (_, response) => response.end('sorry'), /has 5 bytes instead of 100/],
   ['changed', (_, response) => response.end(Buffer.alloc(100)), /piece 6, which it shares .* hash check/],
 ] as [string, RequestHandler, RegExp][])
-  test(`a failing file on a web seed (${torrent}) is reported once, and all other pieces are downloaded`, async (t) => {
+  test(`a failing file on a web seed (${failureKind}) is reported once, and all other pieces are downloaded`, async (t) => {
     let requests = 0
     const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
-      requests += Number(requestsSmallFile(request))
-      ;(requestsSmallFile(request) ? handler : serveWithRanges)(request, response)
+      requests += Number(isRequestForSmallFile(request))
+      ;(isRequestForSmallFile(request) ? handler : serveWithRanges)(request, response)
     })
     const { run } = await startDownload(t, [url])
-    await waitUntilIdle(run, PIECE_COUNT - 1)
-    while (run.webSeeds!.view[0]!.failedFilesCount === 0) await setTimeout(5)
-    const [seed] = run.webSeeds!.view
+    await waitForPiecesAndIdle(run, PIECE_COUNT - 1)
+    while (run.webSeeds!.statusRows[0]!.failedFilesCount === 0) await setTimeout(5)
+    const [seed] = run.webSeeds!.statusRows
     assert.match(seed!.failedFiles.find(({ path }) => path === 'sub/zwölf.bin')!.problem, problem)
-    assert.deepEqual([seed!.problem, run.torrent.counts.banned], [null, 0])
+    assert.deepEqual([seed!.problem, run.torrent.anomalyCounts.banned], [null, 0])
     assert.ok(requests <= 2, `${requests} requests`)
   })
 
-test('a missing file is retried after its backoff', async (t) => {
+test('a file for which the web seed returned 404 is requested again after the retry delay', async (t) => {
   let missing = true
   const url = await startHttpServer(t, '127.0.0.1', (request, response) =>
-    missing && requestsSmallFile(request)
+    missing && isRequestForSmallFile(request)
       ? response.writeHead(404).end()
       : serveWithRanges(request, response),
   )
   const result = await startDownload(t, [url])
-  await waitUntilIdle(result.run, PIECE_COUNT - 1)
+  await waitForPiecesAndIdle(result.run, PIECE_COUNT - 1)
   missing = false
   result.run.webSeeds!.tick(performance.now() + 11_000)
   await assertDownloaded(result)
-  assert.equal(result.run.webSeeds!.view[0]!.failedFilesCount, 0)
+  assert.equal(result.run.webSeeds!.statusRows[0]!.failedFilesCount, 0)
 })
 
-test('a file that breaks the connection does not block the other files', async (t) => {
+test('if the server drops the connection for one file, the other files are still downloaded', async (t) => {
   const url = await startHttpServer(t, '127.0.0.1', (request, response) =>
-    requestsSmallFile(request) ? response.destroy() : serveWithRanges(request, response),
+    isRequestForSmallFile(request) ? response.destroy() : serveWithRanges(request, response),
   )
   const { run } = await startDownload(t, [url])
-  while (run.webSeeds!.view[0]!.problem === null) await setTimeout(5)
+  while (run.webSeeds!.statusRows[0]!.problem === null) await setTimeout(5)
   run.webSeeds!.tick(performance.now() + 11_000)
-  await waitUntilIdle(run, PIECE_COUNT - 1)
+  await waitForPiecesAndIdle(run, PIECE_COUNT - 1)
 })
 
 test('downloads each file with one HTTP request that has a User-Agent header', async (t) => {
@@ -222,7 +223,7 @@ test('downloads each file with one HTTP request that has a User-Agent header', a
   await assertDownloaded(await startDownload(t, [url]))
   assert.deepEqual(
     requests,
-    FILES.map(({ length }) => [`bytes=0-${length - 1}`, 'Skep/1']),
+    TEST_FILE_CONTENTS.map(({ length }) => [`bytes=0-${length - 1}`, 'Skep/1']),
   )
 })
 
@@ -230,13 +231,13 @@ test('a server that ignores Range sends each file once, even if the start of the
   for (const wanted of [null, [0, 0, 2]]) {
     const requested: number[] = []
     const url = await startHttpServer(t, '127.0.0.1', ({ url }, response) => {
-      const file = PATHS.findIndex((path) => decodeURIComponent(url!).endsWith(path.join('/')))
+      const file = TEST_FILE_PATHS.findIndex((path) => decodeURIComponent(url!).endsWith(path.join('/')))
       requested.push(file)
-      response.end(FILES[file])
+      response.end(TEST_FILE_CONTENTS[file])
     })
     const { complete, folder } = await startDownload(t, [url], [url], wanted)
     await complete
-    assert.ok((await readFile(join(folder, 'album/last'))).equals(FILES[2]!))
+    assert.ok((await readFile(join(folder, 'album/last'))).equals(TEST_FILE_CONTENTS[2]!))
     assert.deepEqual(requested, [0, 1, 2])
   }
 })

@@ -8,40 +8,40 @@ import type { WebSeedRow } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
-import type { PeerLimiters } from '../peer/peer-connection.ts'
+import type { PeerRateLimiters } from '../peer/peer-connection.ts'
 import type { PeerTransport } from '../peer/transport/transport.ts'
 import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
-import { backoffMs, Failures } from './failures.ts'
+import { backoffMs, WebSeedFileFailures } from './failures.ts'
 import { hostOfUrl, WebSeed } from './web-seed.ts'
 
 /** Maximum number of web seeds per torrent. */
 const MAX_WEB_SEEDS = 16
-const MAX_LISTED_FILES = 100
+const MAX_REPORTED_FAILED_FILES = 100
 
 /** The running torrent that the web seeds serve. */
-export type WebSeedHost = {
+export type TorrentForWebSeeds = {
   /** True if the torrent is running and still needs pieces. */
   readonly needsPieces: boolean
   readonly torrent: Torrent
-  /** The peer number that `onHandshake` assigned most recently. */
-  readonly lastPeer: PeerNumber
+  /** The number that the torrent assigned to its newest peer connection. */
+  readonly lastPeerNumber: PeerNumber
   admitsAddress(address: string): boolean
-  limitersOf(address: string): PeerLimiters
-  onHandshake(transport: PeerTransport, handshake: Handshake): void
+  createRateLimitersFor(address: string): PeerRateLimiters
+  onHandshakeComplete(transport: PeerTransport, handshake: Handshake): void
   handleEvent(event: TorrentEvent): void
 }
 
-type WebSeedSlot = {
+type WebSeedState = {
   readonly url: string
-  readonly files: Failures
-  seed: WebSeed | null
-  /** The peer number of the latest session. */
-  peer: PeerNumber
+  readonly fileFailures: WebSeedFileFailures
+  session: WebSeed | null
+  /** The number by which the torrent identifies this web seed's latest connection. */
+  peerNumber: PeerNumber
   ignoresRange: boolean
-  failures: number
+  consecutiveFailureCount: number
   /** Earliest time of the next connection attempt. */
-  nextMs: number
+  nextConnectAtMs: number
   /** The error that ended the last session, or null if there was none. */
   problem: string | null
 }
@@ -56,118 +56,127 @@ export type WebSeedsOptions = {
 
 export class WebSeeds {
   private readonly options: WebSeedsOptions
-  private readonly host: WebSeedHost
-  private readonly slots: WebSeedSlot[] = []
+  private readonly torrentRun: TorrentForWebSeeds
+  private readonly webSeedStates: WebSeedState[] = []
   /** Connection pools by protocol, created on first use. */
   private httpAgents: Readonly<Record<string, HttpAgent>> | null = null
 
-  constructor(options: WebSeedsOptions, to: WebSeedHost) {
+  constructor(options: WebSeedsOptions, to: TorrentForWebSeeds) {
     this.options = options
-    this.host = to
+    this.torrentRun = to
     this.add(options.urls)
   }
 
   /** Adds web seeds. URLs that are already known or are not HTTP(S) are ignored. */
   add(urls: readonly string[]): void {
     for (const url of urls) {
-      if (this.slots.length === MAX_WEB_SEEDS) return
-      if (!/^https?:$/.test(URL.parse(url)?.protocol ?? '') || this.slots.some((slot) => slot.url === url))
+      if (this.webSeedStates.length === MAX_WEB_SEEDS) return
+      if (
+        !/^https?:$/.test(URL.parse(url)?.protocol ?? '') ||
+        this.webSeedStates.some((slot) => slot.url === url)
+      )
         continue
-      const files = new Failures(this.options.contents, (piece, available) => {
-        if (slot.seed !== null)
-          this.host.handleEvent({ kind: available ? 'have' : 'dont-have', peer: slot.peer, piece })
+      const fileFailures = new WebSeedFileFailures(this.options.contents, (piece, available) => {
+        if (slot.session !== null)
+          this.torrentRun.handleEvent({
+            kind: available ? 'have' : 'dont-have',
+            peer: slot.peerNumber,
+            piece,
+          })
       })
-      const slot: WebSeedSlot = {
+      const slot: WebSeedState = {
         url,
-        files,
-        seed: null,
-        peer: 0,
+        fileFailures,
+        session: null,
+        peerNumber: 0,
         ignoresRange: false,
-        failures: 0,
-        nextMs: 0,
+        consecutiveFailureCount: 0,
+        nextConnectAtMs: 0,
         problem: null,
       }
-      this.slots.push(slot)
+      this.webSeedStates.push(slot)
     }
   }
 
   /** Connects web seeds and retries their failed files. Call it once per second with a monotonic time. */
   tick(nowMs: number): void {
-    if (!this.host.needsPieces) return
-    for (const slot of this.slots) {
-      if (slot.seed === null && nowMs >= slot.nextMs) this.connect(slot)
-      slot.seed?.keepAlive()
-      // Failed files are retried only when the server has nothing else to do.
-      if (this.host.torrent.peers.get(slot.peer)?.outstandingRequests === 0)
-        slot.files.clearExpiredBackoffs(nowMs)
+    if (!this.torrentRun.needsPieces) return
+    for (const slot of this.webSeedStates) {
+      if (slot.session === null && nowMs >= slot.nextConnectAtMs) this.connect(slot)
+      slot.session?.sendKeepAlive()
+      // Retry a web seed's failed files only when no other block requests to it are outstanding.
+      if (this.torrentRun.torrent.peers.get(slot.peerNumber)?.outstandingRequests === 0)
+        slot.fileFailures.clearExpiredBackoffs(nowMs)
     }
   }
 
   /** Records that the web seed with this peer number sent corrupt data for the piece. */
   onCorruptPiece(peer: PeerNumber, piece: number): void {
-    this.slots.find((slot) => slot.peer === peer)?.files.onCorruptPiece(piece)
+    this.webSeedStates.find((slot) => slot.peerNumber === peer)?.fileFailures.recordCorruptPiece(piece)
   }
 
-  get view(): readonly WebSeedRow[] {
+  get statusRows(): readonly WebSeedRow[] {
     const { contents } = this.options
-    return this.slots.map(({ url, problem, seed, files }) => {
+    return this.webSeedStates.map(({ url, problem, session, fileFailures }) => {
       const { origin, pathname } = new URL(url)
-      const problems = [...files.describeFailures()].sort(([a], [b]) => a - b)
+      const problems = [...fileFailures.describeFailures()].sort(([a], [b]) => a - b)
       return {
-        // Credentials, the query and the path of a private torrent's URL can be secrets.
+        // Hide what may be secret: the URL's credentials and query, and for a private torrent also its path.
         url: contents.private ? origin : origin + pathname,
-        problem: seed !== null && seed.receivedBytes > 0 ? null : problem,
+        problem: session !== null && session.receivedBlockBytes > 0 ? null : problem,
         failedFilesCount: problems.length,
         failedFiles: problems
-          .slice(0, MAX_LISTED_FILES)
+          .slice(0, MAX_REPORTED_FAILED_FILES)
           .map(([file, problem]) => ({ path: contents.files[file]!.path.join('/'), problem })),
       }
     })
   }
 
-  private connect(slot: WebSeedSlot): void {
-    const { host } = this
-    const { url, files } = slot
+  private connect(slot: WebSeedState): void {
+    const { torrentRun } = this
+    const { url, fileFailures } = slot
     const address = hostOfUrl(url)
-    if (!host.admitsAddress(address)) return
+    if (!torrentRun.admitsAddress(address)) return
     this.httpAgents ??= {
       'http:': new HttpAgent({ keepAlive: true }),
       'https:': new HttpsAgent({ keepAlive: true }),
     }
     const identify = (): void =>
-      host.handleEvent({ kind: 'web-seed', peer: slot.peer, ignoresRange: slot.ignoresRange })
+      torrentRun.handleEvent({ kind: 'web-seed', peer: slot.peerNumber, ignoresRange: slot.ignoresRange })
     const options = {
       ...this.options,
       url,
-      agents: this.httpAgents,
-      limiter: host.limitersOf(address).down,
-      isNeeded: (piece: number) => host.torrent.picker.wants(piece) && files.isAvailable(piece),
-      onRangeIgnored: () => {
+      httpAgentsByProtocol: this.httpAgents,
+      downloadLimiter: torrentRun.createRateLimitersFor(address).down,
+      isPieceNeeded: (piece: number) =>
+        torrentRun.torrent.picker.isWantedAndMissing(piece) && fileFailures.isPieceAvailable(piece),
+      onRangeHeaderIgnored: () => {
         slot.ignoresRange = true
         identify()
       },
     }
-    const seed = new WebSeed(options, files)
+    const seed = new WebSeed(options, fileFailures)
     // Derive a stable, Azureus-style peer ID from the URL.
     const peerId = Buffer.concat([Buffer.from('-WS0000-'), hash('sha1', url, 'buffer').subarray(0, 12)])
-    slot.seed = seed
+    slot.session = seed
     seed.onEnded = (): void => this.onSessionEnded(slot, seed)
-    host.onHandshake(seed, seed.handshake(this.options.infoHash, peerId))
-    slot.peer = host.lastPeer
+    torrentRun.onHandshakeComplete(seed, seed.createHandshake(this.options.infoHash, peerId))
+    slot.peerNumber = torrentRun.lastPeerNumber
     identify()
     seed.sendInitialMessages()
-    for (const piece of files.unavailable()) host.handleEvent({ kind: 'dont-have', peer: slot.peer, piece })
-    seed.unchoke()
+    for (const piece of fileFailures.unavailablePieces())
+      torrentRun.handleEvent({ kind: 'dont-have', peer: slot.peerNumber, piece })
+    seed.sendUnchoke()
   }
 
-  private onSessionEnded(slot: WebSeedSlot, { failure, receivedBytes }: WebSeed): void {
-    slot.seed = null
-    slot.problem = failure?.message ?? null
-    if (receivedBytes > 0) slot.failures = 0
-    // Also back off if the torrent closed the session.
-    const wait = backoffMs(slot.failures)
-    if (failure !== null) slot.failures++
-    slot.nextMs = performance.now() + Math.max(wait, 1000 * (failure?.retryAfterSeconds ?? 0))
+  private onSessionEnded(slot: WebSeedState, { serverError, receivedBlockBytes }: WebSeed): void {
+    slot.session = null
+    slot.problem = serverError?.message ?? null
+    if (receivedBlockBytes > 0) slot.consecutiveFailureCount = 0
+    // Wait before reconnecting, even if the torrent closed the session and the server did not fail.
+    const wait = backoffMs(slot.consecutiveFailureCount)
+    if (serverError !== null) slot.consecutiveFailureCount++
+    slot.nextConnectAtMs = performance.now() + Math.max(wait, 1000 * (serverError?.retryAfterSeconds ?? 0))
   }
 
   /** Destroys the HTTP connection pools. The torrent closes the sessions itself. */

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type CreatedTorrent, createTorrent } from '@skep/agent/create/create.ts'
 import { openPeerManager, type PeerManager } from '@skep/agent/engine/peer-manager.ts'
-import { Disk } from '@skep/agent/storage/io/disk.ts'
+import { SharedDiskResources } from '@skep/agent/storage/io/disk.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { spawnProgram } from '@skep/testing/harness/processes.ts'
 import { installLibtorrent } from '@skep/testing/tools/packages.ts'
@@ -33,7 +33,7 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
   mkdirSync(target)
   for (const [name, size] of Object.entries(FILE_SIZES))
     writeFileSync(join(source, 'files', name), randomBytes(size))
-  const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
+  const disk = new SharedDiskResources({ bufferMemoryBytes: 8 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
     await peers.stop()
@@ -43,7 +43,7 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
   const path = join(source, 'files')
   const made = await createTorrent({ path, version, hashPool: peers.disk.hashPool, pieceLengthBytes: 65_536 })
   assert(made.ok)
-  writeFileSync(join(folder, 'it.torrent'), made.bytes)
+  writeFileSync(join(folder, 'it.torrent'), made.torrentFileBytes)
   return { source, target, peers, made }
 }
 
@@ -75,19 +75,19 @@ for (const version of ['v2', 'hybrid'] as const)
       const events = { onComplete: complete.resolve }
       const options = { infoHashes: swarmHashes(metainfo), folder: fixture.target, events }
       if (by === 'file') {
-        const run = await fixture.peers.open({ ...options, contents: metainfo, pieceLayers })
-        run.addCandidates('manual', peer)
+        const run = await fixture.peers.openTorrent({ ...options, contents: metainfo, pieceLayers })
+        run.addPeerCandidates('manual', peer)
       } else {
-        const onInvalid = (reason: string): void => complete.reject(new Error(reason))
-        const magnet = fixture.peers.openMagnet({
+        const onInvalidMetadata = (reason: string): void => complete.reject(new Error(reason))
+        const magnet = fixture.peers.startMetadataDownload({
           infoHashV1,
           infoHashV2,
           events: {
-            onInvalid,
-            onMetadata: (contents) => void fixture.peers.open({ ...options, contents, magnet }),
+            onInvalidMetadata,
+            onMetadata: (contents) => void fixture.peers.openTorrent({ ...options, contents, magnet }),
           },
         })
-        magnet.addCandidates('manual', peer)
+        magnet.addPeerCandidates('manual', peer)
       }
       await complete.promise
       assertSameFiles(fixture)
@@ -97,18 +97,18 @@ for (const version of ['v2', 'hybrid'] as const)
       const fixture = await createFixture(t, version)
       const { metainfo } = fixture.made
       const [port] = await freePorts(1)
-      await fixture.peers.open({
+      await fixture.peers.openTorrent({
         infoHashes: swarmHashes(metainfo),
         contents: metainfo,
         pieceLayers: metainfo.pieceLayers,
         folder: fixture.source,
-        published: true,
+        isCreatedFromLocalFiles: true,
         events: { onComplete: () => {} },
       })
       const { infoHashV1, infoHashV2 } = metainfo
       const torrent =
         by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
-      await startLibtorrent(t, [fixture.target, String(port), torrent, String(fixture.peers.port)])
+      await startLibtorrent(t, [fixture.target, String(port), torrent, String(fixture.peers.listenPort)])
       assertSameFiles(fixture)
     })
   }

@@ -7,20 +7,20 @@ import { copyFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import type { KubeObject } from '@skep/operator/api/clients.ts'
-import { withDefaults } from '@skep/operator/api/defaults.ts'
+import { withSpecDefaults } from '@skep/operator/api/defaults.ts'
 import type { TrackerBackup, TrackerCluster } from '@skep/operator/api/types.ts'
 import type { ReconcileContext } from '@skep/operator/controller/context.ts'
 import { issueCertificate } from '@skep/operator/controller/issuer.ts'
-import { observe } from '@skep/operator/controller/observe.ts'
-import { reconcile } from '@skep/operator/controller/reconcile.ts'
+import { observeCluster } from '@skep/operator/controller/observe.ts'
+import { reconcileCluster } from '@skep/operator/controller/reconcile.ts'
 import { keysToReconcile } from '@skep/operator/controller/workers.ts'
-import { type LiveApi, liveApi } from '@skep/operator/kube/api.ts'
-import { openKube } from '@skep/operator/kube/client.ts'
+import { type CachingKubernetesApi, createCachingKubernetesApi } from '@skep/operator/kube/api.ts'
+import { createKubeClient } from '@skep/operator/kube/client.ts'
 import { REAL_CLOCK } from '@skep/operator/kube/clock.ts'
 import { runLeaderElection } from '@skep/operator/kube/leader-elector.ts'
-import { backupJobOrCronJob, backupVolume } from '@skep/operator/resources/backup.ts'
-import { describeDrift } from '@skep/operator/resources/drift.ts'
-import { buildJob } from '@skep/operator/resources/jobs.ts'
+import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from '@skep/operator/resources/backup.ts'
+import { firstDriftedFieldPath } from '@skep/operator/resources/drift.ts'
+import { buildReplicaVolumeJob } from '@skep/operator/resources/jobs.ts'
 import { withHashAnnotation } from '@skep/operator/resources/objects.ts'
 import { CHART_DIR } from '../../tools/chart/generate.ts'
 import { renderChart } from '../../tools/chart/manifests.ts'
@@ -54,7 +54,7 @@ const FULL_SPEC = {
 
 describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   let server: ApiServer
-  let api: LiveApi
+  let api: CachingKubernetesApi
   let context: ReconcileContext
   const stop = new AbortController()
   const errors: string[] = []
@@ -66,13 +66,13 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     assert.equal(done.code, 0, done.err)
     await server.kubectl(['wait', '--for=condition=Established', '--timeout=60s', 'crd', '--all'])
     process.env.KUBECONFIG = await operatorKubeconfig(server)
-    api = liveApi(openKube(), REAL_CLOCK, {
-      namespaces: [],
+    api = createCachingKubernetesApi(createKubeClient(), REAL_CLOCK, {
+      watchedNamespaces: [],
       reportingInstance: 'test',
-      onChange: () => notifyChange(),
-      onError: (message) => errors.push(message),
+      onCacheChange: () => notifyChange(),
+      onWatchError: (message) => errors.push(message),
     })
-    api.run(stop.signal)
+    api.runWatches(stop.signal)
     context = {
       api,
       replicaControl: {} as ReconcileContext['replicaControl'],
@@ -80,8 +80,8 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       generateNetworkKey: () => 'k'.repeat(64),
       issueCertificate,
       defaultImageRepository: 'localhost/skep',
-      version: '0.4.0',
-      clusterStates: new Map(),
+      operatorVersion: '0.4.0',
+      statesByClusterKey: new Map(),
     }
     await api.whenSynced
   })
@@ -99,7 +99,9 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     })
     const done = await server.kubectl(['create', '-f', '-'], text)
     assert.equal(done.code, 0, done.err)
-    return (await waitUntil(() => api.cached('TrackerCluster', 'default', name))) as unknown as TrackerCluster
+    return (await waitUntil(() =>
+      api.getCached('TrackerCluster', 'default', name),
+    )) as unknown as TrackerCluster
   }
 
   for (const [name, spec] of [
@@ -112,26 +114,26 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   ] as const)
     test(`${name}: one reconcile creates all objects, and they show no drift`, async () => {
       const resource = await create(name, spec)
-      const first = await reconcile(context, 'default', name)
+      const first = await reconcileCluster(context, 'default', name)
       assert.equal(first?.plan.step.kind, 'apply')
       assert.equal(first?.wroteStatus, true)
       const seen = await waitUntil(async () => {
-        const now = await observe(
+        const now = await observeCluster(
           context,
-          api.cached('TrackerCluster', 'default', name) as unknown as TrackerCluster,
+          api.getCached('TrackerCluster', 'default', name) as unknown as TrackerCluster,
         )
         return now.staleCacheReason === null ? now : null
       })
-      const wrong = seen.drift.map((d) => `${d.kind} ${d.name} absent=${d.absent}`)
+      const wrong = seen.driftedObjects.map((d) => `${d.kind} ${d.name} absent=${d.isMissing}`)
       assert.deepEqual(wrong, [])
-      assert.equal(seen.key?.names.length, 1)
-      assert.deepEqual(seen.config, { bootstrap: 'create', clusterID: null })
+      assert.equal(seen.networkKey?.keyIds.length, 1)
+      assert.deepEqual(seen.bootstrapConfig, { bootstrapMode: 'create', clusterID: null })
       assert.equal(resource.metadata.name, name)
     })
 
   test('Jobs and CronJobs are stored without drift', async () => {
     const cluster = await create('jobs', FULL_SPEC)
-    const s = withDefaults(cluster.spec, '0.4.0')
+    const s = withSpecDefaults(cluster.spec, '0.4.0')
     const backup = {
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerBackup',
@@ -140,15 +142,19 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     } satisfies TrackerBackup
     const once = { ...backup, spec: { clusterName: 'jobs', storage: {} } }
     const all = [
-      buildJob(cluster, s, 'restore', 0, { claimName: 'x', file: 'f.skep' }),
-      buildJob(cluster, s, 'recover', 1, null),
-      buildJob(cluster, s, 'purge', 2, null),
-      backupVolume(backup)!,
-      backupJobOrCronJob(backup, cluster, s, 3),
-      backupJobOrCronJob(once, cluster, s, 3),
+      buildReplicaVolumeJob(cluster, s, 'restore', 0, { claimName: 'x', file: 'f.skep' }),
+      buildReplicaVolumeJob(cluster, s, 'recover', 1, null),
+      buildReplicaVolumeJob(cluster, s, 'purge', 2, null),
+      buildBackupVolumeClaim(backup)!,
+      buildBackupJobOrCronJob(backup, cluster, s, 3),
+      buildBackupJobOrCronJob(once, cluster, s, 3),
     ].map(withHashAnnotation)
     for (const object of all)
-      assert.equal(describeDrift(object, await api.apply(object)), null, object.metadata.name)
+      assert.equal(
+        firstDriftedFieldPath(object, await api.serverSideApply(object)),
+        null,
+        object.metadata.name,
+      )
   })
 
   test('enforces UID and resourceVersion preconditions, and ignores missing objects on delete', async () => {
@@ -162,19 +168,22 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
         ...(resourceVersion === undefined ? {} : { resourceVersion }),
       },
     })
-    const created = await api.apply(account())
-    await assert.rejects(api.apply(account('00000000-0000-0000-0000-000000000000')), { code: 409 })
-    await assert.rejects(api.apply(account(undefined, '1')), { code: 409 })
-    await api.apply(account(created.metadata.uid))
-    assert.equal((await api.get('ServiceAccount', 'default', 'a'))?.metadata.uid, created.metadata.uid)
-    assert.equal(await api.get('ServiceAccount', 'default', 'b'), null)
+    const created = await api.serverSideApply(account())
+    await assert.rejects(api.serverSideApply(account('00000000-0000-0000-0000-000000000000')), { code: 409 })
+    await assert.rejects(api.serverSideApply(account(undefined, '1')), { code: 409 })
+    await api.serverSideApply(account(created.metadata.uid))
+    assert.equal(
+      (await api.getFromServer('ServiceAccount', 'default', 'a'))?.metadata.uid,
+      created.metadata.uid,
+    )
+    assert.equal(await api.getFromServer('ServiceAccount', 'default', 'b'), null)
     const service = { apiVersion: 'v1', kind: 'Service', metadata: { name: 'a', namespace: 'default' } }
-    await api.apply({ ...service, spec: { clusterIP: 'None', ports: [{ port: 1 }] } })
+    await api.serverSideApply({ ...service, spec: { clusterIP: 'None', ports: [{ port: 1 }] } })
     await assert.rejects(api.delete('Service', 'default', 'a', { uid: 'other' }), { code: 409 })
     await api.delete('Pod', 'default', 'nobody', { force: true })
-    await api.evict('default', 'nobody', 'u')
+    await api.evictPod('default', 'nobody', 'u')
     const { metadata } = await create('status', {})
-    const old = api.cached('TrackerCluster', 'default', 'status')!
+    const old = api.getCached('TrackerCluster', 'default', 'status')!
     await api.putStatus(old, { replicas: 1 })
     await assert.rejects(api.putStatus(old, { replicas: 2 }), { code: 409 })
     const patched = await api.patchMetadata('TrackerCluster', 'default', 'status', {
@@ -185,8 +194,8 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   })
 
   test('a repeated event is recorded once, with a truncated message', async () => {
-    const regarding = (await create('events', {})) as unknown as KubeObject
-    const note = { regarding, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
+    const regardingObject = (await create('events', {})) as unknown as KubeObject
+    const note = { regardingObject, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
     for (let i = 0; i < 3; i++) await api.recordEvent(note)
     const { out } = await server.kubectl([
       'get',
@@ -209,7 +218,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     const run = (holderIdentity: string) => {
       const end = new AbortController()
       const election = { namespace: 'default', leaseName: 'skep-operator', holderIdentity }
-      const done = runLeaderElection(openKube(), election, REAL_CLOCK, end.signal, (ours) => {
+      const done = runLeaderElection(createKubeClient(), election, REAL_CLOCK, end.signal, (ours) => {
         if (ours) holders.push(holderIdentity)
         notifyChange()
       })
@@ -229,10 +238,13 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   test('a spec change triggers a reconcile through the watch', async () => {
     await create('woken', {})
     const marks = new Map<string, string>()
-    const change = () => ({ type: 'put' as const, object: api.cached('TrackerCluster', 'default', 'woken')! })
+    const change = () => ({
+      type: 'put' as const,
+      object: api.getCached('TrackerCluster', 'default', 'woken')!,
+    })
     assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
     await server.kubectl(['patch', 'tc', 'woken', '--type=merge', '-p', '{"spec":{"replicas":5}}'])
-    await waitUntil(() => api.cached('TrackerCluster', 'default', 'woken')?.metadata.generation === 2)
+    await waitUntil(() => api.getCached('TrackerCluster', 'default', 'woken')?.metadata.generation === 2)
     assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
     // Just after a CRD is created, the server returns 429 until its storage is initialized. The operator
     // retries.

@@ -3,14 +3,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { xdpErrorOf } from '../../operator/controller/members.ts'
+import { parseXdpInactiveReason } from '../../operator/controller/members.ts'
 import type { TrackerConfig } from '../../tracker/config/types.ts'
 import { udpWarnings } from '../../tracker/server/components.ts'
 
 const parsedError = (udpEngine: string, queues: number, reason = ''): string | null => {
-  const config = { udpEngine, udpInterface: 'eth0', udpPort: 6969, udpWorkers: 2 } as TrackerConfig
+  const config = { udpEngine, udpInterface: 'eth0', udpPort: 6969, udpWorkerCount: 2 } as TrackerConfig
   const udp = { receiveBufferBytes: [], xdp: { queues, errors: [] }, ports: { proxiedUdp: 5557 } }
-  return xdpErrorOf(udpWarnings(config, udp, reason))
+  return parseXdpInactiveReason(udpWarnings(config, udp, reason))
 }
 
 test('the operator parses the AF_XDP warnings of a replica', () => {

@@ -6,7 +6,7 @@ import { closeSync, fdatasyncSync, openSync, writeSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { levelDisk } from '@skep/tracker/replica/log/leveldb.ts'
+import { levelDbDisk } from '@skep/tracker/replica/log/leveldb.ts'
 import { openLog } from '@skep/tracker/replica/log/store.ts'
 import { median } from '../stats/statistics.ts'
 
@@ -15,7 +15,7 @@ const ROUND_MS = 400
 
 type Appender = { readonly name: string; append(data: Uint8Array): Promise<void>; close(): Promise<void> }
 
-const openLogAppender = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<Appender> => {
+const openLogAppender = async (name: string, disk: ReturnType<typeof levelDbDisk>): Promise<Appender> => {
   const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
   let index = 0
   return {
@@ -23,7 +23,7 @@ const openLogAppender = async (name: string, disk: ReturnType<typeof levelDisk>)
     append: (data) => {
       index++
       const hardState = { term: 1, vote: 1, commit: index - 1 }
-      return log.append({ hardState, entries: [{ index, term: 1, type: 0, data }], sync: true })
+      return log.append({ hardState, entries: [{ index, term: 1, type: 0, data }], mustSync: true })
     },
     close: () => log.close(),
   }
@@ -66,7 +66,7 @@ try {
     const data = Uint8Array.from({ length: size }, (_, i) => (i * 31) & 255)
     const clients = [
       openPlainFileAppender(join(dir, `bare-${size}`)),
-      await openLogAppender('classic-level', levelDisk(join(dir, `level-${size}`))),
+      await openLogAppender('classic-level', levelDbDisk(join(dir, `level-${size}`))),
     ]
     const seen = new Map(clients.map((c) => [c.name, { rates: [] as number[], cpu: [] as number[] }]))
     for (const c of clients) await measureRound(c, data)

@@ -6,11 +6,11 @@ import { randomBytes, randomFillSync } from 'node:crypto'
 import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
 import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
-import { packetBench } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
-import { UdpPasskeys } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
+import { createPacketFixture } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
+import { UdpPasskeyChecker } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
 import { Inbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
 import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
-import { credentialKeys, findCredentialByName } from '@skep/tracker/swarm/credentials/credentials.ts'
+import { findCredentialByName, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
@@ -41,19 +41,27 @@ const replica = new LocalReplica()
 const { store } = replica
 const passkeys = Array.from({ length: PASSKEY_COUNT }, (_, i) => {
   const name = `client ${i}`
-  replica.propose(
-    addCredentialEntry({ kind: 'passkey', name, madeSeconds: 1, mark: i, spare: randomBytes(64) }),
+  replica.applyEntry(
+    addCredentialEntry({
+      kind: 'passkey',
+      name,
+      createdAtSeconds: 1,
+      proposalId: i,
+      initialSigningKeyBytes: randomBytes(64),
+    }),
   )
-  const { generation, passkeyKey } = credentialKeys(store)
+  const { generation: keyGeneration, signingKey } = readSigningKeys(store)
   const { number } = findCredentialByName(store, 'passkey', name)!
-  return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null })
+  return encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds: 0, infoHash: null })
 })
-replica.propose(settingsEntry({ passkeys: 'required' }))
+replica.applyEntry(settingsEntry({ passkeys: 'required' }))
 
-const bench = packetBench(replica.buffers, { producer: replica.producer })
+const bench = createPacketFixture(replica.storeBuffers, { changeRingBuffers: replica.changeRingBuffers })
 const ADDRESS = Uint8Array.of(8, 8, 8, 8)
-bench.ids.generate(new Int32Array(ADDRESS.buffer)[0]!, 0, 0, 0)
-const connectionId = new DataView(Int32Array.of(bench.ids.lo, bench.ids.hi).buffer).getBigUint64(0)
+bench.connectionIds.generateForAddress(new Int32Array(ADDRESS.buffer)[0]!, 0, 0, 0)
+const connectionId = new DataView(
+  Int32Array.of(bench.connectionIds.idLowWord, bench.connectionIds.idHighWord).buffer,
+).getBigUint64(0)
 
 const announceDatagram = (passkey: string): Uint8Array =>
   encodeRequest({
@@ -105,7 +113,7 @@ function measureVerificationNs(): Map<string, number> {
     passkey[offset]! ^= 1
     return passkey.toString('base64url')
   }
-  const judge = new UdpPasskeys(store, new Authenticator(store))
+  const judge = new UdpPasskeyChecker(store, new Authenticator(store))
   const cases = Object.entries({
     right: passkeys[7]!,
     'another valid passkey': passkeys[8]!,

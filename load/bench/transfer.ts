@@ -11,19 +11,23 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import * as tls from 'node:tls'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
-import { writeBulk } from '@skep/tracker/replica/log/bulk-file.ts'
-import { levelDisk } from '@skep/tracker/replica/log/leveldb.ts'
+import { createBulkFileWriter } from '@skep/tracker/replica/log/bulk-file.ts'
+import { levelDbDisk } from '@skep/tracker/replica/log/leveldb.ts'
 import type { LogStore, SnapshotRecord } from '@skep/tracker/replica/log/log.ts'
 import { openLog } from '@skep/tracker/replica/log/store.ts'
 import { restoreSnapshot } from '@skep/tracker/replica/ready-loop/snapshots.ts'
 import { TransferReceiver } from '@skep/tracker/replica/snapshot/receive.ts'
-import { encodeHead, partsOf } from '@skep/tracker/replica/snapshot/transfer.ts'
+import { encodeStreamHeader, packChunksIntoParts } from '@skep/tracker/replica/snapshot/transfer.ts'
 import { parseKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
-import { BULK, type Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
+import { BULK_CHANNEL, type TransportCallbacks } from '@skep/tracker/replica/transport/frames/types.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { SwarmMachine } from '@skep/tracker/swarm/machine/machine.ts'
-import { allocate, type Limits, limitsFor } from '@skep/tracker/swarm/table/layout.ts'
+import {
+  allocateTableBuffers,
+  type TableLimits,
+  tableLimitsForMemory,
+} from '@skep/tracker/swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
 import { Store } from '@skep/tracker/swarm/table/store.ts'
 
@@ -45,40 +49,40 @@ const BASELINE_TLS_OPTIONS = { ciphers: 'TLS_AES_128_GCM_SHA256', minVersion: 'T
 const BASELINE_TLS_KEY = Buffer.alloc(32, 1)
 const now = (): number => performance.now()
 
-const createSwarmMachine = (limits: Limits): SwarmMachine =>
+const createSwarmMachine = (limits: TableLimits): SwarmMachine =>
   new SwarmMachine(
-    new Store(allocate(limits, true)),
-    { onPart: () => {}, onBatch: () => {} },
+    new Store(allocateTableBuffers(limits, true)),
+    { onChangesApplied: () => {}, onBatch: () => {} },
     () => {},
     () => null,
   )
 
-const createReceiver = (more: Partial<Receiver>): Receiver => ({
-  frame: () => {},
-  received: () => {},
-  stamp: () => {},
-  admit: () => null,
-  up: () => {},
-  down: () => {},
-  started: () => {},
+const createReceiver = (more: Partial<TransportCallbacks>): TransportCallbacks => ({
+  onFrame: () => {},
+  onReadFinished: () => {},
+  fillRaftHeaderFields: () => {},
+  rejectionForHello: () => null,
+  onChannelUp: () => {},
+  onChannelDown: () => {},
+  onMemberStarted: () => {},
   rejected: () => {},
-  changed: () => {},
+  onConnectionStateChanged: () => {},
   onIncomingRejected: () => {},
-  stream: () => ({ code: 'malformed', message: 'not available' }),
+  onStreamBegin: () => ({ code: 'malformed', message: 'not available' }),
   onQuery: async () => new Uint8Array(),
   ...more,
 })
 
 const openTransport = async (
   id: number,
-  receiver: Receiver,
+  callbacks: TransportCallbacks,
 ): Promise<{ transport: TcpTransport; port: number }> => {
-  const self = { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 }
+  const localIdentity = { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 }
   const listen = { host: '127.0.0.1', port: 0 }
   const transport = new TcpTransport({
-    self,
+    localIdentity,
     listen,
-    receiver,
+    callbacks,
     now,
     security: { keys: () => NETWORK_KEYS },
     random: Math.random,
@@ -90,19 +94,19 @@ const openTransport = async (
 
 /** Runs the new member, which writes the stream to disk and then restores it into a table. */
 const runReceiver = async (): Promise<void> => {
-  const { dir, limits, senderPort } = workerData as { dir: string; limits: Limits; senderPort: number }
-  const log = await openLog(levelDisk(dir), { group: 0, allowUnsyncedWrites: false })
+  const { dir, limits, senderPort } = workerData as { dir: string; limits: TableLimits; senderPort: number }
+  const log = await openLog(levelDbDisk(dir), { group: 0, allowUnsyncedWrites: false })
   const machine = createSwarmMachine(limits)
   const receiver = new TransferReceiver({
     log,
     now,
     term: () => 1,
-    commit: () => 0,
-    install: (_message, record) => void installSnapshot(log, machine, record!),
+    commitIndex: () => 0,
+    installSnapshot: (_message, record) => void installSnapshot(log, machine, record!),
   })
   const { transport, port } = await openTransport(
     RECEIVER_ID,
-    createReceiver({ stream: (begin) => receiver.stream(begin) }),
+    createReceiver({ onStreamBegin: (begin) => receiver.stream(begin) }),
   )
   transport.setPeers([{ id: SENDER_ID, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
   const sealed = tls.createServer(
@@ -138,7 +142,7 @@ const installSnapshot = async (
     hardState: { term: 1, vote: 0, commit: record.index },
     entries: [],
     snapshot: record,
-    sync: true,
+    mustSync: true,
   })
   const startedAt = now()
   await restoreSnapshot(log, machine)
@@ -172,7 +176,7 @@ class NewPeerLoad {
       words[at + 1] = Math.imul(n, 0x9e3779b1) | 1
       for (let k = 5; k < 10; k++) words[at + k] = Math.imul((n % 200_000) + 1, 0x85ebca6b + k)
     }
-    writer.begin(7, 1, ++this.lastSequenceNumber)
+    writer.beginBatch(7, 1, ++this.lastSequenceNumber)
     writer.addChanges(0, { words, at: (k) => k * 24 }, 0, count)
     this.machine.apply(this.lastSequenceNumber + 2, 1, batchEntry(1000, [writer.bytes()]))
   }
@@ -228,7 +232,7 @@ const printBaselines = async (ports: Record<string, number>, path: string, bytes
     bytes,
   )
   steps.end('bare TLS copy, discarded', bytes)
-  const file = await writeBulk(path)
+  const file = await createBulkFileWriter(path)
   for (let written = 0; written < bytes; written += COPY_CHUNK.length) await file.write([COPY_CHUNK])
   await file.finish()
   steps.end('bare write, synced', bytes)
@@ -236,7 +240,7 @@ const printBaselines = async (ports: Record<string, number>, path: string, bytes
 
 const runSender = async (millions: number): Promise<void> => {
   const dir = mkdtempSync(join(tmpdir(), 'skep-bench-transfer-'))
-  const limits = limitsFor(Math.max(64, millions * 60) << 20, false)
+  const limits = tableLimitsForMemory(Math.max(64, millions * 60) << 20, false)
   const machine = createSwarmMachine(limits)
   const bootstrap = {
     clusterId: CLUSTER_ID,
@@ -247,7 +251,7 @@ const runSender = async (millions: number): Promise<void> => {
   machine.apply(2, 1, bootstrapEntry({ ...bootstrap, settings: DEFAULT_SETTINGS, level: 1 }))
   const work = new NewPeerLoad(machine)
   for (let i = 0; i < millions * 1e6; i += 4000) work.addPeers(4000)
-  const log = await openLog(levelDisk(join(dir, 'a')), { group: 0, allowUnsyncedWrites: false })
+  const log = await openLog(levelDbDisk(join(dir, 'a')), { group: 0, allowUnsyncedWrites: false })
 
   work.start()
   await new Promise((resolve) => setTimeout(resolve, 1000))
@@ -268,7 +272,7 @@ const runSender = async (millions: number): Promise<void> => {
   const up = new Promise<void>((resolve) => (opened = resolve))
   const { transport, port: senderPort } = await openTransport(
     SENDER_ID,
-    createReceiver({ up: (_member, channel) => void (channel === BULK && opened()) }),
+    createReceiver({ onChannelUp: (_member, channel) => void (channel === BULK_CHANNEL && opened()) }),
   )
   const worker = new Worker(new URL(import.meta.url), {
     workerData: { dir: join(dir, 'b'), limits, senderPort },
@@ -284,9 +288,14 @@ const runSender = async (millions: number): Promise<void> => {
   steps.end(PLAIN_COPY_LABEL, bytes)
   const restored = nextMessage()
   work.start()
-  const out = transport.openStream(0, RECEIVER_ID, encodeHead(record, encodeMsgSnap(record)), record.bytes)
-  await out.first
-  for await (const part of partsOf(log.readSnapshot(record))) {
+  const out = transport.openStream(
+    0,
+    RECEIVER_ID,
+    encodeStreamHeader(record, encodeMsgSnap(record)),
+    record.bytes,
+  )
+  await out.firstNeededChunk
+  for await (const part of packChunksIntoParts(log.readSnapshot(record))) {
     await out.write(part)
     await new Promise((resolve) => setImmediate(resolve))
   }

@@ -7,8 +7,8 @@ import { connect, createServer, type Socket } from 'node:net'
 import { loadCore } from '@skep/raft'
 import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
 import { parseKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
-import type { Security } from '@skep/tracker/replica/transport/auth/security.ts'
-import type { Address, Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
+import type { TransportSecurity } from '@skep/tracker/replica/transport/auth/security.ts'
+import type { Address, TransportCallbacks } from '@skep/tracker/replica/transport/frames/types.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { median } from '../stats/statistics.ts'
 
@@ -32,7 +32,7 @@ type TransportEndpoint = {
 
 const openEndpoint = async (
   id: number,
-  security: Security,
+  security: TransportSecurity,
 ): Promise<TransportEndpoint & { address: Address }> => {
   const end: TransportEndpoint = {
     transport: null as never,
@@ -40,27 +40,33 @@ const openEndpoint = async (
     connectedChannelCount: 0,
     onAllChannelsConnected: () => {},
   }
-  const receiver: Receiver = {
-    frame: () => end.onFrameArrived?.(),
-    received: () => {},
-    stamp: () => {},
-    admit: () => null,
-    up: () => {
+  const callbacks: TransportCallbacks = {
+    onFrame: () => end.onFrameArrived?.(),
+    onReadFinished: () => {},
+    fillRaftHeaderFields: () => {},
+    rejectionForHello: () => null,
+    onChannelUp: () => {
       if (++end.connectedChannelCount === 3) end.onAllChannelsConnected()
     },
-    down: () => {},
-    started: () => {},
+    onChannelDown: () => {},
+    onMemberStarted: () => {},
     rejected: (member, refusal) => console.error(`rejected by ${member}: ${refusal.message}`),
-    changed: () => {},
+    onConnectionStateChanged: () => {},
     onIncomingRejected: (from, reason) => console.error(`rejected a connection from ${from}: ${reason}`),
-    stream: () => ({ code: 'malformed', message: 'not supported by this benchmark' }),
+    onStreamBegin: () => ({ code: 'malformed', message: 'not supported by this benchmark' }),
     onQuery: async (q) => q,
   }
   end.transport = new TcpTransport({
-    self: { clusterId: '0'.repeat(31).concat('1'), id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
+    localIdentity: {
+      clusterId: '0'.repeat(31).concat('1'),
+      id,
+      name: `r${id}`,
+      maxClusterVersion: 1,
+      incarnation: 1,
+    },
     listen: { host: '127.0.0.1', port: 0 },
     security,
-    receiver,
+    callbacks,
     now: () => performance.now(),
     random: Math.random,
     // Effectively disables pings, which would distort the byte counts.
@@ -72,7 +78,7 @@ const openEndpoint = async (
 
 /** Connects two members. `through` may insert a proxy between them. */
 const connectPair = async (
-  security: Security,
+  security: TransportSecurity,
   through: (a: Address) => Promise<Address>,
 ): Promise<[TransportEndpoint, TransportEndpoint, () => Promise<void>]> => {
   const [a, b] = [await openEndpoint(1, security), await openEndpoint(2, security)]
@@ -90,7 +96,11 @@ const fakeRaftMessage = (type: number, bytes: number): Uint8Array => {
 }
 
 /** Returns the CPU microseconds for one request frame and one response frame of the given sizes. */
-const measureMessagePairCpu = async (security: Security, there: number, back: number): Promise<number> => {
+const measureMessagePairCpu = async (
+  security: TransportSecurity,
+  there: number,
+  back: number,
+): Promise<number> => {
   const [a, b, close] = await connectPair(security, async (x) => x)
   const [question, response] = [fakeRaftMessage(MSG_APP, there), fakeRaftMessage(MSG_APP_RESP, back)]
   b.onFrameArrived = () => {
@@ -204,7 +214,7 @@ const replicationCycleMessages = async (
  * Returns the wire bytes per item for a batch of `count` items, over a full replication cycle on one link.
  */
 const measureWireBytes = async (
-  security: Security,
+  security: TransportSecurity,
   count: number,
   itemBytes: number,
   forwarded: boolean,
@@ -236,7 +246,7 @@ const measureWireBytes = async (
 
 const main = async (): Promise<void> => {
   const keys = parseKeyFile('only for measuring, thirty-two characters')
-  const secured: Security = { keys: () => keys }
+  const secured: TransportSecurity = { keys: () => keys }
   console.log(`CPU time of one round trip, both ends, median of ${ROUNDS} x ${MESSAGE_PAIRS}`)
   console.log('request / reply bytes    plain us   with key us   ratio')
   for (const [there, back] of [

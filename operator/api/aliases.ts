@@ -4,18 +4,18 @@
 import type { TrackerClusterSpec, TrackerClusterStatus } from './types.ts'
 
 /** Deprecated spec fields, mapped to their replacements. */
-const SPEC_ALIASES = { tickets: 'passkeys' } as const
+const DEPRECATED_SPEC_FIELD_NAMES = { tickets: 'passkeys' } as const
 
 /** Deprecated chart values, mapped to their replacements. */
-export const VALUE_ALIASES: Readonly<Record<string, string>> = {
+export const DEPRECATED_CHART_VALUE_NAMES: Readonly<Record<string, string>> = {
   ...Object.fromEntries(
-    Object.entries(SPEC_ALIASES).map(([old, now]) => [`cluster.${old}`, `cluster.${now}`]),
+    Object.entries(DEPRECATED_SPEC_FIELD_NAMES).map(([old, now]) => [`cluster.${old}`, `cluster.${now}`]),
   ),
   'tests.patienceSeconds': 'tests.timeoutSeconds',
 }
 
 /** Reasons that an older operator may have written to a status, mapped to their current names. */
-const REASON_ALIASES: Readonly<Record<string, string>> = {
+const CURRENT_REASON_BY_OLD_REASON: Readonly<Record<string, string>> = {
   AsWished: 'AsExpected',
   BackHome: 'ServiceFailback',
   Birth: 'Bootstrapping',
@@ -56,35 +56,37 @@ const REASON_ALIASES: Readonly<Record<string, string>> = {
   Waking: 'Resuming',
 }
 
-const deprecatedFieldsIn = (spec: TrackerClusterSpec): (keyof typeof SPEC_ALIASES)[] =>
-  (Object.keys(SPEC_ALIASES) as (keyof typeof SPEC_ALIASES)[]).filter((old) => spec[old] !== undefined)
+const deprecatedFieldsIn = (spec: TrackerClusterSpec): (keyof typeof DEPRECATED_SPEC_FIELD_NAMES)[] =>
+  (Object.keys(DEPRECATED_SPEC_FIELD_NAMES) as (keyof typeof DEPRECATED_SPEC_FIELD_NAMES)[]).filter(
+    (old) => spec[old] !== undefined,
+  )
 
-/** Returns the spec with each deprecated field copied to its replacement, unless that is also set. */
-export const upgradeSpec = (spec: TrackerClusterSpec): TrackerClusterSpec => ({
-  ...Object.fromEntries(deprecatedFieldsIn(spec).map((old) => [SPEC_ALIASES[old], spec[old]])),
+/** Returns the spec with each deprecated field copied to its replacement, unless the replacement is set. */
+export const migrateDeprecatedSpecFields = (spec: TrackerClusterSpec): TrackerClusterSpec => ({
+  ...Object.fromEntries(deprecatedFieldsIn(spec).map((old) => [DEPRECATED_SPEC_FIELD_NAMES[old], spec[old]])),
   ...spec,
 })
 
 /** Returns one warning for each deprecated field that the spec sets. */
 export const deprecationWarnings = (spec: TrackerClusterSpec): string[] =>
   deprecatedFieldsIn(spec).map((old) => {
-    const now = SPEC_ALIASES[old]
+    const now = DEPRECATED_SPEC_FIELD_NAMES[old]
     const advice = spec[now] === undefined ? `use spec.${now}` : `it is ignored because spec.${now} is set`
     return `spec.${old} is deprecated and will be removed in the next release: ${advice}`
   })
 
-/** Translates a status that an older operator wrote to the current names. */
-export const upgradeStatus = (status: TrackerClusterStatus): TrackerClusterStatus => {
+/** Returns the status with the field names and reason codes of an older operator updated to current ones. */
+export const migrateOldStatusNames = (status: TrackerClusterStatus): TrackerClusterStatus => {
   const { conditions, waiting, desiredReplicas = status.wishedReplicas } = status
   return {
     ...status,
     ...(desiredReplicas === undefined ? {} : { desiredReplicas }),
-    ...(conditions === undefined ? {} : { conditions: conditions.map(withCurrentReason) }),
-    ...(waiting === undefined ? {} : { waiting: withCurrentReason(waiting) }),
+    ...(conditions === undefined ? {} : { conditions: conditions.map(withCurrentReasonName) }),
+    ...(waiting === undefined ? {} : { waiting: withCurrentReasonName(waiting) }),
   }
 }
 
-const withCurrentReason = <T extends { readonly reason: string }>(item: T): T => ({
+const withCurrentReasonName = <T extends { readonly reason: string }>(item: T): T => ({
   ...item,
-  reason: REASON_ALIASES[item.reason] ?? item.reason,
+  reason: CURRENT_REASON_BY_OLD_REASON[item.reason] ?? item.reason,
 })

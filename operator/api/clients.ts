@@ -2,7 +2,7 @@
 // kube/api.ts and controller/members.ts implement them over the network, and the simulator implements them in
 // memory. Implementations do not retry: a failed reconcile is requeued with backoff.
 
-import type { MemberReport } from './observed.ts'
+import type { ReplicaStatusReport } from './observed.ts'
 
 /** Any Kubernetes object as JSON. */
 export type KubeObject = {
@@ -27,7 +27,7 @@ export type KubeObject = {
   readonly type?: string
 }
 
-/** The Kubernetes kinds that the operator caches. `KubernetesApi.list` and `cached` read that cache. */
+/** The Kubernetes kinds that the operator caches. `listCached` and `getCached` read that cache. */
 export type WatchedKind =
   | 'TrackerCluster'
   | 'TorrentPolicy'
@@ -47,20 +47,20 @@ export type WatchedKind =
 /** Cluster-scoped kinds. A namespace-scoped operator has no permission to list them. */
 export type ClusterScopedKind = 'Node' | 'Namespace'
 
-export type EventRecord = {
+export type KubeEventToRecord = {
   /** The object that the event refers to. */
-  readonly regarding: KubeObject
+  readonly regardingObject: KubeObject
   readonly type: 'Normal' | 'Warning'
   readonly reason: string
   readonly message: string
 }
 
 /** HTTP status codes of the Kubernetes API server that callers check for in `ApiError.code`. */
-export const FORBIDDEN = 403
-export const CONFLICT = 409
-export const NOT_FOUND = 404
+export const HTTP_FORBIDDEN = 403
+export const HTTP_CONFLICT = 409
+export const HTTP_NOT_FOUND = 404
 /** The HTTP status that the API server returns when a PodDisruptionBudget blocks an eviction. */
-export const TOO_MANY_REQUESTS = 429
+export const HTTP_TOO_MANY_REQUESTS = 429
 
 /**
  * A failed API request. `code` is the HTTP status, or 0 if there was no response, in which case the request
@@ -68,6 +68,7 @@ export const TOO_MANY_REQUESTS = 429
  */
 export class ApiError extends Error {
   override readonly name = 'ApiError'
+  /** The HTTP status code, or 0 if there was no response. */
   readonly code: number
   constructor(code: number, message: string, options?: ErrorOptions) {
     super(message, options)
@@ -80,30 +81,30 @@ export interface KubernetesApi {
    * Returns the cached objects that have all the given labels. The cache may be stale. A null `namespace`
    * means all watched namespaces.
    */
-  list(
+  listCached(
     kind: WatchedKind,
     namespace: string | null,
     labels?: Readonly<Record<string, string>>,
   ): readonly KubeObject[]
   /** Returns an object from the cache, or null if it is not there. */
-  cached(kind: WatchedKind, namespace: string, name: string): KubeObject | null
+  getCached(kind: WatchedKind, namespace: string, name: string): KubeObject | null
   /**
-   * Returns a kind whose watch has been out of contact for too long to trust its cache, or null if there is
-   * none.
+   * Returns a Kubernetes kind whose cache is stale because its watch has not heard from the API server for
+   * too long. Returns null if all watches are healthy.
    */
-  stalledKind(): WatchedKind | null
+  kindWithStalledWatch(): WatchedKind | null
   /**
    * Reads one cluster-scoped object, or all of a kind, from the API server. Returns null if access is
    * forbidden or the list exceeds one page.
    */
   readClusterScoped(kind: ClusterScopedKind, name?: string): Promise<readonly KubeObject[] | null>
   /** Reads an object from the API server, bypassing the cache. Returns null if it does not exist. */
-  get(kind: WatchedKind, namespace: string, name: string): Promise<KubeObject | null>
+  getFromServer(kind: WatchedKind, namespace: string, name: string): Promise<KubeObject | null>
   /**
    * Creates or updates an object with server-side apply, overriding other field managers on conflict. If the
    * object has a UID that differs from the stored one, the request fails with 409.
    */
-  apply(object: KubeObject): Promise<KubeObject>
+  serverSideApply(object: KubeObject): Promise<KubeObject>
   /** Merge-patches the metadata. A `resourceVersion` in the patch acts as a precondition. */
   patchMetadata(
     kind: WatchedKind,
@@ -123,29 +124,29 @@ export interface KubernetesApi {
     options: { readonly uid?: string; readonly force?: boolean },
   ): Promise<void>
   /** Evicts a pod. Fails with 429 if a disruption budget forbids it. */
-  evict(namespace: string, pod: string, uid: string): Promise<void>
+  evictPod(namespace: string, pod: string, uid: string): Promise<void>
   /** Records an Event. Never rejects. */
-  recordEvent(note: EventRecord): Promise<void>
+  recordEvent(note: KubeEventToRecord): Promise<void>
 }
 
 /** Outcome of a membership request to a replica. `message` is its reply or the request's error. */
-export type MemberResponse =
+export type MembershipRequestOutcome =
   /** The requested membership change was made or was already in effect. */
   | { readonly kind: 'done'; readonly message: string }
   /** The replica did not make the requested change, but a retry may succeed. */
   | { readonly kind: 'retry'; readonly message: string }
-  /** Nothing changed, and the message explains why the request was rejected. */
+  /** The replica rejected the membership request and changed nothing. The message explains why. */
   | { readonly kind: 'rejected'; readonly message: string }
   /** The requested membership change may or may not have been made, for example after a timeout. */
   | { readonly kind: 'unknown'; readonly message: string }
 
 /** Address of a replica's control API. */
-export type MemberAddress = {
-  readonly pod: string
+export type ControlApiAddress = {
+  readonly podName: string
   readonly podUid: string
-  readonly ip: string
+  readonly podIp: string
   readonly namespace: string
-  /** Cluster name, used to look up the network keys. */
+  /** Name of the TrackerCluster, used to look up the network keys that authenticate requests. */
   readonly clusterName: string
   /** True if the pod has a certificate and must be contacted over TLS. */
   readonly usesTls: boolean
@@ -153,13 +154,13 @@ export type MemberAddress = {
 
 export interface ReplicaControlApi {
   /** Returns the replica's status. Rejects if it does not respond. */
-  status(at: MemberAddress): Promise<MemberReport>
+  status(at: ControlApiAddress): Promise<ReplicaStatusReport>
   /** Returns why the pod's multicast sidecar is not listening, or '' if it is listening. Never rejects. */
-  fetchSidecarError(at: MemberAddress): Promise<string>
-  promote(at: MemberAddress, members: readonly string[]): Promise<MemberResponse>
-  demote(at: MemberAddress, members: readonly string[]): Promise<MemberResponse>
-  remove(at: MemberAddress, member: string): Promise<MemberResponse>
-  transferLeadership(at: MemberAddress, to: string): Promise<MemberResponse>
-  /** Makes the replica fail readiness while it keeps serving. `undo` reverses this. */
-  drain(at: MemberAddress, undo: boolean): Promise<MemberResponse>
+  fetchSidecarError(at: ControlApiAddress): Promise<string>
+  promoteLearners(at: ControlApiAddress, members: readonly string[]): Promise<MembershipRequestOutcome>
+  demoteVoters(at: ControlApiAddress, members: readonly string[]): Promise<MembershipRequestOutcome>
+  removeMember(at: ControlApiAddress, member: string): Promise<MembershipRequestOutcome>
+  transferLeadership(at: ControlApiAddress, to: string): Promise<MembershipRequestOutcome>
+  /** Drains the replica: it fails its readiness probe but keeps serving. `undo` cancels the drain. */
+  setDraining(at: ControlApiAddress, undo: boolean): Promise<MembershipRequestOutcome>
 }

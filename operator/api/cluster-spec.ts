@@ -2,34 +2,34 @@
 
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import * as v from 'valibot'
-import { RESERVED_OPTIONS } from './reserved-options.ts'
+import { SPEC_FIELD_BY_RESERVED_OPTION } from './reserved-options.ts'
 import {
-  BOOLEAN,
-  boundedList,
-  byteQuantity,
-  DATA_KEY_SCHEMA,
+  BOOLEAN_SCHEMA,
+  byteQuantitySchema,
+  DATA_ENTRY_NAME_SCHEMA,
+  fieldWithCrdDefault,
+  fieldWithOperatorDefault,
   integerInRange,
-  objectName,
-  optional,
-  STRING,
-  STRING_MAP,
+  listWithMaxItems,
+  objectNameSchema,
+  optionalField,
+  STRING_MAP_SCHEMA,
+  STRING_SCHEMA,
   stringMatching,
-  withDefault,
-  withImplicitDefault,
-  withRules,
+  withCelRules,
 } from './schema.ts'
-import { durationMs, multicastGroupPort, parseByteQuantity } from './units.ts'
+import { multicastGroupPort, parseByteQuantity, parseDurationToMs } from './units.ts'
 
 /** Default name of the Secret's data entry that holds the network key. */
-export const NETWORK_KEY_ENTRY = 'network.key'
+export const NETWORK_KEY_SECRET_ENTRY = 'network.key'
 
 /** Schema of a replica count. The tracker supports at most 32 Raft members. */
-const REPLICA_COUNT = integerInRange(1, 32)
-const PORT = integerInRange(1, 65_535)
-const MODE_SCHEMA = v.picklist(['off', 'optional', 'required'])
-const SPREAD_POLICY = v.picklist(['Required', 'Preferred', 'Off'])
-/** An object that is copied to the pod spec without validation. */
-const ANY_OBJECT = v.record(STRING, v.unknown())
+const REPLICA_COUNT_SCHEMA = integerInRange(1, 32)
+const PORT_SCHEMA = integerInRange(1, 65_535)
+const OFF_OPTIONAL_REQUIRED_SCHEMA = v.picklist(['off', 'optional', 'required'])
+const SPREAD_POLICY_SCHEMA = v.picklist(['Required', 'Preferred', 'Off'])
+/** Schema of an arbitrary object, such as a toleration, that is copied to the pod spec unvalidated. */
+const ANY_OBJECT_SCHEMA = v.record(STRING_SCHEMA, v.unknown())
 
 const cidrSchema = (example: string, isValid?: (range: string) => boolean) =>
   stringMatching(
@@ -39,20 +39,20 @@ const cidrSchema = (example: string, isValid?: (range: string) => boolean) =>
     isValid,
   )
 
-const minBytesRule = (path: string, min: string, example: string) =>
-  withRules(
-    byteQuantity(
+const byteQuantityAtLeast = (path: string, min: string, example: string) =>
+  withCelRules(
+    byteQuantitySchema(
       (size) => `must be a quantity of at least ${min}, such as ${example}, not "${size}"`,
       (size) => parseByteQuantity(size)! >= parseByteQuantity(min)!,
     ),
     { rule: `quantity(self).compareTo(quantity('${min}')) >= 0`, message: `${path} must be at least ${min}` },
   )
 
-const LOOPBACK_INTERFACE_MESSAGE = 'cannot be lo: other hosts cannot reach the loopback interface'
+const LOOPBACK_REJECTED_MESSAGE = 'cannot be lo: other hosts cannot reach the loopback interface'
 
-/** Linux limits interface names to 15 characters. */
+/** Schema of a network interface name other than `lo`. Linux limits these names to 15 characters. */
 const interfaceNameSchema = (path: string) =>
-  withRules(
+  withCelRules(
     v.pipe(
       stringMatching(
         /^[A-Za-z0-9_][A-Za-z0-9_.@-]*$/,
@@ -60,44 +60,54 @@ const interfaceNameSchema = (path: string) =>
         (name) =>
           `"${name}" is not a valid network interface name (at most 15 characters, such as eth0); run ip -br link on a node to list them`,
       ),
-      v.check((name) => name !== 'lo', LOOPBACK_INTERFACE_MESSAGE),
+      v.check((name) => name !== 'lo', LOOPBACK_REJECTED_MESSAGE),
     ),
-    { rule: "self != 'lo'", message: `${path} ${LOOPBACK_INTERFACE_MESSAGE}` },
+    { rule: "self != 'lo'", message: `${path} ${LOOPBACK_REJECTED_MESSAGE}` },
   )
 
-const resourcesSchema = (requests: string, limits: string) => {
-  const quantities = v.record(STRING, v.union([STRING, v.number()]))
-  return v.object({ requests: optional(quantities, requests), limits: optional(quantities, limits) })
+const containerResourcesSchema = (requests: string, limits: string) => {
+  const quantities = v.record(STRING_SCHEMA, v.union([STRING_SCHEMA, v.number()]))
+  return v.object({
+    requests: optionalField(quantities, requests),
+    limits: optionalField(quantities, limits),
+  })
 }
 
 const IMAGE_SCHEMA = v.object({
-  repository: withImplicitDefault(STRING, '', "Image repository. Defaults to the operator's repository."),
-  tag: optional(STRING, "Image tag, which determines the version. Defaults to the operator's version."),
-  pullPolicy: withDefault(
+  repository: fieldWithOperatorDefault(
+    STRING_SCHEMA,
+    '',
+    "Image repository. Defaults to the operator's repository.",
+  ),
+  tag: optionalField(
+    STRING_SCHEMA,
+    "Image tag, which determines the version. Defaults to the operator's version.",
+  ),
+  pullPolicy: fieldWithCrdDefault(
     v.picklist(['Always', 'IfNotPresent', 'Never']),
     'IfNotPresent',
     'Image pull policy.',
   ),
-  pullSecrets: withImplicitDefault(
-    v.array(objectName('Secret')),
+  pullSecrets: fieldWithOperatorDefault(
+    v.array(objectNameSchema('Secret')),
     [],
     'Names of image pull Secrets in the same namespace.',
   ),
 })
 
-const STORAGE_SCHEMA = withRules(
+const STORAGE_SCHEMA = withCelRules(
   v.object({
-    size: withDefault(
-      minBytesRule('spec.storage.size', '256Mi', '2Gi'),
+    size: fieldWithCrdDefault(
+      byteQuantityAtLeast('spec.storage.size', '256Mi', '2Gi'),
       '2Gi',
       "Size of each replica's volume. It can be increased if the StorageClass allows volume expansion, " +
         'but never decreased.',
     ),
-    className: optional(
-      objectName('StorageClass'),
+    className: optionalField(
+      objectNameSchema('StorageClass'),
       'StorageClass of the volumes. Immutable. Defaults to the default StorageClass.',
     ),
-    retention: withDefault(
+    retention: fieldWithCrdDefault(
       v.picklist(['Retain', 'Delete']),
       'Retain',
       'Whether volumes are kept (Retain) or deleted (Delete) when the TrackerCluster is deleted or ' +
@@ -117,35 +127,35 @@ const STORAGE_SCHEMA = withRules(
 )
 
 const serviceSchema = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', entries: Entries) =>
-  withRules(
+  withCelRules(
     v.object({
-      type: withDefault(
+      type: fieldWithCrdDefault(
         v.picklist(['ClusterIP', 'NodePort', 'LoadBalancer']),
         'LoadBalancer',
         'Service type.',
       ),
-      nodePort: optional(
-        PORT,
+      nodePort: optionalField(
+        PORT_SCHEMA,
         "Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range. " +
           'If unset, the API server allocates one.',
       ),
-      annotations: withImplicitDefault(
-        STRING_MAP,
+      annotations: fieldWithOperatorDefault(
+        STRING_MAP_SCHEMA,
         {},
         'Annotations for the Service, typically used to configure the load balancer.',
       ),
-      externalTrafficPolicy: withDefault(
+      externalTrafficPolicy: fieldWithCrdDefault(
         v.picklist(['Local', 'Cluster']),
         'Local',
         'External traffic policy of the Service. Local preserves client IP addresses, which the tracker ' +
           'returns to other peers. Cluster hides them.',
       ),
-      loadBalancerClass: optional(
-        STRING,
+      loadBalancerClass: optionalField(
+        STRING_SCHEMA,
         'Load balancer class of the Service. Kubernetes does not allow changing it later.',
       ),
-      loadBalancerSourceRanges: optional(
-        boundedList(cidrSchema('192.0.2.0/24'), 64),
+      loadBalancerSourceRanges: optionalField(
+        listWithMaxItems(cidrSchema('192.0.2.0/24'), 64),
         'Client networks that the load balancer admits, in CIDR notation, if it supports this. By default ' +
           'all are admitted.',
       ),
@@ -158,32 +168,34 @@ const serviceSchema = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', en
     },
   )
 
-const PORT_DESCRIPTION = 'Port of the Service, and of the node if hostNetwork is set.'
-const HTTP_PORT = withRules(PORT, {
+const SERVICE_PORT_DESCRIPTION = 'Port of the Service, and of the node if hostNetwork is set.'
+const HTTP_PORT_SCHEMA = withCelRules(PORT_SCHEMA, {
   rule: 'self != 5560 && self != 8169',
   message: 'spec.services.http.port cannot be 5560 or 8169: the replicas use these ports internally',
 })
 
-const UDP_SERVICE = serviceSchema('udp', { port: withDefault(PORT, 6969, PORT_DESCRIPTION) })
-const HTTP_SERVICE = serviceSchema('http', {
-  port: withDefault(HTTP_PORT, 8168, PORT_DESCRIPTION),
-  trustedProxies: withImplicitDefault(
-    boundedList(cidrSchema('10.0.0.0/8'), 64),
+const UDP_SERVICE_SCHEMA = serviceSchema('udp', {
+  port: fieldWithCrdDefault(PORT_SCHEMA, 6969, SERVICE_PORT_DESCRIPTION),
+})
+const HTTP_SERVICE_SCHEMA = serviceSchema('http', {
+  port: fieldWithCrdDefault(HTTP_PORT_SCHEMA, 8168, SERVICE_PORT_DESCRIPTION),
+  trustedProxies: fieldWithOperatorDefault(
+    listWithMaxItems(cidrSchema('10.0.0.0/8'), 64),
     [],
     'Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the ' +
       "Ingress controller's pod network. By default no proxy is trusted.",
   ),
 })
-const PER_REPLICA_SERVICES = v.object({
-  enabled: withDefault(
-    BOOLEAN,
+const PER_REPLICA_SERVICES_SCHEMA = v.object({
+  enabled: fieldWithCrdDefault(
+    BOOLEAN_SCHEMA,
     false,
     'Create a UDP and an HTTP Service for each replica, of the same types as the shared Services. ' +
       'While a replica is unavailable, its Services fail over to another replica. Defaults to false, ' +
       'because each LoadBalancer Service may incur a cost.',
   ),
-  annotations: withImplicitDefault(
-    v.pipe(STRING_MAP, v.maxEntries(32)),
+  annotations: fieldWithOperatorDefault(
+    v.pipe(STRING_MAP_SCHEMA, v.maxEntries(32)),
     {},
     "Annotations for each per-replica Service. $(ORDINAL) in a value is replaced with the replica's " +
       'ordinal, for example to assign addresses or host names.',
@@ -191,24 +203,28 @@ const PER_REPLICA_SERVICES = v.object({
 })
 
 const SERVICES_SCHEMA = v.object({
-  udp: withDefault(UDP_SERVICE, {}, 'Service for UDP (BEP 15).'),
-  http: withDefault(HTTP_SERVICE, {}, 'Service for HTTP: announce, scrape, stats and metrics.'),
-  perReplica: withImplicitDefault(
-    PER_REPLICA_SERVICES,
+  udp: fieldWithCrdDefault(UDP_SERVICE_SCHEMA, {}, 'Service for UDP (BEP 15).'),
+  http: fieldWithCrdDefault(
+    HTTP_SERVICE_SCHEMA,
+    {},
+    'Service for HTTP: announce, scrape, stats and metrics.',
+  ),
+  perReplica: fieldWithOperatorDefault(
+    PER_REPLICA_SERVICES_SCHEMA,
     {},
     'Additional Services that give each replica its own address, for use as announce URL tiers (BEP 12).',
   ),
 })
 
 const XDP_SCHEMA = v.object({
-  interface: optional(
+  interface: optionalField(
     interfaceNameSchema('spec.xdp.interface'),
     'Node network interface on which to receive announces with AF_XDP, such as eth0. Requires ' +
       'hostNetwork, and the container starts as root. If unset, regular sockets are used.',
   ),
 })
 
-const MULTICAST_GROUP = stringMatching(
+const MULTICAST_GROUP_SCHEMA = stringMatching(
   /^(22[4-9]|23[0-9])(\.[0-9]{1,3}){3}:[0-9]{1,5}$/,
   21,
   (group) => `must be an IPv4 multicast group and port, such as 239.192.69.69:5556, not "${group}"`,
@@ -216,24 +232,24 @@ const MULTICAST_GROUP = stringMatching(
 )
 
 const MULTICAST_SCHEMA = v.object({
-  enabled: withDefault(
-    BOOLEAN,
+  enabled: fieldWithCrdDefault(
+    BOOLEAN_SCHEMA,
     false,
     'Run a multicast sidecar next to each replica. This implies hostNetwork and one node per replica.',
   ),
-  interface: optional(
+  interface: optionalField(
     interfaceNameSchema('spec.multicast.interface'),
     'Node network interface to listen on, such as eth1. It must have the same name on every node. ' +
       'Defaults to the interface of the default route.',
   ),
-  group: withDefault(
-    MULTICAST_GROUP,
+  group: fieldWithCrdDefault(
+    MULTICAST_GROUP_SCHEMA,
     '239.192.69.69:5556',
     'IPv4 multicast group and port. Each cluster on a network link needs its own. The IPv6 group is ' +
       'ff15:: followed by the same four bytes.',
   ),
-  resources: optional(
-    resourcesSchema(
+  resources: optionalField(
+    containerResourcesSchema(
       'Resource requests of the sidecar container, such as memory: 128Mi.',
       'Resource limits of the sidecar container.',
     ),
@@ -241,44 +257,44 @@ const MULTICAST_SCHEMA = v.object({
   ),
 })
 
-const NETWORK_KEY = v.object({
-  secretName: optional(
-    objectName('Secret'),
+const NETWORK_KEY_SECRET_SCHEMA = v.object({
+  secretName: optionalField(
+    objectNameSchema('Secret'),
     'Name of a Secret in the same namespace. If unset, the operator creates <name>-network-key.',
   ),
-  key: withImplicitDefault(
-    DATA_KEY_SCHEMA,
-    NETWORK_KEY_ENTRY,
+  key: fieldWithOperatorDefault(
+    DATA_ENTRY_NAME_SCHEMA,
+    NETWORK_KEY_SECRET_ENTRY,
     'Entry of the Secret that holds the network key. Defaults to network.key.',
   ),
 })
 
-const CERTIFICATE_NAME = stringMatching(
+const CERTIFICATE_HOST_SCHEMA = stringMatching(
   /^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$|^[0-9a-fA-F:.]+$/,
   253,
   (name) => `"${name}" is not a DNS name or an IP address`,
 )
 
-const TLS_SCHEMA = withRules(
+const CLIENT_TLS_SCHEMA = withCelRules(
   v.object({
-    mode: optional(
-      MODE_SCHEMA,
+    mode: optionalField(
+      OFF_OPTIONAL_REQUIRED_SCHEMA,
       'TLS mode: "optional" (plaintext connections are also served), "required" (plaintext is allowed ' +
         'only for probes and from within the pod) or "off". Quote "off", or YAML parses it as a boolean. ' +
         'Defaults to "optional" if secretName is set, and to "off" otherwise.',
     ),
-    secretName: optional(
-      objectName('Secret'),
+    secretName: optionalField(
+      objectNameSchema('Secret'),
       'Name of a kubernetes.io/tls Secret in the same namespace. Changes to it take effect without a ' +
         'restart. If unset, the operator creates and renews the Secret <name>-tls, using its own CA.',
     ),
-    dnsNames: withImplicitDefault(
-      boundedList(CERTIFICATE_NAME, 32),
+    dnsNames: fieldWithOperatorDefault(
+      listWithMaxItems(CERTIFICATE_HOST_SCHEMA, 32),
       [],
       'Additional DNS names and IP addresses for the operator-generated certificate. At most 32 entries.',
     ),
-    hsts: withDefault(
-      BOOLEAN,
+    hsts: fieldWithCrdDefault(
+      BOOLEAN_SCHEMA,
       false,
       'Send the Strict-Transport-Security (HSTS) header, which tells browsers to use only HTTPS.',
     ),
@@ -296,24 +312,24 @@ const TLS_SCHEMA = withRules(
   },
 )
 
-const REPLICA_TLS = v.object({
-  mode: optional(
-    MODE_SCHEMA,
+const REPLICA_TLS_SCHEMA = v.object({
+  mode: optionalField(
+    OFF_OPTIONAL_REQUIRED_SCHEMA,
     'Replica TLS mode: "optional" (replicas authenticate with a certificate or the network key), ' +
       '"required" (with a certificate only) or "off". Quote "off", or YAML parses it as a boolean. A ' +
       'change between "off" and "required" goes through "optional" and takes two rolling updates. ' +
       'Defaults to "optional" if secretName is set, and to "off" otherwise.',
   ),
-  secretName: optional(
-    objectName('Secret'),
+  secretName: optionalField(
+    objectNameSchema('Secret'),
     'Name of a Secret in the same namespace with ca.crt, tls.crt and tls.key. The certificate must be ' +
       'valid for *.<name>-replicas.<namespace>.svc. If unset, the operator creates and renews the ' +
       'Secret <name>-replica-tls.',
   ),
 })
 
-/** An odd number of Raft voters, at most 7 because each voter adds commit latency. */
-const VOTER_COUNT = withRules(
+/** Schema of a Raft voter count. It must be odd, and at most 7 because each voter adds commit latency. */
+const VOTER_COUNT_SCHEMA = withCelRules(
   v.pipe(
     integerInRange(1, 7),
     v.check(
@@ -327,12 +343,12 @@ const VOTER_COUNT = withRules(
   },
 )
 
-const KEEPALIVE_SCHEMA = withRules(
+const HEARTBEAT_INTERVAL_SCHEMA = withCelRules(
   stringMatching(
     /^([0-9]+(ms|s|m))+$/,
     16,
     (duration) => `must be a duration from 50ms to 1m, such as 500ms or 1s, not "${duration}"`,
-    (duration) => durationMs(duration)! >= 50 && durationMs(duration)! <= 60_000,
+    (duration) => parseDurationToMs(duration)! >= 50 && parseDurationToMs(duration)! <= 60_000,
   ),
   {
     rule: "duration(self) >= duration('50ms') && duration(self) <= duration('1m')",
@@ -340,16 +356,16 @@ const KEEPALIVE_SCHEMA = withRules(
   },
 )
 
-const INVALID_OPTION_VALUE = 'must be a single-line string; quote numbers and booleans'
-const OPTION_VALUE = v.pipe(
+const INVALID_OPTION_VALUE_MESSAGE = 'must be a single-line string; quote numbers and booleans'
+const TRACKER_OPTION_VALUE_SCHEMA = v.pipe(
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern rejects NUL
-  stringMatching(/^[^\n\x00]*$/, 4096, () => INVALID_OPTION_VALUE),
-  v.minLength(1, INVALID_OPTION_VALUE),
+  stringMatching(/^[^\n\x00]*$/, 4096, () => INVALID_OPTION_VALUE_MESSAGE),
+  v.minLength(1, INVALID_OPTION_VALUE_MESSAGE),
 )
-const QUOTED_RESERVED_OPTIONS = Object.keys(RESERVED_OPTIONS).map((name) => `'${name}'`)
+const QUOTED_RESERVED_OPTIONS = Object.keys(SPEC_FIELD_BY_RESERVED_OPTION).map((name) => `'${name}'`)
 
-const OPTIONS_SCHEMA = withRules(
-  v.pipe(v.record(STRING, OPTION_VALUE), v.maxEntries(64)),
+const TRACKER_OPTIONS_SCHEMA = withCelRules(
+  v.pipe(v.record(STRING_SCHEMA, TRACKER_OPTION_VALUE_SCHEMA), v.maxEntries(64)),
   {
     rule: "self.all(name, name.matches('^[a-z][a-z0-9-]*$'))",
     message:
@@ -362,28 +378,28 @@ const OPTIONS_SCHEMA = withRules(
   },
 )
 
-const AUTOSCALING_SCHEMA = withRules(
+const AUTOSCALING_SCHEMA = withCelRules(
   v.object({
-    min: withDefault(REPLICA_COUNT, 3, 'Minimum number of replicas.'),
-    max: withDefault(REPLICA_COUNT, 9, 'Maximum number of replicas.'),
-    announcesPerSecondPerReplica: withDefault(
+    min: fieldWithCrdDefault(REPLICA_COUNT_SCHEMA, 3, 'Minimum number of replicas.'),
+    max: fieldWithCrdDefault(REPLICA_COUNT_SCHEMA, 9, 'Maximum number of replicas.'),
+    announcesPerSecondPerReplica: fieldWithCrdDefault(
       integerInRange(1, 100_000_000),
       20_000,
       'Target announce rate per replica. The cluster scales up when the rate is above the target and ' +
         'down when it is well below.',
     ),
-    memoryPercent: withDefault(
+    memoryPercent: fieldWithCrdDefault(
       integerInRange(1, 100),
       85,
       'Swarm table usage, in percent, above which the status warns that the cluster needs more memory ' +
         'rather than more replicas.',
     ),
-    upAfterSeconds: withDefault(
+    upAfterSeconds: fieldWithCrdDefault(
       integerInRange(0, 86_400),
       30,
       'Seconds that the load must stay high before scaling up.',
     ),
-    downAfterSeconds: withDefault(
+    downAfterSeconds: fieldWithCrdDefault(
       integerInRange(0, 86_400),
       300,
       'Seconds that the load must stay low before scaling down.',
@@ -396,14 +412,14 @@ const AUTOSCALING_SCHEMA = withRules(
   },
 )
 
-const TOPOLOGY_SPREAD = v.object({
-  nodes: withDefault(
-    SPREAD_POLICY,
+const TOPOLOGY_SPREAD_SCHEMA = v.object({
+  nodes: fieldWithCrdDefault(
+    SPREAD_POLICY_SCHEMA,
     'Preferred',
     'Spreading across nodes: Required (at most one replica per node), Preferred (best effort) or Off.',
   ),
-  zones: withDefault(
-    SPREAD_POLICY,
+  zones: fieldWithCrdDefault(
+    SPREAD_POLICY_SCHEMA,
     'Preferred',
     'Spreads replicas evenly across zones (maxSkew 1), so a zone can hold several replicas. Required ' +
       'leaves a pod pending if it would exceed the skew, Preferred schedules it anyway, and Off ' +
@@ -413,29 +429,33 @@ const TOPOLOGY_SPREAD = v.object({
 
 const COPIED_FIELD_DESCRIPTION = 'Copied to the field of the same name in the pod spec.'
 
-const POD_SCHEMA = withRules(
+const POD_SETTINGS_SCHEMA = withCelRules(
   v.object({
-    labels: withImplicitDefault(STRING_MAP, {}, 'Additional labels for the pods.'),
-    annotations: withImplicitDefault(STRING_MAP, {}, 'Additional annotations for the pods.'),
-    nodeSelector: withImplicitDefault(STRING_MAP, {}, COPIED_FIELD_DESCRIPTION),
-    tolerations: withImplicitDefault(boundedList(ANY_OBJECT, 64), [], 'Tolerations for the pods.'),
-    affinity: optional(
-      ANY_OBJECT,
+    labels: fieldWithOperatorDefault(STRING_MAP_SCHEMA, {}, 'Additional labels for the pods.'),
+    annotations: fieldWithOperatorDefault(STRING_MAP_SCHEMA, {}, 'Additional annotations for the pods.'),
+    nodeSelector: fieldWithOperatorDefault(STRING_MAP_SCHEMA, {}, COPIED_FIELD_DESCRIPTION),
+    tolerations: fieldWithOperatorDefault(
+      listWithMaxItems(ANY_OBJECT_SCHEMA, 64),
+      [],
+      'Tolerations for the pods.',
+    ),
+    affinity: optionalField(
+      ANY_OBJECT_SCHEMA,
       'Affinity rules for the pods. They replace the anti-affinity that the operator generates.',
     ),
-    priorityClassName: optional(STRING, COPIED_FIELD_DESCRIPTION),
-    runtimeClassName: optional(STRING, COPIED_FIELD_DESCRIPTION),
-    serviceAccountName: optional(
-      STRING,
+    priorityClassName: optionalField(STRING_SCHEMA, COPIED_FIELD_DESCRIPTION),
+    runtimeClassName: optionalField(STRING_SCHEMA, COPIED_FIELD_DESCRIPTION),
+    serviceAccountName: optionalField(
+      STRING_SCHEMA,
       'ServiceAccount of the pods. Replicas never call the Kubernetes API. If unset, the operator ' +
         'creates one.',
     ),
-    terminationGracePeriodSeconds: withDefault(
+    terminationGracePeriodSeconds: fieldWithCrdDefault(
       integerInRange(10, 3600),
       60,
       'Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.',
     ),
-    drainSeconds: withDefault(
+    drainSeconds: fieldWithCrdDefault(
       integerInRange(0, 600),
       5,
       'Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0 ' +
@@ -450,27 +470,27 @@ const POD_SCHEMA = withRules(
 )
 
 const ROLLOUT_SCHEMA = v.object({
-  surge: withDefault(BOOLEAN, false, 'Run one extra replica during a rolling update.'),
-  settleSeconds: withDefault(
+  surge: fieldWithCrdDefault(BOOLEAN_SCHEMA, false, 'Run one extra replica during a rolling update.'),
+  settleSeconds: fieldWithCrdDefault(
     integerInRange(0, 3600),
     5,
     'Seconds that an updated pod must be ready before the next pod is replaced, from 0 to 3600.',
   ),
 })
 
-const RESTORE_FROM = withRules(
+const RESTORE_FROM_SCHEMA = withCelRules(
   v.object({
-    backup: optional(
-      objectName('TrackerBackup'),
+    backup: optionalField(
+      objectNameSchema('TrackerBackup'),
       'Name of a TrackerBackup in the same namespace. Its latest successful backup is restored unless ' +
         'file is set.',
     ),
-    claimName: optional(
-      objectName('PersistentVolumeClaim'),
+    claimName: optionalField(
+      objectNameSchema('PersistentVolumeClaim'),
       'Name of a PersistentVolumeClaim that holds backup files. Mutually exclusive with backup.',
     ),
-    file: optional(
-      v.pipe(STRING, v.maxLength(1024)),
+    file: optionalField(
+      v.pipe(STRING_SCHEMA, v.maxLength(1024)),
       'Path of the backup file within the volume. Defaults to the newest file.',
     ),
   }),
@@ -480,74 +500,78 @@ const RESTORE_FROM = withRules(
   },
 )
 
-const SPEC_FIELDS = v.object({
-  replicas: withDefault(
-    REPLICA_COUNT,
+const SPEC_FIELDS_SCHEMA = v.object({
+  replicas: fieldWithCrdDefault(
+    REPLICA_COUNT_SCHEMA,
     3,
     'Number of tracker pods, from 1 to 32. All replicas serve clients. The largest odd number of them ' +
       'that does not exceed maxVoters are Raft voters, and the rest are learners.',
   ),
-  maxVoters: withDefault(
-    VOTER_COUNT,
+  maxVoters: fieldWithCrdDefault(
+    VOTER_COUNT_SCHEMA,
     5,
     'Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase ' +
       'write latency.',
   ),
-  tolerateFailures: optional(
+  tolerateFailures: optionalField(
     integerInRange(0, 3),
     'Number of simultaneous replica failures that the cluster must tolerate, from 0 to 3. A value of ' +
       'n requires at least 2n+1 replicas and voters. If unset, no minimum is enforced.',
   ),
-  image: withDefault(IMAGE_SCHEMA, {}, 'Container image of the replicas. The tag determines their version.'),
-  storage: withDefault(STORAGE_SCHEMA, {}, 'Persistent volume of each replica.'),
-  services: withDefault(
+  image: fieldWithCrdDefault(
+    IMAGE_SCHEMA,
+    {},
+    'Container image of the replicas. The tag determines their version.',
+  ),
+  storage: fieldWithCrdDefault(STORAGE_SCHEMA, {}, 'Persistent volume of each replica.'),
+  services: fieldWithCrdDefault(
     SERVICES_SCHEMA,
     {},
     'Services through which clients reach the cluster. UDP and HTTP have separate Services.',
   ),
-  hostNetwork: withDefault(
-    BOOLEAN,
+  hostNetwork: fieldWithCrdDefault(
+    BOOLEAN_SCHEMA,
     false,
     "Run the pods in the host's network namespace, which avoids all address translation. Each replica " +
       'then needs its own node.',
   ),
-  xdp: withImplicitDefault(
+  xdp: fieldWithOperatorDefault(
     XDP_SCHEMA,
     {},
     "Serve UDP announces with AF_XDP (experimental) for higher throughput per core. This traffic bypasses the node's " +
       'firewall, connection tracking and NetworkPolicies.',
   ),
-  multicast: withDefault(
+  multicast: fieldWithCrdDefault(
     MULTICAST_SCHEMA,
     {},
     "Lets clients on the nodes' local network discover and query the cluster by multicast, without " +
       'knowing its address.',
   ),
-  networkKey: withImplicitDefault(
-    NETWORK_KEY,
+  networkKey: fieldWithOperatorDefault(
+    NETWORK_KEY_SECRET_SCHEMA,
     {},
     'Shared secret from which the keys that encrypt traffic between replicas are derived. If unset, ' +
       'the operator generates one.',
   ),
-  tls: withImplicitDefault(
-    TLS_SCHEMA,
+  tls: fieldWithOperatorDefault(
+    CLIENT_TLS_SCHEMA,
     {},
     'TLS for client connections: HTTPS, secure WebSocket and the control API.',
   ),
-  replicaTls: withImplicitDefault(
-    REPLICA_TLS,
+  replicaTls: fieldWithOperatorDefault(
+    REPLICA_TLS_SCHEMA,
     {},
     'Mutual TLS between replicas, as an alternative to authentication with the network key.',
   ),
-  passkeys: optional(
-    MODE_SCHEMA,
+  passkeys: optionalField(
+    OFF_OPTIONAL_REQUIRED_SCHEMA,
     'Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is ' +
       'rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value set ' +
       'with `skep ctl settings` applies, which is initially "off".',
   ),
-  tickets: optional(MODE_SCHEMA, 'Deprecated: use passkeys, which takes precedence.'),
-  denyNetworks: optional(
-    boundedList(
+  tickets: optionalField(OFF_OPTIONAL_REQUIRED_SCHEMA, 'Deprecated: use passkeys, which takes precedence.'),
+  denyNetworks: optionalField(
+    listWithMaxItems(
       cidrSchema('192.0.2.0/24', (range) => parseNetwork(range) !== null),
       1000,
     ),
@@ -555,86 +579,94 @@ const SPEC_FIELDS = v.object({
       '1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access networks`, ' +
       'so removing this field leaves the current list active.',
   ),
-  consistency: withDefault(
+  consistency: fieldWithCrdDefault(
     v.picklist(['committed', 'relaxed']),
     'committed',
     'When the tracker responds to a request that changes state: "committed" (after a majority of ' +
       'voters has written it to disk) or "relaxed" (without waiting for the commit). Defaults to ' +
       '"committed".',
   ),
-  keepalive: withDefault(
-    KEEPALIVE_SCHEMA,
+  keepalive: fieldWithCrdDefault(
+    HEARTBEAT_INTERVAL_SCHEMA,
     '1s',
     'Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms.',
   ),
-  missed: withDefault(
+  missed: fieldWithCrdDefault(
     integerInRange(2, 100),
     2,
     'Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together ' +
       'with keepalive, it determines the election timeout.',
   ),
-  memory: withDefault(
-    minBytesRule('spec.memory', '16Mi', '512Mi'),
+  memory: fieldWithCrdDefault(
+    byteQuantityAtLeast('spec.memory', '16Mi', '512Mi'),
     '512Mi',
     "Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster " +
       'has bootstrapped.',
   ),
-  allowPrivate: withDefault(
+  allowPrivate: fieldWithCrdDefault(
     v.picklist(['auto', 'on', 'off']),
     'auto',
     'How to treat peers with private IP addresses: "auto" (return them only to clients that also have ' +
       'private addresses), "on" (treat them like any other peer) or "off" (reject them). Quote "on" and ' +
       '"off", or YAML parses them as booleans. Defaults to "auto".',
   ),
-  preferHighest: withDefault(
-    BOOLEAN,
+  preferHighest: fieldWithCrdDefault(
+    BOOLEAN_SCHEMA,
     false,
     'Transfer leadership back to the highest-ranked replica once it has caught up. Defaults to false, ' +
       'which leaves leadership where it is.',
   ),
-  options: withImplicitDefault(
-    OPTIONS_SCHEMA,
+  options: fieldWithOperatorDefault(
+    TRACKER_OPTIONS_SCHEMA,
     {},
     'Additional `skep tracker` options, keyed by flag name without the leading dashes. Options that ' +
       'the operator manages are rejected.',
   ),
-  purgeOnDelete: withDefault(
-    BOOLEAN,
+  purgeOnDelete: fieldWithCrdDefault(
+    BOOLEAN_SCHEMA,
     false,
     "Erase each replica's Raft log and snapshots from its volume when the TrackerCluster is deleted.",
   ),
-  autoscaling: optional(
+  autoscaling: optionalField(
     AUTOSCALING_SCHEMA,
     'Scales the number of replicas with the announce rate. If unset, the cluster has the fixed size ' +
       'given by replicas.',
   ),
-  resources: optional(
-    resourcesSchema(
+  resources: optionalField(
+    containerResourcesSchema(
       'Resource requests of the tracker container, such as cpu: 2.',
       'Resource limits of the tracker container. The memory limit must be at least spec.memory plus 256Mi.',
     ),
     'Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory ' +
       'plus 256Mi of memory.',
   ),
-  topologySpread: withDefault(TOPOLOGY_SPREAD, {}, 'How replicas are spread across nodes and zones.'),
-  pod: withDefault(POD_SCHEMA, {}, 'Additional settings for the replica pods.'),
-  paused: withDefault(BOOLEAN, false, 'Pause reconciliation. The operator only updates the status.'),
-  hibernated: withDefault(BOOLEAN, false, 'Stop all pods but keep their volumes.'),
-  rollout: withDefault(ROLLOUT_SCHEMA, {}, 'Rolling update settings.'),
-  replaceAfterSeconds: withDefault(
+  topologySpread: fieldWithCrdDefault(
+    TOPOLOGY_SPREAD_SCHEMA,
+    {},
+    'How replicas are spread across nodes and zones.',
+  ),
+  pod: fieldWithCrdDefault(POD_SETTINGS_SCHEMA, {}, 'Additional settings for the replica pods.'),
+  paused: fieldWithCrdDefault(
+    BOOLEAN_SCHEMA,
+    false,
+    'Pause reconciliation. The operator only updates the status.',
+  ),
+  hibernated: fieldWithCrdDefault(BOOLEAN_SCHEMA, false, 'Stop all pods but keep their volumes.'),
+  rollout: fieldWithCrdDefault(ROLLOUT_SCHEMA, {}, 'Rolling update settings.'),
+  replaceAfterSeconds: fieldWithCrdDefault(
     integerInRange(30, 86_400),
     300,
     'Seconds that a replica may be unreachable before the operator recreates it with an empty volume, ' +
       'from 30 to 86400.',
   ),
-  restoreFrom: optional(
-    RESTORE_FROM,
+  restoreFrom: optionalField(
+    RESTORE_FROM_SCHEMA,
     'Backup to initialize a new cluster from. Used only at bootstrap and immutable afterwards.',
   ),
 })
 
-export const CLUSTER_SPEC = withRules(
-  SPEC_FIELDS,
+export const CLUSTER_SPEC_SCHEMA = withCelRules(
+  SPEC_FIELDS_SCHEMA,
   {
     rule: '!has(self.tolerateFailures) || (has(self.autoscaling) ? self.autoscaling.min : self.replicas) >= 2 * self.tolerateFailures + 1',
     message:

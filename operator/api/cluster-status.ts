@@ -1,122 +1,156 @@
 // Schema of the TrackerCluster status, and the status fields that all resources share.
 
 import * as v from 'valibot'
-import { BOOLEAN, INT64, keyedList, optional, required, STRING } from './schema.ts'
+import {
+  BOOLEAN_SCHEMA,
+  INT64_SCHEMA,
+  listKeyedByField,
+  optionalField,
+  requiredField,
+  STRING_SCHEMA,
+} from './schema.ts'
 
 const GENERATION_DESCRIPTION = 'The metadata.generation that this status is based on.'
-const REASON_FIELD = required(STRING, 'Machine-readable reason in CamelCase.')
-const MESSAGE_FIELD = required(STRING, 'Human-readable details.')
+const REASON_FIELD = requiredField(STRING_SCHEMA, 'Machine-readable reason in CamelCase.')
+const MESSAGE_FIELD = requiredField(STRING_SCHEMA, 'Human-readable details.')
 const PHASE_DESCRIPTION = 'Current phase.'
 
-export const CONDITION = v.object({
-  type: required(STRING, 'Type of the condition.'),
-  status: required(v.picklist(['True', 'False', 'Unknown']), 'True, False or Unknown.'),
-  reason: required(STRING, 'Machine-readable reason for the condition, in CamelCase.'),
-  message: required(STRING, 'Human-readable details about the condition.'),
-  lastTransitionTime: required(
-    STRING,
+export const CONDITION_SCHEMA = v.object({
+  type: requiredField(STRING_SCHEMA, 'Type of the condition.'),
+  status: requiredField(v.picklist(['True', 'False', 'Unknown']), 'True, False or Unknown.'),
+  reason: requiredField(STRING_SCHEMA, 'Machine-readable reason for the condition, in CamelCase.'),
+  message: requiredField(STRING_SCHEMA, 'Human-readable details about the condition.'),
+  lastTransitionTime: requiredField(
+    STRING_SCHEMA,
     "Time at which the condition's status last changed, in RFC 3339 format.",
   ),
-  observedGeneration: required(INT64, GENERATION_DESCRIPTION),
+  observedGeneration: requiredField(INT64_SCHEMA, GENERATION_DESCRIPTION),
 })
 
-export const OBSERVED_GENERATION = optional(INT64, GENERATION_DESCRIPTION)
-export const CONDITIONS = optional(keyedList(CONDITION, 'type'), 'Current conditions of the resource.')
+export const OBSERVED_GENERATION_FIELD = optionalField(INT64_SCHEMA, GENERATION_DESCRIPTION)
+export const CONDITIONS_FIELD = optionalField(
+  listKeyedByField(CONDITION_SCHEMA, 'type'),
+  'Current conditions of the resource.',
+)
 
-const MEMBER_STATUS = v.object({
-  name: required(STRING, 'Name of the member, which is also the name of its pod.'),
-  id: optional(
-    STRING,
+const MEMBER_STATUS_SCHEMA = v.object({
+  name: requiredField(STRING_SCHEMA, 'Name of the member, which is also the name of its pod.'),
+  id: optionalField(
+    STRING_SCHEMA,
     'Raft member ID. It is a decimal string because it may exceed the precision of a JSON number.',
   ),
-  role: required(
+  role: requiredField(
     v.picklist(['Leader', 'Voter', 'Learner', 'Joining', 'Removed', 'Unreachable', 'Silent', 'Stopped']),
     'Role of the replica in the Raft group. Silent is the deprecated name of Unreachable.',
   ),
-  ready: required(BOOLEAN, 'True if the replica is ready to serve clients.'),
-  lag: optional(INT64, 'Number of log entries that the member is behind the leader. Absent if unknown.'),
-  version: optional(STRING, 'Skep version that the replica runs.'),
-  node: optional(STRING, 'Node of the pod.'),
-  silentSince: optional(
-    STRING,
+  ready: requiredField(BOOLEAN_SCHEMA, 'True if the replica is ready to serve clients.'),
+  lag: optionalField(
+    INT64_SCHEMA,
+    'Number of log entries that the member is behind the leader. Absent if unknown.',
+  ),
+  version: optionalField(STRING_SCHEMA, 'Skep version that the replica runs.'),
+  node: optionalField(STRING_SCHEMA, 'Node of the pod.'),
+  silentSince: optionalField(
+    STRING_SCHEMA,
     'Time since which neither the operator nor the leader has heard from the member, in RFC 3339 format.',
   ),
-  detail: optional(STRING, 'Explanation of why the member is not healthy.'),
+  detail: optionalField(STRING_SCHEMA, 'Explanation of why the member is not healthy.'),
 })
 
-const LAST_STEP = v.object({
-  kind: required(STRING, 'Kind of the step.'),
+const LAST_OPERATOR_STEP_SCHEMA = v.object({
+  kind: requiredField(STRING_SCHEMA, 'Kind of the step.'),
   reason: REASON_FIELD,
   message: MESSAGE_FIELD,
-  fingerprint: required(STRING, 'Hash of the step and of the observed state in which it was chosen.'),
-  count: required(
-    INT64,
+  fingerprint: requiredField(
+    STRING_SCHEMA,
+    'Hash of the step and of the observed state in which it was chosen.',
+  ),
+  count: requiredField(
+    INT64_SCHEMA,
     'Number of consecutive times that the step was chosen without any observable change.',
   ),
-  at: required(STRING, 'Time of the step, in RFC 3339 format.'),
+  at: requiredField(STRING_SCHEMA, 'Time of the step, in RFC 3339 format.'),
 })
 
-const AUTOSCALING_STATUS = v.object({
-  highSince: optional(
-    STRING,
+const AUTOSCALING_STATUS_SCHEMA = v.object({
+  highSince: optionalField(
+    STRING_SCHEMA,
     'Time since which the load has been above the scale-up threshold, in RFC 3339 format. Absent if ' +
       'it is not.',
   ),
-  lowSince: optional(
-    STRING,
+  lowSince: optionalField(
+    STRING_SCHEMA,
     'Time since which the load has been below the scale-down threshold (RFC 3339). Absent if it is not.',
   ),
-  lastChange: optional(STRING, 'Time at which the autoscaler last changed the replica count (RFC 3339).'),
+  lastChange: optionalField(
+    STRING_SCHEMA,
+    'Time at which the autoscaler last changed the replica count (RFC 3339).',
+  ),
 })
 
-const KEY_ROTATION = v.object({
-  rotation: optional(STRING, 'Value of the skep.dev/rotate-key annotation for the current or last rotation.'),
-  phase: optional(v.picklist(['Adding', 'Swapping', 'Dropping', 'Done']), PHASE_DESCRIPTION),
+const KEY_ROTATION_STATUS_SCHEMA = v.object({
+  rotation: optionalField(
+    STRING_SCHEMA,
+    'Value of the skep.dev/rotate-key annotation for the current or last rotation.',
+  ),
+  phase: optionalField(v.picklist(['Adding', 'Swapping', 'Dropping', 'Done']), PHASE_DESCRIPTION),
 })
 
-const RECOVERY_STATUS = v.object({
-  phase: required(
+const QUORUM_RECOVERY_SCHEMA = v.object({
+  phase: requiredField(
     v.picklist(['Stopping', 'Rewriting', 'Wiping', 'Starting', 'Done', 'Refused']),
     PHASE_DESCRIPTION,
   ),
-  accepted: required(STRING, 'Value of the skep.dev/recover annotation that requested the recovery.'),
-  survivor: optional(
-    INT64,
+  accepted: requiredField(
+    STRING_SCHEMA,
+    'Value of the skep.dev/recover annotation that requested the recovery.',
+  ),
+  survivor: optionalField(
+    INT64_SCHEMA,
     'Ordinal of the replica that the cluster is recovered from. Absent if no replica has data, in ' +
       'which case an empty cluster is bootstrapped.',
   ),
-  size: required(INT64, 'Number of pods before the recovery.'),
+  size: requiredField(INT64_SCHEMA, 'Number of pods before the recovery.'),
   message: MESSAGE_FIELD,
 })
 
-export const CLUSTER_STATUS = v.object({
-  observedGeneration: OBSERVED_GENERATION,
-  conditions: CONDITIONS,
-  clusterID: optional(
-    STRING,
+export const CLUSTER_STATUS_SCHEMA = v.object({
+  observedGeneration: OBSERVED_GENERATION_FIELD,
+  conditions: CONDITIONS_FIELD,
+  clusterID: optionalField(
+    STRING_SCHEMA,
     'Cluster ID of 32 hexadecimal digits, assigned at bootstrap. While it is set, no pod can ' +
       'bootstrap a new cluster.',
   ),
-  leader: optional(STRING, 'Name of the pod that is the Raft leader. Absent if no leader is known.'),
-  term: optional(INT64, 'Current Raft term.'),
-  replicas: optional(INT64, 'Current number of pods. Used by the scale subresource.'),
-  readyReplicas: optional(INT64, 'Number of pods that are ready to serve clients.'),
-  voters: optional(INT64, 'Number of Raft voters. A majority of them forms a quorum.'),
-  desiredReplicas: optional(INT64, 'Desired number of replicas. With autoscaling, the operator chooses it.'),
-  wishedReplicas: optional(INT64, 'Deprecated: use desiredReplicas, which has the same value.'),
-  selector: optional(STRING, 'Label selector for the pods. Used by the scale subresource.'),
-  announcesPerSecond: optional(v.number(), 'Recent announces per second, summed over all replicas.'),
-  torrents: optional(INT64, 'Number of torrents in the swarm table.'),
-  peers: optional(INT64, 'Number of peers in the swarm table.'),
-  version: optional(STRING, 'Oldest version among the running replicas.'),
-  members: optional(keyedList(MEMBER_STATUS, 'name'), 'State of each replica and its Raft membership.'),
-  lastStep: optional(LAST_STEP, "The operator's most recent step and its reason."),
-  autoscaling: optional(AUTOSCALING_STATUS, 'State of the autoscaler.'),
-  networkKey: optional(KEY_ROTATION, 'Progress of the network key rotation.'),
-  recovery: optional(RECOVERY_STATUS, 'Progress of the recovery from quorum loss.'),
-  surge: optional(BOOLEAN, 'True while an extra replica is running for a rolling update.'),
-  waiting: optional(
-    v.object({ reason: REASON_FIELD, since: required(STRING, 'Start time (RFC 3339).') }),
+  leader: optionalField(
+    STRING_SCHEMA,
+    'Name of the pod that is the Raft leader. Absent if no leader is known.',
+  ),
+  term: optionalField(INT64_SCHEMA, 'Current Raft term.'),
+  replicas: optionalField(INT64_SCHEMA, 'Current number of pods. Used by the scale subresource.'),
+  readyReplicas: optionalField(INT64_SCHEMA, 'Number of pods that are ready to serve clients.'),
+  voters: optionalField(INT64_SCHEMA, 'Number of Raft voters. A majority of them forms a quorum.'),
+  desiredReplicas: optionalField(
+    INT64_SCHEMA,
+    'Desired number of replicas. With autoscaling, the operator chooses it.',
+  ),
+  wishedReplicas: optionalField(INT64_SCHEMA, 'Deprecated: use desiredReplicas, which has the same value.'),
+  selector: optionalField(STRING_SCHEMA, 'Label selector for the pods. Used by the scale subresource.'),
+  announcesPerSecond: optionalField(v.number(), 'Recent announces per second, summed over all replicas.'),
+  torrents: optionalField(INT64_SCHEMA, 'Number of torrents in the swarm table.'),
+  peers: optionalField(INT64_SCHEMA, 'Number of peers in the swarm table.'),
+  version: optionalField(STRING_SCHEMA, 'Oldest version among the running replicas.'),
+  members: optionalField(
+    listKeyedByField(MEMBER_STATUS_SCHEMA, 'name'),
+    'State of each replica and its Raft membership.',
+  ),
+  lastStep: optionalField(LAST_OPERATOR_STEP_SCHEMA, "The operator's most recent step and its reason."),
+  autoscaling: optionalField(AUTOSCALING_STATUS_SCHEMA, 'State of the autoscaler.'),
+  networkKey: optionalField(KEY_ROTATION_STATUS_SCHEMA, 'Progress of the network key rotation.'),
+  recovery: optionalField(QUORUM_RECOVERY_SCHEMA, 'Progress of the recovery from quorum loss.'),
+  surge: optionalField(BOOLEAN_SCHEMA, 'True while an extra replica is running for a rolling update.'),
+  waiting: optionalField(
+    v.object({ reason: REASON_FIELD, since: requiredField(STRING_SCHEMA, 'Start time (RFC 3339).') }),
     'What the operator is waiting for, and since when. Waiting too long for the same reason sets the ' +
       'Stalled condition.',
   ),

@@ -1,24 +1,27 @@
 // Applies defaults to a TrackerCluster spec. The result is fully populated, also for an object that was
 // stored under an older CRD.
 
-import { upgradeSpec } from './aliases.ts'
-import { CLUSTER_SPEC } from './cluster-spec.ts'
-import { applyDefaults, type Resolved } from './schema.ts'
+import { migrateDeprecatedSpecFields } from './aliases.ts'
+import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
+import { applyDefaults, type DefaultedValueOf } from './schema.ts'
 import type { OwnedObjectDecisions } from './steps.ts'
 import type { TlsMode, TrackerCluster, TrackerClusterSpec } from './types.ts'
 
 /** A TrackerCluster spec with all defaults applied, including the computed image tag and TLS modes. */
-export type ResolvedSpec = Resolved<typeof CLUSTER_SPEC> & {
+export type SpecWithDefaults = DefaultedValueOf<typeof CLUSTER_SPEC_SCHEMA> & {
   /** `tag` is the spec's image tag, or the operator's version if the spec has none. */
   readonly image: { readonly tag: string }
   readonly tls: { readonly mode: TlsMode }
   readonly replicaTls: { readonly mode: TlsMode }
 }
 
-export type ResolvedService = ResolvedSpec['services']['udp']
+export type ServiceSpecWithDefaults = SpecWithDefaults['services']['udp']
 
-/** Defaults the image repository to the operator's own, which is known to be pullable. */
-export const withRepository = <R extends Pick<TrackerCluster, 'spec'>>(resource: R, repository: string): R =>
+/** Returns the resource with `repository`, the operator's own, as its image repository if it sets none. */
+export const withDefaultImageRepository = <R extends Pick<TrackerCluster, 'spec'>>(
+  resource: R,
+  repository: string,
+): R =>
   repository === '' || (resource.spec.image?.repository ?? '') !== ''
     ? resource
     : { ...resource, spec: { ...resource.spec, image: { ...resource.spec.image, repository } } }
@@ -26,17 +29,17 @@ export const withRepository = <R extends Pick<TrackerCluster, 'spec'>>(resource:
 /**
  * Returns the spec with all defaults applied. `version` is the operator's version and the default image tag.
  */
-export const withDefaults = (spec: TrackerClusterSpec, version: string): ResolvedSpec => {
-  const s = applyDefaults(CLUSTER_SPEC, upgradeSpec(spec))
+export const withSpecDefaults = (spec: TrackerClusterSpec, version: string): SpecWithDefaults => {
+  const s = applyDefaults(CLUSTER_SPEC_SCHEMA, migrateDeprecatedSpecFields(spec))
   return {
     ...s,
     image: { ...s.image, tag: s.image.tag ?? version },
-    tls: { ...s.tls, mode: tlsMode(s.tls) },
-    replicaTls: { ...s.replicaTls, mode: tlsMode(s.replicaTls) },
+    tls: { ...s.tls, mode: tlsModeOrDefault(s.tls) },
+    replicaTls: { ...s.replicaTls, mode: tlsModeOrDefault(s.replicaTls) },
   }
 }
 
-const tlsMode = ({ mode, secretName }: NonNullable<TrackerClusterSpec['replicaTls']>): TlsMode =>
+const tlsModeOrDefault = ({ mode, secretName }: NonNullable<TrackerClusterSpec['replicaTls']>): TlsMode =>
   mode ?? (secretName === undefined ? 'off' : 'optional')
 
 /**
@@ -44,21 +47,21 @@ const tlsMode = ({ mode, secretName }: NonNullable<TrackerClusterSpec['replicaTl
  * applied. Multicast forces host networking and one replica per node. If multicast was rejected
  * (plan/multicast.ts) or a certificate is missing (plan/certificates.ts), the rest of the spec still applies.
  */
-export const effectiveSpec = (
-  requested: ResolvedSpec,
-  { multicast, xdp, tls, replicaTls, replicaSecret }: OwnedObjectDecisions,
-): ResolvedSpec => {
+export const specWithDecisionsApplied = (
+  requested: SpecWithDefaults,
+  { hasMulticastSidecar, usesXdp, clientTlsMode, replicaTlsMode, replicaTlsSecretName }: OwnedObjectDecisions,
+): SpecWithDefaults => {
   const s = {
     ...requested,
-    xdp: xdp ? requested.xdp : {},
-    tls: { ...requested.tls, mode: tls },
+    xdp: usesXdp ? requested.xdp : {},
+    tls: { ...requested.tls, mode: clientTlsMode },
     replicaTls: {
-      mode: replicaTls,
-      // Use the planner's Secret name: while replica TLS is being turned off, the spec no longer has it.
-      ...(replicaSecret === '' ? {} : { secretName: replicaSecret }),
+      mode: replicaTlsMode,
+      // Use the planner's Secret name, which the spec lacks while replica TLS is being turned off.
+      ...(replicaTlsSecretName === '' ? {} : { secretName: replicaTlsSecretName }),
     },
   }
-  return multicast
+  return hasMulticastSidecar
     ? { ...s, hostNetwork: true, topologySpread: { ...s.topologySpread, nodes: 'Required' } }
     : { ...s, multicast: { ...s.multicast, enabled: false } }
 }

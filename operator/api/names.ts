@@ -1,11 +1,11 @@
-// Names and ports of a cluster's objects. Names are identities, so they must not depend on any mutable field
-// of the spec.
+// Names and ports of a cluster's objects. Kubernetes objects cannot be renamed, so a name must not depend on
+// any mutable field of the spec.
 
-export const podName = (cluster: string, ordinal: number): string => `${cluster}-${ordinal}`
-/** Matches the name that a StatefulSet gives to claims from its "data" template. */
-export const claimName = (cluster: string, ordinal: number): string => `data-${cluster}-${ordinal}`
+export const replicaPodName = (cluster: string, ordinal: number): string => `${cluster}-${ordinal}`
+/** Returns the name that the StatefulSet gives to the PersistentVolumeClaim of a replica. */
+export const replicaClaimName = (cluster: string, ordinal: number): string => `data-${cluster}-${ordinal}`
 /** Name of the headless Service through which replicas find each other. */
-export const replicasServiceName = (cluster: string): string => `${cluster}-replicas`
+export const headlessServiceName = (cluster: string): string => `${cluster}-replicas`
 export const udpServiceName = (cluster: string): string => `${cluster}-udp`
 export const httpServiceName = (cluster: string): string => `${cluster}-http`
 /**
@@ -19,30 +19,30 @@ export const configMapName = (cluster: string): string => `${cluster}-config`
 /** Name of the pods' ServiceAccount. It has a suffix because a cluster may be named "default". */
 export const serviceAccountName = (cluster: string): string => `${cluster}-replica`
 /** Name of an operator-generated certificate Secret. */
-export const certificateName = (cluster: string, purpose: 'tls' | 'replica-tls'): string =>
+export const certificateSecretName = (cluster: string, purpose: 'tls' | 'replica-tls'): string =>
   `${cluster}-${purpose}`
 /** Name of the operator-generated network key Secret. */
-export const keySecretName = (cluster: string): string => `${cluster}-network-key`
+export const networkKeySecretName = (cluster: string): string => `${cluster}-network-key`
 export const jobName = (cluster: string, purpose: string, ordinal: number): string =>
   `${cluster}-${purpose}-${ordinal}`
 
-export const REPLICA_PORT = 5560
+export const REPLICA_TO_REPLICA_PORT = 5560
 /** Additional replica-to-replica port, used when replica TLS is enabled. */
 export const REPLICA_TLS_PORT = 5561
-export const CONTROL_PORT = 8169
+export const CONTROL_API_PORT = 8169
 /** Port that serves only the health probes. */
-export const HEALTH_PORT = 8167
+export const HEALTH_PROBE_PORT = 8167
 /** Loopback port on which the multicast sidecar forwards requests to its replica. */
-export const PROXIED_PORT = 5557
-/** The sidecar's port for /livez, /readyz and /metrics. */
-export const SIDECAR_PORT = 8170
+export const SIDECAR_TO_REPLICA_UDP_PORT = 5557
+/** The multicast sidecar's port for /livez, /readyz and /metrics. */
+export const SIDECAR_HEALTH_PORT = 8170
 
 /** Returns the address at which other replicas reach the replica with this ordinal. */
-export const replicaAddress = (cluster: string, namespace: string, ordinal: number): string =>
-  `${podName(cluster, ordinal)}.${replicasServiceName(cluster)}.${namespace}.svc:${REPLICA_PORT}`
+export const replicaDnsNameAndPort = (cluster: string, namespace: string, ordinal: number): string =>
+  `${replicaPodName(cluster, ordinal)}.${headlessServiceName(cluster)}.${namespace}.svc:${REPLICA_TO_REPLICA_PORT}`
 
 /** Returns the ordinal at the end of a pod or claim name, or null if the name is not `<prefix>-<ordinal>`. */
-export const ordinalOf = (prefix: string, name: string): number | null => {
+export const parseOrdinalSuffix = (prefix: string, name: string): number | null => {
   const rest = name.startsWith(`${prefix}-`) ? name.slice(prefix.length + 1) : ''
   return /^(0|[1-9]\d{0,3})$/.test(rest) ? Number(rest) : null
 }

@@ -5,8 +5,8 @@
 import type { TlsMode, TrackerCluster } from './types.ts'
 
 export type ObservedCluster = {
-  readonly resource: TrackerCluster
-  /** Describes a cache that is out of date, or null if all are current. The planner waits while it is set. */
+  readonly trackerCluster: TrackerCluster
+  /** Names a watch cache that is out of date, or null if all are current. The planner waits while set. */
   readonly staleCacheReason: string | null
   /**
    * Error message of the last attempted step, from the API server or a replica. Empty if the step succeeded.
@@ -16,30 +16,30 @@ export type ObservedCluster = {
    * Owned objects that are missing or differ from those that resources/ builds from the resource and the
    * planner's decisions (plan/decisions.ts).
    */
-  readonly drift: readonly DriftedObject[]
+  readonly driftedObjects: readonly DriftedObject[]
   /** The bootstrap settings in the cluster's ConfigMap, or null if the ConfigMap does not exist. */
-  readonly config: ObservedBootstrapConfig | null
-  readonly key: ObservedNetworkKey | null
-  /** One entry for each certificate that the spec requires. */
+  readonly bootstrapConfig: ObservedBootstrapConfig | null
+  readonly networkKey: ObservedNetworkKey | null
+  /** The state of the Secret of each TLS certificate that the spec requires. */
   readonly certificates: readonly ObservedCertificate[]
   readonly statefulSet: ObservedStatefulSet | null
   readonly pods: readonly ObservedPod[]
-  readonly claims: readonly ObservedClaim[]
-  /** Null if multicast is not enabled in the spec. */
+  readonly volumeClaims: readonly ObservedVolumeClaim[]
+  /** The observed multicast prerequisites, or null if the spec does not enable multicast. */
   readonly multicast: ObservedMulticast | null
   readonly services: readonly ObservedService[]
   /** The Services that give each replica its own address (spec.services.perReplica). */
-  readonly replicaServices: readonly ObservedReplicaService[]
+  readonly perReplicaServices: readonly ObservedPerReplicaService[]
   readonly jobs: readonly ObservedJob[]
   /** The latest status report of each replica pod, or the error of the request for it. */
-  readonly members: readonly ObservedMember[]
+  readonly members: readonly ObservedReplicaStatus[]
   /** Number of ready endpoints of the UDP Service. */
-  readonly readyEndpointCount: number
+  readonly readyUdpEndpointCount: number
   /** The operator's version, which is the default image tag. */
-  readonly version: string
+  readonly operatorVersion: string
 }
 
-export type ObjectKind =
+export type OwnedObjectKind =
   | 'ConfigMap'
   | 'Secret'
   | 'ServiceAccount'
@@ -47,7 +47,11 @@ export type ObjectKind =
   | 'PodDisruptionBudget'
   | 'StatefulSet'
 /** An owned Kubernetes object that is missing (`absent`) or differs from its desired state. */
-export type DriftedObject = { readonly kind: ObjectKind; readonly name: string; readonly absent: boolean }
+export type DriftedObject = {
+  readonly kind: OwnedObjectKind
+  readonly name: string
+  readonly isMissing: boolean
+}
 
 /**
  * Bootstrap mode for pods without data. With `create`, pod 0 may form a new cluster. With `join`, pods may
@@ -56,7 +60,7 @@ export type DriftedObject = { readonly kind: ObjectKind; readonly name: string; 
 export type BootstrapMode = 'create' | 'join'
 
 export type ObservedBootstrapConfig = {
-  readonly bootstrap: BootstrapMode
+  readonly bootstrapMode: BootstrapMode
   /**
    * The cluster ID, or null before bootstrap. The ConfigMap keeps it in case the resource's status is lost.
    */
@@ -66,14 +70,14 @@ export type ObservedBootstrapConfig = {
 export type ObservedNetworkKey = {
   readonly secretName: string
   /** True if the operator generated the key. Only such keys are rotated. */
-  readonly generated: boolean
+  readonly isOperatorGenerated: boolean
   /** IDs (hashes) of the network keys, active key first. Empty if there is no usable key. */
-  readonly names: readonly string[]
+  readonly keyIds: readonly string[]
   /**
-   * The Secret's skep.dev/rotation annotation: the skep.dev/rotate-key value that last changed it, or '' if
-   * it was never rotated.
+   * The value of the user's skep.dev/rotate-key annotation that requested the latest key rotation, or '' if
+   * the key was never rotated. It is stored in the Secret's skep.dev/rotation annotation.
    */
-  readonly rotation: string
+  readonly rotateKeyAnnotationValue: string
   /**
    * The Secret's skep.dev/rotation-phase annotation. Adding: old key first, new key second. Swapping: new key
    * first, old key second. Done: only the new key.
@@ -88,8 +92,8 @@ export type ObservedCertificate = {
   readonly purpose: CertificatePurpose
   readonly secretName: string
   /** True if the operator generates the certificate. */
-  readonly generated: boolean
-  /** Describes what is missing from the Secret, or '' if it is complete. */
+  readonly isOperatorGenerated: boolean
+  /** Says that the certificate's Secret is missing or which entries it lacks, or '' if it is complete. */
   readonly error: string
 }
 
@@ -98,55 +102,55 @@ export type ObservedStatefulSet = {
   /** The StatefulSet's spec.replicas. */
   readonly replicas: number
   /** The skep.dev/size annotation: the replica count when the cluster is not hibernated. */
-  readonly size: number
+  readonly replicasWhenNotHibernated: number
   /** True if the pod template has the multicast sidecar. */
-  readonly multicast: boolean
-  /** TLS mode in the pod template. */
-  readonly tls: TlsMode
-  readonly replicaTls: TlsMode
+  readonly hasMulticastSidecar: boolean
+  /** TLS mode for client connections, as set in the pod template. */
+  readonly clientTlsMode: TlsMode
+  readonly replicaTlsMode: TlsMode
   /** Name of the replica TLS Secret that the template mounts, or '' if there is none. */
-  readonly replicaSecret: string
+  readonly replicaTlsSecretName: string
   /**
    * Revision of the template for new pods. Empty until the StatefulSet controller has observed the latest
    * generation.
    */
-  readonly revision: string
-  readonly deleting: boolean
+  readonly podTemplateRevision: string
+  readonly isTerminating: boolean
 }
 
 export type ObservedPod = {
   readonly name: string
   readonly ordinal: number
   readonly uid: string
-  readonly revision: string
+  readonly podTemplateRevision: string
   readonly phase: 'Pending' | 'Running' | 'Succeeded' | 'Failed' | 'Unknown'
-  readonly ready: boolean
-  /** When `ready` last changed, in milliseconds since the epoch, or null if unknown. */
-  readonly readySinceMs: number | null
-  readonly deleting: boolean
+  readonly isReady: boolean
+  /** When the pod's readiness last changed, in milliseconds since the epoch, or null if unknown. */
+  readonly readinessChangedAtMs: number | null
+  readonly isTerminating: boolean
   /** Creation time of the pod, in milliseconds since the epoch. */
   readonly createdAtMs: number
   /** Node name, or '' until the pod is scheduled. */
-  readonly node: string
+  readonly nodeName: string
   readonly hostIP?: string
   /**
    * Kubernetes' reason why the container is not running, such as CrashLoopBackOff, ImagePullBackOff or
    * Unschedulable. Empty if it is running.
    */
-  readonly waitingReason: string
-  readonly waitingMessage?: string
+  readonly containerWaitingReason: string
+  readonly containerWaitingMessage?: string
   /** Exit code of the container's last termination, or null if it never terminated. */
-  readonly exitCode: number | null
+  readonly lastExitCode: number | null
 }
 
-export type ObservedClaim = {
+export type ObservedVolumeClaim = {
   readonly name: string
   readonly ordinal: number
   readonly uid: string
   readonly phase: 'Pending' | 'Bound' | 'Lost'
-  readonly deleting: boolean
+  readonly isTerminating: boolean
   /** Storage size that the PersistentVolumeClaim requests, in bytes, or 0 if unknown. */
-  readonly requestedBytes: number
+  readonly requestedStorageBytes: number
 }
 
 export type ObservedService = {
@@ -160,12 +164,12 @@ export type ObservedService = {
 }
 
 /** A Service that gives one replica its own address (spec.services.perReplica). */
-export type ObservedReplicaService = {
+export type ObservedPerReplicaService = {
   readonly name: string
   readonly uid: string
   readonly ordinal: number
   /** Ordinal of the pod that the Service selects, or null if its selector names no replica pod. */
-  readonly target: number | null
+  readonly selectedPodOrdinal: number | null
 }
 
 /** Observed state that determines whether multicast discovery can work. */
@@ -178,16 +182,16 @@ export type ObservedMulticast = {
   /** Other clusters, as `namespace/name`, whose replicas occupy the ports on otherwise eligible nodes. */
   readonly clustersUsingHostPorts: readonly string[]
   /** An older cluster that uses the same multicast group, as `namespace/name`, or '' if none is visible. */
-  readonly conflictingCluster: string
+  readonly olderClusterUsingSameGroup: string
   /** Pod Security level that the namespace enforces. Empty if there is none or it cannot be read. */
   readonly podSecurityLevel: string
   /** The state of the multicast sidecar of each pod that has one. */
-  readonly sidecars: readonly ObservedSidecar[]
+  readonly sidecars: readonly ObservedMulticastSidecar[]
 }
 
-export type ObservedSidecar = {
+export type ObservedMulticastSidecar = {
   readonly ordinal: number
-  /** The sidecar's own explanation of why it is not listening, or '' if it is listening. */
+  /** Why the multicast sidecar is not listening or cannot be reached, or '' if it is listening. */
   readonly error: string
 }
 
@@ -198,34 +202,34 @@ export type ObservedJob = {
   readonly ordinal: number
   readonly state: 'running' | 'succeeded' | 'failed'
   /** The reason and message of the Job's Failed condition, or '' if the Job has not failed. */
-  readonly message: string
+  readonly failureMessage: string
 }
 
 /** The latest status report from a pod's replica. */
-export type ObservedMember = {
-  readonly pod: string
+export type ObservedReplicaStatus = {
+  readonly podName: string
   readonly ordinal: number
   /** UID of the queried pod. A report from an earlier pod with the same name does not apply. */
   readonly podUid: string
   /** Age of `report` in milliseconds, or Infinity if the replica never responded. */
-  readonly ageMs: number
-  readonly report: MemberReport | null
+  readonly reportAgeMs: number
+  readonly report: ReplicaStatusReport | null
   /** Why the last status request failed, or '' if it succeeded. */
   readonly error: string
 }
 
 /** The parts of the control API's StatusResponse that the planner uses. IDs are decimal strings. */
-export type MemberReport = {
+export type ReplicaStatusReport = {
   readonly name: string
-  readonly version: string
-  readonly ready: boolean
+  readonly skepVersion: string
+  readonly isReady: boolean
   readonly notReadyReason: string
   /**
    * What the replica is waiting for before it can create or join a cluster, or '' once it is a member. Until
    * then the report's Raft and swarm table fields are empty.
    */
   readonly bootstrapPendingReason: string
-  readonly draining: boolean
+  readonly isDraining: boolean
   /** IDs (hashes) of the network keys that the replica accepts, active key first. */
   readonly networkKeyIds: readonly string[]
   readonly clusterID: string
@@ -235,9 +239,9 @@ export type MemberReport = {
   readonly leaderID: string
   readonly term: number
   readonly commitIndex: number
-  readonly lastIndex: number
-  /** True during a membership change or joint consensus. */
-  readonly membershipChanging: boolean
+  readonly lastLogIndex: number
+  /** True while a Raft membership change, including its joint consensus phase, is in progress. */
+  readonly isMembershipChanging: boolean
   /**
    * What the replicas' own membership controller is waiting for, such as a replacement catching up. Empty if
    * nothing is pending.
@@ -249,19 +253,19 @@ export type MemberReport = {
   readonly announcesPerSecond: number
   /** Number of announces since the replica started. */
   readonly announceCount: number
-  readonly privateAnnounceCount: number
+  readonly privateIpAnnounceCount: number
   readonly torrentCount: number
   readonly peerCount: number
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */
-  readonly swarmTableUsage: number
-  readonly diskFull: boolean
+  readonly swarmTableUsedFraction: number
+  readonly isDiskFull: boolean
   /** Why AF_XDP is inactive. Empty if it is active, and null if the replica does not report on it. */
-  readonly xdpError: string | null
-  readonly certificates: readonly CertificateReport[]
+  readonly xdpInactiveReason: string | null
+  readonly certificates: readonly LoadedCertificateStatus[]
 }
 
 /** State of a certificate that a replica has loaded. */
-export type CertificateReport = {
+export type LoadedCertificateStatus = {
   readonly purpose: CertificatePurpose
   /** Expiry time of the certificate, in milliseconds since the epoch. */
   readonly expiresAtMs: number
@@ -273,9 +277,9 @@ export type CertificateReport = {
 export type RaftMember = {
   readonly id: string
   readonly name: string
-  readonly voter: boolean
+  readonly isVoter: boolean
   /** Number of log entries that the member is behind, or null if unknown. */
-  readonly lagEntries: number | null
+  readonly lagInLogEntries: number | null
   /**
    * Milliseconds since the leader last heard from this member. Null if it has not heard from the member yet,
    * and 0 for the leader itself.
@@ -283,6 +287,6 @@ export type RaftMember = {
   readonly lastContactMsAgo: number | null
   /** ID of the lost voter that this member replaces, or '0' if it replaces none. */
   readonly replacedMemberID: string
-  readonly diskFailing: boolean
-  readonly draining: boolean
+  readonly isDiskFailing: boolean
+  readonly isDraining: boolean
 }

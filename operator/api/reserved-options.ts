@@ -3,7 +3,7 @@
 /**
  * Tracker options that the operator manages, mapped to the spec field to use instead ('' if there is none).
  */
-export const RESERVED_OPTIONS: Readonly<Record<string, string>> = {
+export const SPEC_FIELD_BY_RESERVED_OPTION: Readonly<Record<string, string>> = {
   name: '',
   id: '',
   host: '',

@@ -1,84 +1,93 @@
 // The skep.dev/v1alpha1 custom resources: their schemas, from which the CRDs are generated, and their types.
 
 import * as v from 'valibot'
-import { CLUSTER_SPEC } from './cluster-spec.ts'
-import { CLUSTER_STATUS, type CONDITION, CONDITIONS, OBSERVED_GENERATION } from './cluster-status.ts'
+import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import {
-  BOOLEAN,
-  boundedList,
-  byteQuantity,
-  DATA_KEY_SCHEMA,
-  INT64,
-  immutable,
+  CLUSTER_STATUS_SCHEMA,
+  type CONDITION_SCHEMA,
+  CONDITIONS_FIELD,
+  OBSERVED_GENERATION_FIELD,
+} from './cluster-status.ts'
+import {
+  BOOLEAN_SCHEMA,
+  byteQuantitySchema,
+  DATA_ENTRY_NAME_SCHEMA,
+  fieldWithCrdDefault,
+  INT64_SCHEMA,
+  immutableField,
   integerInRange,
-  objectName,
-  optional,
-  required,
-  STRING,
-  type Stored,
-  withDefault,
-  withRules,
+  listWithMaxItems,
+  objectNameSchema,
+  optionalField,
+  requiredField,
+  STRING_SCHEMA,
+  type StoredValueOf,
+  withCelRules,
 } from './schema.ts'
 
-export const GROUP = 'skep.dev'
-export const VERSION = 'v1alpha1'
+export const API_GROUP = 'skep.dev'
+export const API_VERSION = 'v1alpha1'
 
-/** The cluster name, with a suffix such as "-replicas" and an ordinal, must fit in a DNS label. */
-export const MAX_NAME_LENGTH = 50
+/** Maximum length of a cluster name, so that it fits in a DNS label with a suffix such as "-replicas". */
+export const MAX_CLUSTER_NAME_LENGTH = 50
 
-const IS_BOOTSTRAPPED = 'has(oldSelf.status) && has(oldSelf.status.clusterID)'
+const IS_BOOTSTRAPPED_CEL = 'has(oldSelf.status) && has(oldSelf.status.clusterID)'
 
-const CLUSTER_SCHEMA = withRules(
+const CLUSTER_SCHEMA = withCelRules(
   v.object({
-    spec: withDefault(CLUSTER_SPEC, {}, 'Desired state of the cluster. All fields are optional.'),
-    status: optional(CLUSTER_STATUS, 'Most recently observed state of the cluster.'),
+    spec: fieldWithCrdDefault(
+      CLUSTER_SPEC_SCHEMA,
+      {},
+      'Desired state of the cluster. All fields are optional.',
+    ),
+    status: optionalField(CLUSTER_STATUS_SCHEMA, 'Most recently observed state of the cluster.'),
   }),
   {
-    rule: `self.metadata.name.size() <= ${MAX_NAME_LENGTH}`,
-    message: `metadata.name must have at most ${MAX_NAME_LENGTH} characters`,
+    rule: `self.metadata.name.size() <= ${MAX_CLUSTER_NAME_LENGTH}`,
+    message: `metadata.name must have at most ${MAX_CLUSTER_NAME_LENGTH} characters`,
   },
   {
     rule: "self.metadata.name.matches('^[a-z]([a-z0-9-]*[a-z0-9])?$')",
     message: 'metadata.name must be lower-case letters, digits and hyphens, and begin with a letter',
   },
   {
-    rule: `!(${IS_BOOTSTRAPPED}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0`,
+    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0`,
     message:
       'spec.memory is immutable after the cluster has bootstrapped: back up, and restore into a new cluster',
     fieldPath: '.spec.memory',
   },
   {
-    rule: `!(${IS_BOOTSTRAPPED}) || (has(self.spec.restoreFrom) == has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))`,
+    rule: `!(${IS_BOOTSTRAPPED_CEL}) || (has(self.spec.restoreFrom) == has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))`,
     message: 'spec.restoreFrom is immutable after the cluster has bootstrapped',
     fieldPath: '.spec.restoreFrom',
   },
 )
 
-const CLUSTER_NAME = required(
-  immutable(objectName('TrackerCluster'), 'spec.clusterName'),
+const CLUSTER_NAME_FIELD = requiredField(
+  immutableField(objectNameSchema('TrackerCluster'), 'spec.clusterName'),
   'Name of a TrackerCluster in the same namespace. Immutable.',
 )
 
-const HASH_SOURCE = v.object({
-  configMapName: required(objectName('ConfigMap'), 'Name of the ConfigMap.'),
-  key: optional(DATA_KEY_SCHEMA, 'Entry of the ConfigMap to read. Defaults to all entries.'),
+const INFO_HASH_CONFIG_MAP_SCHEMA = v.object({
+  configMapName: requiredField(objectNameSchema('ConfigMap'), 'Name of the ConfigMap.'),
+  key: optionalField(DATA_ENTRY_NAME_SCHEMA, 'Entry of the ConfigMap to read. Defaults to all entries.'),
 })
 
-const POLICY_SPEC = withRules(
+const POLICY_SPEC_SCHEMA = withCelRules(
   v.object({
-    clusterName: CLUSTER_NAME,
-    list: required(
-      immutable(v.picklist(['Allow', 'Deny']), 'spec.list'),
+    clusterName: CLUSTER_NAME_FIELD,
+    list: requiredField(
+      immutableField(v.picklist(['Allow', 'Deny']), 'spec.list'),
       'List type: Allow (only the listed torrents are tracked) or Deny (the listed torrents are ' +
         'rejected). A cluster can have one policy of each type. Immutable.',
     ),
-    infoHashes: optional(
-      boundedList(v.pipe(STRING, v.minLength(32), v.maxLength(4096)), 10_000),
+    infoHashes: optionalField(
+      listWithMaxItems(v.pipe(STRING_SCHEMA, v.minLength(32), v.maxLength(4096)), 10_000),
       'Info hashes in hexadecimal or base32, or magnet links. At most 10000 entries. They are combined ' +
         'with those from infoHashesFrom.',
     ),
-    infoHashesFrom: optional(
-      HASH_SOURCE,
+    infoHashesFrom: optionalField(
+      INFO_HASH_CONFIG_MAP_SCHEMA,
       'A ConfigMap in the same namespace whose values list info hashes, one per line.',
     ),
   }),
@@ -88,78 +97,84 @@ const POLICY_SPEC = withRules(
   },
 )
 
-const POLICY_STATUS = v.object({
-  observedGeneration: OBSERVED_GENERATION,
-  entries: optional(INT64, 'Number of torrents in the list.'),
-  revision: optional(INT64, 'Revision that the cluster assigned to the list.'),
-  appliedReplicas: optional(STRING, 'Number of replicas that have applied the list, such as "3 of 3".'),
-  inForce: optional(STRING, 'Deprecated: use appliedReplicas, which has the same value.'),
-  conditions: CONDITIONS,
+const POLICY_STATUS_SCHEMA = v.object({
+  observedGeneration: OBSERVED_GENERATION_FIELD,
+  entries: optionalField(INT64_SCHEMA, 'Number of torrents in the list.'),
+  revision: optionalField(INT64_SCHEMA, 'Revision that the cluster assigned to the list.'),
+  appliedReplicas: optionalField(
+    STRING_SCHEMA,
+    'Number of replicas that have applied the list, such as "3 of 3".',
+  ),
+  inForce: optionalField(STRING_SCHEMA, 'Deprecated: use appliedReplicas, which has the same value.'),
+  conditions: CONDITIONS_FIELD,
 })
 
-const POLICY_SCHEMA = v.object({
-  spec: required(POLICY_SPEC, 'Desired contents of the list.'),
-  status: optional(POLICY_STATUS, 'Most recently observed state of the list.'),
+const TORRENT_POLICY_SCHEMA = v.object({
+  spec: requiredField(POLICY_SPEC_SCHEMA, 'Desired contents of the list.'),
+  status: optionalField(POLICY_STATUS_SCHEMA, 'Most recently observed state of the list.'),
 })
 
-const BACKUP_STORAGE = v.object({
-  claimName: optional(
-    objectName('PersistentVolumeClaim'),
+const BACKUP_STORAGE_SCHEMA = v.object({
+  claimName: optionalField(
+    objectNameSchema('PersistentVolumeClaim'),
     'Name of an existing PersistentVolumeClaim. If unset, the operator creates the claim <name>-backup.',
   ),
-  size: withDefault(
-    byteQuantity((size) => `must be a quantity such as 10Gi, not "${size}"`),
+  size: fieldWithCrdDefault(
+    byteQuantitySchema((size) => `must be a quantity such as 10Gi, not "${size}"`),
     '10Gi',
     'Size of the claim that the operator creates.',
   ),
-  className: optional(
-    objectName('StorageClass'),
+  className: optionalField(
+    objectNameSchema('StorageClass'),
     'StorageClass of the PersistentVolumeClaim that the operator creates. Defaults to the default ' +
       'StorageClass.',
   ),
 })
 
-export const BACKUP_SPEC = v.object({
-  clusterName: CLUSTER_NAME,
-  schedule: optional(
-    v.pipe(STRING, v.minLength(9), v.maxLength(100)),
+export const BACKUP_SPEC_SCHEMA = v.object({
+  clusterName: CLUSTER_NAME_FIELD,
+  schedule: optionalField(
+    v.pipe(STRING_SCHEMA, v.minLength(9), v.maxLength(100)),
     'Backup schedule in cron format, in UTC. If unset, one backup is taken immediately.',
   ),
-  suspend: withDefault(BOOLEAN, false, 'Suspends new backups.'),
-  keep: withDefault(
+  suspend: fieldWithCrdDefault(BOOLEAN_SCHEMA, false, 'Suspends new backups.'),
+  keep: fieldWithCrdDefault(
     integerInRange(1, 1000),
     7,
     'Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful backup.',
   ),
-  storage: withDefault(BACKUP_STORAGE, {}, 'Volume that stores the backup files.'),
+  storage: fieldWithCrdDefault(BACKUP_STORAGE_SCHEMA, {}, 'Volume that stores the backup files.'),
 })
 
-const BACKUP_STATUS = v.object({
-  observedGeneration: OBSERVED_GENERATION,
-  lastSuccess: optional(STRING, 'Completion time of the last successful backup (RFC 3339).'),
-  lastFile: optional(STRING, 'File name of the last successful backup.'),
-  lastBytes: optional(INT64, 'Size of the last successful backup, in bytes.'),
-  lastFailure: optional(STRING, 'Error of the last attempt. Absent if that attempt succeeded.'),
-  conditions: CONDITIONS,
+const BACKUP_STATUS_SCHEMA = v.object({
+  observedGeneration: OBSERVED_GENERATION_FIELD,
+  lastSuccess: optionalField(STRING_SCHEMA, 'Completion time of the last successful backup (RFC 3339).'),
+  lastFile: optionalField(STRING_SCHEMA, 'File name of the last successful backup.'),
+  lastBytes: optionalField(INT64_SCHEMA, 'Size of the last successful backup, in bytes.'),
+  lastFailure: optionalField(STRING_SCHEMA, 'Error of the last attempt. Absent if that attempt succeeded.'),
+  conditions: CONDITIONS_FIELD,
 })
 
 const BACKUP_SCHEMA = v.object({
-  spec: required(BACKUP_SPEC, 'Source, schedule and destination of the backup.'),
-  status: optional(BACKUP_STATUS, 'Results of the most recent backups.'),
+  spec: requiredField(BACKUP_SPEC_SCHEMA, 'Source, schedule and destination of the backup.'),
+  status: optionalField(BACKUP_STATUS_SCHEMA, 'Results of the most recent backups.'),
 })
 
 /** The schema of each kind, without `apiVersion`, `kind` and `metadata`. */
-export const SCHEMAS = {
-  TrackerCluster: required(
+export const SCHEMAS_BY_RESOURCE_KIND = {
+  TrackerCluster: requiredField(
     CLUSTER_SCHEMA,
     'A BitTorrent tracker whose swarm table is replicated to each of its pods by Raft.',
   ),
-  TorrentPolicy: required(
-    POLICY_SCHEMA,
+  TorrentPolicy: requiredField(
+    TORRENT_POLICY_SCHEMA,
     'An allow list or deny list of torrents that the operator applies to every replica of a ' +
       'TrackerCluster.',
   ),
-  TrackerBackup: required(BACKUP_SCHEMA, 'A one-time or scheduled backup of a TrackerCluster to a volume.'),
+  TrackerBackup: requiredField(
+    BACKUP_SCHEMA,
+    'A one-time or scheduled backup of a TrackerCluster to a volume.',
+  ),
 }
 
 type ObjectMeta = {
@@ -176,34 +191,34 @@ type ObjectMeta = {
   readonly deletionTimestamp?: string
 }
 
-type Resource<Kind extends keyof typeof SCHEMAS, Spec, Status> = {
-  readonly apiVersion: `${typeof GROUP}/${typeof VERSION}`
+type CustomResource<Kind extends keyof typeof SCHEMAS_BY_RESOURCE_KIND, Spec, Status> = {
+  readonly apiVersion: `${typeof API_GROUP}/${typeof API_VERSION}`
   readonly kind: Kind
   readonly metadata: ObjectMeta
   readonly spec: Spec
   readonly status?: Status
 }
 
-export type TrackerClusterSpec = Stored<typeof CLUSTER_SPEC>
-export type TrackerClusterStatus = Stored<typeof CLUSTER_STATUS>
-export type TrackerCluster = Resource<'TrackerCluster', TrackerClusterSpec, TrackerClusterStatus>
-export type TorrentPolicy = Resource<
+export type TrackerClusterSpec = StoredValueOf<typeof CLUSTER_SPEC_SCHEMA>
+export type TrackerClusterStatus = StoredValueOf<typeof CLUSTER_STATUS_SCHEMA>
+export type TrackerCluster = CustomResource<'TrackerCluster', TrackerClusterSpec, TrackerClusterStatus>
+export type TorrentPolicy = CustomResource<
   'TorrentPolicy',
-  Stored<typeof POLICY_SPEC>,
-  Stored<typeof POLICY_STATUS>
+  StoredValueOf<typeof POLICY_SPEC_SCHEMA>,
+  StoredValueOf<typeof POLICY_STATUS_SCHEMA>
 >
-export type TrackerBackup = Resource<
+export type TrackerBackup = CustomResource<
   'TrackerBackup',
-  Stored<typeof BACKUP_SPEC>,
-  Stored<typeof BACKUP_STATUS>
+  StoredValueOf<typeof BACKUP_SPEC_SCHEMA>,
+  StoredValueOf<typeof BACKUP_STATUS_SCHEMA>
 >
 
 export type TlsMode = NonNullable<NonNullable<TrackerClusterSpec['tls']>['mode']>
-export type Condition = Stored<typeof CONDITION>
-export type MemberState = NonNullable<TrackerClusterStatus['members']>[number]
-export type LastStep = NonNullable<TrackerClusterStatus['lastStep']>
+export type Condition = StoredValueOf<typeof CONDITION_SCHEMA>
+export type MemberStatusEntry = NonNullable<TrackerClusterStatus['members']>[number]
+export type LastOperatorStep = NonNullable<TrackerClusterStatus['lastStep']>
 /** Progress of the recovery of a cluster that has permanently lost its quorum. */
-export type Recovery = NonNullable<TrackerClusterStatus['recovery']>
+export type QuorumRecoveryStatus = NonNullable<TrackerClusterStatus['recovery']>
 
 /** The conditions that a TrackerCluster can have. */
 export const CONDITION_TYPES = [

@@ -10,7 +10,7 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
 }
 
 /** Parses a duration such as `500ms`, `1s` or `1h30m` into milliseconds. Returns null if it is invalid. */
-export const durationMs = (text: string): number | null => {
+export const parseDurationToMs = (text: string): number | null => {
   if (!/^(\d+(ms|s|m|h|d))+$/.test(text)) return null
   let sum = 0
   for (const [, n, unit] of text.matchAll(/(\d+)(ms|s|m|h|d)/g)) sum += Number(n) * MS_PER_UNIT[unit!]!
@@ -38,22 +38,22 @@ export const parseByteQuantity = (text: string): number | null => {
 export const formatMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)}Mi`
 
 /** Formats milliseconds since the epoch as RFC 3339 in whole seconds, as Kubernetes does. */
-export const rfc3339 = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`
+export const formatRfc3339 = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`
 
 /** Parses a timestamp into milliseconds since the epoch. Returns NaN if it is missing or invalid. */
-export const epochMs = (text: string | undefined): number =>
+export const parseTimestampToEpochMs = (text: string | undefined): number =>
   text === undefined ? Number.NaN : Date.parse(text)
 
 /** Returns the largest odd number that does not exceed `n`, and at least 1. */
 export const largestOddAtMost = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
 
-export const majority = (voters: number): number => Math.floor(voters / 2) + 1
+export const majorityOf = (voters: number): number => Math.floor(voters / 2) + 1
 
 /**
  * Returns a non-cryptographic 64-bit hash in hexadecimal, for change detection. It concatenates two 32-bit
  * FNV-1a hashes, of the text and of its reverse.
  */
-export const fingerprint = (text: string): string => {
+export const nonCryptoHashHex = (text: string): string => {
   let a = 0x811c9dc5
   let b = 0xcbf29ce4
   for (let i = 0; i < text.length; i++) {

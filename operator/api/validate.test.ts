@@ -3,42 +3,42 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import { withDefaults, withRepository } from './defaults.ts'
+import { withDefaultImageRepository, withSpecDefaults } from './defaults.ts'
 import type { TrackerCluster, TrackerClusterSpec } from './types.ts'
-import { durationMs, parseByteQuantity } from './units.ts'
-import { validate } from './validate.ts'
+import { parseByteQuantity, parseDurationToMs } from './units.ts'
+import { validateCluster } from './validate.ts'
 
-const resourceWithoutDefaults = (spec: TrackerClusterSpec, name = 'public'): TrackerCluster => ({
+const clusterWithoutDefaults = (spec: TrackerClusterSpec, name = 'public'): TrackerCluster => ({
   apiVersion: 'skep.dev/v1alpha1',
   kind: 'TrackerCluster',
   metadata: { name, namespace: 'n', uid: 'u', generation: 1, resourceVersion: '1' },
   spec,
 })
-const resource = (spec: TrackerClusterSpec, name?: string): TrackerCluster =>
-  withRepository(resourceWithoutDefaults(spec, name), 'registry.example/skep')
+const clusterWithImageRepository = (spec: TrackerClusterSpec, name?: string): TrackerCluster =>
+  withDefaultImageRepository(clusterWithoutDefaults(spec, name), 'registry.example/skep')
 
 test('the image repository defaults to that of the operator, and validation fails if there is neither', () => {
   const own = { image: { repository: 'a.example/skep', tag: '2' } }
-  assert.deepEqual(resource({ replicas: 3, image: { tag: '1' } }).spec.image, {
+  assert.deepEqual(clusterWithImageRepository({ replicas: 3, image: { tag: '1' } }).spec.image, {
     repository: 'registry.example/skep',
     tag: '1',
   })
-  assert.deepEqual(resource(own).spec, own)
-  const [error] = validate(resourceWithoutDefaults({}))
-  assert.equal(error?.path, 'spec.image.repository')
+  assert.deepEqual(clusterWithImageRepository(own).spec, own)
+  const [error] = validateCluster(clusterWithoutDefaults({}))
+  assert.equal(error?.fieldPath, 'spec.image.repository')
   assert.match(error.message, /docs\/kubernetes\/install\.md to build one/)
 })
 
-test('validates the specs in testdata/validate.txt', async () => {
+test('each TrackerCluster spec in testdata/validate.txt yields its expected validation errors', async () => {
   await runCases(new URL('testdata/validate.txt', import.meta.url), (c) => {
     const spec = JSON.parse(c.input === '' ? '{}' : c.input) as TrackerClusterSpec
-    const errors = validate(resource(spec, c.options.get('name')))
-    return errors.length === 0 ? 'ok' : errors.map((f) => `${f.path}: ${f.message}`).join('\n')
+    const errors = validateCluster(clusterWithImageRepository(spec, c.options.get('name')))
+    return errors.length === 0 ? 'ok' : errors.map((f) => `${f.fieldPath}: ${f.message}`).join('\n')
   })
 })
 
 test('applying spec defaults gives unset fields their default and keeps fields that are set', () => {
-  const s = withDefaults(
+  const s = withSpecDefaults(
     { services: { udp: { type: 'NodePort', nodePort: 30_069 } }, pod: { drainSeconds: 1 } },
     '1.2.3',
   )
@@ -53,9 +53,10 @@ test('applying spec defaults gives unset fields their default and keeps fields t
 })
 
 test('parses durations and quantities, and rejects malformed ones', () => {
-  assert.equal(durationMs('1h30m'), 5_400_000)
-  assert.equal(durationMs('500ms'), 500)
-  for (const wrong of ['', '1', 's', '1.5s', '-1s', '1s ']) assert.equal(durationMs(wrong), null, wrong)
+  assert.equal(parseDurationToMs('1h30m'), 5_400_000)
+  assert.equal(parseDurationToMs('500ms'), 500)
+  for (const wrong of ['', '1', 's', '1.5s', '-1s', '1s '])
+    assert.equal(parseDurationToMs(wrong), null, wrong)
   assert.equal(parseByteQuantity('512Mi'), 536_870_912)
   assert.equal(parseByteQuantity('1.5G'), 1_500_000_000)
   for (const wrong of ['', 'Mi', '1MiB', '-1Mi', '1 Mi']) assert.equal(parseByteQuantity(wrong), null, wrong)

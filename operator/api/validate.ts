@@ -3,36 +3,42 @@
 // stored under an older CRD.
 
 import * as v from 'valibot'
-import { CLUSTER_SPEC } from './cluster-spec.ts'
-import { type ResolvedSpec, withDefaults } from './defaults.ts'
-import { CONTROL_PORT, HEALTH_PORT, PROXIED_PORT, REPLICA_PORT, SIDECAR_PORT } from './names.ts'
-import { RESERVED_OPTIONS } from './reserved-options.ts'
-import { MAX_NAME_LENGTH, type TrackerCluster } from './types.ts'
+import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
+import { type SpecWithDefaults, withSpecDefaults } from './defaults.ts'
+import {
+  CONTROL_API_PORT,
+  HEALTH_PROBE_PORT,
+  REPLICA_TO_REPLICA_PORT,
+  SIDECAR_HEALTH_PORT,
+  SIDECAR_TO_REPLICA_UDP_PORT,
+} from './names.ts'
+import { SPEC_FIELD_BY_RESERVED_OPTION } from './reserved-options.ts'
+import { MAX_CLUSTER_NAME_LENGTH, type TrackerCluster } from './types.ts'
 import { formatMebibytes, multicastGroupPort, parseByteQuantity } from './units.ts'
 
-export type FieldError = { readonly path: string; readonly message: string }
+export type FieldError = { readonly fieldPath: string; readonly message: string }
 
 /** Approximate memory that a replica needs in addition to the swarm table. */
-export const PROCESS_OVERHEAD_BYTES = 256 * 2 ** 20
-const DNS_LABEL = /^[a-z]([a-z0-9-]*[a-z0-9])?$/
+export const REPLICA_MEMORY_OVERHEAD_BYTES = 256 * 2 ** 20
+const DNS_LABEL_PATTERN = /^[a-z]([a-z0-9-]*[a-z0-9])?$/
 
-export const validate = (resource: TrackerCluster): readonly FieldError[] => {
+export const validateCluster = (resource: TrackerCluster): readonly FieldError[] => {
   const errors: FieldError[] = []
-  const report: ReportFieldError = (path, message) => void errors.push({ path, message })
-  checkName(resource, report)
-  checkFields(resource, report)
-  const s = withDefaults(resource.spec, '0.0.0')
+  const report: ReportFieldError = (fieldPath, message) => void errors.push({ fieldPath, message })
+  checkClusterName(resource, report)
+  checkFieldsAgainstSchema(resource, report)
+  const s = withSpecDefaults(resource.spec, '0.0.0')
   for (const check of [
-    checkSizes,
+    checkReplicaAndVoterCounts,
     checkMemoryLimit,
-    checkServices,
-    checkXdp,
-    checkMulticast,
-    checkCertificates,
-    checkOptions,
-    checkImage,
-    checkPods,
-    checkRestore,
+    checkServicePorts,
+    checkXdpSettings,
+    checkMulticastSettings,
+    checkTlsSettings,
+    checkTrackerOptionNames,
+    checkImageRepositoryIsSet,
+    checkGracePeriodAndSpread,
+    checkRestoreSource,
   ])
     check(s, report)
   return errors
@@ -40,27 +46,27 @@ export const validate = (resource: TrackerCluster): readonly FieldError[] => {
 
 /** Joins validation errors into one message. */
 export const formatFieldErrors = (errors: readonly FieldError[]): string =>
-  errors.map((f) => `${f.path}: ${f.message}`).join('; ')
+  errors.map((f) => `${f.fieldPath}: ${f.message}`).join('; ')
 
 type ReportFieldError = (path: string, message: string) => void
 
-const checkName = ({ metadata }: TrackerCluster, report: ReportFieldError): void => {
-  if (metadata.name.length > MAX_NAME_LENGTH || !DNS_LABEL.test(metadata.name))
+const checkClusterName = ({ metadata }: TrackerCluster, report: ReportFieldError): void => {
+  if (metadata.name.length > MAX_CLUSTER_NAME_LENGTH || !DNS_LABEL_PATTERN.test(metadata.name))
     report(
       'metadata.name',
-      `must be lower-case letters, digits and hyphens, begin with a letter, and have at most ${MAX_NAME_LENGTH} characters`,
+      `must be lower-case letters, digits and hyphens, begin with a letter, and have at most ${MAX_CLUSTER_NAME_LENGTH} characters`,
     )
 }
 
-const checkFields = ({ spec }: TrackerCluster, report: ReportFieldError): void => {
-  for (const { path = [], message } of v.safeParse(CLUSTER_SPEC, spec, { abortPipeEarly: true }).issues ??
-    []) {
+const checkFieldsAgainstSchema = ({ spec }: TrackerCluster, report: ReportFieldError): void => {
+  for (const { path = [], message } of v.safeParse(CLUSTER_SPEC_SCHEMA, spec, { abortPipeEarly: true })
+    .issues ?? []) {
     const keys = path.filter(({ type }) => type !== 'array').map(({ key }) => key)
     report(['spec', ...keys].join('.'), message)
   }
 }
 
-const checkSizes = (s: ResolvedSpec, report: ReportFieldError): void => {
+const checkReplicaAndVoterCounts = (s: SpecWithDefaults, report: ReportFieldError): void => {
   const { autoscaling: a, tolerateFailures: f } = s
   if (a !== undefined && a.min > a.max)
     report('spec.autoscaling.min', `${a.min} exceeds spec.autoscaling.max (${a.max})`)
@@ -72,20 +78,20 @@ const checkSizes = (s: ResolvedSpec, report: ReportFieldError): void => {
     report('spec.maxVoters', `must be at least ${required}, because spec.tolerateFailures is ${f}`)
 }
 
-const checkMemoryLimit = (s: ResolvedSpec, report: ReportFieldError): void => {
+const checkMemoryLimit = (s: SpecWithDefaults, report: ReportFieldError): void => {
   const memory = parseByteQuantity(s.memory)
   const limit = s.resources?.limits?.memory
   const limitBytes = limit === undefined ? null : parseByteQuantity(String(limit))
   if (limit !== undefined && limitBytes === null)
     report('spec.resources.limits.memory', `must be a quantity such as 1Gi, not "${limit}"`)
-  if (limitBytes !== null && memory !== null && limitBytes < memory + PROCESS_OVERHEAD_BYTES)
+  if (limitBytes !== null && memory !== null && limitBytes < memory + REPLICA_MEMORY_OVERHEAD_BYTES)
     report(
       'spec.resources.limits.memory',
-      `${limit} is too low for spec.memory (${s.memory}) plus process overhead: must be at least ${formatMebibytes(memory + PROCESS_OVERHEAD_BYTES)}`,
+      `${limit} is too low for spec.memory (${s.memory}) plus process overhead: must be at least ${formatMebibytes(memory + REPLICA_MEMORY_OVERHEAD_BYTES)}`,
     )
 }
 
-const checkServices = (s: ResolvedSpec, report: ReportFieldError): void => {
+const checkServicePorts = (s: SpecWithDefaults, report: ReportFieldError): void => {
   const { udp, http } = s.services
   for (const field of ['udp', 'http'] as const)
     if (s.services[field].nodePort !== undefined && s.services[field].type === 'ClusterIP')
@@ -94,15 +100,22 @@ const checkServices = (s: ResolvedSpec, report: ReportFieldError): void => {
         `cannot be set for a Service of type ClusterIP: set spec.services.${field}.type to NodePort or LoadBalancer`,
       )
   const onNodes = s.hostNetwork || s.multicast.enabled
-  for (const taken of [REPLICA_PORT, CONTROL_PORT, ...(onNodes ? [HEALTH_PORT, SIDECAR_PORT] : [])])
+  for (const taken of [
+    REPLICA_TO_REPLICA_PORT,
+    CONTROL_API_PORT,
+    ...(onNodes ? [HEALTH_PROBE_PORT, SIDECAR_HEALTH_PORT] : []),
+  ])
     if (http.port === taken)
       report('spec.services.http.port', `port ${taken} is reserved for the replicas' internal use`)
-  if (onNodes && udp.port === PROXIED_PORT)
-    report('spec.services.udp.port', `port ${PROXIED_PORT} is reserved for the replicas' internal use`)
+  if (onNodes && udp.port === SIDECAR_TO_REPLICA_UDP_PORT)
+    report(
+      'spec.services.udp.port',
+      `port ${SIDECAR_TO_REPLICA_UDP_PORT} is reserved for the replicas' internal use`,
+    )
 }
 
-const checkXdp = (
-  { xdp: { interface: name }, hostNetwork, options }: ResolvedSpec,
+const checkXdpSettings = (
+  { xdp: { interface: name }, hostNetwork, options }: SpecWithDefaults,
   report: ReportFieldError,
 ): void => {
   if (name !== undefined && !hostNetwork)
@@ -117,13 +130,13 @@ const checkXdp = (
     report('spec.options.udp-engine', 'conflicts with spec.xdp: remove this option')
 }
 
-const checkMulticast = (
-  { multicast: m, services: { udp }, topologySpread, options }: ResolvedSpec,
+const checkMulticastSettings = (
+  { multicast: m, services: { udp }, topologySpread, options }: SpecWithDefaults,
   report: ReportFieldError,
 ): void => {
   if (!m.enabled) return
   const port = multicastGroupPort(m.group)
-  if (port === udp.port || port === PROXIED_PORT)
+  if (port === udp.port || port === SIDECAR_TO_REPLICA_UDP_PORT)
     report('spec.multicast.group', `port ${port} is already used by the replicas`)
   if (topologySpread.nodes === 'Off')
     report(
@@ -135,7 +148,7 @@ const checkMulticast = (
       report(`spec.options.${option}`, 'cannot be set with spec.multicast: the sidecar depends on it')
 }
 
-const checkCertificates = ({ tls, replicaTls }: ResolvedSpec, report: ReportFieldError): void => {
+const checkTlsSettings = ({ tls, replicaTls }: SpecWithDefaults, report: ReportFieldError): void => {
   if (tls.secretName !== undefined && tls.dnsNames.length > 0)
     report(
       'spec.tls.dnsNames',
@@ -150,10 +163,10 @@ const checkCertificates = ({ tls, replicaTls }: ResolvedSpec, report: ReportFiel
     report('spec.tls.hsts', 'requires TLS: it would lock browsers out while spec.tls.mode is off')
 }
 
-const checkOptions = (s: ResolvedSpec, report: ReportFieldError): void => {
+const checkTrackerOptionNames = (s: SpecWithDefaults, report: ReportFieldError): void => {
   for (const name of Object.keys(s.options)) {
     const path = `spec.options.${name}`
-    const instead = RESERVED_OPTIONS[name]
+    const instead = SPEC_FIELD_BY_RESERVED_OPTION[name]
     if (!/^[a-z][a-z0-9-]*$/.test(name))
       report(
         path,
@@ -167,7 +180,7 @@ const checkOptions = (s: ResolvedSpec, report: ReportFieldError): void => {
   }
 }
 
-const checkImage = (s: ResolvedSpec, report: ReportFieldError): void => {
+const checkImageRepositoryIsSet = (s: SpecWithDefaults, report: ReportFieldError): void => {
   if (s.image.repository === '')
     report(
       'spec.image.repository',
@@ -175,7 +188,7 @@ const checkImage = (s: ResolvedSpec, report: ReportFieldError): void => {
     )
 }
 
-const checkPods = (s: ResolvedSpec, report: ReportFieldError): void => {
+const checkGracePeriodAndSpread = (s: SpecWithDefaults, report: ReportFieldError): void => {
   const { pod } = s
   const min = pod.drainSeconds + 10
   if (pod.terminationGracePeriodSeconds < min)
@@ -190,7 +203,7 @@ const checkPods = (s: ResolvedSpec, report: ReportFieldError): void => {
     )
 }
 
-const checkRestore = ({ restoreFrom: r }: ResolvedSpec, report: ReportFieldError): void => {
+const checkRestoreSource = ({ restoreFrom: r }: SpecWithDefaults, report: ReportFieldError): void => {
   if (r !== undefined && (r.backup === undefined) === (r.claimName === undefined))
     report('spec.restoreFrom', 'requires exactly one of backup and claimName')
 }

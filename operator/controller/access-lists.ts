@@ -7,69 +7,70 @@ import {
   AllowPrivateIps,
   PasskeyMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { MemberAddress } from '../api/clients.ts'
+import type { ControlApiAddress } from '../api/clients.ts'
 import type { TorrentPolicy, TrackerClusterSpec } from '../api/types.ts'
-import type { ControlClients } from './members.ts'
+import type { ControlClientFactory } from './members.ts'
 
-/** `Networks` is the list of denied client networks. The other lists hold torrents. */
+/** Name of an access list. `Allow` and `Deny` list torrents, and `Networks` lists denied IP ranges. */
 type AccessListName = TorrentPolicy['spec']['list'] | 'Networks'
 export type ObservedAccessList = {
-  readonly active: boolean
+  readonly isEnabled: boolean
   readonly revision: number
   /**
    * Sorted entries of 40 hexadecimal digits: info hashes, or networks in the encoding of wire/net/network.ts.
    */
-  readonly hashes: readonly string[]
+  readonly hexEntries: readonly string[]
 }
 
-export type AccessLists = {
-  read(at: MemberAddress, list: AccessListName): Promise<ObservedAccessList>
+export type AccessListClient = {
+  readList(at: ControlApiAddress, list: AccessListName): Promise<ObservedAccessList>
   /** Replaces the list and returns its new revision. Rejects if the current revision is not `revision`. */
-  replace(
-    at: MemberAddress,
+  replaceList(
+    at: ControlApiAddress,
     list: AccessListName,
     hashes: readonly string[],
     revision: number,
   ): Promise<number>
-  disable(at: MemberAddress, list: AccessListName): Promise<void>
-  settings(at: MemberAddress): Promise<Partial<ManagedSettings>>
-  setSettings(at: MemberAddress, desired: Partial<ManagedSettings>): Promise<void>
+  disableList(at: ControlApiAddress, list: AccessListName): Promise<void>
+  getSettings(at: ControlApiAddress): Promise<Partial<OperatorManagedSettings>>
+  setSettings(at: ControlApiAddress, desired: Partial<OperatorManagedSettings>): Promise<void>
 }
 
 /** Cluster-wide settings that are also fields of the spec. */
-export type ManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'passkeys'>>
+export type OperatorManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'passkeys'>>
 
-const ACCESS_LIST_VALUES = {
+const ACCESS_LIST_ENUM_BY_NAME = {
   Allow: AccessList.ALLOW,
   Deny: AccessList.DENY,
   Networks: AccessList.NETWORKS,
 } as const
-const ALLOW_PRIVATE_VALUES = {
+const ALLOW_PRIVATE_ENUM_BY_NAME = {
   auto: AllowPrivateIps.AUTO,
   on: AllowPrivateIps.ON,
   off: AllowPrivateIps.OFF,
 } as const
-const PASSKEY_MODES = {
+const PASSKEY_MODE_ENUM_BY_NAME = {
   off: PasskeyMode.OFF,
   optional: PasskeyMode.OPTIONAL,
   required: PasskeyMode.REQUIRED,
 } as const
-const CALL_TIMEOUT_MS = 10_000
+const CONTROL_API_TIMEOUT_MS = 10_000
 
-export const liveAccessLists = (clients: ControlClients): AccessLists => {
-  const timeoutMs = CALL_TIMEOUT_MS
+export const createAccessListClient = (clients: ControlClientFactory): AccessListClient => {
+  const timeoutMs = CONTROL_API_TIMEOUT_MS
   return {
-    async read(at, list) {
-      const { active, revision, entries } = await clients(at).getAccess(
-        { list: ACCESS_LIST_VALUES[list] },
-        { timeoutMs },
-      )
-      return { active, revision, hashes: entries.map((h) => Buffer.from(h).toString('hex')).sort() }
+    async readList(at, list) {
+      const {
+        active: isEnabled,
+        revision,
+        entries,
+      } = await clients(at).getAccess({ list: ACCESS_LIST_ENUM_BY_NAME[list] }, { timeoutMs })
+      return { isEnabled, revision, hexEntries: entries.map((h) => Buffer.from(h).toString('hex')).sort() }
     },
-    async replace(at, list, hashes, expectedRevision) {
+    async replaceList(at, list, hashes, expectedRevision) {
       const done = await clients(at).changeAccess(
         {
-          list: ACCESS_LIST_VALUES[list],
+          list: ACCESS_LIST_ENUM_BY_NAME[list],
           operation: AccessOperation.REPLACE,
           entries: hashes.map((h) => new Uint8Array(Buffer.from(h, 'hex'))),
           expectedRevision,
@@ -78,24 +79,26 @@ export const liveAccessLists = (clients: ControlClients): AccessLists => {
       )
       return done.revision
     },
-    async disable(at, list) {
+    async disableList(at, list) {
       await clients(at).changeAccess(
-        { list: ACCESS_LIST_VALUES[list], operation: AccessOperation.OFF },
+        { list: ACCESS_LIST_ENUM_BY_NAME[list], operation: AccessOperation.OFF },
         { timeoutMs },
       )
     },
-    async settings(at) {
+    async getSettings(at) {
       const { settings } = await clients(at).getSettings({}, { timeoutMs })
       return {
-        ...enumField('allowPrivate', ALLOW_PRIVATE_VALUES, settings?.allowPrivateIps),
-        ...enumField('passkeys', PASSKEY_MODES, settings?.passkeys),
+        ...fieldWithEnumName('allowPrivate', ALLOW_PRIVATE_ENUM_BY_NAME, settings?.allowPrivateIps),
+        ...fieldWithEnumName('passkeys', PASSKEY_MODE_ENUM_BY_NAME, settings?.passkeys),
       }
     },
     async setSettings(at, { allowPrivate, passkeys }) {
       await clients(at).changeSettings(
         {
-          ...(allowPrivate === undefined ? {} : { allowPrivateIps: ALLOW_PRIVATE_VALUES[allowPrivate] }),
-          ...(passkeys === undefined ? {} : { passkeys: PASSKEY_MODES[passkeys] }),
+          ...(allowPrivate === undefined
+            ? {}
+            : { allowPrivateIps: ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate] }),
+          ...(passkeys === undefined ? {} : { passkeys: PASSKEY_MODE_ENUM_BY_NAME[passkeys] }),
         },
         { timeoutMs },
       )
@@ -107,7 +110,7 @@ export const liveAccessLists = (clients: ControlClients): AccessLists => {
  * Looks up the name of the protobuf enum `value` in `names` and returns `{ [key]: name }`. Returns an empty
  * object if the value is unknown or missing, as it is from an older replica.
  */
-const enumField = <K extends string>(
+const fieldWithEnumName = <K extends string>(
   key: K,
   names: Readonly<Record<string, number>>,
   value: number | undefined,

@@ -3,35 +3,43 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Step } from '../api/steps.ts'
+import type { ReconcileStep } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { decide } from '../plan/decisions.ts'
-import { keysOf } from '../resources/secret.ts'
+import { decideOwnedObjects } from '../plan/decisions.ts'
+import { readNetworkKeys } from '../resources/secret.ts'
 import { executeStep } from './act.ts'
-import { putCluster, putPods, type TestContext, testContext } from './context.case.ts'
-import { observe } from './observe.ts'
+import {
+  createDemoCluster,
+  createRunningDemoPods,
+  createTestContext,
+  type TestContext,
+} from './context.case.ts'
+import { observeCluster } from './observe.ts'
 
-const runStep = async (
+const observeAndExecuteStep = async (
   w: TestContext,
-  chosen: (seen: Awaited<ReturnType<typeof observe>>) => Step,
+  chosen: (seen: Awaited<ReturnType<typeof observeCluster>>) => ReconcileStep,
 ): Promise<void> => {
-  const seen = await observe(w, w.server.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster)
+  const seen = await observeCluster(
+    w,
+    w.apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster,
+  )
   await executeStep(w, seen, chosen(seen))
 }
-const applyAll = (w: TestContext): Promise<void> =>
-  runStep(w, (seen) => ({
+const applyAllDriftedObjects = (w: TestContext): Promise<void> =>
+  observeAndExecuteStep(w, (seen) => ({
     kind: 'apply',
-    objects: seen.drift.map(({ kind, name }) => ({ kind, name })),
-    decisions: decide(seen),
+    objects: seen.driftedObjects.map(({ kind, name }) => ({ kind, name })),
+    objectDecisions: decideOwnedObjects(seen),
   }))
-const lines = (w: TestContext): readonly string[] =>
-  keysOf(w.server.get('Secret', 'ns', 'demo-network-key')!, 'network.key').keyLines
+const networkKeysInSecret = (w: TestContext): readonly string[] =>
+  readNetworkKeys(w.apiServer.get('Secret', 'ns', 'demo-network-key')!, 'network.key').keysActiveFirst
 
 test('the apply step creates each owned object once, in order, and afterwards none differs from the spec', async () => {
-  const w = testContext()
-  putCluster(w)
-  await applyAll(w)
-  assert.deepEqual(w.actionLog, [
+  const w = createTestContext()
+  createDemoCluster(w)
+  await applyAllDriftedObjects(w)
+  assert.deepEqual(w.writeAndEventLog, [
     'apply ConfigMap demo-config',
     'apply Secret demo-network-key',
     'apply ServiceAccount demo-replica',
@@ -41,116 +49,135 @@ test('the apply step creates each owned object once, in order, and afterwards no
     'apply PodDisruptionBudget demo',
     'apply StatefulSet demo',
   ])
-  const seen = await observe(w, w.server.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster)
-  assert.deepEqual(seen.drift, [])
+  const seen = await observeCluster(
+    w,
+    w.apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster,
+  )
+  assert.deepEqual(seen.driftedObjects, [])
 })
 
 test('an existing network key is not regenerated when the cache misses its Secret', async () => {
-  const w = testContext()
-  putCluster(w)
-  await applyAll(w)
-  const [key] = lines(w)
-  const cached = w.api.cached
+  const w = createTestContext()
+  createDemoCluster(w)
+  await applyAllDriftedObjects(w)
+  const [key] = networkKeysInSecret(w)
+  const cached = w.api.getCached
   const staleContext = {
     ...w,
     api: {
       ...w.api,
-      cached: (...of: Parameters<typeof cached>) => (of[0] === 'Secret' ? null : cached(...of)),
+      getCached: (...of: Parameters<typeof cached>) => (of[0] === 'Secret' ? null : cached(...of)),
     },
   }
-  await applyAll(staleContext)
-  assert.deepEqual(lines(w), [key])
+  await applyAllDriftedObjects(staleContext)
+  assert.deepEqual(networkKeysInSecret(w), [key])
 })
 
 test('key rotation adds a new key, activates it and drops the old one, and fails if the Secret changed meanwhile', async () => {
-  const w = testContext()
-  putCluster(w)
-  await applyAll(w)
-  const [old] = lines(w)
+  const w = createTestContext()
+  createDemoCluster(w)
+  await applyAllDriftedObjects(w)
+  const [old] = networkKeysInSecret(w)
   const rotate = (phase: 'add' | 'swap' | 'drop', from?: readonly string[]): Promise<void> =>
-    runStep(w, (seen) => ({
+    observeAndExecuteStep(w, (seen) => ({
       kind: 'rotate-key',
       phase,
       secretName: 'demo-network-key',
-      rotation: 'r1',
-      from: from ?? seen.key!.names,
+      rotateKeyAnnotationValue: 'r1',
+      expectedKeyIds: from ?? seen.networkKey!.keyIds,
     }))
   await rotate('add')
-  const [first, fresh] = lines(w)
+  const [first, fresh] = networkKeysInSecret(w)
   assert.equal(first, old)
   await assert.rejects(rotate('swap', ['other']), { code: 409 })
   await rotate('swap')
-  assert.deepEqual(lines(w), [fresh, old])
+  assert.deepEqual(networkKeysInSecret(w), [fresh, old])
   await rotate('drop')
-  assert.deepEqual(lines(w), [fresh])
+  assert.deepEqual(networkKeysInSecret(w), [fresh])
 })
 
 test('resizing fails with a conflict if the replica count changed, and writes the ConfigMap before adding pods', async () => {
-  const w = testContext()
-  putCluster(w)
-  await applyAll(w)
-  w.actionLog.length = 0
-  const size = (from: number, to: number): Promise<void> =>
-    runStep(w, (seen) => ({
+  const w = createTestContext()
+  createDemoCluster(w)
+  await applyAllDriftedObjects(w)
+  w.writeAndEventLog.length = 0
+  const size = (fromReplicas: number, toReplicas: number): Promise<void> =>
+    observeAndExecuteStep(w, (seen) => ({
       kind: 'set-size',
-      from,
-      to,
-      why: to > from ? 'grow' : 'shrink',
-      decisions: { ...decide(seen), replicas: to, size: to },
+      fromReplicas,
+      toReplicas,
+      cause: toReplicas > fromReplicas ? 'grow' : 'shrink',
+      objectDecisions: {
+        ...decideOwnedObjects(seen),
+        statefulSetReplicas: toReplicas,
+        replicasWhenNotHibernated: toReplicas,
+      },
     }))
   await assert.rejects(size(2, 3), { code: 409 })
-  assert.deepEqual(w.actionLog, [])
+  assert.deepEqual(w.writeAndEventLog, [])
   await size(1, 3)
-  assert.deepEqual(w.actionLog, ['apply ConfigMap demo-config', 'apply StatefulSet demo'])
-  assert.ok(w.server.get('ConfigMap', 'ns', 'demo-config')!.data?.['demo-2.json'] !== undefined)
-  w.actionLog.length = 0
+  assert.deepEqual(w.writeAndEventLog, ['apply ConfigMap demo-config', 'apply StatefulSet demo'])
+  assert.ok(w.apiServer.get('ConfigMap', 'ns', 'demo-config')!.data?.['demo-2.json'] !== undefined)
+  w.writeAndEventLog.length = 0
   await size(3, 2)
-  assert.deepEqual(w.actionLog, ['apply StatefulSet demo', 'apply ConfigMap demo-config'])
+  assert.deepEqual(w.writeAndEventLog, ['apply StatefulSet demo', 'apply ConfigMap demo-config'])
 })
 
 test('a rollout evicts ready pods subject to the disruption budget, and deletes unready pods', async () => {
-  const w = testContext()
-  putCluster(w)
-  await applyAll(w)
-  putPods(w, 2)
-  const pod = w.server.get('Pod', 'ns', 'demo-0')!
-  w.server.update(pod, { status: { ...pod.status, conditions: [{ type: 'Ready', status: 'True' }] } })
-  w.actionLog.length = 0
+  const w = createTestContext()
+  createDemoCluster(w)
+  await applyAllDriftedObjects(w)
+  createRunningDemoPods(w, 2)
+  const pod = w.apiServer.get('Pod', 'ns', 'demo-0')!
+  w.apiServer.updateObject(pod, {
+    status: { ...pod.status, conditions: [{ type: 'Ready', status: 'True' }] },
+  })
+  w.writeAndEventLog.length = 0
   const remove = (name: string): Promise<void> =>
-    runStep(w, (seen) => ({
+    observeAndExecuteStep(w, (seen) => ({
       kind: 'delete-pod',
-      pod: name,
+      podName: name,
       uid: seen.pods.find((p) => p.name === name)!.uid,
       force: false,
-      why: 'rollout',
+      cause: 'rollout',
     }))
-  w.evictionsBlocked = true
+  w.areEvictionsBlocked = true
   await assert.rejects(remove('demo-0'), { code: 429 })
   await remove('demo-1')
-  w.evictionsBlocked = false
+  w.areEvictionsBlocked = false
   await remove('demo-0')
-  assert.deepEqual(w.actionLog, ['delete Pod demo-1', 'evict demo-0'])
+  assert.deepEqual(w.writeAndEventLog, ['delete Pod demo-1', 'evict demo-0'])
 })
 
 test('deleting a claim first deletes the finished Jobs whose pods would block it', async () => {
-  const w = testContext()
-  putCluster(w, { restoreFrom: { claimName: 'backups' } })
-  await applyAll(w)
-  await runStep(w, () => ({ kind: 'run-job', purpose: 'restore', ordinal: 0 }))
-  const job = w.server.get('Job', 'ns', 'demo-restore-0')!
-  w.server.update(job, { status: { conditions: [{ type: 'Complete', status: 'True' }] } })
-  w.actionLog.length = 0
-  await runStep(w, (seen) => ({ kind: 'delete-claim', claim: 'data-demo-0', uid: seen.claims[0]!.uid }))
-  assert.deepEqual(w.actionLog, ['delete Job demo-restore-0', 'delete PersistentVolumeClaim data-demo-0'])
+  const w = createTestContext()
+  createDemoCluster(w, { restoreFrom: { claimName: 'backups' } })
+  await applyAllDriftedObjects(w)
+  await observeAndExecuteStep(w, () => ({ kind: 'run-job', purpose: 'restore', ordinal: 0 }))
+  const job = w.apiServer.get('Job', 'ns', 'demo-restore-0')!
+  w.apiServer.updateObject(job, { status: { conditions: [{ type: 'Complete', status: 'True' }] } })
+  w.writeAndEventLog.length = 0
+  await observeAndExecuteStep(w, (seen) => ({
+    kind: 'delete-claim',
+    claimName: 'data-demo-0',
+    uid: seen.volumeClaims[0]!.uid,
+  }))
+  assert.deepEqual(w.writeAndEventLog, [
+    'delete Job demo-restore-0',
+    'delete PersistentVolumeClaim data-demo-0',
+  ])
 })
 
 test('objects owned by an earlier TrackerCluster of the same name are treated as absent', async () => {
-  const w = testContext()
-  putCluster(w)
-  await applyAll(w)
-  w.server.delete('TrackerCluster', 'ns', 'demo', {})
-  putCluster(w)
-  const seen = await observe(w, w.server.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster)
-  assert.deepEqual([seen.config, seen.key, seen.statefulSet], [null, null, null])
-  assert.ok(seen.drift.every((d) => d.absent))
+  const w = createTestContext()
+  createDemoCluster(w)
+  await applyAllDriftedObjects(w)
+  w.apiServer.delete('TrackerCluster', 'ns', 'demo', {})
+  createDemoCluster(w)
+  const seen = await observeCluster(
+    w,
+    w.apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster,
+  )
+  assert.deepEqual([seen.bootstrapConfig, seen.networkKey, seen.statefulSet], [null, null, null])
+  assert.ok(seen.driftedObjects.every((d) => d.isMissing))
 })

@@ -6,42 +6,42 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { TrackerBackup } from '../api/types.ts'
-import { backupsNewestFirst, fileName } from '../jobs/backup.ts'
+import { backupFileName, backupsNewestFirst } from '../jobs/backup.ts'
 import { runPurgeJob } from '../jobs/purge.ts'
 import { reconcileBackup } from './backup.ts'
-import { putCluster, type TestContext, testContext } from './context.case.ts'
+import { createDemoCluster, createTestContext, type TestContext } from './context.case.ts'
 
-const putBackup = ({ server }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void => {
-  server.create({
+const createTrackerBackup = ({ apiServer }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void => {
+  apiServer.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerBackup',
     metadata: { name: 'b', namespace: 'ns' },
     spec: { clusterName: 'demo', storage: {}, ...spec },
   })
 }
-const backupStatus = ({ server }: TestContext): NonNullable<TrackerBackup['status']> =>
-  (server.get('TrackerBackup', 'ns', 'b') as unknown as TrackerBackup).status!
-const readyCondition = (w: TestContext): string => {
+const backupStatus = ({ apiServer }: TestContext): NonNullable<TrackerBackup['status']> =>
+  (apiServer.get('TrackerBackup', 'ns', 'b') as unknown as TrackerBackup).status!
+const formatReadyCondition = (w: TestContext): string => {
   const [c] = backupStatus(w).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
 /** Marks the named Job as finished and creates its pod with the given termination message. */
-const finishJob = (
-  { server }: TestContext,
+const markJobFinished = (
+  { apiServer }: TestContext,
   name: string,
   type: 'Complete' | 'Failed',
   at: string,
   message: string,
 ): void => {
-  const job = server.get('Job', 'ns', name)!
-  server.update(job, {
+  const job = apiServer.get('Job', 'ns', name)!
+  apiServer.updateObject(job, {
     status: {
       completionTime: at,
       conditions: [{ type, status: 'True', lastTransitionTime: at, message: 'x' }],
     },
   })
-  server.create({
+  apiServer.create({
     apiVersion: 'v1',
     kind: 'Pod',
     metadata: {
@@ -55,17 +55,17 @@ const finishJob = (
 }
 
 test('a one-time backup creates a claim and a Job once the cluster exists, and reports the file in status', async () => {
-  const w = testContext()
-  putBackup(w)
+  const w = createTestContext()
+  createTrackerBackup(w)
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(readyCondition(w), 'Unknown NoCluster: TrackerCluster demo not found')
-  putCluster(w, {}, { clusterID: 'c', replicas: 3 })
+  assert.equal(formatReadyCondition(w), 'Unknown NoCluster: TrackerCluster demo not found')
+  createDemoCluster(w, {}, { clusterID: 'c', replicas: 3 })
   await reconcileBackup(w, 'ns', 'b')
   assert.deepEqual(
-    w.actionLog.filter((d) => d.startsWith('apply')),
+    w.writeAndEventLog.filter((d) => d.startsWith('apply')),
     ['apply PersistentVolumeClaim b-backup', 'apply Job b-backup'],
   )
-  finishJob(
+  markJobFinished(
     w,
     'b-backup',
     'Complete',
@@ -73,39 +73,44 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
     '{"file":"demo-20260103T120001Z.skep","bytes":42}',
   )
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(readyCondition(w), 'True Saved: demo-20260103T120001Z.skep was saved at 2026-01-03T12:00:09Z')
+  assert.equal(
+    formatReadyCondition(w),
+    'True Saved: demo-20260103T120001Z.skep was saved at 2026-01-03T12:00:09Z',
+  )
   assert.deepEqual(
     [backupStatus(w).lastFile, backupStatus(w).lastBytes, backupStatus(w).lastSuccess],
     ['demo-20260103T120001Z.skep', 42, '2026-01-03T12:00:09Z'],
   )
   // The status keeps the last backup after its Job and pod are deleted.
-  w.server.delete('Job', 'ns', 'b-backup', {})
-  w.server.delete('Pod', 'ns', 'b-backup-pod', { force: true })
+  w.apiServer.delete('Job', 'ns', 'b-backup', {})
+  w.apiServer.delete('Pod', 'ns', 'b-backup-pod', { force: true })
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(backupStatus(w).lastFile, 'demo-20260103T120001Z.skep')
 })
 
 test('a scheduled backup creates a CronJob, updates it when the cluster is resized, and reports why a run failed', async () => {
-  const w = testContext()
-  putCluster(w, {}, { clusterID: 'c', replicas: 3 })
-  putBackup(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
+  const w = createTestContext()
+  createDemoCluster(w, {}, { clusterID: 'c', replicas: 3 })
+  createTrackerBackup(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
   await reconcileBackup(w, 'ns', 'b')
-  const cron = (): string => JSON.stringify(w.server.get('CronJob', 'ns', 'b-backup')!.spec)
+  const cron = (): string => JSON.stringify(w.apiServer.get('CronJob', 'ns', 'b-backup')!.spec)
   assert.match(cron(), /demo-2\.demo-replicas\.ns\.svc/)
-  assert.equal(w.server.get('PersistentVolumeClaim', 'ns', 'b-backup'), null)
-  const writes = w.actionLog.length
+  assert.equal(w.apiServer.get('PersistentVolumeClaim', 'ns', 'b-backup'), null)
+  const writes = w.writeAndEventLog.length
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(w.actionLog.length, writes, 'nothing is written when nothing changes')
-  w.server.update(w.server.get('TrackerCluster', 'ns', 'demo')!, { status: { clusterID: 'c', replicas: 5 } })
+  assert.equal(w.writeAndEventLog.length, writes, 'a reconcile of an unchanged TrackerBackup writes nothing')
+  w.apiServer.updateObject(w.apiServer.get('TrackerCluster', 'ns', 'demo')!, {
+    status: { clusterID: 'c', replicas: 5 },
+  })
   await reconcileBackup(w, 'ns', 'b')
   assert.match(cron(), /demo-4\.demo-replicas/)
-  w.server.create({
+  w.apiServer.create({
     apiVersion: 'batch/v1',
     kind: 'Job',
     metadata: { name: 'b-backup-1', namespace: 'ns', labels: { 'skep.dev/backup': 'b' } },
     spec: {},
   })
-  finishJob(
+  markJobFinished(
     w,
     'b-backup-1',
     'Failed',
@@ -113,12 +118,12 @@ test('a scheduled backup creates a CronJob, updates it when the cluster is resiz
     'backup failed on every replica: connection refused',
   )
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(readyCondition(w), 'False Failed: backup failed on every replica: connection refused')
+  assert.equal(formatReadyCondition(w), 'False Failed: backup failed on every replica: connection refused')
   assert.match(backupStatus(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: backup failed/)
 })
 
 test('backup files are named by time, and listing skips partial files and other clusters', () => {
-  assert.equal(fileName('demo', Date.parse('2026-11-21T14:05:01.999Z')), 'demo-20261121T140501Z.skep')
+  assert.equal(backupFileName('demo', Date.parse('2026-11-21T14:05:01.999Z')), 'demo-20261121T140501Z.skep')
   const names = [
     'demo-20251231T235959Z.skep',
     'demo-20260101T000000Z.skep',
@@ -138,6 +143,6 @@ test('the purge Job deletes everything on a volume except lost+found', async () 
   for (const name of ['network.key', 'lost+found']) writeFileSync(join(folder, name), '')
   assert.equal(await runPurgeJob(['--data-dir', folder]), 0)
   assert.deepEqual(readdirSync(folder), ['lost+found'])
-  assert.equal(await runPurgeJob(['--data-dir', folder]), 0, 'again is fine')
+  assert.equal(await runPurgeJob(['--data-dir', folder]), 0, 'purging an already purged volume succeeds')
   rmSync(folder, { recursive: true })
 })

@@ -2,19 +2,19 @@
 // operator/jobs/backup.ts in the Job's pod. Deleting a TrackerBackup does not delete its files.
 
 import type { KubeObject } from '../api/clients.ts'
-import { withDefaults, withRepository } from '../api/defaults.ts'
-import { BACKUP_LABEL } from '../api/labels.ts'
+import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
+import { BACKUP_NAME_LABEL } from '../api/labels.ts'
 import type { Condition, TrackerBackup, TrackerCluster } from '../api/types.ts'
-import { rfc3339 } from '../api/units.ts'
-import { backupJobOrCronJob, backupVolume } from '../resources/backup.ts'
-import { describeDrift } from '../resources/drift.ts'
+import { formatRfc3339 } from '../api/units.ts'
+import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from '../resources/backup.ts'
+import { firstDriftedFieldPath } from '../resources/drift.ts'
 import { withHashAnnotation } from '../resources/objects.ts'
 import type { ReconcileContext } from './context.ts'
-import { observeStatefulSet } from './observe-objects.ts'
+import { toObservedStatefulSet } from './observe-objects.ts'
 import { writeStatusIfChanged } from './status.ts'
 
-const REQUEUE_RUNNING_MS = 10_000
-const REQUEUE_IDLE_MS = 60_000
+const REQUEUE_WHILE_JOB_RUNS_MS = 10_000
+const REQUEUE_WHEN_IDLE_MS = 60_000
 
 /** Reconciles one TrackerBackup. Returns the requeue delay in milliseconds, or null if it was deleted. */
 export const reconcileBackup = async (
@@ -22,15 +22,15 @@ export const reconcileBackup = async (
   namespace: string,
   name: string,
 ): Promise<number | null> => {
-  const found = context.api.cached('TrackerBackup', namespace, name)
+  const found = context.api.getCached('TrackerBackup', namespace, name)
   if (found === null || found.metadata.deletionTimestamp !== undefined) return null
   const backup = found as unknown as TrackerBackup
-  const cluster = context.api.cached('TrackerCluster', namespace, backup.spec.clusterName)
+  const cluster = context.api.getCached('TrackerCluster', namespace, backup.spec.clusterName)
   if (cluster !== null)
-    await applyObjects(
+    await applyBackupClaimAndJob(
       context,
       backup,
-      withRepository(cluster as unknown as TrackerCluster, context.defaultImageRepository),
+      withDefaultImageRepository(cluster as unknown as TrackerCluster, context.defaultImageRepository),
     )
   const runs = backupRunsOf(context, backup)
   const status = backupStatusOf(context, backup, cluster === null, runs)
@@ -38,45 +38,46 @@ export const reconcileBackup = async (
   const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
   if (condition !== undefined && before?.reason !== condition.reason)
     await context.api.recordEvent({
-      regarding: found,
+      regardingObject: found,
       type: condition.status === 'False' ? 'Warning' : 'Normal',
       reason: condition.reason,
       message: condition.message,
     })
   await writeStatusIfChanged(context, found, status)
-  return runs.some((r) => r.state === 'running') ? REQUEUE_RUNNING_MS : REQUEUE_IDLE_MS
+  return runs.some((r) => r.state === 'running') ? REQUEUE_WHILE_JOB_RUNS_MS : REQUEUE_WHEN_IDLE_MS
 }
 
-const applyObjects = async (
-  { api, version }: ReconcileContext,
+const applyBackupClaimAndJob = async (
+  { api, operatorVersion }: ReconcileContext,
   backup: TrackerBackup,
   cluster: TrackerCluster,
 ): Promise<void> => {
   const { namespace } = backup.metadata
-  const volume = backupVolume(backup)
-  if (volume !== null && api.cached('PersistentVolumeClaim', namespace, volume.metadata.name) === null)
-    await api.apply(volume)
+  const volume = buildBackupVolumeClaim(backup)
+  if (volume !== null && api.getCached('PersistentVolumeClaim', namespace, volume.metadata.name) === null)
+    await api.serverSideApply(volume)
   // Create no backup Job before the cluster has bootstrapped, because the Job would fail.
   if (cluster.status?.clusterID === undefined) return
   const size = cluster.status.replicas ?? 1
-  const s = withDefaults(cluster.spec, version)
-  const set = api.cached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
+  const s = withSpecDefaults(cluster.spec, operatorVersion)
+  const set = api.getCached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
   // Take the TLS mode from the StatefulSet, not from the spec: if TLS is requested but not yet rolled out,
   // the backup would wait for a missing certificate.
-  const plain = set === null || observeStatefulSet(set).tls === 'off'
+  const plain = set === null || toObservedStatefulSet(set).clientTlsMode === 'off'
   const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
-  const run = withHashAnnotation(backupJobOrCronJob(backup, cluster, effective, size))
+  const run = withHashAnnotation(buildBackupJobOrCronJob(backup, cluster, effective, size))
   const kind = run.kind as 'Job' | 'CronJob'
-  const existing = api.cached(kind, namespace, run.metadata.name)
+  const existing = api.getCached(kind, namespace, run.metadata.name)
   // Jobs are immutable, so only a CronJob is updated.
-  if (existing === null || (kind === 'CronJob' && describeDrift(run, existing) !== null)) await api.apply(run)
+  if (existing === null || (kind === 'CronJob' && firstDriftedFieldPath(run, existing) !== null))
+    await api.serverSideApply(run)
   const other = kind === 'Job' ? 'CronJob' : 'Job'
   // If spec.schedule was added or removed, delete the Job or CronJob that is no longer needed.
-  if (api.cached(other, namespace, run.metadata.name) !== null)
+  if (api.getCached(other, namespace, run.metadata.name) !== null)
     await api.delete(other, namespace, run.metadata.name, {})
 }
 
-type BackupRun = {
+type BackupJobRun = {
   readonly state: 'running' | 'succeeded' | 'failed'
   /** When the Job ended or, if it is still running, when it was created (RFC 3339). */
   readonly timestamp: string
@@ -95,14 +96,14 @@ type JobStatus = {
   }[]
 }
 
-/** Returns the backup's runs, newest first. */
-const backupRunsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): BackupRun[] => {
-  const selector = { [BACKUP_LABEL]: metadata.name }
-  const pods = api.list('Pod', metadata.namespace, selector)
-  const runs = api.list('Job', metadata.namespace, selector).map((job): BackupRun => {
+/** Returns the state of each Job of the TrackerBackup, newest first. */
+const backupRunsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): BackupJobRun[] => {
+  const selector = { [BACKUP_NAME_LABEL]: metadata.name }
+  const pods = api.listCached('Pod', metadata.namespace, selector)
+  const runs = api.listCached('Job', metadata.namespace, selector).map((job): BackupJobRun => {
     const status = (job.status ?? {}) as JobStatus
     const ended = status.conditions?.find((c) => c.status === 'True' && /^(Complete|Failed)$/.test(c.type))
-    const message = terminationMessage(
+    const message = latestTerminationMessage(
       pods.filter((p) => p.metadata.labels?.['batch.kubernetes.io/job-name'] === job.metadata.name),
     )
     if (ended === undefined)
@@ -127,14 +128,14 @@ const backupRunsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): B
   return runs.sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))
 }
 
-type ContainerTermination = {
+type ContainerTerminationStatus = {
   readonly state?: { readonly terminated?: { readonly message?: string; readonly finishedAt?: string } }
 }
 
 /** Returns the last line of the termination message of a Job's most recently finished pod. */
-const terminationMessage = (pods: readonly KubeObject[]): string => {
+const latestTerminationMessage = (pods: readonly KubeObject[]): string => {
   const messages = pods.flatMap((pod) => {
-    const statuses = (pod.status as { containerStatuses?: readonly ContainerTermination[] } | undefined)
+    const statuses = (pod.status as { containerStatuses?: readonly ContainerTerminationStatus[] } | undefined)
       ?.containerStatuses
     const ended = statuses?.[0]?.state?.terminated
     return ended === undefined
@@ -167,7 +168,7 @@ const backupStatusOf = (
   context: ReconcileContext,
   backup: TrackerBackup,
   orphan: boolean,
-  runs: readonly BackupRun[],
+  runs: readonly BackupJobRun[],
 ): BackupStatus => {
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')
@@ -206,7 +207,7 @@ const backupStatusOf = (
         ...readyCondition,
         observedGeneration: backup.metadata.generation,
         lastTransitionTime:
-          old?.status === readyCondition.status ? old.lastTransitionTime : rfc3339(context.nowMs()),
+          old?.status === readyCondition.status ? old.lastTransitionTime : formatRfc3339(context.nowMs()),
       },
     ],
   }

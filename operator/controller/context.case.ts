@@ -4,57 +4,58 @@
 import {
   ApiError,
   type ClusterScopedKind,
+  HTTP_TOO_MANY_REQUESTS,
   type KubeObject,
   type KubernetesApi,
-  TOO_MANY_REQUESTS,
 } from '../api/clients.ts'
 import { ApiServer } from '../sim/api-server.ts'
 import type { ReconcileContext } from './context.ts'
 
 export type TestContext = ReconcileContext & {
-  readonly server: ApiServer
+  readonly apiServer: ApiServer
   /**
    * Events (`reason: message`) and writes (`apply Kind name`, `delete Kind name`, `evict name`), in order.
    */
-  readonly actionLog: string[]
+  readonly writeAndEventLog: string[]
   /** The Nodes and Namespaces that the fake API returns. Null simulates a lack of permission to read them. */
   clusterScopedObjects: Record<ClusterScopedKind, readonly KubeObject[] | null>
   /** If true, evictions are rejected as by a disruption budget. */
-  evictionsBlocked: boolean
+  areEvictionsBlocked: boolean
   currentTimeMs: number
 }
 
-export const testContext = (): TestContext => {
-  const actionLog: string[] = []
-  const server = new ApiServer(() => new Date(context.currentTimeMs).toISOString())
+export const createTestContext = (): TestContext => {
+  const writeAndEventLog: string[] = []
+  const apiServer = new ApiServer(() => new Date(context.currentTimeMs).toISOString())
   const api: KubernetesApi = {
-    list: (kind, namespace, labels = {}) =>
-      server
+    listCached: (kind, namespace, labels = {}) =>
+      apiServer
         .list(kind)
         .filter((o) => namespace === null || o.metadata.namespace === namespace)
         .filter((o) => Object.entries(labels).every(([key, value]) => o.metadata.labels?.[key] === value)),
-    cached: (kind, namespace, name) => server.get(kind, namespace, name),
-    stalledKind: () => null,
+    getCached: (kind, namespace, name) => apiServer.get(kind, namespace, name),
+    kindWithStalledWatch: () => null,
     readClusterScoped: async (kind) => context.clusterScopedObjects[kind],
-    get: async (kind, namespace, name) => server.get(kind, namespace, name),
-    async apply(object) {
-      actionLog.push(`apply ${object.kind} ${object.metadata.name}`)
-      return server.apply(JSON.parse(JSON.stringify(object)) as KubeObject)
+    getFromServer: async (kind, namespace, name) => apiServer.get(kind, namespace, name),
+    async serverSideApply(object) {
+      writeAndEventLog.push(`apply ${object.kind} ${object.metadata.name}`)
+      return apiServer.serverSideApply(JSON.parse(JSON.stringify(object)) as KubeObject)
     },
     patchMetadata: async (kind, namespace, name, metadata) =>
-      server.patchMetadata(kind, namespace, name, metadata as Record<string, unknown>),
-    putStatus: async (object, status) => server.putStatus(object, status),
+      apiServer.patchMetadata(kind, namespace, name, metadata as Record<string, unknown>),
+    putStatus: async (object, status) => apiServer.putStatus(object, status),
     async delete(kind, namespace, name, options) {
-      actionLog.push(`delete ${kind} ${name}${options.force === true ? ' by force' : ''}`)
-      server.delete(kind, namespace, name, options)
+      writeAndEventLog.push(`delete ${kind} ${name}${options.force === true ? ' by force' : ''}`)
+      apiServer.delete(kind, namespace, name, options)
     },
-    async evict(namespace, pod, uid) {
-      if (context.evictionsBlocked) throw new ApiError(TOO_MANY_REQUESTS, 'the disruption budget forbids it')
-      actionLog.push(`evict ${pod}`)
-      server.delete('Pod', namespace, pod, { uid })
+    async evictPod(namespace, pod, uid) {
+      if (context.areEvictionsBlocked)
+        throw new ApiError(HTTP_TOO_MANY_REQUESTS, 'the disruption budget forbids it')
+      writeAndEventLog.push(`evict ${pod}`)
+      apiServer.delete('Pod', namespace, pod, { uid })
     },
     async recordEvent({ reason, message }) {
-      actionLog.push(`${reason}: ${message}`)
+      writeAndEventLog.push(`${reason}: ${message}`)
     },
   }
   const succeed = async () => ({ kind: 'done' as const, message: '' })
@@ -64,27 +65,27 @@ export const testContext = (): TestContext => {
     replicaControl: {
       status: () => Promise.reject(new Error('connection refused')),
       fetchSidecarError: async () => '',
-      promote: succeed,
-      demote: succeed,
-      remove: succeed,
+      promoteLearners: succeed,
+      demoteVoters: succeed,
+      removeMember: succeed,
       transferLeadership: succeed,
-      drain: succeed,
+      setDraining: succeed,
     },
     nowMs: () => context.currentTimeMs,
     generateNetworkKey: () => `key-${++keys}-`.padEnd(40, 'k'),
     issueCertificate: (_purpose, names, kept) => ({
-      ca: kept?.ca ?? 'authority',
-      caKey: kept?.caKey ?? 'key',
+      caCertPem: kept?.caCertPem ?? 'authority',
+      caKeyPem: kept?.caKeyPem ?? 'key',
       cert: names.join(),
       key: 'key',
       renewAtMs: context.currentTimeMs + 86_400_000,
     }),
     defaultImageRepository: 'registry.example/skep',
-    version: '1.2.0',
-    clusterStates: new Map(),
-    server,
-    actionLog,
-    evictionsBlocked: false,
+    operatorVersion: '1.2.0',
+    statesByClusterKey: new Map(),
+    apiServer,
+    writeAndEventLog,
+    areEvictionsBlocked: false,
     clusterScopedObjects: { Node: null, Namespace: null },
     currentTimeMs: Date.parse('2026-01-03T12:00:00Z'),
   }
@@ -92,21 +93,25 @@ export const testContext = (): TestContext => {
 }
 
 /** Creates the TrackerCluster ns/demo and returns the stored object. */
-export const putCluster = ({ server }: TestContext, spec: object = {}, status?: object): KubeObject => {
-  server.create({
+export const createDemoCluster = (
+  { apiServer }: TestContext,
+  spec: object = {},
+  status?: object,
+): KubeObject => {
+  apiServer.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
     metadata: { name: 'demo', namespace: 'ns' },
     spec: spec as Record<string, unknown>,
     ...(status === undefined ? {} : { status: status as Record<string, unknown> }),
   })
-  return server.get('TrackerCluster', 'ns', 'demo')!
+  return apiServer.get('TrackerCluster', 'ns', 'demo')!
 }
 
 /** Creates `n` running pods with IP addresses for the demo cluster. */
-export const putPods = ({ server }: TestContext, n: number): void => {
+export const createRunningDemoPods = ({ apiServer }: TestContext, n: number): void => {
   for (let i = 0; i < n; i++)
-    server.create({
+    apiServer.create({
       apiVersion: 'v1',
       kind: 'Pod',
       metadata: {

@@ -3,9 +3,9 @@
 
 import type { KubeObject, KubernetesApi, ReplicaControlApi } from '../api/clients.ts'
 import { selectorLabels } from '../api/labels.ts'
-import type { MemberReport } from '../api/observed.ts'
+import type { ReplicaStatusReport } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { newWriteTracker, type WriteTracker } from '../kube/recent-writes.ts'
+import { createRecentWriteTracker, type RecentWriteTracker } from '../kube/recent-writes.ts'
 import type { IssueCertificate } from '../resources/certificates.ts'
 
 export type ReconcileContext = {
@@ -19,31 +19,31 @@ export type ReconcileContext = {
   /** Repository of the operator's own image, or '' if it is not configured. */
   readonly defaultImageRepository: string
   /** The operator's version, which is the default image tag. */
-  readonly version: string
+  readonly operatorVersion: string
   /** Per-cluster state by `namespace/name`. */
-  readonly clusterStates: Map<string, ClusterState>
+  readonly statesByClusterKey: Map<string, ClusterReconcileState>
 }
 
 /** A pod's last status report, and the error of the last request if it failed. */
 export type LastStatusReport = {
   readonly podUid: string
-  readonly report: MemberReport | null
+  readonly statusReport: ReplicaStatusReport | null
   readonly recordedAtMs: number
-  readonly error: string
+  readonly lastRequestError: string
 }
 
-export type ClusterState = {
-  readonly recentWrites: WriteTracker
+export type ClusterReconcileState = {
+  readonly recentWrites: RecentWriteTracker
   /** Last status reports by pod name. */
-  readonly lastReports: Map<string, LastStatusReport>
-  /** The cluster's network keys, active key first. members.ts derives its bearer tokens from them. */
+  readonly lastReportsByPodName: Map<string, LastStatusReport>
+  /** The cluster's network keys, active key first. Control API tokens are derived from them. */
   networkKeys: readonly string[]
   /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
   pinnedCertificates: readonly string[]
-  /** Error message of the last step, or '' if it succeeded. */
+  /** Error message of the last step that a reconcile executed, or '' if it succeeded. */
   lastStepError: string
   /** The cached Nodes and the namespace's Pod Security level, which determine whether multicast can work. */
-  multicastEnvironment: {
+  cachedMulticastEnvironment: {
     readonly nodes: readonly KubeObject[] | null
     readonly podSecurityLevel: string
     readonly recordedAtMs: number
@@ -57,26 +57,27 @@ export type ClusterState = {
 
 /** Returns a cluster's replica pods from the cache. */
 export const replicaPodsOf = (
-  api: Pick<KubernetesApi, 'list'>,
+  api: Pick<KubernetesApi, 'listCached'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): readonly KubeObject[] => api.list('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
+): readonly KubeObject[] =>
+  api.listCached('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
 
-export const clusterKey = (namespace: string, name: string): string => `${namespace}/${name}`
+export const namespacedClusterKey = (namespace: string, name: string): string => `${namespace}/${name}`
 
-export const clusterStateOf = (
-  context: Pick<ReconcileContext, 'clusterStates'>,
+export const getOrCreateClusterState = (
+  context: Pick<ReconcileContext, 'statesByClusterKey'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): ClusterState => {
-  const key = clusterKey(metadata.namespace, metadata.name)
-  const state = context.clusterStates.get(key) ?? {
-    recentWrites: newWriteTracker(),
-    lastReports: new Map(),
+): ClusterReconcileState => {
+  const key = namespacedClusterKey(metadata.namespace, metadata.name)
+  const state = context.statesByClusterKey.get(key) ?? {
+    recentWrites: createRecentWriteTracker(),
+    lastReportsByPodName: new Map(),
     networkKeys: [],
     pinnedCertificates: [],
     lastStepError: '',
-    multicastEnvironment: null,
+    cachedMulticastEnvironment: null,
     lastSettingsSync: { generationLeaderAndTerm: '', recordedAtMs: 0 },
   }
-  context.clusterStates.set(key, state)
+  context.statesByClusterKey.set(key, state)
   return state
 }

@@ -8,7 +8,7 @@ import type { IssueCertificate } from '../resources/certificates.ts'
 const CA_VALIDITY_DAYS = 3650
 /** Certificate lifetime. A certificate is renewed when a third of its lifetime remains. */
 const CERTIFICATE_VALIDITY_DAYS = 90
-const RENEW_AFTER_DAYS = 60
+const RENEW_CERTIFICATE_AFTER_DAYS = 60
 const DAY_MS = 86_400_000
 
 export const issueCertificate: IssueCertificate = (purpose, names, existing) => {
@@ -16,8 +16,8 @@ export const issueCertificate: IssueCertificate = (purpose, names, existing) => 
     loadCa(existing) ??
     createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_VALIDITY_DAYS)
   const { cert, key } = authority.issue({ names, days: CERTIFICATE_VALIDITY_DAYS })
-  const { cert: ca, key: caKey } = authority.pair
-  return { ca, caKey, cert, key, renewAtMs: Date.now() + RENEW_AFTER_DAYS * DAY_MS }
+  const { cert: caCertPem, key: caKeyPem } = authority.pair
+  return { caCertPem, caKeyPem, cert, key, renewAtMs: Date.now() + RENEW_CERTIFICATE_AFTER_DAYS * DAY_MS }
 }
 
 /**
@@ -27,7 +27,7 @@ export const issueCertificate: IssueCertificate = (purpose, names, existing) => 
 const loadCa = (existing: Parameters<IssueCertificate>[2]): CertificateAuthority | null => {
   if (existing === null) return null
   try {
-    return new CertificateAuthority({ cert: existing.ca, key: existing.caKey })
+    return new CertificateAuthority({ cert: existing.caCertPem, key: existing.caKeyPem })
   } catch {
     return null
   }

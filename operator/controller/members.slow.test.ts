@@ -12,35 +12,35 @@ import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import type { MemberAddress } from '../api/clients.ts'
-import { liveAccessLists } from './access-lists.ts'
-import { controlClients, liveMembers, updateRate } from './members.ts'
+import type { ControlApiAddress } from '../api/clients.ts'
+import { createAccessListClient } from './access-lists.ts'
+import { createControlClientFactory, createReplicaControlApi, updateAnnounceRate } from './members.ts'
 
-const SKEP_SCRIPT = resolve(import.meta.dirname, '../../skep.ts')
-const OLD_KEY = 'o'.repeat(40)
-const NEW_KEY = 'n'.repeat(40)
-/** The control port is fixed, so use a loopback address that no other test uses. */
+const SKEP_CLI_PATH = resolve(import.meta.dirname, '../../skep.ts')
+const OLD_NETWORK_KEY = 'o'.repeat(40)
+const NEW_NETWORK_KEY = 'n'.repeat(40)
+/** IP of the test replica. Its control API port is fixed, so no other test may use this address. */
 const POD_IP = '127.83.75.69'
 
 test('the announce rate is measured over at least 5 s and restarts when the announce counter resets', () => {
-  const first = updateRate(undefined, 1000, 0)
+  const first = updateAnnounceRate(undefined, 1000, 0)
   assert.equal(first.announcesPerSecond, 0)
-  assert.equal(updateRate(first, 9000, 4999), first)
-  const second = updateRate(first, 51_000, 10_000)
+  assert.equal(updateAnnounceRate(first, 9000, 4999), first)
+  const second = updateAnnounceRate(first, 51_000, 10_000)
   assert.equal(second.announcesPerSecond, 5000)
-  assert.equal(updateRate(second, 51_000, 20_000).announcesPerSecond, 0)
-  assert.deepEqual(updateRate(second, 7, 20_000), {
+  assert.equal(updateAnnounceRate(second, 51_000, 20_000).announcesPerSecond, 0)
+  assert.deepEqual(updateAnnounceRate(second, 7, 20_000), {
     announceCount: 7,
     sampledAtMs: 20_000,
     announcesPerSecond: 0,
   })
 })
 
-test('reads status and changes lists and settings through a replica control API', async (t) => {
+test('the operator reads the status of a real replica and changes its access lists and settings over TLS', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-members-'))
   const keyFile = join(folder, 'key')
-  writeFileSync(keyFile, `${OLD_KEY}\n`)
-  // The test certificate does not list the replica's host name, as is typical of a user-supplied one.
+  writeFileSync(keyFile, `${OLD_NETWORK_KEY}\n`)
+  // Issue a certificate that does not list the replica's host name, as is typical of user-supplied ones.
   const { cert, key } = createCertificateAuthority('test', 2).issue({ names: ['tracker.example'], days: 1 })
   writeFileSync(join(folder, 'tls.crt'), cert)
   writeFileSync(join(folder, 'tls.key'), key)
@@ -62,7 +62,7 @@ test('reads status and changes lists and settings through a replica control API'
   const replica = spawn(
     process.execPath,
     [
-      SKEP_SCRIPT,
+      SKEP_CLI_PATH,
       'tracker',
       '--control-host',
       POD_IP,
@@ -81,14 +81,14 @@ test('reads status and changes lists and settings through a replica control API'
   })
   for await (const line of createInterface({ input: replica.stdout }))
     if (line.includes('"msg":"serving"')) break
-  let networkKeys: readonly string[] = [OLD_KEY]
+  let networkKeys: readonly string[] = [OLD_NETWORK_KEY]
   let pinnedCertificates: readonly string[] = [cert]
-  const clients = controlClients(() => ({ networkKeys, pinnedCertificates }))
-  const members = liveMembers(clients)
-  const at: MemberAddress = {
-    pod: 'r0',
+  const clients = createControlClientFactory(() => ({ networkKeys, pinnedCertificates }))
+  const members = createReplicaControlApi(clients)
+  const at: ControlApiAddress = {
+    podName: 'r0',
     podUid: 'u',
-    ip: POD_IP,
+    podIp: POD_IP,
     namespace: 'ns',
     clusterName: 'c',
     usesTls: true,
@@ -98,44 +98,47 @@ test('reads status and changes lists and settings through a replica control API'
   assert.match(report.clusterID, /^[0-9a-f]{32}$/)
   assert.equal(report.bootstrapPendingReason, '')
   assert.equal(report.isLeader, true)
-  assert.deepEqual(report.networkKeyIds, [networkKeyId(OLD_KEY, hkdfSync)])
+  assert.deepEqual(report.networkKeyIds, [networkKeyId(OLD_NETWORK_KEY, hkdfSync)])
   assert.deepEqual(
-    report.members.map((m) => [m.id, m.name, m.voter, m.lastContactMsAgo, m.replacedMemberID]),
+    report.members.map((m) => [m.id, m.name, m.isVoter, m.lastContactMsAgo, m.replacedMemberID]),
     [[report.memberID, 'r0', true, 0, '0']],
   )
-  assert.equal(report.swarmTableUsage, 0)
+  assert.equal(report.swarmTableUsedFraction, 0)
 
   const ends = new X509Certificate(cert).validToDate.getTime()
   assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresAtMs: ends, error: '' }])
-  // A server with a different certificate is rejected before the token is sent.
+  // The client rejects a replica whose certificate is not pinned, before it sends the bearer token.
   pinnedCertificates = []
   await assert.rejects(members.status({ ...at, podUid: 'w' }), /does not match the pinned certificate/)
   pinnedCertificates = [cert]
 
-  // If the replica rejects the new key, the client falls back to the old one.
-  networkKeys = [NEW_KEY, OLD_KEY]
+  // If the replica rejects the token of the new network key, the client retries with the old key.
+  networkKeys = [NEW_NETWORK_KEY, OLD_NETWORK_KEY]
   assert.equal((await members.status(at)).clusterID, report.clusterID)
-  networkKeys = [NEW_KEY]
+  networkKeys = [NEW_NETWORK_KEY]
   await assert.rejects(members.status(at), /invalid token/)
-  assert.equal((await members.promote(at, ['1'])).kind, 'rejected')
+  assert.equal((await members.promoteLearners(at, ['1'])).kind, 'rejected')
   networkKeys = []
   await assert.rejects(members.status(at), /network key is not available/)
-  networkKeys = [OLD_KEY]
+  networkKeys = [OLD_NETWORK_KEY]
 
-  const response = await members.remove(at, '12345')
+  const response = await members.removeMember(at, '12345')
   assert.equal(response.kind, 'rejected')
   assert.match(response.message, /12345/)
-  assert.equal(await members.status({ ...at, podUid: 'v', ip: '127.83.75.70' }).catch(() => null), null)
-  assert.equal((await members.promote({ ...at, podUid: 'v', ip: '127.83.75.70' }, ['1'])).kind, 'retry')
+  assert.equal(await members.status({ ...at, podUid: 'v', podIp: '127.83.75.70' }).catch(() => null), null)
+  assert.equal(
+    (await members.promoteLearners({ ...at, podUid: 'v', podIp: '127.83.75.70' }, ['1'])).kind,
+    'retry',
+  )
 
-  const lists = liveAccessLists(clients)
+  const lists = createAccessListClient(clients)
   const [a, b] = ['a'.repeat(40), 'b'.repeat(40)]
-  const { revision } = await lists.read(at, 'Deny')
-  const next = await lists.replace(at, 'Deny', [a, b], revision)
-  assert.deepEqual(await lists.read(at, 'Deny'), { active: true, revision: next, hashes: [a, b] })
-  await assert.rejects(lists.replace(at, 'Deny', [a], revision), /revision/)
-  await lists.disable(at, 'Deny')
-  assert.equal((await lists.read(at, 'Deny')).active, false)
+  const { revision } = await lists.readList(at, 'Deny')
+  const next = await lists.replaceList(at, 'Deny', [a, b], revision)
+  assert.deepEqual(await lists.readList(at, 'Deny'), { isEnabled: true, revision: next, hexEntries: [a, b] })
+  await assert.rejects(lists.replaceList(at, 'Deny', [a], revision), /revision/)
+  await lists.disableList(at, 'Deny')
+  assert.equal((await lists.readList(at, 'Deny')).isEnabled, false)
   await lists.setSettings(at, { allowPrivate: 'off' })
-  assert.equal((await lists.settings(at)).allowPrivate, 'off')
+  assert.equal((await lists.getSettings(at)).allowPrivate, 'off')
 })

@@ -6,19 +6,19 @@ import type { KubeObject } from '../api/clients.ts'
 import type { ObservedMulticast, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
-import { type TestContext, testContext } from './context.case.ts'
+import { createTestContext, type TestContext } from './context.case.ts'
 import { observeMulticast } from './observe-multicast.ts'
-import { observePod } from './observe-objects.ts'
+import { toObservedPod } from './observe-objects.ts'
 
-const node = (name: string, spec: object = {}, labels: Record<string, string> = {}): KubeObject => ({
+const fakeNode = (name: string, spec: object = {}, labels: Record<string, string> = {}): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Node',
   metadata: { name, labels },
   spec: spec as Record<string, unknown>,
 })
-const taint = (key: string, effect = 'NoSchedule') => ({ taints: [{ key, effect }] })
+const nodeSpecWithTaint = (key: string, effect = 'NoSchedule') => ({ taints: [{ key, effect }] })
 
-const replicaPod = (
+const fakeHostNetworkReplicaPod = (
   name: string,
   cluster: string,
   nodeName: string,
@@ -31,7 +31,13 @@ const replicaPod = (
   status: { podIP: '10.0.0.1' },
 })
 
-const STATEFUL_SET = { uid: 's', replicas: 3, size: 3, revision: 'r', deleting: false } as const
+const OBSERVED_STATEFUL_SET = {
+  uid: 's',
+  replicas: 3,
+  replicasWhenNotHibernated: 3,
+  podTemplateRevision: 'r',
+  isTerminating: false,
+} as const
 
 const observeMulticastFor = async (
   w: TestContext,
@@ -52,27 +58,38 @@ const observeMulticastFor = async (
     },
     spec,
   }
-  const at = { pod: '', podUid: '', ip: '10.0.0.1', namespace: 'ns', clusterName: 'demo', usesTls: false }
-  const pods = own.map((object) => ({ observed: observePod('demo', object)!, object, at }))
+  const controlApiAddress = {
+    podName: '',
+    podUid: '',
+    podIp: '10.0.0.1',
+    namespace: 'ns',
+    clusterName: 'demo',
+    usesTls: false,
+  }
+  const pods = own.map((podObject) => ({
+    observed: toObservedPod('demo', podObject)!,
+    podObject,
+    controlApiAddress,
+  }))
   return observeMulticast(w, resource, set, pods)
 }
 const MULTICAST_ENABLED_SPEC = { multicast: { enabled: true } } as const
 
 test('node eligibility considers cordons, taints, the node selector and ports used by other clusters', async () => {
-  const w = testContext()
-  w.server.create(replicaPod('other-0', 'other', 'held', []))
+  const w = createTestContext()
+  w.apiServer.create(fakeHostNetworkReplicaPod('other-0', 'other', 'held', []))
   w.clusterScopedObjects.Node = [
-    node('free'),
-    node('cordoned', { unschedulable: true }),
-    node('ours', { unschedulable: true }),
-    node('control', taint('node-role.kubernetes.io/control-plane')),
-    node('hinted', taint('x', 'PreferNoSchedule')),
-    node('away', taint('node.kubernetes.io/unreachable', 'NoExecute')),
-    node('held'),
+    fakeNode('free'),
+    fakeNode('cordoned', { unschedulable: true }),
+    fakeNode('ours', { unschedulable: true }),
+    fakeNode('control', nodeSpecWithTaint('node-role.kubernetes.io/control-plane')),
+    fakeNode('hinted', nodeSpecWithTaint('x', 'PreferNoSchedule')),
+    fakeNode('away', nodeSpecWithTaint('node.kubernetes.io/unreachable', 'NoExecute')),
+    fakeNode('held'),
   ]
-  const own = [replicaPod('demo-0', 'demo', 'ours', ['tracker', SIDECAR_CONTAINER_NAME])]
+  const own = [fakeHostNetworkReplicaPod('demo-0', 'demo', 'ours', ['tracker', SIDECAR_CONTAINER_NAME])]
   const seen = await observeMulticastFor(w, MULTICAST_ENABLED_SPEC, null, own)
-  assert.equal(seen?.eligibleNodeCount, 4, 'free, ours, hinted, away')
+  assert.equal(seen?.eligibleNodeCount, 4, 'the eligible nodes are named free, ours, hinted and away')
   assert.deepEqual(seen.clustersUsingHostPorts, ['ns/other'])
   assert.deepEqual(seen.sidecars, [{ ordinal: 0, error: '' }])
   const tolerations = [{ key: 'node-role.kubernetes.io/control-plane', operator: 'Exists' }]
@@ -95,7 +112,7 @@ test('node eligibility considers cordons, taints, the node selector and ports us
 })
 
 test('nodes are listed only to enable multicast or scale up, and their count is unknown if access is forbidden', async () => {
-  const w = testContext()
+  const w = createTestContext()
   const requestedKinds: string[] = []
   const { readClusterScoped } = w.api
   const counting = {
@@ -112,36 +129,36 @@ test('nodes are listed only to enable multicast or scale up, and their count is 
   assert.equal(
     (
       await observeMulticastFor(counting, MULTICAST_ENABLED_SPEC, {
-        ...STATEFUL_SET,
-        multicast: true,
-        tls: 'off',
-        replicaTls: 'off',
-        replicaSecret: '',
+        ...OBSERVED_STATEFUL_SET,
+        hasMulticastSidecar: true,
+        clientTlsMode: 'off',
+        replicaTlsMode: 'off',
+        replicaTlsSecretName: '',
       })
     )?.eligibleNodeCount,
     null,
   )
   assert.deepEqual(requestedKinds, [])
   const unknown = await observeMulticastFor(counting, MULTICAST_ENABLED_SPEC, {
-    ...STATEFUL_SET,
-    multicast: false,
-    tls: 'off',
-    replicaTls: 'off',
-    replicaSecret: '',
+    ...OBSERVED_STATEFUL_SET,
+    hasMulticastSidecar: false,
+    clientTlsMode: 'off',
+    replicaTlsMode: 'off',
+    replicaTlsSecretName: '',
   })
   assert.deepEqual([unknown?.eligibleNodeCount, unknown?.podSecurityLevel], [null, ''])
   assert.deepEqual(requestedKinds, ['Node', 'Namespace'])
 })
 
 test('reports the Pod Security level of the namespace and an older cluster with the same multicast group', async () => {
-  const w = testContext()
+  const w = createTestContext()
   const labels = { 'pod-security.kubernetes.io/enforce': 'baseline' }
   w.clusterScopedObjects.Namespace = [
     { apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'ns', labels } },
   ]
   const other = (name: string, createdAt: string, group?: string): void => {
     w.currentTimeMs = Date.parse(createdAt)
-    w.server.create({
+    w.apiServer.create({
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerCluster',
       metadata: { name, namespace: 'far' },
@@ -151,7 +168,10 @@ test('reports the Pod Security level of the namespace and an older cluster with 
   other('younger', '2030-01-01T00:00:00Z')
   other('elsewhere', '2020-01-01T00:00:00Z', '239.1.1.1:5556')
   const before = await observeMulticastFor(w, MULTICAST_ENABLED_SPEC)
-  assert.deepEqual([before?.podSecurityLevel, before?.conflictingCluster], ['baseline', ''])
+  assert.deepEqual([before?.podSecurityLevel, before?.olderClusterUsingSameGroup], ['baseline', ''])
   other('older', '2020-01-01T00:00:00Z')
-  assert.equal((await observeMulticastFor(w, MULTICAST_ENABLED_SPEC))?.conflictingCluster, 'far/older')
+  assert.equal(
+    (await observeMulticastFor(w, MULTICAST_ENABLED_SPEC))?.olderClusterUsingSameGroup,
+    'far/older',
+  )
 })

@@ -2,17 +2,17 @@
 // namespace's Pod Security level and each sidecar's readiness. Nodes are read only when multicast is being
 // enabled or the cluster may grow. Lacking permission to read them is not an error.
 
-import type { KubeObject, MemberAddress } from '../api/clients.ts'
-import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
-import { CLUSTER_LABEL, PART_LABEL } from '../api/labels.ts'
+import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
+import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
+import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
 import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
-import { clusterStateOf, type ReconcileContext } from './context.ts'
+import { getOrCreateClusterState, type ReconcileContext } from './context.ts'
 
 const POD_SECURITY_LABEL = 'pod-security.kubernetes.io/enforce'
 /** How long the Node list and the namespace's Pod Security level are cached. */
-const ENVIRONMENT_TTL_MS = 15_000
+const NODE_AND_NAMESPACE_CACHE_MS = 15_000
 
 /**
  * Returns the observed multicast state, or null if multicast is disabled. `pods` are this cluster's pods with
@@ -24,35 +24,39 @@ export const observeMulticast = async (
   set: ObservedStatefulSet | null,
   pods: readonly {
     readonly observed: ObservedPod
-    readonly object: KubeObject
-    readonly at: MemberAddress | null
+    readonly podObject: KubeObject
+    readonly controlApiAddress: ControlApiAddress | null
   }[],
 ): Promise<ObservedMulticast | null> => {
-  const spec = withDefaults(resource.spec, context.version)
+  const spec = withSpecDefaults(resource.spec, context.operatorVersion)
   if (!spec.multicast.enabled) return null
   const maxReplicas = spec.autoscaling?.max ?? spec.replicas
-  const needsNodes = set?.multicast !== true || maxReplicas > set.size
+  const needsNodes = set?.hasMulticastSidecar !== true || maxReplicas > set.replicasWhenNotHibernated
   const environment = needsNodes
     ? await readMulticastEnvironment(context, resource)
     : { nodes: null, podSecurityLevel: '' }
-  const others = hostPortHoldersOf(context, resource)
-  const sidecars = pods.flatMap(({ observed, object, at }) => {
-    const { containers = [] } = (object.spec ?? {}) as { containers?: readonly { name: string }[] }
+  const others = otherClustersHostNetworkPods(context, resource)
+  const sidecars = pods.flatMap(({ observed, podObject, controlApiAddress }) => {
+    const { containers = [] } = (podObject.spec ?? {}) as { containers?: readonly { name: string }[] }
     return containers.some((c) => c.name === SIDECAR_CONTAINER_NAME)
-      ? [{ ordinal: observed.ordinal, at }]
+      ? [{ ordinal: observed.ordinal, controlApiAddress }]
       : []
   })
   return {
     eligibleNodeCount:
-      environment.nodes === null ? null : eligibleNodes(environment.nodes, spec, pods, others).length,
-    clustersUsingHostPorts: [...new Set(others.map((o) => o.cluster))],
-    conflictingCluster: conflictingCluster(context, resource, spec.multicast.group),
+      environment.nodes === null
+        ? null
+        : nodesThatCanRunReplica(environment.nodes, spec, pods, others).length,
+    clustersUsingHostPorts: [...new Set(others.map((o) => o.namespacedClusterName))],
+    olderClusterUsingSameGroup: findOlderClusterUsingGroup(context, resource, spec.multicast.group),
     podSecurityLevel: environment.podSecurityLevel,
     sidecars: await Promise.all(
-      sidecars.map(async ({ ordinal, at }) => ({
+      sidecars.map(async ({ ordinal, controlApiAddress }) => ({
         ordinal,
         error:
-          at === null ? 'its pod has no IP address yet' : await context.replicaControl.fetchSidecarError(at),
+          controlApiAddress === null
+            ? "the sidecar's pod has no IP address yet"
+            : await context.replicaControl.fetchSidecarError(controlApiAddress),
       })),
     ),
   }
@@ -67,50 +71,53 @@ const readMulticastEnvironment = async (
   context: ReconcileContext,
   resource: TrackerCluster,
 ): Promise<MulticastEnvironment> => {
-  const state = clusterStateOf(context, resource)
+  const state = getOrCreateClusterState(context, resource)
   if (
-    state.multicastEnvironment !== null &&
-    context.nowMs() - state.multicastEnvironment.recordedAtMs < ENVIRONMENT_TTL_MS
+    state.cachedMulticastEnvironment !== null &&
+    context.nowMs() - state.cachedMulticastEnvironment.recordedAtMs < NODE_AND_NAMESPACE_CACHE_MS
   )
-    return state.multicastEnvironment
+    return state.cachedMulticastEnvironment
   const { namespace } = resource.metadata
   const [nodes, own] = await Promise.all([
     context.api.readClusterScoped('Node'),
     context.api.readClusterScoped('Namespace', namespace),
   ])
   const podSecurityLevel = own?.[0]?.metadata.labels?.[POD_SECURITY_LABEL] ?? ''
-  state.multicastEnvironment = { nodes, podSecurityLevel, recordedAtMs: context.nowMs() }
-  return state.multicastEnvironment
+  state.cachedMulticastEnvironment = { nodes, podSecurityLevel, recordedAtMs: context.nowMs() }
+  return state.cachedMulticastEnvironment
 }
 
-type HostPortHolder = { readonly cluster: string; readonly node: string }
+type HostNetworkReplica = { readonly namespacedClusterName: string; readonly node: string }
 
 /**
  * Returns the replicas of other clusters that use host networking. They need the same ports as this cluster's
  * replicas.
  */
-const hostPortHoldersOf = ({ api }: ReconcileContext, { metadata }: TrackerCluster): HostPortHolder[] =>
-  api.list('Pod', null, { [PART_LABEL]: 'replica' }).flatMap((pod) => {
+const otherClustersHostNetworkPods = (
+  { api }: ReconcileContext,
+  { metadata }: TrackerCluster,
+): HostNetworkReplica[] =>
+  api.listCached('Pod', null, { [COMPONENT_LABEL]: 'replica' }).flatMap((pod) => {
     const { hostNetwork, nodeName = '' } = (pod.spec ?? {}) as { hostNetwork?: boolean; nodeName?: string }
-    const cluster = pod.metadata.labels?.[CLUSTER_LABEL] ?? ''
+    const cluster = pod.metadata.labels?.[CLUSTER_NAME_LABEL] ?? ''
     const ours = cluster === metadata.name && pod.metadata.namespace === metadata.namespace
     return hostNetwork !== true || ours
       ? []
-      : [{ cluster: `${pod.metadata.namespace}/${cluster}`, node: nodeName }]
+      : [{ namespacedClusterName: `${pod.metadata.namespace}/${cluster}`, node: nodeName }]
   })
 
 /**
  * Returns `namespace/name` of an older TrackerCluster that uses the same multicast group, or '' if there is
  * none. Equal creation times are ordered by name.
  */
-const conflictingCluster = (
-  { api, version }: ReconcileContext,
+const findOlderClusterUsingGroup = (
+  { api, operatorVersion }: ReconcileContext,
   { metadata }: TrackerCluster,
   group: string,
 ): string => {
   const rank = (m: KubeObject['metadata']): string => `${m.creationTimestamp} ${m.namespace}/${m.name}`
-  const older = api.list('TrackerCluster', null).find((other) => {
-    const { multicast } = withDefaults((other as unknown as TrackerCluster).spec, version)
+  const older = api.listCached('TrackerCluster', null).find((other) => {
+    const { multicast } = withSpecDefaults((other as unknown as TrackerCluster).spec, operatorVersion)
     return multicast.enabled && multicast.group === group && rank(other.metadata) < rank(metadata)
   })
   return older === undefined ? '' : `${older.metadata.namespace}/${older.metadata.name}`
@@ -121,30 +128,37 @@ type Toleration = Partial<Taint> & { readonly operator?: string }
 type NodeSpec = { readonly unschedulable?: boolean; readonly taints?: readonly Taint[] }
 
 /** Transient taints that Kubernetes sets while a node is unreachable or under pressure. */
-const TRANSIENT_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|\w+-pressure)$/
+const TRANSIENT_TAINT_PATTERN = /^node\.kubernetes\.io\/(not-ready|unreachable|\w+-pressure)$/
 
 /**
  * Returns the nodes that can run a replica. A node that already runs one of this cluster's replicas counts
  * regardless of cordons and taints.
  */
-const eligibleNodes = (
+const nodesThatCanRunReplica = (
   nodes: readonly KubeObject[],
-  { pod }: Pick<ResolvedSpec, 'pod'>,
-  own: readonly { readonly observed: Pick<ObservedPod, 'node'> }[],
-  others: readonly HostPortHolder[],
+  { pod }: Pick<SpecWithDefaults, 'pod'>,
+  own: readonly { readonly observed: Pick<ObservedPod, 'nodeName'> }[],
+  others: readonly HostNetworkReplica[],
 ): KubeObject[] =>
   nodes.filter(({ metadata, spec = {} }) => {
     if (others.some((o) => o.node === metadata.name)) return false
-    if (own.some(({ observed }) => observed.node === metadata.name)) return true
+    if (own.some(({ observed }) => observed.nodeName === metadata.name)) return true
     const { unschedulable = false, taints = [] } = spec as NodeSpec
     const selected = Object.entries(pod.nodeSelector).every(([k, v]) => metadata.labels?.[k] === v)
-    const excluded = taints.filter((t) => t.effect !== 'PreferNoSchedule' && !TRANSIENT_TAINT.test(t.key))
+    const excluded = taints.filter(
+      (t) => t.effect !== 'PreferNoSchedule' && !TRANSIENT_TAINT_PATTERN.test(t.key),
+    )
     return (
-      !unschedulable && selected && excluded.every((t) => pod.tolerations.some((one) => tolerates(one, t)))
+      !unschedulable &&
+      selected &&
+      excluded.every((t) => pod.tolerations.some((one) => toleratesTaint(one, t)))
     )
   })
 
-const tolerates = ({ key, operator = 'Equal', value = '', effect = '' }: Toleration, taint: Taint): boolean =>
+const toleratesTaint = (
+  { key, operator = 'Equal', value = '', effect = '' }: Toleration,
+  taint: Taint,
+): boolean =>
   (effect === '' || effect === taint.effect) &&
   (key === undefined || key === '' ? operator === 'Exists' : key === taint.key) &&
   (operator === 'Exists' || value === (taint.value ?? ''))

@@ -2,19 +2,24 @@
 // defaults for absent fields.
 
 import type { KubeObject } from '../api/clients.ts'
-import { ORDINAL_LABEL, POD_LABEL, PURPOSE_LABEL, SIZE_ANNOTATION } from '../api/labels.ts'
-import { ordinalOf } from '../api/names.ts'
+import {
+  JOB_PURPOSE_LABEL,
+  POD_NAME_LABEL,
+  REPLICA_COUNT_ANNOTATION,
+  REPLICA_ORDINAL_LABEL,
+} from '../api/labels.ts'
+import { parseOrdinalSuffix } from '../api/names.ts'
 import type {
   JobPurpose,
-  ObservedClaim,
   ObservedJob,
+  ObservedPerReplicaService,
   ObservedPod,
-  ObservedReplicaService,
   ObservedService,
   ObservedStatefulSet,
+  ObservedVolumeClaim,
 } from '../api/observed.ts'
-import { epochMs, parseByteQuantity } from '../api/units.ts'
-import { tlsModesOf } from '../resources/certificates.ts'
+import { parseByteQuantity, parseTimestampToEpochMs } from '../api/units.ts'
+import { parseTlsModesFromArgs } from '../resources/certificates.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 
 type KubeCondition = {
@@ -25,7 +30,7 @@ type KubeCondition = {
   readonly lastTransitionTime?: string
 }
 
-export const observeStatefulSet = (object: KubeObject): ObservedStatefulSet => {
+export const toObservedStatefulSet = (object: KubeObject): ObservedStatefulSet => {
   const spec = object.spec as {
     replicas?: number
     template?: {
@@ -38,27 +43,28 @@ export const observeStatefulSet = (object: KubeObject): ObservedStatefulSet => {
   const status = object.status as { observedGeneration?: number; updateRevision?: string } | undefined
   const { containers = [], volumes = [] } = spec.template?.spec ?? {}
   const replicas = spec.replicas ?? 1
-  const size = Number(object.metadata.annotations?.[SIZE_ANNOTATION])
+  const size = Number(object.metadata.annotations?.[REPLICA_COUNT_ANNOTATION])
   return {
     uid: object.metadata.uid ?? '',
     replicas,
-    size: Number.isSafeInteger(size) && size > 0 ? size : Math.max(1, replicas),
-    multicast: containers.some((c) => c.name === SIDECAR_CONTAINER_NAME),
-    ...tlsModesOf(containers.find((c) => c.name === 'tracker')?.args ?? []),
-    replicaSecret: volumes.find((v) => v.name === 'replica-tls')?.secret?.secretName ?? '',
-    revision: status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
-    deleting: object.metadata.deletionTimestamp !== undefined,
+    replicasWhenNotHibernated: Number.isSafeInteger(size) && size > 0 ? size : Math.max(1, replicas),
+    hasMulticastSidecar: containers.some((c) => c.name === SIDECAR_CONTAINER_NAME),
+    ...parseTlsModesFromArgs(containers.find((c) => c.name === 'tracker')?.args ?? []),
+    replicaTlsSecretName: volumes.find((v) => v.name === 'replica-tls')?.secret?.secretName ?? '',
+    podTemplateRevision:
+      status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
+    isTerminating: object.metadata.deletionTimestamp !== undefined,
   }
 }
 
-type TerminatedState = { readonly exitCode: number }
+type ContainerTerminatedState = { readonly exitCode: number }
 type ContainerStatus = {
   readonly name: string
   readonly state?: {
     readonly waiting?: { readonly reason?: string; readonly message?: string }
-    readonly terminated?: TerminatedState
+    readonly terminated?: ContainerTerminatedState
   }
-  readonly lastState?: { readonly terminated?: TerminatedState }
+  readonly lastState?: { readonly terminated?: ContainerTerminatedState }
 }
 type PodStatus = {
   readonly phase?: ObservedPod['phase']
@@ -68,66 +74,67 @@ type PodStatus = {
 }
 
 /** Kubernetes container waiting reasons that are a normal part of pod startup. */
-const STARTUP_REASONS = ['ContainerCreating', 'PodInitializing']
+const NORMAL_STARTUP_WAIT_REASONS = ['ContainerCreating', 'PodInitializing']
 
 /** Converts a Pod to its observed state. Returns null if its name is not `<cluster>-<ordinal>`. */
-export const observePod = (cluster: string, object: KubeObject): ObservedPod | null => {
-  const ordinal = ordinalOf(cluster, object.metadata.name)
+export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod | null => {
+  const ordinal = parseOrdinalSuffix(cluster, object.metadata.name)
   if (ordinal === null) return null
   const status = (object.status ?? {}) as PodStatus
   const ready = status.conditions?.find((c) => c.type === 'Ready')
-  const sinceMs = epochMs(ready?.lastTransitionTime)
+  const sinceMs = parseTimestampToEpochMs(ready?.lastTransitionTime)
   return {
     name: object.metadata.name,
     ordinal,
     uid: object.metadata.uid ?? '',
-    revision: object.metadata.labels?.['controller-revision-hash'] ?? '',
+    podTemplateRevision: object.metadata.labels?.['controller-revision-hash'] ?? '',
     phase: status.phase ?? 'Unknown',
-    ready: ready?.status === 'True',
-    readySinceMs: Number.isNaN(sinceMs) ? null : sinceMs,
-    deleting: object.metadata.deletionTimestamp !== undefined,
-    createdAtMs: epochMs(object.metadata.creationTimestamp),
-    node: (object.spec as { nodeName?: string } | undefined)?.nodeName ?? '',
+    isReady: ready?.status === 'True',
+    readinessChangedAtMs: Number.isNaN(sinceMs) ? null : sinceMs,
+    isTerminating: object.metadata.deletionTimestamp !== undefined,
+    createdAtMs: parseTimestampToEpochMs(object.metadata.creationTimestamp),
+    nodeName: (object.spec as { nodeName?: string } | undefined)?.nodeName ?? '',
     ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
-    ...waitingStateOf(status),
+    ...containerWaitingStateOf(status),
   }
 }
 
-const waitingStateOf = (
+const containerWaitingStateOf = (
   status: PodStatus,
-): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'exitCode'> => {
+): Pick<ObservedPod, 'containerWaitingReason' | 'containerWaitingMessage' | 'lastExitCode'> => {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
-  const exitCode = ended?.exitCode ?? null
+  const lastExitCode = ended?.exitCode ?? null
   if (scheduled?.status === 'False')
     return {
-      waitingReason: scheduled.reason ?? 'Unschedulable',
-      waitingMessage: scheduled.message ?? '',
-      exitCode,
+      containerWaitingReason: scheduled.reason ?? 'Unschedulable',
+      containerWaitingMessage: scheduled.message ?? '',
+      lastExitCode,
     }
   const { reason = '', message = '' } = tracker?.state?.waiting ?? {}
-  if (reason === '' || STARTUP_REASONS.includes(reason)) return { waitingReason: '', exitCode }
-  return { waitingReason: reason, waitingMessage: message, exitCode }
+  if (reason === '' || NORMAL_STARTUP_WAIT_REASONS.includes(reason))
+    return { containerWaitingReason: '', lastExitCode }
+  return { containerWaitingReason: reason, containerWaitingMessage: message, lastExitCode }
 }
 
 /** Converts a PersistentVolumeClaim to its observed state. Returns null unless it is a replica's volume. */
-export const observeClaim = (cluster: string, object: KubeObject): ObservedClaim | null => {
-  const ordinal = ordinalOf(`data-${cluster}`, object.metadata.name)
+export const toObservedVolumeClaim = (cluster: string, object: KubeObject): ObservedVolumeClaim | null => {
+  const ordinal = parseOrdinalSuffix(`data-${cluster}`, object.metadata.name)
   if (ordinal === null) return null
   const spec = object.spec as { resources?: { requests?: { storage?: string } } } | undefined
   return {
     name: object.metadata.name,
     ordinal,
     uid: object.metadata.uid ?? '',
-    phase: ((object.status as { phase?: ObservedClaim['phase'] } | undefined)?.phase ??
-      'Pending') as ObservedClaim['phase'],
-    deleting: object.metadata.deletionTimestamp !== undefined,
-    requestedBytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
+    phase: ((object.status as { phase?: ObservedVolumeClaim['phase'] } | undefined)?.phase ??
+      'Pending') as ObservedVolumeClaim['phase'],
+    isTerminating: object.metadata.deletionTimestamp !== undefined,
+    requestedStorageBytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
   }
 }
 
-export const observeService = (object: KubeObject, protocol: 'udp' | 'http'): ObservedService => {
+export const toObservedService = (object: KubeObject, protocol: 'udp' | 'http'): ObservedService => {
   const spec = (object.spec ?? {}) as {
     type?: string
     externalTrafficPolicy?: string
@@ -147,24 +154,27 @@ export const observeService = (object: KubeObject, protocol: 'udp' | 'http'): Ob
 }
 
 /** Converts a per-replica Service to its observed state. Returns null for other or terminating Services. */
-export const observeReplicaService = (cluster: string, object: KubeObject): ObservedReplicaService | null => {
-  const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL] ?? Number.NaN)
+export const toObservedPerReplicaService = (
+  cluster: string,
+  object: KubeObject,
+): ObservedPerReplicaService | null => {
+  const ordinal = Number(object.metadata.labels?.[REPLICA_ORDINAL_LABEL] ?? Number.NaN)
   if (!Number.isSafeInteger(ordinal) || object.metadata.deletionTimestamp !== undefined) return null
   const { selector = {} } = (object.spec ?? {}) as { selector?: Readonly<Record<string, string>> }
   return {
     name: object.metadata.name,
     uid: object.metadata.uid ?? '',
     ordinal,
-    target: ordinalOf(cluster, selector[POD_LABEL] ?? ''),
+    selectedPodOrdinal: parseOrdinalSuffix(cluster, selector[POD_NAME_LABEL] ?? ''),
   }
 }
 
 const JOB_PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
 
 /** Converts a restore, recover or purge Job to its observed state. Returns null for any other Job. */
-export const observeJob = (object: KubeObject): ObservedJob | null => {
-  const purpose = object.metadata.labels?.[PURPOSE_LABEL] ?? ''
-  const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL])
+export const toObservedJob = (object: KubeObject): ObservedJob | null => {
+  const purpose = object.metadata.labels?.[JOB_PURPOSE_LABEL] ?? ''
+  const ordinal = Number(object.metadata.labels?.[REPLICA_ORDINAL_LABEL])
   if (!JOB_PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
   const conditions =
     (object.status as { conditions?: readonly KubeCondition[] } | undefined)?.conditions ?? []
@@ -176,7 +186,7 @@ export const observeJob = (object: KubeObject): ObservedJob | null => {
     purpose: purpose as JobPurpose,
     ordinal,
     state: holds('Complete') !== undefined ? 'succeeded' : failed !== undefined ? 'failed' : 'running',
-    message: failed === undefined ? '' : `${failed.reason ?? ''}: ${failed.message ?? ''}`,
+    failureMessage: failed === undefined ? '' : `${failed.reason ?? ''}: ${failed.message ?? ''}`,
   }
 }
 

@@ -3,110 +3,112 @@
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import type { KubeObject, KubernetesApi, MemberAddress } from '../api/clients.ts'
-import { withDefaults, withRepository } from '../api/defaults.ts'
-import { CLUSTER_LABEL, selectorLabels } from '../api/labels.ts'
-import { configMapName, keySecretName, udpServiceName } from '../api/names.ts'
+import type { ControlApiAddress, KubeObject, KubernetesApi } from '../api/clients.ts'
+import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
+import { CLUSTER_NAME_LABEL, selectorLabels } from '../api/labels.ts'
+import { configMapName, networkKeySecretName, udpServiceName } from '../api/names.ts'
 import type {
   DriftedObject,
-  ObjectKind,
   ObservedCertificate,
   ObservedCluster,
-  ObservedMember,
   ObservedNetworkKey,
   ObservedPod,
+  ObservedReplicaStatus,
+  OwnedObjectKind,
 } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { decide } from '../plan/decisions.ts'
-import { requiredCertificates, secretEntriesOf, storedCertificate } from '../resources/certificates.ts'
-import { readConfig } from '../resources/config.ts'
-import { describeDrift } from '../resources/drift.ts'
-import { desiredObjects, type ExistingState, type Generators } from '../resources/objects.ts'
-import { keysOf } from '../resources/secret.ts'
-import { volumeTemplateOf } from '../resources/statefulset.ts'
-import { type ClusterState, clusterStateOf, type ReconcileContext } from './context.ts'
+import { decideOwnedObjects } from '../plan/decisions.ts'
+import { readCaFromSecret, requiredCertificates, requiredSecretEntriesOf } from '../resources/certificates.ts'
+import { readBootstrapConfig } from '../resources/config.ts'
+import { firstDriftedFieldPath } from '../resources/drift.ts'
+import { buildDesiredObjects, type SecretGenerators, type StateToPreserve } from '../resources/objects.ts'
+import { readNetworkKeys } from '../resources/secret.ts'
+import { volumeSizeAndClassOf } from '../resources/statefulset.ts'
+import { type ClusterReconcileState, getOrCreateClusterState, type ReconcileContext } from './context.ts'
 import { observeMulticast } from './observe-multicast.ts'
 import {
   countReadyEndpoints,
-  observeClaim,
-  observeJob,
-  observePod,
-  observeReplicaService,
-  observeService,
-  observeStatefulSet,
+  toObservedJob,
+  toObservedPerReplicaService,
+  toObservedPod,
+  toObservedService,
+  toObservedStatefulSet,
+  toObservedVolumeClaim,
 } from './observe-objects.ts'
 
 const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
 
-export const observe = async (
+export const observeCluster = async (
   context: ReconcileContext,
   cluster: TrackerCluster,
 ): Promise<ObservedCluster> => {
-  const { api, version, defaultImageRepository } = context
-  const resource = withRepository(cluster, defaultImageRepository)
-  const { name, namespace } = resource.metadata
-  const state = clusterStateOf(context, resource)
+  const { api, operatorVersion, defaultImageRepository } = context
+  const trackerCluster = withDefaultImageRepository(cluster, defaultImageRepository)
+  const { name, namespace } = trackerCluster.metadata
+  const state = getOrCreateClusterState(context, trackerCluster)
   const replicas = selectorLabels(name, 'replica')
-  const set = getOwnedObject(api, resource, 'StatefulSet', name)
-  const config = getOwnedObject(api, resource, 'ConfigMap', configMapName(name))
+  const set = getOwnedObject(api, trackerCluster, 'StatefulSet', name)
+  const config = getOwnedObject(api, trackerCluster, 'ConfigMap', configMapName(name))
   const pods = api
-    .list('Pod', namespace, replicas)
+    .listCached('Pod', namespace, replicas)
     .filter((p) => isControlledBy(p, set?.metadata.uid ?? null))
-  const key = await readKey(api, resource, state)
-  const certificates = await readCertificates(api, resource, state)
-  const observedPods = pods.flatMap((p) => observePod(name, p) ?? [])
-  const observedSet = set === null ? null : observeStatefulSet(set)
+  const networkKey = await readNetworkKeySecret(api, trackerCluster, state)
+  const certificates = await readCertificateSecrets(api, trackerCluster, state)
+  const observedPods = pods.flatMap((p) => toObservedPod(name, p) ?? [])
+  const observedSet = set === null ? null : toObservedStatefulSet(set)
   const placed = observedPods.map((observed) => {
-    const object = pods.find((p) => p.metadata.uid === observed.uid)!
-    return { observed, object, at: addressOf(resource, object) }
+    const podObject = pods.find((p) => p.metadata.uid === observed.uid)!
+    return { observed, podObject, controlApiAddress: controlApiAddressOf(trackerCluster, podObject) }
   })
   const read = {
-    resource,
+    trackerCluster,
     // Check whether the watch caches are stale before querying the replicas. The caches may catch up during
     // the queries, but the objects already read from them would still be stale.
     staleCacheReason: staleCacheReason(context, state),
     lastStepError: state.lastStepError,
-    config: config === null ? null : readConfig(config),
-    key,
+    bootstrapConfig: config === null ? null : readBootstrapConfig(config),
+    networkKey,
     certificates,
     statefulSet: observedSet,
     pods: observedPods,
-    claims: api
-      .list('PersistentVolumeClaim', namespace, replicas)
-      .flatMap((c) => observeClaim(name, c) ?? []),
+    volumeClaims: api
+      .listCached('PersistentVolumeClaim', namespace, replicas)
+      .flatMap((c) => toObservedVolumeClaim(name, c) ?? []),
     services: (['udp', 'http'] as const).flatMap((part) =>
-      api.list('Service', namespace, selectorLabels(name, part)).map((s) => observeService(s, part)),
+      api.listCached('Service', namespace, selectorLabels(name, part)).map((s) => toObservedService(s, part)),
     ),
-    replicaServices: (['own-udp', 'own-http'] as const).flatMap((part) =>
+    perReplicaServices: (['own-udp', 'own-http'] as const).flatMap((part) =>
       api
-        .list('Service', namespace, selectorLabels(name, part))
-        .filter((s) => isControlledBy(s, resource.metadata.uid))
-        .flatMap((s) => observeReplicaService(name, s) ?? []),
+        .listCached('Service', namespace, selectorLabels(name, part))
+        .filter((s) => isControlledBy(s, trackerCluster.metadata.uid))
+        .flatMap((s) => toObservedPerReplicaService(name, s) ?? []),
     ),
-    jobs: api.list('Job', namespace, selectorLabels(name, 'job')).flatMap((j) => observeJob(j) ?? []),
+    jobs: api
+      .listCached('Job', namespace, selectorLabels(name, 'job'))
+      .flatMap((j) => toObservedJob(j) ?? []),
   }
   const [members, multicast] = await Promise.all([
-    queryMembers(context, resource, pods, observedPods, state),
-    observeMulticast(context, resource, observedSet, placed),
+    fetchAllReplicaStatuses(context, trackerCluster, pods, observedPods, state),
+    observeMulticast(context, trackerCluster, observedSet, placed),
   ])
-  const seen: Omit<ObservedCluster, 'drift'> = {
+  const seen: Omit<ObservedCluster, 'driftedObjects'> = {
     ...read,
     members,
     multicast,
-    readyEndpointCount: countReadyEndpoints(
-      api.list('EndpointSlice', namespace, {
-        [CLUSTER_LABEL]: name,
+    readyUdpEndpointCount: countReadyEndpoints(
+      api.listCached('EndpointSlice', namespace, {
+        [CLUSTER_NAME_LABEL]: name,
         [SERVICE_NAME_LABEL]: udpServiceName(name),
       }),
     ),
-    version,
+    operatorVersion,
   }
-  return { ...seen, drift: findDrift(context, resource, decide(seen)) }
+  return { ...seen, driftedObjects: findDriftedObjects(context, trackerCluster, decideOwnedObjects(seen)) }
 }
 
-const staleCacheReason = (context: ReconcileContext, state: ClusterState): string | null => {
-  const stalled = context.api.stalledKind()
+const staleCacheReason = (context: ReconcileContext, state: ClusterReconcileState): string | null => {
+  const stalled = context.api.kindWithStalledWatch()
   if (stalled !== null) return `${stalled} (its watch is stalled)`
   return state.recentWrites.nameOfStaleCachedObject(context.api, context.nowMs())
 }
@@ -118,10 +120,10 @@ const staleCacheReason = (context: ReconcileContext, state: ClusterState): strin
 const getOwnedObject = (
   api: KubernetesApi,
   { metadata }: TrackerCluster,
-  kind: ObjectKind,
+  kind: OwnedObjectKind,
   name: string,
 ): KubeObject | null => {
-  const object = api.cached(kind, metadata.namespace, name)
+  const object = api.getCached(kind, metadata.namespace, name)
   if (object === null || object.metadata.deletionTimestamp !== undefined) return null
   return isControlledBy(object, metadata.uid) ? object : null
 }
@@ -132,7 +134,7 @@ const getOwnedSecret = async (
   resource: TrackerCluster,
   name: string,
 ): Promise<KubeObject | null> => {
-  await api.get('Secret', resource.metadata.namespace, name)
+  await api.getFromServer('Secret', resource.metadata.namespace, name)
   return getOwnedObject(api, resource, 'Secret', name)
 }
 
@@ -148,19 +150,22 @@ const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
  * Returns the values that must be preserved when the cluster's objects are rebuilt: the volume claim
  * template, the network keys and the generated certificates.
  */
-export const existingState = (api: KubernetesApi, resource: TrackerCluster): ExistingState => {
+export const existingStateToPreserve = (api: KubernetesApi, resource: TrackerCluster): StateToPreserve => {
   const { name } = resource.metadata
   const set = getOwnedObject(api, resource, 'StatefulSet', name)
-  const secret = getOwnedObject(api, resource, 'Secret', keySecretName(name))
+  const secret = getOwnedObject(api, resource, 'Secret', networkKeySecretName(name))
   return {
-    volumeTemplate: set === null ? null : volumeTemplateOf(set),
-    networkKeys: secret === null ? null : keysOf(secret, withDefaults(resource.spec, '').networkKey.key),
-    certificates: new Map(
-      requiredCertificates(name, withDefaults(resource.spec, '')).flatMap(({ generated, secretName }) => {
-        const existing = generated ? getOwnedObject(api, resource, 'Secret', secretName) : null
-        const kept = existing === null ? null : storedCertificate(existing)
-        return kept === null ? [] : [[secretName, kept] as const]
-      }),
+    volumeClaimTemplate: set === null ? null : volumeSizeAndClassOf(set),
+    networkKeys:
+      secret === null ? null : readNetworkKeys(secret, withSpecDefaults(resource.spec, '').networkKey.key),
+    certificatesBySecretName: new Map(
+      requiredCertificates(name, withSpecDefaults(resource.spec, '')).flatMap(
+        ({ isOperatorGenerated, secretName }) => {
+          const existing = isOperatorGenerated ? getOwnedObject(api, resource, 'Secret', secretName) : null
+          const kept = existing === null ? null : readCaFromSecret(existing)
+          return kept === null ? [] : [[secretName, kept] as const]
+        },
+      ),
     ),
   }
 }
@@ -169,78 +174,79 @@ export const existingState = (api: KubernetesApi, resource: TrackerCluster): Exi
  * Generators that return empty keys and certificates. Drift detection only needs to know that a Secret would
  * be generated, not its contents.
  */
-const PLACEHOLDER_GENERATORS: Pick<Generators, 'generateNetworkKey' | 'issueCertificate'> = {
+const EMPTY_SECRET_GENERATORS: Pick<SecretGenerators, 'generateNetworkKey' | 'issueCertificate'> = {
   generateNetworkKey: () => '',
-  issueCertificate: () => ({ ca: '', caKey: '', cert: '', key: '', renewAtMs: 0 }),
+  issueCertificate: () => ({ caCertPem: '', caKeyPem: '', cert: '', key: '', renewAtMs: 0 }),
 }
 
-const findDrift = (
-  { api, version, nowMs }: ReconcileContext,
+const findDriftedObjects = (
+  { api, operatorVersion, nowMs }: ReconcileContext,
   resource: TrackerCluster,
   decisions: OwnedObjectDecisions,
 ): DriftedObject[] => {
-  const desired = desiredObjects(
+  const desired = buildDesiredObjects(
     resource,
-    withDefaults(resource.spec, version),
+    withSpecDefaults(resource.spec, operatorVersion),
     decisions,
-    existingState(api, resource),
+    existingStateToPreserve(api, resource),
     {
-      ...PLACEHOLDER_GENERATORS,
+      ...EMPTY_SECRET_GENERATORS,
       nowMs,
     },
   )
   return desired.flatMap((object): DriftedObject[] => {
-    const kind = object.kind as ObjectKind
+    const kind = object.kind as OwnedObjectKind
     const { name } = object.metadata
     const existing = getOwnedObject(api, resource, kind, name)
-    if (existing === null) return [{ kind, name, absent: true }]
-    // Only key rotation may change the network key Secret.
-    return name === keySecretName(resource.metadata.name) || describeDrift(object, existing) === null
+    if (existing === null) return [{ kind, name, isMissing: true }]
+    // Never report the network key Secret as drifted, because only a key rotation may change it.
+    return name === networkKeySecretName(resource.metadata.name) ||
+      firstDriftedFieldPath(object, existing) === null
       ? []
-      : [{ kind, name, absent: false }]
+      : [{ kind, name, isMissing: false }]
   })
 }
 
-const readKey = async (
+const readNetworkKeySecret = async (
   api: KubernetesApi,
   resource: TrackerCluster,
-  state: ClusterState,
+  state: ClusterReconcileState,
 ): Promise<ObservedNetworkKey | null> => {
   const { name, namespace } = resource.metadata
-  const { secretName, key } = withDefaults(resource.spec, '').networkKey
-  const generated = secretName === undefined
-  const secret = generated
-    ? await getOwnedSecret(api, resource, keySecretName(name))
-    : await api.get('Secret', namespace, secretName)
+  const { secretName, key } = withSpecDefaults(resource.spec, '').networkKey
+  const isOperatorGenerated = secretName === undefined
+  const secret = isOperatorGenerated
+    ? await getOwnedSecret(api, resource, networkKeySecretName(name))
+    : await api.getFromServer('Secret', namespace, secretName)
   if (secret === null) return null
-  const { keyLines, rotationRequest, phase } = keysOf(secret, key)
-  if (keyLines.length > 0) state.networkKeys = keyLines
+  const { keysActiveFirst, rotateKeyAnnotationValue, phase } = readNetworkKeys(secret, key)
+  if (keysActiveFirst.length > 0) state.networkKeys = keysActiveFirst
   return {
     secretName: secret.metadata.name,
-    generated,
-    names: keyLines.map((line) => networkKeyId(line, hkdfSync)),
-    rotation: rotationRequest,
+    isOperatorGenerated,
+    keyIds: keysActiveFirst.map((line) => networkKeyId(line, hkdfSync)),
+    rotateKeyAnnotationValue,
     phase,
   }
 }
 
-const readCertificates = async (
+const readCertificateSecrets = async (
   api: KubernetesApi,
   resource: TrackerCluster,
-  state: ClusterState,
+  state: ClusterReconcileState,
 ): Promise<ObservedCertificate[]> => {
   const { name, namespace } = resource.metadata
-  const desired = requiredCertificates(name, withDefaults(resource.spec, ''))
+  const desired = requiredCertificates(name, withSpecDefaults(resource.spec, ''))
   return await Promise.all(
-    desired.map(async ({ purpose, secretName, generated }) => {
-      const secret = generated
+    desired.map(async ({ purpose, secretName, isOperatorGenerated }) => {
+      const secret = isOperatorGenerated
         ? await getOwnedSecret(api, resource, secretName)
-        : await api.get('Secret', namespace, secretName)
-      if (purpose === 'tls') pinCertificate(state, secret?.data?.['tls.crt'])
-      const missing = secretEntriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
+        : await api.getFromServer('Secret', namespace, secretName)
+      if (purpose === 'tls') pinReplicaCertificate(state, secret?.data?.['tls.crt'])
+      const missing = requiredSecretEntriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
       const error =
         secret === null ? 'does not exist' : missing.length === 0 ? '' : `has no ${missing.join(', ')}`
-      return { purpose, secretName, generated, error }
+      return { purpose, secretName, isOperatorGenerated, error }
     }),
   )
 }
@@ -249,72 +255,80 @@ const readCertificates = async (
  * Pins the Secret's certificate for connections to replicas. The previous two stay pinned, because a pod may
  * still present one of them.
  */
-const pinCertificate = (state: ClusterState, encoded: string | undefined): void => {
+const pinReplicaCertificate = (state: ClusterReconcileState, encoded: string | undefined): void => {
   if (encoded === undefined || encoded === '') return
   const [leaf = ''] = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/.exec(atob(encoded)) ?? []
   if (leaf !== '' && state.pinnedCertificates[0] !== leaf)
     state.pinnedCertificates = [leaf, ...state.pinnedCertificates.filter((c) => c !== leaf)].slice(0, 3)
 }
 
-const queryMembers = async (
+const fetchAllReplicaStatuses = async (
   context: ReconcileContext,
   resource: TrackerCluster,
   pods: readonly KubeObject[],
   observedPods: readonly ObservedPod[],
-  state: ClusterState,
-): Promise<ObservedMember[]> => {
+  state: ClusterReconcileState,
+): Promise<ObservedReplicaStatus[]> => {
   const names = new Set(observedPods.map((p) => p.name))
-  for (const name of state.lastReports.keys()) if (!names.has(name)) state.lastReports.delete(name)
-  const queries = observedPods.map(async (pod): Promise<ObservedMember> => {
-    const address = addressOf(resource, pods.find((p) => p.metadata.uid === pod.uid)!)
-    if (address !== null && pod.phase === 'Running') await queryMember(context, address, state)
-    const lastReport = state.lastReports.get(pod.name)
+  for (const name of state.lastReportsByPodName.keys())
+    if (!names.has(name)) state.lastReportsByPodName.delete(name)
+  const queries = observedPods.map(async (pod): Promise<ObservedReplicaStatus> => {
+    const address = controlApiAddressOf(resource, pods.find((p) => p.metadata.uid === pod.uid)!)
+    if (address !== null && pod.phase === 'Running') await fetchAndCacheReplicaStatus(context, address, state)
+    const lastReport = state.lastReportsByPodName.get(pod.name)
     return {
-      pod: pod.name,
+      podName: pod.name,
       ordinal: pod.ordinal,
       podUid: lastReport?.podUid ?? pod.uid,
-      ageMs:
-        lastReport?.report == null
+      reportAgeMs:
+        lastReport?.statusReport == null
           ? Number.POSITIVE_INFINITY
           : Math.max(0, context.nowMs() - lastReport.recordedAtMs),
-      report: lastReport?.report ?? null,
-      error: lastReport?.error ?? 'the pod is not running',
+      report: lastReport?.statusReport ?? null,
+      error: lastReport?.lastRequestError ?? 'the pod is not running',
     }
   })
   return Promise.all(queries)
 }
 
-const queryMember = async (
+const fetchAndCacheReplicaStatus = async (
   context: ReconcileContext,
-  address: MemberAddress,
-  state: ClusterState,
+  address: ControlApiAddress,
+  state: ClusterReconcileState,
 ): Promise<void> => {
   try {
-    const report = await context.replicaControl.status(address)
-    state.lastReports.set(address.pod, {
+    const statusReport = await context.replicaControl.status(address)
+    state.lastReportsByPodName.set(address.podName, {
       podUid: address.podUid,
-      report,
+      statusReport,
       recordedAtMs: context.nowMs(),
-      error: '',
+      lastRequestError: '',
     })
   } catch (cause) {
-    const before = state.lastReports.get(address.pod)
-    const error = cause instanceof Error ? cause.message : String(cause)
-    state.lastReports.set(
-      address.pod,
+    const before = state.lastReportsByPodName.get(address.podName)
+    const lastRequestError = cause instanceof Error ? cause.message : String(cause)
+    state.lastReportsByPodName.set(
+      address.podName,
       before?.podUid === address.podUid
-        ? { ...before, error }
-        : { podUid: address.podUid, report: null, recordedAtMs: context.nowMs(), error },
+        ? { ...before, lastRequestError }
+        : { podUid: address.podUid, statusReport: null, recordedAtMs: context.nowMs(), lastRequestError },
     )
   }
 }
 
 /** Returns the address of a pod's control API, or null if the pod has no IP yet. */
-export const addressOf = (resource: TrackerCluster, pod: KubeObject): MemberAddress | null => {
-  const ip = (pod.status as { podIP?: string } | undefined)?.podIP ?? ''
+export const controlApiAddressOf = (resource: TrackerCluster, pod: KubeObject): ControlApiAddress | null => {
+  const podIp = (pod.status as { podIP?: string } | undefined)?.podIP ?? ''
   const { name, namespace } = resource.metadata
-  if (ip === '') return null
+  if (podIp === '') return null
   const { volumes = [] } = (pod.spec ?? {}) as { volumes?: readonly { name: string }[] }
   const usesTls = volumes.some((v) => v.name === 'tls')
-  return { pod: pod.metadata.name, podUid: pod.metadata.uid ?? '', ip, namespace, clusterName: name, usesTls }
+  return {
+    podName: pod.metadata.name,
+    podUid: pod.metadata.uid ?? '',
+    podIp,
+    namespace,
+    clusterName: name,
+    usesTls,
+  }
 }

@@ -4,22 +4,22 @@
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import type { TorrentPolicy } from '../api/types.ts'
 
-/** Maximum number of errors listed in the message. The rest are only counted. */
+/** Maximum number of invalid info hashes that a policy's error message lists. The rest are counted. */
 const MAX_REPORTED_ERRORS = 5
 
-export type DesiredList =
-  /** `hashes` are sorted, unique and 40 hexadecimal digits each. */
-  | { readonly kind: 'list'; readonly hashes: readonly string[] }
+export type DesiredAccessListOrError =
+  /** A valid access list. Its info hashes are sorted, unique and 40 hexadecimal digits each. */
+  | { readonly kind: 'list'; readonly infoHashes: readonly string[] }
   | { readonly kind: 'error'; readonly message: string }
 
 /**
  * Returns the policy's list or a validation error. `texts` holds the entries of the referenced ConfigMap by
  * key.
  */
-export const desiredList = (
+export const buildDesiredAccessList = (
   { infoHashes = [], list }: TorrentPolicy['spec'],
   texts: Readonly<Record<string, string>>,
-): DesiredList => {
+): DesiredAccessListOrError => {
   const found = new Set<string>()
   const errors: string[] = []
   const take = (entry: string, where: string): void => {
@@ -47,14 +47,14 @@ export const desiredList = (
       kind: 'error',
       message: 'an empty allow list would reject every torrent: delete the policy to allow all torrents',
     }
-  return { kind: 'list', hashes: [...found].sort() }
+  return { kind: 'list', infoHashes: [...found].sort() }
 }
 
 /**
  * Returns the older policy for the same list and cluster that takes precedence over this one, or null if
  * there is none. Ties are broken by name.
  */
-export const precedingPolicy = (
+export const olderConflictingPolicy = (
   policy: TorrentPolicy,
   all: readonly TorrentPolicy[],
 ): TorrentPolicy | null => {

@@ -3,25 +3,25 @@
 // the oldest wins.
 
 import { formatCount } from '@skep/wire/format.ts'
-import type { KubeObject, MemberAddress } from '../api/clients.ts'
+import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
 import type { Condition, TorrentPolicy, TrackerCluster } from '../api/types.ts'
-import { rfc3339 } from '../api/units.ts'
-import type { AccessLists, ObservedAccessList } from './access-lists.ts'
+import { formatRfc3339 } from '../api/units.ts'
+import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import { type ReconcileContext, replicaPodsOf } from './context.ts'
-import { addressOf } from './observe.ts'
-import { desiredList, precedingPolicy } from './policy-list.ts'
+import { controlApiAddressOf } from './observe.ts'
+import { buildDesiredAccessList, olderConflictingPolicy } from './policy-list.ts'
 import { writeStatusIfChanged } from './status.ts'
 
 const POLICY_FINALIZER = 'skep.dev/policy'
-const RETRY_MS = 5000
+const REQUEUE_WHEN_NOT_READY_MS = 5000
 /** How often a policy's list is reapplied, which reverts manual changes made with `skep ctl access`. */
-const RESYNC_MS = 60_000
+const POLICY_RESYNC_INTERVAL_MS = 60_000
 
-type ReadyState = { readonly isReady: boolean; readonly reason: string; readonly message: string }
+type ReadyConditionState = { readonly isReady: boolean; readonly reason: string; readonly message: string }
 type PolicyOutcome = {
-  readonly readyCondition: ReadyState
+  readonly readyCondition: ReadyConditionState
   readonly statusFields: Partial<NonNullable<TorrentPolicy['status']>>
-  readonly requeueMs: number
+  readonly requeueAfterMs: number
   /** The updated policy if this reconcile patched it, or null. */
   readonly patchedPolicy: KubeObject | null
 }
@@ -29,17 +29,18 @@ type PolicyOutcome = {
 /** Reconciles one TorrentPolicy. Returns the requeue delay in milliseconds, or null if it was deleted. */
 export const reconcilePolicy = async (
   context: ReconcileContext,
-  lists: AccessLists,
+  lists: AccessListClient,
   namespace: string,
   name: string,
 ): Promise<number | null> => {
-  const found = context.api.cached('TorrentPolicy', namespace, name)
+  const found = context.api.getCached('TorrentPolicy', namespace, name)
   if (found === null) return null
   const policy = found as unknown as TorrentPolicy
-  const cluster = context.api.cached('TrackerCluster', namespace, policy.spec.clusterName)
+  const cluster = context.api.getCached('TrackerCluster', namespace, policy.spec.clusterName)
   const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
-  if (policy.metadata.deletionTimestamp !== undefined) return await finalize(context, lists, policy, resource)
-  const { readyCondition, statusFields, requeueMs, patchedPolicy } = await enforcePolicy(
+  if (policy.metadata.deletionTimestamp !== undefined)
+    return await finalizeDeletedPolicy(context, lists, policy, resource)
+  const { readyCondition, statusFields, requeueAfterMs, patchedPolicy } = await applyPolicyToCluster(
     context,
     lists,
     policy,
@@ -51,72 +52,77 @@ export const reconcilePolicy = async (
     reason: readyCondition.reason,
     message: readyCondition.message,
     observedGeneration: policy.metadata.generation,
-    lastTransitionTime: readyTransitionTime(policy, readyCondition.isReady) ?? rfc3339(context.nowMs()),
+    lastTransitionTime:
+      unchangedReadyTransitionTime(policy, readyCondition.isReady) ?? formatRfc3339(context.nowMs()),
   }
   const status = { ...statusFields, observedGeneration: policy.metadata.generation, conditions: [condition] }
   const before = policy.status?.conditions?.find((c) => c.type === 'Ready')
   if (before?.reason !== readyCondition.reason)
     await context.api.recordEvent({
-      regarding: found,
+      regardingObject: found,
       type: readyCondition.isReady ? 'Normal' : 'Warning',
       reason: readyCondition.reason,
       message: readyCondition.message,
     })
   await writeStatusIfChanged(context, patchedPolicy ?? found, status)
-  return requeueMs
+  return requeueAfterMs
 }
 
-const readyTransitionTime = ({ status }: TorrentPolicy, ok: boolean): string | undefined => {
+const unchangedReadyTransitionTime = ({ status }: TorrentPolicy, ok: boolean): string | undefined => {
   const before = status?.conditions?.find((c) => c.type === 'Ready')
   return (before?.status === 'True') === ok ? before?.lastTransitionTime : undefined
 }
 
-const enforcePolicy = async (
+const applyPolicyToCluster = async (
   context: ReconcileContext,
-  lists: AccessLists,
+  lists: AccessListClient,
   policy: TorrentPolicy,
   cluster: TrackerCluster | null,
 ): Promise<PolicyOutcome> => {
   const { namespace, finalizers = [] } = policy.metadata
-  const notReady = (reason: string, message: string, requeueMs = RETRY_MS): PolicyOutcome => ({
+  const notReady = (
+    reason: string,
+    message: string,
+    requeueAfterMs = REQUEUE_WHEN_NOT_READY_MS,
+  ): PolicyOutcome => ({
     readyCondition: { isReady: false, reason, message },
     statusFields: {},
-    requeueMs,
+    requeueAfterMs,
     patchedPolicy: null,
   })
   if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
-  const all = context.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
-  const preceding = precedingPolicy(policy, all)
+  const all = context.api.listCached('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
+  const preceding = olderConflictingPolicy(policy, all)
   if (preceding !== null)
     return notReady(
       'Conflict',
       `the older TorrentPolicy ${preceding.metadata.name} already manages this list`,
-      RESYNC_MS,
+      POLICY_RESYNC_INTERVAL_MS,
     )
-  const texts = await readSourceTexts(context, policy)
+  const texts = await readInfoHashConfigMap(context, policy)
   if (texts === null)
     return notReady(
       'NoConfigMap',
       `ConfigMap ${policy.spec.infoHashesFrom?.configMapName} or the requested entry was not found`,
     )
-  const desired = desiredList(policy.spec, texts)
+  const desired = buildDesiredAccessList(policy.spec, texts)
   if (desired.kind === 'error') return notReady('InvalidSpec', desired.message)
-  const replicas = memberAddressesOf(context, cluster)
-  const leader = replicas.find((at) => at.pod === cluster.status?.leader)
+  const replicas = controlApiAddressesOf(context, cluster)
+  const leader = replicas.find((at) => at.podName === cluster.status?.leader)
   if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')
   if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
-  // Add the finalizer before changing the list, so that deleting the policy always cleans up.
+  // Add the finalizer before writing the access list, so that deleting the policy always disables the list.
   const patchedPolicy = finalizers.includes(POLICY_FINALIZER)
     ? null
     : await setFinalizers(context, policy, [...finalizers, POLICY_FINALIZER])
   const { list } = policy.spec
-  const current = await lists.read(leader, list)
-  const revision = matchesDesiredList(current, desired.hashes)
+  const current = await lists.readList(leader, list)
+  const revision = matchesDesiredList(current, desired.infoHashes)
     ? current.revision
-    : await lists.replace(leader, list, desired.hashes, current.revision)
-  const seen = await Promise.allSettled(replicas.map((at) => lists.read(at, list)))
+    : await lists.replaceList(leader, list, desired.infoHashes, current.revision)
+  const seen = await Promise.allSettled(replicas.map((at) => lists.readList(at, list)))
   const applied = seen.filter(
-    (s) => s.status === 'fulfilled' && matchesDesiredList(s.value, desired.hashes),
+    (s) => s.status === 'fulfilled' && matchesDesiredList(s.value, desired.infoHashes),
   ).length
   const appliedText = `${applied} of ${replicas.length}`
   const complete = applied === replicas.length
@@ -124,40 +130,40 @@ const enforcePolicy = async (
     readyCondition: {
       isReady: complete,
       reason: complete ? 'Applied' : 'Propagating',
-      message: `${formatCount(desired.hashes.length, 'torrent')}, applied on ${appliedText} replicas`,
+      message: `${formatCount(desired.infoHashes.length, 'torrent')}, applied on ${appliedText} replicas`,
     },
     statusFields: {
-      entries: desired.hashes.length,
+      entries: desired.infoHashes.length,
       revision,
       appliedReplicas: appliedText,
       inForce: appliedText,
     },
-    requeueMs: complete ? RESYNC_MS : RETRY_MS,
+    requeueAfterMs: complete ? POLICY_RESYNC_INTERVAL_MS : REQUEUE_WHEN_NOT_READY_MS,
     patchedPolicy,
   }
 }
 
 const matchesDesiredList = (current: ObservedAccessList, desired: readonly string[]): boolean =>
-  current.active &&
-  current.hashes.length === desired.length &&
-  current.hashes.every((h, i) => h === desired[i])
+  current.isEnabled &&
+  current.hexEntries.length === desired.length &&
+  current.hexEntries.every((h, i) => h === desired[i])
 
-const readSourceTexts = async (
+const readInfoHashConfigMap = async (
   { api }: ReconcileContext,
   { metadata, spec }: TorrentPolicy,
 ): Promise<Readonly<Record<string, string>> | null> => {
   const from = spec.infoHashesFrom
   if (from === undefined) return {}
-  // The user's ConfigMap lacks the cluster label, so it is not cached.
-  const found = await api.get('ConfigMap', metadata.namespace, from.configMapName)
+  // Read the user's ConfigMap from the API server. It lacks the skep.dev/cluster label, so it is not cached.
+  const found = await api.getFromServer('ConfigMap', metadata.namespace, from.configMapName)
   const data = found?.data
   if (data === undefined) return null
   if (from.key === undefined) return data
   return data[from.key] === undefined ? null : { [from.key]: data[from.key]! }
 }
 
-const memberAddressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): MemberAddress[] =>
-  replicaPodsOf(api, cluster).flatMap((pod) => addressOf(cluster, pod) ?? [])
+const controlApiAddressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): ControlApiAddress[] =>
+  replicaPodsOf(api, cluster).flatMap((pod) => controlApiAddressOf(cluster, pod) ?? [])
 
 const setFinalizers = (
   context: ReconcileContext,
@@ -172,9 +178,9 @@ const setFinalizers = (
  * Finalizes a deleted policy by disabling its list. This is skipped if the cluster is gone or the policy was
  * never applied.
  */
-const finalize = async (
+const finalizeDeletedPolicy = async (
   context: ReconcileContext,
-  lists: AccessLists,
+  lists: AccessListClient,
   policy: TorrentPolicy,
   cluster: TrackerCluster | null,
 ): Promise<number | null> => {
@@ -182,7 +188,7 @@ const finalize = async (
   if (!finalizers.includes(POLICY_FINALIZER)) return null
   if (cluster !== null && cluster.metadata.deletionTimestamp === undefined) {
     const others = (
-      context.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
+      context.api.listCached('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
     ).filter(
       (p) =>
         p.metadata.uid !== policy.metadata.uid &&
@@ -190,10 +196,10 @@ const finalize = async (
         p.spec.clusterName === policy.spec.clusterName &&
         p.spec.list === policy.spec.list,
     )
-    const leader = memberAddressesOf(context, cluster).find((at) => at.pod === cluster.status?.leader)
-    if (leader === undefined) return RETRY_MS
-    // If another policy exists for the list, leave the list enabled for it to take over.
-    if (others.length === 0) await lists.disable(leader, policy.spec.list)
+    const leader = controlApiAddressesOf(context, cluster).find((at) => at.podName === cluster.status?.leader)
+    if (leader === undefined) return REQUEUE_WHEN_NOT_READY_MS
+    // Disable the access list only if no other TorrentPolicy exists that will take it over.
+    if (others.length === 0) await lists.disableList(leader, policy.spec.list)
   }
   await setFinalizers(
     context,

@@ -3,25 +3,25 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { AccessLists, ManagedSettings, ObservedAccessList } from './access-lists.ts'
-import { putCluster, putPods, testContext } from './context.case.ts'
-import { syncSettings } from './settings.ts'
+import type { AccessListClient, ObservedAccessList, OperatorManagedSettings } from './access-lists.ts'
+import { createDemoCluster, createRunningDemoPods, createTestContext } from './context.case.ts'
+import { syncClusterSettingsWithSpec } from './settings.ts'
 
-const fakeLeader = () => {
-  const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
+const fakeLeaderSettingsClient = () => {
+  const settings: OperatorManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
   const requests: string[] = []
-  let networks: ObservedAccessList = { active: true, revision: 7, hashes: ['00'.repeat(20)] }
-  const lists: Pick<AccessLists, 'settings' | 'setSettings' | 'read' | 'replace'> = {
-    settings: async () => settings,
+  let networks: ObservedAccessList = { isEnabled: true, revision: 7, hexEntries: ['00'.repeat(20)] }
+  const lists: Pick<AccessListClient, 'getSettings' | 'setSettings' | 'readList' | 'replaceList'> = {
+    getSettings: async () => settings,
     async setSettings(at, desired) {
-      requests.push(`${at.pod} ${JSON.stringify(desired)}`)
+      requests.push(`${at.podName} ${JSON.stringify(desired)}`)
       Object.assign(settings, desired)
     },
-    read: async () => networks,
-    async replace(_at, list, hashes, revision) {
+    readList: async () => networks,
+    async replaceList(_at, list, hexEntries, revision) {
       assert.deepEqual([list, revision], ['Networks', networks.revision])
-      requests.push(`${list} ${hashes.join(' ')}`)
-      networks = { active: true, revision: revision + 1, hashes }
+      requests.push(`${list} ${hexEntries.join(' ')}`)
+      networks = { isEnabled: true, revision: revision + 1, hexEntries }
       return revision + 1
     },
   }
@@ -29,28 +29,28 @@ const fakeLeader = () => {
 }
 
 test('the passkey mode and denied networks are set from the spec, and not written again while they match', async () => {
-  const w = testContext()
-  const { lists, asked: requests } = fakeLeader()
-  putCluster(
+  const w = createTestContext()
+  const { lists, asked: requests } = fakeLeaderSettingsClient()
+  createDemoCluster(
     w,
     { passkeys: 'required', denyNetworks: ['2001:db8::/32', '192.0.2.0/24', '192.0.2.0/24'] },
     { leader: 'demo-1', term: 3 },
   )
-  putPods(w, 2)
-  await syncSettings(w, lists, 'ns', 'demo')
+  createRunningDemoPods(w, 2)
+  await syncClusterSettingsWithSpec(w, lists, 'ns', 'demo')
   assert.equal(requests[0], 'demo-1 {"passkeys":"required"}')
   assert.match(requests[1]!, /^Networks 0000002020010db8[0]{24} 00000078[0]{20}ffffc0000200$/)
-  assert.ok(w.actionLog.some((line) => line.includes('updated the deny list: 2 networks')))
+  assert.ok(w.writeAndEventLog.some((line) => line.includes('updated the deny list: 2 networks')))
   w.currentTimeMs += 120_000
-  await syncSettings(w, lists, 'ns', 'demo')
+  await syncClusterSettingsWithSpec(w, lists, 'ns', 'demo')
   assert.equal(requests.length, 2)
 })
 
 test('settings that the spec omits keep their manually set values', async () => {
-  const w = testContext()
-  const { lists, asked: requests } = fakeLeader()
-  putCluster(w, {}, { leader: 'demo-0', term: 3 })
-  putPods(w, 1)
-  await syncSettings(w, lists, 'ns', 'demo')
+  const w = createTestContext()
+  const { lists, asked: requests } = fakeLeaderSettingsClient()
+  createDemoCluster(w, {}, { leader: 'demo-0', term: 3 })
+  createRunningDemoPods(w, 1)
+  await syncClusterSettingsWithSpec(w, lists, 'ns', 'demo')
   assert.deepEqual(requests, [])
 })

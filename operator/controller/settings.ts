@@ -4,45 +4,49 @@
 
 import { formatCount } from '@skep/wire/format.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
-import type { KubeObject, MemberAddress } from '../api/clients.ts'
-import { withDefaults } from '../api/defaults.ts'
+import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
+import { withSpecDefaults } from '../api/defaults.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import type { AccessLists } from './access-lists.ts'
-import { clusterStateOf, type ReconcileContext, replicaPodsOf } from './context.ts'
-import { addressOf } from './observe.ts'
+import type { AccessListClient } from './access-lists.ts'
+import { getOrCreateClusterState, type ReconcileContext, replicaPodsOf } from './context.ts'
+import { controlApiAddressOf } from './observe.ts'
 
 /** How often the spec's settings are reapplied, which reverts changes made with `skep ctl settings`. */
-const RESYNC_MS = 60_000
+const SETTINGS_RESYNC_INTERVAL_MS = 60_000
 
-export const syncSettings = async (
+export const syncClusterSettingsWithSpec = async (
   context: ReconcileContext,
-  lists: Pick<AccessLists, 'settings' | 'setSettings' | 'read' | 'replace'>,
+  lists: Pick<AccessListClient, 'getSettings' | 'setSettings' | 'readList' | 'replaceList'>,
   namespace: string,
   name: string,
 ): Promise<void> => {
-  const found = context.api.cached('TrackerCluster', namespace, name)
+  const found = context.api.getCached('TrackerCluster', namespace, name)
   if (found === null || found.metadata.deletionTimestamp !== undefined) return
   const resource = found as unknown as TrackerCluster
   const { spec, status, metadata } = resource
   if (status?.leader === undefined || spec.paused === true || spec.hibernated === true) return
-  const state = clusterStateOf(context, resource)
+  const state = getOrCreateClusterState(context, resource)
   const of = `${metadata.generation} ${status.leader} ${status.term}`
   const { lastSettingsSync: before } = state
-  if (before.generationLeaderAndTerm === of && context.nowMs() - before.recordedAtMs < RESYNC_MS) return
+  if (
+    before.generationLeaderAndTerm === of &&
+    context.nowMs() - before.recordedAtMs < SETTINGS_RESYNC_INTERVAL_MS
+  )
+    return
   const pod = replicaPodsOf(context.api, resource).find((p) => p.metadata.name === status.leader)
-  const at = pod === undefined ? null : addressOf(resource, pod)
+  const at = pod === undefined ? null : controlApiAddressOf(resource, pod)
   if (at === null) return
-  const { allowPrivate, passkeys } = withDefaults(spec, context.version)
+  const { allowPrivate, passkeys } = withSpecDefaults(spec, context.operatorVersion)
   // If the spec omits the passkey mode, keep the value that was set with `skep ctl settings`.
   const desired = { allowPrivate, ...(passkeys === undefined ? {} : { passkeys }) }
-  const current = await lists.settings(at)
+  const current = await lists.getSettings(at)
   const changed = (Object.keys(desired) as (keyof typeof desired)[]).filter(
     (key) => current[key] !== desired[key],
   )
   if (changed.length > 0) {
     await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
     await context.api.recordEvent({
-      regarding: found,
+      regardingObject: found,
       type: 'Normal',
       reason: 'SettingChanged',
       message: `updated settings: ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
@@ -58,17 +62,17 @@ export const syncSettings = async (
  */
 const syncDeniedNetworks = async (
   context: ReconcileContext,
-  lists: Pick<AccessLists, 'read' | 'replace'>,
-  at: MemberAddress,
-  regarding: KubeObject,
+  lists: Pick<AccessListClient, 'readList' | 'replaceList'>,
+  at: ControlApiAddress,
+  regardingObject: KubeObject,
   networks: readonly string[] | undefined,
 ): Promise<void> => {
   if (networks === undefined) return
   const desired = networks.map((text) => Buffer.from(parseNetwork(text) ?? []).toString('hex'))
   const hashes = [...new Set(desired)].filter((entry) => entry !== '').sort()
-  const seen = await lists.read(at, 'Networks')
-  if (seen.hashes.join() === hashes.join()) return
-  await lists.replace(at, 'Networks', hashes, seen.revision)
+  const seen = await lists.readList(at, 'Networks')
+  if (seen.hexEntries.join() === hashes.join()) return
+  await lists.replaceList(at, 'Networks', hashes, seen.revision)
   const message = `updated the deny list: ${formatCount(hashes.length, 'network')}`
-  await context.api.recordEvent({ regarding, type: 'Normal', reason: 'SettingChanged', message })
+  await context.api.recordEvent({ regardingObject, type: 'Normal', reason: 'SettingChanged', message })
 }

@@ -3,15 +3,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
-import { newQueue } from '../kube/queue.ts'
-import { keysToReconcile, startWorkers } from './workers.ts'
+import { createWorkQueue } from '../kube/queue.ts'
+import { keysToReconcile, startReconcileWorkers } from './workers.ts'
 
-const cluster = (more: object = {}): KubeObject => ({
+const fakeTrackerCluster = (more: object = {}): KubeObject => ({
   apiVersion: 'skep.dev/v1alpha1',
   kind: 'TrackerCluster',
   metadata: { name: 'demo', namespace: 'ns', uid: 'u', generation: 1, ...more },
 })
-const ownedObject = (labels: Record<string, string>): KubeObject => ({
+const fakePodWithLabels = (labels: Record<string, string>): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Pod',
   metadata: { name: 'x', namespace: 'ns', labels },
@@ -21,42 +21,42 @@ test('a change to the spec or metadata triggers a reconcile, and a status change
   const fingerprints = new Map<string, string>()
   const woken = (object: KubeObject, type: 'put' | 'gone' = 'put'): string[] =>
     keysToReconcile('TrackerCluster', { type, object }, fingerprints)
-  assert.deepEqual(woken(cluster()), ['TrackerCluster/ns/demo'])
-  assert.deepEqual(woken(cluster({ resourceVersion: '2' })), [])
-  assert.deepEqual(woken({ ...cluster(), status: { replicas: 3 } }), [])
+  assert.deepEqual(woken(fakeTrackerCluster()), ['TrackerCluster/ns/demo'])
+  assert.deepEqual(woken(fakeTrackerCluster({ resourceVersion: '2' })), [])
+  assert.deepEqual(woken({ ...fakeTrackerCluster(), status: { replicas: 3 } }), [])
   for (const change of [
     { generation: 2 },
     { generation: 2, annotations: { 'skep.dev/restart': '1' } },
     { generation: 2, deletionTimestamp: 'now' },
   ])
-    assert.deepEqual(woken(cluster(change)), ['TrackerCluster/ns/demo'])
-  assert.deepEqual(woken(cluster(), 'gone'), ['TrackerCluster/ns/demo'])
+    assert.deepEqual(woken(fakeTrackerCluster(change)), ['TrackerCluster/ns/demo'])
+  assert.deepEqual(woken(fakeTrackerCluster(), 'gone'), ['TrackerCluster/ns/demo'])
   assert.equal(fingerprints.size, 0)
 })
 
 test('a change to an owned object triggers a reconcile of its owner', () => {
   const woken = (labels: Record<string, string>): string[] =>
-    keysToReconcile('Pod', { type: 'put', object: ownedObject(labels) }, new Map())
+    keysToReconcile('Pod', { type: 'put', object: fakePodWithLabels(labels) }, new Map())
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo' }), ['TrackerCluster/ns/demo'])
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo', 'skep.dev/backup': 'b' }), ['TrackerBackup/ns/b'])
   assert.deepEqual(woken({ app: 'other' }), [])
 })
 
 test('workers respect the concurrency limit, never reconcile one resource twice at once, and finish before shutdown', async () => {
-  const queue = newQueue()
+  const queue = createWorkQueue()
   const stop = new AbortController()
   const open: (() => void)[] = []
   const now = new Set<string>()
   let maxConcurrent = 0
   let done = 0
-  const working = startWorkers(
+  const working = startReconcileWorkers(
     queue,
     2,
     {
       nowMs: () => performance.now(),
       random: () => 0.5,
-      // This test queues no delayed work, so the fake clock's `wait` resolves only when it is aborted.
-      wait: (_, signal) =>
+      // This test queues no delayed work, so the fake clock's `sleep` resolves only when it is aborted.
+      sleep: (_, signal) =>
         new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true })),
     },
     stop.signal,
@@ -69,16 +69,16 @@ test('workers respect the concurrency limit, never reconcile one resource twice 
       done++
       return null
     },
-    () => assert.fail('no pass fails'),
+    () => assert.fail('no reconcile should fail'),
   )
   for (const key of ['a', 'b', 'c', 'a']) queue.add(key, 0)
-  working.notify()
+  working.wakeWorkers()
   while (done < 3) {
     await new Promise((resolve) => setImmediate(resolve))
     open.shift()?.()
   }
   queue.add('a', 0)
-  working.notify()
+  working.wakeWorkers()
   while (!now.has('a')) await new Promise((resolve) => setImmediate(resolve))
   stop.abort()
   let ended = false

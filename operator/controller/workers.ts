@@ -2,15 +2,15 @@
 // Reconciliation is level-triggered: an event only identifies the resource to reconcile.
 
 import type { KubeObject, WatchedKind } from '../api/clients.ts'
-import { BACKUP_LABEL, CLUSTER_LABEL } from '../api/labels.ts'
+import { BACKUP_NAME_LABEL, CLUSTER_NAME_LABEL } from '../api/labels.ts'
 import type { Clock } from '../kube/clock.ts'
-import type { Queue } from '../kube/queue.ts'
+import type { WorkQueue } from '../kube/queue.ts'
 import type { CacheChange } from '../kube/watch.ts'
 
 /** Queue key of a custom resource: `Kind/namespace/name`. */
 export type QueueKey = `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup'}/${string}/${string}`
 
-export const keyOf = (kind: string, namespace: string, name: string): QueueKey =>
+export const queueKeyOf = (kind: string, namespace: string, name: string): QueueKey =>
   `${kind}/${namespace}/${name}` as QueueKey
 
 export const parseQueueKey = (key: string): { kind: string; namespace: string; name: string } => {
@@ -18,7 +18,7 @@ export const parseQueueKey = (key: string): { kind: string; namespace: string; n
   return { kind, namespace, name }
 }
 
-const CUSTOM_KINDS: readonly string[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
+const CUSTOM_RESOURCE_KINDS: readonly string[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
 
 /**
  * Returns the keys to reconcile after a change. Status-only changes to a custom resource are ignored, because
@@ -31,23 +31,23 @@ export const keysToReconcile = (
   fingerprints: Map<string, string>,
 ): QueueKey[] => {
   const { namespace = '', name, labels = {} } = object.metadata
-  if (CUSTOM_KINDS.includes(kind)) {
-    const key = keyOf(kind, namespace, name)
-    const fingerprint = type === 'gone' ? '' : fingerprintOf(object)
+  if (CUSTOM_RESOURCE_KINDS.includes(kind)) {
+    const key = queueKeyOf(kind, namespace, name)
+    const fingerprint = type === 'gone' ? '' : serializeWatchedMetadata(object)
     if (fingerprints.get(key) === fingerprint) return []
     if (fingerprint === '') fingerprints.delete(key)
     else fingerprints.set(key, fingerprint)
     return [key]
   }
   const keys: QueueKey[] = []
-  const cluster = labels[CLUSTER_LABEL]
-  const backup = labels[BACKUP_LABEL]
-  if (backup !== undefined) keys.push(keyOf('TrackerBackup', namespace, backup))
-  else if (cluster !== undefined) keys.push(keyOf('TrackerCluster', namespace, cluster))
+  const cluster = labels[CLUSTER_NAME_LABEL]
+  const backup = labels[BACKUP_NAME_LABEL]
+  if (backup !== undefined) keys.push(queueKeyOf('TrackerBackup', namespace, backup))
+  else if (cluster !== undefined) keys.push(queueKeyOf('TrackerCluster', namespace, cluster))
   return keys
 }
 
-const fingerprintOf = ({ metadata }: KubeObject): string => {
+const serializeWatchedMetadata = ({ metadata }: KubeObject): string => {
   const { uid, generation, annotations, finalizers, deletionTimestamp } = metadata
   return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp])
 }
@@ -56,17 +56,17 @@ const fingerprintOf = ({ metadata }: KubeObject): string => {
  * Runs reconciles until the signal is aborted and the running ones have finished. `reconcile` reconciles one
  * key and returns the requeue delay, or null to wait for the next event.
  */
-export const startWorkers = (
-  queue: Queue,
+export const startReconcileWorkers = (
+  queue: WorkQueue,
   workers: number,
   clock: Clock,
   signal: AbortSignal,
   reconcile: (key: string) => Promise<number | null>,
   onFailure: (key: string, error: unknown, waitMs: number) => void,
-): { notify(): void; readonly whenStopped: Promise<void> } => {
+): { wakeWorkers(): void; readonly whenStopped: Promise<void> } => {
   let sleeping = new AbortController()
   const running = new Set<Promise<void>>()
-  const notify = (): void => sleeping.abort()
+  const wakeWorkers = (): void => sleeping.abort()
   const one = async (key: string): Promise<void> => {
     try {
       const requeueMs = await reconcile(key)
@@ -83,7 +83,7 @@ export const startWorkers = (
       if (key !== null) {
         const done = one(key).then(() => {
           running.delete(done)
-          notify()
+          wakeWorkers()
         })
         running.add(done)
         continue
@@ -91,9 +91,9 @@ export const startWorkers = (
       const next =
         running.size < workers ? (queue.nextDueAtMs() ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
       const waitMs = Math.min(60_000, Math.max(0, next - clock.nowMs()))
-      await clock.wait(waitMs, AbortSignal.any([signal, sleeping.signal]))
+      await clock.sleep(waitMs, AbortSignal.any([signal, sleeping.signal]))
     }
     await Promise.all(running)
   }
-  return { notify, whenStopped: loop() }
+  return { wakeWorkers, whenStopped: loop() }
 }

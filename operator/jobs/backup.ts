@@ -10,14 +10,14 @@ import { parseArgs } from 'node:util'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 
-const SKEP_SCRIPT = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+const SKEP_CLI_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** The kubelet reads the container's termination message from this file. */
-const TERMINATION_LOG = '/dev/termination-log'
-const EXTENSION = '.skep'
+const TERMINATION_LOG_PATH = '/dev/termination-log'
+const BACKUP_FILE_EXTENSION = '.skep'
 
 /** Returns a file name that sorts by time, such as `demo-20261121T140501Z.skep`. */
-export const fileName = (cluster: string, nowMs: number): string =>
-  `${cluster}-${new Date(nowMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z${EXTENSION}`
+export const backupFileName = (cluster: string, nowMs: number): string =>
+  `${cluster}-${new Date(nowMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z${BACKUP_FILE_EXTENSION}`
 
 /**
  * Returns the names of a cluster's complete backup files, newest first. If `cluster` is null, files of all
@@ -25,7 +25,7 @@ export const fileName = (cluster: string, nowMs: number): string =>
  */
 export const backupsNewestFirst = (names: readonly string[], cluster: string | null): string[] =>
   names
-    .filter((name) => name.endsWith(EXTENSION) && /-\d{8}T\d{6}Z\.skep$/.test(name))
+    .filter((name) => name.endsWith(BACKUP_FILE_EXTENSION) && /-\d{8}T\d{6}Z\.skep$/.test(name))
     .filter((name) => cluster === null || name.slice(0, -'-20261121T140501Z.skep'.length) === cluster)
     .sort((a, b) => (timestampSuffixOf(a) < timestampSuffixOf(b) ? 1 : -1))
 
@@ -52,7 +52,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
     )
   const trust = values.ca === undefined ? [] : ['--ca', values.ca]
   mkdirSync(folder, { recursive: true })
-  const name = fileName(cluster, Date.now())
+  const name = backupFileName(cluster, Date.now())
   const part = join(folder, `.${name}.part`)
   let last = ''
   for (const host of replica) {
@@ -65,7 +65,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
       key,
       ...trust,
     ]
-    const { code, text } = await runSkep(['ctl', 'snapshot', 'save', part, ...connectionArgs])
+    const { code, text } = await runSkepSubcommand(['ctl', 'snapshot', 'save', part, ...connectionArgs])
     if (code === OK) {
       const bytes = statSync(part).size
       // Give the file its final name only now, so that a partial download is never mistaken for a backup.
@@ -104,11 +104,17 @@ export async function runRestoreJob(args: string[]): Promise<number> {
     return reportUsageError('restore-run', '--folder, --data-dir, --name and --replica-address are required')
   const file = values.file ?? backupsNewestFirst(readdirSync(folder), null)[0]
   if (file === undefined) {
-    writeTerminationMessage(`no *${EXTENSION} file found on the backup volume`)
+    writeTerminationMessage(`no *${BACKUP_FILE_EXTENSION} file found on the backup volume`)
     return FAILURE
   }
   const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
-  const { code, text } = await runSkep(['ctl', 'snapshot', 'restore', join(folder, file), ...memberArgs])
+  const { code, text } = await runSkepSubcommand([
+    'ctl',
+    'snapshot',
+    'restore',
+    join(folder, file),
+    ...memberArgs,
+  ])
   writeTerminationMessage(code === OK ? JSON.stringify({ file }) : (text.trim().split('\n').at(-1) ?? ''))
   return code
 }
@@ -117,9 +123,9 @@ export async function runRestoreJob(args: string[]): Promise<number> {
  * Runs a skep subcommand, echoes its output, and returns its exit code and the last 4,096 characters of
  * output.
  */
-const runSkep = (args: readonly string[]): Promise<{ code: number; text: string }> =>
+const runSkepSubcommand = (args: readonly string[]): Promise<{ code: number; text: string }> =>
   new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [SKEP_SCRIPT, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
+    const child = spawn(process.execPath, [SKEP_CLI_PATH, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
     let text = ''
     for (const stream of [child.stdout, child.stderr])
       stream.on('data', (chunk: Buffer) => {
@@ -133,7 +139,7 @@ const runSkep = (args: readonly string[]): Promise<{ code: number; text: string 
 const writeTerminationMessage = (text: string): void => {
   process.stdout.write(`${text}\n`)
   try {
-    writeFileSync(TERMINATION_LOG, text)
+    writeFileSync(TERMINATION_LOG_PATH, text)
   } catch {
     // Ignore the error: the Kubernetes termination log may not be writable outside a pod.
   }

@@ -8,30 +8,30 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
-import { ApiError, NOT_FOUND } from '../api/clients.ts'
-import { GROUP, type TrackerCluster } from '../api/types.ts'
-import { type Kube, openKube } from '../kube/client.ts'
-import { pathOf } from '../kube/kinds.ts'
+import { ApiError, HTTP_NOT_FOUND } from '../api/clients.ts'
+import { API_GROUP, type TrackerCluster } from '../api/types.ts'
+import { createKubeClient, type KubeClient } from '../kube/client.ts'
+import { apiPathOf } from '../kube/kinds.ts'
 
 /** How long to wait for an applied CRD to get the Established condition. */
-const ESTABLISH_TIMEOUT_MS = 30_000
-const DELETE_TIMEOUT_MS = 240_000
-const POLL_MS = 500
+const CRD_ESTABLISHED_TIMEOUT_MS = 30_000
+const CLUSTER_DELETION_TIMEOUT_MS = 240_000
+const POLL_INTERVAL_MS = 500
 
 /** The hooks' API client, output and timer. Tests replace them. */
-export type HookDependencies = {
-  readonly kube: Pick<Kube, 'request'>
-  readonly print: (line: string) => void
-  readonly wait: (ms: number) => Promise<void>
+export type HelmHookDependencies = {
+  readonly kubeClient: Pick<KubeClient, 'request'>
+  readonly printLine: (line: string) => void
+  readonly sleep: (ms: number) => Promise<void>
 }
 
-const defaultDependencies = (): HookDependencies => ({
-  kube: openKube(),
-  print: (line) => void process.stdout.write(`${line}\n`),
-  wait: (ms) => sleep(ms),
+const defaultDependencies = (): HelmHookDependencies => ({
+  kubeClient: createKubeClient(),
+  printLine: (line) => void process.stdout.write(`${line}\n`),
+  sleep: (ms) => sleep(ms),
 })
 
-export async function crdsCommand(args: string[]): Promise<number> {
+export async function applyCrdsCommand(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { folder: { type: 'string' } } })
   if (values.folder === undefined) {
     printErrorLines('operator crds requires --folder')
@@ -39,7 +39,7 @@ export async function crdsCommand(args: string[]): Promise<number> {
   }
   const { folder } = values
   const files = readdirSync(folder).filter((name) => name.endsWith('.json'))
-  return await applyDefinitions(
+  return await applyCrds(
     files.map((name) => JSON.parse(readFileSync(join(folder, name), 'utf8')) as CrdManifest),
     defaultDependencies(),
   )
@@ -52,42 +52,42 @@ export type CrdManifest = {
 }
 
 /** Applies each CRD with server-side apply and waits until it is established. Returns an exit code. */
-export async function applyDefinitions(
+export async function applyCrds(
   definitions: readonly CrdManifest[],
-  { kube, print, wait }: HookDependencies,
+  { kubeClient, printLine, sleep }: HelmHookDependencies,
 ): Promise<number> {
   for (const definition of definitions) {
     const { name } = definition.metadata
-    if (definition.kind !== 'CustomResourceDefinition' || !name.endsWith(`.${GROUP}`)) {
-      print(`${name} is not a CustomResourceDefinition of ${GROUP}: no changes were made`)
+    if (definition.kind !== 'CustomResourceDefinition' || !name.endsWith(`.${API_GROUP}`)) {
+      printLine(`${name} is not a CustomResourceDefinition of ${API_GROUP}: no changes were made`)
       return FAILURE
     }
   }
   for (const definition of definitions) {
     const { name } = definition.metadata
     const path = `/apis/apiextensions.k8s.io/v1/customresourcedefinitions/${name}`
-    await kube.request({
+    await kubeClient.request({
       method: 'PATCH',
-      // Use Helm's field manager. With any other, a later release that installs these CRDs would fail with a
-      // conflict.
+      // Apply the CRD as the field manager "helm". With any other field manager, a later Helm release that
+      // installs these CRDs would fail with a conflict.
       path: `${path}?fieldManager=helm&force=true`,
       contentType: 'application/apply-patch+yaml',
       body: definition,
     })
     if (
-      !(await pollUntil(ESTABLISH_TIMEOUT_MS, wait, async () =>
-        isEstablished(await kube.request({ method: 'GET', path })),
+      !(await pollUntil(CRD_ESTABLISHED_TIMEOUT_MS, sleep, async () =>
+        isCrdEstablished(await kubeClient.request({ method: 'GET', path })),
       ))
     ) {
-      print(`${name}: applied, but not established after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
+      printLine(`${name}: applied, but not established after ${CRD_ESTABLISHED_TIMEOUT_MS / 1000} s`)
       return FAILURE
     }
-    print(`${name}: up to date`)
+    printLine(`${name}: up to date`)
   }
   return OK
 }
 
-const isEstablished = (definition: unknown): boolean =>
+const isCrdEstablished = (definition: unknown): boolean =>
   (definition as CrdManifest).status?.conditions?.some(
     (c) => c.type === 'Established' && c.status === 'True',
   ) === true
@@ -108,35 +108,35 @@ export async function deleteClusterCommand(args: string[]): Promise<number> {
 export async function deleteCluster(
   namespace: string,
   name: string,
-  hook: HookDependencies,
+  hook: HelmHookDependencies,
 ): Promise<number> {
-  const { kube, print, wait } = hook
-  const path = pathOf('TrackerCluster', namespace, name)
+  const { kubeClient, printLine, sleep } = hook
+  const path = apiPathOf('TrackerCluster', namespace, name)
   const read = (method: 'GET' | 'DELETE'): Promise<TrackerCluster | null> =>
-    kube.request({ method, path }).then(
+    kubeClient.request({ method, path }).then(
       (response) => response as TrackerCluster,
       (error) => {
-        if (error instanceof ApiError && error.code === NOT_FOUND) return null
+        if (error instanceof ApiError && error.code === HTTP_NOT_FOUND) return null
         throw error
       },
     )
   if ((await read('DELETE')) === null) {
-    print(`${namespace}/${name} not found`)
+    printLine(`${namespace}/${name} not found`)
     return OK
   }
   let lastPrinted = ''
-  const gone = await pollUntil(DELETE_TIMEOUT_MS, wait, async () => {
+  const gone = await pollUntil(CLUSTER_DELETION_TIMEOUT_MS, sleep, async () => {
     const left = await read('GET')
     const doing = left?.status?.lastStep?.message ?? 'waiting for the operator'
-    if (left !== null && doing !== lastPrinted) print((lastPrinted = doing))
+    if (left !== null && doing !== lastPrinted) printLine((lastPrinted = doing))
     return left === null
   })
   if (gone) {
-    print(`${namespace}/${name} deleted`)
+    printLine(`${namespace}/${name} deleted`)
     return OK
   }
-  print(
-    `${namespace}/${name} still exists after ${DELETE_TIMEOUT_MS / 1000} s. Check that the operator is running. ` +
+  printLine(
+    `${namespace}/${name} still exists after ${CLUSTER_DELETION_TIMEOUT_MS / 1000} s. Check that the operator is running. ` +
       `To delete it without the operator: kubectl -n ${namespace} patch tc ${name} --type=merge -p '{"metadata":{"finalizers":null}}'`,
   )
   return FAILURE
@@ -147,9 +147,9 @@ async function pollUntil(
   wait: (ms: number) => Promise<void>,
   check: () => Promise<boolean>,
 ): Promise<boolean> {
-  for (let waited = 0; ; waited += POLL_MS) {
+  for (let waited = 0; ; waited += POLL_INTERVAL_MS) {
     if (await check()) return true
     if (waited >= ms) return false
-    await wait(POLL_MS)
+    await wait(POLL_INTERVAL_MS)
   }
 }

@@ -7,7 +7,7 @@ import { parseArgs } from 'node:util'
 import { printErrorLines } from '@skep/cli/errors.ts'
 
 /** Directory entries that belong to the file system itself and are not deleted by a purge. */
-const PRESERVED_ENTRIES = ['lost+found']
+const FILE_NAMES_KEPT_BY_PURGE = ['lost+found']
 
 export async function runPurgeJob(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { 'data-dir': { type: 'string' } } })
@@ -17,7 +17,7 @@ export async function runPurgeJob(args: string[]): Promise<number> {
     return 64
   }
   for (const name of readdirSync(folder))
-    if (!PRESERVED_ENTRIES.includes(name)) {
+    if (!FILE_NAMES_KEPT_BY_PURGE.includes(name)) {
       rmSync(join(folder, name), { recursive: true, force: true })
       process.stdout.write(`deleted ${join(folder, name)}\n`)
     }

@@ -5,29 +5,29 @@
 import {
   ApiError,
   type ClusterScopedKind,
-  CONFLICT,
-  type EventRecord,
-  FORBIDDEN,
+  HTTP_CONFLICT,
+  HTTP_FORBIDDEN,
+  HTTP_NOT_FOUND,
+  type KubeEventToRecord,
   type KubeObject,
   type KubernetesApi,
-  NOT_FOUND,
   type WatchedKind,
 } from '../api/clients.ts'
-import { CLUSTER_LABEL } from '../api/labels.ts'
-import type { Kube, KubeRequest } from './client.ts'
+import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
+import type { KubeClient, KubeRequest } from './client.ts'
 import type { Clock } from './clock.ts'
 import { createEventRecorder } from './events.ts'
-import { pathOf } from './kinds.ts'
-import { Cache, type CacheChange, STALE_AFTER_MS } from './watch.ts'
+import { apiPathOf } from './kinds.ts'
+import { CACHE_STALE_AFTER_MS, type CacheChange, WatchCache } from './watch.ts'
 
 /** HTTP status of a validation failure. */
-const UNPROCESSABLE_ENTITY = 422
+const HTTP_UNPROCESSABLE_ENTITY = 422
 
 const FIELD_MANAGER = 'skep-operator'
 
 /** Skep's custom resource kinds. All their objects are watched, without a label selector. */
-const CUSTOM_KINDS: readonly WatchedKind[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
-const LABELED_KINDS: readonly WatchedKind[] = [
+const CUSTOM_RESOURCE_KINDS: readonly WatchedKind[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
+const KINDS_WATCHED_BY_LABEL: readonly WatchedKind[] = [
   'ConfigMap',
   'ServiceAccount',
   'Service',
@@ -40,78 +40,87 @@ const LABELED_KINDS: readonly WatchedKind[] = [
   'CronJob',
 ]
 
-export type LiveApi = KubernetesApi & {
+export type CachingKubernetesApi = KubernetesApi & {
   /** Keeps the caches up to date until the signal is aborted. */
-  run(signal: AbortSignal): Promise<void>
+  runWatches(signal: AbortSignal): Promise<void>
   /** True once all caches have completed their initial list. */
   hasSynced(): boolean
   /** Resolves when all caches have completed their initial list. */
   readonly whenSynced: Promise<unknown>
   /** Returns the kinds whose initial list has not completed. */
   unsyncedKinds(): readonly WatchedKind[]
-  readonly caches: readonly Cache[]
+  readonly watchCaches: readonly WatchCache[]
 }
 
-export type LiveApiOptions = {
+export type CachingApiOptions = {
   /** Namespaces to watch. Empty means all namespaces. */
-  readonly namespaces: readonly string[]
+  readonly watchedNamespaces: readonly string[]
   /** Name of this process, used as `reportingInstance` in Events. */
   readonly reportingInstance: string
-  readonly onChange: (kind: WatchedKind, change: CacheChange) => void
-  readonly onError: (message: string) => void
+  readonly onCacheChange: (kind: WatchedKind, change: CacheChange) => void
+  readonly onWatchError: (message: string) => void
 }
 
-export const liveApi = (kube: Kube, clock: Clock, options: LiveApiOptions): LiveApi => {
-  const scopes = options.namespaces.length === 0 ? [null] : options.namespaces
-  const caches = [...CUSTOM_KINDS, ...LABELED_KINDS].flatMap((kind) =>
+export const createCachingKubernetesApi = (
+  kube: KubeClient,
+  clock: Clock,
+  options: CachingApiOptions,
+): CachingKubernetesApi => {
+  const scopes = options.watchedNamespaces.length === 0 ? [null] : options.watchedNamespaces
+  const watchCaches = [...CUSTOM_RESOURCE_KINDS, ...KINDS_WATCHED_BY_LABEL].flatMap((kind) =>
     scopes.map(
       (namespace) =>
-        new Cache(
+        new WatchCache(
           kube,
-          { kind, namespace, labelSelector: CUSTOM_KINDS.includes(kind) ? '' : CLUSTER_LABEL },
+          { kind, namespace, labelSelector: CUSTOM_RESOURCE_KINDS.includes(kind) ? '' : CLUSTER_NAME_LABEL },
           clock,
-          (change) => options.onChange(kind, change),
-          options.onError,
+          (change) => options.onCacheChange(kind, change),
+          options.onWatchError,
         ),
     ),
   )
-  const cacheOf = (kind: WatchedKind, namespace: string): Cache | undefined =>
-    caches.find(
-      (c) => c.target.kind === kind && (c.target.namespace === null || c.target.namespace === namespace),
+  const cacheOf = (kind: WatchedKind, namespace: string): WatchCache | undefined =>
+    watchCaches.find(
+      (c) =>
+        c.watchTarget.kind === kind &&
+        (c.watchTarget.namespace === null || c.watchTarget.namespace === namespace),
     )
   const events = createEventRecorder(kube, options.reportingInstance, clock)
-  return withSecrets({
-    caches,
-    hasSynced: () => caches.every((c) => c.hasSynced()),
-    whenSynced: Promise.all(caches.map((c) => c.whenSynced)),
+  return withSecretCache({
+    watchCaches,
+    hasSynced: () => watchCaches.every((c) => c.hasSynced()),
+    whenSynced: Promise.all(watchCaches.map((c) => c.whenSynced)),
     unsyncedKinds: () => [
-      ...new Set(caches.filter((c) => !c.hasSynced()).map((c) => c.target.kind as WatchedKind)),
+      ...new Set(watchCaches.filter((c) => !c.hasSynced()).map((c) => c.watchTarget.kind as WatchedKind)),
     ],
-    async run(signal) {
-      await Promise.all(caches.map((c) => c.run(signal)))
+    async runWatches(signal) {
+      await Promise.all(watchCaches.map((c) => c.runListAndWatchLoop(signal)))
     },
-    list: (kind, namespace, labels = {}) =>
+    listCached: (kind, namespace, labels = {}) =>
       listCachedObjects(
-        namespace === null ? caches.filter((c) => c.target.kind === kind) : [cacheOf(kind, namespace)],
+        namespace === null
+          ? watchCaches.filter((c) => c.watchTarget.kind === kind)
+          : [cacheOf(kind, namespace)],
         {
           namespace,
           labels,
         },
       ),
-    cached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
-    stalledKind: () =>
-      (caches.find((c) => c.msSinceLastContact() > STALE_AFTER_MS)?.target.kind as WatchedKind | undefined) ??
-      null,
+    getCached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
+    kindWithStalledWatch: () =>
+      (watchCaches.find((c) => c.msSinceLastContact() > CACHE_STALE_AFTER_MS)?.watchTarget.kind as
+        | WatchedKind
+        | undefined) ?? null,
     readClusterScoped: (kind, name) => readClusterScoped(kube, kind, name),
-    get: (kind, namespace, name) => getOrNull(kube, pathOf(kind, namespace, name)),
-    ...writeMethods(kube),
-    recordEvent: (note: EventRecord) => events.record(note),
+    getFromServer: (kind, namespace, name) => getObjectOrNull(kube, apiPathOf(kind, namespace, name)),
+    ...createApiWriteMethods(kube),
+    recordEvent: (note: KubeEventToRecord) => events.record(note),
   })
 }
 
-const writeMethods = (
-  kube: Kube,
-): Pick<KubernetesApi, 'apply' | 'patchMetadata' | 'putStatus' | 'delete' | 'evict'> => {
+const createApiWriteMethods = (
+  kube: KubeClient,
+): Pick<KubernetesApi, 'serverSideApply' | 'patchMetadata' | 'putStatus' | 'delete' | 'evictPod'> => {
   const write = async (
     method: KubeRequest['method'],
     path: string,
@@ -119,9 +128,9 @@ const writeMethods = (
     contentType = 'application/json',
   ) => (await kube.request({ method, path, body, contentType })) as KubeObject
   return {
-    apply: async (object) => {
+    serverSideApply: async (object) => {
       const { name, namespace } = object.metadata
-      const path = pathOf(object.kind as WatchedKind, namespace!, name)
+      const path = apiPathOf(object.kind as WatchedKind, namespace!, name)
       const query = `?fieldManager=${FIELD_MANAGER}&force=true`
       try {
         return await write('PATCH', path + query, object, 'application/apply-patch+yaml')
@@ -129,21 +138,21 @@ const writeMethods = (
         // For server-side apply, the API server reports a UID mismatch as 422. Convert it to 409 Conflict.
         const uidMismatch =
           error instanceof ApiError &&
-          error.code === UNPROCESSABLE_ENTITY &&
+          error.code === HTTP_UNPROCESSABLE_ENTITY &&
           error.message.includes('metadata.uid')
-        throw uidMismatch ? new ApiError(CONFLICT, error.message, { cause: error }) : error
+        throw uidMismatch ? new ApiError(HTTP_CONFLICT, error.message, { cause: error }) : error
       }
     },
     patchMetadata: (kind, namespace, name, metadata) =>
-      write('PATCH', pathOf(kind, namespace, name), { metadata }, 'application/merge-patch+json'),
+      write('PATCH', apiPathOf(kind, namespace, name), { metadata }, 'application/merge-patch+json'),
     putStatus: ({ apiVersion, kind, metadata }, status) => {
       const { name, namespace, resourceVersion } = metadata
       const object = { apiVersion, kind, metadata: { name, namespace, resourceVersion }, status }
-      return write('PUT', pathOf(kind as WatchedKind, namespace!, name, 'status'), object)
+      return write('PUT', apiPathOf(kind as WatchedKind, namespace!, name, 'status'), object)
     },
     delete: (kind, namespace, name, { uid, force = false }) =>
       ignoreNotFound(
-        write('DELETE', pathOf(kind, namespace, name), {
+        write('DELETE', apiPathOf(kind, namespace, name), {
           apiVersion: 'v1',
           kind: 'DeleteOptions',
           propagationPolicy: 'Background',
@@ -151,9 +160,9 @@ const writeMethods = (
           ...(force ? { gracePeriodSeconds: 0 } : {}),
         }),
       ),
-    evict: (namespace, pod, uid) =>
+    evictPod: (namespace, pod, uid) =>
       ignoreNotFound(
-        write('POST', pathOf('Pod', namespace, pod, 'eviction'), {
+        write('POST', apiPathOf('Pod', namespace, pod, 'eviction'), {
           apiVersion: 'policy/v1',
           kind: 'Eviction',
           metadata: { name: pod, namespace },
@@ -167,7 +176,7 @@ const writeMethods = (
  * Adds a cache of the Secrets last read or written. Secrets are not watched, because permission to list them
  * would allow reading all of them.
  */
-const withSecrets = (api: LiveApi): LiveApi => {
+const withSecretCache = (api: CachingKubernetesApi): CachingKubernetesApi => {
   const secrets = new Map<string, KubeObject>()
   const keep = <O extends KubeObject | null>(id: string, object: O): O => {
     if (object === null) secrets.delete(id)
@@ -176,14 +185,16 @@ const withSecrets = (api: LiveApi): LiveApi => {
   }
   return {
     ...api,
-    cached: (kind, namespace, name) =>
-      kind === 'Secret' ? (secrets.get(`${namespace}/${name}`) ?? null) : api.cached(kind, namespace, name),
-    async get(kind, namespace, name) {
-      const found = await api.get(kind, namespace, name)
+    getCached: (kind, namespace, name) =>
+      kind === 'Secret'
+        ? (secrets.get(`${namespace}/${name}`) ?? null)
+        : api.getCached(kind, namespace, name),
+    async getFromServer(kind, namespace, name) {
+      const found = await api.getFromServer(kind, namespace, name)
       return kind === 'Secret' ? keep(`${namespace}/${name}`, found) : found
     },
-    async apply(object) {
-      const done = await api.apply(object)
+    async serverSideApply(object) {
+      const done = await api.serverSideApply(object)
       const { name, namespace } = object.metadata
       return object.kind === 'Secret' ? keep(`${namespace}/${name}`, done) : done
     },
@@ -191,19 +202,19 @@ const withSecrets = (api: LiveApi): LiveApi => {
 }
 
 type ListFilter = {
-  /** Null matches all namespaces. */
+  /** The namespace to list objects from, or null for all namespaces. */
   readonly namespace: string | null
   readonly labels: Readonly<Record<string, string>>
 }
 
 const listCachedObjects = (
-  caches: readonly (Cache | undefined)[],
+  caches: readonly (WatchCache | undefined)[],
   { namespace, labels }: ListFilter,
 ): KubeObject[] => {
   const selector = Object.entries(labels)
   const found: KubeObject[] = []
   for (const cache of caches)
-    for (const object of cache?.all() ?? [])
+    for (const object of cache?.allObjects() ?? [])
       if (
         (namespace === null || object.metadata.namespace === namespace) &&
         selector.every(([key, value]) => object.metadata.labels?.[key] === value)
@@ -216,38 +227,41 @@ const ignoreNotFound = async (done: Promise<unknown>): Promise<void> => {
   try {
     await done
   } catch (error) {
-    if (!(error instanceof ApiError) || error.code !== NOT_FOUND) throw error
+    if (!(error instanceof ApiError) || error.code !== HTTP_NOT_FOUND) throw error
   }
 }
 
-/** Maximum number of cluster-scoped objects to list. A Node object is roughly ten kilobytes. */
-const PAGE_SIZE = 200
+/** Maximum number of cluster-scoped objects, such as Nodes, that the operator lists in its one request. */
+const MAX_CLUSTER_SCOPED_OBJECTS = 200
 
 const readClusterScoped = async (
-  kube: Pick<Kube, 'request'>,
+  kube: Pick<KubeClient, 'request'>,
   kind: ClusterScopedKind,
   name: string | undefined,
 ): Promise<readonly KubeObject[] | null> => {
   try {
-    const path = pathOf(kind, null, name)
+    const path = apiPathOf(kind, null, name)
     if (name !== undefined) return [(await kube.request({ method: 'GET', path })) as KubeObject]
     type Page = { readonly items: readonly KubeObject[]; readonly metadata?: { readonly continue?: string } }
     const { items, metadata } = (await kube.request({
       method: 'GET',
-      path: `${path}?limit=${PAGE_SIZE}`,
+      path: `${path}?limit=${MAX_CLUSTER_SCOPED_OBJECTS}`,
     })) as Page
     return (metadata?.continue ?? '') === '' ? items : null
   } catch (error) {
-    if (error instanceof ApiError && error.code === FORBIDDEN) return null
+    if (error instanceof ApiError && error.code === HTTP_FORBIDDEN) return null
     throw error
   }
 }
 
-export const getOrNull = async (kube: Pick<Kube, 'request'>, path: string): Promise<KubeObject | null> => {
+export const getObjectOrNull = async (
+  kube: Pick<KubeClient, 'request'>,
+  path: string,
+): Promise<KubeObject | null> => {
   try {
     return (await kube.request({ method: 'GET', path })) as KubeObject
   } catch (error) {
-    if (error instanceof ApiError && error.code === NOT_FOUND) return null
+    if (error instanceof ApiError && error.code === HTTP_NOT_FOUND) return null
     throw error
   }
 }

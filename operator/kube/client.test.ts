@@ -10,10 +10,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
-import { openKube } from './client.ts'
+import { createKubeClient } from './client.ts'
 
 /** Starts a server and returns a client for it. `next` resolves with the server's next request. */
-async function setUp(t: TestContext) {
+async function startServerAndClient(t: TestContext) {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const folder = mkdtempSync(join(tmpdir(), 'skep-kube-'))
@@ -34,13 +34,13 @@ async function setUp(t: TestContext) {
   process.env.KUBECONFIG = join(folder, 'kubeconfig')
   writeFileSync(process.env.KUBECONFIG, JSON.stringify(kubeconfig))
   const next = () => once(server, 'request') as Promise<[IncomingMessage, ServerResponse]>
-  return { kube: openKube(), next, tokenFile }
+  return { kube: createKubeClient(), next, tokenFile }
 }
 
-const GET = { method: 'GET', path: '/api/v1/pods?limit=1' } as const
+const LIST_PODS_REQUEST = { method: 'GET', path: '/api/v1/pods?limit=1' } as const
 
 test('JSON request and response bodies pass through the Kubernetes client unchanged', async (t) => {
-  const { kube, next } = await setUp(t)
+  const { kube, next } = await startServerAndClient(t)
   const body = {
     apiVersion: 'v1',
     kind: 'Pod',
@@ -63,30 +63,30 @@ test('JSON request and response bodies pass through the Kubernetes client unchan
 })
 
 test('an error response rejects with its status code and message', async (t) => {
-  const { kube, next } = await setUp(t)
-  const result = kube.request(GET)
+  const { kube, next } = await startServerAndClient(t)
+  const result = kube.request(LIST_PODS_REQUEST)
   const [, response] = await next()
   response.writeHead(403).end('{"message":"forbidden"}')
   await assert.rejects(result, { name: 'ApiError', code: 403, message: 'GET /api/v1/pods: 403 forbidden' })
 })
 
 test('a request times out if the headers or the body do not arrive', async (t) => {
-  const { kube, next } = await setUp(t)
+  const { kube, next } = await startServerAndClient(t)
   const timedOut = { name: 'ApiError', code: 0, message: /no response within \d+ ms/ }
   next().then(([, response]) => response.write('{'))
-  await assert.rejects(kube.request({ ...GET, timeoutMs: 300 }), timedOut)
-  await assert.rejects(kube.request({ ...GET, timeoutMs: 20 }), timedOut)
+  await assert.rejects(kube.request({ ...LIST_PODS_REQUEST, timeoutMs: 300 }), timedOut)
+  await assert.rejects(kube.request({ ...LIST_PODS_REQUEST, timeoutMs: 20 }), timedOut)
 })
 
 test('requests reuse connections and pick up a rotated token', async (t) => {
   t.mock.timers.enable({ apis: ['Date'] })
-  const { kube, next, tokenFile } = await setUp(t)
+  const { kube, next, tokenFile } = await startServerAndClient(t)
   const sockets = new Set<unknown>()
   const tokens = ['first', 'second', 'third', 'fourth']
   for (const token of tokens) {
     writeFileSync(tokenFile, token)
     t.mock.timers.tick(61_000)
-    const result = kube.request(GET)
+    const result = kube.request(LIST_PODS_REQUEST)
     const [request, response] = await next()
     assert.equal(request.headers.authorization, `Bearer ${token}`)
     sockets.add(request.socket)
@@ -96,45 +96,45 @@ test('requests reuse connections and pick up a rotated token', async (t) => {
   assert.ok(sockets.size < tokens.length)
 })
 
-/** Opens a stream. `firstLine` resolves when the client has received a line. */
-async function openStream(t: TestContext, signal = new AbortController().signal) {
-  const { kube, next } = await setUp(t)
-  const lines: string[] = []
+/** Opens a line stream from a test server. `firstLine` resolves when the client has received a line. */
+async function openTestLineStream(t: TestContext, signal = new AbortController().signal) {
+  const { kube, next } = await startServerAndClient(t)
+  const streamLines: string[] = []
   const first = Promise.withResolvers<void>()
-  const done = kube.lines(
+  const done = kube.streamLines(
     '/watch',
     signal,
     () => {},
     (line) => {
-      lines.push(line)
+      streamLines.push(line)
       first.resolve()
     },
   )
   const [, response] = await next()
-  return { response, lines, done, firstLine: first.promise }
+  return { response, streamLines, done, firstLine: first.promise }
 }
 
 test('a streamed response is split into lines regardless of chunk boundaries, and resolves when it ends', async (t) => {
-  const { response, lines, done } = await openStream(t)
+  const { response, streamLines, done } = await openTestLineStream(t)
   for (const byte of Buffer.from('{"a":1}\n{"name":"größe"}\n\n{"b":2}\n'))
     response.write(Buffer.from([byte]))
   response.end()
   await done
-  assert.deepEqual(lines, ['{"a":1}', '{"name":"größe"}', '{"b":2}'])
+  assert.deepEqual(streamLines, ['{"a":1}', '{"name":"größe"}', '{"b":2}'])
 })
 
-test('a broken stream rejects with ApiError', async (t) => {
-  const { response, lines, done, firstLine } = await openStream(t)
+test('a streamed response rejects with ApiError if its connection breaks, and drops the partial line', async (t) => {
+  const { response, streamLines, done, firstLine } = await openTestLineStream(t)
   response.write('{"a":1}\n{"half')
   await firstLine
   response.socket!.destroy()
   await assert.rejects(done, { name: 'ApiError', code: 0 })
-  assert.deepEqual(lines, ['{"a":1}'])
+  assert.deepEqual(streamLines, ['{"a":1}'])
 })
 
 test('an aborted stream rejects with ApiError and closes its connection', async (t) => {
   const stop = new AbortController()
-  const { response, done, firstLine } = await openStream(t, stop.signal)
+  const { response, done, firstLine } = await openTestLineStream(t, stop.signal)
   response.write('{}\n')
   await firstLine
   const closed = once(response, 'close')

@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT_MS = 15_000
 /** Maximum length of a response, such as one page of a list, or of one line of a stream. */
 const MAX_RESPONSE_CHARACTERS = 64 * 1024 * 1024
 /** File with the service account's namespace. */
-const NAMESPACE_FILE = '/var/run/secrets/kubernetes.io/serviceaccount/namespace'
+const POD_NAMESPACE_FILE_PATH = '/var/run/secrets/kubernetes.io/serviceaccount/namespace'
 
 export type KubeRequest = {
   readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE'
@@ -30,24 +30,29 @@ export type KubeRequest = {
   readonly timeoutMs?: number
 }
 
-export type Kube = {
-  readonly server: string
+export type KubeClient = {
+  readonly serverUrl: string
   /** Namespace of the service account or of the current kubeconfig context. */
-  readonly namespace: string
+  readonly ownNamespace: string
   /** Sends a request and returns the parsed JSON response. Rejects with `ApiError`. */
   request(request: KubeRequest): Promise<unknown>
   /**
    * Streams a response line by line until it ends. Rejects with `ApiError` if the request fails, the stream
    * breaks or `signal` is aborted.
    */
-  lines(path: string, signal: AbortSignal, onOpen: () => void, onLine: (line: string) => void): Promise<void>
+  streamLines(
+    path: string,
+    signal: AbortSignal,
+    onOpen: () => void,
+    onLine: (line: string) => void,
+  ): Promise<void>
 }
 
 /**
  * Disables HTTP/2, which shares one connection among all requests. With HTTP/1.1, aborting a stalled request
  * closes its connection, so the retry uses a new one.
  */
-class Http1Config extends KubeConfig {
+class Http1OnlyKubeConfig extends KubeConfig {
   override createDispatcherOptions(
     ...args: Parameters<KubeConfig['createDispatcherOptions']>
   ): DispatcherOptions {
@@ -67,17 +72,17 @@ class Http1Config extends KubeConfig {
  * Creates a client from $KUBECONFIG, ~/.kube/config or the pod's service account. The library rereads a
  * rotated token. Throws if no cluster is configured.
  */
-export const openKube = (): Kube => {
-  const config = new Http1Config()
+export const createKubeClient = (): KubeClient => {
+  const config = new Http1OnlyKubeConfig()
   config.loadFromDefault()
-  const server = config.getCurrentCluster()?.server
-  if (server === undefined) throw new Error('no service account or kubeconfig found')
+  const serverUrl = config.getCurrentCluster()?.server
+  if (serverUrl === undefined) throw new Error('no service account or kubeconfig found')
   const { httpApi } = createConfiguration()
   let pool: ReturnType<RequestContext['getDispatcher']>
 
-  /** Resolves when the headers of a successful response have arrived. */
+  /** Sends an API request, and resolves when the headers of a successful response have arrived. */
   const send = async (request: KubeRequest, signal: AbortSignal): Promise<ResponseContext> => {
-    const context = new RequestContext(server + request.path, HttpMethod[request.method])
+    const context = new RequestContext(serverUrl + request.path, HttpMethod[request.method])
     context.setSignal(signal)
     context.setHeaderParam('Accept', 'application/json')
     context.setHeaderParam('User-Agent', 'skep-operator')
@@ -99,15 +104,15 @@ export const openKube = (): Kube => {
   }
 
   return {
-    server,
-    namespace: ownNamespace(config),
+    serverUrl,
+    ownNamespace: readOwnNamespace(config),
     async request(request) {
       const text = await withTimeout(request, async (timeout) =>
         readResponseText(await send(request, timeout)),
       )
       return text === '' ? {} : JSON.parse(text)
     },
-    async lines(path, signal, onOpen, onLine) {
+    async streamLines(path, signal, onOpen, onLine) {
       const request = { method: 'GET', path } as const
       const response = await withTimeout(request, (timeout) =>
         send(request, AbortSignal.any([signal, timeout])),
@@ -120,9 +125,9 @@ export const openKube = (): Kube => {
   }
 }
 
-const ownNamespace = (config: KubeConfig): string => {
+const readOwnNamespace = (config: KubeConfig): string => {
   try {
-    return readFileSync(NAMESPACE_FILE, 'utf8').trim()
+    return readFileSync(POD_NAMESPACE_FILE_PATH, 'utf8').trim()
   } catch {
     return config.getContextObject(config.getCurrentContext())?.namespace ?? 'default'
   }
@@ -142,12 +147,12 @@ async function withTimeout<T>(request: KubeRequest, run: (timeout: AbortSignal) 
   }
 }
 
-const chunksOf = (response: ResponseContext): AsyncIterable<string> | [] =>
+const bodyTextChunksOf = (response: ResponseContext): AsyncIterable<string> | [] =>
   (response.body.stream() as ReadableStream | null)?.pipeThrough(new TextDecoderStream()) ?? []
 
 async function readResponseText(response: ResponseContext): Promise<string> {
   let text = ''
-  for await (const chunk of chunksOf(response)) {
+  for await (const chunk of bodyTextChunksOf(response)) {
     text += chunk
     if (text.length > MAX_RESPONSE_CHARACTERS)
       throw new Error(`the response exceeds ${MAX_RESPONSE_CHARACTERS} characters`)
@@ -157,11 +162,11 @@ async function readResponseText(response: ResponseContext): Promise<string> {
 
 async function readLines(response: ResponseContext, onLine: (line: string) => void): Promise<void> {
   let rest = ''
-  for await (const chunk of chunksOf(response)) {
+  for await (const chunk of bodyTextChunksOf(response)) {
     const lines = (rest + chunk).split('\n')
     rest = lines.pop()!
     if (rest.length > MAX_RESPONSE_CHARACTERS)
-      throw new Error(`a line exceeds ${MAX_RESPONSE_CHARACTERS} characters`)
+      throw new Error(`a line of the streamed response exceeds ${MAX_RESPONSE_CHARACTERS} characters`)
     for (const line of lines) if (line !== '') onLine(line)
   }
 }
@@ -170,7 +175,7 @@ const describeRequest = ({ method, path }: KubeRequest): string => `${method} ${
 
 const asApiError = (request: KubeRequest, error: unknown): ApiError => {
   if (error instanceof ApiError) return error
-  // The message of a network error is "fetch failed". Its cause has the details.
+  // Prefer the message of the error's cause, because a network error itself only says "fetch failed".
   const { message, cause } = error as Error & { cause?: Error }
   return new ApiError(0, `${describeRequest(request)}: ${cause?.message || message}`, { cause: error })
 }

@@ -8,13 +8,13 @@ export type Clock = {
   /** Returns a random number from 0 to 1. */
   random(): number
   /** Resolves after `ms`, or earlier if the signal is aborted. */
-  wait(ms: number, signal: AbortSignal): Promise<void>
+  sleep(ms: number, signal: AbortSignal): Promise<void>
 }
 
 export const REAL_CLOCK: Clock = {
   nowMs: () => performance.now(),
   random: () => Math.random(),
-  wait: (ms, signal) =>
+  sleep: (ms, signal) =>
     ms === Number.POSITIVE_INFINITY
       ? new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }))
       : sleep(ms, undefined, { signal }).catch(() => {}),

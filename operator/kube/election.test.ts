@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ApiError, CONFLICT, NOT_FOUND } from '../api/clients.ts'
+import { ApiError, HTTP_CONFLICT, HTTP_NOT_FOUND } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
-import { LEASE_SECONDS } from './election.ts'
+import { LEASE_DURATION_SECONDS } from './election.ts'
 import { runLeaderElection } from './leader-elector.ts'
 
-type FakeRequest = {
+type FakeLeaseRequest = {
   method: string
   path: string
   body?: { metadata: { resourceVersion?: string }; spec: object }
@@ -24,21 +24,21 @@ const fakeLeaseServer = () => {
   }
   return {
     cut,
-    holder: () => lease?.spec.holderIdentity,
+    holderIdentity: () => lease?.spec.holderIdentity,
     kube: (who: string) => ({
       async request(given: unknown) {
-        const { method, body } = given as FakeRequest
+        const { method, body } = given as FakeLeaseRequest
         if (cut.has(who)) throw new ApiError(0, 'no response')
         if (method === 'GET') {
-          if (lease === null) throw new ApiError(NOT_FOUND, 'none')
+          if (lease === null) throw new ApiError(HTTP_NOT_FOUND, 'none')
           return structuredClone(lease)
         }
         if (method === 'POST') {
-          if (lease !== null) throw new ApiError(CONFLICT, 'there already')
+          if (lease !== null) throw new ApiError(HTTP_CONFLICT, 'there already')
           return store(body!.spec)
         }
         if (body!.metadata.resourceVersion !== lease?.metadata.resourceVersion)
-          throw new ApiError(CONFLICT, 'another version')
+          throw new ApiError(HTTP_CONFLICT, 'another version')
         return store(body!.spec)
       },
     }),
@@ -51,7 +51,7 @@ const fakeClock = () => {
   const clock: Clock = {
     nowMs: () => now,
     random: () => 0.5,
-    wait: (ms, signal) =>
+    sleep: (ms, signal) =>
       new Promise((resolve) => {
         waits.push({ at: now + ms, done: resolve })
         signal.addEventListener('abort', () => resolve(), { once: true })
@@ -70,7 +70,7 @@ const fakeClock = () => {
   return { clock, run, now: () => now }
 }
 
-const twoCandidates = () => {
+const setUpTwoOperatorElection = () => {
   const api = fakeLeaseServer()
   const time = fakeClock()
   const isLeader = new Map<string, boolean>()
@@ -92,7 +92,7 @@ const twoCandidates = () => {
 }
 
 test('one of two operators holds the Lease, and the other takes it immediately when the first stops gracefully', async () => {
-  const { api, time, start, ended, working, neverBoth } = twoCandidates()
+  const { api, time, start, ended, working, neverBoth } = setUpTwoOperatorElection()
   const a = start('a')
   await time.run(1000, neverBoth)
   start('b')
@@ -102,11 +102,11 @@ test('one of two operators holds the Lease, and the other takes it immediately w
   await time.run(4000, neverBoth)
   assert.equal(ended.get('a'), 'stopped')
   assert.deepEqual(working(), ['b'])
-  assert.equal(api.holder(), 'b')
+  assert.equal(api.holderIdentity(), 'b')
 })
 
 test('a partitioned leader stops before the other takes over, within about one lease duration', async () => {
-  const { api, time, start, ended, working, neverBoth } = twoCandidates()
+  const { api, time, start, ended, working, neverBoth } = setUpTwoOperatorElection()
   start('a')
   await time.run(1000, neverBoth)
   start('b')
@@ -122,11 +122,11 @@ test('a partitioned leader stops before the other takes over, within about one l
   })
   assert.equal(ended.get('a'), 'lost')
   assert.ok(endedAt < startedAt)
-  assert.ok(startedAt - cutAt < (LEASE_SECONDS + 5) * 1000, `${startedAt - cutAt} ms`)
+  assert.ok(startedAt - cutAt < (LEASE_DURATION_SECONDS + 5) * 1000, `${startedAt - cutAt} ms`)
 })
 
 test('the leader keeps the Lease through errors shorter than the renew deadline', async () => {
-  const { api, time, start, ended, working, neverBoth } = twoCandidates()
+  const { api, time, start, ended, working, neverBoth } = setUpTwoOperatorElection()
   start('a')
   await time.run(1000, neverBoth)
   start('b')

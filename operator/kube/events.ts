@@ -1,39 +1,39 @@
 // Records Kubernetes Events (events.k8s.io/v1). A repeated event increments the series count of the existing
 // Event, which is written at most once a minute. Failures are counted and never fail a reconcile.
 
-import type { EventRecord } from '../api/clients.ts'
-import type { Kube } from './client.ts'
+import type { KubeEventToRecord } from '../api/clients.ts'
+import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
-import { pathOf } from './kinds.ts'
+import { apiPathOf } from './kinds.ts'
 
 /**
  * For this long, a repeated event increments the count of the existing Kubernetes Event instead of creating a
  * new one. The API server expires Events after an hour.
  */
-const EVENT_SERIES_WINDOW_MS = 30 * 60_000
+const EVENT_DEDUP_WINDOW_MS = 30 * 60_000
 /** Minimum interval between updates of the repeat count (`series.count`) of a Kubernetes Event. */
-const COUNT_UPDATE_INTERVAL_MS = 60_000
+const REPEAT_COUNT_WRITE_INTERVAL_MS = 60_000
 /** Maximum number of events remembered for deduplication. */
 const MAX_REMEMBERED_EVENTS = 1000
 /** Maximum length in bytes of an Event's message (its `note` field), within the API server's limit. */
-const MAX_NOTE_BYTES = 1000
-const NAME_SUFFIX_LENGTH = 8
+const MAX_EVENT_MESSAGE_BYTES = 1000
+const EVENT_NAME_SUFFIX_LENGTH = 8
 
 type RecordedEvent = {
   readonly name: string
   readonly firstRecordedAtMs: number
-  count: number
+  occurrenceCount: number
   lastWrittenAtMs: number
 }
 
 export type EventRecorder = {
-  record(note: EventRecord): Promise<void>
-  /** Number of Event writes that failed. */
+  record(note: KubeEventToRecord): Promise<void>
+  /** `failed` is the number of Kubernetes Event writes that failed. */
   readonly writeCounts: { failed: number }
 }
 
 export const createEventRecorder = (
-  kube: Pick<Kube, 'request'>,
+  kube: Pick<KubeClient, 'request'>,
   instance: string,
   clock: Pick<Clock, 'nowMs' | 'random'>,
 ): EventRecorder => {
@@ -41,17 +41,22 @@ export const createEventRecorder = (
   const writeCounts = { failed: 0 }
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
 
-  const make = async ({ regarding, type, reason, message }: EventRecord): Promise<RecordedEvent> => {
-    const { metadata } = regarding
+  const make = async ({
+    regardingObject,
+    type,
+    reason,
+    message,
+  }: KubeEventToRecord): Promise<RecordedEvent> => {
+    const { metadata } = regardingObject
     const nowMs = clock.nowMs()
-    const suffix = Math.floor(clock.random() * 36 ** NAME_SUFFIX_LENGTH)
+    const suffix = Math.floor(clock.random() * 36 ** EVENT_NAME_SUFFIX_LENGTH)
       .toString(36)
-      .padStart(NAME_SUFFIX_LENGTH, '0')
+      .padStart(EVENT_NAME_SUFFIX_LENGTH, '0')
     const name = `${metadata.name}.${suffix}`
     const namespace = metadata.namespace ?? 'default'
     await kube.request({
       method: 'POST',
-      path: pathOf('Event', namespace),
+      path: apiPathOf('Event', namespace),
       body: {
         apiVersion: 'events.k8s.io/v1',
         kind: 'Event',
@@ -60,12 +65,12 @@ export const createEventRecorder = (
         type,
         reason,
         action: reason,
-        note: truncateNote(message),
+        note: truncateEventMessage(message),
         reportingController: 'skep.dev/operator',
         reportingInstance: instance,
         regarding: {
-          apiVersion: regarding.apiVersion,
-          kind: regarding.kind,
+          apiVersion: regardingObject.apiVersion,
+          kind: regardingObject.kind,
           name: metadata.name,
           namespace,
           uid: metadata.uid,
@@ -73,28 +78,28 @@ export const createEventRecorder = (
         },
       },
     })
-    return { name, firstRecordedAtMs: nowMs, count: 1, lastWrittenAtMs: nowMs }
+    return { name, firstRecordedAtMs: nowMs, occurrenceCount: 1, lastWrittenAtMs: nowMs }
   }
 
-  const count = async (note: EventRecord, before: RecordedEvent): Promise<void> => {
-    before.count++
-    if (clock.nowMs() - before.lastWrittenAtMs < COUNT_UPDATE_INTERVAL_MS) return
+  const count = async (note: KubeEventToRecord, before: RecordedEvent): Promise<void> => {
+    before.occurrenceCount++
+    if (clock.nowMs() - before.lastWrittenAtMs < REPEAT_COUNT_WRITE_INTERVAL_MS) return
     before.lastWrittenAtMs = clock.nowMs()
     await kube.request({
       method: 'PATCH',
-      path: pathOf('Event', note.regarding.metadata.namespace ?? 'default', before.name),
+      path: apiPathOf('Event', note.regardingObject.metadata.namespace ?? 'default', before.name),
       contentType: 'application/merge-patch+json',
-      body: { series: { count: before.count, lastObservedTime: time() } },
+      body: { series: { count: before.occurrenceCount, lastObservedTime: time() } },
     })
   }
 
   return {
     writeCounts,
     async record(note) {
-      const key = [note.regarding.metadata.uid, note.type, note.reason, note.message].join('\n')
+      const key = [note.regardingObject.metadata.uid, note.type, note.reason, note.message].join('\n')
       const before = recorded.get(key)
       try {
-        if (before !== undefined && clock.nowMs() - before.firstRecordedAtMs < EVENT_SERIES_WINDOW_MS)
+        if (before !== undefined && clock.nowMs() - before.firstRecordedAtMs < EVENT_DEDUP_WINDOW_MS)
           await count(note, before)
         else {
           recorded.delete(key)
@@ -109,5 +114,7 @@ export const createEventRecorder = (
   }
 }
 
-const truncateNote = (text: string): string =>
-  Buffer.byteLength(text) <= MAX_NOTE_BYTES ? text : `${text.slice(0, MAX_NOTE_BYTES / 4 - 3)}...`
+const truncateEventMessage = (text: string): string =>
+  Buffer.byteLength(text) <= MAX_EVENT_MESSAGE_BYTES
+    ? text
+    : `${text.slice(0, MAX_EVENT_MESSAGE_BYTES / 4 - 3)}...`

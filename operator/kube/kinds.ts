@@ -1,50 +1,54 @@
 // API paths of the kinds that the operator uses. The table is static; API discovery is not used.
 
 import type { ClusterScopedKind, WatchedKind } from '../api/clients.ts'
-import { GROUP, VERSION } from '../api/types.ts'
+import { API_GROUP, API_VERSION } from '../api/types.ts'
 
 export type Kind = WatchedKind | ClusterScopedKind | 'Lease' | 'Event'
 
-const resourceLocation = (
-  base: string,
-  plural: string,
-): { readonly base: string; readonly plural: string } => ({
-  base,
-  plural,
+const apiPathAndPlural = (
+  apiGroupPath: string,
+  pluralName: string,
+): { readonly apiGroupPath: string; readonly pluralName: string } => ({
+  apiGroupPath,
+  pluralName,
 })
-const SKEP_API = `/apis/${GROUP}/${VERSION}`
+const SKEP_API_PATH = `/apis/${API_GROUP}/${API_VERSION}`
 
-const KINDS: Readonly<Record<Kind, { readonly base: string; readonly plural: string }>> = {
-  TrackerCluster: resourceLocation(SKEP_API, 'trackerclusters'),
-  TorrentPolicy: resourceLocation(SKEP_API, 'torrentpolicies'),
-  TrackerBackup: resourceLocation(SKEP_API, 'trackerbackups'),
-  ConfigMap: resourceLocation('/api/v1', 'configmaps'),
-  Secret: resourceLocation('/api/v1', 'secrets'),
-  ServiceAccount: resourceLocation('/api/v1', 'serviceaccounts'),
-  Service: resourceLocation('/api/v1', 'services'),
-  Pod: resourceLocation('/api/v1', 'pods'),
-  PersistentVolumeClaim: resourceLocation('/api/v1', 'persistentvolumeclaims'),
-  EndpointSlice: resourceLocation('/apis/discovery.k8s.io/v1', 'endpointslices'),
-  PodDisruptionBudget: resourceLocation('/apis/policy/v1', 'poddisruptionbudgets'),
-  StatefulSet: resourceLocation('/apis/apps/v1', 'statefulsets'),
-  Job: resourceLocation('/apis/batch/v1', 'jobs'),
-  CronJob: resourceLocation('/apis/batch/v1', 'cronjobs'),
-  Node: resourceLocation('/api/v1', 'nodes'),
-  Namespace: resourceLocation('/api/v1', 'namespaces'),
-  Lease: resourceLocation('/apis/coordination.k8s.io/v1', 'leases'),
-  Event: resourceLocation('/apis/events.k8s.io/v1', 'events'),
+const API_PATHS_BY_KIND: Readonly<
+  Record<Kind, { readonly apiGroupPath: string; readonly pluralName: string }>
+> = {
+  TrackerCluster: apiPathAndPlural(SKEP_API_PATH, 'trackerclusters'),
+  TorrentPolicy: apiPathAndPlural(SKEP_API_PATH, 'torrentpolicies'),
+  TrackerBackup: apiPathAndPlural(SKEP_API_PATH, 'trackerbackups'),
+  ConfigMap: apiPathAndPlural('/api/v1', 'configmaps'),
+  Secret: apiPathAndPlural('/api/v1', 'secrets'),
+  ServiceAccount: apiPathAndPlural('/api/v1', 'serviceaccounts'),
+  Service: apiPathAndPlural('/api/v1', 'services'),
+  Pod: apiPathAndPlural('/api/v1', 'pods'),
+  PersistentVolumeClaim: apiPathAndPlural('/api/v1', 'persistentvolumeclaims'),
+  EndpointSlice: apiPathAndPlural('/apis/discovery.k8s.io/v1', 'endpointslices'),
+  PodDisruptionBudget: apiPathAndPlural('/apis/policy/v1', 'poddisruptionbudgets'),
+  StatefulSet: apiPathAndPlural('/apis/apps/v1', 'statefulsets'),
+  Job: apiPathAndPlural('/apis/batch/v1', 'jobs'),
+  CronJob: apiPathAndPlural('/apis/batch/v1', 'cronjobs'),
+  Node: apiPathAndPlural('/api/v1', 'nodes'),
+  Namespace: apiPathAndPlural('/api/v1', 'namespaces'),
+  Lease: apiPathAndPlural('/apis/coordination.k8s.io/v1', 'leases'),
+  Event: apiPathAndPlural('/apis/events.k8s.io/v1', 'events'),
 }
 
 /**
  * Returns the API path of an object, or of the collection if `name` is omitted. A null `namespace` means
  * cluster scope. `part` is a subresource.
  */
-export const pathOf = (kind: Kind, namespace: string | null, name?: string, part?: string): string => {
-  const { base, plural } = KINDS[kind]
-  const prefix = namespace === null ? base : `${base}/namespaces/${encodeURIComponent(namespace)}`
-  return [prefix, plural, name === undefined ? undefined : encodeURIComponent(name), part]
+export const apiPathOf = (kind: Kind, namespace: string | null, name?: string, part?: string): string => {
+  const { apiGroupPath, pluralName } = API_PATHS_BY_KIND[kind]
+  const prefix =
+    namespace === null ? apiGroupPath : `${apiGroupPath}/namespaces/${encodeURIComponent(namespace)}`
+  return [prefix, pluralName, name === undefined ? undefined : encodeURIComponent(name), part]
     .filter((piece) => piece !== undefined)
     .join('/')
 }
 
-export const apiVersionOf = (kind: Kind): string => KINDS[kind].base.replace(/^\/apis?\//, '')
+export const apiVersionOf = (kind: Kind): string =>
+  API_PATHS_BY_KIND[kind].apiGroupPath.replace(/^\/apis?\//, '')

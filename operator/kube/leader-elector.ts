@@ -2,20 +2,20 @@
 // loses the Lease, because two operators must never reconcile at the same time. The decision logic is in
 // election.ts.
 
-import { ApiError, CONFLICT } from '../api/clients.ts'
-import { getOrNull } from './api.ts'
-import type { Kube } from './client.ts'
+import { ApiError, HTTP_CONFLICT } from '../api/clients.ts'
+import { getObjectOrNull } from './api.ts'
+import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
 import {
-  LEASE_SECONDS,
+  LEASE_DURATION_SECONDS,
+  LEASE_RENEW_DEADLINE_MS,
+  LEASE_RETRY_INTERVAL_MS,
   type Lease,
-  nextAction,
+  nextElectionAction,
   type ObservedLease,
-  observeLease,
-  RENEW_DEADLINE_MS,
-  RETRY_MS,
+  updateObservedLease,
 } from './election.ts'
-import { pathOf } from './kinds.ts'
+import { apiPathOf } from './kinds.ts'
 
 export type ElectionOptions = {
   readonly namespace: string
@@ -40,7 +40,7 @@ type LeaseObject = {
  * not be renewed; the process must then exit.
  */
 export const runLeaderElection = async (
-  kube: Pick<Kube, 'request'>,
+  kube: Pick<KubeClient, 'request'>,
   election: ElectionOptions,
   clock: Clock,
   signal: AbortSignal,
@@ -51,25 +51,25 @@ export const runLeaderElection = async (
   let lastHolder = ''
   while (!signal.aborted) {
     try {
-      watching = observeLease(watching, await readLease(kube, election), clock.nowMs())
-      const action = nextAction(watching, election.holderIdentity, clock.nowMs())
+      watching = updateObservedLease(watching, await readLease(kube, election), clock.nowMs())
+      const action = nextElectionAction(watching, election.holderIdentity, clock.nowMs())
       if (renewedMs !== null && action.kind !== 'renew') return 'lost'
       if (action.kind !== 'wait') {
         const requestedMs = clock.nowMs()
         const lease: Lease = await writeLease(kube, election, watching.lease, action.kind !== 'renew')
-        watching = observeLease(watching, lease, clock.nowMs())
+        watching = updateObservedLease(watching, lease, clock.nowMs())
         // Measure the renew deadline from when the request was sent, since the response may have been
         // delayed.
         renewedMs = requestedMs
       }
-      const holder = watching.lease?.holder ?? ''
+      const holder = watching.lease?.holderIdentity ?? ''
       if (holder !== lastHolder) onChange(holder === election.holderIdentity, holder)
       lastHolder = holder
     } catch {
       // The Lease request failed or timed out. The loop retries, and a leader gives up at the renew deadline.
     }
-    if (renewedMs !== null && clock.nowMs() - renewedMs > RENEW_DEADLINE_MS) return 'lost'
-    await clock.wait(RETRY_MS * (0.8 + 0.4 * clock.random()), signal)
+    if (renewedMs !== null && clock.nowMs() - renewedMs > LEASE_RENEW_DEADLINE_MS) return 'lost'
+    await clock.sleep(LEASE_RETRY_INTERVAL_MS * (0.8 + 0.4 * clock.random()), signal)
   }
   if (renewedMs !== null) await releaseLease(kube, election).catch(() => {})
   return 'stopped'
@@ -82,26 +82,26 @@ export const runLeaderElection = async (
 const LEASE_REQUEST_TIMEOUT_MS = 4000
 
 const readLease = async (
-  kube: Pick<Kube, 'request'>,
+  kube: Pick<KubeClient, 'request'>,
   { namespace, leaseName }: ElectionOptions,
 ): Promise<Lease | null> => {
-  const object = await getOrNull(
+  const object = await getObjectOrNull(
     { request: (request) => kube.request({ ...request, timeoutMs: LEASE_REQUEST_TIMEOUT_MS }) },
-    pathOf('Lease', namespace, leaseName),
+    apiPathOf('Lease', namespace, leaseName),
   )
-  return object === null ? null : leaseOf(object as unknown as LeaseObject)
+  return object === null ? null : parseLeaseObject(object as unknown as LeaseObject)
 }
 
-const leaseOf = ({ metadata, spec = {} }: LeaseObject): Lease => ({
-  holder: spec.holderIdentity ?? '',
+const parseLeaseObject = ({ metadata, spec = {} }: LeaseObject): Lease => ({
+  holderIdentity: spec.holderIdentity ?? '',
   renewTime: spec.renewTime ?? '',
-  durationSeconds: spec.leaseDurationSeconds ?? LEASE_SECONDS,
+  durationSeconds: spec.leaseDurationSeconds ?? LEASE_DURATION_SECONDS,
   leaderTransitionCount: spec.leaseTransitions ?? 0,
   resourceVersion: metadata.resourceVersion,
 })
 
 const writeLease = async (
-  kube: Pick<Kube, 'request'>,
+  kube: Pick<KubeClient, 'request'>,
   { namespace, leaseName, holderIdentity }: ElectionOptions,
   before: Lease | null,
   acquired: boolean,
@@ -110,7 +110,7 @@ const writeLease = async (
   const transitions = (before?.leaderTransitionCount ?? -1) + (acquired ? 1 : 0)
   const spec = {
     holderIdentity,
-    leaseDurationSeconds: LEASE_SECONDS,
+    leaseDurationSeconds: LEASE_DURATION_SECONDS,
     renewTime: now,
     ...(acquired ? { acquireTime: now } : {}),
     leaseTransitions: Math.max(0, transitions),
@@ -121,33 +121,33 @@ const writeLease = async (
     before === null
       ? await kube.request({
           method: 'POST',
-          path: pathOf('Lease', namespace),
+          path: apiPathOf('Lease', namespace),
           body: { ...head, metadata: { name: leaseName, namespace }, spec },
           timeoutMs,
         })
       : // The resourceVersion makes the write conditional: the second writer gets 409.
         await kube.request({
           method: 'PATCH',
-          path: pathOf('Lease', namespace, leaseName),
+          path: apiPathOf('Lease', namespace, leaseName),
           contentType: 'application/merge-patch+json',
           body: { metadata: { resourceVersion: before.resourceVersion }, spec },
           timeoutMs,
         })
-  return leaseOf(done as LeaseObject)
+  return parseLeaseObject(done as LeaseObject)
 }
 
-const releaseLease = async (kube: Pick<Kube, 'request'>, election: ElectionOptions): Promise<void> => {
+const releaseLease = async (kube: Pick<KubeClient, 'request'>, election: ElectionOptions): Promise<void> => {
   const lease = await readLease(kube, election)
-  if (lease?.holder !== election.holderIdentity) return
+  if (lease?.holderIdentity !== election.holderIdentity) return
   try {
     await kube.request({
       method: 'PATCH',
-      path: pathOf('Lease', election.namespace, election.leaseName),
+      path: apiPathOf('Lease', election.namespace, election.leaseName),
       contentType: 'application/merge-patch+json',
       body: { metadata: { resourceVersion: lease.resourceVersion }, spec: { holderIdentity: '' } },
       timeoutMs: LEASE_REQUEST_TIMEOUT_MS,
     })
   } catch (error) {
-    if (!(error instanceof ApiError) || error.code !== CONFLICT) throw error
+    if (!(error instanceof ApiError) || error.code !== HTTP_CONFLICT) throw error
   }
 }

@@ -3,19 +3,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { newQueue } from './queue.ts'
+import { createWorkQueue } from './queue.ts'
 
 test('a resource key that is queued several times is dequeued once', () => {
-  const queue = newQueue()
+  const queue = createWorkQueue()
   queue.add('a', 0)
   queue.add('a', 1)
-  queue.addAt('a', 50)
+  queue.addDueAt('a', 50)
   assert.equal(queue.takeDueKey(100), 'a')
   assert.equal(queue.takeDueKey(100), null)
 })
 
 test('a key added while it is being processed is returned again only after it is done', () => {
-  const queue = newQueue()
+  const queue = createWorkQueue()
   queue.add('a', 0)
   assert.equal(queue.takeDueKey(0), 'a')
   queue.add('a', 1)
@@ -25,10 +25,10 @@ test('a key added while it is being processed is returned again only after it is
 })
 
 test('a key scheduled twice keeps the earlier time, and the most overdue key is returned first', () => {
-  const queue = newQueue()
-  queue.addAt('late', 100)
-  queue.addAt('late', 30)
-  queue.addAt('early', 20)
+  const queue = createWorkQueue()
+  queue.addDueAt('late', 100)
+  queue.addDueAt('late', 30)
+  queue.addDueAt('early', 20)
   assert.equal(queue.nextDueAtMs(), 20)
   assert.equal(queue.takeDueKey(10), null)
   assert.equal(queue.takeDueKey(200), 'early')
@@ -37,14 +37,14 @@ test('a key scheduled twice keeps the earlier time, and the most overdue key is 
 })
 
 test('backoff doubles up to a limit and resets after a success', () => {
-  const queue = newQueue({ initialDelayMs: 100, maxDelayMs: 1000 })
+  const queue = createWorkQueue({ initialDelayMs: 100, maxDelayMs: 1000 })
   const waits = []
   let now = 0
   queue.add('a', now)
   for (let i = 0; i < 6; i++) {
     now = queue.nextDueAtMs()!
     assert.equal(queue.takeDueKey(now), 'a')
-    // An event during the failed reconcile must not shorten the backoff.
+    // Adding the key again while its failing reconcile is running must not shorten the retry backoff.
     queue.add('a', now)
     waits.push(queue.markFailed('a', now, 0.5))
     assert.equal(queue.nextDueAtMs(), now + waits.at(-1)!)
@@ -65,14 +65,14 @@ test('no key is lost or processed concurrently, for any sequence of operations',
   )
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
-      const queue = newQueue()
+      const queue = createWorkQueue()
       const out = new Set<string>()
       const pending = new Set<string>()
       let now = 0
       for (const [what, key, ms] of steps) {
         now += ms
         if (what === 'add') queue.add(key, now)
-        if (what === 'later') queue.addAt(key, now + ms)
+        if (what === 'later') queue.addDueAt(key, now + ms)
         if (what === 'add' || what === 'later') pending.add(key)
         if (what === 'take') {
           const taken = queue.takeDueKey(now)

@@ -2,11 +2,11 @@
 // again while it is being processed, so a cluster is never reconciled concurrently. The queue has no timers:
 // callers pass in the time and use `nextDueAtMs` to decide how long to sleep.
 
-export type Queue = {
+export type WorkQueue = {
   /** Makes the key due now. If it is being processed, it becomes due again afterwards. */
   add(key: string, nowMs: number): void
   /** Makes the key due at `atMs`, unless it is already due earlier. */
-  addAt(key: string, atMs: number): void
+  addDueAt(key: string, atMs: number): void
   /**
    * Returns the most overdue key, or null if none is due. The caller must then call `markSucceeded` or
    * `markFailed`.
@@ -23,25 +23,28 @@ export type Queue = {
    */
   markFailed(key: string, nowMs: number, random: number): number
   /** Drops the key of a deleted resource. */
-  forget(key: string): void
+  removeKey(key: string): void
   /** Returns when the next key is due, or null if none is queued. */
   nextDueAtMs(): number | null
   /** Returns the number of queued keys, whether due or delayed. */
-  size(): number
+  queuedKeyCount(): number
 }
 
-export type Backoff = { readonly initialDelayMs: number; readonly maxDelayMs: number }
+export type RetryBackoff = { readonly initialDelayMs: number; readonly maxDelayMs: number }
 
-const BACKOFF: Backoff = { initialDelayMs: 500, maxDelayMs: 60_000 }
+const DEFAULT_RETRY_BACKOFF: RetryBackoff = { initialDelayMs: 500, maxDelayMs: 60_000 }
 
-export const newQueue = ({ initialDelayMs, maxDelayMs }: Backoff = BACKOFF): Queue => {
+export const createWorkQueue = ({
+  initialDelayMs,
+  maxDelayMs,
+}: RetryBackoff = DEFAULT_RETRY_BACKOFF): WorkQueue => {
   const due = new Map<string, number>()
-  /** Keys being processed, mapped to their next due time. */
+  /** Keys being reconciled, mapped to the time at which they are due again, or to null if they are not. */
   const running = new Map<string, number | null>()
   const failures = new Map<string, number>()
   const sooner = (a: number | null | undefined, b: number): number => (a == null ? b : Math.min(a, b))
 
-  const addAt = (key: string, atMs: number): void => {
+  const addDueAt = (key: string, atMs: number): void => {
     if (running.has(key)) running.set(key, sooner(running.get(key), atMs))
     else due.set(key, sooner(due.get(key), atMs))
   }
@@ -52,8 +55,8 @@ export const newQueue = ({ initialDelayMs, maxDelayMs }: Backoff = BACKOFF): Que
     if (at !== null) due.set(key, sooner(due.get(key), at))
   }
   return {
-    add: addAt,
-    addAt,
+    add: addDueAt,
+    addDueAt,
     takeDueKey(nowMs) {
       let found: string | null = null
       for (const [key, at] of due) if (at <= nowMs && (found === null || at < due.get(found)!)) found = key
@@ -76,11 +79,11 @@ export const newQueue = ({ initialDelayMs, maxDelayMs }: Backoff = BACKOFF): Que
       end(key, nowMs + waitMs)
       return waitMs
     },
-    forget(key) {
+    removeKey(key) {
       due.delete(key)
       failures.delete(key)
     },
     nextDueAtMs: () => (due.size === 0 ? null : Math.min(...due.values())),
-    size: () => due.size,
+    queuedKeyCount: () => due.size,
   }
 }

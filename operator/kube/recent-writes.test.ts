@@ -4,42 +4,54 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KubeObject, KubernetesApi } from '../api/clients.ts'
-import { newWriteTracker } from './recent-writes.ts'
+import { createRecentWriteTracker } from './recent-writes.ts'
 
-const statefulSetAt = (version: string, more: object = {}): KubeObject => ({
+const statefulSetWithVersion = (version: string, more: object = {}): KubeObject => ({
   apiVersion: 'apps/v1',
   kind: 'StatefulSet',
   metadata: { name: 'demo', namespace: 'ns', uid: 'u-1', resourceVersion: version, ...more },
 })
-const cacheContaining = (object: KubeObject | null): Pick<KubernetesApi, 'cached'> => ({
-  cached: () => object,
+const cacheContaining = (object: KubeObject | null): Pick<KubernetesApi, 'getCached'> => ({
+  getCached: () => object,
 })
 
 test('after a write, the cache counts as stale until it has that resourceVersion or a newer one', () => {
-  const written = newWriteTracker()
-  written.recordWrite(statefulSetAt('9'), 0)
+  const written = createRecentWriteTracker()
+  written.recordWrite(statefulSetWithVersion('9'), 0)
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), 'StatefulSet demo')
-  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
-  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('10')), 1), null)
+  assert.equal(
+    written.nameOfStaleCachedObject(cacheContaining(statefulSetWithVersion('8')), 1),
+    'StatefulSet demo',
+  )
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetWithVersion('10')), 1), null)
   // Once a write has appeared in the cache, the tracker of recent writes forgets it.
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), null)
 })
 
 test('after a deletion, the cache counts as stale until the object is gone or terminating', () => {
-  const written = newWriteTracker()
+  const written = createRecentWriteTracker()
   written.recordDelete('StatefulSet', 'ns', 'demo', 'u-1', 0)
-  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
   assert.equal(
-    written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8', { deletionTimestamp: 'now' })), 1),
+    written.nameOfStaleCachedObject(cacheContaining(statefulSetWithVersion('8')), 1),
+    'StatefulSet demo',
+  )
+  assert.equal(
+    written.nameOfStaleCachedObject(
+      cacheContaining(statefulSetWithVersion('8', { deletionTimestamp: 'now' })),
+      1,
+    ),
     null,
   )
   written.recordDelete('StatefulSet', 'ns', 'demo', 'u-1', 0)
-  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('12', { uid: 'u-2' })), 1), null)
+  assert.equal(
+    written.nameOfStaleCachedObject(cacheContaining(statefulSetWithVersion('12', { uid: 'u-2' })), 1),
+    null,
+  )
 })
 
 test('the operator stops waiting after 30 s for a write that never appears in the cache', () => {
-  const written = newWriteTracker()
-  written.recordWrite(statefulSetAt('9'), 0)
+  const written = createRecentWriteTracker()
+  written.recordWrite(statefulSetWithVersion('9'), 0)
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 29_000), 'StatefulSet demo')
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 31_000), null)
 })

@@ -8,17 +8,17 @@ import type { KubeObject, KubernetesApi, WatchedKind } from '../api/clients.ts'
  * How long the operator waits for one of its writes to appear in the watch cache. After that, it assumes that
  * the watch has stalled or another writer has undone the write.
  */
-const EXPIRY_MS = 30_000
+const CACHE_CATCH_UP_TIMEOUT_MS = 30_000
 
-export type WriteTracker = {
+export type RecentWriteTracker = {
   /** Records a write, given the object that the API server returned. */
   recordWrite(object: KubeObject, nowMs: number): void
   recordDelete(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void
   /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
-  nameOfStaleCachedObject(api: Pick<KubernetesApi, 'cached'>, nowMs: number): string | null
+  nameOfStaleCachedObject(api: Pick<KubernetesApi, 'getCached'>, nowMs: number): string | null
 }
 
-type PendingWrite = {
+type WriteAwaitedInCache = {
   readonly kind: WatchedKind
   readonly namespace: string
   readonly name: string
@@ -28,9 +28,9 @@ type PendingWrite = {
   readonly writtenAtMs: number
 }
 
-export const newWriteTracker = (): WriteTracker => {
-  const notes = new Map<string, PendingWrite>()
-  const put = (note: PendingWrite): void =>
+export const createRecentWriteTracker = (): RecentWriteTracker => {
+  const notes = new Map<string, WriteAwaitedInCache>()
+  const put = (note: WriteAwaitedInCache): void =>
     void notes.set(`${note.kind}/${note.namespace}/${note.name}`, note)
   return {
     recordWrite(object, nowMs) {
@@ -45,8 +45,8 @@ export const newWriteTracker = (): WriteTracker => {
     nameOfStaleCachedObject(api, nowMs) {
       for (const [key, note] of notes) {
         if (
-          nowMs - note.writtenAtMs > EXPIRY_MS ||
-          isWriteInCache(note, api.cached(note.kind, note.namespace, note.name))
+          nowMs - note.writtenAtMs > CACHE_CATCH_UP_TIMEOUT_MS ||
+          isWriteInCache(note, api.getCached(note.kind, note.namespace, note.name))
         )
           notes.delete(key)
         else return `${note.kind} ${note.name}`
@@ -56,7 +56,7 @@ export const newWriteTracker = (): WriteTracker => {
   }
 }
 
-const isWriteInCache = (note: PendingWrite, cached: KubeObject | null): boolean => {
+const isWriteInCache = (note: WriteAwaitedInCache, cached: KubeObject | null): boolean => {
   if (note.resourceVersion === null)
     return (
       cached === null || cached.metadata.uid !== note.uid || cached.metadata.deletionTimestamp !== undefined

@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ApiError, type KubeObject } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
-import { Cache, type CacheChange, STALE_AFTER_MS } from './watch.ts'
+import { CACHE_STALE_AFTER_MS, type CacheChange, WatchCache } from './watch.ts'
 
-const pod = (name: string, version: number): KubeObject => ({
+const fakePodWithResourceVersion = (name: string, version: number): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Pod',
   metadata: { name, namespace: 'ns', uid: `u-${name}`, resourceVersion: String(version) },
@@ -20,7 +20,7 @@ const virtualClock = (): Clock & { advance(ms: number): void } => {
   return {
     nowMs: () => now,
     random: () => 0.5,
-    wait: (ms, signal) =>
+    sleep: (ms, signal) =>
       new Promise((resolve) => {
         if (signal.aborted) return resolve()
         const entry = {
@@ -41,16 +41,19 @@ const virtualClock = (): Clock & { advance(ms: number): void } => {
 }
 
 /** Waits until pending asynchronous work has run. */
-const flush = async (): Promise<void> => {
+const flushPendingAsyncWork = async (): Promise<void> => {
   for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-const setUp = () => {
+const startCacheWithFakeServer = () => {
   const clock = virtualClock()
   const requests: string[] = []
   const changes: string[] = []
   const errors: string[] = []
-  let list: { version: number; items: KubeObject[] } = { version: 10, items: [pod('a', 5), pod('b', 6)] }
+  let list: { version: number; items: KubeObject[] } = {
+    version: 10,
+    items: [fakePodWithResourceVersion('a', 5), fakePodWithResourceVersion('b', 6)],
+  }
   let stream: {
     send: (type: string, object: object) => void
     end: () => void
@@ -63,7 +66,7 @@ const setUp = () => {
       if (failure !== null) throw failure
       return { metadata: { resourceVersion: String(list.version) }, items: list.items }
     },
-    lines(path: string, signal: AbortSignal, onOpen: () => void, onLine: (line: string) => void) {
+    streamLines(path: string, signal: AbortSignal, onOpen: () => void, onLine: (line: string) => void) {
       requests.push(path)
       return new Promise<void>((resolve, reject) => {
         if (failure !== null) return reject(failure)
@@ -77,7 +80,7 @@ const setUp = () => {
       })
     },
   }
-  const cache = new Cache(
+  const cache = new WatchCache(
     kube as never,
     { kind: 'Pod', namespace: 'ns', labelSelector: 'skep.dev/cluster' },
     clock,
@@ -85,14 +88,15 @@ const setUp = () => {
     (message) => errors.push(message),
   )
   const stop = new AbortController()
-  const ended = cache.run(stop.signal)
+  const ended = cache.runListAndWatchLoop(stop.signal)
   return {
     clock,
     asked: requests,
     changes,
     errors,
     cache,
-    names: () => [...cache.all()].map((o) => `${o.metadata.name}@${o.metadata.resourceVersion}`).sort(),
+    names: () =>
+      [...cache.allObjects()].map((o) => `${o.metadata.name}@${o.metadata.resourceVersion}`).sort(),
     lastAsked: () => new URLSearchParams(requests.at(-1)!.split('?')[1]),
     stream: () => stream!,
     setList: (version: number, ...items: KubeObject[]) => {
@@ -109,15 +113,15 @@ const setUp = () => {
 }
 
 test("lists, then watches from the list's resource version and applies events", async () => {
-  const w = setUp()
-  await flush()
+  const w = startCacheWithFakeServer()
+  await flushPendingAsyncWork()
   assert.ok(w.cache.hasSynced())
   assert.deepEqual(w.names(), ['a@5', 'b@6'])
   assert.equal(w.lastAsked().get('resourceVersion'), '10')
   assert.equal(w.lastAsked().get('labelSelector'), 'skep.dev/cluster')
-  w.stream().send('ADDED', pod('c', 11))
-  w.stream().send('MODIFIED', pod('a', 12))
-  w.stream().send('DELETED', pod('b', 13))
+  w.stream().send('ADDED', fakePodWithResourceVersion('c', 11))
+  w.stream().send('MODIFIED', fakePodWithResourceVersion('a', 12))
+  w.stream().send('DELETED', fakePodWithResourceVersion('b', 13))
   assert.deepEqual(w.names(), ['a@12', 'c@11'])
   assert.deepEqual(w.changes, ['put a', 'put b', 'put c', 'put a', 'gone b'])
   assert.equal(w.cache.get('ns', 'a')?.kind, 'Pod')
@@ -125,72 +129,75 @@ test("lists, then watches from the list's resource version and applies events", 
 })
 
 test('a closed watch resumes from the last resource version or bookmark without relisting', async () => {
-  const w = setUp()
-  await flush()
+  const w = startCacheWithFakeServer()
+  await flushPendingAsyncWork()
   w.stream().send('BOOKMARK', { metadata: { resourceVersion: '42' } })
   w.stream().end()
-  await flush()
+  await flushPendingAsyncWork()
   assert.equal(w.lastAsked().get('resourceVersion'), '42')
-  assert.equal(w.cache.requestCounts.lists, 1)
+  assert.equal(w.cache.watchListAndErrorCounts.lists, 1)
   await w.stop()
 })
 
 test('relists after 410 Gone and reports the objects added and deleted in between', async () => {
-  const w = setUp()
-  await flush()
+  const w = startCacheWithFakeServer()
+  await flushPendingAsyncWork()
   w.changes.length = 0
-  w.setList(90, pod('a', 5), pod('d', 80))
+  w.setList(90, fakePodWithResourceVersion('a', 5), fakePodWithResourceVersion('d', 80))
   w.stream().send('ERROR', { code: 410, message: 'too old resource version' })
-  await flush()
+  await flushPendingAsyncWork()
   w.clock.advance(20_000)
-  await flush()
+  await flushPendingAsyncWork()
   assert.deepEqual(w.changes, ['gone b', 'put d'])
   assert.equal(w.lastAsked().get('resourceVersion'), '90')
-  assert.equal(w.cache.requestCounts.errors, 1)
+  assert.equal(w.cache.watchListAndErrorCounts.errors, 1)
   assert.match(w.errors[0]!, /too old/)
   await w.stop()
 })
 
 test('a watch that receives nothing is restarted, and BOOKMARK events prevent the restart', async () => {
-  const w = setUp()
-  await flush()
+  const w = startCacheWithFakeServer()
+  await flushPendingAsyncWork()
   for (let i = 0; i < 5; i++) {
     w.clock.advance(60_000)
     w.stream().send('BOOKMARK', { metadata: { resourceVersion: String(50 + i) } })
-    await flush()
+    await flushPendingAsyncWork()
   }
-  assert.equal(w.cache.requestCounts.watches, 1)
+  assert.equal(w.cache.watchListAndErrorCounts.watches, 1)
   for (let i = 0; i < 4; i++) {
     w.clock.advance(50_000)
-    await flush()
+    await flushPendingAsyncWork()
   }
-  assert.ok(w.cache.requestCounts.watches >= 2)
+  assert.ok(w.cache.watchListAndErrorCounts.watches >= 2)
   assert.equal(w.lastAsked().get('resourceVersion'), '54')
   await w.stop()
 })
 
 test('retries with backoff while the server is unreachable, and reports the time since last contact', async () => {
-  const w = setUp()
-  await flush()
+  const w = startCacheWithFakeServer()
+  await flushPendingAsyncWork()
   w.refuse(new ApiError(0, 'connection refused'))
   w.stream().fail(new ApiError(0, 'reset'))
   for (let i = 0; i < 60; i++) {
-    await flush()
+    await flushPendingAsyncWork()
     w.clock.advance(5000)
   }
-  assert.ok(w.cache.msSinceLastContact() > STALE_AFTER_MS)
-  assert.ok(w.cache.msSinceLastActivity() < 30_000, 'it goes on trying')
+  assert.ok(w.cache.msSinceLastContact() > CACHE_STALE_AFTER_MS)
+  assert.ok(w.cache.msSinceContactOrAttempt() < 30_000, 'the cache keeps retrying the watch')
   // Backoff doubles from 200 ms to 15 s, which gives about 25 attempts in five minutes.
-  assert.ok(w.cache.requestCounts.watches < 40, `${w.cache.requestCounts.watches} tries`)
+  assert.ok(
+    w.cache.watchListAndErrorCounts.watches < 40,
+    `${w.cache.watchListAndErrorCounts.watches} watch attempts`,
+  )
   assert.deepEqual(w.names(), ['a@5', 'b@6'])
   w.refuse(null)
   w.clock.advance(20_000)
-  await flush()
+  await flushPendingAsyncWork()
   assert.equal(w.cache.msSinceLastContact() < 1000, true)
   assert.equal(
-    w.cache.requestCounts.lists,
+    w.cache.watchListAndErrorCounts.lists,
     1,
-    'without a response, there is no evidence that the node list is needed',
+    'after a connection error, the watch resumes without listing again',
   )
   await w.stop()
 })

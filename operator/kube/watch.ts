@@ -4,22 +4,22 @@
 // how long ago it last heard from the server.
 
 import { ApiError, type KubeObject } from '../api/clients.ts'
-import type { Kube } from './client.ts'
+import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
-import { apiVersionOf, type Kind, pathOf } from './kinds.ts'
+import { apiPathOf, apiVersionOf, type Kind } from './kinds.ts'
 
 /** A watch is restarted after this long without an event. Bookmarks arrive about every 60 s. */
-const IDLE_TIMEOUT_MS = 90_000
+const WATCH_IDLE_TIMEOUT_MS = 90_000
 /** The cache is considered stale after this long without contact with the server. */
-export const STALE_AFTER_MS = 120_000
+export const CACHE_STALE_AFTER_MS = 120_000
 /** Number of objects per list page. */
-const PAGE_SIZE = 500
+const OBJECTS_PER_LIST_PAGE = 500
 const INITIAL_BACKOFF_MS = 200
 const MAX_BACKOFF_MS = 15_000
 
 export type WatchTarget = {
   readonly kind: Kind
-  /** Null means all namespaces. */
+  /** The namespace to watch, or null for all namespaces. */
   readonly namespace: string | null
   /** Label selector. Empty matches all objects. */
   readonly labelSelector: string
@@ -37,133 +37,139 @@ type ListPage = {
   readonly items: readonly KubeObject[]
 }
 
-const keyOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}/${metadata.name}`
+const namespacedNameOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}/${metadata.name}`
 
-export class Cache {
-  readonly target: WatchTarget
+export class WatchCache {
+  readonly watchTarget: WatchTarget
   /** Numbers of watches started, lists and errors, for metrics. */
-  readonly requestCounts = { watches: 0, lists: 0, errors: 0 }
+  readonly watchListAndErrorCounts = { watches: 0, lists: 0, errors: 0 }
   readonly #firstSync = Promise.withResolvers<void>()
   readonly whenSynced = this.#firstSync.promise
-  readonly #kube: Pick<Kube, 'request' | 'lines'>
+  readonly #kubeClient: Pick<KubeClient, 'request' | 'streamLines'>
   readonly #clock: Clock
   readonly #onChange: (change: CacheChange) => void
   readonly #onError: (message: string) => void
-  readonly #objects = new Map<string, KubeObject>()
-  #synced = false
-  #lastContactMs: number
-  #lastAttemptMs: number
+  readonly #objectsByNamespacedName = new Map<string, KubeObject>()
+  #hasCompletedInitialList = false
+  #lastServerContactAtMs: number
+  #lastWatchAttemptAtMs: number
   /** Resource version to watch from. Null if a list is needed first. */
-  #resourceVersion: string | null = null
+  #resumeResourceVersion: string | null = null
 
   constructor(
-    kube: Pick<Kube, 'request' | 'lines'>,
+    kube: Pick<KubeClient, 'request' | 'streamLines'>,
     target: WatchTarget,
     clock: Clock,
     onChange: (change: CacheChange) => void,
     onError: (message: string) => void,
   ) {
-    this.#kube = kube
-    this.target = target
+    this.#kubeClient = kube
+    this.watchTarget = target
     this.#clock = clock
     this.#onChange = onChange
     this.#onError = onError
-    this.#lastContactMs = this.#lastAttemptMs = clock.nowMs()
+    this.#lastServerContactAtMs = this.#lastWatchAttemptAtMs = clock.nowMs()
   }
 
   get(namespace: string, name: string): KubeObject | null {
-    return this.#objects.get(`${namespace}/${name}`) ?? null
+    return this.#objectsByNamespacedName.get(`${namespace}/${name}`) ?? null
   }
 
-  all(): Iterable<KubeObject> {
-    return this.#objects.values()
+  allObjects(): Iterable<KubeObject> {
+    return this.#objectsByNamespacedName.values()
   }
 
   /** True once the initial list has completed. */
   hasSynced(): boolean {
-    return this.#synced
+    return this.#hasCompletedInitialList
   }
 
   /** Returns the milliseconds since the last contact with the server. */
   msSinceLastContact(): number {
-    return this.#clock.nowMs() - this.#lastContactMs
+    return this.#clock.nowMs() - this.#lastServerContactAtMs
   }
 
-  /** Returns the milliseconds since the last contact or attempt. A large value means that `run` is stuck. */
-  msSinceLastActivity(): number {
-    return this.#clock.nowMs() - Math.max(this.#lastContactMs, this.#lastAttemptMs)
+  /** Returns the milliseconds since the API server last responded or a watch was last attempted. */
+  msSinceContactOrAttempt(): number {
+    return this.#clock.nowMs() - Math.max(this.#lastServerContactAtMs, this.#lastWatchAttemptAtMs)
   }
 
-  /** Runs until the signal is aborted. Never rejects. */
-  async run(signal: AbortSignal): Promise<void> {
+  /** Lists and watches objects to keep the cache current, until the signal is aborted. Never rejects. */
+  async runListAndWatchLoop(signal: AbortSignal): Promise<void> {
     let failures = 0
     while (!signal.aborted)
       try {
-        this.#lastAttemptMs = this.#clock.nowMs()
-        if (this.#resourceVersion === null) await this.#list()
-        await this.#watch(signal)
+        this.#lastWatchAttemptAtMs = this.#clock.nowMs()
+        if (this.#resumeResourceVersion === null) await this.#relistAllObjects()
+        await this.#watchForChanges(signal)
         failures = 0
       } catch (error) {
-        this.requestCounts.errors++
+        this.watchListAndErrorCounts.errors++
         // After a connection error, resume from the same resource version. After any other error, such as
         // 410 Gone, relist to find the missed changes.
-        if (!(error instanceof ApiError) || error.code !== 0) this.#resourceVersion = null
+        if (!(error instanceof ApiError) || error.code !== 0) this.#resumeResourceVersion = null
         if (!signal.aborted)
-          this.#onError(`${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`)
+          this.#onError(`${this.watchTarget.kind}: ${error instanceof Error ? error.message : String(error)}`)
         const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
-        await this.#clock.wait(backoffMs * (0.5 + this.#clock.random() / 2), signal)
+        await this.#clock.sleep(backoffMs * (0.5 + this.#clock.random() / 2), signal)
       }
   }
 
-  async #list(): Promise<void> {
-    this.requestCounts.lists++
-    const { kind } = this.target
+  async #relistAllObjects(): Promise<void> {
+    this.watchListAndErrorCounts.lists++
+    const { kind } = this.watchTarget
     const current = new Map<string, KubeObject>()
     let page: ListPage | undefined
     do {
-      const path = this.#path({ limit: String(PAGE_SIZE), continue: page?.metadata.continue ?? '' })
-      page = (await this.#kube.request({ method: 'GET', path })) as ListPage
-      // List items omit `kind` and `apiVersion`.
+      const path = this.#collectionPathWithQuery({
+        limit: String(OBJECTS_PER_LIST_PAGE),
+        continue: page?.metadata.continue ?? '',
+      })
+      page = (await this.#kubeClient.request({ method: 'GET', path })) as ListPage
+      // Add `kind` and `apiVersion` to each object, because the API server omits them from list items.
       for (const item of page.items)
-        current.set(keyOf(item), { ...item, kind, apiVersion: apiVersionOf(kind) })
+        current.set(namespacedNameOf(item), { ...item, kind, apiVersion: apiVersionOf(kind) })
     } while (page.metadata.continue)
-    for (const [key, object] of this.#objects) if (!current.has(key)) this.#drop(object)
+    for (const [key, object] of this.#objectsByNamespacedName)
+      if (!current.has(key)) this.#removeObjectAndNotify(object)
     for (const [key, object] of current)
-      if (this.#objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion)
-        this.#put(object)
-    this.#resourceVersion = page.metadata.resourceVersion
-    this.#synced = true
+      if (
+        this.#objectsByNamespacedName.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion
+      )
+        this.#storeObjectAndNotify(object)
+    this.#resumeResourceVersion = page.metadata.resourceVersion
+    this.#hasCompletedInitialList = true
     this.#firstSync.resolve()
-    this.#lastContactMs = this.#clock.nowMs()
+    this.#lastServerContactAtMs = this.#clock.nowMs()
   }
 
-  async #watch(signal: AbortSignal): Promise<void> {
-    this.requestCounts.watches++
+  async #watchForChanges(signal: AbortSignal): Promise<void> {
+    this.watchListAndErrorCounts.watches++
     const clock = this.#clock
     const stop = new AbortController()
     const end = AbortSignal.any([signal, stop.signal])
     let lineMs = clock.nowMs()
     const onContact = (): void => {
-      lineMs = this.#lastContactMs = clock.nowMs()
+      lineMs = this.#lastServerContactAtMs = clock.nowMs()
     }
     const idleTimer = (async () => {
       while (!end.aborted) {
-        await clock.wait(Math.max(1, lineMs + IDLE_TIMEOUT_MS - clock.nowMs()), end)
-        if (clock.nowMs() - lineMs >= IDLE_TIMEOUT_MS) stop.abort()
+        await clock.sleep(Math.max(1, lineMs + WATCH_IDLE_TIMEOUT_MS - clock.nowMs()), end)
+        if (clock.nowMs() - lineMs >= WATCH_IDLE_TIMEOUT_MS) stop.abort()
       }
     })()
-    const path = this.#path({
+    const path = this.#collectionPathWithQuery({
       watch: 'true',
       allowWatchBookmarks: 'true',
-      resourceVersion: this.#resourceVersion!,
+      resourceVersion: this.#resumeResourceVersion!,
       timeoutSeconds: String(Math.round(240 + 120 * clock.random())),
     })
     let eventError: unknown = null
     try {
-      await this.#kube.lines(path, end, onContact, (line) => {
+      await this.#kubeClient.streamLines(path, end, onContact, (line) => {
         onContact()
         try {
-          this.#handleEvent(JSON.parse(line) as WatchEvent)
+          this.#handleWatchEvent(JSON.parse(line) as WatchEvent)
         } catch (error) {
           eventError = error
           stop.abort()
@@ -178,26 +184,27 @@ export class Cache {
     if (eventError !== null) throw eventError
   }
 
-  #handleEvent({ type, object }: WatchEvent): void {
+  #handleWatchEvent({ type, object }: WatchEvent): void {
     if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
-    this.#resourceVersion = object.metadata.resourceVersion ?? this.#resourceVersion
-    if (type === 'DELETED') this.#drop(object)
-    else if (type !== 'BOOKMARK') this.#put(object)
+    this.#resumeResourceVersion = object.metadata.resourceVersion ?? this.#resumeResourceVersion
+    if (type === 'DELETED') this.#removeObjectAndNotify(object)
+    else if (type !== 'BOOKMARK') this.#storeObjectAndNotify(object)
   }
 
-  #put(object: KubeObject): void {
-    this.#objects.set(keyOf(object), object)
+  #storeObjectAndNotify(object: KubeObject): void {
+    this.#objectsByNamespacedName.set(namespacedNameOf(object), object)
     this.#onChange({ type: 'put', object })
   }
 
-  #drop(object: KubeObject): void {
-    if (this.#objects.delete(keyOf(object))) this.#onChange({ type: 'gone', object })
+  #removeObjectAndNotify(object: KubeObject): void {
+    if (this.#objectsByNamespacedName.delete(namespacedNameOf(object)))
+      this.#onChange({ type: 'gone', object })
   }
 
   /** Returns the path of the collection with the label selector and the non-empty `parameters`. */
-  #path(parameters: Record<string, string>): string {
-    const { kind, namespace, labelSelector } = this.target
+  #collectionPathWithQuery(parameters: Record<string, string>): string {
+    const { kind, namespace, labelSelector } = this.watchTarget
     const query = Object.entries({ labelSelector, ...parameters }).filter(([, value]) => value !== '')
-    return `${pathOf(kind, namespace)}?${new URLSearchParams(query)}`
+    return `${apiPathOf(kind, namespace)}?${new URLSearchParams(query)}`
   }
 }

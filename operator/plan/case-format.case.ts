@@ -22,32 +22,32 @@
 //   failure  disk full                                 error of the last step
 //   version  1.2.0                                     of all replicas, or 0:1.1.0 1:1.2.0
 
-import { withDefaults } from '../api/defaults.ts'
-import { FINALIZER } from '../api/labels.ts'
-import { claimName, perReplicaServiceName, podName } from '../api/names.ts'
+import { withSpecDefaults } from '../api/defaults.ts'
+import { CLUSTER_FINALIZER } from '../api/labels.ts'
+import { perReplicaServiceName, replicaClaimName, replicaPodName } from '../api/names.ts'
 import type {
-  MemberReport,
-  ObservedClaim,
   ObservedCluster,
   ObservedJob,
-  ObservedMember,
+  ObservedPerReplicaService,
   ObservedPod,
-  ObservedReplicaService,
+  ObservedReplicaStatus,
+  ObservedVolumeClaim,
   RaftMember,
+  ReplicaStatusReport,
 } from '../api/observed.ts'
-import type { OwnedObjectDecisions, Plan, Step } from '../api/steps.ts'
-import type { MemberState, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../api/types.ts'
-import { durationMs, rfc3339 } from '../api/units.ts'
+import type { OwnedObjectDecisions, ReconcilePlan, ReconcileStep } from '../api/steps.ts'
+import type { MemberStatusEntry, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../api/types.ts'
+import { formatRfc3339, parseDurationToMs } from '../api/units.ts'
 import { requiredCertificates } from '../resources/certificates.ts'
 
-const NAME = 't'
-const NAMESPACE = 'n'
+const TEST_CLUSTER_NAME = 't'
+const TEST_NAMESPACE = 'n'
 /** Simulated time at which every planner test case starts, in milliseconds since the epoch. */
-export const START_MS = Date.parse('2026-01-03T12:00:00Z')
+export const CASE_START_EPOCH_MS = Date.parse('2026-01-03T12:00:00Z')
 
-type Token = { readonly key: string; readonly value: string }
+type KeyValueToken = { readonly key: string; readonly value: string }
 /** Parses tokens such as `a`, `a=b`, `a(b)` and `a=(b c)` into keys and values. */
-const parseTokens = (line: string): Token[] =>
+const parseTokens = (line: string): KeyValueToken[] =>
   (line.match(/[^\s(]*\([^)]*\)|\S+/g) ?? []).map((text) => {
     const m = /^([^=(]+)(?:=?\((.*)\)|=(.*))?$/.exec(text)
     if (m === null) throw new Error(`invalid token "${text}"`)
@@ -55,7 +55,7 @@ const parseTokens = (line: string): Token[] =>
   })
 
 /** Parses a line such as `0:ready,old 1:lost(12m)` into tokens by ordinal. */
-const tokensByOrdinal = (line: string): Map<number, Token[]> =>
+const parseTokensByPodOrdinal = (line: string): Map<number, KeyValueToken[]> =>
   new Map(
     (line.match(/\d+(?::(?:[^\s(]|\([^)]*\))+)?/g) ?? []).map((text) => {
       const [, ordinal, rest] = /^(\d+):?(.*)$/.exec(text)!
@@ -64,19 +64,19 @@ const tokensByOrdinal = (line: string): Map<number, Token[]> =>
   )
 
 const parseDurationMs = (text: string): number => {
-  const n = durationMs(text)
+  const n = parseDurationToMs(text)
   if (n === null) throw new Error(`invalid duration "${text}"`)
   return n
 }
 
-const parseValue = (text: string): unknown => {
+const parseNumberBooleanOrString = (text: string): unknown => {
   if (/^-?\d+(\.\d+)?$/.test(text)) return Number(text)
   return text === 'true' ? true : text === 'false' ? false : text
 }
 
-export type CaseLines = ReadonlyMap<string, string>
+export type CaseLinesByKeyword = ReadonlyMap<string, string>
 
-export const linesOf = (input: string): Map<string, string> => {
+export const parseCaseLinesByKeyword = (input: string): Map<string, string> => {
   const known =
     /^(spec|meta|pods|raft|reports|claims|sts|status|config|drift|jobs|key|load|private|services|multicast|certificates|targets|version|stale|table|failure)$/
   return new Map(
@@ -88,14 +88,14 @@ export const linesOf = (input: string): Map<string, string> => {
   )
 }
 
-/** Builds the observed state. `before` is the status from the case's previous plan, if any. */
-export const observedOf = (
-  lines: CaseLines,
+/** Builds the observed state. `before` is the status that the previous planner run returned, if any. */
+export const observedClusterFromCase = (
+  lines: CaseLinesByKeyword,
   nowMs: number,
   before: TrackerClusterStatus | null,
 ): ObservedCluster => {
-  const pods = podsOf(lines, nowMs)
-  const raft = raftMembersOf(lines)
+  const pods = parsePodsLine(lines, nowMs)
+  const raft = parseRaftLine(lines)
   const status = before ?? parseStatusLine(lines, pods, raft, nowMs)
   const meta = parseTokens(lines.get('meta') ?? '')
   const has = (key: string): boolean => meta.some((w) => w.key === key)
@@ -105,57 +105,57 @@ export const observedOf = (
       .map((w) => [`skep.dev/${w.key}`, w.value]),
   )
   return {
-    resource: {
+    trackerCluster: {
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerCluster',
       metadata: {
-        name: meta.find((w) => w.key === 'name')?.value ?? NAME,
-        namespace: NAMESPACE,
+        name: meta.find((w) => w.key === 'name')?.value ?? TEST_CLUSTER_NAME,
+        namespace: TEST_NAMESPACE,
         uid: 'u1',
         generation: 1,
         resourceVersion: '1',
         annotations,
-        finalizers: has('finalizer') ? [FINALIZER] : [],
-        ...(has('deleting') ? { deletionTimestamp: rfc3339(nowMs) } : {}),
+        finalizers: has('finalizer') ? [CLUSTER_FINALIZER] : [],
+        ...(has('deleting') ? { deletionTimestamp: formatRfc3339(nowMs) } : {}),
       },
-      spec: specOf(lines.get('spec') ?? ''),
+      spec: parseSpecLine(lines.get('spec') ?? ''),
       status,
     },
     staleCacheReason: lines.get('stale') ?? null,
     lastStepError: lines.get('failure') ?? '',
-    drift: parseTokens(lines.get('drift') ?? '').map((w) => {
+    driftedObjects: parseTokens(lines.get('drift') ?? '').map((w) => {
       const [kind, rest] = w.key.split('/')
       const [name, absent] = rest!.split(':')
       return {
-        kind: kind as ObservedCluster['drift'][number]['kind'],
+        kind: kind as ObservedCluster['driftedObjects'][number]['kind'],
         name: name!,
-        absent: absent === 'absent',
+        isMissing: absent === 'absent',
       }
     }),
-    config: configOf(lines, status),
-    key: keyOf(lines),
-    certificates: certificatesOf(lines),
-    statefulSet: statefulSetOf(lines, pods),
+    bootstrapConfig: parseBootstrapConfigLine(lines, status),
+    networkKey: parseNetworkKeyLine(lines),
+    certificates: observedCertificatesFromCase(lines),
+    statefulSet: parseStatefulSetLine(lines, pods),
     pods,
-    claims: claimsOf(lines, pods),
-    multicast: multicastOf(lines),
+    volumeClaims: parseVolumeClaimsLine(lines, pods),
+    multicast: parseMulticastLine(lines),
     services: parseTokens(lines.get('services') ?? '').map((w) => ({
-      name: `${NAME}-${w.key}`,
+      name: `${TEST_CLUSTER_NAME}-${w.key}`,
       protocol: w.key as 'udp' | 'http',
       type: 'LoadBalancer',
       externalTrafficPolicy: w.value,
       nodePort: null,
       loadBalancerAddresses: [],
     })),
-    replicaServices: replicaServicesOf(lines.get('targets') ?? ''),
-    jobs: jobsOf(lines),
-    members: membersOf(lines, pods, raft),
-    readyEndpointCount: pods.filter((p) => p.ready).length,
-    version: '1.2.0',
+    perReplicaServices: parseServiceTargetsLine(lines.get('targets') ?? ''),
+    jobs: parseJobsLine(lines),
+    members: replicaStatusesFromCase(lines, pods, raft),
+    readyUdpEndpointCount: pods.filter((p) => p.isReady).length,
+    operatorVersion: '1.2.0',
   }
 }
 
-const specOf = (line: string): TrackerClusterSpec => {
+const parseSpecLine = (line: string): TrackerClusterSpec => {
   const spec: Record<string, unknown> = {
     image: { repository: 'registry.example/skep', tag: '1.2.0' },
   }
@@ -163,39 +163,39 @@ const specOf = (line: string): TrackerClusterSpec => {
     const path = key.split('.')
     let at = spec
     for (const part of path.slice(0, -1)) at = (at[part] ??= {}) as Record<string, unknown>
-    at[path.at(-1)!] = parseValue(text)
+    at[path.at(-1)!] = parseNumberBooleanOrString(text)
   }
   return spec
 }
 
-const podsOf = (lines: CaseLines, nowMs: number): ObservedPod[] =>
-  [...tokensByOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
+const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] =>
+  [...parseTokensByPodOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
     const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
     for (const { key } of flags)
       if (!/^(ready|unready|pending|deleting|old|waiting|exit|young|created|lost|uid)$/.test(key))
         throw new Error(`unknown pod flag "${key}"`)
-    const ready = of('ready') !== undefined || of('young') !== undefined
+    const isReady = of('ready') !== undefined || of('young') !== undefined
     return {
-      name: podName(NAME, ordinal),
+      name: replicaPodName(TEST_CLUSTER_NAME, ordinal),
       ordinal,
       uid: of('uid') ?? `pod${ordinal}`,
-      revision: of('old') === undefined ? 'new' : 'old',
+      podTemplateRevision: of('old') === undefined ? 'new' : 'old',
       phase: of('pending') === undefined ? 'Running' : 'Pending',
-      ready,
-      readySinceMs: nowMs - (of('young') === undefined ? 3_600_000 : parseDurationMs(of('young')!)),
-      deleting: of('deleting') !== undefined,
+      isReady,
+      readinessChangedAtMs: nowMs - (of('young') === undefined ? 3_600_000 : parseDurationMs(of('young')!)),
+      isTerminating: of('deleting') !== undefined,
       createdAtMs: nowMs - (of('created') === undefined ? 3_600_000 : parseDurationMs(of('created')!)),
-      node: of('pending') === undefined ? `node${ordinal}` : '',
-      waitingReason: of('waiting') ?? '',
-      exitCode: of('exit') === undefined ? null : Number(of('exit')),
+      nodeName: of('pending') === undefined ? `node${ordinal}` : '',
+      containerWaitingReason: of('waiting') ?? '',
+      lastExitCode: of('exit') === undefined ? null : Number(of('exit')),
     }
   })
 
 type CaseRaftMember = RaftMember & { readonly isLeader: boolean; readonly ordinal: number }
 
-const raftMembersOf = (lines: CaseLines): CaseRaftMember[] =>
+const parseRaftLine = (lines: CaseLinesByKeyword): CaseRaftMember[] =>
   (lines.get('raft') ?? '').split(/\s+(?![^(]*\))/).flatMap((text) =>
-    [...tokensByOrdinal(text)].map(([ordinal, flags]) => {
+    [...parseTokensByPodOrdinal(text)].map(([ordinal, flags]) => {
       const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
       for (const { key } of flags)
         if (!/^(voter|learner|leader|lag|unreachable|id|replaces|diskfailing|draining|name)$/.test(key))
@@ -203,56 +203,56 @@ const raftMembersOf = (lines: CaseLines): CaseRaftMember[] =>
       const isLeader = of('leader') !== undefined
       return {
         id: of('id') ?? String(100 + ordinal),
-        name: of('name') ?? podName(NAME, ordinal),
+        name: of('name') ?? replicaPodName(TEST_CLUSTER_NAME, ordinal),
         ordinal,
-        voter: of('voter') !== undefined,
+        isVoter: of('voter') !== undefined,
         isLeader,
-        lagEntries: isLeader ? 0 : Number(of('lag') ?? 0),
+        lagInLogEntries: isLeader ? 0 : Number(of('lag') ?? 0),
         lastContactMsAgo: isLeader
           ? 0
           : of('unreachable') === undefined
             ? 200
             : parseDurationMs(of('unreachable') || '1h'),
         replacedMemberID: of('replaces') ?? '0',
-        diskFailing: of('diskfailing') !== undefined,
-        draining: of('draining') !== undefined,
+        isDiskFailing: of('diskfailing') !== undefined,
+        isDraining: of('draining') !== undefined,
       }
     }),
   )
 
-const membersOf = (
-  lines: CaseLines,
+const replicaStatusesFromCase = (
+  lines: CaseLinesByKeyword,
   pods: readonly ObservedPod[],
   raft: readonly CaseRaftMember[],
-): ObservedMember[] => {
-  const overrides = tokensByOrdinal(lines.get('reports') ?? '')
+): ObservedReplicaStatus[] => {
+  const overrides = parseTokensByPodOrdinal(lines.get('reports') ?? '')
   return pods.map((pod) => {
     const { ordinal } = pod
     const flags = overrides.get(ordinal) ?? []
     const lost =
-      /(^|,)(lost|pending|waiting)/.test(podFlagsOf(lines, ordinal)) ||
+      /(^|,)(lost|pending|waiting)/.test(podFlagsTextOf(lines, ordinal)) ||
       flags.some((w) => w.key === 'unreachable')
-    const base = { pod: pod.name, ordinal, podUid: pod.uid }
-    if (lost) return { ...base, ageMs: Number.POSITIVE_INFINITY, report: null, error: 'no response' }
+    const base = { podName: pod.name, ordinal, podUid: pod.uid }
+    if (lost) return { ...base, reportAgeMs: Number.POSITIVE_INFINITY, report: null, error: 'no response' }
     const age = flags.find((w) => w.key === 'age')
     return {
       ...base,
-      ageMs: age === undefined ? 500 : parseDurationMs(age.value),
+      reportAgeMs: age === undefined ? 500 : parseDurationMs(age.value),
       error: '',
-      report: reportOf(lines, ordinal, flags, raft),
+      report: statusReportFromCase(lines, ordinal, flags, raft),
     }
   })
 }
 
-const podFlagsOf = (lines: CaseLines, ordinal: number): string =>
+const podFlagsTextOf = (lines: CaseLinesByKeyword, ordinal: number): string =>
   new RegExp(`(?:^|\\s)${ordinal}:(\\S*)`).exec(lines.get('pods') ?? '')?.[1] ?? ''
 
-const reportOf = (
-  lines: CaseLines,
+const statusReportFromCase = (
+  lines: CaseLinesByKeyword,
   ordinal: number,
-  flags: readonly Token[],
+  flags: readonly KeyValueToken[],
   raft: readonly CaseRaftMember[],
-): MemberReport => {
+): ReplicaStatusReport => {
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
   for (const { key } of flags)
     if (
@@ -264,23 +264,23 @@ const reportOf = (
   const me = raft.find((m) => m.ordinal === ordinal)
   const leader = raft.find((m) => m.isLeader)
   const joining = of('joining') !== undefined
-  const versions = tokensByOrdinal(lines.get('version') ?? '')
+  const versions = parseTokensByPodOrdinal(lines.get('version') ?? '')
   const version =
     versions.get(ordinal)?.[0]?.key ?? (versions.size > 0 ? '1.2.0' : (lines.get('version') ?? '1.2.0'))
   const share = Number(lines.get('private') ?? 0)
   const reportedVoters = Number(of('voters') ?? 0)
   const others = Array.from({ length: reportedVoters }, (_, i) => ({
-    ...EMPTY_MEMBER,
+    ...DEFAULT_RAFT_VOTER,
     id: String(100 + i),
-    name: podName(NAME, i),
+    name: replicaPodName(TEST_CLUSTER_NAME, i),
   }))
   return {
-    name: podName(NAME, ordinal),
-    version,
-    ready: !joining,
+    name: replicaPodName(TEST_CLUSTER_NAME, ordinal),
+    skepVersion: version,
+    isReady: !joining,
     notReadyReason: of('notready') ?? '',
     bootstrapPendingReason: joining ? 'no cluster member has responded yet' : '',
-    draining: of('draining') !== undefined,
+    isDraining: of('draining') !== undefined,
     networkKeyIds: (of('keys') ?? 'a').split('/'),
     clusterID: joining ? '' : (of('cluster') ?? 'c1'),
     memberID: of('id') ?? me?.id ?? (of('voters') === undefined ? '0' : String(100 + ordinal)),
@@ -288,52 +288,52 @@ const reportOf = (
     leaderID: leader?.id ?? '0',
     term: Number(of('term') ?? 3),
     commitIndex: Number(of('commit') ?? 1000),
-    lastIndex: Number(of('last') ?? 1000),
-    membershipChanging: of('changing') !== undefined,
+    lastLogIndex: Number(of('last') ?? 1000),
+    isMembershipChanging: of('changing') !== undefined,
     membershipPendingReason: '',
     removalReason: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
     members: reportedVoters > 0 ? others : raft,
-    certificates: certificateReportsOf(lines),
-    announcesPerSecond: Number(tokensByOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
+    certificates: loadedCertificatesFromCase(lines),
+    announcesPerSecond: Number(parseTokensByPodOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
     announceCount: share > 0 ? 1000 : 0,
-    privateAnnounceCount: share * 1000,
+    privateIpAnnounceCount: share * 1000,
     torrentCount: 10,
     peerCount: 100,
-    swarmTableUsage: Number(lines.get('table') ?? 0),
-    diskFull: false,
-    xdpError: of('xdp') ?? null,
+    swarmTableUsedFraction: Number(lines.get('table') ?? 0),
+    isDiskFull: false,
+    xdpInactiveReason: of('xdp') ?? null,
   }
 }
 
-const EMPTY_MEMBER: RaftMember = {
+const DEFAULT_RAFT_VOTER: RaftMember = {
   id: '0',
   name: '',
-  voter: true,
-  lagEntries: null,
+  isVoter: true,
+  lagInLogEntries: null,
   lastContactMsAgo: null,
   replacedMemberID: '0',
-  diskFailing: false,
-  draining: false,
+  isDiskFailing: false,
+  isDraining: false,
 }
 
 const parseStatusLine = (
-  lines: CaseLines,
+  lines: CaseLinesByKeyword,
   pods: readonly ObservedPod[],
   raft: readonly CaseRaftMember[],
   nowMs: number,
 ): TrackerClusterStatus => {
-  const members: MemberState[] = pods.flatMap((p) => {
-    const lost = /lost\(([^)]*)\)/.exec(podFlagsOf(lines, p.ordinal))
-    const silentSince = lost === null ? undefined : rfc3339(nowMs - parseDurationMs(lost[1]!))
+  const members: MemberStatusEntry[] = pods.flatMap((p) => {
+    const lost = /lost\(([^)]*)\)/.exec(podFlagsTextOf(lines, p.ordinal))
+    const silentSince = lost === null ? undefined : formatRfc3339(nowMs - parseDurationMs(lost[1]!))
     return silentSince === undefined ? [] : [{ name: p.name, role: 'Unreachable', ready: false, silentSince }]
   })
-  const voters = raft.filter((m) => m.voter).length
+  const voters = raft.filter((m) => m.isVoter).length
   const formed = {
     type: 'Ready',
     status: 'True',
     reason: 'Serving',
     message: '',
-    lastTransitionTime: rfc3339(nowMs),
+    lastTransitionTime: formatRfc3339(nowMs),
     observedGeneration: 1,
   }
   const status: Record<string, unknown> = {
@@ -344,42 +344,48 @@ const parseStatusLine = (
   }
   for (const { key, value: text } of parseTokens(lines.get('status') ?? '')) {
     if (key === 'new') delete status.conditions
-    else if (key === 'recovery') status.recovery = { ...recoveryOf(text) }
+    else if (key === 'recovery') status.recovery = { ...parseRecoveryStatus(text) }
     else if (text === 'none') delete status[key]
-    else status[key] = parseValue(text)
+    else status[key] = parseNumberBooleanOrString(text)
   }
   return status
 }
 
 /** Parses a recovery status such as `Stopping survivor=1 size=3`. */
-const recoveryOf = (text: string): object => {
+const parseRecoveryStatus = (text: string): object => {
   const [phase, ...rest] = text.split(' ')
   const fields = Object.fromEntries(rest.map((part) => part.split('=')).map(([k, n]) => [k, Number(n)]))
   return { phase, accepted: 'x', message: '', ...fields }
 }
 
-const configOf = (lines: CaseLines, status: TrackerClusterStatus): ObservedCluster['config'] => {
+const parseBootstrapConfigLine = (
+  lines: CaseLinesByKeyword,
+  status: TrackerClusterStatus,
+): ObservedCluster['bootstrapConfig'] => {
   const [mode, id] = (lines.get('config') ?? '').split(' ')
   if (mode === 'none') return null
-  if (mode === 'create') return { bootstrap: 'create', clusterID: null }
-  return { bootstrap: 'join', clusterID: id ?? status.clusterID ?? null }
+  if (mode === 'create') return { bootstrapMode: 'create', clusterID: null }
+  return { bootstrapMode: 'join', clusterID: id ?? status.clusterID ?? null }
 }
 
-const keyOf = (lines: CaseLines): ObservedCluster['key'] => {
+const parseNetworkKeyLine = (lines: CaseLinesByKeyword): ObservedCluster['networkKey'] => {
   const line = lines.get('key')
   if (line === 'none') return null
   const all = parseTokens(line ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   return {
-    secretName: of('secret') ?? `${NAME}-network-key`,
-    generated: of('secret') === undefined,
-    names: (of('names') ?? (line === 'empty' ? '' : 'a')).split(' ').filter((n) => n !== ''),
-    rotation: of('rotation') ?? '',
+    secretName: of('secret') ?? `${TEST_CLUSTER_NAME}-network-key`,
+    isOperatorGenerated: of('secret') === undefined,
+    keyIds: (of('names') ?? (line === 'empty' ? '' : 'a')).split(' ').filter((n) => n !== ''),
+    rotateKeyAnnotationValue: of('rotation') ?? '',
     phase: (of('phase') ?? 'Done') as 'Adding' | 'Swapping' | 'Done',
   }
 }
 
-const statefulSetOf = (lines: CaseLines, pods: readonly ObservedPod[]): ObservedCluster['statefulSet'] => {
+const parseStatefulSetLine = (
+  lines: CaseLinesByKeyword,
+  pods: readonly ObservedPod[],
+): ObservedCluster['statefulSet'] => {
   const line = lines.get('sts')
   if (line === 'none') return null
   const all = parseTokens(line ?? '')
@@ -389,31 +395,35 @@ const statefulSetOf = (lines: CaseLines, pods: readonly ObservedPod[]): Observed
   return {
     uid: 's1',
     replicas,
-    size: Number(of('size') ?? replicas),
-    multicast: of('multicast') !== undefined,
-    tls: (of('tls') ?? 'off') as TlsMode,
-    replicaTls: (of('replica-tls') ?? 'off') as TlsMode,
-    replicaSecret: of('replica-tls') === undefined ? '' : 'inner',
-    revision: revision === 'unknown' ? '' : revision,
-    deleting: false,
+    replicasWhenNotHibernated: Number(of('size') ?? replicas),
+    hasMulticastSidecar: of('multicast') !== undefined,
+    clientTlsMode: (of('tls') ?? 'off') as TlsMode,
+    replicaTlsMode: (of('replica-tls') ?? 'off') as TlsMode,
+    replicaTlsSecretName: of('replica-tls') === undefined ? '' : 'inner',
+    podTemplateRevision: revision === 'unknown' ? '' : revision,
+    isTerminating: false,
   }
 }
 
-const claimsOf = (lines: CaseLines, pods: readonly ObservedPod[]): ObservedClaim[] => {
+const parseVolumeClaimsLine = (
+  lines: CaseLinesByKeyword,
+  pods: readonly ObservedPod[],
+): ObservedVolumeClaim[] => {
   const line = lines.get('claims')
-  const all = line === undefined ? pods.map((p) => [p.ordinal, []] as const) : [...tokensByOrdinal(line)]
+  const all =
+    line === undefined ? pods.map((p) => [p.ordinal, []] as const) : [...parseTokensByPodOrdinal(line)]
   return all.map(([ordinal, flags]) => ({
-    name: claimName(NAME, ordinal),
+    name: replicaClaimName(TEST_CLUSTER_NAME, ordinal),
     ordinal,
     uid: `claim${ordinal}`,
-    phase: flags.some((w: Token) => w.key === 'pending') ? 'Pending' : 'Bound',
-    deleting: flags.some((w: Token) => w.key === 'deleting'),
-    requestedBytes: 2 ** 31,
+    phase: flags.some((w: KeyValueToken) => w.key === 'pending') ? 'Pending' : 'Bound',
+    isTerminating: flags.some((w: KeyValueToken) => w.key === 'deleting'),
+    requestedStorageBytes: 2 ** 31,
   }))
 }
 
 /** Parses a test case's `multicast` line. Returns null unless the case's spec enables multicast. */
-const multicastOf = (lines: CaseLines): ObservedCluster['multicast'] => {
+const parseMulticastLine = (lines: CaseLinesByKeyword): ObservedCluster['multicast'] => {
   if (!/\bmulticast\.enabled=true/.test(lines.get('spec') ?? '')) return null
   const all = parseTokens(lines.get('multicast') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
@@ -421,7 +431,7 @@ const multicastOf = (lines: CaseLines): ObservedCluster['multicast'] => {
   return {
     eligibleNodeCount: nodes === undefined ? null : Number(nodes),
     clustersUsingHostPorts: of('portUsers')?.split(',') ?? [],
-    conflictingCluster: of('conflict') ?? '',
+    olderClusterUsingSameGroup: of('conflict') ?? '',
     podSecurityLevel: of('enforces') ?? '',
     sidecars: all.flatMap(({ key, value: error }) =>
       /^\d+$/.test(key) ? [{ ordinal: Number(key), error: error === 'ok' ? '' : error }] : [],
@@ -429,52 +439,54 @@ const multicastOf = (lines: CaseLines): ObservedCluster['multicast'] => {
   }
 }
 
-const certificatesOf = (lines: CaseLines): ObservedCluster['certificates'] => {
-  const spec = withDefaults(specOf(lines.get('spec') ?? ''), '')
+const observedCertificatesFromCase = (lines: CaseLinesByKeyword): ObservedCluster['certificates'] => {
+  const spec = withSpecDefaults(parseSpecLine(lines.get('spec') ?? ''), '')
   const all = parseTokens(lines.get('certificates') ?? '')
-  return requiredCertificates(NAME, spec).map((required) => ({
+  return requiredCertificates(TEST_CLUSTER_NAME, spec).map((required) => ({
     ...required,
     error: all.find((w) => w.key === required.purpose)?.value ?? '',
   }))
 }
 
 /** Parses a test case's `certificates` line into the certificate state that every replica reports. */
-const certificateReportsOf = (lines: CaseLines): MemberReport['certificates'] => {
+const loadedCertificatesFromCase = (lines: CaseLinesByKeyword): ReplicaStatusReport['certificates'] => {
   const all = parseTokens(lines.get('certificates') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const expires = of('expires')
   if (expires === undefined) return []
-  return [{ purpose: 'tls', expiresAtMs: START_MS + parseDurationMs(expires), error: of('error') ?? '' }]
+  return [
+    { purpose: 'tls', expiresAtMs: CASE_START_EPOCH_MS + parseDurationMs(expires), error: of('error') ?? '' },
+  ]
 }
 
 /**
  * Parses per-replica Service targets. `1:2` means that replica 1's Services select pod 2, and `1:-` that they
  * select something else.
  */
-const replicaServicesOf = (line: string): ObservedReplicaService[] =>
-  [...tokensByOrdinal(line)].flatMap(([ordinal, [target]]) =>
+const parseServiceTargetsLine = (line: string): ObservedPerReplicaService[] =>
+  [...parseTokensByPodOrdinal(line)].flatMap(([ordinal, [target]]) =>
     (['udp', 'http'] as const).map((part) => ({
-      name: perReplicaServiceName(NAME, part, ordinal),
+      name: perReplicaServiceName(TEST_CLUSTER_NAME, part, ordinal),
       uid: `${part}${ordinal}`,
       ordinal,
-      target: target?.key === '-' ? null : Number(target?.key),
+      selectedPodOrdinal: target?.key === '-' ? null : Number(target?.key),
     })),
   )
 
-const jobsOf = (lines: CaseLines): ObservedJob[] =>
+const parseJobsLine = (lines: CaseLinesByKeyword): ObservedJob[] =>
   (lines.get('jobs') ?? '').match(/\w+:\d+=\w+(\([^)]*\))?/g)?.map((text) => {
     const [, purpose, ordinal, state, message] = /^(\w+):(\d+)=(\w+)(?:\((.*)\))?$/.exec(text)!
     return {
-      name: `${NAME}-${purpose}-${ordinal}`,
+      name: `${TEST_CLUSTER_NAME}-${purpose}-${ordinal}`,
       purpose: purpose as ObservedJob['purpose'],
       ordinal: Number(ordinal),
       state: state as ObservedJob['state'],
-      message: message ?? '',
+      failureMessage: message ?? '',
     }
   }) ?? []
 
-/** Formats a plan as text. Conditions in their normal state are mostly omitted. */
-export const formatPlan = (p: Plan, withEvents: boolean): string => {
+/** Formats a plan as the expected output of a test case. Most healthy conditions are omitted. */
+export const formatPlan = (p: ReconcilePlan, withEvents: boolean): string => {
   const normalStatus: Readonly<Record<string, string>> = {
     Degraded: 'False',
     QuorumAtRisk: 'False',
@@ -494,15 +506,23 @@ export const formatPlan = (p: Plan, withEvents: boolean): string => {
   ].join('\n')
 }
 
-const formatStep = (step: Step): string => {
-  const { kind, ...rest } = step as Step & Record<string, unknown>
+const formatStep = (step: ReconcileStep): string => {
+  const { kind, ...rest } = step as ReconcileStep & Record<string, unknown>
   const parts = Object.entries(rest).map(([key, v]) => {
-    if (key === 'decisions') {
+    if (key === 'objectDecisions') {
       const d = v as OwnedObjectDecisions
-      const lead = d.targets.length === 0 ? '' : ` targets=${d.targets.join(',')}`
-      const modes = (['tls', 'replicaTls'] as const).flatMap((m) => (d[m] === 'off' ? [] : `${m}=${d[m]}`))
-      const more = [lead, ...(['multicast', 'xdp'] as const).filter((m) => d[m]), ...modes].join(' ')
-      return `bootstrap=${d.bootstrap} size=${d.size}${kind === 'apply' ? ` replicas=${d.replicas}` : ''}${more}`
+      const lead =
+        d.serviceTargetPodOrdinals.length === 0 ? '' : ` targets=${d.serviceTargetPodOrdinals.join(',')}`
+      const modes = [`tls=${d.clientTlsMode}`, `replicaTls=${d.replicaTlsMode}`].filter(
+        (mode) => !mode.endsWith('=off'),
+      )
+      const more = [
+        lead,
+        ...(d.hasMulticastSidecar ? ['multicast'] : []),
+        ...(d.usesXdp ? ['xdp'] : []),
+        ...modes,
+      ].join(' ')
+      return `bootstrap=${d.bootstrapMode} size=${d.replicasWhenNotHibernated}${kind === 'apply' ? ` replicas=${d.statefulSetReplicas}` : ''}${more}`
     }
     if (key === 'objects')
       return `objects=${(v as { kind: string; name: string }[]).map((o) => `${o.kind}/${o.name}`).join(',')}`

@@ -1,63 +1,69 @@
 // Computes a cluster's conditions and the rest of its status. To avoid a status write on every reconcile,
 // fast-changing numbers are rounded and timestamps are reported instead of durations.
 
-import { replicaSelector } from '../api/labels.ts'
-import type { MemberReport } from '../api/observed.ts'
-import type { Condition, ConditionType, MemberState, TrackerClusterStatus } from '../api/types.ts'
-import { epochMs, majority, rfc3339 } from '../api/units.ts'
+import { replicaPodLabelSelector } from '../api/labels.ts'
+import type { ReplicaStatusReport } from '../api/observed.ts'
+import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus } from '../api/types.ts'
+import { formatRfc3339, majorityOf, parseTimestampToEpochMs } from '../api/units.ts'
 import { certificatesReadyCondition } from './certificates.ts'
-import { podStartProblem } from './lifecycle.ts'
+import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
 import {
   countReadyPods,
-  type Decision,
-  faultTolerance,
+  formatCountWithNoun,
   joinNames,
-  memberAt,
+  memberOfPodOrdinal,
   needsSurgePod,
+  type PlannerDecision,
   type PlannerView,
-  plural,
-  podNameAt,
-  voters,
+  podNameOfOrdinal,
+  tolerableVoterFailures,
+  votersOf,
 } from './view.ts'
 import { xdpReadyCondition } from './xdp.ts'
 
 /** The Stalled condition becomes True after the operator has waited this long for the same reason. */
-const STALLED_AFTER_MS = 600_000
-const STALLED_AFTER_STEPS = 5
+const STALLED_AFTER_WAITING_MS = 600_000
+const STALLED_AFTER_REPEATED_STEPS = 5
 /** The Stalled condition becomes True when the same failing step has been chosen this many times. */
-const STALLED_AFTER_FAILURES = 3
+const STALLED_AFTER_FAILED_STEPS = 3
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
-const MIN_ANNOUNCES_FOR_IP_CHECK = 200
+const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
 /**
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
-const PREVIOUSLY_READY_REASONS =
+const ONCE_READY_REASON_PATTERN =
   /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
 /** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
-const PROBLEM_REASONS =
+const DEGRADED_REASON_PATTERN =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
-const condition = (status: ConditionState['status'], reason: string, message: string): ConditionState => ({
+const conditionState = (
+  status: ConditionState['status'],
+  reason: string,
+  message: string,
+): ConditionState => ({
   status,
   reason,
   message,
 })
 
-export const conditionsOf = (
+export const computeClusterConditions = (
   v: PlannerView,
-  decision: Decision,
+  decision: PlannerDecision,
   settled: boolean,
   repeated: number,
 ): Condition[] => {
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: readyCondition(v),
     Progressing: settled
-      ? condition('False', 'Reconciled', 'the cluster matches its spec')
-      : condition(
-          PROBLEM_REASONS.test(decision.reason) && decision.reason !== 'Recovering' ? 'False' : 'True',
+      ? conditionState('False', 'Reconciled', 'the cluster matches its spec')
+      : conditionState(
+          DEGRADED_REASON_PATTERN.test(decision.reason) && decision.reason !== 'Recovering'
+            ? 'False'
+            : 'True',
           decision.reason,
           decision.message,
         ),
@@ -69,17 +75,17 @@ export const conditionsOf = (
     CertificatesReady: certificatesReadyCondition(v),
     XdpReady: xdpReadyCondition(v),
   }
-  return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : mergeCondition(v, type, s)))
+  return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : withTransitionTime(v, type, s)))
 }
 
-const mergeCondition = (v: PlannerView, type: string, s: ConditionState): Condition => {
+const withTransitionTime = (v: PlannerView, type: string, s: ConditionState): Condition => {
   const before = v.status.conditions?.find((c) => c.type === type)
   const kept = before !== undefined && before.status === s.status
   return {
     type,
     ...s,
-    lastTransitionTime: kept ? before.lastTransitionTime : rfc3339(v.nowMs),
-    observedGeneration: v.observed.resource.metadata.generation,
+    lastTransitionTime: kept ? before.lastTransitionTime : formatRfc3339(v.nowMs),
+    observedGeneration: v.observed.trackerCluster.metadata.generation,
   }
 }
 
@@ -89,42 +95,43 @@ const mergeCondition = (v: PlannerView, type: string, s: ConditionState): Condit
  */
 const readyCondition = (v: PlannerView): ConditionState => {
   const before = v.status.conditions?.find((c) => c.type === 'Ready')
-  const formed = before !== undefined && PREVIOUSLY_READY_REASONS.test(before.reason)
+  const formed = before !== undefined && ONCE_READY_REASON_PATTERN.test(before.reason)
   const readyCount = countReadyPods(v)
-  if (v.clusterID === null) return condition('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
-  if (v.spec.hibernated && v.pods.size === 0)
-    return condition('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
-  if (v.leader === null && readyCount > 0 && v.reportsByOrdinal.size < v.pods.size)
-    return condition(
+  if (v.clusterID === null)
+    return conditionState('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
+  if (v.spec.hibernated && v.podsByOrdinal.size === 0)
+    return conditionState('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
+  if (v.leader === null && readyCount > 0 && v.statusReportsByOrdinal.size < v.podsByOrdinal.size)
+    return conditionState(
       'Unknown',
       'ControlAPIUnreachable',
       'replicas are ready, but the operator cannot reach their control API',
     )
-  // A replica stays ready for ten seconds without a leader, so an election does not affect readiness.
+  // Keep the Ready condition True during an election: replicas stay ready for ten seconds without a leader.
   if (v.leader === null && readyCount > 0 && formed)
-    return condition('True', 'Electing', 'a leader election is in progress; replicas are still ready')
+    return conditionState('True', 'Electing', 'a leader election is in progress; replicas are still ready')
   if (v.leader === null)
-    return condition(
+    return conditionState(
       'False',
       isQuorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
       'the cluster has no leader, so new peers cannot be stored',
     )
-  if (!formed && (readyCount < v.desiredScale.replicas || voters(v).length < v.desiredVoters))
-    return condition(
+  if (!formed && (readyCount < v.desiredScale.replicas || votersOf(v).length < v.desiredVoterCount))
+    return conditionState(
       'False',
       'Forming',
-      `${readyCount} of ${plural(v.desiredScale.replicas, 'replica')} ready, ${voters(v).length} of ${plural(v.desiredVoters, 'voter')}`,
+      `${readyCount} of ${formatCountWithNoun(v.desiredScale.replicas, 'replica')} ready, ${votersOf(v).length} of ${formatCountWithNoun(v.desiredVoterCount, 'voter')}`,
     )
   if (readyCount === 0)
-    return condition(
+    return conditionState(
       'False',
       'NoEndpoint',
-      `${v.leader.pod} is the leader, but no replica is ready to serve clients`,
+      `${v.leader.podName} is the leader, but no replica is ready to serve clients`,
     )
-  return condition(
+  return conditionState(
     'True',
     'Serving',
-    `${v.leader.pod} is the leader, ${plural(readyCount, 'replica')} ready to serve clients`,
+    `${v.leader.podName} is the leader, ${formatCountWithNoun(readyCount, 'replica')} ready to serve clients`,
   )
 }
 
@@ -135,136 +142,147 @@ const isQuorumLost = (v: PlannerView): boolean => {
     !hibernated &&
     v.leader === null &&
     known > 0 &&
-    countReachableVoters(v) < majority(known) &&
+    countReachableVoters(v) < majorityOf(known) &&
     countReadyPods(v) === 0
   )
 }
 
-const degradedCondition = (v: PlannerView, decision: Decision): ConditionState => {
-  if (PROBLEM_REASONS.test(decision.reason)) return condition('True', decision.reason, decision.message)
-  const silent = [...v.unreachableSinceMs].filter(([i]) => v.pods.has(i) || memberAt(v, i) !== null)
-  // Allow more time for a pod that has not joined yet, since it may still be pulling its image.
+const degradedCondition = (v: PlannerView, decision: PlannerDecision): ConditionState => {
+  if (DEGRADED_REASON_PATTERN.test(decision.reason))
+    return conditionState('True', decision.reason, decision.message)
+  const silent = [...v.unreachableSinceMsByOrdinal].filter(
+    ([i]) => v.podsByOrdinal.has(i) || memberOfPodOrdinal(v, i) !== null,
+  )
+  // A member counts as unreachable after 15 s. A pod that has not joined yet gets two minutes, since it may
+  // still be pulling its image.
   const unreachable = silent.filter(
-    ([i, since]) => v.nowMs - since >= (memberAt(v, i) === null ? 120_000 : 15_000),
+    ([i, since]) => v.nowMs - since >= (memberOfPodOrdinal(v, i) === null ? 120_000 : 15_000),
   )
   for (const [ordinal, since] of unreachable) {
-    const why = podStartProblem(v, ordinal)
-    return condition(
+    const why = whyPodCannotStart(v, ordinal)
+    return conditionState(
       'True',
       why === null ? 'MemberLost' : 'PodCannotStart',
-      `${podNameAt(v, ordinal)} has been unreachable since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
+      `${podNameOfOrdinal(v, ordinal)} has been unreachable since ${formatRfc3339(since)}${why === null ? '' : `; ${why}`}`,
     )
   }
-  const partitioned = v.members.find(
-    (m) => !m.alive && m.ordinal !== null && v.reportsByOrdinal.has(m.ordinal),
+  const partitioned = v.raftMembers.find(
+    (m) => !m.isReachableFromLeader && m.podOrdinal !== null && v.statusReportsByOrdinal.has(m.podOrdinal),
   )
   if (
     partitioned !== undefined &&
-    memberAt(v, partitioned.ordinal!)?.alive !== true &&
-    v.reportsByOrdinal.get(partitioned.ordinal!)!.bootstrapPendingReason === ''
+    memberOfPodOrdinal(v, partitioned.podOrdinal!)?.isReachableFromLeader !== true &&
+    v.statusReportsByOrdinal.get(partitioned.podOrdinal!)!.bootstrapPendingReason === ''
   )
-    return condition(
+    return conditionState(
       'True',
       'MemberPartitioned',
-      `${partitioned.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
+      `${partitioned.name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
     )
-  for (const ordinal of v.pods.keys()) {
-    const why = podStartProblem(v, ordinal)
+  for (const ordinal of v.podsByOrdinal.keys()) {
+    const why = whyPodCannotStart(v, ordinal)
     if (
       why !== null &&
-      v.pods.get(ordinal)?.ready === false &&
-      !/^(ContainerCreating|PodInitializing)$/.test(v.pods.get(ordinal)!.waitingReason)
+      v.podsByOrdinal.get(ordinal)?.isReady === false &&
+      !/^(ContainerCreating|PodInitializing)$/.test(v.podsByOrdinal.get(ordinal)!.containerWaitingReason)
     )
-      return condition('True', 'PodCannotStart', why)
+      return conditionState('True', 'PodCannotStart', why)
   }
-  const disk = v.members.find((m) => m.diskFailing)?.name ?? findReplicaName(v, (r) => r.diskFull)
+  const disk =
+    v.raftMembers.find((m) => m.isDiskFailing)?.name ?? nameOfFirstMatchingReplica(v, (r) => r.isDiskFull)
   if (disk !== undefined)
-    return condition(
+    return conditionState(
       'True',
       'DiskWriteFailed',
       `${disk} cannot write to its disk: new peers are rejected while it is the leader`,
     )
-  if (v.desiredScale.memoryWarning !== '')
-    return condition('True', 'TableNearlyFull', v.desiredScale.memoryWarning)
+  if (v.desiredScale.swarmTableFullWarning !== '')
+    return conditionState('True', 'TableNearlyFull', v.desiredScale.swarmTableFullWarning)
   const maxReplicas = maxSchedulableReplicas(v.observed, v.spec)
   if (v.spec.autoscaling === undefined && v.spec.replicas > maxReplicas)
-    return condition(
+    return conditionState(
       'True',
       'TooFewNodes',
-      `the spec requests ${plural(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
+      `the spec requests ${formatCountWithNoun(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
-  const full = findReplicaName(v, (r) => r.swarmTableUsage > 0.95)
+  const full = nameOfFirstMatchingReplica(v, (r) => r.swarmTableUsedFraction > 0.95)
   if (full !== undefined)
-    return condition(
+    return conditionState(
       'True',
       'TableNearlyFull',
       `the swarm table of ${full} is more than 95% full: new peers may not be stored`,
     )
-  return condition('False', 'AsExpected', 'no problems detected')
+  return conditionState('False', 'AsExpected', 'no problems detected')
 }
 
-const findReplicaName = (v: PlannerView, fits: (r: MemberReport) => boolean): string | undefined =>
-  [...v.reportsByOrdinal.values()].find(fits)?.name
+const nameOfFirstMatchingReplica = (
+  v: PlannerView,
+  fits: (r: ReplicaStatusReport) => boolean,
+): string | undefined => [...v.statusReportsByOrdinal.values()].find(fits)?.name
 
 const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
-  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
+  if (v.podsByOrdinal.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
   if (v.leader === null)
     return isQuorumLost(v)
-      ? condition('True', 'QuorumLost', 'a majority of the voters is unreachable')
-      : condition('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
-  const all = voters(v)
-  const silent = all.filter((m) => !m.alive)
-  const more = faultTolerance(all)
+      ? conditionState('True', 'QuorumLost', 'a majority of the voters is unreachable')
+      : conditionState('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
+  const all = votersOf(v)
+  const silent = all.filter((m) => !m.isReachableFromLeader)
+  const more = tolerableVoterFailures(all)
   if (all.length === 1)
-    return v.desiredVoters === 1
-      ? condition(
+    return v.desiredVoterCount === 1
+      ? conditionState(
           'False',
           'OneVoter',
           'the spec requests a single voter: new peers cannot be stored while it is down',
         )
-      : condition(
+      : conditionState(
           'True',
           'OneVoter',
-          `the cluster has a single voter until ${plural(v.desiredVoters, 'replica')} can vote: losing it loses quorum`,
+          `the cluster has a single voter until ${formatCountWithNoun(v.desiredVoterCount, 'replica')} can vote: losing it loses quorum`,
         )
   if (more <= 0)
-    return condition(
+    return conditionState(
       'True',
       'NoFaultTolerance',
-      `${silent.length === 0 ? plural(all.length, 'voter') : `${joinNames(silent)} unreachable`}: one more failure loses quorum`,
+      `${silent.length === 0 ? formatCountWithNoun(all.length, 'voter') : `${joinNames(silent)} unreachable`}: one more failure loses quorum`,
     )
-  return condition('False', 'FaultTolerant', `the cluster tolerates the loss of ${plural(more, 'voter')}`)
+  return conditionState(
+    'False',
+    'FaultTolerant',
+    `the cluster tolerates the loss of ${formatCountWithNoun(more, 'voter')}`,
+  )
 }
 
 const stalledCondition = (
   v: PlannerView,
-  decision: Decision,
+  decision: PlannerDecision,
   settled: boolean,
   repeated: number,
 ): ConditionState => {
   const { lastStepError } = v.observed
-  if (repeated >= STALLED_AFTER_FAILURES && lastStepError !== '')
-    return condition(
+  if (repeated >= STALLED_AFTER_FAILED_STEPS && lastStepError !== '')
+    return conditionState(
       'True',
       'RepeatedStepFailure',
       `step keeps failing (${decision.message}): ${lastStepError}`,
     )
-  if (repeated >= STALLED_AFTER_STEPS)
-    return condition('True', 'NoProgress', `step repeated without effect: ${decision.message}`)
-  const since = waitingSince(v, decision, settled)
-  if (since !== null && v.nowMs - since >= STALLED_AFTER_MS)
-    return condition(
+  if (repeated >= STALLED_AFTER_REPEATED_STEPS)
+    return conditionState('True', 'NoProgress', `step repeated without effect: ${decision.message}`)
+  const since = waitStartTimeMs(v, decision, settled)
+  if (since !== null && v.nowMs - since >= STALLED_AFTER_WAITING_MS)
+    return conditionState(
       'True',
       'ProgressDeadlineExceeded',
-      `waiting since ${rfc3339(since)}: ${decision.message}`,
+      `waiting since ${formatRfc3339(since)}: ${decision.message}`,
     )
-  return condition('False', 'NotStalled', 'reconciliation is not stalled')
+  return conditionState('False', 'NotStalled', 'reconciliation is not stalled')
 }
 
-const waitingSince = (v: PlannerView, decision: Decision, settled: boolean): number | null => {
+const waitStartTimeMs = (v: PlannerView, decision: PlannerDecision, settled: boolean): number | null => {
   if (settled || decision.step.kind !== 'none') return null
   const { waiting } = v.status
-  return waiting?.reason === decision.reason ? epochMs(waiting.since) : v.nowMs
+  return waiting?.reason === decision.reason ? parseTimestampToEpochMs(waiting.since) : v.nowMs
 }
 
 /**
@@ -277,25 +295,25 @@ const clientIPPreservedCondition = (v: PlannerView): ConditionState => {
   )
   const field = hidden === undefined ? '' : `spec.services.${hidden.protocol}.externalTrafficPolicy`
   if (hidden !== undefined)
-    return condition(
+    return conditionState(
       'False',
       'TrafficPolicyCluster',
       `${field} is Cluster, so nodes replace client IP addresses with their own. Set it to Local`,
     )
-  const reports = [...v.reportsByOrdinal.values()]
+  const reports = [...v.statusReportsByOrdinal.values()]
   const announces = reports.reduce((sum, r) => sum + r.announceCount, 0)
-  const privateAnnounces = reports.reduce((sum, r) => sum + r.privateAnnounceCount, 0)
-  if (announces < MIN_ANNOUNCES_FOR_IP_CHECK)
-    return condition('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
+  const privateAnnounces = reports.reduce((sum, r) => sum + r.privateIpAnnounceCount, 0)
+  if (announces < MIN_ANNOUNCES_FOR_NAT_CHECK)
+    return conditionState('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
   if (privateAnnounces * 2 < announces)
-    return condition('True', 'PublicClients', 'announces come from public addresses')
+    return conditionState('True', 'PublicClients', 'announces come from public addresses')
   if (v.spec.allowPrivate === 'on')
-    return condition(
+    return conditionState(
       'Unknown',
       'PrivateNetwork',
       'most announces come from private addresses, which spec.allowPrivate allows',
     )
-  return condition(
+  return conditionState(
     'False',
     'ClientIPsMasked',
     'most announces come from private addresses: a node, proxy or gateway is probably replacing client IP addresses',
@@ -303,27 +321,28 @@ const clientIPPreservedCondition = (v: PlannerView): ConditionState => {
 }
 
 /** Returns the TrackerCluster's new status, except for `lastStep`, which plan.ts adds. */
-export const statusOf = (
+export const computeClusterStatus = (
   v: PlannerView,
-  decision: Decision,
+  decision: PlannerDecision,
   settled: boolean,
   conditions: readonly Condition[],
 ): TrackerClusterStatus => {
   const before = v.status
   const { leader, observed } = v
-  const reports = [...v.reportsByOrdinal.values()]
-  const recovery = decision.recovery ?? before.recovery
+  const reports = [...v.statusReportsByOrdinal.values()]
+  const recovery = decision.quorumRecoveryStatus ?? before.recovery
   const clusterId = decision.step.kind === 'record-bootstrap' ? decision.step.clusterID : v.clusterID
-  const sum = (of: (r: MemberReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
-  const version = reports.map((r) => r.version).sort(compareVersions)[0] ?? before.version
-  const voting = leader === null ? before.voters : voters(v).length
+  const sum = (of: (r: ReplicaStatusReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
+  const version = reports.map((r) => r.skepVersion).sort(compareVersions)[0] ?? before.version
+  const voting = leader === null ? before.voters : votersOf(v).length
   const term = leader?.term ?? before.term
-  const rotating = observed.key?.generated === true && observed.key.rotation !== ''
+  const rotating =
+    observed.networkKey?.isOperatorGenerated === true && observed.networkKey.rotateKeyAnnotationValue !== ''
   return {
-    observedGeneration: observed.resource.metadata.generation,
+    observedGeneration: observed.trackerCluster.metadata.generation,
     conditions,
     ...(clusterId === null ? {} : { clusterID: clusterId }),
-    ...(leader === null ? {} : { leader: leader.pod }),
+    ...(leader === null ? {} : { leader: leader.podName }),
     ...(term === undefined ? {} : { term }),
     replicas: observed.pods.length,
     readyReplicas: countReadyPods(v),
@@ -331,17 +350,27 @@ export const statusOf = (
     desiredReplicas: v.desiredScale.replicas,
     // `wishedReplicas` is deprecated, but a version 0.4.0 operator reads it for autoscaling after a rollback.
     wishedReplicas: v.desiredScale.replicas,
-    selector: replicaSelector(v.name),
-    announcesPerSecond: smoothNumber(
+    selector: replicaPodLabelSelector(v.clusterName),
+    announcesPerSecond: roundOrKeepPreviousValue(
       before.announcesPerSecond,
       sum((r) => r.announcesPerSecond),
     ),
-    torrents: smoothNumber(before.torrents, leader?.report.torrentCount ?? before.torrents ?? 0),
-    peers: smoothNumber(before.peers, leader?.report.peerCount ?? before.peers ?? 0),
+    torrents: roundOrKeepPreviousValue(
+      before.torrents,
+      leader?.statusReport.torrentCount ?? before.torrents ?? 0,
+    ),
+    peers: roundOrKeepPreviousValue(before.peers, leader?.statusReport.peerCount ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
-    members: memberStatesOf(v),
+    members: memberStatusEntriesOf(v),
     ...(v.desiredScale.autoscalingState === null ? {} : { autoscaling: v.desiredScale.autoscalingState }),
-    ...(rotating ? { networkKey: { rotation: observed.key!.rotation, phase: observed.key!.phase } } : {}),
+    ...(rotating
+      ? {
+          networkKey: {
+            rotation: observed.networkKey!.rotateKeyAnnotationValue,
+            phase: observed.networkKey!.phase,
+          },
+        }
+      : {}),
     ...(recovery === undefined ? {} : { recovery }),
     ...(needsSurgePod(v) ? { surge: true } : {}),
     ...waitingStatusOf(v, decision, settled),
@@ -350,18 +379,18 @@ export const statusOf = (
 
 const waitingStatusOf = (
   v: PlannerView,
-  decision: Decision,
+  decision: PlannerDecision,
   settled: boolean,
 ): Pick<TrackerClusterStatus, 'waiting'> => {
-  const since = waitingSince(v, decision, settled)
-  return since === null ? {} : { waiting: { reason: decision.reason, since: rfc3339(since) } }
+  const since = waitStartTimeMs(v, decision, settled)
+  return since === null ? {} : { waiting: { reason: decision.reason, since: formatRfc3339(since) } }
 }
 
 /**
  * Rounds a status number to two significant digits, and keeps the previous value if it is within 10%. This
  * avoids a status write for every small change.
  */
-const smoothNumber = (before: number | undefined, now: number): number => {
+const roundOrKeepPreviousValue = (before: number | undefined, now: number): number => {
   if (before !== undefined && Math.abs(now - before) <= Math.max(before, now) * 0.1) return before
   return now === 0 ? 0 : Number(now.toPrecision(2))
 }
@@ -369,52 +398,53 @@ const smoothNumber = (before: number | undefined, now: number): number => {
 const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
 const compareVersions = (a: string, b: string): number => VERSION_COLLATOR.compare(a, b)
 
-const memberStatesOf = (v: PlannerView): MemberState[] => {
-  const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
-  return Array.from({ length: n }, (_, i) => memberState(v, i))
+const memberStatusEntriesOf = (v: PlannerView): MemberStatusEntry[] => {
+  const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.podsByOrdinal.keys()].map((i) => i + 1))
+  return Array.from({ length: n }, (_, i) => memberStatusEntryOf(v, i))
 }
 
-const memberState = (v: PlannerView, ordinal: number): MemberState => {
-  const pod = v.pods.get(ordinal)
-  const report = v.reportsByOrdinal.get(ordinal)
-  const member = memberAt(v, ordinal)
-  const silent = v.unreachableSinceMs.get(ordinal)
+const memberStatusEntryOf = (v: PlannerView, ordinal: number): MemberStatusEntry => {
+  const pod = v.podsByOrdinal.get(ordinal)
+  const report = v.statusReportsByOrdinal.get(ordinal)
+  const member = memberOfPodOrdinal(v, ordinal)
+  const silent = v.unreachableSinceMsByOrdinal.get(ordinal)
   const id = member?.id ?? (report?.memberID || undefined)
-  const version = report?.version
+  const version = report?.skepVersion
   const detail =
-    podStartProblem(v, ordinal) ??
+    whyPodCannotStart(v, ordinal) ??
     (report?.bootstrapPendingReason || report?.removalReason || report?.notReadyReason || '')
   const lag =
-    member === null || !member.alive || member.lagEntries === null
+    member === null || !member.isReachableFromLeader || member.lagInLogEntries === null
       ? undefined
-      : roundLag(member.lagEntries, member.caughtUp)
+      : roundLagToPowerOfTwo(member.lagInLogEntries, member.isCaughtUp)
   return {
-    name: podNameAt(v, ordinal),
+    name: podNameOfOrdinal(v, ordinal),
     ...(id === undefined ? {} : { id }),
-    role: roleOf(v, ordinal),
-    ready: pod?.ready === true && !pod.deleting,
+    role: raftRoleOfReplica(v, ordinal),
+    ready: pod?.isReady === true && !pod.isTerminating,
     ...(lag === undefined ? {} : { lag }),
     ...(version === undefined ? {} : { version }),
-    ...(pod === undefined || pod.node === '' ? {} : { node: pod.node }),
-    ...(silent === undefined ? {} : { silentSince: rfc3339(silent) }),
+    ...(pod === undefined || pod.nodeName === '' ? {} : { node: pod.nodeName }),
+    ...(silent === undefined ? {} : { silentSince: formatRfc3339(silent) }),
     ...(detail === '' ? {} : { detail }),
   }
 }
 
 /** Rounds the lag up to a power of two, or returns 0 if the member is caught up. */
-const roundLag = (lag: number, caughtUp: boolean): number =>
+const roundLagToPowerOfTwo = (lag: number, caughtUp: boolean): number =>
   caughtUp ? 0 : 2 ** Math.ceil(Math.log2(Math.max(1, lag)))
 
-const roleOf = (v: PlannerView, ordinal: number): MemberState['role'] => {
-  const report = v.reportsByOrdinal.get(ordinal)
-  const member = memberAt(v, ordinal)
+const raftRoleOfReplica = (v: PlannerView, ordinal: number): MemberStatusEntry['role'] => {
+  const report = v.statusReportsByOrdinal.get(ordinal)
+  const member = memberOfPodOrdinal(v, ordinal)
   if (report !== undefined && report.removalReason !== '') return 'Removed'
-  if (v.unreachableSinceMs.has(ordinal)) return v.pods.has(ordinal) ? 'Unreachable' : 'Stopped'
+  if (v.unreachableSinceMsByOrdinal.has(ordinal))
+    return v.podsByOrdinal.has(ordinal) ? 'Unreachable' : 'Stopped'
   if (member === null) {
     // The leader is unknown or does not list this replica, so take the role from the replica's own report.
     const own = report?.members.find((m) => m.id === report.memberID)
-    return own === undefined ? 'Joining' : own.voter ? 'Voter' : 'Learner'
+    return own === undefined ? 'Joining' : own.isVoter ? 'Voter' : 'Learner'
   }
   if (member.isLeader) return 'Leader'
-  return member.voter ? 'Voter' : 'Learner'
+  return member.isVoter ? 'Voter' : 'Learner'
 }

@@ -3,14 +3,14 @@
 // until no replica uses it. Only operator-generated keys are rotated. Users rotate their own Secrets in the
 // same three phases.
 
-import { ANNOTATIONS } from '../api/labels.ts'
-import { keySecretName } from '../api/names.ts'
-import { type Decision, type PlannerView, waitDecision } from './view.ts'
+import { USER_ACTION_ANNOTATIONS } from '../api/labels.ts'
+import { networkKeySecretName } from '../api/names.ts'
+import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
 
-export const waitForMissingKey = (v: PlannerView): Decision | null => {
+export const waitIfNetworkKeyMissing = (v: PlannerView): PlannerDecision | null => {
   const { secretName, key } = v.spec.networkKey
-  const observed = v.observed.key
-  if (secretName === undefined || (observed !== null && observed.names.length > 0)) return null
+  const observed = v.observed.networkKey
+  if (secretName === undefined || (observed !== null && observed.keyIds.length > 0)) return null
   return waitDecision(
     'NetworkKeyMissing',
     observed === null
@@ -19,29 +19,44 @@ export const waitForMissingKey = (v: PlannerView): Decision | null => {
   )
 }
 
-export const advanceKeyRotation = (v: PlannerView): Decision | null => {
-  const key = v.observed.key
-  if (key === null || !key.generated) return null
-  const requested = v.observed.resource.metadata.annotations?.[ANNOTATIONS.rotateKey] ?? ''
-  const step = (phase: 'add' | 'swap' | 'drop', value: string, message: string): Decision => ({
-    step: { kind: 'rotate-key', phase, secretName: keySecretName(v.name), rotation: value, from: key.names },
+export const planNextKeyRotationStep = (v: PlannerView): PlannerDecision | null => {
+  const key = v.observed.networkKey
+  if (key === null || !key.isOperatorGenerated) return null
+  const requested =
+    v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.rotateNetworkKey] ?? ''
+  const step = (phase: 'add' | 'swap' | 'drop', value: string, message: string): PlannerDecision => ({
+    step: {
+      kind: 'rotate-key',
+      phase,
+      secretName: networkKeySecretName(v.clusterName),
+      rotateKeyAnnotationValue: value,
+      expectedKeyIds: key.keyIds,
+    },
     reason: 'RotatingKey',
     message,
   })
   switch (key.phase) {
     case 'Done':
-      if (requested === '' || requested === key.rotation) return null
+      if (requested === '' || requested === key.rotateKeyAnnotationValue) return null
       return step(
         'add',
         requested,
         'distributing a new network key to all replicas; the old key is still active',
       )
     case 'Adding':
-      if (!keysMatchOnAllReplicas(v, (known) => key.names.every((n) => known.includes(n)))) return null
-      return step('swap', key.rotation, 'all replicas have the new network key: activating it')
+      if (!keysMatchOnAllReplicas(v, (known) => key.keyIds.every((n) => known.includes(n)))) return null
+      return step(
+        'swap',
+        key.rotateKeyAnnotationValue,
+        'all replicas have the new network key: activating it',
+      )
     case 'Swapping':
-      if (!keysMatchOnAllReplicas(v, (known) => known[0] === key.names[0])) return null
-      return step('drop', key.rotation, 'all replicas use the new network key: removing the old key')
+      if (!keysMatchOnAllReplicas(v, (known) => known[0] === key.keyIds[0])) return null
+      return step(
+        'drop',
+        key.rotateKeyAnnotationValue,
+        'all replicas use the new network key: removing the old key',
+      )
   }
 }
 
@@ -50,15 +65,15 @@ export const advanceKeyRotation = (v: PlannerView): Decision | null => {
  * other steps.
  */
 export const keyRotationWaitReason = (v: PlannerView): string | null =>
-  v.observed.key === null || v.observed.key.phase === 'Done'
+  v.observed.networkKey === null || v.observed.networkKey.phase === 'Done'
     ? null
-    : `rotating the network key (${v.observed.key.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
+    : `rotating the network key (${v.observed.networkKey.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
 
 const keysMatchOnAllReplicas = (v: PlannerView, fits: (known: readonly string[]) => boolean): boolean => {
   const n = v.observed.statefulSet?.replicas ?? 0
   if (n === 0) return false
   for (let i = 0; i < n; i++) {
-    const report = v.reportsByOrdinal.get(i)
+    const report = v.statusReportsByOrdinal.get(i)
     if (report === undefined || !fits(report.networkKeyIds)) return false
   }
   return true

@@ -2,25 +2,25 @@
 // up and scale down. Membership changes need a leader and are made one at a time. A member is replaced only
 // after the grace period, and the cluster shrinks only when its desired size does.
 
-import type { MemberReport } from '../api/observed.ts'
-import { largestOddAtMost, majority, rfc3339 } from '../api/units.ts'
+import type { ReplicaStatusReport } from '../api/observed.ts'
+import { formatRfc3339, largestOddAtMost, majorityOf } from '../api/units.ts'
 import {
-  claimNameAt,
+  chooseNextLeader,
+  claimNameOfOrdinal,
   countReadyPods,
-  type Decision,
   desiredPodCount,
-  faultTolerance,
+  formatCountWithNoun,
   joinNames,
-  type Leader,
-  type Member,
-  memberAt,
+  memberOfPodOrdinal,
   needsSurgePod,
+  type PlannerDecision,
   type PlannerView,
-  plural,
-  podNameAt,
-  resizeStep,
-  transferTarget,
-  voters,
+  podNameOfOrdinal,
+  type RaftLeader,
+  type RaftMemberWithHealth,
+  resizeStatefulSetStep,
+  tolerableVoterFailures,
+  votersOf,
   waitDecision,
 } from './view.ts'
 
@@ -28,9 +28,9 @@ import {
  * Maximum number of pods added at once. Voters are added in pairs, and each new pod receives the full state
  * from the leader.
  */
-const MAX_PODS_PER_STEP = 2
+const MAX_PODS_ADDED_PER_STEP = 2
 /** Matches the Kubernetes container waiting reasons that replacing the pod's volume would not fix. */
-const NON_VOLUME_FAILURES = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
+const NON_VOLUME_FAILURE_PATTERN = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
 /**
  * Exit codes of a replica whose disk or log is corrupt, whose volume was rolled back, or that was removed.
  * Only with these codes does a crash loop justify a new volume.
@@ -40,13 +40,13 @@ const BAD_VOLUME_EXIT_CODES: readonly (number | null)[] = [65, 74, 78]
 /**
  * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
  */
-export const waitForLeader = (v: PlannerView): Decision | null => {
+export const waitForLeader = (v: PlannerView): PlannerDecision | null => {
   if (v.leader !== null) return null
   const reached = countReachableVoters(v)
   const known = countKnownVoters(v)
-  if (known === 0 || reached >= majority(known))
+  if (known === 0 || reached >= majorityOf(known))
     return waitDecision('NoLeader', 'waiting for a leader to be elected', 1000)
-  if (countReadyPods(v) > v.reportsByOrdinal.size)
+  if (countReadyPods(v) > v.statusReportsByOrdinal.size)
     return waitDecision(
       'ControlAPIUnreachable',
       'replicas are ready, but the operator cannot reach their control API: check NetworkPolicies and the network key. Reconciliation is suspended',
@@ -58,17 +58,17 @@ export const waitForLeader = (v: PlannerView): Decision | null => {
       : 'Restart the stopped replicas or their nodes; if they are permanently lost, recover with the annotation skep.dev/recover'
   return waitDecision(
     'QuorumLost',
-    `${reached} of ${plural(known, 'voter')} reachable, but quorum requires ${majority(known)}: reconciliation is suspended. ${how}`,
+    `${reached} of ${formatCountWithNoun(known, 'voter')} reachable, but quorum requires ${majorityOf(known)}: reconciliation is suspended. ${how}`,
     2000,
   )
 }
 
-const mostUpToDateReport = (v: PlannerView): MemberReport | null =>
-  [...v.reportsByOrdinal.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
+const reportWithHighestCommitIndex = (v: PlannerView): ReplicaStatusReport | null =>
+  [...v.statusReportsByOrdinal.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
 
 /** Returns the number of voters in the most up-to-date report, or else in the last status. */
 export const countKnownVoters = (v: PlannerView): number => {
-  const reported = mostUpToDateReport(v)?.members.filter((m) => m.voter).length ?? 0
+  const reported = reportWithHighestCommitIndex(v)?.members.filter((m) => m.isVoter).length ?? 0
   return reported > 0 ? reported : (v.status.voters ?? 0)
 }
 
@@ -77,16 +77,16 @@ export const countKnownVoters = (v: PlannerView): number => {
  * a quorum.
  */
 export const countReachableVoters = (v: PlannerView): number => {
-  const reported = mostUpToDateReport(v)?.members.filter((m) => m.voter) ?? []
-  const ours = [...v.reportsByOrdinal.values()].filter(
+  const reported = reportWithHighestCommitIndex(v)?.members.filter((m) => m.isVoter) ?? []
+  const ours = [...v.statusReportsByOrdinal.values()].filter(
     (r) => r.clusterID === v.clusterID && r.removalReason === '',
   )
   if (reported.length === 0) return ours.length
   return ours.filter((r) => reported.some((m) => m.id === r.memberID)).length
 }
 
-export const waitForMembershipChange = (v: PlannerView): Decision | null =>
-  v.leader?.report.membershipChanging === true
+export const waitForMembershipChange = (v: PlannerView): PlannerDecision | null =>
+  v.leader?.statusReport.isMembershipChanging === true
     ? waitDecision('MembershipChanging', 'waiting for a Raft membership change to commit', 500)
     : null
 
@@ -94,20 +94,20 @@ export const waitForMembershipChange = (v: PlannerView): Decision | null =>
  * Replaces a replica that reports it was removed, or that has long been unknown to the leader. It could never
  * rejoin with its current volume.
  */
-export const replaceRemovedMember = (v: PlannerView): Decision | null => {
-  for (const [ordinal, r] of v.reportsByOrdinal) {
-    const pod = v.pods.get(ordinal)
-    if (pod === undefined || pod.deleting || ordinal >= desiredPodCount(v)) continue
-    if (memberAt(v, ordinal)?.alive === true) continue
-    const unknown = r.bootstrapPendingReason === '' && !v.members.some((m) => m.id === r.memberID)
-    const forLong = !pod.ready && v.nowMs - pod.createdAtMs >= v.spec.replaceAfterSeconds * 1000
+export const planRemovedMemberReplacement = (v: PlannerView): PlannerDecision | null => {
+  for (const [ordinal, r] of v.statusReportsByOrdinal) {
+    const pod = v.podsByOrdinal.get(ordinal)
+    if (pod === undefined || pod.isTerminating || ordinal >= desiredPodCount(v)) continue
+    if (memberOfPodOrdinal(v, ordinal)?.isReachableFromLeader === true) continue
+    const unknown = r.bootstrapPendingReason === '' && !v.raftMembers.some((m) => m.id === r.memberID)
+    const forLong = !pod.isReady && v.nowMs - pod.createdAtMs >= v.spec.replaceAfterSeconds * 1000
     if (r.removalReason === '' && !(unknown && forLong)) continue
     const why = r.removalReason === '' ? `member ID ${r.memberID} is unknown` : r.removalReason
-    return replaceDecision(
+    return replaceMemberDecision(
       v,
       ordinal,
       'RemovedMemberRunning',
-      `${podNameAt(v, ordinal)} was removed from the cluster (${why})`,
+      `${podNameOfOrdinal(v, ordinal)} was removed from the cluster (${why})`,
     )
   }
   return null
@@ -117,39 +117,48 @@ export const replaceRemovedMember = (v: PlannerView): Decision | null => {
  * Replaces a replica that has been unreachable from both the operator and the leader for longer than the
  * grace period.
  */
-export const replaceLostMember = (v: PlannerView): Decision | null => {
+export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | null => {
   const graceMs = v.spec.replaceAfterSeconds * 1000
-  for (const [ordinal, since] of [...v.unreachableSinceMs].sort(([a], [b]) => a - b)) {
+  for (const [ordinal, since] of [...v.unreachableSinceMsByOrdinal].sort(([a], [b]) => a - b)) {
     if (ordinal >= desiredPodCount(v)) continue
-    const pod = v.pods.get(ordinal)
-    const claim = v.claims.get(ordinal)
-    // Skip pods that are missing or already being replaced.
-    if (pod === undefined || (claim?.deleting === true && pod.deleting)) continue
+    const pod = v.podsByOrdinal.get(ordinal)
+    const claim = v.volumeClaimsByOrdinal.get(ordinal)
+    // Skip an unreachable replica if its pod is missing, or if its pod and claim are already being deleted.
+    if (pod === undefined || (claim?.isTerminating === true && pod.isTerminating)) continue
     if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs) continue
-    // An unbound claim holds no data, so replacing it would not help.
+    // Skip a replica whose PersistentVolumeClaim is still Pending, because a new claim would not help.
     if (claim?.phase === 'Pending') continue
-    if (NON_VOLUME_FAILURES.test(pod.waitingReason) && !BAD_VOLUME_EXIT_CODES.includes(pod.exitCode)) continue
-    const others = voters(v).filter((m) => m.ordinal !== ordinal)
-    if (others.filter((m) => m.alive).length < majority(voters(v).length)) continue
-    return replaceDecision(
+    if (
+      NON_VOLUME_FAILURE_PATTERN.test(pod.containerWaitingReason) &&
+      !BAD_VOLUME_EXIT_CODES.includes(pod.lastExitCode)
+    )
+      continue
+    const others = votersOf(v).filter((m) => m.podOrdinal !== ordinal)
+    if (others.filter((m) => m.isReachableFromLeader).length < majorityOf(votersOf(v).length)) continue
+    return replaceMemberDecision(
       v,
       ordinal,
       'MemberLost',
-      `${podNameAt(v, ordinal)} has been unreachable since ${rfc3339(since)}`,
+      `${podNameOfOrdinal(v, ordinal)} has been unreachable since ${formatRfc3339(since)}`,
     )
   }
   return null
 }
 
-const replaceDecision = (v: PlannerView, ordinal: number, reason: string, why: string): Decision => ({
+const replaceMemberDecision = (
+  v: PlannerView,
+  ordinal: number,
+  reason: string,
+  why: string,
+): PlannerDecision => ({
   step: {
     kind: 'replace-member',
     ordinal,
-    pod: podNameAt(v, ordinal),
-    podUid: v.pods.get(ordinal)?.uid ?? null,
-    claim: claimNameAt(v, ordinal),
-    claimUid: v.claims.get(ordinal)?.uid ?? null,
-    memberID: memberAt(v, ordinal)?.id ?? null,
+    podName: podNameOfOrdinal(v, ordinal),
+    podUid: v.podsByOrdinal.get(ordinal)?.uid ?? null,
+    claimName: claimNameOfOrdinal(v, ordinal),
+    claimUid: v.volumeClaimsByOrdinal.get(ordinal)?.uid ?? null,
+    memberID: memberOfPodOrdinal(v, ordinal)?.id ?? null,
   },
   reason,
   message: `${why}: replacing it with a new member on an empty volume`,
@@ -159,8 +168,8 @@ const replaceDecision = (v: PlannerView, ordinal: number, reason: string, why: s
  * Waits while a new member catches up to replace a lost voter. The Raft leader then replaces the voter
  * without the operator.
  */
-export const waitForReplacement = (v: PlannerView): Decision | null => {
-  const replacement = v.members.find((m) => m.replacedMemberID !== '0' && m.alive)
+export const waitForReplacementToCatchUp = (v: PlannerView): PlannerDecision | null => {
+  const replacement = v.raftMembers.find((m) => m.replacedMemberID !== '0' && m.isReachableFromLeader)
   return replacement === undefined
     ? null
     : waitDecision(
@@ -173,12 +182,14 @@ export const waitForReplacement = (v: PlannerView): Decision | null => {
 /**
  * Removes unreachable members that have no desired pod, such as those left by manual changes or a recovery.
  */
-export const removeOrphanedMember = (v: PlannerView): Decision | null => {
+export const planRemovalOfMemberWithoutPod = (v: PlannerView): PlannerDecision | null => {
   const leader = v.leader!
   const limit = Math.max(desiredPodCount(v), v.observed.statefulSet?.replicas ?? 0)
-  const orphan = v.members.find((m) => !m.alive && (m.ordinal === null || m.ordinal >= limit))
-  if (orphan === undefined || !canRemove(v, orphan)) return null
-  return removeDecision(
+  const orphan = v.raftMembers.find(
+    (m) => !m.isReachableFromLeader && (m.podOrdinal === null || m.podOrdinal >= limit),
+  )
+  if (orphan === undefined || !removalKeepsQuorum(v, orphan)) return null
+  return removeMemberDecision(
     leader,
     orphan,
     'OrphanedMember',
@@ -187,19 +198,24 @@ export const removeOrphanedMember = (v: PlannerView): Decision | null => {
 }
 
 /** True if a majority of the remaining voters is alive after removing this member. */
-const canRemove = (v: PlannerView, m: Member): boolean =>
-  !m.voter || faultTolerance(voters(v).filter((o) => o.id !== m.id)) >= 0
+const removalKeepsQuorum = (v: PlannerView, m: RaftMemberWithHealth): boolean =>
+  !m.isVoter || tolerableVoterFailures(votersOf(v).filter((o) => o.id !== m.id)) >= 0
 
 /**
  * Delay until the next reconcile after a Raft member is removed. It is short because, until the pod leaves
  * the Services, clients are routed to a replica that may no longer respond.
  */
-const REQUEUE_AFTER_REMOVAL_MS = 100
+const REQUEUE_AFTER_MEMBER_REMOVAL_MS = 100
 const REQUEUE_WHILE_DRAINING_MS = 250
 
-const removeDecision = (leader: Leader, m: Member, reason: string, why: string): Decision => ({
-  step: { kind: 'remove-member', at: leader.pod, member: m.id, name: m.name },
-  requeueMs: REQUEUE_AFTER_REMOVAL_MS,
+const removeMemberDecision = (
+  leader: RaftLeader,
+  m: RaftMemberWithHealth,
+  reason: string,
+  why: string,
+): PlannerDecision => ({
+  step: { kind: 'remove-member', requestPodName: leader.podName, memberID: m.id, memberName: m.name },
+  requeueAfterMs: REQUEUE_AFTER_MEMBER_REMOVAL_MS,
   reason,
   message: `${why}: removing it from the cluster`,
 })
@@ -208,90 +224,102 @@ const removeDecision = (leader: Leader, m: Member, reason: string, why: string):
  * Adjusts the voters to the desired odd number. Promotes learners that have caught up, or demotes excess
  * voters.
  */
-export const adjustVoters = (v: PlannerView): Decision | null => {
+export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null => {
   const leader = v.leader!
-  const now = voters(v)
-  if (departingLeader(v) !== null) return null
-  const ready = promotionCandidates(v)
-  const target = Math.min(v.desiredVoters, largestOddAtMost(now.length + ready.length))
+  const now = votersOf(v)
+  if (leaderRemovedByScaleDown(v) !== null) return null
+  const ready = learnersReadyForPromotion(v)
+  const target = Math.min(v.desiredVoterCount, largestOddAtMost(now.length + ready.length))
   if (target > now.length) {
     const chosen = ready.slice(0, target - now.length)
     return {
-      step: { kind: 'promote', at: leader.pod, members: chosen.map((m) => m.id) },
+      step: { kind: 'promote', requestPodName: leader.podName, memberIDs: chosen.map((m) => m.id) },
       reason: 'Promoting',
-      message: `promoting ${joinNames(chosen)} to voter: the cluster will have ${plural(target, 'voter')}`,
+      message: `promoting ${joinNames(chosen)} to voter: the cluster will have ${formatCountWithNoun(target, 'voter')}`,
     }
   }
-  const limit = Math.min(now.length, Math.max(v.desiredVoters, largestOddAtMost(target)))
+  const limit = Math.min(now.length, Math.max(v.desiredVoterCount, largestOddAtMost(target)))
   if (limit >= now.length) return null
   const demoted = now
     .filter((m) => !m.isLeader)
-    .sort((a, b) => Number(a.alive) - Number(b.alive) || ordinalSortKey(b) - ordinalSortKey(a))
+    .sort(
+      (a, b) =>
+        Number(a.isReachableFromLeader) - Number(b.isReachableFromLeader) ||
+        ordinalSortKey(b) - ordinalSortKey(a),
+    )
     .slice(0, now.length - limit)
-  if (faultTolerance(now.filter((m) => !demoted.includes(m))) < 0)
+  if (tolerableVoterFailures(now.filter((m) => !demoted.includes(m))) < 0)
     return waitDecision(
       'QuorumAtRisk',
       `cannot demote ${joinNames(demoted)}: too few of the other voters are reachable`,
     )
   return {
-    step: { kind: 'demote', at: leader.pod, members: demoted.map((m) => m.id) },
+    step: { kind: 'demote', requestPodName: leader.podName, memberIDs: demoted.map((m) => m.id) },
     reason: 'Demoting',
-    message: `demoting ${joinNames(demoted)} to learner: the cluster will have ${plural(limit, 'voter')}`,
+    message: `demoting ${joinNames(demoted)} to learner: the cluster will have ${formatCountWithNoun(limit, 'voter')}`,
   }
 }
 
-const ordinalSortKey = (m: Member): number => m.ordinal ?? Number.MAX_SAFE_INTEGER
+const ordinalSortKey = (m: RaftMemberWithHealth): number => m.podOrdinal ?? Number.MAX_SAFE_INTEGER
 
-const promotionCandidates = (v: PlannerView): Member[] =>
-  v.members
-    .filter((m) => !m.voter && m.caughtUp && m.replacedMemberID === '0' && !m.diskFailing && !m.draining)
-    .filter((m) => m.ordinal !== null && m.ordinal < v.desiredScale.replicas)
+const learnersReadyForPromotion = (v: PlannerView): RaftMemberWithHealth[] =>
+  v.raftMembers
+    .filter(
+      (m) => !m.isVoter && m.isCaughtUp && m.replacedMemberID === '0' && !m.isDiskFailing && !m.isDraining,
+    )
+    .filter((m) => m.podOrdinal !== null && m.podOrdinal < v.desiredScale.replicas)
     .sort((a, b) => ordinalSortKey(a) - ordinalSortKey(b))
 
-export const scaleUp = (v: PlannerView): Decision | null => {
+export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
   const n = statefulSet.replicas
-  const behind = Array.from({ length: n }, (_, i) => i).filter((i) => memberAt(v, i)?.caughtUp !== true)
+  const behind = Array.from({ length: n }, (_, i) => i).filter(
+    (i) => memberOfPodOrdinal(v, i)?.isCaughtUp !== true,
+  )
   if (behind.length > 0)
     return waitDecision(
       'ScalingUp',
-      `waiting for ${behind.map((i) => podNameAt(v, i)).join(', ')} to catch up before adding more replicas`,
+      `waiting for ${behind.map((i) => podNameOfOrdinal(v, i)).join(', ')} to catch up before adding more replicas`,
       500,
     )
   // A volume claim left by an earlier pod with this ordinal is reused only if its member is still in the
   // cluster, which happens if it joined while its pod was terminating.
-  const used = v.claims.has(n) && memberAt(v, n) === null
-  if (used) return deleteLeftoverClaim(v, n)
-  const to = Math.min(targetSize, n + MAX_PODS_PER_STEP)
-  // If the next ordinal has a leftover claim, handle it in a later reconcile.
-  const until = v.claims.has(n + 1) ? n + 1 : to
+  const used = v.volumeClaimsByOrdinal.has(n) && memberOfPodOrdinal(v, n) === null
+  if (used) return planOldClaimDeletion(v, n)
+  const to = Math.min(targetSize, n + MAX_PODS_ADDED_PER_STEP)
+  // Add only one pod if the second new pod would find an old volume claim. A later reconcile handles it.
+  const until = v.volumeClaimsByOrdinal.has(n + 1) ? n + 1 : to
   return {
-    step: resizeStep(v, until, needsSurgePod(v) && n >= v.desiredScale.replicas ? 'surge' : 'grow'),
+    step: resizeStatefulSetStep(
+      v,
+      until,
+      needsSurgePod(v) && n >= v.desiredScale.replicas ? 'surge' : 'grow',
+    ),
     reason: 'ScalingUp',
-    message: `adding ${plural(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
+    message: `adding ${formatCountWithNoun(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
   }
 }
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
-const deleteLeftoverClaim = (v: PlannerView, ordinal: number): Decision => {
-  const claim = v.claims.get(ordinal)!
-  if (claim.deleting)
+const planOldClaimDeletion = (v: PlannerView, ordinal: number): PlannerDecision => {
+  const claim = v.volumeClaimsByOrdinal.get(ordinal)!
+  if (claim.isTerminating)
     return waitDecision(
       'ScalingUp',
-      `waiting for the old volume of ${podNameAt(v, ordinal)} to be deleted`,
+      `waiting for the old volume of ${podNameOfOrdinal(v, ordinal)} to be deleted`,
       500,
     )
   // Keep the old volume until its pod has stopped, because that replica may still join the cluster.
-  if (v.pods.has(ordinal))
+  if (v.podsByOrdinal.has(ordinal))
     return waitDecision(
       'ScalingUp',
-      `waiting for ${podNameAt(v, ordinal)} to stop before deleting its old volume`,
+      `waiting for ${podNameOfOrdinal(v, ordinal)} to stop before deleting its old volume`,
       500,
     )
   return {
-    step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
+    step: { kind: 'delete-claim', claimName: claim.name, uid: claim.uid },
     reason: 'ScalingUp',
     message: `deleting ${claim.name}, which holds the data of a removed member: a new member needs an empty volume`,
   }
@@ -301,30 +329,36 @@ const deleteLeftoverClaim = (v: PlannerView, ordinal: number): Decision => {
  * Drains a replica before its removal. Otherwise its clients would get no response until the load balancers
  * notice.
  */
-const drainBeforeRemoval = (v: PlannerView, m: Member, ordinal: number): Decision | null => {
-  const [report, pod] = [v.reportsByOrdinal.get(ordinal), v.pods.get(ordinal)]
-  if (m.isLeader || report === undefined || pod === undefined || pod.deleting || !pod.ready) return null
-  if (report.draining)
+const planDrainBeforeRemoval = (
+  v: PlannerView,
+  m: RaftMemberWithHealth,
+  ordinal: number,
+): PlannerDecision | null => {
+  const [report, pod] = [v.statusReportsByOrdinal.get(ordinal), v.podsByOrdinal.get(ordinal)]
+  if (m.isLeader || report === undefined || pod === undefined || pod.isTerminating || !pod.isReady)
+    return null
+  if (report.isDraining)
     return waitDecision(
       'ScalingDown',
       `waiting for ${pod.name} to drain before removing it`,
       REQUEUE_WHILE_DRAINING_MS,
     )
   return {
-    step: { kind: 'drain', at: pod.name, undo: false },
-    requeueMs: REQUEUE_WHILE_DRAINING_MS,
+    step: { kind: 'drain', requestPodName: pod.name, cancelsDrain: false },
+    requeueAfterMs: REQUEUE_WHILE_DRAINING_MS,
     reason: 'ScalingDown',
     message: `draining ${pod.name} before removing it: it leaves its Services but keeps serving`,
   }
 }
 
 /** Undoes the drain of a replica whose scale-down was canceled. */
-export const undoDrain = (v: PlannerView): Decision | null => {
-  for (const [ordinal, report] of v.reportsByOrdinal) {
-    const pod = v.pods.get(ordinal)
-    if (!report.draining || ordinal >= desiredPodCount(v) || pod === undefined || pod.deleting) continue
+export const planDrainCancellation = (v: PlannerView): PlannerDecision | null => {
+  for (const [ordinal, report] of v.statusReportsByOrdinal) {
+    const pod = v.podsByOrdinal.get(ordinal)
+    if (!report.isDraining || ordinal >= desiredPodCount(v) || pod === undefined || pod.isTerminating)
+      continue
     return {
-      step: { kind: 'drain', at: pod.name, undo: true },
+      step: { kind: 'drain', requestPodName: pod.name, cancelsDrain: true },
       reason: 'Serving',
       message: `canceling the drain of ${pod.name}, which is no longer being removed`,
     }
@@ -335,55 +369,58 @@ export const undoDrain = (v: PlannerView): Decision | null => {
 /**
  * Returns the leader if its pod will be removed and leadership must be transferred first, or null otherwise.
  */
-const departingLeader = (v: PlannerView): Leader | null =>
-  v.leader !== null && v.leader.ordinal >= desiredPodCount(v) && voters(v).length > 1 ? v.leader : null
+const leaderRemovedByScaleDown = (v: PlannerView): RaftLeader | null =>
+  v.leader !== null && v.leader.podOrdinal >= desiredPodCount(v) && votersOf(v).length > 1 ? v.leader : null
 
 /**
  * Scales down by one replica: transfers leadership if needed, drains the highest ordinal, removes its Raft
  * member, and then shrinks the StatefulSet. The volume is handled afterwards.
  */
-export const scaleDown = (v: PlannerView): Decision | null => {
+export const planScaleDown = (v: PlannerView): PlannerDecision | null => {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas <= targetSize) return null
   const leader = v.leader!
   const top = statefulSet.replicas - 1
-  if (departingLeader(v) !== null) {
-    const to = transferTarget(v, (_, ordinal) => ordinal < targetSize)
+  if (leaderRemovedByScaleDown(v) !== null) {
+    const to = chooseNextLeader(v, (_, ordinal) => ordinal < targetSize)
     if (to === null)
       return waitDecision(
         'ScalingDown',
-        `cannot remove the leader ${leader.pod} yet: no other voter is ready to take over`,
+        `cannot remove the leader ${leader.podName} yet: no other voter is ready to take over`,
       )
     return {
-      step: { kind: 'transfer', at: leader.pod, to: to.id, name: to.name },
+      step: { kind: 'transfer', requestPodName: leader.podName, newLeaderID: to.id, memberName: to.name },
       reason: 'ScalingDown',
-      message: `transferring leadership from ${leader.pod} to ${to.name} before scaling down`,
+      message: `transferring leadership from ${leader.podName} to ${to.name} before scaling down`,
     }
   }
-  const member = v.members.find((m) => m.ordinal === top)
+  const member = v.raftMembers.find((m) => m.podOrdinal === top)
   if (member === undefined)
     return {
-      step: resizeStep(v, top, 'shrink'),
+      step: resizeStatefulSetStep(v, top, 'shrink'),
       reason: 'ScalingDown',
-      message: `${podNameAt(v, top)} is no longer a member: scaling down to ${plural(top, 'replica')}`,
+      message: `${podNameOfOrdinal(v, top)} is no longer a member: scaling down to ${formatCountWithNoun(top, 'replica')}`,
     }
-  if (member.isLeader && !v.members.some((m) => !m.isLeader && m.caughtUp && (m.ordinal ?? top) < top))
+  if (
+    member.isLeader &&
+    !v.raftMembers.some((m) => !m.isLeader && m.isCaughtUp && (m.podOrdinal ?? top) < top)
+  )
     return waitDecision(
       'ScalingDown',
-      `cannot remove ${leader.pod} yet: it is the only voter and no other replica has caught up`,
+      `cannot remove ${leader.podName} yet: it is the only voter and no other replica has caught up`,
     )
-  if (!member.isLeader && !canRemove(v, member))
+  if (!member.isLeader && !removalKeepsQuorum(v, member))
     return waitDecision(
       'QuorumAtRisk',
       `cannot remove ${member.name}: too few of the other voters are reachable`,
     )
-  const drain = drainBeforeRemoval(v, member, top)
+  const drain = planDrainBeforeRemoval(v, member, top)
   if (drain !== null) return drain
-  return removeDecision(
+  return removeMemberDecision(
     leader,
     member,
     'ScalingDown',
-    `scaling down to ${plural(targetSize, 'replica')}, and ${member.name} has the highest ordinal`,
+    `scaling down to ${formatCountWithNoun(targetSize, 'replica')}, and ${member.name} has the highest ordinal`,
   )
 }

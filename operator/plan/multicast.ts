@@ -3,56 +3,60 @@
 // replacing a pod with one that cannot be scheduled. A cluster that already has sidecars keeps them when
 // nodes change.
 
-import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
+import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
 import type { ObservedCluster, ObservedMulticast } from '../api/observed.ts'
 import type { Condition } from '../api/types.ts'
-import { FIRST_VERSION_WITH, lacksFeature } from '../api/versions.ts'
+import { imageLacksFeature, MIN_VERSION_BY_FEATURE } from '../api/versions.ts'
 import type { PlannerView } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
-type Rejection = { readonly reason: string; readonly message: string }
+type MulticastRejection = { readonly reason: string; readonly message: string }
 
 /** The parts of the observed state that determine whether multicast can be enabled. */
-type DecisionInput = Pick<ObservedCluster, 'resource' | 'statefulSet' | 'multicast' | 'version'>
+type MulticastDecisionInput = Pick<
+  ObservedCluster,
+  'trackerCluster' | 'statefulSet' | 'multicast' | 'operatorVersion'
+>
 
 /**
  * True if pods get the multicast sidecar. Once enabled, the sidecar stays as long as the spec requests it and
  * the image supports it.
  */
-export const decideMulticast = (observed: DecisionInput): boolean => {
+export const shouldAddMulticastSidecar = (observed: MulticastDecisionInput): boolean => {
   if (observed.multicast === null) return false
   const rejection = findMulticastRejection(observed, observed.multicast)
   return (
     rejection === null ||
-    (observed.statefulSet?.multicast === true && rejection.reason !== 'UnsupportedVersion')
+    (observed.statefulSet?.hasMulticastSidecar === true && rejection.reason !== 'UnsupportedVersion')
   )
 }
 
 /** Returns why multicast cannot work, or null if no obstacle is known. */
 const findMulticastRejection = (
-  observed: DecisionInput,
+  observed: MulticastDecisionInput,
   environment: ObservedMulticast,
-): Rejection | null => {
-  const spec = withDefaults(observed.resource.spec, observed.version)
-  const { eligibleNodeCount, clustersUsingHostPorts, conflictingCluster, podSecurityLevel } = environment
-  if (lacksFeature('multicast', spec.image.tag, observed.version))
+): MulticastRejection | null => {
+  const spec = withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion)
+  const { eligibleNodeCount, clustersUsingHostPorts, olderClusterUsingSameGroup, podSecurityLevel } =
+    environment
+  if (imageLacksFeature('multicast', spec.image.tag, observed.operatorVersion))
     return {
       reason: 'UnsupportedVersion',
-      message: `image tag ${spec.image.tag} has no multicast sidecar, which requires version ${FIRST_VERSION_WITH.multicast.join('.')} or later`,
+      message: `image tag ${spec.image.tag} has no multicast sidecar, which requires version ${MIN_VERSION_BY_FEATURE.multicast.join('.')} or later`,
     }
   if (podSecurityLevel === 'baseline' || podSecurityLevel === 'restricted')
     return {
       reason: 'PodSecurity',
       message:
-        `namespace ${observed.resource.metadata.namespace} enforces Pod Security "${podSecurityLevel}", which forbids host networking: ` +
+        `namespace ${observed.trackerCluster.metadata.namespace} enforces Pod Security "${podSecurityLevel}", which forbids host networking: ` +
         'label it pod-security.kubernetes.io/enforce=privileged, or move the cluster to a dedicated namespace',
     }
-  if (conflictingCluster !== '')
+  if (olderClusterUsingSameGroup !== '')
     return {
       reason: 'MulticastGroupInUse',
-      message: `TrackerCluster ${conflictingCluster} already listens on ${spec.multicast.group}, so each request would get two responses: choose a different spec.multicast.group`,
+      message: `TrackerCluster ${olderClusterUsingSameGroup} already listens on ${spec.multicast.group}, so each request would get two responses: choose a different spec.multicast.group`,
     }
-  const needed = nodesNeeded(spec, observed.statefulSet?.size ?? 0)
+  const needed = countNodesNeeded(spec, observed.statefulSet?.replicasWhenNotHibernated ?? 0)
   if (eligibleNodeCount === null || eligibleNodeCount >= needed) return null
   const surge = spec.rollout.surge ? ' (including one for spec.rollout.surge)' : ''
   const held =
@@ -65,20 +69,24 @@ const findMulticastRejection = (
   }
 }
 
-const nodesNeeded = (spec: ResolvedSpec, size: number): number =>
+const countNodesNeeded = (spec: SpecWithDefaults, size: number): number =>
   Math.max(size, spec.autoscaling?.min ?? spec.replicas) + (spec.rollout.surge ? 1 : 0)
 
 /**
  * Returns the maximum number of replicas that the eligible nodes can hold, and at least the current size.
  * Returns Infinity if it is unknown or multicast is off.
  */
-export const maxSchedulableReplicas = (observed: DecisionInput, spec: ResolvedSpec): number => {
+export const maxSchedulableReplicas = (observed: MulticastDecisionInput, spec: SpecWithDefaults): number => {
   const nodes = observed.multicast?.eligibleNodeCount ?? null
-  if (nodes === null || observed.statefulSet?.multicast !== true) return Number.POSITIVE_INFINITY
-  return Math.max(observed.statefulSet.size, nodes - (spec.rollout.surge ? 1 : 0))
+  if (nodes === null || observed.statefulSet?.hasMulticastSidecar !== true) return Number.POSITIVE_INFINITY
+  return Math.max(observed.statefulSet.replicasWhenNotHibernated, nodes - (spec.rollout.surge ? 1 : 0))
 }
 
-const condition = (status: ConditionState['status'], reason: string, message: string): ConditionState => ({
+const conditionState = (
+  status: ConditionState['status'],
+  reason: string,
+  message: string,
+): ConditionState => ({
   status,
   reason,
   message,
@@ -94,29 +102,32 @@ export const multicastReadyCondition = (v: PlannerView): ConditionState | null =
   const rejection = findMulticastRejection(v.observed, environment)
   // Report a group conflict even if this cluster keeps its sidecars, as it does when an older cluster
   // switches to the same group.
-  if (rejection !== null && (!v.decisions.multicast || rejection.reason === 'MulticastGroupInUse'))
-    return condition('False', rejection.reason, rejection.message)
-  if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
+  if (
+    rejection !== null &&
+    (!v.objectDecisions.hasMulticastSidecar || rejection.reason === 'MulticastGroupInUse')
+  )
+    return conditionState('False', rejection.reason, rejection.message)
+  if (v.podsByOrdinal.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
   const has = new Map(environment.sidecars.map((s) => [s.ordinal, s.error]))
-  if (statefulSet?.multicast !== true || has.size < v.pods.size)
-    return condition(
+  if (statefulSet?.hasMulticastSidecar !== true || has.size < v.podsByOrdinal.size)
+    return conditionState(
       'Unknown',
       'RollingOut',
-      `${has.size} of ${v.pods.size} replicas have the multicast sidecar`,
+      `${has.size} of ${v.podsByOrdinal.size} replicas have the multicast sidecar`,
     )
   if (v.leader === null)
-    return condition(
+    return conditionState(
       'Unknown',
       'NoLeader',
       "the cluster has no leader, and only the leader's sidecar responds",
     )
   const { group } = v.spec.multicast
-  const error = has.get(v.leader.ordinal) ?? ''
+  const error = has.get(v.leader.podOrdinal) ?? ''
   if (error !== '')
-    return condition(
+    return conditionState(
       'False',
       'SidecarFailed',
-      `the sidecar of the leader ${v.leader.pod} is not listening: ${error}`,
+      `the sidecar of the leader ${v.leader.podName} is not listening: ${error}`,
     )
-  return condition('True', 'Listening', `the leader is listening on ${group}`)
+  return conditionState('True', 'Listening', `the leader is listening on ${group}`)
 }

@@ -6,28 +6,33 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
-import { durationMs } from '../api/units.ts'
-import { formatPlan, linesOf, observedOf, START_MS } from './case-format.case.ts'
-import { plan } from './plan.ts'
+import { parseDurationToMs } from '../api/units.ts'
+import {
+  CASE_START_EPOCH_MS,
+  formatPlan,
+  observedClusterFromCase,
+  parseCaseLinesByKeyword,
+} from './case-format.case.ts'
+import { planReconcile } from './plan.ts'
 
 const TESTDATA_FOLDER = join(import.meta.dirname, 'testdata')
 
 for (const file of readdirSync(TESTDATA_FOLDER).filter((f) => f.endsWith('.txt')))
-  test(`the planner produces the plans in testdata/${file}`, async () => {
+  test(`the planner chooses the expected step and conditions for each case in testdata/${file}`, async () => {
     let lines = new Map<string, string>()
-    let nowMs = START_MS
+    let nowMs = CASE_START_EPOCH_MS
     let status: TrackerClusterStatus | null = null
     await runCases(join(TESTDATA_FOLDER, file), (c) => {
-      const input = c.input === '' ? new Map<string, string>() : linesOf(c.input)
+      const input = c.input === '' ? new Map<string, string>() : parseCaseLinesByKeyword(c.input)
       if (c.command === 'plan') {
         lines = input
-        nowMs = START_MS
+        nowMs = CASE_START_EPOCH_MS
         status = null
       } else if (c.command === 'again') {
         lines = new Map([...lines, ...input])
-        nowMs += durationMs(c.options.get('after') ?? '1s') ?? 0
+        nowMs += parseDurationToMs(c.options.get('after') ?? '1s') ?? 0
       } else throw new Error(`${c.location}: no command ${c.command}`)
-      const out = plan(observedOf(lines, nowMs, status), nowMs)
+      const out = planReconcile(observedClusterFromCase(lines, nowMs, status), nowMs)
       status = out.status
       return formatPlan(out, c.args.includes('events'))
     })

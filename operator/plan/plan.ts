@@ -5,103 +5,114 @@
 import { formatCount } from '@skep/wire/format.ts'
 import { deprecationWarnings } from '../api/aliases.ts'
 import type { ObservedCluster } from '../api/observed.ts'
-import type { Plan, PlanEvent } from '../api/steps.ts'
-import type { Condition, LastStep } from '../api/types.ts'
-import { epochMs, fingerprint, rfc3339 } from '../api/units.ts'
+import type { PlannedKubeEvent, ReconcilePlan } from '../api/steps.ts'
+import type { Condition, LastOperatorStep } from '../api/types.ts'
+import { formatRfc3339, nonCryptoHashHex, parseTimestampToEpochMs } from '../api/units.ts'
 import { waitForCertificate } from './certificates.ts'
-import { conditionsOf, statusOf } from './conditions.ts'
-import { advanceKeyRotation, keyRotationWaitReason, waitForMissingKey } from './keys.ts'
+import { computeClusterConditions, computeClusterStatus } from './conditions.ts'
+import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing } from './keys.ts'
 import * as lifecycle from './lifecycle.ts'
 import * as membership from './membership.ts'
-import { continueRecovery, startRecovery } from './recovery.ts'
-import { checkVersionSkew, planRollout, replaceUnstartablePod } from './rollout.ts'
-import { deleteLeftoverServices, FAILOVER_POLL_MS, planServiceFailover } from './service-failover.ts'
+import { continueQuorumRecovery, startRecoveryIfAnnotated } from './recovery.ts'
+import { planRollout, planUnstartablePodRecreation, waitIfVersionSkewTooLarge } from './rollout.ts'
 import {
-  type Decision,
+  FAILOVER_POLL_INTERVAL_MS,
+  planServiceFailover,
+  planUnusedServiceDeletion,
+} from './service-failover.ts'
+import {
+  buildPlannerView,
   desiredPodCount,
-  memberAt,
+  memberOfPodOrdinal,
+  type PlannerDecision,
   type PlannerView,
-  podNameAt,
-  viewOf,
+  podNameOfOrdinal,
   waitDecision,
 } from './view.ts'
 
 export type PlannerCheck = {
   readonly name: string
-  readonly findDecision: (v: PlannerView) => Decision | null
+  readonly findDecision: (v: PlannerView) => PlannerDecision | null
 }
 
 /**
  * The planner's checks in priority order. Those after the check named "leader" can assume that there is a
  * Raft leader with an authoritative member list.
  */
-const CHECKS: readonly PlannerCheck[] = [
+const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   { name: 'cache', findDecision: lifecycle.waitForFreshCache },
-  { name: 'deletion', findDecision: lifecycle.handleDeletion },
+  { name: 'deletion', findDecision: lifecycle.planClusterDeletion },
   { name: 'paused', findDecision: lifecycle.waitWhilePaused },
-  { name: 'specification', findDecision: lifecycle.rejectInvalidSpec },
-  { name: 'version skew', findDecision: checkVersionSkew },
-  { name: 'finalizer', findDecision: lifecycle.syncFinalizer },
-  { name: 'network key', findDecision: waitForMissingKey },
+  { name: 'specification', findDecision: lifecycle.waitIfSpecInvalid },
+  { name: 'version skew', findDecision: waitIfVersionSkewTooLarge },
+  { name: 'finalizer', findDecision: lifecycle.planFinalizerChange },
+  { name: 'network key', findDecision: waitIfNetworkKeyMissing },
   { name: 'service failover', findDecision: planServiceFailover },
-  { name: 'objects', findDecision: lifecycle.applyDriftedObjects },
+  { name: 'objects', findDecision: lifecycle.planApplyOfDriftedObjects },
   { name: 'certificates', findDecision: waitForCertificate },
-  { name: 'leftover services', findDecision: deleteLeftoverServices },
-  { name: 'foreign cluster', findDecision: lifecycle.detectForeignCluster },
-  { name: 'recovery', findDecision: continueRecovery },
+  { name: 'leftover services', findDecision: planUnusedServiceDeletion },
+  { name: 'foreign cluster', findDecision: lifecycle.waitIfClusterIdMismatch },
+  { name: 'recovery', findDecision: continueQuorumRecovery },
   { name: 'hibernation', findDecision: lifecycle.planHibernation },
-  { name: 'cannot start', findDecision: replaceUnstartablePod },
-  { name: 'recovery requested', findDecision: startRecovery },
+  { name: 'cannot start', findDecision: planUnstartablePodRecreation },
+  { name: 'recovery requested', findDecision: startRecoveryIfAnnotated },
   { name: 'bootstrap', findDecision: lifecycle.planBootstrap },
   { name: 'leader', findDecision: membership.waitForLeader },
   { name: 'membership change', findDecision: membership.waitForMembershipChange },
-  { name: 'removed members', findDecision: membership.replaceRemovedMember },
-  { name: 'replacement', findDecision: membership.waitForReplacement },
-  { name: 'lost members', findDecision: membership.replaceLostMember },
-  { name: 'orphaned members', findDecision: membership.removeOrphanedMember },
-  { name: 'voter count', findDecision: membership.adjustVoters },
-  { name: 'scale up', findDecision: membership.scaleUp },
-  { name: 'scale down', findDecision: membership.scaleDown },
-  { name: 'canceled drain', findDecision: membership.undoDrain },
-  { name: 'key rotation', findDecision: advanceKeyRotation },
+  { name: 'removed members', findDecision: membership.planRemovedMemberReplacement },
+  { name: 'replacement', findDecision: membership.waitForReplacementToCatchUp },
+  { name: 'lost members', findDecision: membership.planLostMemberReplacement },
+  { name: 'orphaned members', findDecision: membership.planRemovalOfMemberWithoutPod },
+  { name: 'voter count', findDecision: membership.planPromotionOrDemotion },
+  { name: 'scale up', findDecision: membership.planScaleUp },
+  { name: 'scale down', findDecision: membership.planScaleDown },
+  { name: 'canceled drain', findDecision: membership.planDrainCancellation },
+  { name: 'key rotation', findDecision: planNextKeyRotationStep },
   { name: 'rollout', findDecision: planRollout },
-  { name: 'volumes', findDecision: (v) => lifecycle.deleteLeftoverClaims(v) ?? lifecycle.expandClaims(v) },
-  { name: 'progress', findDecision: (v) => waitForProgress(v) },
+  {
+    name: 'volumes',
+    findDecision: (v) => lifecycle.planUnusedClaimDeletion(v) ?? lifecycle.planVolumeExpansion(v),
+  },
+  { name: 'progress', findDecision: (v) => waitForPodsOrKeyRotation(v) },
 ]
 
 /** Base delay before retrying a step that had no effect. It doubles with each repetition. */
-const INITIAL_BACKOFF_MS = 1000
-const MAX_BACKOFF_MS = 300_000
+const INITIAL_STEP_BACKOFF_MS = 1000
+const MAX_STEP_BACKOFF_MS = 300_000
 /** The retry backoff of a repeated step is reset if its last attempt was longer ago than this. */
-const BACKOFF_RESET_MS = 600_000
+const STEP_BACKOFF_RESET_AFTER_MS = 600_000
 const REQUEUE_AFTER_STEP_MS = 1000
-const REQUEUE_WAITING_MS = 2000
-const REQUEUE_IDLE_MS = 10_000
+const REQUEUE_WHILE_WAITING_MS = 2000
+const REQUEUE_WHEN_IDLE_MS = 10_000
 
 /** Returns the plan for a cluster. `nowMs` is in milliseconds since the epoch. */
-export const plan = (observed: ObservedCluster, nowMs: number): Plan => {
-  const v = viewOf(observed, nowMs)
-  const found = firstDecision(v)
+export const planReconcile = (observed: ObservedCluster, nowMs: number): ReconcilePlan => {
+  const v = buildPlannerView(observed, nowMs)
+  const found = decisionOfFirstMatchingCheck(v)
   const settled = found === null
-  const decision = found ?? waitDecision('Reconciled', 'the cluster matches its spec', REQUEUE_IDLE_MS)
+  const decision = found ?? waitDecision('Reconciled', 'the cluster matches its spec', REQUEUE_WHEN_IDLE_MS)
   const backoff = repeatedStepBackoff(v, decision)
-  const conditions = conditionsOf(
+  const conditions = computeClusterConditions(
     v,
     decision,
     settled,
     decision.step.kind === 'none' ? 0 : (backoff.lastStep?.count ?? 0),
   )
-  const status = statusOf(v, decision, settled, conditions)
-  const watched = v.decisions.targets.length > 0 ? FAILOVER_POLL_MS : Number.POSITIVE_INFINITY
-  const due = Math.min(watched, Math.max(100, v.desiredScale.nextDecisionInMs))
+  const status = computeClusterStatus(v, decision, settled, conditions)
+  const watched =
+    v.objectDecisions.serviceTargetPodOrdinals.length > 0
+      ? FAILOVER_POLL_INTERVAL_MS
+      : Number.POSITIVE_INFINITY
+  const due = Math.min(watched, Math.max(100, v.desiredScale.msUntilNextScalingDecision))
   const defaultDelayMs =
-    decision.requeueMs ?? (decision.step.kind === 'none' ? REQUEUE_WAITING_MS : REQUEUE_AFTER_STEP_MS)
+    decision.requeueAfterMs ??
+    (decision.step.kind === 'none' ? REQUEUE_WHILE_WAITING_MS : REQUEUE_AFTER_STEP_MS)
   return {
     step: backoff.remainingDelayMs > 0 ? { kind: 'none' } : decision.step,
     reason: decision.reason,
     message: decision.message,
     conditions,
-    events: eventsOf(
+    events: kubeEventsToRecord(
       v,
       decision,
       backoff.remainingDelayMs > 0 || (backoff.lastStep?.count ?? 1) > 1,
@@ -112,8 +123,8 @@ export const plan = (observed: ObservedCluster, nowMs: number): Plan => {
   }
 }
 
-const firstDecision = (v: PlannerView): Decision | null => {
-  for (const check of CHECKS) {
+const decisionOfFirstMatchingCheck = (v: PlannerView): PlannerDecision | null => {
+  for (const check of PLANNER_CHECKS_BY_PRIORITY) {
     const decision = check.findDecision(v)
     if (decision !== null) return decision
   }
@@ -121,20 +132,20 @@ const firstDecision = (v: PlannerView): Decision | null => {
 }
 
 /** Waits for pods, members or a key rotation when there is no step to take. */
-const waitForProgress = (v: PlannerView): Decision | null => {
-  if (v.observed.statefulSet?.revision === '')
+const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
+  if (v.observed.statefulSet?.podTemplateRevision === '')
     return waitDecision(
       'RollingOut',
       'waiting for the StatefulSet controller to observe the new pod template',
       500,
     )
   for (let i = 0; i < desiredPodCount(v); i++) {
-    const why = lifecycle.podStartProblem(v, i)
+    const why = lifecycle.whyPodCannotStart(v, i)
     if (why !== null) return waitDecision('Starting', why)
-    const member = memberAt(v, i)
-    if (v.pods.get(i)?.ready === true && member?.caughtUp === true) continue
-    const report = v.reportsByOrdinal.get(i)
-    if (member !== null && !member.alive)
+    const member = memberOfPodOrdinal(v, i)
+    if (v.podsByOrdinal.get(i)?.isReady === true && member?.isCaughtUp === true) continue
+    const report = v.statusReportsByOrdinal.get(i)
+    if (member !== null && !member.isReachableFromLeader)
       return report === undefined
         ? waitDecision(
             'MemberUnreachable',
@@ -142,12 +153,12 @@ const waitForProgress = (v: PlannerView): Decision | null => {
           )
         : waitDecision(
             'MemberPartitioned',
-            `${member.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
+            `${member.name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
           )
     const pendingReason = report?.bootstrapPendingReason || report?.notReadyReason || ''
     return waitDecision(
       'Starting',
-      `${podNameAt(v, i)} is starting${pendingReason === '' ? '' : `: ${pendingReason}`}`,
+      `${podNameOfOrdinal(v, i)} is starting${pendingReason === '' ? '' : `: ${pendingReason}`}`,
       500,
     )
   }
@@ -155,13 +166,13 @@ const waitForProgress = (v: PlannerView): Decision | null => {
   return key === null ? null : waitDecision('RotatingKey', key)
 }
 
-type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastStep | null }
+type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastOperatorStep | null }
 
 /** Applies exponential backoff if the same step is chosen again for the same observed state. */
-const repeatedStepBackoff = (v: PlannerView, decision: Decision): StepBackoff => {
+const repeatedStepBackoff = (v: PlannerView, decision: PlannerDecision): StepBackoff => {
   const before = v.status.lastStep ?? null
   if (decision.step.kind === 'none') return { remainingDelayMs: 0, lastStep: before }
-  const stepFingerprint = fingerprint(JSON.stringify([decision.step, stateToFingerprint(v)]))
+  const stepFingerprint = nonCryptoHashHex(JSON.stringify([decision.step, stateHashedToDetectRepeats(v)]))
   const { reason, message } = decision
   const fresh = {
     kind: decision.step.kind,
@@ -169,12 +180,12 @@ const repeatedStepBackoff = (v: PlannerView, decision: Decision): StepBackoff =>
     message,
     fingerprint: stepFingerprint,
     count: 1,
-    at: rfc3339(v.nowMs),
+    at: formatRfc3339(v.nowMs),
   }
-  const agoMs = v.nowMs - epochMs(before?.at)
-  if (before === null || before.fingerprint !== stepFingerprint || agoMs > BACKOFF_RESET_MS)
+  const agoMs = v.nowMs - parseTimestampToEpochMs(before?.at)
+  if (before === null || before.fingerprint !== stepFingerprint || agoMs > STEP_BACKOFF_RESET_AFTER_MS)
     return { remainingDelayMs: 0, lastStep: fresh }
-  const delay = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(before.count, 20))
+  const delay = Math.min(MAX_STEP_BACKOFF_MS, INITIAL_STEP_BACKOFF_MS * 2 ** Math.min(before.count, 20))
   const dueMs = delay - agoMs
   if (dueMs > 0) return { remainingDelayMs: dueMs, lastStep: before }
   return { remainingDelayMs: 0, lastStep: { ...fresh, count: before.count + 1 } }
@@ -184,49 +195,55 @@ const repeatedStepBackoff = (v: PlannerView, decision: Decision): StepBackoff =>
  * Returns the parts of the observed state that are hashed to detect a step that repeats without effect.
  * Constantly changing values are excluded.
  */
-const stateToFingerprint = (v: PlannerView): unknown => [
-  v.observed.resource.metadata.generation,
+const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
+  v.observed.trackerCluster.metadata.generation,
   v.observed.statefulSet,
-  v.observed.config,
-  v.observed.key,
-  v.observed.drift,
+  v.observed.bootstrapConfig,
+  v.observed.networkKey,
+  v.observed.driftedObjects,
   v.observed.jobs.map((j) => [j.name, j.state]),
-  v.observed.replicaServices,
-  v.observed.pods.map((p) => [p.uid, p.ready, p.deleting, p.revision, p.waitingReason]),
-  v.observed.claims.map((c) => [c.uid, c.deleting]),
-  v.leader?.id,
-  v.members.map((m) => [m.id, m.voter, m.alive, m.caughtUp]),
+  v.observed.perReplicaServices,
+  v.observed.pods.map((p) => [
+    p.uid,
+    p.isReady,
+    p.isTerminating,
+    p.podTemplateRevision,
+    p.containerWaitingReason,
+  ]),
+  v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating]),
+  v.leader?.memberID,
+  v.raftMembers.map((m) => [m.id, m.isVoter, m.isReachableFromLeader, m.isCaughtUp]),
 ]
 
-const HEALTHY_WHEN_TRUE = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
+const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
 
-const eventsOf = (
+const kubeEventsToRecord = (
   v: PlannerView,
-  decision: Decision,
+  decision: PlannerDecision,
   again: boolean,
   conditions: readonly Condition[],
-): PlanEvent[] => {
-  const events: PlanEvent[] = []
+): PlannedKubeEvent[] => {
+  const events: PlannedKubeEvent[] = []
   if (decision.step.kind !== 'none' && !again)
     events.push({ type: 'Normal', reason: decision.reason, message: decision.message })
-  const { spec, metadata } = v.observed.resource
+  const { spec, metadata } = v.observed.trackerCluster
   // Warn about deprecated fields once per spec change, and once after an upgrade from an older operator,
   // which is recognized by a status without `desiredReplicas`.
   if (
     v.status.observedGeneration !== metadata.generation ||
-    v.observed.resource.status?.desiredReplicas === undefined
+    v.observed.trackerCluster.status?.desiredReplicas === undefined
   )
     for (const message of deprecationWarnings(spec))
       events.push({ type: 'Warning', reason: 'DeprecatedField', message })
-  if (v.desiredScale.changeReason !== '')
+  if (v.desiredScale.autoscaleChangeReason !== '')
     events.push({
       type: 'Normal',
       reason: 'Scaling',
-      message: `scaling to ${formatCount(v.desiredScale.replicas, 'replica')}: ${v.desiredScale.changeReason}`,
+      message: `scaling to ${formatCount(v.desiredScale.replicas, 'replica')}: ${v.desiredScale.autoscaleChangeReason}`,
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)
-    const bad = c.status === (HEALTHY_WHEN_TRUE.test(c.type) ? 'False' : 'True')
+    const bad = c.status === (HEALTHY_WHEN_TRUE_TYPE_PATTERN.test(c.type) ? 'False' : 'True')
     const unchanged = before?.status === c.status && before.reason === c.reason
     if (c.type === 'Progressing' || unchanged) continue
     if (bad && !(c.type === 'Ready' && /^(Bootstrapping|Forming)$/.test(c.reason)))

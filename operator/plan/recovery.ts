@@ -3,73 +3,76 @@
 // and rejoin. Recovery can lose data, so it starts only if a user sets the annotation with the cluster ID and
 // the exact confirmation text, and only while there is no quorum.
 
-import { ANNOTATIONS, RECOVER_CONFIRMATION } from '../api/labels.ts'
-import type { Recovery } from '../api/types.ts'
-import { majority } from '../api/units.ts'
+import { DATA_LOSS_CONFIRMATION_TEXT, USER_ACTION_ANNOTATIONS } from '../api/labels.ts'
+import type { QuorumRecoveryStatus } from '../api/types.ts'
+import { majorityOf } from '../api/units.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
-import { replaceUnstartablePod } from './rollout.ts'
+import { planUnstartablePodRecreation } from './rollout.ts'
 import {
   countReadyPods,
-  type Decision,
+  formatCountWithNoun,
+  type PlannerDecision,
   type PlannerView,
-  plural,
-  podNameAt,
-  resizeStep,
+  podNameOfOrdinal,
+  resizeStatefulSetStep,
   waitDecision,
 } from './view.ts'
 
 /** How long the lost replicas must have been unreachable before a recovery from quorum loss starts. */
-const UNREACHABLE_MS = 30_000
+const UNREACHABLE_BEFORE_RECOVERY_MS = 30_000
 
-const isRecoveryActive = (r: Recovery | undefined): r is Recovery =>
+const isRecoveryActive = (r: QuorumRecoveryStatus | undefined): r is QuorumRecoveryStatus =>
   r !== undefined && r.phase !== 'Done' && r.phase !== 'Refused'
 
-export const continueRecovery = (v: PlannerView): Decision | null => {
+export const continueQuorumRecovery = (v: PlannerView): PlannerDecision | null => {
   const r = v.status.recovery
-  return isRecoveryActive(r) ? advanceRecovery(v, r) : null
+  return isRecoveryActive(r) ? planCurrentRecoveryPhase(v, r) : null
 }
 
 /**
  * Starts a recovery if the skep.dev/recover annotation is set. This runs after the checks that start pods,
  * because any pod may hold the most up-to-date Raft log.
  */
-export const startRecovery = (v: PlannerView): Decision | null => {
-  const annotation = v.observed.resource.metadata.annotations?.[ANNOTATIONS.recover]
+export const startRecoveryIfAnnotated = (v: PlannerView): PlannerDecision | null => {
+  const annotation = v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.recoverQuorum]
   if (annotation === undefined || v.clusterID === null) return null
-  return beginRecovery(v, annotation)
+  return validateAndBeginRecovery(v, annotation)
 }
 
-const beginRecovery = (v: PlannerView, annotation: string): Decision | null => {
+const validateAndBeginRecovery = (v: PlannerView, annotation: string): PlannerDecision | null => {
   if (v.leader !== null)
     return {
-      step: { kind: 'clear-recover', value: annotation },
+      step: { kind: 'clear-recover', annotationValue: annotation },
       reason: 'RecoverNotNeeded',
-      message: `${v.leader.pod} is the leader, so no recovery is needed: removing the annotation ${ANNOTATIONS.recover}`,
+      message: `${v.leader.podName} is the leader, so no recovery is needed: removing the annotation ${USER_ACTION_ANNOTATIONS.recoverQuorum}`,
     }
   const known = countKnownVoters(v)
-  if (known > 0 && countReachableVoters(v) >= majority(known)) return null
-  if (annotation !== `${v.clusterID} ${RECOVER_CONFIRMATION}`)
-    return rejectRecovery(
+  if (known > 0 && countReachableVoters(v) >= majorityOf(known)) return null
+  if (annotation !== `${v.clusterID} ${DATA_LOSS_CONFIRMATION_TEXT}`)
+    return refusedRecoveryDecision(
       v,
       annotation,
-      `the annotation ${ANNOTATIONS.recover} must be exactly "${v.clusterID} ${RECOVER_CONFIRMATION}"`,
+      `the annotation ${USER_ACTION_ANNOTATIONS.recoverQuorum} must be exactly "${v.clusterID} ${DATA_LOSS_CONFIRMATION_TEXT}"`,
     )
-  // A ready replica had a leader within the last seconds, even if the operator cannot reach that leader.
+  // Do not recover while any pod is ready. A ready replica heard from a leader within the last seconds, even
+  // if the operator cannot reach that leader.
   if (countReadyPods(v) > 0)
     return waitDecision(
       'ControlAPIUnreachable',
       'not recovering: a replica is ready, so the cluster still has quorum',
     )
-  const tooEarly = [...v.unreachableSinceMs.values()].some((since) => v.nowMs - since < UNREACHABLE_MS)
+  const tooEarly = [...v.unreachableSinceMsByOrdinal.values()].some(
+    (since) => v.nowMs - since < UNREACHABLE_BEFORE_RECOVERY_MS,
+  )
   if (tooEarly)
     return waitDecision(
       'Recovering',
-      `waiting until replicas have been unreachable for ${UNREACHABLE_MS / 1000} seconds before treating them as lost`,
+      `waiting until replicas have been unreachable for ${UNREACHABLE_BEFORE_RECOVERY_MS / 1000} seconds before treating them as lost`,
       2000,
     )
-  const survivor = survivorOf(v)
+  const survivor = mostUpToDateReplicaOrdinal(v)
   if (survivor === null)
-    return rejectRecovery(
+    return refusedRecoveryDecision(
       v,
       annotation,
       'no reachable replica has any data: start one that does, or delete this resource and its PersistentVolumeClaims and recreate it',
@@ -77,19 +80,19 @@ const beginRecovery = (v: PlannerView, annotation: string): Decision | null => {
   const stale = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (stale !== undefined)
     return {
-      step: { kind: 'delete-job', job: stale.name },
+      step: { kind: 'delete-job', jobName: stale.name },
       reason: 'Recovering',
       message: 'deleting the Job of a previous recovery',
     }
-  return recordRecoveryPhase(
+  return recordRecoveryPhaseDecision(
     {
       phase: 'Stopping',
       accepted: annotation,
       survivor,
-      size: v.observed.statefulSet?.size ?? survivor + 1,
+      size: v.observed.statefulSet?.replicasWhenNotHibernated ?? survivor + 1,
       message: '',
     },
-    `recovering from ${podNameAt(v, survivor)}, which has the most up-to-date log; stopping all replicas first`,
+    `recovering from ${podNameOfOrdinal(v, survivor)}, which has the most up-to-date log; stopping all replicas first`,
   )
 }
 
@@ -97,133 +100,152 @@ const beginRecovery = (v: PlannerView, annotation: string): Decision | null => {
  * Returns the ordinal of the replica to recover the cluster from: highest commit index, then highest term,
  * then longest log.
  */
-const survivorOf = (v: PlannerView): number | null => {
-  const candidates = [...v.reportsByOrdinal].filter(
+const mostUpToDateReplicaOrdinal = (v: PlannerView): number | null => {
+  const candidates = [...v.statusReportsByOrdinal].filter(
     ([, r]) => r.clusterID === v.clusterID && r.removalReason === '' && r.bootstrapPendingReason === '',
   )
   candidates.sort(
     ([i, a], [j, b]) =>
-      b.commitIndex - a.commitIndex || b.term - a.term || b.lastIndex - a.lastIndex || i - j,
+      b.commitIndex - a.commitIndex || b.term - a.term || b.lastLogIndex - a.lastLogIndex || i - j,
   )
   return candidates[0]?.[0] ?? null
 }
 
-const rejectRecovery = (v: PlannerView, accepted: string, message: string): Decision => {
-  const size = v.observed.statefulSet?.size ?? 0
+const refusedRecoveryDecision = (v: PlannerView, accepted: string, message: string): PlannerDecision => {
+  const size = v.observed.statefulSet?.replicasWhenNotHibernated ?? 0
   return {
     ...waitDecision('RecoverRefused', message),
-    recovery: { phase: 'Refused', accepted, size, message },
+    quorumRecoveryStatus: { phase: 'Refused', accepted, size, message },
   }
 }
 
-const recordRecoveryPhase = (r: Recovery, message: string): Decision => ({
+const recordRecoveryPhaseDecision = (r: QuorumRecoveryStatus, message: string): PlannerDecision => ({
   step: { kind: 'record-recovery', phase: r.phase },
   reason: 'Recovering',
   message,
-  recovery: { ...r, message },
+  quorumRecoveryStatus: { ...r, message },
 })
 
-const advanceRecovery = (v: PlannerView, r: Recovery): Decision => {
+const planCurrentRecoveryPhase = (v: PlannerView, r: QuorumRecoveryStatus): PlannerDecision => {
   const survivor = r.survivor ?? 0
   switch (r.phase) {
     case 'Stopping':
-      return planStoppingPhase(v, r, survivor)
+      return planStoppingAllPods(v, r, survivor)
     case 'Rewriting':
-      return planRewritingPhase(v, r, survivor)
+      return planSurvivorLogRewrite(v, r, survivor)
     case 'Wiping':
-      return planWipingPhase(v, r, survivor)
+      return planDeletionOfOtherVolumes(v, r, survivor)
     case 'Starting':
-      return planStartingPhase(v, r)
+      return planRestartAfterRecovery(v, r)
     default:
       throw new Error(`cannot continue a recovery in phase ${r.phase}`)
   }
 }
 
-const planStoppingPhase = (v: PlannerView, r: Recovery, survivor: number): Decision => {
+const planStoppingAllPods = (v: PlannerView, r: QuorumRecoveryStatus, survivor: number): PlannerDecision => {
   if ((v.observed.statefulSet?.replicas ?? 0) > 0)
-    return { step: resizeStep(v, 0, 'recover'), reason: 'Recovering', message: 'stopping all replicas' }
+    return {
+      step: resizeStatefulSetStep(v, 0, 'recover'),
+      reason: 'Recovering',
+      message: 'stopping all replicas',
+    }
   // Never force-delete the pod that the cluster is recovered from, because its process could keep writing to
   // the volume. The user has accepted the loss of the other replicas.
-  const stuck = [...v.pods.values()].find(
-    (p) => p.deleting && p.ordinal !== survivor && !v.reportsByOrdinal.has(p.ordinal),
+  const stuck = [...v.podsByOrdinal.values()].find(
+    (p) => p.isTerminating && p.ordinal !== survivor && !v.statusReportsByOrdinal.has(p.ordinal),
   )
   if (stuck !== undefined)
     return {
-      step: { kind: 'delete-pod', pod: stuck.name, uid: stuck.uid, force: true, why: 'recover' },
+      step: { kind: 'delete-pod', podName: stuck.name, uid: stuck.uid, force: true, cause: 'recover' },
       reason: 'Recovering',
       message: `force-deleting the unreachable pod ${stuck.name}`,
     }
-  if (v.pods.size > 0)
-    return waitDecision('Recovering', `waiting for ${plural(v.pods.size, 'replica')} to stop`, 1000)
-  return recordRecoveryPhase(
+  if (v.podsByOrdinal.size > 0)
+    return waitDecision(
+      'Recovering',
+      `waiting for ${formatCountWithNoun(v.podsByOrdinal.size, 'replica')} to stop`,
+      1000,
+    )
+  return recordRecoveryPhaseDecision(
     { ...r, phase: 'Rewriting' },
-    `all replicas have stopped; converting ${podNameAt(v, survivor)} to a single-member cluster`,
+    `all replicas have stopped; converting ${podNameOfOrdinal(v, survivor)} to a single-member cluster`,
   )
 }
 
-const planRewritingPhase = (v: PlannerView, r: Recovery, survivor: number): Decision => {
+const planSurvivorLogRewrite = (
+  v: PlannerView,
+  r: QuorumRecoveryStatus,
+  survivor: number,
+): PlannerDecision => {
   const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job === undefined)
     return {
       step: { kind: 'run-job', purpose: 'recover', ordinal: survivor },
       reason: 'Recovering',
-      message: `running skep ctl recover --force on the volume of ${podNameAt(v, survivor)}`,
+      message: `running skep ctl recover --force on the volume of ${podNameOfOrdinal(v, survivor)}`,
     }
   if (job.state === 'failed')
     return waitDecision(
       'RecoverFailed',
-      `${job.message}; delete Job ${job.name} to retry. No volume has been deleted`,
+      `${job.failureMessage}; delete Job ${job.name} to retry. No volume has been deleted`,
     )
   if (job.state === 'running') return waitDecision('Recovering', `Job ${job.name} is running`, 1000)
-  return recordRecoveryPhase(
+  return recordRecoveryPhaseDecision(
     { ...r, phase: 'Wiping' },
     'the surviving replica is now a single-member cluster; deleting the other volumes',
   )
 }
 
-const planWipingPhase = (v: PlannerView, r: Recovery, survivor: number): Decision => {
+const planDeletionOfOtherVolumes = (
+  v: PlannerView,
+  r: QuorumRecoveryStatus,
+  survivor: number,
+): PlannerDecision => {
   const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job !== undefined)
     return {
-      step: { kind: 'delete-job', job: job.name },
+      step: { kind: 'delete-job', jobName: job.name },
       reason: 'Recovering',
       message: 'deleting the completed recovery Job',
     }
-  const others = [...v.claims.values()].filter((c) => c.ordinal !== survivor)
-  const claim = others.find((c) => !c.deleting)
+  const others = [...v.volumeClaimsByOrdinal.values()].filter((c) => c.ordinal !== survivor)
+  const claim = others.find((c) => !c.isTerminating)
   if (claim !== undefined)
     return {
-      step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
+      step: { kind: 'delete-claim', claimName: claim.name, uid: claim.uid },
       reason: 'Recovering',
       message: `deleting ${claim.name}, which belongs to a discarded member`,
     }
   if (others.length > 0)
     return waitDecision('Recovering', 'waiting for the volumes of discarded members to be deleted', 1000)
-  return recordRecoveryPhase(
+  return recordRecoveryPhaseDecision(
     { ...r, phase: 'Starting' },
     'restarting all replicas; those with empty volumes join as new members',
   )
 }
 
-const planStartingPhase = (v: PlannerView, r: Recovery): Decision => {
+const planRestartAfterRecovery = (v: PlannerView, r: QuorumRecoveryStatus): PlannerDecision => {
   if ((v.observed.statefulSet?.replicas ?? 0) === 0)
     return {
-      step: resizeStep(v, r.size, 'recover'),
+      step: resizeStatefulSetStep(v, r.size, 'recover'),
       reason: 'Recovering',
-      message: `starting ${plural(r.size, 'replica')}`,
+      message: `starting ${formatCountWithNoun(r.size, 'replica')}`,
     }
   // While there is no leader, recreate pods that cannot start and have an outdated pod template.
   if (v.leader === null)
     return (
-      replaceUnstartablePod(v) ??
+      planUnstartablePodRecreation(v) ??
       waitDecision('Recovering', 'waiting for the surviving replica to become the leader', 1000)
     )
-  const annotation = v.observed.resource.metadata.annotations?.[ANNOTATIONS.recover]
+  const annotation = v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.recoverQuorum]
   if (annotation !== undefined)
     return {
-      step: { kind: 'clear-recover', value: annotation },
+      step: { kind: 'clear-recover', annotationValue: annotation },
       reason: 'Recovering',
-      message: `${v.leader.pod} is the leader and recovery is complete: removing the annotation ${ANNOTATIONS.recover}`,
+      message: `${v.leader.podName} is the leader and recovery is complete: removing the annotation ${USER_ACTION_ANNOTATIONS.recoverQuorum}`,
     }
-  return recordRecoveryPhase({ ...r, phase: 'Done' }, `recovered from ${podNameAt(v, r.survivor ?? 0)}`)
+  return recordRecoveryPhaseDecision(
+    { ...r, phase: 'Done' },
+    `recovered from ${podNameOfOrdinal(v, r.survivor ?? 0)}`,
+  )
 }

@@ -2,30 +2,30 @@
 // high or low for a configured time, and the count changes by one replica at a time.
 
 import { formatCount } from '@skep/wire/format.ts'
-import type { ResolvedSpec } from '../api/defaults.ts'
-import type { MemberReport } from '../api/observed.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
+import type { ReplicaStatusReport } from '../api/observed.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
-import { epochMs, rfc3339 } from '../api/units.ts'
+import { formatRfc3339, parseTimestampToEpochMs } from '../api/units.ts'
 
 /** Scale down only if the remaining replicas would stay below this fraction of their target load. */
-const SCALE_DOWN_THRESHOLD = 0.7
+const SCALE_DOWN_LOAD_FRACTION = 0.7
 
 export type DesiredScale = {
   readonly replicas: number
   /** Autoscaling state for the status, or null if autoscaling is off. */
   readonly autoscalingState: NonNullable<TrackerClusterStatus['autoscaling']> | null
   /** Why the autoscaler changed the replica count in this reconcile, or '' if it did not. */
-  readonly changeReason: string
+  readonly autoscaleChangeReason: string
   /** A warning that the swarm table is nearly full, which more replicas cannot fix. Empty otherwise. */
-  readonly memoryWarning: string
+  readonly swarmTableFullWarning: string
   /** Milliseconds until the next scaling decision is due, or Infinity if none is pending. */
-  readonly nextDecisionInMs: number
+  readonly msUntilNextScalingDecision: number
 }
 
-export const desiredScale = (
-  spec: ResolvedSpec,
+export const computeDesiredScale = (
+  spec: SpecWithDefaults,
   status: TrackerClusterStatus,
-  reports: readonly MemberReport[],
+  reports: readonly ReplicaStatusReport[],
   /**
    * The StatefulSet's skep.dev/size annotation: the replica count when the cluster is not hibernated. Used if
    * the status has no autoscaling state. Null if there is no StatefulSet.
@@ -36,16 +36,16 @@ export const desiredScale = (
   const a = spec.autoscaling
   const fixed = {
     autoscalingState: null,
-    changeReason: '',
-    memoryWarning: '',
-    nextDecisionInMs: Number.POSITIVE_INFINITY,
+    autoscaleChangeReason: '',
+    swarmTableFullWarning: '',
+    msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
   }
   if (a === undefined) return { ...fixed, replicas: spec.replicas }
   const clamp = (n: number): number => Math.min(a.max, Math.max(a.min, n))
   // Start from the current size if the status was lost or autoscaling was just enabled.
   const before = clamp((status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas)
-  const share = Math.max(0, ...reports.map((r) => r.swarmTableUsage))
-  const memoryWarning =
+  const share = Math.max(0, ...reports.map((r) => r.swarmTableUsedFraction))
+  const swarmTableFullWarning =
     share * 100 > a.memoryPercent
       ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so add memory instead of replicas`
       : ''
@@ -54,34 +54,35 @@ export const desiredScale = (
   const known = reports.length >= before
   const high = reports.length > 0 && load > before * a.announcesPerSecondPerReplica
   const low =
-    known && before > a.min && load < (before - 1) * a.announcesPerSecondPerReplica * SCALE_DOWN_THRESHOLD
+    known && before > a.min && load < (before - 1) * a.announcesPerSecondPerReplica * SCALE_DOWN_LOAD_FRACTION
   const { highSince, lowSince, lastChange } = status.autoscaling ?? {}
-  const since = (is: boolean, at: string | undefined): string | null => (is ? (at ?? rfc3339(nowMs)) : null)
+  const since = (is: boolean, at: string | undefined): string | null =>
+    is ? (at ?? formatRfc3339(nowMs)) : null
   const highFrom = since(high && before < a.max, highSince)
   const lowFrom = since(low, lowSince)
   const due = (from: string | null, seconds: number): number =>
-    from === null ? Number.POSITIVE_INFINITY : epochMs(from) + seconds * 1000 - nowMs
+    from === null ? Number.POSITIVE_INFINITY : parseTimestampToEpochMs(from) + seconds * 1000 - nowMs
   const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
   const per = `${formatCount(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
   if (up <= 0)
-    return changedScale(
+    return scaleWithNewReplicaCount(
       before + 1,
-      memoryWarning,
+      swarmTableFullWarning,
       nowMs,
       `more than ${per} for ${formatCount(a.upAfterSeconds, 'second')}`,
     )
   if (down <= 0)
-    return changedScale(
+    return scaleWithNewReplicaCount(
       before - 1,
-      memoryWarning,
+      swarmTableFullWarning,
       nowMs,
       `the load of the last ${a.downAfterSeconds} seconds fits on one replica fewer`,
     )
   return {
     replicas: before,
-    changeReason: '',
-    memoryWarning,
-    nextDecisionInMs: Math.min(up, down),
+    autoscaleChangeReason: '',
+    swarmTableFullWarning,
+    msUntilNextScalingDecision: Math.min(up, down),
     autoscalingState: {
       ...(highFrom === null ? {} : { highSince: highFrom }),
       ...(lowFrom === null ? {} : { lowSince: lowFrom }),
@@ -94,10 +95,15 @@ export const desiredScale = (
  * Returns a new replica count and restarts the timers for high and low load, so that the effect is observed
  * before the next change.
  */
-const changedScale = (replicas: number, memoryWarning: string, nowMs: number, why: string): DesiredScale => ({
+const scaleWithNewReplicaCount = (
+  replicas: number,
+  swarmTableFullWarning: string,
+  nowMs: number,
+  why: string,
+): DesiredScale => ({
   replicas,
-  memoryWarning,
-  nextDecisionInMs: Number.POSITIVE_INFINITY,
-  autoscalingState: { lastChange: rfc3339(nowMs) },
-  changeReason: why,
+  swarmTableFullWarning,
+  msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
+  autoscalingState: { lastChange: formatRfc3339(nowMs) },
+  autoscaleChangeReason: why,
 })

@@ -5,18 +5,24 @@
 // A Service fails over only if its pod is unready or draining, or if both the operator and the leader cannot
 // reach it. Failback is delayed to prevent flapping.
 
-import { perReplicaServiceCount } from './decisions.ts'
-import { type Decision, joinNames, memberAt, type PlannerView, podNameAt } from './view.ts'
+import { countReplicasWithOwnServices } from './decisions.ts'
+import {
+  joinNames,
+  memberOfPodOrdinal,
+  type PlannerDecision,
+  type PlannerView,
+  podNameOfOrdinal,
+} from './view.ts'
 
 /** Polling interval for replica status when per-replica Services are enabled. */
-export const FAILOVER_POLL_MS = 2000
+export const FAILOVER_POLL_INTERVAL_MS = 2000
 /** How long a recovered replica must be ready before its Services fail back. */
 const FAILBACK_DELAY_MS = 5000
 
-export const planServiceFailover = (v: PlannerView): Decision | null => {
-  const desired = desiredServiceTargets(v)
-  const changed = v.observed.replicaServices.filter(
-    (s) => s.ordinal < desired.length && s.target !== desired[s.ordinal],
+export const planServiceFailover = (v: PlannerView): PlannerDecision | null => {
+  const desired = desiredServiceTargetOrdinals(v)
+  const changed = v.observed.perReplicaServices.filter(
+    (s) => s.ordinal < desired.length && s.selectedPodOrdinal !== desired[s.ordinal],
   )
   if (changed.length === 0) return null
   const which = [...new Set(changed.map((s) => s.ordinal))].sort((a, b) => a - b)
@@ -26,26 +32,29 @@ export const planServiceFailover = (v: PlannerView): Decision | null => {
     step: {
       kind: 'apply',
       objects: changed.map(({ name }) => ({ kind: 'Service', name })),
-      decisions: { ...v.decisions, targets: desired },
+      objectDecisions: { ...v.objectDecisions, serviceTargetPodOrdinals: desired },
     },
     reason: failedOver.length > 0 ? 'ServiceFailover' : 'ServiceFailback',
     message: [
       ...failedOver.map(
-        (i) => `${podNameAt(v, i)} is unavailable: its Services now route to ${podNameAt(v, desired[i]!)}`,
+        (i) =>
+          `${podNameOfOrdinal(v, i)} is unavailable: its Services now route to ${podNameOfOrdinal(v, desired[i]!)}`,
       ),
       ...(failedBack.length === 0
         ? []
         : [
-            `${joinNames(failedBack.map((i) => ({ name: podNameAt(v, i) })))}: Services route to their own replica again`,
+            `${joinNames(failedBack.map((i) => ({ name: podNameOfOrdinal(v, i) })))}: Services route to their own replica again`,
           ]),
     ].join('; '),
   }
 }
 
-const desiredServiceTargets = (v: PlannerView): number[] => {
-  const { targets } = v.decisions
-  const healthy = [...v.pods.keys()].filter((i) => isServing(v, i)).sort((a, b) => a - b)
-  return targets.map((now, i) => {
+const desiredServiceTargetOrdinals = (v: PlannerView): number[] => {
+  const { serviceTargetPodOrdinals } = v.objectDecisions
+  const healthy = [...v.podsByOrdinal.keys()]
+    .filter((i) => canReplicaServeClients(v, i))
+    .sort((a, b) => a - b)
+  return serviceTargetPodOrdinals.map((now, i) => {
     // Keep routing to the substitute replica until the Service's own replica has been ready for
     // FAILBACK_DELAY_MS, unless the substitute fails too.
     if (healthy.includes(i) && (now === i || isPastFailbackDelay(v, i) || !healthy.includes(now))) return i
@@ -54,7 +63,7 @@ const desiredServiceTargets = (v: PlannerView): number[] => {
 }
 
 const isPastFailbackDelay = (v: PlannerView, ordinal: number): boolean => {
-  const since = v.pods.get(ordinal)?.readySinceMs ?? null
+  const since = v.podsByOrdinal.get(ordinal)?.readinessChangedAtMs ?? null
   return since === null || v.nowMs - since >= FAILBACK_DELAY_MS
 }
 
@@ -62,16 +71,16 @@ const isPastFailbackDelay = (v: PlannerView, ordinal: number): boolean => {
  * True if the replica can serve clients. The leader's view is used because it detects a lost node within
  * seconds from missed heartbeats, while Kubernetes takes most of a minute.
  */
-const isServing = (v: PlannerView, ordinal: number): boolean => {
-  const pod = v.pods.get(ordinal)
-  if (pod === undefined || !pod.ready || pod.deleting) return false
-  if (v.reportsByOrdinal.get(ordinal)?.draining === true) return false
+const canReplicaServeClients = (v: PlannerView, ordinal: number): boolean => {
+  const pod = v.podsByOrdinal.get(ordinal)
+  if (pod === undefined || !pod.isReady || pod.isTerminating) return false
+  if (v.statusReportsByOrdinal.get(ordinal)?.isDraining === true) return false
   const observed = v.observed.members.find((m) => m.ordinal === ordinal)
   return (
     observed === undefined ||
     observed.error === '' ||
     v.leader === null ||
-    memberAt(v, ordinal)?.alive !== false
+    memberOfPodOrdinal(v, ordinal)?.isReachableFromLeader !== false
   )
 }
 
@@ -79,12 +88,12 @@ const isServing = (v: PlannerView, ordinal: number): boolean => {
  * Deletes per-replica Services that are no longer desired, after a scale-down or when the feature is
  * disabled.
  */
-export const deleteLeftoverServices = (v: PlannerView): Decision | null => {
-  const last = perReplicaServiceCount(v.observed.resource.spec)
-  const left = v.observed.replicaServices.find((s) => s.ordinal >= last)
+export const planUnusedServiceDeletion = (v: PlannerView): PlannerDecision | null => {
+  const last = countReplicasWithOwnServices(v.observed.trackerCluster.spec)
+  const left = v.observed.perReplicaServices.find((s) => s.ordinal >= last)
   if (left === undefined) return null
   return {
-    step: { kind: 'delete-service', service: left.name, uid: left.uid },
+    step: { kind: 'delete-service', serviceName: left.name, uid: left.uid },
     reason: 'Applying',
     message: `deleting per-replica Service ${left.name}, which is no longer needed`,
   }

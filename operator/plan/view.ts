@@ -2,132 +2,146 @@
 // desired numbers of replicas and voters, and how long replicas have been unreachable. Membership always
 // comes from Raft and is never inferred from pods.
 
-import { upgradeStatus } from '../api/aliases.ts'
-import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
-import { claimName, ordinalOf, podName } from '../api/names.ts'
+import { migrateOldStatusNames } from '../api/aliases.ts'
+import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
+import { parseOrdinalSuffix, replicaClaimName, replicaPodName } from '../api/names.ts'
 import type {
-  MemberReport,
-  ObservedClaim,
   ObservedCluster,
   ObservedPod,
+  ObservedVolumeClaim,
   RaftMember,
+  ReplicaStatusReport,
 } from '../api/observed.ts'
-import type { OwnedObjectDecisions, Step } from '../api/steps.ts'
-import type { Recovery, TrackerClusterStatus } from '../api/types.ts'
-import { durationMs, epochMs, largestOddAtMost, majority } from '../api/units.ts'
-import { decide, recordedClusterId } from './decisions.ts'
+import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
+import type { QuorumRecoveryStatus, TrackerClusterStatus } from '../api/types.ts'
+import { largestOddAtMost, majorityOf, parseDurationToMs, parseTimestampToEpochMs } from '../api/units.ts'
+import { decideOwnedObjects, recordedClusterId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
-import { type DesiredScale, desiredScale } from './scaling.ts'
+import { computeDesiredScale, type DesiredScale } from './scaling.ts'
 
-/** Status reports older than this are ignored. */
-const MAX_REPORT_AGE_MS = 10_000
+/** The planner ignores a replica's status report that is older than this. */
+const MAX_STATUS_REPORT_AGE_MS = 10_000
 /**
  * A member counts as caught up if it lags by at most this many entries. The tracker uses the same threshold.
  */
 const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 /** Maximum age of the leader's status report. It is short because membership decisions rely on the report. */
 const MAX_LEADER_REPORT_AGE_MS = 3000
-/** Allowance for the delay between a heartbeat and the operator observing it. */
-const HEARTBEAT_SLACK_MS = 2000
+/** Time added to the heartbeat timeout before a member counts as dead, to allow for delayed reports. */
+const HEARTBEAT_TIMEOUT_MARGIN_MS = 2000
 
 /** Result of a planner check: a step to take or, with the step `none`, a reason to wait. */
-export type Decision = {
-  readonly step: Step
+export type PlannerDecision = {
+  readonly step: ReconcileStep
   readonly reason: string
   readonly message: string
-  /** Requeue delay. The default depends on the kind of step. */
-  readonly requeueMs?: number
-  /** Recovery state to write to the status. */
-  readonly recovery?: Recovery
+  /** Delay until the next reconcile. If absent, the planner chooses one based on the kind of step. */
+  readonly requeueAfterMs?: number
+  /** Progress of the recovery from quorum loss, to be written to status.recovery. */
+  readonly quorumRecoveryStatus?: QuorumRecoveryStatus
 }
 
-export type Member = RaftMember & {
+export type RaftMemberWithHealth = RaftMember & {
   /** Ordinal of the member's pod, or null if the member's name matches no pod of this cluster. */
-  readonly ordinal: number | null
-  readonly alive: boolean
-  readonly caughtUp: boolean
+  readonly podOrdinal: number | null
+  readonly isReachableFromLeader: boolean
+  readonly isCaughtUp: boolean
   readonly isLeader: boolean
 }
 
-export type Leader = {
-  readonly pod: string
-  readonly ordinal: number
-  readonly id: string
+export type RaftLeader = {
+  readonly podName: string
+  readonly podOrdinal: number
+  readonly memberID: string
   readonly term: number
-  readonly report: MemberReport
+  readonly statusReport: ReplicaStatusReport
 }
 
 export type PlannerView = {
   readonly observed: ObservedCluster
   readonly nowMs: number
-  readonly name: string
+  readonly clusterName: string
   readonly namespace: string
-  readonly spec: ResolvedSpec
+  readonly spec: SpecWithDefaults
   readonly status: TrackerClusterStatus
-  readonly decisions: OwnedObjectDecisions
+  readonly objectDecisions: OwnedObjectDecisions
   readonly clusterID: string | null
   readonly desiredScale: DesiredScale
-  /** Desired number of voters. */
-  readonly desiredVoters: number
+  readonly desiredVoterCount: number
   /** Recent status reports of the current pods, by ordinal. */
-  readonly reportsByOrdinal: ReadonlyMap<number, MemberReport>
-  readonly pods: ReadonlyMap<number, ObservedPod>
-  readonly claims: ReadonlyMap<number, ObservedClaim>
+  readonly statusReportsByOrdinal: ReadonlyMap<number, ReplicaStatusReport>
+  readonly podsByOrdinal: ReadonlyMap<number, ObservedPod>
+  readonly volumeClaimsByOrdinal: ReadonlyMap<number, ObservedVolumeClaim>
   /** The Raft leader, or null if no recent status report shows a current leader. */
-  readonly leader: Leader | null
+  readonly leader: RaftLeader | null
   /** The members as the leader sees them. Empty if there is no leader. */
-  readonly members: readonly Member[]
+  readonly raftMembers: readonly RaftMemberWithHealth[]
   /**
    * By ordinal, the time since which neither the operator nor the leader has heard from the replica, in
    * milliseconds since the epoch.
    */
-  readonly unreachableSinceMs: ReadonlyMap<number, number>
+  readonly unreachableSinceMsByOrdinal: ReadonlyMap<number, number>
 }
 
-export const viewOf = (observed: ObservedCluster, nowMs: number): PlannerView => {
-  const { metadata } = observed.resource
-  const status = upgradeStatus(observed.resource.status ?? {})
-  const spec = withDefaults(observed.resource.spec, observed.version)
-  const pods = new Map(observed.pods.map((p) => [p.ordinal, p]))
-  const reportsByOrdinal = freshReports(observed, pods)
+export const buildPlannerView = (observed: ObservedCluster, nowMs: number): PlannerView => {
+  const { metadata } = observed.trackerCluster
+  const status = migrateOldStatusNames(observed.trackerCluster.status ?? {})
+  const spec = withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion)
+  const podsByOrdinal = new Map(observed.pods.map((p) => [p.ordinal, p]))
+  const statusReportsByOrdinal = recentReportsByOrdinal(observed, podsByOrdinal)
   const clusterID = recordedClusterId(observed)
-  const leader = leaderOf(observed, reportsByOrdinal, clusterID)
-  const members = leader === null ? [] : membersOf(metadata.name, spec, leader)
-  const desired = capScale(
-    desiredScale(spec, status, [...reportsByOrdinal.values()], observed.statefulSet?.size ?? null, nowMs),
+  const leader = findRaftLeader(observed, statusReportsByOrdinal, clusterID)
+  const raftMembers = leader === null ? [] : membersSeenByLeader(metadata.name, spec, leader)
+  const desired = capDesiredReplicas(
+    computeDesiredScale(
+      spec,
+      status,
+      [...statusReportsByOrdinal.values()],
+      observed.statefulSet?.replicasWhenNotHibernated ?? null,
+      nowMs,
+    ),
     maxSchedulableReplicas(observed, spec),
   )
   return {
     observed,
     nowMs,
-    name: metadata.name,
+    clusterName: metadata.name,
     namespace: metadata.namespace,
     spec,
     status,
-    decisions: decide(observed),
+    objectDecisions: decideOwnedObjects(observed),
     clusterID,
     desiredScale: desired,
-    desiredVoters: largestOddAtMost(Math.min(desired.replicas, spec.maxVoters)),
-    reportsByOrdinal,
-    pods,
-    claims: new Map(observed.claims.map((c) => [c.ordinal, c])),
+    desiredVoterCount: largestOddAtMost(Math.min(desired.replicas, spec.maxVoters)),
+    statusReportsByOrdinal,
+    podsByOrdinal,
+    volumeClaimsByOrdinal: new Map(observed.volumeClaims.map((c) => [c.ordinal, c])),
     leader,
-    members,
-    unreachableSinceMs: unreachableSince(observed, reportsByOrdinal, members, nowMs),
+    raftMembers,
+    unreachableSinceMsByOrdinal: findUnreachableSinceTimes(
+      observed,
+      statusReportsByOrdinal,
+      raftMembers,
+      nowMs,
+    ),
   }
 }
 
 /** Limits the desired count to the number of replicas that can be scheduled. */
-const capScale = (w: DesiredScale, limit: number): DesiredScale =>
-  w.replicas <= limit ? w : { ...w, replicas: limit, changeReason: '' }
+const capDesiredReplicas = (w: DesiredScale, limit: number): DesiredScale =>
+  w.replicas <= limit ? w : { ...w, replicas: limit, autoscaleChangeReason: '' }
 
-const freshReports = (
+const recentReportsByOrdinal = (
   observed: ObservedCluster,
   pods: ReadonlyMap<number, ObservedPod>,
-): Map<number, MemberReport> => {
-  const reports = new Map<number, MemberReport>()
+): Map<number, ReplicaStatusReport> => {
+  const reports = new Map<number, ReplicaStatusReport>()
   for (const m of observed.members)
-    if (m.report !== null && m.ageMs <= MAX_REPORT_AGE_MS && pods.get(m.ordinal)?.uid === m.podUid)
+    if (
+      m.report !== null &&
+      m.reportAgeMs <= MAX_STATUS_REPORT_AGE_MS &&
+      pods.get(m.ordinal)?.uid === m.podUid
+    )
       reports.set(m.ordinal, m.report)
   return reports
 }
@@ -136,55 +150,70 @@ const freshReports = (
  * Returns the replica that leads in the highest reported term. A replica that claims leadership in an older
  * term is stale.
  */
-const leaderOf = (
+const findRaftLeader = (
   observed: ObservedCluster,
-  reports: ReadonlyMap<number, MemberReport>,
+  reports: ReadonlyMap<number, ReplicaStatusReport>,
   clusterID: string | null,
-): Leader | null => {
+): RaftLeader | null => {
   const ours = [...reports].filter(
     ([, r]) => r.clusterID !== '' && (clusterID ?? r.clusterID) === r.clusterID,
   )
   const term = Math.max(0, ...ours.filter(([, r]) => r.removalReason === '').map(([, r]) => r.term))
   const found = ours.find(
-    ([i, r]) => r.isLeader && r.term === term && reportAgeMs(observed, i) <= MAX_LEADER_REPORT_AGE_MS,
+    ([i, r]) => r.isLeader && r.term === term && statusReportAgeMs(observed, i) <= MAX_LEADER_REPORT_AGE_MS,
   )
   if (found === undefined) return null
-  const [ordinal, report] = found
+  const [podOrdinal, statusReport] = found
   return {
-    pod: podName(observed.resource.metadata.name, ordinal),
-    ordinal,
-    id: report.memberID,
+    podName: replicaPodName(observed.trackerCluster.metadata.name, podOrdinal),
+    podOrdinal,
+    memberID: statusReport.memberID,
     term,
-    report,
+    statusReport,
   }
 }
 
-const reportAgeMs = (observed: ObservedCluster, ordinal: number): number =>
-  observed.members.find((m) => m.ordinal === ordinal)?.ageMs ?? Number.POSITIVE_INFINITY
+const statusReportAgeMs = (observed: ObservedCluster, ordinal: number): number =>
+  observed.members.find((m) => m.ordinal === ordinal)?.reportAgeMs ?? Number.POSITIVE_INFINITY
 
-const membersOf = (cluster: string, spec: ResolvedSpec, { id, report }: Leader): Member[] => {
-  const deadAfterMs = (durationMs(spec.keepalive) ?? 1000) * spec.missed + HEARTBEAT_SLACK_MS
-  return report.members.map((m) => {
-    const isLeader = m.id === id
-    const alive = isLeader || (m.lastContactMsAgo !== null && m.lastContactMsAgo <= deadAfterMs)
-    const caughtUp = isLeader || (alive && m.lagEntries !== null && m.lagEntries <= MAX_CAUGHT_UP_LAG_ENTRIES)
-    return { ...m, ordinal: ordinalOf(cluster, m.name), alive, caughtUp, isLeader }
+const membersSeenByLeader = (
+  cluster: string,
+  spec: SpecWithDefaults,
+  { memberID, statusReport }: RaftLeader,
+): RaftMemberWithHealth[] => {
+  const deadAfterMs = (parseDurationToMs(spec.keepalive) ?? 1000) * spec.missed + HEARTBEAT_TIMEOUT_MARGIN_MS
+  return statusReport.members.map((m) => {
+    const isLeader = m.id === memberID
+    const isReachableFromLeader =
+      isLeader || (m.lastContactMsAgo !== null && m.lastContactMsAgo <= deadAfterMs)
+    const isCaughtUp =
+      isLeader ||
+      (isReachableFromLeader && m.lagInLogEntries !== null && m.lagInLogEntries <= MAX_CAUGHT_UP_LAG_ENTRIES)
+    return {
+      ...m,
+      podOrdinal: parseOrdinalSuffix(cluster, m.name),
+      isReachableFromLeader,
+      isCaughtUp,
+      isLeader,
+    }
   })
 }
 
-const unreachableSince = (
+const findUnreachableSinceTimes = (
   observed: ObservedCluster,
-  reports: ReadonlyMap<number, MemberReport>,
-  members: readonly Member[],
+  reports: ReadonlyMap<number, ReplicaStatusReport>,
+  members: readonly RaftMemberWithHealth[],
   nowMs: number,
 ): Map<number, number> => {
   const silent = new Map<number, number>()
-  const cluster = observed.resource.metadata.name
+  const cluster = observed.trackerCluster.metadata.name
   const size = observed.statefulSet?.replicas ?? 0
   for (let i = 0; i < size; i++) {
-    if (reports.has(i) || members.some((m) => m.ordinal === i && m.alive)) continue
-    const before = observed.resource.status?.members?.find((m) => m.name === podName(cluster, i))?.silentSince
-    const since = epochMs(before)
+    if (reports.has(i) || members.some((m) => m.podOrdinal === i && m.isReachableFromLeader)) continue
+    const before = observed.trackerCluster.status?.members?.find(
+      (m) => m.name === replicaPodName(cluster, i),
+    )?.silentSince
+    const since = parseTimestampToEpochMs(before)
     // Round the time down to whole seconds, as the status stores it, so that the next reconcile sees the same
     // value.
     silent.set(i, Number.isNaN(since) ? Math.floor(nowMs / 1000) * 1000 : since)
@@ -192,20 +221,20 @@ const unreachableSince = (
   return silent
 }
 
-export const voters = (v: PlannerView): Member[] => v.members.filter((m) => m.voter)
+export const votersOf = (v: PlannerView): RaftMemberWithHealth[] => v.raftMembers.filter((m) => m.isVoter)
 
-/** Returns the member for an ordinal. If two members share the name, the live one is preferred. */
-export const memberAt = (v: PlannerView, ordinal: number): Member | null => {
-  const named = v.members.filter((m) => m.ordinal === ordinal)
-  return named.find((m) => m.alive) ?? named[0] ?? null
+/** Returns the Raft member of the pod with this ordinal. If two have its name, the live one is preferred. */
+export const memberOfPodOrdinal = (v: PlannerView, ordinal: number): RaftMemberWithHealth | null => {
+  const named = v.raftMembers.filter((m) => m.podOrdinal === ordinal)
+  return named.find((m) => m.isReachableFromLeader) ?? named[0] ?? null
 }
 
 export const countReadyPods = (v: PlannerView): number =>
-  v.observed.pods.filter((p) => p.ready && !p.deleting).length
+  v.observed.pods.filter((p) => p.isReady && !p.isTerminating).length
 
 /** Returns how many more of these voters can fail. A negative value means that there is no quorum. */
-export const faultTolerance = (vs: readonly Member[]): number =>
-  vs.filter((m) => m.alive).length - majority(vs.length)
+export const tolerableVoterFailures = (vs: readonly RaftMemberWithHealth[]): number =>
+  vs.filter((m) => m.isReachableFromLeader).length - majorityOf(vs.length)
 
 /**
  * Returns the desired number of pods, including the extra pod that spec.rollout.surge adds during a rolling
@@ -219,9 +248,9 @@ export const needsSurgePod = (v: PlannerView): boolean => {
   if (!v.spec.rollout.surge) return false
   const { statefulSet } = v.observed
   if (statefulSet === null) return false
-  if (statefulSet.revision === '') return v.status.surge === true
-  return [...v.pods.values()].some(
-    (p) => p.ordinal < v.desiredScale.replicas && p.revision !== statefulSet.revision,
+  if (statefulSet.podTemplateRevision === '') return v.status.surge === true
+  return [...v.podsByOrdinal.values()].some(
+    (p) => p.ordinal < v.desiredScale.replicas && p.podTemplateRevision !== statefulSet.podTemplateRevision,
   )
 }
 
@@ -229,47 +258,56 @@ export const needsSurgePod = (v: PlannerView): boolean => {
  * Returns a voter to transfer leadership to: caught up, with a working disk and not draining. Prefers the
  * lowest ordinal, which is the last to be scaled away.
  */
-export const transferTarget = (
+export const chooseNextLeader = (
   v: PlannerView,
-  fits: (m: Member, ordinal: number) => boolean,
-): Member | null => {
-  const candidates = voters(v).filter(
+  fits: (m: RaftMemberWithHealth, ordinal: number) => boolean,
+): RaftMemberWithHealth | null => {
+  const candidates = votersOf(v).filter(
     (m) =>
-      !m.isLeader && m.caughtUp && !m.diskFailing && !m.draining && m.ordinal !== null && fits(m, m.ordinal),
+      !m.isLeader &&
+      m.isCaughtUp &&
+      !m.isDiskFailing &&
+      !m.isDraining &&
+      m.podOrdinal !== null &&
+      fits(m, m.podOrdinal),
   )
-  return candidates.sort((a, b) => a.ordinal! - b.ordinal!)[0] ?? null
+  return candidates.sort((a, b) => a.podOrdinal! - b.podOrdinal!)[0] ?? null
 }
 
-export const podNameAt = (v: PlannerView, ordinal: number): string => podName(v.name, ordinal)
-export const claimNameAt = (v: PlannerView, ordinal: number): string => claimName(v.name, ordinal)
+export const podNameOfOrdinal = (v: PlannerView, ordinal: number): string =>
+  replicaPodName(v.clusterName, ordinal)
+export const claimNameOfOrdinal = (v: PlannerView, ordinal: number): string =>
+  replicaClaimName(v.clusterName, ordinal)
 
-export const waitDecision = (reason: string, message: string, requeueMs?: number): Decision => ({
+export const waitDecision = (reason: string, message: string, requeueAfterMs?: number): PlannerDecision => ({
   step: { kind: 'none' },
   reason,
   message,
-  ...(requeueMs === undefined ? {} : { requeueMs }),
+  ...(requeueAfterMs === undefined ? {} : { requeueAfterMs }),
 })
 
 /** Returns a step that resizes the StatefulSet to `to` replicas, with the desired object state to match. */
-export const resizeStep = (
+export const resizeStatefulSetStep = (
   v: PlannerView,
-  to: number,
-  why: Extract<Step, { kind: 'set-size' }>['why'],
-): Extract<Step, { kind: 'set-size' }> => ({
+  toReplicas: number,
+  cause: Extract<ReconcileStep, { kind: 'set-size' }>['cause'],
+): Extract<ReconcileStep, { kind: 'set-size' }> => ({
   kind: 'set-size',
-  from: v.observed.statefulSet?.replicas ?? 0,
-  to,
-  why,
+  fromReplicas: v.observed.statefulSet?.replicas ?? 0,
+  toReplicas,
+  cause,
   // Only scaling changes the skep.dev/size annotation. Stopping all pods, as in hibernation, keeps it so that
   // the same number of pods can be started again.
-  decisions: {
-    ...v.decisions,
-    replicas: to,
-    size: ['grow', 'shrink', 'surge'].includes(why) ? to : v.decisions.size,
+  objectDecisions: {
+    ...v.objectDecisions,
+    statefulSetReplicas: toReplicas,
+    replicasWhenNotHibernated: ['grow', 'shrink', 'surge'].includes(cause)
+      ? toReplicas
+      : v.objectDecisions.replicasWhenNotHibernated,
   },
 })
 
 export const joinNames = (ms: readonly { readonly name: string }[]): string =>
   ms.map((m) => m.name).join(', ')
-export const plural = (n: number, one: string, several = `${one}s`): string =>
+export const formatCountWithNoun = (n: number, one: string, several = `${one}s`): string =>
   `${n} ${n === 1 ? one : several}`

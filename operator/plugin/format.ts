@@ -1,21 +1,23 @@
 // Formats the human-readable output of `kubectl skep`.
 
 import { formatCount } from '@skep/wire/format.ts'
-import { upgradeStatus } from '../api/aliases.ts'
+import { migrateOldStatusNames } from '../api/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
-import { withDefaults } from '../api/defaults.ts'
-import { ORDINAL_LABEL, PART_LABEL, POD_LABEL, SCHEME_LABEL } from '../api/labels.ts'
+import { withSpecDefaults } from '../api/defaults.ts'
+import { COMPONENT_LABEL, POD_NAME_LABEL, REPLICA_ORDINAL_LABEL, URL_SCHEME_LABEL } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import type { Finding } from './doctor.ts'
+import type { DoctorFinding } from './doctor.ts'
 
 export type EventEntry = {
+  /** Time of the event, in RFC 3339 format. */
   readonly at: string
+  /** `Kind/name` of the object for a Kubernetes Event, or the member's name for a Raft event. */
   readonly source: string
   readonly reason: string
   readonly message: string
 }
 
-const VERDICT_LABELS = { good: 'ok  ', fair: 'fair', bad: 'BAD ' } as const
+const DOCTOR_VERDICT_LABELS = { good: 'ok  ', fair: 'fair', bad: 'BAD ' } as const
 
 export function formatClusterStatus(
   cluster: TrackerCluster,
@@ -28,7 +30,7 @@ export function formatClusterStatus(
   ]
   if (status === undefined) return `${lines[0]}\n  not reconciled by an operator yet\n`
   const facts = [
-    `${status.readyReplicas ?? 0} of ${formatCount(upgradeStatus(status).desiredReplicas ?? spec.replicas ?? 3, 'replica')} ready`,
+    `${status.readyReplicas ?? 0} of ${formatCount(migrateOldStatusNames(status).desiredReplicas ?? spec.replicas ?? 3, 'replica')} ready`,
     `${formatCount(status.voters ?? 0, 'voter')}`,
     status.leader === undefined ? 'no leader' : `leader ${status.leader} (term ${status.term ?? '?'})`,
     `${formatCount(Math.round(status.announcesPerSecond ?? 0), 'announce')} per second`,
@@ -58,7 +60,7 @@ export function formatClusterStatus(
   if (status.conditions?.some((c) => c.type === 'MulticastReady' && c.status === 'True'))
     lines.push(
       '',
-      `  multicast on the nodes' local network: skep discover, or UDP to ${withDefaults(spec, '').multicast.group}`,
+      `  multicast on the nodes' local network: skep discover, or UDP to ${withSpecDefaults(spec, '').multicast.group}`,
     )
   if (status.lastStep !== undefined) {
     const { kind, message, at, count } = status.lastStep
@@ -88,9 +90,9 @@ function formatAnnounceUrls(services: readonly KubeObject[]): string[] {
   const of = (...parts: string[]): string[][] =>
     parts.flatMap((part) =>
       services
-        .filter((s) => s.metadata.labels?.[PART_LABEL] === part)
-        .sort((a, b) => serviceOrdinal(a) - serviceOrdinal(b))
-        .flatMap(serviceRow),
+        .filter((s) => s.metadata.labels?.[COMPONENT_LABEL] === part)
+        .sort((a, b) => replicaOrdinalOfService(a) - replicaOrdinalOfService(b))
+        .flatMap(announceUrlRowsOf),
     )
   const own = of('own-udp', 'own-http')
   const common = of('udp', 'http')
@@ -108,12 +110,13 @@ function formatAnnounceUrls(services: readonly KubeObject[]): string[] {
   ]
 }
 
-const serviceOrdinal = (service: KubeObject): number => Number(service.metadata.labels?.[ORDINAL_LABEL] ?? 0)
+const replicaOrdinalOfService = (service: KubeObject): number =>
+  Number(service.metadata.labels?.[REPLICA_ORDINAL_LABEL] ?? 0)
 
-function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
-  const part = metadata.labels?.[PART_LABEL]?.replace('own-', '')
+function announceUrlRowsOf({ metadata, spec, status }: KubeObject): string[][] {
+  const part = metadata.labels?.[COMPONENT_LABEL]?.replace('own-', '')
   if (part !== 'udp' && part !== 'http') return []
-  const scheme = metadata.labels?.[SCHEME_LABEL] ?? part
+  const scheme = metadata.labels?.[URL_SCHEME_LABEL] ?? part
   const { type, ports } = (spec ?? {}) as ServicePorts
   const [port] = ports ?? []
   const at =
@@ -124,7 +127,7 @@ function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
       : type === 'ClusterIP'
         ? [`${scheme}://${metadata.name}.${metadata.namespace}:${port?.port}/announce`]
         : [`${scheme}://NODE:${port?.nodePort ?? '?'}/announce`]
-  const target = (spec?.selector as Readonly<Record<string, string>> | undefined)?.[POD_LABEL]
+  const target = (spec?.selector as Readonly<Record<string, string>> | undefined)?.[POD_NAME_LABEL]
   return where.map((url) => [
     type === 'LoadBalancer' && at.length === 0 ? 'LoadBalancer, pending' : (type ?? '?'),
     url,
@@ -137,12 +140,13 @@ export const formatEvents = (entries: readonly EventEntry[]): string =>
     ? 'no events\n'
     : `${formatTable(entries.map(({ at, source, reason, message }) => [at.slice(0, 19), source, reason, message])).join('\n')}\n`
 
-export function formatFindings(findings: readonly Finding[]): string {
+export function formatFindings(findings: readonly DoctorFinding[]): string {
   const lines = findings.flatMap(({ pod, verdict, message, fix }) => [
-    `${VERDICT_LABELS[verdict]}  ${pod === undefined ? '' : `${pod}: `}${message}`,
+    `${DOCTOR_VERDICT_LABELS[verdict]}  ${pod === undefined ? '' : `${pod}: `}${message}`,
     ...(fix === '' ? [] : [`      -> ${fix}`]),
   ])
-  const count = (verdict: Finding['verdict']): number => findings.filter((f) => f.verdict === verdict).length
+  const count = (verdict: DoctorFinding['verdict']): number =>
+    findings.filter((f) => f.verdict === verdict).length
   return `${lines.join('\n')}\n\n${count('good')} ok, ${count('fair')} fair, ${count('bad')} bad\n`
 }
 

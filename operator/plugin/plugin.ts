@@ -11,16 +11,16 @@ import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { selectorLabels } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { DATA_FOLDER, KEY_FOLDER } from '../resources/config.ts'
+import { DATA_MOUNT_PATH, NETWORK_KEY_MOUNT_PATH } from '../resources/config.ts'
 import { SKEP_COMMAND } from '../resources/pod.ts'
-import { type ClusterObjects, diagnoseCluster, type Finding } from './doctor.ts'
+import { type ClusterObjects, type DoctorFinding, diagnoseCluster } from './doctor.ts'
 import { type EventEntry, formatClusterStatus, formatEvents, formatFindings } from './format.ts'
 
 /** Timeout for one kubectl call. */
 const KUBECTL_TIMEOUT_MS = 30_000
-const MAX_OUTPUT_BYTES = 1 << 26
+const MAX_KUBECTL_OUTPUT_BYTES = 1 << 26
 
-const HELP = `Usage: kubectl skep <command> [CLUSTER] [options]
+const HELP_TEXT = `Usage: kubectl skep <command> [CLUSTER] [options]
 
   status   [CLUSTER]          Show conditions, members, announce URLs and the last operator step
   members  [CLUSTER]          List the Raft members with their roles and replication lag
@@ -43,7 +43,7 @@ Exit codes: 0 success; 1 a problem was found or kubectl failed; 64 usage error
 /** The plugin's I/O dependencies. Tests replace them. */
 export type PluginDependencies = {
   /** Runs kubectl and returns its standard output. Rejects with its error message. */
-  readonly kubectl: (args: readonly string[]) => Promise<string>
+  readonly runKubectl: (args: readonly string[]) => Promise<string>
   readonly writeStdout: (text: string) => void
   readonly writeStderr: (text: string) => void
   readonly nowMs: () => number
@@ -51,11 +51,11 @@ export type PluginDependencies = {
 
 type CommandContext = PluginDependencies & { readonly json: boolean; readonly args: readonly string[] }
 
-const COMMANDS: Readonly<Record<string, (call: CommandContext) => Promise<number>>> = {
+const SUBCOMMANDS_BY_NAME: Readonly<Record<string, (call: CommandContext) => Promise<number>>> = {
   status: statusCommand,
   members: membersCommand,
   events: eventsCommand,
-  transfer: transferCommand,
+  transfer: transferLeadershipCommand,
   doctor: doctorCommand,
 }
 
@@ -65,18 +65,18 @@ export async function runKubectlPlugin(
 ): Promise<number> {
   const { values, positionals } = parsePluginArgs(args)
   if (values === null) {
-    return usageError(dependencies, formatUsageError(new Error(positionals[0])))
+    return reportUsageError(dependencies, formatUsageError(new Error(positionals[0])))
   }
   const [name, ...operands] = positionals
   if (values.help === true || name === undefined) {
-    dependencies.writeStdout(HELP)
+    dependencies.writeStdout(HELP_TEXT)
     return OK
   }
-  const command = COMMANDS[name]
+  const command = SUBCOMMANDS_BY_NAME[name]
   const maxArgs = name === 'transfer' ? 2 : 1
   if (command === undefined || operands.length > maxArgs) {
-    const known = Object.keys(COMMANDS).join(', ')
-    return usageError(
+    const known = Object.keys(SUBCOMMANDS_BY_NAME).join(', ')
+    return reportUsageError(
       dependencies,
       command === undefined ? `unknown command ${name} (available: ${known})` : 'too many arguments',
     )
@@ -84,9 +84,10 @@ export async function runKubectlPlugin(
   const passed = (['namespace', 'context', 'kubeconfig'] as const).flatMap((key) =>
     values[key] === undefined ? [] : [`--${key}`, values[key]],
   )
-  const kubectl = (more: readonly string[]): Promise<string> => dependencies.kubectl([...passed, ...more])
+  const runKubectl = (more: readonly string[]): Promise<string> =>
+    dependencies.runKubectl([...passed, ...more])
   try {
-    return await command({ ...dependencies, kubectl, json: values.json === true, args: operands })
+    return await command({ ...dependencies, runKubectl, json: values.json === true, args: operands })
   } catch (error) {
     printErrorLines((error as Error).message.trim(), dependencies.writeStderr, PROGRAM_NAME)
     return FAILURE
@@ -95,12 +96,12 @@ export async function runKubectlPlugin(
 
 const PROGRAM_NAME = 'kubectl skep'
 
-function usageError({ writeStderr }: PluginDependencies, text: string): number {
+function reportUsageError({ writeStderr }: PluginDependencies, text: string): number {
   printErrorLines(`${text}; see ${PROGRAM_NAME} --help`, writeStderr, PROGRAM_NAME)
   return USAGE
 }
 
-const OPTIONS = {
+const PARSE_ARGS_OPTIONS = {
   namespace: { type: 'string', short: 'n' },
   context: { type: 'string' },
   kubeconfig: { type: 'string' },
@@ -110,14 +111,14 @@ const OPTIONS = {
 
 function parsePluginArgs(args: readonly string[]) {
   try {
-    return parseArgs({ args: [...args], options: OPTIONS, allowPositionals: true })
+    return parseArgs({ args: [...args], options: PARSE_ARGS_OPTIONS, allowPositionals: true })
   } catch (error) {
     return { values: null, positionals: [(error as Error).message] }
   }
 }
 
 async function statusCommand(call: CommandContext): Promise<number> {
-  const cluster = await resolveCluster(call)
+  const cluster = await fetchNamedOrOnlyCluster(call)
   if (call.json) call.writeStdout(`${JSON.stringify(cluster, null, 2)}\n`)
   else
     call.writeStdout(formatClusterStatus(cluster, await listObjects(call, cluster, 'services'), call.nowMs()))
@@ -126,13 +127,15 @@ async function statusCommand(call: CommandContext): Promise<number> {
 }
 
 async function membersCommand(call: CommandContext): Promise<number> {
-  const cluster = await resolveCluster(call)
-  call.writeStdout(await execInPod(call, podToExecIn(cluster), ['members', ...(call.json ? ['--json'] : [])]))
+  const cluster = await fetchNamedOrOnlyCluster(call)
+  call.writeStdout(
+    await runSkepCtlInPod(call, podToExecIn(cluster), ['members', ...(call.json ? ['--json'] : [])]),
+  )
   return OK
 }
 
 async function eventsCommand(call: CommandContext): Promise<number> {
-  const cluster = await resolveCluster(call)
+  const cluster = await fetchNamedOrOnlyCluster(call)
   const entries: EventEntry[] = []
   const lists = await Promise.allSettled([fetchKubeEvents(call, cluster), fetchRaftEvents(call, cluster)])
   for (const list of lists)
@@ -145,7 +148,7 @@ async function eventsCommand(call: CommandContext): Promise<number> {
 }
 
 async function fetchKubeEvents(call: CommandContext, { metadata }: TrackerCluster): Promise<EventEntry[]> {
-  const text = await call.kubectl(['get', 'events.events.k8s.io', '-n', metadata.namespace, '-o', 'json'])
+  const text = await call.runKubectl(['get', 'events.events.k8s.io', '-n', metadata.namespace, '-o', 'json'])
   type Event = {
     eventTime?: string
     deprecatedFirstTimestamp?: string
@@ -172,7 +175,7 @@ async function fetchKubeEvents(call: CommandContext, { metadata }: TrackerCluste
 }
 
 async function fetchRaftEvents(call: CommandContext, cluster: TrackerCluster): Promise<EventEntry[]> {
-  const lines = (await execInPod(call, podToExecIn(cluster), ['events', '--json']))
+  const lines = (await runSkepCtlInPod(call, podToExecIn(cluster), ['events', '--json']))
     .split('\n')
     .filter((l) => l !== '')
   return lines.map((line) => {
@@ -181,12 +184,12 @@ async function fetchRaftEvents(call: CommandContext, cluster: TrackerCluster): P
   })
 }
 
-async function transferCommand(call: CommandContext): Promise<number> {
-  if (call.args.length === 0) return usageError(call, 'transfer requires a cluster name')
-  const cluster = await resolveCluster(call)
+async function transferLeadershipCommand(call: CommandContext): Promise<number> {
+  if (call.args.length === 0) return reportUsageError(call, 'transfer requires a cluster name')
+  const cluster = await fetchNamedOrOnlyCluster(call)
   const to = call.args[1] === undefined ? [] : [call.args[1]]
   call.writeStdout(
-    await execInPod(call, podToExecIn(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]),
+    await runSkepCtlInPod(call, podToExecIn(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]),
   )
   return OK
 }
@@ -194,19 +197,20 @@ async function transferCommand(call: CommandContext): Promise<number> {
 /**
  * A finding from `skep ctl doctor --json`. Version 0.4.0 prints `what` and `mend` for `message` and `fix`.
  */
-type ReplicaFinding = Pick<Finding, 'verdict'> & Partial<Record<'message' | 'fix' | 'what' | 'mend', string>>
+type ReplicaDoctorFinding = Pick<DoctorFinding, 'verdict'> &
+  Partial<Record<'message' | 'fix' | 'what' | 'mend', string>>
 
 async function doctorCommand(call: CommandContext): Promise<number> {
-  const cluster = await resolveCluster(call)
-  const found = diagnoseCluster(await fetchObjects(call, cluster), call.nowMs())
+  const cluster = await fetchNamedOrOnlyCluster(call)
+  const found = diagnoseCluster(await fetchClusterObjects(call, cluster), call.nowMs())
   const { namespace } = cluster.metadata
   const pods = (await listObjects(call, cluster, 'pods')).map((p) => p.metadata.name)
   const inside = await Promise.all(
-    pods.map(async (pod): Promise<Finding[]> => {
+    pods.map(async (pod): Promise<DoctorFinding[]> => {
       try {
-        // `skep ctl doctor` exits with 1 if it finds a problem, but its output is still needed.
-        const text = await execInPod(call, { pod, namespace }, ['doctor', '--json'], true)
-        return (JSON.parse(text) as ReplicaFinding[]).map((f) => ({
+        // Ignore the exit code of `skep ctl doctor`: it is 1 if a problem is found, and the output is needed.
+        const text = await runSkepCtlInPod(call, { pod, namespace }, ['doctor', '--json'], true)
+        return (JSON.parse(text) as ReplicaDoctorFinding[]).map((f) => ({
           pod,
           verdict: f.verdict,
           message: f.message ?? f.what ?? '',
@@ -230,7 +234,7 @@ async function doctorCommand(call: CommandContext): Promise<number> {
   return all.some((f) => f.verdict === 'bad') ? FAILURE : OK
 }
 
-async function fetchObjects(call: CommandContext, cluster: TrackerCluster): Promise<ClusterObjects> {
+async function fetchClusterObjects(call: CommandContext, cluster: TrackerCluster): Promise<ClusterObjects> {
   const kinds = [
     'services',
     'endpointslices',
@@ -240,7 +244,7 @@ async function fetchObjects(call: CommandContext, cluster: TrackerCluster): Prom
   ] as const
   const [services, slices, pods, claims, budgets] = await Promise.all(
     kinds.map((kind) =>
-      // If one kind cannot be read, still check the others.
+      // If one kind of object cannot be listed, use null for it, so that doctor still checks the other kinds.
       kind === 'endpointslices'
         ? listObjects(call, cluster, kind, 'skep.dev/cluster').catch(() => null)
         : listObjects(call, cluster, kind).catch(() => null),
@@ -257,13 +261,13 @@ async function fetchObjects(call: CommandContext, cluster: TrackerCluster): Prom
 }
 
 /** Returns the named cluster, or the only one in the namespace. */
-async function resolveCluster({ kubectl, args }: CommandContext): Promise<TrackerCluster> {
+async function fetchNamedOrOnlyCluster({ runKubectl, args }: CommandContext): Promise<TrackerCluster> {
   const name = args[0]
   if (name !== undefined)
     return JSON.parse(
-      await kubectl(['get', 'trackerclusters.skep.dev', name, '-o', 'json']),
+      await runKubectl(['get', 'trackerclusters.skep.dev', name, '-o', 'json']),
     ) as TrackerCluster
-  const all = JSON.parse(await kubectl(['get', 'trackerclusters.skep.dev', '-o', 'json'])) as {
+  const all = JSON.parse(await runKubectl(['get', 'trackerclusters.skep.dev', '-o', 'json'])) as {
     items: TrackerCluster[]
   }
   if (all.items.length === 1) return all.items[0]!
@@ -275,7 +279,7 @@ async function resolveCluster({ kubectl, args }: CommandContext): Promise<Tracke
 }
 
 async function listObjects(
-  { kubectl }: CommandContext,
+  { runKubectl }: CommandContext,
   { metadata }: TrackerCluster,
   kind: string,
   label?: string,
@@ -288,7 +292,7 @@ async function listObjects(
           .map(([k, v]) => `${k}=${v}`)
           .join(',')
       : cluster
-  const text = await kubectl(['get', kind, '-n', metadata.namespace, '-l', selector, '-o', 'json'])
+  const text = await runKubectl(['get', kind, '-n', metadata.namespace, '-l', selector, '-o', 'json'])
   return (JSON.parse(text) as { items: KubeObject[] }).items
 }
 
@@ -298,16 +302,16 @@ function podToExecIn({ metadata, status }: TrackerCluster): { pod: string; names
   return { pod: status?.leader ?? other ?? `${metadata.name}-0`, namespace: metadata.namespace }
 }
 
-const execInPod = async (
-  { kubectl }: CommandContext,
+const runSkepCtlInPod = async (
+  { runKubectl }: CommandContext,
   { pod, namespace }: { pod: string; namespace: string },
   args: readonly string[],
   ignoreExitCode = false,
 ): Promise<string> => {
-  const own = ['--data-dir', DATA_FOLDER, '--network-key-file', `${KEY_FOLDER}/network.key`]
+  const own = ['--data-dir', DATA_MOUNT_PATH, '--network-key-file', `${NETWORK_KEY_MOUNT_PATH}/network.key`]
   const exec = ['exec', '-n', namespace, pod, '-c', 'tracker', '--', ...SKEP_COMMAND, 'ctl', ...args, ...own]
   try {
-    return await kubectl(exec)
+    return await runKubectl(exec)
   } catch (error) {
     const { stdout } = error as { stdout?: string }
     if (ignoreExitCode && stdout?.startsWith('[')) return stdout
@@ -318,7 +322,7 @@ const execInPod = async (
 const runKubectl = (args: readonly string[]): Promise<string> =>
   new Promise((resolve, reject) => {
     const program = process.env.KUBECTL ?? 'kubectl'
-    const options = { timeout: KUBECTL_TIMEOUT_MS, maxBuffer: MAX_OUTPUT_BYTES }
+    const options = { timeout: KUBECTL_TIMEOUT_MS, maxBuffer: MAX_KUBECTL_OUTPUT_BYTES }
     execFile(program, [...args], options, (error, stdout, stderr) => {
       if (error === null) resolve(stdout)
       else if (error.code === 'ENOENT')
@@ -329,7 +333,7 @@ const runKubectl = (args: readonly string[]): Promise<string> =>
 
 if (import.meta.main)
   process.exitCode = await runKubectlPlugin(process.argv.slice(2), {
-    kubectl: runKubectl,
+    runKubectl,
     writeStdout: (text) => void process.stdout.write(text),
     writeStderr: (text) => void process.stderr.write(text),
     nowMs: () => Date.now(),

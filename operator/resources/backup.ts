@@ -4,29 +4,29 @@
 // the TrackerBackup.
 
 import type { KubeObject } from '../api/clients.ts'
-import type { ResolvedSpec } from '../api/defaults.ts'
-import { BACKUP_LABEL, ownedBy, standardLabels } from '../api/labels.ts'
-import { CONTROL_PORT, podName, replicasServiceName, serviceAccountName } from '../api/names.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
+import { BACKUP_NAME_LABEL, ownerReferencesTo, standardLabels } from '../api/labels.ts'
+import { CONTROL_API_PORT, headlessServiceName, replicaPodName, serviceAccountName } from '../api/names.ts'
 import { applyDefaults } from '../api/schema.ts'
-import { BACKUP_SPEC, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
-import { PUBLIC_CERTIFICATE, publicCertificate } from './certificates.ts'
-import { KEY_FOLDER } from './config.ts'
-import { BACKUP_FOLDER, jobPod, networkKeySourceOf } from './jobs.ts'
+import { BACKUP_SPEC_SCHEMA, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
+import { SERVER_CERTIFICATE_PATH, serverCertificateOnlyVolume } from './certificates.ts'
+import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
+import { BACKUP_MOUNT_PATH, buildJobPodSpec, networkKeySecretRefOf } from './jobs.ts'
 
 /** Time limit for a backup Job. */
-const DEADLINE_SECONDS = 3600
+const BACKUP_JOB_DEADLINE_SECONDS = 3600
 
 export const backupClaimName = ({ metadata, spec }: TrackerBackup): string =>
   spec.storage?.claimName ?? `${metadata.name}-backup`
 
 const backupLabels = ({ metadata, spec }: TrackerBackup): Record<string, string> => ({
   ...standardLabels(spec.clusterName, 'backup'),
-  [BACKUP_LABEL]: metadata.name,
+  [BACKUP_NAME_LABEL]: metadata.name,
 })
 
 /** Returns the PersistentVolumeClaim for the backup files, or null if the spec names an existing one. */
-export const backupVolume = (backup: TrackerBackup): KubeObject | null => {
-  const { storage } = applyDefaults(BACKUP_SPEC, backup.spec)
+export const buildBackupVolumeClaim = (backup: TrackerBackup): KubeObject | null => {
+  const { storage } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
   if (storage.claimName !== undefined) return null
   return {
     apiVersion: 'v1',
@@ -45,10 +45,10 @@ export const backupVolume = (backup: TrackerBackup): KubeObject | null => {
 }
 
 /** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a snapshot. */
-export const backupJobOrCronJob = (
+export const buildBackupJobOrCronJob = (
   backup: TrackerBackup,
   cluster: TrackerCluster,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
   size: number,
 ): KubeObject => {
   const { name, namespace } = backup.metadata
@@ -56,19 +56,19 @@ export const backupJobOrCronJob = (
     name: `${name}-backup`,
     namespace,
     labels: backupLabels(backup),
-    ownerReferences: ownedBy(backup),
+    ownerReferences: ownerReferencesTo(backup),
   }
   const job = {
     backoffLimit: 2,
-    activeDeadlineSeconds: DEADLINE_SECONDS,
+    activeDeadlineSeconds: BACKUP_JOB_DEADLINE_SECONDS,
     template: {
       metadata: { labels: backupLabels(backup) },
-      spec: jobPod(s, {
+      spec: buildJobPodSpec(s, {
         args: backupArgsOf(backup, s, size),
-        serviceAccount: s.pod.serviceAccountName ?? serviceAccountName(cluster.metadata.name),
-        claims: [{ name: 'backup', claim: backupClaimName(backup), path: BACKUP_FOLDER }],
-        secret: networkKeySourceOf(cluster.metadata.name, s),
-        certificate: publicCertificate(cluster.metadata.name, s),
+        serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(cluster.metadata.name),
+        volumeClaimMounts: [{ name: 'backup', claim: backupClaimName(backup), path: BACKUP_MOUNT_PATH }],
+        secret: networkKeySecretRefOf(cluster.metadata.name, s),
+        serverCertificateVolume: serverCertificateOnlyVolume(cluster.metadata.name, s),
       }),
     },
   }
@@ -80,8 +80,8 @@ export const backupJobOrCronJob = (
     spec: {
       schedule: backup.spec.schedule,
       timeZone: 'Etc/UTC',
-      suspend: applyDefaults(BACKUP_SPEC, backup.spec).suspend,
-      // Concurrent runs would write to the same volume and produce redundant snapshots.
+      suspend: applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec).suspend,
+      // Forbid concurrent backup Jobs, which would write redundant snapshots to the same volume.
       concurrencyPolicy: 'Forbid',
       startingDeadlineSeconds: 600,
       successfulJobsHistoryLimit: 2,
@@ -91,29 +91,30 @@ export const backupJobOrCronJob = (
   }
 }
 
-const backupArgsOf = (backup: TrackerBackup, s: ResolvedSpec, size: number): readonly string[] => {
-  const { clusterName: cluster, keep } = applyDefaults(BACKUP_SPEC, backup.spec)
+const backupArgsOf = (backup: TrackerBackup, s: SpecWithDefaults, size: number): readonly string[] => {
+  const { clusterName: cluster, keep } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
   const { namespace } = backup.metadata
   const hosts = Array.from(
     { length: Math.max(1, size) },
     // Try the highest ordinal first. The lowest is usually the leader, which is the busiest replica.
-    (_, i) => `${podName(cluster, size - 1 - i)}.${replicasServiceName(cluster)}.${namespace}.svc`,
+    (_, i) => `${replicaPodName(cluster, size - 1 - i)}.${headlessServiceName(cluster)}.${namespace}.svc`,
   )
   return [
     'operator',
     'backup-run',
     '--folder',
-    BACKUP_FOLDER,
+    BACKUP_MOUNT_PATH,
     '--keep',
     String(keep),
     '--cluster',
     cluster,
     '--control-port',
-    String(CONTROL_PORT),
+    String(CONTROL_API_PORT),
     '--network-key-file',
-    `${KEY_FOLDER}/network.key`,
-    // Pin the server certificate itself, because it may only list the names that external clients use.
-    ...(s.tls.mode === 'off' ? [] : ['--ca', PUBLIC_CERTIFICATE]),
+    `${NETWORK_KEY_MOUNT_PATH}/network.key`,
+    // The backup Job trusts the replicas' own certificate as its CA, because the certificate may list only
+    // the host names that external clients use.
+    ...(s.tls.mode === 'off' ? [] : ['--ca', SERVER_CERTIFICATE_PATH]),
     ...hosts.flatMap((host) => ['--replica', host]),
   ]
 }

@@ -4,17 +4,21 @@
 // mounted. The clock and the certificate issuer are passed in.
 
 import type { KubeObject } from '../api/clients.ts'
-import type { ResolvedSpec } from '../api/defaults.ts'
-import { CERTIFICATE_NAMES_ANNOTATION, ownedMetadata, RENEW_ANNOTATION } from '../api/labels.ts'
-import { certificateName, httpServiceName, replicasServiceName } from '../api/names.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
+import {
+  CERT_HOSTS_HASH_ANNOTATION,
+  CERT_RENEWAL_TIME_ANNOTATION,
+  ownedObjectMetadata,
+} from '../api/labels.ts'
+import { certificateSecretName, headlessServiceName, httpServiceName } from '../api/names.ts'
 import type { CertificatePurpose } from '../api/observed.ts'
 import type { TlsMode, TrackerCluster } from '../api/types.ts'
-import { epochMs, fingerprint, rfc3339 } from '../api/units.ts'
+import { formatRfc3339, nonCryptoHashHex, parseTimestampToEpochMs } from '../api/units.ts'
 
 /** A newly issued certificate with its CA and keys, in PEM format. */
 export type IssuedCertificate = {
-  readonly ca: string
-  readonly caKey: string
+  readonly caCertPem: string
+  readonly caKeyPem: string
   readonly cert: string
   readonly key: string
   /** Renewal time, in milliseconds since the epoch. */
@@ -22,10 +26,10 @@ export type IssuedCertificate = {
 }
 
 /** An existing operator-generated Secret and the CA it holds. */
-export type StoredCertificate = {
-  readonly object: KubeObject
-  readonly ca: string
-  readonly caKey: string
+export type StoredCertificateSecret = {
+  readonly secretObject: KubeObject
+  readonly caCertPem: string
+  readonly caKeyPem: string
 }
 
 /**
@@ -35,11 +39,11 @@ export type StoredCertificate = {
 export type IssueCertificate = (
   purpose: CertificatePurpose,
   names: readonly string[],
-  kept: StoredCertificate | null,
+  kept: StoredCertificateSecret | null,
 ) => IssuedCertificate
 
-const MOUNT_PATHS = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-replica-tls' } as const
-const PURPOSES = ['tls', 'replica-tls'] as const
+const MOUNT_PATH_BY_PURPOSE = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-replica-tls' } as const
+const CERTIFICATE_PURPOSES = ['tls', 'replica-tls'] as const
 
 /**
  * Returns the certificates that the spec requires, with their Secret names. `generated` is true if the
@@ -47,33 +51,35 @@ const PURPOSES = ['tls', 'replica-tls'] as const
  */
 export const requiredCertificates = (
   cluster: string,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
 ): readonly {
   readonly purpose: CertificatePurpose
   readonly secretName: string
-  readonly generated: boolean
+  readonly isOperatorGenerated: boolean
 }[] =>
-  PURPOSES.filter((purpose) => (purpose === 'tls' ? s.tls : s.replicaTls).mode !== 'off').map((purpose) => {
-    const { secretName } = purpose === 'tls' ? s.tls : s.replicaTls
-    return {
-      purpose,
-      secretName: secretName ?? certificateName(cluster, purpose),
-      generated: secretName === undefined,
-    }
-  })
+  CERTIFICATE_PURPOSES.filter((purpose) => (purpose === 'tls' ? s.tls : s.replicaTls).mode !== 'off').map(
+    (purpose) => {
+      const { secretName } = purpose === 'tls' ? s.tls : s.replicaTls
+      return {
+        purpose,
+        secretName: secretName ?? certificateSecretName(cluster, purpose),
+        isOperatorGenerated: secretName === undefined,
+      }
+    },
+  )
 
 /** Returns the names of the data entries that a certificate Secret must contain. */
-export const secretEntriesOf = (purpose: CertificatePurpose): readonly string[] =>
+export const requiredSecretEntriesOf = (purpose: CertificatePurpose): readonly string[] =>
   purpose === 'tls' ? ['tls.crt', 'tls.key'] : ['ca.crt', 'tls.crt', 'tls.key']
 
 const subjectNamesOf = (
   purpose: CertificatePurpose,
   { metadata }: TrackerCluster,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
 ): string[] => {
   const { name, namespace } = metadata
-  // Per-pod DNS names, which replicas use to reach each other.
-  const pods = `*.${replicasServiceName(name)}.${namespace}.svc`
+  // This wildcard covers the DNS names of all pods, which replicas use to reach each other.
+  const pods = `*.${headlessServiceName(name)}.${namespace}.svc`
   if (purpose === 'replica-tls') return [pods]
   const service = `${httpServiceName(name)}.${namespace}.svc`
   return [
@@ -90,27 +96,32 @@ const subjectNamesOf = (
  * Returns the certificate Secrets that the operator generates. An existing certificate is reused unless its
  * host names changed or it is due for renewal.
  */
-export const certificateSecrets = (
+export const buildCertificateSecrets = (
   resource: TrackerCluster,
-  s: ResolvedSpec,
-  kept: ReadonlyMap<string, StoredCertificate>,
+  s: SpecWithDefaults,
+  kept: ReadonlyMap<string, StoredCertificateSecret>,
   nowMs: number,
   generate: IssueCertificate,
 ): KubeObject[] =>
   requiredCertificates(resource.metadata.name, s)
-    .filter((c) => c.generated)
+    .filter((c) => c.isOperatorGenerated)
     .map(({ purpose, secretName }) => {
       const names = subjectNamesOf(purpose, resource, s)
-      const namesHash = fingerprint(names.join())
+      const namesHash = nonCryptoHashHex(names.join())
       const existing = kept.get(secretName) ?? null
-      if (existing !== null && isCertificateCurrent(existing.object, namesHash, nowMs))
-        return secretOf(resource, secretName, existing.object.metadata.annotations!, existing.object.data!)
-      const { ca, caKey, cert, key, renewAtMs } = generate(purpose, names, existing)
-      return secretOf(
+      if (existing !== null && isCertificateCurrent(existing.secretObject, namesHash, nowMs))
+        return buildTlsSecret(
+          resource,
+          secretName,
+          existing.secretObject.metadata.annotations!,
+          existing.secretObject.data!,
+        )
+      const { caCertPem, caKeyPem, cert, key, renewAtMs } = generate(purpose, names, existing)
+      return buildTlsSecret(
         resource,
         secretName,
-        { [CERTIFICATE_NAMES_ANNOTATION]: namesHash, [RENEW_ANNOTATION]: rfc3339(renewAtMs) },
-        { 'ca.crt': btoa(ca), 'ca.key': btoa(caKey), 'tls.crt': btoa(cert), 'tls.key': btoa(key) },
+        { [CERT_HOSTS_HASH_ANNOTATION]: namesHash, [CERT_RENEWAL_TIME_ANNOTATION]: formatRfc3339(renewAtMs) },
+        { 'ca.crt': btoa(caCertPem), 'ca.key': btoa(caKeyPem), 'tls.crt': btoa(cert), 'tls.key': btoa(key) },
       )
     })
 
@@ -119,9 +130,10 @@ const isCertificateCurrent = (
   namesHash: string,
   nowMs: number,
 ): boolean =>
-  annotations[CERTIFICATE_NAMES_ANNOTATION] === namesHash && epochMs(annotations[RENEW_ANNOTATION]) > nowMs
+  annotations[CERT_HOSTS_HASH_ANNOTATION] === namesHash &&
+  parseTimestampToEpochMs(annotations[CERT_RENEWAL_TIME_ANNOTATION]) > nowMs
 
-const secretOf = (
+const buildTlsSecret = (
   resource: TrackerCluster,
   name: string,
   annotations: Readonly<Record<string, string>>,
@@ -129,36 +141,38 @@ const secretOf = (
 ): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Secret',
-  metadata: ownedMetadata(resource, name, 'replica', {
-    [CERTIFICATE_NAMES_ANNOTATION]: annotations[CERTIFICATE_NAMES_ANNOTATION]!,
-    [RENEW_ANNOTATION]: annotations[RENEW_ANNOTATION]!,
+  metadata: ownedObjectMetadata(resource, name, 'replica', {
+    [CERT_HOSTS_HASH_ANNOTATION]: annotations[CERT_HOSTS_HASH_ANNOTATION]!,
+    [CERT_RENEWAL_TIME_ANNOTATION]: annotations[CERT_RENEWAL_TIME_ANNOTATION]!,
   }),
   type: 'kubernetes.io/tls',
   data,
 })
 
 /** Reads the CA from a Secret. Returns null if the Secret lacks the CA certificate or key. */
-export const storedCertificate = (object: KubeObject): StoredCertificate | null => {
-  const [ca, caKey] = [object.data?.['ca.crt'], object.data?.['ca.key']]
-  return ca === undefined || caKey === undefined ? null : { object, ca: atob(ca), caKey: atob(caKey) }
+export const readCaFromSecret = (secretObject: KubeObject): StoredCertificateSecret | null => {
+  const [ca, caKey] = [secretObject.data?.['ca.crt'], secretObject.data?.['ca.key']]
+  return ca === undefined || caKey === undefined
+    ? null
+    : { secretObject, caCertPem: atob(ca), caKeyPem: atob(caKey) }
 }
 
 /**
  * Returns the tracker's TLS flags. They belong in the pod template, not the ConfigMap: a restarted container
  * from an older template must not look for files that it has no volume for.
  */
-export const certificateFlags = (s: ResolvedSpec): string[] => {
+export const trackerTlsFlags = (s: SpecWithDefaults): string[] => {
   const { mode, hsts } = s.tls
-  const [tls, replica] = [MOUNT_PATHS.tls, MOUNT_PATHS['replica-tls']]
+  const [tls, replica] = [MOUNT_PATH_BY_PURPOSE.tls, MOUNT_PATH_BY_PURPOSE['replica-tls']]
   return [
     ...(mode === 'off'
       ? []
-      : [`${TLS_FLAG}${mode}`, `--tls-cert=${tls}/tls.crt`, `--tls-key=${tls}/tls.key`]),
+      : [`${TLS_MODE_FLAG_PREFIX}${mode}`, `--tls-cert=${tls}/tls.crt`, `--tls-key=${tls}/tls.key`]),
     ...(mode === 'off' || !hsts ? [] : ['--hsts']),
     ...(s.replicaTls.mode === 'off'
       ? []
       : [
-          `${REPLICA_TLS_FLAG}${s.replicaTls.mode}`,
+          `${REPLICA_TLS_MODE_FLAG_PREFIX}${s.replicaTls.mode}`,
           `--replica-tls-cert=${replica}/tls.crt`,
           `--replica-tls-key=${replica}/tls.key`,
           `--replica-tls-ca=${replica}/ca.crt`,
@@ -166,51 +180,51 @@ export const certificateFlags = (s: ResolvedSpec): string[] => {
   ]
 }
 
-const TLS_FLAG = '--tls='
-const REPLICA_TLS_FLAG = '--replica-tls='
+const TLS_MODE_FLAG_PREFIX = '--tls='
+const REPLICA_TLS_MODE_FLAG_PREFIX = '--replica-tls='
 
 /** Returns the TLS modes set by a pod template's arguments. */
-export const tlsModesOf = (
+export const parseTlsModesFromArgs = (
   args: readonly string[],
-): { readonly tls: TlsMode; readonly replicaTls: TlsMode } => {
+): { readonly clientTlsMode: TlsMode; readonly replicaTlsMode: TlsMode } => {
   const of = (flag: string): TlsMode =>
     (args.find((arg) => arg.startsWith(flag))?.slice(flag.length) ?? 'off') as TlsMode
-  return { tls: of(TLS_FLAG), replicaTls: of(REPLICA_TLS_FLAG) }
+  return { clientTlsMode: of(TLS_MODE_FLAG_PREFIX), replicaTlsMode: of(REPLICA_TLS_MODE_FLAG_PREFIX) }
 }
 
-export const certificateVolumes = (cluster: string, s: ResolvedSpec): object[] =>
+export const certificateVolumes = (cluster: string, s: SpecWithDefaults): object[] =>
   requiredCertificates(cluster, s).map(({ purpose, secretName }) => ({
     name: purpose,
     secret: {
       secretName,
-      // Readable only by the owner and the pod's fsGroup.
+      // Make the Secret's files readable only by their owner and the pod's fsGroup.
       defaultMode: 0o440,
-      items: secretEntriesOf(purpose).map((entry) => ({ key: entry, path: entry })),
+      items: requiredSecretEntriesOf(purpose).map((entry) => ({ key: entry, path: entry })),
     },
   }))
 
-export const certificateMounts = (s: ResolvedSpec): object[] =>
+export const certificateMounts = (s: SpecWithDefaults): object[] =>
   requiredCertificates('', s).map(({ purpose }) => ({
     name: purpose,
-    mountPath: MOUNT_PATHS[purpose],
+    mountPath: MOUNT_PATH_BY_PURPOSE[purpose],
     readOnly: true,
   }))
 
 /** A volume and its mount. */
-export type PodVolume = { readonly volume: object; readonly mount: object }
+export type VolumeAndMount = { readonly volume: object; readonly mount: object }
 
-export const PUBLIC_CERTIFICATE = `${MOUNT_PATHS.tls}/tls.crt`
+export const SERVER_CERTIFICATE_PATH = `${MOUNT_PATH_BY_PURPOSE.tls}/tls.crt`
 
 /**
  * Returns a volume with the server certificate but not its key, for clients of the replicas. Returns null if
  * TLS is off.
  */
-export const publicCertificate = (cluster: string, s: ResolvedSpec): PodVolume | null => {
+export const serverCertificateOnlyVolume = (cluster: string, s: SpecWithDefaults): VolumeAndMount | null => {
   const found = requiredCertificates(cluster, s).find((c) => c.purpose === 'tls')
   if (found === undefined) return null
   const items = [{ key: 'tls.crt', path: 'tls.crt' }]
   return {
     volume: { name: 'tls', secret: { secretName: found.secretName, defaultMode: 0o440, items } },
-    mount: { name: 'tls', mountPath: MOUNT_PATHS.tls, readOnly: true },
+    mount: { name: 'tls', mountPath: MOUNT_PATH_BY_PURPOSE.tls, readOnly: true },
   }
 }

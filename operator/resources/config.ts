@@ -5,56 +5,59 @@
 
 import { ALIASES, type Aliases, deprecatedName } from '@skep/cli/options/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
-import type { ResolvedSpec } from '../api/defaults.ts'
-import { ownedMetadata } from '../api/labels.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
+import { ownedObjectMetadata } from '../api/labels.ts'
 import {
-  CONTROL_PORT,
+  CONTROL_API_PORT,
   configMapName,
-  HEALTH_PORT,
-  podName,
-  REPLICA_PORT,
-  replicaAddress,
+  HEALTH_PROBE_PORT,
+  REPLICA_TO_REPLICA_PORT,
+  replicaDnsNameAndPort,
+  replicaPodName,
 } from '../api/names.ts'
 import type { ObservedBootstrapConfig } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { fingerprint } from '../api/units.ts'
+import { nonCryptoHashHex } from '../api/units.ts'
 
 /** Path at which the ConfigMap with the replicas' options is mounted in the container. */
-export const CONFIG_FOLDER = '/etc/skep'
-export const KEY_FOLDER = '/etc/skep-key'
-export const DATA_FOLDER = '/data'
-export const UDP_PORT = 6969
-export const HTTP_PORT = 8168
-const BOOTSTRAP_ENTRY = 'birth'
-const CLUSTER_ID_ENTRY = 'cluster-id'
+export const CONFIG_MOUNT_PATH = '/etc/skep'
+export const NETWORK_KEY_MOUNT_PATH = '/etc/skep-key'
+export const DATA_MOUNT_PATH = '/data'
+export const DEFAULT_TRACKER_UDP_PORT = 6969
+export const DEFAULT_TRACKER_HTTP_PORT = 8168
+const BOOTSTRAP_MODE_CONFIG_MAP_KEY = 'birth'
+const CLUSTER_ID_CONFIG_MAP_KEY = 'cluster-id'
 
 /**
  * Returns the container ports. With hostNetwork they are the client-facing ports; otherwise the Services map
  * to fixed ports.
  */
-export const containerPorts = (s: ResolvedSpec): { udp: number; http: number } =>
+export const containerPorts = (s: SpecWithDefaults): { udp: number; http: number } =>
   s.hostNetwork
-    ? { udp: s.services.udp.port ?? UDP_PORT, http: s.services.http.port ?? HTTP_PORT }
-    : { udp: UDP_PORT, http: HTTP_PORT }
+    ? {
+        udp: s.services.udp.port ?? DEFAULT_TRACKER_UDP_PORT,
+        http: s.services.http.port ?? DEFAULT_TRACKER_HTTP_PORT,
+      }
+    : { udp: DEFAULT_TRACKER_UDP_PORT, http: DEFAULT_TRACKER_HTTP_PORT }
 
-export const configMap = (
+export const buildReplicaConfigMap = (
   resource: TrackerCluster,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
 ): KubeObject => {
   const { name, namespace } = resource.metadata
-  const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decisions.bootstrap }
-  if (decisions.clusterID !== null) data[CLUSTER_ID_ENTRY] = decisions.clusterID
-  for (let i = 0; i < Math.max(1, decisions.size); i++)
-    data[`${podName(name, i)}.json`] = formatConfigJson({
-      ...startOptions(s),
-      ...memberOptions(name, namespace, i, decisions),
+  const data: Record<string, string> = { [BOOTSTRAP_MODE_CONFIG_MAP_KEY]: decisions.bootstrapMode }
+  if (decisions.clusterID !== null) data[CLUSTER_ID_CONFIG_MAP_KEY] = decisions.clusterID
+  for (let i = 0; i < Math.max(1, decisions.replicasWhenNotHibernated); i++)
+    data[`${replicaPodName(name, i)}.json`] = formatConfigJson({
+      ...sharedTrackerOptions(s),
+      ...identityAndJoinOptions(name, namespace, i, decisions),
     })
   return {
     apiVersion: 'v1',
     kind: 'ConfigMap',
-    metadata: ownedMetadata(resource, configMapName(name), 'replica'),
+    metadata: ownedObjectMetadata(resource, configMapName(name), 'replica'),
     data,
   }
 }
@@ -63,17 +66,17 @@ export const configMap = (
  * Reads the bootstrap mode and cluster ID from the ConfigMap. An unrecognized mode is treated as `join`, so
  * it never bootstraps a cluster.
  */
-export const readConfig = (object: KubeObject): ObservedBootstrapConfig => ({
-  bootstrap: object.data?.[BOOTSTRAP_ENTRY] === 'create' ? 'create' : 'join',
-  clusterID: object.data?.[CLUSTER_ID_ENTRY] ?? null,
+export const readBootstrapConfig = (object: KubeObject): ObservedBootstrapConfig => ({
+  bootstrapMode: object.data?.[BOOTSTRAP_MODE_CONFIG_MAP_KEY] === 'create' ? 'create' : 'join',
+  clusterID: object.data?.[CLUSTER_ID_CONFIG_MAP_KEY] ?? null,
 })
 
 /** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
-export const configHash = (s: ResolvedSpec): string => {
+export const hashOptionsNeedingRestart = (s: SpecWithDefaults): string => {
   // Leave `allow-private` and `tickets` (the passkey mode) out of the hash, because the operator changes
   // these cluster-wide settings without a restart.
-  const { 'allow-private': _, tickets: __, ...rest } = startOptions(s)
-  return fingerprint(formatConfigJson(rest))
+  const { 'allow-private': _, tickets: __, ...rest } = sharedTrackerOptions(s)
+  return nonCryptoHashHex(formatConfigJson(rest))
 }
 
 const formatConfigJson = (options: Readonly<Record<string, unknown>>): string =>
@@ -83,23 +86,24 @@ const formatConfigJson = (options: Readonly<Record<string, unknown>>): string =>
  * True if the image supports `--health-port`. Version 0.1.0 does not, and it rejects unknown options. A tag
  * that does not start with a version is assumed to be newer.
  */
-export const hasHealthPort = ({ image }: ResolvedSpec): boolean => !/^v?0\.1\.0(?![\d.])/.test(image.tag)
+export const imageSupportsHealthPort = ({ image }: SpecWithDefaults): boolean =>
+  !/^v?0\.1\.0(?![\d.])/.test(image.tag)
 
 /**
  * Returns `spec.options`, without `raise-level-after` if the image is version 0.1.0, which rejects that
  * option. Users set it to `never` to keep a rollback to 0.1.0 possible.
  */
-const userOptions = (s: ResolvedSpec): ResolvedSpec['options'] => {
-  const options = withDeprecatedNames(s.options)
+const userOptionsForImage = (s: SpecWithDefaults): SpecWithDefaults['options'] => {
+  const options = withDeprecatedOptionNames(s.options)
   const { 'raise-level-after': _, ...others } = options
-  return hasHealthPort(s) ? options : others
+  return imageSupportsHealthPort(s) ? options : others
 }
 
 /**
  * Gives renamed options their deprecated names, which every release accepts. All pods share one ConfigMap, so
  * during an upgrade or rollback an older image may read the file that was written for a newer one.
  */
-const withDeprecatedNames = (options: ResolvedSpec['options']): ResolvedSpec['options'] => {
+const withDeprecatedOptionNames = (options: SpecWithDefaults['options']): SpecWithDefaults['options'] => {
   const { options: names, values }: Aliases = ALIASES.tracker
   return Object.fromEntries(
     Object.entries(options).map(([name, value]) => [
@@ -109,47 +113,47 @@ const withDeprecatedNames = (options: ResolvedSpec['options']): ResolvedSpec['op
   )
 }
 
-const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
-  ...userOptions(s),
+const sharedTrackerOptions = (s: SpecWithDefaults): Record<string, unknown> => ({
+  ...userOptionsForImage(s),
   'udp-port': containerPorts(s).udp,
   'http-port': containerPorts(s).http,
-  ...(hasHealthPort(s) ? { 'health-port': HEALTH_PORT } : {}),
+  ...(imageSupportsHealthPort(s) ? { 'health-port': HEALTH_PROBE_PORT } : {}),
   // The control API listens on all IPv4 addresses, because the operator connects from outside the pod. The
   // bearer token and the NetworkPolicy protect the port.
   'control-host': '0.0.0.0',
-  'control-port': CONTROL_PORT,
-  'replica-port': REPLICA_PORT,
-  // The operator chooses the voters (plan/membership.ts), and a limit of 1 disables automatic promotion. The
-  // replicas still swap a lost voter for its replacement on their own.
+  'control-port': CONTROL_API_PORT,
+  'replica-port': REPLICA_TO_REPLICA_PORT,
+  // Setting `max-voters` to 1 keeps replicas from promoting learners, because the operator chooses the voters
+  // (plan/membership.ts). The replicas still swap a lost voter for its replacement on their own.
   'max-voters': 1,
   'prefer-highest': s.preferHighest ? 'on' : 'off',
   keepalive: s.keepalive,
   missed: s.missed,
   consistency: s.consistency,
-  'data-dir': DATA_FOLDER,
-  'network-key-file': `${KEY_FOLDER}/network.key`,
+  'data-dir': DATA_MOUNT_PATH,
+  'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
   memory: s.memory,
   // `allow-private` and `tickets` are deprecated option names, which older images also accept. The default
   // value is omitted to avoid a deprecation warning.
   ...(s.allowPrivate === 'auto' ? {} : { 'allow-private': s.allowPrivate }),
-  // The passkey mode applies at bootstrap and is then stored in the log. It is omitted when off because older
-  // versions reject the option.
+  // `tickets` sets the passkey mode at bootstrap; afterwards the mode is stored in the Raft log. The option
+  // is omitted when passkeys are off, because older versions reject it.
   ...(s.passkeys === undefined || s.passkeys === 'off' ? {} : { tickets: s.passkeys }),
   ...(s.services.http.trustedProxies.length === 0
     ? {}
     : { 'trusted-proxies': s.services.http.trustedProxies }),
 })
 
-const memberOptions = (
+const identityAndJoinOptions = (
   cluster: string,
   namespace: string,
   ordinal: number,
   decisions: OwnedObjectDecisions,
 ): object => ({
-  name: podName(cluster, ordinal),
-  'replica-address': replicaAddress(cluster, namespace, ordinal),
-  ...(decisions.bootstrap === 'create' && ordinal === 0
-    ? { 'initial-members': [`${podName(cluster, 0)}=${replicaAddress(cluster, namespace, 0)}`] }
+  name: replicaPodName(cluster, ordinal),
+  'replica-address': replicaDnsNameAndPort(cluster, namespace, ordinal),
+  ...(decisions.bootstrapMode === 'create' && ordinal === 0
+    ? { 'initial-members': [`${replicaPodName(cluster, 0)}=${replicaDnsNameAndPort(cluster, namespace, 0)}`] }
     : { join: otherReplicaAddresses(cluster, namespace, ordinal, decisions) }),
 })
 
@@ -161,8 +165,8 @@ const otherReplicaAddresses = (
   cluster: string,
   namespace: string,
   ordinal: number,
-  { size }: { size: number },
+  { replicasWhenNotHibernated }: { replicasWhenNotHibernated: number },
 ): string[] =>
-  Array.from({ length: Math.max(2, size) }, (_, i) => i)
+  Array.from({ length: Math.max(2, replicasWhenNotHibernated) }, (_, i) => i)
     .filter((i) => i !== ordinal)
-    .map((i) => replicaAddress(cluster, namespace, i))
+    .map((i) => replicaDnsNameAndPort(cluster, namespace, i))

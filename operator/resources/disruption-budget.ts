@@ -3,13 +3,13 @@
 // after every resize and would block all node drains if it were too high.
 
 import type { KubeObject } from '../api/clients.ts'
-import { ownedMetadata, selectorLabels } from '../api/labels.ts'
+import { ownedObjectMetadata, selectorLabels } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
-export const disruptionBudget = (resource: TrackerCluster): KubeObject => ({
+export const buildPodDisruptionBudget = (resource: TrackerCluster): KubeObject => ({
   apiVersion: 'policy/v1',
   kind: 'PodDisruptionBudget',
-  metadata: ownedMetadata(resource, resource.metadata.name, 'replica'),
+  metadata: ownedObjectMetadata(resource, resource.metadata.name, 'replica'),
   spec: {
     maxUnavailable: 1,
     selector: { matchLabels: selectorLabels(resource.metadata.name, 'replica') },

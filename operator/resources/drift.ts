@@ -3,29 +3,34 @@
 // is detected through the hash annotation.
 
 import type { KubeObject } from '../api/clients.ts'
-import { HASH_ANNOTATION } from '../api/labels.ts'
+import { DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
 
 /** Returns the path of the first field that differs, or null if there is no drift. */
-export const describeDrift = (desired: KubeObject, actual: KubeObject): string | null => {
-  if (actual.metadata.annotations?.[HASH_ANNOTATION] !== desired.metadata.annotations?.[HASH_ANNOTATION])
-    return `metadata.annotations[${HASH_ANNOTATION}]`
+export const firstDriftedFieldPath = (desired: KubeObject, actual: KubeObject): string | null => {
+  if (
+    actual.metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION] !==
+    desired.metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION]
+  )
+    return `metadata.annotations[${DESIRED_STATE_HASH_ANNOTATION}]`
   const { apiVersion: _, kind: __, ...rest } = desired
-  return findMismatch(rest, actual, '')
+  return findMismatchPath(rest, actual, '')
 }
 
-const findMismatch = (desired: unknown, actual: unknown, path: string): string | null => {
-  if (isEmpty(desired)) return isEmpty(actual) ? null : path
+const findMismatchPath = (desired: unknown, actual: unknown, path: string): string | null => {
+  if (isEmptyValue(desired)) return isEmptyValue(actual) ? null : path
   if (Array.isArray(desired)) {
     if (!Array.isArray(actual) || actual.length !== desired.length) return path
-    return firstMismatch(desired.map((item, i) => () => findMismatch(item, actual[i], `${path}[${i}]`)))
+    return firstNonNullResult(
+      desired.map((item, i) => () => findMismatchPath(item, actual[i], `${path}[${i}]`)),
+    )
   }
   if (typeof desired === 'object') {
     if (typeof actual !== 'object' || actual === null || Array.isArray(actual)) return path
-    return firstMismatch(
+    return firstNonNullResult(
       Object.entries(desired as object).map(
         ([key, value]) =>
           () =>
-            findMismatch(
+            findMismatchPath(
               value,
               (actual as Record<string, unknown>)[key],
               path === '' ? key : `${path}.${key}`,
@@ -33,10 +38,10 @@ const findMismatch = (desired: unknown, actual: unknown, path: string): string |
       ),
     )
   }
-  return isSameValue(desired, actual, path) ? null : path
+  return isSameScalarOrQuantity(desired, actual, path) ? null : path
 }
 
-const firstMismatch = (checks: readonly (() => string | null)[]): string | null => {
+const firstNonNullResult = (checks: readonly (() => string | null)[]): string | null => {
   for (const check of checks) {
     const found = check()
     if (found !== null) return found
@@ -45,27 +50,27 @@ const firstMismatch = (checks: readonly (() => string | null)[]): string | null 
 }
 
 /** True for empty values. The API server omits them, so they are equivalent to absent fields. */
-const isEmpty = (value: unknown): boolean =>
+const isEmptyValue = (value: unknown): boolean =>
   value === undefined ||
   value === null ||
   value === '' ||
   (Array.isArray(value) && value.length === 0) ||
   (typeof value === 'object' && Object.keys(value as object).length === 0)
 
-const QUANTITY_PATHS = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
+const QUANTITY_FIELD_PATH_PATTERN = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
 
 /**
  * Compares scalars. Quantities are compared by value because the API server normalizes them (1000m to 1,
  * 1024Mi to 1Gi).
  */
-const isSameValue = (desired: unknown, actual: unknown, path: string): boolean => {
+const isSameScalarOrQuantity = (desired: unknown, actual: unknown, path: string): boolean => {
   if (desired === actual) return true
-  if (!QUANTITY_PATHS.test(path)) return false
+  if (!QUANTITY_FIELD_PATH_PATTERN.test(path)) return false
   const [a, b] = [parseQuantity(String(desired)), parseQuantity(String(actual))]
   return a !== null && a === b
 }
 
-const QUANTITY_MULTIPLIERS: Readonly<Record<string, number>> = {
+const MULTIPLIER_BY_QUANTITY_SUFFIX: Readonly<Record<string, number>> = {
   n: 1e-9,
   u: 1e-6,
   m: 1e-3,
@@ -86,5 +91,5 @@ const QUANTITY_MULTIPLIERS: Readonly<Record<string, number>> = {
 
 const parseQuantity = (text: string): number | null => {
   const m = /^([+-]?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$/.exec(text)
-  return m === null ? null : Number(m[1]) * QUANTITY_MULTIPLIERS[m[2] ?? '']!
+  return m === null ? null : Number(m[1]) * MULTIPLIER_BY_QUANTITY_SUFFIX[m[2] ?? '']!
 }

@@ -2,55 +2,62 @@
 // cluster (recover), and purge. The planner stops the pods before it starts a Job.
 
 import type { KubeObject } from '../api/clients.ts'
-import type { ResolvedSpec } from '../api/defaults.ts'
-import { ORDINAL_LABEL, ownedMetadata, PURPOSE_LABEL } from '../api/labels.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
+import { JOB_PURPOSE_LABEL, ownedObjectMetadata, REPLICA_ORDINAL_LABEL } from '../api/labels.ts'
 import {
-  claimName,
   jobName,
-  keySecretName,
-  podName,
-  replicaAddress,
+  networkKeySecretName,
+  replicaClaimName,
+  replicaDnsNameAndPort,
+  replicaPodName,
   serviceAccountName,
 } from '../api/names.ts'
 import type { JobPurpose } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import type { PodVolume } from './certificates.ts'
-import { DATA_FOLDER, KEY_FOLDER } from './config.ts'
-import { CONTAINER_SECURITY, imageOf, POD_SECURITY, SKEP_COMMAND } from './pod.ts'
+import type { VolumeAndMount } from './certificates.ts'
+import { DATA_MOUNT_PATH, NETWORK_KEY_MOUNT_PATH } from './config.ts'
+import { CONTAINER_SECURITY_CONTEXT, imageReferenceOf, POD_SECURITY_CONTEXT, SKEP_COMMAND } from './pod.ts'
 
 /** Mount path of the backup volume. */
-export const BACKUP_FOLDER = '/backup'
+export const BACKUP_MOUNT_PATH = '/backup'
 /** Time limit for a Job. */
-const DEADLINE_SECONDS = 1800
+const JOB_DEADLINE_SECONDS = 1800
 const MAX_JOB_ATTEMPTS = 3
 
 /** The claim and file to restore from. Without `file`, the newest backup is used. */
-export type RestoreSource = { readonly claimName: string; readonly file?: string }
+export type BackupToRestore = { readonly claimName: string; readonly file?: string }
 
-export const buildJob = (
+export const buildReplicaVolumeJob = (
   resource: TrackerCluster,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
   purpose: JobPurpose,
   ordinal: number,
-  source: RestoreSource | null,
+  source: BackupToRestore | null,
 ): KubeObject => {
   const { name, namespace } = resource.metadata
-  const metadata = ownedMetadata(resource, jobName(name, purpose, ordinal), 'job')
-  const jobLabels = { ...metadata.labels, [PURPOSE_LABEL]: purpose, [ORDINAL_LABEL]: String(ordinal) }
-  const backup = source === null ? [] : [{ name: 'backup', claim: source.claimName, path: BACKUP_FOLDER }]
+  const metadata = ownedObjectMetadata(resource, jobName(name, purpose, ordinal), 'job')
+  const jobLabels = {
+    ...metadata.labels,
+    [JOB_PURPOSE_LABEL]: purpose,
+    [REPLICA_ORDINAL_LABEL]: String(ordinal),
+  }
+  const backup = source === null ? [] : [{ name: 'backup', claim: source.claimName, path: BACKUP_MOUNT_PATH }]
   return {
     apiVersion: 'batch/v1',
     kind: 'Job',
     metadata: { ...metadata, labels: jobLabels },
     spec: {
       backoffLimit: MAX_JOB_ATTEMPTS - 1,
-      activeDeadlineSeconds: DEADLINE_SECONDS,
+      activeDeadlineSeconds: JOB_DEADLINE_SECONDS,
       template: {
         metadata: { labels: jobLabels },
-        spec: jobPod(s, {
+        spec: buildJobPodSpec(s, {
           args: jobArgsOf(name, namespace, purpose, ordinal, source),
-          serviceAccount: s.pod.serviceAccountName ?? serviceAccountName(name),
-          claims: [{ name: 'data', claim: claimName(name, ordinal), path: DATA_FOLDER }, ...backup],
+          serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(name),
+          volumeClaimMounts: [
+            { name: 'data', claim: replicaClaimName(name, ordinal), path: DATA_MOUNT_PATH },
+            ...backup,
+          ],
           secret: null,
         }),
       },
@@ -63,7 +70,7 @@ const jobArgsOf = (
   namespace: string,
   purpose: JobPurpose,
   ordinal: number,
-  source: RestoreSource | null,
+  source: BackupToRestore | null,
 ): readonly string[] => {
   switch (purpose) {
     case 'restore':
@@ -71,42 +78,46 @@ const jobArgsOf = (
         'operator',
         'restore-run',
         '--folder',
-        BACKUP_FOLDER,
+        BACKUP_MOUNT_PATH,
         ...(source?.file === undefined ? [] : ['--file', source.file]),
         '--data-dir',
-        DATA_FOLDER,
+        DATA_MOUNT_PATH,
         '--name',
-        podName(cluster, ordinal),
+        replicaPodName(cluster, ordinal),
         '--replica-address',
-        replicaAddress(cluster, namespace, ordinal),
+        replicaDnsNameAndPort(cluster, namespace, ordinal),
       ]
     case 'recover':
-      return ['ctl', 'recover', '--data-dir', DATA_FOLDER, '--force']
+      return ['ctl', 'recover', '--data-dir', DATA_MOUNT_PATH, '--force']
     case 'purge':
-      return ['operator', 'purge-run', '--data-dir', DATA_FOLDER]
+      return ['operator', 'purge-run', '--data-dir', DATA_MOUNT_PATH]
   }
 }
 
 type JobPodOptions = {
   readonly args: readonly string[]
-  readonly serviceAccount: string
-  readonly claims: readonly { readonly name: string; readonly claim: string; readonly path: string }[]
+  readonly serviceAccountName: string
+  readonly volumeClaimMounts: readonly {
+    readonly name: string
+    readonly claim: string
+    readonly path: string
+  }[]
   /** Secret name and entry of the network key, or null if the Job does not need it. */
   readonly secret: { readonly name: string; readonly key: string } | null
   /** A volume with the replicas' TLS certificate, without its private key, so the Job can verify them. */
-  readonly certificate?: PodVolume | null
+  readonly serverCertificateVolume?: VolumeAndMount | null
 }
 
 /** Returns a Job's pod spec, with the same security restrictions as a replica. */
-export const jobPod = (
-  s: ResolvedSpec,
-  { args, serviceAccount, claims, secret, certificate = null }: JobPodOptions,
+export const buildJobPodSpec = (
+  s: SpecWithDefaults,
+  { args, serviceAccountName, volumeClaimMounts, secret, serverCertificateVolume = null }: JobPodOptions,
 ): object => ({
   restartPolicy: 'Never',
-  serviceAccountName: serviceAccount,
+  serviceAccountName,
   automountServiceAccountToken: false,
   enableServiceLinks: false,
-  securityContext: POD_SECURITY,
+  securityContext: POD_SECURITY_CONTEXT,
   ...(s.image.pullSecrets.length === 0
     ? {}
     : { imagePullSecrets: s.image.pullSecrets.map((name) => ({ name })) }),
@@ -115,22 +126,22 @@ export const jobPod = (
   containers: [
     {
       name: 'job',
-      image: imageOf(s),
+      image: imageReferenceOf(s),
       imagePullPolicy: s.image.pullPolicy,
       command: [...SKEP_COMMAND],
       args,
-      securityContext: CONTAINER_SECURITY,
+      securityContext: CONTAINER_SECURITY_CONTEXT,
       terminationMessagePolicy: 'FallbackToLogsOnError',
       volumeMounts: [
-        ...claims.map(({ name, path }) => ({ name, mountPath: path })),
-        ...(secret === null ? [] : [{ name: 'key', mountPath: KEY_FOLDER, readOnly: true }]),
-        ...(certificate === null ? [] : [certificate.mount]),
+        ...volumeClaimMounts.map(({ name, path }) => ({ name, mountPath: path })),
+        ...(secret === null ? [] : [{ name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true }]),
+        ...(serverCertificateVolume === null ? [] : [serverCertificateVolume.mount]),
         { name: 'tmp', mountPath: '/tmp' },
       ],
     },
   ],
   volumes: [
-    ...claims.map(({ name, claim }) => ({ name, persistentVolumeClaim: { claimName: claim } })),
+    ...volumeClaimMounts.map(({ name, claim }) => ({ name, persistentVolumeClaim: { claimName: claim } })),
     ...(secret === null
       ? []
       : [
@@ -143,12 +154,15 @@ export const jobPod = (
             },
           },
         ]),
-    ...(certificate === null ? [] : [certificate.volume]),
+    ...(serverCertificateVolume === null ? [] : [serverCertificateVolume.volume]),
     { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
   ],
 })
 
-export const networkKeySourceOf = (cluster: string, s: ResolvedSpec): { name: string; key: string } => ({
-  name: s.networkKey.secretName ?? keySecretName(cluster),
+export const networkKeySecretRefOf = (
+  cluster: string,
+  s: SpecWithDefaults,
+): { name: string; key: string } => ({
+  name: s.networkKey.secretName ?? networkKeySecretName(cluster),
   key: s.networkKey.key,
 })

@@ -3,32 +3,41 @@
 // Jobs are not included: the StatefulSet creates claims and the planner starts Jobs.
 
 import type { KubeObject } from '../api/clients.ts'
-import { effectiveSpec, type ResolvedSpec } from '../api/defaults.ts'
-import { HASH_ANNOTATION } from '../api/labels.ts'
+import { type SpecWithDefaults, specWithDecisionsApplied } from '../api/defaults.ts'
+import { DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { fingerprint } from '../api/units.ts'
-import { certificateSecrets, type IssueCertificate, type StoredCertificate } from './certificates.ts'
-import { configMap } from './config.ts'
-import { disruptionBudget } from './disruption-budget.ts'
-import { keySecret, type StoredNetworkKeys } from './secret.ts'
-import { serviceAccount } from './service-account.ts'
-import { httpService, perReplicaServices, replicasService, udpService } from './services.ts'
-import { statefulSet, type VolumeTemplate } from './statefulset.ts'
+import { nonCryptoHashHex } from '../api/units.ts'
+import {
+  buildCertificateSecrets,
+  type IssueCertificate,
+  type StoredCertificateSecret,
+} from './certificates.ts'
+import { buildReplicaConfigMap } from './config.ts'
+import { buildPodDisruptionBudget } from './disruption-budget.ts'
+import { buildNetworkKeySecret, type StoredNetworkKeys } from './secret.ts'
+import { buildServiceAccount } from './service-account.ts'
+import {
+  buildHeadlessService,
+  buildHttpService,
+  buildPerReplicaServices,
+  buildUdpService,
+} from './services.ts'
+import { buildStatefulSet, type VolumeSizeAndClass } from './statefulset.ts'
 
 /** Existing state that must be carried over because it is immutable or stored nowhere else. */
-export type ExistingState = {
-  readonly volumeTemplate: VolumeTemplate | null
+export type StateToPreserve = {
+  readonly volumeClaimTemplate: VolumeSizeAndClass | null
   /** The operator-generated network keys, or null if there are none yet. */
   readonly networkKeys: StoredNetworkKeys | null
   /** Operator-generated certificates by Secret name. */
-  readonly certificates: ReadonlyMap<string, StoredCertificate>
+  readonly certificatesBySecretName: ReadonlyMap<string, StoredCertificateSecret>
 }
 
 /**
  * Sources of new network keys, new certificates and the current time, passed in so that tests can fake them.
  */
-export type Generators = {
+export type SecretGenerators = {
   /** Generates a network key. */
   generateNetworkKey(): string
   readonly issueCertificate: IssueCertificate
@@ -36,35 +45,43 @@ export type Generators = {
   nowMs(): number
 }
 
-export const desiredObjects = (
+export const buildDesiredObjects = (
   resource: TrackerCluster,
-  requested: ResolvedSpec,
+  requested: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
-  existing: ExistingState,
-  generate: Generators,
+  existing: StateToPreserve,
+  generate: SecretGenerators,
 ): readonly KubeObject[] => {
-  const s = effectiveSpec(requested, decisions)
+  const s = specWithDecisionsApplied(requested, decisions)
   const keys = (): StoredNetworkKeys =>
-    existing.networkKeys ?? { keyLines: [generate.generateNetworkKey()], rotationRequest: '', phase: 'Done' }
+    existing.networkKeys ?? {
+      keysActiveFirst: [generate.generateNetworkKey()],
+      rotateKeyAnnotationValue: '',
+      phase: 'Done',
+    }
   return [
-    configMap(resource, s, decisions),
-    ...(s.networkKey.secretName === undefined ? [keySecret(resource, keys())] : []),
+    buildReplicaConfigMap(resource, s, decisions),
+    ...(s.networkKey.secretName === undefined ? [buildNetworkKeySecret(resource, keys())] : []),
     // Build the certificate Secrets for the TLS modes that the spec requests, not those in effect, because
     // TLS is rolled out only after these Secrets exist.
-    ...certificateSecrets(
+    ...buildCertificateSecrets(
       resource,
       requested,
-      existing.certificates,
+      existing.certificatesBySecretName,
       generate.nowMs(),
       generate.issueCertificate,
     ),
-    ...(s.pod.serviceAccountName === undefined ? [serviceAccount(resource)] : []),
-    replicasService(resource),
-    udpService(resource, s),
-    httpService(resource, s),
-    ...decisions.targets.flatMap((target, ordinal) => perReplicaServices(resource, s, ordinal, target)),
-    disruptionBudget(resource),
-    ...(decisions.startPods ? [statefulSet(resource, s, decisions, existing.volumeTemplate)] : []),
+    ...(s.pod.serviceAccountName === undefined ? [buildServiceAccount(resource)] : []),
+    buildHeadlessService(resource),
+    buildUdpService(resource, s),
+    buildHttpService(resource, s),
+    ...decisions.serviceTargetPodOrdinals.flatMap((target, ordinal) =>
+      buildPerReplicaServices(resource, s, ordinal, target),
+    ),
+    buildPodDisruptionBudget(resource),
+    ...(decisions.mayStartPods
+      ? [buildStatefulSet(resource, s, decisions, existing.volumeClaimTemplate)]
+      : []),
   ].map(withHashAnnotation)
 }
 
@@ -82,7 +99,10 @@ export const withHashAnnotation = (object: KubeObject): KubeObject => {
     ...object,
     metadata: {
       ...object.metadata,
-      annotations: { ...object.metadata.annotations, [HASH_ANNOTATION]: fingerprint(text) },
+      annotations: {
+        ...object.metadata.annotations,
+        [DESIRED_STATE_HASH_ANNOTATION]: nonCryptoHashHex(text),
+      },
     },
   }
 }

@@ -3,75 +3,80 @@
 // options are in the ConfigMap file named after the pod. Socket receive buffer limits must be raised on the
 // node, not by the pod.
 
-import type { ResolvedSpec } from '../api/defaults.ts'
-import { ANNOTATIONS, CONFIG_ANNOTATION, selectorLabels, standardLabels } from '../api/labels.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
 import {
-  CONTROL_PORT,
+  CONFIG_HASH_ANNOTATION,
+  selectorLabels,
+  standardLabels,
+  USER_ACTION_ANNOTATIONS,
+} from '../api/labels.ts'
+import {
+  CONTROL_API_PORT,
   configMapName,
-  HEALTH_PORT,
-  keySecretName,
-  REPLICA_PORT,
+  HEALTH_PROBE_PORT,
+  networkKeySecretName,
   REPLICA_TLS_PORT,
+  REPLICA_TO_REPLICA_PORT,
   serviceAccountName,
 } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
-import { PROCESS_OVERHEAD_BYTES } from '../api/validate.ts'
-import { certificateFlags, certificateMounts, certificateVolumes } from './certificates.ts'
+import { REPLICA_MEMORY_OVERHEAD_BYTES } from '../api/validate.ts'
+import { certificateMounts, certificateVolumes, trackerTlsFlags } from './certificates.ts'
 import {
-  CONFIG_FOLDER,
-  configHash,
+  CONFIG_MOUNT_PATH,
   containerPorts,
-  DATA_FOLDER,
-  hasHealthPort,
-  KEY_FOLDER,
+  DATA_MOUNT_PATH,
+  hashOptionsNeedingRestart,
+  imageSupportsHealthPort,
+  NETWORK_KEY_MOUNT_PATH,
 } from './config.ts'
-import { xdpAdditions } from './xdp.ts'
+import { xdpContainerAdditions } from './xdp.ts'
 
 /** UID of the image's user. It is numeric so that the kubelet can verify `runAsNonRoot`. */
 const CONTAINER_UID = 10001
 /** Command that runs Skep in the image. */
 export const SKEP_COMMAND = ['node', '/app/skep.ts'] as const
 
-export const CONTAINER_SECURITY = {
+export const CONTAINER_SECURITY_CONTEXT = {
   allowPrivilegeEscalation: false,
   readOnlyRootFilesystem: true,
   runAsNonRoot: true,
   capabilities: { drop: ['ALL'] },
 } as const
 
-export const POD_SECURITY = {
+export const POD_SECURITY_CONTEXT = {
   runAsNonRoot: true,
   runAsUser: CONTAINER_UID,
   runAsGroup: CONTAINER_UID,
   fsGroup: CONTAINER_UID,
-  // Avoids a recursive chown of the volume at every start.
+  // This policy avoids a recursive chown of the data volume at every pod start.
   fsGroupChangePolicy: 'OnRootMismatch',
   seccompProfile: { type: 'RuntimeDefault' },
 } as const
 
 const DEFAULT_CPU_REQUEST = '100m'
 
-export const imageOf = ({ image }: ResolvedSpec): string => `${image.repository}:${image.tag}`
+export const imageReferenceOf = ({ image }: SpecWithDefaults): string => `${image.repository}:${image.tag}`
 
 /** Returns the StatefulSet's pod template, with `sidecars` as additional containers. */
-export const podTemplate = (
+export const buildPodTemplate = (
   resource: TrackerCluster,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
   sidecars: readonly object[],
 ): object => {
   const { name, annotations } = resource.metadata
-  const restart = annotations?.[ANNOTATIONS.restart]
+  const restart = annotations?.[USER_ACTION_ANNOTATIONS.rollingRestart]
   return {
     metadata: {
       // The operator's labels come last so that user labels cannot remove a pod from its Services.
       labels: { ...s.pod.labels, ...standardLabels(name, 'replica') },
       annotations: {
-        // Keeps the cluster autoscaler from evicting a voter just to scale down its node.
+        // This annotation keeps the cluster autoscaler from evicting a replica just to remove its node.
         'cluster-autoscaler.kubernetes.io/safe-to-evict': 'false',
         ...s.pod.annotations,
-        [CONFIG_ANNOTATION]: configHash(s),
-        ...(restart === undefined ? {} : { [ANNOTATIONS.restart]: restart }),
+        [CONFIG_HASH_ANNOTATION]: hashOptionsNeedingRestart(s),
+        ...(restart === undefined ? {} : { [USER_ACTION_ANNOTATIONS.rollingRestart]: restart }),
       },
     },
     spec: {
@@ -81,8 +86,8 @@ export const podTemplate = (
       // Kubernetes' Service environment variables are disabled because they could be mistaken for Skep
       // options.
       enableServiceLinks: false,
-      // If a DNS server's node fails, lookups of other replicas time out after about two seconds instead of
-      // ten.
+      // Shorten the DNS timeout. If a DNS server's node fails, lookups of other replicas then time out after
+      // about two seconds instead of ten.
       dnsConfig: {
         options: [
           { name: 'timeout', value: '1' },
@@ -90,18 +95,18 @@ export const podTemplate = (
         ],
       },
       terminationGracePeriodSeconds: s.pod.terminationGracePeriodSeconds,
-      securityContext: POD_SECURITY,
+      securityContext: POD_SECURITY_CONTEXT,
       ...(s.image.pullSecrets.length === 0
         ? {}
         : { imagePullSecrets: s.image.pullSecrets.map((secret) => ({ name: secret })) }),
-      containers: [trackerContainer(s), ...sidecars],
+      containers: [buildTrackerContainer(s), ...sidecars],
       volumes: [
         { name: 'config', configMap: { name: configMapName(name) } },
         {
           name: 'key',
           secret: {
-            secretName: s.networkKey.secretName ?? keySecretName(name),
-            // Readable only by the owner and the pod's fsGroup.
+            secretName: s.networkKey.secretName ?? networkKeySecretName(name),
+            // Make the Secret's files readable only by their owner and the pod's fsGroup.
             defaultMode: 0o440,
             items: [{ key: s.networkKey.key, path: 'network.key' }],
           },
@@ -113,27 +118,35 @@ export const podTemplate = (
   }
 }
 
-const trackerContainer = (s: ResolvedSpec): object => {
+const buildTrackerContainer = (s: SpecWithDefaults): object => {
   const { udp, http } = containerPorts(s)
-  const xdp = xdpAdditions(s, CONTAINER_UID)
+  const xdp = xdpContainerAdditions(s, CONTAINER_UID)
   return {
     name: 'tracker',
-    image: imageOf(s),
+    image: imageReferenceOf(s),
     imagePullPolicy: s.image.pullPolicy,
-    args: ['tracker', '--config', `${CONFIG_FOLDER}/$(POD_NAME).json`, ...certificateFlags(s), ...xdp.flags],
+    args: [
+      'tracker',
+      '--config',
+      `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
+      ...trackerTlsFlags(s),
+      ...xdp.trackerFlags,
+    ],
     env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }, ...xdp.env],
     ports: [
       { name: 'udp', containerPort: udp, protocol: 'UDP' },
       { name: 'http', containerPort: http, protocol: 'TCP' },
-      ...(hasHealthPort(s) ? [{ name: 'health', containerPort: HEALTH_PORT, protocol: 'TCP' }] : []),
-      { name: 'replica', containerPort: REPLICA_PORT, protocol: 'TCP' },
+      ...(imageSupportsHealthPort(s)
+        ? [{ name: 'health', containerPort: HEALTH_PROBE_PORT, protocol: 'TCP' }]
+        : []),
+      { name: 'replica', containerPort: REPLICA_TO_REPLICA_PORT, protocol: 'TCP' },
       ...(s.replicaTls.mode === 'off'
         ? []
         : [{ name: 'replica-tls', containerPort: REPLICA_TLS_PORT, protocol: 'TCP' }]),
-      { name: 'control', containerPort: CONTROL_PORT, protocol: 'TCP' },
+      { name: 'control', containerPort: CONTROL_API_PORT, protocol: 'TCP' },
     ],
     resources: containerResources(s),
-    securityContext: { ...CONTAINER_SECURITY, ...xdp.securityContext },
+    securityContext: { ...CONTAINER_SECURITY_CONTEXT, ...xdp.securityContext },
     // /livez succeeds while the replica waits to join, so that a waiting pod is not killed. The long startup
     // probe allows for log replay. Probes use a dedicated port, which an HTTP flood cannot delay.
     startupProbe: httpProbe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
@@ -151,24 +164,24 @@ const trackerContainer = (s: ResolvedSpec): object => {
             '--for',
             `${s.pod.drainSeconds}s`,
             '--network-key-file',
-            `${KEY_FOLDER}/network.key`,
+            `${NETWORK_KEY_MOUNT_PATH}/network.key`,
           ],
         },
       },
     },
     terminationMessagePolicy: 'FallbackToLogsOnError',
     volumeMounts: [
-      { name: 'data', mountPath: DATA_FOLDER },
-      { name: 'config', mountPath: CONFIG_FOLDER, readOnly: true },
-      { name: 'key', mountPath: KEY_FOLDER, readOnly: true },
+      { name: 'data', mountPath: DATA_MOUNT_PATH },
+      { name: 'config', mountPath: CONFIG_MOUNT_PATH, readOnly: true },
+      { name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true },
       ...certificateMounts(s),
       { name: 'tmp', mountPath: '/tmp' },
     ],
   }
 }
 
-const httpProbe = (s: ResolvedSpec, path: string, times: object): object => ({
-  httpGet: { path, port: hasHealthPort(s) ? 'health' : 'http' },
+const httpProbe = (s: SpecWithDefaults, path: string, times: object): object => ({
+  httpGet: { path, port: imageSupportsHealthPort(s) ? 'health' : 'http' },
   ...times,
 })
 
@@ -177,15 +190,15 @@ const httpProbe = (s: ResolvedSpec, path: string, times: object): object => ({
  * maximum size. CPU is requested too, because a container without a request is starved on a busy node and
  * misses heartbeats.
  */
-const containerResources = (s: ResolvedSpec): object => {
-  const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + PROCESS_OVERHEAD_BYTES)
+const containerResources = (s: SpecWithDefaults): object => {
+  const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + REPLICA_MEMORY_OVERHEAD_BYTES)
   return {
     requests: { cpu: DEFAULT_CPU_REQUEST, memory, ...s.resources?.requests },
     ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),
   }
 }
 
-const schedulingConstraints = (cluster: string, s: ResolvedSpec): object => {
+const schedulingConstraints = (cluster: string, s: SpecWithDefaults): object => {
   const labelSelector = { matchLabels: selectorLabels(cluster, 'replica') }
   const antiAffinity = { topologyKey: 'kubernetes.io/hostname', labelSelector }
   const { nodes, zones } = s.topologySpread

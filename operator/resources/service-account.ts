@@ -2,15 +2,15 @@
 // role is bound.
 
 import type { KubeObject } from '../api/clients.ts'
-import { ownedMetadata } from '../api/labels.ts'
+import { ownedObjectMetadata } from '../api/labels.ts'
 import { serviceAccountName } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
-export const serviceAccount = (
+export const buildServiceAccount = (
   resource: TrackerCluster,
 ): KubeObject & { automountServiceAccountToken: false } => ({
   apiVersion: 'v1',
   kind: 'ServiceAccount',
-  metadata: ownedMetadata(resource, serviceAccountName(resource.metadata.name), 'replica'),
+  metadata: ownedObjectMetadata(resource, serviceAccountName(resource.metadata.name), 'replica'),
   automountServiceAccountToken: false,
 })

@@ -7,70 +7,82 @@
 // while its own is down.
 
 import type { KubeObject } from '../api/clients.ts'
-import type { ResolvedService, ResolvedSpec } from '../api/defaults.ts'
-import { ORDINAL_LABEL, ownedMetadata, POD_LABEL, SCHEME_LABEL, selectorLabels } from '../api/labels.ts'
+import type { ServiceSpecWithDefaults, SpecWithDefaults } from '../api/defaults.ts'
 import {
-  CONTROL_PORT,
+  ownedObjectMetadata,
+  POD_NAME_LABEL,
+  REPLICA_ORDINAL_LABEL,
+  selectorLabels,
+  URL_SCHEME_LABEL,
+} from '../api/labels.ts'
+import {
+  CONTROL_API_PORT,
+  headlessServiceName,
   httpServiceName,
   perReplicaServiceName,
-  podName,
-  REPLICA_PORT,
-  replicasServiceName,
+  REPLICA_TO_REPLICA_PORT,
+  replicaPodName,
   udpServiceName,
 } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { HTTP_PORT, UDP_PORT } from './config.ts'
+import { DEFAULT_TRACKER_HTTP_PORT, DEFAULT_TRACKER_UDP_PORT } from './config.ts'
 
 /**
  * Returns the headless Service that gives the pods DNS names. It includes unready pods, because replicas must
  * reach each other to become ready.
  */
-export const replicasService = (resource: TrackerCluster): KubeObject => {
+export const buildHeadlessService = (resource: TrackerCluster): KubeObject => {
   const { name } = resource.metadata
   return {
     apiVersion: 'v1',
     kind: 'Service',
-    metadata: ownedMetadata(resource, replicasServiceName(name), 'peers'),
+    metadata: ownedObjectMetadata(resource, headlessServiceName(name), 'peers'),
     spec: {
       clusterIP: 'None',
       publishNotReadyAddresses: true,
       selector: selectorLabels(name, 'replica'),
       ports: [
-        { name: 'replica', protocol: 'TCP', port: REPLICA_PORT, targetPort: 'replica' },
-        { name: 'control', protocol: 'TCP', port: CONTROL_PORT, targetPort: 'control' },
+        { name: 'replica', protocol: 'TCP', port: REPLICA_TO_REPLICA_PORT, targetPort: 'replica' },
+        { name: 'control', protocol: 'TCP', port: CONTROL_API_PORT, targetPort: 'control' },
       ],
     },
   }
 }
 
-export const udpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject =>
-  clientService(resource, udpServiceName(resource.metadata.name), 'udp', s.services.udp, UDP_PORT)
+export const buildUdpService = (resource: TrackerCluster, s: SpecWithDefaults): KubeObject =>
+  buildClientFacingService(
+    resource,
+    udpServiceName(resource.metadata.name),
+    'udp',
+    s.services.udp,
+    DEFAULT_TRACKER_UDP_PORT,
+  )
 
-export const httpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject => {
-  const base = clientService(
+export const buildHttpService = (resource: TrackerCluster, s: SpecWithDefaults): KubeObject => {
+  const base = buildClientFacingService(
     resource,
     httpServiceName(resource.metadata.name),
     'http',
     s.services.http,
-    HTTP_PORT,
+    DEFAULT_TRACKER_HTTP_PORT,
   )
-  const labels = { ...base.metadata.labels, ...schemeOf(s, 'http') }
+  const labels = { ...base.metadata.labels, ...httpsLabelIfTlsRequired(s, 'http') }
   return { ...base, metadata: { ...base.metadata, labels } }
 }
 
 /**
  * Returns the label that tells metrics scrapers and URL printers to use HTTPS when plain HTTP is not served.
  */
-const schemeOf = (s: ResolvedSpec, part: 'udp' | 'http'): Record<string, string> =>
-  part === 'http' && s.tls.mode === 'required' ? { [SCHEME_LABEL]: 'https' } : {}
+const httpsLabelIfTlsRequired = (s: SpecWithDefaults, part: 'udp' | 'http'): Record<string, string> =>
+  part === 'http' && s.tls.mode === 'required' ? { [URL_SCHEME_LABEL]: 'https' } : {}
 
 /**
  * Returns the UDP and HTTP Services of one replica. They select pod `target`, which is the replica itself or
  * its failover target.
  */
-export const perReplicaServices = (
+export const buildPerReplicaServices = (
   resource: TrackerCluster,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
   ordinal: number,
   target: number,
 ): KubeObject[] =>
@@ -83,21 +95,25 @@ export const perReplicaServices = (
       ...shared,
       annotations: withOrdinalSubstituted(s.services.perReplica.annotations, ordinal),
     }
-    const defaultPort = part === 'udp' ? UDP_PORT : HTTP_PORT
-    const base = clientService(
+    const defaultPort = part === 'udp' ? DEFAULT_TRACKER_UDP_PORT : DEFAULT_TRACKER_HTTP_PORT
+    const base = buildClientFacingService(
       resource,
       perReplicaServiceName(name, part, ordinal),
       part,
       service,
       defaultPort,
     )
-    const metadata = ownedMetadata(resource, base.metadata.name, `own-${part}`, service.annotations)
-    const selector = { ...selectorLabels(name, 'replica'), [POD_LABEL]: podName(name, target) }
+    const metadata = ownedObjectMetadata(resource, base.metadata.name, `own-${part}`, service.annotations)
+    const selector = { ...selectorLabels(name, 'replica'), [POD_NAME_LABEL]: replicaPodName(name, target) }
     return {
       ...base,
       metadata: {
         ...metadata,
-        labels: { ...metadata.labels, [ORDINAL_LABEL]: String(ordinal), ...schemeOf(s, part) },
+        labels: {
+          ...metadata.labels,
+          [REPLICA_ORDINAL_LABEL]: String(ordinal),
+          ...httpsLabelIfTlsRequired(s, part),
+        },
       },
       spec: { ...base.spec, selector },
     }
@@ -111,16 +127,16 @@ const withOrdinalSubstituted = (
     Object.entries(annotations).map(([key, value]) => [key, value.replaceAll('$(ORDINAL)', String(ordinal))]),
   )
 
-const clientService = (
+const buildClientFacingService = (
   resource: TrackerCluster,
   name: string,
   part: 'udp' | 'http',
-  service: ResolvedService,
+  service: ServiceSpecWithDefaults,
   defaultPort: number,
 ): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Service',
-  metadata: ownedMetadata(resource, name, part, service.annotations),
+  metadata: ownedObjectMetadata(resource, name, part, service.annotations),
   spec: {
     type: service.type,
     selector: selectorLabels(resource.metadata.name, 'replica'),
@@ -143,7 +159,7 @@ const clientService = (
   },
 })
 
-const loadBalancerFields = (service: ResolvedService): object => ({
+const loadBalancerFields = (service: ServiceSpecWithDefaults): object => ({
   ...(service.loadBalancerClass === undefined ? {} : { loadBalancerClass: service.loadBalancerClass }),
   ...(service.loadBalancerSourceRanges === undefined
     ? {}

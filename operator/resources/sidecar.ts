@@ -3,11 +3,11 @@
 // group needs no capability. It has no readiness probe, so that a failing sidecar cannot take unicast traffic
 // down. The operator polls it instead and reports the MulticastReady condition.
 
-import type { ResolvedSpec } from '../api/defaults.ts'
-import { CONTROL_PORT, PROXIED_PORT, SIDECAR_PORT } from '../api/names.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
+import { CONTROL_API_PORT, SIDECAR_HEALTH_PORT, SIDECAR_TO_REPLICA_UDP_PORT } from '../api/names.ts'
 import { multicastGroupPort } from '../api/units.ts'
-import { KEY_FOLDER } from './config.ts'
-import { CONTAINER_SECURITY, imageOf } from './pod.ts'
+import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
+import { CONTAINER_SECURITY_CONTEXT, imageReferenceOf } from './pod.ts'
 
 export const SIDECAR_CONTAINER_NAME = 'multicast'
 
@@ -20,17 +20,17 @@ const SIDECAR_RESOURCE_REQUESTS = { cpu: '20m', memory: '96Mi' } as const
  * Derives the IPv6 group by appending the IPv4 group's four bytes to ff15::, as the default groups do.
  * Clusters with different IPv4 groups thus have different IPv6 groups.
  */
-const ipv6GroupOf = (group: string): string => {
+const ipv6MulticastGroupOf = (group: string): string => {
   const [address = '', port] = group.split(':')
   const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
   return `[ff15::${(a * 256 + b).toString(16)}:${(c * 256 + d).toString(16)}]:${port}`
 }
 
-export const sidecarContainer = (s: ResolvedSpec): object => {
+export const buildMulticastSidecar = (s: SpecWithDefaults): object => {
   const { interface: name, group, resources } = s.multicast
   return {
     name: SIDECAR_CONTAINER_NAME,
-    image: imageOf(s),
+    image: imageReferenceOf(s),
     imagePullPolicy: s.image.pullPolicy,
     args: [
       'multicast',
@@ -38,30 +38,30 @@ export const sidecarContainer = (s: ResolvedSpec): object => {
       '--group',
       group,
       '--group6',
-      ipv6GroupOf(group),
+      ipv6MulticastGroupOf(group),
       '--replica',
-      `127.0.0.1:${PROXIED_PORT}`,
+      `127.0.0.1:${SIDECAR_TO_REPLICA_UDP_PORT}`,
       '--control',
-      `127.0.0.1:${CONTROL_PORT}`,
+      `127.0.0.1:${CONTROL_API_PORT}`,
       '--network-key-file',
-      `${KEY_FOLDER}/network.key`,
+      `${NETWORK_KEY_MOUNT_PATH}/network.key`,
       // Listen on all IPv4 addresses, because the kubelet, the operator and Prometheus connect to the node's
       // address.
       '--health-host',
       '0.0.0.0',
       '--health-port',
-      String(SIDECAR_PORT),
+      String(SIDECAR_HEALTH_PORT),
     ],
-    // Declared so that the scheduler does not place pods that need the same host ports on one node.
+    // The ports are declared so that the scheduler never puts two pods that need them on the same node.
     ports: [
       { name: 'group', containerPort: multicastGroupPort(group), protocol: 'UDP' },
-      { name: 'sidecar', containerPort: SIDECAR_PORT, protocol: 'TCP' },
+      { name: 'sidecar', containerPort: SIDECAR_HEALTH_PORT, protocol: 'TCP' },
     ],
     resources: {
       requests: { ...SIDECAR_RESOURCE_REQUESTS, ...resources?.requests },
       ...(resources?.limits === undefined ? {} : { limits: resources.limits }),
     },
-    securityContext: CONTAINER_SECURITY,
+    securityContext: CONTAINER_SECURITY_CONTEXT,
     livenessProbe: {
       httpGet: { path: '/livez', port: 'sidecar' },
       periodSeconds: 10,
@@ -73,7 +73,7 @@ export const sidecarContainer = (s: ResolvedSpec): object => {
     lifecycle: { preStop: { sleep: { seconds: s.pod.drainSeconds + 1 } } },
     terminationMessagePolicy: 'FallbackToLogsOnError',
     volumeMounts: [
-      { name: 'key', mountPath: KEY_FOLDER, readOnly: true },
+      { name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true },
       { name: 'tmp', mountPath: '/tmp' },
     ],
   }

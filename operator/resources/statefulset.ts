@@ -4,32 +4,39 @@
 // serviceName, the selector and the volume claim template are immutable.
 
 import type { KubeObject } from '../api/clients.ts'
-import type { ResolvedSpec } from '../api/defaults.ts'
-import { ownedMetadata, SIZE_ANNOTATION, selectorLabels, standardLabels } from '../api/labels.ts'
-import { replicasServiceName } from '../api/names.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
+import {
+  ownedObjectMetadata,
+  REPLICA_COUNT_ANNOTATION,
+  selectorLabels,
+  standardLabels,
+} from '../api/labels.ts'
+import { headlessServiceName } from '../api/names.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { podTemplate } from './pod.ts'
-import { sidecarContainer } from './sidecar.ts'
+import { buildPodTemplate } from './pod.ts'
+import { buildMulticastSidecar } from './sidecar.ts'
 
 /** Size and storage class of an existing StatefulSet's volume claim template, which is immutable. */
-export type VolumeTemplate = { readonly size: string; readonly className?: string }
+export type VolumeSizeAndClass = { readonly size: string; readonly className?: string }
 
-export const statefulSet = (
+export const buildStatefulSet = (
   resource: TrackerCluster,
-  s: ResolvedSpec,
+  s: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
-  existing: VolumeTemplate | null,
+  existing: VolumeSizeAndClass | null,
 ): KubeObject => {
   const { name } = resource.metadata
   const volume = existing ?? s.storage
   return {
     apiVersion: 'apps/v1',
     kind: 'StatefulSet',
-    metadata: ownedMetadata(resource, name, 'replica', { [SIZE_ANNOTATION]: String(decisions.size) }),
+    metadata: ownedObjectMetadata(resource, name, 'replica', {
+      [REPLICA_COUNT_ANNOTATION]: String(decisions.replicasWhenNotHibernated),
+    }),
     spec: {
-      replicas: decisions.replicas,
-      serviceName: replicasServiceName(name),
+      replicas: decisions.statefulSetReplicas,
+      serviceName: headlessServiceName(name),
       podManagementPolicy: 'Parallel',
       updateStrategy: { type: 'OnDelete' },
       revisionHistoryLimit: 5,
@@ -37,35 +44,35 @@ export const statefulSet = (
       // Deleting the StatefulSet by mistake must not delete data.
       persistentVolumeClaimRetentionPolicy: { whenDeleted: 'Retain', whenScaled: 'Retain' },
       selector: { matchLabels: selectorLabels(name, 'replica') },
-      template: podTemplate(resource, s, s.multicast.enabled ? [sidecarContainer(s)] : []),
+      template: buildPodTemplate(resource, s, s.multicast.enabled ? [buildMulticastSidecar(s)] : []),
       volumeClaimTemplates: [
         {
           apiVersion: 'v1',
           kind: 'PersistentVolumeClaim',
           metadata: { name: 'data', labels: standardLabels(name, 'replica') },
-          spec: claimSpec(volume),
+          spec: buildVolumeClaimSpec(volume),
         },
       ],
     },
   }
 }
 
-export const claimSpec = (volume: VolumeTemplate): object => ({
+export const buildVolumeClaimSpec = (volume: VolumeSizeAndClass): object => ({
   accessModes: ['ReadWriteOnce'],
   volumeMode: 'Filesystem',
   ...(volume.className === undefined ? {} : { storageClassName: volume.className }),
   resources: { requests: { storage: volume.size } },
 })
 
-type ClaimTemplate = {
+type VolumeClaimTemplate = {
   readonly spec?: {
     readonly storageClassName?: string
     readonly resources?: { readonly requests?: { readonly storage?: string } }
   }
 }
 
-export const volumeTemplateOf = (object: KubeObject): VolumeTemplate | null => {
-  const [template] = (object.spec?.volumeClaimTemplates ?? []) as readonly ClaimTemplate[]
+export const volumeSizeAndClassOf = (object: KubeObject): VolumeSizeAndClass | null => {
+  const [template] = (object.spec?.volumeClaimTemplates ?? []) as readonly VolumeClaimTemplate[]
   const size = template?.spec?.resources?.requests?.storage
   if (size === undefined) return null
   const className = template?.spec?.storageClassName

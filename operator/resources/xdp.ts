@@ -3,30 +3,30 @@
 // reads any file. The volume's ownership therefore does not change. The flags are not in the ConfigMap, which
 // containers without these capabilities also read.
 
-import type { ResolvedSpec } from '../api/defaults.ts'
+import type { SpecWithDefaults } from '../api/defaults.ts'
 
 /**
  * BPF, NET_ADMIN and NET_RAW are needed to attach the XDP program and are dropped afterwards. BPF also makes
  * the runtime's seccomp profile allow bpf(2). IPC_LOCK allows locking packet memory, since pods cannot set
  * RLIMIT_MEMLOCK. SETUID allows dropping root.
  */
-const CAPABILITIES = ['BPF', 'NET_ADMIN', 'NET_RAW', 'IPC_LOCK', 'SETUID']
+const XDP_LINUX_CAPABILITIES = ['BPF', 'NET_ADMIN', 'NET_RAW', 'IPC_LOCK', 'SETUID']
 
 type XdpContainerAdditions = {
-  readonly flags: string[]
+  readonly trackerFlags: string[]
   readonly env: object[]
   readonly securityContext: object
 }
 
-export const xdpAdditions = ({ xdp }: ResolvedSpec, user: number): XdpContainerAdditions =>
+export const xdpContainerAdditions = ({ xdp }: SpecWithDefaults, user: number): XdpContainerAdditions =>
   xdp.interface === undefined
-    ? { flags: [], env: [], securityContext: {} }
+    ? { trackerFlags: [], env: [], securityContext: {} }
     : {
-        flags: ['--udp-engine=xdp', `--udp-interface=${xdp.interface}`],
+        trackerFlags: ['--udp-engine=xdp', `--udp-interface=${xdp.interface}`],
         env: [{ name: 'XDP_USER', value: String(user) }],
         securityContext: {
           runAsNonRoot: false,
           runAsUser: 0,
-          capabilities: { drop: ['ALL'], add: CAPABILITIES },
+          capabilities: { drop: ['ALL'], add: XDP_LINUX_CAPABILITIES },
         },
       }

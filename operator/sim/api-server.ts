@@ -3,25 +3,25 @@
 // authorization.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { ApiError, CONFLICT, type KubeObject, NOT_FOUND, type WatchedKind } from '../api/clients.ts'
+import { ApiError, HTTP_CONFLICT, HTTP_NOT_FOUND, type KubeObject, type WatchedKind } from '../api/clients.ts'
 
-export type Json = Record<string, unknown>
+export type JsonObject = Record<string, unknown>
 type MutableMetadata = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
-/** A stored object. It is replaced on update, never mutated. */
+/** An object in the simulated API server. An update replaces the object instead of mutating it. */
 export type StoredObject = KubeObject & { readonly kind: WatchedKind }
 
 export type ChangeLogEntry = { readonly type: 'put' | 'gone'; readonly object: StoredObject }
 
-const keyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
+const objectKeyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
 
 /** Kinds with graceful deletion: pods wait for their kubelet, and claims for their pods. */
 const GRACEFULLY_DELETED_KINDS: readonly string[] = ['Pod', 'PersistentVolumeClaim']
 
 export class ApiServer {
-  readonly objects = new Map<string, StoredObject>()
+  readonly objectsByKey = new Map<string, StoredObject>()
   readonly changeLog: ChangeLogEntry[] = []
   private lastResourceVersion = 0
-  private uidCount = 0
+  private issuedUidCount = 0
   readonly currentTimestamp: () => string
 
   constructor(nowText: () => string) {
@@ -29,22 +29,22 @@ export class ApiServer {
   }
 
   get(kind: WatchedKind, namespace: string, name: string): StoredObject | null {
-    return this.objects.get(keyOf(kind, namespace, name)) ?? null
+    return this.objectsByKey.get(objectKeyOf(kind, namespace, name)) ?? null
   }
 
   list(kind: WatchedKind): StoredObject[] {
-    return [...this.objects.values()].filter((o) => o.kind === kind)
+    return [...this.objectsByKey.values()].filter((o) => o.kind === kind)
   }
 
   create(object: KubeObject): StoredObject {
     const { metadata } = object
     if (this.get(object.kind as WatchedKind, metadata.namespace!, metadata.name) !== null)
-      throw new ApiError(CONFLICT, `${object.kind} ${metadata.name} already exists`)
-    return this.put({
+      throw new ApiError(HTTP_CONFLICT, `${object.kind} ${metadata.name} already exists`)
+    return this.storeWithNewResourceVersion({
       ...object,
       metadata: {
         ...metadata,
-        uid: `u${++this.uidCount}`,
+        uid: `u${++this.issuedUidCount}`,
         generation: 1,
         creationTimestamp: this.currentTimestamp(),
       },
@@ -52,7 +52,7 @@ export class ApiServer {
   }
 
   /** Simulates server-side apply with a single field manager. Does nothing if the object is unchanged. */
-  apply(object: KubeObject): StoredObject {
+  serverSideApply(object: KubeObject): StoredObject {
     const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
     if (existing === null) {
       const { resourceVersion: _, ...metadata } = object.metadata
@@ -76,15 +76,18 @@ export class ApiServer {
       metadata,
       ...(existing.status === undefined ? {} : { status: existing.status }),
     } as StoredObject
-    return JSON.stringify(next) === JSON.stringify(existing) ? existing : this.put(next)
+    return JSON.stringify(next) === JSON.stringify(existing)
+      ? existing
+      : this.storeWithNewResourceVersion(next)
   }
 
-  update(
+  updateObject(
     object: StoredObject,
-    change: { status?: object; spec?: Json; metadata?: Partial<MutableMetadata> },
+    change: { status?: object; spec?: JsonObject; metadata?: Partial<MutableMetadata> },
   ): StoredObject {
     const existing = this.get(object.kind, object.metadata.namespace!, object.metadata.name)
-    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
+    if (existing === null)
+      throw new ApiError(HTTP_NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
     const same = (a: unknown, b: unknown): boolean => a === b || JSON.stringify(a) === JSON.stringify(b)
     const unchanged =
       (change.status === undefined || same(change.status, existing.status)) &&
@@ -105,27 +108,30 @@ export class ApiServer {
     const gone =
       next.metadata.deletionTimestamp !== undefined && (next.metadata.finalizers ?? []).length === 0
     if (gone && !GRACEFULLY_DELETED_KINDS.includes(next.kind)) {
-      this.remove(next)
+      this.removeImmediately(next)
       return next
     }
-    return this.put(next)
+    return this.storeWithNewResourceVersion(next)
   }
 
-  patchMetadata(kind: WatchedKind, namespace: string, name: string, patch: Json): StoredObject {
+  patchMetadata(kind: WatchedKind, namespace: string, name: string, patch: JsonObject): StoredObject {
     const existing = this.get(kind, namespace, name)
-    if (existing === null) throw new ApiError(NOT_FOUND, `${kind} ${name} not found`)
-    const { resourceVersion, annotations, ...rest } = patch as Json & { annotations?: Json }
+    if (existing === null) throw new ApiError(HTTP_NOT_FOUND, `${kind} ${name} not found`)
+    const { resourceVersion, annotations, ...rest } = patch as JsonObject & { annotations?: JsonObject }
     this.checkPreconditions(existing, { resourceVersion } as MutableMetadata)
-    const merged: Json = { ...existing.metadata.annotations, ...annotations }
+    const merged: JsonObject = { ...existing.metadata.annotations, ...annotations }
     for (const [key, value] of Object.entries(merged)) if (value === null) delete merged[key]
-    return this.update(existing, { metadata: { ...rest, annotations: merged as Record<string, string> } })
+    return this.updateObject(existing, {
+      metadata: { ...rest, annotations: merged as Record<string, string> },
+    })
   }
 
   putStatus(object: KubeObject, status: object): StoredObject {
     const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
-    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
+    if (existing === null)
+      throw new ApiError(HTTP_NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
     this.checkPreconditions(existing, object.metadata)
-    return this.update(existing, { status: JSON.parse(JSON.stringify(status)) as object })
+    return this.updateObject(existing, { status: JSON.parse(JSON.stringify(status)) as object })
   }
 
   /** Deletes an object. It is removed immediately unless it has finalizers or is deleted gracefully. */
@@ -143,27 +149,27 @@ export class ApiServer {
     const waits =
       (GRACEFULLY_DELETED_KINDS.includes(kind) && !(kind === 'Pod' && options.force === true)) ||
       (existing.metadata.finalizers ?? []).length > 0
-    if (!waits) this.remove(existing)
+    if (!waits) this.removeImmediately(existing)
     else if (existing.metadata.deletionTimestamp === undefined)
-      this.put({
+      this.storeWithNewResourceVersion({
         ...existing,
         metadata: { ...existing.metadata, deletionTimestamp: this.currentTimestamp() },
       })
   }
 
-  remove(object: StoredObject): void {
+  removeImmediately(object: StoredObject): void {
     const { namespace, name } = object.metadata
-    this.objects.delete(keyOf(object.kind, namespace!, name))
+    this.objectsByKey.delete(objectKeyOf(object.kind, namespace!, name))
     this.lastResourceVersion++
     this.changeLog.push({ type: 'gone', object })
   }
 
-  private put(object: StoredObject): StoredObject {
+  private storeWithNewResourceVersion(object: StoredObject): StoredObject {
     const next = {
       ...object,
       metadata: { ...object.metadata, resourceVersion: String(++this.lastResourceVersion) },
     }
-    this.objects.set(keyOf(object.kind, object.metadata.namespace!, object.metadata.name), next)
+    this.objectsByKey.set(objectKeyOf(object.kind, object.metadata.namespace!, object.metadata.name), next)
     this.changeLog.push({ type: 'put', object: next })
     return next
   }
@@ -171,56 +177,56 @@ export class ApiServer {
   private checkPreconditions(existing: StoredObject, expected: Partial<MutableMetadata>): void {
     const { uid, resourceVersion } = expected
     if (uid !== undefined && uid !== existing.metadata.uid)
-      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has a different UID`)
+      throw new ApiError(HTTP_CONFLICT, `${existing.kind} ${existing.metadata.name} has a different UID`)
     if (resourceVersion !== undefined && resourceVersion !== existing.metadata.resourceVersion)
-      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has changed`)
+      throw new ApiError(HTTP_CONFLICT, `${existing.kind} ${existing.metadata.name} has changed`)
   }
 }
 
 /** An operator's cache: the server's state up to some position in the change log. */
-export class Cache {
+export class OperatorWatchCache {
   private readonly server: ApiServer
-  private readonly objects = new Map<string, StoredObject>()
-  private logPosition = 0
+  private readonly objectsByKey = new Map<string, StoredObject>()
+  private changeLogPosition = 0
 
   constructor(server: ApiServer) {
     this.server = server
     // A new cache starts with a copy of all objects on the server, like the initial list of a watch.
-    for (const [key, object] of server.objects) this.objects.set(key, object)
-    this.logPosition = server.changeLog.length
+    for (const [key, object] of server.objectsByKey) this.objectsByKey.set(key, object)
+    this.changeLogPosition = server.changeLog.length
   }
 
   get unappliedChangeCount(): number {
-    return this.server.changeLog.length - this.logPosition
+    return this.server.changeLog.length - this.changeLogPosition
   }
 
   /** Applies up to `limit` changes from the log. */
   applyChanges(limit: number, seen: (change: ChangeLogEntry) => void): void {
-    const end = Math.min(this.server.changeLog.length, this.logPosition + limit)
-    for (; this.logPosition < end; this.logPosition++) {
-      const change = this.server.changeLog[this.logPosition]!
+    const end = Math.min(this.server.changeLog.length, this.changeLogPosition + limit)
+    for (; this.changeLogPosition < end; this.changeLogPosition++) {
+      const change = this.server.changeLog[this.changeLogPosition]!
       const { kind, metadata } = change.object
-      const key = keyOf(kind, metadata.namespace!, metadata.name)
-      if (change.type === 'put') this.objects.set(key, change.object)
-      else this.objects.delete(key)
+      const key = objectKeyOf(kind, metadata.namespace!, metadata.name)
+      if (change.type === 'put') this.objectsByKey.set(key, change.object)
+      else this.objectsByKey.delete(key)
       seen(change)
     }
   }
 
   get(kind: WatchedKind, namespace: string, name: string): StoredObject | null {
-    return this.objects.get(keyOf(kind, namespace, name)) ?? null
+    return this.objectsByKey.get(objectKeyOf(kind, namespace, name)) ?? null
   }
 
   list(kind: WatchedKind, labels: Readonly<Record<string, string>>): StoredObject[] {
     const expected = Object.entries(labels)
-    return [...this.objects.values()].filter(
+    return [...this.objectsByKey.values()].filter(
       (o) => o.kind === kind && expected.every(([k, v]) => o.metadata.labels?.[k] === v),
     )
   }
 }
 
 /** Thrown to simulate an operator crash, which aborts the running reconcile. */
-export class Crash extends Error {
+export class SimulatedOperatorCrash extends Error {
   override readonly name = 'Crash'
 }
 
@@ -229,8 +235,8 @@ export type FaultInjectionState = {
   /** Probability that a request fails, before or after taking effect. */
   requestFailureProbability: number
   /**
-   * Number of crash points until the operator crashes, or Infinity for never. Each write has one before and
-   * one after it.
+   * Number of crash points until the operator crashes, or Infinity for never. A crash point is the moment
+   * just before or just after one of the operator's writes.
    */
-  crashPointsRemaining: number
+  crashPointsUntilCrash: number
 }

@@ -5,135 +5,140 @@
 import { hkdfSync } from 'node:crypto'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../api/labels.ts'
-import { claimName, ordinalOf, podName } from '../api/names.ts'
-import { fingerprint, rfc3339 } from '../api/units.ts'
-import type { ApiServer, Json, StoredObject } from './api-server.ts'
+import {
+  CLUSTER_NAME_LABEL,
+  COMPONENT_LABEL,
+  JOB_PURPOSE_LABEL,
+  REPLICA_ORDINAL_LABEL,
+} from '../api/labels.ts'
+import { parseOrdinalSuffix, replicaClaimName, replicaPodName } from '../api/names.ts'
+import { formatRfc3339, nonCryptoHashHex } from '../api/units.ts'
+import type { ApiServer, JsonObject, StoredObject } from './api-server.ts'
 import type { RaftGroup, ReplicaProcess } from './raft-group.ts'
 
-type Node = { isUp: boolean; failedAtMs: number }
-type Container = {
+type SimulatedNode = { isUp: boolean; failedAtMs: number }
+type SimulatedContainer = {
   nextStartAtMs: number
   exitCode: number | null
   stopAtMs: number | null
   /** Time at which the container next reads the network keys from its mounted Secret. */
-  nextKeyRefreshAtMs: number
+  nextSecretReloadAtMs: number
 }
 
 /** Time after a node failure until its pods are marked unready. */
-const NOT_READY_AFTER_MS = 8000
-const EVICT_AFTER_MS = 40_000
+const LOST_NODE_PODS_UNREADY_MS = 8000
+const LOST_NODE_EVICTION_DELAY_MS = 40_000
 
-export class Kubernetes {
-  readonly nodes = new Map<string, Node>()
-  private readonly server: ApiServer
+export class SimulatedKubernetes {
+  readonly nodesByName = new Map<string, SimulatedNode>()
+  private readonly apiServer: ApiServer
   private readonly raftGroup: RaftGroup
   private readonly random: Random
-  private readonly containers = new Map<string, Container>()
+  private readonly containersByPodUid = new Map<string, SimulatedContainer>()
   private readonly nodeNamesByClaimUid = new Map<string, string>()
-  private readonly jobEndTimesMs = new Map<string, number>()
-  private readonly revisionsByPodTemplate = new WeakMap<Json, string>()
+  private readonly endTimeMsByJobUid = new Map<string, number>()
+  private readonly revisionsByPodTemplate = new WeakMap<JsonObject, string>()
   private readonly keyIdsByNetworkKey = new Map<string, string>()
   /** True if a volume is bound to the node where it was first used. */
   readonly hasNodeLocalVolumes: boolean
   nowMs = 0
 
   constructor(server: ApiServer, group: RaftGroup, random: Random, nodes: number) {
-    this.server = server
+    this.apiServer = server
     this.raftGroup = group
     this.random = random
     this.hasNodeLocalVolumes = random.chance(0.5)
-    for (let i = 0; i < nodes; i++) this.nodes.set(`node${i}`, { isUp: true, failedAtMs: 0 })
+    for (let i = 0; i < nodes; i++) this.nodesByName.set(`node${i}`, { isUp: true, failedAtMs: 0 })
   }
 
-  tick(nowMs: number): void {
+  runControllersOnce(nowMs: number): void {
     this.nowMs = nowMs
     const parts = [
       () => this.random.chance(0.7) && this.syncStatefulSets(),
       () => this.random.chance(0.8) && this.schedulePods(),
       () => this.runKubelets(),
-      () => this.random.chance(0.7) && this.syncClaims(),
-      () => this.syncJobs(),
-      () => this.random.chance(0.3) && this.collectGarbage(),
+      () => this.random.chance(0.7) && this.removeUnusedDeletedClaims(),
+      () => this.finishDueJobs(),
+      () => this.random.chance(0.3) && this.deleteOrphanedObjects(),
     ]
     for (const part of this.random.shuffle(parts)) part()
   }
 
-  pods(): StoredObject[] {
-    return this.server.list('Pod').filter((p) => p.metadata.labels?.[PART_LABEL] === 'replica')
+  listReplicaPods(): StoredObject[] {
+    return this.apiServer.list('Pod').filter((p) => p.metadata.labels?.[COMPONENT_LABEL] === 'replica')
   }
 
-  processOf(pod: string): ReplicaProcess | null {
+  replicaProcessOfPod(pod: string): ReplicaProcess | null {
     for (const p of this.raftGroup.processesByPodUid.values())
-      if (p.pod === pod && this.server.get('Pod', 'n', pod)?.metadata.uid === p.podUid) return p
+      if (p.podName === pod && this.apiServer.get('Pod', 'n', pod)?.metadata.uid === p.podUid) return p
     return null
   }
 
   /** Simulates a power or network failure that makes a node unreachable. */
-  loseNode(node: string): void {
-    const n = this.nodes.get(node)!
+  failNode(node: string): void {
+    const n = this.nodesByName.get(node)!
     n.isUp = false
     n.failedAtMs = this.nowMs
-    for (const pod of this.pods()) if (nodeOf(pod) === node) this.setReachable(pod, false)
+    for (const pod of this.listReplicaPods()) if (nodeNameOf(pod) === node) this.setPodReachable(pod, false)
   }
 
-  healNode(node: string): void {
-    this.nodes.get(node)!.isUp = true
+  recoverNode(node: string): void {
+    this.nodesByName.get(node)!.isUp = true
     for (const p of [...this.raftGroup.processesByPodUid.values()]) {
-      const pod = this.server.get('Pod', 'n', p.pod)
-      // If the pod was deleted in the meantime, the kubelet kills its process before it becomes reachable.
+      const pod = this.apiServer.get('Pod', 'n', p.podName)
+      // If the pod was deleted while its node was down, the kubelet kills its process when the node returns.
       if (pod === null || pod.metadata.uid !== p.podUid) this.raftGroup.processesByPodUid.delete(p.podUid)
-      else if (nodeOf(pod) === node) p.reachable = true
+      else if (nodeNameOf(pod) === node) p.isReachable = true
     }
   }
 
-  private setReachable(pod: StoredObject, is: boolean): void {
+  private setPodReachable(pod: StoredObject, is: boolean): void {
     const p = this.raftGroup.processesByPodUid.get(pod.metadata.uid!)
-    if (p !== undefined) p.reachable = is
+    if (p !== undefined) p.isReachable = is
   }
 
-  /** Crashes the pod's process. The pod remains. */
+  /** Crashes the pod's process. The pod is not deleted, and the kubelet restarts the process later. */
   killProcess(pod: StoredObject, exitCode: number): void {
     this.raftGroup.processesByPodUid.delete(pod.metadata.uid!)
-    const c = this.containers.get(pod.metadata.uid!)
+    const c = this.containersByPodUid.get(pod.metadata.uid!)
     if (c !== undefined) Object.assign(c, { exitCode, nextStartAtMs: this.nowMs + 1000 })
   }
 
   private syncStatefulSets(): void {
-    for (const set of this.server.list('StatefulSet')) {
+    for (const set of this.apiServer.list('StatefulSet')) {
       if (set.metadata.deletionTimestamp !== undefined) continue
-      const spec = set.spec as { replicas: number; template: Json }
-      const revision = this.revisionOf(spec.template)
-      this.server.update(set, {
+      const spec = set.spec as { replicas: number; template: JsonObject }
+      const revision = this.podTemplateRevisionOf(spec.template)
+      this.apiServer.updateObject(set, {
         status: { observedGeneration: set.metadata.generation, updateRevision: revision },
       })
-      const existing = this.pods()
+      const existing = this.listReplicaPods()
       for (let i = 0; i < spec.replicas; i++) {
-        const name = podName(set.metadata.name, i)
+        const name = replicaPodName(set.metadata.name, i)
         const pod = existing.find((p) => p.metadata.name === name)
         if (
-          (pod === undefined || nodeOf(pod) === '') &&
-          this.server.get('PersistentVolumeClaim', 'n', claimName(set.metadata.name, i)) === null
+          (pod === undefined || nodeNameOf(pod) === '') &&
+          this.apiServer.get('PersistentVolumeClaim', 'n', replicaClaimName(set.metadata.name, i)) === null
         )
           this.createClaim(set, i)
         if (pod === undefined) this.createPod(set, name, revision, spec.template)
       }
       for (const pod of existing)
-        if ((ordinalOf(set.metadata.name, pod.metadata.name) ?? 0) >= spec.replicas)
-          this.server.delete('Pod', 'n', pod.metadata.name, {})
+        if ((parseOrdinalSuffix(set.metadata.name, pod.metadata.name) ?? 0) >= spec.replicas)
+          this.apiServer.delete('Pod', 'n', pod.metadata.name, {})
     }
   }
 
-  private revisionOf(template: Json): string {
-    const revision = this.revisionsByPodTemplate.get(template) ?? fingerprint(JSON.stringify(template))
+  private podTemplateRevisionOf(template: JsonObject): string {
+    const revision = this.revisionsByPodTemplate.get(template) ?? nonCryptoHashHex(JSON.stringify(template))
     this.revisionsByPodTemplate.set(template, revision)
     return revision
   }
 
   private createClaim(set: StoredObject, ordinal: number): void {
-    const labels = { [CLUSTER_LABEL]: set.metadata.name, [PART_LABEL]: 'replica' }
-    const metadata = { name: claimName(set.metadata.name, ordinal), namespace: 'n', labels }
-    this.server.create({
+    const labels = { [CLUSTER_NAME_LABEL]: set.metadata.name, [COMPONENT_LABEL]: 'replica' }
+    const metadata = { name: replicaClaimName(set.metadata.name, ordinal), namespace: 'n', labels }
+    this.apiServer.create({
       apiVersion: 'v1',
       kind: 'PersistentVolumeClaim',
       metadata,
@@ -141,8 +146,8 @@ export class Kubernetes {
     })
   }
 
-  private createPod(set: StoredObject, name: string, revision: string, template: Json): void {
-    const { metadata, spec } = template as { metadata: { labels: Record<string, string> }; spec: Json }
+  private createPod(set: StoredObject, name: string, revision: string, template: JsonObject): void {
+    const { metadata, spec } = template as { metadata: { labels: Record<string, string> }; spec: JsonObject }
     const containers = spec.containers as { image: string; args: string[] }[]
     const owner = {
       apiVersion: 'apps/v1',
@@ -151,7 +156,7 @@ export class Kubernetes {
       uid: set.metadata.uid!,
       controller: true,
     }
-    this.server.create({
+    this.apiServer.create({
       apiVersion: 'v1',
       kind: 'Pod',
       metadata: {
@@ -165,56 +170,59 @@ export class Kubernetes {
     })
   }
 
-  private claimOf(pod: StoredObject): StoredObject | null {
-    return this.server.get('PersistentVolumeClaim', 'n', `data-${pod.metadata.name}`)
+  private volumeClaimOfPod(pod: StoredObject): StoredObject | null {
+    return this.apiServer.get('PersistentVolumeClaim', 'n', `data-${pod.metadata.name}`)
   }
 
   private schedulePods(): void {
-    for (const pod of this.pods()) {
-      if (nodeOf(pod) !== '' || pod.metadata.deletionTimestamp !== undefined) continue
-      const claim = this.claimOf(pod)
+    for (const pod of this.listReplicaPods()) {
+      if (nodeNameOf(pod) !== '' || pod.metadata.deletionTimestamp !== undefined) continue
+      const claim = this.volumeClaimOfPod(pod)
       const bound = claim === null ? undefined : this.nodeNamesByClaimUid.get(claim.metadata.uid!)
-      const free = [...this.nodes].filter(([, n]) => n.isUp).map(([name]) => name)
+      const free = [...this.nodesByName].filter(([, n]) => n.isUp).map(([name]) => name)
       const fits = free.filter((n) => !this.hasNodeLocalVolumes || bound === undefined || bound === n)
       if (claim === null || claim.metadata.deletionTimestamp !== undefined || fits.length === 0) {
         const conditions = [
           { type: 'PodScheduled', status: 'False', reason: 'Unschedulable', message: 'no node fits' },
         ]
-        this.server.update(pod, { status: { phase: 'Pending', conditions } })
+        this.apiServer.updateObject(pod, { status: { phase: 'Pending', conditions } })
         continue
       }
       const node = this.random.pick(fits)
       this.nodeNamesByClaimUid.set(claim.metadata.uid!, bound ?? node)
-      this.server.update(claim, { status: { phase: 'Bound' } })
-      this.server.update(pod, { spec: { ...pod.spec, nodeName: node }, status: { phase: 'Pending' } })
-      this.containers.set(pod.metadata.uid!, {
+      this.apiServer.updateObject(claim, { status: { phase: 'Bound' } })
+      this.apiServer.updateObject(pod, {
+        spec: { ...pod.spec, nodeName: node },
+        status: { phase: 'Pending' },
+      })
+      this.containersByPodUid.set(pod.metadata.uid!, {
         nextStartAtMs: this.nowMs + this.random.between(300, 3000),
         exitCode: null,
         stopAtMs: null,
-        nextKeyRefreshAtMs: 0,
+        nextSecretReloadAtMs: 0,
       })
     }
   }
 
   private runKubelets(): void {
-    const uids = new Set(this.pods().map((p) => p.metadata.uid!))
+    const uids = new Set(this.listReplicaPods().map((p) => p.metadata.uid!))
     // The kubelet kills the process of a force-deleted pod once its node is reachable.
     for (const p of [...this.raftGroup.processesByPodUid.values()])
-      if (!uids.has(p.podUid) && p.reachable) this.raftGroup.processesByPodUid.delete(p.podUid)
-    for (const pod of this.pods()) {
-      const node = this.nodes.get(nodeOf(pod))
+      if (!uids.has(p.podUid) && p.isReachable) this.raftGroup.processesByPodUid.delete(p.podUid)
+    for (const pod of this.listReplicaPods()) {
+      const node = this.nodesByName.get(nodeNameOf(pod))
       if (node === undefined) {
-        if (pod.metadata.deletionTimestamp !== undefined) this.server.remove(pod)
+        if (pod.metadata.deletionTimestamp !== undefined) this.apiServer.removeImmediately(pod)
       } else if (node.isUp) this.runKubelet(pod)
-      else this.handleLostPod(pod, this.nowMs - node.failedAtMs)
+      else this.updatePodOnFailedNode(pod, this.nowMs - node.failedAtMs)
     }
   }
 
-  private handleLostPod(pod: StoredObject, forMs: number): void {
-    if (forMs > EVICT_AFTER_MS && pod.metadata.deletionTimestamp === undefined)
-      this.server.delete('Pod', 'n', pod.metadata.name, {})
-    const now = this.server.get('Pod', 'n', pod.metadata.name)
-    if (forMs > NOT_READY_AFTER_MS && now !== null) this.setReadiness(now, false)
+  private updatePodOnFailedNode(pod: StoredObject, forMs: number): void {
+    if (forMs > LOST_NODE_EVICTION_DELAY_MS && pod.metadata.deletionTimestamp === undefined)
+      this.apiServer.delete('Pod', 'n', pod.metadata.name, {})
+    const now = this.apiServer.get('Pod', 'n', pod.metadata.name)
+    if (forMs > LOST_NODE_PODS_UNREADY_MS && now !== null) this.setReadiness(now, false)
   }
 
   private setReadiness(pod: StoredObject, ready: boolean): void {
@@ -222,13 +230,13 @@ export class Kubernetes {
     const before = status.conditions?.find((c) => c.type === 'Ready')
     const desired = ready ? 'True' : 'False'
     if (before?.status === desired) return
-    const condition = { type: 'Ready', status: desired, lastTransitionTime: rfc3339(this.nowMs) }
-    this.server.update(pod, { status: { ...status, conditions: [condition] } })
+    const condition = { type: 'Ready', status: desired, lastTransitionTime: formatRfc3339(this.nowMs) }
+    this.apiServer.updateObject(pod, { status: { ...status, conditions: [condition] } })
   }
 
   private runKubelet(pod: StoredObject): void {
     const uid = pod.metadata.uid!
-    const c = this.containers.get(uid)!
+    const c = this.containersByPodUid.get(uid)!
     const process = this.raftGroup.processesByPodUid.get(uid)
     if (pod.metadata.deletionTimestamp !== undefined) {
       this.stopContainer(pod, c, process)
@@ -238,33 +246,38 @@ export class Kubernetes {
       if (this.nowMs >= c.nextStartAtMs) this.startContainer(pod, c)
       return
     }
-    if (this.nowMs >= c.nextKeyRefreshAtMs) this.refreshMountedKeys(process, c)
-    this.setReadiness(pod, this.raftGroup.isReadyAt(process, this.nowMs))
+    if (this.nowMs >= c.nextSecretReloadAtMs) this.reloadMountedNetworkKeys(process, c)
+    this.setReadiness(pod, this.raftGroup.isProcessReady(process, this.nowMs))
   }
 
-  /** Models the preStop hook: transfers leadership and keeps serving for a while. */
-  private stopContainer(pod: StoredObject, c: Container, process: ReplicaProcess | undefined): void {
+  /** Stops a terminating pod. As with the preStop hook, it first transfers leadership and keeps serving. */
+  private stopContainer(pod: StoredObject, c: SimulatedContainer, process: ReplicaProcess | undefined): void {
     c.stopAtMs ??= this.nowMs + this.random.between(500, 4000)
-    if (process !== undefined && !process.draining) {
-      process.draining = true
+    if (process !== undefined && !process.isDraining) {
+      process.isDraining = true
       const self = this.raftGroup.diskOf(process)?.memberID
       const candidates = this.raftGroup
         .voters()
-        .filter((m) => m.id !== self && this.raftGroup.liveProcessOf(m.id, this.nowMs)?.draining === false)
+        .filter(
+          (m) => m.id !== self && this.raftGroup.liveProcessOfMember(m.id, this.nowMs)?.isDraining === false,
+        )
       if (
         self === this.raftGroup.leaderId &&
         candidates[0] !== undefined &&
         this.raftGroup.pendingMembershipChange === null
       )
-        this.raftGroup.handleRequest(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
+        this.raftGroup.handleControlRequest(process, this.nowMs, {
+          kind: 'transfer',
+          ids: [candidates[0].id],
+        })
     }
     this.setReadiness(pod, false)
     if (this.nowMs < c.stopAtMs) return
     this.raftGroup.processesByPodUid.delete(pod.metadata.uid!)
-    this.server.remove(this.server.get('Pod', 'n', pod.metadata.name)!)
+    this.apiServer.removeImmediately(this.apiServer.get('Pod', 'n', pod.metadata.name)!)
   }
 
-  private startContainer(pod: StoredObject, c: Container): void {
+  private startContainer(pod: StoredObject, c: SimulatedContainer): void {
     const { name, uid } = pod.metadata
     const image = (pod.spec as { image: string }).image
     const waiting = (reason: string): void => {
@@ -276,7 +289,7 @@ export class Kubernetes {
           ...(c.exitCode === null ? {} : { lastState: { terminated: { exitCode: c.exitCode } } }),
         },
       ]
-      this.server.update(this.server.get('Pod', 'n', name)!, {
+      this.apiServer.updateObject(this.apiServer.get('Pod', 'n', name)!, {
         status: { phase: 'Pending', podIP: `10.0.0.${uid}`, conditions: [], containerStatuses },
       })
     }
@@ -284,9 +297,9 @@ export class Kubernetes {
       waiting('ImagePullBackOff')
       return
     }
-    const set = pod.metadata.labels![CLUSTER_LABEL]!
-    const config = this.server.get('ConfigMap', 'n', `${set}-config`)
-    const claim = this.claimOf(pod)
+    const set = pod.metadata.labels![CLUSTER_NAME_LABEL]!
+    const config = this.apiServer.get('ConfigMap', 'n', `${set}-config`)
+    const claim = this.volumeClaimOfPod(pod)
     if (config === null || this.networkKeyIdsInSecret().length === 0 || claim === null) {
       waiting('ContainerCreating')
       return
@@ -298,33 +311,33 @@ export class Kubernetes {
       return
     }
     this.raftGroup.processesByPodUid.set(uid!, {
-      pod: name,
+      podName: name,
       podUid: uid!,
       claimUid: claim.metadata.uid!,
       startedAtMs: this.nowMs,
-      reachable: true,
-      mayBootstrapCluster: 'initial-members' in (JSON.parse(options) as Json),
-      networkKeys: { names: this.networkKeyIdsInSecret() },
-      version: image.split(':').at(-1)!,
-      draining: false,
+      isReachable: true,
+      mayBootstrapCluster: 'initial-members' in (JSON.parse(options) as JsonObject),
+      networkKeys: { keyIds: this.networkKeyIdsInSecret() },
+      skepVersion: image.split(':').at(-1)!,
+      isDraining: false,
     })
-    c.nextKeyRefreshAtMs = this.nowMs + this.random.between(1000, 60_000)
+    c.nextSecretReloadAtMs = this.nowMs + this.random.between(1000, 60_000)
     const containerStatuses = [{ name: 'tracker', state: { running: {} } }]
-    this.server.update(this.server.get('Pod', 'n', name)!, {
+    this.apiServer.updateObject(this.apiServer.get('Pod', 'n', name)!, {
       status: { phase: 'Running', podIP: `10.0.0.${uid}`, conditions: [], containerStatuses },
     })
   }
 
   /** Refreshes the mounted Secret, which the kubelet does within about a minute. */
-  private refreshMountedKeys(process: ReplicaProcess, c: Container): void {
+  private reloadMountedNetworkKeys(process: ReplicaProcess, c: SimulatedContainer): void {
     const names = this.networkKeyIdsInSecret()
-    // Mounted files remain after their Secret is deleted.
-    if (names.length > 0) process.networkKeys.names = names
-    c.nextKeyRefreshAtMs = this.nowMs + this.random.between(1000, 60_000)
+    // Keep the old network keys if the Secret was deleted, because the kubelet leaves mounted files in place.
+    if (names.length > 0) process.networkKeys.keyIds = names
+    c.nextSecretReloadAtMs = this.nowMs + this.random.between(1000, 60_000)
   }
 
   private networkKeyIdsInSecret(): string[] {
-    const secret = this.server.list('Secret')[0]
+    const secret = this.apiServer.list('Secret')[0]
     const data = Object.values(secret?.data ?? {})[0] ?? ''
     return atob(data)
       .split('\n')
@@ -336,55 +349,63 @@ export class Kubernetes {
       })
   }
 
-  private syncClaims(): void {
-    for (const claim of this.server.list('PersistentVolumeClaim')) {
+  private removeUnusedDeletedClaims(): void {
+    for (const claim of this.apiServer.list('PersistentVolumeClaim')) {
       if (claim.metadata.deletionTimestamp === undefined) continue
-      const used = this.pods().some(
-        (p) => `data-${p.metadata.name}` === claim.metadata.name && nodeOf(p) !== '',
+      const used = this.listReplicaPods().some(
+        (p) => `data-${p.metadata.name}` === claim.metadata.name && nodeNameOf(p) !== '',
       )
       if (used) continue
-      this.server.remove(claim)
+      this.apiServer.removeImmediately(claim)
       this.raftGroup.disksByClaimUid.delete(claim.metadata.uid!)
     }
   }
 
-  private syncJobs(): void {
-    for (const job of this.server.list('Job')) {
+  private finishDueJobs(): void {
+    for (const job of this.apiServer.list('Job')) {
       const uid = job.metadata.uid!
       if (job.status !== undefined) continue
-      const end = this.jobEndTimesMs.get(uid) ?? this.nowMs + this.random.between(500, 5000)
-      this.jobEndTimesMs.set(uid, end)
+      const end = this.endTimeMsByJobUid.get(uid) ?? this.nowMs + this.random.between(500, 5000)
+      this.endTimeMsByJobUid.set(uid, end)
       if (this.nowMs < end) continue
-      const claim = this.server.get(
+      const claim = this.apiServer.get(
         'PersistentVolumeClaim',
         'n',
-        claimName(job.metadata.labels![CLUSTER_LABEL]!, Number(job.metadata.labels![ORDINAL_LABEL])),
+        replicaClaimName(
+          job.metadata.labels![CLUSTER_NAME_LABEL]!,
+          Number(job.metadata.labels![REPLICA_ORDINAL_LABEL]),
+        ),
       )
-      const error = this.runJob(job.metadata.labels![PURPOSE_LABEL]!, claim?.metadata.uid ?? '')
+      const error = this.runJobAndReturnError(
+        job.metadata.labels![JOB_PURPOSE_LABEL]!,
+        claim?.metadata.uid ?? '',
+      )
       const type = error === '' ? 'Complete' : 'Failed'
-      this.server.update(job, { status: { conditions: [{ type, status: 'True', reason: error }] } })
+      this.apiServer.updateObject(job, { status: { conditions: [{ type, status: 'True', reason: error }] } })
     }
   }
 
-  private runJob(purpose: string, claimUid: string): string {
-    if ([...this.raftGroup.processesByPodUid.values()].some((p) => p.claimUid === claimUid && p.reachable)) {
+  private runJobAndReturnError(purpose: string, claimUid: string): string {
+    if (
+      [...this.raftGroup.processesByPodUid.values()].some((p) => p.claimUid === claimUid && p.isReachable)
+    ) {
       this.raftGroup.invariantViolation = `a ${purpose} Job uses a volume while its replica is running`
       return 'in use'
     }
     if (purpose === 'purge') this.raftGroup.disksByClaimUid.delete(claimUid)
-    return purpose === 'recover' ? this.raftGroup.recover(claimUid) : ''
+    return purpose === 'recover' ? this.raftGroup.forceSingleMemberCluster(claimUid) : ''
   }
 
   /** Garbage collects objects whose owner no longer exists. */
-  private collectGarbage(): void {
-    const uids = new Set([...this.server.objects.values()].map((o) => o.metadata.uid))
-    for (const object of [...this.server.objects.values()]) {
+  private deleteOrphanedObjects(): void {
+    const uids = new Set([...this.apiServer.objectsByKey.values()].map((o) => o.metadata.uid))
+    for (const object of [...this.apiServer.objectsByKey.values()]) {
       const { ownerReferences: owners, deletionTimestamp, name } = object.metadata
       if (owners === undefined || deletionTimestamp !== undefined) continue
-      if (!owners.some((o) => uids.has(o.uid as string))) this.server.delete(object.kind, 'n', name, {})
+      if (!owners.some((o) => uids.has(o.uid as string))) this.apiServer.delete(object.kind, 'n', name, {})
     }
   }
 }
 
-export const nodeOf = (pod: StoredObject): string =>
+export const nodeNameOf = (pod: StoredObject): string =>
   (pod.spec as { nodeName?: string } | undefined)?.nodeName ?? ''

@@ -3,47 +3,52 @@
 // acknowledged. A log is modeled only by its last index; the tracker's own simulator covers Raft in detail.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import type { MemberResponse } from '../api/clients.ts'
-import type { MemberReport, RaftMember } from '../api/observed.ts'
-import { largestOddAtMost, majority } from '../api/units.ts'
+import type { MembershipRequestOutcome } from '../api/clients.ts'
+import type { RaftMember, ReplicaStatusReport } from '../api/observed.ts'
+import { largestOddAtMost, majorityOf } from '../api/units.ts'
 
-/** Contents of a volume, or null if it is empty. */
-export type Disk = { clusterID: string; memberID: string; lastLogIndex: number; term: number } | null
+/** The Raft state on a simulated replica's volume, or null if the volume is empty. */
+export type RaftStateOnDisk = {
+  clusterID: string
+  memberID: string
+  lastLogIndex: number
+  term: number
+} | null
 
 export type ReplicaProcess = {
-  readonly pod: string
+  readonly podName: string
   readonly podUid: string
   readonly claimUid: string
   readonly startedAtMs: number
   /** True if the process can communicate with other replicas and the operator. */
-  reachable: boolean
+  isReachable: boolean
   readonly mayBootstrapCluster: boolean
-  readonly networkKeys: { names: readonly string[] }
-  readonly version: string
-  draining: boolean
+  readonly networkKeys: { keyIds: readonly string[] }
+  readonly skepVersion: string
+  isDraining: boolean
 }
 
-export type Member = { readonly id: string; readonly name: string; voter: boolean }
+export type SimulatedRaftMember = { readonly id: string; readonly name: string; isVoter: boolean }
 type PendingMembershipChange = {
   readonly earliestCommitAtMs: number
   /** The membership after the change, or null if the voters do not change. */
-  readonly nextMembers: readonly Member[] | null
-  readonly apply: (nowMs: number) => void
+  readonly membersAfterChange: readonly SimulatedRaftMember[] | null
+  readonly applyChange: (nowMs: number) => void
 }
 
 const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 /** Failure detection timeout: the heartbeat interval times the number of missed heartbeats. */
-const FAILURE_DETECTION_MS = 2000
+const LEADER_FAILURE_DETECTION_MS = 2000
 /** Duration of an election after the failure is detected. */
-const ELECTION_MS = 1500
+const ELECTION_DURATION_MS = 1500
 /** Startup time during which a new process does not respond. */
 const PROCESS_STARTUP_MS = 1000
 
 export class RaftGroup {
-  readonly disksByClaimUid = new Map<string, Disk>()
+  readonly disksByClaimUid = new Map<string, RaftStateOnDisk>()
   readonly processesByPodUid = new Map<string, ReplicaProcess>()
-  members: Member[] = []
-  readonly removed = new Set<string>()
+  members: SimulatedRaftMember[] = []
+  readonly removedMemberIds = new Set<string>()
   clusterID = ''
   term = 0
   leaderId: string | null = null
@@ -53,8 +58,8 @@ export class RaftGroup {
   lastAcknowledgedIndex = 0
   pendingMembershipChange: PendingMembershipChange | null = null
   invariantViolation: string | null = null
-  /** Number of clusters bootstrapped so far. More than one is a violation. */
-  bootstrapCount = 0
+  /** Number of clusters bootstrapped so far. More than one violates an invariant. */
+  clusterBootstrapCount = 0
   private readonly lastContactAtMsByMember = new Map<string, number>()
   private readonly lastCaughtUpAtMsByMember = new Map<string, number>()
   private leaderlessSinceMs: number | null = null
@@ -65,15 +70,15 @@ export class RaftGroup {
     this.random = random
   }
 
-  diskOf(p: ReplicaProcess): Disk {
+  diskOf(p: ReplicaProcess): RaftStateOnDisk {
     return this.disksByClaimUid.get(p.claimUid) ?? null
   }
 
   /** Returns the running, reachable process with this member ID, or null if there is none. */
-  liveProcessOf(id: string, nowMs: number): ReplicaProcess | null {
+  liveProcessOfMember(id: string, nowMs: number): ReplicaProcess | null {
     for (const p of this.processesByPodUid.values())
       if (
-        p.reachable &&
+        p.isReachable &&
         nowMs - p.startedAtMs >= PROCESS_STARTUP_MS &&
         this.diskOf(p)?.memberID === id &&
         this.diskOf(p)?.clusterID === this.clusterID
@@ -82,67 +87,70 @@ export class RaftGroup {
     return null
   }
 
-  voters(): Member[] {
-    return this.members.filter((m) => m.voter)
+  voters(): SimulatedRaftMember[] {
+    return this.members.filter((m) => m.isVoter)
   }
 
-  aliveVoters(nowMs: number): Member[] {
-    return this.voters().filter((m) => this.liveProcessOf(m.id, nowMs) !== null)
+  aliveVoters(nowMs: number): SimulatedRaftMember[] {
+    return this.voters().filter((m) => this.liveProcessOfMember(m.id, nowMs) !== null)
   }
 
   matchIndexOf(id: string, nowMs: number): number {
-    const p = this.liveProcessOf(id, nowMs)
+    const p = this.liveProcessOfMember(id, nowMs)
     return p === null ? 0 : (this.diskOf(p)?.lastLogIndex ?? 0)
   }
 
   /** Advances the group by one time step. */
-  tick(nowMs: number): void {
+  advanceOneTick(nowMs: number): void {
     this.bootstrapOrJoin(nowMs)
-    this.elect(nowMs)
+    this.electLeaderIfNeeded(nowMs)
     if (this.leaderId === null) return
-    const leader = this.liveProcessOf(this.leaderId, nowMs)
+    const leader = this.liveProcessOfMember(this.leaderId, nowMs)
     if (leader === null) return
-    this.replicate(nowMs)
+    this.appendAndReplicateEntries(nowMs)
     if (
       this.pendingMembershipChange !== null &&
       nowMs >= this.pendingMembershipChange.earliestCommitAtMs &&
-      this.canCommit(this.pendingMembershipChange, nowMs)
+      this.canCommitMembershipChange(this.pendingMembershipChange, nowMs)
     ) {
-      const { apply } = this.pendingMembershipChange
+      const { applyChange } = this.pendingMembershipChange
       this.pendingMembershipChange = null
-      apply(nowMs)
+      applyChange(nowMs)
     }
     if (this.pendingMembershipChange === null) this.replaceLostMembers(nowMs)
   }
 
   private hasQuorum(nowMs: number): boolean {
-    return this.aliveVoters(nowMs).length >= majority(this.voters().length)
+    return this.aliveVoters(nowMs).length >= majorityOf(this.voters().length)
   }
 
   /** A joint consensus change needs a majority of both the old and the new voters. */
-  private canCommit({ nextMembers }: PendingMembershipChange, nowMs: number): boolean {
-    return this.hasQuorum(nowMs) && (nextMembers === null || this.hasQuorumAmong(nextMembers, nowMs))
+  private canCommitMembershipChange({ membersAfterChange }: PendingMembershipChange, nowMs: number): boolean {
+    return (
+      this.hasQuorum(nowMs) && (membersAfterChange === null || this.hasQuorumAmong(membersAfterChange, nowMs))
+    )
   }
 
   private bootstrapOrJoin(nowMs: number): void {
     for (const p of this.processesByPodUid.values()) {
-      if (this.diskOf(p) !== null || nowMs - p.startedAtMs < PROCESS_STARTUP_MS || !p.reachable) continue
-      if (p.mayBootstrapCluster) this.createCluster(p)
+      if (this.diskOf(p) !== null || nowMs - p.startedAtMs < PROCESS_STARTUP_MS || !p.isReachable) continue
+      if (p.mayBootstrapCluster) this.bootstrapCluster(p)
       else if (
         this.leaderId !== null &&
-        this.liveProcessOf(this.leaderId, nowMs) !== null &&
+        this.liveProcessOfMember(this.leaderId, nowMs) !== null &&
         this.pendingMembershipChange === null
       )
-        this.join(p, nowMs)
+        this.beginJoinAsLearner(p, nowMs)
     }
   }
 
-  private createCluster(p: ReplicaProcess): void {
-    this.bootstrapCount++
-    if (this.bootstrapCount > 1) this.invariantViolation = `a second cluster was bootstrapped by ${p.pod}`
-    this.clusterID = `c${this.bootstrapCount}`
+  private bootstrapCluster(p: ReplicaProcess): void {
+    this.clusterBootstrapCount++
+    if (this.clusterBootstrapCount > 1)
+      this.invariantViolation = `a second cluster was bootstrapped by ${p.podName}`
+    this.clusterID = `c${this.clusterBootstrapCount}`
     const id = String(++this.lastAssignedMemberId)
-    this.members = [{ id, name: p.pod, voter: true }]
+    this.members = [{ id, name: p.podName, isVoter: true }]
     this.term = 1
     this.leaderId = id
     this.lastLogIndex = this.lastAcknowledgedIndex = 1
@@ -154,17 +162,17 @@ export class RaftGroup {
     })
   }
 
-  private join(p: ReplicaProcess, nowMs: number): void {
-    const named = this.members.filter((m) => m.name === p.pod)
-    if (named.some((m) => this.liveProcessOf(m.id, nowMs) !== null) || !this.hasQuorum(nowMs)) return
+  private beginJoinAsLearner(p: ReplicaProcess, nowMs: number): void {
+    const named = this.members.filter((m) => m.name === p.podName)
+    if (named.some((m) => this.liveProcessOfMember(m.id, nowMs) !== null) || !this.hasQuorum(nowMs)) return
     const id = String(++this.lastAssignedMemberId)
     this.pendingMembershipChange = {
       earliestCommitAtMs: nowMs + this.random.between(50, 800),
-      nextMembers: null,
-      apply: () => {
-        for (const m of named.filter((o) => !o.voter)) this.removed.add(m.id)
-        this.members = this.members.filter((m) => m.voter || m.name !== p.pod)
-        this.members.push({ id, name: p.pod, voter: false })
+      membersAfterChange: null,
+      applyChange: () => {
+        for (const m of named.filter((o) => !o.isVoter)) this.removedMemberIds.add(m.id)
+        this.members = this.members.filter((m) => m.isVoter || m.name !== p.podName)
+        this.members.push({ id, name: p.podName, isVoter: false })
         this.lastContactAtMsByMember.set(id, nowMs)
         if (this.disksByClaimUid.get(p.claimUid) == null)
           this.disksByClaimUid.set(p.claimUid, {
@@ -177,24 +185,24 @@ export class RaftGroup {
     }
   }
 
-  private elect(nowMs: number): void {
+  private electLeaderIfNeeded(nowMs: number): void {
     if (this.members.length === 0) return
     const up = this.aliveVoters(nowMs)
     if (
       this.leaderId !== null &&
-      this.liveProcessOf(this.leaderId, nowMs) !== null &&
-      up.length >= majority(this.voters().length)
+      this.liveProcessOfMember(this.leaderId, nowMs) !== null &&
+      up.length >= majorityOf(this.voters().length)
     ) {
       this.leaderlessSinceMs = null
       return
     }
     this.leaderlessSinceMs ??= nowMs
-    if (nowMs - this.leaderlessSinceMs < FAILURE_DETECTION_MS + ELECTION_MS) {
-      if (nowMs - this.leaderlessSinceMs >= FAILURE_DETECTION_MS) this.leaderId = null
+    if (nowMs - this.leaderlessSinceMs < LEADER_FAILURE_DETECTION_MS + ELECTION_DURATION_MS) {
+      if (nowMs - this.leaderlessSinceMs >= LEADER_FAILURE_DETECTION_MS) this.leaderId = null
       return
     }
     this.leaderId = null
-    if (up.length < majority(this.voters().length)) return
+    if (up.length < majorityOf(this.voters().length)) return
     const best = up.sort(
       (a, b) => this.matchIndexOf(b.id, nowMs) - this.matchIndexOf(a.id, nowMs) || (a.name < b.name ? 1 : -1),
     )[0]!
@@ -212,16 +220,16 @@ export class RaftGroup {
     for (const m of this.members) this.lastContactAtMsByMember.set(m.id, nowMs)
   }
 
-  private replicate(nowMs: number): void {
+  private appendAndReplicateEntries(nowMs: number): void {
     this.lastLogIndex += this.random.between(0, 20)
     for (const m of this.members) {
-      const p = this.liveProcessOf(m.id, nowMs)
+      const p = this.liveProcessOfMember(m.id, nowMs)
       if (p === null) continue
       this.lastContactAtMsByMember.set(m.id, nowMs)
       const disk = this.diskOf(p)!
       disk.term = this.term
       const behind = this.lastLogIndex - disk.lastLogIndex
-      // A large backlog takes several ticks, while new entries replicate almost immediately.
+      // A member that is far behind needs several ticks to catch up, while up to 40 entries take one tick.
       disk.lastLogIndex = Math.min(
         this.lastLogIndex,
         disk.lastLogIndex +
@@ -232,7 +240,7 @@ export class RaftGroup {
     const have = this.voters()
       .map((m) => this.matchIndexOf(m.id, nowMs))
       .sort((a, b) => b - a)
-    this.lastAcknowledgedIndex = Math.max(this.lastAcknowledgedIndex, have[majority(have.length) - 1] ?? 0)
+    this.lastAcknowledgedIndex = Math.max(this.lastAcknowledgedIndex, have[majorityOf(have.length) - 1] ?? 0)
   }
 
   /**
@@ -240,127 +248,144 @@ export class RaftGroup {
    * replaced only after its successor has caught up.
    */
   private replaceLostMembers(nowMs: number): void {
-    for (const m of this.members.filter((o) => !o.voter && this.liveProcessOf(o.id, nowMs) !== null)) {
-      const lost = this.members.find((o) => o.name === m.name && this.liveProcessOf(o.id, nowMs) === null)
-      if (lost === undefined || (lost.voter && !this.isCaughtUp(m, nowMs))) continue
+    for (const m of this.members.filter(
+      (o) => !o.isVoter && this.liveProcessOfMember(o.id, nowMs) !== null,
+    )) {
+      const lost = this.members.find(
+        (o) => o.name === m.name && this.liveProcessOfMember(o.id, nowMs) === null,
+      )
+      if (lost === undefined || (lost.isVoter && !this.isCaughtUp(m, nowMs))) continue
       const next = this.members
         .filter((o) => o.id !== lost.id)
-        .map((o) => (o.id === m.id ? { ...o, voter: lost.voter } : o))
+        .map((o) => (o.id === m.id ? { ...o, isVoter: lost.isVoter } : o))
       if (this.hasQuorumAmong(next, nowMs)) this.beginMembershipChange(next, nowMs)
       return
     }
   }
 
-  private hasQuorumAmong(members: readonly Member[], nowMs: number): boolean {
-    const voters = members.filter((m) => m.voter)
-    return voters.filter((m) => this.liveProcessOf(m.id, nowMs) !== null).length >= majority(voters.length)
+  private hasQuorumAmong(members: readonly SimulatedRaftMember[], nowMs: number): boolean {
+    const voters = members.filter((m) => m.isVoter)
+    return (
+      voters.filter((m) => this.liveProcessOfMember(m.id, nowMs) !== null).length >= majorityOf(voters.length)
+    )
   }
 
-  private beginMembershipChange(members: readonly Member[], nowMs: number): void {
+  private beginMembershipChange(members: readonly SimulatedRaftMember[], nowMs: number): void {
     if (this.pendingMembershipChange !== null) this.invariantViolation = 'two concurrent membership changes'
     this.pendingMembershipChange = {
       earliestCommitAtMs: nowMs + this.random.between(50, 800),
-      nextMembers: members,
-      apply: (now) => {
-        // The change commits once the new voters have its entry, and therefore all earlier entries.
-        for (const m of members.filter((o) => o.voter)) {
-          const p = this.liveProcessOf(m.id, now)
+      membersAfterChange: members,
+      applyChange: (now) => {
+        // Bring every live voter up to date: a membership change commits only once the voters have its log
+        // entry, and therefore all earlier entries.
+        for (const m of members.filter((o) => o.isVoter)) {
+          const p = this.liveProcessOfMember(m.id, now)
           if (p !== null) this.diskOf(p)!.lastLogIndex = this.lastLogIndex
         }
         const gone = this.members.filter((m) => !members.some((o) => o.id === m.id))
-        for (const m of gone) this.removed.add(m.id)
+        for (const m of gone) this.removedMemberIds.add(m.id)
         this.members = members.map((m) => ({ ...m }))
         const voters = this.voters().length
-        if (voters % 2 === 0) this.invariantViolation = `${voters} voters: an even number`
+        if (voters % 2 === 0)
+          this.invariantViolation = `a membership change left an even number of voters (${voters})`
         if (this.leaderId !== null && gone.some((m) => m.id === this.leaderId)) this.leaderId = null
       },
     }
   }
 
-  private isCaughtUp(m: Member, nowMs: number): boolean {
+  private isCaughtUp(m: SimulatedRaftMember, nowMs: number): boolean {
     return (
-      this.liveProcessOf(m.id, nowMs) !== null &&
+      this.liveProcessOfMember(m.id, nowMs) !== null &&
       this.lastLogIndex - this.matchIndexOf(m.id, nowMs) <= MAX_CAUGHT_UP_LAG_ENTRIES
     )
   }
 
   /** Handles a control request to this process as the tracker would. */
-  handleRequest(
+  handleControlRequest(
     p: ReplicaProcess,
     nowMs: number,
     request: {
       kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain'
       ids: readonly string[]
     },
-  ): MemberResponse {
-    const retry = (message: string): MemberResponse => ({ kind: 'retry', message })
-    const rejected = (message: string): MemberResponse => ({ kind: 'rejected', message })
-    const done = (message: string): MemberResponse => ({ kind: 'done', message })
+  ): MembershipRequestOutcome {
+    const retry = (message: string): MembershipRequestOutcome => ({ kind: 'retry', message })
+    const rejected = (message: string): MembershipRequestOutcome => ({ kind: 'rejected', message })
+    const done = (message: string): MembershipRequestOutcome => ({ kind: 'done', message })
     if (request.kind === 'drain' || request.kind === 'undrain') {
-      p.draining = request.kind === 'drain'
-      return done(p.draining ? 'draining' : 'ready again')
+      p.isDraining = request.kind === 'drain'
+      return done(p.isDraining ? 'draining' : 'drain canceled')
     }
     const self = this.diskOf(p)?.memberID
     if (self === undefined || self !== this.leaderId) return retry('this replica is not the leader')
     if (this.pendingMembershipChange !== null) return retry('a membership change is in progress')
-    if (!this.hasQuorum(nowMs)) return rejected('no majority')
+    if (!this.hasQuorum(nowMs)) return rejected('the cluster has no quorum')
     const found = request.ids.map((id) => this.members.find((m) => m.id === id))
     if (found.some((m) => m === undefined)) return rejected('no such member')
-    const who = found as Member[]
-    const voting = (ids: readonly string[], is: boolean): Member[] =>
-      this.members.map((m) => (ids.includes(m.id) ? { ...m, voter: is } : { ...m }))
+    const who = found as SimulatedRaftMember[]
+    const voting = (ids: readonly string[], is: boolean): SimulatedRaftMember[] =>
+      this.members.map((m) => (ids.includes(m.id) ? { ...m, isVoter: is } : { ...m }))
     switch (request.kind) {
       case 'promote': {
-        if (who.every((m) => m.voter)) return done('already a voter')
-        if (who.some((m) => !m.voter && !this.isCaughtUp(m, nowMs))) return rejected('not caught up')
+        if (who.every((m) => m.isVoter)) return done('already a voter')
+        if (who.some((m) => !m.isVoter && !this.isCaughtUp(m, nowMs)))
+          return rejected('cannot promote a learner that has not caught up')
         return this.tryMembershipChange(voting(request.ids, true), nowMs)
       }
       case 'demote': {
-        if (who.every((m) => !m.voter)) return done('already a learner')
+        if (who.every((m) => !m.isVoter)) return done('already a learner')
         if (who.some((m) => m.id === self)) return retry('transferring leadership first')
         return this.tryMembershipChange(voting(request.ids, false), nowMs)
       }
       case 'transfer': {
         const to = who[0]!
         if (to.id === self) return done('already the leader')
-        if (!to.voter || !this.isCaughtUp(to, nowMs)) return rejected('the target cannot become leader now')
+        if (!to.isVoter || !this.isCaughtUp(to, nowMs)) return rejected('the target cannot become leader now')
         // The target of a leadership transfer receives all log entries before it starts its election.
-        const disk = this.diskOf(this.liveProcessOf(to.id, nowMs)!)!
+        const disk = this.diskOf(this.liveProcessOfMember(to.id, nowMs)!)!
         disk.lastLogIndex = this.lastLogIndex
         this.becomeLeader(to.id, nowMs)
         return done('leadership transferred')
       }
       case 'remove':
-        return this.handleRemoval(who[0]!, self, nowMs)
+        return this.handleRemoveMemberRequest(who[0]!, self, nowMs)
     }
   }
 
-  private handleRemoval(m: Member, self: string, nowMs: number): MemberResponse {
+  private handleRemoveMemberRequest(
+    m: SimulatedRaftMember,
+    self: string,
+    nowMs: number,
+  ): MembershipRequestOutcome {
     const rest = this.members.filter((o) => o.id !== m.id).map((o) => ({ ...o }))
-    if (rest.length === 0) return { kind: 'rejected', message: 'the only member' }
-    const voters = rest.filter((o) => o.voter)
-    const promotable = rest.filter((o) => !o.voter && this.isCaughtUp(o, nowMs))
-    if (!m.voter) return this.tryMembershipChange(rest, nowMs)
+    if (rest.length === 0) return { kind: 'rejected', message: 'cannot remove the only member' }
+    const voters = rest.filter((o) => o.isVoter)
+    const promotable = rest.filter((o) => !o.isVoter && this.isCaughtUp(o, nowMs))
+    if (!m.isVoter) return this.tryMembershipChange(rest, nowMs)
     if (voters.length > 0 && m.id === self) {
       const to = voters.find((o) => this.isCaughtUp(o, nowMs))
       if (to === undefined) return { kind: 'rejected', message: 'no voter can become leader' }
       this.becomeLeader(to.id, nowMs)
       return { kind: 'retry', message: 'transferring leadership first' }
     }
-    if (voters.length % 2 === 0 && promotable[0] !== undefined) promotable[0].voter = true
+    if (voters.length % 2 === 0 && promotable[0] !== undefined) promotable[0].isVoter = true
     else if (voters.length === 0)
-      return { kind: 'rejected', message: 'the only voter, and no learner has caught up' }
+      return { kind: 'rejected', message: 'cannot remove the only voter: no learner has caught up' }
     else if (voters.length % 2 === 0) {
       const back = voters.filter((o) => o.id !== self)
-      const dead = back.find((o) => this.liveProcessOf(o.id, nowMs) === null) ?? back.at(-1)
-      if (dead !== undefined) dead.voter = false
+      const dead = back.find((o) => this.liveProcessOfMember(o.id, nowMs) === null) ?? back.at(-1)
+      if (dead !== undefined) dead.isVoter = false
     }
     return this.tryMembershipChange(rest, nowMs)
   }
 
-  private tryMembershipChange(members: readonly Member[], nowMs: number): MemberResponse {
-    const voters = members.filter((m) => m.voter).length
-    if (voters !== largestOddAtMost(voters)) return { kind: 'rejected', message: `${voters} voters` }
+  private tryMembershipChange(
+    members: readonly SimulatedRaftMember[],
+    nowMs: number,
+  ): MembershipRequestOutcome {
+    const voters = members.filter((m) => m.isVoter).length
+    if (voters !== largestOddAtMost(voters))
+      return { kind: 'rejected', message: `the number of voters must be odd, not ${voters}` }
     if (!this.hasQuorumAmong(members, nowMs))
       return { kind: 'rejected', message: 'too few voters would remain alive' }
     this.beginMembershipChange(members, nowMs)
@@ -371,14 +396,14 @@ export class RaftGroup {
    * Models `skep ctl recover --force` on a stopped replica's volume. Returns an error message, or '' on
    * success.
    */
-  recover(claimUid: string): string {
+  forceSingleMemberCluster(claimUid: string): string {
     const disk = this.disksByClaimUid.get(claimUid)
     if (disk == null || !this.members.some((m) => m.id === disk.memberID)) return 'not a member'
     const better = this.voters().find((m) => this.lastLogIndexOnDisk(m.id) > disk.lastLogIndex)
     if (better !== undefined && disk.lastLogIndex < this.lastAcknowledgedIndex)
-      this.invariantViolation = `recovered from ${disk.lastLogIndex} of ${this.lastAcknowledgedIndex}, and ${better.name} had more`
-    for (const m of this.members) if (m.id !== disk.memberID) this.removed.add(m.id)
-    this.members = [{ ...this.members.find((m) => m.id === disk.memberID)!, voter: true }]
+      this.invariantViolation = `recovery used a log with ${disk.lastLogIndex} of ${this.lastAcknowledgedIndex} acknowledged entries, although ${better.name} had a longer log`
+    for (const m of this.members) if (m.id !== disk.memberID) this.removedMemberIds.add(m.id)
+    this.members = [{ ...this.members.find((m) => m.id === disk.memberID)!, isVoter: true }]
     this.pendingMembershipChange = null
     this.leaderId = null
     this.term++
@@ -394,61 +419,64 @@ export class RaftGroup {
   }
 
   /** Returns a replica's status report. */
-  statusReportOf(p: ReplicaProcess, nowMs: number): MemberReport {
+  statusReportOf(p: ReplicaProcess, nowMs: number): ReplicaStatusReport {
     const disk = this.diskOf(p)
     const joined = disk !== null
     const isLeader = joined && disk.memberID === this.leaderId
-    const led = this.leaderId !== null && this.liveProcessOf(this.leaderId, nowMs) !== null && p.reachable
-    const removed = joined && this.removed.has(disk.memberID)
-    const ready = this.isReadyAt(p, nowMs)
+    const led =
+      this.leaderId !== null && this.liveProcessOfMember(this.leaderId, nowMs) !== null && p.isReachable
+    const removed = joined && this.removedMemberIds.has(disk.memberID)
+    const isReady = this.isProcessReady(p, nowMs)
     return {
-      name: p.pod,
-      version: p.version,
-      ready,
-      notReadyReason: ready ? '' : 'not caught up',
+      name: p.podName,
+      skepVersion: p.skepVersion,
+      isReady,
+      notReadyReason: isReady ? '' : 'not caught up',
       bootstrapPendingReason: joined ? '' : 'no cluster member has responded yet',
-      draining: p.draining,
-      networkKeyIds: p.networkKeys.names,
+      isDraining: p.isDraining,
+      networkKeyIds: p.networkKeys.keyIds,
       clusterID: disk?.clusterID ?? '',
       memberID: disk?.memberID ?? '0',
       isLeader,
       leaderID: led ? this.leaderId! : '0',
       term: disk?.term ?? 0,
       commitIndex: Math.min(this.lastAcknowledgedIndex, disk?.lastLogIndex ?? 0),
-      lastIndex: disk?.lastLogIndex ?? 0,
-      membershipChanging: isLeader && this.pendingMembershipChange !== null,
+      lastLogIndex: disk?.lastLogIndex ?? 0,
+      isMembershipChanging: isLeader && this.pendingMembershipChange !== null,
       membershipPendingReason: '',
       removalReason: removed ? 'removed' : '',
-      members: joined && !removed ? this.members.map((m) => this.raftMemberOf(m, isLeader, nowMs)) : [],
+      members:
+        joined && !removed ? this.members.map((m) => this.reportedStateOfMember(m, isLeader, nowMs)) : [],
       certificates: [],
       announcesPerSecond: 0,
       announceCount: 0,
-      privateAnnounceCount: 0,
+      privateIpAnnounceCount: 0,
       torrentCount: 0,
       peerCount: 0,
-      swarmTableUsage: 0,
-      diskFull: false,
-      xdpError: null,
+      swarmTableUsedFraction: 0,
+      isDiskFull: false,
+      xdpInactiveReason: null,
     }
   }
 
-  private raftMemberOf(m: Member, isLeader: boolean, nowMs: number): RaftMember {
-    const lost = m.voter ? undefined : this.members.find((o) => o.voter && o.name === m.name)
+  private reportedStateOfMember(m: SimulatedRaftMember, isLeader: boolean, nowMs: number): RaftMember {
+    const lost = m.isVoter ? undefined : this.members.find((o) => o.isVoter && o.name === m.name)
     return {
       id: m.id,
       name: m.name,
-      voter: m.voter,
-      lagEntries:
-        isLeader && this.liveProcessOf(m.id, nowMs) !== null
+      isVoter: m.isVoter,
+      lagInLogEntries:
+        isLeader && this.liveProcessOfMember(m.id, nowMs) !== null
           ? Math.max(0, this.lastLogIndex - this.matchIndexOf(m.id, nowMs))
           : null,
       lastContactMsAgo:
         isLeader && this.lastContactAtMsByMember.has(m.id)
           ? nowMs - this.lastContactAtMsByMember.get(m.id)!
           : null,
-      replacedMemberID: lost !== undefined && this.liveProcessOf(lost.id, nowMs) === null ? lost.id : '0',
-      diskFailing: false,
-      draining: this.liveProcessOf(m.id, nowMs)?.draining ?? false,
+      replacedMemberID:
+        lost !== undefined && this.liveProcessOfMember(lost.id, nowMs) === null ? lost.id : '0',
+      isDiskFailing: false,
+      isDraining: this.liveProcessOfMember(m.id, nowMs)?.isDraining ?? false,
     }
   }
 
@@ -456,9 +484,9 @@ export class RaftGroup {
    * Models GET /readyz: the replica was caught up within the last ten seconds and is neither removed nor
    * draining.
    */
-  isReadyAt(p: ReplicaProcess, nowMs: number): boolean {
+  isProcessReady(p: ReplicaProcess, nowMs: number): boolean {
     const disk = this.diskOf(p)
-    if (disk === null || this.removed.has(disk.memberID) || p.draining) return false
+    if (disk === null || this.removedMemberIds.has(disk.memberID) || p.isDraining) return false
     return nowMs - (this.lastCaughtUpAtMsByMember.get(disk.memberID) ?? Number.NEGATIVE_INFINITY) < 10_000
   }
 }

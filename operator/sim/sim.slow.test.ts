@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, simulate } from './simulation.ts'
+import { LIFECYCLE_DURATION_SECONDS, LIFECYCLE_SPEC_CHANGES, runSimulation } from './simulation.ts'
 
 const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 
@@ -12,26 +12,30 @@ for (const [seed, what] of [
   [20070, 'a majority is lost, and a manual scale-down removes the pod with the data'],
 ] as const)
   test(`regression seed ${seed}: ${what}`, async () => {
-    assert.equal((await simulate({ seed })).violation, null, reproCommand(seed))
+    assert.equal((await runSimulation({ seed })).invariantViolation, null, reproCommand(seed))
   })
 
 test('simulations with seeds 3 to 12 violate no invariant, reach the spec and then make no more API writes', async () => {
   for (let seed = 3; seed <= 12; seed++) {
-    const { violation } = await simulate({ seed })
-    assert.equal(violation, null, `seed ${seed}: ${violation}\n${reproCommand(seed)}`)
+    const { invariantViolation } = await runSimulation({ seed })
+    assert.equal(invariantViolation, null, `seed ${seed}: ${invariantViolation}\n${reproCommand(seed)}`)
   }
 })
 
-test('scaling, upgrade, key rotation and hibernation survive an operator crash, tried at every 41st crash point', async () => {
+test('scaling, upgrade, key rotation and hibernation survive an operator crash before or after a sample of its API writes', async () => {
   for (let at = 20; ; at += 41) {
-    const o = await simulate({
+    const o = await runSimulation({
       seed: 1,
-      noFaults: true,
-      crashAtPoint: at,
-      specChanges: LIFECYCLE_SCRIPT,
-      faultSeconds: LIFECYCLE_SECONDS,
+      disableRandomFaults: true,
+      operatorCrashPointNumber: at,
+      scriptedSpecChanges: LIFECYCLE_SPEC_CHANGES,
+      faultPhaseSeconds: LIFECYCLE_DURATION_SECONDS,
     })
-    assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
+    assert.equal(
+      o.invariantViolation,
+      null,
+      `operator crash at crash point ${at} violated an invariant: ${o.invariantViolation}\nnpm run sim -- operator --crashes`,
+    )
     if (o.operatorCrashCount === 0) break
   }
 })

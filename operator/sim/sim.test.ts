@@ -4,7 +4,12 @@
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
-import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, Simulation, simulate } from './simulation.ts'
+import {
+  LIFECYCLE_DURATION_SECONDS,
+  LIFECYCLE_SPEC_CHANGES,
+  runSimulation,
+  Simulation,
+} from './simulation.ts'
 
 const SEED_COUNT = 2
 /**
@@ -15,28 +20,33 @@ const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 
 
 test(`${SEED_COUNT} random simulations violate no invariant, reach the spec and then make no more API writes`, async () => {
   for (let seed = 1; seed <= SEED_COUNT; seed++) {
-    const { violation } = await simulate({ seed })
-    assert.equal(violation, null, `seed ${seed}: ${violation}\n${reproCommand(seed)}`)
+    const { invariantViolation } = await runSimulation({ seed })
+    assert.equal(invariantViolation, null, `seed ${seed}: ${invariantViolation}\n${reproCommand(seed)}`)
   }
 })
 
 test('scaling, upgrade, key rotation and hibernation survive an operator crash before or after sampled writes', async () => {
   for (let at = 1; ; at += CRASH_POINT_STRIDE) {
-    const o = await simulate({
+    const o = await runSimulation({
       seed: 1,
-      noFaults: true,
-      crashAtPoint: at,
-      specChanges: LIFECYCLE_SCRIPT,
-      faultSeconds: LIFECYCLE_SECONDS,
+      disableRandomFaults: true,
+      operatorCrashPointNumber: at,
+      scriptedSpecChanges: LIFECYCLE_SPEC_CHANGES,
+      faultPhaseSeconds: LIFECYCLE_DURATION_SECONDS,
     })
-    assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
+    assert.equal(
+      o.invariantViolation,
+      null,
+      `operator crash at crash point ${at} violated an invariant: ${o.invariantViolation}\nnpm run sim -- operator --crashes`,
+    )
     if (o.operatorCrashCount === 0) break
   }
 })
 
 test('two simulations with the same random seed produce the same trace', async () => {
   const lines: string[][] = [[], []]
-  for (const into of lines) await simulate({ seed: 5, faultSeconds: 60, trace: (line) => into.push(line) })
+  for (const into of lines)
+    await runSimulation({ seed: 5, faultPhaseSeconds: 60, onTraceLine: (line) => into.push(line) })
   assert.ok(lines[0]!.length > 10)
   assert.deepEqual(lines[0], lines[1])
 })
@@ -45,86 +55,89 @@ test('two simulations with the same random seed produce the same trace', async (
 const healthySimulation = async (): Promise<Simulation> => {
   const sim = new Simulation({
     seed: 3,
-    noFaults: true,
-    specChanges: LIFECYCLE_SCRIPT.slice(0, 1),
-    faultSeconds: 30,
+    disableRandomFaults: true,
+    scriptedSpecChanges: LIFECYCLE_SPEC_CHANGES.slice(0, 1),
+    faultPhaseSeconds: 30,
   })
-  assert.equal((await sim.run()).violation, null)
+  assert.equal((await sim.run()).invariantViolation, null)
   return sim
 }
 
-const bugs: Record<string, { inject: (sim: Simulation) => void; expected: RegExp }> = {
+const INVARIANT_VIOLATION_CASES: Record<
+  string,
+  { injectViolation: (sim: Simulation) => void; expectedMessage: RegExp }
+> = {
   'a scale-down that removes the pod of a member': {
-    inject: ({ invariants, server }) => {
-      const set = server.get('StatefulSet', 'n', 't')!
-      invariants.beforeApply({ ...set, spec: { ...set.spec, replicas: 2 } } as KubeObject)
+    injectViolation: ({ invariants, apiServer }) => {
+      const set = apiServer.get('StatefulSet', 'n', 't')!
+      invariants.checkBeforeApply({ ...set, spec: { ...set.spec, replicas: 2 } } as KubeObject)
     },
-    expected: /while t-2 .* is a member/,
+    expectedMessage: /while t-2 .* is a member/,
   },
   'a scale-down by two pods at once': {
-    inject: ({ invariants, server }) => {
-      const set = server.get('StatefulSet', 'n', 't')!
-      invariants.beforeApply({ ...set, spec: { ...set.spec, replicas: 1 } } as KubeObject)
+    injectViolation: ({ invariants, apiServer }) => {
+      const set = apiServer.get('StatefulSet', 'n', 't')!
+      invariants.checkBeforeApply({ ...set, spec: { ...set.spec, replicas: 1 } } as KubeObject)
     },
-    expected: /in one step/,
+    expectedMessage: /in one step/,
   },
   "the deletion of a live member's volume": {
-    inject: ({ invariants, server }) =>
-      invariants.beforeDelete('PersistentVolumeClaim', 'data-t-1', {
-        uid: server.get('PersistentVolumeClaim', 'n', 'data-t-1')!.metadata.uid!,
+    injectViolation: ({ invariants, apiServer }) =>
+      invariants.checkBeforeDelete('PersistentVolumeClaim', 'data-t-1', {
+        uid: apiServer.get('PersistentVolumeClaim', 'n', 'data-t-1')!.metadata.uid!,
       }),
-    expected: /of the live member/,
+    expectedMessage: /of the live member/,
   },
   'a pod deletion that breaks the quorum': {
-    inject: (sim) => {
-      const [a, b] = sim.kubernetes.pods()
+    injectViolation: (sim) => {
+      const [a, b] = sim.kubernetes.listReplicaPods()
       sim.kubernetes.killProcess(a!, 1)
-      sim.invariants.beforeDelete('Pod', b!.metadata.name, { uid: b!.metadata.uid! })
+      sim.invariants.checkBeforeDelete('Pod', b!.metadata.name, { uid: b!.metadata.uid! })
     },
-    expected: /1 of 3 voters are left/,
+    expectedMessage: /1 of 3 voters are left/,
   },
-  'a second cluster': {
-    inject: (sim) => {
+  'the bootstrap of a second cluster': {
+    injectViolation: (sim) => {
       const [process] = sim.raftGroup.processesByPodUid.values()
       sim.raftGroup.processesByPodUid.set('x', {
         ...process!,
-        pod: 't-9',
+        podName: 't-9',
         podUid: 'x',
         claimUid: 'x',
         mayBootstrapCluster: true,
         startedAtMs: 0,
       })
-      sim.raftGroup.tick(Date.parse('2026-01-03T13:00:00Z'))
-      sim.invariants.tick()
+      sim.raftGroup.advanceOneTick(Date.parse('2026-01-03T13:00:00Z'))
+      sim.invariants.checkTickInvariants()
     },
-    expected: /a second cluster was bootstrapped/,
+    expectedMessage: /a second cluster was bootstrapped/,
   },
   'the loss of acknowledged entries': {
-    inject: (sim) => {
+    injectViolation: (sim) => {
       for (const disk of sim.raftGroup.disksByClaimUid.values()) if (disk !== null) disk.lastLogIndex = 1
       sim.raftGroup.leaderId = null
-      for (let i = 0; i < 20; i++) sim.raftGroup.tick(Date.parse('2026-01-03T13:00:00Z') + i * 500)
-      sim.invariants.tick()
+      for (let i = 0; i < 20; i++) sim.raftGroup.advanceOneTick(Date.parse('2026-01-03T13:00:00Z') + i * 500)
+      sim.invariants.checkTickInvariants()
     },
-    expected: /acknowledged entries are lost/,
+    expectedMessage: /acknowledged entries are lost/,
   },
   'a network key that is dropped too early': {
-    inject: (sim) => {
+    injectViolation: (sim) => {
       const [process] = sim.raftGroup.processesByPodUid.values()
-      process!.networkKeys.names = ['another']
-      sim.invariants.tick()
+      process!.networkKeys.keyIds = ['another']
+      sim.invariants.checkTickInvariants()
     },
-    expected: /does not know the network key/,
+    expectedMessage: /does not know the network key/,
   },
 }
 
-for (const [what, { inject, expected }] of Object.entries(bugs)) {
+for (const [what, { injectViolation, expectedMessage }] of Object.entries(INVARIANT_VIOLATION_CASES)) {
   let sim: Simulation
   before(async () => {
     sim = await healthySimulation()
   })
   test(`the invariants detect ${what}`, () => {
-    inject(sim)
-    assert.match(sim.invariants.firstViolation ?? '', expected)
+    injectViolation(sim)
+    assert.match(sim.invariants.firstViolation ?? '', expectedMessage)
   })
 }

@@ -2,9 +2,14 @@
 // command that reproduces each failing one.
 
 import { parseArgs } from 'node:util'
-import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type SimulationOutcome, simulate } from './simulation.ts'
+import {
+  LIFECYCLE_DURATION_SECONDS,
+  LIFECYCLE_SPEC_CHANGES,
+  runSimulation,
+  type SimulationOutcome,
+} from './simulation.ts'
 
-const USAGE = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-seconds 180] [--trace]
+const USAGE_TEXT = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-seconds 180] [--trace]
 
 --seeds N            number of seeds to simulate
 --from N             first seed
@@ -25,32 +30,30 @@ const main = async (): Promise<number> => {
     },
   })
   if (values.help) {
-    process.stdout.write(USAGE)
+    process.stdout.write(USAGE_TEXT)
     return 0
   }
-  const [seeds, from, faultSeconds] = [values.seeds, values.from, values['fault-seconds']].map(Number) as [
-    number,
-    number,
-    number,
-  ]
+  const [seeds, from, faultPhaseSeconds] = [values.seeds, values.from, values['fault-seconds']].map(
+    Number,
+  ) as [number, number, number]
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
   const startMs = performance.now()
-  if (values.crashes) return runCrashPoints(print)
+  if (values.crashes) return simulateEveryCrashPoint(print)
   const all: SimulationOutcome[] = []
   for (let seed = from; seed < from + seeds; seed++) {
-    const outcome = await simulate({
+    const outcome = await runSimulation({
       seed,
-      faultSeconds,
-      ...(values.trace ? { trace: print } : {}),
+      faultPhaseSeconds,
+      ...(values.trace ? { onTraceLine: print } : {}),
     })
     all.push(outcome)
-    if (outcome.violation !== null)
+    if (outcome.invariantViolation !== null)
       print(
-        `FAILED  seed ${seed}: ${outcome.violation}\n        npm run sim -- operator --seeds 1 --from ${seed} --fault-seconds ${faultSeconds} --trace`,
+        `FAILED  seed ${seed}: ${outcome.invariantViolation}\n        npm run sim -- operator --seeds 1 --from ${seed} --fault-seconds ${faultPhaseSeconds} --trace`,
       )
   }
   for (const line of summarizeOutcomes(all)) print(line)
-  const failed = all.filter((o) => o.violation !== null).length
+  const failed = all.filter((o) => o.invariantViolation !== null).length
   print(
     `operator sim: ${all.length - failed} passed, ${failed} failed (${((performance.now() - startMs) / 1000).toFixed(1)} s)`,
   )
@@ -60,22 +63,22 @@ const main = async (): Promise<number> => {
 /**
  * Runs the scripted lifecycle once per crash point, until a run finishes without reaching its crash point.
  */
-const runCrashPoints = async (print: (text: string) => void): Promise<number> => {
+const simulateEveryCrashPoint = async (print: (text: string) => void): Promise<number> => {
   let failed = 0
   for (let at = 1; ; at++) {
-    const o = await simulate({
+    const o = await runSimulation({
       seed: 1,
-      noFaults: true,
-      crashAtPoint: at,
-      specChanges: LIFECYCLE_SCRIPT,
-      faultSeconds: LIFECYCLE_SECONDS,
+      disableRandomFaults: true,
+      operatorCrashPointNumber: at,
+      scriptedSpecChanges: LIFECYCLE_SPEC_CHANGES,
+      faultPhaseSeconds: LIFECYCLE_DURATION_SECONDS,
     })
-    if (o.violation !== null) {
+    if (o.invariantViolation !== null) {
       failed++
-      print(`FAILED  crash at write ${at}: ${o.violation}`)
+      print(`FAILED  operator crash at crash point ${at} violated an invariant: ${o.invariantViolation}`)
     }
     if (o.operatorCrashCount > 0) continue
-    print(`operator sim: crashed at each of ${at - 1} writes, ${failed} failed`)
+    print(`operator sim: crashed the operator at each of ${at - 1} crash points, ${failed} runs failed`)
     return failed === 0 ? 0 : 1
   }
 }
@@ -92,8 +95,8 @@ const summarizeOutcomes = (all: readonly SimulationOutcome[]): string[] => {
   }
   const converged = all.map((o) => o.secondsToConverge ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
   return [
-    `faults    ${merged((o) => o.faults)}, crashes of the operator ${total((o) => o.operatorCrashCount)}`,
-    `actions   ${merged((o) => o.actionCounts)}`,
+    `faults    ${merged((o) => o.faultCountsByKind)}, crashes of the operator ${total((o) => o.operatorCrashCount)}`,
+    `actions   ${merged((o) => o.operatorActionCountsByKind)}`,
     `reconciles ${total((o) => o.reconcileCount)}, writes ${total((o) => o.operatorWriteCount)}; converged after ${converged[Math.floor(converged.length / 2)]} s (median), ${converged.at(-1)} s (longest)`,
   ]
 }

@@ -6,13 +6,13 @@ import { test } from 'node:test'
 import * as v from 'valibot'
 import {
   applyDefaults,
+  fieldWithCrdDefault,
+  fieldWithOperatorDefault,
   integerInRange,
-  optional,
-  required,
-  STRING,
-  STRING_MAP,
-  withDefault,
-  withImplicitDefault,
+  optionalField,
+  requiredField,
+  STRING_MAP_SCHEMA,
+  STRING_SCHEMA,
 } from '../../operator/api/schema.ts'
 import { structuralSchema } from './crd.ts'
 import { findOutdatedFiles, generateFilesWithoutHelm } from './generate.ts'
@@ -22,12 +22,12 @@ test('generated files are up to date (run `npm run generate -- manifests` to upd
 })
 
 const LIMITS_SCHEMA = v.object({
-  count: withDefault(integerInRange(1, 9), 3, 'Count.'),
-  labels: withImplicitDefault(STRING_MAP, {}, 'Labels.'),
+  count: fieldWithCrdDefault(integerInRange(1, 9), 3, 'Count.'),
+  labels: fieldWithOperatorDefault(STRING_MAP_SCHEMA, {}, 'Labels.'),
 })
 const SPEC_SCHEMA = v.object({
-  name: required(STRING, 'Name.'),
-  limits: withDefault(LIMITS_SCHEMA, {}, 'Limits.'),
+  name: requiredField(STRING_SCHEMA, 'Name.'),
+  limits: fieldWithCrdDefault(LIMITS_SCHEMA, {}, 'Limits.'),
 })
 
 test('a field yields its description, limits and default, and an object default includes nested defaults', () => {
@@ -63,6 +63,6 @@ test('the operator applies the defaults of the CRD and the assumed ones, and kee
 })
 
 test('generation fails for a field without a description or with an unsupported type', () => {
-  assert.throws(() => structuralSchema(v.object({ bare: STRING })), /field bare has no description/)
-  assert.throws(() => structuralSchema(v.object({ at: optional(v.date(), 'Time.') })), /"date"/)
+  assert.throws(() => structuralSchema(v.object({ bare: STRING_SCHEMA })), /field bare has no description/)
+  assert.throws(() => structuralSchema(v.object({ at: optionalField(v.date(), 'Time.') })), /"date"/)
 })

@@ -3,7 +3,7 @@
 
 import { type JsonSchema, type OverrideSchemaContext, toJsonSchema } from '@valibot/to-json-schema'
 import type { GenericSchema } from 'valibot'
-import { GROUP, SCHEMAS, VERSION } from '../../operator/api/types.ts'
+import { API_GROUP, API_VERSION, SCHEMAS_BY_RESOURCE_KIND } from '../../operator/api/types.ts'
 
 export type Schema = Record<string, unknown>
 export type Crd = { readonly file: string; readonly object: Record<string, unknown> }
@@ -20,7 +20,7 @@ const AGE_COLUMN: PrinterColumn = {
 }
 
 const RESOURCE_KINDS: readonly {
-  kind: keyof typeof SCHEMAS
+  kind: keyof typeof SCHEMAS_BY_RESOURCE_KIND
   plural: string
   short: string
   columns: readonly PrinterColumn[]
@@ -93,9 +93,9 @@ export function buildCrds(): Crd[] {
     object: {
       apiVersion: 'apiextensions.k8s.io/v1',
       kind: 'CustomResourceDefinition',
-      metadata: { name: `${plural}.${GROUP}`, labels: { 'app.kubernetes.io/name': 'skep' } },
+      metadata: { name: `${plural}.${API_GROUP}`, labels: { 'app.kubernetes.io/name': 'skep' } },
       spec: {
-        group: GROUP,
+        group: API_GROUP,
         scope: 'Namespaced',
         names: {
           kind,
@@ -107,7 +107,7 @@ export function buildCrds(): Crd[] {
         },
         versions: [
           {
-            name: VERSION,
+            name: API_VERSION,
             served: true,
             storage: true,
             additionalPrinterColumns: columns,
@@ -120,8 +120,8 @@ export function buildCrds(): Crd[] {
   }))
 }
 
-function rootSchema(kind: keyof typeof SCHEMAS): Schema {
-  const schema = structuralSchema(SCHEMAS[kind])
+function rootSchema(kind: keyof typeof SCHEMAS_BY_RESOURCE_KIND): Schema {
+  const schema = structuralSchema(SCHEMAS_BY_RESOURCE_KIND[kind])
   const properties = {
     apiVersion: { type: 'string', description: 'Version of the schema of this object.' },
     kind: { type: 'string', description: `Always ${kind}.` },
@@ -170,7 +170,7 @@ function toKubernetesSchema({ valibotSchema, jsonSchema }: OverrideSchemaContext
       return { 'x-kubernetes-int-or-string': true }
     case 'exact_optional': {
       const { default: value, ...rest } = jsonSchema
-      // See `assumed` in the operator's schema.ts.
+      // See `fieldWithOperatorDefault` in the operator's schema.ts.
       if ('default' in valibotSchema && typeof valibotSchema.default === 'function') return rest
       if (!isEmptyObject(value)) return undefined
       // The API server validates the rules against this default before it applies the defaults of nested

@@ -4,7 +4,7 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
-import { VALUE_ALIASES } from '../../operator/api/aliases.ts'
+import { DEPRECATED_CHART_VALUE_NAMES } from '../../operator/api/aliases.ts'
 import { findKubeTools } from '../../testing/tools/kube.ts'
 import { buildCrds } from './crd.ts'
 import { renderCrdReference } from './crd-reference.ts'
@@ -39,7 +39,10 @@ export function generateFilesWithoutHelm(): Files {
     renderChartReadme(values, readFileSync(join(ROOT, 'tools/chart/README.in.md'), 'utf8')),
   )
   files.set('charts/skep/files/dashboard.json', `${JSON.stringify(buildDashboard(), null, 2)}\n`)
-  files.set('charts/skep/files/deprecated-values.json', `${JSON.stringify(VALUE_ALIASES, null, 2)}\n`)
+  files.set(
+    'charts/skep/files/deprecated-values.json',
+    `${JSON.stringify(DEPRECATED_CHART_VALUE_NAMES, null, 2)}\n`,
+  )
   return files
 }
 

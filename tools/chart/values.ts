@@ -2,7 +2,7 @@
 // of the TrackerCluster spec. Every value must have a `# --` description.
 
 import { parse } from 'yaml'
-import { VALUE_ALIASES } from '../../operator/api/aliases.ts'
+import { DEPRECATED_CHART_VALUE_NAMES } from '../../operator/api/aliases.ts'
 import type { Schema } from './crd.ts'
 
 export type ChartValue = {
@@ -77,7 +77,7 @@ export function valuesSchema(text: string, crd: Record<string, unknown>): Schema
     const [first, second] = value.path
     if (first === 'cluster' && !CHART_ONLY_KEYS.includes(second!)) continue
     setSchemaAtPath(root, value.path, { description: value.description, ...inferValueSchema(value) })
-    for (const [old, now] of Object.entries(VALUE_ALIASES))
+    for (const [old, now] of Object.entries(DEPRECATED_CHART_VALUE_NAMES))
       if (now === value.path.join('.'))
         setSchemaAtPath(root, old.split('.'), {
           description: `Deprecated: use ${now}.`,

@@ -8,8 +8,8 @@ import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { parseMilliseconds } from '@skep/cli/options/values.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import type { DiscoveredCluster } from '../multicast/common/discovery-client.ts'
-import { currentLinks } from '../multicast/common/links.ts'
-import { DISCOVER_KEYS, OPTION_TABLE } from '../multicast/common/options.ts'
+import { listMulticastInterfaces } from '../multicast/common/links.ts'
+import { DISCOVER_COMMAND_OPTION_KEYS, OPTION_TABLE } from '../multicast/common/options.ts'
 import { discoverTrackers } from '../multicast/discovery/discover.ts'
 
 /** Default of `--timeout`. It outlasts a leader election, during which no multicast sidecar responds. */
@@ -20,7 +20,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
   const command = addFlags(
     newCommand('skep discover', 'Find trackers on the local network, by multicast.'),
     OPTION_TABLE,
-    DISCOVER_KEYS,
+    DISCOVER_COMMAND_OPTION_KEYS,
   )
     .option('--timeout <duration>', 'How long to wait for the first response.', DEFAULT_TIMEOUT)
     .option('--json', 'Print JSON: an array of clusters.')
@@ -30,7 +30,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
   const timeoutMs = parseMilliseconds(timeout)
   if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_TIMEOUT_MS)
     throw new UsageError(`--timeout is "${timeout}": it must be a duration such as 500ms or 5s, at most 10m`)
-  const links = currentLinks(config.interfaces)
+  const links = listMulticastInterfaces(config.interfaces)
   const names = links.map(({ name }) => name).join(', ')
   if (links.length === 0) {
     printErrorLines(

@@ -14,7 +14,7 @@ import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
-import { announceUrls } from './swarms/announce-urls.ts'
+import { fetchAnnounceUrls } from './swarms/announce-urls.ts'
 import { CallError, FailoverClient } from './swarms/api-client.ts'
 import {
   addConnectionFlags,
@@ -23,14 +23,14 @@ import {
   connectionOptionsOf,
 } from './swarms/connection-options.ts'
 import { swarmJson } from './swarms/json.ts'
-import { formatPublishResult, matchesPublication, publishRequest } from './swarms/publication.ts'
+import { formatPublishResult, matchesRegisteredMetadata, publishRequest } from './swarms/publication.ts'
 
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
-const MAX_TORRENT_FILES = 10_000
+const MAX_TORRENT_FILE_ARGS = 10_000
 
 /** The flags of `skep publish`, for shell completion. */
-export const PUBLISH_COMPLETIONS = [
+export const PUBLISH_SHELL_COMPLETIONS = [
   '--http',
   '--port',
   '--passkey',
@@ -40,13 +40,13 @@ export const PUBLISH_COMPLETIONS = [
   '--data-dir',
 ]
 
-type Options = {
+type PublishFlags = {
   readonly port: number
   readonly passkey: string
   readonly replace?: true
   readonly json?: true
 }
-type PublishFileResult = { readonly exitCode: number; readonly json: readonly object[] }
+type PublishFileResult = { readonly exitCode: number; readonly jsonRecords: readonly object[] }
 
 export async function publishCommand(args: string[]): Promise<number> {
   const command = addConnectionFlags(
@@ -69,14 +69,14 @@ export async function publishCommand(args: string[]): Promise<number> {
     .option('--json', 'Print JSON instead of text.')
   addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
   for (const warning of flagWarnings(command)) printErrorLines(warning)
-  const options = command.opts<Options>()
-  if (command.args.length > MAX_TORRENT_FILES)
-    throw new UsageError(`at most ${MAX_TORRENT_FILES} files can be published at once`)
+  const options = command.opts<PublishFlags>()
+  if (command.args.length > MAX_TORRENT_FILE_ARGS)
+    throw new UsageError(`at most ${MAX_TORRENT_FILE_ARGS} files can be published at once`)
   const outcomes: PublishFileResult[] = []
   try {
     const publisher = await openPublisher(connectionOptionsOf(command, process.env), options)
     for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
-    if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfLoopback(publisher.urls)
+    if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
   } catch (error) {
     if (!(error instanceof CallError)) throw error
     printErrorLines(error.message)
@@ -85,7 +85,7 @@ export async function publishCommand(args: string[]): Promise<number> {
   if (options.json)
     process.stdout.write(
       `${JSON.stringify(
-        outcomes.flatMap(({ json }) => json),
+        outcomes.flatMap(({ jsonRecords }) => jsonRecords),
         null,
         2,
       )}\n`,
@@ -94,33 +94,34 @@ export async function publishCommand(args: string[]): Promise<number> {
 }
 
 /** Warns if the magnet link lists only loopback trackers, which other machines cannot use. */
-function warnIfLoopback(urls: readonly string[]): void {
+function warnIfOnlyLoopbackTrackers(urls: readonly string[]): void {
   if (urls.every((url) => /^(localhost|127\..*|\[::1\])$/.test(new URL(url).hostname)))
     printErrorLines(
       "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address",
     )
 }
 
-/** Publishes one swarm. Rejects with `CallError`. */
-type Publish = (
+/** Registers one info_hash with its name and size at the tracker. Rejects with `CallError`. */
+type PublishCall = (
   request: ReturnType<typeof publishRequest> & { readonly passkey: string },
 ) => Promise<PublishResponse>
-type Publisher = { readonly publish: Publish; readonly urls: readonly string[] }
+type Publisher = { readonly publish: PublishCall; readonly announceUrls: readonly string[] }
 
-async function openPublisher(connection: ConnectionOptions, { replace }: Options): Promise<Publisher> {
-  const urls = await announceUrls(connection.urls)
+async function openPublisher(connection: ConnectionOptions, { replace }: PublishFlags): Promise<Publisher> {
+  const urls = await fetchAnnounceUrls(connection.baseUrls)
   if (replace === true) {
     const service = await authenticatedClient(connection, 'control')
-    return { urls, publish: (request) => service.call((client) => client.publish(request)) }
+    return { announceUrls: urls, publish: (request) => service.call((client) => client.publish(request)) }
   }
   const service = new FailoverClient(connection)
   return {
-    urls,
+    announceUrls: urls,
     publish: (request) =>
       service
         .call((client) => client.publish(request))
         .catch((error: unknown) => {
-          if (!(error instanceof CallError) || !CODES_TO_RETRY_WITH_TOKEN.includes(error.code)) throw error
+          if (!(error instanceof CallError) || !CODES_TO_RETRY_WITH_TOKEN.includes(error.connectCode))
+            throw error
           return publishWithToken(connection, request, error)
         }),
   }
@@ -135,17 +136,17 @@ const CODES_TO_RETRY_WITH_TOKEN: readonly Code[] = [Code.Unauthenticated, Code.R
  */
 async function publishWithToken(
   connection: ConnectionOptions,
-  request: Parameters<Publish>[0],
+  request: Parameters<PublishCall>[0],
   rejection: CallError,
 ): Promise<PublishResponse> {
   const service = await authenticatedClient(connection, 'control').catch((error: unknown) => {
     if (!(error instanceof CallError)) throw error
-    throw new CallError(`${rejection.message}; ${error.message}`, rejection.exitCode, rejection.code)
+    throw new CallError(`${rejection.message}; ${error.message}`, rejection.exitCode, rejection.connectCode)
   })
   const filter = Buffer.from(request.infoHash).toString('hex')
   const { swarms } = await service.call((client) => client.listSwarms({ filter }))
   const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
-  if (existing !== undefined && !matchesPublication(request, existing))
+  if (existing !== undefined && !matchesRegisteredMetadata(request, existing))
     throw new CallError(
       `this torrent is already published as ${JSON.stringify(existing.name)}; use --replace to overwrite that`,
       FAILURE,
@@ -156,20 +157,20 @@ async function publishWithToken(
 
 /** Publishes a .torrent file. A hybrid torrent has two swarms, and both are published. */
 async function publishFile(
-  { publish, urls }: Publisher,
+  { publish, announceUrls }: Publisher,
   file: string,
-  { port, passkey, json }: Options,
+  { port, passkey, json }: PublishFlags,
 ): Promise<PublishFileResult> {
   const results: object[] = []
   const lines: string[] = []
   try {
     const metainfo = await readTorrent(file)
     const { infoHashV1, infoHashV2, name, sizeBytes } = metainfo
-    const magnet = magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: urls })
+    const magnet = magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: announceUrls })
     for (const infoHash of swarmHashes(metainfo)) {
       const request = { ...publishRequest(metainfo, infoHash, port), passkey }
       const response = await publish(request)
-      const matchesRequest = matchesPublication(request, response.publication!)
+      const matchesRequest = matchesRegisteredMetadata(request, response.publication!)
       results.push({
         file,
         ...swarmJson({ ...response, infoHash }),
@@ -177,19 +178,20 @@ async function publishFile(
         matchesRequest,
         magnet,
       })
-      const { summary, swarm, seeder } = formatPublishResult(request, response)
-      for (const line of [summary, seeder, swarm]) if (!lines.includes(line)) lines.push(line)
+      const { summaryText, swarmCountsLine, seederLine } = formatPublishResult(request, response)
+      for (const line of [summaryText, seederLine, swarmCountsLine])
+        if (!lines.includes(line)) lines.push(line)
     }
     if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)
     if (metainfo.tiers.length === 0)
       printErrorLines(
         `${file} lists no tracker, so clients will announce to this one only if they use the magnet link`,
       )
-    return { exitCode: OK, json: results }
+    return { exitCode: OK, jsonRecords: results }
   } catch (error) {
     if (!(error instanceof CallError)) throw error
     printErrorLines(`${file}: ${error.message}`)
-    return { exitCode: error.exitCode, json: [...results, { file, error: error.message }] }
+    return { exitCode: error.exitCode, jsonRecords: [...results, { file, error: error.message }] }
   }
 }
 

@@ -17,11 +17,11 @@ import fc from 'fast-check'
 import * as v from 'valibot'
 import { configurationDocument } from './manual.ts'
 import { OPTIONS } from './options.ts'
-import { addConfigFlags, CONFIG_KEYS, configOf, OPTION_TABLE } from './table.ts'
+import { addConfigFlags, CONFIG_KEYS, OPTION_TABLE, resolveTrackerConfig } from './table.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
-import { hasPeers, replicaAddressOf } from './validation.ts'
+import { advertisedReplicaAddressOf, isMultiReplica } from './validation.ts'
 
-const completion = (shell: string): string =>
+const completionScriptFor = (shell: string): string =>
   completionOf(shell, {
     commands: [['tracker', 'run one']],
     commandsWithOptions: ['start', 'tracker'],
@@ -30,23 +30,23 @@ const completion = (shell: string): string =>
     subcommands: { ctl: ['status', '--json'] },
   })
 
-type Inputs = AnyGiven<TrackerConfig>
-const inputsWith = (some: Partial<Inputs>): Inputs => ({
+type TrackerConfigInputs = AnyGiven<TrackerConfig>
+const configInputsWith = (some: Partial<TrackerConfigInputs>): TrackerConfigInputs => ({
   flags: new Map(),
   environment: {},
   file: null,
   ...some,
 })
-const yamlFile = (text: string): Inputs['file'] => ({ path: 'skep.yaml', text })
+const yamlFile = (text: string): TrackerConfigInputs['file'] => ({ path: 'skep.yaml', text })
 
-function configFrom(some: Partial<Inputs>): TrackerConfig {
-  const layered = mergeLayers(OPTION_TABLE, inputsWith(some))
+function configFrom(some: Partial<TrackerConfigInputs>): TrackerConfig {
+  const layered = mergeLayers(OPTION_TABLE, configInputsWith(some))
   assert.ok(layered.ok, layered.ok ? '' : layered.errors.join('\n'))
   return layered.config
 }
 
-function errorsOf(some: Partial<Inputs>): readonly string[] {
-  const layered = mergeLayers(OPTION_TABLE, inputsWith(some))
+function configErrorsOf(some: Partial<TrackerConfigInputs>): readonly string[] {
+  const layered = mergeLayers(OPTION_TABLE, configInputsWith(some))
   return layered.ok ? [] : layered.errors
 }
 
@@ -54,7 +54,7 @@ function errorsOf(some: Partial<Inputs>): readonly string[] {
 function configFromFlags(...args: string[]): TrackerConfig {
   const command = addConfigFlags(newCommand('skep tracker', ''))
   command.parse(args, { from: 'user' })
-  return configOf(command, {}).config
+  return resolveTrackerConfig(command, {}).config
 }
 
 test('precedence is flag, then environment variable, then file, then default', () => {
@@ -65,7 +65,7 @@ test('precedence is flag, then environment variable, then file, then default', (
   }
   const { udpPort, httpPort, controlPort, replicaPort } = configFrom(all)
   assert.deepEqual([udpPort, httpPort, controlPort, replicaPort], [4, 30, 200, 5560])
-  const layered = mergeLayers(OPTION_TABLE, inputsWith(all))
+  const layered = mergeLayers(OPTION_TABLE, configInputsWith(all))
   assert.ok(layered.ok)
   const sources = (['udpPort', 'httpPort', 'controlPort', 'replicaPort'] as const).map((key) =>
     layered.sources.get(key),
@@ -74,13 +74,13 @@ test('precedence is flag, then environment variable, then file, then default', (
 })
 
 test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
-  const { memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyList } = configFrom({
+  const { memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyListFile } = configFrom({
     file: yamlFile(
       'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private-ips: on\nrequest-timeout: 2s\ndeny-list:\n',
     ),
   })
   assert.deepEqual(
-    [memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyList],
+    [memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyListFile],
     [1024 ** 3, ['::1', '127.0.0.1'], true, 'on', 2000, null],
   )
   const json = configFrom({
@@ -93,7 +93,7 @@ test('config files may be YAML or JSON, with strings, numbers, lists and boolean
 })
 
 test('all unknown option names are reported together, each with the closest match', () => {
-  const found = errorsOf({
+  const found = configErrorsOf({
     environment: { SKEP_UPD_PORT: '1', SKEP_MEMROY: '1GiB' },
     file: yamlFile('udpPort: 1\nqqqqqqqq: 2\n'),
   })
@@ -126,12 +126,15 @@ test('Kubernetes Service variables are ignored, while real SKEP_* options apply'
 })
 
 test('malformed config files are rejected with the location of the error', () => {
-  assert.match(errorsOf({ file: yamlFile('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
-  assert.match(errorsOf({ file: yamlFile('- 1\n') })[0]!, /keys and values/)
-  assert.match(errorsOf({ file: yamlFile('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
-  assert.match(errorsOf({ file: yamlFile(`# ${'x'.repeat(1024 * 1024)}`) })[0]!, /larger than the limit/)
-  assert.deepEqual(errorsOf({ file: yamlFile('') }), [])
-  assert.deepEqual(errorsOf({ file: yamlFile('# nothing\n') }), [])
+  assert.match(configErrorsOf({ file: yamlFile('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
+  assert.match(configErrorsOf({ file: yamlFile('- 1\n') })[0]!, /keys and values/)
+  assert.match(configErrorsOf({ file: yamlFile('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
+  assert.match(
+    configErrorsOf({ file: yamlFile(`# ${'x'.repeat(1024 * 1024)}`) })[0]!,
+    /larger than the limit/,
+  )
+  assert.deepEqual(configErrorsOf({ file: yamlFile('') }), [])
+  assert.deepEqual(configErrorsOf({ file: yamlFile('# nothing\n') }), [])
 })
 
 test('option values at the limits are accepted and values beyond them are rejected', () => {
@@ -168,9 +171,9 @@ test('option values at the limits are accepted and values beyond them are reject
     // Raise --interval-max so that large intervals do not conflict with it.
     const wide = flag === 'interval' ? { SKEP_INTERVAL_MAX: '1d' } : {}
     for (const text of valid)
-      assert.deepEqual(errorsOf({ environment: { ...wide, [variable]: text } }), [], `${flag} ${text}`)
+      assert.deepEqual(configErrorsOf({ environment: { ...wide, [variable]: text } }), [], `${flag} ${text}`)
     for (const text of invalid) {
-      const [message = ''] = errorsOf({ environment: { [variable]: text } })
+      const [message = ''] = configErrorsOf({ environment: { [variable]: text } })
       assert.ok(
         message.startsWith(`${variable} is `) && message.includes('it must be'),
         `${flag} ${text}: ${message}`,
@@ -179,22 +182,31 @@ test('option values at the limits are accepted and values beyond them are reject
   }
 })
 
-test('conflicting options are rejected', () => {
-  assert.match(errorsOf({ environment: { SKEP_INTERVAL: '2h' } })[0]!, /--interval-max \(3600s\) is below/)
-  assert.match(errorsOf({ environment: { SKEP_NUMWANT_DEFAULT: '300' } })[0]!, /--numwant-default/)
+test('options that contradict each other, such as two listeners on one TCP port, are rejected', () => {
   assert.match(
-    errorsOf({ environment: { SKEP_HTTP_PORT: '8169' } })[0]!,
+    configErrorsOf({ environment: { SKEP_INTERVAL: '2h' } })[0]!,
+    /--interval-max \(3600s\) is below/,
+  )
+  assert.match(configErrorsOf({ environment: { SKEP_NUMWANT_DEFAULT: '300' } })[0]!, /--numwant-default/)
+  assert.match(
+    configErrorsOf({ environment: { SKEP_HTTP_PORT: '8169' } })[0]!,
     /--http-port and --control-port are both 8169/,
   )
-  assert.deepEqual(errorsOf({ environment: { SKEP_HTTP_PORT: '0', SKEP_CONTROL_PORT: '0' } }), [])
-  assert.match(errorsOf({ environment: { SKEP_HEALTH_PORT: '8168' } })[0]!, /--http-port and --health-port/)
+  assert.deepEqual(configErrorsOf({ environment: { SKEP_HTTP_PORT: '0', SKEP_CONTROL_PORT: '0' } }), [])
   assert.match(
-    errorsOf({ environment: { SKEP_BACKUP_INTERVAL: '1h' } })[0]!,
+    configErrorsOf({ environment: { SKEP_HEALTH_PORT: '8168' } })[0]!,
+    /--http-port and --health-port/,
+  )
+  assert.match(
+    configErrorsOf({ environment: { SKEP_BACKUP_INTERVAL: '1h' } })[0]!,
     /--backup-interval needs --backup-dir FOLDER/,
   )
-  assert.deepEqual(errorsOf({ environment: { SKEP_BACKUP_INTERVAL: '1h', SKEP_BACKUP_DIR: '/backups' } }), [])
+  assert.deepEqual(
+    configErrorsOf({ environment: { SKEP_BACKUP_INTERVAL: '1h', SKEP_BACKUP_DIR: '/backups' } }),
+    [],
+  )
   // The default health port must not break a configuration that already used 8167.
-  assert.deepEqual(errorsOf({ environment: { SKEP_HTTP_PORT: '8167' } }), [])
+  assert.deepEqual(configErrorsOf({ environment: { SKEP_HTTP_PORT: '8167' } }), [])
 })
 
 test('list flags can be repeated or comma-separated, and boolean flags can be bare or negated', () => {
@@ -223,7 +235,7 @@ test('the output of --print-config parses back to the same configuration', () =>
       SKEP_FULL_SCRAPE: 'yes',
     },
   }
-  const first = mergeLayers(OPTION_TABLE, inputsWith(some))
+  const first = mergeLayers(OPTION_TABLE, configInputsWith(some))
   assert.ok(first.ok)
   const text = printConfig(OPTION_TABLE, first.config, first.sources, null)
   assert.deepEqual(configFrom({ file: yamlFile(text) }), first.config)
@@ -232,7 +244,7 @@ test('the output of --print-config parses back to the same configuration', () =>
   assert.match(text, /Source: --request-timeout\./)
 })
 
-test('every default is valid and round-trips through its display form', () => {
+test('the default of every option parses back to the same value after it is formatted', () => {
   for (const key of CONFIG_KEYS) {
     const option = OPTIONS[key] as Option<unknown>
     assert.deepEqual(v.parse(option.type.schema, option.type.format(option.default)), option.default, key)
@@ -240,7 +252,7 @@ test('every default is valid and round-trips through its display form', () => {
   }
 })
 
-test('sizes and durations round-trip, and their parsers never throw', () => {
+test('formatted sizes and durations parse back to the same value, and their parsers never throw', () => {
   fc.assert(
     fc.property(fc.integer({ min: 0, max: 2 ** 49 }), (n) => assert.equal(parseBytes(formatBytes(n)), n)),
   )
@@ -260,7 +272,7 @@ test('sizes and durations round-trip, and their parsers never throw', () => {
 test('any config file content is either accepted or rejected with a message', () => {
   fc.assert(
     fc.property(fc.oneof(fc.string(), fc.json()), (text) => {
-      const layered = mergeLayers(OPTION_TABLE, inputsWith({ file: yamlFile(text) }))
+      const layered = mergeLayers(OPTION_TABLE, configInputsWith({ file: yamlFile(text) }))
       assert.ok(layered.ok || layered.errors.every((message) => message.length > 0))
     }),
   )
@@ -272,13 +284,16 @@ test('shell completions list every option and are valid in each shell', () => {
     ['zsh', '--'],
     ['fish', '-l '],
   ] as const) {
-    const script = completion(shell)
+    const script = completionScriptFor(shell)
     for (const key of CONFIG_KEYS)
       assert.ok(script.includes(`${mark}${OPTIONS[key].flag}`), `${shell} ${key}`)
   }
-  assert.match(completion('zsh'), /--request-timeout\[.*from 100ms to 1m; default 3\.5s\]/)
+  assert.match(completionScriptFor('zsh'), /--request-timeout\[.*from 100ms to 1m; default 3\.5s\]/)
   for (const shell of ['bash', 'zsh', 'fish']) {
-    const { status, stderr, error } = spawnSync(shell, ['-n'], { input: completion(shell), encoding: 'utf8' })
+    const { status, stderr, error } = spawnSync(shell, ['-n'], {
+      input: completionScriptFor(shell),
+      encoding: 'utf8',
+    })
     if (error === undefined) assert.equal(status, 0, stderr)
   }
   for (const [typed, wanted] of [
@@ -287,10 +302,12 @@ test('shell completions list every option and are valid in each shell', () => {
     ['start --repl', '--replicas'],
   ]) {
     const typing = `COMP_WORDS=(skep ${typed}) COMP_CWORD=2; _skep; printf '%s\\n' "\${COMPREPLY[@]}"`
-    const result = spawnSync('bash', ['-c', `${completion('bash')}\n${typing}`], { encoding: 'utf8' })
+    const result = spawnSync('bash', ['-c', `${completionScriptFor('bash')}\n${typing}`], {
+      encoding: 'utf8',
+    })
     assert.ok(result.stdout.split('\n').includes(wanted!), `${typed}: ${result.stdout}`)
   }
-  assert.throws(() => completion('tcsh'), UsageError)
+  assert.throws(() => completionScriptFor('tcsh'), UsageError)
 })
 
 test('docs/reference/configuration.md matches the option table (npm run generate -- docs)', () => {
@@ -304,7 +321,7 @@ test('multi-replica options are validated, and a single replica needs none of th
   const three = '--initial-members=r0=10.0.0.1:5560,r1=[fd00::1]:5560,r2=r2.example:5560'
   const parsed = configFromFlags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
   assert.deepEqual(parsed.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
-  assert.deepEqual([parsed.requestTimeoutMs, replicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
+  assert.deepEqual([parsed.requestTimeoutMs, advertisedReplicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
   assert.equal(configFromFlags('--request-timeout', '5s', '--keepalive', '100ms').requestTimeoutMs, 5000)
   const certified = ['--replica-tls-cert', 'c', '--replica-tls-key', 'k', '--replica-tls-ca', 'a']
   const cases: [string[], RegExp][] = [
@@ -327,11 +344,11 @@ test('multi-replica options are validated, and a single replica needs none of th
       args.join(' '),
     )
   const joins = configFromFlags('--join', 'h:5560', '--replica-host', '10.0.0.9', '--network-key-file', 'k')
-  assert.equal(replicaAddressOf(joins), '10.0.0.9:5560')
-  assert.equal(hasPeers(configFromFlags()), false)
+  assert.equal(advertisedReplicaAddressOf(joins), '10.0.0.9:5560')
+  assert.equal(isMultiReplica(configFromFlags()), false)
 })
 
-test('the AF_XDP engine requires an interface, a fixed port and unfragmented responses', () => {
+test('the AF_XDP engine requires an interface, a non-zero port and responses small enough to avoid fragmentation', () => {
   const xdp = ['--udp-engine', 'xdp', '--udp-interface', 'eth0']
   assert.equal(configFromFlags(...xdp).udpInterface, 'eth0')
   const cases: [string[], RegExp][] = [

@@ -20,7 +20,7 @@ import {
   secondsOption,
 } from '@skep/cli/options/values.ts'
 import { REPLICA_OPTIONS } from './replica-options.ts'
-import type { ConfigKey, Options } from './types.ts'
+import type { ConfigKey, OptionDefinitions } from './types.ts'
 
 /** Section headings of the help and the manual, in display order. */
 export const HELP_GROUPS = {
@@ -40,9 +40,9 @@ const MIB = 1024 * KIB
 const GIB = 1024 * MIB
 
 /** Returns the default number of UDP workers. One core is reserved for the replica and main threads. */
-const defaultWorkers = (): number => Math.max(1, Math.min(8, availableParallelism() - 1))
+const defaultUdpWorkerCount = (): number => Math.max(1, Math.min(8, availableParallelism() - 1))
 
-export const OPTIONS: Options<ConfigKey> = {
+export const OPTIONS: OptionDefinitions<ConfigKey> = {
   name: {
     flag: 'name',
     group: 'addresses',
@@ -198,21 +198,21 @@ export const OPTIONS: Options<ConfigKey> = {
     description:
       'Personal announce URLs: off ignores passkeys, optional records the usage of clients that have one, and required rejects all other clients.',
   },
-  allowList: {
+  allowListFile: {
     flag: 'allow-list',
     group: 'access',
     type: OPTIONAL_FILE,
     default: null,
     description: 'File of info_hashes to track; all other torrents are rejected. Reloaded on change.',
   },
-  denyList: {
+  denyListFile: {
     flag: 'deny-list',
     group: 'access',
     type: OPTIONAL_FILE,
     default: null,
     description: 'File of info_hashes to reject; their peers are removed. Reloaded on change.',
   },
-  denyNetworks: {
+  denyNetworksFile: {
     flag: 'deny-networks',
     group: 'access',
     type: OPTIONAL_FILE,
@@ -228,11 +228,11 @@ export const OPTIONS: Options<ConfigKey> = {
     description:
       'Joins, completions and leaves per second above which this replica applies rate limits. Changes from the busiest addresses, networks and torrents then get a response but are not stored. When datagrams queue up, heavy senders are served last. 0 disables both.',
   },
-  udpWorkers: {
+  udpWorkerCount: {
     flag: 'udp-workers',
     group: 'udp',
     type: countOption('threads', 1, 64),
-    default: defaultWorkers(),
+    default: defaultUdpWorkerCount(),
     defaultText: 'the number of cores minus one, from 1 to 8',
     description: 'Number of threads that serve UDP.',
   },
@@ -327,7 +327,7 @@ export const OPTIONS: Options<ConfigKey> = {
     description:
       'Which agents may use this replica as a relay for remote control (experimental; skep agent --relay): nobody, those with a passkey or client key, or anyone.',
   },
-  tlsCert: {
+  tlsCertFile: {
     flag: 'tls-cert',
     group: 'tls',
     type: OPTIONAL_FILE,
@@ -335,7 +335,7 @@ export const OPTIONS: Options<ConfigKey> = {
     description:
       'PEM file with the certificate, followed by any intermediate certificates. Reloaded on change. skep ctl certs creates test certificates.',
   },
-  tlsKey: {
+  tlsKeyFile: {
     flag: 'tls-key',
     group: 'tls',
     type: OPTIONAL_FILE,

@@ -8,10 +8,10 @@ import { readConfigFile } from '@skep/cli/options/flags.ts'
 import type { ConfigFileText } from '@skep/cli/options/layers.ts'
 import { formatOptionValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from './options.ts'
-import { type Configured, OPTION_TABLE, type Sources } from './table.ts'
+import { type ConfigValueSources, OPTION_TABLE, type ResolvedTrackerConfig } from './table.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
 
-const OVERRIDES_FILE = 'changed.json'
+const OVERRIDES_FILE_NAME = 'changed.json'
 const OVERRIDABLE_KEYS = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
 
 /** An option and its value in command-line form. */
@@ -32,23 +32,26 @@ export type OptionOverride = { readonly name: string; readonly value?: string | 
  * is opened. Throws `UsageError`.
  */
 export function readOverrides({ dataDir }: Pick<TrackerConfig, 'dataDir'>): ConfigFileText | null {
-  const path = join(dataDir, OVERRIDES_FILE)
+  const path = join(dataDir, OVERRIDES_FILE_NAME)
   return existsSync(path) ? { path, text: readConfigFile(path) } : null
 }
 
-/** Holds a replica's effective configuration, which applies at its next start. */
-export class LiveConfig {
-  private readonly configured: Configured
+/**
+ * A replica's configuration with the overrides saved through the control API. Changes apply at the next
+ * start.
+ */
+export class OverridableConfig {
+  private readonly startupConfig: ResolvedTrackerConfig
   config: TrackerConfig
-  sources: Sources
+  sources: ConfigValueSources
 
-  constructor(configured: Configured) {
-    this.configured = configured
+  constructor(configured: ResolvedTrackerConfig) {
+    this.startupConfig = configured
     this.config = configured.config
     this.sources = configured.sources
   }
 
-  listOptions(): OptionValue[] {
+  listOverridableOptions(): OptionValue[] {
     return OVERRIDABLE_KEYS.map((key) => {
       const value = formatOptionValue(OPTION_TABLE, this.config, key)
       return {
@@ -60,17 +63,17 @@ export class LiveConfig {
     })
   }
 
-  /** Records the ports that were allocated for port 0, so that a restart keeps them. */
-  pinPorts(bound: { readonly udpPort: number; readonly httpPort: number }): void {
+  /** Replaces each port that is configured as 0 with the port that was bound, so that a restart keeps it. */
+  keepBoundPorts(bound: { readonly udpPort: number; readonly httpPort: number }): void {
     const { udpPort, httpPort } = this.config
     this.config = { ...this.config, udpPort: udpPort || bound.udpPort, httpPort: httpPort || bound.httpPort }
   }
 
   /**
-   * Validates and saves all changes or none. Returns an error message, or '' on success. The changes apply at
-   * the next start.
+   * Validates and saves option overrides, either all or none. Returns an error message, or '' on success. The
+   * changes apply at the next start.
    */
-  change(changes: readonly OptionOverride[]): string {
+  saveOverridesOrGetError(changes: readonly OptionOverride[]): string {
     const { dataDir } = this.config
     const values = new Map(Object.entries(JSON.parse(readOverrides({ dataDir })?.text ?? '{}') as object))
     for (const { name, value } of changes) {
@@ -80,9 +83,9 @@ export class LiveConfig {
       else values.set(name, value)
     }
     const text = `${JSON.stringify(Object.fromEntries(values), null, 2)}\n`
-    const layered = this.configured.withOverrides({ path: OVERRIDES_FILE, text })
-    if (!layered.ok) return layered.errors.join('\n').replaceAll(`${OVERRIDES_FILE}: `, '--')
-    writeAtomically(join(dataDir, OVERRIDES_FILE), text)
+    const layered = this.startupConfig.withOverrides({ path: OVERRIDES_FILE_NAME, text })
+    if (!layered.ok) return layered.errors.join('\n').replaceAll(`${OVERRIDES_FILE_NAME}: `, '--')
+    writeAtomically(join(dataDir, OVERRIDES_FILE_NAME), text)
     this.config = layered.config
     this.sources = layered.sources
     return ''

@@ -16,22 +16,22 @@ import {
   PORT,
   SWITCH,
 } from '@skep/cli/options/values.ts'
-import type { Options } from './types.ts'
+import type { OptionDefinitions } from './types.ts'
 
 const DAY_MS = 86_400_000
 const MIB = 1024 * 1024
 const GIB = 1024 * MIB
 
-export const REPLICA_OPTIONS: Options<
+export const REPLICA_OPTIONS: OptionDefinitions<
   | 'initialMembers'
   | 'join'
   | 'peersFile'
   | 'replicaPort'
   | 'replicaHost'
   | 'replicaAddress'
-  | 'replicaTlsCert'
-  | 'replicaTlsKey'
-  | 'replicaTlsCa'
+  | 'replicaTlsCertFile'
+  | 'replicaTlsKeyFile'
+  | 'replicaTlsCaFile'
   | 'replicaTls'
   | 'replicaTlsPort'
   | 'learner'
@@ -51,7 +51,7 @@ export const REPLICA_OPTIONS: Options<
   | 'restoreFrom'
   | 'backupDir'
   | 'backupIntervalMs'
-  | 'backupKeep'
+  | 'maxBackupFiles'
   | 'backupMaxAgeMs'
 > = {
   initialMembers: {
@@ -102,7 +102,7 @@ export const REPLICA_OPTIONS: Options<
     description:
       'Address that this replica advertises to the others. Host names are resolved for each connection.',
   },
-  replicaTlsCert: {
+  replicaTlsCertFile: {
     flag: 'replica-tls-cert',
     group: 'replicas',
     type: OPTIONAL_FILE,
@@ -110,14 +110,14 @@ export const REPLICA_OPTIONS: Options<
     description:
       'PEM file with the certificate for traffic between replicas. It must be issued for --name; do not use the public certificate. Reloaded on change.',
   },
-  replicaTlsKey: {
+  replicaTlsKeyFile: {
     flag: 'replica-tls-key',
     group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
     description: 'PEM file with the private key for --replica-tls-cert. Reloaded on change.',
   },
-  replicaTlsCa: {
+  replicaTlsCaFile: {
     flag: 'replica-tls-ca',
     group: 'replicas',
     type: OPTIONAL_FILE,
@@ -269,7 +269,7 @@ export const REPLICA_OPTIONS: Options<
     default: 600_000,
     description: 'Time between backups to --backup-dir.',
   },
-  backupKeep: {
+  maxBackupFiles: {
     flag: 'backup-keep',
     group: 'storage',
     type: countOption('files', 1, 10_000),

@@ -8,10 +8,10 @@ import type * as layers from '@skep/cli/options/layers.ts'
 import { type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
 import { HELP_GROUPS, OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
-import { configError } from './validation.ts'
+import { optionConflictError } from './validation.ts'
 
 /** Allowance for an election in the default `--request-timeout`, so that requests survive a failover. */
-const ELECTION_MS = 1500
+const ELECTION_ALLOWANCE_MS = 1500
 
 export const OPTION_TABLE: OptionTable<TrackerConfig> = {
   options: OPTIONS,
@@ -35,22 +35,22 @@ export const OPTION_TABLE: OptionTable<TrackerConfig> = {
     'intervalSeconds',
     'allowPrivate',
     'passkeys',
-    'tlsCert',
-    'tlsKey',
+    'tlsCertFile',
+    'tlsKeyFile',
   ],
   aliases: ALIASES.tracker,
   derive: (config, isDefault) =>
     isDefault('requestTimeoutMs') ? { ...config, requestTimeoutMs: defaultRequestTimeoutMs(config) } : config,
-  validate: configError,
+  validate: optionConflictError,
 }
 
 const defaultRequestTimeoutMs = ({ keepaliveMs, maxMissedKeepalives }: TrackerConfig): number =>
-  Math.min(60_000, keepaliveMs * maxMissedKeepalives + ELECTION_MS)
+  Math.min(60_000, keepaliveMs * maxMissedKeepalives + ELECTION_ALLOWANCE_MS)
 
 export const CONFIG_KEYS: readonly ConfigKey[] = optionKeys(OPTION_TABLE)
 
-export type Configured = flags.ResolvedConfig<TrackerConfig>
-export type Sources = layers.Sources<TrackerConfig>
+export type ResolvedTrackerConfig = flags.ResolvedConfig<TrackerConfig>
+export type ConfigValueSources = layers.Sources<TrackerConfig>
 
 /** Adds the flags for `keys`. If all keys are included, also adds `--config` and `--print-config`. */
 export const addConfigFlags = (command: Command, keys: readonly ConfigKey[] = CONFIG_KEYS): Command =>
@@ -60,8 +60,8 @@ export const addConfigFlags = (command: Command, keys: readonly ConfigKey[] = CO
  * Returns the configuration of a parsed command. Throws a `UsageError` that lists every problem. The optional
  * third argument reads the overrides saved in the data directory.
  */
-export const configOf = (
+export const resolveTrackerConfig = (
   command: Command,
   environment: NodeJS.ProcessEnv,
   overridesOf?: (config: TrackerConfig) => layers.ConfigFileText | null,
-): Configured => flags.resolveConfig(command, OPTION_TABLE, environment, overridesOf)
+): ResolvedTrackerConfig => flags.resolveConfig(command, OPTION_TABLE, environment, overridesOf)

@@ -18,9 +18,9 @@ export type TrackerConfig = {
   readonly replicaPort: number
   readonly replicaHost: string
   readonly replicaAddress: string | null
-  readonly replicaTlsCert: string | null
-  readonly replicaTlsKey: string | null
-  readonly replicaTlsCa: string | null
+  readonly replicaTlsCertFile: string | null
+  readonly replicaTlsKeyFile: string | null
+  readonly replicaTlsCaFile: string | null
   readonly replicaTls: 'optional' | 'required'
   readonly replicaTlsPort: number
   readonly initialMembers: readonly NamedMemberAddress[]
@@ -42,7 +42,7 @@ export type TrackerConfig = {
   readonly restoreFrom: string | null
   readonly backupDir: string | null
   readonly backupIntervalMs: number
-  readonly backupKeep: number
+  readonly maxBackupFiles: number
   readonly backupMaxAgeMs: number
   readonly memoryBytes: number
   readonly peerDetails: boolean
@@ -55,11 +55,11 @@ export type TrackerConfig = {
   readonly publish: 'anyone' | 'token' | 'nobody'
   readonly lsd: boolean
   readonly passkeys: 'off' | 'optional' | 'required'
-  readonly allowList: string | null
-  readonly denyList: string | null
-  readonly denyNetworks: string | null
+  readonly allowListFile: string | null
+  readonly denyListFile: string | null
+  readonly denyNetworksFile: string | null
   readonly floodThreshold: number
-  readonly udpWorkers: number
+  readonly udpWorkerCount: number
   readonly udpEngine: 'auto' | 'mmsg' | 'dgram' | 'xdp'
   readonly udpInterface: string | null
   readonly udpMaxResponseBytes: number
@@ -74,8 +74,8 @@ export type TrackerConfig = {
   readonly maxHttpConnections: number
   readonly relayAgents: 'nobody' | 'passkey' | 'anyone'
   readonly tls: 'required' | 'optional' | 'off'
-  readonly tlsCert: string | null
-  readonly tlsKey: string | null
+  readonly tlsCertFile: string | null
+  readonly tlsKeyFile: string | null
   readonly hsts: boolean
   readonly logLevel: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal'
   readonly logFormat: 'auto' | 'json' | 'pretty'
@@ -83,4 +83,4 @@ export type TrackerConfig = {
 
 export type ConfigKey = keyof TrackerConfig
 
-export type Options<K extends ConfigKey> = { readonly [Key in K]: Option<TrackerConfig[Key]> }
+export type OptionDefinitions<K extends ConfigKey> = { readonly [Key in K]: Option<TrackerConfig[Key]> }

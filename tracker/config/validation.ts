@@ -4,7 +4,7 @@ import { OPTIONS } from './options.ts'
 import type { TrackerConfig } from './types.ts'
 
 /** Returns a message for the first conflict between options, or null if there is none. */
-export function configError(config: TrackerConfig): string | null {
+export function optionConflictError(config: TrackerConfig): string | null {
   const checks = [
     valueConflictError,
     portConflictError,
@@ -21,7 +21,7 @@ function valueConflictError(config: TrackerConfig): string | null {
     return `--interval-max (${config.intervalMaxSeconds}s) is below --interval (${config.intervalSeconds}s)`
   if (config.numwantDefault > config.numwantMax)
     return `--numwant-default (${config.numwantDefault}) is above --numwant-max (${config.numwantMax})`
-  for (const key of ['backupIntervalMs', 'backupKeep', 'backupMaxAgeMs'] as const)
+  for (const key of ['backupIntervalMs', 'maxBackupFiles', 'backupMaxAgeMs'] as const)
     if (config.backupDir === null && config[key] !== OPTIONS[key].default)
       return `--${OPTIONS[key].flag} needs --backup-dir FOLDER, which enables periodic backups`
   return null
@@ -30,7 +30,7 @@ function valueConflictError(config: TrackerConfig): string | null {
 function portConflictError(config: TrackerConfig): string | null {
   const usedPorts = new Map<number, string>()
   for (const key of ['httpPort', 'controlPort', 'replicaPort', 'replicaTlsPort', 'healthPort'] as const) {
-    if (key === 'replicaTlsPort' && config.replicaTlsCert === null) continue
+    if (key === 'replicaTlsPort' && config.replicaTlsCertFile === null) continue
     // The default health port never conflicts: it is not opened if another listener uses the same port.
     if (key === 'healthPort' && config.healthPort === OPTIONS.healthPort.default) continue
     const { flag } = OPTIONS[key]
@@ -49,7 +49,7 @@ function portConflictError(config: TrackerConfig): string | null {
  * Largest UDP payload that is never fragmented: the minimum IPv6 MTU of 1,280 bytes, less 48 bytes of
  * headers.
  */
-const MAX_UNFRAGMENTED_BYTES = 1232
+const MAX_UNFRAGMENTED_UDP_BYTES = 1232
 
 function udpEngineError({
   udpEngine,
@@ -59,21 +59,21 @@ function udpEngineError({
 }: TrackerConfig): string | null {
   if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface needs --udp-engine xdp'
   if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
-  if (udpMaxResponseBytes > MAX_UNFRAGMENTED_BYTES)
-    return `--udp-engine xdp cannot fragment datagrams, so --udp-max-response-size must be at most ${MAX_UNFRAGMENTED_BYTES}`
+  if (udpMaxResponseBytes > MAX_UNFRAGMENTED_UDP_BYTES)
+    return `--udp-engine xdp cannot fragment datagrams, so --udp-max-response-size must be at most ${MAX_UNFRAGMENTED_UDP_BYTES}`
   return udpPort === 0 ? '--udp-engine xdp needs a --udp-port that is not 0' : null
 }
 
-function tlsError({ tls, tlsCert, tlsKey, hsts }: TrackerConfig): string | null {
-  if ((tlsCert === null) !== (tlsKey === null))
-    return `--tls-cert and --tls-key must be set together: --tls-${tlsCert === null ? 'cert' : 'key'} is missing`
-  if (tlsCert !== null) return null
+function tlsError({ tls, tlsCertFile, tlsKeyFile, hsts }: TrackerConfig): string | null {
+  if ((tlsCertFile === null) !== (tlsKeyFile === null))
+    return `--tls-cert and --tls-key must be set together: --tls-${tlsCertFile === null ? 'cert' : 'key'} is missing`
+  if (tlsCertFile !== null) return null
   if (tls === 'required') return '--tls required needs --tls-cert FILE and --tls-key FILE'
   return hsts ? '--hsts needs --tls-cert FILE and --tls-key FILE' : null
 }
 
 /** Returns the address at which other replicas reach this one, or null if it cannot be determined. */
-export function replicaAddressOf(config: TrackerConfig): string | null {
+export function advertisedReplicaAddressOf(config: TrackerConfig): string | null {
   const { name, replicaAddress, initialMembers, replicaHost, replicaPort } = config
   if (replicaAddress !== null) return replicaAddress
   const own = initialMembers.find((member) => member.name === name)
@@ -83,12 +83,12 @@ export function replicaAddressOf(config: TrackerConfig): string | null {
 }
 
 /** True if the replica is configured to be part of a multi-replica cluster. */
-export const hasPeers = ({ initialMembers, join, peersFile }: TrackerConfig): boolean =>
+export const isMultiReplica = ({ initialMembers, join, peersFile }: TrackerConfig): boolean =>
   initialMembers.length > 0 || join.length > 0 || peersFile !== null
 
 function membershipOptionsError(config: TrackerConfig): string | null {
   const { name, initialMembers, join, networkKeyFile } = config
-  if (!hasPeers(config)) return null
+  if (!isMultiReplica(config)) return null
   const joining = join.length > 0 ? '--join' : '--peers-file'
   const option = initialMembers.length > 0 ? '--initial-members' : joining
   for (const field of ['name', 'address'] as const) {
@@ -102,7 +102,7 @@ function membershipOptionsError(config: TrackerConfig): string | null {
     !initialMembers.some((member) => member.name === name)
   )
     return `--initial-members must include this replica (--name ${name})`
-  if (replicaAddressOf(config) === null)
+  if (advertisedReplicaAddressOf(config) === null)
     return `${option} needs --replica-address HOST:PORT, the address at which other replicas reach this one`
   if (networkKeyFile === null)
     return `${option} needs --network-key-file, because all replicas share one key. Generate it with (umask 077; openssl rand -hex 32 > network.key) and copy it to each replica`
@@ -110,13 +110,13 @@ function membershipOptionsError(config: TrackerConfig): string | null {
 }
 
 function replicaTlsError(config: TrackerConfig): string | null {
-  const keys = ['replicaTlsCert', 'replicaTlsKey', 'replicaTlsCa'] as const
+  const keys = ['replicaTlsCertFile', 'replicaTlsKeyFile', 'replicaTlsCaFile'] as const
   const provided = keys.filter((key) => config[key] !== null)
   const missing = keys.find((key) => config[key] === null)
   if (provided.length > 0 && missing !== undefined)
     return `--${OPTIONS[provided[0]!].flag} needs --${OPTIONS[missing].flag}: TLS between replicas requires a certificate, its key and a CA`
-  if (config.tlsCert !== null && config.tlsCert === config.replicaTlsCert)
-    return `--replica-tls-cert and --tls-cert are both ${config.tlsCert}; the public certificate must not be used between replicas`
+  if (config.tlsCertFile !== null && config.tlsCertFile === config.replicaTlsCertFile)
+    return `--replica-tls-cert and --tls-cert are both ${config.tlsCertFile}; the public certificate must not be used between replicas`
   if (provided.length === 0 && config.replicaTls === 'required')
     return '--replica-tls required needs --replica-tls-cert, --replica-tls-key and --replica-tls-ca'
   return null

@@ -6,14 +6,14 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
-import { MULTICAST_COUNTERS, newCounts } from './common/counters.ts'
+import { HELP_TEXT_BY_COUNTER, newSidecarEventCounts } from './common/counters.ts'
 import { OPTION_TABLE } from './common/options.ts'
-import { multicastMetrics } from './metrics.ts'
+import { createSidecarMetricsRegistry } from './metrics.ts'
 
 const BEGIN_MARKER = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/docs.test.ts -->\n'
 const END_MARKER = '<!-- end of the list -->'
 
-function assertSection(file: string, lines: readonly string[]): void {
+function assertGeneratedDocSection(file: string, lines: readonly string[]): void {
   const url = new URL(`../../docs/${file}`, import.meta.url)
   const doc = readFileSync(url, 'utf8')
   const [from, to] = [doc.indexOf(BEGIN_MARKER), doc.indexOf(END_MARKER)]
@@ -24,22 +24,27 @@ function assertSection(file: string, lines: readonly string[]): void {
 }
 
 test('docs/operations/lan-discovery.md lists the current options', () => {
-  assertSection(
+  assertGeneratedDocSection(
     'operations/lan-discovery.md',
     renderOptionTables(OPTION_TABLE).map((line) => line.replace(/^## /, '### ')),
   )
 })
 
 test('docs/reference/metrics.md lists the current sidecar metrics', async () => {
-  const registry = multicastMetrics(() => ({ counts: newCounts(), ready: true, links: 1, neighbors: 0 }))
+  const registry = createSidecarMetricsRegistry(() => ({
+    eventCounts: newSidecarEventCounts(),
+    ready: true,
+    joinedInterfaceCount: 1,
+    visibleSidecarCount: 0,
+  }))
   const metrics = await registry.getMetricsAsJSON()
-  assertSection('reference/metrics.md', [
+  assertGeneratedDocSection('reference/metrics.md', [
     '| metric | kind | meaning |',
     '| --- | --- | --- |',
     ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),
     '',
     '| `event` | meaning |',
     '| --- | --- |',
-    ...Object.entries(MULTICAST_COUNTERS).map(([name, help]) => `| \`${snakeCase(name)}\` | ${help} |`),
+    ...Object.entries(HELP_TEXT_BY_COUNTER).map(([name, help]) => `| \`${snakeCase(name)}\` | ${help} |`),
   ])
 })

@@ -3,7 +3,7 @@
 // When idle, it wakes once per second.
 
 import { closeSync } from 'node:fs'
-import { setImmediate as breathe } from 'node:timers/promises'
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { createEventFd, Poller, signalEventFd } from '../frontend/udp/socket/mmsg.ts'
 import type { Relay } from './relay.ts'
 
@@ -11,62 +11,63 @@ import type { Relay } from './relay.ts'
 const POLL_TIMEOUT_MS = 1000
 
 export class RelayLoop {
-  private readonly eventFd = createEventFd()
+  private readonly wakeupEventFd = createEventFd()
   private readonly onRelayFailed: (relay: Relay, error: unknown) => void
   private relays: readonly Relay[] = []
-  private nextRelays: readonly Relay[] = []
+  private relaysForNextIteration: readonly Relay[] = []
   private stopping = false
-  private readonly ended: Promise<void>
+  private readonly whenLoopEnded: Promise<void>
 
   /** `failed` is called for a relay that throws. That relay is then closed and dropped. */
   constructor(failed: (relay: Relay, error: unknown) => void) {
     this.onRelayFailed = failed
-    this.ended = this.run()
+    this.whenLoopEnded = this.run()
   }
 
   /** Replaces the set of relays, and closes those that were removed. */
-  serve(relays: readonly Relay[]): void {
-    // A relay that is replaced before the loop picked it up must be closed here.
-    for (const relay of this.nextRelays)
+  replaceRelays(relays: readonly Relay[]): void {
+    // Close the relays that are being replaced before the loop ever used them. The loop closes the others.
+    for (const relay of this.relaysForNextIteration)
       if (!relays.includes(relay) && !this.relays.includes(relay)) relay.close()
-    this.nextRelays = relays
-    signalEventFd(this.eventFd)
+    this.relaysForNextIteration = relays
+    signalEventFd(this.wakeupEventFd)
   }
 
   async stop(): Promise<void> {
-    this.serve([])
+    this.replaceRelays([])
     this.stopping = true
-    await this.ended
-    closeSync(this.eventFd)
+    await this.whenLoopEnded
+    closeSync(this.wakeupEventFd)
   }
 
   private async run(): Promise<void> {
-    let poller = new Poller([], this.eventFd)
+    let poller = new Poller([], this.wakeupEventFd)
     for (;;) {
-      if (this.nextRelays !== this.relays) {
-        for (const relay of this.relays) if (!this.nextRelays.includes(relay)) relay.close()
-        this.relays = this.nextRelays
+      if (this.relaysForNextIteration !== this.relays) {
+        for (const relay of this.relays) if (!this.relaysForNextIteration.includes(relay)) relay.close()
+        this.relays = this.relaysForNextIteration
         poller = new Poller(
           this.relays.flatMap(({ sockets }) => sockets),
-          this.eventFd,
+          this.wakeupEventFd,
         )
       }
       if (this.stopping) return
       await poller.waitAsync(POLL_TIMEOUT_MS)
       // Skip the old relays if they were replaced during the poll. The new relays' sockets received the same
       // datagrams.
-      if (this.nextRelays === this.relays) for (const relay of this.relays) this.processPending(relay)
+      if (this.relaysForNextIteration === this.relays)
+        for (const relay of this.relays) this.processRelayDatagrams(relay)
       // Yield to the event loop, so that a flood cannot starve other work.
-      await breathe()
+      await yieldToEventLoop()
     }
   }
 
-  private processPending(relay: Relay): void {
+  private processRelayDatagrams(relay: Relay): void {
     try {
-      relay.processPending()
+      relay.processPendingDatagrams()
     } catch (error) {
-      if (!this.nextRelays.includes(relay)) return
-      this.nextRelays = this.nextRelays.filter((item) => item !== relay)
+      if (!this.relaysForNextIteration.includes(relay)) return
+      this.relaysForNextIteration = this.relaysForNextIteration.filter((item) => item !== relay)
       this.onRelayFailed(relay, error)
     }
   }

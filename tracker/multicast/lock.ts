@@ -6,31 +6,31 @@ import { createServer, type Server } from 'node:net'
 import { type Endpoint, formatEndpoint } from '@skep/cli/options/values.ts'
 
 export class SidecarLock {
-  private readonly path: string
-  private server: Server | null = null
+  private readonly abstractSocketName: string
+  private lockSocketServer: Server | null = null
   /** True if this process holds the lock. */
   isHeld = false
 
   constructor(replica: Endpoint) {
-    this.path = `\0skep multicast ${formatEndpoint(replica)}`
+    this.abstractSocketName = `\0skep multicast ${formatEndpoint(replica)}`
   }
 
   /** Tries to acquire the lock if it is not held yet. Resolves with whether it is held. */
   async tryAcquire(): Promise<boolean> {
-    if (this.server !== null) return this.isHeld
+    if (this.lockSocketServer !== null) return this.isHeld
     const server = createServer((socket) => socket.destroy())
-    this.server = server
+    this.lockSocketServer = server
     this.isHeld = await new Promise<boolean>((resolve) => {
       server.once('error', () => resolve(false))
-      server.listen(this.path, () => resolve(true))
+      server.listen(this.abstractSocketName, () => resolve(true))
     })
-    if (!this.isHeld) this.server = null
+    if (!this.isHeld) this.lockSocketServer = null
     return this.isHeld
   }
 
   release(): void {
-    this.server?.close()
-    this.server = null
+    this.lockSocketServer?.close()
+    this.lockSocketServer = null
     this.isHeld = false
   }
 }

@@ -44,7 +44,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
   }
   const sidecar = new native.Sidecar(config, log)
   try {
-    await sidecar.listen()
+    await sidecar.startHealthServer()
   } catch (error) {
     log.fatal(
       `cannot open port ${config.healthPort} on ${config.healthHost}: ${(error as Error).message}; change it with --health-port or --health-host`,

@@ -4,19 +4,19 @@
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
 import { snakeCase } from '../server/stats/metrics.ts'
-import type { Counts } from './common/counters.ts'
+import type { SidecarEventCounts } from './common/counters.ts'
 
 export type MulticastStats = {
-  readonly counts: Counts
+  readonly eventCounts: SidecarEventCounts
   readonly ready: boolean
   /** Number of interfaces on which the groups are joined. */
-  readonly links: number
+  readonly joinedInterfaceCount: number
   /** Number of other replicas whose sidecars are visible. */
-  readonly neighbors: number
+  readonly visibleSidecarCount: number
 }
 
 /** Creates the registry. `stats` is called on each scrape. */
-export function multicastMetrics(stats: () => MulticastStats): Registry {
+export function createSidecarMetricsRegistry(stats: () => MulticastStats): Registry {
   const registry = new Registry()
   const registers = [registry]
   new Counter({
@@ -26,7 +26,7 @@ export function multicastMetrics(stats: () => MulticastStats): Registry {
     registers,
     collect() {
       this.reset()
-      for (const [name, n] of Object.entries(stats().counts)) this.inc({ event: snakeCase(name) }, n)
+      for (const [name, n] of Object.entries(stats().eventCounts)) this.inc({ event: snakeCase(name) }, n)
     },
   })
   new Gauge({
@@ -42,7 +42,7 @@ export function multicastMetrics(stats: () => MulticastStats): Registry {
     help: 'Interfaces on which the groups are joined',
     registers,
     collect() {
-      this.set(stats().links)
+      this.set(stats().joinedInterfaceCount)
     },
   })
   new Gauge({
@@ -50,7 +50,7 @@ export function multicastMetrics(stats: () => MulticastStats): Registry {
     help: 'Other replicas whose sidecars are visible, across all interfaces',
     registers,
     collect() {
-      this.set(stats().neighbors)
+      this.set(stats().visibleSidecarCount)
     },
   })
   addProcessMetrics(registry)

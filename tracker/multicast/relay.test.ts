@@ -12,29 +12,29 @@ import {
   encodeRequest,
   encodeUdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { newCounts } from './common/counters.ts'
-import { sealingKey } from './common/encryption.ts'
+import { newSidecarEventCounts } from './common/counters.ts'
+import { deriveSidecarEncryptionKey } from './common/encryption.ts'
 import type { ReplicaState } from './common/replica-state.ts'
 
-const native = await import('./relay.ts').catch((error: Error) => error)
-const skip = native instanceof Error && `ffi: ${native.message}`
+const relayModuleOrError = await import('./relay.ts').catch((error: Error) => error)
+const skip = relayModuleOrError instanceof Error && `ffi: ${relayModuleOrError.message}`
 
-const LOOPBACK_LINK = {
+const LOOPBACK_INTERFACE = {
   name: 'lo',
   index: 1,
-  addresses: [{ address: '127.0.0.1', prefix: 8 }],
+  addresses: [{ address: '127.0.0.1', prefixLength: 8 }],
 }
-const STATE: ReplicaState = {
+const LEADER_REPLICA_STATE: ReplicaState = {
   name: 'r0',
   clusterId: 'c0'.repeat(16),
   isLeader: true,
-  leader: 'r0',
-  members: ['r0'],
+  leaderName: 'r0',
+  memberNames: ['r0'],
   udpPort: 6969,
   httpPort: 8168,
-  hosts: ['0.0.0.0'],
-  lsd: false,
-  number: 1,
+  listenAddresses: ['0.0.0.0'],
+  isLsdEnabled: false,
+  shortMemberId: 1,
 }
 
 type ForwardedRequest = {
@@ -43,7 +43,7 @@ type ForwardedRequest = {
   respond(bytes: Uint8Array): void
 }
 
-async function open(address: string): Promise<Socket> {
+async function bindUdpSocket(address: string): Promise<Socket> {
   const socket = createSocket('udp4')
   socket.bind(0, address)
   await once(socket, 'listening')
@@ -51,12 +51,12 @@ async function open(address: string): Promise<Socket> {
 }
 
 /** Creates a relay and a loopback client. `replica` handles each forwarded request. */
-async function setUp(replica: (forwarded: ForwardedRequest) => void) {
-  const { Relay } = native as typeof import('./relay.ts')
+async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) => void) {
+  const { Relay } = relayModuleOrError as typeof import('./relay.ts')
   const { RelayLoop } = await import('./event-loop.ts')
   const { Presence } = await import('./common/presence.ts')
   const { Clocks } = await import('./common/sockets.ts')
-  const port = await open('127.0.0.1')
+  const port = await bindUdpSocket('127.0.0.1')
   port.on('message', (bytes, from) => {
     const header = new ProxyHeader()
     const head = header.read(bytes, 0, bytes.length)
@@ -71,40 +71,40 @@ async function setUp(replica: (forwarded: ForwardedRequest) => void) {
     replica({ header, request: bytes.subarray(head), respond })
   })
   // Find a free port to use as the group's port.
-  const free = await open('127.0.0.1')
+  const free = await bindUdpSocket('127.0.0.1')
   const group = { host: '239.192.69.69', port: free.address().port }
   free.close()
-  const counts = newCounts()
-  const clocks = new Clocks()
-  const keys = [sealingKey('k'.repeat(64))]
-  const presence = new Presence({
-    link: LOOPBACK_LINK,
-    counts,
-    state: () => STATE,
-    keys: () => keys,
-    onForeignCluster: () => {},
+  const eventCounts = newSidecarEventCounts()
+  const systemClocks = new Clocks()
+  const keys = [deriveSidecarEncryptionKey('k'.repeat(64))]
+  const clusterMessageBuilder = new Presence({
+    networkInterface: LOOPBACK_INTERFACE,
+    eventCounts,
+    state: () => LEADER_REPLICA_STATE,
+    encryptionKeys: () => keys,
+    onOtherClusterSeen: () => {},
   })
   const relay = new Relay({
-    link: LOOPBACK_LINK,
-    groups: [group],
-    replica: { host: '127.0.0.1', port: port.address().port },
-    counts,
-    clocks,
-    presence,
+    networkInterface: LOOPBACK_INTERFACE,
+    multicastGroups: [group],
+    replicaEndpoint: { host: '127.0.0.1', port: port.address().port },
+    eventCounts,
+    systemClocks,
+    clusterMessageBuilder,
     onReplicaResponding: () => {},
-    onUnknownNeighbor: () => {},
+    onNeighborNeedsAnnouncement: () => {},
   })
   const relayLoop = new RelayLoop((_, error) => assert.fail(String(error)))
-  relayLoop.serve([relay])
-  const client = await open('127.0.0.1')
-  client.setMulticastInterface('127.0.0.1')
-  const send = (bytes: Uint8Array): void => client.send(bytes, group.port, group.host)
+  relayLoop.replaceRelays([relay])
+  const clientAddressBytes = await bindUdpSocket('127.0.0.1')
+  clientAddressBytes.setMulticastInterface('127.0.0.1')
+  const send = (bytes: Uint8Array): void => clientAddressBytes.send(bytes, group.port, group.host)
   const end = async (): Promise<void> => {
     await relayLoop.stop()
     port.close()
-    client.close()
+    clientAddressBytes.close()
   }
-  return { client, send, counts, relay, end }
+  return { clientAddressBytes, send, eventCounts, relay, end }
 }
 
 const connectResponse = (request: Uint8Array): Uint8Array => {
@@ -116,29 +116,29 @@ test('a request reaches the replica with the client address, and the response re
   skip,
 }, async () => {
   const headers: ProxyHeader[] = []
-  const w = await setUp(({ header, request, respond }) => {
+  const w = await startRelayWithFakeReplica(({ header, request, respond }) => {
     headers.push(header)
     respond(connectResponse(request))
   })
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
-  const [bytes, from] = (await once(w.client, 'message')) as [Uint8Array, { port: number }]
+  const [bytes, from] = (await once(w.clientAddressBytes, 'message')) as [Uint8Array, { port: number }]
   assert.deepEqual(decodeUdpResponse(bytes, 4), { kind: 'connect', transactionId: 77, connectionId: 5n })
   assert.notEqual(from.port, 0)
-  assert.equal(headers[0]!.clientPort, w.client.address().port)
+  assert.equal(headers[0]!.clientPort, w.clientAddressBytes.address().port)
   assert.deepEqual([...headers[0]!.addresses.subarray(12, 16)], [127, 0, 0, 1])
   assert.ok(headers[0]!.isToMulticast)
   const now = Number(process.hrtime.bigint()) / 1e6
   assert.ok(headers[0]!.arrivedMs <= now && headers[0]!.arrivedMs > now - 60_000)
-  assert.deepEqual([w.counts.forwarded, w.counts.responses], [1, 1])
+  assert.deepEqual([w.eventCounts.forwarded, w.eventCounts.responses], [1, 1])
   await w.end()
 })
 
-test('a discovery query is answered only if the replica accepts its connect request', {
+test('a discovery query is answered only if the replica responds to the connect request sent for it', {
   skip,
 }, async () => {
   let leads = false
   let received = Promise.withResolvers<void>()
-  const w = await setUp(({ request, respond }) => {
+  const w = await startRelayWithFakeReplica(({ request, respond }) => {
     if (leads) respond(connectResponse(request))
     received.resolve()
   })
@@ -149,7 +149,7 @@ test('a discovery query is answered only if the replica accepts its connect requ
   // A query shorter than the largest response is dropped, which prevents amplification.
   w.send(encodeDiscoveryQuery(2).subarray(0, 1199))
   w.send(encodeDiscoveryQuery(0xfffffff3))
-  const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
+  const [bytes] = (await once(w.clientAddressBytes, 'message')) as [Uint8Array]
   const response = decodeDiscovered(bytes)!
   assert.equal(response.transaction, 0xfffffff3)
   assert.deepEqual([response.found.leader, response.found.leaderId], ['r0', 1])
@@ -158,21 +158,21 @@ test('a discovery query is answered only if the replica accepts its connect requ
     'http://127.0.0.1:8168/announce',
     'ws://127.0.0.1:8168/announce',
   ])
-  assert.deepEqual([w.counts.queries, w.counts.discovered, w.counts.malformed], [3, 1, 1])
+  assert.deepEqual([w.eventCounts.queries, w.eventCounts.discovered, w.eventCounts.malformed], [3, 1, 1])
   await w.end()
 })
 
 test('discovery responses are rate-limited per address', { skip }, async () => {
-  const w = await setUp(({ request, respond }) => respond(connectResponse(request)))
+  const w = await startRelayWithFakeReplica(({ request, respond }) => respond(connectResponse(request)))
   for (let i = 0; i < 100; i++) w.send(encodeDiscoveryQuery(i))
   // The response to this connect request shows that all earlier discovery queries have been processed.
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   for (;;) {
-    const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
+    const [bytes] = (await once(w.clientAddressBytes, 'message')) as [Uint8Array]
     if (decodeUdpResponse(bytes, 4).kind === 'connect') break
   }
-  assert.equal(w.counts.queries, 100)
-  assert.equal(w.counts.discovered + w.counts.queriesRefused, 100)
-  assert.ok(w.counts.discovered < 20, `${w.counts.discovered} responses`)
+  assert.equal(w.eventCounts.queries, 100)
+  assert.equal(w.eventCounts.discovered + w.eventCounts.queriesRefused, 100)
+  assert.ok(w.eventCounts.discovered < 20, `${w.eventCounts.discovered} responses`)
   await w.end()
 })

@@ -6,24 +6,24 @@ import type { Server } from 'node:http'
 import type { Logger } from '@skep/cli/log.ts'
 import { startProbeServer } from '@skep/cli/probe-server.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
-import { networkKeyPath, WatchedKeys } from '../admin/keys/network-key.ts'
-import { newCounts } from './common/counters.ts'
-import { sealingKey } from './common/encryption.ts'
-import { groupsOnLink, type Link, watchLinks } from './common/links.ts'
+import { networkKeyPath, WatchedNetworkKeys } from '../admin/keys/network-key.ts'
+import { newSidecarEventCounts } from './common/counters.ts'
+import { deriveSidecarEncryptionKey } from './common/encryption.ts'
+import { groupsForInterfaceFamilies, type NetworkInterface, watchNetworkInterfaces } from './common/links.ts'
 import type { MulticastConfig } from './common/options.ts'
-import { Presence } from './common/presence.ts'
+import { ClusterMessageBuilder } from './common/presence.ts'
 import { ReplicaStatePoller } from './common/replica-state.ts'
-import { Clocks } from './common/sockets.ts'
-import { Advertiser } from './dns-sd/advertising.ts'
+import { SystemClocks } from './common/sockets.ts'
+import { MdnsAdvertiser } from './dns-sd/advertising.ts'
 import { RelayLoop } from './event-loop.ts'
 import { SidecarLock } from './lock.ts'
 import { LsdBridge } from './lsd/bridge.ts'
-import { multicastMetrics } from './metrics.ts'
+import { createSidecarMetricsRegistry } from './metrics.ts'
 import { Relay } from './relay.ts'
 
 /** Interval between replica probes and neighbor announcements. */
-const HEARTBEAT_MS = 2000
-/** Polling interval for the key file. */
+const PROBE_AND_ANNOUNCE_INTERVAL_MS = 2000
+/** Polling interval for the network key file. */
 const KEY_FILE_POLL_MS = 2000
 /** Delay before an extra announcement when another sidecar does not know this one. */
 const EXTRA_ANNOUNCE_DELAY_MS = 100
@@ -31,61 +31,71 @@ const EXTRA_ANNOUNCE_DELAY_MS = 100
 export class Sidecar {
   private readonly config: MulticastConfig
   private readonly log: Logger
-  private readonly counts = newCounts()
-  private readonly clocks = new Clocks()
-  private readonly keys: WatchedKeys
-  private sealingKeys: readonly SealingKey[] = []
-  private readonly replica: ReplicaStatePoller
-  private readonly lock: SidecarLock
+  private readonly eventCounts = newSidecarEventCounts()
+  private readonly systemClocks = new SystemClocks()
+  private readonly networkKeyWatcher: WatchedNetworkKeys
+  private announcementEncryptionKeys: readonly SealingKey[] = []
+  private readonly replicaStatePoller: ReplicaStatePoller
+  private readonly singleInstanceLock: SidecarLock
   private readonly relayLoop: RelayLoop
-  private readonly advertising = new Advertiser(this.counts)
-  private readonly bridge: LsdBridge
-  private readonly stopWatching: () => void
-  private readonly heartbeatTimer: NodeJS.Timeout
+  private readonly mdnsAdvertiser = new MdnsAdvertiser(this.eventCounts)
+  private readonly lsdBridge: LsdBridge
+  private readonly stopWatchingInterfaces: () => void
+  private readonly periodicAnnounceTimer: NodeJS.Timeout
   private extraAnnounceTimer: NodeJS.Timeout | undefined
-  private links: readonly Link[] = []
+  private networkInterfaces: readonly NetworkInterface[] = []
   private relays: readonly Relay[] = []
-  /** Errors from joining the groups, by link name. */
-  private readonly linkErrors = new Map<string, string>()
-  private lastLoggedState = ''
-  private lastError = ''
-  private foreignClusterLogged = false
-  private server: Server | null = null
+  /** Errors from joining the multicast groups, by interface name. */
+  private readonly joinErrorByInterface = new Map<string, string>()
+  private lastLoggedReadiness = ''
+  private lastNotReadyReason = ''
+  private hasWarnedOfOtherCluster = false
+  private probeServer: Server | null = null
 
   constructor(config: MulticastConfig, log: Logger) {
     this.config = config
     this.log = log
     const path = networkKeyPath(config.dataDir, config.networkKeyFile)
-    this.keys = new WatchedKeys({ path, keys: [], stamp: '' }, KEY_FILE_POLL_MS)
-    this.keys.subscribe((keys) => {
-      this.sealingKeys = keys.map(sealingKey)
-    })
-    this.bridge = new LsdBridge({ replica: config.replica, clocks: this.clocks, counts: this.counts })
-    this.lock = new SidecarLock(config.replica)
-    this.relayLoop = new RelayLoop((relay, error) => this.onRelayFailed(relay, error))
-    this.replica = new ReplicaStatePoller(
-      config.control,
-      () => this.keys.keys,
-      () => this.joinGroups(),
+    this.networkKeyWatcher = new WatchedNetworkKeys(
+      { path, keys: [], modificationStamp: '' },
+      KEY_FILE_POLL_MS,
     )
-    this.stopWatching = watchLinks(config.interfaces, (links) => {
-      this.links = links
-      this.joinGroups()
+    this.networkKeyWatcher.subscribe((keys) => {
+      this.announcementEncryptionKeys = keys.map(deriveSidecarEncryptionKey)
     })
-    this.heartbeatTimer = setInterval(() => this.heartbeat(), HEARTBEAT_MS)
-    void this.lock.tryAcquire()
-    void this.keys.checkNow().then(() => this.replica.run())
+    this.lsdBridge = new LsdBridge({
+      replicaEndpoint: config.replica,
+      systemClocks: this.systemClocks,
+      eventCounts: this.eventCounts,
+    })
+    this.singleInstanceLock = new SidecarLock(config.replica)
+    this.relayLoop = new RelayLoop((relay, error) => this.onRelayFailed(relay, error))
+    this.replicaStatePoller = new ReplicaStatePoller(
+      config.control,
+      () => this.networkKeyWatcher.keys,
+      () => this.joinMulticastGroups(),
+    )
+    this.stopWatchingInterfaces = watchNetworkInterfaces(config.interfaces, (links) => {
+      this.networkInterfaces = links
+      this.joinMulticastGroups()
+    })
+    this.periodicAnnounceTimer = setInterval(
+      () => this.announceAndRetryJoins(),
+      PROBE_AND_ANNOUNCE_INTERVAL_MS,
+    )
+    void this.singleInstanceLock.tryAcquire()
+    void this.networkKeyWatcher.checkNow().then(() => this.replicaStatePoller.pollUntilStopped())
   }
 
   /** Starts the probe and metrics server. Rejects if its port is in use. */
-  async listen(): Promise<void> {
-    const metrics = multicastMetrics(() => ({
-      counts: this.counts,
+  async startHealthServer(): Promise<void> {
+    const metrics = createSidecarMetricsRegistry(() => ({
+      eventCounts: this.eventCounts,
       ready: this.notReadyReason() === '',
-      links: this.relays.length,
-      neighbors: this.relays.reduce((sum, { neighborCount: neighbors }) => sum + neighbors, 0),
+      joinedInterfaceCount: this.relays.length,
+      visibleSidecarCount: this.relays.reduce((sum, { neighborCount: neighbors }) => sum + neighbors, 0),
     }))
-    this.server = await startProbeServer(this.config.healthHost, this.config.healthPort, {
+    this.probeServer = await startProbeServer(this.config.healthHost, this.config.healthPort, {
       live: () => '',
       ready: () => this.notReadyReason(),
       metrics: () => metrics.metrics(),
@@ -94,110 +104,116 @@ export class Sidecar {
   }
 
   async stop(): Promise<void> {
-    clearInterval(this.heartbeatTimer)
+    clearInterval(this.periodicAnnounceTimer)
     clearTimeout(this.extraAnnounceTimer)
-    this.stopWatching()
-    this.replica.stop()
-    this.keys.stop()
-    this.server?.close()
-    this.server?.closeAllConnections()
-    this.bridge.stop()
-    await Promise.all([this.relayLoop.stop(), this.advertising.stop()])
-    this.lock.release()
+    this.stopWatchingInterfaces()
+    this.replicaStatePoller.stop()
+    this.networkKeyWatcher.stop()
+    this.probeServer?.close()
+    this.probeServer?.closeAllConnections()
+    this.lsdBridge.stop()
+    await Promise.all([this.relayLoop.stop(), this.mdnsAdvertiser.stop()])
+    this.singleInstanceLock.release()
   }
 
   /** Returns why multicast requests do not reach the replica, or '' if they do. */
   notReadyReason(): string {
-    if (this.keys.error !== '')
-      return `${this.keys.error}; set --data-dir to the replica's data directory, or --network-key-file to its key`
-    if (this.replica.state === null) return this.replica.error
-    if (!this.lock.isHeld) return 'another sidecar on this machine already serves the replica'
-    if (this.links.length === 0) {
+    if (this.networkKeyWatcher.error !== '')
+      return `${this.networkKeyWatcher.error}; set --data-dir to the replica's data directory, or --network-key-file to its key`
+    if (this.replicaStatePoller.state === null) return this.replicaStatePoller.unknownStateReason
+    if (!this.singleInstanceLock.isHeld) return 'another sidecar on this machine already serves the replica'
+    if (this.networkInterfaces.length === 0) {
       const { interfaces } = this.config
       return interfaces.length === 0
         ? 'no interface has a default route; select one with --interface'
         : `none of the interfaces in --interface is up: ${interfaces.join(', ')}`
     }
-    if (this.relays.length === 0) return [...this.linkErrors.values()].join('; ')
-    this.clocks.read()
-    if (this.relays.every(({ isReplicaSilent }) => isReplicaSilent))
+    if (this.relays.length === 0) return [...this.joinErrorByInterface.values()].join('; ')
+    this.systemClocks.readClocks()
+    if (this.relays.every(({ isReplicaUnresponsive }) => isReplicaUnresponsive))
       return "no response from --replica; check that it matches the replica's --proxied-udp-port and that the port is open"
     return ''
   }
 
-  /** Joins the groups on all current links, and rejoins on links whose addresses changed. */
-  private joinGroups(): void {
-    this.linkErrors.clear()
-    const state = this.lock.isHeld ? this.replica.state : null
-    const links = state === null ? [] : this.links
+  /** Joins the multicast groups on all current interfaces, and rejoins where the addresses changed. */
+  private joinMulticastGroups(): void {
+    this.joinErrorByInterface.clear()
+    const state = this.singleInstanceLock.isHeld ? this.replicaStatePoller.state : null
+    const links = state === null ? [] : this.networkInterfaces
     const before = this.relays
     this.relays = links.flatMap((link) => {
-      const old = before.find((relay) => JSON.stringify(relay.link) === JSON.stringify(link))
+      const old = before.find((relay) => JSON.stringify(relay.networkInterface) === JSON.stringify(link))
       if (old !== undefined) return [old]
       try {
         return [this.openRelay(link)]
       } catch (error) {
-        this.linkErrors.set(link.name, (error as Error).message)
+        this.joinErrorByInterface.set(link.name, (error as Error).message)
         return []
       }
     })
-    this.relayLoop.serve(this.relays)
-    this.advertising.serve(links, state)
-    this.bridge.serve(links, state)
-    for (const relay of this.relays) if (!before.includes(relay)) relay.announce()
-    this.logState()
+    this.relayLoop.replaceRelays(this.relays)
+    this.mdnsAdvertiser.updateAdvertisements(links, state)
+    this.lsdBridge.updateLsdSockets(links, state)
+    for (const relay of this.relays) if (!before.includes(relay)) relay.announceAndProbeReplica()
+    this.logReadinessChange()
   }
 
-  /** Opens a relay for a link. Throws `SocketError`. */
-  private openRelay(link: Link): Relay {
-    const { config, counts, clocks } = this
-    const presence = new Presence({
-      link,
-      counts,
-      state: () => this.replica.state,
-      keys: () => this.sealingKeys,
-      onForeignCluster: (cluster) => this.warnForeignCluster(cluster),
+  /**
+   * Opens the relay that forwards one interface's multicast requests to the replica. Throws `SocketError`.
+   */
+  private openRelay(networkInterface: NetworkInterface): Relay {
+    const { config, eventCounts, systemClocks } = this
+    const clusterMessageBuilder = new ClusterMessageBuilder({
+      networkInterface,
+      eventCounts,
+      state: () => this.replicaStatePoller.state,
+      encryptionKeys: () => this.announcementEncryptionKeys,
+      onOtherClusterSeen: (cluster) => this.warnForeignCluster(cluster),
     })
     return new Relay({
-      link,
-      counts,
-      clocks,
-      presence,
-      replica: config.replica,
-      groups: groupsOnLink(link, config),
-      onReplicaResponding: () => this.logState(),
-      onUnknownNeighbor: () => {
+      networkInterface,
+      eventCounts,
+      systemClocks,
+      clusterMessageBuilder,
+      replicaEndpoint: config.replica,
+      multicastGroups: groupsForInterfaceFamilies(networkInterface, config),
+      onReplicaResponding: () => this.logReadinessChange(),
+      onNeighborNeedsAnnouncement: () => {
         this.extraAnnounceTimer ??= setTimeout(() => {
           this.extraAnnounceTimer = undefined
-          for (const relay of this.relays) relay.announce()
+          for (const relay of this.relays) relay.announceAndProbeReplica()
         }, EXTRA_ANNOUNCE_DELAY_MS)
       },
     })
   }
 
   private onRelayFailed(relay: Relay, error: unknown): void {
-    this.log.warn({ interface: relay.link.name, reason: (error as Error).message }, 'network interface lost')
+    this.log.warn(
+      { interface: relay.networkInterface.name, reason: (error as Error).message },
+      'network interface lost',
+    )
     this.relays = this.relays.filter((item) => item !== relay)
   }
 
-  private heartbeat(): void {
-    if (!this.lock.isHeld) void this.lock.tryAcquire()
+  private announceAndRetryJoins(): void {
+    if (!this.singleInstanceLock.isHeld) void this.singleInstanceLock.tryAcquire()
     // Retry joining the groups on interfaces where that failed. They may have an address or be up again.
-    if (this.relays.length < this.links.length && this.replica.state !== null) this.joinGroups()
-    for (const relay of this.relays) relay.announce()
-    this.counts.socketDrops = this.relays.reduce((sum, relay) => sum + relay.drops, 0)
-    this.logState()
+    if (this.relays.length < this.networkInterfaces.length && this.replicaStatePoller.state !== null)
+      this.joinMulticastGroups()
+    for (const relay of this.relays) relay.announceAndProbeReplica()
+    this.eventCounts.socketDrops = this.relays.reduce((sum, relay) => sum + relay.droppedDatagramCount, 0)
+    this.logReadinessChange()
   }
 
   /** Logs changes of the sidecar's readiness. An error is logged only if two calls in a row see it. */
-  private logState(): void {
+  private logReadinessChange(): void {
     const error = this.notReadyReason()
-    const where = this.relays.map(({ link }) => link.name)
+    const where = this.relays.map(({ networkInterface }) => networkInterface.name)
     const now = error === '' ? `serving ${where.join(', ')}` : error
-    const transient = error !== '' && error !== this.lastError
-    this.lastError = error
-    if (now === this.lastLoggedState || transient) return
-    this.lastLoggedState = now
+    const transient = error !== '' && error !== this.lastNotReadyReason
+    this.lastNotReadyReason = error
+    if (now === this.lastLoggedReadiness || transient) return
+    this.lastLoggedReadiness = now
     if (error === '')
       this.log.info({ interfaces: where }, 'joined the multicast group; forwarding requests to the replica')
     else this.log.warn(`waiting: ${error}`)
@@ -208,8 +224,8 @@ export class Sidecar {
    * be sent repeatedly.
    */
   private warnForeignCluster(cluster: string): void {
-    if (this.foreignClusterLogged) return
-    this.foreignClusterLogged = true
+    if (this.hasWarnedOfOtherCluster) return
+    this.hasWarnedOfOtherCluster = true
     this.log.warn(
       { cluster },
       'another cluster uses this multicast group, so clients get responses from both; give one of them a different --group and --group6',

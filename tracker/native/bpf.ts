@@ -1,15 +1,15 @@
 // Thin wrappers for bpf(2): create and access maps, load programs and attach them to interfaces. All objects
 // are file descriptors.
 
-import { addressOf, allocatePinned, errorName, putAddress, syscall4 } from './libc.ts'
+import { allocatePinned, lastErrnoName, pointerTo, syscall4, writePointer } from './libc.ts'
 
 const SYS_BPF = process.arch === 'x64' ? 321 : 280
 const [MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, PROG_LOAD, LINK_CREATE] = [0, 1, 2, 3, 5, 28]
 const PROG_TYPE_XDP = 6
-const ATTACH_XDP = 37
+const ATTACH_TYPE_XDP = 37
 /** Size of the part of `union bpf_attr` that is filled in. */
-const ATTRIBUTE_BYTES = 160
-const LOG_BYTES = 65_536
+const BPF_ATTR_BYTES = 160
+const VERIFIER_LOG_BYTES = 65_536
 /** BPF_F_NO_PREALLOC, which an LPM trie requires. */
 const NO_PREALLOC = 1
 
@@ -27,15 +27,15 @@ export class BpfError extends Error {
   }
 }
 
-const attributes = allocatePinned()
+const bpfAttrBuffer = allocatePinned()
 
 /** Calls bpf(2). `fill` writes the fields of `union bpf_attr` as 32-bit words. */
 function bpf(step: string, command: number, fill: (words: Int32Array) => void): number {
-  const { words, address } = attributes
-  words.fill(0, 0, ATTRIBUTE_BYTES / 4)
+  const { words, address } = bpfAttrBuffer
+  words.fill(0, 0, BPF_ATTR_BYTES / 4)
   fill(words)
-  const result = Number(syscall4(SYS_BPF, command, address, ATTRIBUTE_BYTES))
-  if (result < 0) throw new BpfError(step, errorName())
+  const result = Number(syscall4(SYS_BPF, command, address, BPF_ATTR_BYTES))
+  if (result < 0) throw new BpfError(step, lastErrnoName())
   return result
 }
 
@@ -46,44 +46,49 @@ export const createMap = (type: number, keyBytes: number, valueBytes: number, ma
   )
 
 export const setEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
-  runEntryCommand(MAP_UPDATE, map, key, value)
+  lookUpOrUpdateMapEntry(MAP_UPDATE, map, key, value)
 
 /** Reads a map entry into `value`, which must have the map's value size. */
 export const readEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
-  runEntryCommand(MAP_LOOKUP, map, key, value)
+  lookUpOrUpdateMapEntry(MAP_LOOKUP, map, key, value)
 
 /**
  * Looks up or updates a BPF map entry. `key` and `value` are parameters so that they are not
  * garbage-collected during the system call.
  */
-function runEntryCommand(command: number, map: number, key: ArrayBufferView, value: ArrayBufferView): void {
+function lookUpOrUpdateMapEntry(
+  command: number,
+  map: number,
+  key: ArrayBufferView,
+  value: ArrayBufferView,
+): void {
   bpf('accessing a BPF map entry', command, (words) => {
     words[0] = map
-    putAddress(words, 2, addressOf(key))
-    putAddress(words, 4, addressOf(value))
+    writePointer(words, 2, pointerTo(key))
+    writePointer(words, 4, pointerTo(value))
   })
 }
 
 export function deleteEntry(map: number, key: ArrayBufferView): void {
   bpf('accessing a BPF map entry', MAP_DELETE, (words) => {
     words[0] = map
-    putAddress(words, 2, addressOf(key))
+    writePointer(words, 2, pointerTo(key))
   })
 }
 
 /** Loads an XDP program of 8-byte instructions and returns its file descriptor. */
 export function loadProgram(code: Uint8Array): number {
   const license = Buffer.from('Dual MIT/GPL\0')
-  const log = Buffer.alloc(LOG_BYTES)
+  const log = Buffer.alloc(VERIFIER_LOG_BYTES)
   try {
     return bpf('loading the XDP program', PROG_LOAD, (words) => {
       words[0] = PROG_TYPE_XDP
       words[1] = code.length / 8
-      putAddress(words, 2, addressOf(code))
-      putAddress(words, 4, addressOf(license))
+      writePointer(words, 2, pointerTo(code))
+      writePointer(words, 4, pointerTo(license))
       words[6] = 1
       words[7] = log.length
-      putAddress(words, 8, addressOf(log))
+      writePointer(words, 8, pointerTo(log))
     })
   } catch (error) {
     if (!(error instanceof BpfError)) throw error
@@ -98,5 +103,5 @@ export function loadProgram(code: Uint8Array): number {
  */
 export const attachXdp = (program: number, interfaceIndex: number, flags: number): number =>
   bpf('attaching the XDP program', LINK_CREATE, (words) =>
-    words.set([program, interfaceIndex, ATTACH_XDP, flags]),
+    words.set([program, interfaceIndex, ATTACH_TYPE_XDP, flags]),
   )

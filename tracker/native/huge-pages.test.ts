@@ -7,13 +7,14 @@ import { release, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-const native = await import('./huge-pages.ts').catch(() => null)
+const hugePagesModule = await import('./huge-pages.ts').catch(() => null)
 const MIB = 1024 * 1024
 const [major = 0, minor = 0] = release().split('.').map(Number)
-const settings = () => readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
-const supportsCollapse = native?.hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
+const readHugePageSetting = () => readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
+const supportsCollapse = hugePagesModule?.hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
 const skip =
-  !(supportsCollapse && settings().includes('[madvise]')) && 'huge-pages: needs Linux 6.1 in madvise mode'
+  !(supportsCollapse && readHugePageSetting().includes('[madvise]')) &&
+  'huge-pages: needs Linux 6.1 in madvise mode'
 
 const hugePageUsageMib = (): number =>
   Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
@@ -26,35 +27,35 @@ test('moves only the written part of a buffer into transparent huge pages', { sk
   // The polling timer is unref'd, so keep the process alive.
   const alive = setInterval(() => {}, 1000)
   t.after(() => clearInterval(alive))
-  // Each call happens after the previous pass has finished.
+  // This callback runs only after the previous round of huge page collapsing has finished.
   const getFilledRanges = (): Uint8Array[] => {
     if (seen.push(hugePageUsageMib() - before) === 3) done.resolve()
     return [bytes.subarray(0, Math.min(seen.length, 2) * 16 * MIB).fill(7)]
   }
-  t.after(native!.keepInHugePages(getFilledRanges, 1))
+  t.after(hugePagesModule!.keepInHugePages(getFilledRanges, 1))
   await done.promise
-  if (seen[1] === 0 && (await isRefused())) return t.skip('huge-pages: the kernel has none free')
+  if (seen[1] === 0 && (await kernelRefusesCollapse())) return t.skip('huge-pages: the kernel has none free')
   assert.ok(seen[2]! > seen[1]! && seen[1]! > 0, `huge pages grow with the filled range: ${seen}`)
   assert.ok(seen[1]! <= 16 && seen[2]! <= 32, `huge pages do not exceed the filled range: ${seen}`)
   assert.deepEqual([bytes.lastIndexOf(7), bytes.indexOf(0)], [32 * MIB - 1, 32 * MIB])
 })
 
 /** Calls MADV_COLLAPSE directly and returns true if the kernel refuses it. */
-async function isRefused(): Promise<boolean> {
-  const { addressOf, madvise } = await import('./libc.ts')
+async function kernelRefusesCollapse(): Promise<boolean> {
+  const { pointerTo, madvise } = await import('./libc.ts')
   const bytes = new Uint8Array(4 * MIB).fill(1)
-  return madvise(Math.ceil(addressOf(bytes) / (2 * MIB)) * 2 * MIB, 2 * MIB, 25) !== 0 && bytes[0] === 1
+  return madvise(Math.ceil(pointerTo(bytes) / (2 * MIB)) * 2 * MIB, 2 * MIB, 25) !== 0 && bytes[0] === 1
 }
 
 test('reports no huge pages if the sysfs setting is never or missing', {
-  skip: native === null && 'ffi: the C library cannot be loaded',
+  skip: hugePagesModule === null && 'ffi: the C library cannot be loaded',
 }, (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-huge-'))
   t.after(() => rmSync(folder, { recursive: true }))
-  assert.equal(native!.hugePageBytes(folder), 0)
+  assert.equal(hugePagesModule!.hugePageBytes(folder), 0)
   writeFileSync(join(folder, 'hpage_pmd_size'), '2097152\n')
   writeFileSync(join(folder, 'enabled'), 'always madvise [never]\n')
-  assert.equal(native!.hugePageBytes(folder), 0)
+  assert.equal(hugePagesModule!.hugePageBytes(folder), 0)
   writeFileSync(join(folder, 'enabled'), 'always [madvise] never\n')
-  assert.equal(native!.hugePageBytes(folder), 2 * MIB)
+  assert.equal(hugePagesModule!.hugePageBytes(folder), 2 * MIB)
 })

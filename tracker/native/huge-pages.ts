@@ -4,7 +4,7 @@
 
 import { readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { addressOf, madvise } from './libc.ts'
+import { madvise, pointerTo } from './libc.ts'
 
 const THP_SETTINGS_DIR = '/sys/kernel/mm/transparent_hugepage'
 const MADV_COLLAPSE = 25
@@ -16,19 +16,19 @@ const madviseAsync = promisify(madvise.async)
  * Returns the huge page size in bytes. Returns 0 if huge pages are unsupported or set to `never`, a setting
  * that MADV_COLLAPSE itself would ignore.
  */
-export function hugePageBytes(settings = THP_SETTINGS_DIR): number {
+export function hugePageBytes(readHugePageSetting = THP_SETTINGS_DIR): number {
   try {
-    if (readFileSync(`${settings}/enabled`, 'utf8').includes('[never]')) return 0
-    return Number(readFileSync(`${settings}/hpage_pmd_size`, 'utf8'))
+    if (readFileSync(`${readHugePageSetting}/enabled`, 'utf8').includes('[never]')) return 0
+    return Number(readFileSync(`${readHugePageSetting}/hpage_pmd_size`, 'utf8'))
   } catch {
     return 0
   }
 }
 
-class HugePages {
+class HugePageCollapser {
   private readonly pageBytes: number
   /** Addresses of the pages already attempted. A failed collapse is not retried. */
-  private readonly triedPages = new Set<number>()
+  private readonly attemptedPageAddresses = new Set<number>()
 
   constructor(pageBytes: number) {
     this.pageBytes = pageBytes
@@ -39,14 +39,14 @@ class HugePages {
    * because the Raft log needs the other threads of Node's pool.
    */
   async collapse(ranges: readonly ArrayBufferView[]): Promise<void> {
-    const { pageBytes, triedPages } = this
+    const { pageBytes, attemptedPageAddresses } = this
     for (const view of ranges) {
       if (view.byteLength < pageBytes) continue
-      const from = addressOf(view)
+      const from = pointerTo(view)
       const last = from + view.byteLength - pageBytes
       for (let page = Math.ceil(from / pageBytes) * pageBytes; page <= last; page += pageBytes) {
-        if (triedPages.has(page)) continue
-        triedPages.add(page)
+        if (attemptedPageAddresses.has(page)) continue
+        attemptedPageAddresses.add(page)
         await madviseAsync(page, pageBytes, MADV_COLLAPSE)
       }
     }
@@ -63,7 +63,7 @@ export function keepInHugePages(
 ): () => void {
   const pageBytes = hugePageBytes()
   if (pageBytes === 0) return () => {}
-  const pages = new HugePages(pageBytes)
+  const pages = new HugePageCollapser(pageBytes)
   const timer = setTimeout(
     () => pages.collapse(getFilledRanges()).then(() => timer.refresh()),
     intervalMs,

@@ -29,11 +29,14 @@ export const close = libc.func('int close(int)')
 export const exitNow = libc.func('void _exit(int)')
 export const usleep = libc.func('int usleep(uint32_t)')
 export const eventfd = libc.func('int eventfd(uint32_t, int)')
-/** Writes a struct timespec (two 64-bit words). CLOCK_REALTIME is 0 and CLOCK_MONOTONIC is 1. */
+/**
+ * clock_gettime(2), which writes a struct timespec (two 64-bit words). CLOCK_REALTIME is 0, CLOCK_MONOTONIC
+ * 1.
+ */
 export const clockGettime = libc.func('int clock_gettime(int, uintptr_t)')
 /** Returns the index of a network interface, or 0 if no interface has this name. */
 export const interfaceIndex = libc.func('uint32_t if_nametoindex(const char *)')
-/** Called without address or data, to make an AF_XDP socket transmit its TX ring. */
+/** sendto(2). The tracker calls it without address or data, to make an AF_XDP socket transmit its TX ring. */
 export const sendto = libc.func('int64_t sendto(int, uintptr_t, size_t, int, uintptr_t, uint32_t)')
 export const fcntl = libc.func('int fcntl(int, int, int)')
 export const prctl = libc.func('int prctl(int, uintptr_t, uintptr_t, uintptr_t, uintptr_t)')
@@ -43,9 +46,9 @@ const munmap = libc.func('int munmap(uintptr_t, size_t)')
 const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t)')
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])
 /** malloc_trim(3), which returns free heap memory to the OS. Null if the C library is not glibc. */
-export const mallocTrim = optionalFunction('int malloc_trim(size_t)')
+export const mallocTrim = libcFunctionOrNull('int malloc_trim(size_t)')
 
-function optionalFunction(declaration: string): ReturnType<typeof libc.func> | null {
+function libcFunctionOrNull(declaration: string): ReturnType<typeof libc.func> | null {
   try {
     return libc.func(declaration)
   } catch {
@@ -55,11 +58,11 @@ function optionalFunction(declaration: string): ReturnType<typeof libc.func> | n
 
 /** Returns errno of the last call. */
 export const errno = (): number => koffi.errno()
-export const addressOf = (view: ArrayBufferView): number => Number(koffi.address(view))
+export const pointerTo = (view: ArrayBufferView): number => Number(koffi.address(view))
 /** Returns the offset of the first cache-line-aligned byte in `buffer`. */
-export const cacheLinePadding = (buffer: ArrayBuffer): number => -addressOf(new Uint8Array(buffer)) & 63
+export const bytesToNextCacheLine = (buffer: ArrayBuffer): number => -pointerTo(new Uint8Array(buffer)) & 63
 /** Returns the errno name of the last call, such as EAGAIN. */
-export const errorName = (): string => getSystemErrorName(-koffi.errno())
+export const lastErrnoName = (): string => getSystemErrorName(-koffi.errno())
 
 const [PROT_READ_WRITE, MAP_SHARED, MAP_PRIVATE_ANONYMOUS, MAP_POPULATE] = [3, 1, 0x22, 0x8000]
 
@@ -72,7 +75,7 @@ export type MappedMemory = { readonly buffer: ArrayBuffer; readonly address: num
 export function mapMemory(bytes: number, fd = -1, offset = 0): MappedMemory | null {
   const flags = MAP_POPULATE | (fd < 0 ? MAP_PRIVATE_ANONYMOUS : MAP_SHARED)
   const address = Number(mmap(0, bytes, PROT_READ_WRITE, flags, fd, offset))
-  // MAP_FAILED is -1.
+  // mmap returns MAP_FAILED (-1) on failure, which may be read as a huge unsigned number.
   if (address < 0 || address > Number.MAX_SAFE_INTEGER) return null
   return { buffer: koffi.view(BigInt(address), bytes) as ArrayBuffer, address, bytes }
 }
@@ -88,11 +91,11 @@ export const unmapMemory = ({ address, bytes }: MappedMemory): void => void munm
 export type PinnedBuffer = { readonly words: Int32Array; readonly address: number }
 export const allocatePinned = (): PinnedBuffer => {
   const words = new Int32Array(new ArrayBuffer(4096))
-  return { words, address: addressOf(words) }
+  return { words, address: pointerTo(words) }
 }
 
 /** Writes `address` as a 64-bit value at 32-bit word index `at`. */
-export function putAddress(words: Int32Array, at: number, address: number): void {
+export function writePointer(words: Int32Array, at: number, address: number): void {
   words[at] = address | 0
   words[at + 1] = Math.floor(address / 2 ** 32)
 }

@@ -9,25 +9,27 @@ import { runInNewContext } from 'node:vm'
 const libc = await import('./libc.ts').catch(() => null)
 const skip = libc?.mallocTrim == null && 'glibc: needs malloc_trim'
 /** Small enough for malloc to use the heap instead of a separate mapping. */
-const PIECE_BYTES = 32 * 1024
-const PIECES = 4096
-const MAX_POLLS = 3000
+const ALLOCATION_BYTES = 32 * 1024
+const ALLOCATION_COUNT = 4096
+const MAX_RSS_POLLS = 3000
 
 test('returns memory freed between live allocations to the OS', { skip }, async (t) => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
-  const pieces = Array.from({ length: PIECES }, () => Buffer.allocUnsafeSlow(PIECE_BYTES).fill(1))
-  const targetRss = process.memoryUsage.rss() - (PIECES * PIECE_BYTES) / 2
+  const pieces = Array.from({ length: ALLOCATION_COUNT }, () =>
+    Buffer.allocUnsafeSlow(ALLOCATION_BYTES).fill(1),
+  )
+  const targetRss = process.memoryUsage.rss() - (ALLOCATION_COUNT * ALLOCATION_BYTES) / 2
   const retained = pieces.filter((_, i) => i % 64 === 0)
   pieces.length = 0
-  // The second collection waits until the first has freed the buffers.
+  // Run the garbage collector twice, because the second run waits until the first has freed the buffers.
   collect()
   collect()
   assert.ok(process.memoryUsage.rss() > targetRss, 'glibc does not release the memory without a trim')
   t.after((await import('./release-memory.ts')).startMemoryTrimming(1))
-  for (let i = 0; i < MAX_POLLS && process.memoryUsage.rss() > targetRss; i++) await setTimeout(10)
+  for (let i = 0; i < MAX_RSS_POLLS && process.memoryUsage.rss() > targetRss; i++) await setTimeout(10)
   assert.ok(process.memoryUsage.rss() <= targetRss)
-  assert.equal(retained.length, PIECES / 64)
+  assert.equal(retained.length, ALLOCATION_COUNT / 64)
 })
 
 test('releases zero-filled pages and preserves the adjacent bytes', { skip }, async () => {

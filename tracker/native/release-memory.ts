@@ -2,11 +2,11 @@
 // such as the roughly 25 MB left by V8's compiler and LevelDB's compactions. This module calls malloc_trim(3)
 // asynchronously whenever the process has grown. It can also release zero-filled parts of a buffer.
 
-import { addressOf, madvise, mallocTrim } from './libc.ts'
+import { madvise, mallocTrim, pointerTo } from './libc.ts'
 
 const CHECK_INTERVAL_MS = 10_000
 /** Growth of the resident set since the last trim that triggers another one. */
-const TRIM_GROWTH_BYTES = 2 * 1024 * 1024
+const RSS_GROWTH_BEFORE_TRIM_BYTES = 2 * 1024 * 1024
 
 /**
  * Trims the heap periodically until the returned function is called. Does nothing if the C library lacks
@@ -16,23 +16,23 @@ export function startMemoryTrimming(intervalMs = CHECK_INTERVAL_MS): () => void 
   let baselineBytes = 0
   const timer = setInterval(() => {
     const bytes = process.memoryUsage.rss()
-    if (bytes < baselineBytes + TRIM_GROWTH_BYTES) baselineBytes = Math.min(baselineBytes, bytes)
+    if (bytes < baselineBytes + RSS_GROWTH_BEFORE_TRIM_BYTES) baselineBytes = Math.min(baselineBytes, bytes)
     else mallocTrim?.async(0, () => (baselineBytes = process.memoryUsage.rss()))
   }, intervalMs).unref()
   return () => clearInterval(timer)
 }
 
 const MADV_DONTNEED = 4
-/** A multiple of every supported page size. */
-const PAGE_BYTES = 64 * 1024
+/** Alignment of the ranges passed to madvise(2). It is a multiple of every supported page size. */
+const PAGE_ALIGNMENT_BYTES = 64 * 1024
 
 /**
  * Releases the physical memory of the whole pages in `zeros`, which must be zero-filled and not written
  * concurrently. They still read as zeros.
  */
 export function releaseZeroPages(zeros: ArrayBufferView): void {
-  const address = addressOf(zeros)
-  const from = Math.ceil(address / PAGE_BYTES) * PAGE_BYTES
-  const to = Math.floor((address + zeros.byteLength) / PAGE_BYTES) * PAGE_BYTES
+  const address = pointerTo(zeros)
+  const from = Math.ceil(address / PAGE_ALIGNMENT_BYTES) * PAGE_ALIGNMENT_BYTES
+  const to = Math.floor((address + zeros.byteLength) / PAGE_ALIGNMENT_BYTES) * PAGE_ALIGNMENT_BYTES
   if (to > from) madvise(from, to - from, MADV_DONTNEED)
 }

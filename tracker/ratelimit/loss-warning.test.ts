@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PacketLossWarning } from './loss-warning.ts'
-import { SERVED, type Talker } from './top-talkers.ts'
+import { ACTION_SERVED, type TopTalker } from './top-talkers.ts'
 
-const makeTalker = (kind: number, bytes: number[], share: number): Talker => ({
-  kind,
-  share,
-  perSecond: 1e6 * share,
-  action: SERVED,
-  bytes: Uint8Array.from({ length: 20 }, (_, i) => bytes[i] ?? 0),
+const makeTalker = (keyTypeCode: number, bytes: number[], trafficShare: number): TopTalker => ({
+  keyTypeCode,
+  trafficShare,
+  requestsPerSecond: 1e6 * trafficShare,
+  actionCode: ACTION_SERVED,
+  prefixOrInfoHash: Uint8Array.from({ length: 20 }, (_, i) => bytes[i] ?? 0),
 })
 const floodTalkers = [makeTalker(4, [198, 51, 100], 0.4), makeTalker(6, [0x20, 1, 0xd, 0xb8, 0, 7], 0.2)]
 const honestTalkers = [makeTalker(4, [203, 0, 113], 0.01)]
@@ -31,7 +31,7 @@ test('names the top senders during packet loss and keeps the same names for one 
   assert.deepEqual(lossWarning.warnings(), [])
 })
 
-test('if packets were lost while the replica was paused, the warning names the senders sampled next', () => {
+test('if no senders were sampled at the time of a packet loss, the warning names those sampled a second later', () => {
   const lossWarning = new PacketLossWarning()
   lossWarning.update(5, () => [], 1000)
   lossWarning.update(5, () => floodTalkers, 2000)

@@ -1,11 +1,11 @@
 // Produces the warning that names the busiest networks while UDP datagrams are being dropped. The warning
 // stays for one minute after the last loss.
 
-import { formatTalkerNetwork, type Talker } from './top-talkers.ts'
+import { formatTalkerNetwork, type TopTalker } from './top-talkers.ts'
 
-/** Minimum share of all traffic for a network to be named. */
-const MIN_REPORTED_SHARE = 0.02
-/** How long the warning stays after the last loss, in milliseconds. */
+/** The packet loss warning names only networks that send at least this fraction of all requests. */
+const MIN_REPORTED_TRAFFIC_SHARE = 0.02
+/** How long the packet loss warning stays after the last dropped datagram, in milliseconds. */
 const WARNING_DURATION_MS = 60_000
 /**
  * How long after a loss to keep looking for senders if none was found, in milliseconds. A process that was
@@ -14,30 +14,32 @@ const WARNING_DURATION_MS = 60_000
 const SENDER_SEARCH_AFTER_LOSS_MS = 10_000
 
 export class PacketLossWarning {
-  private droppedDatagrams = 0
-  private lastDropMs = Number.NEGATIVE_INFINITY
-  private reportedTalkers: readonly Talker[] = []
+  private droppedDatagramTotal = 0
+  private lastDropAtMs = Number.NEGATIVE_INFINITY
+  private reportedNetworks: readonly TopTalker[] = []
 
   /**
-   * Updates the warning. Call once per second. `lost` is the total of dropped datagrams since startup.
-   * `networks` returns the current top senders, busiest first.
+   * Updates the packet loss warning. Call once per second. `droppedTotal` is the total of dropped datagrams
+   * since startup. `networks` returns the current top senders, busiest first.
    */
-  update(lost: number, networks: () => readonly Talker[], nowMs: number): void {
-    if (lost > this.droppedDatagrams) this.lastDropMs = nowMs
-    const since = nowMs - this.lastDropMs
+  update(droppedTotal: number, networks: () => readonly TopTalker[], nowMs: number): void {
+    if (droppedTotal > this.droppedDatagramTotal) this.lastDropAtMs = nowMs
+    const since = nowMs - this.lastDropAtMs
     if (
-      lost > this.droppedDatagrams ||
-      (this.reportedTalkers.length === 0 && since < SENDER_SEARCH_AFTER_LOSS_MS)
+      droppedTotal > this.droppedDatagramTotal ||
+      (this.reportedNetworks.length === 0 && since < SENDER_SEARCH_AFTER_LOSS_MS)
     )
-      this.reportedTalkers = networks().filter(({ share }) => share >= MIN_REPORTED_SHARE)
-    else if (since >= WARNING_DURATION_MS) this.reportedTalkers = []
-    this.droppedDatagrams = lost
+      this.reportedNetworks = networks().filter(
+        ({ trafficShare }) => trafficShare >= MIN_REPORTED_TRAFFIC_SHARE,
+      )
+    else if (since >= WARNING_DURATION_MS) this.reportedNetworks = []
+    this.droppedDatagramTotal = droppedTotal
   }
 
   /** Returns the warnings for `skep ctl status`. */
   warnings(): string[] {
-    const descriptions = this.reportedTalkers.map(
-      (talker) => `${formatTalkerNetwork(talker)} (${Math.round(talker.share * 100)} %)`,
+    const descriptions = this.reportedNetworks.map(
+      (talker) => `${formatTalkerNetwork(talker)} (${Math.round(talker.trafficShare * 100)} %)`,
     )
     return descriptions.length === 0
       ? []

@@ -15,14 +15,16 @@ const MAX_REPORTED_TALKERS = 20
  * Interval at which counts are halved, in milliseconds. A steady rate r gives a count of r times the sum of
  * this interval and the time since the last halving.
  */
-const HALF_LIFE_MS = 4000
+const COUNT_HALF_LIFE_MS = 4000
 /** Approximate number of samples per second. */
 const SAMPLES_PER_SECOND = 500
 
-/** The action taken on a network's most recent sampled request: served, rate-limited or denied. */
-export const SERVED = 0
-export const RATE_LIMITED = 1
-export const DENIED = 2
+/**
+ * Action code for a sampled request that was served. The next two are for rate-limited and denied requests.
+ */
+export const ACTION_SERVED = 0
+export const ACTION_RATE_LIMITED = 1
+export const ACTION_DENIED = 2
 
 // Buffer layout in 32-bit words. The header is followed by the network entries and then the torrent entries.
 // header  0    time of the last halving (milliseconds, 31 bits)
@@ -33,123 +35,141 @@ export const DENIED = 2
 //         6    count
 //         7    last action
 //         8    count inherited from evicted keys (the maximum overestimate)
-const HEAD_WORDS = 4
-const ENTRY_WORDS = 9
-const TORRENT_TABLE_OFFSET = HEAD_WORDS + ENTRIES_PER_TABLE * ENTRY_WORDS
+const BUFFER_HEADER_WORDS = 4
+const WORDS_PER_ENTRY = 9
+const TORRENT_TABLE_WORD_OFFSET = BUFFER_HEADER_WORDS + ENTRIES_PER_TABLE * WORDS_PER_ENTRY
 
-export const talkersBuffer = (): SharedArrayBuffer =>
-  new SharedArrayBuffer((TORRENT_TABLE_OFFSET + ENTRIES_PER_TABLE * ENTRY_WORDS) * 4)
+export const createTopTalkersBuffer = (): SharedArrayBuffer =>
+  new SharedArrayBuffer((TORRENT_TABLE_WORD_OFFSET + ENTRIES_PER_TABLE * WORDS_PER_ENTRY) * 4)
 
-/** Records the samples of one front end. */
-export class TopTalkers {
-  private readonly words: Int32Array
-  private readonly key = new Int32Array(5)
-  private lastHalvedMs = 0
-  private sampleEvery = 1
+/** Samples the requests of one front end (a UDP worker or the HTTP server) to find the busiest senders. */
+export class TopTalkersSampler {
+  private readonly sharedCounterWords: Int32Array
+  private readonly currentSampleKey = new Int32Array(5)
+  private countsHalvedAtMs = 0
+  private requestsPerSample = 1
   private requestsSinceSample = 0
 
   constructor(buffer: SharedArrayBuffer) {
-    this.words = new Int32Array(buffer)
+    this.sharedCounterWords = new Int32Array(buffer)
   }
 
   /** Halves the counts and adjusts the sampling rate when due. Call at least once per second. */
-  update(nowMs: number): void {
-    const elapsedMs = nowMs - this.lastHalvedMs
-    if (elapsedMs < HALF_LIFE_MS) return
-    const { words } = this
-    this.sampleEvery = Math.max(1, Math.floor(words[1]! / (HALF_LIFE_MS / 500) / SAMPLES_PER_SECOND))
-    const by = elapsedMs < HALF_LIFE_MS * 2 ? 1 : 31
-    words[1]! >>= by
-    words[2]! >>= by
-    for (let at = HEAD_WORDS; at < words.length; at += ENTRY_WORDS) {
-      words[at + 6]! >>= by
-      words[at + 8]! >>= by
+  halveCountsIfDue(nowMs: number): void {
+    const elapsedMs = nowMs - this.countsHalvedAtMs
+    if (elapsedMs < COUNT_HALF_LIFE_MS) return
+    const { sharedCounterWords } = this
+    this.requestsPerSample = Math.max(
+      1,
+      Math.floor(sharedCounterWords[1]! / (COUNT_HALF_LIFE_MS / 500) / SAMPLES_PER_SECOND),
+    )
+    const by = elapsedMs < COUNT_HALF_LIFE_MS * 2 ? 1 : 31
+    sharedCounterWords[1]! >>= by
+    sharedCounterWords[2]! >>= by
+    for (let at = BUFFER_HEADER_WORDS; at < sharedCounterWords.length; at += WORDS_PER_ENTRY) {
+      sharedCounterWords[at + 6]! >>= by
+      sharedCounterWords[at + 8]! >>= by
     }
-    this.lastHalvedMs = nowMs
-    words[0] = nowMs & 0x7fffffff
+    this.countsHalvedAtMs = nowMs
+    sharedCounterWords[0] = nowMs & 0x7fffffff
   }
 
   /**
    * Counts `n` more requests. Returns the weight with which to record one of them as a sample, or 0 if no
    * sample is due.
    */
-  sampleWeight(n: number): number {
+  countAndGetSampleWeight(n: number): number {
     this.requestsSinceSample += n
-    if (this.requestsSinceSample < this.sampleEvery) return 0
+    if (this.requestsSinceSample < this.requestsPerSample) return 0
     const weight = this.requestsSinceSample
     this.requestsSinceSample = 0
     return weight
   }
 
-  /** Counts one announce and samples it if due. The address is in the format of change records. */
-  recordAnnounce(v6: boolean, address: Int32Array, infoHash: Int32Array, action: number): void {
-    const weight = this.sampleWeight(1)
+  /** Counts one announce and samples it if due. The address is given as words in network order. */
+  recordAnnounce(isIpv6: boolean, address: Int32Array, infoHash: Int32Array, action: number): void {
+    const weight = this.countAndGetSampleWeight(1)
     if (weight === 0) return
-    this.recordNetwork(address[0]!, address[1]!, v6, weight, action)
+    this.recordNetwork(address[0]!, address[1]!, isIpv6, weight, action)
     this.recordTorrent(infoHash, 0, weight)
   }
 
   /**
    * Records a sample for the network of an address. The address is given as words in network order; IPv4 uses
-   * only `a0`.
+   * only the first.
    */
-  recordNetwork(a0: number, a1: number, v6: boolean, weight: number, action: number): void {
-    const { key } = this
-    key.fill(0)
-    key[0] = v6 ? a0 : a0 & 0xffffff
-    key[1] = v6 ? a1 & 0xffff : 0
-    this.words[1]! += weight
-    this.addSample(HEAD_WORDS, v6 ? 6 : 4, weight, action)
+  recordNetwork(
+    addressWord0: number,
+    addressWord1: number,
+    isIpv6: boolean,
+    weight: number,
+    action: number,
+  ): void {
+    const { currentSampleKey } = this
+    currentSampleKey.fill(0)
+    currentSampleKey[0] = isIpv6 ? addressWord0 : addressWord0 & 0xffffff
+    currentSampleKey[1] = isIpv6 ? addressWord1 & 0xffff : 0
+    this.sharedCounterWords[1]! += weight
+    this.addSample(BUFFER_HEADER_WORDS, isIpv6 ? 6 : 4, weight, action)
   }
 
   /** Records a sample for the info_hash at words[at..]. */
   recordTorrent(words: Int32Array, at: number, weight: number): void {
-    for (let i = 0; i < 5; i++) this.key[i] = words[at + i]!
-    this.words[2]! += weight
-    this.addSample(TORRENT_TABLE_OFFSET, 1, weight, SERVED)
+    for (let i = 0; i < 5; i++) this.currentSampleKey[i] = words[at + i]!
+    this.sharedCounterWords[2]! += weight
+    this.addSample(TORRENT_TABLE_WORD_OFFSET, 1, weight, ACTION_SERVED)
   }
 
   private addSample(from: number, kind: number, weight: number, action: number): void {
-    const { words, key } = this
+    const { sharedCounterWords, currentSampleKey } = this
     let victim = from
-    for (let at = from; at < from + ENTRIES_PER_TABLE * ENTRY_WORDS; at += ENTRY_WORDS) {
-      if (words[at + 1] === key[0] && words[at + 2] === key[1] && words[at] === kind && this.hasSameKey(at)) {
-        words[at + 6]! += weight
-        words[at + 7] = action
+    for (let at = from; at < from + ENTRIES_PER_TABLE * WORDS_PER_ENTRY; at += WORDS_PER_ENTRY) {
+      if (
+        sharedCounterWords[at + 1] === currentSampleKey[0] &&
+        sharedCounterWords[at + 2] === currentSampleKey[1] &&
+        sharedCounterWords[at] === kind &&
+        this.lastKeyWordsMatch(at)
+      ) {
+        sharedCounterWords[at + 6]! += weight
+        sharedCounterWords[at + 7] = action
         return
       }
-      if (words[at + 6]! < words[victim + 6]!) victim = at
+      if (sharedCounterWords[at + 6]! < sharedCounterWords[victim + 6]!) victim = at
     }
-    words[victim] = kind
-    words.set(key, victim + 1)
-    words[victim + 8] = words[victim + 6]!
-    words[victim + 6]! += weight
-    words[victim + 7] = action
+    sharedCounterWords[victim] = kind
+    sharedCounterWords.set(currentSampleKey, victim + 1)
+    sharedCounterWords[victim + 8] = sharedCounterWords[victim + 6]!
+    sharedCounterWords[victim + 6]! += weight
+    sharedCounterWords[victim + 7] = action
   }
 
-  private hasSameKey(at: number): boolean {
-    const { words, key } = this
-    return words[at + 3] === key[2] && words[at + 4] === key[3] && words[at + 5] === key[4]
+  private lastKeyWordsMatch(at: number): boolean {
+    const { sharedCounterWords, currentSampleKey } = this
+    return (
+      sharedCounterWords[at + 3] === currentSampleKey[2] &&
+      sharedCounterWords[at + 4] === currentSampleKey[3] &&
+      sharedCounterWords[at + 5] === currentSampleKey[4]
+    )
   }
 }
 
-export type Talker = {
+export type TopTalker = {
   /** 4 for an IPv4 network, 6 for an IPv6 network, 1 for a torrent. */
-  readonly kind: number
+  readonly keyTypeCode: number
   /** The /24 or /48 prefix, or the info_hash. */
-  readonly bytes: Uint8Array
-  readonly perSecond: number
+  readonly prefixOrInfoHash: Uint8Array
+  readonly requestsPerSecond: number
   /** Fraction of all requests (for a network) or of all announces (for a torrent). */
-  readonly share: number
-  readonly action: number
+  readonly trafficShare: number
+  readonly actionCode: number
 }
 
 /** Formats a talker's network, for example as 192.0.2.0/24 or 2001:db8:1::/48. */
-export function formatTalkerNetwork({ kind, bytes }: Talker): string {
+export function formatTalkerNetwork({ keyTypeCode, prefixOrInfoHash }: TopTalker): string {
   const network = new Uint8Array(20)
-  network[3] = kind === 4 ? 96 + 24 : 48
-  if (kind === 4) network.fill(0xff, 14, 16)
-  network.set(bytes.subarray(0, kind === 4 ? 4 : 6), kind === 4 ? 16 : 4)
+  network[3] = keyTypeCode === 4 ? 96 + 24 : 48
+  if (keyTypeCode === 4) network.fill(0xff, 14, 16)
+  network.set(prefixOrInfoHash.subarray(0, keyTypeCode === 4 ? 4 : 6), keyTypeCode === 4 ? 16 : 4)
   return formatNetwork(network)
 }
 
@@ -157,33 +177,39 @@ export function formatTalkerNetwork({ kind, bytes }: Talker): string {
 export function readTopTalkers(
   buffers: readonly SharedArrayBuffer[],
   nowMs: number,
-): { readonly networks: Talker[]; readonly torrents: Talker[] } {
+): { readonly networks: TopTalker[]; readonly torrents: TopTalker[] } {
   const all = [0, 0]
-  const sums = [new Map<string, Talker>(), new Map<string, Talker>()]
+  const sums = [new Map<string, TopTalker>(), new Map<string, TopTalker>()]
   for (const buffer of buffers) {
     const words = new Int32Array(buffer)
     const elapsedMs = ((nowMs & 0x7fffffff) - words[0]!) & 0x7fffffff
     // The front end has been idle, so its counts were not halved and are stale.
-    if (elapsedMs > HALF_LIFE_MS * 4) continue
-    const seconds = (HALF_LIFE_MS + elapsedMs) / 1000
-    for (const [which, from] of [HEAD_WORDS, TORRENT_TABLE_OFFSET].entries()) {
+    if (elapsedMs > COUNT_HALF_LIFE_MS * 4) continue
+    const seconds = (COUNT_HALF_LIFE_MS + elapsedMs) / 1000
+    for (const [which, from] of [BUFFER_HEADER_WORDS, TORRENT_TABLE_WORD_OFFSET].entries()) {
       all[which]! += words[1 + which]! / seconds
-      for (let at = from; at < from + ENTRIES_PER_TABLE * ENTRY_WORDS; at += ENTRY_WORDS) {
+      for (let at = from; at < from + ENTRIES_PER_TABLE * WORDS_PER_ENTRY; at += WORDS_PER_ENTRY) {
         const count = words[at + 6]! - words[at + 8]!
         if (words[at] === 0 || count <= 0) continue
         const name = words.subarray(at, at + 6).join()
-        const perSecond = count / seconds + (sums[which]!.get(name)?.perSecond ?? 0)
-        const action = Math.max(words[at + 7]!, sums[which]!.get(name)?.action ?? 0)
-        const bytes = new Uint8Array(words.slice(at + 1, at + 6).buffer)
-        sums[which]!.set(name, { kind: words[at]!, bytes, perSecond, share: 0, action })
+        const requestsPerSecond = count / seconds + (sums[which]!.get(name)?.requestsPerSecond ?? 0)
+        const actionCode = Math.max(words[at + 7]!, sums[which]!.get(name)?.actionCode ?? 0)
+        const prefixOrInfoHash = new Uint8Array(words.slice(at + 1, at + 6).buffer)
+        sums[which]!.set(name, {
+          keyTypeCode: words[at]!,
+          prefixOrInfoHash,
+          requestsPerSecond,
+          trafficShare: 0,
+          actionCode,
+        })
       }
     }
   }
   const [networks, torrents] = sums.map((found, which) =>
     [...found.values()]
-      .sort((a, b) => b.perSecond - a.perSecond)
+      .sort((a, b) => b.requestsPerSecond - a.requestsPerSecond)
       .slice(0, MAX_REPORTED_TALKERS)
-      .map((talker) => ({ ...talker, share: Math.min(1, talker.perSecond / all[which]!) })),
+      .map((talker) => ({ ...talker, trafficShare: Math.min(1, talker.requestsPerSecond / all[which]!) })),
   )
   return { networks: networks!, torrents: torrents! }
 }

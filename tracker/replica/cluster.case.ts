@@ -6,23 +6,23 @@ import assert from 'node:assert/strict'
 import { type Core, loadCore } from '@skep/raft'
 import { messageInfo } from '@skep/raft/message.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Clients, Ledger } from './ledger.case.ts'
+import { FakeClientFeed, LedgerMachine } from './ledger.case.ts'
 import { initializeLog } from './log/initialize.ts'
 import type { LogStore, SnapshotRecord } from './log/log.ts'
 import { type MemoryDisk, memoryDisk } from './log/memory.ts'
 import { openLog } from './log/store.ts'
 import { Member } from './member.ts'
 import type { MemberOptions } from './member-options.ts'
-import { DONE, IDLE, WRITING } from './ready-loop/replica.ts'
+import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK, ITERATION_IDLE } from './ready-loop/replica.ts'
 import { restoreSnapshot } from './ready-loop/snapshots.ts'
 import { WireClock } from './transport/frames/echo.ts'
 import {
-  BATCH,
+  BATCH_FRAME,
+  BATCH_VERDICT_FRAME,
   type Frame,
-  KEEPALIVE,
-  NOTICE,
+  KEEPALIVE_FRAME,
   newFrame,
-  RAFT,
+  RAFT_MESSAGE_FRAME,
   writeHeader,
 } from './transport/frames/frame.ts'
 import { encodeBatchHead } from './transport/frames/frame-body.ts'
@@ -31,32 +31,32 @@ const MINUTE_MS = 60_000
 
 export type ClientRequest = {
   readonly memberId: number
-  readonly requestedMs: number
+  readonly requestedAtMs: number
   outcome: string | null
-  respondedMs: number
+  respondedAtMs: number
 }
 
-/** One incarnation of a member. */
+/** One run of a member in the test cluster. A restart creates a new TestNode. */
 class TestNode {
   readonly id: number
   readonly cluster: Cluster
   readonly disk: MemoryDisk
   readonly log: LogStore
-  readonly ledger: Ledger
-  readonly clients: Clients
+  readonly ledger: LedgerMachine
+  readonly clients: FakeClientFeed
   readonly member: Member<unknown>
-  private readonly clock: WireClock
-  alive = true
-  paused = false
+  private readonly wireClock: WireClock
+  isAlive = true
+  isPaused = false
   /** Completion time of the disk write in progress, or null if there is none. */
-  busyUntilMs: number | null = null
+  diskWriteEndsAtMs: number | null = null
 
   constructor(
     world: Cluster,
     id: number,
     disk: MemoryDisk,
     log: LogStore,
-    ledger: Ledger,
+    ledger: LedgerMachine,
     incarnation: number,
   ) {
     this.cluster = world
@@ -64,8 +64,8 @@ class TestNode {
     this.disk = disk
     this.log = log
     this.ledger = ledger
-    this.clients = new Clients(id, incarnation, ledger)
-    this.clock = new WireClock(this.now, world.random.nextFraction())
+    this.clients = new FakeClientFeed(id, incarnation, ledger)
+    this.wireClock = new WireClock(this.localNowMs, world.random.nextFraction())
     this.member = new Member(
       {
         core: world.core,
@@ -83,87 +83,91 @@ class TestNode {
         snapshotLogBytes: 64 * 1024 * 1024,
         isFirstStart: incarnation === 1,
         transport: {
-          send: (_, to, message) => void this.send(to, RAFT, message),
+          send: (_, to, message) => void this.send(to, RAFT_MESSAGE_FRAME, message),
           sendBatch: (_, to, inc, number, section) =>
-            this.send(to, BATCH, Buffer.concat([encodeBatchHead(inc, number), section])),
-          sendNotice: (_, to, inc, number, verdict) =>
-            void this.send(to, NOTICE, encodeBatchHead(inc, number, verdict)),
-          keepalive: (_, to) => void this.send(to, KEEPALIVE, new Uint8Array()),
+            this.send(to, BATCH_FRAME, Buffer.concat([encodeBatchHead(inc, number), section])),
+          sendBatchVerdict: (_, to, inc, number, verdict) =>
+            void this.send(to, BATCH_VERDICT_FRAME, encodeBatchHead(inc, number, verdict)),
+          sendKeepalive: (_, to) => void this.send(to, KEEPALIVE_FRAME, new Uint8Array()),
           flush: () => {},
         },
-        snapshots: {
-          offer: (to, message) => world.deliverSnapshot(this, to, Uint8Array.from(message)),
+        snapshotTransport: {
+          sendSnapshot: (to, message) => world.deliverSnapshot(this, to, Uint8Array.from(message)),
           onSnapshotMessage: () => {},
         },
-        ...world.options,
+        ...world.memberOptions,
       },
-      this.now,
+      this.localNowMs,
     )
-    this.clients.onApplied = (number) => this.member.forwarder.onBatchApplied(id, incarnation, number)
+    this.clients.onOwnBatchApplied = (number) => this.member.forwarder.onBatchApplied(id, incarnation, number)
   }
 
   /** This member's monotonic clock. Each member has a different offset. */
-  get now(): number {
+  get localNowMs(): number {
     return this.cluster.nowMs + this.id * 1000
   }
 
   private send(to: number, kind: number, body: Uint8Array): boolean {
     const frame: Frame = { ...newFrame(), kind, from: this.id, to, body: Uint8Array.from(body) }
-    this.member.stamp(to, frame)
-    frame.sentUs = this.clock.toWire(this.now)
+    this.member.fillRaftHeaderFields(to, frame)
+    frame.senderTimestampUs = this.wireClock.toWireTimestampUs(this.localNowMs)
     // Encode the header to check that the frame is serializable.
     writeHeader(new DataView(new ArrayBuffer(64)), 0, frame, frame, body.length)
-    this.cluster.deliver(frame)
+    this.cluster.enqueueFrame(frame)
     return true
   }
 
   receive(frame: Frame): void {
-    const echoMs = frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : this.clock.fromWire(frame.echoUs, this.now)
-    this.member.receive({ ...frame, echoMs }, this.now)
+    const echoedLocalTimeMs =
+      frame.echoedTimestampUs < 0
+        ? Number.NEGATIVE_INFINITY
+        : this.wireClock.toLocalTimeMs(frame.echoedTimestampUs, this.localNowMs)
+    this.member.receiveFrame({ ...frame, echoedLocalTimeMs }, this.localNowMs)
   }
 
   /** Runs one loop iteration. Returns true if it did any work. */
   async runOnce(): Promise<boolean> {
     const { member, log } = this
-    this.clients.nowMs = this.now
-    if (this.busyUntilMs !== null) {
-      if (this.cluster.nowMs < this.busyUntilMs) return false
-      if (log.failed !== null) {
-        member.onDiskStalled(this.now)
-        await log.recover().catch(() => {})
-        if (log.failed !== null) {
-          this.busyUntilMs = this.cluster.nowMs + 50
+    this.clients.nowMs = this.localNowMs
+    if (this.diskWriteEndsAtMs !== null) {
+      if (this.cluster.nowMs < this.diskWriteEndsAtMs) return false
+      if (log.writeFailure !== null) {
+        member.onDiskWriteFailing(this.localNowMs)
+        await log.recoverFromWriteFailure().catch(() => {})
+        if (log.writeFailure !== null) {
+          this.diskWriteEndsAtMs = this.cluster.nowMs + 50
           return false
         }
-        await member.replica.resume()
-        member.onDiskRecovered(this.now)
+        await member.replica.restoreFromReceivedSnapshot()
+        member.onDiskRecovered(this.localNowMs)
       }
-      this.busyUntilMs = null
-      member.finish(this.now)
+      this.diskWriteEndsAtMs = null
+      member.finishAfterLogWrite(this.localNowMs)
       return true
     }
-    const didWork = member.runOnce(this.now)
-    if (didWork === WRITING) {
-      await member.writing.catch(() => {})
-      this.busyUntilMs = this.cluster.nowMs + (log.failed === null ? this.cluster.diskMs : 0)
+    const didWork = member.runOnce(this.localNowMs)
+    if (didWork === ITERATION_AWAITS_WRITE) {
+      await member.pendingLogWrite.catch(() => {})
+      this.diskWriteEndsAtMs =
+        this.cluster.nowMs + (log.writeFailure === null ? this.cluster.diskWriteLatencyMs : 0)
     }
-    return didWork === DONE || didWork === WRITING || didWork !== IDLE
+    return didWork === ITERATION_DID_WORK || didWork === ITERATION_AWAITS_WRITE || didWork !== ITERATION_IDLE
   }
 
   nextDueMs(): number {
-    if (this.busyUntilMs !== null) return this.busyUntilMs
-    return this.member.nextDueMs(this.now) - this.id * 1000
+    if (this.diskWriteEndsAtMs !== null) return this.diskWriteEndsAtMs
+    return this.member.nextDueMs(this.localNowMs) - this.id * 1000
   }
 }
 
 export type ClusterOptions = {
   readonly seed?: number
-  readonly options?: Partial<MemberOptions<unknown>>
-  /** Fractions of frames that are lost (`loss`) and duplicated (`duplication`). */
-  readonly loss?: number
-  readonly duplication?: number
-  /** Maximum random delay, added to a base latency of 0.2 ms. */
-  readonly delayMs?: number
+  readonly memberOptions?: Partial<MemberOptions<unknown>>
+  /** Probability that a frame is lost, from 0 to 1. */
+  readonly frameLossProbability?: number
+  readonly duplicationProbability?: number
+  /** Maximum random delay of a frame, added to a base latency of 0.2 ms. */
+  readonly maxFrameDelayMs?: number
 }
 
 let sharedCore: Promise<Core> | null = null
@@ -171,26 +175,26 @@ let sharedCore: Promise<Core> | null = null
 export class Cluster {
   readonly core: Core
   readonly random: Random
-  readonly options: Partial<MemberOptions<unknown>>
-  readonly nodes = new Map<number, TestNode>()
-  readonly requests = new Map<number, ClientRequest>()
+  readonly memberOptions: Partial<MemberOptions<unknown>>
+  readonly nodesById = new Map<number, TestNode>()
+  readonly requestsByValue = new Map<number, ClientRequest>()
   private readonly clusterOptions: ClusterOptions
-  private inFlight: { atMs: number; frame: Frame }[] = []
-  private readonly cutLinks = new Set<string>()
+  private framesInFlight: { atMs: number; frame: Frame }[] = []
+  private readonly partitionedLinks = new Set<string>()
   nowMs = 0
-  diskMs = 0.3
-  loss: number
+  diskWriteLatencyMs = 0.3
+  frameLossProbability: number
   /** Called for every frame sent. Return false to drop the frame. */
-  onFrame: (frame: Frame) => boolean = () => true
-  /** The last value submitted by `submit`. */
+  shouldDeliverFrame: (frame: Frame) => boolean = () => true
+  /** The unique value of the most recently submitted client change. */
   private lastSubmittedValue = 0
 
   private constructor(core: Core, o: ClusterOptions) {
     this.core = core
     this.clusterOptions = o
     this.random = new Random(o.seed ?? 1)
-    this.options = o.options ?? {}
-    this.loss = o.loss ?? 0
+    this.memberOptions = o.memberOptions ?? {}
+    this.frameLossProbability = o.frameLossProbability ?? 0
   }
 
   static async of(ids: readonly number[], o: ClusterOptions = {}): Promise<Cluster> {
@@ -201,35 +205,35 @@ export class Cluster {
       const disk = memoryDisk(`m${id}`)
       const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
       await initializeLog(log, ids)
-      await cluster.boot(id, disk, log)
+      await cluster.startNode(id, disk, log)
     }
     return cluster
   }
 
-  private async boot(id: number, disk: MemoryDisk, log: LogStore): Promise<TestNode> {
-    const ledger = new Ledger()
+  private async startNode(id: number, disk: MemoryDisk, log: LogStore): Promise<TestNode> {
+    const ledger = new LedgerMachine()
     await restoreSnapshot(log, ledger)
-    const node = new TestNode(this, id, disk, log, ledger, await log.nextIncarnation())
-    this.nodes.set(id, node)
+    const node = new TestNode(this, id, disk, log, ledger, await log.incrementStartCount())
+    this.nodesById.set(id, node)
     return node
   }
 
   /** Starts a member with an empty log. */
   async addEmptyMember(id: number): Promise<TestNode> {
     const disk = memoryDisk(`m${id}`)
-    return this.boot(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
+    return this.startNode(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
   }
 
   kill(id: number): void {
-    const node = this.nodes.get(id)!
-    node.alive = false
-    for (const request of this.requests.values())
+    const node = this.nodesById.get(id)!
+    node.isAlive = false
+    for (const request of this.requestsByValue.values())
       if (request.memberId === id && request.outcome === null) request.outcome = 'lost'
   }
 
   async restart(id: number): Promise<TestNode> {
-    const disk = this.nodes.get(id)!.disk.crash()
-    return this.boot(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
+    const disk = this.nodesById.get(id)!.disk.crashAndReboot()
+    return this.startNode(id, disk, await openLog(disk, { group: 0, allowUnsyncedWrites: false }))
   }
 
   /**
@@ -239,78 +243,78 @@ export class Cluster {
     for (const a of one)
       for (const b of other)
         for (const link of [`${a} ${b}`, `${b} ${a}`])
-          cut ? this.cutLinks.add(link) : this.cutLinks.delete(link)
+          cut ? this.partitionedLinks.add(link) : this.partitionedLinks.delete(link)
   }
 
-  deliver(frame: Frame): void {
+  enqueueFrame(frame: Frame): void {
     if (
-      !this.onFrame(frame) ||
-      this.cutLinks.has(`${frame.from} ${frame.to}`) ||
-      this.random.chance(this.loss)
+      !this.shouldDeliverFrame(frame) ||
+      this.partitionedLinks.has(`${frame.from} ${frame.to}`) ||
+      this.random.chance(this.frameLossProbability)
     )
       return
-    const times = this.random.chance(this.clusterOptions.duplication ?? 0) ? 2 : 1
+    const times = this.random.chance(this.clusterOptions.duplicationProbability ?? 0) ? 2 : 1
     for (let i = 0; i < times; i++)
-      this.inFlight.push({
+      this.framesInFlight.push({
         frame,
-        atMs: this.nowMs + 0.2 + this.random.nextFraction() * (this.clusterOptions.delayMs ?? 0.3),
+        atMs: this.nowMs + 0.2 + this.random.nextFraction() * (this.clusterOptions.maxFrameDelayMs ?? 0.3),
       })
   }
 
   /** Transfers a whole snapshot asynchronously. */
   deliverSnapshot(from: TestNode, to: number, message: Uint8Array): void {
-    const node = this.nodes.get(to)
+    const node = this.nodesById.get(to)
     const record = JSON.parse(Buffer.from(messageInfo(message)!.snapshot!.data).toString()) as SnapshotRecord
-    if (node?.alive !== true || this.cutLinks.has(`${from.id} ${to}`)) {
-      from.member.reportSnapshot(to, false)
+    if (node?.isAlive !== true || this.partitionedLinks.has(`${from.id} ${to}`)) {
+      from.member.reportSnapshotResult(to, false)
       return
     }
-    this.snapshotStreams.push(
+    this.pendingSnapshotTransfers.push(
       (async () => {
         const { index, term, confState } = record
         const writer = await node.log.createSnapshot({ index, term, confState }, false)
         for await (const chunk of from.log.readSnapshot(from.log.snapshot!)) await writer.write(chunk)
         const kept = await writer.commit()
-        if (node.alive) node.member.stepSnapshot(message, kept, node.now)
-        if (from.alive) from.member.reportSnapshot(to, true)
+        if (node.isAlive) node.member.stepSnapshot(message, kept, node.localNowMs)
+        if (from.isAlive) from.member.reportSnapshotResult(to, true)
       })(),
     )
   }
-  private snapshotStreams: Promise<void>[] = []
+  private pendingSnapshotTransfers: Promise<void>[] = []
 
   /** Submits a client change to a member. Returns its unique value. */
-  submit(memberId: number): number {
-    const node = this.nodes.get(memberId)!
+  submitChange(memberId: number): number {
+    const node = this.nodesById.get(memberId)!
     this.lastSubmittedValue++
-    node.clients.nowMs = node.now
-    this.requests.set(this.lastSubmittedValue, {
+    node.clients.nowMs = node.localNowMs
+    this.requestsByValue.set(this.lastSubmittedValue, {
       memberId,
-      requestedMs: this.nowMs,
+      requestedAtMs: this.nowMs,
       outcome: null,
-      respondedMs: 0,
+      respondedAtMs: 0,
     })
-    node.clients.submit(this.lastSubmittedValue)
+    node.clients.submitValues(this.lastSubmittedValue)
     return this.lastSubmittedValue
   }
 
   private recordOutcome(value: number, outcome: string): void {
-    const request = this.requests.get(value)!
+    const request = this.requestsByValue.get(value)!
     assert.equal(request.outcome, null, `the outcome of change ${value} was reported twice`)
     request.outcome = outcome
-    request.respondedMs = this.nowMs
+    request.respondedAtMs = this.nowMs
   }
 
   private checkInvariants(): void {
     const leaders = this.liveNodes.filter(
-      (l) => l.member.replica.status.role === 'leader' && l.member.canServeReads(l.now) && !l.paused,
+      (l) => l.member.replica.status.role === 'leader' && l.member.canServeReads(l.localNowMs) && !l.isPaused,
     )
     assert.ok(
       leaders.length <= 1,
       `several leaders hold a lease at ${this.nowMs} ms: ${leaders.map((l) => l.id).join(', ')}`,
     )
     for (const node of this.liveNodes) {
-      if (!node.member.canServeReads(node.now)) {
-        // Errors may be reported without a lease.
+      if (!node.member.canServeReads(node.localNowMs)) {
+        // A member without a read lease may report failures to clients, but must withhold successes.
         const errors = node.clients.undeliveredOutcomes.filter((t) => t.outcome !== 'applied')
         node.clients.undeliveredOutcomes = node.clients.undeliveredOutcomes.filter(
           (t) => t.outcome === 'applied',
@@ -323,27 +327,31 @@ export class Cluster {
   }
 
   get liveNodes(): TestNode[] {
-    return [...this.nodes.values()].filter((l) => l.alive)
+    return [...this.nodesById.values()].filter((l) => l.isAlive)
   }
 
   get leader(): TestNode | null {
-    return this.liveNodes.find((l) => l.member.replica.isLeader && l.member.canServeReads(l.now)) ?? null
+    return (
+      this.liveNodes.find((l) => l.member.replica.isLeader && l.member.canServeReads(l.localNowMs)) ?? null
+    )
   }
 
   /** Runs until the condition is true. Returns false if that does not happen within `ms`. */
   async runUntil(until: () => boolean, ms = MINUTE_MS): Promise<boolean> {
     const end = this.nowMs + ms
     for (;;) {
-      await this.settle()
+      await this.runUntilIdle()
       if (until()) return true
       const next = Math.min(
-        ...this.liveNodes.filter((l) => !l.paused).map((l) => l.nextDueMs()),
-        ...this.inFlight.filter((a) => this.nodes.get(a.frame.to)?.paused !== true).map((a) => a.atMs),
+        ...this.liveNodes.filter((l) => !l.isPaused).map((l) => l.nextDueMs()),
+        ...this.framesInFlight
+          .filter((a) => this.nodesById.get(a.frame.to)?.isPaused !== true)
+          .map((a) => a.atMs),
         Number.POSITIVE_INFINITY,
       )
       if (next > end) {
         this.nowMs = end
-        await this.settle()
+        await this.runUntilIdle()
         return until()
       }
       this.nowMs = Math.max(next, this.nowMs + 0.01)
@@ -354,25 +362,25 @@ export class Cluster {
     await this.runUntil(() => false, ms)
   }
 
-  private async settle(): Promise<void> {
+  private async runUntilIdle(): Promise<void> {
     for (let busy = true; busy; ) {
       busy = false
-      await Promise.all(this.snapshotStreams.splice(0))
-      const due = this.inFlight.filter(
-        (a) => a.atMs <= this.nowMs && this.nodes.get(a.frame.to)?.paused !== true,
+      await Promise.all(this.pendingSnapshotTransfers.splice(0))
+      const due = this.framesInFlight.filter(
+        (a) => a.atMs <= this.nowMs && this.nodesById.get(a.frame.to)?.isPaused !== true,
       )
-      this.inFlight = this.inFlight.filter((a) => !due.includes(a))
+      this.framesInFlight = this.framesInFlight.filter((a) => !due.includes(a))
       due.sort((a, b) => a.atMs - b.atMs)
       for (const { frame } of due) {
-        const node = this.nodes.get(frame.to)
-        if (node?.alive === true) node.receive(frame)
+        const node = this.nodesById.get(frame.to)
+        if (node?.isAlive === true) node.receive(frame)
         busy = true
       }
       for (const node of this.liveNodes) {
-        if (node.paused) continue
+        if (node.isPaused) continue
         if (await node.runOnce()) busy = true
-        node.member.abandonTimedOut(node.now)
-        await node.member.replica.snapshots.running
+        node.member.timeOutWaitingChanges(node.localNowMs)
+        await node.member.replica.snapshots.snapshotInProgress
       }
       this.checkInvariants()
     }
@@ -383,7 +391,7 @@ export class Cluster {
    * change.
    */
   assertConsistent(): void {
-    const nodes = this.liveNodes.filter((l) => !l.member.removed)
+    const nodes = this.liveNodes.filter((l) => !l.member.isRemovedFromCluster)
     const [first, ...rest] = nodes
     for (const l of rest)
       assert.deepEqual(
@@ -393,7 +401,7 @@ export class Cluster {
       )
     const values = new Set(first!.ledger.values)
     assert.equal(values.size, first!.ledger.values.length, 'a change was applied twice')
-    for (const [value, { outcome }] of this.requests) {
+    for (const [value, { outcome }] of this.requestsByValue) {
       if (outcome === 'applied')
         assert.ok(values.has(value), `change ${value} was acknowledged but is not in the state`)
       if (outcome === 'refused')
@@ -403,7 +411,7 @@ export class Cluster {
 
   countOutcomes(): Record<string, number> {
     const counts: Record<string, number> = {}
-    for (const { outcome } of this.requests.values())
+    for (const { outcome } of this.requestsByValue.values())
       counts[outcome ?? 'waiting'] = (counts[outcome ?? 'waiting'] ?? 0) + 1
     return counts
   }

@@ -7,26 +7,26 @@ import type { EntrySource } from './batches/source.ts'
 import { initializeLog } from './log/initialize.ts'
 import type { LogStore } from './log/log.ts'
 import type { ReplicaOptions } from './ready-loop/replica.ts'
-import { DONE, IDLE, Replica } from './ready-loop/replica.ts'
+import { ITERATION_DID_WORK, ITERATION_IDLE, Replica } from './ready-loop/replica.ts'
 import { restoreSnapshot } from './ready-loop/snapshots.ts'
 import type { MachineSnapshot, StateMachine } from './ready-loop/state-machine.ts'
 
 /** State machine that sums the uint32 at the start of each entry and records the calls that it receives. */
-export class Counter implements StateMachine {
+export class CounterMachine implements StateMachine {
   sum = 0
-  seen: string[] = []
+  recordedCalls: string[] = []
   apply(index: number, _term: number, data: Uint8Array): void {
     const n = new DataView(data.buffer, data.byteOffset).getUint32(0, true)
     this.sum += n
-    this.seen.push(`${index}:${n}`)
+    this.recordedCalls.push(`${index}:${n}`)
   }
-  applied(index: number): void {
-    this.seen.push(`applied ${index}`)
+  onEntriesApplied(index: number): void {
+    this.recordedCalls.push(`applied ${index}`)
   }
   snapshot(): MachineSnapshot {
     const text = Buffer.from(String(this.sum))
     return {
-      bytes: text.length,
+      estimatedBytes: text.length,
       async *chunks() {
         for (const byte of text) yield Uint8Array.of(byte)
       },
@@ -42,51 +42,57 @@ export class Counter implements StateMachine {
 
 /** Entry source that proposes each queued number immediately, one per entry. */
 export class NumberEntrySource implements EntrySource {
-  queue: number[] = []
-  size = 8
-  events: string[] = []
+  numbersToPropose: number[] = []
+  entrySizeBytes = 8
+  leadershipEvents: string[] = []
   nextDueMs(nowMs: number): number {
-    return this.queue.length > 0 ? nowMs : Number.POSITIVE_INFINITY
+    return this.numbersToPropose.length > 0 ? nowMs : Number.POSITIVE_INFINITY
   }
-  next(): Uint8Array | null {
-    if (this.queue.length === 0) return null
-    const data = new Uint8Array(this.size)
-    new DataView(data.buffer).setUint32(0, this.queue[0]!, true)
+  nextEntry(): Uint8Array | null {
+    if (this.numbersToPropose.length === 0) return null
+    const data = new Uint8Array(this.entrySizeBytes)
+    new DataView(data.buffer).setUint32(0, this.numbersToPropose[0]!, true)
     return data
   }
   onProposed(appended: boolean): void {
-    if (appended) this.queue.shift()
+    if (appended) this.numbersToPropose.shift()
   }
   onBecameLeader(): void {
-    this.events.push('leading')
+    this.leadershipEvents.push('leading')
   }
   onLostLeadership(): void {
-    this.events.push('lost')
+    this.leadershipEvents.push('lost')
   }
 }
 
 let sharedCore: Promise<Core> | null = null
 /** Returns a core shared by all tests of a file. Its groups are independent. */
-export const testCore = (): Promise<Core> => (sharedCore ??= loadCore({ random: () => 0.5, now: () => 1 }))
+export const sharedTestCore = (): Promise<Core> =>
+  (sharedCore ??= loadCore({ random: () => 0.5, now: () => 1 }))
 
-export type ReplicaFixture = { replica: Replica; counter: Counter; numbers: NumberEntrySource; now: number }
+export type ReplicaFixture = {
+  replica: Replica
+  counter: CounterMachine
+  entrySource: NumberEntrySource
+  nowMs: number
+}
 
 export const startReplica = async (
   log: LogStore,
   options: Partial<ReplicaOptions> = {},
 ): Promise<ReplicaFixture> => {
   await initializeLog(log, [1])
-  const counter = new Counter()
+  const counter = new CounterMachine()
   await restoreSnapshot(log, counter)
-  const numbers = new NumberEntrySource()
+  const entrySource = new NumberEntrySource()
   const replica = new Replica(
     {
-      core: await testCore(),
+      core: await sharedTestCore(),
       group: 0,
       id: 1,
       log,
       machine: counter,
-      source: numbers,
+      entrySource,
       transport: { send: () => {} },
       tickMs: 100,
       electionTicks: 20,
@@ -98,16 +104,16 @@ export const startReplica = async (
     0,
   )
   replica.campaign()
-  return { replica, counter, numbers, now: 0 }
+  return { replica, counter, entrySource, nowMs: 0 }
 }
 
 /** Runs the loop until it is idle. */
-export const settle = async (w: ReplicaFixture): Promise<void> => {
+export const runReplicaUntilIdle = async (w: ReplicaFixture): Promise<void> => {
   for (;;) {
-    const what = w.replica.runOnce(w.now)
-    if (what === IDLE) return
-    if (what === DONE) continue
-    await w.replica.writing
-    w.replica.finish(w.now)
+    const what = w.replica.runOnce(w.nowMs)
+    if (what === ITERATION_IDLE) return
+    if (what === ITERATION_DID_WORK) continue
+    await w.replica.pendingLogWrite
+    w.replica.finishAfterLogWrite(w.nowMs)
   }
 }

@@ -3,19 +3,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { newEventLoopStats, runEventLoop } from './event-loop.ts'
-import { makeEntries, OPTIONS } from './log/log.case.ts'
+import { DEFAULT_LOG_OPTIONS, makeEntries } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
 import { memoryDisk } from './log/memory.ts'
 import { openLog } from './log/store.ts'
-import { DONE, IDLE, WRITING } from './ready-loop/replica.ts'
+import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK, ITERATION_IDLE } from './ready-loop/replica.ts'
 
 test('after a failed write outside the loop, the log recovers before the next Ready is taken', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: null, entries: makeEntries(1, 3, 1), sync: true })
-  disk.fault = 'fails'
-  // This write is not the loop's own. It stands in for a snapshot or a compaction.
-  await assert.rejects(log.nextIncarnation(), LogWriteFailed)
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  await log.append({ hardState: null, entries: makeEntries(1, 3, 1), mustSync: true })
+  disk.injectedWriteFault = 'fails'
+  // Make a log write fail outside the event loop, as a snapshot or compaction could.
+  await assert.rejects(log.incrementStartCount(), LogWriteFailed)
   const calls: string[] = []
   let writing = Promise.resolve()
   let turns = 0
@@ -25,26 +25,26 @@ test('after a failed write outside the loop, the log recovers before the next Re
       member: {
         runOnce: () => {
           turns++
-          calls.push(`iteration with a log that ${log.failed === null ? 'works' : 'fails'}`)
-          if (turns > 1) return turns === 2 ? DONE : IDLE
-          writing = log.append({ hardState: null, entries: makeEntries(4, 5, 1), sync: true })
-          return WRITING
+          calls.push(`iteration with a log that ${log.writeFailure === null ? 'works' : 'fails'}`)
+          if (turns > 1) return turns === 2 ? ITERATION_DID_WORK : ITERATION_IDLE
+          writing = log.append({ hardState: null, entries: makeEntries(4, 5, 1), mustSync: true })
+          return ITERATION_AWAITS_WRITE
         },
-        get writing() {
+        get pendingLogWrite() {
           return writing
         },
-        finish: () => calls.push('written'),
+        finishAfterLogWrite: () => calls.push('written'),
         nextDueMs: () => 0,
-        onDiskStalled: () => calls.push('stalled'),
+        onDiskWriteFailing: () => calls.push('stalled'),
         onDiskRecovered: () => calls.push('recovered'),
-        replica: { resume: async () => {} },
+        replica: { restoreFromReceivedSnapshot: async () => {} },
       } as unknown as Parameters<typeof runEventLoop>[0]['member'],
       now: () => calls.length * 100,
       beforeIteration: () => {},
-      publishState: () => {},
-      sleep: async () => {},
+      publishMemberState: () => {},
+      waitForWork: async () => {},
       pause: async () => {
-        disk.fault = 'none'
+        disk.injectedWriteFault = 'none'
       },
       onWriteError: () => {},
       shouldExit: () => turns >= 3,

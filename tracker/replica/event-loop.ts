@@ -2,31 +2,36 @@
 // after write failures. It makes no Raft decisions, so the simulator can drive the same member in virtual
 // time.
 
-import { newHistogram, observe } from './histogram.ts'
+import { newDurationHistogram, observeDuration } from './histogram.ts'
 import type { LogStore } from './log/log.ts'
 import { LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'
-import { DONE, WRITING } from './ready-loop/replica.ts'
+import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK } from './ready-loop/replica.ts'
 
-/** Initial delay between log recovery attempts. It doubles up to MAX_RETRY_MS. */
-const INITIAL_RETRY_MS = 100
-const MAX_RETRY_MS = 5000
+/** Initial delay between attempts to recover the log after a failed write. It doubles with each attempt. */
+const INITIAL_LOG_RECOVERY_DELAY_MS = 100
+const MAX_LOG_RECOVERY_DELAY_MS = 5000
 /** Interval at which a member with a failing log notifies the other members and its clients. */
-const STALL_NOTIFY_MS = 50
+const DISK_FAILURE_NOTIFY_INTERVAL_MS = 50
 
 export type EventLoopOptions = {
   readonly member: Pick<
     Member<never>,
-    'runOnce' | 'finish' | 'writing' | 'onDiskStalled' | 'onDiskRecovered' | 'replica'
+    | 'runOnce'
+    | 'finishAfterLogWrite'
+    | 'pendingLogWrite'
+    | 'onDiskWriteFailing'
+    | 'onDiskRecovered'
+    | 'replica'
   >
   readonly log: LogStore
   now(): number
   /** Called before each iteration, for work outside Raft. */
   beforeIteration(nowMs: number): void
   /** Called after work was done, to update the member's externally visible state. */
-  publishState(): void
+  publishMemberState(): void
   /** Resolves when input arrives or the member's next deadline passes. */
-  sleep(): Promise<void>
+  waitForWork(): Promise<void>
   pause(ms: number): Promise<void>
   /** Called with the write error before each recovery attempt, and with null once writes work again. */
   onWriteError(error: LogWriteFailed | null): void
@@ -34,7 +39,10 @@ export type EventLoopOptions = {
   shouldExit(): boolean
 }
 
-export type EventLoopStats = { readonly syncMs: ReturnType<typeof newHistogram>; failedWrites: number }
+export type EventLoopStats = {
+  readonly syncMs: ReturnType<typeof newDurationHistogram>
+  failedWrites: number
+}
 
 /**
  * Runs the loop until `shouldExit` returns true, updating the statistics in `loopStats`. Throws any error
@@ -45,31 +53,31 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
   while (!s.shouldExit()) {
     // A write outside the loop (snapshot, compaction) has failed. The log accepts nothing until it recovers,
     // so do not take new entries from the Raft core, because they could not be persisted.
-    if (s.log.failed !== null && !(await recoverLog(s, loopStats))) return
+    if (s.log.writeFailure !== null && !(await recoverLog(s, loopStats))) return
     const now = s.now()
     s.beforeIteration(now)
     const didWork = member.runOnce(now)
-    s.publishState()
-    if (didWork === DONE) continue
-    if (didWork === WRITING) {
-      if (!(await awaitWrite(s, now, loopStats))) return
-      member.finish(s.now())
-      s.publishState()
+    s.publishMemberState()
+    if (didWork === ITERATION_DID_WORK) continue
+    if (didWork === ITERATION_AWAITS_WRITE) {
+      if (!(await awaitWriteOrRecover(s, now, loopStats))) return
+      member.finishAfterLogWrite(s.now())
+      s.publishMemberState()
       continue
     }
-    await s.sleep()
+    await s.waitForWork()
   }
 }
 
 /** Awaits the current write, recovering the log if it fails. Returns false if the loop was stopped first. */
-const awaitWrite = async (
+const awaitWriteOrRecover = async (
   s: EventLoopOptions,
   startMs: number,
   loopStats: EventLoopStats,
 ): Promise<boolean> => {
   try {
-    await s.member.writing
-    observe(loopStats.syncMs, s.now() - startMs)
+    await s.member.pendingLogWrite
+    observeDuration(loopStats.syncMs, s.now() - startMs)
     return true
   } catch (error) {
     if (!(error instanceof LogWriteFailed)) throw error
@@ -82,23 +90,27 @@ const awaitWrite = async (
  * acknowledged. Returns false if the loop was stopped first.
  */
 const recoverLog = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<boolean> => {
-  for (let wait = INITIAL_RETRY_MS; s.log.failed !== null; wait = Math.min(2 * wait, MAX_RETRY_MS)) {
+  for (
+    let wait = INITIAL_LOG_RECOVERY_DELAY_MS;
+    s.log.writeFailure !== null;
+    wait = Math.min(2 * wait, MAX_LOG_RECOVERY_DELAY_MS)
+  ) {
     loopStats.failedWrites++
-    s.onWriteError(s.log.failed)
+    s.onWriteError(s.log.writeFailure)
     for (const untilMs = s.now() + wait; s.now() < untilMs && !s.shouldExit(); ) {
-      s.member.onDiskStalled(s.now())
-      s.publishState()
-      await s.pause(STALL_NOTIFY_MS)
+      s.member.onDiskWriteFailing(s.now())
+      s.publishMemberState()
+      await s.pause(DISK_FAILURE_NOTIFY_INTERVAL_MS)
     }
     if (s.shouldExit()) return false
-    await s.log.recover().catch((error: unknown) => {
+    await s.log.recoverFromWriteFailure().catch((error: unknown) => {
       if (!(error instanceof LogWriteFailed)) throw error
     })
   }
-  await s.member.replica.resume()
+  await s.member.replica.restoreFromReceivedSnapshot()
   s.member.onDiskRecovered(s.now())
   s.onWriteError(null)
   return true
 }
 
-export const newEventLoopStats = (): EventLoopStats => ({ syncMs: newHistogram(), failedWrites: 0 })
+export const newEventLoopStats = (): EventLoopStats => ({ syncMs: newDurationHistogram(), failedWrites: 0 })

@@ -24,7 +24,7 @@ export type EventKind =
   | 'audit'
 
 export type ClusterEvent = {
-  /** Sequence number, starting at 1. */
+  /** The event's sequence number in this member's event log, starting at 1. */
   readonly number: number
   /** Time on this member's monotonic clock. */
   readonly atMs: number
@@ -57,7 +57,7 @@ export class EventLog {
   }
 
   /** Returns the events after number `since`, oldest first. */
-  eventsAfter(since: number): readonly ClusterEvent[] {
+  eventsAfterNumber(since: number): readonly ClusterEvent[] {
     return this.events.filter((e) => e.number > since)
   }
 }

@@ -1,7 +1,7 @@
 // A member's dependencies (Raft core, log, state machine, feed, transport) and timing options.
 
 import type { ConfState, Core, Entry } from '@skep/raft'
-import type { Feed } from './batches/feed.ts'
+import type { ChangeFeed } from './batches/feed.ts'
 import type { LogStore } from './log/log.ts'
 import type { StateMachine } from './ready-loop/state-machine.ts'
 import type { ClusterTransport } from './transport/frames/types.ts'
@@ -9,7 +9,7 @@ import type { ClusterTransport } from './transport/frames/types.ts'
 /** The part of the transport that a member uses. */
 export type MemberTransport = Pick<
   ClusterTransport,
-  'send' | 'sendBatch' | 'sendNotice' | 'keepalive' | 'flush'
+  'send' | 'sendBatch' | 'sendBatchVerdict' | 'sendKeepalive' | 'flush'
 >
 
 /**
@@ -18,9 +18,10 @@ export type MemberTransport = Pick<
  */
 export interface SnapshotTransport {
   /**
-   * Sends `to` the snapshot named in this MsgSnap. The result must be reported with `Member.reportSnapshot`.
+   * Sends `to` the snapshot named in this MsgSnap. The result must be reported with
+   * `Member.reportSnapshotResult`.
    */
-  offer(to: number, message: Uint8Array): void
+  sendSnapshot(to: number, message: Uint8Array): void
   /** Handles a received MsgSnap. Call `Member.stepSnapshot` once the snapshot is complete and synced. */
   onSnapshotMessage(from: number, message: Uint8Array): void
 }
@@ -32,9 +33,9 @@ export type MemberOptions<T> = {
   readonly incarnation: number
   readonly log: LogStore
   readonly machine: StateMachine
-  readonly feed: Feed<T>
+  readonly feed: ChangeFeed<T>
   readonly transport: MemberTransport
-  readonly snapshots: SnapshotTransport | null
+  readonly snapshotTransport: SnapshotTransport | null
   readonly keepaliveMs: number
   /**
    * Number of missed keepalives after which the leader is considered dead. The election timeout is this
@@ -59,8 +60,8 @@ export type MemberOptions<T> = {
    */
   readonly leadsByRequest?: () => boolean
   /**
-   * Returns the applied cluster version. Members that do not support it are ignored. By default there is no
-   * such check.
+   * Returns the current cluster version. Members whose release does not support it are ignored. If this
+   * option is absent, no member is ignored.
    */
   readonly clusterVersion?: () => number
   readonly onLeading?: (leads: boolean) => void

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster } from './cluster.case.ts'
-import { NOTICE, RAFT } from './transport/frames/frame.ts'
+import { BATCH_VERDICT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
 
 const THREE_MEMBER_IDS = [11, 12, 13]
 const FIVE_MEMBER_IDS = [11, 12, 13, 14, 15]
@@ -13,17 +13,17 @@ const waitForLeader = async (c: Cluster): Promise<void> => {
 }
 /** Runs until every live member holds a lease. */
 const waitForLeases = async (c: Cluster): Promise<void> => {
-  const all = (): boolean => c.liveNodes.every((l) => l.member.canServeReads(l.now))
+  const all = (): boolean => c.liveNodes.every((l) => l.member.canServeReads(l.localNowMs))
   assert.ok(await c.runUntil(all, 10_000), 'not every member holds a lease')
 }
 const submitTraffic = async (c: Cluster, rounds: number, everyMs = 3): Promise<void> => {
   for (let i = 0; i < rounds; i++) {
-    for (const l of c.liveNodes) c.submit(l.id)
+    for (const l of c.liveNodes) c.submitChange(l.id)
     await c.runFor(everyMs)
   }
 }
 
-test('three members elect the highest ID, and each serves its own clients', async () => {
+test('three members elect the one with the highest ID, and changes submitted to any of them are applied', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeader(c)
   assert.equal(c.leader!.id, 13)
@@ -36,9 +36,9 @@ test('three members elect the highest ID, and each serves its own clients', asyn
 test('all members of an idle cluster hold a lease without interruption', async () => {
   const c = await Cluster.of(FIVE_MEMBER_IDS)
   await waitForLeases(c)
-  const gap = await c.runUntil(() => c.liveNodes.some((l) => !l.member.canServeReads(l.now)), 15_000)
-  assert.equal(gap, false, `at ${c.nowMs}`)
-  // The cluster time advances too.
+  const gap = await c.runUntil(() => c.liveNodes.some((l) => !l.member.canServeReads(l.localNowMs)), 15_000)
+  assert.equal(gap, false, `a member had no lease at ${c.nowMs} ms`)
+  // The timestamp in log entries (the cluster time) advances even while the cluster is idle.
   assert.ok(c.leader!.ledger.timeMs > 13_000)
 })
 
@@ -55,8 +55,8 @@ test('batches of several members share log entries, and commit notifications are
 })
 
 test('under load an entry waits for the previous commit, unless the round trip is slow', async () => {
-  const maxUncommitted = async (delayMs: number): Promise<number> => {
-    const c = await Cluster.of(THREE_MEMBER_IDS, { delayMs })
+  const maxUncommitted = async (maxFrameDelayMs: number): Promise<number> => {
+    const c = await Cluster.of(THREE_MEMBER_IDS, { maxFrameDelayMs })
     await waitForLeases(c)
     let max = 0
     for (let i = 0; i < 200; i++) {
@@ -75,22 +75,25 @@ test('killing the leader after any number of frames loses no acknowledged change
     const c = await Cluster.of(THREE_MEMBER_IDS, { seed: frames })
     await waitForLeases(c)
     const leader = c.leader!
-    for (const id of THREE_MEMBER_IDS) for (let i = 0; i < 3; i++) c.submit(id)
+    for (const id of THREE_MEMBER_IDS) for (let i = 0; i < 3; i++) c.submitChange(id)
     let left = frames
-    c.onFrame = () => {
+    c.shouldDeliverFrame = () => {
       if (--left === 0) c.kill(leader.id)
-      return left > 0 || leader.alive
+      return left > 0 || leader.isAlive
     }
-    await c.runUntil(() => !leader.alive, 500)
-    if (leader.alive) c.kill(leader.id)
-    c.onFrame = () => true
+    await c.runUntil(() => !leader.isAlive, 500)
+    if (leader.isAlive) c.kill(leader.id)
+    c.shouldDeliverFrame = () => true
     const killedMs = c.nowMs
     await waitForLeader(c)
-    // The 2 s election timeout, plus the margin and the vote.
-    assert.ok(c.nowMs - killedMs < 2500, `silence of ${c.nowMs - killedMs} ms after ${frames} frames`)
-    for (const l of c.liveNodes) c.submit(l.id)
+    // The outage is limited to the 2 s election timeout plus 500 ms for the election.
+    assert.ok(
+      c.nowMs - killedMs < 2500,
+      `no leader for ${c.nowMs - killedMs} ms after a kill at frame ${frames}`,
+    )
+    for (const l of c.liveNodes) c.submitChange(l.id)
     await c.runFor(100)
-    for (const [value, a] of c.requests)
+    for (const [value, a] of c.requestsByValue)
       if (a.memberId !== leader.id) assert.equal(a.outcome, 'applied', `${value} after ${frames} frames`)
     await c.restart(leader.id)
     await c.runFor(3000)
@@ -102,13 +105,13 @@ test('with lost, duplicated and reordered frames, each change is resolved once a
   for (let seed = 1; seed <= 4; seed++) {
     const c = await Cluster.of(seed % 2 === 0 ? THREE_MEMBER_IDS : FIVE_MEMBER_IDS, {
       seed,
-      loss: 0.1,
-      duplication: 0.1,
-      delayMs: 30,
+      frameLossProbability: 0.1,
+      duplicationProbability: 0.1,
+      maxFrameDelayMs: 30,
     })
     await c.runUntil(() => c.leader !== null, 60_000)
     for (let i = 0; i < 40; i++) {
-      for (const l of c.liveNodes) c.submit(l.id)
+      for (const l of c.liveNodes) c.submitChange(l.id)
       await c.runFor(50)
       if (i === 20 && c.leader !== null) {
         const { id } = c.leader
@@ -117,7 +120,7 @@ test('with lost, duplicated and reordered frames, each change is resolved once a
         await c.restart(id)
       }
     }
-    c.loss = 0
+    c.frameLossProbability = 0
     await c.runFor(8000)
     c.assertConsistent()
     const { waiting } = c.countOutcomes()
@@ -135,21 +138,25 @@ test('a partitioned leader stops serving before another leader is elected', asyn
     const cutMs = c.nowMs
     let endedMs = 0
     const taken = await c.runUntil(() => {
-      if (endedMs === 0 && !old.member.canServeReads(old.now)) endedMs = c.nowMs
-      return others.some((id) => c.nodes.get(id)!.member.replica.isLeader)
+      if (endedMs === 0 && !old.member.canServeReads(old.localNowMs)) endedMs = c.nowMs
+      return others.some((id) => c.nodesById.get(id)!.member.replica.isLeader)
     }, 10_000)
     assert.ok(taken)
     assert.ok(endedMs > 0 && endedMs < c.nowMs, 'the lease of the old leader ended first')
     assert.ok(endedMs - cutMs < 1900)
     // The old leader's clients wait, while the other members' clients are served.
-    const there = c.submit(old.id)
-    const here = c.submit(others[0]!)
+    const there = c.submitChange(old.id)
+    const here = c.submitChange(others[0]!)
     await c.runFor(1000)
-    assert.equal(c.requests.get(there)!.outcome, null)
-    assert.equal(c.requests.get(here)!.outcome, 'applied')
+    assert.equal(c.requestsByValue.get(there)!.outcome, null)
+    assert.equal(c.requestsByValue.get(here)!.outcome, 'applied')
     c.partition([old.id], others, false)
     await c.runFor(1000)
-    assert.equal(c.requests.get(there)!.outcome, 'applied', 'the change was forwarded to the new leader')
+    assert.equal(
+      c.requestsByValue.get(there)!.outcome,
+      'applied',
+      'the change was forwarded to the new leader',
+    )
     c.assertConsistent()
   }
 })
@@ -158,14 +165,14 @@ test('a partitioned follower stops serving, and its change times out as unknown'
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   c.partition([11], [12, 13])
-  const value = c.submit(11)
-  await c.runUntil(() => !c.nodes.get(11)!.member.canServeReads(c.nodes.get(11)!.now), 5000)
+  const value = c.submitChange(11)
+  await c.runUntil(() => !c.nodesById.get(11)!.member.canServeReads(c.nodesById.get(11)!.localNowMs), 5000)
   const endedMs = c.nowMs
   assert.ok(endedMs < 3000)
   await c.runFor(5000)
-  assert.equal(c.requests.get(value)!.outcome, 'unknown')
-  const { requestedMs, respondedMs } = c.requests.get(value)!
-  assert.ok(respondedMs - requestedMs <= 3600, `${respondedMs - requestedMs}`)
+  assert.equal(c.requestsByValue.get(value)!.outcome, 'unknown')
+  const { requestedAtMs, respondedAtMs } = c.requestsByValue.get(value)!
+  assert.ok(respondedAtMs - requestedAtMs <= 3600, `${respondedAtMs - requestedAtMs}`)
   c.partition([11], [12, 13], false)
   await c.runFor(3000)
   c.assertConsistent()
@@ -178,15 +185,15 @@ test('a one-way partition or a paused leader never causes two leases, and the cl
     const old = c.leader!
     if (seed % 2 === 0) {
       // The leader receives frames, but its own are dropped.
-      c.onFrame = (f) => f.from !== old.id
-    } else old.paused = true
+      c.shouldDeliverFrame = (f) => f.from !== old.id
+    } else old.isPaused = true
     assert.ok(await c.runUntil(() => c.leader !== null && c.leader !== old, 10_000))
-    c.submit(c.leader!.id)
+    c.submitChange(c.leader!.id)
     await c.runFor(500)
-    old.paused = false
-    c.onFrame = () => true
+    old.isPaused = false
+    c.shouldDeliverFrame = () => true
     await c.runFor(3000)
-    c.submit(old.id)
+    c.submitChange(old.id)
     await c.runFor(500)
     assert.deepEqual(c.countOutcomes(), { applied: 2 })
     c.assertConsistent()
@@ -197,23 +204,25 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const old = c.leader!
-  // 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. 11 still hears the leader,
-  // so it does not vote for 12.
+  // Member 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. Member 11 still
+  // hears the leader, so it does not vote for 12.
   await c.runFor(500)
   old.member.batcher.pausedForTransfer = true
   c.partition([old.id], [12])
   await c.runFor(4000)
   assert.equal(c.leader, old)
-  // Now 11 restarts and is cut off from the leader too. It must still withhold its vote, because the leader's
-  // lease depends on it.
+  // Now member 11 restarts and is cut off from the leader too. It must still withhold its vote, because the
+  // leader's lease depends on it.
   c.partition([old.id], [11])
   c.kill(11)
   await c.restart(11)
   const cutMs = c.nowMs
-  assert.ok(old.member.canServeReads(old.now))
-  assert.ok(await c.runUntil(() => [11, 12].some((id) => c.nodes.get(id)!.member.replica.isLeader), 10_000))
+  assert.ok(old.member.canServeReads(old.localNowMs))
+  assert.ok(
+    await c.runUntil(() => [11, 12].some((id) => c.nodesById.get(id)!.member.replica.isLeader), 10_000),
+  )
   assert.ok(c.nowMs - cutMs >= 2000, `${c.nowMs - cutMs}`)
-  assert.ok(c.nodes.get(11)!.member.ignoredVoteRequests > 0)
+  assert.ok(c.nodesById.get(11)!.member.ignoredVoteRequests > 0)
 })
 
 test('a requested leadership transfer loses and rejects nothing, and delays changes by less than 50 ms', async () => {
@@ -221,15 +230,15 @@ test('a requested leadership transfer loses and rejects nothing, and delays chan
     const c = await Cluster.of(THREE_MEMBER_IDS, { seed })
     await waitForLeases(c)
     await submitTraffic(c, 10)
-    const moved = c.leader!.member.transfer(11, c.leader!.now)
+    const moved = c.leader!.member.transferLeadership(11, c.leader!.localNowMs)
     let done: string | null = null
     void moved.then((reason) => (done = reason))
     await submitTraffic(c, 30)
     await c.runFor(100)
     assert.equal(done, '')
     assert.equal(c.leader!.id, 11)
-    assert.deepEqual(c.countOutcomes(), { applied: c.requests.size })
-    const worst = Math.max(...[...c.requests.values()].map((a) => a.respondedMs - a.requestedMs))
+    assert.deepEqual(c.countOutcomes(), { applied: c.requestsByValue.size })
+    const worst = Math.max(...[...c.requestsByValue.values()].map((a) => a.respondedAtMs - a.requestedAtMs))
     assert.ok(worst < 50, `${worst} ms`)
     c.assertConsistent()
   }
@@ -239,27 +248,27 @@ test('a failed leadership transfer reports the reason, and the leader continues'
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const leader = c.leader!
-  const unknown = leader.member.transfer(99, leader.now)
+  const unknown = leader.member.transferLeadership(99, leader.localNowMs)
   await c.runFor(10)
   assert.match(await unknown, /not a voter/)
   c.partition([11], [12, 13])
-  c.submit(13)
+  c.submitChange(13)
   await c.runFor(20)
-  const behind = leader.member.transfer(11, leader.now)
-  const waits = c.submit(13)
+  const behind = leader.member.transferLeadership(11, leader.localNowMs)
+  const waits = c.submitChange(13)
   await c.runFor(1000)
-  assert.equal(c.requests.get(waits)!.outcome, null)
+  assert.equal(c.requestsByValue.get(waits)!.outcome, null)
   await c.runFor(1500)
   assert.match(await behind, /behind and did not catch up|is not responding/)
-  assert.equal(c.requests.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
-  assert.equal(await c.nodes.get(12)!.member.transfer(0, 0), 'this member is not the leader')
+  assert.equal(c.requestsByValue.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
+  assert.equal(await c.nodesById.get(12)!.member.transferLeadership(0, 0), 'this member is not the leader')
 })
 
 test('a requested transfer overrides the leadership preference until the membership changes', async () => {
   // The term and target of the last requested transfer.
   const request = { term: 0, to: 0 }
   const c = await Cluster.of(THREE_MEMBER_IDS, {
-    options: {
+    memberOptions: {
       preferHighest: true,
       leadsByRequest: () => c.leader?.id === request.to && c.leader.member.term > request.term,
     },
@@ -271,7 +280,7 @@ test('a requested transfer overrides the leadership preference until the members
   )
   const leader = c.leader!
   Object.assign(request, { term: leader.member.term, to: 11 })
-  const moved = leader.member.transfer(11, leader.now)
+  const moved = leader.member.transferLeadership(11, leader.localNowMs)
   await c.runFor(1000)
   assert.equal(await moved, '')
   await c.runFor(15_000)
@@ -287,30 +296,30 @@ test('a lost TimeoutNow is resent', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   let lost = 0
-  c.onFrame = (f) => {
-    const asks = f.kind === RAFT && f.body[0] === 8 && f.body[1] === 14
+  c.shouldDeliverFrame = (f) => {
+    const asks = f.kind === RAFT_MESSAGE_FRAME && f.body[0] === 8 && f.body[1] === 14
     if (asks && lost < 2) lost++
     return !asks || lost >= 2
   }
-  const moved = c.leader!.member.transfer(12, c.leader!.now)
+  const moved = c.leader!.member.transferLeadership(12, c.leader!.localNowMs)
   await c.runFor(1000)
   assert.equal(await moved, '')
   assert.equal(lost, 2)
   assert.equal(c.leader!.id, 12)
 })
 
-test("if the transfer target dies, another member takes over because this term's lease was given up", async () => {
+test('if the target of a leadership transfer dies, the leader, which gave up its lease, transfers to another member', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const old = c.leader!
-  c.onFrame = (f) => {
-    if (f.kind === RAFT && f.body[1] === 14 && f.to === 12) {
+  c.shouldDeliverFrame = (f) => {
+    if (f.kind === RAFT_MESSAGE_FRAME && f.body[1] === 14 && f.to === 12) {
       c.kill(12)
       return false
     }
     return true
   }
-  const moved = old.member.transfer(12, old.now)
+  const moved = old.member.transferLeadership(12, old.localNowMs)
   await c.runFor(20)
   assert.equal(c.leader, null)
   await waitForLeader(c)
@@ -321,28 +330,31 @@ test("if the transfer target dies, another member takes over because this term's
   c.assertConsistent()
 })
 
-test("a leader with a failing disk transfers leadership at once and reports its clients' outcomes", async () => {
+test("a leader with a full disk transfers leadership within 500 ms and fails its clients' changes", async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   await submitTraffic(c, 5)
   const old = c.leader!
-  old.disk.fault = 'full'
-  const there = c.submit(old.id)
+  old.disk.injectedWriteFault = 'full'
+  const there = c.submitChange(old.id)
   const failedMs = c.nowMs
   await c.runUntil(() => c.leader !== null && c.leader !== old, 10_000)
   assert.ok(c.nowMs - failedMs < 500, `${c.nowMs - failedMs}`)
-  const refused = c.submit(old.id)
-  const here = c.submit(c.leader!.id)
+  const refused = c.submitChange(old.id)
+  const here = c.submitChange(c.leader!.id)
   await c.runFor(300)
-  assert.ok(['unknown', 'refused'].includes(c.requests.get(there)!.outcome!), 'the change that was in flight')
-  assert.equal(c.requests.get(refused)!.outcome, 'refused')
-  assert.equal(c.requests.get(here)!.outcome, 'applied')
-  assert.ok(old.member.events.eventsAfter(0).some((e) => e.kind === 'disk failed'))
-  old.disk.fault = 'none'
+  assert.ok(
+    ['unknown', 'refused'].includes(c.requestsByValue.get(there)!.outcome!),
+    'the in-flight change must fail',
+  )
+  assert.equal(c.requestsByValue.get(refused)!.outcome, 'refused')
+  assert.equal(c.requestsByValue.get(here)!.outcome, 'applied')
+  assert.ok(old.member.events.eventsAfterNumber(0).some((e) => e.kind === 'disk failed'))
+  old.disk.injectedWriteFault = 'none'
   await c.runFor(1000)
-  const again = c.submit(old.id)
+  const again = c.submitChange(old.id)
   await c.runFor(200)
-  assert.equal(c.requests.get(again)!.outcome, 'applied')
+  assert.equal(c.requestsByValue.get(again)!.outcome, 'applied')
   c.assertConsistent()
 })
 
@@ -350,25 +362,25 @@ test('if a majority cannot write, all members reject changes and keep serving re
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   await submitTraffic(c, 3)
-  for (const id of [11, 12]) c.nodes.get(id)!.disk.fault = 'full'
-  for (const id of THREE_MEMBER_IDS) c.submit(id)
+  for (const id of [11, 12]) c.nodesById.get(id)!.disk.injectedWriteFault = 'full'
+  for (const id of THREE_MEMBER_IDS) c.submitChange(id)
   await c.runFor(1000)
-  const request = THREE_MEMBER_IDS.map((id) => c.submit(id))
+  const request = THREE_MEMBER_IDS.map((id) => c.submitChange(id))
   await c.runFor(1000)
   assert.deepEqual(
-    request.map((v) => c.requests.get(v)!.outcome),
+    request.map((v) => c.requestsByValue.get(v)!.outcome),
     ['refused', 'refused', 'refused'],
   )
   assert.ok(c.leader !== null, 'the leader keeps its leadership')
   assert.ok(c.leader.member.rejectingChanges)
   await c.runFor(10_000)
   assert.ok(c.leader !== null, 'the leader still keeps its leadership')
-  for (const id of [11, 12]) c.nodes.get(id)!.disk.fault = 'none'
+  for (const id of [11, 12]) c.nodesById.get(id)!.disk.injectedWriteFault = 'none'
   await c.runFor(3000)
-  const again = THREE_MEMBER_IDS.map((id) => c.submit(id))
+  const again = THREE_MEMBER_IDS.map((id) => c.submitChange(id))
   await c.runFor(300)
   assert.deepEqual(
-    again.map((v) => c.requests.get(v)!.outcome),
+    again.map((v) => c.requestsByValue.get(v)!.outcome),
     ['applied', 'applied', 'applied'],
   )
   c.assertConsistent()
@@ -376,22 +388,22 @@ test('if a majority cannot write, all members reject changes and keep serving re
 
 test('a rejected change is never applied when rejections are lost or duplicated', async () => {
   for (let seed = 1; seed <= 6; seed++) {
-    const c = await Cluster.of(THREE_MEMBER_IDS, { seed, duplication: 0.3, delayMs: 20 })
+    const c = await Cluster.of(THREE_MEMBER_IDS, { seed, duplicationProbability: 0.3, maxFrameDelayMs: 20 })
     await waitForLeases(c)
     // Drop all rejection notices for a while.
     let drop = true
-    c.onFrame = (f) => f.kind !== NOTICE || !drop
+    c.shouldDeliverFrame = (f) => f.kind !== BATCH_VERDICT_FRAME || !drop
     const failing = THREE_MEMBER_IDS.filter((id) => id !== c.leader!.id)[0]!
-    c.nodes.get(failing)!.disk.fault = 'fails'
-    c.nodes.get(c.leader!.id)!.member.batcher.setRejectingChanges(true)
+    c.nodesById.get(failing)!.disk.injectedWriteFault = 'fails'
+    c.nodesById.get(c.leader!.id)!.member.batcher.setRejectingChanges(true)
     for (let i = 0; i < 20; i++) {
-      for (const id of THREE_MEMBER_IDS) c.submit(id)
+      for (const id of THREE_MEMBER_IDS) c.submitChange(id)
       await c.runFor(100)
       if (i === 10) drop = false
     }
-    c.nodes.get(failing)!.disk.fault = 'none'
+    c.nodesById.get(failing)!.disk.injectedWriteFault = 'none'
     await c.runFor(5000)
-    for (const id of THREE_MEMBER_IDS) c.submit(id)
+    for (const id of THREE_MEMBER_IDS) c.submitChange(id)
     await c.runFor(6000)
     assert.equal(c.countOutcomes().waiting, undefined, JSON.stringify(c.countOutcomes()))
     c.assertConsistent()
@@ -401,11 +413,11 @@ test('a rejected change is never applied when rejections are lost or duplicated'
 test('with relaxed consistency, a change is acknowledged once, before the commit', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
-  for (const l of c.liveNodes) l.clients.relaxed = true
+  for (const l of c.liveNodes) l.clients.acknowledgesBeforeCommit = true
   c.partition([13], [11, 12])
-  const value = c.submit(13)
+  const value = c.submitChange(13)
   await c.runFor(10)
-  assert.equal(c.requests.get(value)!.outcome, 'applied')
+  assert.equal(c.requestsByValue.get(value)!.outcome, 'applied')
   c.partition([13], [11, 12], false)
   await c.runFor(500)
   c.assertConsistent()
@@ -423,11 +435,15 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
   const added = change([{ type: 'add-learner', id: 20 }])
   await c.runFor(200)
   assert.equal(await added, 'committed')
-  await c.runUntil(() => learner.member.canServeReads(learner.now), 5000)
-  const value = c.submit(20)
+  await c.runUntil(() => learner.member.canServeReads(learner.localNowMs), 5000)
+  const value = c.submitChange(20)
   await c.runFor(100)
-  assert.equal(c.requests.get(value)!.outcome, 'applied', 'a learner forwards changes and serves reads')
-  assert.ok(learner.member.events.eventsAfter(0).some((e) => e.kind === 'snapshot installed'))
+  assert.equal(
+    c.requestsByValue.get(value)!.outcome,
+    'applied',
+    'a learner forwards changes and serves reads',
+  )
+  assert.ok(learner.member.events.eventsAfterNumber(0).some((e) => e.kind === 'snapshot installed'))
   const swapped = change([
     { type: 'add-voter', id: 20 },
     { type: 'remove', id: 11 },
@@ -443,21 +459,21 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
   c.assertConsistent()
 })
 
-test('a follower behind the compacted log gets a snapshot and resolves its own batches from it', async () => {
-  const c = await Cluster.of(THREE_MEMBER_IDS, { options: { snapshotLogBytes: 4000 } })
+test('a follower behind the compacted log gets a snapshot and reports its own changes in it as applied', async () => {
+  const c = await Cluster.of(THREE_MEMBER_IDS, { memberOptions: { snapshotLogBytes: 4000 } })
   await waitForLeases(c)
-  const value = c.submit(11)
+  const value = c.submitChange(11)
   await c.runFor(3.2)
   c.partition([11], [12, 13])
   for (let i = 0; i < 60; i++) {
-    for (const id of [12, 13]) for (let k = 0; k < 10; k++) c.submit(id)
+    for (const id of [12, 13]) for (let k = 0; k < 10; k++) c.submitChange(id)
     await c.runFor(20)
   }
   c.partition([11], [12, 13], false)
   await c.runFor(6000)
-  const node = c.nodes.get(11)!
-  assert.ok(node.member.events.eventsAfter(0).some((e) => e.kind === 'snapshot installed'))
-  assert.equal(c.requests.get(value)!.outcome, 'applied')
-  assert.ok(node.member.canServeReads(node.now))
+  const node = c.nodesById.get(11)!
+  assert.ok(node.member.events.eventsAfterNumber(0).some((e) => e.kind === 'snapshot installed'))
+  assert.equal(c.requestsByValue.get(value)!.outcome, 'applied')
+  assert.ok(node.member.canServeReads(node.localNowMs))
   c.assertConsistent()
 })

@@ -1,6 +1,6 @@
 // One member of a Raft group. Combines the Raft loop with elections, batch forwarding and leases. It has no
-// sockets, timers, clock or randomness: callers drive it with `runOnce` and `receive` and pass in the time,
-// so the simulator runs exactly this code. The state machine and membership decisions are supplied from
+// sockets, timers, clock or randomness: callers drive it with `runOnce` and `receiveFrame` and pass in the
+// time, so the simulator runs exactly this code. The state machine and membership decisions are supplied from
 // outside.
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
@@ -9,103 +9,109 @@ import { batchNumberOf, epochOf } from './batches/batches.ts'
 import type { BatchForwarder } from './batches/forward.ts'
 import type { LeaderBatcher } from './batches/leader.ts'
 import type { Linger } from './batches/linger.ts'
-import type { Outcome } from './batches/proposals.ts'
+import type { ProposalOutcome } from './batches/proposals.ts'
 import { memberIdsOf } from './directory/directory.ts'
-import { checkHeartbeatCommit, IncarnationRejected } from './directory/incarnations.ts'
-import type { DiskStall } from './disk-stall.ts'
+import { IncarnationRejected, staleCopyErrorFromHeartbeat } from './directory/incarnations.ts'
+import type { DiskFailureHandler } from './disk-stall.ts'
 import { EventLog } from './events.ts'
 import type { Candidacy } from './leadership/candidacy.ts'
 import type { DiskHealth } from './leadership/disk-health.ts'
-import { JointExit } from './leadership/joint-exit.ts'
-import type { Leases } from './leadership/leases.ts'
+import { LeaveJointGuard } from './leadership/joint-exit.ts'
+import type { ReadLeaseTracker } from './leadership/leases.ts'
 import type { SnapshotRecord } from './log/log.ts'
 import type { MemberOptions } from './member-options.ts'
-import { votersOf, wireMember } from './member-wiring.ts'
-import { EMPTY_APPEND_BYTES, type OutgoingMessages } from './outgoing.ts'
-import { Peers } from './peers.ts'
+import { createMemberComponents, votersOf } from './member-wiring.ts'
+import { MAX_EMPTY_APPEND_BYTES, type OutgoingMessages } from './outgoing.ts'
+import { MemberContacts } from './peers.ts'
 import type { LeadershipTransfers } from './planned-transfers.ts'
 import type { Replica } from './ready-loop/replica.ts'
-import { raftType } from './transport/frames/echo.ts'
-import { BATCH, type Frame, NOTICE, RAFT, type Stamp } from './transport/frames/frame.ts'
-import { decodeBatch, decodeNotice, NOTICE_REJECTED } from './transport/frames/frame-body.ts'
+import { raftMessageType } from './transport/frames/echo.ts'
+import {
+  BATCH_FRAME,
+  BATCH_VERDICT_FRAME,
+  type Frame,
+  RAFT_MESSAGE_FRAME,
+  type RaftHeaderFields,
+} from './transport/frames/frame.ts'
+import { decodeBatch, decodeBatchVerdict, VERDICT_BATCH_REJECTED } from './transport/frames/frame-body.ts'
 
 export class Member<T> {
   private readonly options: MemberOptions<T>
   private readonly diskHealth: DiskHealth
-  private readonly outgoing: OutgoingMessages
+  private readonly outgoingMessages: OutgoingMessages
   private readonly candidacy: Candidacy
-  private status: Status
-  /** The time that was passed to the current call. All components use it as the current time. */
+  private raftStatus: Status
+  /** The current time, as last passed in by the caller. The member has no clock of its own. */
   private nowMs: number
   /**
    * True if entries arrived since the last loop iteration, so an acknowledgement is about to be sent to the
    * leader.
    */
-  private hasNewEntries = false
+  private hasJustReceivedEntries = false
   /** Start time of the last loop iteration. */
-  private iterationStartMs = 0
+  private loopIterationStartedAtMs = 0
   private readonly linger: Linger
-  private jointExit: JointExit
+  private leaveJointGuard: LeaveJointGuard
   private readonly leadershipTransfers: LeadershipTransfers
-  private readonly diskStall: DiskStall<T>
-  readonly leases: Leases
+  private readonly diskFailureHandler: DiskFailureHandler<T>
+  readonly leaseTracker: ReadLeaseTracker
   readonly forwarder: BatchForwarder<T>
   readonly batcher: LeaderBatcher<T>
-  readonly peers = new Peers()
+  readonly peers = new MemberContacts()
   readonly events = new EventLog()
   readonly replica: Replica
   /** All members of the configuration, including this one. */
   private memberIds: ReadonlySet<number>
   /** True once this member has been removed from the cluster. */
-  removed = false
-  private readonly isTooOld = (id: number): boolean =>
-    this.peers.isTooOld(id, this.options.clusterVersion?.() ?? 0)
-  badMessages = 0
+  isRemovedFromCluster = false
+  private readonly isMemberVersionTooOld = (id: number): boolean =>
+    this.peers.isMemberVersionTooOld(id, this.options.clusterVersion?.() ?? 0)
+  invalidRaftMessageCount = 0
   /** The reason why the cluster rejects this process as a stale or duplicate copy of the member, or ''. */
-  private rejectionReason = ''
+  private duplicateOrStaleReason = ''
 
   /** The log must be open and the state machine restored from its snapshot. */
   constructor(options: MemberOptions<T>, nowMs: number) {
     this.options = options
     this.nowMs = nowMs
-    const components = wireMember(options, nowMs, {
+    const components = createMemberComponents(options, nowMs, {
       events: this.events,
       peers: this.peers,
-      isTooOld: this.isTooOld,
+      isMemberVersionTooOld: this.isMemberVersionTooOld,
       now: () => this.nowMs,
-      status: () => this.status,
-      joint: () => this.jointExit,
-      others: () => this.others,
+      raftStatus: () => this.raftStatus,
+      leaveJointGuard: () => this.leaveJointGuard,
+      otherMemberIds: () => this.otherMemberIds,
 
       releaseLease: () => this.releaseLease(),
-      rejectIncarnation: (reason) => this.rejectIncarnation(reason),
+      stopAsDuplicateOrStale: (reason) => this.stopAsDuplicateOrStale(reason),
       onLeadershipChange: (isLeader, ms) => this.onLeadershipChange(isLeader, ms),
       onConfigurationChange: (confState, entry) => this.onConfigurationChange(confState, entry),
     })
     this.linger = components.linger
-    this.leases = components.leases
+    this.leaseTracker = components.leaseTracker
     this.diskHealth = components.diskHealth
-    this.outgoing = components.outgoing
+    this.outgoingMessages = components.outgoingMessages
     this.forwarder = components.forwarder
     this.batcher = components.batcher
     this.replica = components.replica
     this.candidacy = components.candidacy
     this.leadershipTransfers = components.leadershipTransfers
-    this.diskStall = components.diskStall
-    this.status = this.replica.status
-    this.jointExit = new JointExit(this.replica.confState, this.replica.applied)
+    this.diskFailureHandler = components.diskFailureHandler
+    this.raftStatus = this.replica.status
+    this.leaveJointGuard = new LeaveJointGuard(this.replica.confState, this.replica.appliedIndex)
     this.memberIds = new Set(memberIdsOf(this.replica.confState))
-    this.leases.updateTerm(this.status)
-    this.events.add(nowMs, 'started', this.status.term, options.id)
+    this.leaseTracker.updateTerm(this.raftStatus)
+    this.events.add(nowMs, 'started', this.raftStatus.term, options.id)
   }
 
   /** IDs of all other members, including learners. */
-  get others(): number[] {
+  get otherMemberIds(): number[] {
     return [...this.memberIds].filter((id) => id !== this.options.id)
   }
 
   get campaignCount(): number {
-    return this.candidacy.campaigns
+    return this.candidacy.campaignCount
   }
 
   /**
@@ -116,36 +122,36 @@ export class Member<T> {
   }
 
   get term(): number {
-    return this.status.term
+    return this.raftStatus.term
   }
 
   /** True if changes are rejected because no majority can write to disk. */
   get rejectingChanges(): boolean {
-    return this.diskStall.rejectingChanges
+    return this.diskFailureHandler.rejectingChanges
   }
 
   /** True while a leadership transfer is in progress. */
-  get isTransferring(): boolean {
+  get isTransferringLeadership(): boolean {
     return this.leadershipTransfers.inProgress
   }
 
-  get writing(): Promise<void> {
-    return this.replica.writing
+  get pendingLogWrite(): Promise<void> {
+    return this.replica.pendingLogWrite
   }
 
   /** Time until which reads may be served, or -Infinity if there is no lease. */
   get leaseUntilMs(): number {
-    return this.leases.untilMs
+    return this.leaseTracker.leaseUntilMs
   }
 
   /** Number of commit notifications that were piggybacked on another frame. */
   get mergedCommitNotifications(): number {
-    return this.outgoing.mergedCommitNotifications
+    return this.outgoingMessages.mergedCommitNotifications
   }
 
   /** Returns true if this member holds a lease and may serve reads. */
   canServeReads(nowMs: number): boolean {
-    return nowMs < this.leases.untilMs
+    return nowMs < this.leaseTracker.leaseUntilMs
   }
 
   /**
@@ -153,106 +159,112 @@ export class Member<T> {
    * cluster has rejected this process as a stale or duplicate copy of the member.
    */
   runOnce(nowMs: number): ReturnType<Replica['runOnce']> {
-    if (this.rejectionReason !== '') throw new IncarnationRejected(this.rejectionReason)
+    if (this.duplicateOrStaleReason !== '') throw new IncarnationRejected(this.duplicateOrStaleReason)
     this.nowMs = nowMs
-    this.replica.tick(nowMs)
+    this.replica.runElapsedTicks(nowMs)
     this.refreshStatus()
-    this.diskStall.updateRejecting(this.replica.confState, this.status.term, nowMs)
+    this.diskFailureHandler.updateRejectingChanges(this.replica.confState, this.raftStatus.term, nowMs)
     this.maybeCampaign()
-    this.leadershipTransfers.runOnce(this.status, nowMs)
-    if (!this.hasNewEntries) this.forwarder.runOnce(nowMs)
-    this.hasNewEntries = false
-    this.iterationStartMs = nowMs
+    this.leadershipTransfers.advanceOrStartTransfer(this.raftStatus, nowMs)
+    if (!this.hasJustReceivedEntries) this.forwarder.sendDueBatches(nowMs)
+    this.hasJustReceivedEntries = false
+    this.loopIterationStartedAtMs = nowMs
     const didWork = this.replica.runOnce(nowMs)
-    this.outgoing.sendDelayed(nowMs)
+    this.outgoingMessages.sendDelayedAppendsIfDue(nowMs)
     this.refreshStatus()
     this.options.transport.flush()
     return didWork
   }
 
   /** Completes the last loop iteration once its write is on disk. */
-  finish(nowMs: number): void {
+  finishAfterLogWrite(nowMs: number): void {
     this.nowMs = nowMs
-    const installed = this.replica.installing
-    this.linger.recordCycle(nowMs - this.iterationStartMs)
-    this.replica.finish(nowMs)
+    const installed = this.replica.snapshotBeingInstalled
+    this.linger.recordWriteCycle(nowMs - this.loopIterationStartedAtMs)
+    this.replica.finishAfterLogWrite(nowMs)
     if (installed !== null) {
       this.forwarder.onSnapshotRestored()
-      this.events.add(nowMs, 'snapshot installed', this.status.term, 0, String(installed.index))
+      this.events.add(nowMs, 'snapshot installed', this.raftStatus.term, 0, String(installed.index))
     }
     this.refreshStatus()
-    this.forwarder.runOnce(nowMs, true)
+    this.forwarder.sendDueBatches(nowMs, true)
     this.options.transport.flush()
   }
 
   /** Returns the time at which `runOnce` next has work, unless input arrives first. */
   nextDueMs(nowMs: number): number {
-    const campaignMs = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.nextCampaignAtMs()
+    const campaignMs = this.raftStatus.role === 'leader' ? Number.POSITIVE_INFINITY : this.nextCampaignAtMs()
     return Math.min(
       this.replica.nextDueMs(nowMs),
-      this.outgoing.dueMs,
+      this.outgoingMessages.nextDueMs,
       this.forwarder.nextDueMs(nowMs),
       campaignMs,
     )
   }
 
   /**
-   * Returns true if new changes would have to wait anyway, for a message from another member or until
-   * `nextDueMs`.
+   * Returns true if a new change could not be sent or proposed now anyway, because this member is waiting for
+   * an earlier batch or entry to commit.
    */
-  isWaitingForRound(nowMs: number): boolean {
-    return this.replica.isLeader ? nowMs < this.batcher.roundEndsMs : this.forwarder.isWaitingForRound
+  mustChangesWaitAnyway(nowMs: number): boolean {
+    return this.replica.isLeader ? nowMs < this.batcher.commitWaitEndsAtMs : this.forwarder.isWaitingForLeader
   }
 
   /**
    * Handles a frame from another member of this group. The frame and its bytes are valid only during the
    * call.
    */
-  receive(frame: Frame, nowMs: number): void {
+  receiveFrame(frame: Frame, nowMs: number): void {
     this.nowMs = nowMs
     const { from } = frame
     this.peers.recordContact(frame, nowMs)
-    if (this.isTooOld(from)) return
-    // If a snapshot was withheld while the member's version was too old, make Raft offer it again.
-    if (this.peers.admit(from)) this.reportSnapshot(from, false)
-    if (this.diskHealth.record(from, frame.diskFailing, nowMs))
+    if (this.isMemberVersionTooOld(from)) return
+    // The sender's release is new enough now. If a snapshot was withheld from it before its upgrade, report
+    // the transfer as failed, so that Raft sends it again.
+    if (this.peers.takeSnapshotWithheldFlag(from)) this.reportSnapshotResult(from, false)
+    if (this.diskHealth.recordDiskState(from, frame.diskFailing, nowMs))
       this.events.add(
         nowMs,
         frame.diskFailing ? 'peer disk failed' : 'peer disk recovered',
-        this.status.term,
+        this.raftStatus.term,
         from,
       )
-    if (frame.kind === RAFT && !this.stepRaftMessage(frame)) return
+    if (frame.kind === RAFT_MESSAGE_FRAME && !this.stepRaftMessage(frame)) return
     this.refreshStatus()
-    if (frame.kind === BATCH) {
+    if (frame.kind === BATCH_FRAME) {
       const batch = decodeBatch(frame.body)
       // Ignore batches from removed members. A late one would recreate the member's state in every table.
-      if (batch === null || !this.memberIds.has(from)) this.batcher.malformedSections++
-      else this.batcher.receive(frame.term, from, batch.incarnation, batch.number, batch.section)
-    } else if (frame.kind === NOTICE) {
-      const n = decodeNotice(frame.body)
-      if (n?.verdict === NOTICE_REJECTED && from === this.status.leader)
+      if (batch === null || !this.memberIds.has(from)) this.batcher.invalidBatchCount++
+      else this.batcher.receiveBatch(frame.term, from, batch.incarnation, batch.number, batch.encodedBatch)
+    } else if (frame.kind === BATCH_VERDICT_FRAME) {
+      const n = decodeBatchVerdict(frame.body)
+      if (n?.verdict === VERDICT_BATCH_REJECTED && from === this.raftStatus.leader)
         this.forwarder.onRejection(frame.term, n.incarnation, epochOf(n.number), batchNumberOf(n.number))
     }
-    this.updateFromFrame(frame)
+    this.updateLeaseAndElectionTimer(frame)
   }
 
   /** Passes a received Raft message to the core. Returns false if it was ignored or handled elsewhere. */
   private stepRaftMessage(frame: Frame): boolean {
-    const type = raftType(frame.body)
+    const type = raftMessageType(frame.body)
     const { nowMs } = this
-    if (this.candidacy.shouldIgnore(type, nowMs)) return false
+    if (this.candidacy.shouldIgnoreAfterRestart(type, nowMs)) return false
     if (type === MSG_SNAP) {
-      this.options.snapshots?.onSnapshotMessage(frame.from, frame.body)
+      this.options.snapshotTransport?.onSnapshotMessage(frame.from, frame.body)
       return false
     }
-    if (type === MSG_HEARTBEAT) this.rejectIncarnation(checkHeartbeatCommit(frame.body, this.status))
-    if (this.rejectionReason !== '') return false
-    if (type === MSG_APP && frame.body.length >= EMPTY_APPEND_BYTES) this.hasNewEntries = true
+    if (type === MSG_HEARTBEAT)
+      this.stopAsDuplicateOrStale(staleCopyErrorFromHeartbeat(frame.body, this.raftStatus))
+    if (this.duplicateOrStaleReason !== '') return false
+    if (type === MSG_APP && frame.body.length >= MAX_EMPTY_APPEND_BYTES) this.hasJustReceivedEntries = true
     const stepped = this.replica.step(frame.body, nowMs)
-    if (!stepped.ok && stepped.code !== 'step-peer-not-found') this.badMessages++
-    if (this.diskStall.failing && type === MSG_HEARTBEAT && frame.term === this.status.term)
-      this.diskStall.respondToHeartbeat(frame.from, frame.term)
+    if (!stepped.ok && stepped.code !== 'step-peer-not-found') this.invalidRaftMessageCount++
+    if (
+      this.diskFailureHandler.isDiskFailing &&
+      type === MSG_HEARTBEAT &&
+      frame.term === this.raftStatus.term
+    )
+      this.diskFailureHandler.respondToHeartbeat(frame.from, frame.term)
     return true
   }
 
@@ -260,35 +272,38 @@ export class Member<T> {
    * Marks this process as a stale or duplicate copy of the member, so that `runOnce` throws. An empty reason
    * has no effect.
    */
-  rejectIncarnation(reason: string): void {
-    this.rejectionReason ||= reason
+  stopAsDuplicateOrStale(reason: string): void {
+    this.duplicateOrStaleReason ||= reason
   }
 
   /**
    * Updates the lease and the election timer from a frame whose message the Raft core has already processed.
    */
-  private updateFromFrame(frame: Frame): void {
-    if (this.leases.processFrame(frame, this.status, this.replica.applied))
-      this.candidacy.election.resetTimer(this.nowMs)
+  private updateLeaseAndElectionTimer(frame: Frame): void {
+    if (this.leaseTracker.processFrame(frame, this.raftStatus, this.replica.appliedIndex))
+      this.candidacy.electionTimer.resetTimer(this.nowMs)
     this.renewLease()
   }
 
-  /** Fills in this member's header fields of a frame to `to`. */
-  stamp(to: number, stamp: Stamp): void {
-    stamp.diskFailing = this.diskStall.failing
-    this.leases.stamp(to, stamp, this.status, this.nowMs)
+  /**
+   * Fills in this member's term, lease, commit index and disk health in the header of a frame to member `to`.
+   */
+  fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void {
+    stamp.diskFailing = this.diskFailureHandler.isDiskFailing
+    this.leaseTracker.fillLeaseHeaderFields(to, stamp, this.raftStatus, this.nowMs)
   }
 
   private renewLease(): void {
-    const { replica, leadershipTransfers, removed, status, nowMs } = this
-    const { applied, isLeader, confState } = replica
-    const readsAllowed = replica.installing === null && !removed && this.rejectionReason === ''
-    this.leases.renew({
-      status,
+    const { replica, leadershipTransfers, isRemovedFromCluster, raftStatus, nowMs } = this
+    const { appliedIndex, isLeader, confState } = replica
+    const readsAllowed =
+      replica.snapshotBeingInstalled === null && !isRemovedFromCluster && this.duplicateOrStaleReason === ''
+    this.leaseTracker.recomputeLease({
+      status: raftStatus,
       nowMs,
-      applied,
+      appliedIndex,
       confState,
-      ownTermApplied: isLeader,
+      hasAppliedEntryOfOwnTerm: isLeader,
       timeoutNowSent: leadershipTransfers.timeoutNowSent,
       readsAllowed,
     })
@@ -297,53 +312,63 @@ export class Member<T> {
   /** Reads the core's status and reacts to changes of term, role and leader. */
   private refreshStatus(): void {
     const { replica, nowMs } = this
-    const was = this.status
+    const was = this.raftStatus
     replica.refreshStatus(nowMs)
     const { status } = replica
-    this.status = status
-    if (this.leases.updateTerm(status)) {
-      this.outgoing.discardDelayed()
+    this.raftStatus = status
+    if (this.leaseTracker.updateTerm(status)) {
+      this.outgoingMessages.discardDelayedMessages()
       this.leadershipTransfers.timeoutNowSent = false
     }
-    if (status.role === 'leader') this.candidacy.election.resetTimer(nowMs)
+    if (status.role === 'leader') this.candidacy.electionTimer.resetTimer(nowMs)
     if (status.leader !== was.leader || status.term !== was.term || status.role !== was.role)
       this.onLeaderChange(was)
     this.renewLease()
   }
 
   private onLeaderChange(was: Status): void {
-    const { status, nowMs, events, peers } = this
-    if (status.leader !== was.leader) {
-      if (status.leader === 0)
-        events.add(nowMs, 'leader lost', status.term, was.leader, peers.describeSilence(was.leader, nowMs))
+    const { raftStatus, nowMs, events, peers } = this
+    if (raftStatus.leader !== was.leader) {
+      if (raftStatus.leader === 0)
+        events.add(
+          nowMs,
+          'leader lost',
+          raftStatus.term,
+          was.leader,
+          peers.describeLastContact(was.leader, nowMs),
+        )
       else
         events.add(
           nowMs,
-          status.leader === this.options.id ? 'elected' : 'leader',
-          status.term,
-          status.leader,
+          raftStatus.leader === this.options.id ? 'elected' : 'leader',
+          raftStatus.term,
+          raftStatus.leader,
         )
     }
-    this.candidacy.setLeader(status.leader)
-    this.forwarder.setLeader(status.term, status.role === 'follower' ? status.leader : 0)
+    this.candidacy.setLeader(raftStatus.leader)
+    this.forwarder.setLeader(raftStatus.term, raftStatus.role === 'follower' ? raftStatus.leader : 0)
   }
 
   private onLeadershipChange(isLeader: boolean, nowMs: number): void {
-    this.jointExit.forget()
+    this.leaveJointGuard.forgetLeaveProposal()
     this.leadershipTransfers.onBecameLeader(isLeader ? nowMs : Number.POSITIVE_INFINITY)
     this.options.onLeading?.(isLeader)
   }
 
   private nextCampaignAtMs(): number {
-    if (this.diskStall.failing || this.removed || this.replica.installing !== null)
+    if (
+      this.diskFailureHandler.isDiskFailing ||
+      this.isRemovedFromCluster ||
+      this.replica.snapshotBeingInstalled !== null
+    )
       return Number.POSITIVE_INFINITY
-    return this.candidacy.nextCampaignMs(() => votersOf(this.replica.confState), this.nowMs)
+    return this.candidacy.nextCampaignAtMs(() => votersOf(this.replica.confState), this.nowMs)
   }
 
   private maybeCampaign(): void {
-    if (this.status.role === 'leader' || this.nowMs < this.nextCampaignAtMs()) return
+    if (this.raftStatus.role === 'leader' || this.nowMs < this.nextCampaignAtMs()) return
     if (this.candidacy.recordCampaign(this.nowMs))
-      this.events.add(this.nowMs, 'campaign', this.status.term, this.options.id)
+      this.events.add(this.nowMs, 'campaign', this.raftStatus.term, this.options.id)
     this.replica.campaign()
     this.refreshStatus()
   }
@@ -358,40 +383,44 @@ export class Member<T> {
    * Transfers leadership to `to`, or to the best candidate if `to` is 0. Resolves with '' on success,
    * otherwise with the reason.
    */
-  transfer(to: number, nowMs: number): Promise<string> {
+  transferLeadership(to: number, nowMs: number): Promise<string> {
     return this.leadershipTransfers.transfer(to, nowMs)
   }
 
   /** Must be called periodically while the log has failed and not yet recovered. */
-  onDiskStalled(nowMs: number): void {
+  onDiskWriteFailing(nowMs: number): void {
     this.nowMs = nowMs
-    this.diskStall.begin(this.status.term, nowMs, this.options.log.failed?.message ?? '')
-    this.diskStall.updateRejecting(this.replica.confState, this.status.term, nowMs)
+    this.diskFailureHandler.recordDiskFailure(
+      this.raftStatus.term,
+      nowMs,
+      this.options.log.writeFailure?.message ?? '',
+    )
+    this.diskFailureHandler.updateRejectingChanges(this.replica.confState, this.raftStatus.term, nowMs)
     this.refreshStatus()
-    this.diskStall.runOnce(this.status, nowMs)
+    this.diskFailureHandler.rejectChangesAndNotify(this.raftStatus, nowMs)
   }
 
-  /** Called when the log has recovered and the failed write is complete. `finish` follows. */
+  /** Called when the log has recovered and the failed write is complete. Call `finishAfterLogWrite` next. */
   onDiskRecovered(nowMs: number): void {
     this.nowMs = nowMs
-    this.diskStall.end(this.status.term, nowMs)
+    this.diskFailureHandler.recordDiskRecovery(this.raftStatus.term, nowMs)
   }
 
   /** Reports the outcome of timed-out changes as unknown. Must be called periodically. */
-  abandonTimedOut(nowMs: number): void {
-    this.forwarder.abandon(nowMs - this.options.requestTimeoutMs)
+  timeOutWaitingChanges(nowMs: number): void {
+    this.forwarder.timeOutChangesBefore(nowMs - this.options.requestTimeoutMs)
   }
 
   /**
    * Called when the connection to `member` is established. Earlier batches may have been lost and are resent.
    */
-  connected(member: number): void {
-    if (member === this.status.leader) this.forwarder.resendAll()
+  onMemberConnected(member: number): void {
+    if (member === this.raftStatus.leader) this.forwarder.resendAll()
   }
 
-  /** Called when `member` has restarted. */
-  peerStarted(member: number): void {
-    this.leases.forget(member)
+  /** Discards the lease timestamps of `member`, which has restarted. */
+  onMemberRestarted(member: number): void {
+    this.leaseTracker.forgetMemberTimestamps(member)
   }
 
   /**
@@ -404,24 +433,24 @@ export class Member<T> {
     const { replica } = this
     const stepped =
       record === null ? replica.step(message, nowMs) : replica.stepSnapshot(message, record, nowMs)
-    if (!stepped.ok) this.badMessages++
+    if (!stepped.ok) this.invalidRaftMessageCount++
     this.refreshStatus()
-    if (term === this.status.term) this.candidacy.election.resetTimer(nowMs)
+    if (term === this.raftStatus.term) this.candidacy.electionTimer.resetTimer(nowMs)
   }
 
-  reportSnapshot(to: number, ok: boolean): void {
-    this.replica.reportSnapshot(to, ok)
+  reportSnapshotResult(to: number, ok: boolean): void {
+    this.replica.reportSnapshotResult(to, ok)
   }
 
   /** Proposes a log entry that is not part of a batch (see `Replica.propose`). */
-  async propose(data: Uint8Array): Promise<Outcome> {
-    await this.jointExit.inProgress
+  async propose(data: Uint8Array): Promise<ProposalOutcome> {
+    await this.leaveJointGuard.pendingLeaveProposal
     return this.replica.propose(data)
   }
 
-  proposeConfChange(change: ConfChange): Promise<Outcome> {
+  proposeConfChange(change: ConfChange): Promise<ProposalOutcome> {
     const outcome = this.replica.proposeConfChange(change)
-    if (change.steps.length === 0) this.jointExit.onExitProposed(outcome)
+    if (change.steps.length === 0) this.leaveJointGuard.onLeaveJointProposed(outcome)
     return outcome
   }
 
@@ -429,20 +458,20 @@ export class Member<T> {
     const was = this.memberIds.has(this.options.id)
     this.memberIds = new Set(memberIdsOf(confState))
     const is = this.memberIds.has(this.options.id)
-    if (was && !is && entry !== null) this.leave(this.nowMs)
-    if (is) this.removed = false
+    if (was && !is && entry !== null) this.markRemovedFromCluster(this.nowMs)
+    if (is) this.isRemovedFromCluster = false
     if (entry !== null) this.leadershipTransfers.onMembershipChange()
-    this.batcher.retainOnly(this.memberIds)
-    if (entry === null) this.jointExit = new JointExit(confState, this.replica.applied)
-    else this.jointExit.onConfigurationChange(confState, entry.index)
+    this.batcher.dropBatchesOfNonMembers(this.memberIds)
+    if (entry === null) this.leaveJointGuard = new LeaveJointGuard(confState, this.replica.appliedIndex)
+    else this.leaveJointGuard.onConfigurationChange(confState, entry.index)
     this.options.onConfState?.(confState, entry)
   }
 
   /** Marks this member as permanently removed, as reported by the log or by another member. */
-  leave(nowMs: number): void {
-    if (this.removed) return
-    this.removed = true
-    this.events.add(nowMs, 'removed', this.status.term, this.options.id)
+  markRemovedFromCluster(nowMs: number): void {
+    if (this.isRemovedFromCluster) return
+    this.isRemovedFromCluster = true
+    this.events.add(nowMs, 'removed', this.raftStatus.term, this.options.id)
     this.renewLease()
   }
 }

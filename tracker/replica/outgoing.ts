@@ -4,28 +4,28 @@
 
 import { MSG_APP, MSG_SNAP, MSG_TIMEOUT_NOW, MSG_VOTE_RESP, messageInfo } from '@skep/raft/message.ts'
 import type { Linger } from './batches/linger.ts'
-import { raftType } from './transport/frames/echo.ts'
+import { raftMessageType } from './transport/frames/echo.ts'
 
 /** An append without entries is shorter than this, so longer ones need not be parsed. */
-export const EMPTY_APPEND_BYTES = 96
+export const MAX_EMPTY_APPEND_BYTES = 96
 
 export type OutgoingMessagesOptions = {
   readonly send: (to: number, message: Uint8Array) => void
   /** Returns true if `to` may be sent entries now. */
   readonly canSendEntries: (to: number) => boolean
   /** Handles a MsgSnap. Must copy the bytes before returning. */
-  readonly snapshot: (to: number, message: Uint8Array) => void
+  readonly sendSnapshotMessage: (to: number, message: Uint8Array) => void
   /** Called when a vote is granted to `to`. */
   readonly onVoteGranted: (to: number) => void
-  /** Called before TimeoutNow is sent to `to`, to end this term's lease. */
+  /** Gives up the leader's read lease for this term. Called before TimeoutNow is sent to member `to`. */
   readonly releaseLease: (to: number) => void
-  readonly linger: Pick<Linger, 'ms'>
+  readonly linger: Pick<Linger, 'lingerMs'>
 }
 
 export class OutgoingMessages {
   private readonly options: OutgoingMessagesOptions
-  private readonly delayedMessages = new Map<number, Uint8Array>()
-  private delayedUntilMs = Number.POSITIVE_INFINITY
+  private readonly delayedEmptyAppendsByMember = new Map<number, Uint8Array>()
+  private delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
   mergedCommitNotifications = 0
@@ -36,21 +36,25 @@ export class OutgoingMessages {
 
   /** Sends or delays a message. `message` is a view that is valid only during the call. */
   send(to: number, message: Uint8Array, nowMs: number): void {
-    switch (raftType(message)) {
+    switch (raftMessageType(message)) {
       case MSG_APP:
-        if (message.length < EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
-          if (this.delayedMessages.has(to)) this.mergedCommitNotifications++
-          this.delayedMessages.set(to, Uint8Array.from(message))
-          this.delayedUntilMs = Math.min(this.delayedUntilMs, nowMs + this.options.linger.ms)
+        if (message.length < MAX_EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
+          if (this.delayedEmptyAppendsByMember.has(to)) this.mergedCommitNotifications++
+          this.delayedEmptyAppendsByMember.set(to, Uint8Array.from(message))
+          this.delayedAppendsDueAtMs = Math.min(
+            this.delayedAppendsDueAtMs,
+            nowMs + this.options.linger.lingerMs,
+          )
           return
         }
         // Dropping the append is safe, because Raft retransmits.
         if (!this.options.canSendEntries(to)) return
-        // Every append carries the current commit index, so the delayed one is redundant.
-        if (this.delayedMessages.delete(to)) this.mergedCommitNotifications++
+        // Every append carries the current commit index, so a delayed empty append to the same member is
+        // redundant.
+        if (this.delayedEmptyAppendsByMember.delete(to)) this.mergedCommitNotifications++
         break
       case MSG_SNAP:
-        this.options.snapshot(to, message)
+        this.options.sendSnapshotMessage(to, message)
         return
       case MSG_VOTE_RESP:
         if (messageInfo(message)?.reject === false) this.options.onVoteGranted(to)
@@ -68,20 +72,20 @@ export class OutgoingMessages {
   }
 
   /** Discards all delayed messages. Called when the term changes. */
-  discardDelayed(): void {
-    this.delayedMessages.clear()
-    this.delayedUntilMs = Number.POSITIVE_INFINITY
+  discardDelayedMessages(): void {
+    this.delayedEmptyAppendsByMember.clear()
+    this.delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
     this.lastTimeoutNow = null
   }
 
-  get dueMs(): number {
-    return this.delayedUntilMs
+  get nextDueMs(): number {
+    return this.delayedAppendsDueAtMs
   }
 
-  sendDelayed(nowMs: number): void {
-    if (nowMs < this.delayedUntilMs) return
-    for (const [to, message] of this.delayedMessages) this.options.send(to, message)
-    this.delayedMessages.clear()
-    this.delayedUntilMs = Number.POSITIVE_INFINITY
+  sendDelayedAppendsIfDue(nowMs: number): void {
+    if (nowMs < this.delayedAppendsDueAtMs) return
+    for (const [to, message] of this.delayedEmptyAppendsByMember) this.options.send(to, message)
+    this.delayedEmptyAppendsByMember.clear()
+    this.delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   }
 }

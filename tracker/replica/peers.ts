@@ -6,66 +6,66 @@ import type { Frame } from './transport/frames/frame.ts'
 export type MemberContact = {
   readonly id: number
   /** Time of the last frame from the member, on the local clock. */
-  lastContactMs: number
+  lastContactAtMs: number
   /** True if the member reports that its disk writes fail. */
   diskFailing: boolean
   term: number
 }
 
-export class Peers {
+export class MemberContacts {
   private readonly contactsById = new Map<number, MemberContact>()
-  private readonly maxClusterVersions = new Map<number, number>()
+  private readonly maxClusterVersionByMember = new Map<number, number>()
   /** Members from which a snapshot was withheld because their version is too old. */
   private readonly snapshotWithheldFrom = new Set<number>()
 
   recordContact(frame: Frame, nowMs: number): void {
     const { from: id, diskFailing, maxClusterVersion: clusterVersion, term } = frame
-    this.maxClusterVersions.set(id, clusterVersion)
+    this.maxClusterVersionByMember.set(id, clusterVersion)
     const known = this.contactsById.get(id)
     if (known === undefined) {
-      this.contactsById.set(id, { id, lastContactMs: nowMs, diskFailing, term })
+      this.contactsById.set(id, { id, lastContactAtMs: nowMs, diskFailing, term })
       return
     }
-    known.lastContactMs = nowMs
+    known.lastContactAtMs = nowMs
     known.diskFailing = diskFailing
     known.term = term
   }
 
   /** Records the cluster version that a connecting member supports, even if it is then rejected. */
   setMaxClusterVersion(id: number, clusterVersion: number): void {
-    this.maxClusterVersions.set(id, clusterVersion)
+    this.maxClusterVersionByMember.set(id, clusterVersion)
   }
 
   /** Returns the highest cluster version that a member supports, or 0 if it is unknown. */
   maxClusterVersionOf(id: number): number {
-    return this.maxClusterVersions.get(id) ?? 0
+    return this.maxClusterVersionByMember.get(id) ?? 0
   }
 
   /**
    * Returns true if a member does not support cluster version `clusterVersion`. It would derive a different
    * table from the same log, so no messages are exchanged with it until it is upgraded.
    */
-  isTooOld(id: number, clusterVersion: number): boolean {
+  isMemberVersionTooOld(id: number, clusterVersion: number): boolean {
     const supported = this.maxClusterVersionOf(id)
     return supported > 0 && supported < clusterVersion
   }
 
-  withholdSnapshot(id: number): void {
+  recordSnapshotWithheld(id: number): void {
     this.snapshotWithheldFrom.add(id)
   }
 
   /**
-   * Call this when a member supports the cluster version. Returns true, once, if a snapshot was withheld from
-   * it while it did not.
+   * Returns true if a snapshot was withheld from the member while its release was too old, and clears that
+   * record.
    */
-  admit(id: number): boolean {
+  takeSnapshotWithheldFlag(id: number): boolean {
     return this.snapshotWithheldFrom.delete(id)
   }
 
   /** Returns a text such as `silent for 812 ms`, or '' if the member was never heard from. */
-  describeSilence(id: number, nowMs: number): string {
+  describeLastContact(id: number, nowMs: number): string {
     const contact = this.contactOf(id)
-    return contact === null ? '' : `silent for ${Math.round(nowMs - contact.lastContactMs)} ms`
+    return contact === null ? '' : `silent for ${Math.round(nowMs - contact.lastContactAtMs)} ms`
   }
 
   contactOf(id: number): MemberContact | null {

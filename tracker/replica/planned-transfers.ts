@@ -5,46 +5,49 @@
 import type { Status } from '@skep/raft'
 import type { EventLog } from './events.ts'
 import type { DiskHealth } from './leadership/disk-health.ts'
-import { LeadershipTransfer, pickSuccessor } from './leadership/transfer.ts'
+import { LeadershipTransfer, pickNextLeader } from './leadership/transfer.ts'
 import type { OutgoingMessages } from './outgoing.ts'
 import type { Replica } from './ready-loop/replica.ts'
 
 /** Maximum number of entries by which an automatically chosen next leader may be behind. */
-const MAX_SUCCESSOR_LAG = 10_000
-/** Number of keepalive intervals that a leader waits before transferring to the preferred member. */
-const PREFERENCE_DELAY_KEEPALIVES = 10
+const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000
+/**
+ * Number of keepalive intervals between a leader's checks for a higher-priority member to transfer leadership
+ * to.
+ */
+const KEEPALIVES_PER_PRIORITY_CHECK = 10
 
 export type LeadershipTransfersOptions = {
-  readonly id: number
+  readonly memberId: number
   readonly keepaliveMs: number
   /** How long the target of a leadership transfer may take to catch up. */
-  readonly timeoutMs: number
-  readonly preference: (id: number) => number
-  readonly preferHighest: boolean
+  readonly catchUpTimeoutMs: number
+  readonly leaderPriorityOf: (id: number) => number
+  readonly transfersToHighestPriority: boolean
   /** Returns true if this member became leader through a requested transfer. */
-  readonly leadsByRequest: () => boolean
+  readonly isLeaderByRequest: () => boolean
   readonly replica: Replica
   readonly diskHealth: DiskHealth
   readonly events: EventLog
-  readonly outgoing: OutgoingMessages
+  readonly outgoingMessages: OutgoingMessages
   /** Pauses or resumes new proposals. */
-  readonly pauseProposals: (holding: boolean) => void
+  readonly setProposalsPaused: (holding: boolean) => void
 }
 
 export class LeadershipTransfers {
   private readonly options: LeadershipTransfersOptions
   private activeTransfer: {
     readonly transfer: LeadershipTransfer
-    readonly done: (reason: string) => void
+    readonly onFinished: (reason: string) => void
   } | null = null
-  private timeoutNowSentMs = 0
-  private preferenceCheckedMs = Number.POSITIVE_INFINITY
+  private timeoutNowSentAtMs = 0
+  private leaderPriorityCheckedAtMs = Number.POSITIVE_INFINITY
   /**
-   * True from this member's election until the next membership change. During that time it stays the leader
-   * despite a preferred member if its leadership was requested (`leadsByRequest`).
+   * True from this member's election until the next membership change. During that time, a leader that was
+   * chosen by an administrator does not yield to a higher-priority member.
    */
-  private requestApplies = false
-  private leadsByRequest = false
+  private sameMembersSinceElection = false
+  private isLeaderByRequest = false
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   timeoutNowSent = false
 
@@ -60,15 +63,18 @@ export class LeadershipTransfers {
    * Called with the current time when this member becomes leader, and with Infinity when it stops leading.
    */
   onBecameLeader(nowMs: number): void {
-    this.preferenceCheckedMs = nowMs
-    this.requestApplies = true
-    this.leadsByRequest = false
+    this.leaderPriorityCheckedAtMs = nowMs
+    this.sameMembersSinceElection = true
+    this.isLeaderByRequest = false
   }
 
-  /** Called after a membership change. An earlier requested transfer no longer overrides the preference. */
+  /**
+   * Called after a membership change. From then on, a leader that an administrator chose yields to a
+   * higher-priority member again.
+   */
   onMembershipChange(): void {
-    this.requestApplies = false
-    this.leadsByRequest = false
+    this.sameMembersSinceElection = false
+    this.isLeaderByRequest = false
   }
 
   /**
@@ -76,87 +82,98 @@ export class LeadershipTransfers {
    * otherwise with the reason.
    */
   transfer(to: number, nowMs: number): Promise<string> {
-    const { replica, diskHealth, id } = this.options
+    const { replica, diskHealth, memberId } = this.options
     if (!replica.isLeader) return Promise.resolve('this member is not the leader')
     if (this.activeTransfer !== null) return Promise.resolve('a leadership transfer is already in progress')
-    const target = to === 0 ? this.successor(nowMs) : to
+    const target = to === 0 ? this.pickNextLeaderId(nowMs) : to
     if (target === 0) return Promise.resolve('no other voter is reachable and up to date')
-    if (target === id) return Promise.resolve('')
-    if (!diskHealth.isReady(target, nowMs))
+    if (target === memberId) return Promise.resolve('')
+    if (!diskHealth.canWriteToDisk(target, nowMs))
       return Promise.resolve(`member ${target} cannot write to its disk`)
-    return this.begin(target, nowMs)
+    return this.beginTransfer(target, nowMs)
   }
 
-  private begin(target: number, nowMs: number): Promise<string> {
-    const { replica, events, timeoutMs } = this.options
+  private beginTransfer(target: number, nowMs: number): Promise<string> {
+    const { replica, events, catchUpTimeoutMs } = this.options
     const { term } = replica.status
-    const transfer = new LeadershipTransfer(target, term, nowMs + timeoutMs)
-    this.options.pauseProposals(true)
+    const transfer = new LeadershipTransfer(target, term, nowMs + catchUpTimeoutMs)
+    this.options.setProposalsPaused(true)
     events.add(nowMs, 'transfer', term, target)
-    return new Promise((done) => {
-      this.activeTransfer = { transfer, done }
+    return new Promise((onFinished) => {
+      this.activeTransfer = { transfer, onFinished }
     })
   }
 
   /** Returns the best member to take over leadership, or 0 if no member is eligible. */
-  successor(nowMs: number): number {
-    const { id, replica, diskHealth, preference } = this.options
-    const fit = (other: number): boolean => diskHealth.isReady(other, nowMs)
-    return pickSuccessor(id, replica.status.lastIndex, MAX_SUCCESSOR_LAG, replica.progress(), fit, preference)
+  pickNextLeaderId(nowMs: number): number {
+    const { memberId, replica, diskHealth, leaderPriorityOf } = this.options
+    const fit = (other: number): boolean => diskHealth.canWriteToDisk(other, nowMs)
+    return pickNextLeader(
+      memberId,
+      replica.status.lastIndex,
+      MAX_NEXT_LEADER_LAG_ENTRIES,
+      replica.progress(),
+      fit,
+      leaderPriorityOf,
+    )
   }
 
   /** Advances the transfer in progress, or starts an automatic one. `status` is the core's current status. */
-  runOnce(status: Status, nowMs: number): void {
+  advanceOrStartTransfer(status: Status, nowMs: number): void {
     if (this.activeTransfer === null) {
       this.startAutomaticTransfer(nowMs)
       return
     }
-    const { replica, outgoing, events, keepaliveMs } = this.options
-    const { transfer, done } = this.activeTransfer
-    const step = transfer.step({
+    const { replica, outgoingMessages, events, keepaliveMs } = this.options
+    const { transfer, onFinished } = this.activeTransfer
+    const step = transfer.nextStep({
       nowMs,
       isLeader: status.role === 'leader',
       term: status.term,
-      applied: replica.applied,
+      appliedIndex: replica.appliedIndex,
       lastIndex: status.lastIndex,
       transferee: status.transferee,
       progress: replica.progress(),
     })
     if (step.kind === 'move') {
-      replica.transferLeadership(step.to)
-      this.timeoutNowSentMs = nowMs
+      replica.transferLeadership(step.targetId)
+      this.timeoutNowSentAtMs = nowMs
     } else if (step.kind === 'wait') {
       // Resend TimeoutNow, because it may be lost and Raft sends it only once.
-      if (!this.timeoutNowSent || nowMs < this.timeoutNowSentMs + keepaliveMs / 10) return
-      this.timeoutNowSentMs = nowMs
-      outgoing.resendTimeoutNow()
+      if (!this.timeoutNowSent || nowMs < this.timeoutNowSentAtMs + keepaliveMs / 10) return
+      this.timeoutNowSentAtMs = nowMs
+      outgoingMessages.resendTimeoutNow()
     } else {
       this.activeTransfer = null
-      this.options.pauseProposals(false)
+      this.options.setProposalsPaused(false)
       const reason = step.kind === 'failed' ? step.reason : ''
-      if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.to, reason)
-      done(reason)
+      if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.targetId, reason)
+      onFinished(reason)
     }
   }
 
   private startAutomaticTransfer(nowMs: number): void {
-    const { replica, preference, preferHighest, id, keepaliveMs } = this.options
+    const { replica, leaderPriorityOf, transfersToHighestPriority, memberId, keepaliveMs } = this.options
     if (!replica.isLeader) return
-    // If this member is the only voter, the target of an earlier transfer is no longer a voter and cannot
-    // campaign.
+    // A sole voter may hold a lease again after TimeoutNow, because the target of that transfer is no longer
+    // a voter and cannot campaign.
     if (this.timeoutNowSent && replica.isSoleVoter) this.timeoutNowSent = false
     if (this.timeoutNowSent) {
-      // The target of an earlier transfer may still campaign at any time, so this term can have no lease. The
-      // only way forward is another transfer.
-      const to = this.successor(nowMs)
-      if (to !== 0) void this.begin(to, nowMs)
+      // The target of a failed leadership transfer may still campaign at any time, so this leader can hold no
+      // lease in this term. Transfer leadership again to start a new term.
+      const to = this.pickNextLeaderId(nowMs)
+      if (to !== 0) void this.beginTransfer(to, nowMs)
       return
     }
-    if (!preferHighest || nowMs < this.preferenceCheckedMs + PREFERENCE_DELAY_KEEPALIVES * keepaliveMs) return
-    this.leadsByRequest ||= this.requestApplies && this.options.leadsByRequest()
-    if (this.leadsByRequest) return
-    this.preferenceCheckedMs = nowMs
-    const to = this.successor(nowMs)
-    if (to !== 0 && preference(to) > preference(id)) void this.begin(to, nowMs)
+    if (
+      !transfersToHighestPriority ||
+      nowMs < this.leaderPriorityCheckedAtMs + KEEPALIVES_PER_PRIORITY_CHECK * keepaliveMs
+    )
+      return
+    this.isLeaderByRequest ||= this.sameMembersSinceElection && this.options.isLeaderByRequest()
+    if (this.isLeaderByRequest) return
+    this.leaderPriorityCheckedAtMs = nowMs
+    const to = this.pickNextLeaderId(nowMs)
+    if (to !== 0 && leaderPriorityOf(to) > leaderPriorityOf(memberId)) void this.beginTransfer(to, nowMs)
   }
 }

@@ -11,7 +11,7 @@ import { identityResponse } from './transport/identity.ts'
 
 const encode = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
 const decode = (bytes: Uint8Array): unknown => JSON.parse(Buffer.from(bytes).toString())
-const INCARNATION = { nonce: 'n', incarnation: 2, began: 3, lastIndex: 4 }
+const SAMPLE_INCARNATION_INFO = { nonce: 'n', incarnation: 2, began: 3, lastIndex: 4 }
 
 test('an encoded connection rejection has its message under the key `sentence`', () => {
   const rejection = { code: 'older life', message: 'stale', final: true } as const
@@ -22,7 +22,7 @@ test('an encoded connection rejection has its message under the key `sentence`',
 
 test('the handshake carries the supported cluster version as `level` and the incarnation as `life`', () => {
   const self = { clusterId: 'c', name: 'r1', incarnation: 2 }
-  const hello = { ...self, from: 1, to: 2, channel: 0, level: 4, dial: 1, life: INCARNATION }
+  const hello = { ...self, from: 1, to: 2, channel: 0, level: 4, dial: 1, life: SAMPLE_INCARNATION_INFO }
   assert.deepEqual(decodeHello(encode(hello)), hello)
   const response = identityResponse({ ...self, id: 1, maxClusterVersion: 4 })
   assert.deepEqual(decode(response), { clusterId: 'c', id: 1, name: 'r1', level: 4 })
@@ -55,19 +55,22 @@ test('the JSON keys of a member status report do not change', () => {
   const status = { version: '1', applied: 1, diskBytes: 2, control: '', agrees: 4, number: 0, met: [] }
   const sent: unknown[] = []
   const reports = new MemberReports({
-    self: 1,
-    others: () => [2],
+    localMemberId: 1,
+    otherMemberIds: () => [2],
     send: (_to, body) => sent.push(decode(body)),
     ownReport: () => ({ ...status, lives: [{ id: 1, nonce: 'n', incarnation: 2, batch: 3 }] }),
   })
-  reports.announceTransfer(5, 2, 0)
+  reports.announceLeadershipTransfer(5, 2, 0)
   const lives = [[1, 'n', 2, 3]]
   assert.deepEqual(sent, [{ v: 1, ...status, lives, draining: false, movedTerm: 5, movedTo: 2 }])
 })
 
 test('the incarnation registry stores a permanent rejection as `verdict`', () => {
-  const registry = new IncarnationRegistry(1, INCARNATION, null)
-  registry.markRejected('stale')
+  const registry = new IncarnationRegistry(1, SAMPLE_INCARNATION_INFO, null)
+  registry.markDataDirectoryRejected('stale')
   assert.deepEqual(decode(registry.encode().subarray(4)), { v: 1, verdict: 'stale', known: [] })
-  assert.throws(() => new IncarnationRegistry(1, INCARNATION, registry.encode()), IncarnationRejected)
+  assert.throws(
+    () => new IncarnationRegistry(1, SAMPLE_INCARNATION_INFO, registry.encode()),
+    IncarnationRejected,
+  )
 })

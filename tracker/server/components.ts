@@ -7,33 +7,39 @@ import type { Source } from '@skep/cli/options/layers.ts'
 import { formatBytes } from '@skep/cli/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
-import { hasPeers, replicaAddressOf } from '../config/validation.ts'
+import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
 import { createEventFd, hasNativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
 import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
-import type { Pem } from '../replica/transport/auth/certificates.ts'
-import { WINDOW_MS } from '../swarm/credentials/connection-id.ts'
+import type { CertificatePems } from '../replica/transport/auth/certificates.ts'
+import { CONNECTION_ID_WINDOW_MS } from '../swarm/credentials/connection-id.ts'
 import type { Settings } from '../swarm/table/settings.ts'
 import type { Store } from '../swarm/table/store.ts'
-import { type ProducerBuffers, producerBuffers } from '../threads/producer.ts'
-import { Control, controlBuffer } from '../threads/state.ts'
+import { allocateFrontEndRings, type FrontEndRingBuffers } from '../threads/producer.ts'
+import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
 
-/** Maximum number of uncommitted changes per front end. Must be a power of two. */
+/**
+ * Maximum number of peer changes that a UDP worker or the HTTP server may have waiting for a Raft commit.
+ * Must be a power of two.
+ */
 const MAX_PENDING_COMMITS = 32_768
 /**
  * Maximum number of refreshes (announces that only keep a known peer from expiring) that a front end can
  * queue for the replica thread. Must be a power of two.
  */
-const MAX_QUEUED_REFRESHES = 65_536
+const MAX_QUEUED_PEER_REFRESHES = 65_536
 /** Maximum number of HTTP requests that may wait for a leader. */
-const MAX_HTTP_WAITING = 4096
+const MAX_HTTP_WAITING_FOR_LEADER = 4096
 
 /** Thrown if `--udp-engine mmsg` is requested but not available. */
 export class UdpEngineUnavailable extends Error {}
 
-/** Maximum number of uncommitted changes of the WebSocket front end. Must be a power of two. */
-const MAX_WEB_PENDING_COMMITS = 8192
-const MAX_WEB_QUEUED_REFRESHES = 16_384
+/**
+ * Maximum number of peer changes that the WebSocket server may have waiting for a Raft commit. Must be a
+ * power of two.
+ */
+const MAX_WEBSOCKET_PENDING_COMMITS = 8192
+const MAX_WEBSOCKET_PEER_REFRESHES = 16_384
 
 /**
  * Allocates what the threads share: a buffer with the replica's serving state, three ring buffers per front
@@ -45,18 +51,22 @@ export async function allocateSharedMemory(config: TrackerConfig) {
       '--udp-engine mmsg is not available on this machine; use --udp-engine auto',
     )
   const useDgram = config.udpEngine === 'dgram'
-  const buffer = controlBuffer()
-  const control = new Control(buffer)
-  control.setIntervalSeconds(config.intervalSeconds)
-  control.setIdGraceWindows(Math.ceil((config.connectionIdGraceSeconds * 1000) / WINDOW_MS))
-  const workers: ProducerBuffers[] = []
-  while (workers.length < config.udpWorkers)
-    workers.push(producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES, await createEventFd(useDgram)))
-  const producer = producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
-  const web = producerBuffers(MAX_WEB_PENDING_COMMITS, MAX_WEB_QUEUED_REFRESHES)
+  const buffer = allocateSharedStateBuffer()
+  const control = new SharedReplicaState(buffer)
+  control.setAnnounceIntervalSeconds(config.intervalSeconds)
+  control.setConnectionIdGraceWindows(
+    Math.ceil((config.connectionIdGraceSeconds * 1000) / CONNECTION_ID_WINDOW_MS),
+  )
+  const workers: FrontEndRingBuffers[] = []
+  while (workers.length < config.udpWorkerCount)
+    workers.push(
+      allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES, await createEventFd(useDgram)),
+    )
+  const producer = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
+  const web = allocateFrontEndRings(MAX_WEBSOCKET_PENDING_COMMITS, MAX_WEBSOCKET_PEER_REFRESHES)
   const { port1, port2 } = new MessageChannel()
   const close = (): void => {
-    for (const { eventFd } of workers) if (eventFd >= 0) closeSync(eventFd)
+    for (const { wakeupEventFd } of workers) if (wakeupEventFd >= 0) closeSync(wakeupEventFd)
   }
   return { buffer, control, workers, main: { producer, web, relays: port1 }, relays: port2, useDgram, close }
 }
@@ -76,17 +86,17 @@ export function listenHostsOf(
 export const udpOptionsOf = (
   config: TrackerConfig,
   sources: ReadonlyMap<ConfigKey, Source>,
-  producers: readonly ProducerBuffers[],
+  ringBuffersByWorker: readonly FrontEndRingBuffers[],
 ) => ({
-  producers,
+  ringBuffersByWorker,
   port: config.udpPort,
-  proxied: proxiedEndpointOf(config, sources),
+  proxied: udpEndpointForProxiesOf(config, sources),
   limits: {
     requestTimeoutMs: config.requestTimeoutMs,
     maxResponseBytes: config.udpMaxResponseBytes,
     receiveBufferBytes: config.udpReceiveBufferBytes,
-    batchDelayMicroseconds: config.udpBatchDelayMicroseconds,
-    changesPerSecond: config.floodThreshold / producers.length,
+    pollDelayMicroseconds: config.udpBatchDelayMicroseconds,
+    changesPerSecond: config.floodThreshold / ringBuffersByWorker.length,
   },
 })
 
@@ -94,14 +104,15 @@ export const udpOptionsOf = (
  * Returns the UDP endpoint for proxies, or null if it is disabled. Startup continues if its port is in use,
  * unless it was configured explicitly.
  */
-const proxiedEndpointOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
+const udpEndpointForProxiesOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
   config.proxiedUdpPort === 0
     ? null
     : {
         host: config.proxiedUdpHost,
         port: config.proxiedUdpPort,
-        trusted: config.trustedProxies,
-        optional: sources.get('proxiedUdpPort') === 'default' && sources.get('proxiedUdpHost') === 'default',
+        trustedNetworks: config.trustedProxies,
+        skipIfUnavailable:
+          sources.get('proxiedUdpPort') === 'default' && sources.get('proxiedUdpHost') === 'default',
       }
 
 export const udpWarnings = (
@@ -129,9 +140,9 @@ const xdpWarnings = (
       : [
           `with --udp-engine xdp, announces to UDP port ${config.udpPort} on ${config.udpInterface} bypass this machine's firewall, ` +
             'connection tracking and NetworkPolicies; connect requests do not, and --deny-networks applies to all requests',
-          ...(queues < config.udpWorkers
+          ...(queues < config.udpWorkerCount
             ? [
-                `${config.udpInterface} has ${queues} queues for ${config.udpWorkers} workers; the remaining workers serve only ordinary sockets`,
+                `${config.udpInterface} has ${queues} queues for ${config.udpWorkerCount} workers; the remaining workers serve only ordinary sockets`,
               ]
             : []),
           ...errors.map((error) => `using an ordinary socket for ${error}`),
@@ -150,27 +161,27 @@ export const clusterOptionsOf = (
   config: TrackerConfig,
   networkKeys: readonly string[],
   seedAddresses: readonly string[] | null,
-  pem: Pem | null,
+  pem: CertificatePems | null,
 ): ClusterOptions | null =>
-  !hasPeers(config)
+  !isMultiReplica(config)
     ? null
     : {
         ...config,
-        address: replicaAddressOf(config)!,
-        host: config.replicaHost,
-        join: config.join.length > 0 ? config.join : null,
+        address: advertisedReplicaAddressOf(config)!,
+        listenHost: config.replicaHost,
+        joinAddresses: config.join.length > 0 ? config.join : null,
         networkKeys,
         seedAddresses,
         certificates:
           pem === null
             ? null
-            : { pem, port: config.replicaTlsPort, required: config.replicaTls === 'required' },
+            : { pem, port: config.replicaTlsPort, isCertificateRequired: config.replicaTls === 'required' },
         autoPromote: true,
       }
 
 /** Returns the host names that the control API accepts in addition to the machine's own. */
-export const controlNamesOf = (config: TrackerConfig): string[] => {
-  const address = parseMemberAddress(replicaAddressOf(config) ?? '')
+export const controlApiHostNamesOf = (config: TrackerConfig): string[] => {
+  const address = parseMemberAddress(advertisedReplicaAddressOf(config) ?? '')
   return [config.name, ...(address === null ? [] : [address.host])]
 }
 
@@ -180,17 +191,17 @@ const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(h
  * Returns the control API's advertised host:port. Returns '' if the host is unknown, or if the API listens on
  * loopback while the replica address is not loopback.
  */
-export function controlAddressOf(config: TrackerConfig, port: number): string {
+export function advertisedControlAddressOf(config: TrackerConfig, port: number): string {
   const { controlHost } = config
-  const known = parseMemberAddress(replicaAddressOf(config) ?? '')?.host ?? ''
+  const known = parseMemberAddress(advertisedReplicaAddressOf(config) ?? '')?.host ?? ''
   const host = controlHost === '0.0.0.0' || controlHost === '::' ? known : controlHost
   if (host === '' || (isLoopback(host) && !isLoopback(known))) return ''
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
 /**
- * Calls `open` with a signal that follows `signal` only until `open` settles. A later stop is then graceful
- * instead of an abort.
+ * Runs the startup function `open` with an abort signal that fires only if `signal` aborts before `open`
+ * settles. A stop request after startup therefore leads to a graceful shutdown instead of an abort.
  */
 export async function withStartupSignal<T>(
   signal: AbortSignal,
@@ -209,7 +220,7 @@ export async function withStartupSignal<T>(
 }
 
 export const httpLimitsOf = (config: TrackerConfig) => ({
-  maxWaiting: MAX_HTTP_WAITING,
+  maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
   maxConnections: config.maxHttpConnections,
   minIntervalSeconds: config.intervalMinSeconds,
 })
@@ -230,7 +241,7 @@ export const bootstrapSettingsOf = (config: TrackerConfig): Settings => ({
  * Returns warnings about options that differ from the replicated settings, which take precedence, and about a
  * memory limit above the machine's RAM.
  */
-export function bootstrapWarnings(
+export function clusterSettingWarnings(
   config: TrackerConfig,
   sources: ReadonlyMap<ConfigKey, Source>,
   store: Store,

@@ -3,9 +3,9 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogStore } from '../replica/log/log.ts'
-import { Bootstrap as Newborn } from '../replica/membership/bootstrap/flow.ts'
+import { Bootstrap } from '../replica/membership/bootstrap/flow.ts'
 import type { BootstrapRecord } from '../swarm/entries/entry.ts'
-import type { Limits } from '../swarm/table/layout.ts'
+import type { TableLimits } from '../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import type { NodeEnvironment } from './host.ts'
 
@@ -13,7 +13,7 @@ import type { NodeEnvironment } from './host.ts'
  * Capacities of a simulated swarm table: small enough to hash quickly, and large enough for the flood
  * scenarios.
  */
-export const LIMITS: Limits = {
+export const SIMULATED_TABLE_LIMITS: TableLimits = {
   torrents: 1024,
   extensions: 64,
   pages4: 128,
@@ -24,16 +24,19 @@ export const LIMITS: Limits = {
   details: false,
 }
 
-/** The minimum announce interval, for runs in which silent peers expire. */
-const SHORT_INTERVAL_SECONDS = 10
+/** The shortest allowed announce interval, used in simulations in which silent peers expire. */
+const MIN_ANNOUNCE_INTERVAL_SECONDS = 10
 
-export const drawBootstrapRecord = (random: Random, expires: boolean): BootstrapRecord => {
-  const short = { intervalSeconds: SHORT_INTERVAL_SECONDS, intervalMaxSeconds: SHORT_INTERVAL_SECONDS }
+export const randomBootstrapRecord = (random: Random, expires: boolean): BootstrapRecord => {
+  const short = {
+    intervalSeconds: MIN_ANNOUNCE_INTERVAL_SECONDS,
+    intervalMaxSeconds: MIN_ANNOUNCE_INTERVAL_SECONDS,
+  }
   return {
     clusterId: Buffer.from(random.bytes(16)).toString('hex'),
     hashSeed: random.nextUint32() | 0,
     idKey: [random.nextUint32() | 0, random.nextUint32() | 0],
-    limits: LIMITS,
+    limits: SIMULATED_TABLE_LIMITS,
     settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on', passkeys: 'optional', ...(expires ? short : {}) },
     hashKey: [
       random.nextUint32() | 0,
@@ -46,7 +49,7 @@ export const drawBootstrapRecord = (random: Random, expires: boolean): Bootstrap
 }
 
 /** Returns the bootstrap record for a cluster at version `clusterVersion`. */
-export const bootstrapRecordAt = (
+export const bootstrapRecordForVersion = (
   { hashKey, ...record }: BootstrapRecord,
   clusterId: string,
   clusterVersion: number,
@@ -61,25 +64,25 @@ export const bootstrapRecordAt = (
 export const simulatedBootstrap = (
   environment: NodeEnvironment,
   log: LogStore,
-  query: (address: string, query: Uint8Array) => Promise<Uint8Array>,
+  sendQuery: (address: string, query: Uint8Array) => Promise<Uint8Array>,
   pause: (ms: number) => Promise<void>,
-): Newborn =>
-  new Newborn({
+): Bootstrap =>
+  new Bootstrap({
     log,
     name: environment.name,
     address: environment.address,
     initialMembers: environment.initialMembers,
-    join: environment.join,
-    learner: false,
-    query,
-    randomWord: () =>
-      environment.canary === 'repeats-ids' && environment.join !== null
+    joinAddresses: environment.joinAddresses,
+    joinsAsPermanentLearner: false,
+    sendQuery,
+    randomUint32: () =>
+      environment.injectedBug === 'repeats-ids' && environment.joinAddresses !== null
         ? 7
         : environment.random.nextUint32() | 0,
     maxClusterVersion: environment.maxClusterVersion,
     createBootstrapRecord: (clusterId, clusterVersion) =>
       environment.createBootstrapRecord(clusterId, clusterVersion),
-    checkCompatibility: () => null,
+    findIncompatibility: () => null,
     pause,
-    onStatus: () => {},
+    onStatusMessage: () => {},
   })

@@ -3,18 +3,18 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CANARIES, type Canary } from './host.ts'
+import { INJECTED_BUG_DESCRIPTIONS, type InjectedBug } from './host.ts'
 import type { Fault } from './runner/faults.ts'
-import { runSeed } from './runner/run.ts'
+import { runSimulation } from './runner/run.ts'
 
-const MAX_SEEDS = 100
+const MAX_SEEDS_TO_FIND_BUG = 100
 
 /**
- * For each canary, the expected violation. Where random runs would take too long, also the faults, length,
- * cluster size and first seed to use.
+ * For each injected bug, the violation message that the simulator must report. Where random runs would take
+ * too long to find it, also the faults, run length, cluster size and first seed to use.
  */
 const EXPECTED_VIOLATIONS: Record<
-  Canary,
+  InjectedBug,
   readonly [
     check: RegExp,
     faults?: readonly Fault[],
@@ -37,29 +37,29 @@ const EXPECTED_VIOLATIONS: Record<
   'forgets-votes': [/has two leaders/, ['doubleElection']],
   'skips-entries': [/counted \d+ seeders|is missing|is not in the reference model/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
-  // 'no progress' occurs if the leader never resends entries that it considers replicated.
+  // A rolled-back member may also cause 'no progress': the leader never resends the entries that it lost.
   'admits-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
   'records-copy-address': [/at the address of a copy/, ['duplicate'], { members: 5, from: 41 }],
   'rejects-members': [/was notified of its removal but is still a member/],
   'skips-event-commit': [/lost update/],
 }
 
-for (const canary of Object.keys(CANARIES) as Canary[])
-  test(`the simulator detects an injected bug: ${CANARIES[canary]}`, async () => {
-    const [check, faults = null, { from = 1, ...run } = {}] = EXPECTED_VIOLATIONS[canary]
-    for (let seed = from; seed < from + MAX_SEEDS; seed++) {
-      const { violation } = await runSeed({
+for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[])
+  test(`the simulator detects an injected bug: ${INJECTED_BUG_DESCRIPTIONS[injectedBug]}`, async () => {
+    const [check, faults = null, { from = 1, ...run } = {}] = EXPECTED_VIOLATIONS[injectedBug]
+    for (let seed = from; seed < from + MAX_SEEDS_TO_FIND_BUG; seed++) {
+      const { firstViolation } = await runSimulation({
         seed,
         members: 3,
         ticks: 80,
         ...run,
-        canary,
+        injectedBug,
         faults,
-        print: null,
+        printTraceLine: null,
       })
-      if (violation === null) continue
-      assert.match(violation, check)
+      if (firstViolation === null) continue
+      assert.match(firstViolation, check)
       return
     }
-    assert.fail(`${canary} was not found in ${MAX_SEEDS} seeds`)
+    assert.fail(`${injectedBug} was not found in ${MAX_SEEDS_TO_FIND_BUG} seeds`)
   })

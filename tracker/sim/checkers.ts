@@ -3,112 +3,112 @@
 // The first violation is recorded, and the caller decides when to stop.
 
 import { Announcer } from '../swarm/queries/announce.ts'
-import { digest, usedBytes } from '../swarm/snapshot/snapshot.ts'
-import { LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
+import { tableChecksum, usedBytesPerBuffer } from '../swarm/snapshot/snapshot.ts'
+import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../swarm/table/change.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
 import type { Trace } from './env/trace.ts'
-import { ROLES } from './env/trace.ts'
+import { RAFT_ROLE_NAMES } from './env/trace.ts'
 import {
-  type Change,
+  type DecodedMemberBatch,
+  type DecodedPeerChange,
   decodeHistoryEntry,
   type HistoryEntry,
-  peerName,
+  peerAddressKeyOf,
   ReferenceModel,
-  type Section,
 } from './history.ts'
 import type { MemberObserver } from './host.ts'
 import type { ByteTotals } from './passkeys.ts'
 
 /** One logical client request, across all its retransmissions and recipients. */
-export type Operation = {
-  readonly transaction: number
+export type ClientOperation = {
+  readonly transactionId: number
   readonly kind: 'announce' | 'scrape'
   /** The first 32-bit word of each info hash. An announce has exactly one. */
-  readonly swarms: readonly number[]
-  readonly peer: string
-  readonly v6: boolean
-  readonly leave: boolean
+  readonly infoHashWords: readonly number[]
+  readonly peerAddressKey: string
+  readonly isIpv6: boolean
+  readonly isStoppedEvent: boolean
   readonly seeder: boolean
   /** True if the request is part of a flood, so that the tracker need not store its peer. */
   readonly isFlood?: boolean
   /** Simulation time at which the client first sent the request. */
-  readonly requestedMs: number
+  readonly firstSentAtMs: number
   /** Simulation time of the first response to the request, or Infinity if there is none yet. */
-  respondedMs: number
+  firstResponseAtMs: number
   /**
    * Indexes of the log entries that contain this request's change. There can be several if it was sent to
    * several members.
    */
-  readonly records: number[]
+  readonly logIndexesOfChange: number[]
 }
 
 type MemberState = {
   /** Raft member ID, or 0 if it is not known yet. */
   id: number
-  model: ReferenceModel
+  referenceModel: ReferenceModel
   /** Number of committed, non-empty log entries that the member has applied. */
-  applied: number
+  appliedEntryCount: number
   startCount: number
   store: Store | null
   /** Client requests that the member's current process has submitted for commit, by their sequence number. */
-  pendingCommits: Map<number, Operation>
+  operationsBySequenceNumber: Map<number, ClientOperation>
 }
-type IncarnationRef = { readonly number: number; readonly startCount: number }
+type NodeProcessRef = { readonly nodeNumber: number; readonly startCount: number }
 
 /**
  * The members' tables are compared with each other and with the reference model at each log index that is a
  * multiple of this.
  */
-const COMPARE_EVERY_ENTRIES = 32
-const RECORD_WORDS = 24
-const MAX_PEERS = 1000
+const ENTRIES_PER_TABLE_COMPARISON = 32
+const WORDS_PER_CHANGE_RECORD = 24
+const MAX_PEERS_PER_LISTING = 1000
 
 export type CheckerOptions = {
   /** Info hashes, as five raw 32-bit words each. */
-  readonly swarms: readonly (readonly number[])[]
+  readonly infoHashWords: readonly (readonly number[])[]
   /**
    * True if silent peers expire during the run, so that tables may hold fewer peers than the reference model.
    */
-  readonly expires: boolean
+  readonly silentPeersExpire: boolean
   /** Minimum lifetime of a stored peer, in cluster time. */
-  readonly peerLifetimeMs: number
+  readonly minPeerLifetimeMs: number
   /** Maximum staleness of a follower's response, in simulation time. */
-  readonly maxStalenessMs: number
+  readonly maxFollowerStalenessMs: number
   readonly now: () => number
   readonly trace: Trace
 }
 
-export class Checkers {
-  violation: string | null = null
-  responses = 0
+export class InvariantCheckers {
+  firstViolation: string | null = null
+  checkedResponseCount = 0
   /** Number of flood announces that got a response but were not stored. */
-  rateLimited = 0
+  rateLimitedAnnounceCount = 0
   /** Number of committed changes. */
-  changes = 0
+  committedChangeCount = 0
   private readonly options: CheckerOptions
   private readonly memberStates: MemberState[] = []
-  private readonly history = new Map<number, HistoryEntry>()
+  private readonly historyEntryByIndex = new Map<number, HistoryEntry>()
   private readonly appliedIndexes: number[] = []
-  private readonly globalModel = new ReferenceModel()
-  private readonly digestsByIndex = new Map<number, number>()
+  private readonly latestReferenceModel = new ReferenceModel()
+  private readonly tableDigestByLogIndex = new Map<number, number>()
   /** Removed members, with the index of the entry that removed them. */
   private readonly removedMembers: { id: number; index: number }[] = []
-  private readonly leadersByTerm = new Map<number, number>()
+  private readonly leaderNodeByTerm = new Map<number, number>()
   /**
    * The highest log index whose change was visible in any response to a client, recorded each time it rises.
    */
-  private readonly reflectedIndexHistory: { ms: number; index: number }[] = [
+  private readonly clientVisibleIndexHistory: { ms: number; index: number }[] = [
     { ms: Number.NEGATIVE_INFINITY, index: 0 },
   ]
-  private highestResponseTerm = 0
-  private readonly operations = new Map<number, Operation>()
+  private highestTermOfLeaderResponse = 0
+  private readonly operationsByTransactionId = new Map<number, ClientOperation>()
   /** Acknowledged announces by swarm and peer, in the order of their first responses. */
-  private readonly acknowledgedOperations = new Map<string, Operation[]>()
-  private readonly incarnations = new Map<string, IncarnationRef>()
-  private readonly lastSequence = new Map<string, number>()
-  private readonly words = new Int32Array(RECORD_WORDS)
-  private readonly peers = new Uint16Array(9 * MAX_PEERS)
+  private readonly ackedAnnouncesBySwarmAndPeer = new Map<string, ClientOperation[]>()
+  private readonly processByMemberIncarnation = new Map<string, NodeProcessRef>()
+  private readonly lastSequenceNumberByProcess = new Map<string, number>()
+  private readonly scratchAnnounceRecord = new Int32Array(WORDS_PER_CHANGE_RECORD)
+  private readonly scratchPeerListBuffer = new Uint16Array(9 * MAX_PEERS_PER_LISTING)
 
   constructor(options: CheckerOptions) {
     this.options = options
@@ -117,27 +117,28 @@ export class Checkers {
   private memberState(number: number): MemberState {
     return (this.memberStates[number - 1] ??= {
       id: 0,
-      model: new ReferenceModel(),
-      applied: 0,
+      referenceModel: new ReferenceModel(),
+      appliedEntryCount: 0,
       startCount: 0,
       store: null,
-      pendingCommits: new Map(),
+      operationsBySequenceNumber: new Map(),
     })
   }
 
   /** Records a member's Raft ID, and checks that it is stable and unique. */
-  onIdentified(number: number, id: number): void {
+  onRaftIdAssigned(number: number, id: number): void {
     const memberState = this.memberState(number)
     if (memberState.id !== 0 && memberState.id !== id)
-      this.fail(`m${number} changed its member ID from ${memberState.id} to ${id}`)
+      this.recordViolation(`m${number} changed its member ID from ${memberState.id} to ${id}`)
     this.memberStates.forEach((other, i) => {
-      if (other.id === id && i !== number - 1) this.fail(`m${number} and m${i + 1} are both member ${id}`)
+      if (other.id === id && i !== number - 1)
+        this.recordViolation(`m${number} and m${i + 1} are both member ${id}`)
     })
     memberState.id = id
   }
 
-  fail(what: string): void {
-    this.violation ??= what
+  recordViolation(what: string): void {
+    this.firstViolation ??= what
   }
 
   /** Number of non-empty entries that any member has applied. */
@@ -145,9 +146,9 @@ export class Checkers {
     return this.appliedIndexes.length
   }
 
-  /** Returns the number of history entries that a member has applied. */
-  appliedIndexOf(number: number): number {
-    return this.memberState(number).applied
+  /** Returns the number of non-empty log entries that the member on node `number` has applied. */
+  appliedEntryCountOfNode(number: number): number {
+    return this.memberState(number).appliedEntryCount
   }
 
   createObserver(number: number, startCount: number, store: Store): MemberObserver {
@@ -155,20 +156,21 @@ export class Checkers {
     Object.assign(memberState, {
       startCount,
       store,
-      pendingCommits: new Map(),
-      model: new ReferenceModel(),
-      applied: 0,
+      operationsBySequenceNumber: new Map(),
+      referenceModel: new ReferenceModel(),
+      appliedEntryCount: 0,
     })
     const mine = () => memberState.startCount === startCount
     return {
-      restored: (index) => mine() && this.onSnapshotRestored(memberState, index),
-      incarnation: (incarnation) => this.onIncarnationStarted(number, startCount, incarnation),
-      applied: (index, term, data) => mine() && this.onEntryApplied(number, memberState, index, term, data),
+      onSnapshotRestored: (index) => mine() && this.onSnapshotRestored(memberState, index),
+      onProcessStarted: (incarnation) => this.onIncarnationStarted(number, startCount, incarnation),
+      onEntryApplied: (index, term, data) =>
+        mine() && this.onEntryApplied(number, memberState, index, term, data),
       onMemberRemoved: (id, index) => mine() && this.onMemberRemoved(memberState, id, index),
-      role: (role, term, leader) => this.onRoleChanged(number, role, term, leader),
+      onRoleChanged: (role, term, leader) => this.onRoleChanged(number, role, term, leader),
       onRemovalNotice: () => {
         if (!this.wasRemoved(memberState.id))
-          this.fail(`m${number} was notified of its removal but is still a member`)
+          this.recordViolation(`m${number} was notified of its removal but is still a member`)
       },
     }
   }
@@ -177,16 +179,17 @@ export class Checkers {
    * Returns the observer for a process that runs from a copied disk. It checks only that the copy never
    * leads.
    */
-  copyObserver(number: number): MemberObserver {
+  observerForCopiedDisk(number: number): MemberObserver {
     const nothing = (): void => {}
     return {
-      restored: nothing,
-      incarnation: nothing,
-      applied: nothing,
+      onSnapshotRestored: nothing,
+      onProcessStarted: nothing,
+      onEntryApplied: nothing,
       onMemberRemoved: nothing,
       onRemovalNotice: nothing,
-      role: (role) => {
-        if (role === 'leader') this.fail(`m${number} runs from a copied disk and became the leader`)
+      onRoleChanged: (role) => {
+        if (role === 'leader')
+          this.recordViolation(`m${number} runs from a copied disk and became the leader`)
       },
     }
   }
@@ -196,40 +199,43 @@ export class Checkers {
   }
 
   private onSnapshotRestored(memberState: MemberState, index: number): void {
-    memberState.model = new ReferenceModel()
-    memberState.applied = 0
+    memberState.referenceModel = new ReferenceModel()
+    memberState.appliedEntryCount = 0
     const gone = this.removedMembers.filter((r) => r.index <= index)
     for (const at of this.appliedIndexes) {
       if (at > index) break
-      while (gone[0] !== undefined && gone[0].index < at) memberState.model.forgetMember(gone.shift()!.id)
-      memberState.model.apply(this.history.get(at)!)
-      memberState.applied++
+      while (gone[0] !== undefined && gone[0].index < at)
+        memberState.referenceModel.forgetMember(gone.shift()!.id)
+      memberState.referenceModel.apply(this.historyEntryByIndex.get(at)!)
+      memberState.appliedEntryCount++
     }
-    for (const { id } of gone) memberState.model.forgetMember(id)
+    for (const { id } of gone) memberState.referenceModel.forgetMember(id)
   }
 
   private onMemberRemoved(memberState: MemberState, id: number, index: number): void {
-    memberState.model.forgetMember(id)
+    memberState.referenceModel.forgetMember(id)
     if (this.removedMembers.some((r) => r.index === index && r.id === id)) return
     this.removedMembers.push({ id, index })
-    this.globalModel.forgetMember(id)
+    this.latestReferenceModel.forgetMember(id)
   }
 
-  private onIncarnationStarted(number: number, startCount: number, incarnation: number): void {
-    const key = `${this.memberState(number).id} ${incarnation}`
-    const other = this.incarnations.get(key)
+  private onIncarnationStarted(nodeNumber: number, startCount: number, incarnation: number): void {
+    const key = `${this.memberState(nodeNumber).id} ${incarnation}`
+    const other = this.processByMemberIncarnation.get(key)
     if (other !== undefined && other.startCount !== startCount)
-      this.fail(`m${number}: starts ${other.startCount} and ${startCount} share incarnation ${incarnation}`)
-    this.incarnations.set(key, { number, startCount })
+      this.recordViolation(
+        `m${nodeNumber}: starts ${other.startCount} and ${startCount} share incarnation ${incarnation}`,
+      )
+    this.processByMemberIncarnation.set(key, { nodeNumber, startCount })
   }
 
   private onRoleChanged(number: number, role: string, term: number, leader: number): void {
-    this.options.trace.note(number, 'role', ROLES.indexOf(role as 'leader'), term, leader)
+    this.options.trace.recordEvent(number, 'role', RAFT_ROLE_NAMES.indexOf(role as 'leader'), term, leader)
     if (role !== 'leader') return
-    const other = this.leadersByTerm.get(term)
+    const other = this.leaderNodeByTerm.get(term)
     if (other !== undefined && other !== number)
-      this.fail(`term ${term} has two leaders: m${other} and m${number}`)
-    this.leadersByTerm.set(term, number)
+      this.recordViolation(`term ${term} has two leaders: m${other} and m${number}`)
+    this.leaderNodeByTerm.set(term, number)
   }
 
   private onEntryApplied(
@@ -239,122 +245,150 @@ export class Checkers {
     term: number,
     data: Uint8Array,
   ): void {
-    let entry = this.history.get(index)
-    const next = this.appliedIndexes[memberState.applied]
+    let entry = this.historyEntryByIndex.get(index)
+    const next = this.appliedIndexes[memberState.appliedEntryCount]
     if (entry === undefined && next === undefined) {
       entry = decodeHistoryEntry(index, term, data)
-      this.history.set(index, entry)
+      this.historyEntryByIndex.set(index, entry)
       this.appliedIndexes.push(index)
-      this.globalModel.apply(entry, (section, change) => this.checkCommitted(entry!, section, change))
+      this.latestReferenceModel.apply(entry, (section, change) =>
+        this.checkCommittedChange(entry!, section, change),
+      )
     } else if (entry === undefined || next !== index) {
-      this.fail(
+      this.recordViolation(
         `m${number} applied entry ${index}, expected ${next === undefined ? 'a new entry' : `entry ${next}`}`,
       )
       return
     } else {
       const mine = decodeHistoryEntry(index, term, data)
-      if (mine.term !== entry.term || mine.crc !== entry.crc)
-        this.fail(
+      if (mine.term !== entry.term || mine.entryCrc32 !== entry.entryCrc32)
+        this.recordViolation(
           `entry ${index} differs between m${number} (term ${mine.term}) and other members (term ${entry.term})`,
         )
     }
-    memberState.applied++
-    memberState.model.apply(entry)
-    this.options.trace.note(number, 'apply', index, term, entry.crc)
-    if (index % COMPARE_EVERY_ENTRIES === 0) this.compareTables(number, memberState, index)
+    memberState.appliedEntryCount++
+    memberState.referenceModel.apply(entry)
+    this.options.trace.recordEvent(number, 'apply', index, term, entry.entryCrc32)
+    if (index % ENTRIES_PER_TABLE_COMPARISON === 0) this.compareTables(number, memberState, index)
   }
 
   /**
    * Checks that a committed change was requested by a client and comes after all earlier changes of the same
    * process.
    */
-  private checkCommitted(entry: HistoryEntry, section: Section, change: Change): void {
-    this.changes++
-    const { sequence } = change
-    const origin = this.incarnations.get(`${section.member} ${section.incarnation}`)
+  private checkCommittedChange(
+    entry: HistoryEntry,
+    section: DecodedMemberBatch,
+    change: DecodedPeerChange,
+  ): void {
+    this.committedChangeCount++
+    const { ringSequenceNumber } = change
+    const origin = this.processByMemberIncarnation.get(`${section.memberId} ${section.incarnation}`)
     if (origin === undefined) {
-      this.fail(`entry ${entry.index} contains a batch of an unknown incarnation`)
+      this.recordViolation(`entry ${entry.index} contains a batch of changes from an unknown member process`)
       return
     }
-    const name = `${origin.number} ${origin.startCount}`
-    const last = this.lastSequence.get(name) ?? -1
-    if (sequence <= last)
-      this.fail(
-        `entry ${entry.index}: change ${sequence} of m${origin.number} comes after its change ${last}: ` +
+    const name = `${origin.nodeNumber} ${origin.startCount}`
+    const last = this.lastSequenceNumberByProcess.get(name) ?? -1
+    if (ringSequenceNumber <= last)
+      this.recordViolation(
+        `entry ${entry.index}: change ${ringSequenceNumber} of m${origin.nodeNumber} comes after its change ${last}: ` +
           'a stale proposal overwrites a newer change',
       )
-    this.lastSequence.set(name, sequence)
+    this.lastSequenceNumberByProcess.set(name, ringSequenceNumber)
     const operation =
-      this.memberState(origin.number).startCount === origin.startCount
-        ? this.operationOf(origin, sequence)
+      this.memberState(origin.nodeNumber).startCount === origin.startCount
+        ? this.operationOf(origin, ringSequenceNumber)
         : null
     if (operation === undefined)
-      this.fail(`entry ${entry.index} contains change ${sequence}, which no client requested`)
-    operation?.records.push(entry.index)
+      this.recordViolation(
+        `entry ${entry.index} contains change ${ringSequenceNumber}, which no client requested`,
+      )
+    operation?.logIndexesOfChange.push(entry.index)
   }
 
-  private operationOf(origin: IncarnationRef, sequence: number): Operation | undefined {
-    return this.memberState(origin.number).pendingCommits.get(sequence)
+  private operationOf(origin: NodeProcessRef, sequence: number): ClientOperation | undefined {
+    return this.memberState(origin.nodeNumber).operationsBySequenceNumber.get(sequence)
   }
 
-  /** Checks that the table matches other members' at this index and agrees with the reference model. */
+  /** Checks that a member's swarm table equals the others' at this log index, and the reference model. */
   private compareTables(number: number, memberState: MemberState, index: number): void {
-    const mine = digest(memberState.store!)
-    const other = this.digestsByIndex.get(index)
-    this.digestsByIndex.set(index, mine)
-    this.options.trace.note(number, 'digest', index, mine)
+    const mine = tableChecksum(memberState.store!)
+    const other = this.tableDigestByLogIndex.get(index)
+    this.tableDigestByLogIndex.set(index, mine)
+    this.options.trace.recordEvent(number, 'digest', index, mine)
     if (other !== undefined && other !== mine)
-      this.fail(`tables differ at entry ${index}: m${number} has a different digest than the other members`)
-    this.recountSwarms(number, memberState)
+      this.recordViolation(
+        `tables differ at entry ${index}: m${number} has a different digest than the other members`,
+      )
+    this.compareSwarmsWithModel(number, memberState)
   }
 
-  private recountSwarms(number: number, memberState: MemberState): void {
+  private compareSwarmsWithModel(number: number, memberState: MemberState): void {
     const announcer = new Announcer(memberState.store!, 1)
-    const { words, peers } = this
-    for (const swarm of this.options.swarms) {
-      words.fill(0)
-      words[0] = PUT | SEEDER | (1 << 16)
-      words[1] = 0x01010101
-      words.set(swarm, 5)
-      announcer.buildResponse(words, 0, MAX_PEERS, 3, peers, 0)
+    const { scratchAnnounceRecord, scratchPeerListBuffer } = this
+    for (const swarm of this.options.infoHashWords) {
+      scratchAnnounceRecord.fill(0)
+      scratchAnnounceRecord[0] = KIND_PUT_PEER | SEEDER_FLAG | (1 << 16)
+      scratchAnnounceRecord[1] = 0x01010101
+      scratchAnnounceRecord.set(swarm, 5)
+      announcer.buildResponse(scratchAnnounceRecord, 0, MAX_PEERS_PER_LISTING, 3, scratchPeerListBuffer, 0)
       const listed = [
-        ...ipv4PeerNames(peers, 0, announcer.count4),
-        ...ipv6PeerNames(peers, announcer.count4 * 3, announcer),
+        ...decodeIpv4PeerKeys(scratchPeerListBuffer, 0, announcer.count4),
+        ...decodeIpv6PeerKeys(scratchPeerListBuffer, announcer.ipv4PeersWritten * 3, announcer),
       ]
       const counts = { seeders: announcer.seeders, leechers: announcer.leechers }
-      const mismatch = this.findMismatch(memberState.model, swarm[0]!, listed, counts, null)
-      if (mismatch !== null) this.fail(`m${number} at entry ${memberState.model.index}: ${mismatch}`)
+      const mismatch = this.findSwarmMismatchWithModel(
+        memberState.referenceModel,
+        swarm[0]!,
+        listed,
+        counts,
+        null,
+      )
+      if (mismatch !== null)
+        this.recordViolation(`m${number} at entry ${memberState.referenceModel.index}: ${mismatch}`)
     }
-    const mismatch = this.options.expires ? null : memberState.model.account.findMismatch(memberState.store!)
-    if (mismatch !== null) this.fail(`m${number} at entry ${memberState.model.index}: ${mismatch}`)
+    const mismatch = this.options.silentPeersExpire
+      ? null
+      : memberState.referenceModel.passkeyAccount.findMismatchWithTable(memberState.store!)
+    if (mismatch !== null)
+      this.recordViolation(`m${number} at entry ${memberState.referenceModel.index}: ${mismatch}`)
   }
 
   /**
    * Compares a swarm's peers and counts with the reference model. Returns the difference, or null if they
    * agree.
    */
-  private findMismatch(
+  private findSwarmMismatchWithModel(
     model: ReferenceModel,
     swarm: number,
     listed: readonly string[] | null,
     counts: { seeders: number; leechers: number },
-    requester: Operation | null,
+    requester: ClientOperation | null,
   ): string | null {
-    const wanted = model.model.swarms.get(String(swarm))?.peers ?? new Map<string, { v6: boolean }>()
+    const wanted = model.swarmModel.swarms.get(String(swarm))?.peers ?? new Map<string, { isIpv6: boolean }>()
     if (listed !== null) {
       const set = new Set(listed)
-      if (set.size !== listed.length) return 'a peer is listed twice'
+      if (set.size !== listed.length) return "a peer appears twice in a swarm's peer list"
       for (const peer of listed)
         if (!wanted.has(peer)) return `${peer} is listed but is not in the reference model`
-      for (const [peer, { v6 }] of wanted) {
-        if (set.has(peer) || peer === requester?.peer || (requester !== null && requester.v6 !== v6)) continue
-        const last = model.last.get(`${swarm} ${peer}`)!
-        if (!this.options.expires || model.timeMs - last.timeMs < this.options.peerLifetimeMs)
+      for (const [peer, { isIpv6 }] of wanted) {
+        if (
+          set.has(peer) ||
+          peer === requester?.peerAddressKey ||
+          (requester !== null && requester.isIpv6 !== isIpv6)
+        )
+          continue
+        const last = model.lastChangeBySwarmAndPeer.get(`${swarm} ${peer}`)!
+        if (
+          !this.options.silentPeersExpire ||
+          model.clusterTimeMs - last.clusterTimeMs < this.options.minPeerLifetimeMs
+        )
           return `${peer} is missing`
       }
     }
-    if (this.options.expires) return null
-    const real = model.model.counts(String(swarm))
+    if (this.options.silentPeersExpire) return null
+    const real = model.swarmModel.swarmCounts(String(swarm))
     if (counts.seeders === real.seeders && counts.leechers === real.leechers) return null
     return (
       `counted ${counts.seeders} seeders and ${counts.leechers} leechers, ` +
@@ -363,14 +397,16 @@ export class Checkers {
   }
 
   /** Registers a new client operation. */
-  registerRequest(operation: Omit<Operation, 'requestedMs' | 'respondedMs' | 'records'>): Operation {
+  registerRequest(
+    operation: Omit<ClientOperation, 'firstSentAtMs' | 'firstResponseAtMs' | 'logIndexesOfChange'>,
+  ): ClientOperation {
     const whole = {
       ...operation,
-      requestedMs: this.options.now(),
-      respondedMs: Number.POSITIVE_INFINITY,
-      records: [],
+      firstSentAtMs: this.options.now(),
+      firstResponseAtMs: Number.POSITIVE_INFINITY,
+      logIndexesOfChange: [],
     }
-    this.operations.set(whole.transaction, whole)
+    this.operationsByTransactionId.set(whole.transactionId, whole)
     return whole
   }
 
@@ -378,7 +414,7 @@ export class Checkers {
    * Records the requests that a front end has turned into changes. `transactions` maps ring slots to
    * transaction IDs.
    */
-  recordSubmitted(
+  recordSubmittedChanges(
     number: number,
     ring: ChangeRing,
     transactions: (slot: number) => number,
@@ -387,100 +423,117 @@ export class Checkers {
   ): void {
     const memberState = this.memberState(number)
     for (let sequence = from; sequence < end; sequence++) {
-      const operation = this.operations.get(transactions(sequence & ring.mask))
+      const operation = this.operationsByTransactionId.get(transactions(sequence & ring.indexMask))
       if (operation === undefined) {
-        this.fail(`m${number} submitted a change that no client requested`)
+        this.recordViolation(`m${number} submitted a change that no client requested`)
         continue
       }
       const at = ring.at(sequence)
-      const leave = (ring.words[at]! & LEAVE) === LEAVE
-      const seeder = (ring.words[at]! & SEEDER) !== 0
-      if (leave !== operation.leave || (!leave && seeder !== operation.seeder))
-        this.fail(`m${number} submitted a change that differs from request #${operation.transaction}`)
-      memberState.pendingCommits.set(sequence, operation)
+      const leave = (ring.words[at]! & KIND_REMOVE_PEER) === KIND_REMOVE_PEER
+      const seeder = (ring.words[at]! & SEEDER_FLAG) !== 0
+      if (leave !== operation.isStoppedEvent || (!leave && seeder !== operation.seeder))
+        this.recordViolation(
+          `m${number} submitted a change that differs from request #${operation.transactionId}`,
+        )
+      memberState.operationsBySequenceNumber.set(sequence, operation)
     }
   }
 
   /** Returns the highest log index whose change had been visible in any response to a client by time `ms`. */
-  private reflectedIndexAt(ms: number): number {
-    let at = this.reflectedIndexHistory.length - 1
-    while (this.reflectedIndexHistory[at]!.ms > ms) at--
-    return this.reflectedIndexHistory[at]!.index
+  private clientVisibleIndexAt(ms: number): number {
+    let at = this.clientVisibleIndexHistory.length - 1
+    while (this.clientVisibleIndexHistory[at]!.ms > ms) at--
+    return this.clientVisibleIndexHistory[at]!.index
   }
 
-  private recordReflected(index: number): void {
-    const last = this.reflectedIndexHistory.at(-1)!
+  private recordClientVisibleIndex(index: number): void {
+    const last = this.clientVisibleIndexHistory.at(-1)!
     if (index <= last.index) return
     const ms = this.options.now()
     if (ms === last.ms) last.index = index
-    else this.reflectedIndexHistory.push({ ms, index })
+    else this.clientVisibleIndexHistory.push({ ms, index })
   }
 
-  /** Checks a response as it leaves a member. `term` is the member's term if it leads, otherwise 0. */
+  /** Checks a UDP response that a member sends. `term` is the member's term if it leads, otherwise 0. */
   checkResponse(number: number, term: number, bytes: Uint8Array): void {
     const b = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const action = b.readUInt32BE(0)
     if (action !== 1 && action !== 2) return
-    const operation = this.operations.get(b.readUInt32BE(4))
+    const operation = this.operationsByTransactionId.get(b.readUInt32BE(4))
     if (operation === undefined) {
-      this.fail(`m${number} responded to a request that no client sent`)
+      this.recordViolation(`m${number} responded to a request that no client sent`)
       return
     }
-    const { model } = this.memberState(number)
-    const name = `m${number} responded to #${operation.transaction} as of entry ${model.index}`
-    this.responses++
+    const { referenceModel } = this.memberState(number)
+    const name = `m${number} responded to #${operation.transactionId} as of entry ${referenceModel.index}`
+    this.checkedResponseCount++
     if (term > 0) {
-      if (term < this.highestResponseTerm)
-        this.fail(`${name} in term ${term}, after a response in term ${this.highestResponseTerm}`)
-      this.highestResponseTerm = Math.max(this.highestResponseTerm, term)
+      if (term < this.highestTermOfLeaderResponse)
+        this.recordViolation(
+          `${name} in term ${term}, after a response in term ${this.highestTermOfLeaderResponse}`,
+        )
+      this.highestTermOfLeaderResponse = Math.max(this.highestTermOfLeaderResponse, term)
     }
     // A leader's response must include every change acknowledged before the request. A follower's may lag by
     // one lease duration.
     const since =
       term > 0
-        ? operation.requestedMs
-        : Math.min(operation.requestedMs, this.options.now() - this.options.maxStalenessMs)
-    if (model.index < this.reflectedIndexAt(since))
-      this.fail(
-        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.reflectedIndexAt(since)}`,
+        ? operation.firstSentAtMs
+        : Math.min(operation.firstSentAtMs, this.options.now() - this.options.maxFollowerStalenessMs)
+    if (referenceModel.index < this.clientVisibleIndexAt(since))
+      this.recordViolation(
+        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.clientVisibleIndexAt(since)}`,
       )
-    if (action === 1) this.checkAnnounce(name, model, operation, b)
-    else this.checkScrape(name, model, operation, b)
-    operation.respondedMs = Math.min(operation.respondedMs, this.options.now())
+    if (action === 1) this.checkAnnounceResponse(name, referenceModel, operation, b)
+    else this.checkScrapeResponse(name, referenceModel, operation, b)
+    operation.firstResponseAtMs = Math.min(operation.firstResponseAtMs, this.options.now())
   }
 
-  private checkAnnounce(name: string, model: ReferenceModel, operation: Operation, b: Buffer): void {
-    const swarm = operation.swarms[0]!
-    const last = model.last.get(`${swarm} ${operation.peer}`)
+  private checkAnnounceResponse(
+    name: string,
+    model: ReferenceModel,
+    operation: ClientOperation,
+    b: Buffer,
+  ): void {
+    const swarm = operation.infoHashWords[0]!
+    const last = model.lastChangeBySwarmAndPeer.get(`${swarm} ${operation.peerAddressKey}`)
     // Use the model's state, not the peer's last change: a duplicate of an older request through another
     // member may have reverted it.
-    const peer = model.model.swarms.get(String(swarm))?.peers.get(operation.peer)
-    const matchesModel = operation.leave
-      ? peer === undefined || this.options.expires
+    const peer = model.swarmModel.swarms.get(String(swarm))?.peers.get(operation.peerAddressKey)
+    const matchesModel = operation.isStoppedEvent
+      ? peer === undefined || this.options.silentPeersExpire
       : peer !== undefined && peer.seeder === operation.seeder
-    const committed = operation.records.some((index) => index <= model.index)
+    const committed = operation.logIndexesOfChange.some((index) => index <= model.index)
     if (operation.isFlood === true) {
-      if (!matchesModel && !committed) this.rateLimited++
+      if (!matchesModel && !committed) this.rateLimitedAnnounceCount++
       return
     }
-    if (!matchesModel && !committed) this.fail(`${name}: its change is not in the history up to that entry`)
-    if (!committed) this.checkNotOverridden(name, model, operation)
-    if (operation.respondedMs === Number.POSITIVE_INFINITY) this.recordAcknowledged(operation)
-    if (last !== undefined) this.recordReflected(last.index)
+    if (!matchesModel && !committed)
+      this.recordViolation(`${name}: its change is not in the history up to that entry`)
+    if (!committed) this.checkNoLostUpdate(name, model, operation)
+    if (operation.firstResponseAtMs === Number.POSITIVE_INFINITY) this.recordAcknowledged(operation)
+    if (last !== undefined) this.recordClientVisibleIndex(last.index)
     const counts = { leechers: b.readUInt32BE(12), seeders: b.readUInt32BE(16) }
     const halves = new Uint16Array(b.buffer.slice(b.byteOffset + 20, b.byteOffset + b.length))
-    const peers = operation.v6
-      ? ipv6PeerNames(halves, 0, { count6: (b.length - 20) / 18 })
-      : ipv4PeerNames(halves, 0, (b.length - 20) / 6)
-    const mismatch = this.findMismatch(model, swarm, operation.leave ? null : peers, counts, operation)
-    if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
-    if (peers.includes(operation.peer)) this.fail(`${name}: the peer list contains the requesting client`)
+    const peers = operation.isIpv6
+      ? decodeIpv6PeerKeys(halves, 0, { ipv6PeersWritten: (b.length - 20) / 18 })
+      : decodeIpv4PeerKeys(halves, 0, (b.length - 20) / 6)
+    const mismatch = this.findSwarmMismatchWithModel(
+      model,
+      swarm,
+      operation.isStoppedEvent ? null : peers,
+      counts,
+      operation,
+    )
+    if (mismatch !== null) this.recordViolation(`${name}: ${mismatch}`)
+    if (peers.includes(operation.peerAddressKey))
+      this.recordViolation(`${name}: the peer list contains the requesting client`)
   }
 
-  private recordAcknowledged(operation: Operation): void {
-    const key = `${operation.swarms[0]} ${operation.peer}`
-    const acknowledged = this.acknowledgedOperations.get(key)
-    if (acknowledged === undefined) this.acknowledgedOperations.set(key, [operation])
+  private recordAcknowledged(operation: ClientOperation): void {
+    const key = `${operation.infoHashWords[0]} ${operation.peerAddressKey}`
+    const acknowledged = this.ackedAnnouncesBySwarmAndPeer.get(key)
+    if (acknowledged === undefined) this.ackedAnnouncesBySwarmAndPeer.set(key, [operation])
     else acknowledged.push(operation)
   }
 
@@ -488,29 +541,41 @@ export class Checkers {
    * Checks an announce that was acknowledged without a change of its own. No previously acknowledged change
    * of this peer may be applied later and override it.
    */
-  private checkNotOverridden(name: string, model: ReferenceModel, operation: Operation): void {
-    const before = this.acknowledgedOperations
-      .get(`${operation.swarms[0]} ${operation.peer}`)
-      ?.findLast(({ respondedMs, records }) => respondedMs < operation.requestedMs && records.length > 0)
+  private checkNoLostUpdate(name: string, model: ReferenceModel, operation: ClientOperation): void {
+    const before = this.ackedAnnouncesBySwarmAndPeer
+      .get(`${operation.infoHashWords[0]} ${operation.peerAddressKey}`)
+      ?.findLast(
+        ({ firstResponseAtMs, logIndexesOfChange }) =>
+          firstResponseAtMs < operation.firstSentAtMs && logIndexesOfChange.length > 0,
+      )
     if (before === undefined) return
-    const same = before.leave === operation.leave && (before.leave || before.seeder === operation.seeder)
-    const entry = Math.min(...before.records)
+    const same =
+      before.isStoppedEvent === operation.isStoppedEvent &&
+      (before.isStoppedEvent || before.seeder === operation.seeder)
+    const entry = Math.min(...before.logIndexesOfChange)
     if (!same && entry > model.index)
-      this.fail(
-        `${name}: it was treated as a refresh, but the earlier request #${before.transaction} ` +
+      this.recordViolation(
+        `${name}: it was treated as a refresh, but the earlier request #${before.transactionId} ` +
           `overwrites it in entry ${entry}: lost update`,
       )
   }
 
-  private checkScrape(name: string, model: ReferenceModel, operation: Operation, b: Buffer): void {
-    operation.swarms.forEach((swarm, i) => {
+  private checkScrapeResponse(
+    name: string,
+    model: ReferenceModel,
+    operation: ClientOperation,
+    b: Buffer,
+  ): void {
+    operation.infoHashWords.forEach((swarm, i) => {
       const at = 8 + 12 * i
       const counts = { seeders: b.readUInt32BE(at), leechers: b.readUInt32BE(at + 8) }
-      const mismatch = this.findMismatch(model, swarm, null, counts, null)
-      if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
-      const completed = model.model.counts(String(swarm)).completed
-      if (!this.options.expires && b.readUInt32BE(at + 4) !== completed)
-        this.fail(`${name}: counted ${b.readUInt32BE(at + 4)} completed downloads, expected ${completed}`)
+      const mismatch = this.findSwarmMismatchWithModel(model, swarm, null, counts, null)
+      if (mismatch !== null) this.recordViolation(`${name}: ${mismatch}`)
+      const completed = model.swarmModel.swarmCounts(String(swarm)).completed
+      if (!this.options.silentPeersExpire && b.readUInt32BE(at + 4) !== completed)
+        this.recordViolation(
+          `${name}: counted ${b.readUInt32BE(at + 4)} completed downloads, expected ${completed}`,
+        )
     })
   }
 
@@ -519,19 +584,24 @@ export class Checkers {
    * identical tables. The passkey's byte totals must be at least those `acknowledged` to clients.
    */
   checkFinalState(numbers: readonly number[], acknowledged: ByteTotals): void {
-    const { down, up } = this.globalModel.account.sums
-    if (!this.options.expires && (down < acknowledged.down || up < acknowledged.up))
-      this.fail(
-        `the passkey has ${down} bytes downloaded and ${up} uploaded, but ${acknowledged.down} and ${acknowledged.up} were acknowledged`,
+    const { downloadedBytes, uploadedBytes } = this.latestReferenceModel.passkeyAccount.accountedTotals
+    if (
+      !this.options.silentPeersExpire &&
+      (downloadedBytes < acknowledged.downloadedBytes || uploadedBytes < acknowledged.uploadedBytes)
+    )
+      this.recordViolation(
+        `the passkey has ${downloadedBytes} bytes downloaded and ${uploadedBytes} uploaded, but ${acknowledged.downloadedBytes} and ${acknowledged.uploadedBytes} were acknowledged`,
       )
     for (const number of numbers) {
       const memberState = this.memberState(number)
-      if (memberState.applied !== this.appliedIndexes.length)
-        this.fail(`m${number} has applied ${memberState.applied} of ${this.appliedIndexes.length} entries`)
-      this.recountSwarms(number, memberState)
+      if (memberState.appliedEntryCount !== this.appliedIndexes.length)
+        this.recordViolation(
+          `m${number} has applied ${memberState.appliedEntryCount} of ${this.appliedIndexes.length} entries`,
+        )
+      this.compareSwarmsWithModel(number, memberState)
       const first = this.memberState(numbers[0]!).store!
-      if (digest(memberState.store!) !== digest(first))
-        this.fail(
+      if (tableChecksum(memberState.store!) !== tableChecksum(first))
+        this.recordViolation(
           `tables differ at the end: m${numbers[0]} and m${number} ${describeStoreDifference(first, memberState.store!)}`,
         )
     }
@@ -540,7 +610,7 @@ export class Checkers {
 
 /** Describes the first difference between two tables. */
 const describeStoreDifference = (a: Store, b: Store): string => {
-  const [usedA, usedB] = [usedBytes(a), usedBytes(b)]
+  const [usedA, usedB] = [usedBytesPerBuffer(a), usedBytesPerBuffer(b)]
   for (const [i, name] of BUFFER_NAMES.entries()) {
     if (usedA[i] !== usedB[i]) return `use ${usedA[i]} and ${usedB[i]} bytes of ${name}`
     const [x, y] = [a, b].map((s) => new Int32Array(s.buffers[name], 0, usedA[i]! >> 2)) as [
@@ -555,15 +625,19 @@ const describeStoreDifference = (a: Store, b: Store): string => {
   return 'nowhere'
 }
 
-const ipv4PeerNames = (halves: Uint16Array, at: number, count: number): string[] =>
+const decodeIpv4PeerKeys = (halves: Uint16Array, at: number, count: number): string[] =>
   Array.from({ length: count }, (_, i) => {
     const o = at + 3 * i
-    return peerName(false, [halves[o]! | (halves[o + 1]! << 16)], 0, halves[o + 2]!)
+    return peerAddressKeyOf(false, [halves[o]! | (halves[o + 1]! << 16)], 0, halves[o + 2]!)
   })
 
-const ipv6PeerNames = (halves: Uint16Array, at: number, { count6 }: { count6: number }): string[] =>
-  Array.from({ length: count6 }, (_, i) => {
+const decodeIpv6PeerKeys = (
+  halves: Uint16Array,
+  at: number,
+  { ipv6PeersWritten }: { ipv6PeersWritten: number },
+): string[] =>
+  Array.from({ length: ipv6PeersWritten }, (_, i) => {
     const o = at + 9 * i
     const address = [0, 2, 4, 6].map((w) => halves[o + w]! | (halves[o + w + 1]! << 16))
-    return peerName(true, address, 0, halves[o + 8]!)
+    return peerAddressKeyOf(true, address, 0, halves[o + 8]!)
   })

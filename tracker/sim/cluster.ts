@@ -7,37 +7,48 @@ import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/sim/disk.
 import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
-import { leaseMs } from '../replica/leadership/lease.ts'
-import { KEEPALIVE_TICKS } from '../replica/member-wiring.ts'
+import { leaseDurationMs } from '../replica/leadership/lease.ts'
+import { TICKS_PER_KEEPALIVE } from '../replica/member-wiring.ts'
 import { BootstrapError } from '../replica/membership/bootstrap/flow.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
-import { BULK } from '../replica/transport/frames/types.ts'
+import { BULK_CHANNEL } from '../replica/transport/frames/types.ts'
 import type { BootstrapRecord } from '../swarm/entries/entry.ts'
-import { allocate } from '../swarm/table/layout.ts'
+import { allocateTableBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
-import { producerBuffers } from '../threads/producer.ts'
-import { Control, controlBuffer } from '../threads/state.ts'
-import { bootstrapRecordAt, drawBootstrapRecord, LIMITS } from './bootstrap.ts'
-import { canaryDisk } from './canaries.ts'
-import { Checkers } from './checkers.ts'
+import { allocateFrontEndRings } from '../threads/producer.ts'
+import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
+import { bootstrapRecordForVersion, randomBootstrapRecord, SIMULATED_TABLE_LIMITS } from './bootstrap.ts'
+import { diskWithInjectedBug } from './canaries.ts'
+import { InvariantCheckers } from './checkers.ts'
 import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
-import { DISK_FAULTS, Trace } from './env/trace.ts'
+import { DISK_FAULT_NAMES, Trace } from './env/trace.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
-import { addressOfMember, type Frame, KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type Member } from './host.ts'
+import {
+  addressOfNode,
+  type Frame,
+  KEEPALIVE_INTERVAL_MS,
+  MAX_MISSED_KEEPALIVES,
+  type SimulatedMemberProcess,
+} from './host.ts'
 import type { ClusterOptions, SimulatedNode } from './node.ts'
 import { SimulatedPasskey } from './passkeys.ts'
-import { Restores } from './restores.ts'
-import { drawUpgradeTimeMs, maxClusterVersionAt } from './upgrade.ts'
-import { Client, clientOfTransaction, type SimulatedClient, type WorkloadWorld } from './workload.ts'
+import { SimulatedBackupRestores } from './restores.ts'
+import { maxClusterVersionAt, randomUpgradeTimeMs } from './upgrade.ts'
+import {
+  Client,
+  type ClientEnvironment,
+  clientNumberOfTransactionId,
+  type SimulatedClient,
+} from './workload.ts'
 
 const MAX_PENDING_COMMITS = 64
 const MAX_QUEUED_REFRESHES = 256
-/** Maximum number of nodes ever created. It is below the first client number. */
+/** Maximum number of nodes that one simulation creates, including lost ones. */
 const MAX_NODES = 16
-/** Offset of the clients' network numbers, which follow those of the members. */
-const FIRST_CLIENT_NUMBER = 1000
-const INTERNET_CONDITIONS = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat: 0.01, reorder: 0.2 }
+/** Added to a client's number to get its ID in the simulated network, distinct from all node numbers. */
+const CLIENT_NETWORK_ID_OFFSET = 1000
+const CLIENT_NETWORK_CONDITIONS = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat: 0.01, reorder: 0.2 }
 /** Delay before a process that has exited or stopped is restarted. */
 const RESTART_DELAY_MS = 1000
 
@@ -45,56 +56,56 @@ export class Cluster {
   readonly clock = new VirtualClock()
   readonly random: Random
   readonly trace: Trace
-  readonly checkers: Checkers
+  readonly checkers: InvariantCheckers
   readonly connections: Connections
   readonly clients: readonly Client[]
-  /** Flood clients by number. Their numbers follow those of the regular clients. */
+  /** The extra clients of a flood scenario, by client number. */
   readonly floodClients = new Map<number, SimulatedClient>()
   readonly infoHashes: readonly Uint8Array[]
-  readonly world: WorkloadWorld
+  readonly clientEnvironment: ClientEnvironment
   readonly nodes: SimulatedNode[] = []
-  readonly restores = new Restores()
-  readonly passkeys = new SimulatedPasskey()
+  readonly backupRestores = new SimulatedBackupRestores()
+  readonly sharedPasskey = new SimulatedPasskey()
   /** True if asynchronous work is pending, which must run before time advances. */
-  hasPendingWork = false
+  hasPendingAsyncWork = false
   /** If true, nodes that are due for a version upgrade wait before they restart. */
   postponeUpgrades = false
   private readonly options: ClusterOptions
-  private readonly bootstrap: BootstrapRecord
+  private readonly bootstrapRecord: BootstrapRecord
   private readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
-  private readonly internet: Network<() => void>
-  private readonly memberSeeds: Random
+  private readonly clientNetwork: Network<() => void>
+  private readonly memberSeedGenerator: Random
 
   constructor(options: ClusterOptions) {
     this.options = options
     this.random = new Random(options.seed)
     const { random, clock } = this
-    this.trace = new Trace(() => clock.now(), options.print)
-    const numbers = Array.from({ length: options.members }, (_, i) => i + 1)
-    this.initialMembers = numbers.map((n) => ({ name: nameOf(n), address: addressOfMember(n) }))
-    this.infoHashes = Array.from({ length: options.swarms }, () => random.bytes(20))
-    this.bootstrap = drawBootstrapRecord(random, options.expires)
-    this.checkers = new Checkers({
-      swarms: this.infoHashes.map((hash) => [...new Int32Array(hash.buffer)]),
-      expires: options.expires,
-      peerLifetimeMs: 2 * this.bootstrap.settings.intervalMaxSeconds * 1000,
+    this.trace = new Trace(() => clock.now(), options.printTraceLine)
+    const numbers = Array.from({ length: options.memberCount }, (_, i) => i + 1)
+    this.initialMembers = numbers.map((n) => ({ name: replicaNameOfNode(n), address: addressOfNode(n) }))
+    this.infoHashes = Array.from({ length: options.swarmCount }, () => random.bytes(20))
+    this.bootstrapRecord = randomBootstrapRecord(random, options.silentPeersExpire)
+    this.checkers = new InvariantCheckers({
+      infoHashWords: this.infoHashes.map((hash) => [...new Int32Array(hash.buffer)]),
+      silentPeersExpire: options.silentPeersExpire,
+      minPeerLifetimeMs: 2 * this.bootstrapRecord.settings.intervalMaxSeconds * 1000,
       // A follower may be stale for one lease duration, as measured by the slowest simulated clock.
-      maxStalenessMs:
-        leaseMs(KEEPALIVE_TICKS * MAX_MISSED_KEEPALIVES, KEEPALIVE_MS / KEEPALIVE_TICKS) *
-        (1 + 1.1 * options.drift),
+      maxFollowerStalenessMs:
+        leaseDurationMs(TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES, KEEPALIVE_MS / TICKS_PER_KEEPALIVE) *
+        (1 + 1.1 * options.maxClockDriftFraction),
       now: () => clock.now(),
       trace: this.trace,
     })
     this.connections = this.createConnections(random.fork())
-    this.internet = new Network(clock, random.fork(), { deliver: (_from, _to, arrive) => arrive() })
-    this.internet.conditions = INTERNET_CONDITIONS
-    this.memberSeeds = random.fork()
-    for (const number of numbers) this.addNode(nameOf(number), false)
-    this.world = this.makeWorld()
+    this.clientNetwork = new Network(clock, random.fork(), { deliver: (_from, _to, arrive) => arrive() })
+    this.clientNetwork.conditions = CLIENT_NETWORK_CONDITIONS
+    this.memberSeedGenerator = random.fork()
+    for (const number of numbers) this.addNode(replicaNameOfNode(number), false)
+    this.clientEnvironment = this.createClientEnvironment()
     const floodClient = { ...options, infoHashes: this.infoHashes }
     this.clients = Array.from(
-      { length: options.clients },
-      (_, i) => new Client(this.world, floodClient, i + 1),
+      { length: options.clientCount },
+      (_, i) => new Client(this.clientEnvironment, floodClient, i + 1),
     )
   }
 
@@ -103,54 +114,61 @@ export class Cluster {
       clock: this.clock,
       random,
       trace: this.trace,
-      end: (number) => this.node(number),
+      nodeByNumber: (number) => this.node(number),
       deliver: (from, to, frame, member) => this.deliverMemberMessage(from, to, frame, member),
-      signalPendingWork: () => {
-        this.hasPendingWork = true
+      signalPendingAsyncWork: () => {
+        this.hasPendingAsyncWork = true
       },
     })
   }
 
   /** Adds a node, optionally with a copy of the disk `copy`. Returns null if the node limit is reached. */
-  addNode(name: string, joins: boolean, copy: VirtualDisk | null = null): SimulatedNode | null {
+  addNode(
+    name: string,
+    joinsExistingCluster: boolean,
+    copy: VirtualDisk | null = null,
+  ): SimulatedNode | null {
     if (this.nodes.length >= MAX_NODES) return null
-    const number = this.nodes.length + 1
+    const nodeNumber = this.nodes.length + 1
     const clock = this.createClock()
-    const time = this.diskTime(() => node)
-    const disk = copy?.copy(time) ?? new VirtualDisk(time, this.random.fork(), this.options.diskSpeed)
+    const time = this.createDiskClock(() => node)
+    const disk = copy?.copy(time) ?? new VirtualDisk(time, this.random.fork(), this.options.diskLatency)
     const node: SimulatedNode = {
-      number,
+      nodeNumber,
       name,
-      joins,
+      joinsExistingCluster,
       clock,
       disk,
       member: null,
       frontEnd: null,
       startCount: 0,
       // A node with a copied disk runs the newest version, because that version may have written the disk.
-      upgradedMs: copy === null ? drawUpgradeTimeMs(this.random, this.options.upgrades, joins) : 0,
-      lost: false,
-      stopping: false,
-      copied: false,
-      copyOf: 0,
-      waiting: [],
+      upgradeAtMs:
+        copy === null
+          ? randomUpgradeTimeMs(this.random, this.options.performsRollingUpgrade, joinsExistingCluster)
+          : 0,
+      isPermanentlyGone: false,
+      isStoppingGracefully: false,
+      runsFromCopiedDisk: false,
+      duplicatedNodeNumber: 0,
+      callbacksDeferredByPause: [],
     }
     this.nodes.push(node)
-    if (node.upgradedMs > 0) this.clock.after(node.upgradedMs, () => this.upgrade(number))
+    if (node.upgradeAtMs > 0) this.clock.after(node.upgradeAtMs, () => this.restartNodeForUpgrade(nodeNumber))
     return node
   }
 
-  private upgrade(number: number): void {
-    if (this.postponeUpgrades) this.clock.after(RESTART_DELAY_MS, () => this.upgrade(number))
+  private restartNodeForUpgrade(number: number): void {
+    if (this.postponeUpgrades) this.clock.after(RESTART_DELAY_MS, () => this.restartNodeForUpgrade(number))
     else this.stopGracefully(number)
   }
 
   /** Starts a new replica that joins the cluster. With a lost member's name, it replaces that member. */
-  join(name: string): void {
+  startJoiningReplica(name: string): void {
     const node = this.addNode(name, true)
     if (node === null) return
-    this.trace.note(node.number, 'joins', 1)
-    this.start(node.number)
+    this.trace.recordEvent(node.nodeNumber, 'joins', 1)
+    this.startNode(node.nodeNumber)
   }
 
   /** Creates a node's clock with a random origin and drift. */
@@ -159,7 +177,7 @@ export class Cluster {
     return new MemberClock(
       this.clock,
       random.below(2 ** 20),
-      1 + options.drift * (2 * random.nextFraction() - 1),
+      1 + options.maxClockDriftFraction * (2 * random.nextFraction() - 1),
     )
   }
 
@@ -167,89 +185,94 @@ export class Cluster {
    * Returns the clock for a node's disk. The disk keeps working while the process is paused, but completions
    * are delivered only when it resumes.
    */
-  private diskTime(node: () => SimulatedNode) {
+  private createDiskClock(node: () => SimulatedNode) {
     return {
       now: () => this.clock.now(),
       cancel: () => {},
       after: (ms: number, run: () => void) =>
         this.clock.after(ms, () => {
-          const { clock, waiting } = node()
-          if (clock.isPaused) waiting.push(run)
+          const { clock, callbacksDeferredByPause } = node()
+          if (clock.isPaused) callbacksDeferredByPause.push(run)
           else {
-            this.hasPendingWork = true
+            this.hasPendingAsyncWork = true
             run()
           }
         }),
     }
   }
 
-  private makeWorld(): WorkloadWorld {
+  private createClientEnvironment(): ClientEnvironment {
     return {
       clock: this.clock,
       checkers: this.checkers,
-      passkeys: this.passkeys,
+      sharedPasskey: this.sharedPasskey,
       random: this.random.fork(),
       // Clients may also reach a node that runs from a copy of a member's disk, alongside that member.
-      members: () => [...this.memberNodeNumbers(), ...this.nodes.filter(isRunningCopy).map((s) => s.number)],
+      memberNodeNumbers: () => [
+        ...this.memberNodeNumbers(),
+        ...this.nodes.filter(isLiveDuplicateNode).map((s) => s.nodeNumber),
+      ],
       send: (client: number, member: number, from: Endpoint, bytes: Uint8Array) =>
-        this.internet.send(FIRST_CLIENT_NUMBER + client, member, () =>
-          this.sendClientRequest(client, member, { from, bytes }),
+        this.clientNetwork.send(CLIENT_NETWORK_ID_OFFSET + client, member, () =>
+          this.deliverClientRequest(client, member, { from, bytes }),
         ),
     }
   }
 
   /** Starts all members and clients. */
-  begin(): void {
-    for (const { number } of this.nodes) this.start(number)
-    for (const client of this.clients) client.begin()
+  startNodesAndClients(): void {
+    for (const { nodeNumber } of this.nodes) this.startNode(nodeNumber)
+    for (const client of this.clients) client.startRequesting()
   }
 
   /** Runs one event and the asynchronous work that it triggers. Returns false if no events remain. */
-  async step(): Promise<boolean> {
+  async runNextEvent(): Promise<boolean> {
     const more = this.clock.runNextEvent()
-    if (this.hasPendingWork) {
-      this.hasPendingWork = false
+    if (this.hasPendingAsyncWork) {
+      this.hasPendingAsyncWork = false
       await new Promise((resolve) => setImmediate(resolve))
     }
     return more
   }
 
-  private deliverMemberMessage(from: number, to: number, frame: Frame, member: Member): void {
+  private deliverMemberMessage(from: number, to: number, frame: Frame, member: SimulatedMemberProcess): void {
     const node = this.node(to)
-    this.runWhenResumed(node, () => {
+    this.runNowOrAfterResume(node, () => {
       if (node.member !== member) return
-      this.trace.note(to, 'receive', from, ...frame.label)
+      this.trace.recordEvent(to, 'receive', from, ...frame.traceFields)
       member.receive(from, frame)
-      this.hasPendingWork = true
+      this.hasPendingAsyncWork = true
     })
   }
 
-  private sendClientRequest(client: number, to: number, datagram: Datagram): void {
+  private deliverClientRequest(client: number, to: number, datagram: Datagram): void {
     const node = this.node(to)
     const { frontEnd } = node
     if (frontEnd === null) return
     const view = new DataView(datagram.bytes.buffer, datagram.bytes.byteOffset)
-    this.trace.note(to, 'request', client, view.getUint32(8), view.getUint32(12))
-    this.runWhenResumed(node, () => frontEnd.receive(datagram))
+    this.trace.recordEvent(to, 'request', client, view.getUint32(8), view.getUint32(12))
+    this.runNowOrAfterResume(node, () => frontEnd.receive(datagram))
   }
 
   private onResponse(node: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
-    const { member, number } = node
+    const { member, nodeNumber } = node
     if (member === null) return
     // A node with a copied disk may respond to connects, but never to announces (action 1) or scrapes (2).
     const view = new DataView(bytes.buffer, bytes.byteOffset)
     const [action, transaction] = [view.getUint32(0), view.getUint32(4)]
-    if (node.copied && [1, 2].includes(action))
-      this.checkers.fail(`m${number} runs from a copied disk and served a request`)
-    const client = clientOfTransaction(transaction)
-    this.trace.note(number, 'answer', client, action, transaction, member.applied)
-    this.checkers.checkResponse(number, member.isLeader ? member.term : 0, bytes)
+    if (node.runsFromCopiedDisk && [1, 2].includes(action))
+      this.checkers.recordViolation(`m${nodeNumber} runs from a copied disk and served a request`)
+    const client = clientNumberOfTransactionId(transaction)
+    this.trace.recordEvent(nodeNumber, 'answer', client, action, transaction, member.applied)
+    this.checkers.checkResponse(nodeNumber, member.isLeader ? member.term : 0, bytes)
     const recipient = this.clients[client - 1] ?? this.floodClients.get(client)!
-    this.internet.send(number, FIRST_CLIENT_NUMBER + client, () => recipient.receive(number, to, bytes))
+    this.clientNetwork.send(nodeNumber, CLIENT_NETWORK_ID_OFFSET + client, () =>
+      recipient.receive(nodeNumber, to, bytes),
+    )
   }
 
-  private runWhenResumed(node: SimulatedNode, run: () => void): void {
-    if (node.clock.isPaused) node.waiting.push(run)
+  private runNowOrAfterResume(node: SimulatedNode, run: () => void): void {
+    if (node.clock.isPaused) node.callbacksDeferredByPause.push(run)
     else run()
   }
 
@@ -259,112 +282,117 @@ export class Cluster {
 
   /** Returns the nodes whose process is running or paused. */
   runningNodeNumbers(): number[] {
-    return this.nodes.filter((s) => s.member !== null).map((s) => s.number)
+    return this.nodes.filter((s) => s.member !== null).map((s) => s.nodeNumber)
   }
 
-  /** Returns the current members according to the leader, excluding those that are permanently lost. */
+  /** Returns the node numbers of the leader's current members, excluding those that are permanently lost. */
   memberNodeNumbers(): number[] {
-    const leader = this.leader()
-    const all = leader === 0 ? this.nodesWithDisk() : this.node(leader).member!.others
-    const misplaced = all.find((n) => this.node(n).copyOf !== 0)
+    const leader = this.leaderNodeNumber()
+    const all = leader === 0 ? this.nodeNumbersWithOwnDisk() : this.node(leader).member!.memberNodeNumbers
+    const misplaced = all.find((n) => this.node(n).duplicatedNodeNumber !== 0)
     if (misplaced !== undefined)
-      this.checkers.fail(`the cluster recorded m${this.node(misplaced).copyOf} at the address of a copy`)
-    return all.filter((n) => !this.node(n).lost)
+      this.checkers.recordViolation(
+        `the cluster recorded m${this.node(misplaced).duplicatedNodeNumber} at the address of a copy`,
+      )
+    return all.filter((n) => !this.node(n).isPermanentlyGone)
   }
 
-  /** Returns the addresses of all members except one, as DNS would. */
-  private addresses(except: number): string[] {
+  /** Returns the addresses of all members other than node `except`, for a joining replica to contact. */
+  private memberAddressesExcept(except: number): string[] {
     return this.memberNodeNumbers()
       .filter((n) => n !== except)
-      .map(addressOfMember)
+      .map(addressOfNode)
   }
 
   /** Returns the number of requests on all nodes that are waiting for a commit. */
-  pendingCommits(): number {
-    return this.nodes.reduce((sum, s) => sum + (s.frontEnd?.pendingCommits ?? 0), 0)
+  countPendingCommits(): number {
+    return this.nodes.reduce((sum, s) => sum + (s.frontEnd?.pendingCommitCount ?? 0), 0)
   }
 
   /** Returns the nodes that still have their disk, members or not, excluding copies. */
-  nodesWithDisk(): number[] {
-    return this.nodes.filter((s) => !s.lost && s.copyOf === 0).map((s) => s.number)
+  nodeNumbersWithOwnDisk(): number[] {
+    return this.nodes
+      .filter((s) => !s.isPermanentlyGone && s.duplicatedNodeNumber === 0)
+      .map((s) => s.nodeNumber)
   }
 
   /** Returns the node that leads in the highest term, or 0 if there is none. */
-  leader(): number {
+  leaderNodeNumber(): number {
     let best: SimulatedNode | null = null
     for (const s of this.nodes)
       if (s.member?.isLeader && (best === null || s.member.term > best.member!.term)) best = s
-    return best?.number ?? 0
+    return best?.nodeNumber ?? 0
   }
 
-  start(number: number): void {
-    const node = this.node(number)
-    if (node.member !== null || node.lost) return
+  startNode(nodeNumber: number): void {
+    const node = this.node(nodeNumber)
+    if (node.member !== null || node.isPermanentlyGone) return
     const { trace, options } = this
     const startCount = ++node.startCount
-    trace.note(number, 'start', startCount)
-    const store = new Store(allocate(LIMITS, true))
-    const control = new Control(controlBuffer())
-    control.setIntervalSeconds(this.bootstrap.settings.intervalSeconds)
-    const producer = producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
+    trace.recordEvent(nodeNumber, 'start', startCount)
+    const store = new Store(allocateTableBuffers(SIMULATED_TABLE_LIMITS, true))
+    const control = new SharedReplicaState(allocateSharedStateBuffer())
+    control.setAnnounceIntervalSeconds(this.bootstrapRecord.settings.intervalSeconds)
+    const ringBuffers = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
     const { clock } = node
     const mine = (): boolean => node.startCount === startCount && node.member !== null
     const frontEnd = new FrontEnd({
       clock,
       store,
       control,
-      producer,
-      canary: options.canary,
-      changesPerSecond: options.changesPerSecond,
-      seed: this.memberSeeds.nextUint32() | 0,
-      responded: (to, bytes) => this.onResponse(node, to, bytes),
-      onSubmitted: (...of) => this.checkers.recordSubmitted(number, ...of),
-      published: () => node.member?.wake(),
+      ringBuffers,
+      injectedBug: options.injectedBug,
+      rateLimitChangesPerSecond: options.rateLimitChangesPerSecond,
+      seed: this.memberSeedGenerator.nextUint32() | 0,
+      onResponseSent: (to, bytes) => this.onResponse(node, to, bytes),
+      onChangesSubmitted: (...of) => this.checkers.recordSubmittedChanges(nodeNumber, ...of),
+      wakeReplicaLoop: () => node.member?.wakeEventLoop(),
     })
-    const disk = simulatedLogDisk(node.disk, `m${number}`)
+    const disk = simulatedLogDisk(node.disk, `m${nodeNumber}`)
     node.frontEnd = frontEnd
-    this.hasPendingWork = true
-    node.member = options.start({
-      number,
+    this.hasPendingAsyncWork = true
+    node.member = options.startMemberProcess({
+      nodeNumber,
       startCount,
       name: node.name,
-      address: addressOfMember(this.connections.addressOwner(number)),
-      initialMembers: node.joins ? [] : this.initialMembers,
-      join: node.joins ? this.addresses(number) : null,
+      address: addressOfNode(this.connections.nodeWhoseAddressIsUsedBy(nodeNumber)),
+      initialMembers: node.joinsExistingCluster ? [] : this.initialMembers,
+      joinAddresses: node.joinsExistingCluster ? this.memberAddressesExcept(nodeNumber) : null,
       maxVoters: options.maxVoters,
-      maxClusterVersion: maxClusterVersionAt(node.upgradedMs, this.clock.now()),
+      maxClusterVersion: maxClusterVersionAt(node.upgradeAtMs, this.clock.now()),
       createBootstrapRecord: (clusterId, clusterVersion) =>
-        bootstrapRecordAt(this.bootstrap, clusterId, clusterVersion),
-      onIdentified: (id) => mine() && !node.copied && this.checkers.onIdentified(number, id),
-      core: options.core,
+        bootstrapRecordForVersion(this.bootstrapRecord, clusterId, clusterVersion),
+      onRaftIdAssigned: (id) =>
+        mine() && !node.runsFromCopiedDisk && this.checkers.onRaftIdAssigned(nodeNumber, id),
+      raftCore: options.raftCore,
       clock,
-      disk: canaryDisk(options.canary, disk),
+      disk: diskWithInjectedBug(options.injectedBug, disk),
       store,
       control,
       producers: frontEnd.producers,
       snapshotLogBytes: options.snapshotLogBytes,
       preferHighest: options.preferHighest,
-      restores: this.restores,
-      passkeys: this.passkeys,
-      random: this.memberSeeds.fork(),
-      breakConnection: (from, channel) => mine() && this.connections.network.break(from, number, channel),
-      isDown: (to, channel) => this.connections.isDown(number, to, channel),
-      observer: node.copied
-        ? this.checkers.copyObserver(number)
-        : this.checkers.createObserver(number, startCount, store),
-      canary: options.canary,
-      note: (kind, ...numbers) => trace.note(number, kind, ...numbers),
-      send: (to, frame) => mine() && this.connections.send(number, to, frame),
+      backupRestores: this.backupRestores,
+      sharedPasskey: this.sharedPasskey,
+      random: this.memberSeedGenerator.fork(),
+      breakConnection: (from, channel) => mine() && this.connections.network.break(from, nodeNumber, channel),
+      isConnectionDown: (to, channel) => this.connections.isDown(nodeNumber, to, channel),
+      invariantObserver: node.runsFromCopiedDisk
+        ? this.checkers.observerForCopiedDisk(nodeNumber)
+        : this.checkers.createObserver(nodeNumber, startCount, store),
+      injectedBug: options.injectedBug,
+      recordTraceEvent: (kind, ...numbers) => trace.recordEvent(nodeNumber, kind, ...numbers),
+      send: (to, frame) => mine() && this.connections.send(nodeNumber, to, frame),
       wakeFrontEnd: () => frontEnd.wake(),
-      signalPendingWork: () => {
-        this.hasPendingWork = true
+      signalPendingAsyncWork: () => {
+        this.hasPendingAsyncWork = true
       },
-      ended: (error, bug) => mine() && this.onMemberExited(node, error, bug),
-      stopped: () => {
+      onProcessFailed: (error, bug) => mine() && this.onMemberExited(node, error, bug),
+      onGracefulStopDone: () => {
         if (!mine()) return
-        trace.note(number, 'stopped')
-        this.tearDown(node, 'process')
-        this.clock.after(RESTART_DELAY_MS, () => this.start(number))
+        trace.recordEvent(nodeNumber, 'stopped')
+        this.tearDownProcess(node, 'process')
+        this.clock.after(RESTART_DELAY_MS, () => this.startNode(nodeNumber))
       },
     })
   }
@@ -373,59 +401,62 @@ export class Cluster {
     const gone =
       error instanceof BootstrapError ? /^member (\d+) .* was removed by/.exec(error.message) : null
     if (gone !== null && this.checkers.wasRemoved(Number(gone[1]))) {
-      this.trace.note(node.number, 'removed')
-      this.tearDown(node, 'process')
-      node.lost = true
+      this.trace.recordEvent(node.nodeNumber, 'removed')
+      this.tearDownProcess(node, 'process')
+      node.isPermanentlyGone = true
       return
     }
-    if (error instanceof IncarnationRejected && (node.copied || this.options.canary !== null)) {
-      this.trace.note(node.number, 'refused')
-      this.tearDown(node, 'process')
-      node.lost = true
+    if (
+      error instanceof IncarnationRejected &&
+      (node.runsFromCopiedDisk || this.options.injectedBug !== null)
+    ) {
+      this.trace.recordEvent(node.nodeNumber, 'refused')
+      this.tearDownProcess(node, 'process')
+      node.isPermanentlyGone = true
       return
     }
     if (bug) {
       const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
-      this.checkers.fail(`m${node.number} exited: ${text}`)
+      this.checkers.recordViolation(`m${node.nodeNumber} exited: ${text}`)
       return
     }
-    this.trace.note(node.number, 'exit')
-    this.tearDown(node, 'process')
-    this.clock.after(RESTART_DELAY_MS, () => this.start(node.number))
+    this.trace.recordEvent(node.nodeNumber, 'exit')
+    this.tearDownProcess(node, 'process')
+    this.clock.after(RESTART_DELAY_MS, () => this.startNode(node.nodeNumber))
   }
 
   /** Stops a node gracefully, as for an upgrade. It is restarted shortly after it has stopped. */
   stopGracefully(number: number): void {
     const { member } = this.node(number)
     if (member === null) return
-    this.trace.note(number, 'stopping')
-    this.node(number).stopping = true
+    this.trace.recordEvent(number, 'stopping')
+    this.node(number).isStoppingGracefully = true
     member.stopGracefully()
-    this.hasPendingWork = true
+    this.hasPendingAsyncWork = true
   }
 
   /** Crashes a node's process, or its whole machine with `power`. */
-  crash(number: number, how: Crash): void {
+  crashNode(number: number, how: Crash): void {
     const node = this.node(number)
     if (node.member === null) return
-    this.trace.note(number, 'crash', how === 'power' ? 1 : 0)
-    this.tearDown(node, how)
+    this.trace.recordEvent(number, 'crash', how === 'power' ? 1 : 0)
+    this.tearDownProcess(node, how)
   }
 
   /** Tears down a node's process and simulates the crash on its disk. */
-  tearDown(node: SimulatedNode, how: Crash): void {
-    node.member?.stop()
+  tearDownProcess(node: SimulatedNode, how: Crash): void {
+    node.member?.killProcess()
     node.member = null
-    node.stopping = false
+    node.isStoppingGracefully = false
     node.frontEnd = null
-    node.waiting = []
+    node.callbacksDeferredByPause = []
     for (const other of this.nodes) {
-      other.member?.broken(node.number, BULK)
-      if (how === 'process') other.member?.onProcessExit(node.number)
+      other.member?.onConnectionBroken(node.nodeNumber, BULK_CHANNEL)
+      if (how === 'process') other.member?.onOtherProcessExit(node.nodeNumber)
     }
-    this.connections.returnAddresses(node.number)
+    this.connections.releaseTakenOverAddresses(node.nodeNumber)
     node.disk = node.disk.crash(how)
-    this.hasPendingWork = true
+    this.hasPendingAsyncWork = true
     node.clock.clear()
     // After a reboot, the monotonic clock has a new origin.
     if (how === 'power') node.clock = this.createClock()
@@ -435,92 +466,93 @@ export class Cluster {
   /** Destroys a node's disk, so that the member never returns under its ID. */
   loseDisk(number: number): void {
     const node = this.node(number)
-    this.trace.note(number, 'lostDisk')
-    this.tearDown(node, 'power')
-    node.lost = true
+    this.trace.recordEvent(number, 'lostDisk')
+    this.tearDownProcess(node, 'power')
+    node.isPermanentlyGone = true
   }
 
   /** Sends a membership or leadership request to the leader. */
   requestMembershipChange(request: MembershipRequest): void {
-    const leader = this.leader()
+    const leader = this.leaderNodeNumber()
     if (leader === 0) return
-    this.node(leader).member!.change(request)
-    this.hasPendingWork = true
+    this.node(leader).member!.requestMembershipChange(request)
+    this.hasPendingAsyncWork = true
   }
 
-  pause(number: number): void {
+  pauseNode(number: number): void {
     const { clock, member } = this.node(number)
     if (member === null || clock.isPaused) return
-    this.trace.note(number, 'pause')
+    this.trace.recordEvent(number, 'pause')
     clock.stop()
   }
 
-  resume(number: number): void {
+  resumeNode(number: number): void {
     const node = this.node(number)
     if (!node.clock.isPaused) return
-    this.trace.note(number, 'resume')
+    this.trace.recordEvent(number, 'resume')
     node.clock.resume()
-    this.hasPendingWork = true
-    for (const run of node.waiting.splice(0)) run()
+    this.hasPendingAsyncWork = true
+    for (const run of node.callbacksDeferredByPause.splice(0)) run()
   }
 
   setDiskFault(number: number, fault: DiskFault): void {
     const { disk } = this.node(number)
     if (disk.fault === fault) return
     disk.fault = fault
-    this.trace.note(number, 'diskFault', DISK_FAULTS.indexOf(fault))
+    this.trace.recordEvent(number, 'diskFault', DISK_FAULT_NAMES.indexOf(fault))
   }
 
-  setDiskSpeed(number: number, factor: number): void {
-    const { syncMs, syncJitterMs } = this.options.diskSpeed
+  setDiskSlowdown(number: number, factor: number): void {
+    const { syncMs, syncJitterMs } = this.options.diskLatency
     this.node(number).disk.pace = { syncMs: syncMs * factor, syncJitterMs: syncJitterMs * factor }
-    this.trace.note(number, 'diskPace', syncMs * factor)
+    this.trace.recordEvent(number, 'diskPace', syncMs * factor)
   }
 
   jumpClock(number: number, ms: number): void {
     this.node(number).clock.jump(ms)
-    this.trace.note(number, 'jumpClock', ms)
+    this.trace.recordEvent(number, 'jumpClock', ms)
   }
 
   cutLink(from: number, to: number): void {
     this.connections.network.cut(from, to)
-    this.trace.note(from, 'cut', to)
+    this.trace.recordEvent(from, 'cut', to)
   }
 
   restoreLink(from: number, to: number): void {
     this.connections.network.healLink(from, to)
-    this.trace.note(from, 'restoreLink', to)
+    this.trace.recordEvent(from, 'restoreLink', to)
   }
 
   stallLink(from: number, to: number, ms: number): void {
     this.connections.network.stallLink(from, to, ms)
-    this.trace.note(from, 'stallLink', to, ms)
+    this.trace.recordEvent(from, 'stallLink', to, ms)
   }
 
   /**
    * Clears all faults, stops the nodes that duplicate another node's disk, and restarts the other stopped
    * nodes.
    */
-  heal(): void {
-    this.trace.note(0, 'heal')
+  clearAllFaults(): void {
+    this.trace.recordEvent(0, 'heal')
     this.connections.network.heal()
     this.connections.network.conditions = RELIABLE_CONDITIONS
     for (const node of this.nodes) {
-      if (node.copyOf !== 0) this.crash(node.number, 'process')
-      node.lost ||= node.copyOf !== 0
-      if (node.lost) continue
-      this.setDiskFault(node.number, 'none')
-      this.setDiskSpeed(node.number, 1)
-      this.resume(node.number)
-      this.start(node.number)
+      if (node.duplicatedNodeNumber !== 0) this.crashNode(node.nodeNumber, 'process')
+      node.isPermanentlyGone ||= node.duplicatedNodeNumber !== 0
+      if (node.isPermanentlyGone) continue
+      this.setDiskFault(node.nodeNumber, 'none')
+      this.setDiskSlowdown(node.nodeNumber, 1)
+      this.resumeNode(node.nodeNumber)
+      this.startNode(node.nodeNumber)
     }
   }
 
   /** Stops all members, to free their Raft groups in the Raft core that all simulation runs share. */
-  end(): void {
-    for (const node of this.nodes) node.member?.stop()
+  stopAllMembers(): void {
+    for (const node of this.nodes) node.member?.killProcess()
   }
 }
 
-const isRunningCopy = (s: SimulatedNode): boolean => s.copyOf !== 0 && !s.lost
-const nameOf = (number: number): string => `r${number}`
+const isLiveDuplicateNode = (s: SimulatedNode): boolean =>
+  s.duplicatedNodeNumber !== 0 && !s.isPermanentlyGone
+const replicaNameOfNode = (number: number): string => `r${number}`

@@ -5,63 +5,67 @@ import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
 import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
 import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
 import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
-import { type Counts, counterBuffer, countsOf } from '../frontend/udp/socket/counters.ts'
-import { ADDRESS_WORDS, Inbox, Outbox } from '../frontend/udp/socket/slots.ts'
+import {
+  counterArrayOver,
+  createCounterBuffer,
+  type UdpCounterArray,
+} from '../frontend/udp/socket/counters.ts'
+import { Inbox, Outbox, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
 import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
 import { createRateLimiter } from '../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../swarm/credentials/connection-id.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { OutcomeRing } from '../threads/outcome.ts'
-import type { ProducerBuffers } from '../threads/producer.ts'
+import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import { ChangeRing, WordRing } from '../threads/ring.ts'
-import type { Control } from '../threads/state.ts'
-import { Browsers } from './browsers.ts'
-import { canaryAnnouncer } from './canaries.ts'
-import type { Canary } from './host.ts'
+import type { SharedReplicaState } from '../threads/state.ts'
+import { SimulatedBrowserPeers } from './browsers.ts'
+import { announcerWithInjectedBug } from './canaries.ts'
+import type { InjectedBug } from './host.ts'
 
 /** A client's address: one raw word for IPv4 or four for IPv6, and the port in network byte order. */
 export type Endpoint = { readonly family: 4 | 6; readonly address: readonly number[]; readonly port: number }
 export type Datagram = { readonly from: Endpoint; readonly bytes: Uint8Array }
 
 const DATAGRAMS_PER_BATCH = 16
-const RESPONSE_BYTES = 1200
-const MAX_WAITING = 64
+const MAX_RESPONSE_BYTES = 1200
+const MAX_REQUESTS_AWAITING_LEASE = 64
 const COMMIT_TIMEOUT_MS = 3500
 /** Minimum sleep of an idle worker. It is 5 ms in production, and longer here to save events. */
-const MIN_SLEEP_MS = 25
+const MIN_IDLE_SLEEP_MS = 25
 /** Simulated delay between waking the UDP front end and its next loop iteration. */
 const WAKEUP_LATENCY_MS = 0.05
 /** Capacity of a socket's receive queue in datagrams. Further ones are dropped, as by a kernel. */
-const SOCKET_CAPACITY = 256
+const MAX_QUEUED_DATAGRAMS = 256
 
-class ArraySocket implements UdpSocket {
+class InMemoryUdpSocket implements UdpSocket {
   readonly family: 4 | 6
   readonly port = 6969
   readonly receiveBufferBytes = 0
-  readonly sendErrors = 0
+  readonly sendErrorCount = 0
   readonly inbox: Inbox
   readonly outbox: Outbox
-  readonly arrived: Datagram[] = []
+  readonly receiveQueue: Datagram[] = []
   private readonly onSent: (to: Endpoint, bytes: Uint8Array) => void
 
   constructor(family: 4 | 6, sent: (to: Endpoint, bytes: Uint8Array) => void) {
     this.family = family
     this.onSent = sent
     this.inbox = new Inbox(family, DATAGRAMS_PER_BATCH)
-    this.outbox = new Outbox(family, DATAGRAMS_PER_BATCH, RESPONSE_BYTES)
+    this.outbox = new Outbox(family, DATAGRAMS_PER_BATCH, MAX_RESPONSE_BYTES)
   }
 
   receive(): number {
-    const taken = this.arrived.splice(0, DATAGRAMS_PER_BATCH)
+    const taken = this.receiveQueue.splice(0, DATAGRAMS_PER_BATCH)
     const { inbox } = this
     taken.forEach(({ from, bytes }, i) => {
       inbox.bytes.set(bytes, i * inbox.strideWords * 4)
       inbox.lengths[i * 16 + 14] = bytes.length
-      const at = i * ADDRESS_WORDS
-      inbox.from[at] = from.port << 16
+      const at = i * SOCKADDR_WORDS
+      inbox.senders[at] = from.port << 16
       from.address.forEach((word, w) => {
-        inbox.from[at + (this.family === 4 ? 1 : 2) + w] = word
+        inbox.senders[at + (this.family === 4 ? 1 : 2) + w] = word
       })
     })
     return taken.length
@@ -69,143 +73,152 @@ class ArraySocket implements UdpSocket {
 
   send(): number {
     const { outbox, family } = this
-    const n = outbox.count
-    outbox.count = 0
+    const n = outbox.queuedCount
+    outbox.queuedCount = 0
     for (let o = 0; o < n; o++) {
-      const at = o * ADDRESS_WORDS
-      const address = family === 4 ? [outbox.to[at + 1]!] : [...outbox.to.subarray(at + 2, at + 6)]
+      const at = o * SOCKADDR_WORDS
+      const address =
+        family === 4 ? [outbox.recipients[at + 1]!] : [...outbox.recipients.subarray(at + 2, at + 6)]
       const from = o * outbox.strideWords * 4
       const bytes = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
-      this.onSent({ family, address, port: outbox.to[at]! >>> 16 }, bytes)
+      this.onSent({ family, address, port: outbox.recipients[at]! >>> 16 }, bytes)
     }
     return n
   }
 
-  drops(): number {
+  receiveDropCount(): number {
     return 0
   }
   close(): void {}
 }
 
-export type FrontEndParts = {
+export type FrontEndDependencies = {
   readonly clock: MemberClock
   readonly store: Store
-  readonly control: Control
-  readonly producer: ProducerBuffers
+  readonly control: SharedReplicaState
+  readonly ringBuffers: FrontEndRingBuffers
   readonly seed: number
-  readonly canary: Canary | null
+  readonly injectedBug: InjectedBug | null
   /** The rate of changes at which rate limiting starts (`--flood-threshold`). 0 disables rate limiting. */
-  readonly changesPerSecond: number
+  readonly rateLimitChangesPerSecond: number
   /** Called for each response that is sent. */
-  readonly responded: (to: Endpoint, bytes: Uint8Array) => void
+  readonly onResponseSent: (to: Endpoint, bytes: Uint8Array) => void
   /**
    * Called when requests have become changes in the ring, with sequence numbers in [first, end).
    * `transaction` returns a slot's transaction ID.
    */
-  readonly onSubmitted: (
+  readonly onChangesSubmitted: (
     ring: ChangeRing,
     transaction: (slot: number) => number,
     first: number,
     end: number,
   ) => void
-  /** Called when there is work for the replica. */
-  readonly published: () => void
+  /** Called after the front end has submitted changes, to wake the replica's main loop. */
+  readonly wakeReplicaLoop: () => void
 }
 
 export class FrontEnd {
-  readonly counts: Counts = countsOf(counterBuffer())
-  private readonly parts: FrontEndParts
-  private readonly sockets: readonly ArraySocket[]
-  private readonly ring: ChangeRing
-  private readonly loop: WorkerLoop
-  private readonly pending: PendingCommits
+  readonly counts: UdpCounterArray = counterArrayOver(createCounterBuffer())
+  private readonly dependencies: FrontEndDependencies
+  private readonly sockets: readonly InMemoryUdpSocket[]
+  private readonly changeRing: ChangeRing
+  private readonly udpWorkerLoop: WorkerLoop
+  private readonly pendingCommitTable: PendingCommits
   /** The ring buffers of UDP clients and of browsers. */
-  readonly producers: readonly ProducerBuffers[]
-  private timer: Timer | null = null
+  readonly producers: readonly FrontEndRingBuffers[]
+  private wakeupTimer: Timer | null = null
   private nextWakeAtMs = Number.POSITIVE_INFINITY
 
-  constructor(parts: FrontEndParts) {
-    const { store, control, producer, clock, seed } = parts
-    this.parts = parts
-    this.producers = [producer, new Browsers(parts, ~seed, parts.published).producer]
-    this.sockets = [new ArraySocket(4, parts.responded), new ArraySocket(6, parts.responded)]
-    this.ring = new ChangeRing(producer.changes)
-    const { ring, counts } = this
-    const refreshes = new WordRing(producer.refreshes)
-    const pending = new PendingCommits(ring.slots, ring.tail)
-    this.pending = pending
-    const packets = new PacketHandler({
+  constructor(parts: FrontEndDependencies) {
+    const { store, control: replicaStatus, ringBuffers, clock, seed } = parts
+    this.dependencies = parts
+    this.producers = [ringBuffers, new SimulatedBrowserPeers(parts, ~seed, parts.wakeReplicaLoop).ringBuffers]
+    this.sockets = [
+      new InMemoryUdpSocket(4, parts.onResponseSent),
+      new InMemoryUdpSocket(6, parts.onResponseSent),
+    ]
+    this.changeRing = new ChangeRing(ringBuffers.changeRingBuffer)
+    const { changeRing, udpEventCounts } = this
+    const peerRefreshRing = new WordRing(ringBuffers.peerRefreshRingBuffer)
+    const pendingCommits = new PendingCommits(changeRing.slots, changeRing.tail)
+    this.pendingCommitTable = pendingCommits
+    const packetHandler = new PacketHandler({
       store,
-      announcer: canaryAnnouncer(parts.canary, store, seed),
-      ids: new ConnectionIds(store),
-      ring,
-      refreshes,
-      pending,
-      counts,
+      announcer: announcerWithInjectedBug(parts.injectedBug, store, seed),
+      connectionIds: new ConnectionIds(store),
+      changeRing,
+      peerRefreshRing,
+      pendingCommits,
+      counts: udpEventCounts,
       seed: ~seed,
-      maxResponseBytes: RESPONSE_BYTES,
+      maxResponseBytes: MAX_RESPONSE_BYTES,
       requestTimeoutMs: COMMIT_TIMEOUT_MS,
-      rateLimiter: createRateLimiter(parts.changesPerSecond, seed | 1),
+      rateLimiter: createRateLimiter(parts.rateLimitChangesPerSecond, seed | 1),
     })
-    this.loop = new WorkerLoop({
+    this.udpWorkerLoop = new WorkerLoop({
       sockets: this.sockets,
-      packets,
-      pending,
-      ring,
-      refreshes,
-      outcomes: new OutcomeRing(producer.outcomes),
-      control,
-      counts,
+      packetHandler,
+      pendingCommits,
+      changeRing,
+      peerRefreshRing,
+      commitResultRing: new OutcomeRing(ringBuffers.commitResultRingBuffer),
+      replicaStatus,
+      counts: udpEventCounts,
       coalescer: new WakeupCoalescer(0),
       requestTimeoutMs: COMMIT_TIMEOUT_MS,
-      maxWaiting: MAX_WAITING,
+      maxAwaitingLeader: MAX_WAITING,
       now: () => clock.now(),
     })
   }
 
   /** Number of requests that are waiting for a commit. */
-  get pendingCommits(): number {
-    return this.pending.count
+  get pendingCommitCount(): number {
+    return this.pendingCommitTable.slotsInUse
   }
 
   receive(datagram: Datagram): void {
     const socket = this.sockets[datagram.from.family === 4 ? 0 : 1]!
-    if (socket.arrived.length < SOCKET_CAPACITY) socket.arrived.push(datagram)
+    if (socket.receiveQueue.length < MAX_QUEUED_DATAGRAMS) socket.receiveQueue.push(datagram)
     this.wake()
   }
 
   /** Schedules an iteration of the worker loop, because a datagram or the result of a commit has arrived. */
   wake(): void {
-    this.sleep(WAKEUP_LATENCY_MS)
+    this.scheduleWakeupWithin(WAKEUP_LATENCY_MS)
   }
 
-  private sleep(ms: number): void {
-    const { clock } = this.parts
+  private scheduleWakeupWithin(ms: number): void {
+    const { clock } = this.dependencies
     const at = clock.now() + ms
-    if (this.timer !== null) {
+    if (this.wakeupTimer !== null) {
       if (this.nextWakeAtMs <= at) return
-      clock.cancel(this.timer)
+      clock.cancel(this.wakeupTimer)
     }
     this.nextWakeAtMs = at
-    this.timer = clock.after(ms, () => {
-      this.timer = null
-      this.run()
+    this.wakeupTimer = clock.after(ms, () => {
+      this.wakeupTimer = null
+      this.runWorkerLoopUntilIdle()
     })
   }
 
-  private run(): void {
-    const { ring, loop, parts } = this
-    loop.resetIdleSkips()
+  private runWorkerLoopUntilIdle(): void {
+    const { changeRing, udpWorkerLoop, dependencies } = this
+    loop.pollAllSocketsNext()
     for (;;) {
-      const first = ring.tail
-      const busy = loop.run()
-      if (ring.tail !== first) {
-        parts.onSubmitted(ring, (slot) => toBigEndian(this.pending.transactions[slot]!), first, ring.tail)
-        parts.published()
+      const first = changeRing.tail
+      const busy = udpWorkerLoop.runIteration()
+      if (changeRing.tail !== first) {
+        dependencies.onChangesSubmitted(
+          changeRing,
+          (slot) => toBigEndian(this.pendingCommitTable.transactionIds[slot]!),
+          first,
+          changeRing.tail,
+        )
+        dependencies.wakeReplicaLoop()
       }
       if (!busy) break
     }
-    this.sleep(Math.max(MIN_SLEEP_MS, loop.sleepMs))
+    this.scheduleWakeupWithin(Math.max(MIN_IDLE_SLEEP_MS, udpWorkerLoop.suggestedSleepMs))
   }
 }
 

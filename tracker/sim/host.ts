@@ -8,18 +8,18 @@ import type { LogDisk } from '../replica/log/disk.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
 import type { BootstrapRecord } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
-import type { ProducerBuffers } from '../threads/producer.ts'
-import type { Control } from '../threads/state.ts'
+import type { FrontEndRingBuffers } from '../threads/producer.ts'
+import type { SharedReplicaState } from '../threads/state.ts'
 import type { EventKind } from './env/trace.ts'
 import type { SimulatedPasskey } from './passkeys.ts'
-import type { Restores } from './restores.ts'
+import type { SimulatedBackupRestores } from './restores.ts'
 
-export const KEEPALIVE_MS = 1000
+export const KEEPALIVE_INTERVAL_MS = 1000
 /** Number of missed keepalives after which the leader is considered dead. */
 export const MAX_MISSED_KEEPALIVES = 2
 
 /** Canaries: bugs that can be injected to verify that the simulator detects them. */
-export const CANARIES = {
+export const INJECTED_BUG_DESCRIPTIONS = {
   'acks-before-commit': 'a change is acknowledged before it is committed',
   'lease-not-checked': 'a leader serves reads without checking its lease',
   'follower-needs-no-lease': 'a follower serves reads without a lease',
@@ -35,10 +35,10 @@ export const CANARIES = {
   'sends-no-snapshots': 'a lagging member is never sent a snapshot',
   'rejects-members': 'a current member is sometimes rejected as removed',
   'skips-event-commit': 'an announce event that matches the local table is acknowledged without a commit',
-  'records-copy-address': 'an advertised address is recorded before its incarnation is accepted',
+  'records-copy-address': "a member's new address is recorded before the leader has confirmed its process",
   'admits-copies': 'a member that runs from a stale or duplicate disk is admitted',
 } as const
-export type Canary = keyof typeof CANARIES
+export type InjectedBug = keyof typeof INJECTED_BUG_DESCRIPTIONS
 
 /** A message between members. The simulator reads only these fields. */
 export interface Frame {
@@ -47,128 +47,128 @@ export interface Frame {
   /**
    * True for a response, which goes to the requesting node even if another node has taken over its address.
    */
-  readonly reply?: boolean
+  readonly isResponse?: boolean
   /** Trace fields: type, term, index and number of entries. */
-  readonly label: readonly [number, number, number, number]
+  readonly traceFields: readonly [number, number, number, number]
 }
 
 /** Observer through which a member reports events to the checkers. */
 export interface MemberObserver {
   /** The table was reset to a snapshot at `index`, or to the empty state for 0. */
-  restored(index: number): void
+  onSnapshotRestored(index: number): void
   /**
    * Reports the incarnation number of a starting process. It identifies this run of the member in its
    * batches.
    */
-  incarnation(incarnation: number): void
-  applied(index: number, term: number, data: Uint8Array): void
-  /** Entry `index` removed a member, and the table has dropped its batch numbers. */
+  onProcessStarted(incarnation: number): void
+  onEntryApplied(index: number, term: number, data: Uint8Array): void
+  /** Called when log entry `index` has removed member `id` from the cluster. */
   onMemberRemoved(id: number, index: number): void
-  role(role: string, term: number, leader: number): void
+  onRoleChanged(role: string, term: number, leader: number): void
   /** Another member has told this one that it was removed. */
   onRemovalNotice(): void
 }
 
 export type NodeEnvironment = {
   /** Node number, starting at 1. */
-  readonly number: number
+  readonly nodeNumber: number
   /** Number of starts of this node, including this one. */
   readonly startCount: number
   readonly name: string
   readonly address: string
-  /** The initial members. Empty for a joining replica, which uses `join`. */
+  /** The initial members. Empty for a joining replica, which uses `joinAddresses`. */
   readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
-  readonly join: readonly string[] | null
+  readonly joinAddresses: readonly string[] | null
   readonly maxVoters: number
   /** The highest cluster version that this process supports. */
   readonly maxClusterVersion: number
   readonly createBootstrapRecord: (clusterId: string, clusterVersion: number) => BootstrapRecord
-  readonly core: Core
+  readonly raftCore: Core
   readonly clock: MemberClock
   readonly random: Random
   readonly disk: LogDisk
   readonly store: Store
-  readonly control: Control
-  readonly producers: readonly ProducerBuffers[]
+  readonly control: SharedReplicaState
+  readonly producers: readonly FrontEndRingBuffers[]
   readonly snapshotLogBytes: number
-  /** If true, the caught-up member with the highest number should lead. */
+  /** If true, leadership moves to the up-to-date member with the highest `--id`. */
   readonly preferHighest: boolean
-  readonly observer: MemberObserver
-  /** Shared by all nodes. The current leader performs the restores. */
-  readonly restores: Restores
-  readonly passkeys: SimulatedPasskey
-  readonly canary: Canary | null
+  readonly invariantObserver: MemberObserver
+  /** The simulated backup restores, which all nodes share and the current leader performs. */
+  readonly backupRestores: SimulatedBackupRestores
+  readonly sharedPasskey: SimulatedPasskey
+  readonly injectedBug: InjectedBug | null
   /** Reports the member's Raft ID. */
-  onIdentified(id: number): void
-  note(kind: EventKind, ...numbers: number[]): void
+  onRaftIdAssigned(id: number): void
+  recordTraceEvent(kind: EventKind, ...numbers: number[]): void
   /** Sends a message to node `to`. */
   send(to: number, frame: Frame): void
   /** Returns true if the connection to `to` is down and the sender knows it. */
-  isDown(to: number, channel: number): boolean
+  isConnectionDown(to: number, channel: number): boolean
   /** Breaks the connection that `from` has dialed to this member. */
   breakConnection(from: number, channel: number): void
   wakeFrontEnd(): void
   /** Signals that asynchronous work is pending, which must run before time advances. */
-  signalPendingWork(): void
+  signalPendingAsyncWork(): void
   /**
    * Reports that the process has exited on its own. `bug` is false for a disk failure, after which it is
    * restarted.
    */
-  ended(error: unknown, bug: boolean): void
+  onProcessFailed(error: unknown, bug: boolean): void
   /** Reports that a requested stop has finished. */
-  stopped(): void
+  onGracefulStopDone(): void
 }
 
 /** One run of a simulated member's process, from its start until it stops or crashes. */
-export interface Member {
+export interface SimulatedMemberProcess {
   receive(from: number, frame: Frame): void
   /** The connection to or from `member` broke, and messages on it may have been lost. */
-  broken(member: number, channel: number): void
-  /** The connection was reestablished. */
-  connected(member: number, channel: number): void
+  onConnectionBroken(member: number, channel: number): void
+  /** Called when a broken connection to node `member` has been reestablished. */
+  onReconnected(member: number, channel: number): void
   /** The process on node `member` has ended, and its connections are closed. */
-  onProcessExit(member: number): void
+  onOtherProcessExit(member: number): void
   /** Submits a membership or leadership request. */
-  change(request: MembershipRequest): void
-  /** Signals that changes or refreshes are waiting in the rings. */
-  wake(): void
-  /** Requests a graceful stop. The member calls `stopped` when it is done. */
+  requestMembershipChange(request: MembershipRequest): void
+  /** Wakes the member's main loop, because a front end has queued changes or peer refreshes. */
+  wakeEventLoop(): void
+  /** Requests a graceful stop. The member calls `onGracefulStopDone` when it is done. */
   stopGracefully(): void
   /** Kills the process. None of its callbacks may act afterwards. */
-  stop(): void
+  killProcess(): void
   /** True if the member has finished starting and accepts connections from other members. */
-  readonly serving: boolean
+  readonly acceptsMemberConnections: boolean
   /** Node numbers of all cluster members in this member's applied Raft configuration, including itself. */
-  readonly others: readonly number[]
+  readonly memberNodeNumbers: readonly number[]
   /** Node numbers of the voters, with one list per half of a joint configuration. */
-  readonly voterSets: readonly (readonly number[])[]
+  readonly voterNodeNumberSets: readonly (readonly number[])[]
   /** True while the member is in a joint Raft configuration, in the middle of a membership change. */
-  readonly joint: boolean
+  readonly isInJointConfiguration: boolean
   /** True if the member has applied its whole Raft log, so that no membership change is pending. */
-  readonly isFullyApplied: boolean
+  readonly hasAppliedWholeLog: boolean
   /**
    * True if the member has won a Raft election. `isLeader` also requires that it has applied an entry of its
    * term.
    */
-  readonly elected: boolean
+  readonly hasWonElection: boolean
   /** True if the member was the leader as of its last loop iteration. */
   readonly isLeader: boolean
   readonly term: number
   readonly applied: number
   /** Number of write batches that the member's Raft log has synced to disk. */
-  readonly syncedBatch: number
+  readonly syncedLogBatchCount: number
   /**
    * Returns the number of synced log batches that this member has on record for the member `of`, or -1 if it
    * has no record of that member's current process.
    */
-  recordedBatchOf(of: Member): number
+  recordedSyncedBatchCountOf(of: SimulatedMemberProcess): number
   /**
    * A random ID of this run of the process, which distinguishes it from one started from a copy of its disk.
    */
-  readonly nonce: string
+  readonly processStartNonce: string
 }
-export type StartMember = (environment: NodeEnvironment) => Member
+export type StartMemberProcess = (environment: NodeEnvironment) => SimulatedMemberProcess
 
-export const addressOfMember = (number: number): string => `h${number}:5560`
+export const addressOfNode = (number: number): string => `h${number}:5560`
 
-export const numberOfAddress = (address: string): number => Number(/^h(\d+):/.exec(address)?.[1] ?? 0)
+export const nodeNumberOfAddress = (address: string): number => Number(/^h(\d+):/.exec(address)?.[1] ?? 0)

@@ -9,10 +9,10 @@ import type { Member } from '../replica/member.ts'
 import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
 import {
   CREDENTIALS_MIN_VERSION,
-  credentialKeys,
   findCredentialByName,
   PASSKEYS_OFF,
   passkeyMode,
+  readSigningKeys,
 } from '../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
@@ -20,9 +20,9 @@ import type { NodeEnvironment } from './host.ts'
 
 const PASSKEY_NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */
-const PROPAGATION_MS = 3000
+const SETTING_PROPAGATION_MS = 3000
 
-export type ByteTotals = { down: number; up: number }
+export type ByteTotals = { downloadedBytes: number; uploadedBytes: number }
 
 /** The passkey shared by all clients of a simulation. */
 export class SimulatedPasskey {
@@ -32,61 +32,72 @@ export class SimulatedPasskey {
    * Sum of the byte totals in acknowledged announces. The tracker must account at least this much to the
    * passkey.
    */
-  readonly acknowledged: ByteTotals = { down: 0, up: 0 }
+  readonly acknowledgedTotals: ByteTotals = { downloadedBytes: 0, uploadedBytes: 0 }
   private passkeyText: string | null = null
   /**
    * True if passkeys were enabled after bootstrap, so that some members may not have applied the setting yet.
    */
-  private enabledLater = false
+  private wasEnabledAfterBootstrap = false
   private availableSinceMs = Number.POSITIVE_INFINITY
 
   /** The leader's periodic task: enables passkeys and creates one. */
-  runOnce({ store, canary, random }: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): void {
+  enableAndCreatePasskey(
+    { store, injectedBug, random }: NodeEnvironment,
+    member: Pick<Member<unknown>, 'propose'>,
+  ): void {
     if (
       !this.enabled ||
-      canary !== null ||
+      injectedBug !== null ||
       this.passkeyText !== null ||
       store.clusterVersion < CREDENTIALS_MIN_VERSION
     )
       return
     if (passkeyMode(store) === PASSKEYS_OFF) {
-      this.enabledLater = true
+      this.wasEnabledAfterBootstrap = true
       void member.propose(settingsEntry({ passkeys: 'optional' }))
       return
     }
     const passkey = findCredentialByName(store, 'passkey', PASSKEY_NAME)
     if (passkey === null) {
-      const spare = random.bytes(64)
+      const initialSigningKeyBytes = random.bytes(64)
       void member.propose(
-        addCredentialEntry({ kind: 'passkey', name: PASSKEY_NAME, madeSeconds: 0, mark: 0, spare }),
+        addCredentialEntry({
+          kind: 'passkey',
+          name: PASSKEY_NAME,
+          createdAtSeconds: 0,
+          proposalId: 0,
+          initialSigningKeyBytes,
+        }),
       )
       return
     }
-    const { generation, passkeyKey } = credentialKeys(store)
-    this.passkeyText = encodePasskey({ ...passkey, key: passkeyKey!, generation })
+    const { generation: keyGeneration, signingKey } = readSigningKeys(store)
+    this.passkeyText = encodePasskey({ ...passkey, signingKey: signingKey!, keyGeneration })
   }
 
   /** Returns the passkey for a client that starts now, or null if there is none yet. */
-  passkeyAt(nowMs: number): string | null {
+  passkeyForNewClient(nowMs: number): string | null {
     if (this.passkeyText === null) return null
     this.availableSinceMs = Math.min(this.availableSinceMs, nowMs)
-    return this.enabledLater && nowMs < this.availableSinceMs + PROPAGATION_MS ? null : this.passkeyText
+    return this.wasEnabledAfterBootstrap && nowMs < this.availableSinceMs + SETTING_PROPAGATION_MS
+      ? null
+      : this.passkeyText
   }
 }
 
 /** One client's reported and acknowledged transfer totals. */
-export class TransferCounter {
-  urlData = new Uint8Array(0)
+export class ClientByteCounter {
+  announceUrlData = new Uint8Array(0)
   peerId: Uint8Array
-  private readonly passkeys: SimulatedPasskey
+  private readonly sharedPasskey: SimulatedPasskey
   private readonly random: Random
-  private reported: ByteTotals = { down: 0, up: 0 }
-  private acknowledged: ByteTotals = { down: 0, up: 0 }
+  private reportedTotals: ByteTotals = { downloadedBytes: 0, uploadedBytes: 0 }
+  private acknowledgedTotals: ByteTotals = { downloadedBytes: 0, uploadedBytes: 0 }
   /** True once the client's `started` announce was acknowledged. */
-  private startAcknowledged = false
+  private isStartedEventAcknowledged = false
 
   constructor(passkeys: SimulatedPasskey, random: Random, peerId: Uint8Array) {
-    this.passkeys = passkeys
+    this.sharedPasskey = passkeys
     this.random = random
     this.peerId = peerId
   }
@@ -95,58 +106,74 @@ export class TransferCounter {
    * Returns the downloaded and uploaded byte totals for the client's next announce. They stop growing after
    * `stopped`, whether or not that was acknowledged.
    */
-  nextTotals(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
-    const { random, reported: reportedTotals } = this
+  totalsForNextAnnounce(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
+    const { random, reportedTotals } = this
     if (event === EVENT_STARTED) {
-      const passkey = this.passkeys.passkeyAt(nowMs)
-      this.startAcknowledged = false
-      this.reported = { down: 0, up: 0 }
-      this.acknowledged = { down: 0, up: 0 }
+      const passkey = this.sharedPasskey.passkeyForNewClient(nowMs)
+      this.isStartedEventAcknowledged = false
+      this.reportedTotals = { downloadedBytes: 0, uploadedBytes: 0 }
+      this.acknowledgedTotals = { downloadedBytes: 0, uploadedBytes: 0 }
       if (passkey !== null) this.peerId = random.bytes(20)
-      this.urlData = Buffer.from(passkey === null ? '' : `/announce?t=${passkey}`)
-    } else if (this.startAcknowledged && this.urlData.length > 0) {
-      reportedTotals.down += random.below(1000)
-      reportedTotals.up += random.below(1000)
+      this.announceUrlData = Buffer.from(passkey === null ? '' : `/announce?t=${passkey}`)
+    } else if (this.isStartedEventAcknowledged && this.announceUrlData.length > 0) {
+      reportedTotals.downloadedBytes += random.below(1000)
+      reportedTotals.uploadedBytes += random.below(1000)
     }
-    if (event === EVENT_STOPPED) this.startAcknowledged = false
-    return { downloaded: BigInt(this.reported.down), uploaded: BigInt(this.reported.up) }
+    if (event === EVENT_STOPPED) this.isStartedEventAcknowledged = false
+    return {
+      downloaded: BigInt(this.reportedTotals.downloadedBytes),
+      uploaded: BigInt(this.reportedTotals.uploadedBytes),
+    }
   }
 
   /** Records that the last announce was acknowledged. */
-  acknowledge(): void {
-    const { reported: reportedTotals, acknowledged, passkeys } = this
-    this.startAcknowledged = true
-    passkeys.acknowledged.down += reportedTotals.down - acknowledged.down
-    passkeys.acknowledged.up += reportedTotals.up - acknowledged.up
-    this.acknowledged = { ...reportedTotals }
+  markLastAnnounceAcknowledged(): void {
+    const { reportedTotals, acknowledgedTotals, sharedPasskey } = this
+    this.isStartedEventAcknowledged = true
+    sharedPasskey.acknowledgedTotals.downloadedBytes +=
+      reportedTotals.downloadedBytes - acknowledgedTotals.downloadedBytes
+    sharedPasskey.acknowledgedTotals.uploadedBytes +=
+      reportedTotals.uploadedBytes - acknowledgedTotals.uploadedBytes
+    this.acknowledgedTotals = { ...reportedTotals }
   }
 }
 
 /** The totals in a committed change. `clientKey` identifies the client and its torrent. */
-export type ReportedTotals = ByteTotals & { readonly clientKey: string; readonly started: boolean }
+export type ReportedTotals = ByteTotals & { readonly clientKey: string; readonly isStartedEvent: boolean }
 
 /** Reference model of the passkey's account, computed from the history. */
-export class Account {
-  readonly sums: ByteTotals = { down: 0, up: 0 }
-  readonly peers = new Map<string, ByteTotals>()
+export class PasskeyAccountModel {
+  readonly accountedTotals: ByteTotals = { downloadedBytes: 0, uploadedBytes: 0 }
+  readonly lastTotalsByClientKey = new Map<string, ByteTotals>()
 
-  change({ clientKey, down, up, started }: ReportedTotals, leave: boolean): void {
-    const last = this.peers.get(clientKey)
+  applyReportedTotals(
+    { clientKey, downloadedBytes, uploadedBytes, isStartedEvent }: ReportedTotals,
+    leave: boolean,
+  ): void {
+    const last = this.lastTotalsByClientKey.get(clientKey)
     if (last === undefined && leave) return
-    const isReset = started && (last === undefined || down < last.down || up < last.up)
-    const from = isReset ? { down: 0, up: 0 } : (last ?? { down, up })
-    this.sums.down += Math.max(0, down - from.down)
-    this.sums.up += Math.max(0, up - from.up)
-    if (leave) this.peers.delete(clientKey)
-    else this.peers.set(clientKey, { down: Math.max(down, from.down), up: Math.max(up, from.up) })
+    const isReset =
+      isStartedEvent &&
+      (last === undefined || downloadedBytes < last.downloadedBytes || uploadedBytes < last.uploadedBytes)
+    const from = isReset
+      ? { downloadedBytes: 0, uploadedBytes: 0 }
+      : (last ?? { downloadedBytes, uploadedBytes })
+    this.accountedTotals.downloadedBytes += Math.max(0, downloadedBytes - from.downloadedBytes)
+    this.accountedTotals.uploadedBytes += Math.max(0, uploadedBytes - from.uploadedBytes)
+    if (leave) this.lastTotalsByClientKey.delete(clientKey)
+    else
+      this.lastTotalsByClientKey.set(clientKey, {
+        downloadedBytes: Math.max(downloadedBytes, from.downloadedBytes),
+        uploadedBytes: Math.max(uploadedBytes, from.uploadedBytes),
+      })
   }
 
   /** Compares the account with a table's. Returns the difference, or null if they agree. */
-  findMismatch(store: Store): string | null {
+  findMismatchWithTable(store: Store): string | null {
     const passkey = findCredentialByName(store, 'passkey', PASSKEY_NAME)
-    const { down, up } = this.sums
+    const { downloadedBytes, uploadedBytes } = this.accountedTotals
     const actual = [passkey?.downloadedBytes ?? 0, passkey?.uploadedBytes ?? 0, passkey?.peers ?? 0]
-    const expected = [down, up, this.peers.size]
+    const expected = [downloadedBytes, uploadedBytes, this.lastTotalsByClientKey.size]
     if (actual.every((n, i) => n === expected[i])) return null
     return `the passkey's bytes downloaded, bytes uploaded and peers are ${actual.join(', ')}, expected ${expected.join(', ')}`
   }

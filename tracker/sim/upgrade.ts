@@ -11,48 +11,48 @@ import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import type { NodeEnvironment } from './host.ts'
 
 /** Simulation time by which all replicas have begun their upgrade to the newest version. */
-const UPGRADED_BY_MS = 7000
+const LATEST_UPGRADE_TIME_MS = 7000
 
 /**
  * Draws a replica's upgrade time. Returns 0, the newest version from the start, for a joining replica or if
  * `upgrades` is false.
  */
-export const drawUpgradeTimeMs = (random: Random, upgrades: boolean, joins: boolean): number =>
-  upgrades && !joins ? random.between(0, UPGRADED_BY_MS) : 0
+export const randomUpgradeTimeMs = (random: Random, upgrades: boolean, joins: boolean): number =>
+  upgrades && !joins ? random.between(0, LATEST_UPGRADE_TIME_MS) : 0
 
 /** Returns the highest cluster version that a replica supports at `nowMs`. */
 export const maxClusterVersionAt = (upgradedMs: number, nowMs: number): number =>
   nowMs >= upgradedMs ? MAX_CLUSTER_VERSION : 1
 
 /** The leader's periodic task: proposes a higher cluster version once all members support it. */
-export const raiseClusterVersion = (
+export const proposeClusterVersionIfReady = (
   environment: NodeEnvironment,
-  member: Pick<Member<unknown>, 'peers' | 'others' | 'propose'>,
+  member: Pick<Member<unknown>, 'peers' | 'otherMemberIds' | 'propose'>,
   directory: Directory,
   deadAfterMs: number,
 ): void => {
-  const { peers, others } = member
+  const { peers, otherMemberIds } = member
   const { random, store, maxClusterVersion: clusterVersion } = environment
-  const known = others.map((id) => {
-    const supportedVersion = peers.maxClusterVersionOf(id)
+  const known = otherMemberIds.map((id) => {
+    const maxSupportedVersion = peers.maxClusterVersionOf(id)
     const contact = peers.contactOf(id)
-    const msSinceContact = contact === null ? null : environment.clock.now() - contact.lastContactMs
-    return { id, supportedVersion, agreedVersion: supportedVersion, msSinceContact }
+    const msSinceContact = contact === null ? null : environment.clock.now() - contact.lastContactAtMs
+    return { id, maxSupportedVersion, agreedUpgradeVersion: maxSupportedVersion, msSinceContact }
   })
-  const { to } = nextVersionUpgrade(
+  const { targetVersion } = nextVersionUpgrade(
     store.clusterVersion,
-    { supportedVersion: clusterVersion, agreedVersion: clusterVersion },
+    { maxSupportedVersion: clusterVersion, agreedUpgradeVersion: clusterVersion },
     known,
     directory,
     deadAfterMs,
   )
-  if (to === 0) return
+  if (targetVersion === 0) return
   const key = [
     random.nextUint32() | 0,
     random.nextUint32() | 0,
     random.nextUint32() | 0,
     random.nextUint32() | 0,
   ] as const
-  environment.note('raise', to)
-  void member.propose(clusterVersionEntry(to, key))
+  environment.recordTraceEvent('raise', targetVersion)
+  void member.propose(clusterVersionEntry(targetVersion, key))
 }

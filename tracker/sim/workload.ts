@@ -14,25 +14,25 @@ import {
   encodeRequest,
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import type { Checkers, Operation } from './checkers.ts'
+import type { ClientOperation, InvariantCheckers } from './checkers.ts'
 import type { Endpoint } from './front-end.ts'
-import { peerName } from './history.ts'
-import { type SimulatedPasskey, TransferCounter } from './passkeys.ts'
+import { peerAddressKeyOf } from './history.ts'
+import { ClientByteCounter, type SimulatedPasskey } from './passkeys.ts'
 
 export type WorkloadOptions = {
-  readonly clients: number
+  readonly clientCount: number
   readonly infoHashes: readonly Uint8Array[]
   /** Mean pause between a response and the next request. */
-  readonly pauseMs: number
+  readonly meanClientPauseMs: number
 }
 
-export type WorkloadWorld = {
+export type ClientEnvironment = {
   readonly clock: VirtualClock
   readonly random: Random
-  readonly checkers: Checkers
-  readonly passkeys: SimulatedPasskey
+  readonly checkers: InvariantCheckers
+  readonly sharedPasskey: SimulatedPasskey
   /** Returns the node numbers of the current members. */
-  members(): readonly number[]
+  memberNodeNumbers(): readonly number[]
   /** Sends a datagram from a client, numbered from 1, to a member. */
   send(client: number, member: number, from: Endpoint, bytes: Uint8Array): void
 }
@@ -44,14 +44,19 @@ export interface SimulatedClient {
 }
 
 /** Client n's transaction IDs are n * 2^20 plus a counter. */
-const REQUEST_COUNT_BITS = 20
-export const transactionOf = (client: number, count: number): number =>
-  client * 2 ** REQUEST_COUNT_BITS + count
-export const clientOfTransaction = (transaction: number): number => transaction >>> REQUEST_COUNT_BITS
+const TRANSACTION_ID_COUNTER_BITS = 20
+export const makeTransactionId = (client: number, count: number): number =>
+  client * 2 ** TRANSACTION_ID_COUNTER_BITS + count
+export const clientNumberOfTransactionId = (transaction: number): number =>
+  transaction >>> TRANSACTION_ID_COUNTER_BITS
 
 type PeerState = 'absent' | 'leecher' | 'seeder' | 'unknown'
-/** A planned announce. `to` is the client's state once it is acknowledged. */
-type PlannedAnnounce = { readonly to: PeerState; readonly event: number; readonly left: bigint }
+/** The client's next announce, with the state that the client is in once it is acknowledged. */
+type PlannedAnnounce = {
+  readonly stateOnceAcknowledged: PeerState
+  readonly event: number
+  readonly left: bigint
+}
 
 /** Age at which a connection ID is renewed. IDs are valid for at least two minutes of cluster time. */
 const CONNECTION_ID_RENEWAL_MS = 60_000
@@ -59,149 +64,154 @@ const CONNECTION_ID_RENEWAL_MS = 60_000
  * Minimum delay before a client resends a request; the maximum is twice this. It is shorter than real
  * clients' delay, to cover more cases.
  */
-const RETRY_MS = 1000
+const MIN_RETRY_DELAY_MS = 1000
 /** Number of attempts after which a request is abandoned. */
-const MAX_ATTEMPTS = 8
+const MAX_ATTEMPTS_PER_REQUEST = 8
 /**
- * Fraction of clients that sometimes announce to another member immediately after a response, and the
- * probability that such a client does so.
+ * Fraction of clients that sometimes announce to another member immediately after a response.
  */
-const SWITCHING_CLIENT_FRACTION = 0.3
+const MEMBER_SWITCHING_CLIENT_FRACTION = 0.3
 const MEMBER_SWITCH_PROBABILITY = 0.6
 
 export class Client implements SimulatedClient {
-  readonly number: number
-  private readonly world: WorkloadWorld
+  readonly clientNumber: number
+  private readonly clientEnvironment: ClientEnvironment
   private readonly options: WorkloadOptions
   private readonly random: Random
   private readonly infoHash: Uint8Array
-  private readonly transferCounter: TransferCounter
+  private readonly transferCounter: ClientByteCounter
   private readonly key: number
-  private readonly switchesMembers: boolean
+  private readonly switchesMemberAfterResponse: boolean
   private endpoint: Endpoint
-  private state: PeerState = 'absent'
-  private member: number
+  private swarmState: PeerState = 'absent'
+  private targetNodeNumber: number
   private connectionId = 0n
   private connectionIdObtainedAtMs = Number.NEGATIVE_INFINITY
-  private operation: Operation | null = null
+  private currentOperation: ClientOperation | null = null
   private request: Request | null = null
   private plannedAnnounce: PlannedAnnounce | null = null
-  private attempts = 0
-  private timer: Timer | null = null
-  private stopping = false
+  private currentRequestAttempts = 0
+  private retryTimer: Timer | null = null
+  private hasStoppedRequesting = false
   private requestCount = 0
   /** Number of successful responses. */
-  responded = 0
+  successfulResponseCount = 0
 
-  constructor(world: WorkloadWorld, options: WorkloadOptions, number: number) {
-    this.world = world
+  constructor(world: ClientEnvironment, options: WorkloadOptions, number: number) {
+    this.clientEnvironment = world
     this.options = options
-    this.number = number
+    this.clientNumber = number
     this.random = world.random.fork()
     const { random } = this
     this.infoHash = random.pick(options.infoHashes)
-    this.transferCounter = new TransferCounter(world.passkeys, new Random(number), random.bytes(20))
+    this.transferCounter = new ClientByteCounter(world.sharedPasskey, new Random(number), random.bytes(20))
     this.key = random.chance(0.3) ? 0 : random.nextUint32() | 1
     const v6 = random.chance(0.25)
     // Public addresses in 30.0.0.0/8 and 2a00::/16, as raw words in memory order.
     const address = v6 ? [0x0000002a, 0, 0, number << 24] : [0x1e | (number << 24)]
     this.endpoint = { family: v6 ? 6 : 4, address, port: 1000 + random.below(50_000) }
-    this.member = random.pick(world.members())
-    this.switchesMembers = random.chance(SWITCHING_CLIENT_FRACTION)
+    this.targetNodeNumber = random.pick(world.memberNodeNumbers())
+    this.switchesMemberAfterResponse = random.chance(MEMBER_SWITCHING_CLIENT_FRACTION)
   }
 
   /** Starts the client. Its first request follows after a pause. */
-  begin(): void {
+  startRequesting(): void {
     this.scheduleNextRequest()
   }
 
   /** Stops starting new requests. The current one continues. */
   stopRequesting(): void {
-    this.stopping = true
+    this.hasStoppedRequesting = true
   }
 
-  get busy(): boolean {
-    return this.operation !== null
+  get hasRequestInFlight(): boolean {
+    return this.currentOperation !== null
   }
 
   private scheduleNextRequest(): void {
-    if (this.stopping) return
-    const ms = this.random.exponential(this.options.pauseMs)
-    this.world.clock.after(ms, () => {
-      if (!this.stopping) this.startRequest()
+    if (this.hasStoppedRequesting) return
+    const ms = this.random.exponential(this.options.meanClientPauseMs)
+    this.clientEnvironment.clock.after(ms, () => {
+      if (!this.hasStoppedRequesting) this.startRequest()
     })
   }
 
   private startRequest(): void {
     const { random } = this
-    this.attempts = 0
+    this.currentRequestAttempts = 0
     if (random.chance(0.4)) this.prepareRequest('scrape', null)
-    else this.prepareRequest('announce', this.drawAnnounce())
-    this.transmit()
+    else this.prepareRequest('announce', this.planRandomAnnounce())
+    this.sendOrRetryRequest()
   }
 
   /**
    * Announces to another member immediately. The announce must take effect even if that member has not yet
    * applied the previous one.
    */
-  private switchMember(): void {
-    const others = this.world.members().filter((number) => number !== this.member)
-    if (this.stopping || others.length === 0) {
+  private announceToAnotherMember(): void {
+    const others = this.clientEnvironment
+      .memberNodeNumbers()
+      .filter((number) => number !== this.targetNodeNumber)
+    if (this.hasStoppedRequesting || others.length === 0) {
       this.scheduleNextRequest()
       return
     }
-    this.member = this.random.pick(others)
-    this.attempts = 0
-    this.prepareRequest('announce', this.drawAnnounce(true))
-    this.transmit()
+    this.targetNodeNumber = this.random.pick(others)
+    this.currentRequestAttempts = 0
+    this.prepareRequest('announce', this.planRandomAnnounce(true))
+    this.sendOrRetryRequest()
   }
 
-  /** Draws the next announce. After an unknown outcome, the client sends an explicit event. */
-  private drawAnnounce(afterSwitch = false): PlannedAnnounce {
+  /** Picks a random next announce. If the last one may have been lost, it is `started` or `stopped`. */
+  private planRandomAnnounce(afterSwitch = false): PlannedAnnounce {
     const { random } = this
-    const join: PlannedAnnounce = { to: 'leecher', event: EVENT_STARTED, left: 1000n }
-    const seed: PlannedAnnounce = { to: 'seeder', event: EVENT_STARTED, left: 0n }
+    const join: PlannedAnnounce = { stateOnceAcknowledged: 'leecher', event: EVENT_STARTED, left: 1000n }
+    const seed: PlannedAnnounce = { stateOnceAcknowledged: 'seeder', event: EVENT_STARTED, left: 0n }
     const leave: PlannedAnnounce = {
-      to: 'absent',
+      stateOnceAcknowledged: 'absent',
       event: EVENT_STOPPED,
-      left: this.state === 'seeder' ? 0n : 1000n,
+      left: this.swarmState === 'seeder' ? 0n : 1000n,
     }
-    switch (this.state) {
+    switch (this.swarmState) {
       case 'absent':
         return random.chance(0.3) ? seed : join
       case 'unknown':
         return random.pick([join, seed, leave])
       case 'leecher':
-        if (random.chance(0.25)) return { to: 'seeder', event: EVENT_COMPLETED, left: 0n }
+        if (random.chance(0.25)) return { stateOnceAcknowledged: 'seeder', event: EVENT_COMPLETED, left: 0n }
     }
     if (random.chance(0.05)) this.changePort()
     if (random.chance(afterSwitch ? 0.6 : 0.25)) return leave
-    return { to: this.state, event: EVENT_NONE, left: this.state === 'seeder' ? 0n : 1000n }
+    return {
+      stateOnceAcknowledged: this.swarmState,
+      event: EVENT_NONE,
+      left: this.swarmState === 'seeder' ? 0n : 1000n,
+    }
   }
 
-  /** Changes the port, as after a NAT rebinding. With a key, the tracker still recognizes the client. */
+  /** Changes the port, as after a NAT rebinding. The tracker recognizes the client by its `key`, if any. */
   private changePort(): void {
     this.endpoint = { ...this.endpoint, port: 1000 + this.random.below(50_000) }
     this.connectionIdObtainedAtMs = Number.NEGATIVE_INFINITY
   }
 
-  private prepareRequest(kind: Operation['kind'], planned: PlannedAnnounce | null): void {
-    const { checkers } = this.world
+  private prepareRequest(kind: ClientOperation['kind'], planned: PlannedAnnounce | null): void {
+    const { checkers } = this.clientEnvironment
     const { endpoint } = this
-    const v6 = endpoint.family === 6
+    const isIpv6 = endpoint.family === 6
     const hashes =
       kind === 'scrape' ? this.random.shuffle([...this.options.infoHashes]).slice(0, 2) : [this.infoHash]
     this.plannedAnnounce = planned
-    this.operation = checkers.registerRequest({
-      transaction: transactionOf(this.number, ++this.requestCount),
+    this.currentOperation = checkers.registerRequest({
+      transactionId: makeTransactionId(this.clientNumber, ++this.requestCount),
       kind,
-      swarms: hashes.map(firstWord),
-      peer: peerName(v6, endpoint.address, 0, endpoint.port),
-      v6,
-      leave: planned?.event === EVENT_STOPPED,
+      infoHashWords: hashes.map(firstInt32OfInfoHash),
+      peerAddressKey: peerAddressKeyOf(isIpv6, endpoint.address, 0, endpoint.port),
+      isIpv6,
+      isStoppedEvent: planned?.event === EVENT_STOPPED,
       seeder: planned?.left === 0n,
     })
-    const transactionId = this.operation.transaction
+    const transactionId = this.currentOperation.transactionId
     this.request =
       planned === null
         ? { kind: 'scrape', connectionId: 0n, transactionId, infoHashes: hashes }
@@ -210,82 +220,93 @@ export class Client implements SimulatedClient {
             connectionId: 0n,
             transactionId,
             infoHash: this.infoHash,
-            ...this.transferCounter.nextTotals(planned.event, this.world.clock.now()),
+            ...this.transferCounter.totalsForNextAnnounce(planned.event, this.clientEnvironment.clock.now()),
             peerId: this.transferCounter.peerId,
             left: planned.left,
             event: planned.event,
             ip: 0,
             key: this.key,
             numWant: 200,
-            // Swap the bytes, because the checkers read ports in memory order.
+            // Swap the port's bytes, because the checkers read the big-endian field as a little-endian
+            // number.
             port: ((endpoint.port & 0xff) << 8) | (endpoint.port >>> 8),
-            urlData: this.transferCounter.urlData,
+            urlData: this.transferCounter.announceUrlData,
           }
   }
 
-  private transmit(): void {
-    const { clock } = this.world
-    const { operation } = this
-    if (operation === null) return
-    if (this.attempts === MAX_ATTEMPTS) {
-      this.abandon()
+  private sendOrRetryRequest(): void {
+    const { clock } = this.clientEnvironment
+    const { currentOperation } = this
+    if (currentOperation === null) return
+    if (this.currentRequestAttempts === MAX_ATTEMPTS_PER_REQUEST) {
+      this.abandonRequest()
       return
     }
     // Try each member twice, because a lost response is as likely as a dead member.
-    if (this.attempts > 0 && this.attempts % 2 === 0) this.nextMember()
+    if (this.currentRequestAttempts > 0 && this.currentRequestAttempts % 2 === 0) this.failOverToNextMember()
     const known = clock.now() - this.connectionIdObtainedAtMs < CONNECTION_ID_RENEWAL_MS
     const request: Request = known
       ? ({ ...this.request!, connectionId: this.connectionId } as Request)
-      : { kind: 'connect', transactionId: operation.transaction }
-    this.world.send(this.number, this.member, this.endpoint, encodeRequest(request))
-    this.attempts++
-    const wait = RETRY_MS * (1 + this.random.nextFraction())
-    this.timer = clock.after(wait, () => this.transmit())
+      : { kind: 'connect', transactionId: currentOperation.transactionId }
+    this.clientEnvironment.send(
+      this.clientNumber,
+      this.targetNodeNumber,
+      this.endpoint,
+      encodeRequest(request),
+    )
+    this.currentRequestAttempts++
+    const wait = MIN_RETRY_DELAY_MS * (1 + this.random.nextFraction())
+    this.retryTimer = clock.after(wait, () => this.sendOrRetryRequest())
   }
 
-  private abandon(): void {
-    if (this.plannedAnnounce !== null) this.state = 'unknown'
-    this.operation = null
-    this.nextMember()
+  private abandonRequest(): void {
+    if (this.plannedAnnounce !== null) this.swarmState = 'unknown'
+    this.currentOperation = null
+    this.failOverToNextMember()
     this.scheduleNextRequest()
   }
 
-  private nextMember(): void {
-    const members = this.world.members()
-    this.member = members[(members.indexOf(this.member) + 1) % members.length]!
+  private failOverToNextMember(): void {
+    const members = this.clientEnvironment.memberNodeNumbers()
+    this.targetNodeNumber = members[(members.indexOf(this.targetNodeNumber) + 1) % members.length]!
   }
 
   /** Handles a datagram from a member. */
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
-    const { operation, world } = this
+    const { currentOperation, clientEnvironment } = this
     const response = decodeUdpResponse(bytes, to.family)
-    if (operation === null || response.kind === 'refused' || response.transactionId !== operation.transaction)
+    if (
+      currentOperation === null ||
+      response.kind === 'refused' ||
+      response.transactionId !== currentOperation.transactionId
+    )
       return
-    if (this.timer !== null) world.clock.cancel(this.timer)
+    if (this.retryTimer !== null) clientEnvironment.clock.cancel(this.retryTimer)
     switch (response.kind) {
       case 'connect':
         this.connectionId = response.connectionId
-        this.connectionIdObtainedAtMs = world.clock.now()
-        this.member = member
-        this.attempts = 0
-        this.transmit()
+        this.connectionIdObtainedAtMs = clientEnvironment.clock.now()
+        this.targetNodeNumber = member
+        this.currentRequestAttempts = 0
+        this.sendOrRetryRequest()
         return
       case 'error':
         // This request was rejected and never appended to the log, but a retry that went to another member
         // may still take effect.
-        if (this.plannedAnnounce !== null) this.state = 'unknown'
+        if (this.plannedAnnounce !== null) this.swarmState = 'unknown'
         break
       default:
-        if (this.plannedAnnounce !== null) this.state = this.plannedAnnounce.to
-        if (this.plannedAnnounce !== null) this.transferCounter.acknowledge()
-        this.member = member
-        this.responded++
+        if (this.plannedAnnounce !== null) this.swarmState = this.plannedAnnounce.stateOnceAcknowledged
+        if (this.plannedAnnounce !== null) this.transferCounter.markLastAnnounceAcknowledged()
+        this.targetNodeNumber = member
+        this.successfulResponseCount++
     }
-    this.operation = null
-    if (this.switchesMembers && this.random.chance(MEMBER_SWITCH_PROBABILITY)) this.switchMember()
+    this.currentOperation = null
+    if (this.switchesMemberAfterResponse && this.random.chance(MEMBER_SWITCH_PROBABILITY))
+      this.announceToAnotherMember()
     else this.scheduleNextRequest()
   }
 }
 
-export const firstWord = (hash: Uint8Array): number =>
+export const firstInt32OfInfoHash = (hash: Uint8Array): number =>
   new DataView(hash.buffer, hash.byteOffset).getInt32(0, true)

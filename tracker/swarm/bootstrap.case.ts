@@ -3,13 +3,16 @@
 import { bootstrapEntry } from './entries/entry.ts'
 import { EntryApplier } from './machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
-import { allocate, type Limits } from './table/layout.ts'
+import { allocateTableBuffers, type TableLimits } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'
 
-export function bootstrappedTable(limits: Limits): { readonly store: Store; readonly apply: EntryApplier } {
-  const store = new Store(allocate(limits, true))
-  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
+export function bootstrappedTable(limits: TableLimits): {
+  readonly store: Store
+  readonly apply: EntryApplier
+} {
+  const store = new Store(allocateTableBuffers(limits, true))
+  const apply = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   const keys = { hashSeed: 1, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
   const bootstrap = {
     clusterId: 'b'.repeat(32),

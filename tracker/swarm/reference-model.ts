@@ -1,21 +1,21 @@
 // Reference model of the swarm table, built from maps and strings, for tests and the simulator. The real
 // table must agree with it. It is slow and has no capacity limits.
 
-import { BUCKET_MS } from './table/layout.ts'
+import { TIME_BUCKET_MS } from './table/layout.ts'
 
 export type ModelPeer = {
   readonly address: string
-  readonly v6: boolean
+  readonly isIpv6: boolean
   seeder: boolean
-  tag: number
-  bucket: number
+  identityTag: number
+  timeBucket: number
   /** The peer_id if the table stores details, otherwise ''. */
   readonly peerId: string
 }
 /**
  * A WebSocket peer. `owners` holds the replica processes that have a socket of it, as `member/incarnation`.
  */
-type ModelBrowser = { seeder: boolean; readonly owners: Set<string> }
+type ModelBrowser = { seeder: boolean; readonly ownerReplicas: Set<string> }
 export type ModelSwarm = {
   readonly peers: Map<string, ModelPeer>
   readonly browsers: Map<string, ModelBrowser>
@@ -24,7 +24,7 @@ export type ModelSwarm = {
 
 export class Model {
   readonly swarms = new Map<string, ModelSwarm>()
-  bucket = 0
+  timeBucket = 0
   /**
    * The cluster version. From version 2 on, a client that keeps its address and changes its port counts as
    * moved.
@@ -32,7 +32,7 @@ export class Model {
   clusterVersion = 1
 
   /** True if an announce must be committed, false if it only refreshes the peer. */
-  isChange(
+  announceNeedsCommit(
     hash: string,
     address: string,
     seeder: boolean,
@@ -43,15 +43,15 @@ export class Model {
   ): boolean {
     const peer = this.swarms.get(hash)?.peers.get(address)
     if (event || peer === undefined || peer.seeder !== seeder) return true
-    if (peer.tag !== tag && (peer.tag === 0 || peer.peerId !== peerId)) return true
+    if (peer.identityTag !== tag && (peer.identityTag === 0 || peer.peerId !== peerId)) return true
     // A peer lives for two intervals. In the last quarter of that time, a lost refresh would let it expire.
-    return (this.bucket - peer.bucket) * BUCKET_MS > intervalSeconds * 1500
+    return (this.timeBucket - peer.timeBucket) * TIME_BUCKET_MS > intervalSeconds * 1500
   }
 
-  put(
+  putPeer(
     hash: string,
     address: string,
-    v6: boolean,
+    isIpv6: boolean,
     seeder: boolean,
     tag: number,
     event: boolean,
@@ -61,12 +61,12 @@ export class Model {
     const old = swarm.peers.get(address)
     let known = old !== undefined
     let wasSeeder = old?.seeder ?? false
-    const sameTag = old !== undefined && old.tag === tag
+    const sameTag = old !== undefined && old.identityTag === tag
     let own = tag
     if (tag !== 0 && !sameTag)
       for (const [key, peer] of swarm.peers)
-        if (peer.tag === tag && peer.v6 === v6 && key !== address) {
-          if (!this.isMove(key, address)) own = 0
+        if (peer.identityTag === tag && peer.isIpv6 === isIpv6 && key !== address) {
+          if (!this.isEndpointMove(key, address)) own = 0
           else {
             swarm.peers.delete(key)
             if (!known) wasSeeder = peer.seeder
@@ -74,10 +74,19 @@ export class Model {
           }
         }
     const otherFamily =
-      own === 0 ? undefined : [...swarm.peers.values()].find((p) => p.tag === own && p.v6 !== v6)
+      own === 0
+        ? undefined
+        : [...swarm.peers.values()].find((p) => p.identityTag === own && p.isIpv6 !== isIpv6)
     if (seeder && !wasSeeder && (known || event) && otherFamily?.seeder !== true) swarm.completed++
     swarm.peers.delete(address)
-    swarm.peers.set(address, { address, v6, seeder, tag: own, bucket: this.bucket, peerId })
+    swarm.peers.set(address, {
+      address,
+      isIpv6,
+      seeder,
+      identityTag: own,
+      timeBucket: this.timeBucket,
+      peerId,
+    })
   }
 
   private getOrCreateSwarm(hash: string): ModelSwarm {
@@ -92,53 +101,54 @@ export class Model {
     const swarm = this.getOrCreateSwarm(hash)
     const old = swarm.browsers.get(peerId)
     if (seeder && old?.seeder !== true && (old !== undefined || event)) swarm.completed++
-    swarm.browsers.set(peerId, { seeder, owners: new Set([...(old?.owners ?? []), owner]) })
+    swarm.browsers.set(peerId, { seeder, ownerReplicas: new Set([...(old?.ownerReplicas ?? []), owner]) })
   }
 
   leaveBrowser(hash: string, peerId: string, owner: string): void {
     const browsers = this.swarms.get(hash)?.browsers
     const browser = browsers?.get(peerId)
-    browser?.owners.delete(owner)
-    if (browser?.owners.size === 0) browsers!.delete(peerId)
+    browser?.ownerReplicas.delete(owner)
+    if (browser?.ownerReplicas.size === 0) browsers!.delete(peerId)
   }
 
   /** Removes all WebSocket connections of one run of a member's process. */
-  removeOwner(owner: string): void {
+  removeBrowsersOfReplica(owner: string): void {
     for (const [hash, { browsers }] of this.swarms)
       for (const peerId of [...browsers.keys()]) this.leaveBrowser(hash, peerId, owner)
   }
 
-  leave(hash: string, address: string, v6: boolean, tag: number): void {
+  removePeer(hash: string, address: string, v6: boolean, tag: number): void {
     const peers = this.swarms.get(hash)?.peers
     if (peers === undefined || peers.delete(address) || this.clusterVersion < 2 || tag === 0) return
     for (const [key, peer] of peers)
-      if (peer.tag === tag && peer.v6 === v6 && this.isMove(key, address)) peers.delete(key)
+      if (peer.identityTag === tag && peer.isIpv6 === v6 && this.isEndpointMove(key, address))
+        peers.delete(key)
   }
 
-  private isMove(from: string, to: string): boolean {
+  private isEndpointMove(from: string, to: string): boolean {
     return portOf(from) === portOf(to) || (this.clusterVersion >= 2 && hostOf(from) === hostOf(to))
   }
 
-  refreshWord(hash: string, address: string): void {
+  refreshPeer(hash: string, address: string): void {
     const peer = this.swarms.get(hash)?.peers.get(address)
-    if (peer !== undefined) peer.bucket = this.bucket
+    if (peer !== undefined) peer.timeBucket = this.timeBucket
   }
 
-  expire(lifetimeBuckets: number): void {
+  expirePeers(lifetimeBuckets: number): void {
     for (const swarm of this.swarms.values())
       for (const [key, peer] of swarm.peers)
-        if (this.bucket - peer.bucket > lifetimeBuckets) swarm.peers.delete(key)
+        if (this.timeBucket - peer.timeBucket > lifetimeBuckets) swarm.peers.delete(key)
   }
 
   /**
    * Returns a swarm's counts. A dual-stack client counts once, as a seeder if either of its addresses is one.
    */
-  counts(hash: string): { seeders: number; leechers: number; completed: number } {
+  swarmCounts(hash: string): { seeders: number; leechers: number; completed: number } {
     const swarm = this.swarms.get(hash)
     if (swarm === undefined) return { seeders: 0, leechers: 0, completed: 0 }
     const clients = new Map<string, boolean>()
     for (const peer of swarm.peers.values()) {
-      const clientKey = peer.tag === 0 ? peer.address : `tag ${peer.tag}`
+      const clientKey = peer.identityTag === 0 ? peer.address : `tag ${peer.identityTag}`
       clients.set(clientKey, (clients.get(clientKey) ?? false) || peer.seeder)
     }
     for (const [peerId, { seeder }] of swarm.browsers) clients.set(`browser ${peerId}`, seeder)

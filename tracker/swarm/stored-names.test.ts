@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { addCredentialEntry, revokeCredentialEntry } from './credentials/credential-entry.ts'
 import { bootstrapEntry, readBootstrapRecord, settingsEntry } from './entries/entry.ts'
-import { limitsFor } from './table/layout.ts'
+import { tableLimitsForMemory } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 
 const jsonPayloadOf = (entry: Uint8Array): string => /\{".*\}/.exec(Buffer.from(entry).toString('latin1'))![0]
@@ -16,7 +16,7 @@ test('settings and bootstrap entries store the passkey mode as `tickets`', () =>
     hashSeed: 5,
     idKey: [1, 2],
     hashKey: [1, 2, 3, 4],
-    limits: limitsFor(16 * 1024 * 1024, false),
+    limits: tableLimitsForMemory(16 * 1024 * 1024, false),
     settings: { ...DEFAULT_SETTINGS, passkeys: 'required' },
     level: 4,
   } as const
@@ -34,10 +34,17 @@ test('settings and bootstrap entries store the passkey mode as `tickets`', () =>
 })
 
 test('credential entries store a passkey as a `ticket` with `peersMost`', () => {
-  const spare = Uint8Array.of(9)
+  const initialSigningKeyBytes = Uint8Array.of(9)
   assert.equal(
     jsonPayloadOf(
-      addCredentialEntry({ kind: 'passkey', name: 'ada', maxPeers: 3, madeSeconds: 1, mark: 2, spare }),
+      addCredentialEntry({
+        kind: 'passkey',
+        name: 'ada',
+        maxPeers: 3,
+        createdAtSeconds: 1,
+        proposalId: 2,
+        initialSigningKeyBytes,
+      }),
     ),
     '{"do":"add","kind":"ticket","name":"ada","infoHash":"","role":"","tokenHash":"","expirySeconds":0,' +
       '"peersMost":3,"madeSeconds":1,"mark":2,"spare":"09"}',

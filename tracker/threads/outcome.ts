@@ -15,22 +15,21 @@ export const REFUSED = 2
  * clients get a 503.
  */
 export const UNKNOWN = 3
-export type Outcome = typeof APPLIED | typeof REFUSED | typeof UNKNOWN
+export type ChangeCommitResult = typeof APPLIED | typeof REFUSED | typeof UNKNOWN
 
-const WORDS_PER_OUTCOME = 4
+const INT32_WORDS_PER_RECORD = 4
 
 /**
- * Ring buffer that tells a front end whether its changes were applied. Each record holds one outcome for
- * `count` changes, starting at sequence number `first` (mod 2^32).
+ * Ring buffer that tells a front end whether its changes were applied. Each record holds one result for
+ * a range of changes with consecutive sequence numbers (mod 2^32).
  */
 export class OutcomeRing {
   private readonly ring: WordRing
   /**
-   * First sequence number of the changes whose outcome `next` read last. `count` and `outcome` complete the
-   * record.
+   * Sequence number of the first change in the record that `readNextOutcome` read last.
    */
-  first = 0
-  count = 0
+  firstSequenceNumber = 0
+  changeCount = 0
   outcome: number = APPLIED
 
   constructor(buffer: SharedArrayBuffer) {
@@ -41,9 +40,9 @@ export class OutcomeRing {
    * Reports one outcome for `count` consecutive changes (replica thread only). Returns false if the ring is
    * full. That would be a bug, because it has room for one record per possible pending change.
    */
-  push(first: number, count: number, outcome: Outcome): boolean {
+  push(first: number, count: number, outcome: ChangeCommitResult): boolean {
     const r = this.ring
-    if (r.freeWords(WORDS_PER_OUTCOME) < WORDS_PER_OUTCOME) return false
+    if (r.freeWordCount(INT32_WORDS_PER_RECORD) < INT32_WORDS_PER_RECORD) return false
     r.push(first)
     r.push(count)
     r.push(outcome)
@@ -51,32 +50,32 @@ export class OutcomeRing {
     return true
   }
 
-  publish(): void {
-    this.ring.publish()
+  publishToFrontEnd(): void {
+    this.ring.publishToConsumer()
   }
 
   /**
-   * Reads the next record of applied, refused or timed-out changes into `first`, `count` and `outcome` (front
-   * end only). Returns false if there is none.
+   * Reads the next range of applied, refused or timed-out changes into this object's fields (front end only).
+   * Returns false if there is none.
    */
-  next(): boolean {
+  readNextOutcome(): boolean {
     const r = this.ring
-    if (r.available() < WORDS_PER_OUTCOME) return false
-    const at = r.head & r.mask
-    this.first = r.words[at]!
-    this.count = r.words[at + 1]!
+    if (r.readableCount() < INT32_WORDS_PER_RECORD) return false
+    const at = r.head & r.indexMask
+    this.firstSequenceNumber = r.words[at]!
+    this.changeCount = r.words[at + 1]!
     this.outcome = r.words[at + 2]!
-    r.head = (r.head + WORDS_PER_OUTCOME) | 0
-    Atomics.store(r.control, 0, r.head)
+    r.head = (r.head + INT32_WORDS_PER_RECORD) | 0
+    Atomics.store(r.controlWords, 0, r.head)
     return true
   }
 
-  available(): boolean {
-    return this.ring.available() >= WORDS_PER_OUTCOME
+  hasUnreadOutcome(): boolean {
+    return this.ring.readableCount() >= INT32_WORDS_PER_RECORD
   }
 
-  setSleeping(isSleeping: boolean): void {
-    this.ring.setSleeping(isSleeping)
+  setFrontEndSleeping(isSleeping: boolean): void {
+    this.ring.setConsumerSleeping(isSleeping)
   }
 
   clearSleepFlag(): boolean {
@@ -88,6 +87,6 @@ export class OutcomeRing {
    * sleep flag at index 32.
    */
   get control(): Int32Array<SharedArrayBuffer> {
-    return this.ring.control
+    return this.ring.controlWords
   }
 }

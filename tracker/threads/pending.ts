@@ -2,9 +2,9 @@
 // Each record stays in its ring slot, where it is reread to build the response.
 
 import { OutcomeRing } from './outcome.ts'
-import type { ProducerBuffers } from './producer.ts'
+import type { FrontEndRingBuffers } from './producer.ts'
 import { ChangeRing } from './ring.ts'
-import type { Control } from './state.ts'
+import type { SharedReplicaState } from './state.ts'
 
 /**
  * Maximum time that a front end sleeps while it waits for the results of its changes. This bounds the delay
@@ -14,7 +14,7 @@ const MAX_SLEEP_MS = 1000
 
 /** The fields that every front end keeps for a request whose change is waiting to be committed. */
 export type PendingCommit = {
-  readonly sinceMs: number
+  readonly submittedAtMs: number
   /**
    * True once the request has timed out. Its ring slot stays occupied until the replica thread reports the
    * result.
@@ -23,65 +23,67 @@ export type PendingCommit = {
 }
 
 export class PendingChanges<P extends PendingCommit> {
-  readonly changes: ChangeRing
-  /** True if records were added since the last `publish`. */
-  unpublished = false
-  private readonly outcomes: OutcomeRing
+  readonly changeRing: ChangeRing
+  /** True if changes were added that the replica thread cannot see yet. */
+  hasUnpublishedChanges = false
+  private readonly commitResultRing: OutcomeRing
   /** Pending changes by ring slot. Null if the slot is free or the change's result has been handled. */
-  private readonly slots: (P | null)[]
+  private readonly pendingChangeBySlot: (P | null)[]
   /** Sequence number of the oldest change that is still pending. */
-  private oldestSequence: number
-  private asleep = false
+  private oldestPendingSequenceNumber: number
+  private isWaitingForCommitResults = false
 
-  constructor(producer: ProducerBuffers) {
-    this.changes = new ChangeRing(producer.changes)
-    this.outcomes = new OutcomeRing(producer.outcomes)
-    this.slots = new Array<P | null>(this.changes.slots).fill(null)
-    this.oldestSequence = this.changes.tail
+  constructor(producer: FrontEndRingBuffers) {
+    this.changeRing = new ChangeRing(producer.changeRingBuffer)
+    this.commitResultRing = new OutcomeRing(producer.commitResultRingBuffer)
+    this.pendingChangeBySlot = new Array<P | null>(this.changeRing.slotCount).fill(null)
+    this.oldestPendingSequenceNumber = this.changeRing.tail
   }
 
   /** Number of slots in use, from the oldest pending change to the newest. */
-  get size(): number {
-    return (this.changes.tail - this.oldestSequence) | 0
+  get usedSlotCount(): number {
+    return (this.changeRing.tail - this.oldestPendingSequenceNumber) | 0
   }
 
   /**
    * Copies a change record into the next slot of the ring to the replica thread. Returns false if the ring is
    * full.
    */
-  add(record: Int32Array, change: P): boolean {
-    const { changes } = this
-    if (this.size >= changes.slots) return false
-    changes.words.set(record, changes.at(changes.tail))
-    this.slots[changes.tail & changes.mask] = change
-    changes.tail = (changes.tail + 1) | 0
-    this.unpublished = true
+  tryAddChange(record: Int32Array, change: P): boolean {
+    const { changeRing } = this
+    if (this.usedSlotCount >= changeRing.slotCount) return false
+    changeRing.words.set(record, changeRing.at(changeRing.tail))
+    this.pendingChangeBySlot[changeRing.tail & changeRing.indexMask] = change
+    changeRing.tail = (changeRing.tail + 1) | 0
+    this.hasUnpublishedChanges = true
     return true
   }
 
-  /** Publishes the added records and wakes the replica thread. */
-  publish(control: Control): void {
-    if (!this.unpublished) return
-    this.unpublished = false
-    this.changes.publish()
-    control.wakeReplica()
+  /** Makes the newly added changes visible to the replica thread, and wakes it. */
+  publishToReplicaThread(control: SharedReplicaState): void {
+    if (!this.hasUnpublishedChanges) return
+    this.hasUnpublishedChanges = false
+    this.changeRing.publishToConsumer()
+    control.wakeReplicaThread()
   }
 
   /**
    * Calls `drain` whenever the replica thread reports results, for as long as changes are pending. If `drain`
    * returns true, it is called again on the next event loop iteration.
    */
-  watchOutcomes(drain: () => boolean): void {
-    if (this.asleep || this.size === 0) return
-    this.asleep = true
+  watchCommitResults(drain: () => boolean): void {
+    if (this.isWaitingForCommitResults || this.usedSlotCount === 0) return
+    this.isWaitingForCommitResults = true
     const wake = (): void => {
-      this.asleep = false
+      this.isWaitingForCommitResults = false
       if (drain()) {
-        this.asleep = true
+        this.isWaitingForCommitResults = true
         setImmediate(wake)
-      } else this.watchOutcomes(drain)
+      } else this.watchCommitResults(drain)
     }
-    const wait = this.sleep() ? Atomics.waitAsync(this.outcomes.control, 32, 1, MAX_SLEEP_MS) : null
+    const wait = this.trySetSleepFlag()
+      ? Atomics.waitAsync(this.commitResultRing.control, 32, 1, MAX_SLEEP_MS)
+      : null
     if (wait?.async) void wait.value.then(wake)
     else setImmediate(wake)
   }
@@ -90,43 +92,46 @@ export class PendingChanges<P extends PendingCommit> {
    * Tells the replica thread that this front end is going to sleep. Returns false, and stays awake, if
    * results of changes are already available.
    */
-  private sleep(): boolean {
-    this.outcomes.setSleeping(true)
-    if (!this.outcomes.available()) return true
-    this.outcomes.setSleeping(false)
+  private trySetSleepFlag(): boolean {
+    this.commitResultRing.setFrontEndSleeping(true)
+    if (!this.commitResultRing.hasUnreadOutcome()) return true
+    this.commitResultRing.setFrontEndSleeping(false)
     return false
   }
 
   /**
    * Calls `settle` with each change's sequence number and result (APPLIED, REFUSED or UNKNOWN). `settle` must
-   * call `release` once it has finished with a change.
+   * call `releaseSlot` once it has finished with a change.
    */
-  drain(settle: (sequence: number, outcome: number) => void): void {
-    const { outcomes, changes } = this
-    while (outcomes.next()) {
-      const { first, count, outcome } = outcomes
-      for (let i = 0; i < count; i++) settle((first + i) | 0, outcome)
+  handleCommitResults(settle: (sequence: number, outcome: number) => void): void {
+    const { commitResultRing, changeRing } = this
+    while (commitResultRing.readNextOutcome()) {
+      const { firstSequenceNumber, changeCount, outcome } = commitResultRing
+      for (let i = 0; i < changeCount; i++) settle((firstSequenceNumber + i) | 0, outcome)
     }
-    while (this.oldestSequence !== changes.tail && this.slots[this.oldestSequence & changes.mask] === null)
-      this.oldestSequence = (this.oldestSequence + 1) | 0
+    while (
+      this.oldestPendingSequenceNumber !== changeRing.tail &&
+      this.pendingChangeBySlot[this.oldestPendingSequenceNumber & changeRing.indexMask] === null
+    )
+      this.oldestPendingSequenceNumber = (this.oldestPendingSequenceNumber + 1) | 0
   }
 
-  get(sequence: number): P | null {
-    return this.slots[sequence & this.changes.mask]!
+  pendingChangeAt(sequence: number): P | null {
+    return this.pendingChangeBySlot[sequence & this.changeRing.indexMask]!
   }
 
   /** Frees the ring slot of a finished change. The slot is reused once all earlier slots are free too. */
-  release(sequence: number): void {
-    this.slots[sequence & this.changes.mask] = null
+  releaseSlot(sequence: number): void {
+    this.pendingChangeBySlot[sequence & this.changeRing.indexMask] = null
   }
 
   /** Calls `abandon` once for each change that has waited longer than `waitMs`. */
   abandonTimedOut(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
-    const { changes } = this
-    for (let n = this.oldestSequence; n !== changes.tail; n = (n + 1) | 0) {
-      const change = this.get(n)
+    const { changeRing } = this
+    for (let n = this.oldestPendingSequenceNumber; n !== changeRing.tail; n = (n + 1) | 0) {
+      const change = this.pendingChangeAt(n)
       if (change === null || change.timedOut) continue
-      if (nowMs - change.sinceMs <= waitMs) return
+      if (nowMs - change.submittedAtMs <= waitMs) return
       change.timedOut = true
       abandon(change)
     }

@@ -1,31 +1,35 @@
 // The shared ring buffers between one front end (a UDP worker or the main thread) and the replica thread.
 
-import { changeRingBuffer, ringBuffer } from './ring.ts'
+import { allocateChangeRingBuffer, allocateWordRingBuffer } from './ring.ts'
 
-export type ProducerBuffers = {
+export type FrontEndRingBuffers = {
   /** A `ChangeRing` of changes to commit. */
-  readonly changes: SharedArrayBuffer
-  /** A `WordRing` of refreshes, one word per refreshed peer. */
-  readonly refreshes: SharedArrayBuffer
+  readonly changeRingBuffer: SharedArrayBuffer
+  /** A `WordRing` with one 32-bit word for each known peer that announced again without a change. */
+  readonly peerRefreshRingBuffer: SharedArrayBuffer
   /** An `OutcomeRing` that tells the front end whether each change was applied, refused or timed out. */
-  readonly outcomes: SharedArrayBuffer
+  readonly commitResultRingBuffer: SharedArrayBuffer
   /** Linux eventfd that wakes a front end blocked in poll(2), or -1 if it waits with Atomics.waitAsync. */
-  readonly eventFd: number
+  readonly wakeupEventFd: number
 }
 
 /**
- * Allocates the buffers. The first two arguments are the maximum numbers of pending changes and of queued
- * refreshes. Both must be powers of two.
+ * Allocates a front end's rings. The first two arguments are the maximum numbers of pending changes and
+ * of queued peer refreshes. Both must be powers of two.
  */
-export const producerBuffers = (maxPending: number, maxRefreshes: number, eventFd = -1): ProducerBuffers => ({
-  changes: makeResident(changeRingBuffer(maxPending)),
-  refreshes: makeResident(ringBuffer(maxRefreshes)),
-  outcomes: makeResident(ringBuffer(Math.max(4096, maxPending * 4))),
-  eventFd,
+export const allocateFrontEndRings = (
+  maxPending: number,
+  maxRefreshes: number,
+  wakeupEventFd = -1,
+): FrontEndRingBuffers => ({
+  changeRingBuffer: prefaultMemoryPages(allocateChangeRingBuffer(maxPending)),
+  peerRefreshRingBuffer: prefaultMemoryPages(allocateWordRingBuffer(maxRefreshes)),
+  commitResultRingBuffer: prefaultMemoryPages(allocateWordRingBuffer(Math.max(4096, maxPending * 4))),
+  wakeupEventFd,
 })
 
 /** Pre-faults a buffer. A ring soon touches all its pages anyway, so the memory shows up at startup. */
-const makeResident = (buffer: SharedArrayBuffer): SharedArrayBuffer => {
+const prefaultMemoryPages = (buffer: SharedArrayBuffer): SharedArrayBuffer => {
   new Uint8Array(buffer).fill(0)
   return buffer
 }

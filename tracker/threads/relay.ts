@@ -1,11 +1,11 @@
 // Types of the messages between the WebSocket front end and the replica thread, which relays them to and from
 // other members. They use a dedicated message port.
 
-export type OutgoingRelay = { readonly to: number; readonly body: Uint8Array }
+export type OutgoingRelayMessage = { readonly to: number; readonly body: Uint8Array }
 
 export type RelayEvent =
   /** This replica's identity, sent once when it becomes a member. */
   | { readonly kind: 'self'; readonly id: number; readonly incarnation: number }
   /** The currently reachable members, sent whenever the set changes. */
-  | { readonly kind: 'reach'; readonly members: readonly number[] }
+  | { readonly kind: 'reach'; readonly reachableMemberIds: readonly number[] }
   | { readonly kind: 'relay'; readonly from: number; readonly body: Uint8Array }

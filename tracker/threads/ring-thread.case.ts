@@ -3,57 +3,60 @@
 
 import { workerData } from 'node:worker_threads'
 import { APPLIED, OutcomeRing, REFUSED } from './outcome.ts'
-import type { ProducerBuffers } from './producer.ts'
+import type { FrontEndRingBuffers } from './producer.ts'
 import { ChangeRing, WordRing } from './ring.ts'
-import { Control } from './state.ts'
+import { SharedReplicaState } from './state.ts'
 
-export type ConsumerOptions = {
-  readonly producer: ProducerBuffers
+export type ConsumerThreadOptions = {
+  readonly producer: FrontEndRingBuffers
   readonly control: SharedArrayBuffer
-  readonly changes: number
-  readonly words: number
+  readonly expectedChangeCount: number
+  readonly expectedRefreshWordCount: number
   /** Output: checksums of the change records and of the refresh words that the consumer thread has read. */
-  readonly sums: SharedArrayBuffer
+  readonly checksumBuffer: SharedArrayBuffer
 }
 
-const options = workerData as ConsumerOptions
+const options = workerData as ConsumerThreadOptions
 const { producer } = options
-const control = new Control(options.control)
-const changes = new ChangeRing(producer.changes)
-const refreshes = new WordRing(producer.refreshes)
-const outcomes = new OutcomeRing(producer.outcomes)
-const sums = new Int32Array(options.sums)
-const scratch = new Int32Array(64)
-let consumedChanges = 0
-let consumedWords = 0
+const sharedReplicaState = new SharedReplicaState(options.control)
+const changeRing = new ChangeRing(producer.changeRingBuffer)
+const refreshRing = new WordRing(producer.peerRefreshRingBuffer)
+const commitResultRing = new OutcomeRing(producer.commitResultRingBuffer)
+const checksums = new Int32Array(options.checksumBuffer)
+const refreshReadBuffer = new Int32Array(64)
+let consumedChangeCount = 0
+let consumedRefreshWordCount = 0
 
 // Atomics.waitAsync alone does not keep the event loop alive.
 const keepAliveTimer = setInterval(() => {}, 60_000)
-while (consumedChanges < options.changes || consumedWords < options.words) {
-  const n = changes.available()
+while (
+  consumedChangeCount < options.expectedChangeCount ||
+  consumedRefreshWordCount < options.expectedRefreshWordCount
+) {
+  const n = changeRing.readableCount()
   for (let i = 0; i < n; i++) {
-    const at = changes.at(changes.head + i)
-    sums[0] = (sums[0]! + changes.words[at]! + changes.words[at + 23]!) | 0
+    const at = changeRing.at(changeRing.head + i)
+    checksums[0] = (checksums[0]! + changeRing.words[at]! + changeRing.words[at + 23]!) | 0
   }
   if (n > 0) {
-    const first = changes.head
-    changes.consume(n)
-    consumedChanges += n
-    while (!outcomes.push(first, n, (first & 1) === 0 ? APPLIED : REFUSED))
+    const first = changeRing.head
+    changeRing.markRecordsRead(n)
+    consumedChangeCount += n
+    while (!commitResultRing.push(first, n, (first & 1) === 0 ? APPLIED : REFUSED))
       throw new Error('outcome ring full')
-    outcomes.publish()
-    if (outcomes.clearSleepFlag()) Atomics.notify(outcomes.control, 32)
+    commitResultRing.publishToFrontEnd()
+    if (commitResultRing.clearSleepFlag()) Atomics.notify(commitResultRing.control, 32)
   }
-  const m = refreshes.drain(scratch, 0, 7)
-  for (let i = 0; i < m; i++) sums[1] = (Math.imul(sums[1]!, 31) + scratch[i]!) | 0
-  consumedWords += m
+  const m = refreshRing.drain(refreshReadBuffer, 0, 7)
+  for (let i = 0; i < m; i++) checksums[1] = (Math.imul(checksums[1]!, 31) + refreshReadBuffer[i]!) | 0
+  consumedRefreshWordCount += m
   if (n + m > 0) continue
-  const sleep = control.sleepReplica(1000)
-  if (changes.available() > 0 || refreshes.available() > 0) {
-    control.clearReplicaSleepFlag()
+  const sleep = sharedReplicaState.sleepReplicaThread(1000)
+  if (changeRing.readableCount() > 0 || refreshRing.readableCount() > 0) {
+    sharedReplicaState.clearReplicaSleepFlag()
     continue
   }
   if (sleep.async) await sleep.value
-  control.clearReplicaSleepFlag()
+  sharedReplicaState.clearReplicaSleepFlag()
 }
 clearInterval(keepAliveTimer)

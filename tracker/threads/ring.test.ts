@@ -5,20 +5,32 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { APPLIED, OutcomeRing, REFUSED } from './outcome.ts'
-import { producerBuffers } from './producer.ts'
-import { ChangeRing, changeRingBuffer, RECORD_WORDS, ringBuffer, WordRing } from './ring.ts'
-import type { ConsumerOptions } from './ring-thread.case.ts'
-import { Control, controlBuffer, SERVING, STOPPING, WAITING } from './state.ts'
+import { allocateFrontEndRings } from './producer.ts'
+import {
+  allocateChangeRingBuffer,
+  allocateWordRingBuffer,
+  ChangeRing,
+  WORDS_PER_CHANGE_RECORD,
+  WordRing,
+} from './ring.ts'
+import type { ConsumerThreadOptions } from './ring-thread.case.ts'
+import { allocateSharedStateBuffer, SERVING, SharedReplicaState, STOPPING, WAITING } from './state.ts'
 
 const CHANGE_COUNT = 60_000
 const WORD_COUNT = 60_000
 
 test('change records and refreshes reach a second thread, which reports a result for each change', async () => {
-  const producer = producerBuffers(64, 128)
-  const control = controlBuffer()
-  const shared = new Control(control)
-  const sums = new SharedArrayBuffer(8)
-  const options: ConsumerOptions = { producer, control, changes: CHANGE_COUNT, words: WORD_COUNT, sums }
+  const producer = allocateFrontEndRings(64, 128)
+  const control = allocateSharedStateBuffer()
+  const shared = new SharedReplicaState(control)
+  const checksumBuffer = new SharedArrayBuffer(8)
+  const options: ConsumerThreadOptions = {
+    producer,
+    control,
+    expectedChangeCount: CHANGE_COUNT,
+    expectedRefreshWordCount: WORD_COUNT,
+    checksumBuffer,
+  }
   const thread = new Worker(new URL('./ring-thread.case.ts', import.meta.url), { workerData: options })
   let over = false
   const ended = new Promise<number>((resolve) => {
@@ -27,23 +39,23 @@ test('change records and refreshes reach a second thread, which reports a result
       resolve(code)
     })
   })
-  const changes = new ChangeRing(producer.changes)
-  const refreshes = new WordRing(producer.refreshes)
-  const outcomes = new OutcomeRing(producer.outcomes)
+  const changes = new ChangeRing(producer.changeRingBuffer)
+  const refreshes = new WordRing(producer.peerRefreshRingBuffer)
+  const outcomes = new OutcomeRing(producer.commitResultRingBuffer)
   let freed = 0
   let pushed = 0
   let changeSum = 0
   let wordSum = 0
   const expectOutcomes = () => {
-    while (outcomes.next()) {
-      assert.equal(outcomes.first, freed, 'outcomes come in order, each once')
-      assert.equal(outcomes.outcome, (outcomes.first & 1) === 0 ? APPLIED : REFUSED)
-      freed += outcomes.count
+    while (outcomes.readNextOutcome()) {
+      assert.equal(outcomes.firstSequenceNumber, freed, 'the result of each change arrives once and in order')
+      assert.equal(outcomes.outcome, (outcomes.firstSequenceNumber & 1) === 0 ? APPLIED : REFUSED)
+      freed += outcomes.changeCount
     }
   }
   while (!over && (freed < CHANGE_COUNT || pushed < WORD_COUNT)) {
     let busy = false
-    while (changes.tail < CHANGE_COUNT && changes.tail - freed < changes.slots) {
+    while (changes.tail < CHANGE_COUNT && changes.tail - freed < changes.slotCount) {
       const at = changes.at(changes.tail)
       changes.words[at] = Math.imul(changes.tail, 0x9e3779b1)
       changes.words[at + 23] = changes.tail
@@ -51,75 +63,75 @@ test('change records and refreshes reach a second thread, which reports a result
       changes.tail++
       busy = true
     }
-    while (pushed < WORD_COUNT && refreshes.freeWords(1) > 0) {
+    while (pushed < WORD_COUNT && refreshes.freeWordCount(1) > 0) {
       refreshes.push(pushed)
       wordSum = (Math.imul(wordSum, 31) + pushed) | 0
       pushed++
       busy = true
     }
-    changes.publish()
-    refreshes.publish()
-    shared.wakeReplica()
+    changes.publishToConsumer()
+    refreshes.publishToConsumer()
+    shared.wakeReplicaThread()
     const before = freed
     expectOutcomes()
     if (busy || freed > before) continue
-    outcomes.setSleeping(true)
-    if (!outcomes.available()) {
+    outcomes.setFrontEndSleeping(true)
+    if (!outcomes.hasUnreadOutcome()) {
       const sleep = Atomics.waitAsync(outcomes.control, 32, 1, 5)
       if (sleep.async) await sleep.value
     }
-    outcomes.setSleeping(false)
+    outcomes.setFrontEndSleeping(false)
   }
   assert.equal(await ended, 0)
-  assert.deepEqual([...new Int32Array(sums)], [changeSum, wordSum])
+  assert.deepEqual([...new Int32Array(checksumBuffer)], [changeSum, wordSum])
 })
 
 test('ring positions wrap at 2^32 without a gap', () => {
-  const buffer = ringBuffer(8)
+  const buffer = allocateWordRingBuffer(8)
   new Int32Array(buffer)[0] = new Int32Array(buffer)[16] = 2 ** 31 - 3
   const producer = new WordRing(buffer)
   const consumer = new WordRing(buffer)
   const out = new Int32Array(8)
   for (let round = 0; round < 20; round++) {
-    assert.equal(producer.freeWords(8), 8)
+    assert.equal(producer.freeWordCount(8), 8)
     for (let i = 0; i < 5; i++) producer.push(round * 5 + i)
-    assert.equal(consumer.available(), 0, 'nothing is seen before it is published')
-    producer.publish()
-    assert.equal(consumer.available(), 5)
+    assert.equal(consumer.readableCount(), 0, 'the consumer sees no words before the producer publishes them')
+    producer.publishToConsumer()
+    assert.equal(consumer.readableCount(), 5)
     assert.equal(consumer.drain(out, 0, 3) + consumer.drain(out, 3, 8), 5)
     assert.deepEqual(
       [...out.subarray(0, 5)],
       [0, 1, 2, 3, 4].map((i) => round * 5 + i),
     )
   }
-  const changes = changeRingBuffer(4)
+  const changes = allocateChangeRingBuffer(4)
   new Int32Array(changes)[0] = new Int32Array(changes)[16] = 2 ** 31 - 2
   const ring = new ChangeRing(changes)
   for (let i = 0; i < 4; i++) {
-    assert.equal(ring.at(ring.tail), (ring.tail & 3) * RECORD_WORDS)
+    assert.equal(ring.at(ring.tail), (ring.tail & 3) * WORDS_PER_CHANGE_RECORD)
     ring.tail = (ring.tail + 1) | 0
   }
-  ring.publish()
-  assert.equal(ring.available(), 4)
+  ring.publishToConsumer()
+  assert.equal(ring.readableCount(), 4)
 })
 
 test('a full ring reports no room, and sizes that are not a power of two are rejected', () => {
-  const ring = new WordRing(ringBuffer(4))
+  const ring = new WordRing(allocateWordRingBuffer(4))
   for (let i = 0; i < 4; i++) ring.push(i)
-  assert.equal(ring.freeWords(1), 0)
-  const outcomes = new OutcomeRing(ringBuffer(8))
+  assert.equal(ring.freeWordCount(1), 0)
+  const outcomes = new OutcomeRing(allocateWordRingBuffer(8))
   assert.deepEqual(
     [0, 1, 2].map((n) => outcomes.push(n, 1, APPLIED)),
     [true, true, false],
   )
-  assert.throws(() => ringBuffer(6), RangeError)
-  assert.throws(() => new ChangeRing(changeRingBuffer(6)), RangeError)
+  assert.throws(() => allocateWordRingBuffer(6), RangeError)
+  assert.throws(() => new ChangeRing(allocateChangeRingBuffer(6)), RangeError)
 })
 
 test('reads need a lease and the serving state; responses to committed changes are also allowed while stopping', () => {
-  const control = new Control(controlBuffer())
+  const control = new SharedReplicaState(allocateSharedStateBuffer())
   control.setLeaseUntil(1000)
-  const may = (now: number) => [control.canServeReads(now), control.canSendCommitted(now)]
+  const may = (now: number) => [control.canServeReads(now), control.canRespondAfterCommit(now)]
   assert.deepEqual(may(1), [false, false], 'starting')
   control.setState(SERVING)
   assert.deepEqual(may(999), [true, true])

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { Sweeper } from './sweeper.ts'
+import { PeriodicClientSweeper } from './sweeper.ts'
 
-function setUp(t: TestContext) {
+function createSweeperWithMockTimers(t: TestContext) {
   t.mock.timers.enable({ apis: ['setInterval'] })
   const seen = { clients: 0, sweeps: 0 }
-  const sweeper = new Sweeper(50, () => {
+  const sweeper = new PeriodicClientSweeper(50, () => {
     seen.sweeps++
     return seen.clients > 0
   })
@@ -19,8 +19,8 @@ function setUp(t: TestContext) {
   return { seen, sweeper, sweepsIn }
 }
 
-test('sweeps at the normal rate until a second after the last client, then once per second', (t) => {
-  const { seen, sweepsIn } = setUp(t)
+test('the sweeper runs at its normal rate until a second after the last client left, then once per second', (t) => {
+  const { seen, sweepsIn } = createSweeperWithMockTimers(t)
   seen.clients = 1
   assert.equal(sweepsIn(3000), 60)
   seen.clients = 0
@@ -29,20 +29,20 @@ test('sweeps at the normal rate until a second after the last client, then once 
   assert.deepEqual([sweepsIn(1000), sweepsIn(1000)], [1, 20])
 })
 
-test('only the first wake of an idle sweeper sweeps immediately', (t) => {
-  const { seen, sweeper, sweepsIn } = setUp(t)
+test('waking an idle sweeper twice triggers only one immediate sweep', (t) => {
+  const { seen, sweeper, sweepsIn } = createSweeperWithMockTimers(t)
   sweepsIn(1500)
   seen.sweeps = 0
-  sweeper.wake()
-  sweeper.wake()
+  sweeper.resumeNormalRate()
+  sweeper.resumeNormalRate()
   assert.equal(seen.sweeps, 1)
   assert.equal(sweepsIn(500), 10)
 })
 
-test('wake has no effect after stop', (t) => {
-  const { sweeper, sweepsIn } = setUp(t)
+test('a stopped sweeper runs no sweeps, even when it is woken', (t) => {
+  const { sweeper, sweepsIn } = createSweeperWithMockTimers(t)
   sweepsIn(1500)
   sweeper.stop()
-  sweeper.wake()
+  sweeper.resumeNormalRate()
   assert.equal(sweepsIn(2000), 0)
 })

@@ -5,7 +5,7 @@
 import { createHmac, randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
 import { PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
-import type { Devices, Principal } from './devices.ts'
+import type { DeviceRegistry, Principal } from './devices.ts'
 import { secretsEqual } from './secrets.ts'
 
 /**
@@ -15,23 +15,26 @@ import { secretsEqual } from './secrets.ts'
 const MEDIA_URL_TTL_MS = 12 * 3600_000
 
 /** The local user: any program that can read the token from the agent's data directory. */
-export const LOCAL_USER: Principal = { device: null, revoked: new AbortController().signal }
+export const LOCAL_USER_PRINCIPAL: Principal = {
+  deviceName: null,
+  revokedSignal: new AbortController().signal,
+}
 
-export type MediaFileRef = { readonly infoHash: string; readonly file: number }
+export type MediaFileRef = { readonly infoHash: string; readonly fileIndex: number }
 
-export class Access {
-  private readonly token: string
-  private readonly devices: Devices
+export class AccessControl {
+  private readonly localUserToken: string
+  private readonly pairedDevices: DeviceRegistry
   private readonly allowedHostNames: readonly string[]
   /**
    * The HMAC key that signs media URLs. It is generated per process, so the URLs become invalid on restart.
    */
-  private readonly mediaKey = randomBytes(32)
+  private readonly mediaUrlSigningKey = randomBytes(32)
 
   /** `names` lists the lowercase host names to accept in addition to IP addresses and `localhost`. */
-  constructor(token: string, names: readonly string[], devices: Devices) {
-    this.token = token
-    this.devices = devices
+  constructor(token: string, names: readonly string[], devices: DeviceRegistry) {
+    this.localUserToken = token
+    this.pairedDevices = devices
     this.allowedHostNames = names
   }
 
@@ -40,7 +43,7 @@ export class Access {
    * allowed. An unknown host name indicates DNS rebinding, which is not possible with an IP address.
    * `Origin`, if present, must match `Host`.
    */
-  checkOrigin(host: string | undefined, origin: string | undefined): string | null {
+  findOriginViolation(host: string | undefined, origin: string | undefined): string | null {
     const hostUrl = URL.parse(`http://${host ?? ''}`)
     if (hostUrl === null || !this.isAllowedHost(hostUrl.hostname))
       return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to --control-names`
@@ -65,26 +68,28 @@ export class Access {
     const [first, second = '', ...more] = (protocols ?? '').split(',').map((one) => one.trim())
     const prefix = tokenSubprotocol('')
     if (first !== expectedProtocol || more.length > 0 || !second.startsWith(prefix)) return null
-    return this.principalOf(second.slice(prefix.length))
+    return this.findPrincipalByToken(second.slice(prefix.length))
   }
 
   /** Authenticates a request by its `Authorization: Bearer` header. Returns null if the token is unknown. */
   authenticateBearer(authorization: string | undefined): Principal | null {
-    return this.principalOf(/^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? '')
+    return this.findPrincipalByToken(/^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? '')
   }
 
-  private principalOf(token: string): Principal | null {
-    return secretsEqual(token, this.token) ? LOCAL_USER : this.devices.findPrincipal(token)
+  private findPrincipalByToken(token: string): Principal | null {
+    return secretsEqual(token, this.localUserToken)
+      ? LOCAL_USER_PRINCIPAL
+      : this.pairedDevices.findPrincipal(token)
   }
 
   /** Returns the signature for a media URL and its expiry time in Unix milliseconds. */
-  signMedia(
-    { infoHash, file }: MediaFileRef,
+  signMediaUrl(
+    { infoHash, fileIndex }: MediaFileRef,
     principal: Principal,
     nowMs: number,
   ): { signature: string; expiresAt: number } {
     const expiresAt = nowMs + MEDIA_URL_TTL_MS
-    return { signature: this.computeSignature({ infoHash, file }, expiresAt, principal), expiresAt }
+    return { signature: this.computeMediaSignature({ infoHash, fileIndex }, expiresAt, principal), expiresAt }
   }
 
   /**
@@ -98,18 +103,18 @@ export class Access {
     nowMs: number,
   ): Principal | null {
     if (nowMs >= expiresAt) return null
-    for (const principal of [LOCAL_USER, ...this.devices.principals()])
-      if (secretsEqual(signature, this.computeSignature(fileRef, expiresAt, principal))) return principal
+    for (const principal of [LOCAL_USER_PRINCIPAL, ...this.pairedDevices.principals()])
+      if (secretsEqual(signature, this.computeMediaSignature(fileRef, expiresAt, principal))) return principal
     return null
   }
 
-  private computeSignature(
-    { infoHash, file }: MediaFileRef,
+  private computeMediaSignature(
+    { infoHash, fileIndex }: MediaFileRef,
     expiresAt: number,
-    { device }: Principal,
+    { deviceName }: Principal,
   ): string {
-    return createHmac('sha256', this.mediaKey)
-      .update(JSON.stringify([infoHash, file, expiresAt, device]))
+    return createHmac('sha256', this.mediaUrlSigningKey)
+      .update(JSON.stringify([infoHash, fileIndex, expiresAt, deviceName]))
       .digest('base64url')
   }
 }

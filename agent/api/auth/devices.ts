@@ -6,8 +6,8 @@ import { randomBytes } from 'node:crypto'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
 import type { PairingRefusal, PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from './command-error.ts'
-import { Pairing } from './pairing.ts'
-import { secretHash } from './secrets.ts'
+import { PairingCodeState } from './pairing.ts'
+import { hashSecret } from './secrets.ts'
 
 const MAX_DEVICES = 100
 /** Minimum interval between writes of a device's last-seen time, in milliseconds. Phones reconnect often. */
@@ -21,54 +21,55 @@ export type StoredDevice = {
   readonly pairedBy: string | null
   /** When the device was paired, as Unix time in milliseconds. */
   readonly pairedAt: number
+  /** When the device last connected or disconnected, as Unix time in milliseconds. */
   readonly seenAt: number
 }
 
 /** An authenticated identity: a paired device or the local user. */
 export type Principal = {
   /** Device name, or null for the local user. */
-  readonly device: string | null
+  readonly deviceName: string | null
   /** This signal is aborted when the device's access is revoked. */
-  readonly revoked: AbortSignal
+  readonly revokedSignal: AbortSignal
 }
 
-export type DevicesOptions = {
+export type DeviceRegistryOptions = {
   readonly stored: readonly StoredDevice[]
   /** Persists the devices. Resolves once they are on disk, or rejects with a command error. */
-  readonly save: (devices: readonly StoredDevice[]) => Promise<void>
-  /** Logs a pairing or revocation. */
-  readonly onChange: (device: string, change: 'paired' | 'revoked') => void
+  readonly saveDevices: (devices: readonly StoredDevice[]) => Promise<void>
+  /** Called after a device is paired or revoked, so that the change can be logged. */
+  readonly onDeviceChange: (device: string, change: 'paired' | 'revoked') => void
 }
 
 class Device implements Principal {
   stored: StoredDevice
   openConnectionCount = 0
-  savedAt: number
-  readonly revocation = new AbortController()
+  lastSavedSeenAtMs: number
+  readonly revocationController = new AbortController()
 
   constructor(stored: StoredDevice) {
     this.stored = stored
-    this.savedAt = stored.seenAt
+    this.lastSavedSeenAtMs = stored.seenAt
   }
 
-  get device(): string {
+  get deviceName(): string {
     return this.stored.name
   }
 
-  get revoked(): AbortSignal {
-    return this.revocation.signal
+  get revokedSignal(): AbortSignal {
+    return this.revocationController.signal
   }
 }
 
-export class Devices {
-  private readonly options: DevicesOptions
-  private readonly pairing = new Pairing()
+export class DeviceRegistry {
+  private readonly options: DeviceRegistryOptions
+  private readonly pairingCodeState = new PairingCodeState()
   /** The paired devices, keyed by device name. */
-  private readonly devices: Map<string, Device>
+  private readonly devicesByName: Map<string, Device>
 
-  constructor(options: DevicesOptions) {
+  constructor(options: DeviceRegistryOptions) {
     this.options = options
-    this.devices = new Map(options.stored.map((stored) => [stored.name, new Device(stored)]))
+    this.devicesByName = new Map(options.stored.map((stored) => [stored.name, new Device(stored)]))
   }
 
   /** Returns the device that has this token, or null if there is none. */
@@ -77,23 +78,26 @@ export class Devices {
   }
 
   *principals(): Iterable<Principal> {
-    yield* this.devices.values()
+    yield* this.devicesByName.values()
   }
 
   /** Issues a pairing code on behalf of the given user or device. */
-  issueCode({ device }: Principal, nowMs: number): { readonly code: string; readonly expiresAt: number } {
-    const { code, expiresAt } = this.pairing.issueCode(device, nowMs)
+  issuePairingCode(
+    { deviceName }: Principal,
+    nowMs: number,
+  ): { readonly code: string; readonly expiresAt: number } {
+    const { code, expiresAt } = this.pairingCodeState.issueCode(deviceName, nowMs)
     return { code, expiresAt }
   }
 
   /** Returns the currently valid pairing code, or the reason why there is none. */
-  currentCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
-    return this.pairing.currentCode(nowMs)
+  currentPairingCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
+    return this.pairingCodeState.currentCode(nowMs)
   }
 
-  /** Counts a failed pairing attempt and returns the reason to report. */
-  recordFailedAttempt(nowMs: number): PairingRefusal {
-    const result = this.pairing.redeem('', nowMs)
+  /** Counts a failed pairing attempt and returns the refusal reason for the client. */
+  recordFailedPairing(nowMs: number): PairingRefusal {
+    const result = this.pairingCodeState.redeemCode('', nowMs)
     return typeof result === 'string' ? result : 'wrong'
   }
 
@@ -102,56 +106,56 @@ export class Devices {
    * reached or saving fails.
    */
   async pair({ code, name, token }: PairingRequest, nowMs: number): Promise<PairingReply> {
-    const redeemed = this.pairing.redeem(code, nowMs)
+    const redeemed = this.pairingCodeState.redeemCode(code, nowMs)
     if (typeof redeemed === 'string') return { refused: redeemed }
     const known = token === null ? null : this.findByToken(token)
-    if (known !== null) return { token: token!, name: known.device }
-    if (this.devices.size >= MAX_DEVICES)
+    if (known !== null) return { token: token!, name: known.deviceName }
+    if (this.devicesByName.size >= MAX_DEVICES)
       throw new CommandError(
         'busy',
         `${MAX_DEVICES} devices are paired, which is the limit; revoke one first`,
       )
     const newToken = randomBytes(32).toString('base64url')
-    const free = this.unusedName(name || 'Device')
+    const uniqueName = this.makeUniqueDeviceName(name || 'Device')
     const device = new Device({
-      name: free,
-      tokenHash: secretHash(newToken),
-      pairedBy: redeemed.issuedBy,
+      name: uniqueName,
+      tokenHash: hashSecret(newToken),
+      pairedBy: redeemed.issuerDeviceName,
       pairedAt: nowMs,
       seenAt: nowMs,
     })
-    this.devices.set(free, device)
+    this.devicesByName.set(uniqueName, device)
     try {
-      await this.save()
+      await this.saveDevices()
     } catch (error) {
-      this.devices.delete(free)
+      this.devicesByName.delete(uniqueName)
       throw error
     }
-    this.options.onChange(free, 'paired')
-    return { token: newToken, name: free }
+    this.options.onDeviceChange(uniqueName, 'paired')
+    return { token: newToken, name: uniqueName }
   }
 
-  /** Records a new connection. Returns a function to call when the connection closes. */
+  /** Counts a device's new connection and updates its last-seen time. Call the returned function on close. */
   trackConnection(principal: Principal, now: () => number): () => void {
     if (!(principal instanceof Device)) return () => {}
     const seen = (change: number): void => {
       principal.openConnectionCount += change
       principal.stored = { ...principal.stored, seenAt: now() }
       if (
-        principal.stored.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS ||
-        principal.revoked.aborted
+        principal.stored.seenAt - principal.lastSavedSeenAtMs < LAST_SEEN_SAVE_INTERVAL_MS ||
+        principal.revokedSignal.aborted
       )
         return
-      principal.savedAt = principal.stored.seenAt
+      principal.lastSavedSeenAtMs = principal.stored.seenAt
       // If saving fails, the last-seen time stays in memory and is written by the next save.
-      this.save().catch(() => {})
+      this.saveDevices().catch(() => {})
     }
     seen(1)
     return () => seen(-1)
   }
 
   listDeviceRows(caller: Principal): DeviceRow[] {
-    return [...this.devices.values()].map((device) => {
+    return [...this.devicesByName.values()].map((device) => {
       const { name, pairedBy, pairedAt, seenAt } = device.stored
       return {
         name,
@@ -169,36 +173,36 @@ export class Devices {
    * unknown or saving fails. In the latter case the devices are still revoked in memory.
    */
   async revoke(name: string): Promise<string[]> {
-    if (!this.devices.has(name)) throw new CommandError('unknown', `unknown device ${name}`)
+    if (!this.devicesByName.has(name)) throw new CommandError('unknown', `unknown device ${name}`)
     const revokedNames = [name]
     for (const each of revokedNames) {
-      for (const { stored } of this.devices.values())
+      for (const { stored } of this.devicesByName.values())
         if (stored.pairedBy === each) revokedNames.push(stored.name)
-      this.pairing.invalidateIssuedBy(each)
+      this.pairingCodeState.invalidateIssuedBy(each)
     }
     for (const each of revokedNames) {
-      const device = this.devices.get(each)!
-      this.devices.delete(each)
-      device.revocation.abort()
-      this.options.onChange(each, 'revoked')
+      const device = this.devicesByName.get(each)!
+      this.devicesByName.delete(each)
+      device.revocationController.abort()
+      this.options.onDeviceChange(each, 'revoked')
     }
-    await this.save()
+    await this.saveDevices()
     return revokedNames
   }
 
   private findByToken(token: string): Device | null {
-    const hash = secretHash(token)
-    return [...this.devices.values()].find(({ stored }) => stored.tokenHash === hash) ?? null
+    const hash = hashSecret(token)
+    return [...this.devicesByName.values()].find(({ stored }) => stored.tokenHash === hash) ?? null
   }
 
-  private save(): Promise<void> {
-    return this.options.save([...this.devices.values()].map(({ stored }) => stored))
+  private saveDevices(): Promise<void> {
+    return this.options.saveDevices([...this.devicesByName.values()].map(({ stored }) => stored))
   }
 
-  private unusedName(wanted: string): string {
+  private makeUniqueDeviceName(wanted: string): string {
     for (let number = 1; ; number++) {
       const name = number === 1 ? wanted : `${wanted} ${number}`
-      if (!this.devices.has(name)) return name
+      if (!this.devicesByName.has(name)) return name
     }
   }
 }

@@ -12,41 +12,45 @@ import { secretsEqual } from './secrets.ts'
 
 /** Lifetime of a pairing code, in milliseconds. */
 export const PAIRING_CODE_TTL_MS = 2 * 60_000
-/** A code has 40 bits of entropy, so five guesses succeed with a probability of about 2^-37. */
+/** A pairing code has 40 bits of entropy, so five guesses succeed with a probability of about 2^-37. */
 const MAX_FAILED_ATTEMPTS = 5
 
-/** `issuedBy` is the device that requested the code, or null for the local user. */
-type IssuedCode = { readonly code: string; readonly issuedBy: string | null; readonly expiresAt: number }
+/** A pairing code. `issuerDeviceName` is the device that requested it, or null for the local user. */
+type IssuedCode = {
+  readonly code: string
+  readonly issuerDeviceName: string | null
+  readonly expiresAt: number
+}
 
-export class Pairing {
-  private offer: IssuedCode | null = null
-  private failedAttempts = 0
+export class PairingCodeState {
+  private issuedCode: IssuedCode | null = null
+  private failedAttemptCount = 0
   private isRedeemed = false
 
   /** Issues a new code and invalidates the previous one. `expiresAt` is in Unix milliseconds. */
-  issueCode(issuedBy: string | null, nowMs: number): IssuedCode {
-    this.offer = {
+  issueCode(issuerDeviceName: string | null, nowMs: number): IssuedCode {
+    this.issuedCode = {
       code: createPairingCode(randomBytes(PAIRING_CODE_LENGTH)),
-      issuedBy,
+      issuerDeviceName,
       expiresAt: nowMs + PAIRING_CODE_TTL_MS,
     }
-    this.failedAttempts = 0
+    this.failedAttemptCount = 0
     this.isRedeemed = false
-    return this.offer
+    return this.issuedCode
   }
 
-  redeem(input: string, nowMs: number): { readonly issuedBy: string | null } | PairingRefusal {
-    const { offer } = this
-    if (offer === null) return 'wrong'
-    if (this.failedAttempts >= MAX_FAILED_ATTEMPTS) return 'tries'
-    if (!secretsEqual(readPairingCode(input) ?? '', offer.code)) {
-      this.failedAttempts++
+  redeemCode(input: string, nowMs: number): { readonly issuerDeviceName: string | null } | PairingRefusal {
+    const { issuedCode } = this
+    if (issuedCode === null) return 'wrong'
+    if (this.failedAttemptCount >= MAX_FAILED_ATTEMPTS) return 'tries'
+    if (!secretsEqual(readPairingCode(input) ?? '', issuedCode.code)) {
+      this.failedAttemptCount++
       return 'wrong'
     }
     if (this.isRedeemed) return 'used'
-    if (nowMs >= offer.expiresAt) return 'late'
+    if (nowMs >= issuedCode.expiresAt) return 'late'
     this.isRedeemed = true
-    return { issuedBy: offer.issuedBy }
+    return { issuerDeviceName: issuedCode.issuerDeviceName }
   }
 
   /**
@@ -54,15 +58,15 @@ export class Pairing {
    * proves that it knows the code without sending it.
    */
   currentCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
-    const { offer } = this
-    if (offer === null) return { refused: 'wrong' }
-    if (this.failedAttempts >= MAX_FAILED_ATTEMPTS) return { refused: 'tries' }
+    const { issuedCode } = this
+    if (issuedCode === null) return { refused: 'wrong' }
+    if (this.failedAttemptCount >= MAX_FAILED_ATTEMPTS) return { refused: 'tries' }
     if (this.isRedeemed) return { refused: 'used' }
-    return nowMs >= offer.expiresAt ? { refused: 'late' } : { code: offer.code }
+    return nowMs >= issuedCode.expiresAt ? { refused: 'late' } : { code: issuedCode.code }
   }
 
   /** Invalidates the current code if the given device issued it. Called when that device is revoked. */
   invalidateIssuedBy(issuedBy: string): void {
-    if (this.offer?.issuedBy === issuedBy) this.offer = null
+    if (this.issuedCode?.issuerDeviceName === issuedBy) this.issuedCode = null
   }
 }

@@ -7,4 +7,4 @@ const sha256 = (text: string): Buffer => createHash('sha256').update(text).diges
 export const secretsEqual = (a: string, b: string): boolean => timingSafeEqual(sha256(a), sha256(b))
 
 /** Returns the SHA-256 of `secret` in base64url (43 characters). */
-export const secretHash = (secret: string): string => sha256(secret).toString('base64url')
+export const hashSecret = (secret: string): string => sha256(secret).toString('base64url')

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Lookup } from './lookup.ts'
-import { commonPrefixBits, isValidNodeId, nodeIdFor } from './node-id.ts'
+import { commonPrefixBits, deriveBep42NodeId, isValidNodeId } from './node-id.ts'
 import { decodeSavedState, encodeSavedState } from './persistence.ts'
 import { QueryRateLimiter } from './rate-limit.ts'
-import { Schedule } from './schedule.ts'
+import { DhtLookupSchedule } from './schedule.ts'
 import { PeerStore } from './store.ts'
-import { Table } from './table.ts'
-import { Tokens } from './tokens.ts'
+import { RoutingTable } from './table.ts'
+import { AnnounceTokenIssuer } from './tokens.ts'
 
 const MINUTE_MS = 60_000
 const random = new Random(1)
@@ -27,18 +27,21 @@ test('validates and derives node IDs as in the BEP 42 test vectors', () => {
   for (const [address, id] of examples) {
     assert.ok(isValidNodeId(address, fromHex(id)), address)
     assert.ok(!isValidNodeId('124.31.75.22', fromHex(id)), address)
-    // The address and the last byte determine the first 21 bits.
+    // Under BEP 42, the IP address and the ID's last byte determine the ID's first 21 bits.
     assert.ok(
-      commonPrefixBits(nodeIdFor(address, fromHex(`${'00'.repeat(19)}${id.slice(38)}`)), fromHex(id)) >= 21,
+      commonPrefixBits(
+        deriveBep42NodeId(address, fromHex(`${'00'.repeat(19)}${id.slice(38)}`)),
+        fromHex(id),
+      ) >= 21,
     )
   }
   const address = '2001:db8:85a3::8a2e:370:7334'
-  assert.ok(isValidNodeId(address, nodeIdFor(address, random.bytes(20))))
+  assert.ok(isValidNodeId(address, deriveBep42NodeId(address, random.bytes(20))))
   assert.ok(!isValidNodeId(address, new Uint8Array(20)))
   assert.ok(isValidNodeId('192.168.1.2', new Uint8Array(20)))
 })
 
-const newRoutingTable = () => new Table(new Uint8Array(20))
+const newRoutingTable = () => new RoutingTable(new Uint8Array(20))
 /** Returns a node in a local network, where any ID is valid under BEP 42. */
 const makeNode = (i: number, first = 0x80) => {
   const id = random.bytes(20)
@@ -46,14 +49,14 @@ const makeNode = (i: number, first = 0x80) => {
   return { id, address: `10.0.${i >> 8}.${i & 255}`, port: 6881 }
 }
 
-test('a full bucket keeps its nodes and promotes a replacement after two failures', () => {
+test('a full bucket keeps its nodes, and replaces one with a spare node only after it times out twice', () => {
   const known = newRoutingTable()
-  // Eight prefix bits in common, so all nodes fall into one bucket of size eight.
+  // All nine IDs share exactly eight leading bits with the table's ID, so they compete for one bucket.
   const nodes = Array.from({ length: 9 }, (_, i) => ({ ...makeNode(i, 0), port: i + 1 }))
   for (const node of nodes) node.id[1] = 0x80
   for (const node of nodes) known.recordResponse(node, 0)
-  assert.equal(known.size, 8)
-  const has = (port: number) => known.startingNodes(nodes[0]!.id).some((node) => node.port === port)
+  assert.equal(known.nodeCount, 8)
+  const has = (port: number) => known.lookupStartingNodes(nodes[0]!.id).some((node) => node.port === port)
   assert.ok(!has(9))
   known.recordTimeout(nodes[0]!)
   assert.ok(has(1), 'one timeout does not remove a node')
@@ -65,13 +68,13 @@ test('nodes with invalid BEP 42 IDs do not block valid nodes or make a bucket co
   const known = newRoutingTable()
   const bucketOf = (node: ReturnType<typeof makeNode>) => ({ ...node, id: node.id.with(0, 0).with(1, 0x80) })
   for (let i = 0; i < 8; i++) known.recordResponse({ ...bucketOf(makeNode(i)), address: `93.184.${i}.1` }, 0)
-  assert.equal(known.size, 8)
-  assert.ok(!known.recordQuery({ ...bucketOf(makeNode(9)), address: '93.184.9.1' }, 0))
-  assert.ok(known.recordQuery(bucketOf(makeNode(9)), 0))
+  assert.equal(known.nodeCount, 8)
+  assert.ok(!known.recordQueryAndCheckRoom({ ...bucketOf(makeNode(9)), address: '93.184.9.1' }, 0))
+  assert.ok(known.recordQueryAndCheckRoom(bucketOf(makeNode(9)), 0))
   // Buckets 0 to 8 are refreshed in order, and again 15 minutes later.
   for (const now of [0, 15 * MINUTE_MS]) {
     assert.deepEqual(
-      Array.from({ length: 10 }, () => known.nextBucketToRefresh(now)),
+      Array.from({ length: 10 }, () => known.takeNextBucketToRefresh(now)),
       [0, 1, 2, 3, 4, 5, 6, 7, 8, null],
     )
   }
@@ -84,7 +87,11 @@ test('a lookup skips unresponsive nodes and reaches the eight closest responsive
   const dead = new Set([0, 1, 2, 3, 4, 5])
   const responded: number[] = []
   for (let now = 0; !lookup.isDone(now); now += 1000)
-    for (let queried = lookup.nextToQuery(now); queried !== null; queried = lookup.nextToQuery(now)) {
+    for (
+      let queried = lookup.takeNextNodeToQuery(now);
+      queried !== null;
+      queried = lookup.takeNextNodeToQuery(now)
+    ) {
       const i = queried.id![0]!
       if (dead.has(i)) continue
       responded.push(i)
@@ -97,26 +104,26 @@ test('the table holds one node per subnet, and another address cannot take over 
   const known = newRoutingTable()
   for (let i = 1; i < 20; i++)
     known.recordResponse(
-      { id: nodeIdFor(`93.184.216.${i}`, random.bytes(20)), address: `93.184.216.${i}`, port: 1 },
+      { id: deriveBep42NodeId(`93.184.216.${i}`, random.bytes(20)), address: `93.184.216.${i}`, port: 1 },
       0,
     )
-  assert.equal(known.size, 1)
+  assert.equal(known.nodeCount, 1)
   const honest = makeNode(1)
   known.recordResponse(honest, 0)
   known.recordResponse({ ...honest, address: '10.9.9.9' }, 0)
-  assert.equal(known.startingNodes(honest.id)[0]!.address, honest.address)
+  assert.equal(known.lookupStartingNodes(honest.id)[0]!.address, honest.address)
 })
 
-test('a token is valid for five to ten minutes, and only for its address and infohash', () => {
+test('an announce token is valid for five to ten minutes, and only for its address and infohash', () => {
   const [hash, other] = [random.bytes(20), random.bytes(20)]
   for (let begin = 0; begin < 10; begin++) {
-    const tokens = new Tokens((bytes) => random.bytes(bytes), 0)
+    const tokens = new AnnounceTokenIssuer((bytes) => random.bytes(bytes), 0)
     const issuedAt = begin * MINUTE_MS
-    const token = tokens.issue('192.0.2.1', hash, issuedAt)
-    assert.ok(!tokens.isValid(token, '192.0.2.2', hash, issuedAt))
-    assert.ok(!tokens.isValid(token, '192.0.2.1', other, issuedAt))
-    assert.ok(tokens.isValid(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE_MS))
-    assert.ok(!tokens.isValid(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE_MS + 1))
+    const token = tokens.issueToken('192.0.2.1', hash, issuedAt)
+    assert.ok(!tokens.isValidToken(token, '192.0.2.2', hash, issuedAt))
+    assert.ok(!tokens.isValidToken(token, '192.0.2.1', other, issuedAt))
+    assert.ok(tokens.isValidToken(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE_MS))
+    assert.ok(!tokens.isValidToken(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE_MS + 1))
   }
 })
 
@@ -124,32 +131,32 @@ test('announced peers expire, and one address cannot evict the others', () => {
   let dropped = 0
   const store = new PeerStore(() => dropped++)
   const hash = random.bytes(20)
-  store.put(hash, { address: '192.0.2.1', port: 1 }, 0)
-  for (let port = 1; port < 2000; port++) store.put(hash, { address: '198.51.100.9', port }, MINUTE_MS)
-  const returned = store.get(hash, 100, 7)
+  store.storePeer(hash, { address: '192.0.2.1', port: 1 }, 0)
+  for (let port = 1; port < 2000; port++) store.storePeer(hash, { address: '198.51.100.9', port }, MINUTE_MS)
+  const returned = store.samplePeers(hash, 100, 7)
   assert.equal(returned.length, 5)
   assert.ok(returned.some(({ address }) => address === '192.0.2.1'))
   store.removeExpired(45 * MINUTE_MS)
-  assert.equal(store.get(hash, 100, 7).length, 4)
+  assert.equal(store.samplePeers(hash, 100, 7).length, 4)
   store.removeExpired(46 * MINUTE_MS)
-  assert.equal(store.size, 0)
-  for (let i = 0; i < 5000; i++) store.put(random.bytes(20), { address: '192.0.2.1', port: 1 }, 0)
-  assert.equal(store.size, 2000)
+  assert.equal(store.torrentCount, 0)
+  for (let i = 0; i < 5000; i++) store.storePeer(random.bytes(20), { address: '192.0.2.1', port: 1 }, 0)
+  assert.equal(store.torrentCount, 2000)
   assert.equal(dropped, 1999 - 4 + 3000)
 })
 
 test('rate-limits a flooding address and still serves other addresses', () => {
   const rate = new QueryRateLimiter(5)
   let allowed = 0
-  for (let i = 0; i < 500; i++) if (rate.allows('198.51.100.9', 1)) allowed++
+  for (let i = 0; i < 500; i++) if (rate.tryAdmitQuery('198.51.100.9', 1)) allowed++
   assert.equal(allowed, 100)
-  assert.ok(rate.allows('192.0.2.1', 2))
-  assert.ok(rate.allows('198.51.100.9', 10_001))
-  for (let i = 0; i < 500; i++) if (rate.allows(`2001:db8::${i.toString(16)}`, 10_002)) allowed++
+  assert.ok(rate.tryAdmitQuery('192.0.2.1', 2))
+  assert.ok(rate.tryAdmitQuery('198.51.100.9', 10_001))
+  for (let i = 0; i < 500; i++) if (rate.tryAdmitQuery(`2001:db8::${i.toString(16)}`, 10_002)) allowed++
   assert.equal(allowed, 200, 'all addresses of a /64 share one limit')
 })
 
-test('restores saved nodes and ignores a malformed file', () => {
+test('saved DHT state restores the node ID and known nodes, and malformed state decodes as empty', () => {
   const node = makeNode(5)
   const ipv6Node = { ...node, address: '2001:db8::5' }
   const saved = encodeSavedState({
@@ -164,19 +171,19 @@ test('restores saved nodes and ignores a malformed file', () => {
 
 test('in fallback mode a torrent is looked up only while its trackers fail; in mode on, always', () => {
   const torrent = { infoHash: new Uint8Array(20), port: 1, onPeers: () => {} }
-  const schedule = new Schedule('fallback')
+  const schedule = new DhtLookupSchedule('fallback')
   const open = schedule.add({ ...torrent, trackersFail: false })
-  assert.equal(schedule.takeNextDue(0), null)
+  assert.equal(schedule.takeNextDueTorrent(0), null)
   open.trackersFail = true
-  assert.equal(schedule.takeNextDue(0), open)
-  assert.equal(schedule.takeNextDue(0), null, 'one search at a time')
+  assert.equal(schedule.takeNextDueTorrent(0), open)
+  assert.equal(schedule.takeNextDueTorrent(0), null, 'one search at a time')
   schedule.onLookupEnd(open, 0, 0, 0.5)
-  assert.equal(schedule.takeNextDue(1999), null)
-  assert.equal(schedule.takeNextDue(2000), open, 'a lookup without peers is retried soon')
+  assert.equal(schedule.takeNextDueTorrent(1999), null)
+  assert.equal(schedule.takeNextDueTorrent(2000), open, 'a lookup without peers is retried soon')
   schedule.onLookupEnd(open, 3, 2000, 0.5)
-  assert.equal(schedule.takeNextDue(14 * MINUTE_MS), null)
-  assert.equal(schedule.takeNextDue(60 * MINUTE_MS), open)
-  const always = new Schedule('on')
+  assert.equal(schedule.takeNextDueTorrent(14 * MINUTE_MS), null)
+  assert.equal(schedule.takeNextDueTorrent(60 * MINUTE_MS), open)
+  const always = new DhtLookupSchedule('on')
   const shared = always.add({ ...torrent, trackersFail: false })
-  assert.equal(always.takeNextDue(0), shared)
+  assert.equal(always.takeNextDueTorrent(0), shared)
 })

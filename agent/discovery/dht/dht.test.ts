@@ -7,9 +7,13 @@ import { type TestContext, test } from 'node:test'
 import type { Candidate } from '../../torrent/state/events.ts'
 import { type Dht, openDht } from './dht.ts'
 
-const openTestDht = async (t: TestContext, host: string, bootstrap: readonly string[]): Promise<Dht> => {
-  const none = { saved: null, readOnly: false, warn: () => {} }
-  const dht = await openDht({ host, port: 0, bootstrap, mode: 'on', ...none })
+const openTestDht = async (
+  t: TestContext,
+  host: string,
+  bootstrapHostPorts: readonly string[],
+): Promise<Dht> => {
+  const none = { savedState: null, readOnly: false, warn: () => {} }
+  const dht = await openDht({ host, port: 0, bootstrapHostPorts, mode: 'on', ...none })
   t.after(() => dht.close())
   return dht
 }
@@ -33,7 +37,8 @@ for (const [host, bracketed] of [
     const found = Promise.withResolvers<unknown>()
     const torrent = { infoHash: randomBytes(20), trackersFail: false }
     one.subscribe({ ...torrent, port: 7000, onPeers: () => {} })
-    // The results may include the searching node itself.
+    // Pick the other node's peer by its port, because the results may also include the searcher's own
+    // announce.
     const onPeers = (peers: readonly Candidate[]): void => {
       const peer = peers.find(({ port }) => port === 7000)
       if (peer !== undefined) found.resolve(peer)

@@ -7,9 +7,9 @@ import { lookup as lookUp } from 'node:dns/promises'
 import { once } from 'node:events'
 import type { Endpoint, Family } from '@skep/wire/bittorrent/dht.ts'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { Node } from './node.ts'
+import { DhtProtocolNode } from './node.ts'
 import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persistence.ts'
-import { type DhtMode, Schedule, type ScheduledTorrent } from './schedule.ts'
+import { DhtLookupSchedule, type DhtMode, type ScheduledTorrent } from './schedule.ts'
 
 /** Default bootstrap nodes of the public DHT. */
 export const DEFAULT_BOOTSTRAP_NODES = [
@@ -19,10 +19,10 @@ export const DEFAULT_BOOTSTRAP_NODES = [
   'router.utorrent.com:6881',
 ] as const
 
-const BUSY_TICK_MS = 200
-const IDLE_TICK_MS = 1000
+const BUSY_TICK_INTERVAL_MS = 200
+const IDLE_TICK_INTERVAL_MS = 1000
 /** Initial bootstrap retry interval while fewer than K (8) nodes are known. It doubles up to the maximum. */
-const BOOTSTRAP_RETRY_MS = 5000
+const INITIAL_BOOTSTRAP_RETRY_MS = 5000
 const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
 /** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
 const MAX_BIND_ATTEMPTS = 8
@@ -33,10 +33,10 @@ export type DhtOptions = {
   /** UDP port, or 0 for an ephemeral port. */
   readonly port: number
   /** Bootstrap nodes as `HOST:PORT`, with IPv6 addresses in brackets. */
-  readonly bootstrap: readonly string[]
+  readonly bootstrapHostPorts: readonly string[]
   readonly mode: DhtMode
-  /** State returned by `save` in an earlier run, or null if there is none. */
-  readonly saved: Uint8Array | null
+  /** State returned by `encodeState` in an earlier run, or null if there is none. */
+  readonly savedState: Uint8Array | null
   readonly warn: (line: string) => void
   /** If true, the DHT nodes send queries but do not respond to any (BEP 43). */
   readonly readOnly: boolean
@@ -61,30 +61,36 @@ export type Dht = {
   }): DhtSubscription
   /** Pings a node that a peer advertised in a `port` message (BEP 5). */
   addNode(address: string, port: number): void
-  view(): DhtView
-  save(): Uint8Array
+  getStatus(): DhtStatus
+  encodeState(): Uint8Array
   close(): Promise<void>
 }
 
-type NodeView = ReturnType<Node['view']> & { readonly counters: Readonly<Node['counters']> }
-export type DhtView = { readonly torrents: number; readonly 4: NodeView | null; readonly 6: NodeView | null }
+type DhtNodeStatus = ReturnType<DhtProtocolNode['getStatus']> & {
+  readonly counters: Readonly<DhtProtocolNode['counters']>
+}
+export type DhtStatus = {
+  readonly torrentCount: number
+  readonly 4: DhtNodeStatus | null
+  readonly 6: DhtNodeStatus | null
+}
 
-type FamilyNode = { readonly family: Family; readonly socket: Socket; readonly node: Node }
+type AddressFamilyNode = { readonly family: Family; readonly socket: Socket; readonly node: DhtProtocolNode }
 
 /** Starts the DHT. Throws if the port cannot be bound in either address family. */
 export async function openDht(options: DhtOptions): Promise<Dht> {
   const { sockets, port } = await bindSockets(options)
   const now = performance.now()
-  const open = sockets.map(({ family, socket }): FamilyNode => {
-    const id = decodeSavedState(options.saved, family).id ?? randomBytes(20)
-    const send = (bytes: Uint8Array, to: Endpoint): void =>
+  const open = sockets.map(({ family, socket }): AddressFamilyNode => {
+    const id = decodeSavedState(options.savedState, family).id ?? randomBytes(20)
+    const sendDatagram = (bytes: Uint8Array, to: Endpoint): void =>
       // Treat send errors as packet loss.
       socket.send(bytes, to.port, to.address, () => {})
     const { readOnly } = options
-    const node = new Node({ family, id, readOnly, random: randomBytes, send }, now)
+    const node = new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, now)
     socket.on('message', (bytes, from) => {
       const address = family === 4 ? from.address : canonicalIPv6(from.address)
-      if (address !== null) node.receive(bytes, { address, port: from.port }, performance.now())
+      if (address !== null) node.receiveDatagram(bytes, { address, port: from.port }, performance.now())
     })
     return { family, socket, node }
   })
@@ -104,57 +110,60 @@ function canonicalIPv6(text: string): string | null {
 class RunningDht implements Dht {
   readonly port: number
   private readonly options: DhtOptions
-  private readonly familyNodes: readonly FamilyNode[]
-  private readonly schedule: Schedule
-  private timer: NodeJS.Timeout | undefined
-  private nextBootstrapAt: number
-  private bootstrapRetryMs = BOOTSTRAP_RETRY_MS
-  private closed = false
+  private readonly nodePerAddressFamily: readonly AddressFamilyNode[]
+  private readonly lookupSchedule: DhtLookupSchedule
+  private tickTimer: NodeJS.Timeout | undefined
+  private nextBootstrapAtMs: number
+  private bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
+  private isClosed = false
 
-  constructor(options: DhtOptions, port: number, open: readonly FamilyNode[]) {
+  constructor(options: DhtOptions, port: number, open: readonly AddressFamilyNode[]) {
     this.options = options
     this.port = port
-    this.familyNodes = open
-    this.schedule = new Schedule(options.mode)
+    this.nodePerAddressFamily = open
+    this.lookupSchedule = new DhtLookupSchedule(options.mode)
     const now = performance.now()
     let known = 0
     for (const { family, node } of open) {
-      const { nodes } = decodeSavedState(options.saved, family)
+      const { nodes } = decodeSavedState(options.savedState, family)
       node.pingSavedNodes(nodes, now)
       known += nodes.length
     }
     // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
-    this.nextBootstrapAt = known === 0 ? now : now + BOOTSTRAP_RETRY_MS
+    this.nextBootstrapAtMs = known === 0 ? now : now + INITIAL_BOOTSTRAP_RETRY_MS
     this.tick()
   }
 
   private tick(): void {
     const now = performance.now()
-    for (const { node } of this.familyNodes) node.tick(now)
-    if (now >= this.nextBootstrapAt) void this.bootstrapIfNeeded(now)
-    // With an empty routing table, a lookup would end immediately and push the next attempt far back.
-    const hasNoNodes = this.familyNodes.every(({ node }) => node.size === 0)
+    for (const { node } of this.nodePerAddressFamily) node.tick(now)
+    if (now >= this.nextBootstrapAtMs) void this.bootstrapIfNeeded(now)
+    // Start no lookups while the routing tables are empty: they would fail at once and increase the backoff.
+    const hasNoNodes = this.nodePerAddressFamily.every(({ node }) => node.knownNodeCount === 0)
     while (!hasNoNodes) {
-      const torrent = this.schedule.takeNextDue(now)
+      const torrent = this.lookupSchedule.takeNextDueTorrent(now)
       if (torrent === null) break
-      void this.announceTorrent(torrent)
+      void this.searchAndAnnounceTorrent(torrent)
     }
-    const busy = (hasNoNodes && this.schedule.size > 0) || this.familyNodes.some(({ node }) => node.isBusy)
-    clearTimeout(this.timer)
-    if (!this.closed) this.timer = setTimeout(() => this.tick(), busy ? BUSY_TICK_MS : IDLE_TICK_MS)
+    const busy =
+      (hasNoNodes && this.lookupSchedule.torrentCount > 0) ||
+      this.nodePerAddressFamily.some(({ node }) => node.hasRunningLookups)
+    clearTimeout(this.tickTimer)
+    if (!this.isClosed)
+      this.tickTimer = setTimeout(() => this.tick(), busy ? BUSY_TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS)
   }
 
   /** Queries the bootstrap nodes for each address family that knows too few nodes. */
   private async bootstrapIfNeeded(now: number): Promise<void> {
-    const toBootstrap = this.familyNodes.filter(({ node }) => node.needsBootstrap)
-    this.nextBootstrapAt = now + this.bootstrapRetryMs
+    const toBootstrap = this.nodePerAddressFamily.filter(({ node }) => node.needsBootstrap)
+    this.nextBootstrapAtMs = now + this.bootstrapRetryMs
     this.bootstrapRetryMs =
       toBootstrap.length === 0
-        ? BOOTSTRAP_RETRY_MS
+        ? INITIAL_BOOTSTRAP_RETRY_MS
         : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
     if (toBootstrap.length === 0) return
-    const found = await Promise.all(this.options.bootstrap.map(resolveHostPort))
-    if (this.closed) return
+    const found = await Promise.all(this.options.bootstrapHostPorts.map(resolveHostPort))
+    if (this.isClosed) return
     for (const { family, node } of toBootstrap)
       node.bootstrap(
         found.flat().filter(({ address }) => address.includes(':') === (family === 6)),
@@ -162,64 +171,64 @@ class RunningDht implements Dht {
       )
   }
 
-  private async announceTorrent(torrent: ScheduledTorrent): Promise<void> {
-    const { infoHash, port } = torrent
+  private async searchAndAnnounceTorrent(torrent: ScheduledTorrent): Promise<void> {
+    const { infoHash, port: announcePort } = torrent
     let peers = 0
-    const isWanted = () => this.schedule.needsLookups(torrent)
+    const shouldContinue = () => this.lookupSchedule.shouldUseDhtFor(torrent)
     const onPeers = (found: Endpoint[]): void => {
       peers += found.length
-      if (isWanted()) torrent.onPeers(found)
+      if (shouldContinue()) torrent.onPeers(found)
     }
-    const searches = this.familyNodes.map(
+    const searches = this.nodePerAddressFamily.map(
       ({ node }) =>
         new Promise<number>((onEnd) =>
-          node.search({ infoHash, port, isWanted, onPeers, onEnd }, performance.now()),
+          node.startPeerSearch({ infoHash, announcePort, shouldContinue, onPeers, onEnd }, performance.now()),
         ),
     )
     await Promise.all(searches)
-    this.schedule.onLookupEnd(torrent, peers, performance.now(), Math.random())
+    this.lookupSchedule.onLookupEnd(torrent, peers, performance.now(), Math.random())
   }
 
   subscribe(torrent: Parameters<Dht['subscribe']>[0]): DhtSubscription {
-    const followed = this.schedule.add(torrent)
-    this.scheduleTick()
+    const followed = this.lookupSchedule.add(torrent)
+    this.scheduleImmediateTick()
     return {
       trackersFail: (failing) => {
         followed.trackersFail = failing
-        if (failing) this.scheduleTick()
+        if (failing) this.scheduleImmediateTick()
       },
-      stop: () => this.schedule.remove(followed),
+      stop: () => this.lookupSchedule.remove(followed),
     }
   }
 
   /** Schedules a tick asynchronously, so that no callback fires before the caller has its return value. */
-  private scheduleTick(): void {
-    if (this.closed) return
-    clearTimeout(this.timer)
-    this.timer = setTimeout(() => this.tick(), 0)
+  private scheduleImmediateTick(): void {
+    if (this.isClosed) return
+    clearTimeout(this.tickTimer)
+    this.tickTimer = setTimeout(() => this.tick(), 0)
   }
 
   addNode(address: string, port: number): void {
-    if (this.closed) return
+    if (this.isClosed) return
     const family = address.includes(':') ? 6 : 4
-    this.familyNodes
+    this.nodePerAddressFamily
       .find((familyNode) => familyNode.family === family)
-      ?.node.addNode({ address, port }, performance.now())
+      ?.node.pingToAddNode({ address, port }, performance.now())
   }
 
-  view(): DhtView {
+  getStatus(): DhtStatus {
     const now = performance.now()
-    const viewOf = (family: Family): NodeView | null => {
-      const node = this.familyNodes.find((familyNode) => familyNode.family === family)?.node
-      return node === undefined ? null : { ...node.view(now), counters: { ...node.counters } }
+    const viewOf = (family: Family): DhtNodeStatus | null => {
+      const node = this.nodePerAddressFamily.find((familyNode) => familyNode.family === family)?.node
+      return node === undefined ? null : { ...node.getStatus(now), counters: { ...node.counters } }
     }
-    return { torrents: this.schedule.size, 4: viewOf(4), 6: viewOf(6) }
+    return { torrentCount: this.lookupSchedule.torrentCount, 4: viewOf(4), 6: viewOf(6) }
   }
 
-  save(): Uint8Array {
+  encodeState(): Uint8Array {
     const now = performance.now()
     const viewOf = (family: Family) => {
-      const node = this.familyNodes.find((familyNode) => familyNode.family === family)?.node
+      const node = this.nodePerAddressFamily.find((familyNode) => familyNode.family === family)?.node
       return node === undefined
         ? null
         : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
@@ -228,10 +237,12 @@ class RunningDht implements Dht {
   }
 
   async close(): Promise<void> {
-    this.closed = true
-    clearTimeout(this.timer)
-    for (const { node } of this.familyNodes) node.close()
-    await Promise.all(this.familyNodes.map(({ socket }) => new Promise<void>((done) => socket.close(done))))
+    this.isClosed = true
+    clearTimeout(this.tickTimer)
+    for (const { node } of this.nodePerAddressFamily) node.close()
+    await Promise.all(
+      this.nodePerAddressFamily.map(({ socket }) => new Promise<void>((done) => socket.close(done))),
+    )
   }
 }
 

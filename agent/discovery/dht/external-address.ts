@@ -3,21 +3,22 @@
 
 import { isUnicast } from './node-id.ts'
 
-const MAX_VOTERS = 24
-const MIN_VOTES = 8
+const MAX_VOTING_SUBNETS = 24
+const MIN_VOTES_TO_TRUST_ADDRESS = 8
 
 export class ExternalAddressVotes {
   /** The latest vote of each subnet, oldest first. */
-  private readonly votes = new Map<string, string>()
+  private readonly addressByVoterSubnet = new Map<string, string>()
 
   /** Records a vote. Returns the address if it now has enough votes, otherwise null. */
-  recordVote(address: string, voter: string): string | null {
+  voteAndGetMajority(address: string, voterSubnet: string): string | null {
     if (!isUnicast(address)) return null
-    this.votes.delete(voter)
-    this.votes.set(voter, address)
-    if (this.votes.size > MAX_VOTERS) this.votes.delete(this.votes.keys().next().value!)
+    this.addressByVoterSubnet.delete(voterSubnet)
+    this.addressByVoterSubnet.set(voterSubnet, address)
+    if (this.addressByVoterSubnet.size > MAX_VOTING_SUBNETS)
+      this.addressByVoterSubnet.delete(this.addressByVoterSubnet.keys().next().value!)
     let same = 0
-    for (const vote of this.votes.values()) if (vote === address) same++
-    return same >= MIN_VOTES && same * 2 > this.votes.size ? address : null
+    for (const vote of this.addressByVoterSubnet.values()) if (vote === address) same++
+    return same >= MIN_VOTES_TO_TRUST_ADDRESS && same * 2 > this.addressByVoterSubnet.size ? address : null
   }
 }

@@ -14,71 +14,78 @@ import { endpointKey, K } from './table.ts'
 /** Maximum number of queries in flight. */
 const MAX_QUERIES_IN_FLIGHT = 5
 /** A query older than this no longer counts as in flight. A later response is still accepted. */
-const SLOW_QUERY_MS = 1000
+const SLOW_QUERY_THRESHOLD_MS = 1000
 /** Maximum number of nodes with an invalid BEP 42 ID to query, including unresponsive ones. */
 const MAX_INVALID_ID_NODES = 2 * K
-const MAX_PER_SUBNET = 2
+const MAX_CANDIDATES_PER_SUBNET = 2
 const MAX_CANDIDATES = 128
-const MAX_QUERIES = 160
+const MAX_QUERIES_PER_LOOKUP = 160
 
-export type Candidate = Endpoint & {
+export type LookupCandidate = Endpoint & {
   /** The node's ID, or null for a bootstrap node, which is known only by address. */
   readonly id: Uint8Array | null
-  readonly hasValidId: boolean
+  readonly hasValidBep42Id: boolean
   readonly subnet: string
   state: 'new' | 'queried' | 'responded' | 'timed-out'
-  queriedAt: number
-  token: Uint8Array | null
+  queriedAtMs: number
+  announceToken: Uint8Array | null
 }
 
 export class Lookup {
-  readonly target: Uint8Array
-  queryCount = 0
+  readonly targetId: Uint8Array
+  sentQueryCount = 0
   /** The nodes known to this lookup: bootstrap nodes first, then the others by increasing distance. */
-  private readonly candidates: Candidate[] = []
+  private readonly candidates: LookupCandidate[] = []
   private readonly seenEndpoints = new Set<string>()
 
   constructor(target: Uint8Array, seeds: readonly NodeInfo[], bootstrapNodes: readonly Endpoint[]) {
-    this.target = target
+    this.targetId = target
     for (const { address, port } of bootstrapNodes) this.addCandidate(null, address, port)
     for (const { id, address, port } of seeds) this.addCandidate(id, address, port)
   }
 
   /** Returns the next node to query, or null if there is none right now. Use `isDone` to detect the end. */
-  nextToQuery(now: number): Candidate | null {
-    if (this.queryCount >= MAX_QUERIES || this.inFlight(now) >= MAX_QUERIES_IN_FLIGHT) return null
+  takeNextNodeToQuery(now: number): LookupCandidate | null {
+    if (
+      this.sentQueryCount >= MAX_QUERIES_PER_LOOKUP ||
+      this.countQueriesInFlight(now) >= MAX_QUERIES_IN_FLIGHT
+    )
+      return null
     const found = this.firstEligibleCandidate(now)
     if (found === null) return null
     found.state = 'queried'
-    found.queriedAt = now
-    this.queryCount++
+    found.queriedAtMs = now
+    this.sentQueryCount++
     return found
   }
 
-  /** True if no remaining node could return closer results. */
+  /** True if no query is in flight, and either the query limit is reached or no node is worth querying. */
   isDone(now: number): boolean {
     return (
-      this.inFlight(now) === 0 &&
-      (this.queryCount >= MAX_QUERIES || this.firstEligibleCandidate(now) === null)
+      this.countQueriesInFlight(now) === 0 &&
+      (this.sentQueryCount >= MAX_QUERIES_PER_LOOKUP || this.firstEligibleCandidate(now) === null)
     )
   }
 
-  private inFlight(now: number): number {
+  private countQueriesInFlight(now: number): number {
     let count = 0
-    for (const { state, queriedAt } of this.candidates)
-      if (state === 'queried' && now - queriedAt < SLOW_QUERY_MS) count++
+    for (const { state, queriedAtMs } of this.candidates)
+      if (state === 'queried' && now - queriedAtMs < SLOW_QUERY_THRESHOLD_MS) count++
     return count
   }
 
-  private firstEligibleCandidate(now: number): Candidate | null {
+  private firstEligibleCandidate(now: number): LookupCandidate | null {
     let valid = 0
     let invalid = 0
     for (const candidate of this.candidates) {
-      const { state, hasValidId, id, queriedAt } = candidate
+      const { state, hasValidBep42Id, id, queriedAtMs } = candidate
       if (id !== null) {
-        if (hasValidId && (state === 'responded' || (state === 'queried' && now - queriedAt < SLOW_QUERY_MS)))
+        if (
+          hasValidBep42Id &&
+          (state === 'responded' || (state === 'queried' && now - queriedAtMs < SLOW_QUERY_THRESHOLD_MS))
+        )
           valid++
-        if (!hasValidId && ++invalid > MAX_INVALID_ID_NODES) continue
+        if (!hasValidBep42Id && ++invalid > MAX_INVALID_ID_NODES) continue
       }
       if (state === 'new') return candidate
       if (valid >= K) return null
@@ -86,7 +93,7 @@ export class Lookup {
     return null
   }
 
-  recordTimeout(candidate: Candidate): void {
+  recordTimeout(candidate: LookupCandidate): void {
     candidate.state = 'timed-out'
   }
 
@@ -95,17 +102,17 @@ export class Lookup {
    * response must be ignored.
    */
   recordResponse(
-    candidate: Candidate,
+    candidate: LookupCandidate,
     id: Uint8Array,
     nodes: readonly NodeInfo[],
     token: Uint8Array | null,
   ): boolean {
-    if (candidate.id !== null && compareDistance(this.target, candidate.id, id) !== 0) {
+    if (candidate.id !== null && compareDistance(this.targetId, candidate.id, id) !== 0) {
       candidate.state = 'timed-out'
       return false
     }
     candidate.state = 'responded'
-    candidate.token = token
+    candidate.announceToken = token
     for (const { id, address, port } of nodes) this.addCandidate(id, address, port)
     return true
   }
@@ -115,20 +122,20 @@ export class Lookup {
     if (this.seenEndpoints.has(key)) return
     const subnet = subnetOf(address)
     const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'timed-out')
-    if (same.length >= MAX_PER_SUBNET && !isLocalAddress(address)) return
-    const hasValidId = id === null || isValidNodeId(address, id)
-    const candidate: Candidate = {
+    if (same.length >= MAX_CANDIDATES_PER_SUBNET && !isLocalAddress(address)) return
+    const hasValidBep42Id = id === null || isValidNodeId(address, id)
+    const candidate: LookupCandidate = {
       id,
       address,
       port,
-      hasValidId,
+      hasValidBep42Id,
       subnet,
       state: 'new',
-      queriedAt: 0,
-      token: null,
+      queriedAtMs: 0,
+      announceToken: null,
     }
     let at = this.candidates.length
-    while (at > 0 && this.isNearer(candidate, this.candidates[at - 1]!)) at--
+    while (at > 0 && this.isCloserToTarget(candidate, this.candidates[at - 1]!)) at--
     if (at >= MAX_CANDIDATES) return
     this.seenEndpoints.add(key)
     this.candidates.splice(at, 0, candidate)
@@ -137,21 +144,24 @@ export class Lookup {
       this.seenEndpoints.delete(endpointKey(this.candidates.pop()!))
   }
 
-  private isNearer(a: Candidate, b: Candidate): boolean {
+  private isCloserToTarget(a: LookupCandidate, b: LookupCandidate): boolean {
     if (a.id === null || b.id === null) return b.id !== null
-    return compareDistance(this.target, a.id, b.id) < 0
+    return compareDistance(this.targetId, a.id, b.id) < 0
   }
 
   /**
    * Returns the nodes to announce to: the K closest that gave a token, plus the K closest of those with a
    * valid BEP 42 ID.
    */
-  announceTargets(): Candidate[] {
+  announceTargets(): LookupCandidate[] {
     const withToken = this.candidates.filter(
-      ({ id, state, token }) => id !== null && state === 'responded' && token,
+      ({ id, state, announceToken }) => id !== null && state === 'responded' && announceToken,
     )
     return [
-      ...new Set([...withToken.slice(0, K), ...withToken.filter(({ hasValidId }) => hasValidId).slice(0, K)]),
+      ...new Set([
+        ...withToken.slice(0, K),
+        ...withToken.filter(({ hasValidBep42Id }) => hasValidBep42Id).slice(0, K),
+      ]),
     ]
   }
 }

@@ -12,8 +12,8 @@ import {
   MAX_DHT_DATAGRAM_BYTES,
   type NodeInfo,
 } from '@skep/wire/bittorrent/dht.ts'
-import { Node } from './node.ts'
-import { nodeIdFor } from './node-id.ts'
+import { DhtProtocolNode } from './node.ts'
+import { deriveBep42NodeId } from './node-id.ts'
 import { endpointKey, K } from './table.ts'
 
 export const MINUTE_MS = 60_000
@@ -24,26 +24,26 @@ type SimHost = Endpoint & { receive(bytes: Uint8Array, from: Endpoint): void }
 export class SimulatedNetwork {
   readonly clock = new VirtualClock()
   readonly random: Random
-  readonly hosts = new Map<string, SimHost>()
-  maxDatagramBytes = 0
-  datagramCount = 0
+  readonly hostsByEndpoint = new Map<string, SimHost>()
+  largestDatagramBytes = 0
+  sentDatagramCount = 0
 
   constructor(seed: number) {
     this.random = new Random(seed)
   }
 
-  newEndpoint(): Endpoint {
+  randomEndpoint(): Endpoint {
     const { random } = this
     const part = () => random.below(256)
     return { address: `${random.between(11, 99)}.${part()}.${part()}.${part()}`, port: 6881 }
   }
 
   send(from: Endpoint, to: Endpoint, bytes: Uint8Array): void {
-    this.datagramCount++
-    this.maxDatagramBytes = Math.max(this.maxDatagramBytes, bytes.length)
+    this.sentDatagramCount++
+    this.largestDatagramBytes = Math.max(this.largestDatagramBytes, bytes.length)
     if (this.random.chance(PACKET_LOSS_RATE)) return
     this.clock.after(10 + this.random.exponential(60), () =>
-      this.hosts.get(endpointKey(to))?.receive(bytes, from),
+      this.hostsByEndpoint.get(endpointKey(to))?.receive(bytes, from),
     )
   }
 
@@ -51,38 +51,42 @@ export class SimulatedNetwork {
    * Adds a node that bootstraps from the given endpoint. Its ID already satisfies BEP 42, as it would after a
    * first run.
    */
-  join(bootstrap: Endpoint | null, readOnly = false, at = this.newEndpoint()): { node: Node; at: Endpoint } {
-    const random = (bytes: number) => this.random.bytes(bytes)
-    const node = new Node(
+  join(
+    bootstrap: Endpoint | null,
+    readOnly = false,
+    at = this.randomEndpoint(),
+  ): { node: DhtProtocolNode; at: Endpoint } {
+    const randomBytes = (bytes: number) => this.random.bytes(bytes)
+    const node = new DhtProtocolNode(
       {
         family: 4,
-        id: nodeIdFor(at.address, random(20)),
+        id: deriveBep42NodeId(at.address, randomBytes(20)),
         readOnly,
-        random,
-        send: (bytes, to) => this.send(at, to, bytes),
+        randomBytes,
+        sendDatagram: (bytes, to) => this.send(at, to, bytes),
       },
       this.clock.now(),
     )
-    this.hosts.set(endpointKey(at), {
+    this.hostsByEndpoint.set(endpointKey(at), {
       ...at,
-      receive: (bytes, from) => node.receive(bytes, from, this.clock.now()),
+      receive: (bytes, from) => node.receiveDatagram(bytes, from, this.clock.now()),
     })
-    let bootstrapEndpoint = 0
+    let nextBootstrapAtMs = 0
     const tick = (): void => {
-      if (!this.hosts.has(endpointKey(at))) return
-      if (bootstrap !== null && node.needsBootstrap && this.clock.now() >= bootstrapEndpoint) {
+      if (!this.hostsByEndpoint.has(endpointKey(at))) return
+      if (bootstrap !== null && node.needsBootstrap && this.clock.now() >= nextBootstrapAtMs) {
         node.bootstrap([bootstrap], this.clock.now())
-        bootstrapEndpoint = this.clock.now() + 5000
+        nextBootstrapAtMs = this.clock.now() + 5000
       }
       node.tick(this.clock.now())
-      this.clock.after(node.isBusy ? 200 : 1000, tick)
+      this.clock.after(node.hasRunningLookups ? 200 : 1000, tick)
     }
     tick()
     return { node, at }
   }
 
   leave(at: Endpoint): void {
-    this.hosts.delete(endpointKey(at))
+    this.hostsByEndpoint.delete(endpointKey(at))
   }
 
   /**
@@ -93,11 +97,11 @@ export class SimulatedNetwork {
       Array.from({ length: 2 * K }, () => {
         const id = target.slice()
         id[19] = this.random.below(256)
-        return { id, ...this.newEndpoint() }
+        return { id, ...this.randomEndpoint() }
       }),
     )
     for (const sybil of sybils)
-      this.hosts.set(endpointKey(sybil), {
+      this.hostsByEndpoint.set(endpointKey(sybil), {
         ...sybil,
         receive: (bytes, from) => {
           const query = decodeDht(bytes)
@@ -122,25 +126,30 @@ export class SimulatedNetwork {
   }
 }
 
-type SearchOutcome = { readonly found: Set<string>; announced: number; ended: boolean }
+type SearchOutcome = {
+  readonly foundPeerEndpoints: Set<string>
+  announcedNodeCount: number
+  hasEnded: boolean
+}
 
 export function runPeerSearch(
   world: SimulatedNetwork,
-  node: Node,
+  node: DhtProtocolNode,
   infoHash: Uint8Array,
-  port: number | null,
+  announcePort: number | null,
 ): SearchOutcome {
-  const outcome: SearchOutcome = { found: new Set(), announced: 0, ended: false }
-  node.search(
+  const outcome: SearchOutcome = { foundPeerEndpoints: new Set(), announcedNodeCount: 0, hasEnded: false }
+  node.startPeerSearch(
     {
       infoHash,
-      port,
-      isWanted: () => true,
+      announcePort,
+      shouldContinue: () => true,
       onPeers: (peers) => {
-        for (const peer of peers) outcome.found.add(endpointKey(peer))
+        for (const peer of peers) outcome.foundPeerEndpoints.add(endpointKey(peer))
       },
       onEnd: (announced) => {
-        Object.assign(outcome, { announced, ended: true })
+        outcome.announcedNodeCount = announced
+        outcome.hasEnded = true
       },
     },
     world.clock.now(),
@@ -173,7 +182,8 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
     return { hash, seeder, outcome: runPeerSearch(world, seeder.node, hash, 7000) }
   })
   clock.advance(MINUTE_MS)
-  for (const { outcome } of seeders) assert.ok(outcome.ended && outcome.announced >= K / 2, `seed ${seed}`)
+  for (const { outcome } of seeders)
+    assert.ok(outcome.hasEnded && outcome.announcedNodeCount >= K / 2, `seed ${seed}`)
   // A fifth of the nodes leave silently and are replaced.
   for (let i = 0; i < nodesCount / 5; i++) {
     const [departed] = nodes.splice(1 + random.below(nodes.length - 1), 1)
@@ -186,10 +196,16 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
       const searcher = random.pick(nodes)
       const startedAt = clock.now()
       const outcome = runPeerSearch(world, searcher.node, hash, null)
-      while (!outcome.ended && clock.now() < startedAt + MINUTE_MS) clock.advance(100)
-      assert.ok(outcome.ended, `seed ${seed}: the search did not end`)
+      while (!outcome.hasEnded && clock.now() < startedAt + MINUTE_MS) clock.advance(100)
+      assert.ok(outcome.hasEnded, `seed ${seed}: the search did not end`)
       const { address } = seeder.at
-      assert.ok(searcher === seeder || outcome.found.has(`${address}|7000`), `seed ${seed}: not found`)
+      assert.ok(
+        searcher === seeder || outcome.foundPeerEndpoints.has(`${address}|7000`),
+        `seed ${seed}: seeder not found`,
+      )
     }
-  assert.ok(world.maxDatagramBytes <= MAX_DHT_DATAGRAM_BYTES, `a datagram of ${world.maxDatagramBytes} bytes`)
+  assert.ok(
+    world.largestDatagramBytes <= MAX_DHT_DATAGRAM_BYTES,
+    `a datagram of ${world.largestDatagramBytes} bytes`,
+  )
 }

@@ -27,31 +27,31 @@ export function compareDistance(target: Uint8Array, a: Uint8Array, b: Uint8Array
   return 0
 }
 
-/** Returns the 21-bit prefix that BEP 42 requires for `address` when the ID's last byte is `last`. */
-function requiredIdPrefix(address: Uint8Array, last: number): number {
+/** Returns the 21-bit prefix that BEP 42 requires of a node ID, given its IP address and last byte. */
+function requiredBep42Prefix(address: Uint8Array, lastIdByte: number): number {
   const masks = BEP42_ADDRESS_MASKS[address.length as 4 | 16]
   let crc = 0xffffffff
   for (let i = 0; i < masks.length; i++) {
-    crc ^= (address[i]! & masks[i]!) | (i === 0 ? (last & 7) << 5 : 0)
+    crc ^= (address[i]! & masks[i]!) | (i === 0 ? (lastIdByte & 7) << 5 : 0)
     // Bitwise CRC-32C. The input has at most eight bytes, so no table is needed.
     for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0x82f63b78 : 0)
   }
   return (crc ^ 0xffffffff) >>> 11
 }
 
-const first21Bits = (id: Uint8Array): number => ((id[0]! << 16) | (id[1]! << 8) | id[2]!) >>> 3
+const bep42PrefixOfId = (id: Uint8Array): number => ((id[0]! << 16) | (id[1]! << 8) | id[2]!) >>> 3
 
 /** True if `id` is valid for `address` under BEP 42. */
 export function isValidNodeId(address: string, id: Uint8Array): boolean {
   if (isLocalAddress(address)) return true
-  return first21Bits(id) === requiredIdPrefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
+  return bep42PrefixOfId(id) === requiredBep42Prefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
 }
 
 /** Derives a valid BEP 42 ID for `address` from 20 random bytes. */
-export function nodeIdFor(address: string, random: Uint8Array): Uint8Array {
+export function deriveBep42NodeId(address: string, random: Uint8Array): Uint8Array {
   const id = new Uint8Array(random)
   if (isLocalAddress(address)) return id
-  const bits = requiredIdPrefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
+  const bits = requiredBep42Prefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
   id[0] = bits >>> 13
   id[1] = bits >>> 5
   id[2] = ((bits << 3) & 0xf8) | (id[2]! & 7)
@@ -79,10 +79,10 @@ export function isUnicast(address: string): boolean {
 }
 
 /**
- * True if a host at `from` may exchange the address `to` with us. Local addresses are exchanged only with
- * local hosts.
+ * True if the address `to` may be accepted from, or sent to, the DHT node at `from`. It must be unicast, and
+ * a local address is shared only with local nodes.
  */
-export const mayReferTo = (from: string, to: string): boolean =>
+export const mayShareAddressWith = (from: string, to: string): boolean =>
   isUnicast(to) && (!isLocalAddress(to) || isLocalAddress(from))
 
 /**

@@ -8,10 +8,10 @@ import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 /** `fallback` uses the DHT only while a torrent's trackers fail or it has none. */
 export type DhtMode = 'on' | 'fallback'
 
-/** Announce interval in milliseconds, the same as in other clients. */
+/** Interval between a torrent's DHT announces, in milliseconds. Other clients use the same. */
 const ANNOUNCE_INTERVAL_MS = 15 * 60_000
 /** Initial retry delay when no peers were found. It doubles up to the announce interval. */
-const FIRST_RETRY_MS = 2000
+const FIRST_NO_PEERS_RETRY_MS = 2000
 const MAX_CONCURRENT_LOOKUPS = 6
 
 export type ScheduledTorrent = {
@@ -21,12 +21,12 @@ export type ScheduledTorrent = {
   readonly port: number
   trackersFail: boolean
   readonly onPeers: (peers: Endpoint[]) => void
-  searching: boolean
-  dueMs: number
-  retryMs: number
+  isLookupRunning: boolean
+  nextLookupAtMs: number
+  noPeersRetryDelayMs: number
 }
 
-export class Schedule {
+export class DhtLookupSchedule {
   private readonly mode: DhtMode
   private readonly torrents = new Set<ScheduledTorrent>()
   private activeLookupCount = 0
@@ -35,12 +35,17 @@ export class Schedule {
     this.mode = mode
   }
 
-  get size(): number {
+  get torrentCount(): number {
     return this.torrents.size
   }
 
   add(torrent: Pick<ScheduledTorrent, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): ScheduledTorrent {
-    const added = { ...torrent, searching: false, dueMs: 0, retryMs: FIRST_RETRY_MS }
+    const added = {
+      ...torrent,
+      isLookupRunning: false,
+      nextLookupAtMs: 0,
+      noPeersRetryDelayMs: FIRST_NO_PEERS_RETRY_MS,
+    }
     this.torrents.add(added)
     return added
   }
@@ -49,34 +54,35 @@ export class Schedule {
     this.torrents.delete(torrent)
   }
 
-  needsLookups(torrent: ScheduledTorrent): boolean {
+  shouldUseDhtFor(torrent: ScheduledTorrent): boolean {
     return this.torrents.has(torrent) && (this.mode === 'on' || torrent.trackersFail)
   }
 
   /** Returns the next torrent that is due, or null. The caller must call `onLookupEnd` after the lookup. */
-  takeNextDue(now: number): ScheduledTorrent | null {
+  takeNextDueTorrent(now: number): ScheduledTorrent | null {
     if (this.activeLookupCount >= MAX_CONCURRENT_LOOKUPS) return null
     let found: ScheduledTorrent | null = null
     for (const torrent of this.torrents)
       if (
-        !torrent.searching &&
-        torrent.dueMs <= now &&
-        (found === null || torrent.dueMs < found.dueMs) &&
-        this.needsLookups(torrent)
+        !torrent.isLookupRunning &&
+        torrent.nextLookupAtMs <= now &&
+        (found === null || torrent.nextLookupAtMs < found.nextLookupAtMs) &&
+        this.shouldUseDhtFor(torrent)
       )
         found = torrent
     if (found === null) return null
-    found.searching = true
+    found.isLookupRunning = true
     this.activeLookupCount++
     return found
   }
 
   /** Schedules the next lookup. `jitter`, from 0 to 1, spreads out torrents that were added together. */
   onLookupEnd(torrent: ScheduledTorrent, peers: number, now: number, jitter: number): void {
-    torrent.searching = false
+    torrent.isLookupRunning = false
     this.activeLookupCount--
-    const waitMs = peers > 0 ? ANNOUNCE_INTERVAL_MS : Math.min(torrent.retryMs, ANNOUNCE_INTERVAL_MS)
-    torrent.retryMs = peers > 0 ? FIRST_RETRY_MS : waitMs * 2
-    torrent.dueMs = now + waitMs * (0.9 + jitter / 5)
+    const waitMs =
+      peers > 0 ? ANNOUNCE_INTERVAL_MS : Math.min(torrent.noPeersRetryDelayMs, ANNOUNCE_INTERVAL_MS)
+    torrent.noPeersRetryDelayMs = peers > 0 ? FIRST_NO_PEERS_RETRY_MS : waitMs * 2
+    torrent.nextLookupAtMs = now + waitMs * (0.9 + jitter / 5)
   }
 }

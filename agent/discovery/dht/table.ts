@@ -19,112 +19,123 @@ import {
 
 /** K of BEP 5: the bucket size, and the number of nodes in a response. */
 export const K = 8
-/** Size of the first bucket. Sizes halve down to K. Larger buckets save lookups a hop or two. */
-const FIRST_BUCKET_SIZE = 128
-const MAX_REPLACEMENTS = 8
+/** Capacity of the bucket of the most distant nodes. Each closer bucket holds half as many, down to K. */
+const FARTHEST_BUCKET_CAPACITY = 128
+const MAX_REPLACEMENTS_PER_BUCKET = 8
 const GOOD_NODE_MAX_AGE_MS = 15 * 60_000
-const FAILURES_UNTIL_BAD = 2
+const TIMEOUTS_UNTIL_NODE_IS_BAD = 2
 /** Delay before retrying a node after one timeout, which may have been packet loss. */
-const PING_RETRY_MS = 15_000
+const PING_RETRY_DELAY_MS = 15_000
 /** A node is removed after this many failures even if there is no replacement. */
-const MAX_FAILURES = 6
+const TIMEOUTS_UNTIL_NODE_REMOVED = 6
 
 export type TableNode = NodeInfo & {
   /** True if the ID is valid for the address under BEP 42. */
-  readonly hasValidId: boolean
+  readonly hasValidBep42Id: boolean
   readonly subnet: string
-  /** Time of the node's last response or query. */
-  seenAt: number
-  triedAt: number
-  failures: number
+  /** When this node last sent us a response or a query, in milliseconds. */
+  lastSeenAtMs: number
+  lastPingedAtMs: number
+  consecutiveTimeouts: number
 }
 
 type Bucket = {
   nodes: TableNode[]
   replacements: TableNode[]
-  /** Time when `nextBucketToRefresh` last selected this bucket for a refresh. */
-  refreshedAt: number
+  /** When this bucket was last selected for a refresh lookup, in milliseconds. */
+  refreshedAtMs: number
 }
 
-export class Table {
-  readonly id: Uint8Array
+export class RoutingTable {
+  readonly ownNodeId: Uint8Array
   private readonly buckets: Bucket[] = []
-  private readonly byEndpoint = new Map<string, TableNode>()
+  private readonly nodesByEndpoint = new Map<string, TableNode>()
 
   constructor(id: Uint8Array) {
-    this.id = id
+    this.ownNodeId = id
   }
 
-  get size(): number {
-    return this.byEndpoint.size
+  get nodeCount(): number {
+    return this.nodesByEndpoint.size
   }
 
   /** Records a response from `node`. The caller has verified that it came from the queried endpoint. */
   recordResponse(node: NodeInfo, now: number): void {
-    const known = this.byEndpoint.get(endpointKey(node))
+    const known = this.nodesByEndpoint.get(endpointKey(node))
     if (known !== undefined) {
-      if (compareDistance(this.id, known.id, node.id) === 0) {
-        known.seenAt = now
-        known.failures = 0
+      if (compareDistance(this.ownNodeId, known.id, node.id) === 0) {
+        known.lastSeenAtMs = now
+        known.consecutiveTimeouts = 0
         return
       }
-      // The endpoint has a new ID: it is a different node, or it uses several IDs.
+      // This address and port now respond with another node ID, so remove the entry with the old ID.
       this.remove(known)
     }
-    if (commonPrefixBits(this.id, node.id) === ID_BITS) return
+    if (commonPrefixBits(this.ownNodeId, node.id) === ID_BITS) return
     const { id, address, port } = node
-    const hasValidId = isValidNodeId(address, id)
+    const hasValidBep42Id = isValidNodeId(address, id)
     this.insert({
       id,
       address,
       port,
-      hasValidId,
+      hasValidBep42Id,
       subnet: subnetOf(address),
-      seenAt: now,
-      triedAt: now,
-      failures: 0,
+      lastSeenAtMs: now,
+      lastPingedAtMs: now,
+      consecutiveTimeouts: 0,
     })
   }
 
   /**
    * Records a query from `node`. Returns true if the table could take the node, so that it is worth pinging.
    */
-  recordQuery(node: NodeInfo, now: number): boolean {
-    const known = this.byEndpoint.get(endpointKey(node))
+  recordQueryAndCheckRoom(node: NodeInfo, now: number): boolean {
+    const known = this.nodesByEndpoint.get(endpointKey(node))
     if (known !== undefined) {
-      if (known.failures === 0 && compareDistance(this.id, known.id, node.id) === 0) known.seenAt = now
+      if (known.consecutiveTimeouts === 0 && compareDistance(this.ownNodeId, known.id, node.id) === 0)
+        known.lastSeenAtMs = now
       return false
     }
-    const shared = commonPrefixBits(this.id, node.id)
-    if (shared === ID_BITS) return false
-    const bucket = this.buckets[shared]
-    if (bucket === undefined || bucket.nodes.length < bucketCapacity(shared) || bucket.nodes.some(isBad))
+    const sharedPrefixBits = commonPrefixBits(this.ownNodeId, node.id)
+    if (sharedPrefixBits === ID_BITS) return false
+    const bucket = this.buckets[sharedPrefixBits]
+    if (
+      bucket === undefined ||
+      bucket.nodes.length < bucketCapacity(sharedPrefixBits) ||
+      bucket.nodes.some(isBadNode)
+    )
       return true
-    return bucket.nodes.some(({ hasValidId }) => !hasValidId) && isValidNodeId(node.address, node.id)
+    return (
+      bucket.nodes.some(({ hasValidBep42Id }) => !hasValidBep42Id) && isValidNodeId(node.address, node.id)
+    )
   }
 
   /** Records that a query to the node at `endpoint` timed out. */
   recordTimeout(endpoint: { readonly address: string; readonly port: number }): void {
-    const node = this.byEndpoint.get(endpointKey(endpoint))
+    const node = this.nodesByEndpoint.get(endpointKey(endpoint))
     if (node === undefined) return
-    node.failures++
+    node.consecutiveTimeouts++
     const bucket = this.bucketOf(node.id)
-    if (isBad(node) && bucket.replacements.length > 0) {
+    if (isBadNode(node) && bucket.replacements.length > 0) {
       this.remove(node)
       this.insert(bucket.replacements.pop()!)
-    } else if (node.failures >= MAX_FAILURES) this.remove(node)
+    } else if (node.consecutiveTimeouts >= TIMEOUTS_UNTIL_NODE_REMOVED) this.remove(node)
   }
 
   /**
    * Returns the good nodes closest to `target`. Nodes with an invalid BEP 42 ID only fill remaining slots.
    */
   closestGoodNodes(target: Uint8Array, max: number, now: number): TableNode[] {
-    const valid = this.closestMatching(target, max, (node) => node.hasValidId && isGood(node, now))
+    const valid = this.closestNodesMatching(
+      target,
+      max,
+      (node) => node.hasValidBep42Id && isGoodNode(node, now),
+    )
     if (valid.length === max) return valid
-    const invalid = this.closestMatching(
+    const invalid = this.closestNodesMatching(
       target,
       max - valid.length,
-      (node) => !node.hasValidId && isGood(node, now),
+      (node) => !node.hasValidBep42Id && isGoodNode(node, now),
     )
     return [...valid, ...invalid]
   }
@@ -133,19 +144,19 @@ export class Table {
    * Returns the starting nodes for a lookup: up to K with a valid BEP 42 ID and K without, so that Sybil
    * nodes cannot displace the valid ones.
    */
-  startingNodes(target: Uint8Array): TableNode[] {
+  lookupStartingNodes(target: Uint8Array): TableNode[] {
     return [true, false].flatMap((hasValidId) =>
-      this.closestMatching(target, K, (node) => node.hasValidId === hasValidId && !isBad(node)),
+      this.closestNodesMatching(target, K, (node) => node.hasValidBep42Id === hasValidId && !isBadNode(node)),
     )
   }
 
-  private closestMatching(
+  private closestNodesMatching(
     target: Uint8Array,
     max: number,
     accept: (node: TableNode) => boolean,
   ): TableNode[] {
     const found: TableNode[] = []
-    for (const node of this.byEndpoint.values()) {
+    for (const node of this.nodesByEndpoint.values()) {
       if (!accept(node)) continue
       let at = found.length
       while (at > 0 && compareDistance(target, node.id, found[at - 1]!.id) < 0) at--
@@ -157,15 +168,20 @@ export class Table {
   }
 
   /** Returns the least recently contacted node that is due for a ping, or null, and marks it as tried. */
-  nextToPing(now: number): TableNode | null {
+  takeNextNodeToPing(now: number): TableNode | null {
     let found: TableNode | null = null
-    for (const node of this.byEndpoint.values()) {
-      const at = Math.max(node.seenAt, node.triedAt)
+    for (const node of this.nodesByEndpoint.values()) {
+      const at = Math.max(node.lastSeenAtMs, node.lastPingedAtMs)
       const due =
-        node.failures === 0 ? GOOD_NODE_MAX_AGE_MS : isBad(node) ? GOOD_NODE_MAX_AGE_MS / 3 : PING_RETRY_MS
-      if (now - at >= due && (found === null || at < Math.max(found.seenAt, found.triedAt))) found = node
+        node.consecutiveTimeouts === 0
+          ? GOOD_NODE_MAX_AGE_MS
+          : isBadNode(node)
+            ? GOOD_NODE_MAX_AGE_MS / 3
+            : PING_RETRY_DELAY_MS
+      if (now - at >= due && (found === null || at < Math.max(found.lastSeenAtMs, found.lastPingedAtMs)))
+        found = node
     }
-    if (found !== null) found.triedAt = now
+    if (found !== null) found.lastPingedAtMs = now
     return found
   }
 
@@ -174,79 +190,81 @@ export class Table {
    * nodes and has not been refreshed for 15 minutes. Without refreshes, a node knows only its own
    * neighborhood and cannot route other nodes' lookups.
    */
-  nextBucketToRefresh(now: number): number | null {
+  takeNextBucketToRefresh(now: number): number | null {
     const found = this.buckets.findIndex(
-      ({ nodes, refreshedAt }, shared) =>
-        now - refreshedAt >= GOOD_NODE_MAX_AGE_MS &&
-        nodes.filter(({ hasValidId }) => hasValidId).length < bucketCapacity(shared),
+      ({ nodes, refreshedAtMs }, sharedPrefixBits) =>
+        now - refreshedAtMs >= GOOD_NODE_MAX_AGE_MS &&
+        nodes.filter(({ hasValidBep42Id }) => hasValidBep42Id).length < bucketCapacity(sharedPrefixBits),
     )
     if (found < 0) return null
-    this.buckets[found]!.refreshedAt = now
+    this.buckets[found]!.refreshedAtMs = now
     return found
   }
 
-  countNodes(now: number): { good: number; questionable: number; bad: number; replacements: number } {
+  countNodesByStatus(now: number): { good: number; questionable: number; bad: number; replacements: number } {
     const counts = { good: 0, questionable: 0, bad: 0, replacements: 0 }
-    for (const node of this.byEndpoint.values())
-      counts[isBad(node) ? 'bad' : isGood(node, now) ? 'good' : 'questionable']++
+    for (const node of this.nodesByEndpoint.values())
+      counts[isBadNode(node) ? 'bad' : isGoodNode(node, now) ? 'good' : 'questionable']++
     for (const { replacements } of this.buckets) counts.replacements += replacements.length
     return counts
   }
 
   private insert(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
-    const same = bucket.nodes.find((other) => compareDistance(this.id, other.id, node.id) === 0)
+    const same = bucket.nodes.find((other) => compareDistance(this.ownNodeId, other.id, node.id) === 0)
     const neighbor = isLocalAddress(node.address) ? undefined : this.findNodeInSubnet(node.subnet)
     for (const other of new Set([same, neighbor])) {
       if (other === undefined) continue
-      if (!isBad(other)) return
+      if (!isBadNode(other)) return
       this.remove(other)
     }
-    if (bucket.nodes.length >= bucketCapacity(commonPrefixBits(this.id, node.id))) {
+    if (bucket.nodes.length >= bucketCapacity(commonPrefixBits(this.ownNodeId, node.id))) {
       const worse =
-        bucket.nodes.find(isBad) ??
-        (node.hasValidId ? bucket.nodes.find(({ hasValidId }) => !hasValidId) : undefined)
+        bucket.nodes.find(isBadNode) ??
+        (node.hasValidBep42Id ? bucket.nodes.find(({ hasValidBep42Id }) => !hasValidBep42Id) : undefined)
       if (worse === undefined) {
         bucket.replacements = bucket.replacements.filter(
           ({ subnet }) => subnet !== node.subnet || isLocalAddress(node.address),
         )
         bucket.replacements.push(node)
-        if (bucket.replacements.length > MAX_REPLACEMENTS) bucket.replacements.shift()
+        if (bucket.replacements.length > MAX_REPLACEMENTS_PER_BUCKET) bucket.replacements.shift()
         return
       }
       this.remove(worse)
     }
-    if (this.byEndpoint.has(endpointKey(node))) return
+    if (this.nodesByEndpoint.has(endpointKey(node))) return
     bucket.nodes.push(node)
-    this.byEndpoint.set(endpointKey(node), node)
+    this.nodesByEndpoint.set(endpointKey(node), node)
   }
 
   private findNodeInSubnet(subnet: string): TableNode | undefined {
-    for (const node of this.byEndpoint.values()) if (node.subnet === subnet) return node
+    for (const node of this.nodesByEndpoint.values()) if (node.subnet === subnet) return node
     return undefined
   }
 
   private remove(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
     bucket.nodes.splice(bucket.nodes.indexOf(node), 1)
-    this.byEndpoint.delete(endpointKey(node))
+    this.nodesByEndpoint.delete(endpointKey(node))
   }
 
   private bucketOf(id: Uint8Array): Bucket {
-    const shared = Math.min(commonPrefixBits(this.id, id), ID_BITS - 1)
-    while (this.buckets.length <= shared)
-      this.buckets.push({ nodes: [], replacements: [], refreshedAt: Number.NEGATIVE_INFINITY })
-    return this.buckets[shared]!
+    const sharedPrefixBits = Math.min(commonPrefixBits(this.ownNodeId, id), ID_BITS - 1)
+    while (this.buckets.length <= sharedPrefixBits)
+      this.buckets.push({ nodes: [], replacements: [], refreshedAtMs: Number.NEGATIVE_INFINITY })
+    return this.buckets[sharedPrefixBits]!
   }
 }
 
-const isBad = ({ failures }: TableNode): boolean => failures >= FAILURES_UNTIL_BAD
+const isBadNode = ({ consecutiveTimeouts }: TableNode): boolean =>
+  consecutiveTimeouts >= TIMEOUTS_UNTIL_NODE_IS_BAD
 
-const isGood = (node: TableNode, now: number): boolean =>
-  !isBad(node) && now - node.seenAt < GOOD_NODE_MAX_AGE_MS
+const isGoodNode = (node: TableNode, now: number): boolean =>
+  !isBadNode(node) && now - node.lastSeenAtMs < GOOD_NODE_MAX_AGE_MS
 
 /** Returns the capacity of the bucket for the given common prefix length. */
-const bucketCapacity = (shared: number): number => Math.max(K, FIRST_BUCKET_SIZE / 2 ** shared)
+const bucketCapacity = (sharedPrefixBits: number): number =>
+  Math.max(K, FARTHEST_BUCKET_CAPACITY / 2 ** sharedPrefixBits)
 
 export const endpointKey = ({ address, port }: { readonly address: string; readonly port: number }): string =>
   `${address}|${port}`

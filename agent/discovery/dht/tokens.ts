@@ -4,41 +4,41 @@
 import { hash } from 'node:crypto'
 import { addressBytes } from '@skep/wire/bittorrent/dht.ts'
 
-const SECRET_ROTATION_MS = 5 * 60_000
+const SECRET_ROTATION_INTERVAL_MS = 5 * 60_000
 const SECRET_BYTES = 16
 const TOKEN_BYTES = 8
 
-export class Tokens {
-  private readonly random: (bytes: number) => Uint8Array
-  private secret: Uint8Array
+export class AnnounceTokenIssuer {
+  private readonly randomBytes: (bytes: number) => Uint8Array
+  private currentSecret: Uint8Array
   private previousSecret: Uint8Array
   private rotatedAtMs: number
 
   constructor(random: (bytes: number) => Uint8Array, now: number) {
-    this.random = random
-    this.secret = random(SECRET_BYTES)
+    this.randomBytes = random
+    this.currentSecret = random(SECRET_BYTES)
     this.previousSecret = random(SECRET_BYTES)
     this.rotatedAtMs = now
   }
 
   /** Rotates the secrets if due. Must be called before issuing or checking a token. */
-  private rotate(now: number): void {
-    const rotations = Math.floor((now - this.rotatedAtMs) / SECRET_ROTATION_MS)
+  private rotateSecretsIfDue(now: number): void {
+    const rotations = Math.floor((now - this.rotatedAtMs) / SECRET_ROTATION_INTERVAL_MS)
     for (let rotation = 0; rotation < Math.min(rotations, 2); rotation++) {
-      this.previousSecret = this.secret
-      this.secret = this.random(SECRET_BYTES)
+      this.previousSecret = this.currentSecret
+      this.currentSecret = this.randomBytes(SECRET_BYTES)
     }
-    this.rotatedAtMs += rotations * SECRET_ROTATION_MS
+    this.rotatedAtMs += rotations * SECRET_ROTATION_INTERVAL_MS
   }
 
-  issue(address: string, infoHash: Uint8Array, now: number): Uint8Array {
-    this.rotate(now)
-    return computeToken(this.secret, address, infoHash)
+  issueToken(address: string, infoHash: Uint8Array, now: number): Uint8Array {
+    this.rotateSecretsIfDue(now)
+    return computeToken(this.currentSecret, address, infoHash)
   }
 
-  isValid(presented: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
-    this.rotate(now)
-    return [this.secret, this.previousSecret].some(
+  isValidToken(presented: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
+    this.rotateSecretsIfDue(now)
+    return [this.currentSecret, this.previousSecret].some(
       (secret) => Buffer.compare(computeToken(secret, address, infoHash), presented) === 0,
     )
   }

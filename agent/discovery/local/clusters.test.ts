@@ -11,9 +11,9 @@ import {
   datagramKindOf,
   encodeDiscovered,
 } from '@skep/wire/tracker/discovery.ts'
-import { type AnnounceTiers, openClusters } from './clusters.ts'
+import { type AnnounceTiers, openLanTrackerDiscovery } from './clusters.ts'
 
-const LINKS = [{ name: 'lo', family: 4, address: '127.0.0.1' }] as const
+const LOOPBACK_INTERFACES = [{ name: 'lo', family: 4, address: '127.0.0.1' }] as const
 
 /** Starts a fake sidecar that responds to discovery queries. Returns its port. */
 async function startFakeSidecar(t: TestContext, announceList: Discovered['announceList']): Promise<number> {
@@ -34,18 +34,27 @@ async function startFakeSidecar(t: TestContext, announceList: Discovered['announ
 }
 
 test('discovers a local tracker and drops URLs outside the local network', async (t) => {
-  const groupPort = await startFakeSidecar(t, [
+  const multicastPort = await startFakeSidecar(t, [
     ['udp://127.0.0.1:6969/announce', 'http://198.51.100.1:80/announce'],
     ['http://198.51.100.1:80/announce'],
     ['wss://127.0.0.1:8168/announce'],
   ])
   const updates: AnnounceTiers[] = []
   const found = Promise.withResolvers<AnnounceTiers>()
-  const saved = [['udp://127.0.0.1:7/announce']]
-  const clusters = openClusters({ saved, onFound: found.resolve, groupPort, links: () => LINKS })
+  const savedTiers = [['udp://127.0.0.1:7/announce']]
+  const clusters = openLanTrackerDiscovery({
+    savedTiers,
+    onTiersChanged: found.resolve,
+    multicastPort,
+    listInterfaces: () => LOOPBACK_INTERFACES,
+  })
   t.after(() => clusters.stop())
   clusters.subscribe((tiers) => updates.push(tiers))
   assert.deepEqual(await found.promise, [['udp://127.0.0.1:6969/announce']])
   clusters.subscribe((tiers) => updates.push(tiers))
-  assert.deepEqual(updates, [saved, [['udp://127.0.0.1:6969/announce']], [['udp://127.0.0.1:6969/announce']]])
+  assert.deepEqual(updates, [
+    savedTiers,
+    [['udp://127.0.0.1:6969/announce']],
+    [['udp://127.0.0.1:6969/announce']],
+  ])
 })

@@ -16,25 +16,25 @@ import { listNetworkInterfaces, MulticastSenders, type NetworkInterface } from '
 
 /** Initial interval between multicast queries for trackers. It doubles up to the maximum. */
 const MIN_QUERY_INTERVAL_MS = 500
-/** Queries continue at this interval after a response, because cluster membership changes. */
+/** Interval between discovery queries once a cluster has responded. They continue to detect new replicas. */
 const MAX_QUERY_INTERVAL_MS = 300_000
-const MAX_CLUSTERS = 8
+const MAX_DISCOVERED_CLUSTERS = 8
 /** Maximum number of tracker tiers (BEP 12) across all clusters. */
-const MAX_TIERS = 16
+const MAX_DISCOVERED_TRACKER_TIERS = 16
 
 export type AnnounceTiers = readonly (readonly string[])[]
 
-export type ClustersOptions = {
+export type LanTrackerDiscoveryOptions = {
   /** Tracker tiers found in an earlier run. They are used until a cluster responds. */
-  readonly saved: AnnounceTiers
+  readonly savedTiers: AnnounceTiers
   /** Called when the discovered tracker URLs change. */
-  onFound(tiers: AnnounceTiers): void
+  onTiersChanged(tiers: AnnounceTiers): void
   /** Overrides the well-known multicast port in tests. */
-  readonly groupPort?: number
-  readonly links?: () => readonly NetworkInterface[]
+  readonly multicastPort?: number
+  readonly listInterfaces?: () => readonly NetworkInterface[]
 }
 
-export type Clusters = {
+export type LanTrackerDiscovery = {
   /**
    * Calls the listener with the known tracker tiers, if any, and again on each change. Returns a function
    * that unsubscribes.
@@ -43,13 +43,18 @@ export type Clusters = {
   stop(): void
 }
 
-export function openClusters(options: ClustersOptions): Clusters {
-  const { saved, onFound, groupPort = DISCOVERY_PORT, links = listNetworkInterfaces } = options
-  const group = { 4: DISCOVERY_GROUP_4, 6: DISCOVERY_GROUP_6, port: groupPort }
+export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): LanTrackerDiscovery {
+  const {
+    savedTiers,
+    onTiersChanged,
+    multicastPort = DISCOVERY_PORT,
+    listInterfaces = listNetworkInterfaces,
+  } = options
+  const group = { 4: DISCOVERY_GROUP_4, 6: DISCOVERY_GROUP_6, port: multicastPort }
   const transaction = randomInt(2 ** 32)
   const clusters = new Map<string, AnnounceTiers>()
   const listeners = new Set<(tiers: AnnounceTiers) => void>()
-  let tiers = saved
+  let tiers = savedTiers
   let intervalMs = MIN_QUERY_INTERVAL_MS
   let timer: NodeJS.Timeout | undefined
 
@@ -57,19 +62,19 @@ export function openClusters(options: ClustersOptions): Clusters {
     const response = decodeDiscovered(bytes)
     if (response?.transaction !== transaction || !isOnOwnNetwork(from)) return
     const { cluster } = response.found
-    if (clusters.size >= MAX_CLUSTERS && !clusters.has(cluster)) return
+    if (clusters.size >= MAX_DISCOVERED_CLUSTERS && !clusters.has(cluster)) return
     clusters.set(cluster, filterLocalTiers(response.found))
     intervalMs = MAX_QUERY_INTERVAL_MS
-    const now = [...clusters.values()].flat().slice(0, MAX_TIERS)
+    const now = [...clusters.values()].flat().slice(0, MAX_DISCOVERED_TRACKER_TIERS)
     if (JSON.stringify(now) === JSON.stringify(tiers)) return
     tiers = now
-    onFound(tiers)
+    onTiersChanged(tiers)
     for (const listener of listeners) listener(tiers)
   })
   const sendQuery = (): void => {
-    senders.setInterfaces(links())
+    senders.setInterfaces(listInterfaces())
     const question = encodeDiscoveryQuery(transaction)
-    senders.send(group, () => question)
+    senders.sendOnAllInterfaces(group, () => question)
     timer = setTimeout(sendQuery, intervalMs)
     intervalMs = Math.min(MAX_QUERY_INTERVAL_MS, intervalMs * 2)
   }

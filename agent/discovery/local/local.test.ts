@@ -7,25 +7,32 @@ import { type TestContext, test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { encodeLocalAnnounce, LSD_GROUP_4 } from '@skep/wire/bittorrent/lsd.ts'
-import { type LocalPeers, openLocalDiscovery } from './local.ts'
+import { type LocalServiceDiscovery, openLocalDiscovery } from './local.ts'
 import { listNetworkInterfaces, type NetworkInterface } from './multicast-sockets.ts'
 import { LsdSchedule } from './schedule.ts'
 
 const INFO_HASH = new Uint8Array(20).fill(0xab)
 const OTHER_INFO_HASH = new Uint8Array(20).fill(0xcd)
-const LOOPBACK: NetworkInterface = { name: 'lo', family: 4, address: '127.0.0.1' }
-/** Linux has no IPv6 multicast route on loopback, so another interface is needed. */
-const EXTERNAL_LINK = listNetworkInterfaces().find(({ name, family }) => family === 6 && name !== 'lo')
+const LOOPBACK_INTERFACE: NetworkInterface = { name: 'lo', family: 4, address: '127.0.0.1' }
+/** The interface for the IPv6 test. It must not be loopback, where Linux has no IPv6 multicast route. */
+const NON_LOOPBACK_IPV6_INTERFACE = listNetworkInterfaces().find(
+  ({ name, family }) => family === 6 && name !== 'lo',
+)
 
-function openTestDiscovery(t: TestContext, groupPort: number, port: number, link = LOOPBACK): LocalPeers {
-  const local = openLocalDiscovery({ port: () => port, groupPort, links: () => [link] })
+function openTestDiscovery(
+  t: TestContext,
+  multicastPort: number,
+  port: number,
+  link = LOOPBACK_INTERFACE,
+): LocalServiceDiscovery {
+  const local = openLocalDiscovery({ getListenPort: () => port, multicastPort, listInterfaces: () => [link] })
   t.after(() => local.stop())
   return local
 }
 
 for (const [family, link] of [
-  [4, LOOPBACK],
-  [6, EXTERNAL_LINK],
+  [4, LOOPBACK_INTERFACE],
+  [6, NON_LOOPBACK_IPV6_INTERFACE],
 ] as const)
   test(`two agents discover each other over IPv${family} and ignore their own announces`, {
     skip: !link && 'ipv6-interface: only loopback has an IPv6 address',
@@ -49,7 +56,7 @@ for (const [family, link] of [
     )
   })
 
-test('ignores malformed messages and announces for other torrents', async (t) => {
+test('LSD ignores both malformed messages and announces that are for other torrents', async (t) => {
   const groupPort = await freePort()
   const local = openTestDiscovery(t, groupPort, 7001)
   const found = Promise.withResolvers<readonly Peer[]>()
@@ -70,43 +77,51 @@ test('ignores malformed messages and announces for other torrents', async (t) =>
   }, 20)
   t.after(() => clearInterval(timer))
   assert.deepEqual(await found.promise, [{ address: '127.0.0.1', port: 7003 }])
-  assert.ok(local.ignored() > 0)
+  assert.ok(local.ignoredMessageCount() > 0)
 })
 
 const MINUTE_MS = 60_000
 
-test('announces a few torrents individually right away, then every five minutes', () => {
-  const rounds = new LsdSchedule()
-  for (const torrent of ['a', 'b', 'c']) rounds.add(torrent)
+test('with few torrents, each is announced in its own message: at once, twice more, then every five minutes', () => {
+  const schedule = new LsdSchedule()
+  for (const torrent of ['a', 'b', 'c']) schedule.add(torrent)
   const at = (nowMs: number): string[] => {
     const announced: string[] = []
-    for (let next = rounds.takeNextBatch(nowMs); next.length > 0; next = rounds.takeNextBatch(nowMs))
+    for (
+      let next = schedule.takeInfoHashesToAnnounce(nowMs);
+      next.length > 0;
+      next = schedule.takeInfoHashesToAnnounce(nowMs)
+    )
       announced.push(next.join('+'))
     return announced
   }
   assert.deepEqual(at(0), ['a', 'b', 'c'])
   assert.deepEqual(at(1000), [])
   assert.deepEqual(at(5000), ['a', 'b', 'c'], 'announces are repeated after 5 s in case a datagram was lost')
-  rounds.remove('c')
+  schedule.remove('c')
   assert.deepEqual(at(10_000), ['a', 'b'])
-  rounds.add('c')
+  schedule.add('c')
   for (const nowMs of [11_000, 15_000, 20_000]) assert.deepEqual(at(nowMs), ['c'])
-  rounds.add('d')
+  schedule.add('d')
   for (const nowMs of [60_000, 65_000, 70_000]) assert.deepEqual(at(nowMs), ['d'])
-  rounds.remove('b')
+  schedule.remove('b')
   assert.deepEqual(at(5 * MINUTE_MS - 1), [])
   assert.deepEqual(at(5 * MINUTE_MS), ['a'])
-  rounds.reset()
+  schedule.markAllUnannounced()
   assert.deepEqual(at(5 * MINUTE_MS + 1), ['c', 'd', 'a'])
 })
 
-test('rotates through 1,000 torrents at about one message per minute', () => {
-  const rounds = new LsdSchedule()
-  for (let i = 0; i < 1000; i++) rounds.add(`torrent ${i}`)
+test('announces all of 1,000 torrents within an hour, in batches of about one message per minute', () => {
+  const schedule = new LsdSchedule()
+  for (let i = 0; i < 1000; i++) schedule.add(`torrent ${i}`)
   const announced = new Set<string>()
   let messages = 0
   for (let nowMs = 0; nowMs < 60 * MINUTE_MS; nowMs += 5000)
-    for (let next = rounds.takeNextBatch(nowMs); next.length > 0; next = rounds.takeNextBatch(nowMs)) {
+    for (
+      let next = schedule.takeInfoHashesToAnnounce(nowMs);
+      next.length > 0;
+      next = schedule.takeInfoHashesToAnnounce(nowMs)
+    ) {
       messages++
       for (const torrent of next) announced.add(torrent)
     }

@@ -22,37 +22,37 @@ import {
 import { LsdSchedule } from './schedule.ts'
 
 /** Interval for checking due announces and network interfaces, in milliseconds. */
-const TICK_MS = 5000
+const TICK_INTERVAL_MS = 5000
 /** Delay that batches torrents added at the same time, in milliseconds. */
-const BATCH_DELAY_MS = 200
+const ANNOUNCE_BATCH_DELAY_MS = 200
 /** Maximum number of incoming messages processed per second. */
-const MAX_MESSAGES_PER_SECOND = 200
+const MAX_RECEIVED_PER_SECOND = 200
 
 export type LocalDiscoveryOptions = {
   /** Returns the current peer listen port. */
-  port(): number
+  getListenPort(): number
   /** Overrides the BEP 14 multicast port in tests. */
-  readonly groupPort?: number
-  readonly links?: () => readonly NetworkInterface[]
+  readonly multicastPort?: number
+  readonly listInterfaces?: () => readonly NetworkInterface[]
 }
 
-export type LocalPeers = {
+export type LocalServiceDiscovery = {
   /**
    * Announces a torrent and reports its local peers. Each infohash is 20 bytes. Returns a function that stops
    * this.
    */
   subscribe(infoHashes: readonly Uint8Array[], onPeers: (peers: readonly Peer[]) => void): () => void
   /** Returns the number of messages ignored so far as rate-limited, malformed or non-local. */
-  ignored(): number
+  ignoredMessageCount(): number
   stop(): void
 }
 
 export function openLocalDiscovery({
-  port,
-  groupPort = LSD_PORT,
-  links = listNetworkInterfaces,
-}: LocalDiscoveryOptions): LocalPeers {
-  const group: MulticastGroup = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: groupPort }
+  getListenPort,
+  multicastPort = LSD_PORT,
+  listInterfaces = listNetworkInterfaces,
+}: LocalDiscoveryOptions): LocalServiceDiscovery {
+  const group: MulticastGroup = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: multicastPort }
   const cookie = randomBytes(8).toString('hex')
   const schedule = new LsdSchedule()
   const subscribers = new Map<string, (peers: readonly Peer[]) => void>()
@@ -65,33 +65,33 @@ export function openLocalDiscovery({
     const now = Math.floor(performance.now() / 1000)
     if (now !== second) [second, count] = [now, 0]
     const announce =
-      ++count > MAX_MESSAGES_PER_SECOND || !isOnOwnNetwork(from) ? null : decodeLocalAnnounce(bytes)
+      ++count > MAX_RECEIVED_PER_SECOND || !isOnOwnNetwork(from) ? null : decodeLocalAnnounce(bytes)
     if (announce === null) ignored++
     else if (announce.cookie !== cookie)
       for (const infoHash of announce.infoHashes)
         subscribers.get(infoHash.toHex())?.([{ address: from, port: announce.port }])
   }
   const tick = (): void => {
-    const now = links()
+    const now = listInterfaces()
     const text = JSON.stringify(now)
     if (text !== seen) {
       seen = text
       senders.setInterfaces(now)
       listeners.setInterfaces(now)
-      schedule.reset()
+      schedule.markAllUnannounced()
     }
     for (;;) {
-      const torrents = schedule.takeNextBatch(performance.now())
+      const torrents = schedule.takeInfoHashesToAnnounce(performance.now())
       if (torrents.length === 0) return
       const infoHashes = torrents.map((torrent) => Uint8Array.fromHex(torrent))
-      senders.send(group, (family) =>
-        encodeLocalAnnounce(hostHeader(group, family), { port: port(), infoHashes, cookie }),
+      senders.sendOnAllInterfaces(group, (family) =>
+        encodeLocalAnnounce(hostHeader(group, family), { port: getListenPort(), infoHashes, cookie }),
       )
     }
   }
-  // Start listening right away, so that no announce is missed.
+  // Run the first tick now to open the multicast sockets, so that no peer's announce is missed.
   tick()
-  const timer = setInterval(tick, TICK_MS)
+  const timer = setInterval(tick, TICK_INTERVAL_MS)
   return {
     subscribe(infoHashes, onPeers) {
       const torrents = infoHashes.map((infoHash) => infoHash.toHex())
@@ -102,7 +102,7 @@ export function openLocalDiscovery({
       batchTimer ??= setTimeout(() => {
         batchTimer = undefined
         tick()
-      }, BATCH_DELAY_MS)
+      }, ANNOUNCE_BATCH_DELAY_MS)
       return () => {
         for (const torrent of torrents) {
           // Keep the entry if a newer subscription for the same torrent has replaced this one.
@@ -112,7 +112,7 @@ export function openLocalDiscovery({
         }
       }
     },
-    ignored: () => ignored,
+    ignoredMessageCount: () => ignored,
     stop() {
       clearInterval(timer)
       clearTimeout(batchTimer)
@@ -140,22 +140,22 @@ class MulticastListeners {
     this.close()
     for (const family of [4, 6] as const) {
       const joined = links.filter((link) => link.family === family)
-      if (joined.length > 0) this.open(family, joined)
+      if (joined.length > 0) this.openSocketAndJoinGroup(family, joined)
     }
   }
 
-  private open(family: 4 | 6, links: readonly NetworkInterface[]): void {
+  private openSocketAndJoinGroup(family: 4 | 6, links: readonly NetworkInterface[]): void {
     const socket = createSocket({ type: `udp${family}`, reuseAddr: true, ipv6Only: family === 6 })
     this.sockets.push(socket)
     socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
-    // Another program may hold the port exclusively. Other peer sources still work.
+    // Ignore socket errors, as when another program holds the LSD port. Other peer sources still work.
     socket.on('error', () => {})
     socket.bind(this.group.port, () => {
       for (const link of links)
         try {
           socket.addMembership(this.group[family], multicastInterfaceId(link))
         } catch {
-          // The interface has just disappeared or does not support multicast.
+          // Skip an interface that cannot join the group: it has just disappeared or lacks multicast.
         }
     })
   }

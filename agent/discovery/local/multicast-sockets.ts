@@ -32,9 +32,9 @@ export const multicastInterfaceId = ({ family, name, address }: NetworkInterface
   family === 6 ? `::%${name}` : address
 
 export class MulticastSenders {
-  private readonly sockets = new Map<
+  private readonly socketsByInterface = new Map<
     string,
-    { readonly link: NetworkInterface; readonly socket: Promise<Socket | null> }
+    { readonly networkInterface: NetworkInterface; readonly socket: Promise<Socket | null> }
   >()
   private readonly onMessage: (bytes: Uint8Array, from: string) => void
 
@@ -42,23 +42,29 @@ export class MulticastSenders {
     this.onMessage = onMessage
   }
 
-  /** Opens and closes sockets to match the given interfaces. */
+  /** Opens a sending socket for each new interface, and closes those of interfaces no longer listed. */
   setInterfaces(links: readonly NetworkInterface[]): void {
-    const before = new Set(this.sockets.keys())
-    for (const link of links) {
-      const key = JSON.stringify(link)
-      if (!before.delete(key)) this.sockets.set(key, { link, socket: this.open(link) })
+    const before = new Set(this.socketsByInterface.keys())
+    for (const networkInterface of links) {
+      const key = JSON.stringify(networkInterface)
+      if (!before.delete(key))
+        this.socketsByInterface.set(key, {
+          networkInterface,
+          socket: this.openSendingSocket(networkInterface),
+        })
     }
     for (const key of before) {
-      void this.sockets.get(key)!.socket.then((socket) => socket?.close())
-      this.sockets.delete(key)
+      void this.socketsByInterface.get(key)!.socket.then((socket) => socket?.close())
+      this.socketsByInterface.delete(key)
     }
   }
 
-  send(group: MulticastGroup, bytes: (family: 4 | 6) => Uint8Array): void {
+  sendOnAllInterfaces(group: MulticastGroup, bytes: (family: 4 | 6) => Uint8Array): void {
     // Send errors, such as from an unplugged cable, are ignored because messages repeat.
-    for (const { link, socket } of this.sockets.values())
-      void socket.then((open) => open?.send(bytes(link.family), group.port, group[link.family], () => {}))
+    for (const { networkInterface, socket } of this.socketsByInterface.values())
+      void socket.then((open) =>
+        open?.send(bytes(networkInterface.family), group.port, group[networkInterface.family], () => {}),
+      )
   }
 
   close(): void {
@@ -68,7 +74,7 @@ export class MulticastSenders {
   /**
    * Opens a sending socket on the interface. Resolves to null if it is gone or does not support multicast.
    */
-  private open(link: NetworkInterface): Promise<Socket | null> {
+  private openSendingSocket(link: NetworkInterface): Promise<Socket | null> {
     const socket = createSocket({ type: `udp${link.family}`, ipv6Only: link.family === 6 })
     socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
     return new Promise((resolve) => {

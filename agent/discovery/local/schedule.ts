@@ -6,83 +6,87 @@
 /** Announce interval per torrent, in milliseconds. */
 const ANNOUNCE_INTERVAL_MS = 300_000
 /** BEP 14 allows one message per this interval, in milliseconds. */
-const MESSAGE_INTERVAL_MS = 60_000
+const RATE_LIMIT_MS_PER_MESSAGE = 60_000
 /** Capacity of the token bucket, in messages. */
 const MAX_BURST_MESSAGES = 5
 /** Maximum torrents per message, which then has about 1,400 bytes. */
 const MAX_TORRENTS_PER_MESSAGE = 24
-/** Number of times a first announce is repeated, at intervals of `REPEAT_INTERVAL_MS`. */
+/** Number of times that a torrent's first LSD announce is resent, in case a datagram is lost. */
 const FIRST_ANNOUNCE_REPEATS = 2
-const REPEAT_INTERVAL_MS = 4000
+const FIRST_ANNOUNCE_REPEAT_GAP_MS = 4000
 
 export class LsdSchedule {
   /** Torrents not yet announced, in insertion order. */
-  private readonly unannounced = new Set<string>()
+  private readonly unannouncedInfoHashes = new Set<string>()
   /** Time of each torrent's last announce, oldest first. */
-  private readonly announcedAt = new Map<string, number>()
-  /** First announces that still have repeats pending. */
-  private pendingRepeats: { readonly torrents: readonly string[]; left: number; dueMs: number }[] = []
-  private messageTokens = MAX_BURST_MESSAGES
+  private readonly announcedAtMsByInfoHash = new Map<string, number>()
+  /** The first announces of new torrents that are still to be resent, in case a datagram was lost. */
+  private pendingRepeats: {
+    readonly torrents: readonly string[]
+    repeatsLeft: number
+    nextRepeatAtMs: number
+  }[] = []
+  private rateLimitTokenCount = MAX_BURST_MESSAGES
   private tokensRefilledAtMs = 0
 
-  has(torrent: string): boolean {
-    return this.unannounced.has(torrent) || this.announcedAt.has(torrent)
+  has(infoHash: string): boolean {
+    return this.unannouncedInfoHashes.has(infoHash) || this.announcedAtMsByInfoHash.has(infoHash)
   }
 
-  add(torrent: string): void {
-    if (!this.has(torrent)) this.unannounced.add(torrent)
+  add(infoHash: string): void {
+    if (!this.has(infoHash)) this.unannouncedInfoHashes.add(infoHash)
   }
 
-  remove(torrent: string): void {
-    this.unannounced.delete(torrent)
-    this.announcedAt.delete(torrent)
+  remove(infoHash: string): void {
+    this.unannouncedInfoHashes.delete(infoHash)
+    this.announcedAtMsByInfoHash.delete(infoHash)
   }
 
   /** Marks all torrents as unannounced. Called when the network interfaces change. */
-  reset(): void {
-    for (const torrent of this.announcedAt.keys()) this.unannounced.add(torrent)
-    this.announcedAt.clear()
+  markAllUnannounced(): void {
+    for (const infoHash of this.announcedAtMsByInfoHash.keys()) this.unannouncedInfoHashes.add(infoHash)
+    this.announcedAtMsByInfoHash.clear()
   }
 
   /** Returns the torrents for the next message, or an empty list if nothing is due. */
-  takeNextBatch(nowMs: number): string[] {
+  takeInfoHashesToAnnounce(nowMs: number): string[] {
     const torrentsToResend = this.takeTorrentsDueForResend(nowMs)
     if (torrentsToResend.length > 0) return torrentsToResend
-    this.messageTokens = Math.min(
+    this.rateLimitTokenCount = Math.min(
       MAX_BURST_MESSAGES,
-      this.messageTokens + (nowMs - this.tokensRefilledAtMs) / MESSAGE_INTERVAL_MS,
+      this.rateLimitTokenCount + (nowMs - this.tokensRefilledAtMs) / RATE_LIMIT_MS_PER_MESSAGE,
     )
     this.tokensRefilledAtMs = nowMs
-    if (this.messageTokens < 1) return []
+    if (this.rateLimitTokenCount < 1) return []
     // Some clients read only the first infohash of a message, so use one message per torrent when there are
     // few.
     const max = Math.min(
       MAX_TORRENTS_PER_MESSAGE,
-      Math.ceil((this.unannounced.size + this.announcedAt.size) / MAX_BURST_MESSAGES),
+      Math.ceil((this.unannouncedInfoHashes.size + this.announcedAtMsByInfoHash.size) / MAX_BURST_MESSAGES),
     )
     const due: string[] = []
-    for (const torrent of this.unannounced) {
+    for (const infoHash of this.unannouncedInfoHashes) {
       if (due.length === max) break
-      due.push(torrent)
+      due.push(infoHash)
     }
-    for (const [torrent, atMs] of this.announcedAt) {
+    for (const [infoHash, atMs] of this.announcedAtMsByInfoHash) {
       if (due.length === max || nowMs - atMs < ANNOUNCE_INTERVAL_MS) break
-      due.push(torrent)
+      due.push(infoHash)
     }
     if (due.length === 0) return due
     if (
-      this.unannounced.size + this.announcedAt.size <= MAX_TORRENTS_PER_MESSAGE &&
-      due.some((torrent) => this.unannounced.has(torrent))
+      this.unannouncedInfoHashes.size + this.announcedAtMsByInfoHash.size <= MAX_TORRENTS_PER_MESSAGE &&
+      due.some((infoHash) => this.unannouncedInfoHashes.has(infoHash))
     )
       this.pendingRepeats.push({
         torrents: due,
-        left: FIRST_ANNOUNCE_REPEATS,
-        dueMs: nowMs + REPEAT_INTERVAL_MS,
+        repeatsLeft: FIRST_ANNOUNCE_REPEATS,
+        nextRepeatAtMs: nowMs + FIRST_ANNOUNCE_REPEAT_GAP_MS,
       })
-    this.messageTokens--
-    for (const torrent of due) {
-      this.remove(torrent)
-      this.announcedAt.set(torrent, nowMs)
+    this.rateLimitTokenCount--
+    for (const infoHash of due) {
+      this.remove(infoHash)
+      this.announcedAtMsByInfoHash.set(infoHash, nowMs)
     }
     return due
   }
@@ -92,10 +96,11 @@ export class LsdSchedule {
    */
   private takeTorrentsDueForResend(nowMs: number): string[] {
     for (const repeat of this.pendingRepeats) {
-      if (repeat.dueMs > nowMs) continue
-      repeat.dueMs = nowMs + REPEAT_INTERVAL_MS
-      if (--repeat.left === 0) this.pendingRepeats = this.pendingRepeats.filter((other) => other !== repeat)
-      const torrents = repeat.torrents.filter((torrent) => this.announcedAt.has(torrent))
+      if (repeat.nextRepeatAtMs > nowMs) continue
+      repeat.nextRepeatAtMs = nowMs + FIRST_ANNOUNCE_REPEAT_GAP_MS
+      if (--repeat.repeatsLeft === 0)
+        this.pendingRepeats = this.pendingRepeats.filter((other) => other !== repeat)
+      const torrents = repeat.torrents.filter((infoHash) => this.announcedAtMsByInfoHash.has(infoHash))
       if (torrents.length > 0) return torrents
     }
     return []

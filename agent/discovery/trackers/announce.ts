@@ -21,20 +21,20 @@ import {
   encodeRequest,
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { type AddressPolicy, hostPortOf, mayReferTo } from '../address-policy.ts'
+import { type AddressPolicy, hostPortOf, maySourceAdvertisePeer } from '../address-policy.ts'
 import { type FetchResult, fetchWithLimits } from '../fetch.ts'
-import type { TrackerRecords } from '../tracker-records.ts'
+import type { Bep34RecordCache } from '../tracker-records.ts'
 import type { TrackerHosts } from './hosts.ts'
-import type { PeerNames } from './peer-names.ts'
-import type { Signer } from './signer.ts'
-import type { AnnounceStats, Event, Reply } from './tiers.ts'
-import type { UdpTrackers } from './udp.ts'
+import type { PeerHostNameResolver } from './peer-names.ts'
+import type { TrackerRequestSigner } from './signer.ts'
+import type { AnnounceEvent, AnnounceOutcome, AnnounceStats } from './tiers.ts'
+import type { UdpTrackerClient } from './udp.ts'
 
 /** Time to wait for the remaining requests after the first successful response, in milliseconds. */
-const MERGE_WINDOW_MS = 500
+const WAIT_FOR_OTHER_REPLIES_MS = 500
 const HTTP_TIMEOUT_MS = 30_000
 /** Retry delay for a host whose DNS record says that it runs no tracker. */
-const NO_TRACKER_RETRY_SECONDS = 6 * 3600
+const BEP34_DENIAL_RETRY_SECONDS = 6 * 3600
 const UDP_EVENT_CODES = {
   '': EVENT_NONE,
   started: EVENT_STARTED,
@@ -42,19 +42,19 @@ const UDP_EVENT_CODES = {
   stopped: EVENT_STOPPED,
 }
 /** Maximum length of a tracker's failure or warning message. */
-const MAX_TEXT_LENGTH = 300
+const MAX_TRACKER_MESSAGE_LENGTH = 300
 
 export type AnnounceContext = {
   readonly addressPolicy: AddressPolicy
-  readonly udp: UdpTrackers
-  readonly hosts: TrackerHosts
-  readonly records: TrackerRecords
-  readonly peerNames: PeerNames
-  readonly agents: Readonly<Record<string, Agent>>
+  readonly udpClient: UdpTrackerClient
+  readonly trackerHosts: TrackerHosts
+  readonly bep34Records: Bep34RecordCache
+  readonly peerNameResolver: PeerHostNameResolver
+  readonly httpAgentsByProtocol: Readonly<Record<string, Agent>>
   readonly userAgent: string
-  readonly key: number
+  readonly announceKey: number
   /** Signs announces. Null disables signing. */
-  readonly signer: Signer | null
+  readonly signer: TrackerRequestSigner | null
 }
 
 export type AnnounceParams = {
@@ -63,7 +63,7 @@ export type AnnounceParams = {
   readonly infoHashes: readonly Uint8Array[]
   readonly peerId: Uint8Array
   readonly port: number
-  readonly event: Event
+  readonly event: AnnounceEvent
   readonly stats: AnnounceStats
   readonly numwant: number
   /**
@@ -75,9 +75,9 @@ export type AnnounceParams = {
   onPeers(peers: readonly Peer[]): void
   onExternalAddress(address: string): void
   /**
-   * Called for each request sent. `ended` resolves when the request ends, possibly after `announce` returns.
+   * Called for each UDP or HTTP request. `ended` resolves when it ends, possibly after `announce` returns.
    */
-  onRequest(ended: Promise<unknown>): void
+  onRequestSent(ended: Promise<unknown>): void
 }
 
 export const isUdpUrl = (url: string): boolean => /^udp:/i.test(url)
@@ -95,13 +95,13 @@ export function trackerUrlError(url: string): string | null {
  * optionally, to trackers of private torrents are signed, because an untrusted tracker could replay the
  * signature elsewhere. URLs with a passkey are never signed.
  */
-export const signerFor = (
+export const chooseSignerForTracker = (
   { addressPolicy, signer }: AnnounceContext,
   url: string,
   isPrivate: boolean,
-): Signer | null =>
+): TrackerRequestSigner | null =>
   skepPasskeyOf(url) === null &&
-  ((isPrivate && signer?.forPrivate) || addressPolicy.isAllowlisted(hostPortOf(url)!))
+  ((isPrivate && signer?.signsForPrivateTorrents) || addressPolicy.isAllowlisted(hostPortOf(url)!))
     ? signer
     : null
 
@@ -109,15 +109,18 @@ export const signerFor = (
  * Announces to a tracker, at the protocols and ports in its host's BEP 34 record if there is one. Never
  * rejects.
  */
-export async function announce(context: AnnounceContext, params: AnnounceParams): Promise<Reply> {
+export async function announce(context: AnnounceContext, params: AnnounceParams): Promise<AnnounceOutcome> {
   const hostPort = hostPortOf(params.url)!
-  const urls = applyTrackerRecord(params.url, await context.records.lookup(hostPort.host))
-  if (context.addressPolicy.isAllowlisted(hostPort)) context.addressPolicy.allow(urls)
-  const signer = signerFor(context, params.url, params.private)
-  let reply: Reply = {
+  const urls = applyTrackerRecord(
+    params.url,
+    await context.bep34Records.lookUpDeclaredTrackers(hostPort.host),
+  )
+  if (context.addressPolicy.isAllowlisted(hostPort)) context.addressPolicy.addToAllowlist(urls)
+  const signer = chooseSignerForTracker(context, params.url, params.private)
+  let reply: AnnounceOutcome = {
     kind: 'refused',
     reason: `${hostPort.host} runs no such tracker, according to its DNS record (BEP 34)`,
-    retrySeconds: NO_TRACKER_RETRY_SECONDS,
+    retryAfterSeconds: BEP34_DENIAL_RETRY_SECONDS,
   }
   for (const url of urls) {
     reply = await announceToUrl(context, { ...params, url, signer })
@@ -126,18 +129,21 @@ export async function announce(context: AnnounceContext, params: AnnounceParams)
   return reply
 }
 
-type SignedAnnounce = AnnounceParams & { readonly signer: Signer | null }
+type AnnounceParamsWithSigner = AnnounceParams & { readonly signer: TrackerRequestSigner | null }
 
-async function announceToUrl(context: AnnounceContext, params: SignedAnnounce): Promise<Reply> {
+async function announceToUrl(
+  context: AnnounceContext,
+  params: AnnounceParamsWithSigner,
+): Promise<AnnounceOutcome> {
   const hostPort = hostPortOf(params.url)!
-  const resolved = await context.addressPolicy.resolve(hostPort)
+  const resolved = await context.addressPolicy.resolveAllowedAddresses(hostPort)
   if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
   const { addresses } = resolved
   if (params.signal.aborted) return { kind: 'silent', reason: 'canceled' }
   // Treat a UDP tracker's host name and addresses as one tracker. This is not done for HTTP, because
   // unrelated HTTP trackers often share the address of one reverse proxy.
   if (isUdpUrl(params.url))
-    for (const address of addresses) context.hosts.markSameTracker(hostPort.host, address)
+    for (const address of addresses) context.trackerHosts.markSameTracker(hostPort.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
   const one = isUdpUrl(params.url) ? announceUdp : announceHttp
   const replies = params.infoHashes.flatMap((infoHash) =>
@@ -146,7 +152,7 @@ async function announceToUrl(context: AnnounceContext, params: SignedAnnounce): 
       return one(context, params, { infoHash, family, port: hostPort.port, addresses: ofFamily })
     }),
   )
-  for (const reply of replies) params.onRequest(reply)
+  for (const reply of replies) params.onRequestSent(reply)
   return mergeReplies(replies)
 }
 
@@ -162,14 +168,14 @@ type AnnounceTarget = {
  * Merges the replies that arrive in time, taking the maximum of each count. Returns a failure only if no
  * request succeeded.
  */
-async function mergeReplies(replies: readonly Promise<Reply>[]): Promise<Reply> {
-  const arrived: Reply[] = []
+async function mergeReplies(replies: readonly Promise<AnnounceOutcome>[]): Promise<AnnounceOutcome> {
+  const arrived: AnnounceOutcome[] = []
   await new Promise<void>((done) => {
     for (const reply of replies)
       void reply.then((one) => {
         arrived.push(one)
         if (arrived.length === replies.length) done()
-        else if (one.kind === 'success') setTimeout(done, MERGE_WINDOW_MS)
+        else if (one.kind === 'success') setTimeout(done, WAIT_FOR_OTHER_REPLIES_MS)
       })
   })
   const successes = arrived.filter((reply) => reply.kind === 'success')
@@ -181,24 +187,24 @@ async function mergeReplies(replies: readonly Promise<Reply>[]): Promise<Reply> 
       intervalSeconds: maxOf((reply) => reply.intervalSeconds),
       seeders: maxOf((reply) => reply.seeders),
       leechers: maxOf((reply) => reply.leechers),
-      peersCount: maxOf((reply) => reply.peersCount),
+      returnedPeerCount: maxOf((reply) => reply.returnedPeerCount),
     }
   return arrived.find((reply) => reply.kind === 'refused') ?? arrived[0]!
 }
 
 function announceUdp(
   context: AnnounceContext,
-  params: SignedAnnounce,
+  params: AnnounceParamsWithSigner,
   target: AnnounceTarget,
-): Promise<Reply> {
-  const { promise, resolve } = Promise.withResolvers<Reply>()
-  const cancel = context.udp.send({
+): Promise<AnnounceOutcome> {
+  const { promise, resolve } = Promise.withResolvers<AnnounceOutcome>()
+  const cancel = context.udpClient.startRequest({
     endpoints: target.addresses.map((address) => ({ address, port: target.port })),
     buildRequest: (connectionId, transactionId) =>
-      buildAnnounceRequest(context, params, target, connectionId, transactionId),
-    done(outcome) {
+      buildUdpAnnounceRequest(context, params, target, connectionId, transactionId),
+    onOutcome(outcome) {
       if (outcome.kind === 'error')
-        resolve({ kind: 'refused', reason: sanitizeForDisplay(outcome.message), retrySeconds: null })
+        resolve({ kind: 'refused', reason: sanitizeForDisplay(outcome.message), retryAfterSeconds: null })
       else if (outcome.kind !== 'success' || outcome.response.kind !== 'announce')
         resolve({
           kind: 'silent',
@@ -206,7 +212,7 @@ function announceUdp(
         })
       else {
         const { intervalSeconds, seeders, leechers, peers } = outcome.response
-        const peersCount = deliverPeers(params, peers, outcome.from.address)
+        const returnedPeerCount = deliverAndCountUsablePeers(params, peers, outcome.from.address)
         resolve({
           kind: 'success',
           intervalSeconds,
@@ -214,8 +220,8 @@ function announceUdp(
           warning: '',
           seeders,
           leechers,
-          peersCount,
-          from: formatEndpoint(outcome.from),
+          returnedPeerCount,
+          trackerEndpoint: formatEndpoint(outcome.from),
         })
       }
     },
@@ -228,15 +234,15 @@ function announceUdp(
   return promise
 }
 
-function buildAnnounceRequest(
+function buildUdpAnnounceRequest(
   context: AnnounceContext,
-  { url, peerId, port, event, stats, numwant, signer }: SignedAnnounce,
+  { url, peerId, port, event, stats, numwant, signer }: AnnounceParamsWithSigner,
   { infoHash }: AnnounceTarget,
   connectionId: bigint,
   transactionId: number,
 ): Request {
   const { pathname, search } = new URL(url)
-  const { key } = context
+  const { announceKey } = context
   const request: Request = {
     kind: 'announce',
     connectionId,
@@ -244,7 +250,7 @@ function buildAnnounceRequest(
     infoHash,
     peerId,
     port,
-    key,
+    key: announceKey,
     ip: 0,
     uploaded: BigInt(stats.uploaded),
     downloaded: BigInt(stats.downloaded),
@@ -253,27 +259,27 @@ function buildAnnounceRequest(
     numWant: numwant,
     urlData: new Uint8Array(),
   }
-  const urlData = signer?.urlData(encodeRequest(request), pathname + search) ?? pathname + search
+  const urlData = signer?.signUdpUrlData(encodeRequest(request), pathname + search) ?? pathname + search
   return { ...request, urlData: new TextEncoder().encode(urlData) }
 }
 
 async function announceHttp(
   context: AnnounceContext,
-  params: SignedAnnounce,
+  params: AnnounceParamsWithSigner,
   target: AnnounceTarget,
-): Promise<Reply> {
+): Promise<AnnounceOutcome> {
   const { url, stats, numwant, peerId, port, signal, trackerIds } = params
   // A partial seed announces `event=paused` (BEP 21). UDP (BEP 15) has no such event.
   const event = params.event === '' && stats.isPartialSeed === true ? 'paused' : params.event
   const { infoHash, family } = target
   const targetKey = `${Buffer.from(infoHash).toString('hex')} ${family}`
-  const query = announceQuery({ ...stats, infoHash, peerId, port, event, numwant, key: context.key })
+  const query = announceQuery({ ...stats, infoHash, peerId, port, event, numwant, key: context.announceKey })
   const [withoutFragment] = url.split('#') as [string]
   const id = trackerIds.get(targetKey)
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
   const fetched = await fetchWithLimits(params.signer?.signUrl(announce) ?? announce, {
     addressPolicy: context.addressPolicy,
-    agents: context.agents,
+    httpAgentsByProtocol: context.httpAgentsByProtocol,
     family,
     signal,
     timeoutMs: HTTP_TIMEOUT_MS,
@@ -281,22 +287,24 @@ async function announceHttp(
     headers: { 'user-agent': context.userAgent },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
-  const from = formatEndpoint({ address: fetched.address, port: target.port })
+  const trackerEndpoint = formatEndpoint({ address: fetched.serverAddress, port: target.port })
   return interpretHttpResponse(fetched, {
     ...params,
-    from,
+    trackerEndpoint,
     onTrackerId: (trackerId) => trackerIds.set(targetKey, trackerId),
-    resolveNames: (peers) =>
-      event === 'stopped' ? 0 : context.peerNames.resolve(peers, fetched.address, signal, params.onPeers),
+    resolvePeerHostNames: (peers) =>
+      event === 'stopped'
+        ? 0
+        : context.peerNameResolver.queueHostNameLookups(peers, fetched.serverAddress, signal, params.onPeers),
   })
 }
 
-type ReplyHandlers = Pick<AnnounceParams, 'event' | 'onPeers' | 'onExternalAddress'> & {
+type HttpReplyContext = Pick<AnnounceParams, 'event' | 'onPeers' | 'onExternalAddress'> & {
   /** The `ADDRESS:PORT` of the tracker that responded. */
-  readonly from: string
+  readonly trackerEndpoint: string
   onTrackerId(id: string): void
   /** Starts to resolve the peers that have a host name, and returns their number. */
-  resolveNames(peers: readonly Peer[]): number
+  resolvePeerHostNames(peers: readonly Peer[]): number
 }
 
 const formatEndpoint = ({ address, port }: Peer): string =>
@@ -304,19 +312,23 @@ const formatEndpoint = ({ address, port }: Peer): string =>
 
 /** Interprets an HTTP tracker response, including failures and malformed bodies. */
 export function interpretHttpResponse(
-  { status, retryAfterSeconds, bytes, address }: Omit<Extract<FetchResult, { ok: true }>, 'ok' | 'type'>,
-  params: ReplyHandlers,
-): Reply {
+  {
+    status,
+    retryAfterSeconds,
+    bytes,
+    serverAddress,
+  }: Omit<Extract<FetchResult, { ok: true }>, 'ok' | 'mediaType'>,
+  params: HttpReplyContext,
+): AnnounceOutcome {
   const reply = decodeAnnounceReply(bytes)
   if (reply.kind === 'failure') {
     const { retryIn, intervalSeconds = null } = reply
-    const retrySeconds = typeof retryIn === 'number' ? retryIn * 60 : (retryIn ?? intervalSeconds)
-    return { kind: 'refused', reason: sanitizeForDisplay(reply.reason), retrySeconds }
+    const retryAfterSeconds = typeof retryIn === 'number' ? retryIn * 60 : (retryIn ?? intervalSeconds)
+    return { kind: 'refused', reason: sanitizeForDisplay(reply.reason), retryAfterSeconds }
   }
-  if (status !== 200)
-    return { kind: 'refused', reason: `HTTP status ${status}`, retrySeconds: retryAfterSeconds }
+  if (status !== 200) return { kind: 'refused', reason: `HTTP status ${status}`, retryAfterSeconds }
   if (reply.kind === 'malformed')
-    return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retrySeconds: null }
+    return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retryAfterSeconds: null }
   if (reply.trackerId !== undefined) params.onTrackerId(reply.trackerId)
   const external = reply.externalIp === undefined ? null : externalIpText(reply.externalIp)
   if (external !== null) params.onExternalAddress(external)
@@ -327,18 +339,20 @@ export function interpretHttpResponse(
     minIntervalSeconds: reply.minIntervalSeconds ?? null,
     seeders: reply.complete ?? 0,
     leechers: reply.incomplete ?? 0,
-    peersCount: deliverPeers(params, reply.peers, address) + params.resolveNames(reply.peers),
-    from: params.from,
+    returnedPeerCount:
+      deliverAndCountUsablePeers(params, reply.peers, serverAddress) +
+      params.resolvePeerHostNames(reply.peers),
+    trackerEndpoint: params.trackerEndpoint,
   }
 }
 
-/** Passes on the peers that may be dialed and returns their number. */
-function deliverPeers(
+/** Passes the tracker's peers that the address policy allows to `onPeers`, and returns their number. */
+function deliverAndCountUsablePeers(
   params: Pick<AnnounceParams, 'event' | 'onPeers'>,
   peers: readonly Peer[],
   from: string,
 ): number {
-  const usable = peers.filter(({ address, port }) => port > 0 && mayReferTo(from, address))
+  const usable = peers.filter(({ address, port }) => port > 0 && maySourceAdvertisePeer(from, address))
   if (usable.length > 0 && params.event !== 'stopped')
     params.onPeers(usable.map(({ address, port }) => ({ address, port })))
   return usable.length
@@ -349,4 +363,4 @@ const sanitizeForDisplay = (text: string): string =>
   text
     .replace(/[\p{C}\p{Z}]+/gu, ' ')
     .trim()
-    .slice(0, MAX_TEXT_LENGTH)
+    .slice(0, MAX_TRACKER_MESSAGE_LENGTH)

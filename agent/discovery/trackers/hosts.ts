@@ -2,17 +2,17 @@
 // addresses, or the replicas of a cluster), and which are currently unresponsive. It never adds trackers to a
 // torrent's list.
 
-/** Maximum number of hosts remembered. The groups are cleared when it is reached. */
-const MAX_HOSTS = 10_000
+/** Maximum number of tracker hosts remembered. At the limit, which hosts belong together is forgotten. */
+const MAX_REMEMBERED_HOSTS = 10_000
 
 export class TrackerHosts {
-  private readonly unionFindParents = new Map<string, string>()
-  private readonly unresponsiveHosts = new Set<string>()
+  private readonly unionFindParentByHost = new Map<string, string>()
+  private readonly unresponsiveEndpoints = new Set<string>()
 
   markSameTracker(a: string, b: string): void {
-    if (this.unionFindParents.size >= MAX_HOSTS) this.unionFindParents.clear()
-    const [first, second] = [this.rootOf(a), this.rootOf(b)]
-    if (first !== second) this.unionFindParents.set(first, second)
+    if (this.unionFindParentByHost.size >= MAX_REMEMBERED_HOSTS) this.unionFindParentByHost.clear()
+    const [first, second] = [this.findUnionFindRoot(a), this.findUnionFindRoot(b)]
+    if (first !== second) this.unionFindParentByHost.set(first, second)
   }
 
   /**
@@ -20,7 +20,7 @@ export class TrackerHosts {
    * quick.
    */
   isSameTracker(a: string, b: string): boolean {
-    return this.rootOf(a) === this.rootOf(b)
+    return this.findUnionFindRoot(a) === this.findUnionFindRoot(b)
   }
 
   /**
@@ -28,24 +28,24 @@ export class TrackerHosts {
    * independently.
    */
   setUnresponsive(endpoint: string, isUnresponsive: boolean): void {
-    if (!isUnresponsive) this.unresponsiveHosts.delete(endpoint)
-    else if (this.unresponsiveHosts.size < MAX_HOSTS) this.unresponsiveHosts.add(endpoint)
+    if (!isUnresponsive) this.unresponsiveEndpoints.delete(endpoint)
+    else if (this.unresponsiveEndpoints.size < MAX_REMEMBERED_HOSTS) this.unresponsiveEndpoints.add(endpoint)
   }
 
   /** True if the endpoint is unresponsive, in which case the next tracker is tried without waiting for it. */
   isUnresponsive(endpoint: string): boolean {
-    return this.unresponsiveHosts.has(endpoint)
+    return this.unresponsiveEndpoints.has(endpoint)
   }
 
-  private rootOf(host: string): string {
+  private findUnionFindRoot(host: string): string {
     let root = host
     for (
-      let next = this.unionFindParents.get(root);
+      let next = this.unionFindParentByHost.get(root);
       next !== undefined;
-      next = this.unionFindParents.get(root)
+      next = this.unionFindParentByHost.get(root)
     )
       root = next
-    if (root !== host) this.unionFindParents.set(host, root)
+    if (root !== host) this.unionFindParentByHost.set(host, root)
     return root
   }
 }

@@ -2,9 +2,9 @@
 // tracker is not delayed.
 
 /** Gap between requests to one tracker, in milliseconds. 1,000 torrents take 25 s. */
-const REQUEST_GAP_MS = 25
+const MIN_REQUEST_INTERVAL_MS = 25
 /** Gap between `stopped` announces. It is short because they come in bulk and shutdown waits only briefly. */
-const STOPPED_ANNOUNCE_GAP_MS = 0.5
+const MIN_STOPPED_INTERVAL_MS = 0.5
 
 export type Clock = {
   now(): number
@@ -17,14 +17,14 @@ export type Clock = {
 export type AnnouncePriority = 'leaving' | 'leecher' | 'seeder'
 
 type TrackerQueue = {
-  readonly waiting: Readonly<Record<AnnouncePriority, (() => void)[]>>
-  /** Earliest time for the next request. */
-  nextSlotMs: number
-  timerPending: boolean
+  readonly sendCallbacksByPriority: Readonly<Record<AnnouncePriority, (() => void)[]>>
+  /** The earliest time at which the next request may be sent to this tracker, in milliseconds. */
+  nextSendAtMs: number
+  isTimerPending: boolean
 }
 
 export class AnnouncePacer {
-  private readonly queues = new Map<string, TrackerQueue>()
+  private readonly queuesByTracker = new Map<string, TrackerQueue>()
   private readonly clock: Clock
 
   constructor(clock: Clock) {
@@ -32,30 +32,34 @@ export class AnnouncePacer {
   }
 
   /** Queues `send` for the tracker. It runs synchronously if the tracker is idle. */
-  schedule(tracker: string, urgency: AnnouncePriority, send: () => void): void {
-    let queue = this.queues.get(tracker)
+  schedule(tracker: string, priority: AnnouncePriority, send: () => void): void {
+    let queue = this.queuesByTracker.get(tracker)
     if (queue === undefined) {
-      queue = { waiting: { leaving: [], leecher: [], seeder: [] }, nextSlotMs: 0, timerPending: false }
-      this.queues.set(tracker, queue)
+      queue = {
+        sendCallbacksByPriority: { leaving: [], leecher: [], seeder: [] },
+        nextSendAtMs: 0,
+        isTimerPending: false,
+      }
+      this.queuesByTracker.set(tracker, queue)
     }
-    queue.waiting[urgency].push(send)
-    if (!queue.timerPending) this.runDue(tracker, queue)
+    queue.sendCallbacksByPriority[priority].push(send)
+    if (!queue.isTimerPending) this.sendDueRequests(tracker, queue)
   }
 
-  private runDue(tracker: string, queue: TrackerQueue): void {
-    const { leaving, leecher, seeder } = queue.waiting
-    queue.timerPending = false
-    while (queue.nextSlotMs <= this.clock.now()) {
-      const gapMs = leaving.length > 0 ? STOPPED_ANNOUNCE_GAP_MS : REQUEST_GAP_MS
+  private sendDueRequests(tracker: string, queue: TrackerQueue): void {
+    const { leaving, leecher, seeder } = queue.sendCallbacksByPriority
+    queue.isTimerPending = false
+    while (queue.nextSendAtMs <= this.clock.now()) {
+      const gapMs = leaving.length > 0 ? MIN_STOPPED_INTERVAL_MS : MIN_REQUEST_INTERVAL_MS
       const send = leaving.shift() ?? leecher.shift() ?? seeder.shift()
       if (send === undefined) {
-        this.queues.delete(tracker)
+        this.queuesByTracker.delete(tracker)
         return
       }
-      queue.nextSlotMs = this.clock.now() + gapMs
+      queue.nextSendAtMs = this.clock.now() + gapMs
       send()
     }
-    queue.timerPending = true
-    this.clock.after(queue.nextSlotMs - this.clock.now(), () => this.runDue(tracker, queue))
+    queue.isTimerPending = true
+    this.clock.after(queue.nextSendAtMs - this.clock.now(), () => this.sendDueRequests(tracker, queue))
   }
 }

@@ -1,8 +1,8 @@
 // Resolves peers that a tracker lists by host name, which BEP 3 allows in the dictionary format.
 
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
-import { mayReferTo } from '../address-policy.ts'
-import { createDnsCache, type Lookup } from '../resolver.ts'
+import { maySourceAdvertisePeer } from '../address-policy.ts'
+import { createDnsCache, type ResolveHostName } from '../resolver.ts'
 
 /** Maximum number of peer host names resolved per tracker response. Further names are dropped. */
 const MAX_NAMES_PER_RESPONSE = 32
@@ -11,12 +11,12 @@ const MAX_ADDRESSES_PER_NAME = 4
 const HOST_NAME_PATTERN = /^(?=.*[a-z])[\w.-]{1,253}$/i
 
 /** Resolves peer host names one at a time, so that slow ones cannot delay the DNS lookups of trackers. */
-export class PeerNames {
-  private readonly lookup: Lookup
-  private queue = Promise.resolve()
-  private queuedCount = 0
+export class PeerHostNameResolver {
+  private readonly lookup: ResolveHostName
+  private lastQueuedLookup = Promise.resolve()
+  private queuedLookupCount = 0
 
-  constructor(lookup: Lookup = createDnsCache()) {
+  constructor(lookup: ResolveHostName = createDnsCache()) {
     this.lookup = lookup
   }
 
@@ -25,7 +25,7 @@ export class PeerNames {
    * addresses that a tracker at `trackerAddress` may refer to (see address-policy.ts), unless `signal` has
    * aborted.
    */
-  resolve(
+  queueHostNameLookups(
     peers: readonly Peer[],
     trackerAddress: string,
     signal: AbortSignal,
@@ -33,13 +33,13 @@ export class PeerNames {
   ): number {
     const withHostName = peers
       .filter(({ address, port }) => port > 0 && HOST_NAME_PATTERN.test(address))
-      .slice(0, Math.min(MAX_NAMES_PER_RESPONSE, MAX_QUEUED_LOOKUPS - this.queuedCount))
-    this.queuedCount += withHostName.length
+      .slice(0, Math.min(MAX_NAMES_PER_RESPONSE, MAX_QUEUED_LOOKUPS - this.queuedLookupCount))
+    this.queuedLookupCount += withHostName.length
     for (const { address: host, port } of withHostName)
-      this.queue = this.queue.then(async () => {
+      this.lastQueuedLookup = this.lastQueuedLookup.then(async () => {
         const addresses = signal.aborted ? [] : await this.lookup(host)
-        this.queuedCount--
-        const allowed = addresses.filter((address) => mayReferTo(trackerAddress, address))
+        this.queuedLookupCount--
+        const allowed = addresses.filter((address) => maySourceAdvertisePeer(trackerAddress, address))
         if (allowed.length > 0 && !signal.aborted)
           onPeers(allowed.slice(0, MAX_ADDRESSES_PER_NAME).map((address) => ({ address, port })))
       })

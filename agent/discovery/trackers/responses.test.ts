@@ -10,7 +10,7 @@ import { encode, latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { newAddressPolicy } from '../address-policy.ts'
-import { PeerNames } from './peer-names.ts'
+import { PeerHostNameResolver } from './peer-names.ts'
 import { openTrackers } from './trackers.ts'
 
 const PEER = { address: '127.0.0.1', port: 7001 }
@@ -19,21 +19,21 @@ const PEER = { address: '127.0.0.1', port: 7001 }
 function announceAndGetPeers(t: TestContext, url: string): Promise<readonly Peer[]> {
   const trackers = openTrackers({
     addressPolicy: newAddressPolicy([url]),
-    key: 1,
-    port: () => 7002,
+    announceKey: 1,
+    getListenPort: () => 7002,
     userAgent: 'Skep/test',
   })
   t.after(() => trackers.stop())
   return new Promise((onPeers, reject) => {
-    const torrent = trackers.add({
+    const torrent = trackers.addTorrent({
       peerId: new Uint8Array(20),
       infoHashes: [new Uint8Array(20)],
       tiers: [[url]],
       private: false,
       stats: () => ({ uploaded: 0, downloaded: 0, left: 1, peersWanted: 30 }),
       onPeers,
-      onState() {
-        const { state, message } = torrent.view()[0]!
+      onTrackerStatusChange() {
+        const { state, message } = torrent.listTrackerStatuses()[0]!
         if (state === 'failing') reject(new Error(message))
       },
     })
@@ -42,16 +42,16 @@ function announceAndGetPeers(t: TestContext, url: string): Promise<readonly Peer
 
 const makeResponseBody = (ip: string): string =>
   latin1(encode({ interval: 60, peers: [{ ip, port: PEER.port }] }))
-const BODY = makeResponseBody(PEER.address)
+const ONE_PEER_RESPONSE_BODY = makeResponseBody(PEER.address)
 const OK_STATUS_LINE = 'HTTP/1.1 200 OK\r\n'
 
 for (const [name, response] of Object.entries({
   'a host name as ip': `${OK_STATUS_LINE}\r\n${makeResponseBody('localhost')}`,
-  'header lines that end with LF only': `HTTP/1.0 200 OK\nContent-Type: text/plain\n\n${BODY}`,
-  'a Content-Length that is too large': `${OK_STATUS_LINE}Content-Length: 999\r\n\r\n${BODY}`,
-  'a newline beyond Content-Length': `${OK_STATUS_LINE}Content-Length: ${BODY.length}\r\n\r\n${BODY}\n`,
-  'junk beyond Content-Length': `${OK_STATUS_LINE}Content-Length: ${BODY.length}\r\n\r\n${BODY}<html>`,
-  'deflate encoding': `${OK_STATUS_LINE}Content-Encoding: deflate\r\n\r\n${latin1(deflateSync(BODY))}`,
+  'header lines that end with LF only': `HTTP/1.0 200 OK\nContent-Type: text/plain\n\n${ONE_PEER_RESPONSE_BODY}`,
+  'a Content-Length that is too large': `${OK_STATUS_LINE}Content-Length: 999\r\n\r\n${ONE_PEER_RESPONSE_BODY}`,
+  'a newline beyond Content-Length': `${OK_STATUS_LINE}Content-Length: ${ONE_PEER_RESPONSE_BODY.length}\r\n\r\n${ONE_PEER_RESPONSE_BODY}\n`,
+  'junk beyond Content-Length': `${OK_STATUS_LINE}Content-Length: ${ONE_PEER_RESPONSE_BODY.length}\r\n\r\n${ONE_PEER_RESPONSE_BODY}<html>`,
+  'deflate encoding': `${OK_STATUS_LINE}Content-Encoding: deflate\r\n\r\n${latin1(deflateSync(ONE_PEER_RESPONSE_BODY))}`,
 }))
   test(`an HTTP response with ${name} yields its peer`, async (t) => {
     const server = createServer((socket) => {
@@ -87,11 +87,11 @@ test('a UDP response that ends with a truncated peer yields the complete peers b
 })
 
 test('peer host names from a public tracker cannot yield private addresses or queue unlimited DNS lookups', async () => {
-  const names = new PeerNames(async () => ['127.0.0.1', '10.0.0.1', '93.184.216.34'])
+  const names = new PeerHostNameResolver(async () => ['127.0.0.1', '10.0.0.1', '93.184.216.34'])
   const { promise, resolve } = Promise.withResolvers<readonly Peer[]>()
   const peers = Array(100).fill({ address: 'peer.example', port: 1 })
   const queued = Array.from({ length: 9 }, () =>
-    names.resolve(peers, '93.184.216.1', new AbortController().signal, resolve),
+    names.queueHostNameLookups(peers, '93.184.216.1', new AbortController().signal, resolve),
   )
   assert.deepEqual(queued, [...Array(8).fill(32), 0])
   assert.deepEqual(await promise, [{ address: '93.184.216.34', port: 1 }])

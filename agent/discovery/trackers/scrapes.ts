@@ -5,11 +5,11 @@
 import { decodeScrapeReply, scrapeQuery, scrapeUrl } from '@skep/wire/tracker/http-tracker.ts'
 import { hostPortOf } from '../address-policy.ts'
 import { fetchWithLimits } from '../fetch.ts'
-import { type AnnounceContext, signerFor, trackerUrlError } from './announce.ts'
+import { type AnnounceContext, chooseSignerForTracker, trackerUrlError } from './announce.ts'
 
 const SCRAPE_INTERVAL_MS = 30 * 60_000
-/** Delay that batches torrents paused at the same time. */
-const BATCH_DELAY_MS = 500
+/** Delay before a scrape, so that torrents that are paused together share one request. */
+const SCRAPE_BATCH_DELAY_MS = 500
 /** Interval for checking which scrapes are due. */
 const DUE_CHECK_INTERVAL_MS = 60_000
 /** Maximum infohashes per request. A datagram holds 74, and a URL should stay below 4 KiB. */
@@ -21,19 +21,19 @@ export type SwarmCounts = { readonly seeders: number; readonly leechers: number 
 
 type ScrapeEntry = {
   readonly infoHash: Uint8Array
-  readonly urls: readonly string[]
-  readonly onCounts: (url: string, counts: SwarmCounts) => void
-  /** Index of the URL to try next. */
-  urlIndex: number
+  readonly announceUrls: readonly string[]
+  readonly onSwarmCounts: (url: string, counts: SwarmCounts) => void
+  /** Index of the tracker URL to use for the torrent's next scrape. */
+  nextUrlIndex: number
   /** Time of the torrent's next scrape, or Infinity while one is in flight. */
-  dueMs: number
+  nextScrapeAtMs: number
 }
 
-export class Scrapes {
+export class PausedTorrentScraper {
   private readonly context: AnnounceContext
-  private readonly entries = new Set<ScrapeEntry>()
+  private readonly scrapedTorrents = new Set<ScrapeEntry>()
   private readonly stopController = new AbortController()
-  private readonly timer = setInterval(() => this.scrapeDue(), DUE_CHECK_INTERVAL_MS)
+  private readonly dueCheckTimer = setInterval(() => this.scrapeDueTorrents(), DUE_CHECK_INTERVAL_MS)
   private batchTimer: NodeJS.Timeout | undefined
 
   constructor(context: AnnounceContext) {
@@ -44,16 +44,26 @@ export class Scrapes {
    * Starts scraping a torrent. `urls` are announce URLs in order of preference. Returns a function that stops
    * it.
    */
-  subscribe(infoHash: Uint8Array, urls: readonly string[], onCounts: ScrapeEntry['onCounts']): () => void {
+  startPeriodicScrape(
+    infoHash: Uint8Array,
+    urls: readonly string[],
+    onSwarmCounts: ScrapeEntry['onSwarmCounts'],
+  ): () => void {
     const usable = urls.filter((url) => trackerUrlError(url) === null)
-    const entry: ScrapeEntry = { infoHash, urls: usable, onCounts, urlIndex: 0, dueMs: 0 }
-    if (usable.length > 0) this.entries.add(entry)
+    const entry: ScrapeEntry = {
+      infoHash,
+      announceUrls: usable,
+      onSwarmCounts,
+      nextUrlIndex: 0,
+      nextScrapeAtMs: 0,
+    }
+    if (usable.length > 0) this.scrapedTorrents.add(entry)
     this.scheduleBatch()
-    return () => this.entries.delete(entry)
+    return () => this.scrapedTorrents.delete(entry)
   }
 
   stop(): void {
-    clearInterval(this.timer)
+    clearInterval(this.dueCheckTimer)
     clearTimeout(this.batchTimer)
     this.stopController.abort()
   }
@@ -61,19 +71,22 @@ export class Scrapes {
   private scheduleBatch(): void {
     this.batchTimer ??= setTimeout(() => {
       this.batchTimer = undefined
-      this.scrapeDue()
-    }, BATCH_DELAY_MS)
+      this.scrapeDueTorrents()
+    }, SCRAPE_BATCH_DELAY_MS)
   }
 
-  private scrapeDue(): void {
-    const due = [...this.entries].filter(({ dueMs }) => dueMs <= performance.now())
-    for (const [url, torrents] of Map.groupBy(due, ({ urls, urlIndex }) => urls[urlIndex]!))
+  private scrapeDueTorrents(): void {
+    const due = [...this.scrapedTorrents].filter(({ nextScrapeAtMs }) => nextScrapeAtMs <= performance.now())
+    for (const [url, torrents] of Map.groupBy(
+      due,
+      ({ announceUrls, nextUrlIndex }) => announceUrls[nextUrlIndex]!,
+    ))
       for (let from = 0; from < torrents.length; from += MAX_TORRENTS_PER_REQUEST)
         void this.scrapeBatch(url, torrents.slice(from, from + MAX_TORRENTS_PER_REQUEST))
   }
 
   private async scrapeBatch(url: string, torrents: readonly ScrapeEntry[]): Promise<void> {
-    for (const entry of torrents) entry.dueMs = Number.POSITIVE_INFINITY
+    for (const entry of torrents) entry.nextScrapeAtMs = Number.POSITIVE_INFINITY
     const infoHashes = torrents.map(({ infoHash }) => infoHash)
     const counts = await (/^udp:/i.test(url)
       ? this.scrapeUdp(url, infoHashes)
@@ -81,10 +94,12 @@ export class Scrapes {
     if (this.stopController.signal.aborted) return
     for (const [i, entry] of torrents.entries()) {
       const result = counts?.[i]
-      if (result === undefined) entry.urlIndex = (entry.urlIndex + 1) % entry.urls.length
-      // Try the next tracker immediately. After the last one, start over at the next interval.
-      entry.dueMs = performance.now() + (result === undefined && entry.urlIndex > 0 ? 0 : SCRAPE_INTERVAL_MS)
-      if (result !== undefined && this.entries.has(entry)) entry.onCounts(url, result)
+      if (result === undefined) entry.nextUrlIndex = (entry.nextUrlIndex + 1) % entry.announceUrls.length
+      // After a failed scrape, try the next tracker now. After a success or the last tracker, wait an
+      // interval.
+      entry.nextScrapeAtMs =
+        performance.now() + (result === undefined && entry.nextUrlIndex > 0 ? 0 : SCRAPE_INTERVAL_MS)
+      if (result !== undefined && this.scrapedTorrents.has(entry)) entry.onSwarmCounts(url, result)
     }
     if (counts === null) this.scheduleBatch()
   }
@@ -92,10 +107,10 @@ export class Scrapes {
   /** Scrapes a UDP tracker. Returns the counts per infohash, or null if there is no valid response. */
   private async scrapeUdp(url: string, infoHashes: Uint8Array[]): Promise<readonly SwarmCounts[] | null> {
     const hostPort = hostPortOf(url)!
-    const resolved = await this.context.addressPolicy.resolve(hostPort)
+    const resolved = await this.context.addressPolicy.resolveAllowedAddresses(hostPort)
     if (!resolved.ok || this.stopController.signal.aborted) return null
     return await new Promise((resolve) => {
-      this.context.udp.send({
+      this.context.udpClient.startRequest({
         endpoints: resolved.addresses.map((address) => ({ address, port: hostPort.port })),
         buildRequest: (connectionId, transactionId) => ({
           kind: 'scrape',
@@ -103,7 +118,7 @@ export class Scrapes {
           transactionId,
           infoHashes,
         }),
-        done: (outcome) =>
+        onOutcome: (outcome) =>
           resolve(
             outcome.kind === 'success' && outcome.response.kind === 'scrape' ? outcome.response.counts : null,
           ),
@@ -117,16 +132,19 @@ export class Scrapes {
   ): Promise<readonly (SwarmCounts | undefined)[] | null> {
     const baseUrl = scrapeUrl(url.split('#')[0]!)
     if (baseUrl === null) return null
-    const { addressPolicy, agents, userAgent } = this.context
+    const { addressPolicy, httpAgentsByProtocol, userAgent } = this.context
     const fullUrl = `${baseUrl}${baseUrl.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
-    const fetched = await fetchWithLimits(signerFor(this.context, url, false)?.signUrl(fullUrl) ?? fullUrl, {
-      addressPolicy,
-      agents,
-      signal: this.stopController.signal,
-      timeoutMs: HTTP_TIMEOUT_MS,
-      maxBytes: MAX_RESPONSE_BYTES,
-      headers: { 'user-agent': userAgent },
-    })
+    const fetched = await fetchWithLimits(
+      chooseSignerForTracker(this.context, url, false)?.signUrl(fullUrl) ?? fullUrl,
+      {
+        addressPolicy,
+        httpAgentsByProtocol,
+        signal: this.stopController.signal,
+        timeoutMs: HTTP_TIMEOUT_MS,
+        maxBytes: MAX_RESPONSE_BYTES,
+        headers: { 'user-agent': userAgent },
+      },
+    )
     const reply = fetched.ok ? decodeScrapeReply(fetched.bytes) : null
     if (reply?.kind !== 'scrape') return null
     return infoHashes.map((infoHash) => {

@@ -14,17 +14,17 @@ import {
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 
-export class Signer {
-  private readonly key: ClientKey
+export class TrackerRequestSigner {
+  private readonly clientKey: ClientKey
   /** Returns Unix time in milliseconds. */
   private readonly now: () => number
 
   /** True to also sign for trackers of private torrents that the user has not configured. */
-  readonly forPrivate: boolean
+  readonly signsForPrivateTorrents: boolean
 
   constructor(key: ClientKey, forPrivate = true, now: () => number = Date.now) {
-    this.key = key
-    this.forPrivate = forPrivate
+    this.clientKey = key
+    this.signsForPrivateTorrents = forPrivate
     this.now = now
   }
 
@@ -37,8 +37,8 @@ export class Signer {
    * Returns the signed URL data (BEP 41) of a UDP announce. `announce` is the part of the packet that
    * precedes it.
    */
-  urlData(announce: Uint8Array, target: string): string {
-    return signedUrlData(this.key, announce, target, hmac)
+  signUdpUrlData(announce: Uint8Array, target: string): string {
+    return signedUrlData(this.clientKey, announce, target, hmac)
   }
 
   /** Signs an HTTP announce or scrape URL, which must have a query and no fragment. */
@@ -46,12 +46,13 @@ export class Signer {
     const { href, pathname, search } = new URL(url)
     const target = pathname + search
     return (
-      href.slice(0, href.length - target.length) + signedTarget(this.key, target, this.newSigningParams())
+      href.slice(0, href.length - target.length) +
+      signedTarget(this.clientKey, target, this.newSigningParams())
     )
   }
 
   /** Returns the signature headers for a gRPC/Connect API call. */
   signatureHeaders(path: string, body: Uint8Array): Record<string, string> {
-    return signedHeaders(this.key, path, body, this.newSigningParams())
+    return signedHeaders(this.clientKey, path, body, this.newSigningParams())
   }
 }

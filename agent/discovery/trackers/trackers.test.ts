@@ -9,15 +9,15 @@ import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
 import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
 import { newAddressPolicy } from '../address-policy.ts'
-import { type AnnounceContext, signerFor } from './announce.ts'
-import { Signer } from './signer.ts'
+import { type AnnounceContext, chooseSignerForTracker } from './announce.ts'
+import { TrackerRequestSigner } from './signer.ts'
 import { type FakeTracker, startFakeTracker } from './sim/tracker.ts'
 import {
   openTrackers,
-  type TorrentOptions,
+  type TorrentAnnounceOptions,
   type TorrentTrackers,
-  type Trackers,
-  type TrackerView,
+  type TrackerClient,
+  type TrackerStatus,
 } from './trackers.ts'
 
 const INFO_HASH = new Uint8Array(20).fill(0xab)
@@ -32,11 +32,15 @@ async function fakeTracker(host?: string): Promise<FakeTracker> {
   return tracker
 }
 
-function openTestTrackers(urls: readonly string[], port = 7001, signer: Signer | null = null): Trackers {
+function openTestTrackers(
+  urls: readonly string[],
+  port = 7001,
+  signer: TrackerRequestSigner | null = null,
+): TrackerClient {
   const trackers = openTrackers({
     addressPolicy: newAddressPolicy(urls),
-    key: 0xfeed,
-    port: () => port,
+    announceKey: 0xfeed,
+    getListenPort: () => port,
     userAgent: 'Skep/test',
     signer,
   })
@@ -46,8 +50,8 @@ function openTestTrackers(urls: readonly string[], port = 7001, signer: Signer |
 
 const makeTorrentOptions = (
   tiers: readonly (readonly string[])[],
-  more: Partial<TorrentOptions> = {},
-): TorrentOptions => ({
+  more: Partial<TorrentAnnounceOptions> = {},
+): TorrentAnnounceOptions => ({
   peerId: new Uint8Array(20).fill(0x41),
   infoHashes: [INFO_HASH],
   tiers,
@@ -58,24 +62,24 @@ const makeTorrentOptions = (
 })
 
 test('two agents find each other over UDP and HTTP, and announce started, completed and stopped', async () => {
-  for (const protocol of ['udp', 'http'] as const) {
+  for (const protocol of ['udpUrl', 'httpUrl'] as const) {
     const tracker = await fakeTracker()
     const url = `${tracker[protocol]}?passkey=secret`
     const seeder = openTestTrackers([url], 7001)
-    seeder.add(makeTorrentOptions([[url]], { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }))
+    seeder.addTorrent(makeTorrentOptions([[url]], { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }))
     await tracker.waitForAnnounce(({ infoHash }) => infoHash === '20'.repeat(20))
     const found = Promise.withResolvers<readonly Peer[]>()
     const other = openTestTrackers([url], 7002)
-    const leecher = other.add(makeTorrentOptions([[url]], { onPeers: found.resolve }))
+    const leecher = other.addTorrent(makeTorrentOptions([[url]], { onPeers: found.resolve }))
     assert.deepEqual(await found.promise, [{ address: '127.0.0.1', port: 7001 }])
     leecher.completed()
     await tracker.waitForAnnounce(({ event }) => event === 'completed')
     await Promise.all([seeder.stop(), other.stop()])
-    const [first] = tracker.announces
+    const [first] = tracker.receivedAnnounces
     assert.equal(first!.numwant, 30)
-    assert.equal(first!.key, '0000FEED')
+    assert.equal(first!.announceKeyHex, '0000FEED')
     assert.match(first!.url, /^\/announce\?passkey=secret/)
-    const events = tracker.announces.map(
+    const events = tracker.receivedAnnounces.map(
       ({ port, infoHash, event }) => `${port} ${infoHash.slice(0, 2)} ${event}`,
     )
     assert.deepEqual(events.toSorted(), [
@@ -89,16 +93,17 @@ test('a partial seed announces event=paused over HTTP (BEP 21)', async (t) => {
   const tracker = await fakeTracker()
   const stats = () => ({ uploaded: 0, downloaded: 0, left: 100, isPartialSeed: true, peersWanted: 0 })
   const responded = Promise.withResolvers<void>()
-  const onState = (): void => void (session.view()[0]?.state === 'working' && responded.resolve())
-  const session: TorrentTrackers = openTestTrackers([tracker.http]).add(
-    makeTorrentOptions([[tracker.http]], { stats, onState }),
+  const onTrackerStatusChange = (): void =>
+    void (session.listTrackerStatuses()[0]?.state === 'working' && responded.resolve())
+  const session: TorrentTrackers = openTestTrackers([tracker.httpUrl]).addTorrent(
+    makeTorrentOptions([[tracker.httpUrl]], { stats, onTrackerStatusChange }),
   )
   await responded.promise
   const now = performance.now.bind(performance)
   t.mock.method(performance, 'now', () => now() + 3_600_000)
-  session.setTiers([[tracker.http]])
+  session.setTiers([[tracker.httpUrl]])
   assert.equal((await tracker.waitForAnnounce(({ event }) => event !== 'started')).event, 'paused')
-  // Stop while the mocked clock is still in effect.
+  // Stop announcing before the test ends, while `performance.now` is still mocked.
   await session.stop()
 })
 
@@ -107,33 +112,33 @@ test('signs UDP and HTTP announces when a client key is set', async () => {
   const hmac: Hmac = (secret, data) => createHmac('sha256', secret).update(data).digest()
   const tracker = await fakeTracker()
   let datagram = new Uint8Array()
-  tracker.onUdp = (bytes) => {
+  tracker.interceptUdpRequest = (bytes) => {
     datagram = new Uint8Array(bytes)
     return undefined
   }
-  const signer = new Signer(key, true, () => 1_800_000_000_000)
-  const trackers = openTestTrackers([tracker.udp, tracker.http], 7001, signer)
-  const one = trackers.add(makeTorrentOptions([[tracker.udp]]))
+  const signer = new TrackerRequestSigner(key, true, () => 1_800_000_000_000)
+  const trackers = openTestTrackers([tracker.udpUrl, tracker.httpUrl], 7001, signer)
+  const one = trackers.addTorrent(makeTorrentOptions([[tracker.udpUrl]]))
   const udp = await tracker.waitForAnnounce(({ url }) => url.startsWith('/announce?k='))
   assert.equal(udp.url, signedUrlData(key, datagram.subarray(0, 98), '/announce', hmac))
   await one.stop()
-  trackers.add(makeTorrentOptions([[tracker.http]]))
+  trackers.addTorrent(makeTorrentOptions([[tracker.httpUrl]]))
   const http = await tracker.waitForAnnounce(({ url }) => url.includes('&mac='))
   const [, before, nonce] =
     /^(.*)&k=65541&at=1800000000&nonce=([\w-]{16})&mac=[\w-]{22}$/.exec(http.url) ?? []
   assert.equal(http.url, signedTarget(key, before!, { hmac, atSeconds: 1_800_000_000, nonce: nonce! }))
 })
 
-test('signs only for configured trackers and private torrents, and never with a passkey', () => {
+test("signs announces only to the user's trackers or for private torrents, and never if the URL has a passkey", () => {
   const key = { name: 'a', number: 1, secret: new Uint8Array(32) }
   const addressPolicy = newAddressPolicy(['https://mine.example/announce'])
-  const signs = (url: string, isPrivate = false, signer = new Signer(key)): boolean =>
-    signerFor({ addressPolicy, signer } as unknown as AnnounceContext, url, isPrivate) !== null
+  const signs = (url: string, isPrivate = false, signer = new TrackerRequestSigner(key)): boolean =>
+    chooseSignerForTracker({ addressPolicy, signer } as unknown as AnnounceContext, url, isPrivate) !== null
   assert.equal(signs('https://mine.example/announce'), true)
   assert.equal(signs('https://mine.example:444/announce'), false)
   assert.equal(signs('udp://other.example:6969/announce'), false)
   assert.equal(signs('udp://other.example:6969/announce', true), true)
-  assert.equal(signs('udp://other.example:6969/announce', true, new Signer(key, false)), false)
+  assert.equal(signs('udp://other.example:6969/announce', true, new TrackerRequestSigner(key, false)), false)
   assert.equal(signs(`https://mine.example/t/${'A'.repeat(27)}/announce`, true), false)
 })
 
@@ -154,38 +159,46 @@ async function startDnsServer(records: Readonly<Record<string, string>>): Promis
 
 test('follows a DNS record that redirects to a tracker or declares that there is none (BEP 34)', async () => {
   const tracker = await fakeTracker()
-  const { port } = new URL(tracker.udp)
+  const { port } = new URL(tracker.udpUrl)
   const server = await startDnsServer({
     'moved.example': `BITTORRENT UDP:${port}`,
     'web.example': 'BITTORRENT',
   })
-  const urls = ['http://moved.example/announce', 'http://web.example/announce', tracker.http]
+  const urls = ['http://moved.example/announce', 'http://web.example/announce', tracker.httpUrl]
   const addressPolicy = newAddressPolicy(urls, undefined, async () => ['127.0.0.1'])
-  const options = { addressPolicy, key: 1, port: () => 7001, userAgent: 'Skep/test', nameServers: [server] }
+  const options = {
+    addressPolicy,
+    announceKey: 1,
+    getListenPort: () => 7001,
+    userAgent: 'Skep/test',
+    nameServers: [server],
+  }
   const trackers = openTrackers(options)
   cleanups.push(() => trackers.stop())
-  trackers.add(makeTorrentOptions([[urls[0]!]]))
+  trackers.addTorrent(makeTorrentOptions([[urls[0]!]]))
   await tracker.waitForAnnounce(({ event }) => event === 'started')
   const refused = Promise.withResolvers<void>()
-  const none = trackers.add(makeTorrentOptions([[urls[1]!]], { onState: refused.resolve }))
+  const none = trackers.addTorrent(
+    makeTorrentOptions([[urls[1]!]], { onTrackerStatusChange: refused.resolve }),
+  )
   await refused.promise
   assert.match(
-    none.view()[0]!.message,
+    none.listTrackerStatuses()[0]!.message,
     /^web.example runs no such tracker, according to its DNS record \(BEP 34\)$/,
   )
 })
 
 test('scrapes a paused torrent and falls back to the next tracker on failure', async () => {
   const [failing, tracker] = [await fakeTracker(), await fakeTracker()]
-  failing.onHttp = (_url, response) => {
+  failing.interceptHttpRequest = (_url, response) => {
     response.writeHead(404).end()
     return true
   }
-  const urls = [failing.http, tracker.udp, tracker.http]
+  const urls = [failing.httpUrl, tracker.udpUrl, tracker.httpUrl]
   const trackers = openTestTrackers(urls)
   for (const from of [0, 1, 2]) {
-    const scraped = Promise.withResolvers<TrackerView>()
-    const stop = trackers.scrape(INFO_HASH, urls.slice(from), scraped.resolve)
+    const scraped = Promise.withResolvers<TrackerStatus>()
+    const stop = trackers.startPeriodicScrape(INFO_HASH, urls.slice(from), scraped.resolve)
     const { tracker: scrapedBy, seeders, leechers } = await scraped.promise
     assert.deepEqual(
       [scrapedBy, seeders, leechers],
@@ -193,31 +206,31 @@ test('scrapes a paused torrent and falls back to the next tracker on failure', a
     )
     stop()
   }
-  assert.deepEqual([...failing.announces, ...tracker.announces], [], 'no announce was sent')
+  assert.deepEqual([...failing.receivedAnnounces, ...tracker.receivedAnnounces], [], 'no announce was sent')
 })
 
 test('shutdown waits for the `stopped` announces of torrents that were just stopped', async () => {
   const tracker = await fakeTracker()
-  const trackers = openTestTrackers([tracker.udp])
+  const trackers = openTestTrackers([tracker.udpUrl])
   const torrents = [INFO_HASH, SECOND_INFO_HASH].map((infoHash) =>
-    trackers.add(makeTorrentOptions([[tracker.udp]], { infoHashes: [infoHash] })),
+    trackers.addTorrent(makeTorrentOptions([[tracker.udpUrl]], { infoHashes: [infoHash] })),
   )
   await tracker.waitForAnnounce(({ infoHash }) => infoHash === '20'.repeat(20))
   for (const one of torrents) void one.stop()
   await trackers.stop()
-  assert.equal(tracker.announces.filter(({ event }) => event === 'stopped').length, 2)
+  assert.equal(tracker.receivedAnnounces.filter(({ event }) => event === 'stopped').length, 2)
 })
 
 test('sends `stopped` to the next tracker when the one that received `started` is unresponsive', async () => {
   const [failed, replica] = [await fakeTracker(), await fakeTracker()]
-  const one = openTestTrackers([failed.udp, replica.udp]).add(
-    makeTorrentOptions([[failed.udp], [replica.udp]], { private: true }),
+  const one = openTestTrackers([failed.udpUrl, replica.udpUrl]).addTorrent(
+    makeTorrentOptions([[failed.udpUrl], [replica.udpUrl]], { private: true }),
   )
   await failed.waitForAnnounce(({ event }) => event === 'started')
-  failed.onUdp = () => null
+  failed.interceptUdpRequest = () => null
   await one.stop()
   assert.deepEqual(
-    replica.announces.map(({ event }) => event),
+    replica.receivedAnnounces.map(({ event }) => event),
     ['stopped'],
   )
 })
@@ -225,44 +238,56 @@ test('sends `stopped` to the next tracker when the one that received `started` i
 /** Holds back the first HTTP announce with this event. Resolves to the function that lets it be processed. */
 function delayFirstAnnounce(tracker: FakeTracker, event: string): Promise<() => Promise<void>> {
   return new Promise((resolve) => {
-    tracker.onHttp = (url, response) => {
+    tracker.interceptHttpRequest = (url, response) => {
       if (!url.includes(`event=${event}`)) return false
-      tracker.onHttp = () => false
-      resolve(async () => void response.end(await (await fetch(new URL(url, tracker.http))).bytes()))
+      tracker.interceptHttpRequest = () => false
+      resolve(async () => void response.end(await (await fetch(new URL(url, tracker.httpUrl))).bytes()))
       return true
     }
   })
 }
 
 /** Announces another torrent and awaits the response, so that undelayed earlier announces have arrived. */
-async function announceOtherTorrent(trackers: Trackers, url: string): Promise<void> {
+async function waitForEarlierAnnounces(trackers: TrackerClient, url: string): Promise<void> {
   const responded = Promise.withResolvers<void>()
-  trackers.add(makeTorrentOptions([[url]], { infoHashes: [new Uint8Array(20)], onState: responded.resolve }))
+  trackers.addTorrent(
+    makeTorrentOptions([[url]], {
+      infoHashes: [new Uint8Array(20)],
+      onTrackerStatusChange: responded.resolve,
+    }),
+  )
   await responded.promise
 }
 
-const announcedEvents = ({ announces }: FakeTracker, hash = INFO_HASH): string[] =>
-  announces.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
+const announcedEvents = ({ receivedAnnounces }: FakeTracker, hash = INFO_HASH): string[] =>
+  receivedAnnounces.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
 
 /** Adds a torrent; `responded` resolves with the first response of a tracker. */
-function startTorrentSession(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
-  const { promise: responded, resolve: onState } = Promise.withResolvers<void>()
-  return { torrentTrackers: trackers.add(makeTorrentOptions([[url]], { ...more, onState })), responded }
+function startAnnouncingTorrent(
+  trackers: TrackerClient,
+  url: string,
+  more: Partial<TorrentAnnounceOptions> = {},
+) {
+  const { promise: responded, resolve: onTrackerStatusChange } = Promise.withResolvers<void>()
+  return {
+    torrentTrackers: trackers.addTorrent(makeTorrentOptions([[url]], { ...more, onTrackerStatusChange })),
+    responded,
+  }
 }
 
 for (const slow of ['started', 'stopped'])
   test(`announces keep their order across a pause when the HTTP tracker is slow to process ${slow}`, async () => {
     const tracker = await fakeTracker()
-    const trackers = openTestTrackers([tracker.http])
+    const trackers = openTestTrackers([tracker.httpUrl])
     const held = delayFirstAnnounce(tracker, slow)
-    const first = startTorrentSession(trackers, tracker.http)
+    const first = startAnnouncingTorrent(trackers, tracker.httpUrl)
     await (slow === 'started' ? held : first.responded)
     void first.torrentTrackers.stop()
     const release = await held
-    // A session that ends before it has announced sends nothing.
-    void startTorrentSession(trackers, tracker.http).torrentTrackers.stop()
-    const last = startTorrentSession(trackers, tracker.http)
-    await announceOtherTorrent(trackers, tracker.http)
+    // Resume the torrent and pause it again before it has announced. This must send nothing.
+    void startAnnouncingTorrent(trackers, tracker.httpUrl).torrentTrackers.stop()
+    const last = startAnnouncingTorrent(trackers, tracker.httpUrl)
+    await waitForEarlierAnnounces(trackers, tracker.httpUrl)
     await release()
     await last.responded
     assert.deepEqual(announcedEvents(tracker), ['started', 'stopped', 'started'])
@@ -270,30 +295,30 @@ for (const slow of ['started', 'stopped'])
 
 test('after a pause, `started` waits for the UDP retransmission of `stopped` for each info-hash', async () => {
   const tracker = await fakeTracker()
-  const trackers = openTestTrackers([tracker.udp])
+  const trackers = openTestTrackers([tracker.udpUrl])
   const hybrid = { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }
-  const first = startTorrentSession(trackers, tracker.udp, hybrid)
+  const first = startAnnouncingTorrent(trackers, tracker.udpUrl, hybrid)
   await first.responded
-  tracker.onUdp = (bytes) => {
+  tracker.interceptUdpRequest = (bytes) => {
     if (!Buffer.from(bytes).includes(Buffer.from(SECOND_INFO_HASH))) return undefined
-    tracker.onUdp = () => undefined
+    tracker.interceptUdpRequest = () => undefined
     return null
   }
   await first.torrentTrackers.stop()
-  await startTorrentSession(trackers, tracker.udp, hybrid).responded
+  await startAnnouncingTorrent(trackers, tracker.udpUrl, hybrid).responded
   assert.deepEqual(announcedEvents(tracker, SECOND_INFO_HASH), ['started', 'stopped', 'started'])
 })
 
 test('a `completed` announce that is in flight during a pause is not repeated', async () => {
   const tracker = await fakeTracker()
-  const trackers = openTestTrackers([tracker.http])
-  const first = startTorrentSession(trackers, tracker.http)
+  const trackers = openTestTrackers([tracker.httpUrl])
+  const first = startAnnouncingTorrent(trackers, tracker.httpUrl)
   await first.responded
   const held = delayFirstAnnounce(tracker, 'completed')
   first.torrentTrackers.completed()
   const release = await held
   void first.torrentTrackers.stop()
-  const second = startTorrentSession(trackers, tracker.http, { completed: true })
+  const second = startAnnouncingTorrent(trackers, tracker.httpUrl, { completed: true })
   await release()
   await second.responded
   await trackers.stop()
@@ -302,8 +327,8 @@ test('a `completed` announce that is in flight during a pause is not repeated', 
 
 test('a torrent that finishes just before it is stopped announces `completed` before `stopped`', async () => {
   const tracker = await fakeTracker()
-  const trackers = openTestTrackers([tracker.udp])
-  const { torrentTrackers, responded } = startTorrentSession(trackers, tracker.udp)
+  const trackers = openTestTrackers([tracker.udpUrl])
+  const { torrentTrackers, responded } = startAnnouncingTorrent(trackers, tracker.udpUrl)
   await responded
   torrentTrackers.completed()
   await trackers.stop()

@@ -8,30 +8,30 @@ import { Agent as SecureAgent } from 'node:https'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { type AddressPolicy, hostPortOf } from '../address-policy.ts'
 import { watchNetworkChanges } from '../network-changes.ts'
-import { TrackerRecords } from '../tracker-records.ts'
+import { Bep34RecordCache } from '../tracker-records.ts'
 import { type AnnounceContext, announce, isUdpUrl, trackerUrlError } from './announce.ts'
-import { type StoppingSession, StoppingSessions } from './announce-order.ts'
+import { type StoppingAnnounceSession, StoppingSessions } from './announce-order.ts'
 import { TrackerHosts } from './hosts.ts'
 import { AnnouncePacer } from './pace.ts'
-import { PeerNames } from './peer-names.ts'
-import { Scrapes } from './scrapes.ts'
-import type { Signer } from './signer.ts'
+import { PeerHostNameResolver } from './peer-names.ts'
+import { PausedTorrentScraper } from './scrapes.ts'
+import type { TrackerRequestSigner } from './signer.ts'
 import {
+  type AnnounceEvent,
+  type AnnounceOutcome,
   type AnnounceStats,
-  type Event,
   type PendingAnnounce,
-  type Reply,
-  Tiers,
   type Tracker,
+  TrackerTiers,
 } from './tiers.ts'
-import { openUdpTrackers } from './udp.ts'
+import { openUdpTrackerClient } from './udp.ts'
 
 /** Timeout for one torrent's `stopped` announces, and for those of all torrents at shutdown. */
-const STOPPED_TIMEOUT_MS = 4000
+const STOPPED_ANNOUNCE_TIMEOUT_MS = 4000
 /** Maximum number of trackers that a `stopped` announce is tried on until one responds. */
-const MAX_STOPPED_ATTEMPTS = 3
+const MAX_TRACKERS_TRIED_FOR_STOPPED = 3
 /** How long a `stopped` announce waits for an earlier announce that is still in flight. */
-const IN_FLIGHT_WAIT_MS = 1000
+const IN_FLIGHT_ANNOUNCE_WAIT_MS = 1000
 /** How long `stopped` waits for a `completed` announce in flight, which must not be repeated. */
 const IN_FLIGHT_COMPLETED_WAIT_MS = 2500
 /** Maximum number of peers requested in one announce (`numwant`). */
@@ -44,26 +44,26 @@ const MAX_EXTERNAL_ADDRESSES = 8
  * A tracker that takes longer than this is marked unresponsive, so that other torrents do not wait for it.
  */
 const UNRESPONSIVE_AFTER_MS = 1000
-/** Maximum interval between checks of whether a torrent needs peers. */
-const MAX_SLEEP_MS = 60_000
+/** Maximum interval between checks of whether a torrent has an announce due, in milliseconds. */
+const MAX_TICK_INTERVAL_MS = 60_000
 
-export type TrackersOptions = {
+export type TrackerClientOptions = {
   readonly addressPolicy: AddressPolicy
   /**
    * The announce `key`: 32 secret bits, constant for the life of the process, by which trackers recognize
    * this client.
    */
-  readonly key: number
+  readonly announceKey: number
   /** Returns the current peer listen port. */
-  port(): number
+  getListenPort(): number
   readonly userAgent: string
   /** Signs announces with a client key. Null disables signing. */
-  readonly signer?: Signer | null
+  readonly signer?: TrackerRequestSigner | null
   /** DNS servers as `ADDRESS:PORT`. The default is the system's servers. */
   readonly nameServers?: readonly string[]
 }
 
-export type TorrentOptions = {
+export type TorrentAnnounceOptions = {
   /** The 20-byte peer ID used in handshakes. */
   readonly peerId: Uint8Array
   /** The torrent's 20-byte infohashes (see wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
@@ -80,11 +80,11 @@ export type TorrentOptions = {
   onCompletedAcknowledged?(): Promise<void>
   stats(): AnnounceStats
   onPeers(peers: readonly Peer[]): void
-  /** Called when the result of `view` has changed. */
-  onState?(): void
+  /** Called after each announce has ended, when a tracker's status may have changed. */
+  onTrackerStatusChange?(): void
 }
 
-export type TrackerView = {
+export type TrackerStatus = {
   /** Protocol, host and port, without path or query. */
   readonly tracker: string
   readonly tier: number
@@ -96,7 +96,7 @@ export type TrackerView = {
   readonly seeders: number
   readonly leechers: number
   /** Milliseconds until the next announce, or null if unknown. */
-  readonly nextMs: number | null
+  readonly msUntilNextAnnounce: number | null
 }
 
 export type TorrentTrackers = {
@@ -108,8 +108,8 @@ export type TorrentTrackers = {
    */
   setTiers(tiers: TieredUrls, extraTiers?: TieredUrls, reset?: readonly string[]): void
   /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
-  isFailing(): boolean
-  view(): TrackerView[]
+  needsOtherPeerSources(): boolean
+  listTrackerStatuses(): TrackerStatus[]
   /** Stops announcing. Resolves when each tracker has responded to `stopped` or timed out. */
   stop(): Promise<void>
 }
@@ -117,33 +117,45 @@ export type TorrentTrackers = {
 /** Announce URLs grouped by tier. */
 type TieredUrls = readonly (readonly string[])[]
 
-export type Trackers = {
+export type TrackerClient = {
   /** Exempts tracker URLs that the user configured from the SSRF policy. */
-  allow(urls: readonly string[]): void
-  add(torrent: TorrentOptions): TorrentTrackers
+  addToAllowlist(urls: readonly string[]): void
+  addTorrent(torrent: TorrentAnnounceOptions): TorrentTrackers
   /** Scrapes the swarm of a paused torrent from one of these trackers. Returns a function that stops it. */
-  scrape(infoHash: Uint8Array, urls: readonly string[], onView: (view: TrackerView) => void): () => void
+  startPeriodicScrape(
+    infoHash: Uint8Array,
+    urls: readonly string[],
+    onView: (view: TrackerStatus) => void,
+  ): () => void
   /** Returns our external addresses as reported by trackers (BEP 24), newest last. */
   externalAddresses(): readonly string[]
   /** Sends `stopped` for every torrent and shuts down. Takes at most a few seconds. */
   stop(): Promise<void>
 }
 
-export function openTrackers(options: TrackersOptions): Trackers {
+export function openTrackers(options: TrackerClientOptions): TrackerClient {
   const agentOptions = {
     keepAlive: true,
     maxSockets: MAX_SOCKETS_PER_TRACKER,
     timeout: SOCKET_IDLE_TIMEOUT_MS,
   }
-  const agents = { 'http:': new Agent(agentOptions), 'https:': new SecureAgent(agentOptions) }
-  const hosts = new TrackerHosts()
-  const records = new TrackerRecords(options.nameServers)
-  const udp = openUdpTrackers(hosts)
+  const httpAgentsByProtocol = { 'http:': new Agent(agentOptions), 'https:': new SecureAgent(agentOptions) }
+  const trackerHosts = new TrackerHosts()
+  const bep34Records = new Bep34RecordCache(options.nameServers)
+  const udpClient = openUdpTrackerClient(trackerHosts)
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
   const external = new Set<string>()
   const shared: SharedAnnounceState = {
-    context: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
-    port: options.port,
+    context: {
+      signer: null,
+      ...options,
+      udpClient,
+      httpAgentsByProtocol,
+      trackerHosts,
+      bep34Records,
+      peerNameResolver: new PeerHostNameResolver(),
+    },
+    getListenPort: options.getListenPort,
     pacer: new AnnouncePacer(clock),
     stoppingSessions: new StoppingSessions(),
     onExternalAddress(address) {
@@ -153,26 +165,26 @@ export function openTrackers(options: TrackersOptions): Trackers {
     },
   }
   const torrents = new Set<TorrentAnnouncer>()
-  const scrapes = new Scrapes(shared.context)
+  const scrapes = new PausedTorrentScraper(shared.context)
   const stopWatchingNetwork = watchNetworkChanges(() => {
     for (const torrent of torrents) torrent.reannounce()
   })
   return {
-    allow: options.addressPolicy.allow,
-    add(torrent) {
+    addToAllowlist: options.addressPolicy.addToAllowlist,
+    addTorrent(torrent) {
       const added = new TorrentAnnouncer(shared, torrent, () => torrents.delete(added))
       torrents.add(added)
       return added
     },
-    scrape: (infoHash, urls, onView) =>
-      scrapes.subscribe(infoHash, urls, (url, counts) =>
+    startPeriodicScrape: (infoHash, urls, onView) =>
+      scrapes.startPeriodicScrape(infoHash, urls, (url, counts) =>
         onView({
           tracker: trackerOrigin(url),
           tier: 0,
           state: 'working',
           message: '',
           lastEndpoint: '',
-          nextMs: null,
+          msUntilNextAnnounce: null,
           ...counts,
         }),
       ),
@@ -180,14 +192,14 @@ export function openTrackers(options: TrackersOptions): Trackers {
     async stop() {
       scrapes.stop()
       stopWatchingNetwork()
-      await withTimeout(
-        STOPPED_TIMEOUT_MS,
-        Promise.all([...torrents].map((torrent) => torrent.stopForExit())),
+      await awaitOrTimeOut(
+        STOPPED_ANNOUNCE_TIMEOUT_MS,
+        Promise.all([...torrents].map((torrent) => torrent.stopBeforeProcessExit())),
       )
-      for (const torrent of torrents) torrent.abort()
-      udp.close()
-      records.stop()
-      for (const agent of Object.values(agents)) agent.destroy()
+      for (const torrent of torrents) torrent.cancelRequests()
+      udpClient.close()
+      bep34Records.stop()
+      for (const agent of Object.values(httpAgentsByProtocol)) agent.destroy()
     },
   }
 }
@@ -196,122 +208,130 @@ type SharedAnnounceState = {
   readonly context: AnnounceContext
   readonly pacer: AnnouncePacer
   readonly stoppingSessions: StoppingSessions
-  port(): number
+  getListenPort(): number
   onExternalAddress(address: string): void
 }
 
 /** One announce to one tracker. It consists of a request for each info-hash and address family. */
 type AnnounceExchange = {
   readonly url: string
-  readonly event: Event
-  readonly reply: Promise<Reply>
+  readonly event: AnnounceEvent
+  readonly reply: Promise<AnnounceOutcome>
   /** Resolves when none of the announce's requests is in flight or will be retransmitted. */
-  readonly settled: Promise<unknown>
-  abort(): void
+  readonly allRequestsEnded: Promise<unknown>
+  cancelRequests(): void
 }
 
 class TorrentAnnouncer implements TorrentTrackers {
-  private readonly shared: SharedAnnounceState
-  private readonly options: TorrentOptions
+  private readonly sharedState: SharedAnnounceState
+  private readonly options: TorrentAnnounceOptions
   /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
-  private readonly tierLists: readonly Tiers[]
+  private readonly ownAndExtraTiers: readonly TrackerTiers[]
   private readonly onClosed: () => void
-  private readonly trackerIds = new Map<string, Map<string, string>>()
-  private timer: NodeJS.Timeout | undefined
-  /** `leaving`: `stopped` is being sent. `superseded`: the same, but the torrent has been started again. */
+  private readonly trackerIdsByUrl = new Map<string, Map<string, string>>()
+  private tickTimer: NodeJS.Timeout | undefined
+  /**
+   * In the phase `leaving`, the `stopped` announces are being sent. In `superseded` they still are, but the
+   * torrent has already been started again.
+   */
   private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
-  private leavePromise: Promise<void> | null = null
-  private readonly processExit = Promise.withResolvers<void>()
-  private readonly inFlight = new Set<AnnounceExchange>()
+  private stopPromise: Promise<void> | null = null
+  private readonly processExitSignal = Promise.withResolvers<void>()
+  private readonly inFlightAnnounces = new Set<AnnounceExchange>()
   /** The latest announce to each tracker URL. */
   private readonly latestAnnounceByUrl = new Map<string, Pick<AnnounceExchange, 'event' | 'reply'>>()
   /** The tracker URLs that acknowledged `completed`. */
   private readonly completedAckedUrls: Set<string>
 
-  constructor(shared: SharedAnnounceState, options: TorrentOptions, onClosed: () => void) {
-    this.shared = shared
+  constructor(shared: SharedAnnounceState, options: TorrentAnnounceOptions, onClosed: () => void) {
+    this.sharedState = shared
     this.options = options
     this.onClosed = onClosed
-    const { hosts } = shared.context
+    const { trackerHosts } = shared.context
     const known = {
       isSameTracker: (a: string, b: string) => {
         const [first, second] = [hostPortOf(a), hostPortOf(b)]
-        return first !== null && second !== null && hosts.isSameTracker(first.host, second.host)
+        return first !== null && second !== null && trackerHosts.isSameTracker(first.host, second.host)
       },
-      isUnresponsive: (url: string) => hosts.isUnresponsive(trackerOrigin(url)),
+      isUnresponsive: (url: string) => trackerHosts.isUnresponsive(trackerOrigin(url)),
     }
-    this.tierLists = [0, 1].map(() => new Tiers(options.private, Math.random, known))
-    const earlier = shared.stoppingSessions.sharingInfoHash(options.infoHashes)
-    for (const departure of earlier) departure.supersede()
-    // The previous session's `completed` may still be in flight.
-    this.completedAckedUrls = (options.completed ? earlier.at(-1)?.acknowledged : undefined) ?? new Set()
-    if (options.completed) for (const tiers of this.tierLists) tiers.markCompleted()
+    this.ownAndExtraTiers = [0, 1].map(() => new TrackerTiers(options.private, Math.random, known))
+    const earlier = shared.stoppingSessions.findByInfoHashes(options.infoHashes)
+    for (const stoppingSession of earlier) stoppingSession.onTorrentRestarted()
+    // Share this set with the torrent's announcer from before the pause, whose `completed` may be in flight.
+    this.completedAckedUrls =
+      (options.completed ? earlier.at(-1)?.completedAckedUrls : undefined) ?? new Set()
+    if (options.completed) for (const tiers of this.ownAndExtraTiers) tiers.markDownloadCompleted()
     this.setTiers(options.tiers, options.extraTiers)
   }
 
   completed(): void {
-    for (const tiers of this.tierLists) tiers.markCompleted()
+    for (const tiers of this.ownAndExtraTiers) tiers.markDownloadCompleted()
     this.tick()
   }
 
   /** Re-announces as soon as the trackers allow, after a suspend or address change. */
   reannounce(): void {
-    for (const tiers of this.tierLists) tiers.reannounce(performance.now())
+    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now())
     this.tick()
   }
 
   stop(): Promise<void> {
-    this.leavePromise ??= this.leaveAllTrackers()
-    return this.leavePromise
+    this.stopPromise ??= this.sendStoppedToAllTrackers()
+    return this.stopPromise
   }
 
   /** Like `stop`, but `stopped` waits only briefly for earlier announces. */
-  stopForExit(): Promise<void> {
-    this.processExit.resolve()
+  stopBeforeProcessExit(): Promise<void> {
+    this.processExitSignal.resolve()
     return this.stop()
   }
 
   /** Cancels all requests and sends no further ones. */
-  abort(): void {
+  cancelRequests(): void {
     this.phase = 'aborted'
-    for (const exchange of this.inFlight) exchange.abort()
+    for (const exchange of this.inFlightAnnounces) exchange.cancelRequests()
   }
 
   /** Sends `stopped` to each tracker that may know this peer, and delays a restart's announces until then. */
-  private async leaveAllTrackers(): Promise<void> {
-    clearTimeout(this.timer)
+  private async sendStoppedToAllTrackers(): Promise<void> {
+    clearTimeout(this.tickTimer)
     this.phase = 'leaving'
-    // The caller may discard the torrent's state as soon as this returns.
+    // Read the statistics now, because the caller may discard the torrent's state once `stop` returns.
     const stats = this.options.stats()
-    const stops = this.tierLists.flatMap((tiers) => {
+    const stops = this.ownAndExtraTiers.flatMap((tiers) => {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
-      const contacted = tiers.endSession().filter(({ url }) => this.latestAnnounceByUrl.has(url))
+      const contacted = tiers
+        .stopAndListTrackersToNotify()
+        .filter(({ url }) => this.latestAnnounceByUrl.has(url))
       return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, stats) }))
     })
     // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
     // because any tracker may be a replica with the same swarm.
     const grace = Promise.all(
       stops.map(({ tracker, done }) =>
-        withTimeout(tracker.isRegistered ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_AFTER_MS, done),
+        awaitOrTimeOut(tracker.mayListThisPeer ? STOPPED_ANNOUNCE_TIMEOUT_MS : UNRESPONSIVE_AFTER_MS, done),
       ),
     )
-    const departure: StoppingSession = {
-      acknowledged: this.completedAckedUrls,
-      supersede: () => {
+    const stoppingSession: StoppingAnnounceSession = {
+      completedAckedUrls: this.completedAckedUrls,
+      onTorrentRestarted: () => {
         if (this.phase === 'leaving') this.phase = 'superseded'
       },
-      whenCleared: async (url) => {
+      waitUntilSafeToAnnounce: async (url) => {
         const isSame = (other: { readonly url: string }): boolean =>
           trackerOrigin(other.url) === trackerOrigin(url)
         await Promise.all([grace, ...stops.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done)])
-        await Promise.all([...this.inFlight].filter(isSame).map(({ settled }) => settled))
+        await Promise.all(
+          [...this.inFlightAnnounces].filter(isSame).map(({ allRequestsEnded }) => allRequestsEnded),
+        )
       },
     }
-    const remove = this.shared.stoppingSessions.add(this.options.infoHashes, departure)
-    for (const exchange of this.inFlight)
-      if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.abort()
+    const remove = this.sharedState.stoppingSessions.add(this.options.infoHashes, stoppingSession)
+    for (const exchange of this.inFlightAnnounces)
+      if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.cancelRequests()
     await Promise.all(stops.map(({ done }) => done))
-    void Promise.all([...this.inFlight].map(({ settled }) => settled))
+    void Promise.all([...this.inFlightAnnounces].map(({ allRequestsEnded }) => allRequestsEnded))
       .then(remove)
       .then(this.onClosed)
   }
@@ -321,28 +341,29 @@ class TorrentAnnouncer implements TorrentTrackers {
    * of `others`: that may be a replica of the same tracker, and any other tracker ignores it.
    */
   private async announceStopped(
-    { url, needsCompleted }: Tracker,
+    { url, needsCompletedEvent }: Tracker,
     others: readonly string[],
     stats: AnnounceStats,
   ): Promise<void> {
     const isSettled = await this.awaitInFlightAnnounces(url)
     const { event, reply } = this.latestAnnounceByUrl.get(url)!
-    const isUnsent = needsCompleted && event !== 'completed' && !this.completedAckedUrls.has(url)
+    const isUnsent = needsCompletedEvent && event !== 'completed' && !this.completedAckedUrls.has(url)
     if (isUnsent && isSettled && (await reply).kind === 'success' && this.phase !== 'aborted') {
-      this.send(url, 'completed', stats)
+      this.sendAnnounce(url, 'completed', stats)
       await this.awaitInFlightAnnounces(url)
     }
-    const urls = [...new Set([url, ...others])].slice(0, MAX_STOPPED_ATTEMPTS)
-    const timeoutMs = Math.ceil(STOPPED_TIMEOUT_MS / urls.length)
+    const urls = [...new Set([url, ...others])].slice(0, MAX_TRACKERS_TRIED_FOR_STOPPED)
+    const timeoutMs = Math.ceil(STOPPED_ANNOUNCE_TIMEOUT_MS / urls.length)
     for (const next of urls) {
       await new Promise<void>((resolve) =>
-        this.shared.pacer.schedule(trackerOrigin(next), 'leaving', resolve),
+        this.sharedState.pacer.schedule(trackerOrigin(next), 'leaving', resolve),
       )
       // If the torrent was started again, it may already have announced to the other trackers, so skip them.
       if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
-      const stopped = this.send(next, 'stopped', stats)
-      if (isUdpUrl(next)) void withTimeout(timeoutMs, stopped.settled).then(stopped.abort)
-      if (((await withTimeout(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
+      const stopped = this.sendAnnounce(next, 'stopped', stats)
+      if (isUdpUrl(next))
+        void awaitOrTimeOut(timeoutMs, stopped.allRequestsEnded).then(stopped.cancelRequests)
+      if (((await awaitOrTimeOut(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
     }
   }
 
@@ -352,14 +373,18 @@ class TorrentAnnouncer implements TorrentTrackers {
    * later, so it is awaited until it times out, unless the process is exiting.
    */
   private async awaitInFlightAnnounces(url: string): Promise<boolean> {
-    const pending = (): AnnounceExchange[] => [...this.inFlight].filter((exchange) => exchange.url === url)
+    const pending = (): AnnounceExchange[] =>
+      [...this.inFlightAnnounces].filter((exchange) => exchange.url === url)
     await Promise.all(
-      pending().map(async ({ event, settled, abort }) => {
-        if (!isUdpUrl(url)) await Promise.race([settled, this.processExit.promise])
-        await withTimeout(event === 'completed' ? IN_FLIGHT_COMPLETED_WAIT_MS : IN_FLIGHT_WAIT_MS, settled)
+      pending().map(async ({ event, allRequestsEnded, cancelRequests }) => {
+        if (!isUdpUrl(url)) await Promise.race([allRequestsEnded, this.processExitSignal.promise])
+        await awaitOrTimeOut(
+          event === 'completed' ? IN_FLIGHT_COMPLETED_WAIT_MS : IN_FLIGHT_ANNOUNCE_WAIT_MS,
+          allRequestsEnded,
+        )
         if (!isUdpUrl(url)) return
-        abort()
-        await settled
+        cancelRequests()
+        await allRequestsEnded
       }),
     )
     return pending().length === 0
@@ -367,8 +392,8 @@ class TorrentAnnouncer implements TorrentTrackers {
 
   setTiers(tiers: TieredUrls, extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
     const ownTrackers = new Set(tiers.flat())
-    this.tierLists[0]!.setTrackers(tiers, trackerUrlError, reset)
-    this.tierLists[1]!.setTrackers(
+    this.ownAndExtraTiers[0]!.setTrackers(tiers, trackerUrlError, reset)
+    this.ownAndExtraTiers[1]!.setTrackers(
       extraTiers.map((urls) => urls.filter((url) => !ownTrackers.has(url))),
       trackerUrlError,
       reset,
@@ -376,27 +401,29 @@ class TorrentAnnouncer implements TorrentTrackers {
     this.tick()
   }
 
-  isFailing(): boolean {
-    const used = this.tierLists.filter(({ trackers }) => trackers.length > 0)
-    return used.length === 0 || used.some((tiers) => tiers.isFailing(this.options.stats()))
+  needsOtherPeerSources(): boolean {
+    const used = this.ownAndExtraTiers.filter(({ trackers }) => trackers.length > 0)
+    return used.length === 0 || used.some((tiers) => tiers.areAllFailingOrEmpty(this.options.stats()))
   }
 
-  view(): TrackerView[] {
+  listTrackerStatuses(): TrackerStatus[] {
     const nowMs = performance.now()
-    const [ownTiers, extraTiers] = this.tierLists as [Tiers, Tiers]
+    const [ownTiers, extraTiers] = this.ownAndExtraTiers as [TrackerTiers, TrackerTiers]
     const firstExtraTier = Math.max(-1, ...ownTiers.trackers.map(({ tier }) => tier)) + 1
     return [...ownTiers.trackers, ...extraTiers.trackers].map((tracker, i) => {
-      const { url, tier, state, message, lastEndpoint, seeders, leechers, dueMs } = tracker
+      const { url, tier, state, warningOrError, lastEndpoint, seeders, leechers, nextAnnounceAtMs } = tracker
       return {
         tracker: trackerOrigin(url),
         tier: i < ownTiers.trackers.length ? tier : firstExtraTier + tier,
         state,
-        message,
+        message: warningOrError,
         lastEndpoint,
         seeders,
         leechers,
-        nextMs:
-          state === 'working' || (state === 'failing' && dueMs < 1e15) ? Math.max(0, dueMs - nowMs) : null,
+        msUntilNextAnnounce:
+          state === 'working' || (state === 'failing' && nextAnnounceAtMs < 1e15)
+            ? Math.max(0, nextAnnounceAtMs - nowMs)
+            : null,
       }
     })
   }
@@ -406,46 +433,46 @@ class TorrentAnnouncer implements TorrentTrackers {
     if (this.phase !== 'running') return
     const nowMs = performance.now()
     const stats = this.options.stats()
-    for (const tiers of this.tierLists)
-      for (const announce of tiers.takeDue(nowMs, stats))
-        this.shared.pacer.schedule(
+    for (const tiers of this.ownAndExtraTiers)
+      for (const announce of tiers.takeDueAnnounces(nowMs, stats))
+        this.sharedState.pacer.schedule(
           trackerOrigin(announce.tracker.url),
           stats.left > 0 ? 'leecher' : 'seeder',
           () => {
             if (this.phase === 'running') void this.runAnnounce(tiers, announce)
           },
         )
-    // An announce that was sent synchronously has re-entered this method and set a timer.
-    clearTimeout(this.timer)
-    const nextMs = Math.min(...this.tierLists.map((tiers) => tiers.nextMs(nowMs, stats)))
+    // Clear the timer only now, because sending an announce above may have re-entered `tick` and set one.
+    clearTimeout(this.tickTimer)
+    const nextMs = Math.min(...this.ownAndExtraTiers.map((tiers) => tiers.nextWakeupAtMs(nowMs, stats)))
     // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
-    const idleCheckMs = MAX_SLEEP_MS - (nowMs % 1000)
-    this.timer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
+    const idleCheckMs = MAX_TICK_INTERVAL_MS - (nowMs % 1000)
+    this.tickTimer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
   }
 
-  private async runAnnounce(tiers: Tiers, announce: PendingAnnounce): Promise<void> {
-    const { url, isRegistered } = announce.tracker
-    tiers.recordSent(announce.tracker, performance.now())
+  private async runAnnounce(tiers: TrackerTiers, announce: PendingAnnounce): Promise<void> {
+    const { url, mayListThisPeer } = announce.tracker
+    tiers.recordAnnounceSent(announce.tracker, performance.now())
     this.tick()
-    for (const departure of this.shared.stoppingSessions.sharingInfoHash(this.options.infoHashes))
-      await departure.whenCleared(url)
+    for (const stoppingSession of this.sharedState.stoppingSessions.findByInfoHashes(this.options.infoHashes))
+      await stoppingSession.waitUntilSafeToAnnounce(url)
     if (this.phase !== 'running') return
     const isRepeat = announce.event === 'completed' && this.completedAckedUrls.has(url)
-    const event = !isRepeat ? announce.event : isRegistered ? '' : 'started'
-    const reply = await this.send(url, event, this.options.stats()).reply
+    const event = !isRepeat ? announce.event : mayListThisPeer ? '' : 'started'
+    const reply = await this.sendAnnounce(url, event, this.options.stats()).reply
     if (this.phase !== 'running') return
     tiers.recordReply(announce, reply, performance.now(), this.options.stats())
-    this.options.onState?.()
+    this.options.onTrackerStatusChange?.()
     this.tick()
   }
 
-  private send(url: string, event: Event, stats: AnnounceStats): AnnounceExchange {
-    const { context, port, onExternalAddress } = this.shared
+  private sendAnnounce(url: string, event: AnnounceEvent, stats: AnnounceStats): AnnounceExchange {
+    const { context, getListenPort, onExternalAddress } = this.sharedState
     const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
-    let trackerIds = this.trackerIds.get(url)
-    if (trackerIds === undefined) this.trackerIds.set(url, (trackerIds = new Map()))
+    let trackerIds = this.trackerIdsByUrl.get(url)
+    if (trackerIds === undefined) this.trackerIdsByUrl.set(url, (trackerIds = new Map()))
     const slowTimer = setTimeout(
-      () => context.hosts.setUnresponsive(trackerOrigin(url), true),
+      () => context.trackerHosts.setUnresponsive(trackerOrigin(url), true),
       UNRESPONSIVE_AFTER_MS,
     )
     const cancel = new AbortController()
@@ -454,7 +481,7 @@ class TorrentAnnouncer implements TorrentTrackers {
       url,
       infoHashes,
       peerId,
-      port: port(),
+      port: getListenPort(),
       event,
       stats,
       signal: cancel.signal,
@@ -463,27 +490,33 @@ class TorrentAnnouncer implements TorrentTrackers {
       numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
       onPeers: (peers) => this.phase === 'running' && onPeers(peers),
       onExternalAddress,
-      onRequest: (request) => requests.push(request),
+      onRequestSent: (request) => requests.push(request),
     })
-    const settled = reply.then(async ({ kind }) => {
+    const allRequestsEnded = reply.then(async ({ kind }) => {
       clearTimeout(slowTimer)
-      if (!cancel.signal.aborted) context.hosts.setUnresponsive(trackerOrigin(url), kind === 'silent')
+      if (!cancel.signal.aborted) context.trackerHosts.setUnresponsive(trackerOrigin(url), kind === 'silent')
       if (event === 'completed' && kind === 'success') {
         this.completedAckedUrls.add(url)
         await onCompletedAcknowledged?.()
       }
       await Promise.all(requests)
-      this.inFlight.delete(exchange)
+      this.inFlightAnnounces.delete(exchange)
     })
-    const exchange: AnnounceExchange = { url, event, reply, settled, abort: () => cancel.abort() }
-    this.inFlight.add(exchange)
+    const exchange: AnnounceExchange = {
+      url,
+      event,
+      reply,
+      allRequestsEnded,
+      cancelRequests: () => cancel.abort(),
+    }
+    this.inFlightAnnounces.add(exchange)
     this.latestAnnounceByUrl.set(url, { event, reply })
     return exchange
   }
 }
 
 /** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
-function withTimeout<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
   const timeout = Promise.withResolvers<undefined>()
   const timer = setTimeout(() => timeout.resolve(undefined), ms)
   return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))

@@ -7,30 +7,30 @@ import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { TrackerHosts } from './hosts.ts'
-import { type Endpoint, type RequestOutcome, UdpRequests } from './udp-requests.ts'
+import { type Endpoint, type RequestOutcome, UdpRequestStateMachine } from './udp-requests.ts'
 
-type Server = {
+type SimulatedTracker = {
   /** Number of upcoming datagrams to drop. */
-  lost: number
+  datagramsToDrop: number
   rttMs: number
   /** The only connection ID that the server issues and accepts. */
-  id: bigint
+  connectionId: bigint
   /** If not empty, the server responds to requests with this error. */
-  error: string
-  unreachable: boolean
+  errorMessage: string
+  isUnreachable: boolean
 }
 
 class UdpSimulation {
   readonly clock = new VirtualClock()
   readonly logLines: string[] = []
-  readonly servers = new Map<string, Server>()
+  readonly serversByAddress = new Map<string, SimulatedTracker>()
   readonly hosts = new TrackerHosts()
-  readonly requests: UdpRequests
-  private generation = 0
+  readonly requestStateMachine: UdpRequestStateMachine
+  private latestTimerId = 0
   private requestCount = 0
 
   constructor(random = new Random(1)) {
-    this.requests = new UdpRequests(
+    this.requestStateMachine = new UdpRequestStateMachine(
       (to, bytes) => this.onDatagramSent(to, bytes),
       () => random.nextUint32(),
       this.hosts,
@@ -41,17 +41,26 @@ class UdpSimulation {
     this.logLines.push(`${(this.clock.now() / 1000).toFixed(2).padStart(7)}  ${text}`)
   }
 
-  getOrCreateServer(address: string): Server {
-    const known = this.servers.get(address)
+  getOrCreateServer(address: string): SimulatedTracker {
+    const known = this.serversByAddress.get(address)
     if (known !== undefined) return known
-    const created: Server = { lost: 0, rttMs: 50, id: 7n, error: '', unreachable: false }
-    this.servers.set(address, created)
+    const created: SimulatedTracker = {
+      datagramsToDrop: 0,
+      rttMs: 50,
+      connectionId: 7n,
+      errorMessage: '',
+      isUnreachable: false,
+    }
+    this.serversByAddress.set(address, created)
     return created
   }
 
-  send(addresses: readonly string[], done: (outcome: RequestOutcome) => void = () => {}): () => void {
+  sendScrapeRequest(
+    addresses: readonly string[],
+    done: (outcome: RequestOutcome) => void = () => {},
+  ): () => void {
     const name = `#${++this.requestCount}`
-    const cancel = this.requests.request(this.clock.now(), {
+    const cancel = this.requestStateMachine.request(this.clock.now(), {
       endpoints: addresses.map((address) => ({ address, port: 6969 })),
       buildRequest: (connectionId, transactionId) => ({
         kind: 'scrape',
@@ -59,7 +68,7 @@ class UdpSimulation {
         transactionId,
         infoHashes: [new Uint8Array(20)],
       }),
-      done: (outcome) => {
+      onOutcome: (outcome) => {
         const from = 'from' in outcome ? ` by ${outcome.from.address}` : ''
         this.log(`${name} ${outcome.kind}${from}${outcome.kind === 'error' ? `: ${outcome.message}` : ''}`)
         done(outcome)
@@ -69,9 +78,9 @@ class UdpSimulation {
     return cancel
   }
 
-  /** Delivers a datagram from the given endpoint. */
-  deliver(bytes: Uint8Array, from: Endpoint): void {
-    this.requests.receive(this.clock.now(), from, bytes)
+  /** Delivers a datagram from the given tracker endpoint to the client under test. */
+  deliverToClient(bytes: Uint8Array, from: Endpoint): void {
+    this.requestStateMachine.receive(this.clock.now(), from, bytes)
     this.tick()
   }
 
@@ -81,34 +90,34 @@ class UdpSimulation {
     if (request.kind === 'refused') throw new Error(request.reason)
     const { kind, transactionId } = request
     this.log(`${kind === 'connect' ? 'connect' : `request with ID ${request.connectionId}`} to ${to.address}`)
-    if (server.unreachable) {
+    if (server.isUnreachable) {
       this.clock.after(0, () => {
-        this.requests.onUnreachable(this.clock.now(), to)
+        this.requestStateMachine.onUnreachable(this.clock.now(), to)
         this.tick()
       })
       return
     }
-    if (server.lost > 0) server.lost--
-    else if (kind === 'connect' || request.connectionId === server.id) {
+    if (server.datagramsToDrop > 0) server.datagramsToDrop--
+    else if (kind === 'connect' || request.connectionId === server.connectionId) {
       const counts = [{ seeders: 1, completed: 2, leechers: 3 }]
       const response =
         kind === 'connect'
-          ? encodeUdpResponse({ kind, transactionId, connectionId: server.id }, 4)
-          : server.error !== ''
-            ? encodeUdpResponse({ kind: 'error', transactionId, message: server.error }, 4)
+          ? encodeUdpResponse({ kind, transactionId, connectionId: server.connectionId }, 4)
+          : server.errorMessage !== ''
+            ? encodeUdpResponse({ kind: 'error', transactionId, message: server.errorMessage }, 4)
             : encodeUdpResponse({ kind: 'scrape', transactionId, counts }, 4)
-      this.clock.after(server.rttMs, () => this.deliver(response, to))
+      this.clock.after(server.rttMs, () => this.deliverToClient(response, to))
     }
   }
 
   private tick(): void {
-    const generation = ++this.generation
-    const next = this.requests.tick(this.clock.now())
+    const generation = ++this.latestTimerId
+    const next = this.requestStateMachine.runTimersAndGetNextDueMs(this.clock.now())
     if (next < Number.POSITIVE_INFINITY)
-      this.clock.after(next - this.clock.now(), () => generation === this.generation && this.tick())
+      this.clock.after(next - this.clock.now(), () => generation === this.latestTimerId && this.tick())
   }
 
-  advance(ms: number): void {
+  advanceClock(ms: number): void {
     const end = this.clock.now() + ms
     this.clock.after(ms, () => {})
     while (this.clock.nextDueMs() <= end) this.clock.runNextEvent()
@@ -123,15 +132,15 @@ test('sends requests, retransmits them and fails over to other replicas', async 
     },
     server(c) {
       const server = world.getOrCreateServer(c.args[0]!)
-      server.lost = integerOption(c, 'lost', c.args.includes('silent') ? 1e9 : 0)
+      server.datagramsToDrop = integerOption(c, 'lost', c.args.includes('silent') ? 1e9 : 0)
       server.rttMs = integerOption(c, 'round', server.rttMs)
-      server.id = BigInt(integerOption(c, 'id', Number(server.id)))
-      server.error = c.options.get('error') ?? ''
-      server.unreachable = c.args.includes('unreachable')
+      server.connectionId = BigInt(integerOption(c, 'id', Number(server.connectionId)))
+      server.errorMessage = c.options.get('error') ?? ''
+      server.isUnreachable = c.args.includes('unreachable')
     },
-    request: (c) => void world.send(c.args),
+    request: (c) => void world.sendScrapeRequest(c.args),
     'same-tracker': (c) => world.log(String(world.hosts.isSameTracker(c.args[0]!, c.args[1]!))),
-    advance: (c) => world.advance(Number(c.args[0]) * 1000),
+    advance: (c) => world.advanceClock(Number(c.args[0]) * 1000),
   }
   await runCases(new URL('testdata/udp-requests.txt', import.meta.url), (c) => {
     commands[c.command]!(c)
@@ -149,27 +158,30 @@ function runRandomTraffic(seed: number): void {
   for (let i = 0; i < 100; i++) {
     const server = world.getOrCreateServer(random.pick(addresses))
     Object.assign(server, {
-      lost: random.chance(0.3) ? random.below(20) : 0,
+      datagramsToDrop: random.chance(0.3) ? random.below(20) : 0,
       rttMs: random.pick([1, 50, 400, 9000]),
-      id: BigInt(random.below(3)),
-      error: random.chance(0.1) ? 'no' : '',
-      unreachable: random.chance(0.1),
-    })
+      connectionId: BigInt(random.below(3)),
+      errorMessage: random.chance(0.1) ? 'no' : '',
+      isUnreachable: random.chance(0.1),
+    } satisfies SimulatedTracker)
     const index = requestCount++
-    const cancel = world.send(random.shuffle([...addresses]).slice(0, random.between(1, 4)), () => {
-      completions[index] = (completions[index] ?? 0) + 1
-    })
+    const cancel = world.sendScrapeRequest(
+      random.shuffle([...addresses]).slice(0, random.between(1, 4)),
+      () => {
+        completions[index] = (completions[index] ?? 0) + 1
+      },
+    )
     if (random.chance(0.1) && completions[index] === undefined) {
       cancel()
       completions[index] = 1
     }
-    world.deliver(random.bytes(random.below(40)), { address: random.pick(addresses), port: 6969 })
-    world.advance(random.exponential(random.pick([10, 10_000])))
+    world.deliverToClient(random.bytes(random.below(40)), { address: random.pick(addresses), port: 6969 })
+    world.advanceClock(random.exponential(random.pick([10, 10_000])))
   }
-  world.advance(46_000)
+  world.advanceClock(46_000)
   assert.deepEqual(completions, new Array(requestCount).fill(1), `seed ${seed}: each request ends once`)
   assert.equal(
-    world.requests.tick(world.clock.now()),
+    world.requestStateMachine.runTimersAndGetNextDueMs(world.clock.now()),
     Number.POSITIVE_INFINITY,
     `seed ${seed}: no request is still pending`,
   )

@@ -4,24 +4,24 @@
 import { randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import type { TrackerHosts } from './hosts.ts'
-import { type Endpoint, type UdpRequestSpec, UdpRequests } from './udp-requests.ts'
+import { type Endpoint, type UdpRequestSpec, UdpRequestStateMachine } from './udp-requests.ts'
 
 /** Receive buffer size. Responses for 1,000 torrents may arrive at once. */
 const RECEIVE_BUFFER_BYTES = 1 << 20
-const MAX_SLEEP_MS = 60_000
+const MAX_TIMER_DELAY_MS = 60_000
 
-export type UdpTrackers = {
+export type UdpTrackerClient = {
   /** Starts a request. Returns a function that cancels it. */
-  send(spec: UdpRequestSpec): () => void
+  startRequest(spec: UdpRequestSpec): () => void
   close(): void
 }
 
-export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
+export function openUdpTrackerClient(hosts: TrackerHosts): UdpTrackerClient {
   const sockets = new Map<4 | 6, Socket>()
   let timer: NodeJS.Timeout | undefined
   let dueMs = Number.POSITIVE_INFINITY
   const now = (): number => performance.now()
-  const requests = new UdpRequests(
+  const requests = new UdpRequestStateMachine(
     (to, bytes) => {
       socketOf(to).send(bytes, to.port, to.address, (error) => {
         if (error !== null) requests.onUnreachable(now(), to)
@@ -45,13 +45,13 @@ export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
       requests.receive(now(), { address: from, port }, bytes)
       wake()
     })
-    // An unavailable address family is reported through the `send` callback instead.
+    // Ignore socket errors. If the address family is unavailable, the callback of `socket.send` reports it.
     socket.on('error', () => {})
     sockets.set(family, socket)
     return socket
   }
   const wake = (): void => {
-    const next = requests.tick(now())
+    const next = requests.runTimersAndGetNextDueMs(now())
     if (next === dueMs) return
     dueMs = next
     clearTimeout(timer)
@@ -61,11 +61,11 @@ export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
           dueMs = Number.POSITIVE_INFINITY
           wake()
         },
-        Math.min(MAX_SLEEP_MS, Math.max(1, next - now())),
+        Math.min(MAX_TIMER_DELAY_MS, Math.max(1, next - now())),
       )
   }
   return {
-    send(spec) {
+    startRequest(spec) {
       const cancel = requests.request(now(), spec)
       wake()
       return cancel

@@ -10,14 +10,14 @@ const DH_PRIME_HEX =
   'ffffffffffffffffc90fdaa22168c234c4c6628b80dc1cd129024e088a67cc74020bbea63b139b22514a08798e3404dd' +
   'ef9519b3cd3a431b302b0a6df25f14374fe1356d6d51c245e485b576625e7ec6f44c42e9a63a36210000000000090563'
 
-/** Created once, because validating the prime is the slowest step. */
+/** The Diffie-Hellman group is created only once, because validating its prime is slow. */
 let cachedDhGroup: DiffieHellman | null = null
 
 const padToKeyLength = (key: Buffer): Buffer =>
   Buffer.concat([Buffer.alloc(PUBLIC_KEY_BYTES - key.length), key])
 
 /** The key pair of one connection. */
-export type Keys = Pick<KeyPair, 'publicKey' | 'sharedSecret'>
+export type DhKeyExchange = Pick<KeyPair, 'publicKey' | 'sharedSecret'>
 
 export class KeyPair {
   private readonly privateKey = randomBytes(PRIVATE_KEY_BYTES)
@@ -41,26 +41,26 @@ export class KeyPair {
   }
 }
 
-export function hashWithLabel(label: string, ...more: readonly Uint8Array[]): Buffer {
+export function sha1WithPrefix(label: string, ...more: readonly Uint8Array[]): Buffer {
   const hash = createHash('sha1').update(label)
   for (const bytes of more) hash.update(bytes)
   return hash.digest()
 }
 
 /** Returns HASH('req2', infohash), which identifies a torrent only to peers that know its infohash. */
-export const obfuscatedInfoHash = (infoHash: Uint8Array): Buffer => hashWithLabel('req2', infoHash)
+export const obfuscatedInfoHash = (infoHash: Uint8Array): Buffer => sha1WithPrefix('req2', infoHash)
 
-/** XORs `name` with HASH('req3', secret). Applying it twice restores the input. */
-export function maskWithSecret(name: Uint8Array, secret: Uint8Array): Buffer {
-  const mask = hashWithLabel('req3', secret)
-  return mask.map((byte, i) => byte ^ name[i]!) as Buffer
+/** XORs an obfuscated infohash with HASH('req3', secret). Applying it twice restores the input. */
+export function xorWithSecretHash(obfuscatedHash: Uint8Array, secret: Uint8Array): Buffer {
+  const mask = sha1WithPrefix('req3', secret)
+  return mask.map((byte, i) => byte ^ obfuscatedHash[i]!) as Buffer
 }
 
-/** Returns the RC4 streams of the initiator (`initiator`) and the receiver (`receiver`). */
+/** Derives the two RC4 keystreams of an MSE connection: one for the data that each side sends. */
 export const deriveRc4Streams = (
   secret: Uint8Array,
   infoHash: Uint8Array,
 ): { initiator: Rc4; receiver: Rc4 } => ({
-  initiator: new Rc4(hashWithLabel('keyA', secret, infoHash)),
-  receiver: new Rc4(hashWithLabel('keyB', secret, infoHash)),
+  initiator: new Rc4(sha1WithPrefix('keyA', secret, infoHash)),
+  receiver: new Rc4(sha1WithPrefix('keyB', secret, infoHash)),
 })

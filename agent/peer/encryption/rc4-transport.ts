@@ -7,8 +7,8 @@ import type { Rc4 } from './rc4.ts'
 export class EncryptedTransport implements PeerTransport, TransportListener {
   readonly address: string
   readonly port: number
-  readonly incoming: boolean
-  readonly encrypted = true
+  readonly isIncoming: boolean
+  readonly isEncrypted = true
   listener: TransportListener = { onData: () => {}, onClose: () => {} }
   private readonly innerTransport: PeerTransport
   private readonly decryptor: Rc4
@@ -17,7 +17,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
   constructor(inner: PeerTransport, decryptor: Rc4, encryptor: Rc4) {
     this.address = inner.address
     this.port = inner.port
-    this.incoming = inner.incoming
+    this.isIncoming = inner.isIncoming
     this.innerTransport = inner
     this.decryptor = decryptor
     this.encryptor = encryptor
@@ -25,7 +25,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
   }
 
   onData(bytes: Buffer, from: number, to: number): void {
-    this.decryptor.apply(bytes, from, to)
+    this.decryptor.xorWithKeystream(bytes, from, to)
     this.listener.onData(bytes, from, to)
   }
 
@@ -33,21 +33,21 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
     this.listener.onClose(reason)
   }
 
-  get bufferedBytes(): number {
-    return this.innerTransport.bufferedBytes
+  get unsentBytes(): number {
+    return this.innerTransport.unsentBytes
   }
 
   cork(): void {
     this.innerTransport.cork()
   }
 
-  send(): void {
-    this.innerTransport.send()
+  uncork(): void {
+    this.innerTransport.uncork()
   }
 
   write(bytes: Uint8Array, onWritten?: () => void): void {
     const copy = Buffer.from(bytes)
-    this.encryptor.apply(copy, 0, copy.length)
+    this.encryptor.xorWithKeystream(copy, 0, copy.length)
     this.innerTransport.write(copy, onWritten)
   }
 

@@ -5,8 +5,8 @@ import { createServer, connect as dial, type Server, Socket } from 'node:net'
 import type { PeerTransport, TransportListener } from './transport.ts'
 
 /**
- * Size of the read buffer that all sockets share. It fits in a core's cache together with the copy's
- * destination. Twice the size costs three times the CPU.
+ * Size of the read buffer that all sockets share. It fits in the CPU cache together with the piece buffer
+ * that the data is copied to. A buffer twice as large uses three times as much CPU.
  */
 const READ_BUFFER_BYTES = 256 * 1024
 /**
@@ -22,20 +22,20 @@ const IPV4_MAPPED_PREFIX = /^::ffff:(?=\d+\.)/i
 class TcpTransport implements PeerTransport {
   address: string
   port: number
-  readonly incoming: boolean
-  readonly encrypted = false
+  readonly isIncoming: boolean
+  readonly isEncrypted = false
   listener: TransportListener
   private readonly socket: Socket
   /** Number of consecutive reads that filled the buffer. */
   private consecutiveFullReads = 0
-  private paused = false
+  private isPaused = false
   private closeReason = 'the peer closed the connection'
 
   constructor(socket: Socket, address: string, port: number, incoming: boolean, listener: TransportListener) {
     this.socket = socket
     this.address = address
     this.port = port
-    this.incoming = incoming
+    this.isIncoming = incoming
     this.listener = listener
     socket.on('error', (error: NodeJS.ErrnoException) => {
       this.closeReason = error.code ?? error.message
@@ -43,7 +43,7 @@ class TcpTransport implements PeerTransport {
     socket.on('close', () => this.listener.onClose(this.closeReason))
   }
 
-  get bufferedBytes(): number {
+  get unsentBytes(): number {
     return this.socket.writableLength
   }
 
@@ -51,7 +51,7 @@ class TcpTransport implements PeerTransport {
     this.socket.cork()
   }
 
-  send(): void {
+  uncork(): void {
     this.socket.uncork()
   }
 
@@ -71,16 +71,16 @@ class TcpTransport implements PeerTransport {
 
   private readonly resumeReading = (): void => {
     this.consecutiveFullReads = 0
-    if (!this.paused) this.socket.resume()
+    if (!this.isPaused) this.socket.resume()
   }
 
   pause(): void {
-    this.paused = true
+    this.isPaused = true
     this.socket.pause()
   }
 
   resume(): void {
-    this.paused = false
+    this.isPaused = false
     this.socket.resume()
   }
 
@@ -90,8 +90,11 @@ class TcpTransport implements PeerTransport {
   }
 }
 
-/** Returns the `onread` option for the shared buffer. `ref` is filled in after the socket is created. */
-function sharedOnRead(ref: { transport: TcpTransport | null }) {
+/**
+ * Returns the `onread` option of a `net.Socket` that reads into the shared buffer. The caller sets
+ * `ref.transport` after it has created the socket.
+ */
+function sharedBufferOnReadOption(ref: { transport: TcpTransport | null }) {
   sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BUFFER_BYTES)
   const buffer = sharedReadBuffer
   const callback = (count: number): boolean => {
@@ -113,7 +116,7 @@ export function dialTcp(
   opened: () => void,
 ): PeerTransport {
   const ref: { transport: TcpTransport | null } = { transport: null }
-  const socket = dial({ host: address, port, noDelay: true, onread: sharedOnRead(ref) })
+  const socket = dial({ host: address, port, noDelay: true, onread: sharedBufferOnReadOption(ref) })
   const transport = new TcpTransport(socket, address, port, false, listener)
   ref.transport = transport
   const timeout = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
@@ -137,7 +140,7 @@ export function listenTcp(
     if (address === undefined || remotePort === undefined) accepted.destroy()
     else {
       const ref: { transport: TcpTransport | null } = { transport: null }
-      const socket = withSharedBuffer(accepted, ref)
+      const socket = rewrapWithSharedReadBuffer(accepted, ref)
       ref.transport = new TcpTransport(socket, address, remotePort, true, NOOP_LISTENER)
       accept(ref.transport)
       socket.resume()
@@ -162,7 +165,7 @@ type SocketWithHandle = { _handle?: object | null }
  * Node supports `onread` only when a socket is constructed, so this moves the accepted connection's handle to
  * a new socket. If the private `_handle` is unavailable, it falls back to ordinary `data` events.
  */
-function withSharedBuffer(accepted: Socket, ref: { transport: TcpTransport | null }): Socket {
+function rewrapWithSharedReadBuffer(accepted: Socket, ref: { transport: TcpTransport | null }): Socket {
   const handle = (accepted as SocketWithHandle)._handle
   if (handle === undefined || handle === null) {
     accepted.on('data', (chunk: Buffer) => ref.transport?.listener.onData(chunk, 0, chunk.length))
@@ -170,5 +173,7 @@ function withSharedBuffer(accepted: Socket, ref: { transport: TcpTransport | nul
   }
   ;(accepted as SocketWithHandle)._handle = null
   accepted.destroy()
-  return new Socket({ handle, onread: sharedOnRead(ref) } as ConstructorParameters<typeof Socket>[0])
+  return new Socket({ handle, onread: sharedBufferOnReadOption(ref) } as ConstructorParameters<
+    typeof Socket
+  >[0])
 }

@@ -4,15 +4,15 @@
 export type PeerTransport = {
   readonly address: string
   readonly port: number
-  readonly incoming: boolean
-  readonly encrypted: boolean
+  readonly isIncoming: boolean
+  readonly isEncrypted: boolean
   /** The listener for incoming data. It is replaced when a handshake completes. */
   listener: TransportListener
   /** Bytes written but not yet accepted by the OS. */
-  readonly bufferedBytes: number
-  /** Corks the stream. Writes are held until `send` and go out in one system call if possible. */
+  readonly unsentBytes: number
+  /** Buffers writes until `uncork`, so that they go out in one system call if possible. */
   cork(): void
-  send(): void
+  uncork(): void
   /**
    * Writes `bytes`. The caller must not modify them until `onWritten` is called, or ever if `onWritten` is
    * omitted.
@@ -28,6 +28,6 @@ export type PeerTransport = {
 export type TransportListener = {
   /** Receives data. `bytes` is valid only during the call and may be modified. */
   onData(bytes: Buffer, from: number, to: number): void
-  /** Called once, after all other calls. */
+  /** Called once when the connection has closed. No data is delivered afterwards. */
   onClose(reason: string): void
 }

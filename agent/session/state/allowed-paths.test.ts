@@ -20,14 +20,14 @@ test('accepts only paths that resolve to a location inside the allowed directori
   await symlink(join(top, 'not-yet'), join(downloads, 'dangling'))
   const allowedPaths = new AllowedPaths([downloads, shared])
 
-  assert.equal(await allowedPaths.resolveAllowed(downloads), downloads)
-  assert.equal(await allowedPaths.resolveAllowed('new/folder'), join(downloads, 'new/folder'))
-  assert.equal(await allowedPaths.resolveAllowed(join(downloads, 'there/film')), join(shared, 'film'))
+  assert.equal(await allowedPaths.resolveAllowedPath(downloads), downloads)
+  assert.equal(await allowedPaths.resolveAllowedPath('new/folder'), join(downloads, 'new/folder'))
+  assert.equal(await allowedPaths.resolveAllowedPath(join(downloads, 'there/film')), join(shared, 'film'))
   for (const path of [
     ...['..', '../secret', '/etc/passwd', 'up/secret', 'up/new', 'dangling', 'dangling/x', 'a\0b'],
     join(top, 'downloads-of-others'),
   ])
-    await assert.rejects(allowedPaths.resolveAllowed(path), CommandError, path)
+    await assert.rejects(allowedPaths.resolveAllowedPath(path), CommandError, path)
 
   const { entries } = await allowedPaths.listDirectory(downloads)
   assert.deepEqual(entries, [{ name: 'there', folder: true, sizeBytes: 0 }])

@@ -6,40 +6,40 @@ import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, relative, resolve, sep } from 'node:path'
 import type { Folder } from '@skep/wire/agent/control.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
-import { Boundary } from '../../storage/guard/boundary.ts'
+import { WriteBoundary } from '../../storage/guard/boundary.ts'
 
 /** Maximum number of entries in a directory listing. */
 const MAX_LISTING_ENTRIES = 10_000
 
 export class AllowedPaths {
-  readonly boundary: Boundary
-  private readonly roots: readonly string[]
+  readonly boundary: WriteBoundary
+  private readonly allowedDirs: readonly string[]
 
   /** `roots` are the allowed directories. Relative ones are resolved against the working directory. */
-  constructor(roots: readonly string[], boundary = new Boundary()) {
+  constructor(roots: readonly string[], boundary = new WriteBoundary()) {
     this.boundary = boundary
-    this.roots = [...new Set(roots.map((root) => resolve(root)))]
+    this.allowedDirs = [...new Set(roots.map((root) => resolve(root)))]
   }
 
   /**
    * Returns `path` with symbolic links resolved. Its last components need not exist yet. Rejects with a
    * `forbidden` error if it is outside the allowed directories.
    */
-  async resolveAllowed(path: string): Promise<string> {
+  async resolveAllowedPath(path: string): Promise<string> {
     if (path.includes('\0')) throw new CommandError('forbidden', 'a path must not contain a NUL byte')
-    const resolved = await realPath(resolve(this.roots[0]!, path))
-    if ((await this.boundary.zoneOf(resolved)) === 'reserved')
+    const resolved = await realPathOfExistingPrefix(resolve(this.allowedDirs[0]!, path))
+    if ((await this.boundary.accessZoneOf(resolved)) === 'reserved')
       throw new CommandError(
         'forbidden',
         `${path} is in Skep's data directory, which cannot hold torrents; choose another directory`,
       )
-    for (const root of this.roots) {
-      const below = relative(await realPath(root), resolved)
+    for (const root of this.allowedDirs) {
+      const below = relative(await realPathOfExistingPrefix(root), resolved)
       if (below !== '..' && !below.startsWith(`..${sep}`) && resolve(below) !== below) return resolved
     }
     throw new CommandError(
       'forbidden',
-      `${path} is outside of ${this.roots.join(', ')}; allow more directories with --share-dir`,
+      `${path} is outside of ${this.allowedDirs.join(', ')}; allow more directories with --share-dir`,
     )
   }
 
@@ -49,14 +49,14 @@ export class AllowedPaths {
    */
   async listDirectory(path: string | undefined): Promise<Folder> {
     if (path === undefined)
-      return { path: '', entries: this.roots.map((name) => ({ name, folder: true, sizeBytes: 0 })) }
-    const resolved = await this.resolveAllowed(path)
+      return { path: '', entries: this.allowedDirs.map((name) => ({ name, folder: true, sizeBytes: 0 })) }
+    const resolved = await this.resolveAllowedPath(path)
     const names = await readdir(resolved).catch((error: NodeJS.ErrnoException) => {
       throw new CommandError(error.code === 'ENOENT' ? 'unknown' : 'impossible', `${path}: ${error.message}`)
     })
     const entries: Folder['entries'][number][] = []
     for (const name of names.sort().slice(0, MAX_LISTING_ENTRIES)) {
-      const found = await this.statAllowed(join(resolved, name))
+      const found = await this.statIfAllowed(join(resolved, name))
       if (found !== null)
         entries.push({ name, folder: found.isDirectory(), sizeBytes: found.isFile() ? found.size : 0 })
     }
@@ -64,9 +64,9 @@ export class AllowedPaths {
   }
 
   /** Returns the stats of `path`, or null if it is missing or leads outside the allowed directories. */
-  private async statAllowed(path: string): Promise<Stats | null> {
+  private async statIfAllowed(path: string): Promise<Stats | null> {
     try {
-      return await stat(await this.resolveAllowed(path))
+      return await stat(await this.resolveAllowedPath(path))
     } catch {
       return null
     }
@@ -74,7 +74,7 @@ export class AllowedPaths {
 }
 
 /** Resolves symbolic links in the part of `path` that exists. */
-async function realPath(path: string): Promise<string> {
+async function realPathOfExistingPrefix(path: string): Promise<string> {
   try {
     return await realpath(path)
   } catch (error) {
@@ -84,6 +84,6 @@ async function realPath(path: string): Promise<string> {
     // A dangling link could lead outside once its target is created.
     if ((await lstat(path).catch(() => null))?.isSymbolicLink())
       throw new CommandError('forbidden', `${path} is a broken symbolic link`)
-    return join(await realPath(parent), basename(path))
+    return join(await realPathOfExistingPrefix(parent), basename(path))
   }
 }

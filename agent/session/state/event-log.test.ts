@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { TrackerView } from '../../discovery/trackers/trackers.ts'
+import type { TrackerStatus } from '../../discovery/trackers/trackers.ts'
 import { EventLog } from './event-log.ts'
 
-const makeTrackerView = (state: TrackerView['state'], message = ''): TrackerView => ({
+const makeTrackerView = (state: TrackerStatus['state'], message = ''): TrackerStatus => ({
   tracker: 'http://tracker.example',
   tier: 0,
   state,
@@ -13,10 +13,10 @@ const makeTrackerView = (state: TrackerView['state'], message = ''): TrackerView
   lastEndpoint: '',
   seeders: 0,
   leechers: 0,
-  nextMs: null,
+  msUntilNextAnnounce: null,
 })
 
-test('keeps one entry per tracker and replaces it only when the status or error changes', () => {
+test('the event log has one entry per tracker, replaced only when its status or error changes', () => {
   const eventLog = new EventLog(() => 7)
   eventLog.recordTrackerStatus([makeTrackerView('announcing')])
   eventLog.recordTrackerStatus([makeTrackerView('working')])

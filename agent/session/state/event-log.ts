@@ -2,7 +2,7 @@
 // at most one per tracker, and drops consecutive duplicates.
 
 import type { LogRow } from '@skep/wire/agent/control.ts'
-import type { TrackerView } from '../../discovery/trackers/trackers.ts'
+import type { TrackerStatus } from '../../discovery/trackers/trackers.ts'
 
 const MAX_ENTRIES = 100
 
@@ -23,7 +23,7 @@ export class EventLog {
   }
 
   /** Logs each tracker whose status or error has changed, and removes that tracker's previous entry. */
-  recordTrackerStatus(trackers: readonly TrackerView[]): void {
+  recordTrackerStatus(trackers: readonly TrackerStatus[]): void {
     for (const { tracker, state, message } of trackers) {
       const [kind, detail] =
         state === 'working'

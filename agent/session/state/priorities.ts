@@ -17,7 +17,7 @@ const RANK_BY_PEER_PRIORITY: { readonly [P in PeerPriority]: PeerRank } = {
 }
 
 /** A change of limits, in bytes per second. Null means unlimited, and undefined leaves a limit unchanged. */
-export type LimitsUpdate = {
+export type RateLimitsUpdate = {
   readonly down?: number | null | undefined
   readonly up?: number | null | undefined
 }
@@ -28,7 +28,7 @@ export type LimitsUpdate = {
  */
 export type PeerSettings = {
   readonly priority: PeerPriority
-  /** The port that the peer was last specified with. */
+  /** The port from the user's most recent command for this peer. */
   readonly port: number
   /** Rate limits in bytes per second. Null means that the peer has no limit of its own. */
   readonly down: number | null
@@ -53,7 +53,7 @@ export function withPeerSettings(
 }
 
 /** Parses `ADDRESS:PORT` as the control protocol spells it, with IPv6 addresses in brackets. */
-export function candidateOf(peer: string): Candidate {
+export function parsePeerAddress(peer: string): Candidate {
   const at = peer.lastIndexOf(':')
   return {
     address: peer.slice(0, at).replaceAll(/[[\]]/g, '').toLowerCase(),
@@ -61,8 +61,8 @@ export function candidateOf(peer: string): Candidate {
   }
 }
 
-/** Returns the engine's priority (0 to 3) for each file, or null if all are normal. */
-export const wantedFiles = (
+/** Returns each file's priority from 0 (skip) to 3 (high), or null if the user has set none. */
+export const numericFilePriorities = (
   { files }: Contents,
   overrides: TorrentRecord['files'],
 ): readonly number[] | null =>
@@ -76,12 +76,12 @@ type FilePriorityChange = { readonly file: number; readonly priority: FilePriori
  * Returns the file priorities with the given changes applied. Throws an `unknown` error if a file does not
  * exist.
  */
-export function withFiles(
+export function withFilePriorityChanges(
   contents: Contents,
   priorities: TorrentRecord['files'],
   files: readonly FilePriorityChange[],
 ): TorrentRecord['files'] {
-  const visible = visibleFiles(contents)
+  const visible = nonPadFileIndexes(contents)
   const overrides = { ...priorities }
   for (const { file, priority } of files) {
     const at = visible[file]
@@ -95,11 +95,11 @@ export function withFiles(
  * Maps the file numbers that users see to indexes in the torrent. Pad files are omitted, so the numbering has
  * no gaps.
  */
-export const visibleFiles = ({ files }: Contents): readonly number[] =>
+export const nonPadFileIndexes = ({ files }: Contents): readonly number[] =>
   files.flatMap(({ padding }, file) => (padding ? [] : file))
 
 /** Returns the total size of the files that are not skipped, excluding pad files. */
-export const wantedBytes = ({ files }: Contents, overrides: TorrentRecord['files']): number =>
+export const unskippedFilesBytes = ({ files }: Contents, overrides: TorrentRecord['files']): number =>
   files.reduce(
     (sum, { lengthBytes, padding }, file) =>
       padding || overrides[file] === 'skip' ? sum : sum + lengthBytes,
@@ -114,12 +114,12 @@ export function applyPeerSettings(
   before?: PeerSettings,
 ): void {
   const { priority, down, up } = settings ?? DEFAULT_PEER_SETTINGS
-  run.limitPeer(address, { down, up })
+  run.setPeerRateLimits(address, { down, up })
   run.handleEvent({ kind: 'rank', address, rank: RANK_BY_PEER_PRIORITY[priority] })
   // Connect to a pinned peer right away. An unbanned peer must be added again, because the ban removed it.
   const { port } = settings ?? before ?? { port: 0 }
   const isUnbanned = before?.priority === 'ban' && priority !== 'ban'
-  if ((priority === 'pin' || isUnbanned) && port > 0) run.addCandidates('manual', [{ address, port }])
+  if ((priority === 'pin' || isUnbanned) && port > 0) run.addPeerCandidates('manual', [{ address, port }])
 }
 
 /** Applies the saved sequential mode and peer settings to a torrent that is starting. */

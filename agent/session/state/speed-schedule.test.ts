@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { activeLimitsAt, isScheduled } from './speed-schedule.ts'
+import { activeLimitsAt, isWithinSchedule } from './speed-schedule.ts'
 
 const [SUNDAY, FRIDAY, SATURDAY] = [0, 5, 6]
 const minuteOfDay = (hour: number, minute = 0): number => hour * 60 + minute
@@ -16,17 +16,21 @@ test('a schedule can span midnight and the end of the week', () => {
     [SATURDAY, minuteOfDay(6, 30), false],
     [SUNDAY, minuteOfDay(3), true],
     [SUNDAY, minuteOfDay(23), false],
-    // Thursday night is not scheduled.
+    // 03:00 on Friday belongs to the night that starts on Thursday, which is not in the schedule.
     [FRIDAY, minuteOfDay(3), false],
   ]
   for (const [day, minute, holds] of cases)
-    assert.equal(isScheduled(night, day, minute), holds, `${day} ${minute}`)
+    assert.equal(isWithinSchedule(night, day, minute), holds, `${day} ${minute}`)
 })
 
 test('a schedule with equal start and end times lasts 24 hours', () => {
   const sunday = { fromMinute: minuteOfDay(8), toMinute: minuteOfDay(8), days: [SUNDAY] }
-  assert.ok(isScheduled(sunday, SUNDAY, minuteOfDay(8)) && isScheduled(sunday, 1, minuteOfDay(7, 59)))
-  assert.ok(!isScheduled(sunday, SUNDAY, minuteOfDay(7, 59)) && !isScheduled(sunday, 1, minuteOfDay(8)))
+  assert.ok(
+    isWithinSchedule(sunday, SUNDAY, minuteOfDay(8)) && isWithinSchedule(sunday, 1, minuteOfDay(7, 59)),
+  )
+  assert.ok(
+    !isWithinSchedule(sunday, SUNDAY, minuteOfDay(7, 59)) && !isWithinSchedule(sunday, 1, minuteOfDay(8)),
+  )
 })
 
 test('while alternative limits are switched on or scheduled, the lower of the two rate limits applies', () => {

@@ -11,7 +11,11 @@ const DAYS_PER_WEEK = 7
 /**
  * True if the schedule covers the given local time. `day` is 0 for Sunday, and `minute` counts from midnight.
  */
-export function isScheduled({ fromMinute, toMinute, days }: Schedule, day: number, minute: number): boolean {
+export function isWithinSchedule(
+  { fromMinute, toMinute, days }: Schedule,
+  day: number,
+  minute: number,
+): boolean {
   // If the end is not after the start, the period ends on the next day.
   const durationMinutes =
     toMinute > fromMinute ? toMinute - fromMinute : toMinute - fromMinute + MINUTES_PER_DAY
@@ -22,7 +26,7 @@ export function isScheduled({ fromMinute, toMinute, days }: Schedule, day: numbe
   )
 }
 
-export type ActiveLimits = {
+export type ActiveRateLimits = {
   readonly down: number | null
   readonly up: number | null
   readonly alternative: boolean
@@ -33,10 +37,10 @@ const lowerLimit = (a: number | null, b: number | null): number | null =>
   a === null || b === null ? (a ?? b) : Math.min(a, b)
 
 /** Returns the active rate limits. The alternative limits can only lower the normal ones. */
-export function activeLimitsAt({ down, up, alternative }: Settings, now: Date): ActiveLimits {
+export function activeLimitsAt({ down, up, alternative }: Settings, now: Date): ActiveRateLimits {
   const { schedule, on } = alternative
   const minute = now.getHours() * 60 + now.getMinutes()
-  if (on || (schedule !== null && isScheduled(schedule, now.getDay(), minute)))
+  if (on || (schedule !== null && isWithinSchedule(schedule, now.getDay(), minute)))
     return { down: lowerLimit(down, alternative.down), up: lowerLimit(up, alternative.up), alternative: true }
   return { down, up, alternative: false }
 }

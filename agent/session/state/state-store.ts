@@ -17,10 +17,10 @@ import type { Candidate } from '../../torrent/state/events.ts'
 import type { PeerSettings } from './priorities.ts'
 
 /**
- * The source of a torrent in --publish-dir. `look` is a fingerprint of the names, sizes and mtimes of the
- * files at `path` when they were published.
+ * The file or directory in --publish-dir that a torrent was created from. `look` is a fingerprint of the
+ * names, sizes and mtimes of the files at `path` when they were published.
  */
-export type PublishOrigin = { readonly path: string; readonly look: string }
+export type PublishDirOrigin = { readonly path: string; readonly look: string }
 
 export type TorrentRecord = {
   /** The info-hash as 40 hex digits, as in `TorrentRow`. */
@@ -47,7 +47,7 @@ export type TorrentRecord = {
   readonly downLimit: number | null
   readonly upLimit: number | null
   readonly labels: readonly string[]
-  /** Unix time in milliseconds. */
+  /** When the torrent was added, as Unix time in milliseconds. */
   readonly addedAt: number
   readonly completedAt: number | null
   /**
@@ -55,7 +55,7 @@ export type TorrentRecord = {
    * `due`: this agent downloaded the last one. `done`: a tracker acknowledged it, or the data was on disk.
    */
   readonly completedEvent: 'waiting' | 'due' | 'done'
-  /** Total bytes transferred for this torrent, across restarts. */
+  /** Total bytes downloaded for this torrent, across restarts. */
   readonly downloadedBytes: number
   readonly uploadedBytes: number
   /** File priorities by index in the torrent. Files without an entry are `normal`. */
@@ -73,12 +73,12 @@ export type TorrentRecord = {
    * version 0.4.0 or earlier.
    */
   readonly hasLedger: boolean
-  /** `remove --data` has begun to delete the files. After a crash, the next start finishes it. */
+  /** True once `remove --data` has begun to delete the files. After a crash, the next start finishes that. */
   readonly removing: boolean
-  /** `verify` was requested and has not finished. The torrent's next start hashes all files. */
+  /** True if `verify` was requested and has not finished. The torrent's next start then hashes all files. */
   readonly verifying: boolean
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
-  readonly origin: PublishOrigin | null
+  readonly origin: PublishDirOrigin | null
   /**
    * Custom paths below `folder`, by file index, which replace the torrent's own file names when it first
    * starts. After that, the ownership ledger stores all paths.
@@ -117,7 +117,7 @@ export const RECORD_DEFAULTS = {
 } satisfies Partial<TorrentRecord>
 
 /** Returns the 20-byte handshake info-hashes of a torrent whose metadata is not known yet. */
-export function hashesOf({ infoHash, infoHashV2 }: TorrentRecord): Uint8Array[] {
+export function handshakeInfoHashes({ infoHash, infoHashV2 }: TorrentRecord): Uint8Array[] {
   const names = new Set([infoHash, infoHashV2?.slice(0, 2 * INFO_HASH_BYTES) ?? infoHash])
   return [...names].map((name) => Uint8Array.fromHex(name))
 }
@@ -125,10 +125,10 @@ export function hashesOf({ infoHash, infoHashV2 }: TorrentRecord): Uint8Array[] 
 /**
  * Maximum number of URLs per torrent, applied separately to its own trackers, user trackers and web seeds.
  */
-const MAX_URLS = 100
+const MAX_URLS_PER_LIST = 100
 
 /** Merges the trackers of a duplicate `add` into the existing ones. Returns null if none is new. */
-export function withTrackers(
+export function mergeNewTrackers(
   { trackers, tiers }: TorrentRecord,
   userTrackers: TorrentRecord['trackers'],
   others: TorrentRecord['tiers'],
@@ -136,10 +136,10 @@ export function withTrackers(
   const ownUrls = new Set(tiers.flat())
   const newUserTrackers = userTrackers
     .filter((url) => !trackers.includes(url))
-    .slice(0, Math.max(0, MAX_URLS - trackers.length))
+    .slice(0, Math.max(0, MAX_URLS_PER_LIST - trackers.length))
   const newOthers = others.flat().filter((url) => !ownUrls.has(url))
   if (newUserTrackers.length === 0 && newOthers.length === 0) return null
-  const addedTiers = newOthers.slice(0, Math.max(0, MAX_URLS - ownUrls.size)).map((url) => [url])
+  const addedTiers = newOthers.slice(0, Math.max(0, MAX_URLS_PER_LIST - ownUrls.size)).map((url) => [url])
   return { trackers: [...trackers, ...newUserTrackers], tiers: [...tiers, ...addedTiers] }
 }
 
@@ -147,18 +147,18 @@ export function withTrackers(
  * Merges the trackers and web seeds of a magnet link with those of its .torrent file, which come first. With
  * `replace`, the link's trackers are dropped if the file has any.
  */
-export function withFileUrls(
+export function mergeTorrentFileUrls(
   record: TorrentRecord,
   { tiers, webSeeds }: Pick<TorrentRecord, 'tiers' | 'webSeeds'>,
   replace: boolean,
 ): Pick<TorrentRecord, 'tiers' | 'webSeeds'> {
-  const more = replace && tiers.length > 0 ? null : withTrackers({ ...record, tiers }, [], record.tiers)
+  const more = replace && tiers.length > 0 ? null : mergeNewTrackers({ ...record, tiers }, [], record.tiers)
   return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...record.webSeeds])] }
 }
 
 /** Returns the torrent's web seeds with the new `urls` appended, or null if none is added. */
-export function withWebSeeds({ webSeeds }: TorrentRecord, urls: readonly string[]): string[] | null {
-  const all = [...new Set([...webSeeds, ...urls])].slice(0, MAX_URLS)
+export function mergeNewWebSeeds({ webSeeds }: TorrentRecord, urls: readonly string[]): string[] | null {
+  const all = [...new Set([...webSeeds, ...urls])].slice(0, MAX_URLS_PER_LIST)
   return all.length > webSeeds.length ? all : null
 }
 
@@ -169,8 +169,8 @@ const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 export class TorrentRecordStore {
   private readonly folder: string
   /** The most recently queued write of each torrent's record, by info-hash. */
-  private readonly pendingWrites = new Map<string, Promise<void>>()
-  private readonly queuedRecords = new Map<string, TorrentRecord>()
+  private readonly lastWriteByInfoHash = new Map<string, Promise<void>>()
+  private readonly unsavedRecordByInfoHash = new Map<string, TorrentRecord>()
 
   constructor(dataDir: string) {
     this.folder = join(dataDir, 'torrents')
@@ -210,66 +210,67 @@ export class TorrentRecordStore {
    */
   save(record: TorrentRecord): Promise<void> {
     const { infoHash } = record
-    this.queuedRecords.set(infoHash, record)
-    const writing = this.pendingWrites.get(infoHash) ?? Promise.resolve()
+    this.unsavedRecordByInfoHash.set(infoHash, record)
+    const writing = this.lastWriteByInfoHash.get(infoHash) ?? Promise.resolve()
     const write: Promise<void> = writing
       .catch(() => {})
       .then(async () => {
-        const last = this.queuedRecords.get(infoHash)
+        const last = this.unsavedRecordByInfoHash.get(infoHash)
         if (last === undefined) return
-        this.queuedRecords.delete(infoHash)
-        await writeState(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
+        this.unsavedRecordByInfoHash.delete(infoHash)
+        await writeStateFile(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
           // This write also carried the changes of later `save` calls. Queue the record again, so that those
           // calls retry the write instead of reporting success.
-          if (this.pendingWrites.get(infoHash) !== write && !this.queuedRecords.has(infoHash))
-            this.queuedRecords.set(infoHash, last)
+          if (this.lastWriteByInfoHash.get(infoHash) !== write && !this.unsavedRecordByInfoHash.has(infoHash))
+            this.unsavedRecordByInfoHash.set(infoHash, last)
           throw error
         })
       })
-    this.pendingWrites.set(infoHash, write)
+    this.lastWriteByInfoHash.set(infoHash, write)
     const done = (): void => {
-      if (this.pendingWrites.get(infoHash) === write) this.pendingWrites.delete(infoHash)
+      if (this.lastWriteByInfoHash.get(infoHash) === write) this.lastWriteByInfoHash.delete(infoHash)
     }
     write.then(done, done)
     return write
   }
 
   /** Saves a .torrent file. Rejects with an `impossible` error if the write fails. */
-  saveTorrent(infoHash: string, bytes: Uint8Array): Promise<void> {
-    return writeState(this.torrentPath(infoHash), bytes)
+  saveTorrentFile(infoHash: string, bytes: Uint8Array): Promise<void> {
+    return writeStateFile(this.torrentFilePath(infoHash), bytes)
   }
 
   /** Returns the stored .torrent file, or null if the metadata is not known yet. */
-  torrent(infoHash: string): Promise<Buffer | null> {
-    return readFileIfExists(this.torrentPath(infoHash))
+  readTorrentFile(infoHash: string): Promise<Buffer | null> {
+    return readFileIfExists(this.torrentFilePath(infoHash))
   }
 
-  torrentPath(infoHash: string): string {
+  torrentFilePath(infoHash: string): string {
     return join(this.folder, `${infoHash}.torrent`)
   }
 
   /** Path of the torrent's resume data. */
-  statePath(infoHash: string): string {
+  resumeDataPath(infoHash: string): string {
     return join(this.folder, `${infoHash}.resume`)
   }
 
   /** Path of the torrent's ownership ledger, which records where its files are and who created them. */
-  ledgerPath(infoHash: string): string {
+  ownershipLedgerPath(infoHash: string): string {
     return join(this.folder, `${infoHash}.files`)
   }
 
-  async forget(infoHash: string): Promise<void> {
-    this.queuedRecords.delete(infoHash)
-    await this.pendingWrites.get(infoHash)?.catch(() => {})
-    // Delete the JSON file first. Without it, the other files are ignored at startup.
+  async deleteTorrentState(infoHash: string): Promise<void> {
+    this.unsavedRecordByInfoHash.delete(infoHash)
+    await this.lastWriteByInfoHash.get(infoHash)?.catch(() => {})
+    // Delete the JSON record first. Without it, the torrent's .torrent and resume files are ignored at
+    // startup.
     await removeFile(join(this.folder, `${infoHash}.json`))
-    await removeFile(this.torrentPath(infoHash))
-    await removeFile(this.statePath(infoHash))
+    await removeFile(this.torrentFilePath(infoHash))
+    await removeFile(this.resumeDataPath(infoHash))
   }
 }
 
 /** Writes a file, and reports a failure such as a full disk as a command error rather than a bug. */
-const writeState = (path: string, bytes: string | Uint8Array): Promise<void> =>
+const writeStateFile = (path: string, bytes: string | Uint8Array): Promise<void> =>
   writeFileAtomic(path, bytes).catch(({ message }: Error) => {
     throw new CommandError('impossible', `cannot save the state: ${message}`)
   })

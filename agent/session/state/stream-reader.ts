@@ -18,14 +18,19 @@ let lastReaderId = 0
  * Returns a streamable file by its index in the torrent. Throws if the file is skipped and the torrent is
  * incomplete.
  */
-export function mediaOf(run: TorrentRun, contents: Contents, record: TorrentRecord, file: number): MediaFile {
-  if (record.files[file] === 'skip' && !run.torrent.seeding)
+export function streamableFileOf(
+  run: TorrentRun,
+  contents: Contents,
+  record: TorrentRecord,
+  file: number,
+): MediaFile {
+  if (record.files[file] === 'skip' && !run.torrent.hasAllPieces)
     throw new CommandError('impossible', 'the file is skipped; change its priority first')
   const { offsetBytes, lengthBytes, path } = contents.files[file]!
   return {
     name: path.at(-1) ?? record.name,
     sizeBytes: lengthBytes,
-    read: (from, to, signal) => readBytes(run, offsetBytes + from, offsetBytes + to, signal),
+    read: (from, to, signal) => streamTorrentBytes(run, offsetBytes + from, offsetBytes + to, signal),
   }
 }
 
@@ -33,7 +38,7 @@ export function mediaOf(run: TorrentRun, contents: Contents, record: TorrentReco
  * Yields the torrent's bytes from offset `from` to `to` (exclusive). Ends early if `signal` aborts or the run
  * stops.
  */
-async function* readBytes(
+async function* streamTorrentBytes(
   run: TorrentRun,
   from: number,
   to: number,
@@ -45,7 +50,7 @@ async function* readBytes(
   const last = Math.floor((to - 1) / pieceLengthBytes)
   let wake = (): void => {}
   const changed = (): void => wake()
-  run.streamListeners.add(changed)
+  run.mediaStreamWakeups.add(changed)
   signal.addEventListener('abort', changed)
   try {
     for (let at = from; at < to; ) {
@@ -54,11 +59,11 @@ async function* readBytes(
       const stretch = READ_CHUNK_BYTES - (begin % READ_CHUNK_BYTES)
       const length = Math.min(to - at, stretch, pieceBytes(contents, piece) - begin)
       const hasPiece = run.hasPiece(piece)
-      const lent = hasPiece ? run.lend(piece, begin, length) : null
+      const lent = hasPiece ? run.borrowCachedBlock(piece, begin, length) : null
       if (lent !== null) {
         // Copy the bytes. A slow client could otherwise pin the shared cache memory indefinitely.
         const bytes = Buffer.from(lent)
-        run.release(lent)
+        run.returnBorrowedBlock(lent)
         yield bytes
         at += length
         continue
@@ -66,15 +71,15 @@ async function* readBytes(
       const next = new Promise<void>((resolve) => {
         wake = resolve
       })
-      if (hasPiece) run.load(piece, begin, length)
+      if (hasPiece) run.loadBlockIntoCache(piece, begin, length)
       else run.handleEvent({ kind: 'read', reader, first: piece, last })
-      if (signal.aborted || run.stopped) return
+      if (signal.aborted || run.isStopped) return
       await next
-      if (signal.aborted || run.stopped) return
+      if (signal.aborted || run.isStopped) return
     }
   } finally {
-    run.streamListeners.delete(changed)
+    run.mediaStreamWakeups.delete(changed)
     signal.removeEventListener('abort', changed)
-    if (!run.stopped) run.handleEvent({ kind: 'read', reader, first: 0, last: -1 })
+    if (!run.isStopped) run.handleEvent({ kind: 'read', reader, first: 0, last: -1 })
   }
 }

@@ -4,16 +4,16 @@
 import { open, rename } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
-/** Owner-only access, because these files contain keys and the user's torrent list. */
-const FILE_MODE = 0o600
+/** Owner-only permissions for the agent's state files, which contain keys and the user's torrent list. */
+const OWNER_ONLY_FILE_MODE = 0o600
 
 /**
- * Resolves once the new contents are durable under `path`. After a file system error, the previous file is
- * intact.
+ * Replaces a file atomically by writing, syncing and renaming a temporary file. Resolves once the new
+ * contents are durable. If the write fails, the previous file is intact.
  */
-export async function replaceFile(path: string, bytes: string | Uint8Array): Promise<void> {
+export async function replaceFileAtomically(path: string, bytes: string | Uint8Array): Promise<void> {
   const part = `${path}.part`
-  const file = await open(part, 'w', FILE_MODE)
+  const file = await open(part, 'w', OWNER_ONLY_FILE_MODE)
   try {
     await file.writeFile(bytes)
     await file.sync()
@@ -21,19 +21,19 @@ export async function replaceFile(path: string, bytes: string | Uint8Array): Pro
     await file.close()
   }
   await rename(part, path)
-  await syncFolder(dirname(path))
+  await fsyncDirectory(dirname(path))
 }
 
 /**
  * Syncs a directory so that its new entries survive a power failure. Does nothing where this is unsupported.
  */
-export async function syncFolder(path: string): Promise<void> {
+export async function fsyncDirectory(path: string): Promise<void> {
   const folder = await open(path, 'r').catch(() => null)
   if (folder === null) return
   try {
     await folder.sync()
   } catch {
-    // This file system does not support syncing directories.
+    // Ignore the error: some file systems cannot fsync a directory.
   } finally {
     await folder.close()
   }

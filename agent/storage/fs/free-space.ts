@@ -5,13 +5,15 @@ import { statfs } from 'node:fs/promises'
 
 /** Minimum interval between refreshes, in milliseconds. */
 const MIN_REFRESH_INTERVAL_MS = 2000
-/** Free space is rounded down to this many bytes, so that small writes do not cause state updates. */
+/**
+ * Free space is rounded down to a multiple of this, so that small writes do not change the reported value.
+ */
 const ROUNDING_STEP_BYTES = 1024 * 1024
 
 export class FreeSpaceMonitor {
   private readonly folder: string
   private cachedFreeBytes: number | null = null
-  private refreshing = false
+  private isRefreshing = false
   private refreshedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(folder: string) {
@@ -23,19 +25,19 @@ export class FreeSpaceMonitor {
    * stale.
    */
   freeBytes(): number | null {
-    if (!this.refreshing && performance.now() - this.refreshedAtMs > MIN_REFRESH_INTERVAL_MS)
+    if (!this.isRefreshing && performance.now() - this.refreshedAtMs > MIN_REFRESH_INTERVAL_MS)
       void this.refresh()
     return this.cachedFreeBytes
   }
 
   async refresh(): Promise<void> {
-    this.refreshing = true
+    this.isRefreshing = true
     const found = await statfs(this.folder).catch(() => null)
     this.cachedFreeBytes =
       found === null
         ? null
         : Math.floor((found.bavail * found.bsize) / ROUNDING_STEP_BYTES) * ROUNDING_STEP_BYTES
     this.refreshedAtMs = performance.now()
-    this.refreshing = false
+    this.isRefreshing = false
   }
 }

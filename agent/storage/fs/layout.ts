@@ -6,42 +6,47 @@ import { hasBit } from '../../torrent/state/bitfield.ts'
 /** The part of a requested range that lies within one file. */
 export type FileRange = {
   /** Index in `Contents.files`. */
-  readonly file: number
+  readonly fileIndex: number
   /** Offset within the file. */
-  readonly offsetBytes: number
+  readonly offsetInFile: number
   readonly lengthBytes: number
-  /** Offset within the requested range. */
-  readonly fromBytes: number
+  /** Offset at which this file's bytes start in the torrent range that was split by file. */
+  readonly offsetInRequestedRange: number
 }
 
 /**
  * Index of the files that occupy disk space, in torrent order. Pad files and gaps between files read as
  * zeros.
  */
-export class Layout {
+export class FileLayout {
   readonly contents: Contents
-  private readonly files: Int32Array
-  private readonly fileOffsets: Float64Array
+  private readonly dataFileIndexes: Int32Array
+  private readonly dataFileStartOffsets: Float64Array
 
   constructor(contents: Contents) {
     this.contents = contents
     const dataFiles = contents.files.flatMap((f, i) => (f.padding || f.lengthBytes === 0 ? [] : [i]))
-    this.files = Int32Array.from(dataFiles)
-    this.fileOffsets = Float64Array.from(dataFiles, (i) => contents.files[i]!.offsetBytes)
+    this.dataFileIndexes = Int32Array.from(dataFiles)
+    this.dataFileStartOffsets = Float64Array.from(dataFiles, (i) => contents.files[i]!.offsetBytes)
   }
 
   /** Splits a range by file, in order. Bytes that no result covers are zeros. */
-  fileRanges(offsetBytes: number, lengthBytes: number): FileRange[] {
+  splitRangeByFile(offsetBytes: number, lengthBytes: number): FileRange[] {
     const end = offsetBytes + lengthBytes
     const found: FileRange[] = []
-    for (let i = Math.max(0, this.fileIndexAt(offsetBytes)); i < this.files.length; i++) {
-      const begin = this.fileOffsets[i]!
+    for (let i = Math.max(0, this.dataFileIndexAtOffset(offsetBytes)); i < this.dataFileIndexes.length; i++) {
+      const begin = this.dataFileStartOffsets[i]!
       if (begin >= end) break
-      const file = this.files[i]!
+      const fileIndex = this.dataFileIndexes[i]!
       const from = Math.max(begin, offsetBytes)
-      const to = Math.min(begin + this.contents.files[file]!.lengthBytes, end)
+      const to = Math.min(begin + this.contents.files[fileIndex]!.lengthBytes, end)
       if (from < to)
-        found.push({ file, offsetBytes: from - begin, lengthBytes: to - from, fromBytes: from - offsetBytes })
+        found.push({
+          fileIndex,
+          offsetInFile: from - begin,
+          lengthBytes: to - from,
+          offsetInRequestedRange: from - offsetBytes,
+        })
     }
     return found
   }
@@ -52,13 +57,15 @@ export class Layout {
   }
 
   /** Returns the files that overlap a piece, excluding pad files. */
-  filesOf(piece: number): number[] {
+  filesOverlappingPiece(piece: number): number[] {
     const { pieceLengthBytes } = this.contents
-    return this.fileRanges(piece * pieceLengthBytes, this.pieceBytes(piece)).map(({ file }) => file)
+    return this.splitRangeByFile(piece * pieceLengthBytes, this.pieceBytes(piece)).map(
+      ({ fileIndex }) => fileIndex,
+    )
   }
 
   /** Returns the first and last piece that overlap a file, or null for an empty file or a pad file. */
-  piecesOf(file: number): { first: number; last: number } | null {
+  pieceRangeOfFile(file: number): { first: number; last: number } | null {
     const { lengthBytes, offsetBytes, padding } = this.contents.files[file]!
     const { pieceLengthBytes } = this.contents
     if (lengthBytes === 0 || padding) return null
@@ -69,21 +76,21 @@ export class Layout {
   }
 
   /** True if the bitfield `have` has every piece that overlaps a file. */
-  hasAllPieces(file: number, have: Uint8Array): boolean {
-    const { first, last } = this.piecesOf(file) ?? { first: 0, last: -1 }
+  hasAllPiecesOfFile(file: number, have: Uint8Array): boolean {
+    const { first, last } = this.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
     for (let piece = first; piece <= last; piece++) if (!hasBit(have, piece)) return false
     return true
   }
 
   /** Returns the pieces that consist only of padding (BEP 47). */
-  emptyPieces(): number[] {
+  paddingOnlyPieces(): number[] {
     const found: number[] = []
     let next = 0
     const upTo = (end: number): void => {
       for (; next < end; next++) found.push(next)
     }
-    for (const file of this.files) {
-      const { first, last } = this.piecesOf(file)!
+    for (const file of this.dataFileIndexes) {
+      const { first, last } = this.pieceRangeOfFile(file)!
       upTo(first)
       next = Math.max(next, last + 1)
     }
@@ -91,12 +98,14 @@ export class Layout {
     return found
   }
 
-  /** Returns the position in `files` of the last file that starts at or before the offset, or -1. */
-  private fileIndexAt(offsetBytes: number): number {
-    let [low, high] = [0, this.fileOffsets.length]
+  /**
+   * Returns the index, among the files with data, of the last one that starts at or before the offset, or -1.
+   */
+  private dataFileIndexAtOffset(offsetBytes: number): number {
+    let [low, high] = [0, this.dataFileStartOffsets.length]
     while (low < high) {
       const middle = (low + high) >>> 1
-      if (this.fileOffsets[middle]! <= offsetBytes) low = middle + 1
+      if (this.dataFileStartOffsets[middle]! <= offsetBytes) low = middle + 1
       else high = middle
     }
     return low - 1

@@ -9,31 +9,31 @@ const NO_CHUNK = -1
  * from the page cache at a third of their speed, because `rep movsb` is slow if the destination is less than
  * 64 bytes after the source, modulo 4096.
  */
-const SLAB_OFFSET_BYTES = 1024
+const FIRST_CHUNK_OFFSET_BYTES = 1024
 /**
- * Maximum fraction of the chunks for incoming blocks, and also for chunks lent to sockets. This keeps either
- * use from starving the other.
+ * Maximum fraction of the chunks for incoming blocks. The same limit applies to chunks that are pinned for
+ * uploads, so that downloads and uploads cannot starve each other.
  */
-const MAX_CHUNK_FRACTION = 0.75
+const MAX_SLAB_FRACTION_PER_USE = 0.75
 /**
  * Maximum number of spare chunks: cached chunks that were already sent, or were downloaded and not yet
  * requested. The limit is low because the OS page cache also has the data, and reusing recent memory is
  * faster.
  */
-const MAX_SPARE_CHUNKS = 64
+const MAX_EVICT_FIRST_CHUNKS = 64
 
-/** Owner of cached chunks. `forget` is called when one of them is evicted. */
-export type ChunkOwner = { forget(key: number): void }
+/** Owner of cached chunks, which is notified when one of them is evicted. */
+export type ChunkOwner = { evictFromCache(key: number): void }
 
 export class MemorySlab {
   readonly bytes: Buffer
   readonly chunksCount: number
-  private readonly freeChunks: Int32Array
+  private readonly freeChunkStack: Int32Array
   private freeChunkCount: number
-  /** For each cached chunk: its owner, its key, and the number of sockets that are reading it. */
-  private readonly owners: (ChunkOwner | null)[]
-  private readonly cacheKeys: Float64Array
-  private readonly pinCounts: Int32Array
+  /** The read cache that owns each chunk, or null if the chunk is not cached. */
+  private readonly cacheOwnerByChunk: (ChunkOwner | null)[]
+  private readonly cacheKeyByChunk: Float64Array
+  private readonly pinCountByChunk: Int32Array
   /**
    * LRU list of the cached chunks that no socket is reading. It is circular, with its sentinel at index
    * `chunksCount`.
@@ -44,10 +44,10 @@ export class MemorySlab {
    * 1 for each spare chunk: a cached chunk that was already sent, or downloaded and not yet requested. Spare
    * chunks have their own LRU list (sentinel `chunksCount + 1`) and are evicted first.
    */
-  private readonly spareFlags: Uint8Array
-  private spareCount = 0
-  private incomingCount = 0
-  private lentCount = 0
+  private readonly evictFirstFlagByChunk: Uint8Array
+  private evictFirstChunkCount = 0
+  private downloadChunkCount = 0
+  private pinnedChunkCount = 0
   /** True if an allocation failed, so that `onMemoryAvailable` is due when a chunk becomes available. */
   private allocationFailed = false
   /** Called when a chunk becomes available after an allocation has failed. */
@@ -57,131 +57,136 @@ export class MemorySlab {
   constructor(bytes: number, shared: boolean) {
     const count = Math.max(4, Math.floor(bytes / CHUNK_BYTES))
     this.chunksCount = count
-    const totalBytes = SLAB_OFFSET_BYTES + count * CHUNK_BYTES
+    const totalBytes = FIRST_CHUNK_OFFSET_BYTES + count * CHUNK_BYTES
     const memory = shared ? new SharedArrayBuffer(totalBytes) : new ArrayBuffer(totalBytes)
-    this.bytes = Buffer.from(memory, SLAB_OFFSET_BYTES)
+    this.bytes = Buffer.from(memory, FIRST_CHUNK_OFFSET_BYTES)
     // The free list is a stack with the lowest chunks on top, so pages that are never needed stay untouched.
-    this.freeChunks = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
+    this.freeChunkStack = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
     this.freeChunkCount = count
-    this.owners = new Array(count).fill(null)
-    this.cacheKeys = new Float64Array(count)
-    this.pinCounts = new Int32Array(count)
+    this.cacheOwnerByChunk = new Array(count).fill(null)
+    this.cacheKeyByChunk = new Float64Array(count)
+    this.pinCountByChunk = new Int32Array(count)
     this.lruNext = new Int32Array(count + 2).fill(NO_CHUNK)
     this.lruPrevious = new Int32Array(count + 2).fill(NO_CHUNK)
     for (const ring of [count, count + 1]) this.lruNext[ring] = this.lruPrevious[ring] = ring
-    this.spareFlags = new Uint8Array(count)
+    this.evictFirstFlagByChunk = new Uint8Array(count)
   }
 
   /**
    * Allocates a chunk for incoming blocks. Returns its index, or -1 if none is available; `onMemoryAvailable`
    * is then called later.
    */
-  allocate(): number {
+  allocateDownloadChunk(): number {
     const chunk =
-      this.incomingCount < this.chunksCount * MAX_CHUNK_FRACTION ? this.takeFreeOrEvict() : NO_CHUNK
+      this.downloadChunkCount < this.chunksCount * MAX_SLAB_FRACTION_PER_USE
+        ? this.takeFreeOrEvictedChunk()
+        : NO_CHUNK
     if (chunk === NO_CHUNK) this.allocationFailed = true
-    else this.incomingCount++
+    else this.downloadChunkCount++
     return chunk
   }
 
-  /** Frees a chunk from `allocate` and discards its contents. */
-  deallocate(chunk: number): void {
-    this.incomingCount--
+  /** Frees a chunk that was allocated for incoming blocks, and discards its contents. */
+  freeDownloadChunk(chunk: number): void {
+    this.downloadChunkCount--
     this.returnToFreeList(chunk)
   }
 
-  /** Moves a chunk from `allocate` into the read cache, where it stays until it is evicted. */
+  /** Moves a chunk of downloaded blocks into the read cache, where it stays until it is evicted. */
   moveToCache(chunk: number, owner: ChunkOwner, key: number): void {
-    this.incomingCount--
-    this.owners[chunk] = owner
-    this.cacheKeys[chunk] = key
-    this.spareFlags[chunk] = 1
+    this.downloadChunkCount--
+    this.cacheOwnerByChunk[chunk] = owner
+    this.cacheKeyByChunk[chunk] = key
+    this.evictFirstFlagByChunk[chunk] = 1
     this.addToLru(chunk)
   }
 
   /**
-   * Allocates a cache chunk for a disk read. It is pinned until the caller calls `release`. Returns its
-   * index, or -1 if none is available; `onMemoryAvailable` is then called later.
+   * Allocates a pinned cache chunk for a disk read. Returns its index, or -1 if none is available;
+   * `onMemoryAvailable` is then called later.
    */
-  allocateForRead(owner: ChunkOwner, key: number): number {
-    const chunk = this.lentCount < this.chunksCount * MAX_CHUNK_FRACTION ? this.takeFreeOrEvict() : NO_CHUNK
+  allocateReadCacheChunk(owner: ChunkOwner, key: number): number {
+    const chunk =
+      this.pinnedChunkCount < this.chunksCount * MAX_SLAB_FRACTION_PER_USE
+        ? this.takeFreeOrEvictedChunk()
+        : NO_CHUNK
     if (chunk === NO_CHUNK) this.allocationFailed = true
     else {
-      this.owners[chunk] = owner
-      this.cacheKeys[chunk] = key
-      this.pinCounts[chunk] = 1
-      this.spareFlags[chunk] = 0
-      this.lentCount++
+      this.cacheOwnerByChunk[chunk] = owner
+      this.cacheKeyByChunk[chunk] = key
+      this.pinCountByChunk[chunk] = 1
+      this.evictFirstFlagByChunk[chunk] = 0
+      this.pinnedChunkCount++
     }
     return chunk
   }
 
   /** Pins a cached chunk while a socket reads it, so that it cannot be reused. */
-  lend(chunk: number): void {
-    if (this.pinCounts[chunk]!++ > 0) return
-    this.lentCount++
+  pinChunk(chunk: number): void {
+    if (this.pinCountByChunk[chunk]!++ > 0) return
+    this.pinnedChunkCount++
     this.removeFromLru(chunk)
-    this.spareFlags[chunk] = 1
+    this.evictFirstFlagByChunk[chunk] = 1
   }
 
-  /** Unpins a chunk after a socket has written it. */
-  release(chunk: number): void {
-    if (--this.pinCounts[chunk]! > 0) return
-    this.lentCount--
-    if (this.owners[chunk] === null) this.returnToFreeList(chunk)
+  /** Unpins a chunk after a socket write or disk read has finished with it. */
+  unpinChunk(chunk: number): void {
+    if (--this.pinCountByChunk[chunk]! > 0) return
+    this.pinnedChunkCount--
+    if (this.cacheOwnerByChunk[chunk] === null) this.returnToFreeList(chunk)
     else this.addToLru(chunk)
   }
 
-  /** Removes a chunk from the cache. If a socket is still reading it, it is freed on the last `release`. */
-  drop(chunk: number): void {
-    this.owners[chunk] = null
-    if (this.pinCounts[chunk]! > 0) return
+  /** Removes a chunk from the cache. If a socket is still reading it, it is freed when it is unpinned. */
+  removeChunkFromCache(chunk: number): void {
+    this.cacheOwnerByChunk[chunk] = null
+    if (this.pinCountByChunk[chunk]! > 0) return
     this.removeFromLru(chunk)
     this.returnToFreeList(chunk)
   }
 
-  private takeFreeOrEvict(): number {
-    if (this.freeChunkCount > 0) return this.freeChunks[--this.freeChunkCount]!
+  private takeFreeOrEvictedChunk(): number {
+    if (this.freeChunkCount > 0) return this.freeChunkStack[--this.freeChunkCount]!
     const [first, second] = [this.lruNext[this.chunksCount + 1]!, this.lruNext[this.chunksCount]!]
     const chunk = first < this.chunksCount ? first : second
     if (chunk === this.chunksCount) return NO_CHUNK
-    this.forget(chunk)
+    this.evictFromCache(chunk)
     return chunk
   }
 
-  private forget(chunk: number): void {
+  private evictFromCache(chunk: number): void {
     this.removeFromLru(chunk)
-    this.owners[chunk]!.forget(this.cacheKeys[chunk]!)
-    this.owners[chunk] = null
+    this.cacheOwnerByChunk[chunk]!.evictFromCache(this.cacheKeyByChunk[chunk]!)
+    this.cacheOwnerByChunk[chunk] = null
   }
 
   private returnToFreeList(chunk: number): void {
-    this.freeChunks[this.freeChunkCount++] = chunk
-    this.notifyAvailable()
+    this.freeChunkStack[this.freeChunkCount++] = chunk
+    this.notifyMemoryAvailable()
   }
 
-  private notifyAvailable(): void {
+  private notifyMemoryAvailable(): void {
     if (!this.allocationFailed) return
     this.allocationFailed = false
     queueMicrotask(this.onMemoryAvailable)
   }
 
   private addToLru(chunk: number): void {
-    const ring = this.chunksCount + this.spareFlags[chunk]!
+    const ring = this.chunksCount + this.evictFirstFlagByChunk[chunk]!
     const last = this.lruPrevious[ring]!
     this.lruNext[last] = this.lruPrevious[ring] = chunk
     this.lruPrevious[chunk] = last
     this.lruNext[chunk] = ring
-    if (this.spareFlags[chunk] === 1 && ++this.spareCount > MAX_SPARE_CHUNKS) {
+    if (this.evictFirstFlagByChunk[chunk] === 1 && ++this.evictFirstChunkCount > MAX_EVICT_FIRST_CHUNKS) {
       const oldest = this.lruNext[ring]!
-      this.forget(oldest)
+      this.evictFromCache(oldest)
       this.returnToFreeList(oldest)
     }
-    this.notifyAvailable()
+    this.notifyMemoryAvailable()
   }
 
   private removeFromLru(chunk: number): void {
-    if (this.spareFlags[chunk] === 1) this.spareCount--
+    if (this.evictFirstFlagByChunk[chunk] === 1) this.evictFirstChunkCount--
     const [before, after] = [this.lruPrevious[chunk]!, this.lruNext[chunk]!]
     this.lruNext[before] = after
     this.lruPrevious[after] = before

@@ -5,31 +5,36 @@ import { lstatSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { exists } from './file-state.ts'
-import { adaptPaths, foldCase, type NameRules, POSIX_RULES } from './names.ts'
+import { adaptPathsToRules, type FileNameRules, foldCase, POSIX_RULES } from './names.ts'
 
 /** Every supported file system accepts a name of this length. The limit of eCryptfs is 143 bytes. */
-const SHORT_NAME_BYTES = 128
+const ALWAYS_ACCEPTED_NAME_BYTES = 128
 const MAX_PATH_BYTES = process.platform === 'darwin' ? 1024 : 4096
 /** Bytes of the maximum path length that are reserved for the file name and for suffixes such as ` (2)`. */
-const PATH_MARGIN_BYTES = 300
+const PATH_BYTES_RESERVED_FOR_NAME = 300
 const NAMES_INVALID_ON_WINDOWS = ['a:b', 'c?', 'd.']
 
 /**
- * Returns the rules of the file system that holds the directory `root`. It only probes the file system if the
- * result matters for `paths`, which are lists of components.
+ * Returns the file name rules of the file system that holds `root`. It probes the file system only if
+ * stricter rules would change one of `paths`, which are lists of components.
  */
-export async function nameRulesAt(root: string, paths: readonly (readonly string[])[]): Promise<NameRules> {
-  const lenient: NameRules = {
+export async function detectFileNameRules(
+  root: string,
+  paths: readonly (readonly string[])[],
+): Promise<FileNameRules> {
+  const lenient: FileNameRules = {
     ...POSIX_RULES,
-    fits: (name) => Buffer.byteLength(name) <= SHORT_NAME_BYTES || acceptsNameLength(root, name),
-    maxDirectoryBytes: MAX_PATH_BYTES - PATH_MARGIN_BYTES - Buffer.byteLength(root),
+    isShortEnough: (name) =>
+      Buffer.byteLength(name) <= ALWAYS_ACCEPTED_NAME_BYTES || acceptsNameLength(root, name),
+    maxDirectoryPathBytes: MAX_PATH_BYTES - PATH_BYTES_RESERVED_FOR_NAME - Buffer.byteLength(root),
   }
-  const strict = { ...lenient, windows: true, fold: foldCase }
-  if (process.platform === 'win32') return { ...strict, fits: (name) => name.length <= 255 }
-  const strictPaths = adaptPaths(paths, strict)
-  if (adaptPaths(paths, lenient).every((path, i) => path.join('/') === strictPaths[i]!.join('/')))
+  const strict = { ...lenient, hasWindowsRestrictions: true, toComparisonKey: foldCase }
+  if (process.platform === 'win32') return { ...strict, isShortEnough: (name) => name.length <= 255 }
+  const strictPaths = adaptPathsToRules(paths, strict)
+  if (adaptPathsToRules(paths, lenient).every((path, i) => path.join('/') === strictPaths[i]!.join('/')))
     return lenient
-  // Probing fails in a read-only directory. File names then stay unchanged, so that existing files are found.
+  // Probe the file system's naming rules with test entries. If that fails, as in a read-only directory, use
+  // the POSIX rules, so that existing files are still found.
   return { ...lenient, ...(await probeNameRules(root).catch(() => ({}))) }
 }
 
@@ -45,7 +50,9 @@ function acceptsNameLength(root: string, name: string): boolean {
   return true
 }
 
-async function probeNameRules(root: string): Promise<Pick<NameRules, 'windows' | 'fold'>> {
+async function probeNameRules(
+  root: string,
+): Promise<Pick<FileNameRules, 'hasWindowsRestrictions' | 'toComparisonKey'>> {
   const directory = await mkdtemp(join(root, '.skep-probe-'))
   try {
     for (const name of [...NAMES_INVALID_ON_WINDOWS, 'case', '\u00e9'])
@@ -54,8 +61,12 @@ async function probeNameRules(root: string): Promise<Pick<NameRules, 'windows' |
     const foldsCase = await exists(join(directory, 'CASE'))
     const normalizes = await exists(join(directory, 'e\u0301'))
     return {
-      windows: NAMES_INVALID_ON_WINDOWS.some((name) => !created.includes(name)),
-      fold: foldsCase ? foldCase : normalizes ? (name) => name.normalize('NFC') : POSIX_RULES.fold,
+      hasWindowsRestrictions: NAMES_INVALID_ON_WINDOWS.some((name) => !created.includes(name)),
+      toComparisonKey: foldsCase
+        ? foldCase
+        : normalizes
+          ? (name) => name.normalize('NFC')
+          : POSIX_RULES.toComparisonKey,
     }
   } finally {
     await rm(directory, { recursive: true, force: true })

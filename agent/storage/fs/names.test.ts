@@ -6,23 +6,31 @@ import { join, posix, win32 } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
-import { Disk } from '../io/disk.ts'
-import { BLOCK, newFolder, recordStoreEvents, send, torrent } from '../sim/torrent.ts'
+import { SharedDiskResources } from '../io/disk.ts'
+import {
+  BLOCK_BYTES,
+  createTempDir,
+  deliverBlockToStore,
+  makeTorrentMetadata,
+  recordStoreEvents,
+} from '../sim/torrent.ts'
 import { openStore } from '../store.ts'
-import { nameRulesAt } from './name-rules.ts'
-import { foldCase, legacyNamesOf, namesOf, originalPaths, POSIX_RULES } from './names.ts'
+import { detectFileNameRules } from './name-rules.ts'
+import { foldCase, legacyFilePaths, POSIX_RULES, pathsAsInTorrent, sanitizedFilePaths } from './names.ts'
 
-const contentsWith = (name: string, ...paths: string[][]): Contents => {
-  const contents = torrent(
-    paths.map(() => BLOCK),
-    BLOCK,
-    new Random(1).bytes(paths.length * BLOCK),
+const metadataWithFilePaths = (name: string, ...paths: string[][]): Contents => {
+  const contents = makeTorrentMetadata(
+    paths.map(() => BLOCK_BYTES),
+    BLOCK_BYTES,
+    new Random(1).bytes(paths.length * BLOCK_BYTES),
   )
   return { ...contents, name, files: contents.files.map((file, i) => ({ ...file, path: paths[i]! })) }
 }
-const WINDOWS_RULES = { ...POSIX_RULES, windows: true, fold: foldCase }
-const sanitizedPaths = (...paths: string[][]): string[] =>
-  namesOf(contentsWith('t', ...paths), WINDOWS_RULES).map((path) => path.slice(1).join('/'))
+const WINDOWS_RULES = { ...POSIX_RULES, hasWindowsRestrictions: true, toComparisonKey: foldCase }
+const pathsUnderWindowsRules = (...paths: string[][]): string[] =>
+  sanitizedFilePaths(metadataWithFilePaths('t', ...paths), WINDOWS_RULES).map((path) =>
+    path.slice(1).join('/'),
+  )
 
 test('file names stay unchanged on a POSIX file system unless they exceed its length limit', async () => {
   const paths = [
@@ -34,9 +42,11 @@ test('file names stay unchanged on a POSIX file system unless they exceed its le
     'a\\b ',
     `${'é'.repeat(125)}x.mkv`,
   ]
-  const contents = contentsWith('t', ...paths.map((path) => path.split('/')), [`${'x'.repeat(300)}.mkv`])
-  const root = newFolder()
-  const found = namesOf(contents, await nameRulesAt(root, originalPaths(contents)))
+  const contents = metadataWithFilePaths('t', ...paths.map((path) => path.split('/')), [
+    `${'x'.repeat(300)}.mkv`,
+  ])
+  const root = createTempDir()
+  const found = sanitizedFilePaths(contents, await detectFileNameRules(root, pathsAsInTorrent(contents)))
   assert.deepEqual(
     found.map((path) => path.slice(1).join('/')),
     [...paths, `${'x'.repeat(251)}.mkv`],
@@ -44,7 +54,7 @@ test('file names stay unchanged on a POSIX file system unless they exceed its le
   assert.deepEqual(readdirSync(root), [])
 })
 
-test('torrents of earlier versions keep the names that those versions gave them', () => {
+test('legacyNamesOf sanitizes file names exactly as versions up to 0.4.0 did', () => {
   const paths = [
     ['Live: 1999', 'Why?.flac'],
     ['aux.c'],
@@ -54,7 +64,7 @@ test('torrents of earlier versions keep the names that those versions gave them'
     [`${'x'.repeat(250)}.mkv`],
   ]
   assert.deepEqual(
-    legacyNamesOf(contentsWith('R.E.M.', ...paths)).map((path) => path.join('/')),
+    legacyFilePaths(metadataWithFilePaths('R.E.M.', ...paths)).map((path) => path.join('/')),
     ['Live_ 1999/Why_.flac', '_aux.c', 'Docs/a', 'Docs/A (2)', '_a_', `${'x'.repeat(236)}.mkv`].map(
       (path) => `R.E.M_/${path}`,
     ),
@@ -78,14 +88,18 @@ test('file names that are invalid on Windows are sanitized under the Windows rul
     ['.hidden', '.hidden'],
     ['日本語 – ok.txt', '日本語 – ok.txt'],
   ] as const)
-    assert.deepEqual(sanitizedPaths([from]), [to], JSON.stringify(from))
+    assert.deepEqual(pathsUnderWindowsRules([from]), [to], JSON.stringify(from))
 })
 
-test('numbers names that are equal after case folding or Unicode normalization', () => {
-  assert.deepEqual(sanitizedPaths(['a.txt'], ['A.TXT'], ['a.txt']), ['a.txt', 'A (2).TXT', 'a (3).txt'])
-  assert.deepEqual(sanitizedPaths(['caf\u00e9'], ['cafe\u0301']), ['caf\u00e9', 'cafe\u0301 (2)'])
+test('file names that collide after case folding or Unicode normalization get a suffix such as (2)', () => {
+  assert.deepEqual(pathsUnderWindowsRules(['a.txt'], ['A.TXT'], ['a.txt']), [
+    'a.txt',
+    'A (2).TXT',
+    'a (3).txt',
+  ])
+  assert.deepEqual(pathsUnderWindowsRules(['caf\u00e9'], ['cafe\u0301']), ['caf\u00e9', 'cafe\u0301 (2)'])
   // Directories that differ only in case are merged. A file with a directory's name is numbered.
-  assert.deepEqual(sanitizedPaths(['Sub', 'x'], ['sub', 'y'], ['SUB']), ['Sub/x', 'Sub/y', 'SUB (2)'])
+  assert.deepEqual(pathsUnderWindowsRules(['Sub', 'x'], ['sub', 'y'], ['SUB']), ['Sub/x', 'Sub/y', 'SUB (2)'])
 })
 
 test('random names never produce a duplicate path or escape the directory, on POSIX or Windows', () => {
@@ -114,13 +128,17 @@ test('random names never produce a duplicate path or escape the directory, on PO
     const paths = Array.from({ length: 1 + random.below(6) }, () =>
       Array.from({ length: 1 + random.below(4) }, name),
     )
-    const found = namesOf(contentsWith(name(), ...paths), WINDOWS_RULES).map((path) => path.join('/'))
+    const found = sanitizedFilePaths(metadataWithFilePaths(name(), ...paths), WINDOWS_RULES).map((path) =>
+      path.join('/'),
+    )
     for (const path of found)
       for (const { resolve, sep } of [posix, win32]) {
         const root = resolve(sep, 'root')
         assert.ok(resolve(root, path).startsWith(root + sep), JSON.stringify([paths, path]))
       }
-    const actual = namesOf(contentsWith(name(), ...paths), POSIX_RULES).map((path) => path.join('/'))
+    const actual = sanitizedFilePaths(metadataWithFilePaths(name(), ...paths), POSIX_RULES).map((path) =>
+      path.join('/'),
+    )
     for (const path of actual) assert.equal(posix.resolve('/root', path), `/root/${path}`)
     assert.equal(new Set(actual).size, actual.length)
     const keys = found.map((path) => path.normalize('NFKC').toLowerCase())
@@ -129,20 +147,26 @@ test('random names never produce a duplicate path or escape the directory, on PO
 })
 
 test('keeps the files of a torrent with path traversal inside its directory', async () => {
-  const top = newFolder()
+  const top = createTempDir()
   const folder = join(top, 'a/b/downloads')
-  const contents = contentsWith('..', ['..', '..', 'evil'], ['/etc/evil'])
-  const disk = new Disk()
+  const contents = metadataWithFilePaths('..', ['..', '..', 'evil'], ['/etc/evil'])
+  const disk = new SharedDiskResources()
   const events = recordStoreEvents()
   const store = await openStore(contents, folder, disk, events)
-  const bytes = new Random(1).bytes(2 * BLOCK)
+  const bytes = new Random(1).bytes(2 * BLOCK_BYTES)
   for (const piece of [0, 1]) {
-    await send(disk, store, piece, 0, bytes.subarray(piece * BLOCK, (piece + 1) * BLOCK))
-    store.verify(piece)
-    assert.equal((await events.next('onVerified'))[1], true)
+    await deliverBlockToStore(
+      disk,
+      store,
+      piece,
+      0,
+      bytes.subarray(piece * BLOCK_BYTES, (piece + 1) * BLOCK_BYTES),
+    )
+    store.verifyPiece(piece)
+    assert.equal((await events.waitForEvent('onVerified'))[1], true)
   }
   await store.close()
   await disk.close()
   assert.deepEqual([readdirSync(top), readdirSync(join(top, 'a/b'))], [['a'], ['downloads']])
-  for (const path of namesOf(contents, POSIX_RULES)) assert.ok(existsSync(join(folder, ...path)))
+  for (const path of sanitizedFilePaths(contents, POSIX_RULES)) assert.ok(existsSync(join(folder, ...path)))
 })

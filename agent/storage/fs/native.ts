@@ -3,12 +3,12 @@
 
 import { createRequire } from 'node:module'
 
-export type Native = {
+export type FfiLibrary = {
   /**
    * Binds a function by its C declaration. Its `async` method runs on the thread pool. Throws if the symbol
    * does not exist.
    */
-  func(declaration: string): {
+  bindCFunction(declaration: string): {
     (...numbers: number[]): number
     async(...args: [...number[], (error: Error | null, result: number) => void]): void
   }
@@ -17,13 +17,13 @@ export type Native = {
 }
 
 /** Returns the FFI interface, or null if the platform is not Linux or koffi cannot be loaded. */
-export function openNative(): Native | null {
+export function loadFfiLibrary(): FfiLibrary | null {
   if (process.platform !== 'linux') return null
   try {
     const koffi = createRequire(import.meta.url)('koffi')
     const processLibrary = koffi.load(null)
     return {
-      func: (declaration) => processLibrary.func(declaration),
+      bindCFunction: (declaration) => processLibrary.func(declaration),
       addressOf: (bytes) => Number(koffi.address(bytes)),
     }
   } catch {

@@ -5,13 +5,13 @@
 import { type FileHandle, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { getSystemErrorName } from 'node:util'
-import { failure } from './file-state.ts'
-import { openNative } from './native.ts'
+import { errnoError } from './file-state.ts'
+import { loadFfiLibrary } from './native.ts'
 
 /** The unit of `st_blocks` (stat(2)). */
 const STAT_BLOCK_BYTES = 512
 /** Error codes of file systems that do not support preallocation. Their files stay sparse. */
-const UNSUPPORTED_CODES = ['ENOTSUP', 'EINVAL']
+const NO_FALLOCATE_ERROR_CODES = ['ENOTSUP', 'EINVAL']
 
 /**
  * Preallocates a file without changing its contents. Throws a file system error, or an error if the file does
@@ -21,12 +21,12 @@ export type Preallocate = (file: FileHandle, path: string, lengthBytes: number) 
 
 /** Returns the preallocation function, or null if the platform does not support it. */
 export function createPreallocator(): Preallocate | null {
-  const fallocate = openNative()?.func('int posix_fallocate(int, int64_t, int64_t)')
+  const fallocate = loadFfiLibrary()?.bindCFunction('int posix_fallocate(int, int64_t, int64_t)')
   if (fallocate === undefined) return null
   return async (file, path, lengthBytes) => {
     const [has, disk] = await Promise.all([file.stat(), statfs(dirname(path))])
     const neededBytes = lengthBytes - has.blocks * STAT_BLOCK_BYTES
-    // Some file systems report no size at all.
+    // Skip the free space check on file systems that report a total size of 0.
     if (disk.blocks > 0 && neededBytes > disk.bavail * disk.bsize)
       throw new Error(
         `${path} needs ${neededBytes} more bytes of disk space; free some space to continue, or skip the file`,
@@ -36,6 +36,7 @@ export function createPreallocator(): Preallocate | null {
     )
     if (errno === 0) return
     const code = getSystemErrorName(-errno)
-    if (!UNSUPPORTED_CODES.includes(code)) throw failure(code, `${path} cannot be preallocated: ${code}`)
+    if (!NO_FALLOCATE_ERROR_CODES.includes(code))
+      throw errnoError(code, `${path} cannot be preallocated: ${code}`)
   }
 }

@@ -1,10 +1,10 @@
 // Helpers for the agent's small state files, which are written atomically, and for creating directories.
 
 import { mkdir, readFile, rm } from 'node:fs/promises'
-import { replaceFile } from './atomic-write.ts'
+import { replaceFileAtomically } from './atomic-write.ts'
 
 /** Owner-only access, for the agent's private directories. */
-const FOLDER_MODE = 0o700
+const OWNER_ONLY_DIR_MODE = 0o700
 
 /** Creates a directory for user data, with the permissions that the umask allows. */
 export const makeFolder = async (path: string): Promise<void> => {
@@ -13,7 +13,7 @@ export const makeFolder = async (path: string): Promise<void> => {
 
 /** Creates a directory that only the agent's user can access, regardless of the umask. */
 export const makePrivateFolder = async (path: string): Promise<void> => {
-  await mkdir(path, { recursive: true, mode: FOLDER_MODE })
+  await mkdir(path, { recursive: true, mode: OWNER_ONLY_DIR_MODE })
 }
 
 /** The last pending write for each path. */
@@ -22,7 +22,7 @@ const pendingWriteByPath = new Map<string, Promise<void>>()
 /** Replaces a file atomically and resolves once it is durable. Writes to the same path run in call order. */
 export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promise<void> {
   const before = pendingWriteByPath.get(path) ?? Promise.resolve()
-  const write = before.catch(() => {}).then(() => replaceFile(path, bytes))
+  const write = before.catch(() => {}).then(() => replaceFileAtomically(path, bytes))
   pendingWriteByPath.set(path, write)
   const done = (): void => {
     if (pendingWriteByPath.get(path) === write) pendingWriteByPath.delete(path)

@@ -20,16 +20,20 @@ export class FileChangedError extends Error {
  */
 export class DataUnavailableError extends Error {
   /** Missing or changed paths. Opening the torrent again is worthwhile once one of them changes. */
-  readonly paths: readonly string[]
+  readonly missingOrChangedPaths: readonly string[]
   /**
    * The metadata of the files at `paths` when the check began. Comparing with it detects files that were
    * restored during the check.
    */
-  readonly states: readonly (FileState | null)[] | undefined
+  readonly fileStatsAtCheckStart: readonly (FileState | null)[] | undefined
 
-  constructor(message: string, paths: readonly string[], states?: DataUnavailableError['states']) {
+  constructor(
+    message: string,
+    paths: readonly string[],
+    states?: DataUnavailableError['fileStatsAtCheckStart'],
+  ) {
     super(message)
-    this.paths = paths
-    this.states = states
+    this.missingOrChangedPaths = paths
+    this.fileStatsAtCheckStart = states
   }
 }

@@ -9,8 +9,8 @@ import { appendFile, open, readFile, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
 import * as v from 'valibot'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
-import { replaceFile } from '../fs/atomic-write.ts'
-import type { FileStamp } from '../fs/file-state.ts'
+import { replaceFileAtomically } from '../fs/atomic-write.ts'
+import type { FileStatSnapshot } from '../fs/file-state.ts'
 
 /**
  * | role      | the file                                                    | written | `remove --data` |
@@ -22,96 +22,109 @@ import type { FileStamp } from '../fs/file-state.ts'
  * | published | is the source of the torrent                                | no      | kept            |
  * | legacy    | is from a version without a ledger, and not yet inspected   | no      | inspected first |
  */
-const Role = v.picklist(['none', 'created', 'resumed', 'overwrite', 'adopted', 'published', 'legacy'])
-export type Role = v.InferOutput<typeof Role>
+const OwnershipRole = v.picklist([
+  'none',
+  'created',
+  'resumed',
+  'overwrite',
+  'adopted',
+  'published',
+  'legacy',
+])
+export type OwnershipRole = v.InferOutput<typeof OwnershipRole>
 
-export const isWritable = (role: string): boolean =>
+export const isWritableRole = (role: string): boolean =>
   role === 'created' || role === 'resumed' || role === 'overwrite'
 
-const relativePath = v.pipe(
+const relativePathSchema = v.pipe(
   v.string(),
   v.check((path) => path !== '' && !isAbsolute(path) && !path.split(sep).includes('..')),
 )
 
-/** The intent to move or copy a file. It is on disk before the transfer starts. */
-const Transfer = v.object({
+/** A write-ahead record of a file move or copy. It is on disk before the transfer starts. */
+const PendingFileTransfer = v.object({
   root: v.string(),
-  path: relativePath,
+  path: relativePathSchema,
   /** The finished copy. It is recorded here before it is renamed from its temporary name to the target. */
   copy: v.optional(
     v.object({
       id: v.string(),
-      role: Role,
-      /** `SIZE:MTIME` of the source if the source is to be deleted. */
+      role: OwnershipRole,
+      /** `SIZE:MTIME` of the source file. Present only if the source is to be deleted after the copy. */
       source: v.optional(v.string()),
     }),
   ),
 })
-export type Transfer = v.InferOutput<typeof Transfer>
+export type PendingFileTransfer = v.InferOutput<typeof PendingFileTransfer>
 
-const StoredRecord = v.object({
+const StoredFileRecord = v.object({
   /** The download directory that `path` is relative to. Omitted if it equals the ledger's `root`. */
   root: v.optional(v.string()),
-  path: relativePath,
-  role: Role,
-  /** The inode and creation time (`FileState.id`) of the file that `role` applies to. */
+  path: relativePathSchema,
+  role: OwnershipRole,
+  /** The inode and creation time of the file that `role` applies to, as `INODE:BTIME`. */
   id: v.optional(v.string()),
-  /** The agent has started to write the file, and has not closed it in an orderly way since. */
+  /** True if the agent has written to the file since the torrent was last closed cleanly. */
   dirty: v.optional(v.boolean()),
-  /** Another torrent downloaded the file, so its unverified pieces may differ from this torrent's. */
+  /** True if another torrent downloaded the file, so its unverified pieces may differ from this torrent's. */
   inherited: v.optional(v.boolean()),
-  transfer: v.optional(Transfer),
+  transfer: v.optional(PendingFileTransfer),
 })
 
-/** A directory that the user named, and a path below it. */
-export type Location = { readonly root: string; readonly path: string }
-export type FileRecord = Readonly<v.InferOutput<typeof StoredRecord>> & Location
+/** A file's location: the download directory (`root`) and the path relative to it. */
+export type FileLocation = { readonly root: string; readonly path: string }
+export type FileRecord = Readonly<v.InferOutput<typeof StoredFileRecord>> & FileLocation
 
-export const fullPath = ({ root, path }: Location): string => join(root, path)
+export const fullPath = ({ root, path }: FileLocation): string => join(root, path)
 
-const Snapshot = v.object({
+const LedgerSnapshot = v.object({
   root: v.string(),
-  files: v.array(StoredRecord),
+  files: v.array(StoredFileRecord),
   directories: v.array(v.string()),
 })
-const Change = v.union([
+const LedgerChangeEntry = v.union([
   v.object({
     file: v.pipe(v.number(), v.integer(), v.minValue(0)),
-    record: v.required(StoredRecord, ['root']),
+    record: v.required(StoredFileRecord, ['root']),
   }),
   v.object({ directory: v.string() }),
 ])
 
-const SYNC_DELAY_MS = 1000
+const FSYNC_DELAY_MS = 1000
 
-export class Ledger {
+export class OwnershipLedger {
   readonly contents: Contents
   /** The torrent's download directory. During a move, some files still have another root. */
   root = ''
-  /** One record per file of the torrent, then one for the parts file. Empty until paths are proposed. */
+  /**
+   * The path and ownership role of each file, followed by those of the parts file (fragments of skipped
+   * files). Empty until paths are chosen.
+   */
   files: FileRecord[] = []
   /**
    * True once the torrent's file paths are final. Until then, the ledger is not stored and no file is
    * written.
    */
-  placed = false
-  /** True from `load` until the files are first checked. The previous process may have crashed. */
-  justLoaded = false
+  hasFinalPaths = false
+  /**
+   * True from loading the ledger until the files are first checked. The previous process may have crashed.
+   */
+  isUncheckedSinceLoad = false
   /** Absolute paths of the directories that the agent created. */
   readonly directories = new Set<string>()
   /** Files that this process is writing right now. Kept in memory only. */
-  readonly writing = new Set<number>()
+  readonly filesBeingWritten = new Set<number>()
   /** The state of writable files after this process last wrote or inspected them. Kept in memory only. */
-  readonly written = new Map<number, FileStamp>()
+  readonly statAfterLastWriteByFile = new Map<number, FileStatSnapshot>()
   /**
    * Files whose ownership another torrent has transferred to this one since its files were last checked. Kept
    * in memory only.
    */
-  readonly inherited = new Map<number, FileStamp>()
+  readonly inherited = new Map<number, FileStatSnapshot>()
   /** Torrents with the same data that have written to the same files in this process. Kept in memory only. */
-  readonly coWriters = new Set<Ledger>()
+  readonly ledgersSharingFiles = new Set<OwnershipLedger>()
   /** The verified pieces since the torrent was last opened, high bit first. Kept in memory only. */
-  have: Uint8Array | null = null
+  verifiedBitfield: Uint8Array | null = null
   private path: string | null
   private unwrittenChanges: string[] = []
   /**
@@ -120,7 +133,7 @@ export class Ledger {
    */
   private needsSnapshot = true
   private hasAppendedSinceSnapshot = false
-  private queue: Promise<void> = Promise.resolve()
+  private lastQueuedWrite: Promise<void> = Promise.resolve()
   private syncTimer: NodeJS.Timeout | null = null
 
   /** With a null `path`, the ledger is kept in memory only. */
@@ -130,7 +143,7 @@ export class Ledger {
   }
 
   /** Index of the parts file, which holds the bytes of skipped files that share a piece with wanted ones. */
-  get partsFile(): number {
+  get partsFileIndex(): number {
     return this.contents.files.length
   }
 
@@ -139,7 +152,7 @@ export class Ledger {
   }
 
   /**
-   * Reads the stored ledger. If it is missing or invalid, `placed` stays false. Other read errors are thrown.
+   * Reads the ledger file. If it is missing or invalid, the ledger stays empty. Other read errors are thrown.
    */
   async load(): Promise<void> {
     if (this.path === null) return
@@ -148,32 +161,32 @@ export class Ledger {
       return ''
     })
     const [first = '', ...rest] = text.split('\n')
-    const snapshot = parse(Snapshot, first)
-    if (snapshot?.files.length !== this.partsFile + 1) return
+    const snapshot = parseJsonLine(LedgerSnapshot, first)
+    if (snapshot?.files.length !== this.partsFileIndex + 1) return
     this.root = snapshot.root
     this.files = snapshot.files.map((record) => ({ ...record, root: record.root ?? snapshot.root }))
     for (const directory of snapshot.directories) this.directories.add(directory)
     for (const line of rest) {
-      const change = parse(Change, line)
+      const change = parseJsonLine(LedgerChangeEntry, line)
       if (change === null) break
       if ('directory' in change) this.directories.add(change.directory)
       else if (change.file < this.files.length) this.files[change.file] = change.record
     }
-    this.placed = true
-    this.justLoaded = true
+    this.hasFinalPaths = true
+    this.isUncheckedSinceLoad = true
     this.needsSnapshot = rest.length !== 1 || rest[0] !== ''
   }
 
   /** Sets a tentative path for each file of a torrent whose paths are not final yet. */
-  propose(root: string, paths: readonly string[], role: Role): void {
+  setTentativePaths(root: string, paths: readonly string[], role: OwnershipRole): void {
     const hash = (this.contents.infoHashV1 ?? this.contents.infoHashV2)!.toHex().slice(0, 40)
     this.root = root
     this.files = paths.map((path) => ({ root, path, role }))
     this.files.push({ root, path: join('.skep-parts', hash), role: role === 'legacy' ? role : 'none' })
   }
 
-  /** Changes a record in memory. `flush`, `sync` or `commit` stores the change. */
-  update(file: number, change: Partial<FileRecord>): void {
+  /** Updates a file's record in memory, and queues the change for the next write of the ledger file. */
+  updateFileRecord(file: number, change: Partial<FileRecord>): void {
     const before = this.files[file]!
     if (Object.entries(change).every(([key, value]) => before[key as keyof FileRecord] === value)) return
     const record = { ...before, ...change }
@@ -181,13 +194,13 @@ export class Ledger {
     this.unwrittenChanges.push(JSON.stringify({ file, record }))
   }
 
-  addDirectory(directory: string): void {
+  recordCreatedDirectory(directory: string): void {
     if (this.directories.has(directory)) return
     this.directories.add(directory)
     this.unwrittenChanges.push(JSON.stringify({ directory }))
   }
 
-  setRoot(root: string): void {
+  setDownloadDir(root: string): void {
     this.needsSnapshot ||= root !== this.root
     this.root = root
   }
@@ -195,23 +208,23 @@ export class Ledger {
   /**
    * Writes the pending changes without syncing them, so they survive a process crash but not a power failure.
    */
-  flush(): Promise<void> {
-    return this.enqueue((path) => this.append(path))
+  writePendingChanges(): Promise<void> {
+    return this.enqueueWrite((path) => this.appendPendingChanges(path))
   }
 
   /** Writes the pending changes and syncs them, so that they survive a power failure. */
-  sync(): Promise<void> {
-    return this.enqueue(async (path) => {
-      await this.append(path)
+  writeAndFsyncChanges(): Promise<void> {
+    return this.enqueueWrite(async (path) => {
+      await this.appendPendingChanges(path)
       if (!this.hasAppendedSinceSnapshot) return
       await using file = await open(path, 'r+')
       await file.datasync()
     })
   }
 
-  /** Like `sync`, but replaces the file with one snapshot, so that all changes are stored atomically. */
-  commit(): Promise<void> {
-    return this.enqueue(async (path) => {
+  /** Atomically replaces the ledger file with a synced snapshot that includes all pending changes. */
+  writeSnapshotIfChanged(): Promise<void> {
+    return this.enqueueWrite(async (path) => {
       if (this.needsSnapshot || this.hasAppendedSinceSnapshot || this.unwrittenChanges.length > 0)
         await this.writeSnapshot(path)
     })
@@ -221,31 +234,32 @@ export class Ledger {
   async delete(): Promise<void> {
     const { path } = this
     this.path = null
-    await this.queue
+    await this.lastQueuedWrite
     if (path !== null) await rm(path, { force: true })
   }
 
-  private enqueue(work: (path: string) => Promise<void>): Promise<void> {
-    const done = this.queue.then(async () => {
-      if (this.path !== null && this.placed) await work(this.path)
+  private enqueueWrite(work: (path: string) => Promise<void>): Promise<void> {
+    const done = this.lastQueuedWrite.then(async () => {
+      if (this.path !== null && this.hasFinalPaths) await work(this.path)
       else this.unwrittenChanges = []
     })
-    this.queue = done.catch(() => {
+    this.lastQueuedWrite = done.catch(() => {
       this.needsSnapshot = true
     })
     return done
   }
 
-  private async append(path: string): Promise<void> {
+  private async appendPendingChanges(path: string): Promise<void> {
     if (this.needsSnapshot) return await this.writeSnapshot(path)
     if (this.unwrittenChanges.length === 0) return
     await appendFile(path, `${this.unwrittenChanges.splice(0).join('\n')}\n`)
     this.hasAppendedSinceSnapshot = true
     this.syncTimer ??= setTimeout(() => {
       this.syncTimer = null
-      // After a failure, the next flush writes a snapshot and reports the error.
-      this.sync().catch(() => {})
-    }, SYNC_DELAY_MS).unref()
+      // Sync the appended lines in the background. If that fails, the next write rewrites the whole ledger
+      // file and reports any error.
+      this.writeAndFsyncChanges().catch(() => {})
+    }, FSYNC_DELAY_MS).unref()
   }
 
   private async writeSnapshot(path: string): Promise<void> {
@@ -254,11 +268,14 @@ export class Ledger {
     this.unwrittenChanges = []
     this.needsSnapshot = false
     this.hasAppendedSinceSnapshot = false
-    await replaceFile(path, `${JSON.stringify({ root, files, directories: [...this.directories] })}\n`)
+    await replaceFileAtomically(
+      path,
+      `${JSON.stringify({ root, files, directories: [...this.directories] })}\n`,
+    )
   }
 }
 
-function parse<S extends v.GenericSchema>(schema: S, line: string): v.InferOutput<S> | null {
+function parseJsonLine<S extends v.GenericSchema>(schema: S, line: string): v.InferOutput<S> | null {
   try {
     return v.parse(schema, JSON.parse(line))
   } catch {

@@ -8,7 +8,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { HashBatcher } from './batcher.ts'
 
 /** Returns a batcher that has just seen a high data rate. The clock is frozen so that it keeps batching. */
-async function activeBatcher(t: TestContext): Promise<HashBatcher> {
+async function batcherAtHighDataRate(t: TestContext): Promise<HashBatcher> {
   t.mock.method(performance, 'now', () => 0)
   const batcher = new HashBatcher()
   await batcher.sha1([Buffer.alloc(16 << 20)])
@@ -23,7 +23,7 @@ test('does not batch pieces at a low download rate', async (t) => {
 
 test('returns correct hashes for batches of one to nine pieces and for mixed lengths', async (t) => {
   const random = new Random(1)
-  const batcher = await activeBatcher(t)
+  const batcher = await batcherAtHighDataRate(t)
   const lengths = [0, 1, 55, 56, 63, 64, 65, 119, 120, 127, 128, 1000, 65_536, 70_001, 300_001, 262_144]
   const pieces = lengths.flatMap((length, i) =>
     Array.from({ length: 9 - (i % 9) }, () => random.bytes(length)),
@@ -44,9 +44,9 @@ test('returns correct hashes for batches of one to nine pieces and for mixed len
 })
 
 test('flushes a batch as soon as another piece would exceed its memory limit', async (t) => {
-  const batcher = await activeBatcher(t)
+  const batcher = await batcherAtHighDataRate(t)
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  batcher.maxBytes = 2500
+  batcher.maxBatchBytes = 2500
   const hashes = Promise.all([1, 2].map((byte) => batcher.sha1([Buffer.alloc(1000, byte)])))
   assert.notEqual(await Promise.race([hashes, new Promise(setImmediate)]), undefined)
 })

@@ -8,7 +8,7 @@ import { hashLeaves, hashMany, optimalLaneCount } from './multi-buffer.ts'
 
 export type HashJob = {
   /** The consecutive byte ranges to hash, in order. */
-  readonly parts: readonly Part[]
+  readonly inputRanges: readonly HashInputRange[]
   /** The length of each piece. The last piece may be shorter. */
   readonly pieceLengthBytes: number
   /**
@@ -18,9 +18,9 @@ export type HashJob = {
   readonly kind: HashKind
 }
 
-export type Part = {
+export type HashInputRange = {
   /** A file descriptor, bytes that were already read, or null for zeros. */
-  readonly file: number | Uint8Array | null
+  readonly descriptorOrBytes: number | Uint8Array | null
   readonly offsetBytes: number
   readonly lengthBytes: number
 }
@@ -32,10 +32,10 @@ export type Part = {
 export type HashKind = 'sha1' | 'merkle' | 'both'
 
 /** Hash length per piece, in bytes. */
-export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, merkle: 32, both: 52 }
+export const HASH_BYTES_BY_KIND: Readonly<Record<HashKind, number>> = { sha1: 20, merkle: 32, both: 52 }
 
 /** Concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
-export type Hashes = Uint8Array
+export type ConcatenatedPieceHashes = Uint8Array
 
 /** Size of one read. Must be a multiple of the 16 KiB Merkle leaf size. */
 const READ_BUFFER_BYTES = 1024 * 1024
@@ -44,16 +44,16 @@ const MAX_BATCH_BYTES = 8 * 1024 * 1024
 
 const readBuffer = Buffer.allocUnsafeSlow(READ_BUFFER_BYTES)
 const zeroBuffer = Buffer.alloc(READ_BUFFER_BYTES)
-/** The pages of this buffer use no physical memory until they are first touched. */
+/** Holds the pieces of one hash batch. Its pages use no physical memory until they are first touched. */
 const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
 /** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
 let cachedZeroPieceHash = { lengthBytes: -1, hash: zeroBuffer }
 
-export function runHashJob({ parts, pieceLengthBytes, kind }: HashJob): Hashes {
-  const lengthBytes = parts.reduce((sum, part) => sum + part.lengthBytes, 0)
-  const hashBytes = HASH_BYTES[kind]
+export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob): ConcatenatedPieceHashes {
+  const lengthBytes = inputRanges.reduce((sum, part) => sum + part.lengthBytes, 0)
+  const hashBytes = HASH_BYTES_BY_KIND[kind]
   const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
-  const reader = new PartsReader(parts)
+  const reader = new HashInputReader(inputRanges)
   const maxBatchSize =
     kind === 'merkle' ? 1 : Math.min(optimalLaneCount(), MAX_BATCH_BYTES / pieceLengthBytes)
   const into = (piece: number): Uint8Array => hashes.subarray(piece * hashBytes, (piece + 1) * hashBytes)
@@ -68,9 +68,9 @@ export function runHashJob({ parts, pieceLengthBytes, kind }: HashJob): Hashes {
   return hashes
 }
 
-/** Batched version of `hashPiece`. Hashes one piece for each entry of `into`. */
+/** Reads and hashes several pieces with multi-buffer SHA-1. Each hash is written to one entry of `into`. */
 function hashBatch(
-  reader: PartsReader,
+  reader: HashInputReader,
   lengthBytes: number,
   kind: HashKind,
   into: readonly Uint8Array[],
@@ -78,8 +78,8 @@ function hashBatch(
   const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
   for (const i of into.keys()) {
     const bytes = batchBuffer.subarray(i * lengthBytes, (i + 1) * lengthBytes)
-    if (!reader.fill(bytes)) continue
-    if (kind === 'both') writeMerkleRoot(hashLeaves(bytes.subarray(0, reader.filledBytes)), into[i]!)
+    if (!reader.tryReadNext(bytes)) continue
+    if (kind === 'both') writeMerkleRoot(hashLeaves(bytes.subarray(0, reader.lastReadDataBytes)), into[i]!)
     if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
     else found.push({ bytes, into: into[i]! })
   }
@@ -100,21 +100,24 @@ function isAllZeros(bytes: Buffer): boolean {
 }
 
 function writeMerkleRoot(leaves: Uint8Array, into: Uint8Array): void {
-  into.set(merkleRoot(leaves, treeWidthFor(leaves.length / NODE_BYTES), sha), into.length - NODE_BYTES)
+  into.set(
+    merkleRoot(leaves, treeWidthFor(leaves.length / NODE_BYTES), computeDigest),
+    into.length - NODE_BYTES,
+  )
 }
 
 /**
  * Hashes the next piece into `into`. If the piece cannot be read completely, `into` is unchanged, but the
  * reader still advances past it.
  */
-function hashPiece(reader: PartsReader, lengthBytes: number, kind: HashKind, into: Uint8Array): void {
+function hashPiece(reader: HashInputReader, lengthBytes: number, kind: HashKind, into: Uint8Array): void {
   let hash: Hash | null = null
   let isComplete = true
   const leaves: Uint8Array[] = []
   for (let done = 0; done < lengthBytes; done += READ_BUFFER_BYTES) {
     const bytes = readBuffer.subarray(0, Math.min(READ_BUFFER_BYTES, lengthBytes - done))
-    isComplete = reader.fill(bytes) && isComplete
-    if (kind !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.filledBytes)))
+    isComplete = reader.tryReadNext(bytes) && isComplete
+    if (kind !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.lastReadDataBytes)))
     if (kind === 'merkle' || (hash === null && isAllZeros(bytes))) continue
     hash ??= hasherFedWithZeros(done)
     hash.update(bytes)
@@ -125,7 +128,7 @@ function hashPiece(reader: PartsReader, lengthBytes: number, kind: HashKind, int
   writeMerkleRoot(Buffer.concat(leaves), into)
 }
 
-const sha = (name: 'sha1' | 'sha256', bytes: Uint8Array): Uint8Array => sumOf(name, bytes, 'buffer')
+const computeDigest = (name: 'sha1' | 'sha256', bytes: Uint8Array): Uint8Array => sumOf(name, bytes, 'buffer')
 
 function hashOfZeros(lengthBytes: number): Buffer {
   if (cachedZeroPieceHash.lengthBytes !== lengthBytes)
@@ -141,36 +144,37 @@ function hasherFedWithZeros(lengthBytes: number): Hash {
 }
 
 /** Reads the byte ranges of a hash job sequentially. */
-class PartsReader {
-  private readonly parts: readonly Part[]
-  private partIndex = 0
+class HashInputReader {
+  private readonly inputRanges: readonly HashInputRange[]
+  private currentRangeIndex = 0
   /** Bytes consumed of the current part. */
-  private partOffsetBytes = 0
-  /** Number of bytes that the last `fill` call produced, excluding trailing padding. */
-  filledBytes = 0
+  private offsetInCurrentRange = 0
+  /** Number of bytes that the last read produced, excluding trailing padding. */
+  lastReadDataBytes = 0
 
-  constructor(parts: readonly Part[]) {
-    this.parts = parts
+  constructor(parts: readonly HashInputRange[]) {
+    this.inputRanges = parts
   }
 
-  /** Fills `into` with the next bytes. Returns false if a file was unreadable or too short. */
-  fill(into: Buffer): boolean {
+  /** Fills `into` with the job's next bytes. Returns false if a file was unreadable or too short. */
+  tryReadNext(into: Buffer): boolean {
     let isComplete = true
-    this.filledBytes = 0
+    this.lastReadDataBytes = 0
     for (let done = 0; done < into.length; ) {
-      const { file, offsetBytes, lengthBytes } = this.parts[this.partIndex]!
-      const length = Math.min(into.length - done, lengthBytes - this.partOffsetBytes)
+      const { descriptorOrBytes, offsetBytes, lengthBytes } = this.inputRanges[this.currentRangeIndex]!
+      const length = Math.min(into.length - done, lengthBytes - this.offsetInCurrentRange)
       const view = into.subarray(done, done + length)
-      if (file === null) view.fill(0)
-      else if (typeof file !== 'number')
-        view.set(file.subarray(this.partOffsetBytes, this.partOffsetBytes + length))
-      else isComplete = readFully(file, view, offsetBytes + this.partOffsetBytes) && isComplete
+      if (descriptorOrBytes === null) view.fill(0)
+      else if (typeof descriptorOrBytes !== 'number')
+        view.set(descriptorOrBytes.subarray(this.offsetInCurrentRange, this.offsetInCurrentRange + length))
+      else
+        isComplete = readFully(descriptorOrBytes, view, offsetBytes + this.offsetInCurrentRange) && isComplete
       done += length
-      if (file !== null) this.filledBytes = done
-      this.partOffsetBytes += length
-      if (this.partOffsetBytes === lengthBytes) {
-        this.partIndex++
-        this.partOffsetBytes = 0
+      if (descriptorOrBytes !== null) this.lastReadDataBytes = done
+      this.offsetInCurrentRange += length
+      if (this.offsetInCurrentRange === lengthBytes) {
+        this.currentRangeIndex++
+        this.offsetInCurrentRange = 0
       }
     }
     return isComplete

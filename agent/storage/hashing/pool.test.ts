@@ -6,7 +6,7 @@ import { HashPool } from './pool.ts'
 
 test('a closed pool rejects new jobs', async () => {
   const pool = new HashPool(1)
-  const job = { parts: [], pieceLengthBytes: 16_384, kind: 'sha1' } as const
+  const job = { inputRanges: [], pieceLengthBytes: 16_384, kind: 'sha1' } as const
   await pool.hash(job)
   await pool.close()
   await assert.rejects(pool.hash(job), /the hash pool is closed/)

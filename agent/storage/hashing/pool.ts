@@ -4,37 +4,40 @@
 
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
-import type { Hashes, HashJob } from './job.ts'
+import type { ConcatenatedPieceHashes, HashJob } from './job.ts'
 
 const MAX_THREADS = 16
 /** Idle time after which a thread exits. Each thread uses several megabytes. */
 const THREAD_IDLE_TIMEOUT_MS = 3000
 
-type Thread = {
+type HashThread = {
   readonly worker: Worker
-  onResult: ((hashes: Hashes | Error) => void) | null
-  idle: NodeJS.Timeout | null
+  onResult: ((hashes: ConcatenatedPieceHashes | Error) => void) | null
+  idleExitTimer: NodeJS.Timeout | null
 }
-type QueuedJob = { readonly job: HashJob; readonly onResult: (hashes: Hashes | Error) => void }
+type QueuedJob = {
+  readonly job: HashJob
+  readonly onResult: (hashes: ConcatenatedPieceHashes | Error) => void
+}
 
 const closedError = (): Error => new Error('the hash pool is closed')
 
 export class HashPool {
   /** Maximum number of concurrent jobs. */
   readonly maxThreads: number
-  private readonly threads = new Set<Thread>()
+  private readonly threads = new Set<HashThread>()
   private readonly queuedJobs: QueuedJob[] = []
-  private closed = false
+  private isClosed = false
 
   constructor(maxThreads = Math.min(MAX_THREADS, availableParallelism())) {
     this.maxThreads = maxThreads
   }
 
   /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
-  hash(job: HashJob): Promise<Hashes> {
-    if (this.closed) return Promise.reject(closedError())
+  hash(job: HashJob): Promise<ConcatenatedPieceHashes> {
+    if (this.isClosed) return Promise.reject(closedError())
     return new Promise((resolve, reject) => {
-      const onResult = (hashes: Hashes | Error): void => {
+      const onResult = (hashes: ConcatenatedPieceHashes | Error): void => {
         if (hashes instanceof Error) reject(hashes)
         else resolve(hashes)
       }
@@ -45,29 +48,29 @@ export class HashPool {
 
   /** Lets running jobs finish and rejects the queued ones. */
   async close(): Promise<void> {
-    this.closed = true
+    this.isClosed = true
     for (const { onResult } of this.queuedJobs.splice(0)) onResult(closedError())
     await Promise.all([...this.threads].map((thread) => this.stopThread(thread)))
   }
 
   /** Asks a thread to exit. Terminating a thread while it loads native code would crash the process. */
-  private async stopThread(thread: Thread): Promise<void> {
-    const { worker, idle } = thread
+  private async stopThread(thread: HashThread): Promise<void> {
+    const { worker, idleExitTimer } = thread
     // Remove the thread from the pool first, so that it gets no new jobs.
     this.threads.delete(thread)
-    if (idle !== null) clearTimeout(idle)
+    if (idleExitTimer !== null) clearTimeout(idleExitTimer)
     worker.ref()
     worker.postMessage(null)
     await new Promise((done) => worker.once('exit', done))
   }
 
-  private spawnThread(): Thread | undefined {
+  private spawnThread(): HashThread | undefined {
     if (this.threads.size >= this.maxThreads) return undefined
     const worker = new Worker(new URL('./thread.ts', import.meta.url))
-    const thread: Thread = { worker, onResult: null, idle: null }
+    const thread: HashThread = { worker, onResult: null, idleExitTimer: null }
     this.threads.add(thread)
     worker.unref()
-    worker.on('message', (hashes: Hashes) => {
+    worker.on('message', (hashes: ConcatenatedPieceHashes) => {
       const onResult = thread.onResult
       thread.onResult = null
       onResult?.(hashes)
@@ -84,14 +87,14 @@ export class HashPool {
     return thread
   }
 
-  private dispatchNextJob(thread: Thread | undefined): void {
+  private dispatchNextJob(thread: HashThread | undefined): void {
     if (thread === undefined || thread.onResult !== null || !this.threads.has(thread)) return
-    if (thread.idle !== null) clearTimeout(thread.idle)
-    thread.idle = null
+    if (thread.idleExitTimer !== null) clearTimeout(thread.idleExitTimer)
+    thread.idleExitTimer = null
     const queued = this.queuedJobs.shift()
     if (queued === undefined) {
       thread.worker.unref()
-      thread.idle = setTimeout(() => void this.stopThread(thread), THREAD_IDLE_TIMEOUT_MS).unref()
+      thread.idleExitTimer = setTimeout(() => void this.stopThread(thread), THREAD_IDLE_TIMEOUT_MS).unref()
       return
     }
     thread.onResult = queued.onResult

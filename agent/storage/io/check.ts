@@ -1,10 +1,10 @@
 // Hashes pieces that are already on disk, in order and on all cores. The caller selects the pieces and
 // evaluates the results.
 
-import { HASH_BYTES, type HashKind } from '../hashing/job.ts'
+import { HASH_BYTES_BY_KIND, type HashKind } from '../hashing/job.ts'
 import type { HashPool } from '../hashing/pool.ts'
 import type { PieceVerifier } from './digest.ts'
-import type { Folder } from './file-set.ts'
+import type { TorrentFileSet } from './file-set.ts'
 
 /**
  * Target size of one hashing job: large enough to amortize the thread message, small enough to cancel
@@ -12,77 +12,82 @@ import type { Folder } from './file-set.ts'
  */
 const TARGET_JOB_BYTES = 8 * 1024 * 1024
 /** Consecutive pieces that span more files than this are hashed in one job per piece. */
-const MAX_RUN_FILES = 32
+const MAX_FILES_PER_MULTI_PIECE_JOB = 32
 
 export type HashPiecesOptions = {
-  readonly files: Folder
-  readonly pool: HashPool
+  readonly fileSet: TorrentFileSet
+  readonly hashPool: HashPool
   /** Piece indexes in ascending order. */
-  readonly pieces: ArrayLike<number>
+  readonly pieceIndexes: ArrayLike<number>
   readonly hashKind: HashKind
   readonly signal: AbortSignal
   /** Called once per piece, in any order. The hash is null if the piece could not be read completely. */
   onHashed(piece: number, hash: Uint8Array | null): void
 }
 
-export type CheckOptions = Omit<HashPiecesOptions, 'hashKind' | 'onHashed'> & {
+export type VerifyPiecesOptions = Omit<HashPiecesOptions, 'hashKind' | 'onHashed'> & {
   readonly verifier: PieceVerifier
   /** Called once per piece, in any order, with whether its hash matches. */
   onChecked(piece: number, matches: boolean): void
 }
 
 /** Hashes pieces and compares them with their expected hashes. */
-export const verifyPieces = ({ verifier, onChecked, ...options }: CheckOptions): Promise<void> =>
+export const verifyPieces = ({ verifier, onChecked, ...options }: VerifyPiecesOptions): Promise<void> =>
   hashPieces({
     ...options,
     hashKind: verifier.hashKind,
-    onHashed: (piece, hash) => onChecked(piece, verifier.matches(piece, hash)),
+    onHashed: (piece, hash) => onChecked(piece, verifier.matchesExpectedHash(piece, hash)),
   })
 
-/** Resolves when all pieces are hashed, or shortly after `signal` aborts, leaving the rest unhashed. */
+/** Hashes pieces from disk. Resolves when all are hashed, or shortly after `signal` aborts. */
 export async function hashPieces(options: HashPiecesOptions): Promise<void> {
   const runs = consecutivePieceRuns(options)
   const worker = async (): Promise<void> => {
     for (const run of runs) {
       if (options.signal.aborted) return
-      await hashPieceRun(options, run.first, run.count)
+      await hashPieceRun(options, run.firstPiece, run.pieceCount)
     }
   }
   // Keep one more job in flight than there are threads, so that no thread idles.
-  await Promise.all(Array.from({ length: options.pool.maxThreads + 1 }, worker))
+  await Promise.all(Array.from({ length: options.hashPool.maxThreads + 1 }, worker))
 }
 
-type PieceRun = { readonly first: number; readonly count: number }
+type ConsecutivePieces = { readonly firstPiece: number; readonly pieceCount: number }
 
-/** Yields runs of consecutive pieces. All workers pull from the same generator. */
-function* consecutivePieceRuns({ files, pieces }: HashPiecesOptions): Generator<PieceRun> {
-  const { pieceLengthBytes } = files.layout.contents
+/** Groups the pieces into runs of consecutive pieces, one run per hash job. */
+function* consecutivePieceRuns({ fileSet, pieceIndexes }: HashPiecesOptions): Generator<ConsecutivePieces> {
+  const { pieceLengthBytes } = fileSet.layout.contents
   const maxCount = Math.max(1, Math.floor(TARGET_JOB_BYTES / pieceLengthBytes))
-  for (let i = 0; i < pieces.length; ) {
-    const first = pieces[i]!
-    let count = 1
-    while (count < maxCount && pieces[i + count] === first + count) count++
-    const filesCount = files.layout.fileRanges(first * pieceLengthBytes, count * pieceLengthBytes).length
-    if (filesCount > MAX_RUN_FILES) count = 1
-    yield { first, count }
-    i += count
+  for (let i = 0; i < pieceIndexes.length; ) {
+    const firstPiece = pieceIndexes[i]!
+    let pieceCount = 1
+    while (pieceCount < maxCount && pieceIndexes[i + pieceCount] === firstPiece + pieceCount) pieceCount++
+    const filesCount = fileSet.layout.splitRangeByFile(
+      firstPiece * pieceLengthBytes,
+      pieceCount * pieceLengthBytes,
+    ).length
+    if (filesCount > MAX_FILES_PER_MULTI_PIECE_JOB) pieceCount = 1
+    yield { firstPiece, pieceCount }
+    i += pieceCount
   }
 }
 
 async function hashPieceRun(options: HashPiecesOptions, first: number, count: number): Promise<void> {
-  const { files, pool, hashKind, signal } = options
-  const { pieceLengthBytes, lengthBytes } = files.layout.contents
+  const { fileSet, hashPool, hashKind, signal } = options
+  const { pieceLengthBytes, lengthBytes } = fileSet.layout.contents
   const begin = first * pieceLengthBytes
   const length = Math.min(lengthBytes - begin, count * pieceLengthBytes)
-  const hashes = await files
-    .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, kind: hashKind }))
+  const hashes = await fileSet
+    .withHashInputRanges(begin, length, (inputRanges) =>
+      hashPool.hash({ inputRanges, pieceLengthBytes, kind: hashKind }),
+    )
     .catch(() => null)
   if (hashes === null && count > 1) {
     // A file is missing or cannot be opened. Retry piece by piece, since other files may be readable.
     for (let i = 0; i < count && !signal.aborted; i++) await hashPieceRun(options, first + i, 1)
     return
   }
-  const hashBytes = HASH_BYTES[hashKind]
+  const hashBytes = HASH_BYTES_BY_KIND[hashKind]
   for (let i = 0; i < count; i++) {
     const hash = hashes?.subarray(i * hashBytes, (i + 1) * hashBytes)
     options.onHashed(first + i, hash?.some((byte) => byte !== 0) ? hash : null)

@@ -14,7 +14,7 @@ test('verifies a piece against its Merkle root for any update size and detects a
     const verify = async (bytes: Buffer) => {
       const digest = merkleDigest(() => ({ root, width: 8 }))
       for (let at = 0; at < bytes.length; at += part) digest.update(bytes.subarray(at, at + part))
-      return digest.matches()
+      return digest.matchesExpectedHash()
     }
     assert.equal(await verify(piece), true)
     const wrong = Buffer.from(piece)

@@ -7,34 +7,34 @@ import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../wi
 import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
 import type { HashBatcher } from '../hashing/batcher.ts'
 import type { HashKind } from '../hashing/job.ts'
-import { hashLeaves, optimalLaneCount, type Parts } from '../hashing/multi-buffer.ts'
+import { type HashInputChunks, hashLeaves, optimalLaneCount } from '../hashing/multi-buffer.ts'
 
 const SHA1_BYTES = 20
 
-export type Digest = {
+export type PieceDigest = {
   update(bytes: Uint8Array): void
   /**
    * Verifies a piece that is entirely in memory, given as whole chunks. This is faster than `update`, so
    * callers should not hash the piece beforehand. Null if no faster method is available.
    */
-  readonly verifyInMemory: ((parts: Parts) => Promise<boolean>) | null
+  readonly verifyInMemory: ((parts: HashInputChunks) => Promise<boolean>) | null
   /** True if the hash matches. Call it after the last `update`. */
-  matches(): boolean | Promise<boolean>
+  matchesExpectedHash(): boolean | Promise<boolean>
 }
 
 /** Verifies the pieces of one torrent. */
 export type PieceVerifier = {
   readonly hashKind: HashKind
   /** False if the piece's expected hash is not known yet, as in a v2 torrent from a magnet link. */
-  hasHash(piece: number): boolean
-  hasAllHashes(): boolean
+  knowsExpectedHash(piece: number): boolean
+  knowsAllExpectedHashes(): boolean
   /** Returns an incremental digest for the piece. Bytes must be supplied in order. */
-  digest(piece: number): Digest
+  createDigest(piece: number): PieceDigest
   /**
    * True if the hash, as computed by a hashing thread for the algorithm `hashKind`, matches the piece. False
    * for null.
    */
-  matches(piece: number, actual: Uint8Array | null): boolean
+  matchesExpectedHash(piece: number, actual: Uint8Array | null): boolean
   /**
    * Returns a 20-byte block hash for comparing blocks: SHA-1 for v1 torrents, otherwise the truncated SHA-256
    * leaf hash.
@@ -60,24 +60,26 @@ export function createPieceVerifier(
     return {
       hashKind: 'sha1',
       blockHash,
-      hasHash: () => true,
-      hasAllHashes: () => true,
-      digest: (piece) => sha1Digest(expected(piece), batcher),
-      matches: (piece, actual) => actual !== null && Buffer.compare(actual, expected(piece)) === 0,
+      knowsExpectedHash: () => true,
+      knowsAllExpectedHashes: () => true,
+      createDigest: (piece) => sha1Digest(expected(piece), batcher),
+      matchesExpectedHash: (piece, actual) =>
+        actual !== null && Buffer.compare(actual, expected(piece)) === 0,
     }
   }
   if (roots === null) throw new Error('a v2 torrent needs its piece layers')
   return {
     hashKind: 'merkle',
     blockHash,
-    hasHash: (piece) => roots.get(piece) !== null,
-    hasAllHashes: () => roots.complete,
-    digest: (piece) => merkleDigest(() => roots.get(piece) ?? roots.waitFor(piece)),
-    matches(piece, actual) {
-      const expected = roots.get(piece)
+    knowsExpectedHash: (piece) => roots.expectedRootOf(piece) !== null,
+    knowsAllExpectedHashes: () => roots.hasAllHashes,
+    createDigest: (piece) =>
+      merkleDigest(() => roots.expectedRootOf(piece) ?? roots.waitForExpectedRoot(piece)),
+    matchesExpectedHash(piece, actual) {
+      const expected = roots.expectedRootOf(piece)
       if (actual === null || expected === null) return false
       const width = treeWidthFor(Math.ceil(pieceBytes(contents, piece) / LEAF_BYTES))
-      const root = merkleRoot(actual, expected.width / width, hashBytes, treeHeightFor(width))
+      const root = merkleRoot(actual, expected.width / width, computeHash, treeHeightFor(width))
       return Buffer.compare(root, expected.root) === 0
     },
   }
@@ -87,16 +89,16 @@ export function createPieceVerifier(
  * The expected Merkle root of a piece and its number of leaves (`width`). Null if the root will never be
  * known.
  */
-type ExpectedRoot = ReturnType<PieceRoots['get']>
+type ExpectedMerkleRoot = ReturnType<PieceRoots['expectedRootOf']>
 
-const hashBytes = (name: string, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
+const computeHash = (name: string, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
 
 /** Returns a digest for a v1 piece. `expected` is its 20-byte SHA-1 hash (BEP 3). */
-function sha1Digest(expected: Uint8Array, batcher: HashBatcher): Digest {
+function sha1Digest(expected: Uint8Array, batcher: HashBatcher): PieceDigest {
   let hash: Hash | null = null
   return {
     update: (bytes) => void (hash ??= createHash('sha1')).update(bytes),
-    matches: () => hash?.digest().equals(expected) ?? false,
+    matchesExpectedHash: () => hash?.digest().equals(expected) ?? false,
     verifyInMemory:
       optimalLaneCount() > 1
         ? async (parts) => Buffer.compare(await batcher.sha1(parts), expected) === 0
@@ -105,7 +107,7 @@ function sha1Digest(expected: Uint8Array, batcher: HashBatcher): Digest {
 }
 
 /** Returns a digest for a v2 piece (BEP 52). `expected` is called only after all data has been hashed. */
-export function merkleDigest(expected: () => ExpectedRoot | Promise<ExpectedRoot>): Digest {
+export function merkleDigest(expected: () => ExpectedMerkleRoot | Promise<ExpectedMerkleRoot>): PieceDigest {
   const leaves: Uint8Array[] = []
   /** Hash state of the current leaf if only part of it has arrived. */
   let partialLeaf: Hash | null = null
@@ -125,13 +127,13 @@ export function merkleDigest(expected: () => ExpectedRoot | Promise<ExpectedRoot
         partialLeaf = null
       }
     },
-    async matches() {
+    async matchesExpectedHash() {
       if (partialLeaf !== null) leaves.push(partialLeaf.digest())
       const expectedHash = await expected()
       return (
         expectedHash !== null &&
         Buffer.from(expectedHash.root).equals(
-          merkleRoot(Buffer.concat(leaves), expectedHash.width, hashBytes),
+          merkleRoot(Buffer.concat(leaves), expectedHash.width, computeHash),
         )
       )
     },

@@ -2,9 +2,9 @@
 // hashed in order, and a piece is written once its hash matches. Large pieces are written as they arrive, so
 // memory use does not depend on the piece length. The torrent core decides which blocks to accept.
 
-import { bytesOfBits, hasBit, setBit } from '../../torrent/state/bitfield.ts'
+import { bitfieldByteLength, hasBit, setBit } from '../../torrent/state/bitfield.ts'
 import { CHUNK_BYTES, type MemorySlab } from '../fs/memory.ts'
-import type { Digest } from './digest.ts'
+import type { PieceDigest } from './digest.ts'
 
 const BLOCK_BYTES = 16 * 1024
 const BLOCKS_PER_CHUNK = CHUNK_BYTES / BLOCK_BYTES
@@ -16,29 +16,29 @@ const CHUNKS_PER_DISK_OPERATION = 16
 const BLOCK_HASH_BYTES = 20
 const NO_CHUNK = -1
 
-/** The bit flags for a block's state follow. This one is set while the block is being received. */
-const BLOCK_RECEIVING = 1
-const BLOCK_IN_MEMORY = 2
-const BLOCK_ON_DISK = 4
+/** Block state flag: the block is being received. */
+const BLOCK_FLAG_RECEIVING = 1
+const BLOCK_FLAG_IN_MEMORY = 2
+const BLOCK_FLAG_ON_DISK = 4
 
 type PartialPiece = {
   readonly piece: number
   readonly lengthBytes: number
   /** For each chunk of the piece, the index of its memory chunk, or -1 if it has none. */
-  readonly chunks: Int32Array
+  readonly slabChunkIndexes: Int32Array
   /** For each block of the piece, its `BLOCK_*` state flags. */
   readonly blockFlags: Uint8Array
-  digest: Digest
+  digest: PieceDigest
   /** Number of leading chunks that have been hashed. */
-  hashedChunks: number
+  hashedChunkCount: number
   /** Number of leading chunks that have been written or are being written. */
-  writtenChunks: number
-  /** Number of blocks that were downloaded again because their first sender was not trusted. */
-  replacedBlocks: number
+  writtenChunkCount: number
+  /** Number of times that a block of this piece was overwritten by a copy from another peer. */
+  replacedBlockCount: number
   /** Tail of the write queue. Resolves when all queued writes are done. */
-  writing: Promise<void>
+  lastQueuedWrite: Promise<void>
   /** True once the piece has been submitted for verification or discarded. */
-  isClosed: boolean
+  isVerifyingOrDiscarded: boolean
 }
 
 /**
@@ -47,18 +47,18 @@ type PartialPiece = {
  */
 export type PieceBackend = {
   pieceBytes(piece: number): number
-  digest(piece: number): Digest
+  digest(piece: number): PieceDigest
   write(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
   read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
   /** Transfers a chunk of a verified piece to the read cache. */
-  keep(piece: number, chunk: number, memoryChunk: number): void
-  hash(block: Uint8Array): Uint8Array
+  moveChunkToReadCache(piece: number, chunk: number, memoryChunk: number): void
+  hashBlock(block: Uint8Array): Uint8Array
 }
 
 export type VerifyResult = { readonly ok: boolean; readonly blockHashes: Uint8Array | null }
 
 export class PieceBuffers {
-  private readonly memory: MemorySlab
+  private readonly memorySlab: MemorySlab
   private readonly backend: PieceBackend
   private readonly partialPieces = new Map<number, PartialPiece>()
   private lastUsedPiece: PartialPiece | null = null
@@ -68,10 +68,10 @@ export class PieceBuffers {
   private readonly discardedPieceWrites = new Map<number, Promise<void>>()
   /** Pieces that are being verified or written. Their memory will be released soon. */
   private readonly pendingVerifications = new Map<number, Promise<VerifyResult>>()
-  private isSpilling = false
+  private isSpillingToDisk = false
 
   constructor(memory: MemorySlab, backend: PieceBackend) {
-    this.memory = memory
+    this.memorySlab = memory
     this.backend = backend
   }
 
@@ -79,65 +79,67 @@ export class PieceBuffers {
    * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full;
    * `MemorySlab.onMemoryAvailable` is called once there is space.
    */
-  offsetFor(piece: number, begin: number): number {
+  slabOffsetOf(piece: number, begin: number): number {
     const partial = this.lastUsedPiece?.piece === piece ? this.lastUsedPiece : this.getOrCreatePartial(piece)
     const index = Math.floor(begin / CHUNK_BYTES)
-    let chunk = partial.chunks[index]!
+    let chunk = partial.slabChunkIndexes[index]!
     if (chunk === NO_CHUNK) {
-      chunk = this.memory.allocate()
+      chunk = this.memorySlab.allocateDownloadChunk()
       if (chunk === NO_CHUNK) {
         void this.spillToDisk()
         return NO_CHUNK
       }
-      partial.chunks[index] = chunk
+      partial.slabChunkIndexes[index] = chunk
     }
     const block = Math.floor(begin / BLOCK_BYTES)
-    if ((partial.blockFlags[block]! & (BLOCK_IN_MEMORY | BLOCK_ON_DISK)) !== 0)
+    if ((partial.blockFlags[block]! & (BLOCK_FLAG_IN_MEMORY | BLOCK_FLAG_ON_DISK)) !== 0)
       this.resetBlock(partial, block)
-    partial.blockFlags[block]! |= BLOCK_RECEIVING
+    partial.blockFlags[block]! |= BLOCK_FLAG_RECEIVING
     return chunk * CHUNK_BYTES + (begin % CHUNK_BYTES)
   }
 
   /** Resets a block that another peer is sending again. Restarts the hash if it already covers the block. */
   private resetBlock(partial: PartialPiece, block: number): void {
-    partial.replacedBlocks++
+    partial.replacedBlockCount++
     partial.blockFlags[block] = 0
     const index = Math.floor(block / BLOCKS_PER_CHUNK)
-    partial.writtenChunks = Math.min(partial.writtenChunks, index)
-    if (partial.hashedChunks <= index) return
+    partial.writtenChunkCount = Math.min(partial.writtenChunkCount, index)
+    if (partial.hashedChunkCount <= index) return
     partial.digest = this.backend.digest(partial.piece)
-    partial.hashedChunks = 0
+    partial.hashedChunkCount = 0
   }
 
   /** Marks a block as completely received. */
   onBlockReceived(piece: number, begin: number): void {
     const partial = this.partialPieces.get(piece)
     if (partial === undefined) return
-    partial.blockFlags[Math.floor(begin / BLOCK_BYTES)] = BLOCK_IN_MEMORY
+    partial.blockFlags[Math.floor(begin / BLOCK_BYTES)] = BLOCK_FLAG_IN_MEMORY
     if (partial.lengthBytes > MAX_BUFFERED_PIECE_BYTES) {
-      this.hashAvailable(partial)
-      this.writeBehind(partial)
-    } else if (partial.digest.verifyInMemory === null) this.hashAvailable(partial)
+      this.hashCompleteChunks(partial)
+      this.writeHashedChunks(partial)
+    } else if (partial.digest.verifyInMemory === null) this.hashCompleteChunks(partial)
   }
 
   /** Discards a partially received block after its sender disconnected. */
   onBlockAbandoned(piece: number, begin: number): void {
     const partial = this.partialPieces.get(piece)
-    if (partial !== undefined) partial.blockFlags[Math.floor(begin / BLOCK_BYTES)]! &= ~BLOCK_RECEIVING
+    if (partial !== undefined) partial.blockFlags[Math.floor(begin / BLOCK_BYTES)]! &= ~BLOCK_FLAG_RECEIVING
   }
 
-  /** Restores the blocks that a previous run wrote to disk. `blocks` is a bitfield, high bit first. */
-  resume(piece: number, blocks: Uint8Array): void {
+  /**
+   * Marks the blocks that the resume data lists as already on disk. `blocks` is a bitfield, high bit first.
+   */
+  markBlocksOnDisk(piece: number, blocks: Uint8Array): void {
     const partial = this.getOrCreatePartial(piece)
     for (const block of partial.blockFlags.keys())
-      if (hasBit(blocks, block)) partial.blockFlags[block] = BLOCK_ON_DISK
+      if (hasBit(blocks, block)) partial.blockFlags[block] = BLOCK_FLAG_ON_DISK
   }
 
   /**
    * Verifies a piece whose blocks have all arrived. If the hash matches, the piece is written before this
    * resolves.
    */
-  verify(piece: number, withHashes: boolean): Promise<VerifyResult> {
+  verifyPiece(piece: number, withHashes: boolean): Promise<VerifyResult> {
     const verdict = this.verifyAndWrite(this.getOrCreatePartial(piece), withHashes)
     this.pendingVerifications.set(piece, verdict)
     const cleanUp = (): unknown => this.pendingVerifications.delete(piece)
@@ -146,12 +148,12 @@ export class PieceBuffers {
   }
 
   private async verifyAndWrite(partial: PartialPiece, withHashes: boolean): Promise<VerifyResult> {
-    this.detach(partial)
+    this.stopTrackingPiece(partial)
     try {
       const ok = await this.hashMatches(partial)
       const hashes = withHashes || !ok ? await this.blockHashes(partial) : null
       if (ok) {
-        await this.writeChunks(partial, 0, partial.chunks.length)
+        await this.writeChunks(partial, 0, partial.slabChunkIndexes.length)
         this.moveChunksToReadCache(partial)
       }
       return { ok, blockHashes: hashes }
@@ -161,24 +163,24 @@ export class PieceBuffers {
   }
 
   private async hashMatches(partial: PartialPiece): Promise<boolean> {
-    await partial.writing
-    const { chunks, digest, hashedChunks } = partial
+    await partial.lastQueuedWrite
+    const { slabChunkIndexes, digest, hashedChunkCount } = partial
     const { verifyInMemory } = digest
     if (
       verifyInMemory !== null &&
-      hashedChunks === 0 &&
-      chunks.every((_, index) => this.isChunkComplete(partial, index))
+      hashedChunkCount === 0 &&
+      slabChunkIndexes.every((_, index) => this.isChunkComplete(partial, index))
     )
       return verifyInMemory(this.blockViews(partial, 0, partial.blockFlags.length))
     await this.hashRemainingChunks(partial)
-    return digest.matches()
+    return digest.matchesExpectedHash()
   }
 
-  discard(piece: number): void {
+  discardPiece(piece: number): void {
     const partial = this.partialPieces.get(piece)
     if (partial === undefined) return
-    this.detach(partial)
-    const writesSettled = partial.writing.then(
+    this.stopTrackingPiece(partial)
+    const writesSettled = partial.lastQueuedWrite.then(
       () => this.freeChunks(partial),
       () => this.freeChunks(partial),
     )
@@ -205,11 +207,11 @@ export class PieceBuffers {
   async flushPartialPieces(writing: boolean): Promise<Map<number, Uint8Array>> {
     const found = new Map<number, Uint8Array>()
     for (const partial of [...this.partialPieces.values()]) {
-      if (writing) await this.writeChunks(partial, 0, partial.chunks.length)
-      if (partial.isClosed) continue
-      const blocks = new Uint8Array(bytesOfBits(partial.blockFlags.length))
+      if (writing) await this.writeChunks(partial, 0, partial.slabChunkIndexes.length)
+      if (partial.isVerifyingOrDiscarded) continue
+      const blocks = new Uint8Array(bitfieldByteLength(partial.blockFlags.length))
       for (const [block, state] of partial.blockFlags.entries())
-        if ((state & BLOCK_ON_DISK) !== 0) setBit(blocks, block)
+        if ((state & BLOCK_FLAG_ON_DISK) !== 0) setBit(blocks, block)
       if (blocks.some((byte) => byte !== 0)) found.set(partial.piece, blocks)
     }
     return found
@@ -217,7 +219,7 @@ export class PieceBuffers {
 
   /** Discards all partial pieces and releases their memory. */
   clear(): void {
-    for (const piece of [...this.partialPieces.keys()]) this.discard(piece)
+    for (const piece of [...this.partialPieces.keys()]) this.discardPiece(piece)
   }
 
   private getOrCreatePartial(piece: number): PartialPiece {
@@ -227,14 +229,14 @@ export class PieceBuffers {
       partial = {
         piece,
         lengthBytes,
-        chunks: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NO_CHUNK),
+        slabChunkIndexes: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NO_CHUNK),
         blockFlags: new Uint8Array(Math.ceil(lengthBytes / BLOCK_BYTES)),
         digest: this.backend.digest(piece),
-        hashedChunks: 0,
-        writtenChunks: 0,
-        replacedBlocks: 0,
-        writing: this.discardedPieceWrites.get(piece) ?? Promise.resolve(),
-        isClosed: false,
+        hashedChunkCount: 0,
+        writtenChunkCount: 0,
+        replacedBlockCount: 0,
+        lastQueuedWrite: this.discardedPieceWrites.get(piece) ?? Promise.resolve(),
+        isVerifyingOrDiscarded: false,
       }
       this.partialPieces.set(piece, partial)
     }
@@ -242,8 +244,8 @@ export class PieceBuffers {
     return partial
   }
 
-  private detach(partial: PartialPiece): void {
-    partial.isClosed = true
+  private stopTrackingPiece(partial: PartialPiece): void {
+    partial.isVerifyingOrDiscarded = true
     this.partialPieces.delete(partial.piece)
     if (this.lastUsedPiece === partial) this.lastUsedPiece = null
   }
@@ -252,13 +254,13 @@ export class PieceBuffers {
   private isChunkComplete(partial: PartialPiece, index: number): boolean {
     const end = Math.min(partial.blockFlags.length, (index + 1) * BLOCKS_PER_CHUNK)
     for (let block = index * BLOCKS_PER_CHUNK; block < end; block++)
-      if ((partial.blockFlags[block]! & BLOCK_IN_MEMORY) === 0) return false
+      if ((partial.blockFlags[block]! & BLOCK_FLAG_IN_MEMORY) === 0) return false
     return true
   }
 
   private chunkView(partial: PartialPiece, index: number): Uint8Array {
-    const at = partial.chunks[index]! * CHUNK_BYTES
-    return this.memory.bytes.subarray(at, at + this.chunkBytes(partial, index))
+    const at = partial.slabChunkIndexes[index]! * CHUNK_BYTES
+    return this.memorySlab.bytes.subarray(at, at + this.chunkBytes(partial, index))
   }
 
   private chunkBytes(partial: PartialPiece, index: number): number {
@@ -268,27 +270,27 @@ export class PieceBuffers {
   /**
    * Hashes the next complete chunks. Hashing incrementally keeps a large piece from blocking the event loop.
    */
-  private hashAvailable(partial: PartialPiece): void {
+  private hashCompleteChunks(partial: PartialPiece): void {
     while (
-      partial.hashedChunks < partial.chunks.length &&
-      this.isChunkComplete(partial, partial.hashedChunks)
+      partial.hashedChunkCount < partial.slabChunkIndexes.length &&
+      this.isChunkComplete(partial, partial.hashedChunkCount)
     )
-      partial.digest.update(this.chunkView(partial, partial.hashedChunks++))
+      partial.digest.update(this.chunkView(partial, partial.hashedChunkCount++))
   }
 
   /** Finishes the hash. Chunks that were evicted before they could be hashed are read back from disk. */
   private async hashRemainingChunks(partial: PartialPiece): Promise<void> {
-    this.hashAvailable(partial)
-    if (partial.hashedChunks === partial.chunks.length) return
-    await this.writeChunks(partial, partial.hashedChunks, partial.chunks.length)
+    this.hashCompleteChunks(partial)
+    if (partial.hashedChunkCount === partial.slabChunkIndexes.length) return
+    await this.writeChunks(partial, partial.hashedChunkCount, partial.slabChunkIndexes.length)
     const scratch = Buffer.allocUnsafeSlow(CHUNKS_PER_DISK_OPERATION * CHUNK_BYTES)
-    while (partial.hashedChunks < partial.chunks.length) {
-      const begin = partial.hashedChunks * CHUNK_BYTES
+    while (partial.hashedChunkCount < partial.slabChunkIndexes.length) {
+      const begin = partial.hashedChunkCount * CHUNK_BYTES
       const run = scratch.subarray(0, Math.min(scratch.length, partial.lengthBytes - begin))
       await this.backend.read(partial.piece, begin, [run])
       for (let at = 0; at < run.length; at += CHUNK_BYTES)
         partial.digest.update(run.subarray(at, at + CHUNK_BYTES))
-      partial.hashedChunks += Math.ceil(run.length / CHUNK_BYTES)
+      partial.hashedChunkCount += Math.ceil(run.length / CHUNK_BYTES)
     }
   }
 
@@ -300,25 +302,25 @@ export class PieceBuffers {
       const begin = block * BLOCK_BYTES
       const length = Math.min(BLOCK_BYTES, partial.lengthBytes - begin)
       let bytes: Uint8Array = scratch.subarray(0, length)
-      if ((state & BLOCK_IN_MEMORY) !== 0) {
+      if ((state & BLOCK_FLAG_IN_MEMORY) !== 0) {
         const from = begin % CHUNK_BYTES
         bytes = this.chunkView(partial, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
       } else await this.backend.read(partial.piece, begin, [bytes])
-      hashes.set(this.backend.hash(bytes), block * BLOCK_HASH_BYTES)
+      hashes.set(this.backend.hashBlock(bytes), block * BLOCK_HASH_BYTES)
     }
     return hashes
   }
 
   /** Writes the hashed chunks of a large piece in batches and releases their memory. */
-  private writeBehind(partial: PartialPiece): void {
-    const { hashedChunks, writtenChunks, chunks } = partial
+  private writeHashedChunks(partial: PartialPiece): void {
+    const { hashedChunkCount, writtenChunkCount, slabChunkIndexes } = partial
     if (
-      hashedChunks - writtenChunks < CHUNKS_PER_DISK_OPERATION &&
-      (hashedChunks < chunks.length || hashedChunks === writtenChunks)
+      hashedChunkCount - writtenChunkCount < CHUNKS_PER_DISK_OPERATION &&
+      (hashedChunkCount < slabChunkIndexes.length || hashedChunkCount === writtenChunkCount)
     )
       return
-    partial.writtenChunks = hashedChunks
-    this.writeChunks(partial, writtenChunks, hashedChunks).then(
+    partial.writtenChunkCount = hashedChunkCount
+    this.writeChunks(partial, writtenChunkCount, hashedChunkCount).then(
       () => this.freeWrittenChunks(partial),
       () => {},
     )
@@ -329,19 +331,19 @@ export class PieceBuffers {
    * free memory anyway.
    */
   private async spillToDisk(): Promise<void> {
-    if (this.isSpilling || this.pendingVerifications.size > 0) return
-    this.isSpilling = true
+    if (this.isSpillingToDisk || this.pendingVerifications.size > 0) return
+    this.isSpillingToDisk = true
     try {
       for (const partial of [...this.partialPieces.values()]) {
-        // The piece completed in the meantime and needs its memory for hashing.
-        if (partial.isClosed) continue
-        await this.writeChunks(partial, 0, partial.chunks.length)
-        if (!partial.isClosed && this.freeWrittenChunks(partial) > 0) return
+        // Skip a piece that is now being verified or was discarded: its buffers must not be freed here.
+        if (partial.isVerifyingOrDiscarded) continue
+        await this.writeChunks(partial, 0, partial.slabChunkIndexes.length)
+        if (!partial.isVerifyingOrDiscarded && this.freeWrittenChunks(partial) > 0) return
       }
     } catch {
       // The store is closing. The unwritten blocks will be downloaded again.
     } finally {
-      this.isSpilling = false
+      this.isSpillingToDisk = false
     }
   }
 
@@ -350,16 +352,17 @@ export class PieceBuffers {
    * in memory.
    */
   private writeChunks(partial: PartialPiece, from: number, to: number): Promise<void> {
-    const next = partial.writing.then(async () => {
+    const next = partial.lastQueuedWrite.then(async () => {
       const end = Math.min(partial.blockFlags.length, to * BLOCKS_PER_CHUNK)
       for (let block = from * BLOCKS_PER_CHUNK; block < end; ) {
         const first = block
-        while (block < end && (partial.blockFlags[block]! & ~BLOCK_RECEIVING) === BLOCK_IN_MEMORY) block++
+        while (block < end && (partial.blockFlags[block]! & ~BLOCK_FLAG_RECEIVING) === BLOCK_FLAG_IN_MEMORY)
+          block++
         if (block > first) await this.writeBlockRange(partial, first, block)
         else block++
       }
     })
-    partial.writing = next
+    partial.lastQueuedWrite = next
     return next
   }
 
@@ -370,7 +373,7 @@ export class PieceBuffers {
   private blockViews(partial: PartialPiece, first: number, end: number): Uint8Array[] {
     const views: Uint8Array[] = []
     const offsetOf = (block: number): number =>
-      partial.chunks[Math.floor(block / BLOCKS_PER_CHUNK)]! * CHUNK_BYTES +
+      partial.slabChunkIndexes[Math.floor(block / BLOCKS_PER_CHUNK)]! * CHUNK_BYTES +
       (block % BLOCKS_PER_CHUNK) * BLOCK_BYTES
     for (let block = first; block < end; ) {
       const from = offsetOf(block)
@@ -378,18 +381,18 @@ export class PieceBuffers {
       do block = Math.min(end, (Math.floor(block / BLOCKS_PER_CHUNK) + 1) * BLOCKS_PER_CHUNK)
       while (block < end && offsetOf(block) === from + (block - begin) * BLOCK_BYTES)
       const bytes = Math.min(block * BLOCK_BYTES, partial.lengthBytes) - begin * BLOCK_BYTES
-      views.push(this.memory.bytes.subarray(from, from + bytes))
+      views.push(this.memorySlab.bytes.subarray(from, from + bytes))
     }
     return views
   }
 
   private async writeBlockRange(partial: PartialPiece, first: number, end: number): Promise<void> {
-    const { replacedBlocks } = partial
+    const { replacedBlockCount } = partial
     await this.backend.write(partial.piece, first * BLOCK_BYTES, this.blockViews(partial, first, end))
     // If a block was replaced during the write, do not mark the range as on disk, so that it is written
     // again.
-    if (partial.replacedBlocks !== replacedBlocks) return
-    for (let block = first; block < end; block++) partial.blockFlags[block]! |= BLOCK_ON_DISK
+    if (partial.replacedBlockCount !== replacedBlockCount) return
+    for (let block = first; block < end; block++) partial.blockFlags[block]! |= BLOCK_FLAG_ON_DISK
   }
 
   /**
@@ -397,13 +400,14 @@ export class PieceBuffers {
    */
   private freeWrittenChunks(partial: PartialPiece): number {
     let count = 0
-    for (const [index, chunk] of partial.chunks.entries()) {
+    for (const [index, chunk] of partial.slabChunkIndexes.entries()) {
       if (chunk === NO_CHUNK) continue
       const blocks = partial.blockFlags.subarray(index * BLOCKS_PER_CHUNK, (index + 1) * BLOCKS_PER_CHUNK)
-      if (blocks.some((state) => state !== 0 && (state & ~BLOCK_IN_MEMORY) !== BLOCK_ON_DISK)) continue
-      for (const [block, state] of blocks.entries()) blocks[block] = state & BLOCK_ON_DISK
-      this.memory.deallocate(chunk)
-      partial.chunks[index] = NO_CHUNK
+      if (blocks.some((state) => state !== 0 && (state & ~BLOCK_FLAG_IN_MEMORY) !== BLOCK_FLAG_ON_DISK))
+        continue
+      for (const [block, state] of blocks.entries()) blocks[block] = state & BLOCK_FLAG_ON_DISK
+      this.memorySlab.freeDownloadChunk(chunk)
+      partial.slabChunkIndexes[index] = NO_CHUNK
       count++
     }
     return count
@@ -411,18 +415,20 @@ export class PieceBuffers {
 
   /** Moves the complete chunks to the read cache, because peers are likely to request a new piece. */
   private moveChunksToReadCache(partial: PartialPiece): void {
-    // Iterate backwards. The free list is LIFO, so the next piece gets adjacent chunks again.
-    for (let index = partial.chunks.length - 1; index >= 0; index--) {
-      const chunk = partial.chunks[index]!
+    // Hand over the chunks in reverse order. The free list is a stack, so a later piece that reuses them gets
+    // them in ascending, adjacent order.
+    for (let index = partial.slabChunkIndexes.length - 1; index >= 0; index--) {
+      const chunk = partial.slabChunkIndexes[index]!
       if (chunk === NO_CHUNK || !this.isChunkComplete(partial, index)) continue
-      partial.chunks[index] = NO_CHUNK
-      this.backend.keep(partial.piece, index, chunk)
+      partial.slabChunkIndexes[index] = NO_CHUNK
+      this.backend.moveChunkToReadCache(partial.piece, index, chunk)
     }
   }
 
   private freeChunks(partial: PartialPiece): void {
-    for (let index = partial.chunks.length - 1; index >= 0; index--)
-      if (partial.chunks[index] !== NO_CHUNK) this.memory.deallocate(partial.chunks[index]!)
-    partial.chunks.fill(NO_CHUNK)
+    for (let index = partial.slabChunkIndexes.length - 1; index >= 0; index--)
+      if (partial.slabChunkIndexes[index] !== NO_CHUNK)
+        this.memorySlab.freeDownloadChunk(partial.slabChunkIndexes[index]!)
+    partial.slabChunkIndexes.fill(NO_CHUNK)
   }
 }

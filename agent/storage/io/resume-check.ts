@@ -2,49 +2,56 @@
 // other pieces that can be read must be hashed.
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
-import { type FileStamp, isUnchanged } from '../fs/file-state.ts'
-import type { Layout } from '../fs/layout.ts'
-import type { Resume } from './resume.ts'
+import { type FileStatSnapshot, isFileStatUnchanged } from '../fs/file-state.ts'
+import type { FileLayout } from '../fs/layout.ts'
+import type { ResumeData } from './resume.ts'
 
-export type ResumeCheck = {
-  readonly have: Uint8Array
-  readonly partial: Map<number, Uint8Array>
+export type ResumeCheckResult = {
+  readonly trustedPiecesBitfield: Uint8Array
+  readonly blockBitfieldByPartialPiece: Map<number, Uint8Array>
   /** Pieces that must be hashed, in ascending order. */
-  readonly toHash: readonly number[]
+  readonly piecesToHash: readonly number[]
 }
 
 /**
  * Determines which pieces can be trusted without hashing. `stamps` is the current state of each file, indexed
- * like `Resume.stamps`.
+ * like `ResumeData.fileStats`.
  */
-export function checkResume(
-  layout: Layout,
-  saved: Resume | null,
-  stamps: readonly (FileStamp | null)[],
-): ResumeCheck {
+export function compareResumeDataWithFiles(
+  layout: FileLayout,
+  saved: ResumeData | null,
+  stamps: readonly (FileStatSnapshot | null)[],
+): ResumeCheckResult {
   const { files, piecesCount } = layout.contents
-  const storageIndexOf = (file: number): number => (saved?.skipped.has(file) ? files.length : file)
-  const have = saved === null ? new Uint8Array(Math.ceil(piecesCount / 8)) : Uint8Array.from(saved.have)
+  const storageIndexOf = (file: number): number => (saved?.skippedFileIndexes.has(file) ? files.length : file)
+  const trustedPiecesBitfield =
+    saved === null ? new Uint8Array(Math.ceil(piecesCount / 8)) : Uint8Array.from(saved.have)
   const toHash: number[] = []
   let last = -1
   for (const file of files.keys()) {
     const storageIndex = storageIndexOf(file)
-    const pieces = layout.piecesOf(file)
+    const pieces = layout.pieceRangeOfFile(file)
     if (
       pieces === null ||
-      (saved !== null && isUnchanged(saved.stamps[storageIndex]!, stamps[storageIndex]!))
+      (saved !== null && isFileStatUnchanged(saved.fileStats[storageIndex]!, stamps[storageIndex]!))
     )
       continue
     for (let piece = Math.max(pieces.first, last + 1); piece <= pieces.last; piece++) {
-      have[piece >> 3]! &= ~(0x80 >> (piece & 7))
-      if (layout.filesOf(piece).every((file) => stamps[storageIndexOf(file)] !== null)) toHash.push(piece)
+      trustedPiecesBitfield[piece >> 3]! &= ~(0x80 >> (piece & 7))
+      if (layout.filesOverlappingPiece(piece).every((file) => stamps[storageIndexOf(file)] !== null))
+        toHash.push(piece)
     }
     last = Math.max(last, pieces.last)
   }
-  const partial = new Map(saved?.partial)
-  for (const piece of partial.keys())
-    if (layout.filesOf(piece).some((file) => stamps[storageIndexOf(file)] === null)) partial.delete(piece)
+  const blockBitfieldByPartialPiece = new Map(saved?.partial)
+  for (const piece of blockBitfieldByPartialPiece.keys())
+    if (layout.filesOverlappingPiece(piece).some((file) => stamps[storageIndexOf(file)] === null))
+      blockBitfieldByPartialPiece.delete(piece)
   // Padding-only pieces are all zeros and need no download, but their hashes must still be checked.
-  const missingPadding = layout.emptyPieces().filter((piece) => !hasBit(have, piece))
-  return { have, partial, toHash: [...toHash, ...missingPadding].sort((a, b) => a - b) }
+  const missingPadding = layout.paddingOnlyPieces().filter((piece) => !hasBit(trustedPiecesBitfield, piece))
+  return {
+    trustedPiecesBitfield,
+    blockBitfieldByPartialPiece,
+    piecesToHash: [...toHash, ...missingPadding].sort((a, b) => a - b),
+  }
 }

@@ -4,50 +4,63 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { Random } from '@skep/testing/sim/random.ts'
-import { CONTENTS } from '../sim/restarts.ts'
-import { type Resume, readResume, writeResume } from './resume.ts'
+import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
+import { decodeResumeData, encodeResumeData, type ResumeData } from './resume.ts'
 
-const stamp = { sizeBytes: 5n, mtimeNs: 2n ** 62n, ctimeNs: 7n, inode: 2n ** 63n, links: 1n }
-const STATE: Resume = {
+const sampleFileStat = { sizeBytes: 5n, mtimeNs: 2n ** 62n, ctimeNs: 7n, inode: 2n ** 63n, hardLinkCount: 1n }
+const SAMPLE_RESUME_DATA: ResumeData = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),
-  stamps: [stamp, null, { ...stamp, inode: 1n, links: 1n }, null],
-  skipped: new Set([1]),
+  fileStats: [sampleFileStat, null, { ...sampleFileStat, inode: 1n, hardLinkCount: 1n }, null],
+  skippedFileIndexes: new Set([1]),
   names: new Map([[2, 'torrent/in/zwölf']]),
-  unverified: new Set([0]),
+  unverifiedCompleteFiles: new Set([0]),
   extra: { any: ['json', 1] },
 }
 
 test('round-trips resume data and rejects paths that leave the directory', () => {
-  assert.deepEqual(readResume(CONTENTS, writeResume(CONTENTS, STATE)), STATE)
+  assert.deepEqual(
+    decodeResumeData(TEST_TORRENT_METADATA, encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)),
+    SAMPLE_RESUME_DATA,
+  )
   for (const path of ['../x', '/etc/x', 'a/../../x', '..'])
-    assert.equal(readResume(CONTENTS, writeResume(CONTENTS, { ...STATE, names: new Map([[2, path]]) })), null)
+    assert.equal(
+      decodeResumeData(
+        TEST_TORRENT_METADATA,
+        encodeResumeData(TEST_TORRENT_METADATA, { ...SAMPLE_RESUME_DATA, names: new Map([[2, path]]) }),
+      ),
+      null,
+    )
 })
 
 test('rejects data that is corrupt, truncated or from another torrent', () => {
-  const bytes = writeResume(CONTENTS, STATE)
-  assert.equal(readResume({ ...CONTENTS, infoHashV1: new Uint8Array(20).fill(1) }, bytes), null)
+  const bytes = encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)
+  assert.equal(
+    decodeResumeData({ ...TEST_TORRENT_METADATA, infoHashV1: new Uint8Array(20).fill(1) }, bytes),
+    null,
+  )
   for (let i = 0; i < bytes.length; i++) {
     const damaged = Uint8Array.from(bytes)
     damaged[i]! ^= 1
-    assert.equal(readResume(CONTENTS, damaged), null, `byte ${i}`)
-    assert.equal(readResume(CONTENTS, bytes.subarray(0, i)), null, `cut at ${i}`)
+    assert.equal(decodeResumeData(TEST_TORRENT_METADATA, damaged), null, `byte ${i}`)
+    assert.equal(decodeResumeData(TEST_TORRENT_METADATA, bytes.subarray(0, i)), null, `cut at ${i}`)
   }
 })
 
 test('never throws on corrupt data with a valid checksum, and accepts only data that fits the torrent', () => {
   const random = new Random(4)
-  const valid = writeResume(CONTENTS, STATE)
+  const valid = encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)
   let accepted = 0
   for (let round = 0; round < 5000; round++) {
     const bytes = Buffer.from(valid)
     for (let i = random.below(4); i >= 0; i--) bytes[12 + random.below(bytes.length - 12)] = random.below(256)
     bytes.writeUInt32BE(crc32(bytes.subarray(12)), 8)
-    const read = readResume(CONTENTS, bytes)
+    const read = decodeResumeData(TEST_TORRENT_METADATA, bytes)
     if (read === null) continue
     accepted++
-    assert.equal(read.have.length, STATE.have.length)
-    for (const file of [...read.skipped, ...read.unverified, ...read.names.keys()]) assert.ok(file < 3)
+    assert.equal(read.have.length, SAMPLE_RESUME_DATA.have.length)
+    for (const file of [...read.skippedFileIndexes, ...read.unverifiedCompleteFiles, ...read.names.keys()])
+      assert.ok(file < 3)
   }
   assert.ok(accepted > 100)
 })

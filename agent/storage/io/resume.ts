@@ -10,9 +10,9 @@ import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../../wire/bittorrent/bencode.ts'
 import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
-import type { FileStamp } from '../fs/file-state.ts'
+import type { FileStatSnapshot } from '../fs/file-state.ts'
 
-export type Resume = {
+export type ResumeData = {
   /** Bitfield of the verified pieces, high bit first (BEP 3). */
   readonly have: Uint8Array
   /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
@@ -21,13 +21,13 @@ export type Resume = {
    * The size, timestamps and inode of each file, with the parts file last. Null if the file was missing or
    * must be hashed.
    */
-  readonly stamps: readonly (FileStamp | null)[]
+  readonly fileStats: readonly (FileStatSnapshot | null)[]
   /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
-  readonly skipped: ReadonlySet<number>
-  /** Paths of renamed files, as versions up to 0.4.0 stored them. The ledger has replaced this field. */
+  readonly skippedFileIndexes: ReadonlySet<number>
+  /** Paths of renamed files, as versions up to 0.4.0 stored them. Newer versions use the ownership ledger. */
   readonly names: ReadonlyMap<number, string>
   /** Completely downloaded files that have not been verified on disk yet. */
-  readonly unverified: ReadonlySet<number>
+  readonly unverifiedCompleteFiles: ReadonlySet<number>
   /** Arbitrary JSON that the store's owner saves with the resume data. */
   readonly extra: unknown
 }
@@ -38,28 +38,30 @@ const HEADER_BYTES = MAGIC.length + 4
  * Stored size of one file's metadata: size, mtime, ctime and inode as big-endian 64-bit integers. All zeros
  * stand for null.
  */
-const STAMP_BYTES = 32
+const STORED_FILE_STAT_BYTES = 32
 /** The hard link count of each file is stored in one byte. */
-const MAX_HARD_LINKS = 255
+const MAX_STORED_HARD_LINK_COUNT = 255
 const BLOCK_BYTES = 16 * 1024
 /** Matches a path that is absolute or contains a `..` component. */
-const ESCAPING_PATH = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
+const PATH_TRAVERSAL_PATTERN = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
 const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
 /**
- * Encodes resume data. The stored keys `marks`, `aside` and `unproven` hold `stamps`, `skipped` and
- * `unverified`.
+ * Encodes resume data. The bencode keys `marks`, `aside` and `unproven` hold the file metadata, the skipped
+ * files and the completed files that are not verified yet.
  */
-export function writeResume(contents: Contents, state: Resume): Uint8Array {
+export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Array {
   const body = encode({
     torrent: concatInfoHashes(contents),
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
-    marks: stampsToBytes(state.stamps),
-    links: Uint8Array.from(state.stamps, (stamp) => Math.min(MAX_HARD_LINKS, Number(stamp?.links ?? 1))),
-    aside: [...state.skipped],
+    marks: encodeFileStats(state.fileStats),
+    links: Uint8Array.from(state.fileStats, (sampleFileStat) =>
+      Math.min(MAX_STORED_HARD_LINK_COUNT, Number(sampleFileStat?.hardLinkCount ?? 1)),
+    ),
+    aside: [...state.skippedFileIndexes],
     names: [...state.names].map(([file, path]): Encodable => [file, path]),
-    unproven: [...state.unverified],
+    unproven: [...state.unverifiedCompleteFiles],
     extra: JSON.stringify(state.extra ?? null),
   })
   const bytes = Buffer.alloc(HEADER_BYTES + body.length)
@@ -70,7 +72,7 @@ export function writeResume(contents: Contents, state: Resume): Uint8Array {
 }
 
 /** Decodes resume data. Returns null if it is invalid or belongs to another torrent. Never throws. */
-export function readResume(contents: Contents, bytes: Uint8Array): Resume | null {
+export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeData | null {
   const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
   if (all.length < HEADER_BYTES || !all.subarray(0, MAGIC.length).equals(MAGIC)) return null
   const body = all.subarray(HEADER_BYTES)
@@ -80,11 +82,14 @@ export function readResume(contents: Contents, bytes: Uint8Array): Resume | null
   return parseResumeFields(contents, decoded.value)
 }
 
-function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume | null {
+function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencode>): ResumeData | null {
   const [torrent, have, stamps] = ['torrent', 'have', 'marks'].map((key) => state.get(key))
   if (!(torrent instanceof Uint8Array) || !concatInfoHashes(contents).equals(torrent)) return null
   if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
-  if (!(stamps instanceof Uint8Array) || stamps.length !== (contents.files.length + 1) * STAMP_BYTES)
+  if (
+    !(stamps instanceof Uint8Array) ||
+    stamps.length !== (contents.files.length + 1) * STORED_FILE_STAT_BYTES
+  )
     return null
   const filesCount = contents.files.length
   const partial = decodeIndexedPairs(state.get('partial'), contents.piecesCount, (piece, blocks) => {
@@ -93,20 +98,26 @@ function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencod
   })
   const names = decodeIndexedPairs(state.get('names'), filesCount, (_, bytes) => {
     const path = Buffer.from(bytes).toString()
-    return ESCAPING_PATH.test(path) ? null : path
+    return PATH_TRAVERSAL_PATTERN.test(path) ? null : path
   })
-  const skipped = decodeIndexSet(state.get('aside'), filesCount)
-  const unverified = decodeIndexSet(state.get('unproven'), filesCount)
+  const skippedFileIndexes = decodeIndexSet(state.get('aside'), filesCount)
+  const unverifiedCompleteFiles = decodeIndexSet(state.get('unproven'), filesCount)
   const extra = tryParseJson(state.get('extra'))
-  if (partial === null || names === null || skipped === null || unverified === null || extra === undefined)
+  if (
+    partial === null ||
+    names === null ||
+    skippedFileIndexes === null ||
+    unverifiedCompleteFiles === null ||
+    extra === undefined
+  )
     return null
   return {
     have: Uint8Array.from(have),
     partial,
-    stamps: decodeFileStamps(stamps, state.get('links')),
-    skipped,
+    fileStats: decodeFileStats(stamps, state.get('links')),
+    skippedFileIndexes,
     names,
-    unverified,
+    unverifiedCompleteFiles,
     extra,
   }
 }
@@ -156,23 +167,28 @@ function tryParseJson(text: Bencode | undefined): unknown {
   }
 }
 
-function stampsToBytes(stamps: readonly (FileStamp | null)[]): Uint8Array {
-  const bytes = Buffer.alloc(stamps.length * STAMP_BYTES)
-  for (const [i, stamp] of stamps.entries())
-    if (stamp !== null)
-      [stamp.sizeBytes, stamp.mtimeNs, stamp.ctimeNs, stamp.inode].forEach((word, j) => {
-        bytes.writeBigUInt64BE(BigInt.asUintN(64, word), i * STAMP_BYTES + j * 8)
+function encodeFileStats(stamps: readonly (FileStatSnapshot | null)[]): Uint8Array {
+  const bytes = Buffer.alloc(stamps.length * STORED_FILE_STAT_BYTES)
+  for (const [i, sampleFileStat] of stamps.entries())
+    if (sampleFileStat !== null)
+      [
+        sampleFileStat.sizeBytes,
+        sampleFileStat.mtimeNs,
+        sampleFileStat.ctimeNs,
+        sampleFileStat.inode,
+      ].forEach((word, j) => {
+        bytes.writeBigUInt64BE(BigInt.asUintN(64, word), i * STORED_FILE_STAT_BYTES + j * 8)
       })
   return bytes
 }
 
-function decodeFileStamps(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStamp | null)[] {
+function decodeFileStats(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStatSnapshot | null)[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
-  return Array.from({ length: bytes.length / STAMP_BYTES }, (_, i) => {
+  return Array.from({ length: bytes.length / STORED_FILE_STAT_BYTES }, (_, i) => {
     const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>
-      view.getBigUint64(i * STAMP_BYTES + at),
+      view.getBigUint64(i * STORED_FILE_STAT_BYTES + at),
     ) as [bigint, bigint, bigint, bigint]
-    const links = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
-    return ctimeNs === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, links }
+    const hardLinkCount = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
+    return ctimeNs === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, hardLinkCount }
   })
 }

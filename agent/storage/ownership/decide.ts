@@ -2,130 +2,164 @@
 // facts come from inspect.ts.
 
 import {
-  type FileStamp,
+  earliestFileTimestampNs,
   type FileState,
-  fileTimeOf,
-  hasId,
-  isUnchanged,
-  sameSizeAndTime,
+  type FileStatSnapshot,
+  hasSameSizeAndMtime,
+  isFileStatUnchanged,
+  matchesStoredFileId,
 } from '../fs/file-state.ts'
-import { type FileRecord, isWritable, type Role } from '../guard/ledger.ts'
+import { type FileRecord, isWritableRole, type OwnershipRole } from '../guard/ledger.ts'
 
-/** What the pieces that overlap a file reveal about it. */
-export type Evidence = {
+/** What the hash checks of a file's pieces reveal about whether it holds the torrent's data. */
+export type FileHashEvidence = {
   /** At least one piece that overlaps the file passes its hash check. */
-  verified: boolean
+  hasVerifiedPiece: boolean
   /** At least one piece that overlaps the file fails its hash check, possibly because of an adjacent file. */
-  incomplete: boolean
+  hasFailingPiece: boolean
   /** A piece that lies entirely within this file fails its hash check. */
-  differs: boolean
+  hasFailingInteriorPiece: boolean
   /**
    * Whether a piece that the resume data lists as verified now fails its hash check. `proven` means that no
    * change to another file explains the failure.
    */
-  lost: 'no' | 'maybe' | 'proven'
+  verifiedPieceLoss: 'no' | 'maybe' | 'proven'
   /**
-   * The resume data lists all of the file's pieces as verified, so the agent has had no reason to write it.
+   * True if the resume data lists all of the file's pieces as verified, so the agent had no reason to write
+   * it.
    */
-  wasComplete: boolean
+  wasCompleteInResumeData: boolean
   /** A piece that fails its hash check has nonzero bytes in this file. */
-  nonzero: boolean
+  failingPieceHasData: boolean
   /** A piece with nonzero bytes fails its hash check, and the resume data does not list it as partial. */
-  unrecorded: boolean
+  hasDataNotInResumeData: boolean
   /** A piece with nonzero bytes fails its hash check in a way that an interrupted write cannot explain. */
-  foreign: boolean
+  hasDataFromOtherProgram: boolean
 }
 
-export type FileFacts = {
+export type FileOwnershipFacts = {
   readonly record: Pick<FileRecord, 'role' | 'id' | 'dirty'>
   /** The file's length in the torrent. */
   readonly lengthBytes: number
   /** The file's size, timestamps and inode in the resume data, or null if they are not known. */
-  readonly saved: FileStamp | null
-  readonly now: FileState
-  readonly evidence: Evidence
+  readonly statInResumeData: FileStatSnapshot | null
+  readonly currentStat: FileState
+  readonly evidence: FileHashEvidence
   /**
    * True for a writable regular file in an allowed directory that has no other hard link and that no other
    * torrent uses.
    */
-  readonly exclusive: boolean
+  readonly isWritableAndUnshared: boolean
   /** True if at least one piece of the torrent passes its hash check in the existing files. */
-  readonly related: boolean
-  /** The previous process had reserved the path for this torrent, and may have crashed. */
-  readonly reserved: boolean
+  readonly torrentHasVerifiedPiece: boolean
+  /** True if the previous agent process, which may have crashed, had reserved the path for this torrent. */
+  readonly wasReservedBeforeRestart: boolean
   /** The user allows the agent to overwrite existing files. */
-  readonly overwrite: boolean
+  readonly mayOverwriteExisting: boolean
 }
 
 /**
  * The ownership role to record for the file, or one of two errors. `conflict`: the torrent must continue
  * under another name. `changed`: a published file no longer has the torrent's data.
  */
-export type Decision = Exclude<Role, 'none' | 'legacy'> | 'conflict' | 'changed'
+export type OwnershipDecision = Exclude<OwnershipRole, 'none' | 'legacy'> | 'conflict' | 'changed'
 
-export function decide(facts: FileFacts): Decision {
-  const { record, now, evidence, exclusive } = facts
+export function decideFileOwnership(facts: FileOwnershipFacts): OwnershipDecision {
+  const { record, currentStat, evidence, isWritableAndUnshared } = facts
   const length = BigInt(facts.lengthBytes)
-  const complete = now.sizeBytes === length && !evidence.incomplete
+  const complete = currentStat.sizeBytes === length && !evidence.hasFailingPiece
   if (record.role === 'published') return complete ? 'published' : 'changed'
-  if (isStillOwned(facts)) return record.role as Decision
-  // A crash between the creation of a file and its ledger record leaves an empty file. If the file is
-  // downloaded for a second time, the record still describes its deleted predecessor.
-  const isOutdated = record.id !== undefined && !hasId(now, record.id) && facts.saved === null
+  if (isStillOwnedByAgent(facts)) return record.role as OwnershipDecision
+  // Recognize an empty file that the agent created just before a crash, without recording it. The ledger then
+  // has no record of the file, or still has the ID of an earlier, deleted file at that path.
+  const isOutdated =
+    record.id !== undefined && !matchesStoredFileId(currentStat, record.id) && facts.statInResumeData === null
   const isUnrecorded =
-    (record.role === 'none' || isOutdated) && facts.reserved && now.sizeBytes === 0n && !now.symlink
+    (record.role === 'none' || isOutdated) &&
+    facts.wasReservedBeforeRestart &&
+    currentStat.sizeBytes === 0n &&
+    !currentStat.isSymlink
   if (complete) return isUnrecorded ? 'created' : 'adopted'
-  if (facts.overwrite && exclusive) return record.role === 'created' ? 'created' : 'overwrite'
-  if (now.sizeBytes > length) return 'conflict'
-  if (isUnrecorded && exclusive) return 'created'
-  const looksLikeDownload = facts.related || now.sizeBytes === length
-  // A version without a ledger may have been downloading into the file. The partial pieces are then its work.
-  const wasResumed = record.role === 'legacy' && isUnchanged(facts.saved, now) && !evidence.unrecorded
-  if ((!evidence.nonzero || wasResumed) && looksLikeDownload && exclusive) return 'resumed'
-  // Adopt the file if its length is right and only pieces shared with other files fail. The agent compares
-  // downloaded data with an adopted file, but never writes to it.
-  return now.sizeBytes === length && !evidence.differs ? 'adopted' : 'conflict'
+  if (facts.mayOverwriteExisting && isWritableAndUnshared)
+    return record.role === 'created' ? 'created' : 'overwrite'
+  if (currentStat.sizeBytes > length) return 'conflict'
+  if (isUnrecorded && isWritableAndUnshared) return 'created'
+  const looksLikeDownload = facts.torrentHasVerifiedPiece || currentStat.sizeBytes === length
+  // Version 0.4.0 or earlier may have been downloading into the file. That explains failing pieces that the
+  // resume data lists as partial.
+  const wasResumed =
+    record.role === 'legacy' &&
+    isFileStatUnchanged(facts.statInResumeData, currentStat) &&
+    !evidence.hasDataNotInResumeData
+  if ((!evidence.failingPieceHasData || wasResumed) && looksLikeDownload && isWritableAndUnshared)
+    return 'resumed'
+  // Use the existing file read-only (`adopted`) if its length is right and only pieces shared with other
+  // files fail their hash check. Otherwise download under another name (`conflict`).
+  return currentStat.sizeBytes === length && !evidence.hasFailingInteriorPiece ? 'adopted' : 'conflict'
 }
 
 /** True if the file is still the one that the agent was writing, and holds no data from another program. */
-function isStillOwned({ record, saved, now, evidence, lengthBytes }: FileFacts): boolean {
-  if (!isWritable(record.role) || now.symlink || now.sizeBytes > BigInt(lengthBytes)) return false
-  if (isUnchanged(saved, now)) return true
-  const untouched = sameSizeAndTime(saved, now)
-  if (!untouched && !hasId(now, record.id)) return false
-  if (!untouched && (!record.dirty || evidence.wasComplete))
-    return evidence.lost === 'no' && !evidence.unrecorded && !evidence.foreign
-  // The metadata changed through a crash, a remount or new permissions. The file may hold writes by the agent
-  // that were never recorded.
-  return evidence.lost !== 'proven' && (record.role === 'overwrite' || !evidence.foreign)
+function isStillOwnedByAgent({
+  record,
+  statInResumeData,
+  currentStat,
+  evidence,
+  lengthBytes,
+}: FileOwnershipFacts): boolean {
+  if (!isWritableRole(record.role) || currentStat.isSymlink || currentStat.sizeBytes > BigInt(lengthBytes))
+    return false
+  if (isFileStatUnchanged(statInResumeData, currentStat)) return true
+  const untouched = hasSameSizeAndMtime(statInResumeData, currentStat)
+  if (!untouched && !matchesStoredFileId(currentStat, record.id)) return false
+  if (!untouched && (!record.dirty || evidence.wasCompleteInResumeData))
+    return (
+      evidence.verifiedPieceLoss === 'no' &&
+      !evidence.hasDataNotInResumeData &&
+      !evidence.hasDataFromOtherProgram
+    )
+  // A crash, a remount or new permissions changed the file's metadata. The agent still owns the file, unless
+  // verified pieces were damaged or, without `--overwrite`, it holds another program's data.
+  return (
+    evidence.verifiedPieceLoss !== 'proven' &&
+    (record.role === 'overwrite' || !evidence.hasDataFromOtherProgram)
+  )
 }
 
-/** A torrent's history, from the state files of a version that had no ledger. */
-export type LegacyHistory = {
+/** When a torrent was added and how much it downloaded, as recorded by version 0.4.0 or earlier. */
+export type OldVersionTorrentHistory = {
   /** When the torrent was added, in milliseconds since the Unix epoch. */
   readonly addedAt: number
   readonly downloadedBytes: number
 }
 
-/** An existing file of a torrent that a version without a ledger added. */
-export type LegacyFile = { readonly file: number; readonly now: FileState; readonly evidence: Evidence }
+/** An existing file of a torrent added by version 0.4.0 or earlier, which did not record file ownership. */
+export type FileFromOldVersion = {
+  readonly file: number
+  readonly currentStat: FileState
+  readonly evidence: FileHashEvidence
+}
 
 /**
- * Returns the indexes of the files that a version without a ledger created. Such a file was created and
- * modified after the torrent was added, and holds only data that a download can leave. The complete ones
- * count only if the torrent has downloaded enough bytes for all of them; otherwise the user may have copied
- * them there.
+ * Returns the indexes of the files that version 0.4.0 or earlier downloaded. Such a file was created and
+ * modified after the torrent was added, and holds only data that a download can leave. Complete files count
+ * only if the torrent has downloaded enough bytes for all of them; otherwise the user may have copied them.
  */
-export function legacyDownloads(files: readonly LegacyFile[], history: LegacyHistory): Set<number> {
-  const addedNs = fileTimeOf(history.addedAt)
+export function filesDownloadedByOldVersion(
+  files: readonly FileFromOldVersion[],
+  history: OldVersionTorrentHistory,
+): Set<number> {
+  const addedNs = earliestFileTimestampNs(history.addedAt)
   const newer = files.filter(
-    ({ now, evidence }) =>
-      now.mtimeNs >= addedNs &&
-      (now.createdNs === 0n || now.createdNs >= addedNs) &&
-      (evidence.verified || !evidence.unrecorded),
+    ({ currentStat, evidence }) =>
+      currentStat.mtimeNs >= addedNs &&
+      (currentStat.birthTimeNs === 0n || currentStat.birthTimeNs >= addedNs) &&
+      (evidence.hasVerifiedPiece || !evidence.hasDataNotInResumeData),
   )
   let completeBytes = 0
-  for (const { now, evidence } of newer) if (!evidence.incomplete) completeBytes += Number(now.sizeBytes)
+  for (const { currentStat, evidence } of newer)
+    if (!evidence.hasFailingPiece) completeBytes += Number(currentStat.sizeBytes)
   const downloaded = history.downloadedBytes > 0 && history.downloadedBytes >= completeBytes
-  return new Set(newer.filter(({ evidence }) => evidence.incomplete || downloaded).map(({ file }) => file))
+  return new Set(
+    newer.filter(({ evidence }) => evidence.hasFailingPiece || downloaded).map(({ file }) => file),
+  )
 }

@@ -2,43 +2,43 @@
 
 import { sep } from 'node:path'
 import { exists } from '../fs/file-state.ts'
-import { legacyNamesOf } from '../fs/names.ts'
-import { fullPath, type Ledger } from '../guard/ledger.ts'
-import type { Resume } from '../io/resume.ts'
+import { legacyFilePaths } from '../fs/names.ts'
+import { fullPath, type OwnershipLedger } from '../guard/ledger.ts'
+import type { ResumeData } from '../io/resume.ts'
 
-export type LegacyTorrent = {
-  readonly root: string
+export type TorrentFromOldVersion = {
+  readonly downloadDir: string
   /** The previous download directories, if a move did not finish. */
-  readonly previousRoots: readonly string[]
-  readonly names: ReadonlyMap<number, string>
-  readonly published: boolean
+  readonly previousDownloadDirs: readonly string[]
+  readonly customPathsByFileIndex: ReadonlyMap<number, string>
+  readonly isCreatedFromLocalFiles: boolean
 }
 
 /**
  * Fills the ledger, in memory, with the paths that versions up to 0.4.0 used. The next inspection decides
  * which of the files the agent created.
  */
-export async function importLegacy(
-  ledger: Ledger,
-  torrent: LegacyTorrent,
-  saved: Resume | null,
+export async function buildLedgerForOldTorrent(
+  ledger: OwnershipLedger,
+  torrent: TorrentFromOldVersion,
+  saved: ResumeData | null,
 ): Promise<void> {
-  const { root, previousRoots, names, published } = torrent
+  const { downloadDir, previousDownloadDirs, customPathsByFileIndex, isCreatedFromLocalFiles } = torrent
   // Without resume data, the torrent has never started and has no files.
-  if (saved === null && !published) return
-  const paths = legacyNamesOf(ledger.contents).map((path) => path.join(sep))
-  ledger.propose(
-    root,
-    paths.map((path, file) => names.get(file) ?? path),
-    published ? 'published' : 'legacy',
+  if (saved === null && !isCreatedFromLocalFiles) return
+  const paths = legacyFilePaths(ledger.contents).map((path) => path.join(sep))
+  ledger.setTentativePaths(
+    downloadDir,
+    paths.map((path, file) => customPathsByFileIndex.get(file) ?? path),
+    isCreatedFromLocalFiles ? 'published' : 'legacy',
   )
   for (const [file, { path }] of ledger.files.entries()) {
-    // An interrupted move or rename leaves a file at one of its earlier paths.
+    // Look for the file at its earlier paths too, where an interrupted move or rename may have left it.
     const savedPath = saved === null ? path : (saved.names.get(file) ?? paths[file] ?? path)
-    if (previousRoots.length === 0 && savedPath === path) continue
-    const candidates = [...previousRoots, root].map((at) => ({ root: at, path: savedPath }))
+    if (previousDownloadDirs.length === 0 && savedPath === path) continue
+    const candidates = [...previousDownloadDirs, downloadDir].map((at) => ({ root: at, path: savedPath }))
     for (const candidate of candidates.reverse())
-      if (await exists(fullPath(candidate))) ledger.update(file, candidate)
+      if (await exists(fullPath(candidate))) ledger.updateFileRecord(file, candidate)
   }
-  ledger.placed = true
+  ledger.hasFinalPaths = true
 }

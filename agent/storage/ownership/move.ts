@@ -6,27 +6,43 @@ import { constants } from 'node:fs'
 import { access, stat, statfs, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { hasBit } from '../../torrent/state/bitfield.ts'
-import { syncFolder } from '../fs/atomic-write.ts'
+import { fsyncDirectory } from '../fs/atomic-write.ts'
 import {
-  directoryId,
+  directoryDeviceAndInode,
+  errnoError,
   exists,
   type FileState,
-  failure,
-  fileAt,
-  hasId,
-  isUnchanged,
+  isFileStatUnchanged,
+  matchesStoredFileId,
   sameInode,
+  statRegularFile,
 } from '../fs/file-state.ts'
-import { nameRulesAt } from '../fs/name-rules.ts'
-import { adaptPaths, safeName } from '../fs/names.ts'
-import { fullPath, type Ledger, type Location } from '../guard/ledger.ts'
-import { isWritablePath, Paths } from '../guard/paths.ts'
-import { type FileUser, parentsOf, sameEntry } from '../guard/registry.ts'
-import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from '../guard/transfer.ts'
-import type { Resume } from '../io/resume.ts'
-import { type Inspection, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
-import { detach, forgetLostPieces } from './place.ts'
-import { findUsers, isTorrentData, type KeptFile, transferOwnership } from './release.ts'
+import { detectFileNameRules } from '../fs/name-rules.ts'
+import { adaptPathsToRules, sanitizeFileName } from '../fs/names.ts'
+import { type FileLocation, fullPath, type OwnershipLedger } from '../guard/ledger.ts'
+import { isWritablePath, TorrentPathManager } from '../guard/paths.ts'
+import { isSameDirectoryEntry, parentDirectoriesOf, type TorrentUsingFile } from '../guard/registry.ts'
+import {
+  copyFile,
+  filesHaveSameBytes,
+  recoverInterruptedTransfers,
+  renameOnSameFileSystem,
+  tryHardLinkFile,
+} from '../guard/transfer.ts'
+import type { ResumeData } from '../io/resume.ts'
+import {
+  type FileInspectionResult,
+  inspectTorrentFiles,
+  recordOwnershipInLedger,
+  type TorrentFilesContext,
+} from './inspect.ts'
+import { copyVerifiedPiecesToNewPath, dropConflictsFromResumeData } from './place.ts'
+import {
+  isConfirmedTorrentData,
+  type KeptFile,
+  otherTorrentsByFile,
+  passOwnershipToOtherTorrents,
+} from './release.ts'
 
 /**
  * | action    | what happens                                                                   |
@@ -36,16 +52,16 @@ import { findUsers, isTorrentData, type KeptFile, transferOwnership } from './re
  * | duplicate | The source stays for its other users. The target is a hard link or a copy.     |
  * | detach    | The source is not the torrent's data and stays. Its verified pieces are copied. |
  */
-type Step = {
+type FileMoveStep = {
   readonly file: number
-  readonly target: Location
+  readonly target: FileLocation
   readonly action: 'retarget' | 'reuse' | 'move' | 'duplicate' | 'detach'
-  readonly users: readonly FileUser[]
+  readonly otherTorrentsUsingSource: readonly TorrentUsingFile[]
   /**
    * Set if the target already has the same bytes and no torrent needs the downloaded source, which is
    * deleted.
    */
-  readonly isRedundant?: boolean
+  readonly isSourceRedundant?: boolean
   /** For the action `duplicate`: why the source file is kept at its old location. */
   readonly reason?: KeptFile['reason']
 }
@@ -59,36 +75,38 @@ const STAT_BLOCK_BYTES = 512
  * function again finishes an interrupted move.
  */
 export async function moveFiles(
-  data: TorrentData,
+  data: TorrentFilesContext,
   root: string,
   onPlanned: () => Promise<void>,
 ): Promise<KeptFile[]> {
   const { ledger } = data
   const { registry } = data.disk
   try {
-    await registry.boundary.createRoot(root)
-    if (!ledger.placed) {
+    await registry.boundary.createDownloadDir(root)
+    if (!ledger.hasFinalPaths) {
       ledger.files = []
       await onPlanned()
       return []
     }
-    await recoverTransfers(ledger)
+    await recoverInterruptedTransfers(ledger)
     const current = ledger.files.map(({ path }) => path.split(sep))
-    const paths = adaptPaths(current, await nameRulesAt(root, current)).map((path) => path.join(sep))
-    registry.beginMove(ledger, root, paths)
+    const paths = adaptPathsToRules(current, await detectFileNameRules(root, current)).map((path) =>
+      path.join(sep),
+    )
+    registry.reserveMoveTargets(ledger, root, paths)
     // Moves to one directory run one at a time, so that torrents that share files see each other's results.
-    return await registry.exclusive(`move to ${root}`, () =>
-      relocate(data, root, new Map(paths.entries()), onPlanned),
+    return await registry.runWithLock(`move to ${root}`, () =>
+      relocateFiles(data, root, new Map(paths.entries()), onPlanned),
     )
   } finally {
-    registry.endMove(ledger)
+    registry.releaseMoveTargets(ledger)
   }
 }
 
 /**
  * Returns the path that a file gets under a new `name`. Throws EINVAL or EEXIST if it cannot have that name.
  */
-export async function renamedPath(
+export async function validatedPathForNewName(
   root: string,
   paths: readonly string[],
   file: number,
@@ -96,19 +114,21 @@ export async function renamedPath(
 ): Promise<string> {
   const path = join(dirname(paths[file]!), name)
   const others = paths.filter((_, other) => other !== file)
-  const rules = await nameRulesAt(root, [
+  const rules = await detectFileNameRules(root, [
     ...others.map((other) => other.split(sep)),
     [...paths[file]!.split(sep).slice(0, -1), name],
   ])
-  if (safeName(name, rules) !== name)
-    throw failure(
+  if (sanitizeFileName(name, rules) !== name)
+    throw errnoError(
       'EINVAL',
-      `cannot use ${JSON.stringify(name)} as a file name here; ${JSON.stringify(safeName(name, rules))} would work`,
+      `cannot use ${JSON.stringify(name)} as a file name here; ${JSON.stringify(sanitizeFileName(name, rules))} would work`,
     )
   if (path === paths[file]) return path
-  const taken = new Set(others.flatMap((other) => [other, ...parentsOf(other)]).map(rules.fold))
-  if (taken.has(rules.fold(path)) || (await exists(join(root, path))))
-    throw failure('EEXIST', `cannot rename to ${join(root, path)}: the name is taken; choose another one`)
+  const taken = new Set(
+    others.flatMap((other) => [other, ...parentDirectoriesOf(other)]).map(rules.toComparisonKey),
+  )
+  if (taken.has(rules.toComparisonKey(path)) || (await exists(join(root, path))))
+    throw errnoError('EEXIST', `cannot rename to ${join(root, path)}: the name is taken; choose another one`)
   return path
 }
 
@@ -116,67 +136,79 @@ export async function renamedPath(
  * Renames one file of a closed torrent within its directory. The result lists the file if it also remains
  * under its old name.
  */
-export async function renameTorrentFile(data: TorrentData, file: number, name: string): Promise<KeptFile[]> {
+export async function renameTorrentFile(
+  data: TorrentFilesContext,
+  file: number,
+  name: string,
+): Promise<KeptFile[]> {
   const { ledger } = data
-  await recoverTransfers(ledger)
-  const path = await renamedPath(
+  await recoverInterruptedTransfers(ledger)
+  const path = await validatedPathForNewName(
     ledger.root,
     ledger.files.map((record) => record.path),
     file,
     name,
   )
-  return await relocate(data, ledger.root, new Map([[file, path]]), async () => {})
+  return await relocateFiles(data, ledger.root, new Map([[file, path]]), async () => {})
 }
 
-async function relocate(
-  data: TorrentData,
+async function relocateFiles(
+  data: TorrentFilesContext,
   root: string,
   targets: ReadonlyMap<number, string>,
   onPlanned: () => Promise<void>,
 ): Promise<KeptFile[]> {
   const { ledger } = data
-  const inspection = await inspect(data)
-  const steps = await plan(data, inspection, root, targets)
-  await checkSpace(ledger, inspection, steps, root)
+  const inspection = await inspectTorrentFiles(data)
+  const steps = await planFileMoves(data, inspection, root, targets)
+  await throwIfTargetLacksSpace(ledger, inspection, steps, root)
   await onPlanned()
-  ledger.setRoot(root)
+  ledger.setDownloadDir(root)
   for (const { file, target, action } of steps)
-    if (action === 'move' || action === 'duplicate') ledger.update(file, { transfer: target })
-  await recordVerdicts(data, inspection)
-  const saved = await forgetLostPieces(data, inspection)
-  const stamps = [...(saved?.stamps ?? [])]
-  const unverified = new Set(saved?.unverified)
-  const mover = new Mover(data, inspection, steps)
+    if (action === 'move' || action === 'duplicate') ledger.updateFileRecord(file, { transfer: target })
+  await recordOwnershipInLedger(data, inspection)
+  const saved = await dropConflictsFromResumeData(data, inspection)
+  const fileStats = [...(saved?.fileStats ?? [])]
+  const unverifiedCompleteFiles = new Set(saved?.unverifiedCompleteFiles)
+  const mover = new FileMover(data, inspection, steps)
   try {
     for (const step of steps) {
       const { file, action } = step
-      const known = hasSavedPieces(data, saved, inspection, file) ? inspection.states[file] : stamps[file]
-      const isTrusted = action !== 'detach' && isUnchanged(known ?? null, await fileAt(ledger.pathOf(file)))
-      const copied = await mover.perform(step)
-      if (isTrusted) stamps[file] = await fileAt(ledger.pathOf(file))
-      if (copied && isComplete(data, inspection, file)) unverified.add(file)
+      const known = stillHasResumeDataPieces(data, saved, inspection, file)
+        ? inspection.fileStats[file]
+        : fileStats[file]
+      const isTrusted =
+        action !== 'detach' && isFileStatUnchanged(known ?? null, await statRegularFile(ledger.pathOf(file)))
+      const copied = await mover.performStepReportIfCopied(step)
+      if (isTrusted) fileStats[file] = await statRegularFile(ledger.pathOf(file))
+      if (copied && isFileComplete(data, inspection, file)) unverifiedCompleteFiles.add(file)
     }
-    await mover.finish()
+    await mover.syncAndRemoveEmptyDirs()
   } finally {
-    await recoverTransfers(ledger)
-    await ledger.commit()
-    if (saved !== null) await data.save({ ...withVerifiedPieces(saved, inspection), stamps, unverified })
+    await recoverInterruptedTransfers(ledger)
+    await ledger.writeSnapshotIfChanged()
+    if (saved !== null)
+      await data.saveResumeData({
+        ...withVerifiedPieces(saved, inspection),
+        fileStats,
+        unverifiedCompleteFiles,
+      })
   }
-  return mover.kept
+  return mover.filesLeftAtSource
 }
 
 /**
  * True if the file still has all pieces that the resume data lists, so that its current metadata can be saved
  * as trusted.
  */
-function hasSavedPieces(
-  { layout, ledger }: TorrentData,
-  saved: Resume | null,
-  { have }: Inspection,
+function stillHasResumeDataPieces(
+  { layout, ledger }: TorrentFilesContext,
+  saved: ResumeData | null,
+  { have }: FileInspectionResult,
   file: number,
 ): boolean {
-  if (saved === null || file === ledger.partsFile) return false
-  const { first, last } = layout.piecesOf(file) ?? { first: 0, last: -1 }
+  if (saved === null || file === ledger.partsFileIndex) return false
+  const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
   for (let piece = first; piece <= last; piece++)
     if (hasBit(saved.have, piece) && !hasBit(have, piece)) return false
   return true
@@ -186,81 +218,93 @@ function hasSavedPieces(
  * Adds the pieces that an inspection has verified to the resume data. Pieces that now fail stay listed, so
  * that the next start reports the loss.
  */
-const withVerifiedPieces = (saved: Resume, { have }: Inspection): Resume => ({
+const withVerifiedPieces = (saved: ResumeData, { have }: FileInspectionResult): ResumeData => ({
   ...saved,
   have: saved.have.map((byte, index) => byte | have[index]!),
   partial: new Map(saved.partial.entries().filter(([piece]) => !hasBit(have, piece))),
 })
 
 /** Decides how each file gets to its target. Throws EEXIST, ENOENT or EACCES if a file cannot be moved. */
-async function plan(
-  data: TorrentData,
-  inspection: Inspection,
+async function planFileMoves(
+  data: TorrentFilesContext,
+  inspection: FileInspectionResult,
   root: string,
   targets: ReadonlyMap<number, string>,
-): Promise<Step[]> {
+): Promise<FileMoveStep[]> {
   const { ledger, disk, signal } = data
-  const paths = new Paths(ledger, disk.registry)
-  const allUsers = await findUsers(data, inspection)
-  const actionFor = async (file: number, target: Location): Promise<Step['action']> => {
-    const [record, source] = [ledger.files[file]!, inspection.states[file]!]
+  const paths = new TorrentPathManager(ledger, disk.registry)
+  const allUsers = await otherTorrentsByFile(data, inspection)
+  const actionFor = async (file: number, target: FileLocation): Promise<FileMoveStep['action']> => {
+    const [record, source] = [ledger.files[file]!, inspection.fileStats[file]!]
     const [from, to] = [ledger.pathOf(file), fullPath(target)]
-    // Waits for a torrent that began to create this file before the move reserved it.
-    const existing = await disk.registry.exclusive(to, () => fileAt(to))
+    // Stat the target under its path lock, in case another torrent is creating a file there right now.
+    const existing = await disk.registry.runWithLock(to, () => statRegularFile(to))
     if (source === null) {
-      const isLost = inspection.verdicts[file] === 'missing' && existing === null
-      if (isLost && (await directoryId(record.root)) === null)
-        throw failure(
+      const isLost = inspection.ownershipVerdictByFile[file] === 'missing' && existing === null
+      if (isLost && (await directoryDeviceAndInode(record.root)) === null)
+        throw errnoError(
           'ENOENT',
           `cannot move ${from}: its directory is missing, and ${to} does not exist. Connect the disk first`,
         )
       return 'retarget'
     }
     const isAlias = existing !== null && sameInode(source, existing)
-    if (isAlias && source.symlink === existing.symlink && (await sameEntry(from, to, source)))
+    if (isAlias && source.isSymlink === existing.isSymlink && (await isSameDirectoryEntry(from, to, source)))
       return 'retarget'
-    if (!isTorrentData(data, inspection, file) && inspection.verdicts[file] !== 'changed') return 'detach'
-    if (isAlias || (existing?.sizeBytes === source.sizeBytes && (await sameBytes(from, to, signal))))
+    if (
+      !isConfirmedTorrentData(data, inspection, file) &&
+      inspection.ownershipVerdictByFile[file] !== 'changed'
+    )
+      return 'detach'
+    if (isAlias || (existing?.sizeBytes === source.sizeBytes && (await filesHaveSameBytes(from, to, signal))))
       return 'reuse'
     if (await exists(to))
-      throw failure(
+      throw errnoError(
         'EEXIST',
         `cannot move to ${to}: another file has that name. Move it away or choose another directory`,
       )
-    const blocked = await paths.blockedDirectory(target)
+    const blocked = await paths.firstUnusableDirectory(target)
     if (blocked !== null)
-      throw failure(
+      throw errnoError(
         'EACCES',
         `cannot move into ${join(root, blocked)}: it is not a directory that the agent may write to`,
       )
     return 'move'
   }
-  const steps: Step[] = []
+  const steps: FileMoveStep[] = []
   for (const [file, path] of targets) {
     const target = { root, path }
     if (ledger.pathOf(file) === fullPath(target)) continue
-    const step = { file, target, action: await actionFor(file, target), users: allUsers.get(file) ?? [] }
+    const step = {
+      file,
+      target,
+      action: await actionFor(file, target),
+      otherTorrentsUsingSource: allUsers.get(file) ?? [],
+    }
     const reason = step.action === 'move' ? await reasonToKeepSource(data, paths, step) : null
     if (reason !== null) steps.push({ ...step, action: 'duplicate', reason })
     else
       steps.push({
         ...step,
-        isRedundant: step.action === 'reuse' && (await isRedundant(data, inspection, paths, step)),
+        isSourceRedundant:
+          step.action === 'reuse' && (await canDeleteDuplicateSource(data, inspection, paths, step)),
       })
   }
-  // A symbolic link may point at another file of the torrent, so it is followed before that file moves.
+  // Order the `move` steps last: a symbolic link may point at another file of the torrent, and must be
+  // resolved before that file moves.
   return steps.sort((a, b) => Number(a.action === 'move') - Number(b.action === 'move'))
 }
 
-/** Returns why a file must not be taken from its place, or null if it can be. */
+/** Returns why a move must leave the source file in place, or null if the source can be removed. */
 async function reasonToKeepSource(
-  { ledger }: TorrentData,
-  paths: Paths,
-  { file, users }: Step,
+  { ledger }: TorrentFilesContext,
+  paths: TorrentPathManager,
+  { file, otherTorrentsUsingSource }: FileMoveStep,
 ): Promise<KeptFile['reason'] | null> {
   const record = ledger.files[file]!
-  if (users.length > 0) return 'shared'
-  if ((await paths.crossesLink(record)) || !(await paths.isInAllowedDirectory(record))) return 'symlink'
+  if (otherTorrentsUsingSource.length > 0) return 'shared'
+  if ((await paths.pathContainsSymlink(record)) || !(await paths.isInAllowedDirectory(record)))
+    return 'symlink'
   return (await isWritablePath(dirname(fullPath(record)))) ? null : 'readonly'
 }
 
@@ -268,33 +312,38 @@ async function reasonToKeepSource(
  * True if a source file can be deleted because its target already has the same bytes. The target must be
  * known to survive that: it is a second hard link, or a copy that the agent made for another torrent.
  */
-async function isRedundant(
-  data: TorrentData,
-  inspection: Inspection,
-  paths: Paths,
-  step: Step,
+async function canDeleteDuplicateSource(
+  data: TorrentFilesContext,
+  inspection: FileInspectionResult,
+  paths: TorrentPathManager,
+  step: FileMoveStep,
 ): Promise<boolean> {
   const { file, target } = step
-  if (inspection.verdicts[file] !== 'created' || (await reasonToKeepSource(data, paths, step)) !== null)
+  if (
+    inspection.ownershipVerdictByFile[file] !== 'created' ||
+    (await reasonToKeepSource(data, paths, step)) !== null
+  )
     return false
-  const existing = await fileAt(fullPath(target))
-  if (existing === null || (await paths.crossesLink(target))) return false
-  if (sameInode(inspection.states[file]!, existing)) return true
+  const existing = await statRegularFile(fullPath(target))
+  if (existing === null || (await paths.pathContainsSymlink(target))) return false
+  if (sameInode(inspection.fileStats[file]!, existing)) return true
   return data.disk.registry.ledgers
     .values()
     .some(({ files }) =>
       files.some(
         (record) =>
-          record.role === 'created' && record.id === existing.id && fullPath(record) === fullPath(target),
+          record.role === 'created' &&
+          record.id === existing.inodeAndBirthTime &&
+          fullPath(record) === fullPath(target),
       ),
     )
 }
 
 /** Throws if the target is not writable, or ENOSPC if the files from other file systems do not fit. */
-async function checkSpace(
-  ledger: Ledger,
-  { states }: Inspection,
-  steps: readonly Step[],
+async function throwIfTargetLacksSpace(
+  ledger: OwnershipLedger,
+  { fileStats }: FileInspectionResult,
+  steps: readonly FileMoveStep[],
   root: string,
 ): Promise<void> {
   const transfers = steps.filter(({ action }) => action === 'move' || action === 'duplicate')
@@ -303,114 +352,140 @@ async function checkSpace(
   const { dev } = await stat(root, { bigint: true })
   let neededBytes = 0
   for (const { file } of transfers)
-    if (states[file]!.device !== dev)
+    if (fileStats[file]!.device !== dev)
       neededBytes += STAT_BLOCK_BYTES * (await stat(ledger.pathOf(file))).blocks
   const { bavail, bsize, blocks } = await statfs(root)
-  // Some file systems report no size at all.
+  // Skip the free space check on file systems that report a total size of 0.
   if (blocks > 0 && neededBytes > bavail * bsize)
-    throw failure(
+    throw errnoError(
       'ENOSPC',
       `cannot move to ${root}: the files need ${neededBytes} bytes, but only ${bavail * bsize} are free`,
     )
 }
 
-const isComplete = ({ layout, ledger }: TorrentData, { have }: Inspection, file: number): boolean =>
-  file !== ledger.partsFile && layout.piecesOf(file) !== null && layout.hasAllPieces(file, have)
+const isFileComplete = (
+  { layout, ledger }: TorrentFilesContext,
+  { have }: FileInspectionResult,
+  file: number,
+): boolean =>
+  file !== ledger.partsFileIndex &&
+  layout.pieceRangeOfFile(file) !== null &&
+  layout.hasAllPiecesOfFile(file, have)
 
-function wasCreatedByTorrent({ ledger, file }: FileUser, state: FileState): boolean {
+function wasCreatedByTorrent({ ledger, file }: TorrentUsingFile, state: FileState): boolean {
   const record = ledger.files[file]
-  return record?.role === 'created' && hasId(state, record.id)
+  return record?.role === 'created' && matchesStoredFileId(state, record.id)
 }
 
 /** Carries out the planned steps of a move or rename, one file at a time. */
-class Mover {
-  readonly kept: KeptFile[] = []
-  private readonly data: TorrentData
-  private readonly inspection: Inspection
-  private readonly paths: Paths
-  private readonly vacatedLocations: Location[] = []
+class FileMover {
+  readonly filesLeftAtSource: KeptFile[] = []
+  private readonly filesContext: TorrentFilesContext
+  private readonly inspection: FileInspectionResult
+  private readonly pathManager: TorrentPathManager
+  private readonly movedAwayLocations: FileLocation[] = []
   private readonly directoriesToSync = new Set<string>()
   private readonly totalBytes: number
   private copiedBytes = 0
 
-  constructor(data: TorrentData, inspection: Inspection, steps: readonly Step[]) {
-    this.data = data
+  constructor(data: TorrentFilesContext, inspection: FileInspectionResult, steps: readonly FileMoveStep[]) {
+    this.filesContext = data
     this.inspection = inspection
-    this.paths = new Paths(data.ledger, data.disk.registry)
+    this.pathManager = new TorrentPathManager(data.ledger, data.disk.registry)
     this.totalBytes = steps.reduce(
-      (sum, { file }) => sum + Number(inspection.states[file]?.sizeBytes ?? 0),
+      (sum, { file }) => sum + Number(inspection.fileStats[file]?.sizeBytes ?? 0),
       0,
     )
   }
 
   /** Moves, links or copies one file as planned. Returns true if the file was copied in full. */
-  async perform(step: Step): Promise<boolean> {
+  async performStepReportIfCopied(step: FileMoveStep): Promise<boolean> {
     const { file, target, action } = step
-    const { ledger, signal } = this.data
+    const { ledger, signal } = this.filesContext
     const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
     signal.throwIfAborted()
     if (action === 'move' || action === 'duplicate')
-      return await this.transfer(step, this.inspection.states[file]!)
+      return await this.transferFileReportIfCopied(step, this.inspection.fileStats[file]!)
     if (action === 'retarget') {
-      // If the file is already at the target, the user has moved or linked its directories. Those that the
-      // agent created stay recorded as its own.
-      for (const parent of (await exists(fullPath(target))) ? parentsOf(record.path) : [])
-        if (ledger.directories.has(join(record.root, parent))) ledger.addDirectory(join(target.root, parent))
-      ledger.update(file, target)
+      // If the user has already moved or linked the file to the target, record the directories that the agent
+      // created under their new paths too.
+      for (const parent of (await exists(fullPath(target))) ? parentDirectoriesOf(record.path) : [])
+        if (ledger.directories.has(join(record.root, parent)))
+          ledger.recordCreatedDirectory(join(target.root, parent))
+      ledger.updateFileRecord(file, target)
     } else if (action === 'reuse') {
-      ledger.update(file, { ...target, role: record.role === 'published' ? 'published' : 'adopted' })
-      if (step.isRedundant && isUnchanged(this.inspection.states[file]!, await fileAt(path))) {
-        ledger.update(file, { role: 'created', id: (await fileAt(fullPath(target)))?.id })
-        await ledger.sync()
+      ledger.updateFileRecord(file, {
+        ...target,
+        role: record.role === 'published' ? 'published' : 'adopted',
+      })
+      if (
+        step.isSourceRedundant &&
+        isFileStatUnchanged(this.inspection.fileStats[file]!, await statRegularFile(path))
+      ) {
+        ledger.updateFileRecord(file, {
+          role: 'created',
+          id: (await statRegularFile(fullPath(target)))?.inodeAndBirthTime,
+        })
+        await ledger.writeAndFsyncChanges()
         await unlink(path)
-      } else this.kept.push({ path, reason: 'duplicate' })
+      } else this.filesLeftAtSource.push({ path, reason: 'duplicate' })
     } else {
-      ledger.update(file, { role: 'none' })
-      await detach(this.data, this.inspection, file, await this.paths.freePath(file, target))
-      this.kept.push({ path, reason: 'modified' })
+      ledger.updateFileRecord(file, { role: 'none' })
+      await copyVerifiedPiecesToNewPath(
+        this.filesContext,
+        this.inspection,
+        file,
+        await this.pathManager.reserveUnusedPath(file, target),
+      )
+      this.filesLeftAtSource.push({ path, reason: 'modified' })
     }
     return false
   }
 
-  /** Makes the new names durable and removes the directories that the move has emptied. */
-  async finish(): Promise<void> {
-    for (const directory of this.directoriesToSync) await syncFolder(directory)
-    await this.paths.removeEmptyDirectories(this.vacatedLocations, this.data.ledger.root)
+  /** Syncs the target directories to disk and removes the directories that the move has emptied. */
+  async syncAndRemoveEmptyDirs(): Promise<void> {
+    for (const directory of this.directoriesToSync) await fsyncDirectory(directory)
+    await this.pathManager.removeEmptyDirectories(this.movedAwayLocations, this.filesContext.ledger.root)
   }
 
-  private async transfer({ file, target, action, users, reason }: Step, state: FileState): Promise<boolean> {
-    const { ledger, signal, progress } = this.data
+  private async transferFileReportIfCopied(
+    { file, target, action, otherTorrentsUsingSource, reason }: FileMoveStep,
+    state: FileState,
+  ): Promise<boolean> {
+    const { ledger, signal, progress } = this.filesContext
     const record = ledger.files[file]!
-    await this.paths.createDirectories(target)
-    await ledger.flush()
-    // Pass the source's ownership to the other torrents first, because after a crash this torrent may no
-    // longer know the source's path.
+    await this.pathManager.createDirectories(target)
+    await ledger.writePendingChanges()
+    // The source file stays for other torrents. Make them its owners before this torrent moves on, because
+    // after a crash it may no longer know the source's path.
     if (action === 'duplicate' && record.role === 'created')
-      for (const newOwner of transferOwnership(ledger, state, users)) await newOwner.flush()
+      for (const newOwner of passOwnershipToOtherTorrents(ledger, state, otherTorrentsUsingSource))
+        await newOwner.writePendingChanges()
     this.directoriesToSync.add(dirname(fullPath(target)))
     // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
-    const mayLink = isComplete(this.data, this.inspection, file)
+    const mayLink = isFileComplete(this.filesContext, this.inspection, file)
     // A link to, or copy of, a file that another torrent downloaded also counts as created by the agent. That
     // role is stored together with the transfer, so that a crash cannot lose it.
-    const isInherited = record.role === 'adopted' && users.some((user) => wasCreatedByTorrent(user, state))
+    const isInherited =
+      record.role === 'adopted' && otherTorrentsUsingSource.some((user) => wasCreatedByTorrent(user, state))
     if (isInherited) {
-      ledger.update(file, { inherited: true, ...(mayLink && { role: 'created' }) })
-      await ledger.flush()
+      ledger.updateFileRecord(file, { inherited: true, ...(mayLink && { role: 'created' }) })
+      await ledger.writePendingChanges()
     }
     const done =
       action === 'move'
-        ? await renameFile(ledger, file, target)
-        : mayLink && (await linkFile(ledger, file, target))
-    const onBytes = (count: number): void => progress((this.copiedBytes += count), this.totalBytes)
+        ? await renameOnSameFileSystem(ledger, file, target)
+        : mayLink && (await tryHardLinkFile(ledger, file, target))
+    const onBytesCopied = (count: number): void => progress((this.copiedBytes += count), this.totalBytes)
     if (!done)
       await copyFile(ledger, file, target, {
         role: isInherited ? 'created' : record.role,
         deleteSource: action === 'move',
         signal,
-        onBytes,
+        onBytesCopied,
       })
-    if (action === 'duplicate') this.kept.push({ path: fullPath(record), reason: reason! })
-    else if (record.role !== 'created') this.vacatedLocations.push(record)
+    if (action === 'duplicate') this.filesLeftAtSource.push({ path: fullPath(record), reason: reason! })
+    else if (record.role !== 'created') this.movedAwayLocations.push(record)
     return !done
   }
 }

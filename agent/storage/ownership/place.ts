@@ -6,125 +6,142 @@ import { join, sep } from 'node:path'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import {
-  directoryId,
+  directoryDeviceAndInode,
+  errnoError,
   exists,
   type FileState,
-  failure,
-  fileAt,
-  isUnchanged,
-  sameSizeAndTime,
-  stateOf,
+  fileStateFromStats,
+  hasSameSizeAndMtime,
+  isFileStatUnchanged,
+  statRegularFile,
 } from '../fs/file-state.ts'
-import { nameRulesAt } from '../fs/name-rules.ts'
-import { namesOf, numbered, originalPaths } from '../fs/names.ts'
+import { detectFileNameRules } from '../fs/name-rules.ts'
+import { pathsAsInTorrent, sanitizedFilePaths, withNumberSuffix } from '../fs/names.ts'
 import { DataUnavailableError } from '../guard/errors.ts'
-import { openChecked } from '../guard/guard.ts'
-import { isWritable, type Location } from '../guard/ledger.ts'
-import { Paths } from '../guard/paths.ts'
-import { topOf } from '../guard/registry.ts'
-import { copyFile, type Range, recoverTransfers } from '../guard/transfer.ts'
-import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
+import { openIfStatAccepted } from '../guard/guard.ts'
+import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
+import { TorrentPathManager } from '../guard/paths.ts'
+import { firstPathComponent } from '../guard/registry.ts'
+import { type ByteRange, copyFile, recoverInterruptedTransfers } from '../guard/transfer.ts'
+import {
+  type FileInspectionResult,
+  type InspectOptions,
+  inspectTorrentFiles,
+  recordOwnershipInLedger,
+  type TorrentFilesContext,
+} from './inspect.ts'
 
 const MAX_UNAVAILABLE_FILES_TO_WATCH = 16
 
-export type PlaceOptions = Omit<InspectOptions, 'needsDecision'> & {
+export type PrepareFilesOptions = Omit<InspectOptions, 'needsOwnershipDecision'> & {
   /** True if the torrent was created from local files, which are then never written. */
-  readonly published?: boolean
+  readonly isCreatedFromLocalFiles?: boolean
   /** Paths below the download directory, by file index, that replace the torrent's own names. */
-  readonly names?: ReadonlyMap<number, string>
+  readonly customPathsByFileIndex?: ReadonlyMap<number, string>
   /** False for a file that the user has skipped. Such a file may be missing. */
-  readonly isWanted?: (file: number) => boolean
+  readonly isFileWanted?: (file: number) => boolean
   /** Called with the old and new path when a file or the whole torrent continues under another name. */
-  readonly onConflict?: (from: string, to: string) => void
+  readonly onFileNameConflict?: (from: string, to: string) => void
 }
 
 /**
  * Checks the torrent's files, resolves name conflicts and returns the resulting state of the files. Throws
  * `DataUnavailableError`, or a file system error.
  */
-export async function placeFiles(
-  data: TorrentData,
+export async function checkFilesAndResolvePaths(
+  data: TorrentFilesContext,
   root: string,
-  options: PlaceOptions,
-): Promise<Inspection> {
+  options: PrepareFilesOptions,
+): Promise<FileInspectionResult> {
   const { ledger } = data
   // Record the download directory now, so that other torrents do not remove it while it is empty.
-  if (!ledger.placed) ledger.setRoot(root)
-  if (!options.published && (!ledger.placed || options.recheck))
-    await data.disk.registry.boundary.createRoot(root)
-  const rootId = await directoryId(root)
+  if (!ledger.hasFinalPaths) ledger.setDownloadDir(root)
+  if (!options.isCreatedFromLocalFiles && (!ledger.hasFinalPaths || options.rehashAllFiles))
+    await data.disk.registry.boundary.createDownloadDir(root)
+  const rootId = await directoryDeviceAndInode(root)
   if (rootId === null) throw missingDirectoryError(root)
-  await recoverTransfers(ledger)
-  const inspection = ledger.placed ? await inspect(data, options) : await choosePaths(data, root, options)
-  // If the disk went away during the check, the result says nothing about the files.
-  if ((await directoryId(root)) !== rootId) throw missingDirectoryError(root)
-  await recordVerdicts(data, inspection)
+  await recoverInterruptedTransfers(ledger)
+  const inspection = ledger.hasFinalPaths
+    ? await inspectTorrentFiles(data, options)
+    : await chooseNonConflictingPaths(data, root, options)
+  // Fail if the download directory was unmounted or replaced during the check, which makes its results
+  // invalid.
+  if ((await directoryDeviceAndInode(root)) !== rootId) throw missingDirectoryError(root)
+  await recordOwnershipInLedger(data, inspection)
   throwIfFilesMissingOrChanged(data, inspection, options)
-  await forgetLostPieces(data, inspection)
-  const states = [...inspection.states]
-  const paths = new Paths(ledger, data.disk.registry)
-  for (const [file, verdict] of inspection.verdicts.entries()) {
+  await dropConflictsFromResumeData(data, inspection)
+  const fileStats = [...inspection.fileStats]
+  const paths = new TorrentPathManager(ledger, data.disk.registry)
+  for (const [file, verdict] of inspection.ownershipVerdictByFile.entries()) {
     if (verdict === 'conflict') {
       data.signal.throwIfAborted()
       const before = ledger.pathOf(file)
-      const target = await paths.freePath(file, { root, path: ledger.files[file]!.path })
-      states[file] = await detach(data, inspection, file, target)
-      options.onConflict?.(before, ledger.pathOf(file))
-    } else if (isWritable(verdict) && file !== ledger.partsFile)
-      states[file] = await truncate(data, file, states[file]!)
+      const target = await paths.reserveUnusedPath(file, { root, path: ledger.files[file]!.path })
+      fileStats[file] = await copyVerifiedPiecesToNewPath(data, inspection, file, target)
+      options.onFileNameConflict?.(before, ledger.pathOf(file))
+    } else if (isWritableRole(verdict) && file !== ledger.partsFileIndex)
+      fileStats[file] = await truncateToTorrentLength(data, file, fileStats[file]!)
   }
-  await ledger.commit()
-  return { ...inspection, states }
+  await ledger.writeSnapshotIfChanged()
+  return { ...inspection, fileStats }
 }
 
 /**
  * True if a new v2 torrent finds existing files but lacks the piece hashes to check them. Its paths cannot be
  * chosen until peers have sent the hashes.
  */
-export async function awaitsHashes(
-  { layout, ledger, verifier }: TorrentData,
+export async function needsV2HashesToCheckFiles(
+  { layout, ledger, verifier }: TorrentFilesContext,
   root: string,
-  options: PlaceOptions,
+  options: PrepareFilesOptions,
 ): Promise<boolean> {
   const { contents } = layout
-  if (ledger.placed || options.published || verifier.hasAllHashes()) return false
-  const paths = await defaultPaths(contents, root, options.names)
-  ledger.propose(root, paths, 'none')
-  return await exists(join(root, topOf(paths[0]!)))
+  if (ledger.hasFinalPaths || options.isCreatedFromLocalFiles || verifier.knowsAllExpectedHashes())
+    return false
+  const paths = await preferredFilePaths(contents, root, options.customPathsByFileIndex)
+  ledger.setTentativePaths(root, paths, 'none')
+  return await exists(join(root, firstPathComponent(paths[0]!)))
 }
 
 /** Returns the path of each file below `root` that the torrent tries first. */
-export async function defaultPaths(
+export async function preferredFilePaths(
   contents: Contents,
   root: string,
-  names?: PlaceOptions['names'],
+  names?: PrepareFilesOptions['customPathsByFileIndex'],
 ): Promise<string[]> {
-  const rules = await nameRulesAt(root, originalPaths(contents))
-  return namesOf(contents, rules).map((path, file) => names?.get(file) ?? path.join(sep))
+  const rules = await detectFileNameRules(root, pathsAsInTorrent(contents))
+  return sanitizedFilePaths(contents, rules).map((path, file) => names?.get(file) ?? path.join(sep))
 }
 
-/** Tries `name`, `name (2)` and so on, until the torrent finds free paths or its own data. */
-async function choosePaths(data: TorrentData, root: string, options: PlaceOptions): Promise<Inspection> {
+/**
+ * Chooses a new torrent's top-level file or directory name. It tries `name`, `name (2)` and so on, until the
+ * paths are free or already hold the torrent's data.
+ */
+async function chooseNonConflictingPaths(
+  data: TorrentFilesContext,
+  root: string,
+  options: PrepareFilesOptions,
+): Promise<FileInspectionResult> {
   const { layout, ledger, disk } = data
-  const paths = await defaultPaths(layout.contents, root, options.names)
-  if (options.published) {
-    ledger.propose(root, paths, 'published')
-    return await inspect(data, options)
+  const paths = await preferredFilePaths(layout.contents, root, options.customPathsByFileIndex)
+  if (options.isCreatedFromLocalFiles) {
+    ledger.setTentativePaths(root, paths, 'published')
+    return await inspectTorrentFiles(data, options)
   }
-  if ((await disk.registry.boundary.zoneOf(root, root)) === 'reserved')
-    throw failure('EACCES', `cannot download to ${root}: it holds the agent's own state; move the torrent`)
-  const top = topOf(paths[0]!)
+  if ((await disk.registry.boundary.accessZoneOf(root, root)) === 'reserved')
+    throw errnoError('EACCES', `cannot download to ${root}: it holds the agent's own state; move the torrent`)
+  const top = firstPathComponent(paths[0]!)
   for (let number = 1; ; number++) {
-    const name = number === 1 ? top : numbered(top, number, !layout.contents.folder)
-    if (await disk.registry.boundary.containsReserved(join(root, name))) continue
-    ledger.propose(
+    const name = number === 1 ? top : withNumberSuffix(top, number, !layout.contents.folder)
+    if (await disk.registry.boundary.containsAgentDataDir(join(root, name))) continue
+    ledger.setTentativePaths(
       root,
-      paths.map((path) => name + path.slice(topOf(path).length)),
+      paths.map((path) => name + path.slice(firstPathComponent(path).length)),
       'none',
     )
-    const inspection = await markTakenPathsAsConflicts(data, await inspect(data, options))
+    const inspection = await markTakenPathsAsConflicts(data, await inspectTorrentFiles(data, options))
     if (pathsHoldUnrelatedFiles(data, inspection)) continue
-    if (number > 1) options.onConflict?.(join(root, top), join(root, name))
+    if (number > 1) options.onFileNameConflict?.(join(root, top), join(root, name))
     return inspection
   }
 }
@@ -134,22 +151,23 @@ async function choosePaths(data: TorrentData, root: string, options: PlaceOption
  * torrent.
  */
 async function markTakenPathsAsConflicts(
-  { layout, ledger, disk }: TorrentData,
-  inspection: Inspection,
-): Promise<Inspection> {
+  { layout, ledger, disk }: TorrentFilesContext,
+  inspection: FileInspectionResult,
+): Promise<FileInspectionResult> {
   const { root, files } = ledger
-  const reserved = await disk.registry.reservedPaths(ledger, root, topOf(files[0]!.path))
-  const paths = new Paths(ledger, disk.registry)
-  const topExists = await exists(join(root, topOf(files[0]!.path)))
-  const verdicts = [...inspection.verdicts]
+  const reserved = await disk.registry.pathsReservedByOthers(ledger, root, firstPathComponent(files[0]!.path))
+  const paths = new TorrentPathManager(ledger, disk.registry)
+  const topExists = await exists(join(root, firstPathComponent(files[0]!.path)))
+  const ownershipVerdictByFile = [...inspection.ownershipVerdictByFile]
   for (const [file, { padding }] of layout.contents.files.entries()) {
-    if (padding || verdicts[file] !== 'absent') continue
+    if (padding || ownershipVerdictByFile[file] !== 'absent') continue
     const record = files[file]!
     const isBlocked =
-      topExists && ((await exists(ledger.pathOf(file))) || (await paths.blockedDirectory(record)) !== null)
-    if (isBlocked || reserved.collides(record.path)) verdicts[file] = 'conflict'
+      topExists &&
+      ((await exists(ledger.pathOf(file))) || (await paths.firstUnusableDirectory(record)) !== null)
+    if (isBlocked || reserved.collidesWithNewFile(record.path)) ownershipVerdictByFile[file] = 'conflict'
   }
-  return { ...inspection, verdicts }
+  return { ...inspection, ownershipVerdictByFile }
 }
 
 /**
@@ -157,13 +175,13 @@ async function markTakenPathsAsConflicts(
  * data.
  */
 function pathsHoldUnrelatedFiles(
-  { layout, verifier }: TorrentData,
-  { verdicts, verified }: Inspection,
+  { layout, verifier }: TorrentFilesContext,
+  { ownershipVerdictByFile, filesWithVerifiedPieces }: FileInspectionResult,
 ): boolean {
-  if (verified.size > 0) return false
-  return verdicts.some((verdict, file) => {
-    const pieces = verdict === 'adopted' ? layout.piecesOf(file) : null
-    return verdict === 'conflict' || (pieces !== null && verifier.hasHash(pieces.first))
+  if (filesWithVerifiedPieces.size > 0) return false
+  return ownershipVerdictByFile.some((verdict, file) => {
+    const pieces = verdict === 'adopted' ? layout.pieceRangeOfFile(file) : null
+    return verdict === 'conflict' || (pieces !== null && verifier.knowsExpectedHash(pieces.first))
   })
 }
 
@@ -175,13 +193,13 @@ const missingDirectoryError = (root: string): DataUnavailableError =>
 
 /** Throws `DataUnavailableError` if files are missing or published files have changed. */
 function throwIfFilesMissingOrChanged(
-  { ledger, saved }: TorrentData,
-  { verdicts, states }: Inspection,
-  options: PlaceOptions,
+  { ledger, resumeData }: TorrentFilesContext,
+  { ownershipVerdictByFile, fileStats }: FileInspectionResult,
+  options: PrepareFilesOptions,
 ): void {
-  const { published, recheck, isWanted } = options
+  const { isCreatedFromLocalFiles, rehashAllFiles, isFileWanted } = options
   const filesWithVerdict = (wanted: string): number[] =>
-    [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
+    [...ownershipVerdictByFile.keys()].filter((file) => ownershipVerdictByFile[file] === wanted)
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
   const unavailable = (message: string, files: readonly number[]): DataUnavailableError => {
@@ -190,23 +208,28 @@ function throwIfFilesMissingOrChanged(
     return new DataUnavailableError(
       message,
       paths,
-      watched.map((file) => states[file]!),
+      watched.map((file) => fileStats[file]!),
     )
   }
   const missing = filesWithVerdict('missing').filter(
-    (file) => published || (!recheck && isWanted?.(file) !== false),
+    (file) => isCreatedFromLocalFiles || (!rehashAllFiles && isFileWanted?.(file) !== false),
   )
   if (missing.length > 0) {
-    const remedy = published ? '' : ', or verify the torrent to download them again'
+    const remedy = isCreatedFromLocalFiles ? '' : ', or verify the torrent to download them again'
     throw unavailable(
       `files are missing: ${describe(missing)}. If their disk is not connected, connect it. Otherwise restore them, move the torrent to where they are now${remedy}`,
       missing,
     )
   }
-  // Report the files whose metadata changed. Others can fail only because they share a piece with those.
+  // In the error, prefer the published files whose size or timestamps changed. Others may fail their hash
+  // check only because they share a piece with those.
   const failing = filesWithVerdict('changed')
-  const edited = failing.filter((file) => !sameSizeAndTime(saved?.stamps[file] ?? null, states[file]!))
-  const touched = failing.filter((file) => !isUnchanged(saved?.stamps[file] ?? null, states[file]!))
+  const edited = failing.filter(
+    (file) => !hasSameSizeAndMtime(resumeData?.fileStats[file] ?? null, fileStats[file]!),
+  )
+  const touched = failing.filter(
+    (file) => !isFileStatUnchanged(resumeData?.fileStats[file] ?? null, fileStats[file]!),
+  )
   const changed = [edited, touched].find((files) => files.length > 0) ?? failing
   if (changed.length > 0)
     throw unavailable(
@@ -216,32 +239,31 @@ function throwIfFilesMissingOrChanged(
 }
 
 /**
- * Removes the failed pieces of conflicting files from the inspection's partial pieces and from the stored
- * resume data. After a crash, the files that replace them must not be expected to hold these pieces. Returns
- * the new resume data.
+ * For files that hold other data and will be replaced by copies, removes the failed and partial pieces from
+ * the resume data, so that a restart does not expect them in the copies. Returns the new resume data.
  */
-export async function forgetLostPieces(
-  { layout, saved, save }: TorrentData,
-  { verdicts, have, partial }: Inspection,
-): Promise<TorrentData['saved']> {
-  if (saved === null || !verdicts.includes('conflict')) return saved
+export async function dropConflictsFromResumeData(
+  { layout, resumeData, saveResumeData }: TorrentFilesContext,
+  { ownershipVerdictByFile, have, blockBitfieldByPartialPiece }: FileInspectionResult,
+): Promise<TorrentFilesContext['resumeData']> {
+  if (resumeData === null || !ownershipVerdictByFile.includes('conflict')) return resumeData
   const state = {
-    ...saved,
-    have: Uint8Array.from(saved.have),
-    partial: new Map(saved.partial),
-    stamps: [...saved.stamps],
+    ...resumeData,
+    have: Uint8Array.from(resumeData.have),
+    partial: new Map(resumeData.partial),
+    fileStats: [...resumeData.fileStats],
   }
-  for (const [file, verdict] of verdicts.entries()) {
+  for (const [file, verdict] of ownershipVerdictByFile.entries()) {
     if (verdict !== 'conflict') continue
-    state.stamps[file] = null
-    const { first, last } = layout.piecesOf(file) ?? { first: 0, last: -1 }
+    state.fileStats[file] = null
+    const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
     for (let piece = first; piece <= last; piece++) {
       if (!hasBit(have, piece)) state.have[piece >> 3]! &= ~(0x80 >> (piece & 7))
       state.partial.delete(piece)
-      partial.delete(piece)
+      blockBitfieldByPartialPiece.delete(piece)
     }
   }
-  await save(state)
+  await saveResumeData(state)
   return state
 }
 
@@ -249,39 +271,43 @@ export async function forgetLostPieces(
  * Leaves a conflicting file as it is and continues at `target` with a copy of its verified pieces. Returns
  * the copy, or null if there was nothing to copy.
  */
-export async function detach(
-  { layout, ledger, disk, signal, progress }: TorrentData,
-  { have, verified }: Inspection,
+export async function copyVerifiedPiecesToNewPath(
+  { layout, ledger, disk, signal, progress }: TorrentFilesContext,
+  { have, filesWithVerifiedPieces }: FileInspectionResult,
   file: number,
-  target: Location,
+  target: FileLocation,
 ): Promise<FileState | null> {
-  if (!verified.has(file)) {
-    ledger.update(file, target)
+  if (!filesWithVerifiedPieces.has(file)) {
+    ledger.updateFileRecord(file, target)
     return null
   }
   const { pieceLengthBytes, files } = layout.contents
   const { offsetBytes, lengthBytes } = files[file]!
-  const { first, last } = layout.piecesOf(file)!
-  const ranges: Range[] = []
+  const { first, last } = layout.pieceRangeOfFile(file)!
+  const ranges: ByteRange[] = []
   for (let piece = first; piece <= last; piece++) {
     const start = piece * pieceLengthBytes - offsetBytes
     if (hasBit(have, piece))
       ranges.push({ from: Math.max(0, start), to: Math.min(lengthBytes, start + pieceLengthBytes) })
   }
   let copiedBytes = 0
-  const onBytes = (count: number): void => progress((copiedBytes += count), lengthBytes)
-  await new Paths(ledger, disk.registry).createDirectories(target)
-  await copyFile(ledger, file, target, { role: 'created', ranges, signal, onBytes })
-  return await fileAt(ledger.pathOf(file))
+  const onBytesCopied = (count: number): void => progress((copiedBytes += count), lengthBytes)
+  await new TorrentPathManager(ledger, disk.registry).createDirectories(target)
+  await copyFile(ledger, file, target, { role: 'created', ranges, signal, onBytesCopied })
+  return await statRegularFile(ledger.pathOf(file))
 }
 
 /** Cuts a file to its length in the torrent. Only a file that the user allowed to overwrite can be longer. */
-async function truncate({ layout, ledger }: TorrentData, file: number, state: FileState): Promise<FileState> {
+async function truncateToTorrentLength(
+  { layout, ledger }: TorrentFilesContext,
+  file: number,
+  state: FileState,
+): Promise<FileState> {
   const { lengthBytes } = layout.contents.files[file]!
   if (state.sizeBytes <= BigInt(lengthBytes)) return state
-  await using handle = await openChecked(ledger.pathOf(file), constants.O_RDWR, (now) =>
-    isUnchanged(state, now),
+  await using handle = await openIfStatAccepted(ledger.pathOf(file), constants.O_RDWR, (now) =>
+    isFileStatUnchanged(state, now),
   )
   await handle.truncate(lengthBytes)
-  return stateOf(await handle.stat({ bigint: true }))
+  return fileStateFromStats(await handle.stat({ bigint: true }))
 }

@@ -2,49 +2,55 @@
 
 import type { KeptFile } from '../../../wire/agent/control.ts'
 import type { FileState } from '../fs/file-state.ts'
-import { isWritable, type Ledger } from '../guard/ledger.ts'
-import type { FileUser } from '../guard/registry.ts'
-import type { Inspection, TorrentData } from './inspect.ts'
+import { isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
+import type { TorrentUsingFile } from '../guard/registry.ts'
+import type { FileInspectionResult, TorrentFilesContext } from './inspect.ts'
 
 export type { KeptFile }
 
 /**
- * True if the file is known to be the torrent's data. An adopted file that no piece has confirmed may be an
+ * True if the file is known to be the torrent's data. A preexisting file without any verified piece may be an
  * unrelated file of the same name and length.
  */
-export function isTorrentData(
-  { layout }: TorrentData,
-  { verdicts, verified }: Inspection,
+export function isConfirmedTorrentData(
+  { layout }: TorrentFilesContext,
+  { ownershipVerdictByFile, filesWithVerifiedPieces }: FileInspectionResult,
   file: number,
 ): boolean {
-  const verdict = verdicts[file]!
-  if (verdict === 'adopted') return verified.has(file) || layout.contents.files[file]!.lengthBytes === 0
-  return verdict === 'published' || isWritable(verdict)
+  const verdict = ownershipVerdictByFile[file]!
+  if (verdict === 'adopted')
+    return filesWithVerifiedPieces.has(file) || layout.contents.files[file]!.lengthBytes === 0
+  return verdict === 'published' || isWritableRole(verdict)
 }
 
 /** Returns the other torrents that use each existing file. */
-export function findUsers(
-  { ledger, disk }: TorrentData,
-  { states }: Inspection,
-): Promise<Map<number, FileUser[]>> {
+export function otherTorrentsByFile(
+  { ledger, disk }: TorrentFilesContext,
+  { fileStats }: FileInspectionResult,
+): Promise<Map<number, TorrentUsingFile[]>> {
   const existing = new Map<number, FileState>()
-  for (const [file, state] of states.entries())
-    if (state !== null && file !== ledger.partsFile) existing.set(file, state)
-  return disk.registry.usersOf(ledger, existing)
+  for (const [file, state] of fileStats.entries())
+    if (state !== null && file !== ledger.partsFileIndex) existing.set(file, state)
+  return disk.registry.otherTorrentsUsingFiles(ledger, existing)
 }
 
 /**
- * Passes the ownership of a file that the agent created to the torrents that have adopted it, so that
- * removing the last of them frees the space. Returns the ledgers that the caller must commit.
+ * Passes the ownership of a file that the agent created to the other torrents that use it, so that removing
+ * the last of them deletes the file. Returns the ledgers that the caller must save.
  */
-export function transferOwnership(ledger: Ledger, state: FileState, users: readonly FileUser[]): Ledger[] {
+export function passOwnershipToOtherTorrents(
+  ledger: OwnershipLedger,
+  state: FileState,
+  users: readonly TorrentUsingFile[],
+): OwnershipLedger[] {
   const newOwners = users.filter((user) => !user.symlink)
   for (const { ledger: newOwner, file } of newOwners) {
-    // An inspection that is in progress would otherwise record the file as adopted.
+    // Note the transfer in memory too. Otherwise a running file check of the new owner would record the file
+    // as preexisting (`adopted`).
     newOwner.inherited.set(file, state)
     if (newOwner.files[file]?.role === 'adopted')
-      newOwner.update(file, { role: 'created', id: state.id, inherited: true })
-    for (const directory of ledger.directories) newOwner.addDirectory(directory)
+      newOwner.updateFileRecord(file, { role: 'created', id: state.inodeAndBirthTime, inherited: true })
+    for (const directory of ledger.directories) newOwner.recordCreatedDirectory(directory)
   }
   return newOwners.map((newOwner) => newOwner.ledger)
 }

@@ -2,73 +2,88 @@
 
 import { unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { directoryId, fileAt, isUnchanged } from '../fs/file-state.ts'
-import type { Ledger, Location } from '../guard/ledger.ts'
-import { deletePartsFile, Paths } from '../guard/paths.ts'
-import { recoverTransfers } from '../guard/transfer.ts'
-import { inspect, type TorrentData } from './inspect.ts'
-import { defaultPaths, type PlaceOptions } from './place.ts'
-import { findUsers, isTorrentData, type KeptFile, transferOwnership } from './release.ts'
+import { directoryDeviceAndInode, isFileStatUnchanged, statRegularFile } from '../fs/file-state.ts'
+import type { FileLocation, OwnershipLedger } from '../guard/ledger.ts'
+import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
+import { recoverInterruptedTransfers } from '../guard/transfer.ts'
+import { inspectTorrentFiles, type TorrentFilesContext } from './inspect.ts'
+import { type PrepareFilesOptions, preferredFilePaths } from './place.ts'
+import {
+  isConfirmedTorrentData,
+  type KeptFile,
+  otherTorrentsByFile,
+  passOwnershipToOtherTorrents,
+} from './release.ts'
 
-export type Deletion = {
+export type FileDeletionResult = {
   readonly deleted: number
   readonly kept: readonly KeptFile[]
-  /** The first error of the file system. The other files were still processed. */
+  /**
+   * The first error from deleting a file, or null. An error does not stop the deletion of the other files.
+   */
   readonly error: Error | null
 }
 
-export type DeleteOptions = Pick<PlaceOptions, 'names'> & {
+export type DeleteOptions = Pick<PrepareFilesOptions, 'customPathsByFileIndex'> & {
   /** Also delete files that the agent did not create, if they hold the torrent's data. */
-  readonly includeAdopted: boolean
+  readonly includePreexistingFiles: boolean
 }
 
 /**
  * Deletes the unmodified files that the agent created and no other torrent uses. The torrent must be closed.
  */
 export async function deleteFiles(
-  data: TorrentData,
+  data: TorrentFilesContext,
   root: string,
   options: DeleteOptions,
-): Promise<Deletion> {
+): Promise<FileDeletionResult> {
   const { ledger, disk } = data
-  if (!ledger.placed) ledger.propose(root, await defaultPaths(ledger.contents, root, options.names), 'none')
-  await recoverTransfers(ledger)
+  if (!ledger.hasFinalPaths)
+    ledger.setTentativePaths(
+      root,
+      await preferredFilePaths(ledger.contents, root, options.customPathsByFileIndex),
+      'none',
+    )
+  await recoverInterruptedTransfers(ledger)
   const mayDelete = (file: number): boolean => {
     const { role } = ledger.files[file]!
     return (
-      ledger.placed && (options.includeAdopted || role === 'created' || role === 'legacy' || role === 'none')
+      ledger.hasFinalPaths &&
+      (options.includePreexistingFiles || role === 'created' || role === 'legacy' || role === 'none')
     )
   }
-  const inspection = await inspect(data, { needsDecision: mayDelete })
-  const users = await findUsers(data, inspection)
-  const paths = new Paths(ledger, disk.registry)
-  const kept = ledger.placed ? await unreachableRoots(ledger) : []
-  const newOwners = new Set<Ledger>()
-  const vacated: Location[] = []
+  const inspection = await inspectTorrentFiles(data, { needsOwnershipDecision: mayDelete })
+  const users = await otherTorrentsByFile(data, inspection)
+  const paths = new TorrentPathManager(ledger, disk.registry)
+  const kept = ledger.hasFinalPaths ? await missingDownloadDirs(ledger) : []
+  const newOwners = new Set<OwnershipLedger>()
+  const vacated: FileLocation[] = []
   let [deleted, error] = [0, null as Error | null]
-  for (const [file, state] of inspection.states.entries()) {
-    if (state === null || file === ledger.partsFile) continue
+  for (const [file, state] of inspection.fileStats.entries()) {
+    if (state === null || file === ledger.partsFileIndex) continue
     const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
-    const created = inspection.verdicts[file] === 'created'
-    // A preexisting file must pass all of its pieces. Even a failing piece that spans two files may be due to
-    // the user's own bytes.
+    const created = inspection.ownershipVerdictByFile[file] === 'created'
+    // Delete a preexisting file only if all of its pieces pass their hash check. Even a failing piece that
+    // spans two files may be due to the user's own bytes.
     const holdsTorrentData =
-      isTorrentData(data, inspection, file) &&
-      (inspection.verdicts[file] !== 'adopted' || data.layout.hasAllPieces(file, inspection.have))
-    const isDeletable = created || (options.includeAdopted && mayDelete(file) && holdsTorrentData)
+      isConfirmedTorrentData(data, inspection, file) &&
+      (inspection.ownershipVerdictByFile[file] !== 'adopted' ||
+        data.layout.hasAllPiecesOfFile(file, inspection.have))
+    const isDeletable = created || (options.includePreexistingFiles && mayDelete(file) && holdsTorrentData)
     // Deleting a symbolic link takes nothing from the torrents that use its target directly.
-    const others = users.get(file)?.filter((user) => !state.symlink || user.symlink) ?? []
+    const others = users.get(file)?.filter((user) => !state.isSymlink || user.symlink) ?? []
     if (others.length > 0) {
       kept.push({ path, reason: 'shared' })
-      if (created) for (const newOwner of transferOwnership(ledger, state, others)) newOwners.add(newOwner)
+      if (created)
+        for (const newOwner of passOwnershipToOtherTorrents(ledger, state, others)) newOwners.add(newOwner)
     } else if (!isDeletable) kept.push({ path, reason: record.role === 'created' ? 'modified' : 'adopted' })
     else if (!(await paths.isInAllowedDirectory(record))) kept.push({ path, reason: 'outside' })
     else if (
-      !(created && options.includeAdopted) &&
-      (await paths.crossesLink({ ...record, path: dirname(record.path) }))
+      !(created && options.includePreexistingFiles) &&
+      (await paths.pathContainsSymlink({ ...record, path: dirname(record.path) }))
     )
       kept.push({ path, reason: 'symlink' })
-    else if (!isUnchanged(state, await fileAt(path))) kept.push({ path, reason: 'modified' })
+    else if (!isFileStatUnchanged(state, await statRegularFile(path))) kept.push({ path, reason: 'modified' })
     else
       try {
         await unlink(path)
@@ -78,15 +93,15 @@ export async function deleteFiles(
         error ??= failed as Error
       }
   }
-  for (const newOwner of newOwners) await newOwner.commit()
+  for (const newOwner of newOwners) await newOwner.writeSnapshotIfChanged()
   await deletePartsFile(ledger)
   await paths.removeEmptyDirectories(vacated)
   return { deleted, kept, error }
 }
 
-async function unreachableRoots({ files }: Ledger): Promise<KeptFile[]> {
+async function missingDownloadDirs({ files }: OwnershipLedger): Promise<KeptFile[]> {
   const unreachable: KeptFile[] = []
   for (const path of new Set(files.filter(({ role }) => role !== 'none').map(({ root }) => root)))
-    if ((await directoryId(path)) === null) unreachable.push({ path, reason: 'unreachable' })
+    if ((await directoryDeviceAndInode(path)) === null) unreachable.push({ path, reason: 'unreachable' })
   return unreachable
 }

@@ -6,22 +6,22 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after } from 'node:test'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
-import type { Disk } from '../io/disk.ts'
-import type { Store, StoreEvents } from '../store.ts'
+import type { SharedDiskResources } from '../io/disk.ts'
+import type { StoreEvents, TorrentStore } from '../store.ts'
 
-export const BLOCK = 16 * 1024
+export const BLOCK_BYTES = 16 * 1024
 export const KIB = 1024
 const tempFolders: string[] = []
 after(() => {
   for (const folder of tempFolders) rmSync(folder, { recursive: true, force: true })
 })
-export const newFolder = (): string => {
+export const createTempDir = (): string => {
   tempFolders.push(mkdtempSync(join(tmpdir(), 'skep-store-')))
   return tempFolders.at(-1)!
 }
 
 /** Builds a torrent with files of the given lengths. `~N` stands for a pad file of N bytes. */
-export function torrent(
+export function makeTorrentMetadata(
   lengths: readonly (number | `~${number}`)[],
   pieceLengthBytes: number,
   bytes: Uint8Array,
@@ -63,12 +63,12 @@ export function torrent(
   }
 }
 
-export type RecordedEvents = StoreEvents & {
-  next<K extends keyof StoreEvents>(kind: K): Promise<Parameters<StoreEvents[K]>>
+export type RecordedStoreEvents = StoreEvents & {
+  waitForEvent<K extends keyof StoreEvents>(kind: K): Promise<Parameters<StoreEvents[K]>>
 }
 
 /** Returns a listener that queues a store's events, so that tests can await them one at a time. */
-export function recordStoreEvents(): RecordedEvents {
+export function recordStoreEvents(): RecordedStoreEvents {
   const queued = new Map<string, unknown[][]>()
   const waiting = new Map<string, ((args: unknown[]) => void)[]>()
   const listenerFor =
@@ -78,7 +78,7 @@ export function recordStoreEvents(): RecordedEvents {
       if (one !== undefined) one(args)
       else queued.set(kind, [...(queued.get(kind) ?? []), args])
     }
-  const next = (kind: string): Promise<unknown[]> => {
+  const waitForEvent = (kind: string): Promise<unknown[]> => {
     const one = queued.get(kind)?.shift()
     if (one !== undefined) return Promise.resolve(one)
     return new Promise((resolve) => waiting.set(kind, [...(waiting.get(kind) ?? []), resolve]))
@@ -93,43 +93,46 @@ export function recordStoreEvents(): RecordedEvents {
     'onCompleteFilesChecked',
     'setMaxPartialPieces',
   ]
-  return { ...Object.fromEntries(kinds.map((k) => [k, listenerFor(k)])), next } as unknown as RecordedEvents
+  return {
+    ...Object.fromEntries(kinds.map((k) => [k, listenerFor(k)])),
+    waitForEvent,
+  } as unknown as RecordedStoreEvents
 }
 
 /** Delivers a block as a peer connection does, waiting for memory if necessary. */
-export async function send(
-  disk: Disk,
-  store: Store,
+export async function deliverBlockToStore(
+  disk: SharedDiskResources,
+  store: TorrentStore,
   piece: number,
   begin: number,
   bytes: Uint8Array,
 ): Promise<void> {
-  let at = store.offsetFor(piece, begin)
+  let at = store.slabOffsetOf(piece, begin)
   while (at === -1) {
     await new Promise<void>((resolve) => (disk.onMemoryAvailable = resolve))
-    at = store.offsetFor(piece, begin)
+    at = store.slabOffsetOf(piece, begin)
   }
-  disk.memory.set(bytes, at)
+  disk.bufferSlab.set(bytes, at)
   store.onBlockReceived(piece, begin)
 }
 
 export async function readBlock(
-  disk: Disk,
-  store: Store,
-  events: RecordedEvents,
+  disk: SharedDiskResources,
+  store: TorrentStore,
+  events: RecordedStoreEvents,
   piece: number,
   begin: number,
   length: number,
 ): Promise<Buffer> {
   for (;;) {
-    const bytes = store.lend(piece, begin, length)
+    const bytes = store.borrowCachedBlock(piece, begin, length)
     if (bytes !== null) {
       const copy = Buffer.from(bytes)
-      disk.release(bytes)
+      disk.returnBorrowedBlock(bytes)
       return copy
     }
-    store.load(piece, begin, length)
-    await events.next('onLoaded')
+    store.loadBlockIntoCache(piece, begin, length)
+    await events.waitForEvent('onLoaded')
   }
 }
 

@@ -4,14 +4,14 @@
 
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { hasBit } from '../state/bitfield.ts'
-import type { Effects } from '../state/events.ts'
+import type { TorrentEffects } from '../state/events.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
 
 /** Size of the allowed fast set. A peer that already has this many pieces gets none (BEP 6). */
-const ALLOWED_FAST_COUNT = 10
+const ALLOWED_FAST_SET_SIZE = 10
 /** Maximum number of allowed fast pieces, and of suggested pieces, remembered per peer. */
-const MAX_HINTED_PIECES = 32
+const MAX_FAST_OR_SUGGESTED_PIECES = 32
 
 /**
  * Returns the allowed fast set for an address, as specified in BEP 6. It uses the first 3 bytes of an IPv4
@@ -28,7 +28,7 @@ export function allowedFastSet(
     ipv4 === null ? parseIPv6(address)?.subarray(0, 8) : Uint8Array.of(...ipv4.subarray(0, 3), 0)
   if (network === undefined) return []
   const allowed = new Set<number>()
-  const count = Math.min(ALLOWED_FAST_COUNT, piecesCount)
+  const count = Math.min(ALLOWED_FAST_SET_SIZE, piecesCount)
   let x = Uint8Array.of(...network, ...infoHash)
   while (allowed.size < count) {
     x = Uint8Array.from(sha1(x))
@@ -39,26 +39,32 @@ export function allowedFastSet(
 }
 
 /** Sends the allowed fast set when a peer with few pieces first becomes interested. */
-export function sendAllowedFast(t: Torrent, peer: Peer, effects: Effects): void {
+export function sendAllowedFast(t: Torrent, peer: Peer, effects: TorrentEffects): void {
   const { sha1 } = t.settings
   const infoHash = t.contents.infoHashV1 ?? t.contents.infoHashV2?.subarray(0, 20)
-  if (peer.allowedFastSent !== null || !peer.fast || sha1 === null || infoHash === undefined) return
+  if (peer.allowedFastSent !== null || !peer.supportsFastExtension || sha1 === null || infoHash === undefined)
+    return
   peer.allowedFastSent = []
-  if (peer.pieces >= ALLOWED_FAST_COUNT) return
+  if (peer.havePieceCount >= ALLOWED_FAST_SET_SIZE) return
   for (const piece of allowedFastSet(peer.address, infoHash, t.contents.piecesCount, sha1))
     if (hasBit(t.have, piece)) {
       peer.allowedFastSent.push(piece)
-      effects.allowedFast(peer.number, piece)
+      effects.sendAllowedFast(peer.peerNumber, piece)
     }
 }
 
 /**
  * Records an allowed fast or suggest message. Returns false if it is invalid, redundant or over the limit.
  */
-export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fast', piece: number): boolean {
-  const hints = kind === 'suggest' ? peer.suggestedPieces : peer.allowedFastReceived
-  if (!peer.fast || piece >= t.contents.piecesCount || hints.includes(piece)) return false
-  if (hints.length >= MAX_HINTED_PIECES) {
+export function recordSuggestOrAllowedFast(
+  t: Torrent,
+  peer: Peer,
+  kind: 'suggest' | 'allowed-fast',
+  piece: number,
+): boolean {
+  const hints = kind === 'suggest' ? peer.piecesSuggestedByPeer : peer.allowedFastReceived
+  if (!peer.supportsFastExtension || piece >= t.contents.piecesCount || hints.includes(piece)) return false
+  if (hints.length >= MAX_FAST_OR_SUGGESTED_PIECES) {
     if (kind === 'allowed-fast') return false
     hints.shift()
   }
@@ -70,9 +76,10 @@ export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fa
  * Returns a piece that the peer suggested and that can be started, or -1. Unusable suggestions are dropped.
  */
 export function pickSuggestedPiece(t: Torrent, peer: Peer): number {
-  while (peer.suggestedPieces.length > 0) {
-    const piece = peer.suggestedPieces.shift()!
-    if (t.picker.isStartable(piece) && (peer.bitfield === null || hasBit(peer.bitfield, piece))) return piece
+  while (peer.piecesSuggestedByPeer.length > 0) {
+    const piece = peer.piecesSuggestedByPeer.shift()!
+    if (t.picker.isWantedAndUnstarted(piece) && (peer.bitfield === null || hasBit(peer.bitfield, piece)))
+      return piece
   }
   return -1
 }

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { makeContents } from '../../sim/world.ts'
-import type { Effects, PeerNumber } from '../state/events.ts'
+import { makeFakeTorrentContents } from '../../sim/world.ts'
+import type { PeerNumber, TorrentEffects } from '../state/events.ts'
 import type { Peer } from '../state/peer.ts'
 import { newTorrent, type Torrent } from '../state/torrent.ts'
 import { step } from '../step.ts'
@@ -13,13 +13,13 @@ const PIECE_COUNT = 400
 const PIECE_BYTES = 128 * 1024
 const BLOCKS_PER_PIECE = PIECE_BYTES / 16_384
 
-type Request = readonly [peer: PeerNumber, piece: number, begin: number, length: number]
+type BlockRequest = readonly [peer: PeerNumber, piece: number, begin: number, length: number]
 
 /**
  * A torrent with seeders that respond instantly. `servesPiece` decides whether a seeder sends or rejects a
  * block.
  */
-class Fixture {
+class SimulatedDownload {
   readonly torrent: Torrent
   /** The interested and not-interested messages sent, in order. */
   readonly interestMessages: string[] = []
@@ -27,45 +27,54 @@ class Fixture {
   /** Number of requests that the seeders have received. */
   requestCount = 0
   private nowMs = 1000
-  private pendingRequests: Request[] = []
-  private readonly effects: Effects
-  private deferred: (() => void)[] = []
+  private pendingRequests: BlockRequest[] = []
+  private readonly effects: TorrentEffects
+  private pendingVerifyCallbacks: (() => void)[] = []
 
   constructor(seeders: number) {
-    const known: Partial<Effects> = {
-      request: (...request) => this.pendingRequests.push(request),
-      cancel: (peer, piece, begin) => {
+    const known: Partial<TorrentEffects> = {
+      sendRequest: (...request) => this.pendingRequests.push(request),
+      sendCancel: (peer, piece, begin) => {
         this.pendingRequests = this.pendingRequests.filter(
           (pending) => pending[0] !== peer || pending[1] !== piece || pending[2] !== begin,
         )
       },
-      interested: () => this.interestMessages.push('interested'),
-      notInterested: () => this.interestMessages.push('not interested'),
-      verify: (piece) =>
-        this.deferred.push(() => this.handleEvent({ kind: 'verified', piece, ok: true, hashes: null })),
+      sendInterested: () => this.interestMessages.push('interested'),
+      sendNotInterested: () => this.interestMessages.push('not interested'),
+      verifyPiece: (piece) =>
+        this.pendingVerifyCallbacks.push(() =>
+          this.handleEvent({ kind: 'verified', piece, ok: true, hashes: null }),
+        ),
     }
-    this.effects = new Proxy(known as Effects, {
-      get: (target, name) => target[name as keyof Effects] ?? (() => {}),
+    this.effects = new Proxy(known as TorrentEffects, {
+      get: (target, name) => target[name as keyof TorrentEffects] ?? (() => {}),
     })
-    this.torrent = newTorrent(makeContents(PIECE_COUNT, PIECE_BYTES), null, () => 0.5)
+    this.torrent = newTorrent(makeFakeTorrentContents(PIECE_COUNT, PIECE_BYTES), null, () => 0.5)
     this.handleEvent({ kind: 'buffers', pieces: 64 })
-    for (let peer = 1; peer <= seeders; peer++) this.join(peer)
+    for (let peer = 1; peer <= seeders; peer++) this.connectSeeder(peer)
   }
 
   handleEvent(event: Parameters<typeof step>[1]): void {
     step(this.torrent, event, this.nowMs, this.effects)
   }
 
-  join(peer: PeerNumber): void {
+  connectSeeder(peer: PeerNumber): void {
     const endpoint = { address: `10.0.0.${peer}`, port: 6881, incoming: false }
     const peerId = new Uint8Array(20).fill(peer)
-    this.handleEvent({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
+    this.handleEvent({
+      kind: 'connected',
+      peer,
+      ...endpoint,
+      peerId,
+      supportsFastExtension: true,
+      supportsExtensionProtocol: true,
+    })
     this.handleEvent({ kind: 'have-all', peer })
     this.handleEvent({ kind: 'unchoke', peer })
   }
 
   /** Rejects all pending requests, chokes and then unchokes, in the order that Transmission uses. */
-  serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
+  rejectAllThenChokeAndUnchoke(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
     const ofPeer = this.pendingRequests.filter((pending) => pending[0] === peer)
     this.pendingRequests = this.pendingRequests.filter((pending) => pending[0] !== peer)
     for (const [, piece, begin, length] of ofPeer)
@@ -88,7 +97,7 @@ class Fixture {
           begin,
           length,
         })
-        for (const run of this.deferred.splice(0)) run()
+        for (const run of this.pendingVerifyCallbacks.splice(0)) run()
         assert.ok(this.requestCount < 1e5, 'requests to a rejecting peer never stop')
       }
       this.nowMs += 1000
@@ -97,13 +106,13 @@ class Fixture {
   }
 
   get missingPieceCount(): number {
-    return PIECE_COUNT - this.torrent.havePieces
+    return PIECE_COUNT - this.torrent.verifiedPieceCount
   }
 }
 
 test('retries a piece that the only seeder rejected, and stays interested meanwhile', () => {
-  const fixture = new Fixture(1)
-  // Reject the piece that is requested first.
+  const fixture = new SimulatedDownload(1)
+  // The seeder rejects only the middle piece, which the picker requests first in this test.
   fixture.servesPiece = (_, piece) => piece !== PIECE_COUNT / 2
   fixture.simulateSeconds(5)
   assert.equal(fixture.missingPieceCount, 1)
@@ -114,11 +123,11 @@ test('retries a piece that the only seeder rejected, and stays interested meanwh
 })
 
 test('a peer that lost half its pieces serves the rest, is not banned, and gets at most one retry per block per second', () => {
-  const fixture = new Fixture(1)
+  const fixture = new SimulatedDownload(1)
   fixture.servesPiece = (_, piece) => piece % 2 === 0
   fixture.simulateSeconds(60)
   assert.equal(fixture.missingPieceCount, PIECE_COUNT / 2)
-  assert.equal(fixture.torrent.counts.banned, 0)
+  assert.equal(fixture.torrent.anomalyCounts.banned, 0)
   const requestsBefore = fixture.requestCount
   fixture.simulateSeconds(1)
   assert.ok(
@@ -129,40 +138,40 @@ test('a peer that lost half its pieces serves the rest, is not banned, and gets 
 
 test('gets a rejected piece from another peer even if it was reserved for the peer that rejected it', () => {
   for (const leaves of [false, true]) {
-    const fixture = new Fixture(1)
-    fixture.serveAgain(1, (peer) => {
-      // A peer on parole gets exclusive pieces.
-      peer.onParole = true
+    const fixture = new SimulatedDownload(1)
+    fixture.rejectAllThenChokeAndUnchoke(1, (peer) => {
+      // Put the peer on parole (suspected of corrupt data), so that the pieces it starts are reserved for it.
+      peer.isSuspectedOfCorruption = true
     })
     fixture.servesPiece = (peer) => peer !== 1
     fixture.simulateSeconds(1)
     if (leaves) fixture.handleEvent({ kind: 'disconnected', peer: 1 })
-    fixture.join(2)
+    fixture.connectSeeder(2)
     fixture.simulateSeconds(5)
     assert.equal(fixture.missingPieceCount, 0, `leaves: ${leaves}`)
   }
 })
 
 test('frees the buffers of partial pieces that no peer has any more', () => {
-  const fixture = new Fixture(1)
+  const fixture = new SimulatedDownload(1)
   // The first peer sends one block of each odd piece and then leaves.
   const seen = new Set<number>()
   fixture.servesPiece = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
   fixture.simulateSeconds(30)
   fixture.handleEvent({ kind: 'disconnected', peer: 1 })
-  fixture.join(2)
+  fixture.connectSeeder(2)
   fixture.servesPiece = (_, piece) => piece % 2 === 0
   fixture.simulateSeconds(60)
   assert.equal(fixture.missingPieceCount, PIECE_COUNT / 2)
 })
 
 test('restores the full request pipeline after a peer rejects all requests, chokes and unchokes', () => {
-  const fixture = new Fixture(1)
-  fixture.serveAgain(1, (peer) => {
+  const fixture = new SimulatedDownload(1)
+  fixture.rejectAllThenChokeAndUnchoke(1, (peer) => {
     peer.hasVerifiedPiece = true
-    peer.queueDepth = 200
+    peer.targetPipelineDepth = 200
   })
   assert.equal(fixture.torrent.peers.get(1)!.outstandingRequests, 200)
-  fixture.serveAgain(1)
+  fixture.rejectAllThenChokeAndUnchoke(1)
   assert.equal(fixture.torrent.peers.get(1)!.outstandingRequests, 200)
 })

@@ -11,43 +11,43 @@ import { addPeerPiece, removePeerPiece } from './interest.ts'
  * If a peer that gave no queue size (`reqq`) rejects while this many requests are outstanding, assume that
  * its queue is full.
  */
-const QUEUE_FULL_THRESHOLD = 64
+const ASSUME_QUEUE_FULL_AT_REQUESTS = 64
 /** Initial delay before a rejected piece is requested again. It doubles on repeated rejects. */
 const MIN_BACKOFF_MS = 1000
 const MAX_BACKOFF_MS = 64_000
 
 /** Handles a reject. Returns false if there was no such outstanding request. */
 export function onReject(t: Torrent, peer: Peer, piece: number, begin: number): boolean {
-  const partial = t.inFlight.get(piece)
+  const partial = t.inFlightPieces.get(piece)
   const block = begin / BLOCK_BYTES
-  if (partial === null || !partial.isRequestedFrom(peer.number, block)) return false
+  if (partial === null || !partial.isRequestedFrom(peer.peerNumber, block)) return false
   peer.outstandingRequests--
-  peer.excessRejects++
-  peer.isStarved = true
-  partial.releaseRequest(peer.number, block)
+  peer.rejectsMinusBlocksThisTick++
+  peer.hadNothingToRequest = true
+  partial.releaseRequest(peer.peerNumber, block)
   // Release the piece if it was reserved for this peer.
-  if (partial.exclusivePeer === peer.number) partial.exclusivePeer = 0
-  t.inFlight.updateOpen(partial)
-  if (peer.peerChoking) forgetHint(peer.allowedFastReceived, piece)
-  else if (!peer.sentReqq && peer.outstandingRequests >= QUEUE_FULL_THRESHOLD)
+  if (partial.reservedForPeer === peer.peerNumber) partial.reservedForPeer = 0
+  t.inFlightPieces.updateRequestableList(partial)
+  if (peer.peerChoking) removePieceFromList(peer.allowedFastReceived, piece)
+  else if (!peer.hasAdvertisedReqq && peer.outstandingRequests >= ASSUME_QUEUE_FULL_AT_REQUESTS)
     peer.maxRequests = peer.outstandingRequests
-  else if (removePeerPiece(t, peer, piece)) backOff(t, peer, piece)
+  else if (removePeerPiece(t, peer, piece)) backOffFromRejectedPiece(t, peer, piece)
   return true
 }
 
-function backOff(t: Torrent, peer: Peer, piece: number): void {
+function backOffFromRejectedPiece(t: Torrent, peer: Peer, piece: number): void {
   if (peer.rejectedPieces.push(piece) > 1) return
   peer.rejectBackoffMs = Math.min(Math.max(MIN_BACKOFF_MS, 2 * peer.rejectBackoffMs), MAX_BACKOFF_MS)
-  peer.rejectedUntilMs = t.nowMs + peer.rejectBackoffMs
+  peer.retryRejectedAtMs = t.nowMs + peer.rejectBackoffMs
 }
 
-function forgetHint(hints: number[], piece: number): void {
+function removePieceFromList(hints: number[], piece: number): void {
   const at = hints.indexOf(piece)
   if (at >= 0) hints.splice(at, 1)
 }
 
 /** Counts the peer's rejected pieces as available again. */
-export function restoreRejected(t: Torrent, peer: Peer): void {
+export function makeRejectedPiecesAvailable(t: Torrent, peer: Peer): void {
   for (const piece of peer.rejectedPieces.splice(0)) addPeerPiece(t, peer, piece)
 }
 
@@ -55,14 +55,14 @@ export function restoreRejected(t: Torrent, peer: Peer): void {
  * Restores rejected pieces once their backoff has expired. Call it on every tick. Returns true if the peer
  * may be worth new requests.
  */
-export function restoreRejectedIfDue(t: Torrent, peer: Peer): boolean {
-  const shouldBackOff = peer.excessRejects > 0
-  peer.excessRejects = 0
-  if (t.nowMs < peer.rejectedUntilMs) return shouldBackOff
+export function retryRejectedPiecesIfDue(t: Torrent, peer: Peer): boolean {
+  const shouldBackOff = peer.rejectsMinusBlocksThisTick > 0
+  peer.rejectsMinusBlocksThisTick = 0
+  if (t.nowMs < peer.retryRejectedAtMs) return shouldBackOff
   if (peer.rejectedPieces.length === 0) {
-    if (t.nowMs >= peer.rejectedUntilMs + peer.rejectBackoffMs) peer.rejectBackoffMs = 0
+    if (t.nowMs >= peer.retryRejectedAtMs + peer.rejectBackoffMs) peer.rejectBackoffMs = 0
     return shouldBackOff
   }
-  restoreRejected(t, peer)
+  makeRejectedPiecesAvailable(t, peer)
   return true
 }

@@ -1,7 +1,7 @@
 // Piece bitfields in wire order: the high bit of the first byte is piece 0 (BEP 3). The accessors do no
 // bounds checks, so validate a peer's bitfield with `isValidBitfield`.
 
-export const bytesOfBits = (count: number): number => (count + 7) >> 3
+export const bitfieldByteLength = (count: number): number => (count + 7) >> 3
 
 export const hasBit = (bits: Uint8Array, at: number): boolean => (bits[at >> 3]! & (128 >> (at & 7))) !== 0
 
@@ -15,10 +15,10 @@ export const clearBit = (bits: Uint8Array, at: number): void => {
 
 /** True if the length is correct and the spare bits of the last byte are zero (BEP 3). */
 export const isValidBitfield = (bits: Uint8Array, count: number): boolean =>
-  bits.length === bytesOfBits(count) &&
+  bits.length === bitfieldByteLength(count) &&
   ((count & 7) === 0 || (bits[bits.length - 1]! & (0xff >> (count & 7))) === 0)
 
-export function countBits(bits: Uint8Array): number {
+export function countSetBits(bits: Uint8Array): number {
   let count = 0
   for (let byte of bits) for (; byte !== 0; byte &= byte - 1) count++
   return count

@@ -2,7 +2,7 @@
 // bounded, and entries from a less trusted source (PEX) never evict those from a more trusted one (trackers).
 // Addresses have already passed the SSRF policy in agent/discovery/address-policy.ts.
 
-import type { Candidate, PeerNumber, Source } from './events.ts'
+import type { Candidate, PeerDiscoverySource, PeerNumber } from './events.ts'
 import { isSourceAllowed } from './private-sources.ts'
 
 /** Maximum number of known addresses per torrent. */
@@ -12,17 +12,17 @@ const MAX_BANNED_ADDRESSES = 10_000
 /** Maximum number of concurrent connection attempts per torrent. */
 const MAX_CONCURRENT_DIALS = 16
 /** Delay before redialing an address after its first failure. It doubles with each further failure. */
-const RETRY_FIRST_MS = 5000
-const MAX_RETRY_MS = 900_000
+const FIRST_REDIAL_DELAY_MS = 5000
+const MAX_REDIAL_DELAY_MS = 900_000
 /** An address is forgotten after this many consecutive failures, unless it was added manually. */
-const MAX_FAILURES = 8
-/** Failing addresses are kept while the list is no larger than this. */
-const MIN_KNOWN_ADDRESSES = 50
+const MAX_CONSECUTIVE_DIAL_FAILURES = 8
+/** Unreachable addresses are not forgotten while the torrent knows no more than this many addresses. */
+const MIN_LIST_SIZE_TO_DROP_FAILING = 50
 /** Delay before reconnecting to a peer that was connected. */
 const RECONNECT_DELAY_MS = 10_000
 
 /** How much each peer source is trusted. Addresses with higher values are dialed first and evicted last. */
-const TRUST_BY_SOURCE: Record<Source, number> = {
+const TRUST_BY_SOURCE: Record<PeerDiscoverySource, number> = {
   manual: 6,
   tracker: 5,
   lsd: 4,
@@ -39,33 +39,33 @@ const MAX_PEX_ENTRIES_PER_PEER = 200
 const MAX_UNREACHABLE_PEX_ENTRIES = 20
 
 type CandidateEntry = Candidate & {
-  source: Source
-  failures: number
+  source: PeerDiscoverySource
+  consecutiveFailures: number
   /** Earliest time for the next connection attempt. */
-  notBeforeMs: number
-  dialing: boolean
-  /** Number of the connected peer, or 0 if not connected. */
-  peer: PeerNumber
+  nextDialAtMs: number
+  isDialing: boolean
+  /** The ID of the connection to this address, or 0 if there is none. */
+  connectedPeerNumber: PeerNumber
   /** True if the peer was a seeder when last seen, which makes it useless to another seeder. */
   seeder: boolean
   /** The peer that reported this address by PEX (BEP 11), or 0. */
-  readonly pexSource: PeerNumber
+  readonly reportedByPexPeer: PeerNumber
 }
 
 /** Counts of a peer's PEX entries: still in the list, unreachable and reachable. */
-type PexStats = { stored: number; unreachable: number; connected: number }
+type PexStats = { storedCount: number; unreachableCount: number; connectedCount: number }
 
-type ConnectedPeer = Candidate & { readonly number: PeerNumber }
+type ConnectedPeer = Candidate & { readonly peerNumber: PeerNumber }
 
 const endpointKey = (address: string, port: number): string => `${address} ${port}`
 
-export class Candidates {
+export class CandidatePeerList {
   private readonly isPrivate: boolean
   private readonly entriesByEndpoint = new Map<string, CandidateEntry>()
   private readonly bannedAddresses = new Set<string>()
   /** Number of known ports per address. */
   private readonly portCountByAddress = new Map<string, number>()
-  private readonly pexStats = new Map<PeerNumber, PexStats>()
+  private readonly pexStatsByReportingPeer = new Map<PeerNumber, PexStats>()
   /** Number of connection attempts in progress. */
   dialingCount = 0
 
@@ -73,7 +73,7 @@ export class Candidates {
     this.isPrivate = isPrivate
   }
 
-  get count(): number {
+  get knownEndpointCount(): number {
     return this.entriesByEndpoint.size
   }
 
@@ -81,15 +81,21 @@ export class Candidates {
    * Adds an address. `pexSource` is the peer that reported it by PEX. Returns false if a rule or limit
    * rejects it.
    */
-  add({ address, port }: Candidate, source: Source, seeder = false, pexSource: PeerNumber = 0): boolean {
-    // The port can exceed 65,535, because earlier versions stored pinned peers with any five-digit port.
+  add(
+    { address, port }: Candidate,
+    source: PeerDiscoverySource,
+    seeder = false,
+    reportedByPexPeer: PeerNumber = 0,
+  ): boolean {
+    // Reject banned addresses and invalid ports. State saved by earlier versions can contain ports above
+    // 65,535.
     if (port === 0 || port > 65_535 || this.bannedAddresses.has(address)) return false
     if (!isSourceAllowed(source, this.isPrivate)) return false
     const before = this.entriesByEndpoint.get(endpointKey(address, port))
     if (before !== undefined) {
       if (TRUST_BY_SOURCE[source] > TRUST_BY_SOURCE[before.source]) before.source = source
       // Adding an address manually resets its backoff.
-      if (source === 'manual') before.notBeforeMs = 0
+      if (source === 'manual') before.nextDialAtMs = 0
       return true
     }
     if (
@@ -97,33 +103,40 @@ export class Candidates {
       (this.portCountByAddress.get(address) ?? 0) >= MAX_PORTS_PER_ADDRESS
     )
       return false
-    if (pexSource !== 0 && !this.trustsPexFrom(pexSource)) return false
-    if (this.entriesByEndpoint.size >= MAX_KNOWN_ADDRESSES && !this.evictOne(TRUST_BY_SOURCE[source]))
+    if (reportedByPexPeer !== 0 && !this.trustsPexFrom(reportedByPexPeer)) return false
+    if (
+      this.entriesByEndpoint.size >= MAX_KNOWN_ADDRESSES &&
+      !this.evictLessTrustedEntry(TRUST_BY_SOURCE[source])
+    )
       return false
-    const none = { failures: 0, notBeforeMs: 0, dialing: false, peer: 0 }
+    const none = { consecutiveFailures: 0, nextDialAtMs: 0, isDialing: false, connectedPeerNumber: 0 }
     this.entriesByEndpoint.set(endpointKey(address, port), {
       address,
       port,
       source,
       seeder,
-      pexSource,
+      reportedByPexPeer,
       ...none,
     })
     this.portCountByAddress.set(address, 1 + (this.portCountByAddress.get(address) ?? 0))
-    const pexStats = this.pexStats.get(pexSource)
-    if (pexStats !== undefined) pexStats.stored++
+    const pexStats = this.pexStatsByReportingPeer.get(reportedByPexPeer)
+    if (pexStats !== undefined) pexStats.storedCount++
     return true
   }
 
-  /** Takes over the list from the metadata phase, except for sources that a private torrent may not use. */
-  inheritFrom(from: Candidates): void {
+  /**
+   * Copies the known and banned addresses from the metadata download. A private torrent skips the addresses
+   * from sources that it may not use.
+   */
+  copyAllowedEntriesFrom(from: CandidatePeerList): void {
     for (const [key, entry] of from.entriesByEndpoint) {
       if (!isSourceAllowed(entry.source, this.isPrivate)) continue
       this.entriesByEndpoint.set(key, entry)
       this.portCountByAddress.set(entry.address, 1 + (this.portCountByAddress.get(entry.address) ?? 0))
-      this.dialingCount += Number(entry.dialing)
+      this.dialingCount += Number(entry.isDialing)
     }
-    for (const [pexSource, pexStats] of from.pexStats) this.pexStats.set(pexSource, pexStats)
+    for (const [pexSource, pexStats] of from.pexStatsByReportingPeer)
+      this.pexStatsByReportingPeer.set(pexSource, pexStats)
     for (const address of from.bannedAddresses) this.bannedAddresses.add(address)
   }
 
@@ -132,40 +145,43 @@ export class Candidates {
   }
 
   private trustsPexFrom(pexSource: PeerNumber): boolean {
-    let pexStats = this.pexStats.get(pexSource)
+    let pexStats = this.pexStatsByReportingPeer.get(pexSource)
     if (pexStats === undefined)
-      this.pexStats.set(pexSource, (pexStats = { stored: 0, unreachable: 0, connected: 0 }))
+      this.pexStatsByReportingPeer.set(
+        pexSource,
+        (pexStats = { storedCount: 0, unreachableCount: 0, connectedCount: 0 }),
+      )
     return (
-      pexStats.stored < MAX_PEX_ENTRIES_PER_PEER &&
-      (pexStats.connected > 0 || pexStats.unreachable < MAX_UNREACHABLE_PEX_ENTRIES)
+      pexStats.storedCount < MAX_PEX_ENTRIES_PER_PEER &&
+      (pexStats.connectedCount > 0 || pexStats.unreachableCount < MAX_UNREACHABLE_PEX_ENTRIES)
     )
   }
 
-  private drop(entry: CandidateEntry): void {
+  private removeEntry(entry: CandidateEntry): void {
     this.entriesByEndpoint.delete(endpointKey(entry.address, entry.port))
     const ports = this.portCountByAddress.get(entry.address)! - 1
     if (ports === 0) this.portCountByAddress.delete(entry.address)
     else this.portCountByAddress.set(entry.address, ports)
-    const pexStats = this.pexStats.get(entry.pexSource)
-    if (pexStats !== undefined) pexStats.stored--
+    const pexStats = this.pexStatsByReportingPeer.get(entry.reportedByPexPeer)
+    if (pexStats !== undefined) pexStats.storedCount--
   }
 
   /**
    * Evicts the entry with the most failures among those that are less trusted, or equally trusted and
    * failing. Returns false if there is none.
    */
-  private evictOne(trust: number): boolean {
+  private evictLessTrustedEntry(trust: number): boolean {
     let worst: CandidateEntry | null = null
     for (const entry of this.entriesByEndpoint.values()) {
-      if (entry.peer !== 0 || entry.dialing) continue
+      if (entry.connectedPeerNumber !== 0 || entry.isDialing) continue
       if (
         TRUST_BY_SOURCE[entry.source] > trust ||
-        (TRUST_BY_SOURCE[entry.source] === trust && entry.failures === 0)
+        (TRUST_BY_SOURCE[entry.source] === trust && entry.consecutiveFailures === 0)
       )
         continue
-      if (worst === null || entry.failures > worst.failures) worst = entry
+      if (worst === null || entry.consecutiveFailures > worst.consecutiveFailures) worst = entry
     }
-    if (worst !== null) this.drop(worst)
+    if (worst !== null) this.removeEntry(worst)
     return worst !== null
   }
 
@@ -177,89 +193,103 @@ export class Candidates {
     if (this.dialingCount >= MAX_CONCURRENT_DIALS) return null
     let best: CandidateEntry | null = null
     for (const entry of this.entriesByEndpoint.values()) {
-      if (entry.peer !== 0 || entry.dialing || entry.notBeforeMs > nowMs || (forSeeder && entry.seeder))
+      if (
+        entry.connectedPeerNumber !== 0 ||
+        entry.isDialing ||
+        entry.nextDialAtMs > nowMs ||
+        (forSeeder && entry.seeder)
+      )
         continue
-      if (best === null || candidateScore(entry) > candidateScore(best)) best = entry
+      if (best === null || dialPriorityOf(entry) > dialPriorityOf(best)) best = entry
     }
     if (best === null) return null
-    best.dialing = true
+    best.isDialing = true
     this.dialingCount++
     return best
   }
 
-  private endDial(entry: CandidateEntry): void {
-    if (entry.dialing) this.dialingCount--
-    entry.dialing = false
+  private clearDialingState(entry: CandidateEntry): void {
+    if (entry.isDialing) this.dialingCount--
+    entry.isDialing = false
   }
 
   recordUnreachable(address: string, port: number, nowMs: number): void {
     const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined) return
-    this.endDial(entry)
-    entry.failures++
-    entry.notBeforeMs = nowMs + Math.min(RETRY_FIRST_MS * 2 ** (entry.failures - 1), MAX_RETRY_MS)
-    const pexStats = this.pexStats.get(entry.pexSource)
+    this.clearDialingState(entry)
+    entry.consecutiveFailures++
+    entry.nextDialAtMs =
+      nowMs + Math.min(FIRST_REDIAL_DELAY_MS * 2 ** (entry.consecutiveFailures - 1), MAX_REDIAL_DELAY_MS)
+    const pexStats = this.pexStatsByReportingPeer.get(entry.reportedByPexPeer)
     if (
       pexStats !== undefined &&
-      entry.failures === 1 &&
-      ++pexStats.unreachable === MAX_UNREACHABLE_PEX_ENTRIES &&
-      pexStats.connected === 0
+      entry.consecutiveFailures === 1 &&
+      ++pexStats.unreachableCount === MAX_UNREACHABLE_PEX_ENTRIES &&
+      pexStats.connectedCount === 0
     )
-      this.dropPexEntriesFrom(entry.pexSource)
+      this.dropPexEntriesFrom(entry.reportedByPexPeer)
     else if (
-      entry.failures >= MAX_FAILURES &&
+      entry.consecutiveFailures >= MAX_CONSECUTIVE_DIAL_FAILURES &&
       entry.source !== 'manual' &&
-      this.entriesByEndpoint.size > MIN_KNOWN_ADDRESSES
+      this.entriesByEndpoint.size > MIN_LIST_SIZE_TO_DROP_FAILING
     )
-      this.drop(entry)
+      this.removeEntry(entry)
   }
 
   private dropPexEntriesFrom(pexSource: PeerNumber): void {
     for (const entry of this.entriesByEndpoint.values())
-      if (entry.pexSource === pexSource && entry.source === 'pex' && entry.peer === 0 && !entry.dialing)
-        this.drop(entry)
+      if (
+        entry.reportedByPexPeer === pexSource &&
+        entry.source === 'pex' &&
+        entry.connectedPeerNumber === 0 &&
+        !entry.isDialing
+      )
+        this.removeEntry(entry)
   }
 
   /** Records a completed handshake with the peer that listens at this address. */
   recordConnected(address: string, port: number, peer: PeerNumber): void {
     const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined) return
-    this.endDial(entry)
-    entry.peer = peer
-    entry.failures = 0
-    const pexStats = this.pexStats.get(entry.pexSource)
-    if (pexStats !== undefined) pexStats.connected++
+    this.clearDialingState(entry)
+    entry.connectedPeerNumber = peer
+    entry.consecutiveFailures = 0
+    const pexStats = this.pexStatsByReportingPeer.get(entry.reportedByPexPeer)
+    if (pexStats !== undefined) pexStats.connectedCount++
   }
 
   /** Forgets the PEX statistics of a disconnected peer. */
   forgetPexStats(pexSource: PeerNumber): void {
-    this.pexStats.delete(pexSource)
+    this.pexStatsByReportingPeer.delete(pexSource)
   }
 
-  /** Records a disconnect. A `useless` peer gets the same backoff as an unreachable one. */
+  /**
+   * Records a disconnect. A peer that transferred no data (`useless`) gets the backoff of an unreachable one.
+   */
   recordDisconnected(peer: ConnectedPeer, seeder: boolean, useless: boolean, nowMs: number): void {
     const { address, port } = peer
     const entry = this.entriesByEndpoint.get(endpointKey(address, port))
-    if (entry === undefined || entry.peer !== peer.number) return
-    entry.peer = 0
+    if (entry === undefined || entry.connectedPeerNumber !== peer.peerNumber) return
+    entry.connectedPeerNumber = 0
     entry.seeder = seeder
     if (useless) this.recordUnreachable(address, port, nowMs)
-    else entry.notBeforeMs = nowMs + RECONNECT_DELAY_MS
+    else entry.nextDialAtMs = nowMs + RECONNECT_DELAY_MS
   }
 
   /** Clears the backoff of peers with at most one failure. Called when pieces are wanted again. */
   resetBackoff(): void {
     for (const entry of this.entriesByEndpoint.values())
-      if (entry.failures <= 1 && entry.notBeforeMs !== Number.POSITIVE_INFINITY) entry.notBeforeMs = 0
+      if (entry.consecutiveFailures <= 1 && entry.nextDialAtMs !== Number.POSITIVE_INFINITY)
+        entry.nextDialAtMs = 0
   }
 
   /** Marks an address as our own, so that it is never dialed. */
   markAsSelf(address: string, port: number): void {
     const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined) return
-    this.endDial(entry)
-    entry.failures = 0
-    entry.notBeforeMs = Number.POSITIVE_INFINITY
+    this.clearDialingState(entry)
+    entry.consecutiveFailures = 0
+    entry.nextDialAtMs = Number.POSITIVE_INFINITY
   }
 
   ban(address: string): void {
@@ -268,8 +298,8 @@ export class Candidates {
     this.bannedAddresses.add(address)
     for (const entry of this.entriesByEndpoint.values())
       if (entry.address === address) {
-        this.endDial(entry)
-        this.drop(entry)
+        this.clearDialingState(entry)
+        this.removeEntry(entry)
       }
   }
 
@@ -283,9 +313,9 @@ export class Candidates {
 
   /** Yields the addresses worth saving for the next start: those without a current failure. */
   *[Symbol.iterator](): Iterator<Candidate> {
-    for (const entry of this.entriesByEndpoint.values()) if (entry.failures === 0) yield entry
+    for (const entry of this.entriesByEndpoint.values()) if (entry.consecutiveFailures === 0) yield entry
   }
 }
 
-const candidateScore = (entry: CandidateEntry): number =>
-  TRUST_BY_SOURCE[entry.source] - 2 * entry.failures - (entry.seeder ? 0.5 : 0)
+const dialPriorityOf = (entry: CandidateEntry): number =>
+  TRUST_BY_SOURCE[entry.source] - 2 * entry.consecutiveFailures - (entry.seeder ? 0.5 : 0)

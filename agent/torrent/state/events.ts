@@ -10,7 +10,7 @@ import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
 export type PeerNumber = number
 
 /** How a peer was discovered. Private torrents (BEP 27) restrict the sources. */
-export type Source = 'tracker' | 'dht' | 'pex' | 'lsd' | 'manual' | 'incoming' | 'resume'
+export type PeerDiscoverySource = 'tracker' | 'dht' | 'pex' | 'lsd' | 'manual' | 'incoming' | 'resume'
 
 /**
  * A user-assigned peer priority. A pinned peer is always unchoked and never dropped. A boosted peer is
@@ -30,15 +30,15 @@ export type PeerInfo = {
   /** The 20-byte peer ID. */
   readonly peerId: Uint8Array
   /** True if both sides support the fast extension (BEP 6). */
-  readonly fast: boolean
+  readonly supportsFastExtension: boolean
   /** True if both sides support the extension protocol (BEP 10). */
-  readonly extended: boolean
+  readonly supportsExtensionProtocol: boolean
 }
 
 export type TorrentEvent =
   /** The timer event, which the I/O layer sends once per second. */
   | { kind: 'tick' }
-  | { kind: 'found'; source: Source; peers: readonly Candidate[] }
+  | { kind: 'found'; source: PeerDiscoverySource; peers: readonly Candidate[] }
   | ({ kind: 'connected' } & PeerInfo)
   /** An outgoing connection failed before completing the handshake. */
   | { kind: 'unreachable'; address: string; port: number }
@@ -61,7 +61,7 @@ export type TorrentEvent =
       begin: number
       length: number
     }
-  /** A block accepted by `blockReceiveMode` is now complete in its piece buffer. */
+  /** A requested block has been received completely and is in its piece buffer. */
   | { kind: 'block'; peer: PeerNumber; piece: number; begin: number; length: number }
   /** A batch of blocks has left the peer's upload queue, either sent or cancelled. */
   | { kind: 'served'; peer: PeerNumber; blocks: number; bytes: number }
@@ -70,8 +70,8 @@ export type TorrentEvent =
   /** A block failed its own Merkle hash (BEP 52), which identifies the sender with certainty. */
   | { kind: 'bad-block'; peer: PeerNumber; piece: number; begin: number }
   /**
-   * The correct block hashes of a failed piece, in the format of `hashes` in `verified`. It may cover only
-   * the first blocks.
+   * The correct hashes of the blocks of a piece that failed its hash check, 20 bytes each, concatenated. They
+   * may cover only the first blocks.
    */
   | { kind: 'block-hashes'; piece: number; hashes: Uint8Array }
   /** The peer sent hashes (BEP 52) that do not match the file's Merkle root. */
@@ -96,7 +96,7 @@ export type TorrentEvent =
   /** A PEX message (BEP 11). */
   | { kind: 'pex'; peer: PeerNumber; added: readonly PexPeer[] }
   /**
-   * The result of `Effects.verify`. If `ok`, the piece has been written. Its buffer is free in either case.
+   * The result of `verifyPiece`. If `ok`, the piece has been written. Its buffer is free in either case.
    * `hashes` holds the concatenated 20-byte SHA-1 hashes of the blocks for smart ban, if the piece failed or
    * they were requested.
    */
@@ -117,43 +117,45 @@ export type TorrentEvent =
   | { kind: 'sequential'; enabled: boolean }
   /** A streaming reader wants this range of pieces first. `last < first` removes the reader. */
   | { kind: 'read'; reader: number; first: number; last: number }
-  /** Sets the rank of all current and future peers at an address. */
+  /** Sets the user-assigned priority of all current and future peers at an IP address. */
   | { kind: 'rank'; address: string; rank: PeerRank }
 
 /**
  * The actions that the I/O layer performs for a torrent. Messages to a peer are batched and sent after
  * `step`.
  */
-export type Effects = {
+export type TorrentEffects = {
   /** Chokes the peer and drops its queued uploads. With the fast extension each one is rejected (BEP 6). */
-  choke(peer: PeerNumber): void
-  unchoke(peer: PeerNumber): void
-  interested(peer: PeerNumber): void
-  notInterested(peer: PeerNumber): void
+  sendChoke(peer: PeerNumber): void
+  sendUnchoke(peer: PeerNumber): void
+  sendInterested(peer: PeerNumber): void
+  sendNotInterested(peer: PeerNumber): void
   /** Sends the first message after the handshake: bitfield, have-all or have-none. */
   sendBitfield(peer: PeerNumber): void
   /**
    * Sends `have`. `urgent` is true if the peer lacks the piece. Otherwise it can wait for the next message.
    */
-  have(peer: PeerNumber, piece: number, urgent: boolean): void
-  request(peer: PeerNumber, piece: number, begin: number, length: number): void
-  cancel(peer: PeerNumber, piece: number, begin: number, length: number): void
+  sendHave(peer: PeerNumber, piece: number, urgent: boolean): void
+  sendRequest(peer: PeerNumber, piece: number, begin: number, length: number): void
+  sendCancel(peer: PeerNumber, piece: number, begin: number, length: number): void
   /** Uploads a block from the cache or disk, subject to rate limits. */
-  serve(peer: PeerNumber, piece: number, begin: number, length: number): void
-  /** Cancels a `serve` that is still queued. With the fast extension the request is then rejected (BEP 6). */
+  uploadBlock(peer: PeerNumber, piece: number, begin: number, length: number): void
+  /** Cancels a queued block upload. With the fast extension the request is then rejected (BEP 6). */
   cancelUpload(peer: PeerNumber, piece: number, begin: number, length: number): void
-  reject(peer: PeerNumber, piece: number, begin: number, length: number): void
+  sendReject(peer: PeerNumber, piece: number, begin: number, length: number): void
   /** Hashes a complete piece buffer and writes it to disk if the hash matches. */
-  verify(piece: number, withHashes: boolean): void
+  verifyPiece(piece: number, withHashes: boolean): void
   /** Frees the piece's buffer and discards its contents. */
-  discard(piece: number): void
+  discardPiece(piece: number): void
   /** Allows the peer to request this piece while choked (BEP 6). */
-  allowedFast(peer: PeerNumber, piece: number): void
+  sendAllowedFast(peer: PeerNumber, piece: number): void
   /** Suggests a piece to the peer (BEP 6). */
-  suggest(peer: PeerNumber, piece: number): void
+  sendSuggestPiece(peer: PeerNumber, piece: number): void
   /** Sends a PEX message (BEP 11). */
   pex(peer: PeerNumber, added: readonly PexPeer[], dropped: readonly Candidate[]): void
-  /** A web seed has sent wrong bytes of this piece. I/O layers without web seeds omit this method. */
+  /**
+   * Called if a web seed has sent corrupt data for this piece. I/O layers without web seeds omit this method.
+   */
   onCorruptPiece?(peer: PeerNumber, piece: number): void
   connect(candidate: Candidate): void
   disconnect(peer: PeerNumber, reason: string): void

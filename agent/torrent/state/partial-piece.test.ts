@@ -10,12 +10,12 @@ test('a block requested from two peers can be requested again once both requests
     [2, 1],
   ]) {
     const partial = new PartialPiece(4)
-    partial.begin(0, 4 * BLOCK_BYTES, 0)
-    const block = partial.assignNext(1)
-    partial.addDuplicate(block, 2)
+    partial.resetForPiece(0, 4 * BLOCK_BYTES, 0)
+    const block = partial.assignNextBlockToPeer(1)
+    partial.recordDuplicateRequest(block, 2)
     assert.equal(partial.releaseRequest(order[0]!, block), false)
-    assert.equal(partial.freeCount, 3)
+    assert.equal(partial.unrequestedCount, 3)
     assert.equal(partial.releaseRequest(order[1]!, block), true)
-    assert.equal(partial.freeCount, 4)
+    assert.equal(partial.unrequestedCount, 4)
   }
 })

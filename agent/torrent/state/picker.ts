@@ -5,20 +5,20 @@
 // sorted. Seeders are not counted, since they do not affect relative rarity. The tables exist only while
 // pieces are wanted.
 
-import { bytesOfBits, hasBit } from './bitfield.ts'
+import { bitfieldByteLength, hasBit } from './bitfield.ts'
 
-/** Priorities of pieces and files: 0 skip, 1 low, 2 normal, 3 high. */
+/** The highest priority of a piece or file. The others are 0 (skip), 1 (low) and 2 (normal). */
 const HIGH_PRIORITY = 3
 const NORMAL_PRIORITY = 2
 
 /** Number of buckets per priority. Higher availabilities share the last bucket. */
 const BUCKETS_PER_PRIORITY = 256
 /** A piece is rare if fewer peers than this have it. */
-export const RARE_AVAILABILITY_THRESHOLD = 3
+export const RARE_IF_FEWER_PEERS_THAN = 3
 /** Number of pieces scanned in rarity order before falling back to scanning the peer's bitfield. */
-const MAX_PIECES_SCANNED = 1024
+const MAX_SCANNED_IN_RARITY_ORDER = 1024
 /** Number of pieces compared when the picker falls back to scanning the peer's bitfield. */
-const MAX_PIECES_SAMPLED = 64
+const MAX_SAMPLED_FROM_BITFIELD = 64
 
 /** Piece state: not started. It is in a bucket if it is wanted. */
 const PIECE_NOT_STARTED = 0
@@ -27,120 +27,120 @@ const PIECE_IN_PROGRESS = 1
 const PIECE_COMPLETE = 2
 
 /** A peer's pieces. `bitfield` is null if it has all of them. */
-export type PieceSource = { readonly bitfield: Uint8Array | null }
+export type PeerWithBitfield = { readonly bitfield: Uint8Array | null }
 
 type RarityTables = {
-  readonly state: Uint8Array
-  readonly priority: Uint8Array
-  readonly availability: Uint16Array
+  readonly stateByPiece: Uint8Array
+  readonly priorityByPiece: Uint8Array
+  readonly peerCountByPiece: Uint16Array
   /** Each piece's index in its bucket. */
   readonly indexInBucket: Uint32Array
-  readonly buckets: number[][]
-  /** Number of bucketed pieces per priority. */
-  readonly countByPriority: number[]
+  readonly piecesByPriorityAndRarity: number[][]
+  /** For each priority, the number of wanted pieces whose download has not started. */
+  readonly unstartedCountByPriority: number[]
 }
 
-export class Picker {
+export class PiecePicker {
   readonly pieceCount: number
   /** Number of wanted pieces that we lack, including partial ones. */
-  missingCount = 0
+  missingWantedCount = 0
   /** Number of wanted pieces that are neither complete nor started. */
-  startableCount = 0
+  wantedUnstartedCount = 0
   private readonly random: () => number
   private readonly have: Uint8Array
   /** The pieces' states, priorities and availability, or null while no piece is wanted. */
-  private tables: RarityTables | null = null
+  private rarityTables: RarityTables | null = null
 
-  /** `have` belongs to the torrent. The picker only reads it. */
+  /** `have` is the torrent's bitfield of verified pieces. The picker reads it but never changes it. */
   constructor(count: number, have: Uint8Array, random: () => number) {
     this.pieceCount = count
     this.have = have
     this.random = random
   }
 
-  get isActive(): boolean {
-    return this.tables !== null
+  get hasRarityTables(): boolean {
+    return this.rarityTables !== null
   }
 
   /**
    * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with
    * `addAvailability`.
    */
-  activate(priorities: Uint8Array | null): void {
+  rebuildRarityTables(priorities: Uint8Array | null): void {
     const { pieceCount } = this
-    this.missingCount = 0
-    this.startableCount = 0
+    this.missingWantedCount = 0
+    this.wantedUnstartedCount = 0
     const tables = {
-      state: new Uint8Array(pieceCount),
-      priority: priorities?.slice() ?? new Uint8Array(pieceCount).fill(NORMAL_PRIORITY),
-      availability: new Uint16Array(pieceCount),
+      stateByPiece: new Uint8Array(pieceCount),
+      priorityByPiece: priorities?.slice() ?? new Uint8Array(pieceCount).fill(NORMAL_PRIORITY),
+      peerCountByPiece: new Uint16Array(pieceCount),
       indexInBucket: new Uint32Array(pieceCount),
-      buckets: Array.from({ length: HIGH_PRIORITY * BUCKETS_PER_PRIORITY }, () => []),
-      countByPriority: [0, 0, 0, 0],
+      piecesByPriorityAndRarity: Array.from({ length: HIGH_PRIORITY * BUCKETS_PER_PRIORITY }, () => []),
+      unstartedCountByPriority: [0, 0, 0, 0],
     }
-    this.tables = tables
+    this.rarityTables = tables
     for (let piece = 0; piece < pieceCount; piece++)
-      if (hasBit(this.have, piece)) tables.state[piece] = PIECE_COMPLETE
-      else if (tables.priority[piece] !== 0) {
-        this.missingCount++
-        this.insert(tables, piece)
+      if (hasBit(this.have, piece)) tables.stateByPiece[piece] = PIECE_COMPLETE
+      else if (tables.priorityByPiece[piece] !== 0) {
+        this.missingWantedCount++
+        this.addToBucket(tables, piece)
       }
   }
 
-  /** Frees the tables once nothing is missing. */
-  deactivate(): void {
-    this.tables = null
+  /** Frees the priority and availability tables. Call it once no wanted piece is missing. */
+  freeRarityTables(): void {
+    this.rarityTables = null
   }
 
   /** True if the piece is wanted and not complete. */
-  wants(piece: number): boolean {
-    const t = this.tables
-    return t !== null && t.state[piece] !== PIECE_COMPLETE && t.priority[piece] !== 0
+  isWantedAndMissing(piece: number): boolean {
+    const t = this.rarityTables
+    return t !== null && t.stateByPiece[piece] !== PIECE_COMPLETE && t.priorityByPiece[piece] !== 0
   }
 
   /** True if the piece is wanted and can be started now. */
-  isStartable(piece: number): boolean {
-    const t = this.tables
-    return t !== null && t.state[piece] === PIECE_NOT_STARTED && t.priority[piece] !== 0
+  isWantedAndUnstarted(piece: number): boolean {
+    const t = this.rarityTables
+    return t !== null && t.stateByPiece[piece] === PIECE_NOT_STARTED && t.priorityByPiece[piece] !== 0
   }
 
   /** Adjusts a piece's availability by +1 or -1. Seeders are not counted. */
   addAvailability(piece: number, delta: number): void {
-    const t = this.tables
+    const t = this.rarityTables
     if (t === null) return
-    const listed = this.isStartable(piece)
-    if (listed) this.remove(t, piece)
-    t.availability[piece]! += delta
-    if (listed) this.insert(t, piece)
+    const listed = this.isWantedAndUnstarted(piece)
+    if (listed) this.removeFromBucket(t, piece)
+    t.peerCountByPiece[piece]! += delta
+    if (listed) this.addToBucket(t, piece)
   }
 
   /** Returns the number of non-seeder peers that have the piece. */
   availabilityOf(piece: number): number {
-    return this.tables?.availability[piece] ?? 0
+    return this.rarityTables?.peerCountByPiece[piece] ?? 0
   }
 
   /** True if a wanted piece that fewer than three non-seeders have is not yet started. */
-  get hasRare(): boolean {
-    const t = this.tables
-    if (t === null || this.startableCount === 0) return false
-    for (let first = 0; first < t.buckets.length; first += BUCKETS_PER_PRIORITY)
-      for (let bucket = first; bucket < first + RARE_AVAILABILITY_THRESHOLD; bucket++)
-        if (t.buckets[bucket]!.length > 0) return true
+  get hasUnstartedRarePiece(): boolean {
+    const t = this.rarityTables
+    if (t === null || this.wantedUnstartedCount === 0) return false
+    for (let first = 0; first < t.piecesByPriorityAndRarity.length; first += BUCKETS_PER_PRIORITY)
+      for (let bucket = first; bucket < first + RARE_IF_FEWER_PEERS_THAN; bucket++)
+        if (t.piecesByPriorityAndRarity[bucket]!.length > 0) return true
     return false
   }
 
   /**
    * Returns the best piece to start with this peer, or -1. It stays available until `markStarted` is called.
    */
-  pick(source: PieceSource): number {
-    const t = this.tables
-    if (t === null || this.startableCount === 0) return -1
-    let scansLeft = MAX_PIECES_SCANNED
+  pickPieceFor(source: PeerWithBitfield): number {
+    const t = this.rarityTables
+    if (t === null || this.wantedUnstartedCount === 0) return -1
+    let scansLeft = MAX_SCANNED_IN_RARITY_ORDER
     for (let priority = HIGH_PRIORITY; priority > 0; priority--) {
-      if (t.countByPriority[priority] === 0) continue
+      if (t.unstartedCountByPriority[priority] === 0) continue
       const first = (HIGH_PRIORITY - priority) * BUCKETS_PER_PRIORITY
       for (let bucket = first; bucket < first + BUCKETS_PER_PRIORITY; bucket++) {
-        const pieces = t.buckets[bucket]!
+        const pieces = t.piecesByPriorityAndRarity[bucket]!
         const from = pieces.length > 1 ? Math.floor(this.random() * pieces.length) : 0
         for (let i = 0; i < pieces.length; i++) {
           const piece = pieces[from + i < pieces.length ? from + i : from + i - pieces.length]!
@@ -157,15 +157,15 @@ export class Picker {
    * offset.
    */
   private pickFromSample(t: RarityTables, bits: Uint8Array): number {
-    const bytes = bytesOfBits(this.pieceCount)
+    const bytes = bitfieldByteLength(this.pieceCount)
     const from = Math.floor(this.random() * bytes)
     let best = -1
-    let samplesLeft = MAX_PIECES_SAMPLED
+    let samplesLeft = MAX_SAMPLED_FROM_BITFIELD
     for (let i = 0; i < bytes && samplesLeft > 0; i++) {
       const byte = from + i < bytes ? from + i : from + i - bytes
       if ((bits[byte]! & ~this.have[byte]!) === 0) continue
       for (let piece = byte * 8; piece < Math.min(byte * 8 + 8, this.pieceCount); piece++) {
-        if (!hasBit(bits, piece) || !this.isStartable(piece)) continue
+        if (!hasBit(bits, piece) || !this.isWantedAndUnstarted(piece)) continue
         if (best < 0 || bucketOf(t, piece) < bucketOf(t, best)) best = piece
         samplesLeft--
       }
@@ -174,47 +174,47 @@ export class Picker {
   }
 
   markStarted(piece: number): void {
-    const t = this.tables
+    const t = this.rarityTables
     if (t === null) return
-    if (t.priority[piece] !== 0) this.remove(t, piece)
-    t.state[piece] = PIECE_IN_PROGRESS
+    if (t.priorityByPiece[piece] !== 0) this.removeFromBucket(t, piece)
+    t.stateByPiece[piece] = PIECE_IN_PROGRESS
   }
 
   /** Makes a discarded or lost piece available again. */
-  release(piece: number): void {
-    const t = this.tables
+  markNotStarted(piece: number): void {
+    const t = this.rarityTables
     if (t === null) return
-    if (t.state[piece] === PIECE_COMPLETE && t.priority[piece] !== 0) this.missingCount++
-    t.state[piece] = PIECE_NOT_STARTED
-    if (t.priority[piece] !== 0) this.insert(t, piece)
+    if (t.stateByPiece[piece] === PIECE_COMPLETE && t.priorityByPiece[piece] !== 0) this.missingWantedCount++
+    t.stateByPiece[piece] = PIECE_NOT_STARTED
+    if (t.priorityByPiece[piece] !== 0) this.addToBucket(t, piece)
   }
 
   /** Marks a started piece as complete. */
   markComplete(piece: number): void {
-    const t = this.tables
+    const t = this.rarityTables
     if (t === null) return
-    t.state[piece] = PIECE_COMPLETE
-    if (t.priority[piece] !== 0) this.missingCount--
+    t.stateByPiece[piece] = PIECE_COMPLETE
+    if (t.priorityByPiece[piece] !== 0) this.missingWantedCount--
   }
 
-  private insert(t: RarityTables, piece: number): void {
-    t.indexInBucket[piece] = t.buckets[bucketOf(t, piece)]!.push(piece) - 1
-    t.countByPriority[t.priority[piece]!]!++
-    this.startableCount++
+  private addToBucket(t: RarityTables, piece: number): void {
+    t.indexInBucket[piece] = t.piecesByPriorityAndRarity[bucketOf(t, piece)]!.push(piece) - 1
+    t.unstartedCountByPriority[t.priorityByPiece[piece]!]!++
+    this.wantedUnstartedCount++
   }
 
-  private remove(t: RarityTables, piece: number): void {
-    const pieces = t.buckets[bucketOf(t, piece)]!
+  private removeFromBucket(t: RarityTables, piece: number): void {
+    const pieces = t.piecesByPriorityAndRarity[bucketOf(t, piece)]!
     const last = pieces.pop()!
     if (last !== piece) {
       pieces[t.indexInBucket[piece]!] = last
       t.indexInBucket[last] = t.indexInBucket[piece]!
     }
-    t.countByPriority[t.priority[piece]!]!--
-    this.startableCount--
+    t.unstartedCountByPriority[t.priorityByPiece[piece]!]!--
+    this.wantedUnstartedCount--
   }
 }
 
 const bucketOf = (t: RarityTables, piece: number): number =>
-  (HIGH_PRIORITY - t.priority[piece]!) * BUCKETS_PER_PRIORITY +
-  Math.min(t.availability[piece]!, BUCKETS_PER_PRIORITY - 1)
+  (HIGH_PRIORITY - t.priorityByPiece[piece]!) * BUCKETS_PER_PRIORITY +
+  Math.min(t.peerCountByPiece[piece]!, BUCKETS_PER_PRIORITY - 1)

@@ -22,27 +22,27 @@ import {
 const HASHES_PER_REQUEST = 512
 
 /** The piece layer of a file with more than one piece. Identical files share one. */
-type Layer = {
+type FilePieceLayer = {
   readonly root: Uint8Array
   readonly lengthBytes: number
   readonly piecesCount: number
   /** The concatenated 32-byte piece roots, or null if none is known. */
-  nodes: Uint8Array | null
-  /** Start indices of the request-sized runs of hashes that are still missing. */
-  readonly missing: Set<number>
+  pieceHashes: Uint8Array | null
+  /** The first index of each range of 512 piece hashes that must still be requested from peers. */
+  readonly missingRangeStarts: Set<number>
   /**
    * The tree's layers up to the root. Computed on the first request and cached, because rehashing is
    * expensive.
    */
-  rows: readonly Uint8Array[] | null
+  upperTreeLayers: readonly Uint8Array[] | null
 }
 
 export class PieceRoots {
   private readonly contents: Contents
   private readonly hash: Hash
-  private readonly layers = new Map<string, Layer>()
+  private readonly layerByFileRoot = new Map<string, FilePieceLayer>()
   /** Layers by file index. */
-  private readonly layerByFileIndex: (Layer | undefined)[]
+  private readonly layerByFileIndex: (FilePieceLayer | undefined)[]
   /** Height of the piece layer above the leaves. */
   private readonly pieceLayerHeight: number
   /** File indices by Merkle root, built on the first request for block hashes. */
@@ -51,7 +51,7 @@ export class PieceRoots {
   private incompleteLayerCount = 0
   /** Callbacks waiting for missing hashes. */
   private hashWaiters: (() => void)[] = []
-  private ended = false
+  private isWaitingCanceled = false
 
   /** `known` holds the piece layers from a .torrent file. Invalid layers are treated as missing. */
   constructor(contents: Contents, known: ReadonlyMap<string, Uint8Array>, hash: Hash) {
@@ -61,14 +61,14 @@ export class PieceRoots {
     this.layerByFileIndex = contents.files.map(({ piecesRoot, lengthBytes }) => {
       if (piecesRoot === null || lengthBytes <= contents.pieceLengthBytes) return undefined
       const name = latin1(piecesRoot)
-      const layer = this.layers.get(name) ?? this.newLayer(piecesRoot, lengthBytes, known.get(name))
-      this.layers.set(name, layer)
+      const layer = this.layerByFileRoot.get(name) ?? this.newLayer(piecesRoot, lengthBytes, known.get(name))
+      this.layerByFileRoot.set(name, layer)
       return layer
     })
   }
 
   /** True if the root of every piece is known. */
-  get complete(): boolean {
+  get hasAllHashes(): boolean {
     return this.incompleteLayerCount === 0
   }
 
@@ -76,34 +76,39 @@ export class PieceRoots {
    * Returns a piece's expected root and the width of its tree in leaves, or null if the root is not known
    * yet.
    */
-  get(piece: number): { readonly root: Uint8Array; readonly width: number } | null {
+  expectedRootOf(piece: number): { readonly root: Uint8Array; readonly width: number } | null {
     const { pieceLengthBytes, files } = this.contents
-    const at = this.fileOf(piece)
+    const at = this.fileIndexOfPiece(piece)
     const layer = this.layerByFileIndex[at]
     const { lengthBytes, offsetBytes, piecesRoot } = files[at]!
     if (layer === undefined)
       return piecesRoot && { root: piecesRoot, width: treeWidthFor(Math.ceil(lengthBytes / LEAF_BYTES)) }
     const indexInFile = piece - offsetBytes / pieceLengthBytes
-    if (layer.nodes === null || layer.missing.has(indexInFile - (indexInFile % HASHES_PER_REQUEST)))
+    if (
+      layer.pieceHashes === null ||
+      layer.missingRangeStarts.has(indexInFile - (indexInFile % HASHES_PER_REQUEST))
+    )
       return null
     return {
-      root: layer.nodes.subarray(indexInFile * NODE_BYTES, (indexInFile + 1) * NODE_BYTES),
+      root: layer.pieceHashes.subarray(indexInFile * NODE_BYTES, (indexInFile + 1) * NODE_BYTES),
       width: pieceLengthBytes / LEAF_BYTES,
     }
   }
 
-  /** Like `get`, but waits until the root is known. Resolves to null if `end` is called first. */
-  async waitFor(piece: number): Promise<ReturnType<PieceRoots['get']>> {
+  /**
+   * Waits until the piece's expected Merkle root is known. Resolves to null if waiting is cancelled first.
+   */
+  async waitForExpectedRoot(piece: number): Promise<ReturnType<PieceRoots['expectedRootOf']>> {
     for (;;) {
-      const found = this.get(piece)
-      if (found !== null || this.ended) return found
+      const found = this.expectedRootOf(piece)
+      if (found !== null || this.isWaitingCanceled) return found
       await new Promise<void>((resolve) => this.hashWaiters.push(resolve))
     }
   }
 
   /** Stops waiting for hashes and releases all waiters. */
-  end(): void {
-    this.ended = true
+  cancelWaiting(): void {
+    this.isWaitingCanceled = true
     this.wakeWaiters()
   }
 
@@ -114,12 +119,12 @@ export class PieceRoots {
   }
 
   /** Returns up to `max` hash requests for the missing hashes. */
-  missingRequests(max: number): HashRequest[] {
+  requestsForMissingHashes(max: number): HashRequest[] {
     const found: HashRequest[] = []
-    for (const layer of this.layers.values())
-      for (const index of layer.missing) {
+    for (const layer of this.layerByFileRoot.values())
+      for (const index of layer.missingRangeStarts) {
         if (found.length === max) return found
-        found.push(this.requestOf(layer, index))
+        found.push(this.buildHashRequest(layer, index))
       }
     return found
   }
@@ -128,10 +133,10 @@ export class PieceRoots {
    * Verifies and stores a peer's response. Returns false if the proof is invalid or the request is not one
    * that we send.
    */
-  addHashes(request: HashRequest, hashes: Uint8Array): boolean {
-    const layer = this.layers.get(latin1(request.piecesRoot))
+  verifyAndAddHashes(request: HashRequest, hashes: Uint8Array): boolean {
+    const layer = this.layerByFileRoot.get(latin1(request.piecesRoot))
     if (layer === undefined) return false
-    const { index, length, proofLayers } = this.requestOf(layer, request.index)
+    const { index, length, proofLayers } = this.buildHashRequest(layer, request.index)
     if (
       request.baseLayer !== this.pieceLayerHeight ||
       request.length !== length ||
@@ -141,11 +146,11 @@ export class PieceRoots {
     if (!isValidHashRequest(request, layer.lengthBytes)) return false
     const verified = verifyProof(request, hashes, this.hash)
     if (verified === null || !bytesEqual(verified.node, layer.root)) return false
-    if (!layer.missing.delete(index)) return true
-    layer.nodes ??= new Uint8Array(layer.piecesCount * NODE_BYTES)
+    if (!layer.missingRangeStarts.delete(index)) return true
+    layer.pieceHashes ??= new Uint8Array(layer.piecesCount * NODE_BYTES)
     const count = Math.min(length, layer.piecesCount - index)
-    layer.nodes.set(hashes.subarray(0, count * NODE_BYTES), index * NODE_BYTES)
-    if (layer.missing.size === 0) this.incompleteLayerCount--
+    layer.pieceHashes.set(hashes.subarray(0, count * NODE_BYTES), index * NODE_BYTES)
+    if (layer.missingRangeStarts.size === 0) this.incompleteLayerCount--
     this.wakeWaiters()
     return true
   }
@@ -155,12 +160,17 @@ export class PieceRoots {
    * below that layer, or needs unknown hashes.
    */
   hashesFor(request: HashRequest): Uint8Array | null {
-    const layer = this.layers.get(latin1(request.piecesRoot))
-    if (layer === undefined || layer.nodes === null || layer.missing.size > 0) return null
+    const layer = this.layerByFileRoot.get(latin1(request.piecesRoot))
+    if (layer === undefined || layer.pieceHashes === null || layer.missingRangeStarts.size > 0) return null
     if (request.baseLayer < this.pieceLayerHeight || !isValidHashRequest(request, layer.lengthBytes))
       return null
-    layer.rows ??= buildLayersFrom(layer.nodes, this.pieceLayerHeight, layer.lengthBytes, this.hash)
-    return buildHashesResponse(request, layer.rows, this.pieceLayerHeight, this.hash)
+    layer.upperTreeLayers ??= buildLayersFrom(
+      layer.pieceHashes,
+      this.pieceLayerHeight,
+      layer.lengthBytes,
+      this.hash,
+    )
+    return buildHashesResponse(request, layer.upperTreeLayers, this.pieceLayerHeight, this.hash)
   }
 
   /**
@@ -168,23 +178,23 @@ export class PieceRoots {
    * or too many for one response.
    */
   blockHashRequest(piece: number): HashRequest | null {
-    const expected = this.get(piece)
+    const expected = this.expectedRootOf(piece)
     if (expected === null || expected.width < 2 || expected.width > HASHES_PER_REQUEST) return null
-    const { piecesRoot, offsetBytes } = this.contents.files[this.fileOf(piece)]!
+    const { piecesRoot, offsetBytes } = this.contents.files[this.fileIndexOfPiece(piece)]!
     const index = (piece - offsetBytes / this.contents.pieceLengthBytes) * expected.width
     return { piecesRoot: piecesRoot!, baseLayer: 0, index, length: expected.width, proofLayers: 0 }
   }
 
   /** True if `hashes` are the piece's block hashes. */
   verifyBlockHashes(piece: number, hashes: Uint8Array): boolean {
-    const expected = this.get(piece)
+    const expected = this.expectedRootOf(piece)
     if (expected === null || hashes.length !== expected.width * NODE_BYTES) return false
     return bytesEqual(merkleRoot(hashes, expected.width, this.hash), expected.root)
   }
 
   /** Returns the number of file bytes in a piece, which is what its tree covers. */
-  treeBytes(piece: number): number {
-    const { offsetBytes, lengthBytes } = this.contents.files[this.fileOf(piece)]!
+  fileBytesInPiece(piece: number): number {
+    const { offsetBytes, lengthBytes } = this.contents.files[this.fileIndexOfPiece(piece)]!
     const { pieceLengthBytes } = this.contents
     return Math.min(pieceLengthBytes, offsetBytes + lengthBytes - piece * pieceLengthBytes)
   }
@@ -193,7 +203,7 @@ export class PieceRoots {
    * Returns the piece whose block hashes a request asks for, or null if it is invalid or spans several
    * pieces.
    */
-  requestedPiece(request: HashRequest): number | null {
+  pieceOfBlockHashRequest(request: HashRequest): number | null {
     const { files, pieceLengthBytes } = this.contents
     this.fileIndexByRoot ??= new Map(
       files.flatMap((file, i) => (file.piecesRoot ? [[latin1(file.piecesRoot), i]] : [])),
@@ -211,7 +221,7 @@ export class PieceRoots {
    * proof is not known.
    */
   blockHashResponse(request: HashRequest, piece: number, leaves: Uint8Array): Uint8Array | null {
-    const width = this.get(piece)?.width
+    const width = this.expectedRootOf(piece)?.width
     if (width === undefined) return null
     const proofLayers = Math.min(request.proofLayers, treeHeightFor(width) - 1)
     const inside = { ...request, index: request.index % width, proofLayers }
@@ -223,7 +233,8 @@ export class PieceRoots {
     )
     const above = uncleHashCount(request) - uncleHashCount(inside)
     if (above === 0) return found
-    // Append the sibling piece's root and the proof for the pair.
+    // The proof extends above the piece. Append the sibling piece's root, then the uncle hashes above both
+    // pieces.
     const indexInFile = Math.floor(request.index / width)
     const pair = {
       ...request,
@@ -242,29 +253,39 @@ export class PieceRoots {
     return all
   }
 
-  private fileOf(piece: number): number {
+  private fileIndexOfPiece(piece: number): number {
     return fileAt(this.contents, piece * this.contents.pieceLengthBytes)
   }
 
-  /** Returns the layers in the format of a .torrent's `piece layers`. Valid only once `complete` is true. */
+  /**
+   * Returns the layers in the format of a .torrent's `piece layers`. Valid only once all hashes are known.
+   */
   asPieceLayers(): ReadonlyMap<string, Uint8Array> {
-    return new Map([...this.layers].map(([name, { nodes }]) => [name, nodes!]))
+    return new Map([...this.layerByFileRoot].map(([name, { pieceHashes }]) => [name, pieceHashes!]))
   }
 
-  private newLayer(root: Uint8Array, lengthBytes: number, known: Uint8Array | undefined): Layer {
+  private newLayer(root: Uint8Array, lengthBytes: number, known: Uint8Array | undefined): FilePieceLayer {
     const piecesCount = Math.ceil(lengthBytes / this.contents.pieceLengthBytes)
     const valid =
       known !== undefined &&
       known.length === piecesCount * NODE_BYTES &&
       bytesEqual(merkleRoot(known, treeWidthFor(piecesCount), this.hash, this.pieceLayerHeight), root)
-    const missing = new Set<number>()
-    if (!valid) for (let index = 0; index < piecesCount; index += HASHES_PER_REQUEST) missing.add(index)
+    const missingRangeStarts = new Set<number>()
+    if (!valid)
+      for (let index = 0; index < piecesCount; index += HASHES_PER_REQUEST) missingRangeStarts.add(index)
     if (!valid) this.incompleteLayerCount++
-    return { root, lengthBytes, piecesCount, nodes: valid ? known : null, missing, rows: null }
+    return {
+      root,
+      lengthBytes,
+      piecesCount,
+      pieceHashes: valid ? known : null,
+      missingRangeStarts,
+      upperTreeLayers: null,
+    }
   }
 
   /** Returns a request that includes the full proof up to the file's root. */
-  private requestOf({ root, lengthBytes, piecesCount }: Layer, index: number): HashRequest {
+  private buildHashRequest({ root, lengthBytes, piecesCount }: FilePieceLayer, index: number): HashRequest {
     return {
       piecesRoot: root,
       baseLayer: this.pieceLayerHeight,

@@ -1,13 +1,13 @@
 // Defines which peer sources a private torrent (BEP 27) may use. All code that discovers, shares or accepts
 // peers checks here.
 
-import type { Source } from './events.ts'
+import type { PeerDiscoverySource } from './events.ts'
 
 /** `other-trackers` are the trackers that the user has configured for all torrents. */
-type PeerSource = Source | 'other-trackers'
+type PeerSource = PeerDiscoverySource | 'other-trackers'
 
 /** A private torrent gets peers only from its own trackers, the user and incoming connections. */
-const PRIVATE_SOURCES: readonly PeerSource[] = ['tracker', 'manual', 'incoming']
+const SOURCES_ALLOWED_IF_PRIVATE: readonly PeerSource[] = ['tracker', 'manual', 'incoming']
 
 export const isSourceAllowed = (source: PeerSource, isPrivate: boolean): boolean =>
-  !isPrivate || PRIVATE_SOURCES.includes(source)
+  !isPrivate || SOURCES_ALLOWED_IF_PRIVATE.includes(source)

@@ -272,12 +272,12 @@ export class Sequence {
 
   private async add(): Promise<void> {
     const { random } = this
-    const { infoHash, bytes } = random.pick([...this.catalog.values()])
+    const { infoHash, torrentFileBytes } = random.pick([...this.catalog.values()])
     const [folder, start] = [random.pick(this.folders), random.pick(['now', 'now', 'now', 'paused'] as const)]
     this.trace.push(`add ${this.label(infoHash)} ${folder} ${start}`)
     await this.request({
       command: 'add',
-      source: { kind: 'torrent', torrent: bytes.toString('base64') },
+      source: { kind: 'torrent', torrent: torrentFileBytes.toString('base64') },
       folder,
       start,
     })
@@ -392,7 +392,7 @@ export class Sequence {
   /** Hashes the files where the agent reports them. Returns what is wrong, or null. */
   private async inspect(torrent: string): Promise<string | null> {
     const bytes =
-      this.known(torrent)?.bytes ??
+      this.known(torrent)?.torrentFileBytes ??
       Buffer.from((await this.request({ command: 'export', torrent })).torrent, 'base64')
     const info = ((decode(bytes) as { value: Bencode }).value as Map<string, Map<string, Bencode>>).get(
       'info',

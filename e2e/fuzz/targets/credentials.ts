@@ -4,17 +4,17 @@
 import { createHmac } from 'node:crypto'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { parseBearerToken } from '@skep/tracker/admin/auth/guard.ts'
-import { Tokens } from '@skep/tracker/admin/auth/tokens.ts'
+import { TokenAuthenticator } from '@skep/tracker/admin/auth/tokens.ts'
 import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
-import { encodePasskey, keySecret } from '@skep/tracker/frontend/auth/passkey.ts'
+import { deriveClientKeySecret, encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
 import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
 import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
-import { credentialKeys, listCredentials } from '@skep/tracker/swarm/credentials/credentials.ts'
+import { listCredentials, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
-import { allocate, limitsFor } from '@skep/tracker/swarm/table/layout.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from '@skep/tracker/swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
 import { Store } from '@skep/tracker/swarm/table/store.ts'
 import {
@@ -39,23 +39,43 @@ function createClusterState(): {
   passkeys: string[]
   key: Parameters<typeof signedUrlData>[0]
 } {
-  const limits = limitsFor(1 << 20, false)
-  const store = new Store(allocate(limits, true))
-  const log = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
+  const limits = tableLimitsForMemory(1 << 20, false)
+  const store = new Store(allocateTableBuffers(limits, true))
+  const log = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   const ids = { clusterId: '00112233445566778899aabbccddeeff', hashSeed: 1, idKey: [1, 2] as const }
   const settings = { ...DEFAULT_SETTINGS, passkeys: 'required' as const }
   log.apply(bootstrapEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], level: MAX_CLUSTER_VERSION }))
   log.apply(settingsEntry(settings))
-  const spare = new Uint8Array(64).fill(7)
+  const initialSigningKeyBytes = new Uint8Array(64).fill(7)
   for (let i = 0; i < 8; i++)
-    log.apply(addCredentialEntry({ kind: 'passkey', name: `t${i}`, madeSeconds: 1, mark: i, spare }))
-  log.apply(addCredentialEntry({ kind: 'key', name: 'k', madeSeconds: 1, mark: 9, spare }))
-  const { generation, passkeyKey, clientSecret } = credentialKeys(store)
+    log.apply(
+      addCredentialEntry({
+        kind: 'passkey',
+        name: `t${i}`,
+        createdAtSeconds: 1,
+        proposalId: i,
+        initialSigningKeyBytes,
+      }),
+    )
+  log.apply(
+    addCredentialEntry({
+      kind: 'key',
+      name: 'k',
+      createdAtSeconds: 1,
+      proposalId: 9,
+      initialSigningKeyBytes,
+    }),
+  )
+  const { generation: keyGeneration, signingKey, clientKeySecret } = readSigningKeys(store)
   const passkeys = listCredentials(store, 'passkey').map(({ number }) =>
-    encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null }),
+    encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds: 0, infoHash: null }),
   )
   const { number } = listCredentials(store, 'key')[0]!
-  return { store, passkeys, key: { name: 'k', number, secret: keySecret(clientSecret!, number) } }
+  return {
+    store,
+    passkeys,
+    key: { name: 'k', number, secret: deriveClientKeySecret(clientKeySecret!, number) },
+  }
 }
 
 export function credentialTargets(): FuzzTarget[] {
@@ -63,8 +83,8 @@ export function credentialTargets(): FuzzTarget[] {
   const gate = new Authenticator(store, () => NOW_UNIX_SECONDS * 1000)
   const shown = new PresentedCredential()
   const words = new Int32Array(5)
-  const tokens = new Tokens()
-  tokens.setRoot([TOKEN])
+  const tokens = new TokenAuthenticator()
+  tokens.setRootTokens([TOKEN])
   const admits = (): boolean => gate.authenticate(shown, words, 0) === ADMITTED
   const byUdp = signedUrlData(key, ANNOUNCE_PACKET, '/announce', hmac)
   const url = (random: Random): string =>
@@ -73,7 +93,7 @@ export function credentialTargets(): FuzzTarget[] {
     defineTarget('passkeys in URL data', (random, keep) => {
       const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), MAX_URL_LENGTH)
       keep(bytes)
-      shown.parseUrlData(bytes, bytes.length, ANNOUNCE_PACKET, 0, ANNOUNCE_PACKET.length)
+      shown.parseBep41UrlData(bytes, bytes.length, ANNOUNCE_PACKET, 0, ANNOUNCE_PACKET.length)
       const text = Buffer.from(bytes).toString('latin1')
       const good = [...passkeys, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
       if (admits() && !good) throw new Error('a request without a valid passkey was accepted')

@@ -2,7 +2,7 @@
 // receives mutated queries and responses must send only valid bencode within the datagram size limit.
 
 import { isDeepStrictEqual } from 'node:util'
-import { Node } from '@skep/agent/discovery/dht/node.ts'
+import { DhtProtocolNode } from '@skep/agent/discovery/dht/node.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import {
@@ -67,8 +67,8 @@ const dhtMessageTarget = (): FuzzTarget => {
 function dhtNodeTarget(): FuzzTarget {
   let now = 0
   let sent: { transaction: Uint8Array; to: Endpoint }[] = []
-  let dhtNode: Node | null = null
-  const send = (bytes: Uint8Array, to: Endpoint): void => {
+  let dhtNode: DhtProtocolNode | null = null
+  const sendDatagram = (bytes: Uint8Array, to: Endpoint): void => {
     if (bytes.length > MAX_DHT_DATAGRAM_BYTES) throw new Error(`a datagram of ${bytes.length} bytes`)
     const decoded = decode(bytes)
     if (!decoded.ok || !(decoded.value instanceof Map))
@@ -78,11 +78,20 @@ function dhtNodeTarget(): FuzzTarget {
   }
   return defineTarget('DHT node', (random, keep) => {
     const bytesOf = (length: number) => randomBytes(random, length)
-    dhtNode ??= new Node({ family: 4, id: bytesOf(20), readOnly: false, random: bytesOf, send }, now)
+    dhtNode ??= new DhtProtocolNode(
+      { family: 4, id: bytesOf(20), readOnly: false, randomBytes: bytesOf, sendDatagram },
+      now,
+    )
     now += random.below(100)
     if (random.below(100) === 0)
-      dhtNode.search(
-        { infoHash: bytesOf(20), port: 7000, isWanted: () => true, onPeers: () => {}, onEnd: () => {} },
+      dhtNode.startPeerSearch(
+        {
+          infoHash: bytesOf(20),
+          announcePort: 7000,
+          shouldContinue: () => true,
+          onPeers: () => {},
+          onEnd: () => {},
+        },
         now,
       )
     if (random.below(10) === 0) dhtNode.tick(now)
@@ -91,7 +100,7 @@ function dhtNodeTarget(): FuzzTarget {
     const good = randomMessage(random, sentQuery?.transaction ?? bytesOf(4))
     const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, MAX_DATAGRAM_BYTES)
     keep(bytes)
-    dhtNode.receive(bytes, sentQuery?.to ?? randomEndpoint(random), now)
+    dhtNode.receiveDatagram(bytes, sentQuery?.to ?? randomEndpoint(random), now)
   })
 }
 

@@ -52,10 +52,10 @@ const responder = new Responder(() => 0.5)
 let nowMs = 0
 responder.advertise(
   {
-    instance: 'Skep 1',
+    serviceInstanceName: 'Skep 1',
     host: 'skep',
     addresses: ['10.0.0.1'],
-    services: [{ type: '_skep._tcp', port: 8168, txt: ['id=1'] }],
+    services: [{ type: '_skep._tcp', port: 8168, txtStrings: ['id=1'] }],
   },
   nowMs,
 )
@@ -79,7 +79,7 @@ export const localDiscoveryTargets = (): FuzzTarget[] => [
     // Advance the clock, so that the responder goes through probing, conflicts and announcements.
     nowMs += random.below(100)
     const received = { message, address: '10.0.0.9', port: random.pick([4000, MDNS_PORT]) }
-    for (const outgoing of [...responder.receive(received, nowMs), ...responder.tick(nowMs)])
+    for (const outgoing of [...responder.receive(received, nowMs), ...responder.takeDueMessages(nowMs)])
       encodeDns(outgoing.message)
   }),
 ]

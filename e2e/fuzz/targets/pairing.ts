@@ -1,8 +1,8 @@
 // Fuzz targets for the agent's control port: pairing requests, pairing codes, commands and a hand-edited
 // device list. Pairing must succeed only with the correct code.
 
-import { Pairing } from '@skep/agent/api/auth/pairing.ts'
-import { readDevices } from '@skep/agent/startup/devices.ts'
+import { PairingCodeState } from '@skep/agent/api/auth/pairing.ts'
+import { parseDevicesFile } from '@skep/agent/startup/devices.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readCommand } from '@skep/wire/agent/control.ts'
 import {
@@ -35,11 +35,11 @@ export function pairingTargets(): FuzzTarget[] {
         throw new Error('the device name contains terminal control characters')
     }),
     defineTarget('pairing codes', (random, keep) => {
-      const pairing = new Pairing()
+      const pairing = new PairingCodeState()
       const { code: right } = pairing.issueCode(null, 0)
       const text = mutateText(random, random.below(2) === 0 ? right : formatPairingCode(right), 40)
       keep(text)
-      const paired = typeof pairing.redeem(text, 0) !== 'string'
+      const paired = typeof pairing.redeemCode(text, 0) !== 'string'
       if (paired !== (readPairingCode(text) === right))
         throw new Error(
           `a guess at the pairing code ${right} was wrongly ${paired ? 'accepted' : 'rejected'}`,
@@ -58,7 +58,7 @@ export function pairingTargets(): FuzzTarget[] {
       const text = mutateText(random, JSON.stringify([SAMPLE_DEVICE, SAMPLE_DEVICE]), MAX_TEXT_LENGTH)
       keep(text)
       try {
-        readDevices(text, 'd')
+        parseDevicesFile(text, 'd')
       } catch (error) {
         if (!/^d is not a valid device list/.test((error as Error).message)) throw error
       }

@@ -5,11 +5,11 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { mergeLayers } from '@skep/cli/options/layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { readInfoHashes } from '@skep/tracker/admin/access/info-hash-list.ts'
+import { parseAccessList } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { OPTION_TABLE } from '@skep/tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
-import { fuzzBench, fuzzDatagram } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
-import { parsePeers } from '@skep/tracker/server/startup/peers-file.ts'
+import { createFuzzFixture, fuzzDatagram } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
+import { parsePeersFile } from '@skep/tracker/server/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
@@ -60,7 +60,7 @@ export const defineTarget = (
  * table.
  */
 export function packetTarget(): FuzzTarget {
-  const fuzz = fuzzBench()
+  const fuzz = createFuzzFixture()
   let pool: Uint8Array[] = []
   let uses = 0
   return defineTarget('BEP 15 packets', (random, keep) => {
@@ -248,7 +248,7 @@ export function parserTargets(): FuzzTarget[] {
     defineTarget('access lists', (random, keep) => {
       const text = mutateText(random, validInputGenerators.list(random), MAX_TEXT_LENGTH)
       keep(text)
-      readInfoHashes(text)
+      parseAccessList(text)
     }),
   ].concat(peersFileTarget())
 }
@@ -261,7 +261,7 @@ const peersFileTarget = (): FuzzTarget =>
     const text = mutateText(random, PEERS_FILE_JSON, MAX_TEXT_LENGTH)
     keep(text)
     try {
-      parsePeers(text, 'p')
+      parsePeersFile(text, 'p')
     } catch (error) {
       // An error that names the file is an expected rejection. Any other error is a bug.
       if (!/^peers file p: ./.test((error as Error).message)) throw error

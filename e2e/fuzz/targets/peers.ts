@@ -1,7 +1,7 @@
 // Fuzz targets for peer connections: the message stream, handshakes, extension messages (BEP 10) and the MSE
 // handshake. The stream decoder must produce the same events however the bytes are split into chunks.
 
-import { KeyPair, type Keys } from '@skep/agent/peer/encryption/keys.ts'
+import { type DhKeyExchange, KeyPair } from '@skep/agent/peer/encryption/keys.ts'
 import { MseInitiator, MseReceiver } from '@skep/agent/peer/encryption/mse-handshake.ts'
 import type { PeerTransport } from '@skep/agent/peer/transport/transport.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
@@ -104,18 +104,18 @@ function decodeToTranscript(stream: Uint8Array, maxChunkBytes: number, random: R
 }
 
 /** Returns an unconnected messenger that collects its writes in `written`. */
-function fakeTransport(incoming: boolean): PeerTransport & { readonly written: Buffer[] } {
+function fakeTransport(isIncoming: boolean): PeerTransport & { readonly written: Buffer[] } {
   const written: Buffer[] = []
   const nothing = (): void => {}
   return {
     address: '10.0.0.1',
     port: 1,
-    incoming,
-    encrypted: false,
-    bufferedBytes: 0,
+    isIncoming,
+    isEncrypted: false,
+    unsentBytes: 0,
     written,
     cork: nothing,
-    send: nothing,
+    uncork: nothing,
     pause: nothing,
     resume: nothing,
     close: nothing,
@@ -129,10 +129,10 @@ function fakeTransport(incoming: boolean): PeerTransport & { readonly written: B
  * as the code under test, so it is done once. A mutated public key gives a secret that only one side has, as
  * in a real exchange.
  */
-function precomputedKeys(random: Random): readonly [Keys, Keys] {
+function precomputedKeys(random: Random): readonly [DhKeyExchange, DhKeyExchange] {
   const [one, other] = [new KeyPair(), new KeyPair()]
   const shared = one.sharedSecret(other.publicKey)
-  const keys = (mine: KeyPair, theirs: KeyPair): Keys => ({
+  const keys = (mine: KeyPair, theirs: KeyPair): DhKeyExchange => ({
     publicKey: mine.publicKey,
     sharedSecret: (key) => {
       if (theirs.publicKey.equals(key)) return shared
@@ -142,13 +142,13 @@ function precomputedKeys(random: Random): readonly [Keys, Keys] {
   return [keys(one, other), keys(other, one)]
 }
 
-let cachedKeys: readonly [Keys, Keys] | null = null
+let cachedKeys: readonly [DhKeyExchange, DhKeyExchange] | null = null
 
 /** Runs an MSE handshake in which some messages are mutated. Neither side may throw. */
 function fuzzMseHandshake(random: Random, keep: (bytes: Uint8Array) => void): void {
   const infoHash = randomBytes(random, 20)
   const [one, other] = [fakeTransport(false), fakeTransport(true)]
-  const over = { onEstablished: () => {}, failed: () => {} }
+  const over = { onEstablished: () => {}, onFailure: () => {} }
   cachedKeys ??= precomputedKeys(random)
   new MseInitiator(one, infoHash, random.below(2) === 0, over, cachedKeys[0])
   new MseReceiver(

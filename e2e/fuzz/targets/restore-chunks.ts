@@ -6,27 +6,28 @@ import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
 import {
   BatchWriter,
   batchEntry,
-  replaceEntry,
+  replaceSwarmsEntry,
   restoreChunkEntry,
 } from '@skep/tracker/swarm/entries/entry.ts'
 import { RestoreChunkValidator, restoreChunksOf } from '@skep/tracker/swarm/snapshot/restore-chunks.ts'
-import { IPV6, PUT, SEEDER } from '@skep/tracker/swarm/table/change.ts'
-import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
-import { publicationRecord } from '@skep/tracker/swarm/table/publications.ts'
+import { IPV6_FLAG, KIND_PUT_PEER, SEEDER_FLAG } from '@skep/tracker/swarm/table/change.ts'
+import { tableLimitsForMemory } from '@skep/tracker/swarm/table/layout.ts'
+import { encodePublicationRecord } from '@skep/tracker/swarm/table/publications.ts'
 import { mutateBytes } from './mutate.ts'
 import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const RESTORE_ID = [1, 2] as const
 const MAX_CHUNK_BYTES = 8000
 
-const TABLE_LIMITS = limitsFor(1 << 20, false)
+const TABLE_LIMITS = tableLimitsForMemory(1 << 20, false)
 
 /** Returns a valid chunk with a few torrents, IPv4 and IPv6 peers, and one publication. */
 function validChunk(): Int32Array {
   const { store, apply } = bootstrappedTable(TABLE_LIMITS)
   const words = new Int32Array(24 * 40)
   for (let i = 0; i < 40; i++) {
-    words[i * 24] = PUT | (i % 3 === 0 ? SEEDER : 0) | (i % 4 === 0 ? IPV6 : 0) | ((i + 1) << 16)
+    words[i * 24] =
+      KIND_PUT_PEER | (i % 3 === 0 ? SEEDER_FLAG : 0) | (i % 4 === 0 ? IPV6_FLAG : 0) | ((i + 1) << 16)
     words[i * 24 + 1] = 0x01010101 + i
     words.fill(i % 5, i * 24 + 5, i * 24 + 10)
     words[i * 24 + 10] = i % 7
@@ -37,12 +38,12 @@ function validChunk(): Int32Array {
     pieceLengthBytes: 0,
     filesCount: 1,
     private: false,
-    byToken: true,
+    hadWriteToken: true,
   }
   const writer = new BatchWriter(1 << 16)
-  writer.begin(1, 1, 1)
+  writer.beginBatch(1, 1, 1)
   writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 40)
-  writer.addPublications(0, [publicationRecord(new Uint8Array(20), publication)], 0)
+  writer.addPublications(0, [encodePublicationRecord(new Uint8Array(20), publication)], 0)
   apply.apply(batchEntry(0, [writer.bytes()]))
   return [...restoreChunksOf(store)][0]!
 }
@@ -73,7 +74,7 @@ export function restoreChunkTarget(): FuzzTarget {
     keep(new Uint8Array(chunk.buffer, 0, chunk.length * 4))
     if (new RestoreChunkValidator().validate(chunk) !== null) return
     apply.apply(restoreChunkEntry(RESTORE_ID, 0, chunk), 1)
-    apply.apply(replaceEntry(RESTORE_ID, 1, false), 2)
+    apply.apply(replaceSwarmsEntry(RESTORE_ID, 1, false), 2)
     const reader = new RestoreChunkValidator()
     for (const own of restoreChunksOf(store)) {
       const error = reader.validate(own)

@@ -4,7 +4,7 @@
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
 import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
+import { MAX_RPC_BODY_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
 import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
 import { formatSwarmRow, SwarmModel } from '@skep/tracker/frontend/listing/swarm-model.case.ts'
@@ -100,10 +100,12 @@ export function rpcTargets(): FuzzTarget[] {
       const exchange = new Http1Exchange((_bytes, done) => done())
       const headEnd = exchange.readHead(text, 0)
       const end = exchange.head === null ? headEnd : exchange.readBody(text, headEnd)
-      const bodyBytes = exchange.complete && !exchange.bodyTooLarge ? exchange.takeBody().length : 0
+      const bodyBytes =
+        exchange.isRequestComplete && !exchange.bodyTooLarge ? exchange.takeParsedBody().length : 0
       exchange.abort()
       if (end > text.length || end < headEnd) throw new Error(`the next request is at ${end}`)
-      if (bodyBytes > Math.min(MAX_CALL_BYTES, end - headEnd)) throw new Error(`${bodyBytes} bytes of body`)
+      if (bodyBytes > Math.min(MAX_RPC_BODY_BYTES, end - headEnd))
+        throw new Error(`${bodyBytes} bytes of body`)
     }),
     defineTarget('RPC messages, JSON', (random, keep) => {
       const text = mutateText(
@@ -126,14 +128,14 @@ export function rpcTargets(): FuzzTarget[] {
       validateAll((schema) => fromBinary(schema, bytes))
     }),
     defineTarget('page tokens', (random, keep) => {
-      const first = pages.page(UNFILTERED_LISTING, 1, '', formatSwarmRow).next
+      const first = pages.readPage(UNFILTERED_LISTING, 1, '', formatSwarmRow).nextPageToken
       const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), MAX_TEXT_LENGTH)
       const token =
         random.below(2) === 0 ? Buffer.from(plain).toString('base64url') : mutateText(random, first, 512)
       keep(token)
       try {
-        const { rows, total } = pages.page(UNFILTERED_LISTING, 2, token, formatSwarmRow)
-        if (rows.length > 2 || total !== 5) throw new Error(`${rows.length} rows of ${total}`)
+        const { rows, totalRows } = pages.readPage(UNFILTERED_LISTING, 2, token, formatSwarmRow)
+        if (rows.length > 2 || totalRows !== 5) throw new Error(`${rows.length} rows of ${totalRows}`)
       } catch (error) {
         if (!(error instanceof InvalidPageTokenError)) throw error
       }

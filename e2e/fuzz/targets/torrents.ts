@@ -3,8 +3,8 @@
 
 import { hash as sumOf } from 'node:crypto'
 import { crc32 } from 'node:zlib'
-import { readResume, writeResume } from '@skep/agent/storage/io/resume.ts'
-import { CONTENTS } from '@skep/agent/storage/sim/restarts.ts'
+import { decodeResumeData, encodeResumeData } from '@skep/agent/storage/io/resume.ts'
+import { TEST_TORRENT_METADATA } from '@skep/agent/storage/sim/restarts.ts'
 import { PieceRoots } from '@skep/agent/torrent/state/piece-layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
@@ -30,14 +30,14 @@ const SAMPLE_MAGNET_LINKS = [
 ]
 
 const MAX_RESUME_BYTES = 1000
-const SAMPLE_RESUME_DATA = writeResume(CONTENTS, {
+const SAMPLE_RESUME_DATA = encodeResumeData(TEST_TORRENT_METADATA, {
   have: Uint8Array.of(0xff, 0, 0x20),
   partial: new Map([[9, Uint8Array.of(0xa0)]]),
   extra: { any: [1] },
-  skipped: new Set([1]),
+  skippedFileIndexes: new Set([1]),
   names: new Map([[2, 'in/other']]),
-  unverified: new Set([0]),
-  stamps: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
+  unverifiedCompleteFiles: new Set([0]),
+  fileStats: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, hardLinkCount: 1n }, null, null, null],
 })
 
 /** Piece counts of the two files. One fits in a single hash request, and the other needs several. */
@@ -86,8 +86,11 @@ export const torrentTargets = (): FuzzTarget[] => {
       // Fix the CRC, or the reader would reject the data before parsing it.
       if (bytes.length >= 12) bytes.writeUInt32BE(crc32(bytes.subarray(12)), 8)
       keep(bytes)
-      const read = readResume(CONTENTS, bytes)
-      if (read !== null && readResume(CONTENTS, writeResume(CONTENTS, read)) === null)
+      const read = decodeResumeData(TEST_TORRENT_METADATA, bytes)
+      if (
+        read !== null &&
+        decodeResumeData(TEST_TORRENT_METADATA, encodeResumeData(TEST_TORRENT_METADATA, read)) === null
+      )
         throw new Error('the accepted resume data cannot be saved again')
     }),
     defineTarget('v2 hash messages', (random, keep) => {
@@ -100,7 +103,7 @@ export const torrentTargets = (): FuzzTarget[] => {
       const requester = new PieceRoots(contents, new Map(), hash)
       const large = random.below(LARGE_ONE_IN) === 0
       const wanted = requester
-        .missingRequests(8)
+        .requestsForMissingHashes(8)
         .filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
       const request: HashRequest =
         random.below(2) === 0
@@ -121,9 +124,9 @@ export const torrentTargets = (): FuzzTarget[] => {
       const said = decodeHashes(bytes)
       if (said === null) return
       pieceLayers.hashesFor(said.request)
-      if (!requester.addHashes(said.request, said.hashes)) return
+      if (!requester.verifyAndAddHashes(said.request, said.hashes)) return
       for (let piece = 0; piece < (large ? contents.piecesCount : FILE_PIECE_COUNTS[0]); piece++) {
-        const [accepted, actual] = [requester.get(piece), pieceLayers.get(piece)!]
+        const [accepted, actual] = [requester.expectedRootOf(piece), pieceLayers.expectedRootOf(piece)!]
         if (accepted !== null && Buffer.compare(accepted.root, actual.root) !== 0)
           throw new Error(`a wrong hash of piece ${piece} was accepted`)
       }

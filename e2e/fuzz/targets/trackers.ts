@@ -5,8 +5,8 @@
 import { hostPortOf } from '@skep/agent/discovery/address-policy.ts'
 import { interpretHttpResponse } from '@skep/agent/discovery/trackers/announce.ts'
 import { TrackerHosts } from '@skep/agent/discovery/trackers/hosts.ts'
-import { Tiers } from '@skep/agent/discovery/trackers/tiers.ts'
-import { type RequestOutcome, UdpRequests } from '@skep/agent/discovery/trackers/udp-requests.ts'
+import { TrackerTiers } from '@skep/agent/discovery/trackers/tiers.ts'
+import { type RequestOutcome, UdpRequestStateMachine } from '@skep/agent/discovery/trackers/udp-requests.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
@@ -77,22 +77,25 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
     ]
     const listening = {
       event: '' as const,
-      from: '',
+      trackerEndpoint: '',
       onPeers: () => {},
       onExternalAddress: () => {},
       onTrackerId: () => {},
-      resolveNames: () => 0,
+      resolvePeerHostNames: () => 0,
     }
-    const reply = interpretHttpResponse({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
+    const reply = interpretHttpResponse(
+      { status, retryAfterSeconds, bytes, serverAddress: '192.0.2.1' },
+      listening,
+    )
     const text = reply.kind === 'success' ? reply.warning : reply.reason
     if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400)
       throw new Error(`unsafe text would be shown to the user: ${text}`)
-    const tiers = new Tiers(false, () => random.nextFraction(), NO_HOST_STATE)
+    const tiers = new TrackerTiers(false, () => random.nextFraction(), NO_HOST_STATE)
     tiers.setTrackers([['a']], () => null)
-    const [request] = tiers.takeDue(0, TRANSFER_STATS)
-    tiers.recordSent(request!.tracker, 0)
+    const [request] = tiers.takeDueAnnounces(0, TRANSFER_STATS)
+    tiers.recordAnnounceSent(request!.tracker, 0)
     tiers.recordReply(request!, reply, 1, TRANSFER_STATS)
-    const nextMs = tiers.nextMs(1, TRANSFER_STATS)
+    const nextMs = tiers.nextWakeupAtMs(1, TRANSFER_STATS)
     if (!(nextMs >= MIN_INTERVAL_MS))
       throw new Error(
         `the next announce is scheduled after ${nextMs} ms for the response ${JSON.stringify(reply)}`,
@@ -113,7 +116,7 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
     const from = { address: '192.0.2.1', port: 6969 }
     const outcomes: RequestOutcome[] = []
     let received: Uint8Array[] = []
-    const requests = new UdpRequests(
+    const requests = new UdpRequestStateMachine(
       (_to, bytes) => {
         const { kind, transactionId } = decodeRequest(bytes) as {
           kind: 'connect' | 'scrape'
@@ -140,9 +143,13 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
         transactionId,
         infoHashes: [new Uint8Array(20)],
       }),
-      done: (outcome) => outcomes.push(outcome),
+      onOutcome: (outcome) => outcomes.push(outcome),
     })
-    for (let nowMs = 0; nowMs <= 60_000; nowMs = Math.min(requests.tick(nowMs), nowMs + 5000)) {
+    for (
+      let nowMs = 0;
+      nowMs <= 60_000;
+      nowMs = Math.min(requests.runTimersAndGetNextDueMs(nowMs), nowMs + 5000)
+    ) {
       const now = received
       received = []
       for (const bytes of now) {

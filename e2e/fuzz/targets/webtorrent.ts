@@ -4,7 +4,7 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
 import { LocalReplica, MEMBER_ID } from '@skep/tracker/frontend/http/local-replica.case.ts'
-import { webCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
+import { createWebCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
 import {
   type Client,
   PeerRegistry,
@@ -21,7 +21,7 @@ class FakeClient implements Client {
   readonly isClosed = false
   readonly from = { v6: false, words: new Int32Array(4) }
   readonly credential = new PresentedCredential()
-  readonly peers = new Set<WebPeer>()
+  readonly announcedPeers = new Set<WebPeer>()
   /** Throws unless the message sent to the browser is valid JSON. */
   send(text: string): boolean {
     JSON.parse(text)
@@ -58,18 +58,18 @@ export function webTorrentTarget(): FuzzTarget {
   const replica = new LocalReplica()
   // Stop the replica's own loop. The target steps it manually.
   void replica.stop()
-  const { store, control, producer } = replica
+  const { store, control: replicaStatus, changeRingBuffers } = replica
   const tracker = new WebTracker({
     store,
-    control,
-    producer,
-    counts: webCounts(),
+    replicaStatus,
+    changeRingBuffers,
+    counts: createWebCounts(),
     registry: new PeerRegistry(),
     requestTimeoutMs: 1000,
-    maxWaiting: 8,
-    self: { id: MEMBER_ID, incarnation: 1 },
-    relay: () => {},
-    seed: 1,
+    maxAwaitingLeader: 8,
+    localMember: { id: MEMBER_ID, incarnation: 1 },
+    sendToReplica: () => {},
+    randomSeed: 1,
   })
   const clients = Array.from({ length: 8 }, () => new FakeClient())
   let nowMs = 0
@@ -85,7 +85,7 @@ export function webTorrentTarget(): FuzzTarget {
       keep(bytes)
       // Other replicas are trusted to send valid JSON, so skip inputs with a mutated payload.
       if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}')
-        tracker.handleRelayed(bytes)
+        tracker.handleRelayedSignal(bytes)
     } else {
       const text =
         random.below(3) === 0
@@ -96,10 +96,10 @@ export function webTorrentTarget(): FuzzTarget {
     }
     if (random.below(64) === 0) tracker.onClientClosed(client)
     if (random.below(16) !== 0) return
-    tracker.sweep(nowMs)
+    tracker.runPeriodicChecks(nowMs)
     tracker.refreshPeers(nowMs)
-    tracker.pending.publish(control)
-    replica.runIteration()
-    tracker.drain()
+    tracker.pendingChanges.publishToReplicaThread(replicaStatus)
+    replica.applyQueuedChanges()
+    tracker.respondToFinishedCommits()
   })
 }

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
 import { watchAccessFile } from './file.ts'
-import { INFO_HASH_ENTRY_TYPE, readInfoHash, readInfoHashes } from './info-hash-list.ts'
+import { INFO_HASH_ENTRY_TYPE, parseAccessList, readInfoHash } from './info-hash-list.ts'
 
 const HASH_A = 'aa'.repeat(20)
 const HASH_B = 'bb'.repeat(20)
@@ -17,7 +17,11 @@ const HASH_B = 'bb'.repeat(20)
  * Creates a temporary directory and a watcher fixture that records commits and log messages. The fixture's
  * `next()` resolves at the next commit.
  */
-async function setUp(t: TestContext, path: (folder: string) => string, before?: (folder: string) => void) {
+async function createWatcherFixture(
+  t: TestContext,
+  path: (folder: string) => string,
+  before?: (folder: string) => void,
+) {
   const folder = mkdtempSync(join(tmpdir(), 'skep-access-'))
   before?.(folder)
   const commits: string[] = []
@@ -26,7 +30,7 @@ async function setUp(t: TestContext, path: (folder: string) => string, before?: 
   let failuresLeft = 0
   const options = {
     path: path(folder),
-    option: '--deny-list',
+    flagName: '--deny-list',
     entryType: INFO_HASH_ENTRY_TYPE,
     digestPath: join(folder, 'memory'),
     clusterId: 'cluster-1',
@@ -35,9 +39,9 @@ async function setUp(t: TestContext, path: (folder: string) => string, before?: 
       { level: 'info', format: 'json', name: 'r0' },
       { write: (line) => lines.push(JSON.parse(line).msg) },
     ),
-    commit: async (hashes: { bytes: Uint8Array }) => {
+    commitList: async (hashes: { packedEntries: Uint8Array }) => {
       if (failuresLeft-- > 0) throw new Error('no leader')
-      commits.push(Buffer.from(hashes.bytes).toString('hex'))
+      commits.push(Buffer.from(hashes.packedEntries).toString('hex'))
       next.resolve(commits.at(-1)!)
       next = Promise.withResolvers()
     },
@@ -75,7 +79,7 @@ const createEmptyFile = (path: string): string => {
 const denyListPath = (folder: string): string => join(folder, 'deny.txt')
 
 test('commits the access list at startup and on change, but not when only comments or order change', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) =>
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
     writeFileSync(denyListPath(folder), `# mine\n${HASH_A}\n`),
   )
   const file = await w.start()
@@ -89,7 +93,9 @@ test('commits the access list at startup and on change, but not when only commen
 })
 
 test('rejects a file with invalid lines entirely and logs the line numbers once', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), `${HASH_A}\n`))
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), `${HASH_A}\n`),
+  )
   const file = await w.start()
   writeFileSync(denyListPath(w.folder), `${HASH_A}\nnot a hash\n${HASH_B}x\n`)
   await file.checkNow()
@@ -101,7 +107,9 @@ test('rejects a file with invalid lines entirely and logs the line numbers once'
 })
 
 test('keeps the current list when the file is deleted', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), HASH_A),
+  )
   const file = await w.start()
   rmSync(denyListPath(w.folder))
   await file.checkNow()
@@ -112,19 +120,26 @@ test('keeps the current list when the file is deleted', async (t) => {
 })
 
 test('keeps the list when the file is truncated to zero bytes, and clears it when the file has only a comment', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), HASH_A),
+  )
   const file = await w.start()
   writeFileSync(denyListPath(w.folder), '')
   await file.checkNow()
   assert.deepEqual(w.commits, [HASH_A])
-  assert.match(file.error(), /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/)
+  assert.match(
+    file.loadError(),
+    /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/,
+  )
   writeFileSync(denyListPath(w.folder), '# no entries\n')
   await file.checkNow()
-  assert.deepEqual([w.commits, file.error()], [[HASH_A, ''], ''])
+  assert.deepEqual([w.commits, file.loadError()], [[HASH_A, ''], ''])
 })
 
 test('rejects pipes, devices, directories and oversized files without blocking', POSIX_ONLY, async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), HASH_A),
+  )
   const file = await w.start()
   for (const [make, error] of [
     [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, not a regular file/],
@@ -138,13 +153,15 @@ test('rejects pipes, devices, directories and oversized files without blocking',
     rmSync(denyListPath(w.folder), { recursive: true })
     make()
     await file.checkNow()
-    assert.match(file.error(), error)
+    assert.match(file.loadError(), error)
   }
   assert.deepEqual(w.commits, [HASH_A])
 })
 
 test('detects a file that is replaced by a rename, without waiting for the next poll', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), HASH_A),
+  )
   await w.start()
   writeFileSync(join(w.folder, 'new'), HASH_B)
   const next = w.next()
@@ -160,7 +177,7 @@ test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async
     symlinkSync(name, join(folder, 'volume', '..data_tmp'))
     renameSync(join(folder, 'volume', '..data_tmp'), join(folder, 'volume', '..data'))
   }
-  const w = await setUp(t, linked, (folder) => {
+  const w = await createWatcherFixture(t, linked, (folder) => {
     version(folder, '..1', HASH_A)
     symlinkSync('..data/deny.txt', linked(folder))
   })
@@ -177,7 +194,9 @@ test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async
 })
 
 test('after a restart, commits the file only if its content or the cluster ID changed', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), HASH_A),
+  )
   await (await w.start()).stop()
   await (await w.start()).stop()
   assert.deepEqual(w.commits, [HASH_A])
@@ -189,7 +208,9 @@ test('after a restart, commits the file only if its content or the cluster ID ch
 })
 
 test('retries a failed commit at the next check', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
+  const w = await createWatcherFixture(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), HASH_A),
+  )
   w.failNextCommit()
   const file = await w.start()
   await file.checkNow()
@@ -226,13 +247,13 @@ test('parses info_hashes as hex, base32 or magnet links and rejects other text',
 })
 
 test('lists the first 10 invalid lines and counts the rest', () => {
-  const read = readInfoHashes('x\n'.repeat(1000))
+  const read = parseAccessList('x\n'.repeat(1000))
   assert.ok(!read.ok && read.errors.length === 11 && read.errors[10] === 'and 990 more')
 })
 
 test('accepts CRLF line endings and a file without entries', () => {
-  const read = readInfoHashes(`${HASH_A}\r\n${HASH_B}\r\n`)
-  assert.ok(read.ok && read.hashes.count === 2)
-  const empty = readInfoHashes('# nothing\n')
-  assert.ok(empty.ok && empty.hashes.count === 0)
+  const read = parseAccessList(`${HASH_A}\r\n${HASH_B}\r\n`)
+  assert.ok(read.ok && read.entries.entryCount === 2)
+  const empty = parseAccessList('# nothing\n')
+  assert.ok(empty.ok && empty.entries.entryCount === 0)
 })

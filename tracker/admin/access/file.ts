@@ -10,21 +10,21 @@ import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import {
-  type InfoHashes,
+  type AccessListEntries,
   type ListEntryType,
   type ListParseResult,
-  readInfoHashes,
+  parseAccessList,
 } from './info-hash-list.ts'
 
 /** Polling interval in milliseconds. Polling is needed because some file systems emit no change events. */
-const POLL_INTERVAL_MS = 10_000
+const FILE_POLL_INTERVAL_MS = 10_000
 /** Delay before a failed commit is retried, in milliseconds. */
-const COMMIT_RETRY_MS = 2000
+const COMMIT_RETRY_DELAY_MS = 2000
 
 export type AccessFileOptions = {
   readonly path: string
   /** Name of the flag, for messages. Example: `--deny-list`. */
-  readonly option: string
+  readonly flagName: string
   /**
    * Path of the file that stores the digest of the last committed list. It prevents a restart from committing
    * an unchanged file again, which would undo changes made through the admin API.
@@ -33,42 +33,43 @@ export type AccessFileOptions = {
   /** The cluster ID. The stored digest is valid only for this cluster. */
   readonly clusterId: string
   /** Commits the parsed list to the Raft log. If the promise rejects, the commit is retried. */
-  readonly commit: (hashes: InfoHashes) => Promise<void>
+  readonly commitList: (hashes: AccessListEntries) => Promise<void>
   readonly entryType: ListEntryType
   /** Returns the number of entries in the active list. */
   readonly activeEntryCount: () => number
   readonly log: Logger
 }
 
-export type AccessFile = {
+export type AccessFileWatcher = {
   /**
-   * Checks the file now and resolves when its content has been processed. Used by tests and signal handlers.
+   * Checks the access list file now and resolves when its content has been processed. Used by tests and
+   * signal handlers.
    */
   checkNow(): Promise<void>
-  /** Returns the reason why the file's current content is not applied, or '' if it is applied. */
-  error(): string
+  /** Returns the reason why the list file's current content is not applied, or '' if it is applied. */
+  loadError(): string
   /** Stops watching. Does not wait for pending reads, because a read may hang forever. */
   stop(): void
 }
 
-export async function watchAccessFile(options: AccessFileOptions): Promise<AccessFile> {
+export async function watchAccessFile(options: AccessFileOptions): Promise<AccessFileWatcher> {
   const { path, log } = options
   const file = new SettledFile(path)
   let committed = await readCommittedDigest(options)
   let lastError = ''
   let stopped = false
-  const folders = watchFolders(path, () => void checkNow())
+  const folders = watchFileDirectories(path, () => void checkNow())
   const stopping = new AbortController()
 
-  /** Records the current error and logs it only if it differs from the previous one. */
+  /** Records why the list file is not applied. Logs the error only if it differs from the previous one. */
   const reportError = (error: string): void => {
     if (error !== lastError && error !== '')
-      log.warn({ file: path }, `${options.option} ${path}: ${error}; keeping the current list`)
+      log.warn({ file: path }, `${options.flagName} ${path}: ${error}; keeping the current list`)
     lastError = error
   }
 
   const watchTarget = async (): Promise<void> =>
-    folders.watchTarget(await file.targetDirectory(stopping.signal))
+    folders.watchSymlinkTarget(await file.targetDirectory(stopping.signal))
   const checkOnce = async (): Promise<void> => {
     const found = await file.readWhenSettled(stopping.signal)
     if (found.kind === 'stopped' || found.kind === 'unchanged') return
@@ -80,12 +81,12 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     const read = parseListFile(found.text, options.activeEntryCount(), options.entryType)
     if (!read.ok) return reportError(read.errors.join('; '))
     reportError('')
-    const { hashes } = read
-    if (hashes.digest === committed) return
-    await options.commit(hashes)
-    committed = hashes.digest
+    const { entries } = read
+    if (entries.sha256Hex === committed) return
+    await options.commitList(entries)
+    committed = entries.sha256Hex
     await saveCommittedDigest(options, committed)
-    log.info({ file: path, entries: hashes.count }, `${options.option}: list applied`)
+    log.info({ file: path, entries: entries.entryCount }, `${options.flagName}: list applied`)
   }
 
   // Checks of the list file run one at a time. All callers that arrive during a check share the next one.
@@ -99,8 +100,8 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
         : checkOnce().catch((error: unknown) => {
             if (stopped) return
             lastError = `${error instanceof Error ? error.message : String(error)}; retrying`
-            log.warn({ file: path }, `${options.option} ${path}: ${lastError}`)
-            void wait(COMMIT_RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(
+            log.warn({ file: path }, `${options.flagName} ${path}: ${lastError}`)
+            void wait(COMMIT_RETRY_DELAY_MS, undefined, { ref: false, signal: stopping.signal }).then(
               checkNow,
               () => {},
             )
@@ -109,12 +110,12 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     })
     return waiting
   }
-  const timer = setInterval(() => void checkNow(), POLL_INTERVAL_MS)
+  const timer = setInterval(() => void checkNow(), FILE_POLL_INTERVAL_MS)
   timer.unref()
   void checkNow()
   return {
     checkNow,
-    error: () => (lastError === '' ? '' : `${options.option} ${path}: ${lastError}`),
+    loadError: () => (lastError === '' ? '' : `${options.flagName} ${path}: ${lastError}`),
     stop() {
       stopped = true
       stopping.abort()
@@ -125,13 +126,13 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
 }
 
 /**
- * Watches the directory that contains `path` and the directory of its symlink target. Call `watchTarget` with
- * the target directory, which changes when a symlink is swapped.
+ * Watches the directory that contains `path` and the directory of its symlink target. Call
+ * `watchSymlinkTarget` with the target directory, which changes when a symlink is swapped.
  */
-function watchFolders(
+function watchFileDirectories(
   path: string,
   onChange: () => void,
-): { watchTarget(target: string): void; close(): void } {
+): { watchSymlinkTarget(target: string): void; close(): void } {
   const watchers = new Map<string, FSWatcher>()
   let closed = false
   const unwatch = (folder: string): void => {
@@ -139,7 +140,7 @@ function watchFolders(
     watchers.delete(folder)
   }
   return {
-    watchTarget(target) {
+    watchSymlinkTarget(target) {
       const folders = new Set([dirname(resolve(path)), target])
       for (const folder of watchers.keys()) if (!folders.has(folder)) unwatch(folder)
       for (const folder of folders) {
@@ -164,7 +165,10 @@ function watchFolders(
  * Returns the stored digest of the last committed list, or '' if there is none or it belongs to another
  * cluster.
  */
-export async function readCommittedDigest({ digestPath, clusterId }: DigestLocation): Promise<string> {
+export async function readCommittedDigest({
+  digestPath,
+  clusterId,
+}: CommittedDigestLocation): Promise<string> {
   const [storedClusterId, digest = ''] = (await readFile(digestPath, 'utf8').catch(() => ''))
     .trim()
     .split(' ')
@@ -172,18 +176,18 @@ export async function readCommittedDigest({ digestPath, clusterId }: DigestLocat
 }
 
 export const saveCommittedDigest = (
-  { digestPath, clusterId }: DigestLocation,
+  { digestPath, clusterId }: CommittedDigestLocation,
   digest: string,
 ): Promise<void> => writeFile(digestPath, `${clusterId} ${digest}\n`)
 
-type DigestLocation = Pick<AccessFileOptions, 'digestPath' | 'clusterId'>
+type CommittedDigestLocation = Pick<AccessFileOptions, 'digestPath' | 'clusterId'>
 
 /**
- * Parses a list file. `entries` is the size of the active list. A zero-byte file is rejected unless the
- * active list is empty too.
+ * Parses an access list file. `entries` is the size of the active list. A zero-byte file is rejected unless
+ * the active list is empty too.
  */
 export function parseListFile(text: string, entries: number, entryType: ListEntryType): ListParseResult {
-  if (text !== '' || entries === 0) return readInfoHashes(text, entryType)
+  if (text !== '' || entries === 0) return parseAccessList(text, entryType)
   // A zero-byte file is most likely about to be rewritten, or the disk is full.
   const reason = `the file is empty, but the active list has ${formatCount(entries, 'entry', 'entries')}; to clear the list, write a single # to the file`
   return { ok: false, errors: [reason] }

@@ -4,7 +4,7 @@
 import { isIP } from 'node:net'
 import type { PresentedToken } from './tokens.ts'
 
-export type Headers = {
+export type AuthHeaders = {
   readonly authorization?: string | undefined
   /** The `Host` header, or `:authority` in HTTP/2. */
   readonly host?: string | undefined
@@ -13,18 +13,18 @@ export type Headers = {
 
 export type AuthRejection = {
   readonly kind: 'refused'
-  readonly status: number
-  readonly code: string
+  readonly httpStatus: number
+  readonly connectCode: string
   readonly message: string
   /** True if a token was presented but is not valid. */
   readonly isInvalidToken: boolean
 }
 
-/** Authentication result. `open`: the path needs no token. `known`: a valid token was presented. */
+/** Authentication result. `public`: the path needs no token. `authenticated`: a valid token was presented. */
 export type AuthResult =
   | AuthRejection
-  | { readonly kind: 'open' }
-  | { readonly kind: 'known'; readonly token: PresentedToken }
+  | { readonly kind: 'public' }
+  | { readonly kind: 'authenticated'; readonly token: PresentedToken }
 
 /**
  * Protects against DNS rebinding, in which a page on evil.example resolves its own name to 127.0.0.1 and
@@ -32,7 +32,7 @@ export type AuthResult =
  * followed by a domain (`r0` also allows `r0.skep.default.svc`).
  */
 export function isHostAllowed(host: string | undefined, names: readonly string[]): boolean {
-  const name = hostName(host)
+  const name = hostNameOfHeader(host)
   if (name === null) return false
   if (isIP(name) !== 0 || name === 'localhost') return true
   return names.some(
@@ -45,35 +45,44 @@ export function isHostAllowed(host: string | undefined, names: readonly string[]
  * for a path that needs no token, such as /health.
  */
 export function authenticate(
-  headers: Headers,
+  headers: AuthHeaders,
   find: (token: string) => PresentedToken | null,
   names: readonly string[],
   isPublic: boolean,
 ): AuthResult {
   if (!isHostAllowed(headers.host, names))
-    return rejection(
+    return authRejection(
       403,
       'permission_denied',
       "the Host header does not name this replica; use the replica's IP address",
     )
   if (headers.origin !== undefined && !isHostAllowed(headers.origin.replace(/^\w+:\/\//, ''), names))
-    return rejection(403, 'permission_denied', 'cross-origin requests to the control API are not allowed')
-  if (isPublic) return { kind: 'open' }
+    return authRejection(403, 'permission_denied', 'cross-origin requests to the control API are not allowed')
+  if (isPublic) return { kind: 'public' }
   const provided = parseBearerToken(headers.authorization)
   if (provided === null)
-    return rejection(401, 'unauthenticated', 'the control API requires a token (Authorization: Bearer TOKEN)')
+    return authRejection(
+      401,
+      'unauthenticated',
+      'the control API requires a token (Authorization: Bearer TOKEN)',
+    )
   const token = find(provided)
   return token === null
-    ? rejection(401, 'unauthenticated', INVALID_TOKEN_MESSAGE, true)
-    : { kind: 'known', token }
+    ? authRejection(401, 'unauthenticated', INVALID_TOKEN_MESSAGE, true)
+    : { kind: 'authenticated', token }
 }
 
 const INVALID_TOKEN_MESSAGE = 'invalid token: it was revoked, has expired or belongs to another cluster'
 
-const rejection = (status: number, code: string, message: string, isInvalidToken = false): AuthRejection => ({
+const authRejection = (
+  httpStatus: number,
+  connectCode: string,
+  message: string,
+  isInvalidToken = false,
+): AuthRejection => ({
   kind: 'refused',
-  status,
-  code,
+  httpStatus,
+  connectCode,
   message,
   isInvalidToken,
 })
@@ -83,7 +92,7 @@ export const parseBearerToken = (authorization: string | undefined): string | nu
   /^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? null
 
 /** Returns the host name of a Host header without port or brackets, or null if it is malformed. */
-function hostName(host: string | undefined): string | null {
+function hostNameOfHeader(host: string | undefined): string | null {
   const match = /^(?:\[([0-9a-f:.]+)\]|([^:/\s[\]]+))(?::\d{1,5})?$/i.exec(host ?? '')
   return match === null ? null : (match[1] ?? match[2]!).toLowerCase()
 }

@@ -5,52 +5,58 @@ import { type TestContext, test } from 'node:test'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { Cluster, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
-import { type ControlledReplica, clusterRoutes } from '../control/cluster.ts'
-import { RUNNING_STUBS } from '../control/fixture.case.ts'
+import { type ControlledReplica, clusterServiceRoutes } from '../control/cluster.ts'
+import { ALWAYS_RUNNING_REPLICA_STUBS } from '../control/fixture.case.ts'
 import { startControlServer } from '../control/server.ts'
-import { hasRole, METHOD_RULES, ROLES, type Role } from './roles.ts'
-import { digestOf, type StoredToken, Tokens } from './tokens.ts'
+import { isRoleAtLeast, METHOD_ACCESS_RULES, ROLES_ASCENDING, type Role } from './roles.ts'
+import { type StoredToken, TokenAuthenticator, tokenDigestOf } from './tokens.ts'
 
-test('every method of the service has a required role', () => {
-  assert.deepEqual(Object.keys(METHOD_RULES).sort(), Cluster.methods.map((method) => method.localName).sort())
+test('every control API method has a required role', () => {
+  assert.deepEqual(
+    Object.keys(METHOD_ACCESS_RULES).sort(),
+    Cluster.methods.map((method) => method.localName).sort(),
+  )
 })
 
 /** A replica that is not a cluster member, so that authorized calls have no effect. */
-const REPLICA: ControlledReplica = {
+const NON_MEMBER_REPLICA: ControlledReplica = {
   status: async () => ({ name: 'r0', state: State.SERVING }),
   memberOperations: () => null,
-  pendingReason: () => 'not bootstrapped',
+  membershipPendingReason: () => 'not bootstrapped',
   drain: async () => 'drained',
   stop: () => {},
-  ...RUNNING_STUBS,
+  ...ALWAYS_RUNNING_REPLICA_STUBS,
 }
 
-async function startFixture(t: TestContext) {
+async function startControlApi(t: TestContext) {
   const stored = new Map<string, StoredToken>()
-  const tokens = new Tokens(() => 1_000_000)
-  tokens.setRoot(['made-from-the-network-key'])
-  tokens.setStoredLookup((digest) => stored.get(Buffer.from(digest).toString('hex')) ?? null)
+  const tokens = new TokenAuthenticator(() => 1_000_000)
+  tokens.setRootTokens(['made-from-the-network-key'])
+  tokens.setStoredTokenLookup((digest) => stored.get(Buffer.from(digest).toString('hex')) ?? null)
   const server = await startControlServer({
     controlHost: '127.0.0.1',
     controlPort: 0,
     tokens,
-    routes: clusterRoutes(REPLICA),
-    audit: () => {},
-    live: () => ({ ok: true, reason: '' }),
+    registerRoutes: clusterServiceRoutes(NON_MEMBER_REPLICA),
+    onAuditRecord: () => {},
+    checkLiveness: () => ({ ok: true, reason: '' }),
   })
   t.after(() => server.stop())
   const add = (name: string, role: Role, expirySeconds = 0): ClusterClient => {
-    stored.set(Buffer.from(digestOf(`token-of-${name}`)).toString('hex'), { name, role, expirySeconds })
+    stored.set(Buffer.from(tokenDigestOf(`token-of-${name}`)).toString('hex'), { name, role, expirySeconds })
     return clusterClient(`http://127.0.0.1:${server.port}`, [`token-of-${name}`])
   }
   const root = clusterClient(`http://127.0.0.1:${server.port}`, ['made-from-the-network-key'])
-  return { add, kept: stored, root }
+  return { add, storedTokens: stored, root }
 }
 
 /**
  * Makes a call with an empty request. Returns the PermissionDenied message, or '' if the call was authorized.
  */
-async function callOutcome(client: ClusterClient, call: keyof typeof METHOD_RULES): Promise<string> {
+async function permissionDenialOf(
+  client: ClusterClient,
+  call: keyof typeof METHOD_ACCESS_RULES,
+): Promise<string> {
   const make = client[call] as (request: unknown) => unknown
   const { methodKind } = Cluster.method[call]
   try {
@@ -65,23 +71,23 @@ async function callOutcome(client: ClusterClient, call: keyof typeof METHOD_RULE
 }
 
 test('a role permits the calls that require it or a lower role, and a denial names the required role', async (t) => {
-  const { add, root } = await startFixture(t)
-  const clients = ROLES.map((role) => [role, add(`a-${role}`, role)] as const)
-  for (const [call, { role: required }] of Object.entries(METHOD_RULES)) {
-    const { name } = Cluster.method[call as keyof typeof METHOD_RULES]
+  const { add, root } = await startControlApi(t)
+  const clients = ROLES_ASCENDING.map((role) => [role, add(`a-${role}`, role)] as const)
+  for (const [call, { requiredRole: required }] of Object.entries(METHOD_ACCESS_RULES)) {
+    const { name } = Cluster.method[call as keyof typeof METHOD_ACCESS_RULES]
     for (const [role, client] of clients)
       assert.equal(
-        await callOutcome(client, call as keyof typeof METHOD_RULES),
-        hasRole(role, required)
+        await permissionDenialOf(client, call as keyof typeof METHOD_ACCESS_RULES),
+        isRoleAtLeast(role, required)
           ? ''
           : `${name} requires the ${required} role, but token "a-${role}" has the ${role} role`,
       )
-    assert.equal(await callOutcome(root, call as keyof typeof METHOD_RULES), '')
+    assert.equal(await permissionDenialOf(root, call as keyof typeof METHOD_ACCESS_RULES), '')
   }
 })
 
 test('revoking a token closes its streams, and revoked or expired tokens are rejected', async (t) => {
-  const { add, kept: stored } = await startFixture(t)
+  const { add, storedTokens: stored } = await startControlApi(t)
   const ada = add('ada', 'reader')
   const watched = (async () => {
     for await (const _ of ada.watch({})) stored.clear()

@@ -6,8 +6,8 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
 /** Roles in ascending order. Each includes the permissions of the previous ones. */
-export const ROLES = ['reader', 'operator', 'admin'] as const
-export type Role = (typeof ROLES)[number]
+export const ROLES_ASCENDING = ['reader', 'operator', 'admin'] as const
+export type Role = (typeof ROLES_ASCENDING)[number]
 
 /** An authenticated caller. */
 export type Caller = {
@@ -16,17 +16,17 @@ export type Caller = {
   readonly role: Role
 }
 
-type MethodRule = {
-  readonly role: Role
+type MethodAccessRule = {
+  readonly requiredRole: Role
   /** True if the call is written to the audit log (tracker/admin/control/audit.ts). */
-  readonly audited: boolean
+  readonly isAudited: boolean
 }
 
-const unauditedRule = (role: Role): MethodRule => ({ role, audited: false })
-const auditedRule = (role: Role): MethodRule => ({ role, audited: true })
+const unauditedRule = (role: Role): MethodAccessRule => ({ requiredRole: role, isAudited: false })
+const auditedRule = (role: Role): MethodAccessRule => ({ requiredRole: role, isAudited: true })
 
 /** The required role and audit flag of each control API method, by the method's JavaScript name. */
-export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: MethodRule } = {
+export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['method']]: MethodAccessRule } = {
   status: unauditedRule('reader'),
   watch: unauditedRule('reader'),
   events: unauditedRule('reader'),
@@ -36,7 +36,7 @@ export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: M
   listPasskeys: unauditedRule('reader'),
   listKeys: unauditedRule('reader'),
 
-  // Top needs the operator role, because it reveals the busiest client networks and torrents.
+  // The Top call needs the operator role, because it reveals the busiest client networks and torrents.
   top: unauditedRule('operator'),
   changeSettings: auditedRule('operator'),
   changeAccess: auditedRule('operator'),
@@ -66,18 +66,19 @@ export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: M
   revokeToken: auditedRule('admin'),
 }
 
-export const hasRole = (role: Role, required: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(required)
+export const isRoleAtLeast = (role: Role, required: Role): boolean =>
+  ROLES_ASCENDING.indexOf(role) >= ROLES_ASCENDING.indexOf(required)
 
 /** Returns a PermissionDenied error that names the required role, or null if the caller may make the call. */
 export function permissionErrorOf({ name, role }: Caller, method: DescMethod): ConnectError | null {
-  const required = ruleOf(method)?.role
-  if (required !== undefined && hasRole(role, required)) return null
+  const required = methodRuleOf(method)?.requiredRole
+  if (required !== undefined && isRoleAtLeast(role, required)) return null
   return new ConnectError(
     `${method.name} requires the ${required ?? 'admin'} role, but token "${name}" has the ${role} role`,
     Code.PermissionDenied,
   )
 }
 
-/** Returns the method's rule, or undefined if it is not in the table. */
-export const ruleOf = ({ localName }: DescMethod): MethodRule | undefined =>
-  (METHOD_RULES as Readonly<Record<string, MethodRule | undefined>>)[localName]
+/** Returns the required role and audit flag of a control API method, or undefined for an unknown method. */
+export const methodRuleOf = ({ localName }: DescMethod): MethodAccessRule | undefined =>
+  (METHOD_ACCESS_RULES as Readonly<Record<string, MethodAccessRule | undefined>>)[localName]

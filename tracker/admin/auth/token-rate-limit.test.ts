@@ -11,7 +11,7 @@ test('the Retry-After time grows with each invalid token, decays over time and i
     Array.from({ length: count }, () => limiter.recordFailure('192.0.2.1').retryAfterSeconds)
   assert.deepEqual(new Set(waits(INVALID_TOKEN_BURST)), new Set([0]))
   assert.deepEqual(waits(4), [6, 12, 18, 24])
-  assert.deepEqual(limiter.recordFailure('192.0.2.2'), { retryAfterSeconds: 0, delayMs: 0 })
+  assert.deepEqual(limiter.recordFailure('192.0.2.2'), { retryAfterSeconds: 0, responseDelayMs: 0 })
   assert.equal(limiter.warnings().length, 1)
   now += 24_000
   assert.equal(
@@ -27,5 +27,5 @@ test('the Retry-After time and the response delay for invalid tokens have a maxi
   const limiter = new InvalidTokenLimiter(() => 0)
   let last = limiter.recordFailure('2001:db8::1')
   for (let i = 0; i < 100_000; i++) last = limiter.recordFailure(`2001:db8::${(i % 9999) + 1}`)
-  assert.deepEqual(last, { retryAfterSeconds: 3600, delayMs: 5000 })
+  assert.deepEqual(last, { retryAfterSeconds: 3600, responseDelayMs: 5000 })
 })

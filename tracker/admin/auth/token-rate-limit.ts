@@ -7,63 +7,78 @@ import { networkOf } from '../../replica/transport/handshake-limits.ts'
 /** Burst of invalid tokens allowed per address. During key rotation a client may try up to eight keys. */
 export const INVALID_TOKEN_BURST = 20
 /**
- * An address regains one attempt per interval. Each attempt beyond the limit adds this much to Retry-After.
+ * An address may send one more invalid token after each such interval. Each attempt beyond the limit adds
+ * this much to Retry-After.
  */
-const REFILL_MS = 6000
+const ATTEMPT_REFILL_INTERVAL_MS = 6000
 /** Maximum Retry-After time for an address that keeps sending invalid tokens. */
 const MAX_RETRY_AFTER_MS = 3_600_000
-/** Beyond the limit, the response is delayed by this fraction of the Retry-After time, up to MAX_DELAY_MS. */
-const DELAY_FRACTION = 1 / 60
-const MAX_DELAY_MS = 5000
+/** The response to a rate-limited invalid token is delayed by this fraction of its Retry-After time. */
+const DELAY_FRACTION_OF_RETRY_AFTER = 1 / 60
+const MAX_RESPONSE_DELAY_MS = 5000
 /** Maximum number of tracked addresses. The least recently seen is evicted first. */
 const MAX_TRACKED_ADDRESSES = 256
 /** How long an address is reported in warnings after its last invalid token. */
 const WARNING_TTL_MS = 60_000
 
-/** Bucket state. `remaining` is the number of attempts left, and is negative beyond the limit. */
-type Bucket = { remaining: number; count: number; atMs: number }
+/** The token bucket of one network. `attemptsLeft` is negative once the network is over the rate limit. */
+type AttemptBucket = { attemptsLeft: number; invalidTokenCount: number; lastAttemptAtMs: number }
 
 /**
- * `retryAfterSeconds` is the Retry-After time, or 0 if the attempt is within the limit. `delayMs` is the
- * delay for this response.
+ * The penalty for an invalid token: the Retry-After time, and how long the response is delayed. Both are 0
+ * if the attempt is within the rate limit.
  */
-export type Penalty = { readonly retryAfterSeconds: number; readonly delayMs: number }
+export type InvalidTokenPenalty = { readonly retryAfterSeconds: number; readonly responseDelayMs: number }
 
 export class InvalidTokenLimiter {
-  private readonly now: () => number
-  private readonly serviceName: string
-  private readonly buckets = new Map<string, Bucket>()
+  private readonly nowMs: () => number
+  private readonly protectedServiceName: string
+  private readonly bucketsByNetwork = new Map<string, AttemptBucket>()
 
   /** `serviceName` names the protected service in warnings. */
   constructor(now: () => number, serviceName = 'the control API') {
-    this.now = now
-    this.serviceName = serviceName
+    this.nowMs = now
+    this.protectedServiceName = serviceName
   }
 
   /** Records an invalid token from this address and returns its Retry-After time and response delay. */
-  recordFailure(address: string): Penalty {
+  recordFailure(address: string): InvalidTokenPenalty {
     const network = networkOf(address)
-    const now = this.now()
-    const before = this.buckets.get(network) ?? { remaining: INVALID_TOKEN_BURST, count: 0, atMs: now }
-    const refilled = Math.min(INVALID_TOKEN_BURST, before.remaining + (now - before.atMs) / REFILL_MS)
-    const remaining = Math.max(refilled - 1, -MAX_RETRY_AFTER_MS / REFILL_MS)
-    this.buckets.delete(network)
-    this.buckets.set(network, { remaining, count: before.count + 1, atMs: now })
-    for (const first of this.buckets.keys())
-      if (this.buckets.size > MAX_TRACKED_ADDRESSES) this.buckets.delete(first)
-    if (remaining >= 0) return { retryAfterSeconds: 0, delayMs: 0 }
-    const waitMs = -remaining * REFILL_MS
+    const now = this.nowMs()
+    const before = this.bucketsByNetwork.get(network) ?? {
+      attemptsLeft: INVALID_TOKEN_BURST,
+      invalidTokenCount: 0,
+      lastAttemptAtMs: now,
+    }
+    const refilled = Math.min(
+      INVALID_TOKEN_BURST,
+      before.attemptsLeft + (now - before.lastAttemptAtMs) / ATTEMPT_REFILL_INTERVAL_MS,
+    )
+    const attemptsLeft = Math.max(refilled - 1, -MAX_RETRY_AFTER_MS / ATTEMPT_REFILL_INTERVAL_MS)
+    this.bucketsByNetwork.delete(network)
+    this.bucketsByNetwork.set(network, {
+      attemptsLeft,
+      invalidTokenCount: before.invalidTokenCount + 1,
+      lastAttemptAtMs: now,
+    })
+    for (const first of this.bucketsByNetwork.keys())
+      if (this.bucketsByNetwork.size > MAX_TRACKED_ADDRESSES) this.bucketsByNetwork.delete(first)
+    if (attemptsLeft >= 0) return { retryAfterSeconds: 0, responseDelayMs: 0 }
+    const waitMs = -attemptsLeft * ATTEMPT_REFILL_INTERVAL_MS
     return {
       retryAfterSeconds: Math.ceil(waitMs / 1000),
-      delayMs: Math.min(waitMs * DELAY_FRACTION, MAX_DELAY_MS),
+      responseDelayMs: Math.min(waitMs * DELAY_FRACTION_OF_RETRY_AFTER, MAX_RESPONSE_DELAY_MS),
     }
   }
 
-  /** Returns a warning for each address that is currently over the limit. */
+  /** Returns a warning for each address that is currently over the rate limit for invalid tokens. */
   warnings(): string[] {
-    const since = this.now() - WARNING_TTL_MS
-    return [...this.buckets]
-      .filter(([, w]) => w.remaining < 0 && w.atMs >= since)
-      .map(([network, w]) => `${network} sent ${w.count} invalid tokens to ${this.serviceName}`)
+    const since = this.nowMs() - WARNING_TTL_MS
+    return [...this.bucketsByNetwork]
+      .filter(([, w]) => w.attemptsLeft < 0 && w.lastAttemptAtMs >= since)
+      .map(
+        ([network, w]) =>
+          `${network} sent ${w.invalidTokenCount} invalid tokens to ${this.protectedServiceName}`,
+      )
   }
 }

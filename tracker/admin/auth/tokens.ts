@@ -14,20 +14,20 @@ export type StoredToken = {
 }
 
 /** A valid token that a client presented: its caller and its hash. */
-export type PresentedToken = { readonly caller: Caller; readonly digest: Uint8Array }
+export type PresentedToken = { readonly caller: Caller; readonly tokenDigest: Uint8Array }
 
 /** Reserved name of the tokens derived from the network key. */
 export const ROOT_TOKEN_NAME = 'root'
 
 /** Returns a token's SHA-256 hash. */
-export const digestOf = (token: string): Uint8Array => createHash('sha256').update(token).digest()
+export const tokenDigestOf = (token: string): Uint8Array => createHash('sha256').update(token).digest()
 
 /** True if `digest` is in `digests`. Compares against all of them in constant time. */
 export const includesDigest = (digest: Uint8Array, digests: readonly Uint8Array[]): boolean =>
   digests.filter((each) => timingSafeEqual(each, digest)).length > 0
 
-export class Tokens {
-  private rootDigests: readonly Uint8Array[] = []
+export class TokenAuthenticator {
+  private rootTokenDigests: readonly Uint8Array[] = []
   private findStoredToken: (digest: Uint8Array) => StoredToken | null = () => null
   private readonly nowMs: () => number
 
@@ -37,30 +37,30 @@ export class Tokens {
   }
 
   /** Sets the tokens derived from the current network keys. */
-  setRoot(tokens: readonly string[]): void {
-    this.rootDigests = tokens.map(digestOf)
+  setRootTokens(tokens: readonly string[]): void {
+    this.rootTokenDigests = tokens.map(tokenDigestOf)
   }
 
   /** Sets the lookup for issued tokens, which is available once the replica has joined a cluster. */
-  setStoredLookup(find: (digest: Uint8Array) => StoredToken | null): void {
+  setStoredTokenLookup(find: (digest: Uint8Array) => StoredToken | null): void {
     this.findStoredToken = find
   }
 
   /** Authenticates a token. Returns null if it is not valid. */
   authenticate(token: string): PresentedToken | null {
-    const digest = digestOf(token)
-    const caller = this.findCaller(digest)
-    return caller === null ? null : { caller, digest }
+    const tokenDigest = tokenDigestOf(token)
+    const caller = this.findCaller(tokenDigest)
+    return caller === null ? null : { caller, tokenDigest }
   }
 
   /** True if a previously presented token is still valid with the same role. */
-  isStillValid({ caller, digest }: PresentedToken): boolean {
-    return this.findCaller(digest)?.role === caller.role
+  isStillValid({ caller, tokenDigest }: PresentedToken): boolean {
+    return this.findCaller(tokenDigest)?.role === caller.role
   }
 
   private findCaller(digest: Uint8Array): Caller | null {
     const stored = this.findStoredToken(digest)
-    if (includesDigest(digest, this.rootDigests)) return { name: ROOT_TOKEN_NAME, role: 'admin' }
+    if (includesDigest(digest, this.rootTokenDigests)) return { name: ROOT_TOKEN_NAME, role: 'admin' }
     if (stored === null || (stored.expirySeconds !== 0 && stored.expirySeconds * 1000 <= this.nowMs()))
       return null
     return { name: stored.name, role: stored.role }

@@ -14,11 +14,11 @@ import {
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
-import { isStream } from '../../frontend/http/common/messages.ts'
+import { isStreamingResponse } from '../../frontend/http/common/messages.ts'
 import { RpcDispatcher } from '../../frontend/rpc/service.ts'
-import { ROOT_TOKEN, startFixture } from './fixture.case.ts'
+import { ROOT_TOKEN, startControlApiFixture } from './fixture.case.ts'
 
-const post = (port: number, method: string, body: object, token = ROOT_TOKEN): Promise<Response> =>
+const postJsonRpc = (port: number, method: string, body: object, token = ROOT_TOKEN): Promise<Response> =>
   fetch(`http://127.0.0.1:${port}/skep.cluster.v1.Cluster/${method}`, {
     method: 'POST',
     headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
@@ -26,26 +26,29 @@ const post = (port: number, method: string, body: object, token = ROOT_TOKEN): P
   })
 
 test('the control API accepts deprecated methods and JSON names, with the same permissions', async (t) => {
-  const { port, root } = await startFixture(t)
+  const { port, root } = await startControlApiFixture(t)
   const name = 'é "peersMost": 1'
-  assert.equal((await post(port, 'AddTicket', { name, peersMost: 3 })).status, 200)
+  assert.equal((await postJsonRpc(port, 'AddTicket', { name, peersMost: 3 })).status, 200)
   assert.equal((await root.getPasskey({ name })).passkey?.maxPeers, 3)
-  await post(port, 'ChangeSettings', { tickets: 'TICKET_MODE_REQUIRED', allow_private: 'ALLOW_PRIVATE_OFF' })
+  await postJsonRpc(port, 'ChangeSettings', {
+    tickets: 'TICKET_MODE_REQUIRED',
+    allow_private: 'ALLOW_PRIVATE_OFF',
+  })
   const { settings } = await root.getSettings({})
   assert.deepEqual(
     [settings?.passkeys, settings?.allowPrivateIps],
     [PasskeyMode.REQUIRED, AllowPrivateIps.OFF],
   )
   const infoHashes = [btoa('x'.repeat(20))]
-  await post(port, 'ChangeAccess', {
+  await postJsonRpc(port, 'ChangeAccess', {
     list: 'ACCESS_LIST_DENY',
     operation: 'ACCESS_OPERATION_ADD',
     infoHashes,
   })
   assert.equal((await root.getAccess({ list: AccessList.DENY })).entries.length, 1)
   const { text: reader } = await root.addToken({ name: 'reader', role: TokenRole.READER })
-  assert.equal((await post(port, 'ListTickets', {}, reader)).status, 200)
-  assert.equal((await post(port, 'GetTicket', { name }, reader)).status, 403)
+  assert.equal((await postJsonRpc(port, 'ListTickets', {}, reader)).status, 200)
+  assert.equal((await postJsonRpc(port, 'GetTicket', { name }, reader)).status, 403)
   const headers = { authorization: `Bearer ${reader}` }
   assert.match(
     await (await fetch(`http://127.0.0.1:${port}/metrics/tickets`, { headers })).text(),
@@ -71,11 +74,11 @@ test('the tracker API accepts deprecated JSON names in unary and streaming calls
       httpVersion: '1.1',
       method: 'POST',
       path: `/${Tracker.typeName}/${method}`,
-      fields: [['content-type', type]],
+      headerFields: [['content-type', type]],
       body: Buffer.from(text, 'latin1'),
       signal: new AbortController().signal,
     })
-    if (isStream(response)) await Array.fromAsync(response.body)
+    if (isStreamingResponse(response)) await Array.fromAsync(response.body)
   }
   await call(
     'Scrape',
@@ -87,7 +90,7 @@ test('the tracker API accepts deprecated JSON names in unary and streaming calls
 })
 
 test('the client falls back to deprecated methods if the replica lacks the current ones', async (t) => {
-  const { port } = await startFixture(t)
+  const { port } = await startControlApiFixture(t)
   const older = createServer((incoming, response) => {
     const { url: path = '', method, headers } = incoming
     if (path.includes('Passkey')) response.writeHead(404).end()
@@ -106,12 +109,12 @@ test('the client falls back to deprecated methods if the replica lacks the curre
 })
 
 test('skep ctl accepts the deprecated command and settings, and warns', async (t) => {
-  const { port, store } = await startFixture(t)
+  const { port, store } = await startControlApiFixture(t)
   let errors = ''
   const io = {
     environment: { SKEP_TOKEN: ROOT_TOKEN },
-    out() {},
-    err: (text: string) => void (errors += text),
+    writeStdout() {},
+    writeStderr: (text: string) => void (errors += text),
   }
   for (const args of [['tickets'], ['settings', 'set', 'tickets=optional', 'allow-private=on']])
     assert.equal(await ctlCommand([...args, `--control-port=${port}`], io), 0)

@@ -10,7 +10,7 @@ import {
   type HandlerContext,
   type Interceptor,
 } from '@connectrpc/connect'
-import { type Caller, permissionErrorOf, ruleOf } from '../auth/roles.ts'
+import { type Caller, methodRuleOf, permissionErrorOf } from '../auth/roles.ts'
 
 /**
  * An audit record: a requested change and its outcome. The keys are also the fields of the audit log line.
@@ -27,14 +27,17 @@ export type AuditRecord = {
   readonly outcome: string
 }
 
-export type CallerInfo = { readonly caller: Caller; readonly address: string }
+export type CallerWithAddress = { readonly caller: Caller; readonly address: string }
 
 /** Context key for the authenticated caller. It is set before each request is handled. */
-export const CALLER_KEY = createContextKey<CallerInfo>({ caller: { name: '', role: 'reader' }, address: '' })
+export const CALLER_CONTEXT_KEY = createContextKey<CallerWithAddress>({
+  caller: { name: '', role: 'reader' },
+  address: '',
+})
 
 /** Maximum number of characters in the summary of a request in the audit log. */
-const MAX_SUMMARY_LENGTH = 300
-const MAX_LOGGED_ELEMENTS = 3
+const MAX_REQUEST_SUMMARY_LENGTH = 300
+const MAX_LOGGED_LIST_ITEMS = 3
 
 type AuditSink = (audited: AuditRecord) => void
 
@@ -45,11 +48,12 @@ type AuditSink = (audited: AuditRecord) => void
 export const createAuthorizer =
   (audit: AuditSink) =>
   ({ method, values }: HandlerContext): void => {
-    const { caller, address } = values.get(CALLER_KEY)
+    const { caller, address } = values.get(CALLER_CONTEXT_KEY)
     const denial = permissionErrorOf(caller, method)
     if (denial === null) return
     const reflected = { caller: caller.name, role: caller.role, from: address, request: method.name }
-    if (ruleOf(method)?.audited !== false) audit({ ...reflected, outcome: errorCodeOf(denial) })
+    if (methodRuleOf(method)?.isAudited !== false)
+      audit({ ...reflected, outcome: snakeCaseErrorCode(denial) })
     throw denial
   }
 
@@ -58,10 +62,10 @@ export const createAuditInterceptor =
   (audit: AuditSink): Interceptor =>
   (next) =>
   async (request) => {
-    if (ruleOf(request.method)?.audited !== true) return await next(request)
-    const { caller, address } = request.contextValues.get(CALLER_KEY)
+    if (methodRuleOf(request.method)?.isAudited !== true) return await next(request)
+    const { caller, address } = request.contextValues.get(CALLER_CONTEXT_KEY)
     const fields = request.stream ? '' : summarizeFields(request.method.input, request.message)
-    const summary = `${request.method.name}${fields}`.slice(0, MAX_SUMMARY_LENGTH)
+    const summary = `${request.method.name}${fields}`.slice(0, MAX_REQUEST_SUMMARY_LENGTH)
     const record = (outcome: string): void =>
       audit({ caller: caller.name, role: caller.role, from: address, request: summary, outcome })
     try {
@@ -69,13 +73,14 @@ export const createAuditInterceptor =
       record('done')
       return response
     } catch (error) {
-      // Unavailable is not audited: nothing changed, and the client retries at the leader.
-      if (ConnectError.from(error).code !== Code.Unavailable) record(errorCodeOf(error))
+      // A call that fails with Unavailable is not audited: nothing changed, and the client retries at the
+      // leader.
+      if (ConnectError.from(error).code !== Code.Unavailable) record(snakeCaseErrorCode(error))
       throw error
     }
   }
 
-const errorCodeOf = (error: unknown): string =>
+const snakeCaseErrorCode = (error: unknown): string =>
   Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
 
 /** Formats the fields that are set, such as ` interval_seconds=900 members=r1,r2`. */
@@ -91,8 +96,8 @@ function summarizeFields(schema: DescMessage, message: Message): string {
           : (field.enum.value[item as number]?.localName.toLowerCase() ?? String(item))
       if (field.fieldKind !== 'list') return ` ${field.name}=${formatValue(value)}`
       const all = [...(value as Iterable<unknown>)]
-      const more = all.length > MAX_LOGGED_ELEMENTS ? ` and ${all.length - MAX_LOGGED_ELEMENTS} more` : ''
-      return ` ${field.name}=${all.slice(0, MAX_LOGGED_ELEMENTS).map(formatValue).join(',')}${more}`
+      const more = all.length > MAX_LOGGED_LIST_ITEMS ? ` and ${all.length - MAX_LOGGED_LIST_ITEMS} more` : ''
+      return ` ${field.name}=${all.slice(0, MAX_LOGGED_LIST_ITEMS).map(formatValue).join(',')}${more}`
     })
     .join('')
 }

@@ -1,23 +1,29 @@
 // Reads the cluster's settings and access lists, and changes them through the Raft log, one change at a time.
 // Rejects out-of-range settings and list updates with a stale revision.
 
-import { accessEntry, networksEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import { type AccessOperation, ALLOW, accessEntries, accessState, DENY } from '../../swarm/table/access.ts'
-import { C_ACCESS, MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
+import { accessListChangeEntry, deniedNetworksChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import {
-  type AnyList,
-  DENIED_NETWORKS,
+  type AccessOperation,
+  ALLOW_LIST,
+  accessListStatus,
+  DENY_LIST,
+  listedInfoHashes,
+} from '../../swarm/table/access.ts'
+import { CTRL_ACCESS_LISTS_OFFSET, MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
+import {
+  type AccessOrNetworkList,
+  DENIED_NETWORKS_LIST,
   DENIED_NETWORKS_MIN_VERSION,
   deniedNetworks,
-  networksState,
+  deniedNetworksStatus,
 } from '../../swarm/table/networks.ts'
 import { type Settings, settingsForClusterVersion, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { Credentials, clusterVersionMessage } from './credentials.ts'
-import { createRestore, type Restore } from './restore.ts'
+import { CredentialManager, clusterVersionTooLowMessage } from './credentials.ts'
+import { createRestoreFunction, type RestoreBackupFunction } from './restore.ts'
 
 /** Outcome of an administrative change. */
-export type ChangeResult =
+export type AdminChangeResult =
   | { readonly kind: 'done' }
   /** The request was rejected, and retrying it unchanged will not help. */
   | { readonly kind: 'invalid' | 'conflict' | 'full' | 'missing'; readonly reason: string }
@@ -26,62 +32,66 @@ export type ChangeResult =
   /** The change may or may not have been applied. */
   | { readonly kind: 'unknown'; readonly reason: string }
 
-export type ChangeFailure = Exclude<ChangeResult, { kind: 'done' }>
+export type AdminChangeFailure = Exclude<AdminChangeResult, { kind: 'done' }>
 
-export type Propose = (entry: Uint8Array) => Promise<'committed' | 'refused' | 'unknown'>
+export type ProposeEntry = (entry: Uint8Array) => Promise<'committed' | 'refused' | 'unknown'>
 
-export type AccessView = { readonly active: boolean; readonly revision: number; readonly entries: number }
+export type AccessListSummary = {
+  readonly active: boolean
+  readonly revision: number
+  readonly entries: number
+}
 
-export type Changes = {
+export type ClusterStateEditor = {
   settings(): Settings
-  changeSettings(change: Partial<Settings>): Promise<ChangeResult>
-  access(list: AnyList): AccessView
-  /** Returns a list's sorted 20-byte entries: info hashes, or networks (wire/net/network.ts). */
-  entries(list: AnyList): Uint8Array[]
+  changeSettings(change: Partial<Settings>): Promise<AdminChangeResult>
+  accessListSummary(list: AccessOrNetworkList): AccessListSummary
+  /** Returns an access list's sorted 20-byte entries: info hashes, or networks (wire/net/network.ts). */
+  entries(list: AccessOrNetworkList): Uint8Array[]
   /**
-   * Changes a list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated 20-byte
-   * entries.
+   * Changes an access list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated
+   * 20-byte entries.
    */
-  changeAccess(
-    list: AnyList,
+  changeAccessList(
+    list: AccessOrNetworkList,
     operation: AccessOperation,
     expectedRevision: number | null,
     hashes: Uint8Array,
-  ): Promise<ChangeResult>
-  readonly credentials: Credentials
-  restore: Restore
+  ): Promise<AdminChangeResult>
+  readonly credentials: CredentialManager
+  restoreBackup: RestoreBackupFunction
   /** Returns the current numbers of torrents and peers. */
-  swarms(): { readonly torrents: number; readonly peers: number }
+  torrentAndPeerCounts(): { readonly torrents: number; readonly peers: number }
 }
 
 /**
- * Creates the change operations. `store` is this thread's view of the swarm table. `propose` resolves once
- * the entry is applied to it. `leaderHint` returns a message that names the replica to contact instead, or ''
- * if this one is the leader.
+ * Creates the operations that read and change the replicated settings, access lists and credentials. `store`
+ * is this thread's view of the swarm table. `propose` resolves once the entry is applied to it. `leaderHint`
+ * returns a message that names the replica to contact instead, or '' if this one is the leader.
  */
-export function createChanges(
+export function createClusterStateEditor(
   store: Store,
-  propose: Propose,
+  propose: ProposeEntry,
   leaderHint: () => Promise<string> = async () => '',
-): Changes {
-  const commit = async (entry: Uint8Array): Promise<ChangeResult> => {
+): ClusterStateEditor {
+  const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
     const outcome = await propose(entry)
-    return resultOf(outcome, outcome === 'refused' ? await leaderHint() : '')
+    return changeResultOf(outcome, outcome === 'refused' ? await leaderHint() : '')
   }
   let last: Promise<unknown> = Promise.resolve()
   /** Serializes changes, so that a change's preconditions still hold when it is applied. */
-  const serialize = <T>(change: () => Promise<T>): Promise<T> => {
+  const runExclusively = <T>(change: () => Promise<T>): Promise<T> => {
     const result = last.then(change)
     last = result.catch(() => {})
     return result
   }
   return {
-    credentials: new Credentials({ store, serialize, commit }),
-    restore: createRestore(store, propose, leaderHint),
-    swarms: () => ({ torrents: store.torrentCount, peers: store.peerCount }),
+    credentials: new CredentialManager({ store, runExclusively, commitEntry }),
+    restoreBackup: createRestoreFunction(store, propose, leaderHint),
+    torrentAndPeerCounts: () => ({ torrents: store.torrentCount, peers: store.peerCount }),
     settings: () => store.settings,
     changeSettings: (change) =>
-      serialize(async () => {
+      runExclusively(async () => {
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', reason: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
@@ -90,32 +100,35 @@ export function createChanges(
           (key) => supported[key as keyof Settings] !== change[key as keyof Settings],
         )
         if (unsupported !== undefined)
-          return { kind: 'refused', reason: `${unsupported}: ${clusterVersionMessage(store.clusterVersion)}` }
-        return await commit(settingsEntry(change))
+          return {
+            kind: 'refused',
+            reason: `${unsupported}: ${clusterVersionTooLowMessage(store.clusterVersion)}`,
+          }
+        return await commitEntry(settingsEntry(change))
       }),
-    access: (list) => stateOf(store, list),
+    accessListSummary: (list) => accessListSummaryOf(store, list),
     entries: (list) =>
-      list === DENIED_NETWORKS
+      list === DENIED_NETWORKS_LIST
         ? deniedNetworks(store)
-        : readConsistently(store, () => accessEntries(store, list)).sort((a, b) => Buffer.compare(a, b)),
-    changeAccess: (list, operation, expectedRevision, hashes) =>
-      serialize(async () => {
-        const before = stateOf(store, list)
+        : readUnderSeqlock(store, () => listedInfoHashes(store, list)).sort((a, b) => Buffer.compare(a, b)),
+    changeAccessList: (list, operation, expectedRevision, hashes) =>
+      runExclusively(async () => {
+        const before = accessListSummaryOf(store, list)
         if (expectedRevision !== null && expectedRevision !== before.revision)
           return {
             kind: 'conflict',
             reason: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
           }
-        if (list === DENIED_NETWORKS) {
+        if (list === DENIED_NETWORKS_LIST) {
           if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION)
-            return { kind: 'refused', reason: clusterVersionMessage(store.clusterVersion) }
+            return { kind: 'refused', reason: clusterVersionTooLowMessage(store.clusterVersion) }
           const existing = operation === 'replace' ? 0 : before.entries
           if (existing + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
             return { kind: 'full', reason: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }
-          return await commit(networksEntry(operation, before.revision + 1, hashes))
+          return await commitEntry(deniedNetworksChangeEntry(operation, before.revision + 1, hashes))
         }
         const limit = store.buffers.limits.access
-        const others = accessState(store, list === ALLOW ? DENY : ALLOW).entries
+        const others = accessListStatus(store, list === ALLOW_LIST ? DENY_LIST : ALLOW_LIST).entries
         const adding = operation === 'replace' || operation === 'add' ? hashes.length / 20 : 0
         const remaining = operation === 'replace' || operation === 'off' ? others : others + before.entries
         if (adding > 0 && remaining + adding > limit)
@@ -123,15 +136,15 @@ export function createChanges(
             kind: 'full',
             reason: `the allow list and deny list can hold ${limit} info_hashes in total, but this change needs ${remaining + adding}`,
           }
-        return await commit(accessEntry(list, operation, before.revision + 1, hashes))
+        return await commitEntry(accessListChangeEntry(list, operation, before.revision + 1, hashes))
       }),
   }
 }
 
-const stateOf = (store: Store, list: AnyList): AccessView =>
-  list === DENIED_NETWORKS ? networksState(store) : accessState(store, list)
+const accessListSummaryOf = (store: Store, list: AccessOrNetworkList): AccessListSummary =>
+  list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : accessListStatus(store, list)
 
-function resultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): ChangeResult {
+function changeResultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): AdminChangeResult {
   if (outcome === 'committed') return { kind: 'done' }
   if (outcome === 'refused')
     return {
@@ -151,11 +164,11 @@ function resultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: stri
  * Reads the access table under its seqlock: retries until the sequence number is even and unchanged across
  * the read.
  */
-function readConsistently<T>(store: Store, read: () => T): T {
+function readUnderSeqlock<T>(store: Store, read: () => T): T {
   for (;;) {
-    const before = Atomics.load(store.control, C_ACCESS)
+    const before = Atomics.load(store.controlWords, CTRL_ACCESS_LISTS_OFFSET)
     if ((before & 1) === 1) continue
     const value = read()
-    if (Atomics.load(store.control, C_ACCESS) === before) return value
+    if (Atomics.load(store.controlWords, CTRL_ACCESS_LISTS_OFFSET) === before) return value
   }
 }

@@ -18,29 +18,29 @@ import {
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
-import { ALLOW } from '../../swarm/table/access.ts'
-import { allocate, limitsFor } from '../../swarm/table/layout.ts'
+import { ALLOW_LIST } from '../../swarm/table/access.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { isHostAllowed } from '../auth/guard.ts'
-import { Tokens } from '../auth/tokens.ts'
+import { TokenAuthenticator } from '../auth/tokens.ts'
 import { controlToken } from '../keys/network-key.ts'
-import { createChanges, type Propose } from './changes.ts'
-import { clusterRoutes } from './cluster.ts'
-import { RUNNING_STUBS } from './fixture.case.ts'
+import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
+import { clusterServiceRoutes } from './cluster.ts'
+import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixture.case.ts'
 import { startControlServer } from './server.ts'
 
-const TOKEN = controlToken('0123456789abcdef0123456789abcdef')
-const HASH = Buffer.alloc(20, 7)
+const ROOT_TOKEN = controlToken('0123456789abcdef0123456789abcdef')
+const INFO_HASH = Buffer.alloc(20, 7)
 
 /**
  * Starts a control API whose proposals are applied directly to a table. Set `outcome` to simulate a failed
  * proposal.
  */
-async function startFixture(t: TestContext) {
-  const limits = { ...limitsFor(16 * 1024 * 1024, false), access: 10 }
-  const store = new Store(allocate(limits, true))
-  const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
+async function startControlApi(t: TestContext) {
+  const limits = { ...tableLimitsForMemory(16 * 1024 * 1024, false), access: 10 }
+  const store = new Store(allocateTableBuffers(limits, true))
+  const log = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
   log.apply(
     bootstrapEntry({
       clusterId: 'c'.repeat(32),
@@ -51,8 +51,8 @@ async function startFixture(t: TestContext) {
       level: 1,
     }),
   )
-  const seen = { stops: [] as boolean[], outcome: 'committed' as Awaited<ReturnType<Propose>> }
-  const changes = createChanges(store, async (entry) => {
+  const seen = { stops: [] as boolean[], outcome: 'committed' as Awaited<ReturnType<ProposeEntry>> }
+  const stateEditor = createClusterStateEditor(store, async (entry) => {
     if (seen.outcome === 'committed') log.apply(entry)
     return seen.outcome
   })
@@ -90,34 +90,34 @@ async function startFixture(t: TestContext) {
     status: async () => ({ members: [{ id: 7, name: 'r1', self: false }] }) as never,
   }
   const streamBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
-  const top = () => ({ networks: [], torrents: [], named: [] })
-  const member = { top, members, changes, snapshot: async () => 42, streamBackup }
-  const routes = clusterRoutes({
+  const topTalkers = () => ({ networks: [], torrents: [], named: [] })
+  const member = { topTalkers, members, stateEditor, takeSnapshot: async () => 42, streamBackup }
+  const registerRoutes = clusterServiceRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
     memberOperations: () => (recorded.isMember ? member : null),
-    pendingReason: () => (recorded.isMember ? '' : 'no response from r1'),
+    membershipPendingReason: () => (recorded.isMember ? '' : 'no response from r1'),
     drain: async (forMs, undo) => `${forMs} ${undo}`,
     stop: (purge) => seen.stops.push(purge),
-    ...RUNNING_STUBS,
+    ...ALWAYS_RUNNING_REPLICA_STUBS,
   })
-  const live = () => ({ ok: true, reason: '' })
-  const tokens = new Tokens()
-  tokens.setRoot([TOKEN])
+  const checkLiveness = () => ({ ok: true, reason: '' })
+  const tokens = new TokenAuthenticator()
+  tokens.setRootTokens([ROOT_TOKEN])
   const server = await startControlServer({
     controlHost: '127.0.0.1',
     controlPort: 0,
     tokens,
-    audit: () => {},
-    routes,
-    live,
+    onAuditRecord: () => {},
+    registerRoutes,
+    checkLiveness,
   })
   t.after(() => server.stop())
   return {
     ...seen,
     seen,
-    told: recorded,
+    recorded,
     tokens,
-    changes,
+    stateEditor,
     port: server.port,
     url: `http://127.0.0.1:${server.port}`,
   }
@@ -135,7 +135,7 @@ const bearerInterceptor =
     return next(request)
   }
 
-const client = (url: string, token = TOKEN) =>
+const clientWithToken = (url: string, token = ROOT_TOKEN) =>
   createClient(
     Cluster,
     createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors: [bearerInterceptor(token)] }),
@@ -154,7 +154,11 @@ const failsWith =
  * Sends a raw HTTP request (by default a Status call) with the given headers. Resolves with the status code
  * and body.
  */
-function post(port: number, headers: Record<string, string>, path = '/skep.cluster.v1.Cluster/Status') {
+function sendRawRequest(
+  port: number,
+  headers: Record<string, string>,
+  path = '/skep.cluster.v1.Cluster/Status',
+) {
   return new Promise<{ status: number; body: string }>((resolve, reject) => {
     const method = path === '/health' ? 'GET' : 'POST'
     const request = http1Request(
@@ -173,25 +177,31 @@ function post(port: number, headers: Record<string, string>, path = '/skep.clust
 }
 
 test('every path except /health requires a valid token', async (t) => {
-  const { port, url } = await startFixture(t)
-  assert.equal((await post(port, {})).status, 401)
-  assert.equal((await post(port, { authorization: `Basic ${TOKEN}` })).status, 401)
-  assert.equal((await post(port, { authorization: `Bearer ${TOKEN}x` })).status, 401)
-  assert.equal((await post(port, { authorization: `Bearer ${TOKEN.slice(1)}` })).status, 401)
-  assert.equal((await post(port, {}, '/nothing/here')).status, 401)
-  assert.equal((await post(port, { authorization: `Bearer ${TOKEN}` })).status, 200)
-  assert.deepEqual(JSON.parse((await post(port, {}, '/health')).body), { status: 'ok' })
-  await assert.rejects(client(url, 'wrong').status({}), failsWith(Code.Unauthenticated, /invalid token/))
+  const { port, url } = await startControlApi(t)
+  assert.equal((await sendRawRequest(port, {})).status, 401)
+  assert.equal((await sendRawRequest(port, { authorization: `Basic ${ROOT_TOKEN}` })).status, 401)
+  assert.equal((await sendRawRequest(port, { authorization: `Bearer ${ROOT_TOKEN}x` })).status, 401)
+  assert.equal((await sendRawRequest(port, { authorization: `Bearer ${ROOT_TOKEN.slice(1)}` })).status, 401)
+  assert.equal((await sendRawRequest(port, {}, '/nothing/here')).status, 401)
+  assert.equal((await sendRawRequest(port, { authorization: `Bearer ${ROOT_TOKEN}` })).status, 200)
+  assert.deepEqual(JSON.parse((await sendRawRequest(port, {}, '/health')).body), { status: 'ok' })
+  await assert.rejects(
+    clientWithToken(url, 'wrong').status({}),
+    failsWith(Code.Unauthenticated, /invalid token/),
+  )
 })
 
-test('a foreign Host or Origin header is rejected even with a valid token', async (t) => {
-  const { port } = await startFixture(t)
-  const authorization = `Bearer ${TOKEN}`
-  assert.equal((await post(port, { authorization, host: `evil.example:${port}` })).status, 403)
-  assert.equal((await post(port, { host: 'evil.example' }, '/health')).status, 403)
-  assert.equal((await post(port, { authorization, origin: 'http://evil.example' })).status, 403)
-  assert.equal((await post(port, { authorization, origin: 'null' })).status, 403)
-  assert.equal((await post(port, { authorization, origin: `http://localhost:${port}` })).status, 200)
+test('a Host or Origin header that names another site is rejected even with a valid token', async (t) => {
+  const { port } = await startControlApi(t)
+  const authorization = `Bearer ${ROOT_TOKEN}`
+  assert.equal((await sendRawRequest(port, { authorization, host: `evil.example:${port}` })).status, 403)
+  assert.equal((await sendRawRequest(port, { host: 'evil.example' }, '/health')).status, 403)
+  assert.equal((await sendRawRequest(port, { authorization, origin: 'http://evil.example' })).status, 403)
+  assert.equal((await sendRawRequest(port, { authorization, origin: 'null' })).status, 403)
+  assert.equal(
+    (await sendRawRequest(port, { authorization, origin: `http://localhost:${port}` })).status,
+    200,
+  )
 })
 
 test('only IP addresses, localhost and configured names are allowed as Host', () => {
@@ -218,9 +228,9 @@ test('only IP addresses, localhost and configured names are allowed as Host', ()
     assert.ok(!isHostAllowed(host, ['r0']), String(host))
 })
 
-test('one port serves Connect, gRPC-Web and gRPC', async (t) => {
-  const { url } = await startFixture(t)
-  const interceptors = [bearerInterceptor(TOKEN)]
+test('the single control API port serves Connect, gRPC-Web and gRPC', async (t) => {
+  const { url } = await startControlApi(t)
+  const interceptors = [bearerInterceptor(ROOT_TOKEN)]
   for (const transport of [
     createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors }),
     createConnectTransport({ baseUrl: url, httpVersion: '2', interceptors }),
@@ -233,8 +243,8 @@ test('one port serves Connect, gRPC-Web and gRPC', async (t) => {
 })
 
 test('ChangeSettings changes only the given fields and enforces their limits', async (t) => {
-  const { url } = await startFixture(t)
-  const ctl = client(url)
+  const { url } = await startControlApi(t)
+  const ctl = clientWithToken(url)
   await ctl.changeSettings({ intervalSeconds: 900, allowPrivateIps: AllowPrivateIps.OFF })
   const { settings } = await ctl.getSettings({})
   assert.deepEqual(
@@ -262,16 +272,16 @@ test('ChangeSettings changes only the given fields and enforces their limits', a
 })
 
 test('access lists support replace, add, remove and off, with revision and capacity checks', async (t) => {
-  const { url } = await startFixture(t)
-  const ctl = client(url)
+  const { url } = await startControlApi(t)
+  const ctl = clientWithToken(url)
   const list = AccessList.DENY
   const other = Buffer.alloc(20, 1)
-  const replaced = await ctl.changeAccess({ list, operation: AccessOperation.REPLACE, entries: [HASH] })
+  const replaced = await ctl.changeAccess({ list, operation: AccessOperation.REPLACE, entries: [INFO_HASH] })
   assert.deepEqual([replaced.active, replaced.entries, replaced.revision], [true, 1, 1])
   await ctl.changeAccess({
     list,
     operation: AccessOperation.ADD,
-    entries: [other, HASH],
+    entries: [other, INFO_HASH],
     expectedRevision: 1,
   })
   const both = await ctl.getAccess({ list })
@@ -302,25 +312,27 @@ test('access lists support replace, add, remove and off, with revision and capac
 })
 
 test('concurrent administrative changes are applied one at a time', async () => {
-  const limits = limitsFor(16 * 1024 * 1024, false)
-  const store = new Store(allocate(limits, true))
-  const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
+  const limits = tableLimitsForMemory(16 * 1024 * 1024, false)
+  const store = new Store(allocateTableBuffers(limits, true))
+  const log = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
   let inFlight = 0
-  const changes = createChanges(store, async (entry) => {
+  const changes = createClusterStateEditor(store, async (entry) => {
     assert.equal(++inFlight, 1, 'changes must not overlap')
     await new Promise(setImmediate)
     log.apply(entry)
     inFlight--
     return 'committed'
   })
-  const adds = [1, 2, 3, 4, 5].map((i) => changes.changeAccess(ALLOW, 'add', null, Buffer.alloc(20, i)))
+  const adds = [1, 2, 3, 4, 5].map((i) =>
+    changes.changeAccessList(ALLOW_LIST, 'add', null, Buffer.alloc(20, i)),
+  )
   assert.deepEqual(new Set((await Promise.all(adds)).map(({ kind }) => kind)), new Set(['done']))
-  assert.deepEqual(changes.access(ALLOW), { active: true, entries: 5, revision: 5 })
+  assert.deepEqual(changes.accessListSummary(ALLOW_LIST), { active: true, entries: 5, revision: 5 })
 })
 
-test('a rejected change and a change with an unknown outcome have different error codes', async (t) => {
-  const { seen, url } = await startFixture(t)
-  const ctl = client(url)
+test('a settings change fails with Unavailable if Raft rejects it, and with DeadlineExceeded if its outcome is unknown', async (t) => {
+  const { seen, url } = await startControlApi(t)
+  const ctl = clientWithToken(url)
   seen.outcome = 'refused'
   await assert.rejects(ctl.changeSettings({ numwantMax: 100 }), failsWith(Code.Unavailable, /try again/))
   seen.outcome = 'unknown'
@@ -331,8 +343,8 @@ test('a rejected change and a change with an unknown outcome have different erro
 })
 
 test('Watch streams until the client disconnects, and Snapshot and Stop reach the replica', async (t) => {
-  const { seen, url } = await startFixture(t)
-  const ctl = client(url)
+  const { seen, url } = await startControlApi(t)
+  const ctl = clientWithToken(url)
   let messages = 0
   for await (const { status } of ctl.watch({ periodMs: 100 })) {
     assert.equal(status?.name, 'r0')
@@ -350,7 +362,7 @@ test('Watch streams until the client disconnects, and Snapshot and Stop reach th
 })
 
 test('malformed HTTP closes the connection without affecting the server', async (t) => {
-  const { port, url } = await startFixture(t)
+  const { port, url } = await startControlApi(t)
   for (const bytes of [
     '\0\0\0',
     'PRI nonsense\r\n\r\n',
@@ -364,13 +376,13 @@ test('malformed HTTP closes the connection without affecting the server', async 
       socket.resume()
     })
   }
-  assert.equal((await client(url).status({})).name, 'r0')
+  assert.equal((await clientWithToken(url).status({})).name, 'r0')
 })
 
-test('an oversized request body is rejected', async (t) => {
-  const { url } = await startFixture(t)
+test('the control API rejects a request body above its size limit', async (t) => {
+  const { url } = await startControlApi(t)
   const entries = [Buffer.alloc(9 * 1024 * 1024)]
-  const large = client(url).changeAccess({
+  const large = clientWithToken(url).changeAccess({
     list: AccessList.DENY,
     operation: AccessOperation.ADD,
     entries,
@@ -379,8 +391,8 @@ test('an oversized request body is rejected', async (t) => {
 })
 
 test('membership calls reach the replica, and its error messages reach the client unchanged', async (t) => {
-  const { url, told: recorded } = await startFixture(t)
-  const cluster = client(url)
+  const { url, recorded } = await startControlApi(t)
+  const cluster = clientWithToken(url)
   assert.equal((await cluster.promoteMembers({ members: ['r1', 'r2'] })).message, 'r1 is now a voter')
   await cluster.demoteMembers({ members: ['r1'] })
   await cluster.removeMember({ member: 'r1' })
@@ -408,8 +420,8 @@ test('membership calls reach the replica, and its error messages reach the clien
 })
 
 test('InjectFault validates the member and the parameters, and a zero duration clears the fault', async (t) => {
-  const { url, told: recorded } = await startFixture(t)
-  const cluster = client(url)
+  const { url, recorded } = await startControlApi(t)
+  const cluster = clientWithToken(url)
   await cluster.injectFault({ member: 'r1', cut: Cut.BOTH, durationMs: 1000 })
   await cluster.injectFault({ member: '7', durationMs: 0 })
   const [[first, cut], second] = recorded.injectedFaults as [[number, { cut: string }], unknown]
@@ -422,10 +434,10 @@ test('InjectFault validates the member and the parameters, and a zero duration c
     await assert.rejects(cluster.injectFault(request), failsWith(Code.InvalidArgument, expected))
 })
 
-test('before bootstrap a replica serves status, drain and stop, and rejects cluster calls', async (t) => {
-  const { url, told: recorded, seen } = await startFixture(t)
+test('before bootstrap a replica serves status, drain and stop, and rejects calls that need a cluster member', async (t) => {
+  const { url, recorded, seen } = await startControlApi(t)
   recorded.isMember = false
-  const cluster = client(url)
+  const cluster = clientWithToken(url)
   assert.equal((await cluster.status({})).name, 'r0')
   assert.equal((await cluster.drain({ forMs: 5 })).message, '5 false')
   await assert.rejects(cluster.drain({ forMs: 600_001 }), failsWith(Code.InvalidArgument, /600000/))
@@ -445,18 +457,19 @@ test('before bootstrap a replica serves status, drain and stop, and rejects clus
   assert.ok(chunks.every(({ totalBytes }) => totalBytes === 6n))
 })
 
-test('during key rotation the server accepts both tokens and the client finds a valid one', async (t) => {
-  const { url, tokens } = await startFixture(t)
+test('during key rotation the server accepts both tokens and the client tries its tokens until one is accepted', async (t) => {
+  const { url, tokens } = await startControlApi(t)
   const fresh = controlToken('f'.repeat(32))
-  const both = clusterClient(url, [fresh, TOKEN])
+  const both = clusterClient(url, [fresh, ROOT_TOKEN])
   assert.equal((await both.status({})).name, 'r0')
   for await (const { status } of both.watch({})) {
     assert.equal(status?.name, 'r0')
     break
   }
-  tokens.setRoot([fresh, TOKEN])
-  for (const token of [fresh, TOKEN]) assert.equal((await client(url, token).status({})).name, 'r0')
-  tokens.setRoot([fresh])
-  await assert.rejects(client(url).status({}), failsWith(Code.Unauthenticated, /invalid token/))
+  tokens.setRootTokens([fresh, ROOT_TOKEN])
+  for (const token of [fresh, ROOT_TOKEN])
+    assert.equal((await clientWithToken(url, token).status({})).name, 'r0')
+  tokens.setRootTokens([fresh])
+  await assert.rejects(clientWithToken(url).status({}), failsWith(Code.Unauthenticated, /invalid token/))
   assert.equal((await both.status({})).name, 'r0')
 })

@@ -11,26 +11,26 @@ import {
   Cluster,
   type StatusResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { LiveConfig } from '../../config/overrides.ts'
-import { ALLOW, DENY, type AccessOperation as Operation } from '../../swarm/table/access.ts'
-import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
-import type { Changes } from './changes.ts'
+import type { OverridableConfig } from '../../config/overrides.ts'
+import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
+import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
+import type { ClusterStateEditor } from './changes.ts'
 import { credentialHandlers } from './credential-handlers.ts'
-import { assertChanged } from './errors.ts'
-import { type MemberCalls, membershipHandlers } from './membership-handlers.ts'
-import { settingsChange, settingsMessage } from './settings.ts'
-import { type TopTalkersReport, topMessage } from './top.ts'
+import { assertChangeSucceeded } from './errors.ts'
+import { type MembershipOperations, membershipHandlers } from './membership-handlers.ts'
+import { settingsChangedByRequest, toSettingsMessage } from './settings.ts'
+import { type TopTalkersReport, toTopResponse } from './top.ts'
 
 export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 
 /** Operations available once the replica is a member of a cluster. */
 export type MemberOperations = {
-  readonly changes: Changes
-  readonly members: MemberCalls
+  readonly stateEditor: ClusterStateEditor
+  readonly members: MembershipOperations
   /** Returns the client networks and torrents that currently have the most requests. */
-  top(): TopTalkersReport
+  topTalkers(): TopTalkersReport
   /** Takes a snapshot. Resolves with its index once it is on disk. */
-  snapshot(): Promise<number>
+  takeSnapshot(): Promise<number>
   /** Streams a backup of the current state in the portable file format. */
   streamBackup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncIterable<Uint8Array> }>
 }
@@ -40,8 +40,8 @@ export type ControlledReplica = {
   status(): Promise<StatusMessage>
   /** Returns the member operations, or null if the replica is not a running member. */
   memberOperations(): MemberOperations | null
-  /** Describes what the replica is waiting for while it is not a member. */
-  pendingReason(): string
+  /** Describes what the replica is waiting for while it is not a cluster member. */
+  membershipPendingReason(): string
   /**
    * Transfers leadership and fails readiness, then keeps serving for `forMs` or until `signal` aborts.
    * Resolves with a message about the result.
@@ -53,14 +53,14 @@ export type ControlledReplica = {
    */
   stop(purge: boolean, keepControl: boolean): void
   /** True if the replica was stopped with `keepControl` and can be restarted. */
-  stopped(): boolean
+  isInStandby(): boolean
   /** Starts a stopped replica and returns immediately. */
   start(): void
-  readonly setup: Pick<LiveConfig, 'listOptions' | 'change'>
+  readonly overridableConfig: Pick<OverridableConfig, 'listOverridableOptions' | 'saveOverridesOrGetError'>
 }
 
 /** A control API request to stop the replica, or to start it again from standby. */
-export type LifecycleRequest =
+export type StopOrStartRequest =
   | { readonly kind: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
   | { readonly kind: 'start' }
 
@@ -68,25 +68,25 @@ const DEFAULT_WATCH_PERIOD_MS = 1000
 const MIN_WATCH_PERIOD_MS = 100
 const MAX_WATCH_PERIOD_MS = 60_000
 /** Maximum drain duration. */
-const MAX_DRAIN_MS = 600_000
+const MAX_DRAIN_DURATION_MS = 600_000
 
-const ACCESS_OPERATIONS: Readonly<Record<number, Operation>> = {
+const OPERATION_BY_PROTO_ENUM: Readonly<Record<number, Operation>> = {
   [AccessOperation.REPLACE]: 'replace',
   [AccessOperation.ADD]: 'add',
   [AccessOperation.REMOVE]: 'remove',
   [AccessOperation.OFF]: 'off',
 }
 
-export const clusterRoutes =
+export const clusterServiceRoutes =
   (replica: ControlledReplica) =>
   (router: ConnectRouter): void => {
     const requireMember = (): MemberOperations => {
       const member = replica.memberOperations()
       if (member !== null) return member
       throw new ConnectError(
-        replica.stopped()
-          ? `this replica is stopped: ${replica.pendingReason()}`
-          : `this replica is not a cluster member yet and can only report its status: ${replica.pendingReason()}`,
+        replica.isInStandby()
+          ? `this replica is stopped: ${replica.membershipPendingReason()}`
+          : `this replica is not a cluster member yet and can only report its status: ${replica.membershipPendingReason()}`,
         Code.Unavailable,
       )
     }
@@ -104,44 +104,44 @@ export const clusterRoutes =
           await wait(period, undefined, { signal, ref: false }).catch(() => {})
         }
       },
-      getSettings: () => ({ settings: settingsMessage(requireMember().changes.settings()) }),
+      getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.settings()) }),
       async changeSettings(request) {
-        const { changes } = requireMember()
-        assertChanged(await changes.changeSettings(settingsChange(request)))
-        return { settings: settingsMessage(changes.settings()) }
+        const { stateEditor } = requireMember()
+        assertChangeSucceeded(await stateEditor.changeSettings(settingsChangedByRequest(request)))
+        return { settings: toSettingsMessage(stateEditor.settings()) }
       },
       getAccess({ list }) {
-        const { changes } = requireMember()
-        const number = listOf(list)
-        const { active, revision } = changes.access(number)
-        return { active, revision, entries: changes.entries(number) as Uint8Array<ArrayBuffer>[] }
+        const { stateEditor } = requireMember()
+        const number = accessListIdOf(list)
+        const { active, revision } = stateEditor.accessListSummary(number)
+        return { active, revision, entries: stateEditor.entries(number) as Uint8Array<ArrayBuffer>[] }
       },
       async changeAccess({ list, operation, entries, expectedRevision }) {
-        const { changes } = requireMember()
-        const number = listOf(list)
-        const named = ACCESS_OPERATIONS[operation]
+        const { stateEditor } = requireMember()
+        const number = accessListIdOf(list)
+        const named = OPERATION_BY_PROTO_ENUM[operation]
         if (named === undefined)
           throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
         if (entries.some((hash) => hash.length !== INFO_HASH_BYTES))
           throw new ConnectError(`each info_hash must have ${INFO_HASH_BYTES} bytes`, Code.InvalidArgument)
-        assertChanged(
-          await changes.changeAccess(number, named, expectedRevision ?? null, Buffer.concat(entries)),
+        assertChangeSucceeded(
+          await stateEditor.changeAccessList(number, named, expectedRevision ?? null, Buffer.concat(entries)),
         )
-        return changes.access(number)
+        return stateEditor.accessListSummary(number)
       },
-      top: () => topMessage(requireMember().top()),
+      top: () => toTopResponse(requireMember().topTalkers()),
       ...membershipHandlers(() => requireMember().members),
-      ...credentialHandlers(() => requireMember().changes.credentials),
-      snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().snapshot()) }),
+      ...credentialHandlers(() => requireMember().stateEditor.credentials),
+      snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().takeSnapshot()) }),
       async *saveSnapshot() {
         const { totalBytes, chunks } = await requireMember().streamBackup()
         for await (const chunk of chunks)
           yield { chunk: chunk as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
       },
       async restoreSwarms(requests) {
-        const { changes } = requireMember()
-        assertChanged(await changes.restore(requests))
-        const { torrents, peers } = changes.swarms()
+        const { stateEditor } = requireMember()
+        assertChangeSucceeded(await stateEditor.restoreBackup(requests))
+        const { torrents, peers } = stateEditor.torrentAndPeerCounts()
         return { torrents: BigInt(torrents), peers: BigInt(peers) }
       },
       ...replicaStartStopHandlers(replica, requireMember),
@@ -155,45 +155,45 @@ function replicaStartStopHandlers(
 ): Partial<ServiceImpl<typeof Cluster>> {
   return {
     async drain({ forMs, undo }, { signal }) {
-      if (forMs > MAX_DRAIN_MS)
-        throw new ConnectError(`for_ms must be 0 to ${MAX_DRAIN_MS}`, Code.InvalidArgument)
+      if (forMs > MAX_DRAIN_DURATION_MS)
+        throw new ConnectError(`for_ms must be 0 to ${MAX_DRAIN_DURATION_MS}`, Code.InvalidArgument)
       return { message: await replica.drain(forMs, undo, signal) }
     },
     stop({ purge, keepControl }) {
       if (keepControl && purge)
         throw new ConnectError('purge and keep_control cannot be combined', Code.InvalidArgument)
-      if (purge && replica.stopped())
+      if (purge && replica.isInStandby())
         throw new ConnectError(
           'this replica is stopped and cannot leave its cluster: start it first (skep ctl start)',
           Code.FailedPrecondition,
         )
-      // Only a cluster member may enter standby. Other replicas may be waiting for a non-member to bootstrap,
-      // and it has no state to restart from.
-      if (keepControl && !replica.stopped()) requireMember()
+      // Only a cluster member may enter standby (stop, but keep the control API up). A replica that is not
+      // yet a member has no state to restart from, and the other replicas may need it to bootstrap.
+      if (keepControl && !replica.isInStandby()) requireMember()
       replica.stop(purge, keepControl)
       return {}
     },
     start() {
-      if (replica.stopped()) replica.start()
+      if (replica.isInStandby()) replica.start()
       return {}
     },
-    getConfiguration: () => ({ options: replica.setup.listOptions() }),
+    getConfiguration: () => ({ options: replica.overridableConfig.listOverridableOptions() }),
     changeConfiguration({ changes }) {
-      if (!replica.stopped())
+      if (!replica.isInStandby())
         throw new ConnectError(
           'options can be changed only while the replica is stopped; run skep ctl stop --standby first',
           Code.FailedPrecondition,
         )
-      const problem = replica.setup.change(changes)
+      const problem = replica.overridableConfig.saveOverridesOrGetError(changes)
       if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
-      return { options: replica.setup.listOptions() }
+      return { options: replica.overridableConfig.listOverridableOptions() }
     },
   }
 }
 
-function listOf(list: AccessList): AnyList {
-  if (list === AccessList.ALLOW) return ALLOW
-  if (list === AccessList.DENY) return DENY
-  if (list === AccessList.NETWORKS) return DENIED_NETWORKS
+function accessListIdOf(list: AccessList): AccessOrNetworkList {
+  if (list === AccessList.ALLOW) return ALLOW_LIST
+  if (list === AccessList.DENY) return DENY_LIST
+  if (list === AccessList.NETWORKS) return DENIED_NETWORKS_LIST
   throw new ConnectError('list must be allow, deny or networks', Code.InvalidArgument)
 }

@@ -12,10 +12,10 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Credential } from '../../swarm/credentials/credentials.ts'
 import type { Role } from '../auth/roles.ts'
-import { type Credentials, notFoundFailure } from './credentials.ts'
-import { assertChanged } from './errors.ts'
+import { type CredentialManager, notFoundFailure } from './credentials.ts'
+import { assertChangeSucceeded } from './errors.ts'
 
-type Handlers = Pick<
+type CredentialHandlers = Pick<
   ServiceImpl<typeof Cluster>,
   | 'listPasskeys'
   | 'getPasskey'
@@ -30,7 +30,7 @@ type Handlers = Pick<
   | 'revokeToken'
 >
 
-export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
+export const PROTO_ROLE_BY_NAME: { readonly [R in Role]: TokenRole } = {
   reader: TokenRole.READER,
   operator: TokenRole.OPERATOR,
   admin: TokenRole.ADMIN,
@@ -40,9 +40,9 @@ export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
  * Returns the control API handlers for passkeys, client keys and tokens. `cluster` throws the client-facing
  * error if the replica is not a member yet.
  */
-export function credentialHandlers(cluster: () => Credentials): Handlers {
+export function credentialHandlers(cluster: () => CredentialManager): CredentialHandlers {
   const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
-    assertChanged(await cluster().revoke(kind, name))
+    assertChangeSucceeded(await cluster().revoke(kind, name))
     return {}
   }
   const page = (
@@ -54,8 +54,8 @@ export function credentialHandlers(cluster: () => Credentials): Handlers {
         'page_token must be the next_page_token of the previous page',
         Code.InvalidArgument,
       )
-    const { found, next } = cluster().page(kind, Number(pageToken), pageSize || undefined)
-    return { found, nextPageToken: next === 0 ? '' : String(next) }
+    const { credentials, nextPageSlot } = cluster().readPage(kind, Number(pageToken), pageSize || undefined)
+    return { found: credentials, nextPageToken: nextPageSlot === 0 ? '' : String(nextPageSlot) }
   }
   return {
     listPasskeys(request) {
@@ -76,13 +76,13 @@ export function credentialHandlers(cluster: () => Credentials): Handlers {
       const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
       const hash = infoHash.length === 0 ? null : infoHash
       const added = await cluster().add({ kind: 'passkey', name, infoHash: hash, maxPeers, ...lifetime })
-      assertChanged(added)
-      return { passkey: passkeyMessage(added.credential), text: added.text }
+      assertChangeSucceeded(added)
+      return { passkey: passkeyMessage(added.credential), text: added.secretText }
     },
     revokePasskey: ({ name }) => revoke('passkey', name),
     async rotatePasskeyKey() {
-      assertChanged(await cluster().rotate())
-      return { generation: cluster().generation }
+      assertChangeSucceeded(await cluster().rotatePasskeyKey())
+      return { generation: cluster().passkeyKeyGeneration }
     },
     listKeys(request) {
       const { found, nextPageToken } = page('key', request)
@@ -90,25 +90,27 @@ export function credentialHandlers(cluster: () => Credentials): Handlers {
     },
     async addKey({ name, lifetimeSeconds }) {
       const added = await cluster().add({ kind: 'key', name, lifetimeSeconds: Number(lifetimeSeconds) })
-      assertChanged(added)
-      return { key: keyMessage(added.credential), text: added.text }
+      assertChangeSucceeded(added)
+      return { key: keyMessage(added.credential), text: added.secretText }
     },
     revokeKey: ({ name }) => revoke('key', name),
     listTokens: () => ({ tokens: cluster().list('token').map(tokenMessage) }),
     async addToken({ name, role, lifetimeSeconds }) {
-      const named = Object.entries(TOKEN_ROLES).find(([, each]) => each === role)?.[0] as Role | undefined
+      const named = Object.entries(PROTO_ROLE_BY_NAME).find(([, each]) => each === role)?.[0] as
+        | Role
+        | undefined
       if (named === undefined)
         throw new ConnectError('role must be reader, operator or admin', Code.InvalidArgument)
       const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
       const added = await cluster().add({ kind: 'token', name, role: named, ...lifetime })
-      assertChanged(added)
-      return { token: tokenMessage(added.credential), text: added.text }
+      assertChangeSucceeded(added)
+      return { token: tokenMessage(added.credential), text: added.secretText }
     },
     revokeToken: ({ name }) => revoke('token', name),
   }
 }
 
-const nameAndTimeFields = ({ name, expirySeconds, madeSeconds: createdSeconds }: Credential) => ({
+const nameAndTimeFields = ({ name, expirySeconds, createdAtSeconds: createdSeconds }: Credential) => ({
   name,
   expiresAt: BigInt(expirySeconds),
   createdAt: BigInt(createdSeconds),
@@ -135,5 +137,5 @@ const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({
 
 const tokenMessage = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
   ...nameAndTimeFields(token),
-  role: TOKEN_ROLES[token.role ?? 'reader'],
+  role: PROTO_ROLE_BY_NAME[token.role ?? 'reader'],
 })

@@ -11,10 +11,10 @@ import {
   Publishers,
   TokenRole,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { C_CREDENTIAL_KEYS } from '../../swarm/table/layout.ts'
-import { ROOT_TOKEN, startFixture } from './fixture.case.ts'
+import { CTRL_SIGNING_KEYS_OFFSET } from '../../swarm/table/layout.ts'
+import { ROOT_TOKEN, startControlApiFixture } from './fixture.case.ts'
 
-const HASH = Buffer.alloc(20, 7)
+const INFO_HASH = Buffer.alloc(20, 7)
 
 const failsWith = (code: Code, message: RegExp) => (error: unknown) => {
   assert.ok(error instanceof ConnectError)
@@ -24,16 +24,16 @@ const failsWith = (code: Code, message: RegExp) => (error: unknown) => {
 }
 
 test('passkeys can be added, fetched, rotated and revoked, and their names are unique', async (t) => {
-  const { root } = await startFixture(t)
+  const { root } = await startControlApiFixture(t)
   const { text, passkey } = await root.addPasskey({
     name: 'ada',
-    infoHash: HASH,
+    infoHash: INFO_HASH,
     lifetimeSeconds: 60n,
     maxPeers: 3,
   })
   assert.match(text, /^[\w-]{27}$/)
   assert.equal(passkey!.expiresAt - passkey!.createdAt, 60n)
-  assert.deepEqual([Buffer.from(passkey!.infoHash), passkey!.maxPeers], [HASH, 3])
+  assert.deepEqual([Buffer.from(passkey!.infoHash), passkey!.maxPeers], [INFO_HASH, 3])
   assert.equal((await root.getPasskey({ name: 'ada' })).text, text)
   await assert.rejects(
     root.addPasskey({ name: 'ada' }),
@@ -48,11 +48,11 @@ test('passkeys can be added, fetched, rotated and revoked, and their names are u
     ['bob'],
   )
   await assert.rejects(root.revokePasskey({ name: 'ada' }), failsWith(Code.NotFound, /no passkey named ada/))
-  assert.notEqual((await root.addPasskey({ name: 'ada', infoHash: HASH })).text, text)
+  assert.notEqual((await root.addPasskey({ name: 'ada', infoHash: INFO_HASH })).text, text)
 })
 
 test('pagination returns each passkey once, even if the list changes between pages', async (t) => {
-  const { root } = await startFixture(t)
+  const { root } = await startControlApiFixture(t)
   const names = Array.from({ length: 7 }, (_, i) => `t${i}`)
   for (const name of names) await root.addPasskey({ name })
   await root.addKey({ name: 'box' })
@@ -68,18 +68,18 @@ test('pagination returns each passkey once, even if the list changes between pag
 })
 
 test('credential names are compared after Unicode normalization', async (t) => {
-  const { root } = await startFixture(t)
+  const { root } = await startControlApiFixture(t)
   await root.addPasskey({ name: 'Zo\u00eb' })
   await assert.rejects(root.addPasskey({ name: 'Zoe\u0308' }), failsWith(Code.Aborted, /already/))
   await root.revokePasskey({ name: 'Zoe\u0308' })
   assert.deepEqual((await root.listPasskeys({})).passkeys, [])
 })
 
-test('after a restore, passkeys can be fetched again once the signing key is rotated', async (t) => {
-  const { root, store } = await startFixture(t)
+test('after a backup is restored, passkeys can be fetched again once the signing key is rotated', async (t) => {
+  const { root, store } = await startControlApiFixture(t)
   await root.addPasskey({ name: 'ada' })
   // Clear the signing keys, which a backup does not contain.
-  store.control.fill(0, C_CREDENTIAL_KEYS, C_CREDENTIAL_KEYS + 24)
+  store.controlWords.fill(0, CTRL_SIGNING_KEYS_OFFSET, CTRL_SIGNING_KEYS_OFFSET + 24)
   await assert.rejects(
     root.getPasskey({ name: 'ada' }),
     failsWith(Code.FailedPrecondition, /passkeys rotate/),
@@ -88,8 +88,8 @@ test('after a restore, passkeys can be fetched again once the signing key is rot
   assert.match((await root.getPasskey({ name: 'ada' })).text, /^[\w-]{27}$/)
 })
 
-test('an expiry after the year 2106 is rejected', async (t) => {
-  const { root } = await startFixture(t)
+test('a passkey that would expire after the year 2106 is rejected', async (t) => {
+  const { root } = await startControlApiFixture(t)
   const lifetimeSeconds = 36_500n * 86_400n
   await assert.rejects(
     root.addPasskey({ name: 'ada', lifetimeSeconds }),
@@ -98,7 +98,7 @@ test('an expiry after the year 2106 is rejected', async (t) => {
 })
 
 test('a token grants the permissions of its role until it is revoked', async (t) => {
-  const { client, root } = await startFixture(t)
+  const { client, root } = await startControlApiFixture(t)
   const { text } = await root.addToken({ name: 'ada', role: TokenRole.OPERATOR })
   const ada = client(text)
   await ada.changeSettings({ passkeys: PasskeyMode.REQUIRED })
@@ -122,7 +122,7 @@ test('a token grants the permissions of its role until it is revoked', async (t)
 })
 
 test('a new client key is returned in the format that the agent reads', async (t) => {
-  const { root } = await startFixture(t)
+  const { root } = await startControlApiFixture(t)
   const { text } = await root.addKey({ name: 'seed.box' })
   const key = readClientKey(text)
   assert.deepEqual([key?.name, key?.secret.length], ['seed.box', 32])
@@ -131,7 +131,7 @@ test('a new client key is returned in the format that the agent reads', async (t
 })
 
 test('credentials and the passkey setting are rejected while the cluster version is too low', async (t) => {
-  const { root } = await startFixture(t, { level: 3 })
+  const { root } = await startControlApiFixture(t, { clusterVersion: 3 })
   for (const call of [
     root.addPasskey({ name: 'ada' }),
     root.rotatePasskeyKey({}),
@@ -142,7 +142,7 @@ test('credentials and the passkey setting are rejected while the cluster version
 })
 
 test('per-passkey metrics require a token', async (t) => {
-  const { root, port } = await startFixture(t)
+  const { root, port } = await startControlApiFixture(t)
   await root.addPasskey({ name: 'ada "the first"' })
   const fetchMetrics = (headers: Record<string, string>) =>
     fetch(`http://127.0.0.1:${port}/metrics/passkeys`, { headers })
@@ -152,12 +152,12 @@ test('per-passkey metrics require a token', async (t) => {
 })
 
 test('changes are audited with caller, address, request and outcome, but without secrets', async (t) => {
-  const { audits, client, root } = await startFixture(t)
+  const { audits, client, root } = await startControlApiFixture(t)
   await root.getSettings({})
   const { text } = await root.addToken({ name: 'ada', role: TokenRole.OPERATOR })
   const ada = client(text)
   await ada.changeSettings({ intervalSeconds: 900, publish: Publishers.NOBODY })
-  const entries = Array.from({ length: 9 }, () => HASH)
+  const entries = Array.from({ length: 9 }, () => INFO_HASH)
   await ada.changeAccess({ list: AccessList.DENY, operation: AccessOperation.ADD, entries })
   const { text: passkey } = await ada.addPasskey({ name: 'b "c"=d' })
   await assert.rejects(ada.revokePasskey({ name: 'eve' }))

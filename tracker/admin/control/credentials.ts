@@ -4,12 +4,12 @@
 
 import { randomBytes } from 'node:crypto'
 import { clientKeyLine } from '@skep/wire/crypto/signing.ts'
-import { encodePasskey, keySecret } from '../../frontend/auth/passkey.ts'
+import { deriveClientKeySecret, encodePasskey } from '../../frontend/auth/passkey.ts'
 import {
   addCredentialEntry,
   type NewCredential,
   revokeCredentialEntry,
-  rotateKeyEntry,
+  rotateSigningKeyEntry,
   validateCredential,
 } from '../../swarm/credentials/credential-entry.ts'
 import {
@@ -17,16 +17,16 @@ import {
   type Credential,
   type CredentialKind,
   type CredentialPage,
-  credentialKeys,
   credentialsRevision,
   findCredentialByName,
   listCredentials,
   readCredentialPage,
+  readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { digestOf, includesDigest, ROOT_TOKEN_NAME, type StoredToken } from '../auth/tokens.ts'
-import type { ChangeFailure, ChangeResult } from './changes.ts'
+import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
+import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
 
 export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
   /** 0 means that the credential never expires. */
@@ -36,20 +36,20 @@ export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash'
 export type AddedCredential = {
   readonly kind: 'done'
   readonly credential: Credential
-  readonly text: string
+  readonly secretText: string
 }
 
 /** The swarm table, and the functions that run changes one at a time and commit them to the Raft log. */
 type CredentialDependencies = {
   readonly store: Store
-  readonly serialize: <T>(change: () => Promise<T>) => Promise<T>
-  readonly commit: (entry: Uint8Array) => Promise<ChangeResult>
+  readonly runExclusively: <T>(change: () => Promise<T>) => Promise<T>
+  readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
   /** Returns Unix time in milliseconds. */
   readonly nowMs?: () => number
 }
 
 /** Number of random bytes in a token. */
-const TOKEN_BYTES = 32
+const TOKEN_RANDOM_BYTES = 32
 /** Maximum number of tokens. Authentication compares against all of them. */
 const MAX_TOKENS = 256
 /**
@@ -60,11 +60,11 @@ const MAX_PAGE_SIZE = 1000
 /** Prefix that lets people and secret scanners recognize a leaked token. */
 const TOKEN_PREFIX = 'skep_'
 
-export class Credentials {
+export class CredentialManager {
   private readonly dependencies: CredentialDependencies
-  private tokens: { readonly revision: number; readonly all: readonly Credential[] } = {
-    revision: -1,
-    all: [],
+  private tokenCache: { readonly cachedRevision: number; readonly issuedTokens: readonly Credential[] } = {
+    cachedRevision: -1,
+    issuedTokens: [],
   }
 
   constructor(dependencies: CredentialDependencies) {
@@ -79,7 +79,7 @@ export class Credentials {
    * Returns one page of passkeys or client keys, starting at index `slot` of the credential table. Listing
    * all passkeys or keys at once would block the event loop.
    */
-  page(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
+  readPage(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
     return readCredentialPage(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
   }
 
@@ -89,11 +89,12 @@ export class Credentials {
   }
 
   /** Looks up an issued token by its SHA-256 hash. */
-  readonly token = (digest: Uint8Array): StoredToken | null => {
+  readonly findTokenByDigest = (digest: Uint8Array): StoredToken | null => {
     const { store } = this.dependencies
     const revision = credentialsRevision(store)
-    if (revision !== this.tokens.revision) this.tokens = { revision, all: listCredentials(store, 'token') }
-    return tokenLookup(this.tokens.all)(digest)
+    if (revision !== this.tokenCache.cachedRevision)
+      this.tokenCache = { cachedRevision: revision, issuedTokens: listCredentials(store, 'token') }
+    return createTokenLookup(this.tokenCache.issuedTokens)(digest)
   }
 
   /**
@@ -101,34 +102,51 @@ export class Credentials {
    * yet.
    */
   secretOf(credential: Credential): string | null {
-    const { generation, passkeyKey, clientSecret } = credentialKeys(this.dependencies.store)
+    const {
+      generation: keyGeneration,
+      signingKey,
+      clientKeySecret,
+    } = readSigningKeys(this.dependencies.store)
     if (credential.kind === 'passkey')
-      return passkeyKey && encodePasskey({ ...credential, key: passkeyKey, generation })
+      return signingKey && encodePasskey({ ...credential, signingKey, keyGeneration })
     return (
-      clientSecret && clientKeyLine({ ...credential, secret: keySecret(clientSecret, credential.number) })
+      clientKeySecret &&
+      clientKeyLine({ ...credential, secret: deriveClientKeySecret(clientKeySecret, credential.number) })
     )
   }
 
-  add({ lifetimeSeconds, ...fields }: CredentialRequest): Promise<AddedCredential | ChangeFailure> {
-    const { serialize, commit, nowMs = Date.now } = this.dependencies
+  add({ lifetimeSeconds, ...fields }: CredentialRequest): Promise<AddedCredential | AdminChangeFailure> {
+    const { runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
     const request = { ...fields, name: normalizeName(fields.name) }
-    return serialize(async () => {
+    return runExclusively(async () => {
       const { kind, name } = request
-      const versionError = this.versionError()
+      const versionError = this.checkClusterVersion()
       if (versionError !== null) return versionError
-      const token = kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_BYTES).toString('base64url')}` : ''
+      const token =
+        kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_RANDOM_BYTES).toString('base64url')}` : ''
       const createdSeconds = Math.floor(nowMs() / 1000)
       const expirySeconds = lifetimeSeconds === 0 ? 0 : createdSeconds + lifetimeSeconds
-      const candidate = { ...request, expirySeconds, ...(token !== '' && { tokenHash: digestOf(token) }) }
+      const candidate = {
+        ...request,
+        expirySeconds,
+        ...(token !== '' && { tokenHash: tokenDigestOf(token) }),
+      }
       const problem =
-        kind === 'token' && name === ROOT_TOKEN_NAME ? ROOT_NAME_RESERVED : validateCredential(candidate)
+        kind === 'token' && name === ROOT_TOKEN_NAME
+          ? ROOT_NAME_RESERVED_MESSAGE
+          : validateCredential(candidate)
       if (problem !== null) return { kind: 'invalid', reason: problem }
       if (this.findByName(kind, name) !== null) return nameTakenFailure(kind, name)
       if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
         return { kind: 'full', reason: `the limit of ${MAX_TOKENS} tokens is reached; revoke unused tokens` }
-      const mark = randomBytes(4).readUInt32LE()
-      const result = await commit(
-        addCredentialEntry({ ...candidate, madeSeconds: createdSeconds, mark, spare: randomBytes(64) }),
+      const proposalId = randomBytes(4).readUInt32LE()
+      const result = await commitEntry(
+        addCredentialEntry({
+          ...candidate,
+          createdAtSeconds: createdSeconds,
+          proposalId,
+          initialSigningKeyBytes: randomBytes(64),
+        }),
       )
       if (result.kind !== 'done') return result
       const credential = this.findByName(kind, name)
@@ -137,18 +155,19 @@ export class Credentials {
           kind: 'full',
           reason: `the limit of ${MAX_CREDENTIALS} credentials is reached; revoke unused credentials`,
         }
-      if (credential.mark !== mark) return nameTakenFailure(kind, name)
-      // Adding a credential generates the cluster's keys if there were none.
-      return { kind: 'done', credential, text: token === '' ? this.secretOf(credential)! : token }
+      if (credential.proposalId !== proposalId) return nameTakenFailure(kind, name)
+      // `secretOf` cannot return null here: adding a credential also creates the keys that secrets derive
+      // from.
+      return { kind: 'done', credential, secretText: token === '' ? this.secretOf(credential)! : token }
     })
   }
 
-  revoke(kind: CredentialKind, name: string): Promise<ChangeResult> {
-    const { serialize, commit } = this.dependencies
-    return serialize(async () =>
+  revoke(kind: CredentialKind, name: string): Promise<AdminChangeResult> {
+    const { runExclusively, commitEntry } = this.dependencies
+    return runExclusively(async () =>
       this.findByName(kind, name) === null
         ? notFoundFailure(kind, name)
-        : await commit(revokeCredentialEntry({ kind, name: normalizeName(name) })),
+        : await commitEntry(revokeCredentialEntry({ kind, name: normalizeName(name) })),
     )
   }
 
@@ -156,28 +175,32 @@ export class Credentials {
    * Rotates the passkey signing key. Passkeys signed with the previous key stay valid until the next
    * rotation.
    */
-  rotate(): Promise<ChangeResult> {
-    const { serialize, commit } = this.dependencies
-    return serialize(
-      async () => this.versionError() ?? (await commit(rotateKeyEntry({ key: randomBytes(32) }))),
+  rotatePasskeyKey(): Promise<AdminChangeResult> {
+    const { runExclusively, commitEntry } = this.dependencies
+    return runExclusively(
+      async () =>
+        this.checkClusterVersion() ?? (await commitEntry(rotateSigningKeyEntry({ key: randomBytes(32) }))),
     )
   }
 
   /** Generation of the current passkey signing key. */
-  get generation(): number {
-    return credentialKeys(this.dependencies.store).generation
+  get passkeyKeyGeneration(): number {
+    return readSigningKeys(this.dependencies.store).generation
   }
 
-  private versionError(): ChangeFailure | null {
+  private checkClusterVersion(): AdminChangeFailure | null {
     const { clusterVersion } = this.dependencies.store
     return clusterVersion >= CREDENTIALS_MIN_VERSION
       ? null
-      : { kind: 'refused', reason: clusterVersionMessage(clusterVersion) }
+      : { kind: 'refused', reason: clusterVersionTooLowMessage(clusterVersion) }
   }
 }
 
-/** Returns a lookup by SHA-256 hash. It compares against every token in constant time. */
-export const tokenLookup =
+/**
+ * Returns a function that finds a token by its SHA-256 hash. It compares against every token in constant
+ * time.
+ */
+export const createTokenLookup =
   (tokens: readonly Credential[]) =>
   (digest: Uint8Array): StoredToken | null => {
     const found = tokens.filter(({ tokenHash }) => includesDigest(digest, [tokenHash!]))[0]
@@ -187,19 +210,19 @@ export const tokenLookup =
 /** Normalizes a name to Unicode NFC, so that composed and decomposed forms of é are equal. */
 const normalizeName = (name: string): string => name.normalize()
 
-const ROOT_NAME_RESERVED = `the name ${ROOT_TOKEN_NAME} is reserved for tokens derived from the network key; choose another name`
+const ROOT_NAME_RESERVED_MESSAGE = `the name ${ROOT_TOKEN_NAME} is reserved for tokens derived from the network key; choose another name`
 
-const nameTakenFailure = (kind: CredentialKind, name: string): ChangeFailure => ({
+const nameTakenFailure = (kind: CredentialKind, name: string): AdminChangeFailure => ({
   kind: 'conflict',
   reason: `a ${kind} named ${name} already exists; revoke it first or choose another name`,
 })
 
-export const notFoundFailure = (kind: CredentialKind, name: string): ChangeFailure => ({
+export const notFoundFailure = (kind: CredentialKind, name: string): AdminChangeFailure => ({
   kind: 'missing',
   reason: `there is no ${kind} named ${name}`,
 })
 
 /** Returns the error message for a feature that needs a higher cluster version. */
-export const clusterVersionMessage = (level: number): string =>
+export const clusterVersionTooLowMessage = (level: number): string =>
   `cluster version ${level} does not support this operation; the cluster version is raised automatically ` +
   'some time after all replicas are upgraded (see skep ctl status)'

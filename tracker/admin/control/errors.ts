@@ -1,11 +1,11 @@
-// Maps failed changes to Connect error codes.
+// Maps failed administrative changes, such as to settings or credentials, to Connect error codes.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import type { ChangeFailure } from './changes.ts'
+import type { AdminChangeFailure } from './changes.ts'
 
 /** Throws a `ConnectError` with the matching code unless the change succeeded. */
-export function assertChanged<T extends { readonly kind: 'done' }>(
-  changed: T | ChangeFailure,
+export function assertChangeSucceeded<T extends { readonly kind: 'done' }>(
+  changed: T | AdminChangeFailure,
 ): asserts changed is T {
   if (changed.kind === 'done') return
   const code = {

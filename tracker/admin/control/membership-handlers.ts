@@ -9,61 +9,73 @@ import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
-export type MemberCalls = Pick<ReplicaHandle, 'members' | 'events' | 'fault' | 'injectLocalFault' | 'status'>
+export type MembershipOperations = Pick<
+  ReplicaHandle,
+  'changeMembership' | 'clusterEventsAfter' | 'injectNetworkFault' | 'injectLocalFault' | 'status'
+>
 
-type Handlers = Pick<
+type MembershipHandlers = Pick<
   ServiceImpl<typeof Cluster>,
   'promoteMembers' | 'demoteMembers' | 'removeMember' | 'transferLeadership' | 'events' | 'injectFault'
 >
 
 /** Interval at which an Events stream polls the replica's event log for new events. */
-const EVENT_POLL_MS = 200
+const EVENT_LOG_POLL_INTERVAL_MS = 200
 /** Maximum duration of an injected fault, so that it ends even if the client is gone. */
-const MAX_FAULT_MS = 600_000
+const MAX_FAULT_DURATION_MS = 600_000
 const MAX_INJECTED_DELAY_MS = 60_000
 
 const FAULTS_DISABLED_MESSAGE = 'fault injection is disabled; start this replica with --allow-faults'
 
-const CUT_DIRECTIONS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
+const LINK_CUT_DIRECTIONS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 
 /**
  * Returns the control API handlers for membership, the event log and fault injection. `replica` throws the
  * client-facing error if the replica is not a member yet.
  */
-export function membershipHandlers(replica: () => MemberCalls): Handlers {
-  const submit = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
-    const { ok, message, retryable } = await replica().members(request)
+export function membershipHandlers(replica: () => MembershipOperations): MembershipHandlers {
+  const submit = async (
+    request: Parameters<MembershipOperations['changeMembership']>[0],
+  ): Promise<{ message: string }> => {
+    const { ok, message, retryable } = await replica().changeMembership(request)
     if (ok) return { message }
     throw new ConnectError(message, retryable ? Code.Unavailable : Code.FailedPrecondition)
   }
   return {
-    promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireMembers(members) }),
-    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireMembers(members) }),
-    removeMember: ({ member }) => submit({ kind: 'remove', target: requireMembers([member])[0]! }),
+    promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireMemberNames(members) }),
+    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireMemberNames(members) }),
+    removeMember: ({ member }) => submit({ kind: 'remove', target: requireMemberNames([member])[0]! }),
     transferLeadership: ({ member }) => submit({ kind: 'transfer', to: member }),
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
       do {
-        for (const { number, at, kind, term, member, name, memberNumber, detail } of await replica().events(
-          seen,
-        )) {
+        for (const {
+          number,
+          at,
+          kind,
+          term,
+          member,
+          name,
+          memberNumber,
+          detail,
+        } of await replica().clusterEventsAfter(seen)) {
           seen = number
           const ids = { number: BigInt(number), term: BigInt(term), memberId: BigInt(member) }
           yield { ...ids, at, kind, memberName: name, memberNumber, detail }
         }
-        if (follow) await wait(EVENT_POLL_MS, undefined, { signal, ref: false }).catch(() => {})
+        if (follow) await wait(EVENT_LOG_POLL_INTERVAL_MS, undefined, { signal, ref: false }).catch(() => {})
       } while (follow && !signal.aborted)
     },
     async injectFault({ member, cut, delayMs, loss, durationMs, own }) {
       const linkFault = {
-        ...(cut !== Cut.UNSPECIFIED && { cut: CUT_DIRECTIONS[cut] }),
+        ...(cut !== Cut.UNSPECIFIED && { cut: LINK_CUT_DIRECTIONS[cut] }),
         ...(delayMs > 0 && { delayMs }),
         ...(loss > 0 && { loss }),
         untilMs: monotonicMs() + durationMs,
       }
-      if (durationMs > MAX_FAULT_MS || delayMs > MAX_INJECTED_DELAY_MS || !(loss >= 0 && loss <= 1))
+      if (durationMs > MAX_FAULT_DURATION_MS || delayMs > MAX_INJECTED_DELAY_MS || !(loss >= 0 && loss <= 1))
         throw new ConnectError(
-          `duration_ms must be at most ${MAX_FAULT_MS}, delay_ms at most ${MAX_INJECTED_DELAY_MS}, and loss from 0 to 1`,
+          `duration_ms must be at most ${MAX_FAULT_DURATION_MS}, delay_ms at most ${MAX_INJECTED_DELAY_MS}, and loss from 0 to 1`,
           Code.InvalidArgument,
         )
       if (own !== OwnFault.UNSPECIFIED) {
@@ -73,8 +85,8 @@ export function membershipHandlers(replica: () => MemberCalls): Handlers {
             'own cannot be combined with member, cut or loss, and takes delay_ms if and only if it is OWN_FAULT_SLOW_DISK',
             Code.InvalidArgument,
           )
-        const slow = { kind: 'slow disk', delayMs, forMs: durationMs } as const
-        const request = own === OwnFault.PAUSE ? ({ kind: 'pause', forMs: durationMs } as const) : slow
+        const slow = { kind: 'slow disk', delayMs, durationMs } as const
+        const request = own === OwnFault.PAUSE ? ({ kind: 'pause', durationMs } as const) : slow
         if (!(await replica().injectLocalFault(request)))
           throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
         return {}
@@ -82,25 +94,27 @@ export function membershipHandlers(replica: () => MemberCalls): Handlers {
       if (durationMs > 0 && Object.keys(linkFault).length === 1)
         throw new ConnectError('a fault needs cut, delay_ms or loss', Code.InvalidArgument)
       const { members } = await replica().status()
-      const other = members.find((m) => !m.self && [m.name, String(m.number), String(m.id)].includes(member))
+      const other = members.find(
+        (m) => !m.isLocalReplica && [m.name, String(m.shortMemberId), String(m.id)].includes(member),
+      )
       if (other === undefined)
         throw new ConnectError(`there is no other member named ${member}`, Code.InvalidArgument)
-      if (!(await replica().fault(other.id, durationMs === 0 ? null : linkFault)))
+      if (!(await replica().injectNetworkFault(other.id, durationMs === 0 ? null : linkFault)))
         throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
       return {}
     },
   }
 }
 
-function requireMembers(members: readonly string[]): readonly string[] {
+function requireMemberNames(members: readonly string[]): readonly string[] {
   if (members.length > 0 && members.every((member) => member !== '')) return members
   throw new ConnectError('a member name or ID is required', Code.InvalidArgument)
 }
 
 /** Returns a message that names the leader to contact, or '' if this replica is the leader. */
-export async function redirectToLeader(replica: Pick<ReplicaHandle, 'status'>): Promise<string> {
-  const { role, leader, members } = await replica.status()
+export async function leaderRedirectMessage(replica: Pick<ReplicaHandle, 'status'>): Promise<string> {
+  const { role, leaderId, members } = await replica.status()
   if (role === 'leader') return ''
-  const leaderMember = members.find((member) => member.id === leader)
+  const leaderMember = members.find((member) => member.id === leaderId)
   return notLeaderMessage(leaderMember?.name ?? '', leaderMember?.controlAddress ?? '')
 }

@@ -8,7 +8,7 @@ type PasskeyMetric = {
   readonly name: string
   readonly kind: 'gauge' | 'counter'
   readonly help: string
-  readonly read: (passkey: Credential) => number
+  readonly readValue: (passkey: Credential) => number
 }
 
 /** The per-passkey metrics. docs/reference/metrics.md is generated from this table. */
@@ -17,25 +17,25 @@ export const PASSKEY_METRICS: readonly PasskeyMetric[] = [
     name: 'skep_passkey_uploaded_bytes_total',
     kind: 'counter',
     help: 'Uploaded bytes reported by clients with this passkey',
-    read: (t) => t.uploadedBytes,
+    readValue: (t) => t.uploadedBytes,
   },
   {
     name: 'skep_passkey_downloaded_bytes_total',
     kind: 'counter',
     help: 'Downloaded bytes reported by clients with this passkey',
-    read: (t) => t.downloadedBytes,
+    readValue: (t) => t.downloadedBytes,
   },
   {
     name: 'skep_passkey_announces_total',
     kind: 'counter',
     help: 'Announces whose bytes were counted',
-    read: (t) => t.announces,
+    readValue: (t) => t.announces,
   },
   {
     name: 'skep_passkey_peers',
     kind: 'gauge',
     help: 'Current peers with this passkey',
-    read: (t) => t.peers,
+    readValue: (t) => t.peers,
   },
 ]
 
@@ -43,16 +43,16 @@ export const PASSKEY_METRICS: readonly PasskeyMetric[] = [
  * Yields the metrics in Prometheus text format 0.0.4, returning to the event loop between pages. `page`
  * returns the passkeys from an index of the credential table onward.
  */
-export async function* passkeyMetrics(page: (slot: number) => CredentialPage): AsyncGenerator<string> {
-  for (const { name, help, kind, read } of PASSKEY_METRICS) {
+export async function* renderPasskeyMetrics(page: (slot: number) => CredentialPage): AsyncGenerator<string> {
+  for (const { name, help, kind, readValue } of PASSKEY_METRICS) {
     yield `# HELP ${name} ${help}\n# TYPE ${name} ${kind}\n`
     let slot = 0
     do {
-      const { found, next } = page(slot)
-      yield found
-        .map((passkey) => `${name}{passkey="${escapeLabelValue(passkey.name)}"} ${read(passkey)}\n`)
+      const { credentials, nextPageSlot } = page(slot)
+      yield credentials
+        .map((passkey) => `${name}{passkey="${escapeLabelValue(passkey.name)}"} ${readValue(passkey)}\n`)
         .join('')
-      slot = next
+      slot = nextPageSlot
       await setImmediate()
     } while (slot !== 0)
   }

@@ -5,30 +5,34 @@
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
-import { replaceEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
+import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { RESTORE_MIN_VERSION } from '../../swarm/snapshot/replace.ts'
 import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
-import { C_RESTORED } from '../../swarm/table/layout.ts'
+import { CTRL_LAST_RESTORE_ID_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import type { ChangeResult, Propose } from './changes.ts'
+import type { AdminChangeResult, ProposeEntry } from './changes.ts'
 
 /**
  * How long to keep proposing one Raft log entry of a restore. The state machine discards an unfinished
  * restore after twice this time.
  */
 const PROPOSE_TIMEOUT_MS = 30_000
-const PROPOSE_RETRY_MS = 50
+const PROPOSE_RETRY_DELAY_MS = 50
 
 export type RestoreRequest = {
   readonly replaceClusterId: string
   readonly chunk: Uint8Array
   readonly chunkCount?: number | undefined
 }
-export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<ChangeResult>
+export type RestoreBackupFunction = (requests: AsyncIterable<RestoreRequest>) => Promise<AdminChangeResult>
 
-export function createRestore(store: Store, propose: Propose, leaderHint: () => Promise<string>): Restore {
+export function createRestoreFunction(
+  store: Store,
+  propose: ProposeEntry,
+  leaderHint: () => Promise<string>,
+): RestoreBackupFunction {
   let busy = false
   return async (requests) => {
     if (busy)
@@ -47,20 +51,20 @@ export function createRestore(store: Store, propose: Propose, leaderHint: () => 
 
 class RestoreOperation {
   private readonly store: Store
-  private readonly propose: Propose
-  private readonly leaderHint: () => Promise<string>
-  private readonly id: readonly [number, number]
-  private readonly validator = new RestoreChunkValidator()
+  private readonly propose: ProposeEntry
+  private readonly leaderRedirectMessage: () => Promise<string>
+  private readonly restoreId: readonly [number, number]
+  private readonly chunkValidator = new RestoreChunkValidator()
 
-  constructor(store: Store, propose: Propose, leaderHint: () => Promise<string>) {
+  constructor(store: Store, propose: ProposeEntry, leaderHint: () => Promise<string>) {
     this.store = store
     this.propose = propose
-    this.leaderHint = leaderHint
+    this.leaderRedirectMessage = leaderHint
     const bytes = randomBytes(8)
-    this.id = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
+    this.restoreId = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
   }
 
-  async run(requests: AsyncIterable<RestoreRequest>): Promise<ChangeResult> {
+  async run(requests: AsyncIterable<RestoreRequest>): Promise<AdminChangeResult> {
     let replace: string | null = null
     let number = 0
     for await (const { replaceClusterId, chunk, chunkCount } of requests) {
@@ -70,7 +74,7 @@ class RestoreOperation {
         replace = replaceClusterId
       }
       if (chunkCount !== undefined) {
-        if (chunkCount === number) return await this.activate(number, replace === '')
+        if (chunkCount === number) return await this.activateRestoredTable(number, replace === '')
         return {
           kind: 'invalid',
           reason: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
@@ -78,10 +82,15 @@ class RestoreOperation {
       }
       const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
       const problem =
-        chunk.length % 4 === 0 ? this.validator.validate(words) : 'its length is not a multiple of 4 bytes'
+        chunk.length % 4 === 0
+          ? this.chunkValidator.validate(words)
+          : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
         return { kind: 'invalid', reason: `chunk ${number}: ${problem}; nothing was replaced` }
-      const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)
+      const outcome = await this.proposeOrDescribeFailure(
+        restoreChunkEntry(this.restoreId, number, words),
+        () => false,
+      )
       if (outcome !== '') return { kind: 'refused', reason: `nothing was replaced: ${outcome}` }
       number++
     }
@@ -89,9 +98,9 @@ class RestoreOperation {
   }
 
   /** Returns why the restore cannot start, or null if it can. */
-  private async checkPreconditions(replace: string): Promise<ChangeResult | null> {
+  private async checkPreconditions(replace: string): Promise<AdminChangeResult | null> {
     const { store } = this
-    const leader = await this.leaderHint()
+    const leader = await this.leaderRedirectMessage()
     if (leader !== '') return { kind: 'refused', reason: leader }
     if (store.clusterVersion < RESTORE_MIN_VERSION)
       return {
@@ -114,10 +123,15 @@ class RestoreOperation {
     return null
   }
 
-  private async activate(chunkCount: number, onlyEmpty: boolean): Promise<ChangeResult> {
-    const { store, id } = this
-    const done = (): boolean => store.control[C_RESTORED] === id[0] && store.control[C_RESTORED + 1] === id[1]
-    const outcome = await this.proposeWithRetry(replaceEntry(id, chunkCount, onlyEmpty), done)
+  private async activateRestoredTable(chunkCount: number, onlyEmpty: boolean): Promise<AdminChangeResult> {
+    const { store, restoreId } = this
+    const done = (): boolean =>
+      store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET] === restoreId[0] &&
+      store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET + 1] === restoreId[1]
+    const outcome = await this.proposeOrDescribeFailure(
+      replaceSwarmsEntry(restoreId, chunkCount, onlyEmpty),
+      done,
+    )
     if (done()) return { kind: 'done' }
     if (outcome !== '')
       return {
@@ -136,14 +150,14 @@ class RestoreOperation {
    * Proposes an entry until it is committed or `done` returns true. Returns '' on success, or else the reason
    * for giving up.
    */
-  private async proposeWithRetry(entry: Uint8Array, done: () => boolean): Promise<string> {
+  private async proposeOrDescribeFailure(entry: Uint8Array, done: () => boolean): Promise<string> {
     for (const untilMs = monotonicMs() + PROPOSE_TIMEOUT_MS; ; ) {
       const outcome = await this.propose(entry)
       if (outcome === 'committed' || done()) return ''
-      const leader = await this.leaderHint()
+      const leader = await this.leaderRedirectMessage()
       if (leader !== '') return `the leader changed: ${leader}`
       if (monotonicMs() > untilMs) return 'the cluster cannot store changes now'
-      await wait(PROPOSE_RETRY_MS)
+      await wait(PROPOSE_RETRY_DELAY_MS)
     }
   }
 }

@@ -9,34 +9,34 @@ import { type TestContext, test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { INVALID_TOKEN_BURST } from '../auth/token-rate-limit.ts'
-import { Tokens } from '../auth/tokens.ts'
-import { clusterRoutes } from './cluster.ts'
-import { RUNNING_STUBS } from './fixture.case.ts'
+import { TokenAuthenticator } from '../auth/tokens.ts'
+import { clusterServiceRoutes } from './cluster.ts'
+import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixture.case.ts'
 import { startControlServer } from './server.ts'
 
-const TOKEN = 'a-token-of-the-owner'
+const ROOT_TOKEN = 'a-token-of-the-owner'
 
-async function startFixture(t: TestContext) {
-  const tokens = new Tokens()
-  tokens.setRoot([TOKEN])
+async function startControlApi(t: TestContext) {
+  const tokens = new TokenAuthenticator()
+  tokens.setRootTokens([ROOT_TOKEN])
   const server = await startControlServer({
     controlHost: '127.0.0.1',
     controlPort: 0,
     tokens,
-    audit: () => {},
-    routes: clusterRoutes({
+    onAuditRecord: () => {},
+    registerRoutes: clusterServiceRoutes({
       status: async () => ({ name: 'r0', state: State.SERVING }),
       memberOperations: () => null,
-      pendingReason: () => '',
+      membershipPendingReason: () => '',
       drain: async () => '',
       stop: () => {},
-      ...RUNNING_STUBS,
+      ...ALWAYS_RUNNING_REPLICA_STUBS,
     }),
-    live: () => ({ ok: true, reason: '' }),
+    checkLiveness: () => ({ ok: true, reason: '' }),
   })
   t.after(() => server.stop())
   const { port } = server
-  const owner = clusterClient(`http://127.0.0.1:${port}`, [TOKEN])
+  const owner = clusterClient(`http://127.0.0.1:${port}`, [ROOT_TOKEN])
   return { server, port, tokens, owner }
 }
 
@@ -61,24 +61,24 @@ async function openConnections(
   return sockets
 }
 
-const requestHead = 'POST /skep.cluster.v1.Cluster/Status HTTP/1.1\r\nhost: 127.0.0.1\r\n'
+const unfinishedRequestHeaders = 'POST /skep.cluster.v1.Cluster/Status HTTP/1.1\r\nhost: 127.0.0.1\r\n'
 
 for (const [label, bytes] of [
-  ['unfinished headers', requestHead],
-  ['unfinished bodies without the token', `${requestHead}content-length: 100\r\n\r\n{`],
+  ['unfinished headers', unfinishedRequestHeaders],
+  ['unfinished bodies without the token', `${unfinishedRequestHeaders}content-length: 100\r\n\r\n{`],
   ['no data', ''],
   ['only the HTTP/2 preface', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
 ] as const)
   test(`200 connections with ${label} do not lock out an authenticated client`, async (t) => {
-    const { port, owner, server } = await startFixture(t)
+    const { port, owner, server } = await startControlApi(t)
     await openConnections(t, port, 200, bytes)
     assert.equal((await owner.status({}, { timeoutMs: 5000 })).name, 'r0')
-    if (!bytes.endsWith('{')) assert.ok(server.counts.unauthenticatedEvicted >= 200 - 64)
+    if (!bytes.endsWith('{')) assert.ok(server.counters.unauthenticatedEvicted >= 200 - 64)
   })
 
 test('a client gets an error at the limit of authenticated connections, and connects once one is free', async (t) => {
-  const { port, owner } = await startFixture(t)
-  const unfinished = `${requestHead}authorization: Bearer ${TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
+  const { port, owner } = await startControlApi(t)
+  const unfinished = `${unfinishedRequestHeaders}authorization: Bearer ${ROOT_TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
   const busySockets = await openConnections(t, port, 64, unfinished)
   // The limit of authenticated connections is reached, so the request fails immediately instead of timing
   // out.
@@ -93,7 +93,7 @@ test('a client gets an error at the limit of authenticated connections, and conn
     }
 })
 
-function postStatus(port: number, token: string, body = '{}') {
+function postStatusRequest(port: number, token: string, body = '{}') {
   return new Promise<{ status: number; text: string; retryAfter: string | undefined }>((resolve, reject) => {
     const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
     const path = '/skep.cluster.v1.Cluster/Status'
@@ -112,29 +112,29 @@ function postStatus(port: number, token: string, body = '{}') {
 }
 
 test('invalid tokens are counted and rate-limited, while a valid token from the same address works', async (t) => {
-  const { port, owner, server } = await startFixture(t)
+  const { port, owner, server } = await startControlApi(t)
   for (let i = 0; i < INVALID_TOKEN_BURST; i++)
-    assert.equal((await postStatus(port, `wrong-${i}`)).status, 401)
-  const { status, text, retryAfter } = await postStatus(port, 'wrong-again')
+    assert.equal((await postStatusRequest(port, `wrong-${i}`)).status, 401)
+  const { status, text, retryAfter } = await postStatusRequest(port, 'wrong-again')
   assert.equal(status, 429)
   assert.match(text, /too many invalid tokens from 127\.0\.0\.1/)
   assert.ok(Number(retryAfter) >= 1)
   assert.equal((await owner.status({})).name, 'r0')
-  assert.equal((await postStatus(port, TOKEN)).status, 200)
-  assert.equal(server.counts.wrongTokens, INVALID_TOKEN_BURST + 1)
-  assert.equal(server.counts.wrongTokensLimited, 1)
+  assert.equal((await postStatusRequest(port, ROOT_TOKEN)).status, 200)
+  assert.equal(server.counters.wrongTokens, INVALID_TOKEN_BURST + 1)
+  assert.equal(server.counters.wrongTokensLimited, 1)
   assert.match(server.warnings().join(), /^127\.0\.0\.1 sent 21 invalid tokens to the control API/)
 })
 
 test('a large request with an invalid token gets a response, not a connection reset', async (t) => {
-  const { port } = await startFixture(t)
-  const { status, text } = await postStatus(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)
+  const { port } = await startControlApi(t)
+  const { status, text } = await postStatusRequest(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)
   assert.equal(status, 401)
   assert.match(text, /invalid token/)
 })
 
 test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t) => {
-  const { port } = await startFixture(t)
+  const { port } = await startControlApi(t)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const stream = session.request({ ':method': 'POST', ':path': '/x', authorization: 'Bearer wrong' })
   stream.end('{}')
@@ -145,10 +145,10 @@ test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t)
 })
 
 test('open streams end when the network key that their token was derived from is removed', async (t) => {
-  const { owner, tokens } = await startFixture(t)
+  const { owner, tokens } = await startControlApi(t)
   const watched = (async () => {
     for await (const { status } of owner.watch({ periodMs: 100 }))
-      if (status?.name === 'r0') tokens.setRoot(['the-next-token-of-the-owner'])
+      if (status?.name === 'r0') tokens.setRootTokens(['the-next-token-of-the-owner'])
   })()
   await assert.rejects(watched)
 })

@@ -20,34 +20,34 @@ import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { acceptDeprecatedNames } from '../../frontend/rpc/aliases.ts'
 import { HandshakeLimiter, KnownNetworks } from '../../replica/transport/handshake-limits.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { Sweeper } from '../../threads/sweeper.ts'
+import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { type AuthRejection, authenticate } from '../auth/guard.ts'
 import { InvalidTokenLimiter } from '../auth/token-rate-limit.ts'
-import type { PresentedToken, Tokens } from '../auth/tokens.ts'
+import type { PresentedToken, TokenAuthenticator } from '../auth/tokens.ts'
 import {
   type AuditRecord,
-  CALLER_KEY,
-  type CallerInfo,
+  CALLER_CONTEXT_KEY,
+  type CallerWithAddress,
   createAuditInterceptor,
   createAuthorizer,
 } from './audit.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
-const UNAUTHENTICATED_LIMITS = { max: 64, maxPerNetwork: 32, timeoutMs: 10_000 }
+const UNAUTHENTICATED_CONNECTION_LIMITS = { maxPendingHandshakes: 64, maxPerNetwork: 32, timeoutMs: 10_000 }
 /** Maximum number of authenticated connections. */
 const MAX_AUTHENTICATED_CONNECTIONS = 64
 /** Maximum request size. A list of 131,072 info hashes takes 3 MiB. */
 const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 /** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
-const BODY_TIMEOUT_MS = 60_000
-const RESTORE_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
+const REQUEST_BODY_TIMEOUT_MS = 60_000
+const RESTORE_RPC_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
 /** URL paths of the per-passkey metrics. /metrics/tickets is a deprecated alias. */
 const PASSKEY_METRICS_PATHS = ['/metrics/passkeys', '/metrics/tickets']
 /** Idle timeout between requests, including the next request's headers. */
 const IDLE_TIMEOUT_MS = 60_000
-const LOOPBACK = /^(::ffff:)?127\.|^::1$/
+const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
 /** Interval at which the tokens of open connections are revalidated. */
-const TOKEN_RECHECK_MS = 100
+const TOKEN_RECHECK_INTERVAL_MS = 100
 
 export type ControlServerOptions = {
   readonly controlHost: string
@@ -56,20 +56,20 @@ export type ControlServerOptions = {
    * Validates bearer tokens. It is called for every request, because tokens can be revoked and keys rotated
    * at runtime.
    */
-  readonly tokens: Pick<Tokens, 'authenticate' | 'isStillValid'>
+  readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'isStillValid'>
   /** Called with each audit record. */
-  readonly audit: (audited: AuditRecord) => void
+  readonly onAuditRecord: (audited: AuditRecord) => void
   /** Allowed host names, in addition to the machine's own. */
-  readonly names?: readonly string[]
-  readonly routes: (router: ConnectRouter) => void
+  readonly allowedHostNames?: readonly string[]
+  readonly registerRoutes: (router: ConnectRouter) => void
   /**
    * TLS settings, or null for plaintext only. In `required` mode, plaintext is accepted only from loopback.
    */
   readonly tls?: ControlTls | null
   /** Liveness check for GET /health, which needs no token. */
-  readonly live: () => { readonly ok: boolean; readonly reason: string }
+  readonly checkLiveness: () => { readonly ok: boolean; readonly reason: string }
   /** Produces the body of GET /metrics/passkeys, which accepts a token of any role. */
-  readonly passkeyMetrics?: () => AsyncIterable<string>
+  readonly renderPasskeyMetrics?: () => AsyncIterable<string>
 }
 
 export type ControlTls = {
@@ -77,17 +77,17 @@ export type ControlTls = {
   readonly certificate: { readonly value: Certificate }
 }
 
-/** The server's counters and their help texts. */
-export const CONTROL_COUNTERS = {
+/** The help text of each control API server counter, by counter name. */
+export const CONTROL_COUNTER_HELP = {
   unauthenticatedEvicted: 'Unauthenticated connections closed to make room for newer ones',
   unauthenticatedTimedOut: 'Connections that did not authenticate in time',
   wrongTokens: 'Requests with an invalid token',
   wrongTokensLimited: 'Invalid tokens over the per-address rate limit, which get a delayed 429',
 } as const
 
-export type ControlCounts = Record<keyof typeof CONTROL_COUNTERS, number>
+export type ControlCounters = Record<keyof typeof CONTROL_COUNTER_HELP, number>
 
-export const controlCounts = (): ControlCounts => ({
+export const createControlCounters = (): ControlCounters => ({
   unauthenticatedEvicted: 0,
   unauthenticatedTimedOut: 0,
   wrongTokens: 0,
@@ -96,7 +96,7 @@ export const controlCounts = (): ControlCounts => ({
 
 export type ControlServer = {
   readonly port: number
-  readonly counts: Readonly<ControlCounts>
+  readonly counters: Readonly<ControlCounters>
   /** Returns human-readable warnings. */
   warnings(): string[]
   stop(): Promise<void>
@@ -105,13 +105,13 @@ export type ControlServer = {
 type Request = IncomingMessage | Http2ServerRequest
 type Response = ServerResponse | Http2ServerResponse
 
-type DirectResponse = {
+type NonRpcResponse = {
   readonly status: number
   /** A string is sent as is, and an object as JSON. */
   readonly body: object | string
   readonly headers?: Readonly<Record<string, string>>
   /** Delay before sending the response. */
-  readonly delayMs?: number
+  readonly responseDelayMs?: number
 }
 
 /** State of one client connection to the control API. */
@@ -119,16 +119,16 @@ type Connection = {
   readonly socket: Socket
   readonly address: string
   /** Valid tokens presented on this connection, by hash. Empty while it is unauthenticated. */
-  readonly tokens: Map<string, PresentedToken>
+  readonly presentedTokensByDigest: Map<string, PresentedToken>
   /** True if the connection uses TLS. */
-  secure: boolean
-  requests: number
-  idle: NodeJS.Timeout | undefined
+  usesTls: boolean
+  activeRequestCount: number
+  idleTimer: NodeJS.Timeout | undefined
 }
 
 /** Starts the server. Rejects with the error of `listen`, such as EADDRINUSE. */
 export async function startControlServer(options: ControlServerOptions): Promise<ControlServer> {
-  const listener = new ControlListener(options)
+  const listener = new ControlApiServer(options)
   const { server } = listener
   await new Promise<void>((resolve, reject) => {
     server.once('error', reject)
@@ -139,64 +139,70 @@ export async function startControlServer(options: ControlServerOptions): Promise
   })
   return {
     port: (server.address() as AddressInfo).port,
-    counts: listener.counts,
-    warnings: () => listener.invalidTokens.warnings(),
+    counters: listener.counters,
+    warnings: () => listener.invalidTokenLimiter.warnings(),
     stop: () => listener.stop(),
   }
 }
 
-class ControlListener {
-  readonly counts = controlCounts()
-  readonly invalidTokens = new InvalidTokenLimiter(monotonicMs)
+class ControlApiServer {
+  readonly counters = createControlCounters()
+  readonly invalidTokenLimiter = new InvalidTokenLimiter(monotonicMs)
   readonly server = createServer((socket) => this.onConnection(socket))
   private readonly options: ControlServerOptions
-  private readonly names: readonly string[]
+  private readonly allowedHostNames: readonly string[]
   private readonly tlsAcceptor: TlsAcceptor | null
   private readonly handleRpc: ReturnType<typeof connectNodeAdapter>
-  private readonly connections = new Map<object, Connection>()
+  private readonly connectionsBySocketOrSession = new Map<object, Connection>()
   /** The authenticated caller of each request. */
-  private readonly callers = new WeakMap<object, CallerInfo>()
-  private readonly authenticated = new Set<Connection>()
-  private readonly knownNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
-  private readonly unauthenticated = new HandshakeLimiter<Connection>(
-    UNAUTHENTICATED_LIMITS,
+  private readonly callersByRequest = new WeakMap<object, CallerWithAddress>()
+  private readonly authenticatedConnections = new Set<Connection>()
+  private readonly authenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
+  private readonly unauthenticatedConnections = new HandshakeLimiter<Connection>(
+    UNAUTHENTICATED_CONNECTION_LIMITS,
     ({ socket }, reason) => {
-      this.counts[reason === 'timeout' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
+      this.counters[reason === 'timeout' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
       socket.destroy()
     },
-    (network) => this.knownNetworks.has(network),
+    (network) => this.authenticatedNetworks.has(network),
   )
-  private readonly http1 = createHttp1((request, response) =>
-    this.onRequest(this.connections.get(request.socket), request, response),
+  private readonly http1Server = createHttp1((request, response) =>
+    this.onRequest(this.connectionsBySocketOrSession.get(request.socket), request, response),
   )
-  private readonly http2 = createHttp2({ settings: { maxConcurrentStreams: 64 } }, (request, response) =>
-    this.onRequest(this.connections.get(request.stream.session!), request, response),
+  private readonly http2Server = createHttp2(
+    { settings: { maxConcurrentStreams: 64 } },
+    (request, response) =>
+      this.onRequest(this.connectionsBySocketOrSession.get(request.stream.session!), request, response),
   )
-  private readonly tokenSweeper = new Sweeper(TOKEN_RECHECK_MS, () => this.recheckTokens())
+  private readonly tokenRecheckTimer = new PeriodicClientSweeper(TOKEN_RECHECK_INTERVAL_MS, () => {
+    this.closeRevokedConnections()
+    return this.authenticatedConnections.size > 0
+  })
 
   constructor(options: ControlServerOptions) {
     this.options = options
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
-    this.names = [hostname(), options.controlHost, ...(options.names ?? [])]
+    this.allowedHostNames = [hostname(), options.controlHost, ...(options.allowedHostNames ?? [])]
     this.handleRpc = connectNodeAdapter({
       routes(router) {
-        options.routes(router)
+        options.registerRoutes(router)
         acceptDeprecatedNames(router)
       },
       readMaxBytes: MAX_REQUEST_BYTES,
       grpcWeb: true,
-      contextValues: (request) => createContextValues().set(CALLER_KEY, this.callers.get(request)!),
+      contextValues: (request) =>
+        createContextValues().set(CALLER_CONTEXT_KEY, this.callersByRequest.get(request)!),
       // Check the caller's role before the request body is read.
-      requestGate: createAuthorizer(options.audit),
-      interceptors: [createAuditInterceptor(options.audit)],
+      requestGate: createAuthorizer(options.onAuditRecord),
+      interceptors: [createAuditInterceptor(options.onAuditRecord)],
     })
   }
 
   stop(): Promise<void> {
-    this.tokenSweeper.stop()
+    this.tokenRecheckTimer.stop()
     return new Promise((resolve) => {
       this.server.close(() => resolve())
-      for (const { socket } of this.connections.values()) socket.destroy()
+      for (const { socket } of this.connectionsBySocketOrSession.values()) socket.destroy()
     })
   }
 
@@ -205,25 +211,25 @@ class ControlListener {
     const connection: Connection = {
       socket,
       address,
-      secure: false,
-      tokens: new Map(),
-      requests: 0,
-      idle: undefined,
+      usesTls: false,
+      presentedTokensByDigest: new Map(),
+      activeRequestCount: 0,
+      idleTimer: undefined,
     }
-    this.connections.set(socket, connection)
+    this.connectionsBySocketOrSession.set(socket, connection)
     socket.once('close', () => {
-      clearTimeout(connection.idle)
-      this.unauthenticated.remove(connection)
-      this.authenticated.delete(connection)
-      this.connections.delete(socket)
+      clearTimeout(connection.idleTimer)
+      this.unauthenticatedConnections.remove(connection)
+      this.authenticatedConnections.delete(connection)
+      this.connectionsBySocketOrSession.delete(socket)
     })
     socket.on('error', () => socket.destroy())
-    this.unauthenticated.add(connection, address)
+    this.unauthenticatedConnections.add(connection, address)
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return socket.destroy()
       if (this.tlsAcceptor === null || first[0] !== TLS_HANDSHAKE_BYTE)
-        this.dispatch(connection, socket, first)
+        this.dispatchByHttpVersion(connection, socket, first)
       else
         this.tlsAcceptor.accept(
           socket,
@@ -234,28 +240,28 @@ class ControlListener {
   }
 
   private onSecureConnection(connection: Connection, socket: Socket): void {
-    connection.secure = true
-    this.connections.set(socket, connection)
-    socket.once('close', () => this.connections.delete(socket))
+    connection.usesTls = true
+    this.connectionsBySocketOrSession.set(socket, connection)
+    socket.once('close', () => this.connectionsBySocketOrSession.delete(socket))
     socket.on('error', () => socket.destroy())
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) socket.destroy()
-      else this.dispatch(connection, socket, first)
+      else this.dispatchByHttpVersion(connection, socket, first)
     })
   }
 
   /** Hands the socket to the HTTP/1.1 or HTTP/2 server, based on its first plaintext bytes. */
-  private dispatch(connection: Connection, socket: Socket, first: Buffer): void {
+  private dispatchByHttpVersion(connection: Connection, socket: Socket, first: Buffer): void {
     // Every HTTP/2 connection starts with "PRI * HTTP/2.0" (RFC 9113, section 3.4), and PRI is not an
     // HTTP/1.1 method.
     const isHttp2 = first.subarray(0, 3).toString('latin1') === 'PRI'
     if (isHttp2)
-      this.http2.once('session', (session) => {
-        this.connections.set(session, connection)
-        session.once('close', () => this.connections.delete(session))
+      this.http2Server.once('session', (session) => {
+        this.connectionsBySocketOrSession.set(session, connection)
+        session.once('close', () => this.connectionsBySocketOrSession.delete(session))
       })
-    const http = isHttp2 ? this.http2 : this.http1
+    const http = isHttp2 ? this.http2Server : this.http1Server
     socket.unshift(first)
     http.emit('connection', socket)
   }
@@ -266,10 +272,14 @@ class ControlListener {
       request.destroy()
       return
     }
-    const direct = this.checkRequest(connection, request)
+    const direct = this.authenticateOrBuildResponse(connection, request)
     if (direct !== null) {
-      if (direct.delayMs === undefined) this.respond(connection, request, response, direct)
-      else setTimeout(() => this.respond(connection, request, response, direct), direct.delayMs)
+      if (direct.responseDelayMs === undefined) this.sendNonRpcResponse(connection, request, response, direct)
+      else
+        setTimeout(
+          () => this.sendNonRpcResponse(connection, request, response, direct),
+          direct.responseDelayMs,
+        )
       return
     }
     this.enforceTimeouts(connection, request, response)
@@ -278,13 +288,17 @@ class ControlListener {
       ;(response as ServerResponse).writeHead(200, { ...headers, 'cache-control': 'no-store' })
       request.resume()
       // Ignore errors from a client that disconnects early.
-      pipeline(this.options.passkeyMetrics?.() ?? [], response as ServerResponse, () => undefined)
+      pipeline(this.options.renderPasskeyMetrics?.() ?? [], response as ServerResponse, () => undefined)
     } else this.handleRpc(request as IncomingMessage, response as ServerResponse)
   }
 
-  /** Checks a request. Returns the response to send directly, or null if the request may proceed. */
-  private checkRequest(connection: Connection, request: Request): DirectResponse | null {
-    if (this.options.tls?.mode === 'required' && !connection.secure && !LOOPBACK.test(connection.address)) {
+  /** Authenticates a request. Returns an error or /health response, or null if the request may proceed. */
+  private authenticateOrBuildResponse(connection: Connection, request: Request): NonRpcResponse | null {
+    if (
+      this.options.tls?.mode === 'required' &&
+      !connection.usesTls &&
+      !LOOPBACK_ADDRESS_PATTERN.test(connection.address)
+    ) {
       const message = 'this replica requires TLS (--tls required); connect with HTTPS'
       return { status: 403, body: { code: 'permission_denied', message } }
     }
@@ -296,75 +310,79 @@ class ControlListener {
     const result = authenticate(
       headers,
       (token) => this.options.tokens.authenticate(token),
-      this.names,
+      this.allowedHostNames,
       isPublic,
     )
-    if (result.kind === 'refused') return this.reject(connection, result)
-    if (result.kind === 'open') {
-      const { ok, reason } = this.options.live()
+    if (result.kind === 'refused') return this.authFailureResponse(connection, result)
+    if (result.kind === 'public') {
+      const { ok, reason } = this.options.checkLiveness()
       return { status: ok ? 200 : 503, body: { status: ok ? 'ok' : reason } }
     }
-    if (this.markAuthenticated(connection, result.token)) {
+    if (this.tryMarkAuthenticated(connection, result.token)) {
       const from = String(request.headers[RELAYED_HEADER] ?? '')
       const address = isIP(from) === 0 ? connection.address : `${from} via ${connection.address}`
-      this.callers.set(request, { caller: result.token.caller, address })
+      this.callersByRequest.set(request, { caller: result.token.caller, address })
       return null
     }
     const message = `the limit of ${MAX_AUTHENTICATED_CONNECTIONS} authenticated connections is reached; close unused connections`
     return { status: 503, body: { code: 'unavailable', message } }
   }
 
-  private reject(
+  private authFailureResponse(
     connection: Connection,
-    { status, code, message, isInvalidToken }: AuthRejection,
-  ): DirectResponse {
-    if (!isInvalidToken) return { status, body: { code, message } }
-    this.counts.wrongTokens++
-    const { retryAfterSeconds, delayMs } = this.invalidTokens.recordFailure(connection.address)
-    if (retryAfterSeconds === 0) return { status, body: { code, message } }
-    this.counts.wrongTokensLimited++
+    { httpStatus, connectCode, message, isInvalidToken }: AuthRejection,
+  ): NonRpcResponse {
+    if (!isInvalidToken) return { status: httpStatus, body: { code: connectCode, message } }
+    this.counters.wrongTokens++
+    const { retryAfterSeconds, responseDelayMs } = this.invalidTokenLimiter.recordFailure(connection.address)
+    if (retryAfterSeconds === 0) return { status: httpStatus, body: { code: connectCode, message } }
+    this.counters.wrongTokensLimited++
     const more = `too many invalid tokens from ${connection.address}; send a valid token or wait ${retryAfterSeconds} s`
     return {
       status: 429,
       body: { code: 'resource_exhausted', message: more },
       headers: { 'retry-after': String(retryAfterSeconds) },
-      delayMs,
+      responseDelayMs,
     }
   }
 
   /**
    * Marks a connection as authenticated, evicting an idle one if necessary. Returns false if no slot is free.
    */
-  private markAuthenticated(connection: Connection, token: PresentedToken): boolean {
-    this.knownNetworks.add(connection.address)
-    if (connection.tokens.size === 0 && this.authenticated.size >= MAX_AUTHENTICATED_CONNECTIONS) {
-      const idle = [...this.authenticated].find((each) => each.requests === 0)
+  private tryMarkAuthenticated(connection: Connection, token: PresentedToken): boolean {
+    this.authenticatedNetworks.add(connection.address)
+    if (
+      connection.presentedTokensByDigest.size === 0 &&
+      this.authenticatedConnections.size >= MAX_AUTHENTICATED_CONNECTIONS
+    ) {
+      const idle = [...this.authenticatedConnections].find((each) => each.activeRequestCount === 0)
       if (idle === undefined) return false
-      this.authenticated.delete(idle)
+      this.authenticatedConnections.delete(idle)
       idle.socket.destroy()
     }
-    connection.tokens.set(Buffer.from(token.digest).toString('base64'), token)
-    this.unauthenticated.remove(connection)
-    this.tokenSweeper.wake()
-    this.authenticated.add(connection)
+    connection.presentedTokensByDigest.set(Buffer.from(token.tokenDigest).toString('base64'), token)
+    this.unauthenticatedConnections.remove(connection)
+    this.tokenRecheckTimer.resumeNormalRate()
+    this.authenticatedConnections.add(connection)
     return true
   }
 
   /** Enforces the body timeout for a request and the idle timeout after it. */
   private enforceTimeouts(connection: Connection, request: Request, response: Response): void {
     const { socket } = connection
-    clearTimeout(connection.idle)
-    connection.requests++
+    clearTimeout(connection.idleTimer)
+    connection.activeRequestCount++
     const body =
-      request.url === RESTORE_PATH
+      request.url === RESTORE_RPC_PATH
         ? destroyWhenIdle(socket)
-        : setTimeout(() => socket.destroy(), BODY_TIMEOUT_MS)
+        : setTimeout(() => socket.destroy(), REQUEST_BODY_TIMEOUT_MS)
     request.once('end', () => clearTimeout(body))
     request.once('close', () => clearTimeout(body))
     response.once('close', () => {
       clearTimeout(body)
-      if (--connection.requests === 0) connection.idle = setTimeout(() => socket.destroy(), IDLE_TIMEOUT_MS)
-      connection.idle?.unref()
+      if (--connection.activeRequestCount === 0)
+        connection.idleTimer = setTimeout(() => socket.destroy(), IDLE_TIMEOUT_MS)
+      connection.idleTimer?.unref()
     })
   }
 
@@ -373,11 +391,11 @@ class ControlListener {
    * unauthenticated. The rest of the request is drained, within the time limit for unauthenticated
    * connections, so that the client sees the response instead of a reset.
    */
-  private respond(
+  private sendNonRpcResponse(
     connection: Connection,
     request: Request,
     response: Response,
-    direct: DirectResponse,
+    direct: NonRpcResponse,
   ): void {
     const { status } = direct
     const body = typeof direct.body === 'string' ? direct.body : `${JSON.stringify(direct.body)}\n`
@@ -387,7 +405,7 @@ class ControlListener {
       'content-length': Buffer.byteLength(body),
       ...direct.headers,
     }
-    const closeAfterResponse = connection.tokens.size === 0
+    const closeAfterResponse = connection.presentedTokensByDigest.size === 0
     if (request.httpVersionMajor === 1) {
       const http1 = response as ServerResponse
       http1.writeHead(status, closeAfterResponse ? { ...headers, connection: 'close' } : headers)
@@ -407,15 +425,15 @@ class ControlListener {
    * Closes busy connections whose token is no longer valid. Idle connections stay open, because their client
    * may send its next request with a new token.
    */
-  private recheckTokens(): boolean {
+  private closeRevokedConnections(): void {
     const { tokens } = this.options
-    for (const { tokens: token, socket, requests } of this.authenticated)
+    for (const { presentedTokensByDigest: token, socket, activeRequestCount } of this
+      .authenticatedConnections)
       for (const [digest, each] of token)
         if (!tokens.isStillValid(each)) {
           token.delete(digest)
-          if (requests > 0) socket.destroy()
+          if (activeRequestCount > 0) socket.destroy()
         }
-    return this.authenticated.size > 0
   }
 }
 
@@ -425,5 +443,5 @@ function destroyWhenIdle(socket: Socket): NodeJS.Timeout {
   return setInterval(() => {
     if (socket.bytesRead === seen) socket.destroy()
     seen = socket.bytesRead
-  }, BODY_TIMEOUT_MS)
+  }, REQUEST_BODY_TIMEOUT_MS)
 }

@@ -13,7 +13,7 @@ import {
 import type { Settings } from '../../swarm/table/settings.ts'
 
 /** API enum values for the settings that are strings internally. */
-const ENUM_VALUES = {
+const PROTO_ENUMS_BY_SETTING = {
   allowPrivate: { auto: AllowPrivateIps.AUTO, on: AllowPrivateIps.ON, off: AllowPrivateIps.OFF },
   publish: { anyone: Publishers.ANYONE, token: Publishers.TOKEN, nobody: Publishers.NOBODY },
   passkeys: { off: PasskeyMode.OFF, optional: PasskeyMode.OPTIONAL, required: PasskeyMode.REQUIRED },
@@ -22,19 +22,19 @@ const ENUM_VALUES = {
 /** Returns a setting's value in its API representation. */
 export const settingApiValue = (key: keyof Settings, value: unknown): unknown =>
   key === 'allowPrivate' || key === 'publish' || key === 'passkeys'
-    ? (ENUM_VALUES[key] as Record<string, number>)[value as string]
+    ? (PROTO_ENUMS_BY_SETTING[key] as Record<string, number>)[value as string]
     : value
 
-export const settingsMessage = ({ allowPrivate, ...settings }: Settings) =>
+export const toSettingsMessage = ({ allowPrivate, ...settings }: Settings) =>
   ({
     ...settings,
-    allowPrivateIps: ENUM_VALUES.allowPrivate[allowPrivate],
-    publish: ENUM_VALUES.publish[settings.publish],
-    passkeys: ENUM_VALUES.passkeys[settings.passkeys],
+    allowPrivateIps: PROTO_ENUMS_BY_SETTING.allowPrivate[allowPrivate],
+    publish: PROTO_ENUMS_BY_SETTING.publish[settings.publish],
+    passkeys: PROTO_ENUMS_BY_SETTING.passkeys[settings.passkeys],
   }) satisfies MessageInitShape<typeof SettingsSchema>
 
 /** Returns the settings that a request changes. Throws `ConnectError` for an unknown enum value. */
-export function settingsChange({
+export function settingsChangedByRequest({
   allowPrivateIps: allowPrivate,
   publish,
   passkeys,
@@ -47,16 +47,19 @@ export function settingsChange({
     ...(numwantDefault !== undefined && { numwantDefault }),
     ...(numwantMax !== undefined && { numwantMax }),
     ...(lsd !== undefined && { lsd }),
-    ...(allowPrivate !== undefined && { allowPrivate: enumName('allowPrivate', allowPrivate) }),
-    ...(publish !== undefined && { publish: enumName('publish', publish) }),
-    ...(passkeys !== undefined && { passkeys: enumName('passkeys', passkeys) }),
+    ...(allowPrivate !== undefined && { allowPrivate: settingFromProtoEnum('allowPrivate', allowPrivate) }),
+    ...(publish !== undefined && { publish: settingFromProtoEnum('publish', publish) }),
+    ...(passkeys !== undefined && { passkeys: settingFromProtoEnum('passkeys', passkeys) }),
   }
 }
 
 /** Returns the string for an enum value. Throws `ConnectError` if it is unknown. */
-function enumName<K extends keyof typeof ENUM_VALUES>(key: K, value: number): Settings[K] {
-  const named = Object.entries(ENUM_VALUES[key]).find(([, each]) => each === value)?.[0]
+function settingFromProtoEnum<K extends keyof typeof PROTO_ENUMS_BY_SETTING>(
+  key: K,
+  value: number,
+): Settings[K] {
+  const named = Object.entries(PROTO_ENUMS_BY_SETTING[key]).find(([, each]) => each === value)?.[0]
   if (named !== undefined) return named as Settings[K]
-  const allowed = Object.keys(ENUM_VALUES[key]).join(', ')
+  const allowed = Object.keys(PROTO_ENUMS_BY_SETTING[key]).join(', ')
   throw new ConnectError(`${key} must be one of ${allowed}`, Code.InvalidArgument)
 }

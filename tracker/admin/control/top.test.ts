@@ -4,18 +4,21 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatNetwork, parseNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation, Action } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { topTable } from '../../commands/ctl/top.ts'
-import { startFixture } from './fixture.case.ts'
+import { formatTopTable } from '../../commands/ctl/top.ts'
+import { startControlApiFixture } from './fixture.case.ts'
 
 test('Top reports the busiest clients by network', async (t) => {
-  const response = await (await startFixture(t)).root.top({})
+  const response = await (await startControlApiFixture(t)).root.top({})
   const [{ name, perSecond, action }] = response.networks as [(typeof response.networks)[0]]
   assert.deepEqual([name, perSecond, action], ['192.0.2.0/24', 80, Action.RATE_LIMITED])
-  assert.match(topTable(response), /192\.0\.2\.0\/24 +80 +50\.0 % {2}rate-limited\n\ntorrent.*\nno requests/)
+  assert.match(
+    formatTopTable(response),
+    /192\.0\.2\.0\/24 +80 +50\.0 % {2}rate-limited\n\ntorrent.*\nno requests/,
+  )
 })
 
 test('denied networks are normalized, deduplicated and removable', async (t) => {
-  const { root } = await startFixture(t)
+  const { root } = await startControlApiFixture(t)
   const bytes = (text: string) => new Uint8Array(parseNetwork(text)!)
   const list = AccessList.NETWORKS
   const [near, far] = [bytes('192.0.2.0/24'), bytes('2001:db8::/32')]

@@ -4,16 +4,16 @@ import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import {
-  DENIED,
+  ACTION_DENIED,
+  ACTION_RATE_LIMITED,
   formatTalkerNetwork,
-  RATE_LIMITED,
   readTopTalkers,
-  type Talker,
+  type TopTalker,
 } from '../../ratelimit/top-talkers.ts'
 
 export type TopTalkersReport = ReturnType<typeof readTopTalkers> & { readonly named: NamedPeer[] }
 
-export const topOf = (
+export const topTalkersReportOf = (
   talkers: readonly SharedArrayBuffer[],
   named: NamedPeers,
   nowMs: number,
@@ -22,25 +22,25 @@ export const topOf = (
   named: named.list(nowMs),
 })
 
-const ACTIONS: Readonly<Record<number, Action>> = {
-  [RATE_LIMITED]: Action.RATE_LIMITED,
-  [DENIED]: Action.DENIED,
+const PROTO_ACTION_BY_CODE: Readonly<Record<number, Action>> = {
+  [ACTION_RATE_LIMITED]: Action.RATE_LIMITED,
+  [ACTION_DENIED]: Action.DENIED,
 }
 
-export function topMessage({
+export function toTopResponse({
   networks,
   torrents,
   named,
 }: TopTalkersReport): MessageInitShape<typeof TopResponseSchema> {
-  const entryOf = (talker: Talker, name: string) => ({
+  const entryOf = (talker: TopTalker, name: string) => ({
     name,
-    perSecond: talker.perSecond,
-    share: talker.share,
-    action: ACTIONS[talker.action] ?? Action.SERVED,
+    perSecond: talker.requestsPerSecond,
+    share: talker.trafficShare,
+    action: PROTO_ACTION_BY_CODE[talker.actionCode] ?? Action.SERVED,
   })
   return {
     named,
     networks: networks.map((talker) => entryOf(talker, formatTalkerNetwork(talker))),
-    torrents: torrents.map((talker) => entryOf(talker, Buffer.from(talker.bytes).toString('hex'))),
+    torrents: torrents.map((talker) => entryOf(talker, Buffer.from(talker.prefixOrInfoHash).toString('hex'))),
   }
 }

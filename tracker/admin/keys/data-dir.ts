@@ -30,35 +30,35 @@ export class DataDirError extends Error {
   }
 }
 
-const FOLDER_MODE = 0o700
-const FILE_MODE = 0o600
-const GROUP_OTHER_BITS = 0o077
+const OWNER_ONLY_DIRECTORY_MODE = 0o700
+const OWNER_ONLY_FILE_MODE = 0o600
+const GROUP_OTHER_PERMISSION_BITS = 0o077
 /** Size of the temporary file that is written at startup to test that the data directory is writable. */
 const TEST_WRITE_BYTES = 16 * 1024
 /** Maximum number of files and directories whose permissions are checked at startup. */
-const MAX_CHECKED_PATHS = 10_000
+const MAX_PATHS_TO_CHECK_PERMISSIONS = 10_000
 /**
- * Matches the entries of a data directory. A directory with any other entry is shared, so its own mode is not
- * changed.
+ * Matches the file names that Skep expects in a data directory. If the directory contains any other file, it
+ * is shared with other programs, and its own permissions are not changed.
  */
-const SKEP_FILE_PATTERN =
+const OWN_FILE_NAME_PATTERN =
   /^(replica|network\.key|push\.json(\.part)?|(allow|deny)-list\.seen|lost\+found|r\d|\.trial-\d+)$/
 
 /**
  * Creates the data directory, restricts it and its contents to the owner, and tests that it is writable.
  * Returns the number of files and directories whose permissions were tightened. Throws DataDirError.
  */
-export function prepareDataDir(path: string): number {
+export function prepareDataDir(path: string): { readonly restrictedPathCount: number } {
   let at = path
   try {
     createDirectory(path)
     const names = readdirSync(path)
     const paths = names
-      .filter((name) => SKEP_FILE_PATTERN.test(name) && !/^r\d$/.test(name))
+      .filter((name) => OWN_FILE_NAME_PATTERN.test(name) && !/^r\d$/.test(name))
       .map((n) => join(path, n))
-    if (names.every((name) => SKEP_FILE_PATTERN.test(name))) paths.push(path)
+    if (names.every((name) => OWN_FILE_NAME_PATTERN.test(name))) paths.push(path)
     let fixed = 0
-    for (let i = 0; i < paths.length && i < MAX_CHECKED_PATHS; i++) {
+    for (let i = 0; i < paths.length && i < MAX_PATHS_TO_CHECK_PERMISSIONS; i++) {
       at = paths[i]!
       const found = lstatSync(at, { throwIfNoEntry: false })
       // Skip symlinks, lost+found, and log files that a running replica deleted after they were listed.
@@ -68,10 +68,10 @@ export function prepareDataDir(path: string): number {
       if (found.isDirectory() && at !== path) paths.push(...readdirSync(at).map((name) => join(at, name)))
     }
     at = path
-    testWrite(path)
-    return fixed
+    assertWritable(path)
+    return { restrictedPathCount: fixed }
   } catch (error) {
-    throw describeDataDirError(path, at, error)
+    throw toDataDirError(path, at, error)
   }
 }
 
@@ -83,14 +83,14 @@ function restrictToOwner(
   path: string,
   found: { mode: number; uid: number; isDirectory(): boolean },
 ): boolean {
-  if ((found.mode & GROUP_OTHER_BITS) === 0 || found.uid !== process.getuid?.()) return false
-  chmodSync(path, found.isDirectory() ? FOLDER_MODE : FILE_MODE)
+  if ((found.mode & GROUP_OTHER_PERMISSION_BITS) === 0 || found.uid !== process.getuid?.()) return false
+  chmodSync(path, found.isDirectory() ? OWNER_ONLY_DIRECTORY_MODE : OWNER_ONLY_FILE_MODE)
   return true
 }
 
-function testWrite(folder: string): void {
+function assertWritable(folder: string): void {
   const path = join(folder, `.trial-${process.pid}`)
-  const file = openSync(path, 'w', FILE_MODE)
+  const file = openSync(path, 'w', OWNER_ONLY_FILE_MODE)
   try {
     const bytes = Buffer.alloc(TEST_WRITE_BYTES, 1)
     for (let at = 0; at < bytes.length; ) at += writeSync(file, bytes, at)
@@ -107,30 +107,30 @@ function testWrite(folder: string): void {
  */
 function createDirectory(path: string): void {
   try {
-    mkdirSync(path, FOLDER_MODE)
+    mkdirSync(path, OWNER_ONLY_DIRECTORY_MODE)
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException
     if (code === 'EEXIST') return
     const parent = dirname(resolve(path))
     if (code !== 'ENOENT' || existsSync(parent)) throw cause
     createDirectory(parent)
-    mkdirSync(path, FOLDER_MODE)
+    mkdirSync(path, OWNER_ONLY_DIRECTORY_MODE)
   }
 }
 
-const DISK_FULL_PATTERN = /ENOSPC|EDQUOT|No space left|quota exceeded/i
+const DISK_FULL_ERROR_PATTERN = /ENOSPC|EDQUOT|No space left|quota exceeded/i
 const OUT_OF_RESOURCES_PATTERN = /EMFILE|ENFILE|ENOMEM|Too many open files|Cannot allocate memory/i
-const READ_ONLY_PATTERN = /EROFS|Read-only file system/i
+const READ_ONLY_FS_ERROR_PATTERN = /EROFS|Read-only file system/i
 const PERMISSION_DENIED_PATTERN = /EACCES|EPERM|Permission denied|Operation not permitted/i
 
 /**
  * Converts an error that occurred at `at`, inside the data directory `path`, into a DataDirError with advice.
  */
-export function describeDataDirError(path: string, at: string, error: unknown): DataDirError {
+export function toDataDirError(path: string, at: string, error: unknown): DataDirError {
   let text = ''
   for (let e = error; e instanceof Error; e = e.cause) text += `${e.message}\n`
   const subject = `data directory ${path}`
-  if (DISK_FULL_PATTERN.test(text))
+  if (DISK_FULL_ERROR_PATTERN.test(text))
     return new DataDirError(
       `${subject}: the disk is full or a quota is exceeded (${describeFreeSpace(path)}). No data is lost: free some space and start the replica again`,
       TEMPORARY,
@@ -140,7 +140,7 @@ export function describeDataDirError(path: string, at: string, error: unknown): 
       `${subject}: the system is out of file descriptors or memory: ${text.trim()}`,
       TEMPORARY,
     )
-  if (READ_ONLY_PATTERN.test(text))
+  if (READ_ONLY_FS_ERROR_PATTERN.test(text))
     return new DataDirError(
       `${subject} is on a read-only file system. Check the kernel log for disk errors and remount it read-write, or choose another directory with --data-dir`,
       NO_PERMISSION,

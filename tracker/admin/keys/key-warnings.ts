@@ -5,12 +5,12 @@ import { deflateRawSync } from 'node:zlib'
 import type { KeyFile } from './network-key.ts'
 
 /** Minimum estimated entropy of a key, in bits. A key with less can be brute-forced. */
-export const MIN_KEY_BITS = 75
+export const MIN_KEY_ENTROPY_BITS = 75
 /** Assumed entropy of natural-language text, in bits per character. */
-const BITS_PER_LETTER = 2
+const TEXT_ENTROPY_BITS_PER_CHAR = 2
 
 /** Returns the warning messages for a key file, if any. */
-export function keyWarnings({ path, keys, stats: { mode, uid } }: KeyFile): string[] {
+export function keyWarnings({ path, keys, modeAndOwner: { mode, uid } }: KeyFile): string[] {
   const warnings: string[] = []
   const isOwner = uid === process.getuid?.()
   // A mounted Secret is often readable by the process's group. Tolerate that if another user owns the file.
@@ -19,7 +19,7 @@ export function keyWarnings({ path, keys, stats: { mode, uid } }: KeyFile): stri
       `network key ${path} is readable by other users (mode ${(mode & 0o777).toString(8)}), who could use it to access the cluster; run chmod 600 ${path}`,
     )
   keys.forEach((key, i) => {
-    if (estimateEntropyBits(key) < MIN_KEY_BITS)
+    if (estimateEntropyBits(key) < MIN_KEY_ENTROPY_BITS)
       warnings.push(
         `network key ${path}, line ${i + 1}: the key is easy to guess. Generate one with openssl rand -hex 32 (see docs/operations/cluster.md for key rotation)`,
       )
@@ -32,7 +32,7 @@ export function keyWarnings({ path, keys, stats: { mode, uid } }: KeyFile): stri
  * likeness to words.
  */
 export function estimateEntropyBits(fullKey: string): number {
-  const key = repeatingUnit(fullKey)
+  const key = shortestRepeatingPrefix(fullKey)
   const counts = new Map<string, number>()
   for (const c of key) counts.set(c, (counts.get(c) ?? 0) + 1)
   let bits = 0
@@ -44,12 +44,12 @@ export function estimateEntropyBits(fullKey: string): number {
   }
   bits *= 1 - run / key.length
   if (/^[a-z]?[a-z\s_.-]*$/i.test(key) && !/[A-Z].*[a-z].*[A-Z]/.test(key))
-    bits = Math.min(bits, key.length * BITS_PER_LETTER)
+    bits = Math.min(bits, key.length * TEXT_ENTROPY_BITS_PER_CHAR)
   return Math.min(bits, deflateRawSync(key).length * 8)
 }
 
 /** Returns the shortest prefix that the key repeats, or the whole key if it is not periodic. */
-function repeatingUnit(key: string): string {
+function shortestRepeatingPrefix(key: string): string {
   for (let period = 1; period <= key.length / 2; period++)
     if (key.startsWith(key.slice(period))) return key.slice(0, period)
   return key

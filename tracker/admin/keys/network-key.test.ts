@@ -23,10 +23,10 @@ import * as wire from '@skep/wire/crypto/network-key.ts'
 import {
   controlToken,
   NetworkKeyError,
-  networkKeyName,
-  openNetworkKey,
+  networkKeyFingerprint,
   readNetworkKeys,
-  WatchedKeys,
+  readOrGenerateNetworkKey,
+  WatchedNetworkKeys,
 } from './network-key.ts'
 
 const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
@@ -37,16 +37,16 @@ function createTempFolder(t: TestContext): string {
   return folder
 }
 
-async function watchKeys(t: TestContext, path: string): Promise<WatchedKeys> {
-  const keys = new WatchedKeys(await readNetworkKeys(path))
+async function watchKeys(t: TestContext, path: string): Promise<WatchedNetworkKeys> {
+  const keys = new WatchedNetworkKeys(await readNetworkKeys(path))
   t.after(() => keys.stop())
   return keys
 }
 
-test('derives the same tokens and key names as the operator', () => {
+test('derives the same control tokens and key fingerprints as the Kubernetes operator', () => {
   for (const key of ['o'.repeat(40), 'n'.repeat(40), '0123456789abcdef0123456789abcdef']) {
     assert.equal(controlToken(key), wire.controlToken(key, hkdfSync))
-    assert.equal(networkKeyName(key), wire.networkKeyId(key, hkdfSync))
+    assert.equal(networkKeyFingerprint(key), wire.networkKeyId(key, hkdfSync))
   }
 })
 
@@ -78,7 +78,7 @@ test('reloads a file with several keys without a restart and keeps the keys if i
   assert.deepEqual([keys.keys, keys.error], [[fresh], ''])
   await keys.checkNow()
   assert.deepEqual(updates, [[old, fresh], [fresh]])
-  assert.match(networkKeyName(old), /^[0-9a-f]{24}$/)
+  assert.match(networkKeyFingerprint(old), /^[0-9a-f]{24}$/)
   writeFileSync(path, Array.from({ length: 9 }, (_, i) => `${i}`.repeat(32)).join('\n'))
   await assert.rejects(readNetworkKeys(path), /9 keys, but the limit is 8/)
 })
@@ -94,7 +94,7 @@ test('keeps all keys while the key file is being rewritten', async (t) => {
     const until = performance.now() + 300
     writeFileSync(path, `${rotated.slice(0, lines).join('\n')}\n`)
     while (performance.now() < until) {
-      utimesSync(path, new Date(), new Date()) // Simulates an active writer.
+      utimesSync(path, new Date(), new Date()) // Makes the key file look as if it is still being written.
       assert.deepEqual(keys.keys, [first, second])
       await new Promise(setImmediate)
     }
@@ -123,7 +123,7 @@ test(
       await keys.checkNow()
       assert.match(keys.error, expectedError)
       assert.deepEqual(keys.keys, ['a'.repeat(40)])
-      await assert.rejects(openNetworkKey(folder, path), expectedError)
+      await assert.rejects(readOrGenerateNetworkKey(folder, path), expectedError)
       if (String(expectedError).includes('no such file')) writeFileSync(path, '')
     }
     rmSync(path)
@@ -141,16 +141,16 @@ const createEmptyFile = (path: string): string => {
 
 test('creates a key once with mode 0600, reads it back, and rejects short or missing key files', async (t) => {
   const folder = createTempFolder(t)
-  const first = await openNetworkKey(folder, null)
-  assert.ok(first.created)
+  const first = await readOrGenerateNetworkKey(folder, null)
+  assert.ok(first.wasGenerated)
   assert.equal(statSync(first.path).mode & 0o777, 0o600)
-  const second = await openNetworkKey(folder, null)
-  assert.deepEqual([second.created, second.keys], [false, first.keys])
+  const second = await readOrGenerateNetworkKey(folder, null)
+  assert.deepEqual([second.wasGenerated, second.keys], [false, first.keys])
   const key = first.keys[0]!
   assert.ok(!readFileSync(first.path, 'utf8').includes(controlToken(key)))
   assert.notEqual(controlToken(key), controlToken(`${key}x`))
   const short = join(folder, 'short')
   writeFileSync(short, 'hunter2\n', { mode: 0o644 })
-  await assert.rejects(openNetworkKey(folder, short), NetworkKeyError)
-  await assert.rejects(openNetworkKey(folder, join(folder, 'none')), /no such file/)
+  await assert.rejects(readOrGenerateNetworkKey(folder, short), NetworkKeyError)
+  await assert.rejects(readOrGenerateNetworkKey(folder, join(folder, 'none')), /no such file/)
 })

@@ -1,7 +1,7 @@
 // Reads and watches the network key file, which holds the cluster's shared secrets, and derives the control
 // API tokens from them. The file has one key per line. The first is the active key and the others are also
 // accepted, which allows rotation without downtime. Short keys are rejected, and a hanging read can be
-// aborted. Messages contain only the file path and key names (hashes), never keys or tokens.
+// aborted. Messages contain only the file path and key fingerprints, never keys or tokens.
 
 import { hkdfSync, randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
@@ -15,8 +15,8 @@ import {
   MIN_NETWORK_KEY_LENGTH,
   controlToken as tokenOf,
 } from '@skep/wire/crypto/network-key.ts'
-import { MAX_KEYS, pskOf } from '../../replica/transport/auth/psk.ts'
-import { describeDataDirError } from './data-dir.ts'
+import { derivePsk, MAX_NETWORK_KEYS } from '../../replica/transport/auth/psk.ts'
+import { toDataDirError } from './data-dir.ts'
 
 /** The network key cannot be used. The message says what to do. */
 export class NetworkKeyError extends Error {
@@ -38,25 +38,25 @@ export type KeyFile = {
   /** The keys, with the active one first. Empty if the read was aborted. */
   readonly keys: readonly string[]
   /** The file's permissions and owner. */
-  readonly stats: { readonly mode: number; readonly uid: number }
+  readonly modeAndOwner: { readonly mode: number; readonly uid: number }
   /** A fingerprint that changes whenever the file is modified. */
-  readonly stamp: string
+  readonly modificationStamp: string
 }
 
-export type NetworkKey = KeyFile & { readonly created: boolean }
+export type OpenedKeyFile = KeyFile & { readonly wasGenerated: boolean }
 
 /**
  * Reads the network key. If no file is configured and the default file is missing, generates a key (mode
  * 0600) in the data directory, which must exist. A configured file is never created, so that a typo in its
  * path cannot split the cluster. Rejects with a NetworkKeyError or DataDirError.
  */
-export async function openNetworkKey(
+export async function readOrGenerateNetworkKey(
   dataDir: string,
   file: string | null,
-  signal: AbortSignal = NEVER_ABORTED,
-): Promise<NetworkKey> {
+  signal: AbortSignal = NEVER_ABORTED_SIGNAL,
+): Promise<OpenedKeyFile> {
   const path = networkKeyPath(dataDir, file)
-  let created = false
+  let wasGenerated = false
   if (file === null) {
     try {
       writeFileSync(path, `${randomBytes(32).toString('base64url')}\n`, {
@@ -64,22 +64,31 @@ export async function openNetworkKey(
         flag: 'wx',
         flush: true,
       })
-      created = true
+      wasGenerated = true
     } catch (cause) {
-      if ((cause as NodeJS.ErrnoException).code !== 'EEXIST') throw describeDataDirError(dataDir, path, cause)
+      if ((cause as NodeJS.ErrnoException).code !== 'EEXIST') throw toDataDirError(dataDir, path, cause)
     }
   }
-  return { ...(await readNetworkKeys(path, signal)), created }
+  return { ...(await readNetworkKeys(path, signal)), wasGenerated }
 }
 
-const NEVER_ABORTED = new AbortController().signal
+const NEVER_ABORTED_SIGNAL = new AbortController().signal
 
 /** Reads the keys in `path`, one per line and trimmed. Rejects with a NetworkKeyError. */
-export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER_ABORTED): Promise<KeyFile> {
+export async function readNetworkKeys(
+  path: string,
+  signal: AbortSignal = NEVER_ABORTED_SIGNAL,
+): Promise<KeyFile> {
   const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).readNow(signal)
   if (read.kind === 'error') throw new NetworkKeyError(`network key ${path}: ${read.error}`, read.isTransient)
-  if (read.kind !== 'text') return { path, keys: [], stats: { mode: 0, uid: 0 }, stamp: '' }
-  return { path, keys: parseKeys(read.text, path), stats: read.ownership, stamp: read.stamp }
+  if (read.kind !== 'text')
+    return { path, keys: [], modeAndOwner: { mode: 0, uid: 0 }, modificationStamp: '' }
+  return {
+    path,
+    keys: parseKeys(read.text, path),
+    modeAndOwner: read.ownership,
+    modificationStamp: read.stamp,
+  }
 }
 
 function parseKeys(text: string, path: string): readonly string[] {
@@ -92,9 +101,9 @@ function parseKeys(text: string, path: string): readonly string[] {
         `network key ${path} has ${key.length} characters${location}, but must have ${MIN_NETWORK_KEY_LENGTH} to ${MAX_NETWORK_KEY_LENGTH}. Generate one with: openssl rand -hex 32`,
       )
     }
-  if (keys.length > MAX_KEYS)
+  if (keys.length > MAX_NETWORK_KEYS)
     throw new NetworkKeyError(
-      `network key ${path} has ${keys.length} keys, but the limit is ${MAX_KEYS}; a key rotation needs only two`,
+      `network key ${path} has ${keys.length} keys, but the limit is ${MAX_NETWORK_KEYS}; a key rotation needs only two`,
     )
   return keys
 }
@@ -106,11 +115,14 @@ const MAX_KEY_FILE_BYTES = 64 * 1024
  * The network keys, reloaded in the background when their file changes. A file that is still being written is
  * not read, because a partial file would revoke keys in use and end the sessions that they authenticated.
  */
-export class WatchedKeys extends WatchedFile<readonly string[]> {
+export class WatchedNetworkKeys extends WatchedFile<readonly string[]> {
   /** Starts from the keys read at startup. `intervalMs` overrides the polling interval. */
-  constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, intervalMs?: number) {
+  constructor(
+    { path, keys, modificationStamp }: Pick<KeyFile, 'path' | 'keys' | 'modificationStamp'>,
+    intervalMs?: number,
+  ) {
     const parse = (text: string): readonly string[] => parseKeys(text, path)
-    const [paths, stamps] = [[path], [stamp]]
+    const [paths, stamps] = [[path], [modificationStamp]]
     super({
       label: 'network key',
       paths,
@@ -128,8 +140,9 @@ export class WatchedKeys extends WatchedFile<readonly string[]> {
   }
 }
 
-/** Returns a non-secret name for a key: 12 bytes of a hash, in hex. */
-export const networkKeyName = (networkKey: string): string => pskOf(networkKey).identity.replace(/^skep-/, '')
+/** Returns a non-secret fingerprint of a network key: 12 bytes of a hash, in hex. */
+export const networkKeyFingerprint = (networkKey: string): string =>
+  derivePsk(networkKey).identity.replace(/^skep-/, '')
 
 /** Derives the bearer token of the control API. */
 export const controlToken = (networkKey: string): string => tokenOf(networkKey, hkdfSync)

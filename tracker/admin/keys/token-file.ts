@@ -5,36 +5,36 @@ import { UsageError } from '@skep/cli/command.ts'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 
 /** Environment variable with a token to use instead of the one derived from the network key. */
-const TOKEN_VARIABLE = 'SKEP_TOKEN'
+const TOKEN_ENV_VARIABLE = 'SKEP_TOKEN'
 const TOKEN_PATTERN = /^[\w.~+/=-]{16,4096}$/
 const MAX_TOKEN_FILE_BYTES = 4200
-const NEVER_ABORTED = new AbortController().signal
+const NEVER_ABORTED_SIGNAL = new AbortController().signal
 
 /** The flag syntax and help text of `--token-file`, as arguments for commander's `option()`. */
 export const TOKEN_FILE_OPTION = [
   '--token-file <file>',
-  `Read the token from this file instead of deriving it from the network key. [${TOKEN_VARIABLE}]`,
+  `Read the token from this file instead of deriving it from the network key. [${TOKEN_ENV_VARIABLE}]`,
 ] as const
 
 /**
- * A token's source and a function that reads it. `tokenSourceOf` returns null if neither a file nor the
- * variable is set.
+ * The file or environment variable that a bearer token comes from, and a function that reads the token.
  */
 export type TokenSource = {
-  readonly source: string
+  readonly sourceDescription: string
   /** Rejects with a UsageError if the token is unreadable or malformed. */
   readonly read: () => Promise<string>
 }
 
 export function tokenSourceOf(path: string | undefined, environment: NodeJS.ProcessEnv): TokenSource | null {
-  const variable = environment[TOKEN_VARIABLE] ?? ''
+  const variable = environment[TOKEN_ENV_VARIABLE] ?? ''
   if (path === undefined && variable === '') return null
-  const source = path ?? `the variable ${TOKEN_VARIABLE}`
-  return { source, read: () => readToken(path ?? null, variable, source) }
+  const sourceDescription = path ?? `the variable ${TOKEN_ENV_VARIABLE}`
+  return { sourceDescription, read: () => readToken(path ?? null, variable, sourceDescription) }
 }
 
 async function readToken(path: string | null, variable: string, source: string): Promise<string> {
-  const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).readNow(NEVER_ABORTED)
+  const read =
+    path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).readNow(NEVER_ABORTED_SIGNAL)
   if (read?.kind === 'error') throw new UsageError(`--token-file ${path}: ${read.error}`)
   const token = (read?.kind === 'text' ? read.text : variable).trim()
   if (!TOKEN_PATTERN.test(token))

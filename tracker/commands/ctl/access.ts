@@ -9,20 +9,20 @@ import { formatCount } from '@skep/wire/format.ts'
 import { formatNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
+  buildAccessList,
   INFO_HASH_ENTRY_TYPE,
-  infoHashes,
   type ListEntryType,
   NETWORK_ENTRY_TYPE,
-  readInfoHashes,
+  parseAccessList,
 } from '../../admin/access/info-hash-list.ts'
-import { toJson } from './common/format.ts'
+import { formatProtoJson } from './common/format.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'access',
-    summary: 'Show or change the torrent allow list, torrent deny list or network deny list.',
-    positionals: [
+    helpSummary: 'Show or change the torrent allow list, torrent deny list or network deny list.',
+    positionalArgs: [
       ['<list>', 'allow, deny or networks'],
       ['<action>', 'list, add, remove, replace or off'],
       [
@@ -48,7 +48,7 @@ const ACCESS_OPERATIONS_BY_NAME: Readonly<Record<string, AccessOperation>> = {
 }
 
 async function runAccess(
-  { client, json, options, print }: CtlContext,
+  { client, wantsJson, options, print }: CtlContext,
   listName: string,
   action: string,
   ...args: string[]
@@ -64,7 +64,7 @@ async function runAccess(
     const hashes = response.entries.map((hash) =>
       networks ? formatNetwork(hash) : Buffer.from(hash).toString('hex'),
     )
-    if (json)
+    if (wantsJson)
       return print(
         JSON.stringify(
           {
@@ -91,16 +91,21 @@ async function runAccess(
   const entryType = list === AccessList.NETWORKS ? NETWORK_ENTRY_TYPE : INFO_HASH_ENTRY_TYPE
   const hashes =
     action === 'replace'
-      ? readEntryFile(args, entryType)
+      ? readEntriesFromFileArg(args, entryType)
       : action === 'off'
-        ? expectNoArgs(args)
+        ? emptyListIfNoArgs(args)
         : parseEntryArgs(action, args, entryType)
   const revision =
     options.revision === undefined
       ? {}
       : { expectedRevision: parseWholeNumber('--revision', String(options.revision)) }
-  const response = await client.changeAccess({ list, operation, entries: splitEntries(hashes), ...revision })
-  if (json) print(toJson('access', response))
+  const response = await client.changeAccess({
+    list,
+    operation,
+    entries: splitInto20ByteEntries(hashes),
+    ...revision,
+  })
+  if (wantsJson) print(formatProtoJson('access', response))
   else
     print(
       `${listName} list ${response.active ? 'active' : 'off'}: ${formatCount(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
@@ -108,21 +113,21 @@ async function runAccess(
 }
 
 function parseEntryArgs(action: string, args: readonly string[], entryType: ListEntryType): Uint8Array {
-  if (args.length === 0) throw new UsageError(`access ... ${action} needs ${entryType.description}`)
+  if (args.length === 0) throw new UsageError(`access ... ${action} needs ${entryType.descriptionForErrors}`)
   const hex = args.map((arg) => {
-    const hash = entryType.parse(arg)
+    const hash = entryType.parseToHex(arg)
     if (hash === null)
       throw new UsageError(
         entryType === NETWORK_ENTRY_TYPE
-          ? `${arg} is not ${entryType.description}`
+          ? `${arg} is not ${entryType.descriptionForErrors}`
           : `${arg} is not an info_hash: expected 40 hex digits, 32 base32 digits or a magnet link`,
       )
     return hash
   })
-  return infoHashes(hex).bytes
+  return buildAccessList(hex).packedEntries
 }
 
-function readEntryFile(args: readonly string[], entryType: ListEntryType): Uint8Array {
+function readEntriesFromFileArg(args: readonly string[], entryType: ListEntryType): Uint8Array {
   const [path, ...more] = args
   if (path === undefined || more.length > 0)
     throw new UsageError('access ... replace needs one file, or - for standard input')
@@ -132,17 +137,17 @@ function readEntryFile(args: readonly string[], entryType: ListEntryType): Uint8
   } catch (cause) {
     throw new UsageError(`${path}: ${describeFileError(cause)}`, { cause })
   }
-  const read = readInfoHashes(text, entryType)
+  const read = parseAccessList(text, entryType)
   if (!read.ok) throw new UsageError(`${path}: ${read.errors.join('; ')}. Nothing was changed.`)
-  return read.hashes.bytes
+  return read.entries.packedEntries
 }
 
-function expectNoArgs(args: readonly string[]): Uint8Array {
+function emptyListIfNoArgs(args: readonly string[]): Uint8Array {
   if (args.length > 0) throw new UsageError('access ... off takes no further arguments')
   return new Uint8Array(0)
 }
 
-const splitEntries = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
+const splitInto20ByteEntries = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
   Array.from({ length: bytes.length / 20 }, (_, i) => new Uint8Array(bytes.subarray(i * 20, i * 20 + 20)))
 
 function parseWholeNumber(flag: string, text: string): number {

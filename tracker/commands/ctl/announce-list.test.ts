@@ -4,47 +4,50 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { dnsRecordsOf, parseAnnounceEndpoint } from './announce-list.ts'
-import { announceTiersOf, memberEndpoints } from './common/endpoints.ts'
-import { statusTable } from './common/format.ts'
+import { dnsTxtRecordsByHost, parseAnnounceEndpoint } from './announce-list.ts'
+import { announceTiersOf, memberAnnounceEndpoints } from './common/endpoints.ts'
+import { formatStatusTable } from './common/format.ts'
 
-const PORTS = { udp: 6969, http: 8168 }
+const DEFAULT_ANNOUNCE_PORTS = { udpPort: 6969, httpPort: 8168 }
 
-test('each replica and protocol gets its own tier', () => {
+test('each combination of replica and protocol gets its own announce tier (BEP 12)', () => {
   const members = ['10.0.0.1:5560', '10.0.0.2:5560', 'c.example:5561'].map((address, i) => ({
     id: BigInt(i + 1),
     name: `r${i}`,
     address,
   }))
-  assert.deepEqual(announceTiersOf(memberEndpoints({ members, memberId: 1n }, PORTS)), [
-    ['udp://10.0.0.1:6969/announce'],
-    ['udp://10.0.0.2:6969/announce'],
-    ['udp://c.example:6969/announce'],
-    ['http://10.0.0.1:8168/announce'],
-    ['http://10.0.0.2:8168/announce'],
-    ['http://c.example:8168/announce'],
-    ['ws://10.0.0.1:8168/announce'],
-    ['ws://10.0.0.2:8168/announce'],
-    ['ws://c.example:8168/announce'],
-  ])
+  assert.deepEqual(
+    announceTiersOf(memberAnnounceEndpoints({ members, memberId: 1n }, DEFAULT_ANNOUNCE_PORTS)),
+    [
+      ['udp://10.0.0.1:6969/announce'],
+      ['udp://10.0.0.2:6969/announce'],
+      ['udp://c.example:6969/announce'],
+      ['http://10.0.0.1:8168/announce'],
+      ['http://10.0.0.2:8168/announce'],
+      ['http://c.example:8168/announce'],
+      ['ws://10.0.0.1:8168/announce'],
+      ['ws://10.0.0.2:8168/announce'],
+      ['ws://c.example:8168/announce'],
+    ],
+  )
 })
 
-test('each host name gets one BEP 34 record with all of its ports', () => {
+test('each host name gets one DNS TXT record (BEP 34) with all of its ports', () => {
   const endpoints = ['t.example', 't.example:7000:8168', 'u.example', '192.0.2.1', '2001:db8::1'].map(
-    (text) => parseAnnounceEndpoint(text, PORTS),
+    (text) => parseAnnounceEndpoint(text, DEFAULT_ANNOUNCE_PORTS),
   )
   assert.deepEqual(
-    [...dnsRecordsOf(endpoints)],
+    [...dnsTxtRecordsByHost(endpoints)],
     [
       ['t.example', 'BITTORRENT UDP:6969 UDP:7000 TCP:8168'],
       ['u.example', 'BITTORRENT UDP:6969 TCP:8168'],
     ],
   )
-  assert.equal(dnsRecordsOf(endpoints, 'udp').get('u.example'), 'BITTORRENT UDP:6969')
-  assert.equal(dnsRecordsOf(endpoints, 'http').get('u.example'), 'BITTORRENT TCP:8168')
+  assert.equal(dnsTxtRecordsByHost(endpoints, 'udp').get('u.example'), 'BITTORRENT UDP:6969')
+  assert.equal(dnsTxtRecordsByHost(endpoints, 'http').get('u.example'), 'BITTORRENT TCP:8168')
 })
 
-test('replicas on one host get distinct ports, regardless of which one is queried', () => {
+test('replicas on one host get the same distinct announce ports, whichever replica reports the member list', () => {
   const members = [5560, 5570, 5580].map((port, i) => ({
     id: BigInt(i + 1),
     name: `r${i}`,
@@ -56,17 +59,23 @@ test('replicas on one host get distinct ports, regardless of which one is querie
     'udp://127.0.0.1:6989/announce',
   ]
   assert.deepEqual(
-    announceTiersOf(memberEndpoints({ members: members.toReversed(), memberId: 1n }, PORTS), 'udp').flat(),
+    announceTiersOf(
+      memberAnnounceEndpoints({ members: members.toReversed(), memberId: 1n }, DEFAULT_ANNOUNCE_PORTS),
+      'udp',
+    ).flat(),
     udp,
   )
   assert.deepEqual(
-    announceTiersOf(memberEndpoints({ members, memberId: 2n }, { udp: 6979, http: 8178 }), 'udp').flat(),
+    announceTiersOf(
+      memberAnnounceEndpoints({ members, memberId: 2n }, { udpPort: 6979, httpPort: 8178 }),
+      'udp',
+    ).flat(),
     udp,
   )
 })
 
 test('URLs use https and wss when TLS is required', () => {
-  const endpoint = parseAnnounceEndpoint('t0.example.org', { ...PORTS, secure: true })
+  const endpoint = parseAnnounceEndpoint('t0.example.org', { ...DEFAULT_ANNOUNCE_PORTS, requiresTls: true })
   assert.deepEqual(announceTiersOf([endpoint]).flat(), [
     'udp://t0.example.org:6969/announce',
     'https://t0.example.org:8168/announce',
@@ -75,7 +84,8 @@ test('URLs use https and wss when TLS is required', () => {
 })
 
 test('parses host names and IP addresses with optional ports, and rejects malformed ones', () => {
-  const url = (text: string): string => announceTiersOf([parseAnnounceEndpoint(text, PORTS)], 'udp')[0]![0]!
+  const url = (text: string): string =>
+    announceTiersOf([parseAnnounceEndpoint(text, DEFAULT_ANNOUNCE_PORTS)], 'udp')[0]![0]!
   assert.equal(url('t0.example.org'), 'udp://t0.example.org:6969/announce')
   assert.equal(url('192.0.2.1:7000:7001'), 'udp://192.0.2.1:7000/announce')
   assert.equal(url('2001:db8::1'), 'udp://[2001:db8::1]:6969/announce')
@@ -93,12 +103,12 @@ test('parses host names and IP addresses with optional ports, and rejects malfor
     't0,t1',
   ]
   for (const invalid of ['t0:7000', 'udp://t0', 't0:0:1', 't0:99999:1', '', ...noHosts])
-    assert.throws(() => parseAnnounceEndpoint(invalid, PORTS), /invalid host/)
+    assert.throws(() => parseAnnounceEndpoint(invalid, DEFAULT_ANNOUNCE_PORTS), /invalid host/)
 })
 
-test('status lists the announce URL tiers with the ports actually in use', () => {
+test('`skep ctl status` lists the announce URL tiers with the ports actually in use', () => {
   const statusText = (addresses: string[], udpPort: number): string =>
-    statusTable(
+    formatStatusTable(
       create(StatusResponseSchema, {
         udpPort,
         httpPort: 9168,

@@ -6,15 +6,20 @@
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
 import { formatTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
-import type { AnnounceEndpoint, Ports, Protocol } from './common/endpoints.ts'
-import { announceTiersOf, memberEndpoints, PROTOCOLS, portsOf } from './common/endpoints.ts'
-import { CONNECTION_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
+import type { AnnounceEndpoint, AnnouncePorts, AnnounceProtocol } from './common/endpoints.ts'
+import {
+  ANNOUNCE_PROTOCOLS,
+  announcePortsOf,
+  announceTiersOf,
+  memberAnnounceEndpoints,
+} from './common/endpoints.ts'
+import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
 
 export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'announce-list',
-    summary: 'Print announce URLs for a client or .torrent file, one tier per replica.',
-    positionals: [
+    helpSummary: 'Print announce URLs for a client or .torrent file, one tier per replica.',
+    positionalArgs: [
       [
         '[host...]',
         'public addresses of the replicas, as host or host:UDP-port:HTTP-port; default: their advertised addresses',
@@ -27,44 +32,46 @@ export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
       ],
       ['--dns', 'Print DNS records that tell clients the tracker ports of these hosts (BEP 34).'],
     ],
-    keys: [...CONNECTION_KEYS, 'udpPort', 'httpPort'],
-    offline: (args) => args.length > 0,
+    configKeys: [...CONNECTION_CONFIG_KEYS, 'udpPort', 'httpPort'],
+    runsWithoutNetworkKey: (args) => args.length > 0,
     run: runAnnounceList,
   },
 ]
 
 /** TTL of the printed DNS records. */
-const RECORD_TTL_SECONDS = 3600
+const DNS_RECORD_TTL_SECONDS = 3600
 
 async function runAnnounceList(
-  { client, configured, json, options, print, note }: CtlContext,
+  { client, resolvedConfig, wantsJson, options, print, printToStderr }: CtlContext,
   ...hosts: string[]
 ): Promise<number | undefined> {
-  const { udpPort: udp, httpPort: http } = configured.config
-  const ports: Ports = { udp, http }
-  const only = options.only as Protocol | undefined
-  if (only !== undefined && !PROTOCOLS.includes(only))
+  const { udpPort, httpPort } = resolvedConfig.config
+  const ports: AnnouncePorts = { udpPort, httpPort }
+  const only = options.only as AnnounceProtocol | undefined
+  if (only !== undefined && !ANNOUNCE_PROTOCOLS.includes(only))
     throw new UsageError(`--only must be udp, http or ws, not "${only}"`)
   let endpoints = hosts.map((host) => parseAnnounceEndpoint(host, ports))
   if (hosts.length === 0) {
     const status = await client.status({})
     // Use the announce ports that the replica reports, or the configured ones if an older replica reports
     // none.
-    endpoints = memberEndpoints(status.raft, status.udpPort === 0 ? ports : portsOf(status))
+    endpoints = memberAnnounceEndpoints(status.raft, status.udpPort === 0 ? ports : announcePortsOf(status))
     if (endpoints.length === 0) {
-      note(
+      printToStderr(
         'this replica has no advertised address; give the public host names with skep ctl announce-list HOST...',
       )
       return FAILURE
     }
   }
   if (options.dns === true) {
-    const records = dnsRecordsOf(endpoints, only)
+    const records = dnsTxtRecordsByHost(endpoints, only)
     if (records.size === 0)
       throw new UsageError('--dns needs host names, because IP addresses have no TXT records')
-    const lines = [...records].map(([host, record]) => `${host}. ${RECORD_TTL_SECONDS} IN TXT "${record}"`)
-    print(json ? JSON.stringify(Object.fromEntries(records), null, 2) : lines.join('\n'))
-    note(
+    const lines = [...records].map(
+      ([host, record]) => `${host}. ${DNS_RECORD_TTL_SECONDS} IN TXT "${record}"`,
+    )
+    print(wantsJson ? JSON.stringify(Object.fromEntries(records), null, 2) : lines.join('\n'))
+    printToStderr(
       'Clients that support BEP 34 announce only to the listed ports of these hosts, so list every tracker port.',
     )
     return undefined
@@ -72,28 +79,33 @@ async function runAnnounceList(
   const tiers = announceTiersOf(endpoints, only)
   // Clients treat a blank line between URLs as a tier separator.
   print(
-    json ? JSON.stringify({ announce: tiers[0]![0], 'announce-list': tiers }, null, 2) : tiers.join('\n\n'),
+    wantsJson
+      ? JSON.stringify({ announce: tiers[0]![0], 'announce-list': tiers }, null, 2)
+      : tiers.join('\n\n'),
   )
-  for (const line of endpointNotes(endpoints)) note(line)
+  for (const line of announceUrlAdviceLines(endpoints)) printToStderr(line)
   return undefined
 }
 
 /** Parses `host`, `host:udp:http`, `[v6]` or `[v6]:udp:http`. Throws `UsageError`. */
-export function parseAnnounceEndpoint(text: string, ports: Ports): AnnounceEndpoint {
+export function parseAnnounceEndpoint(text: string, ports: AnnouncePorts): AnnounceEndpoint {
   const m = /^(\[[0-9a-fA-F:.]+\]|[^[\]:]+)(?::(\d{1,5}):(\d{1,5}))?$/.exec(text)
   const bare = m === null && /^[0-9a-fA-F:.]*:[0-9a-fA-F:.]*$/.test(text) ? `[${text}]` : undefined
-  const [udp, http] = [m?.[2] ?? ports.udp, m?.[3] ?? ports.http].map(Number) as [number, number]
-  const host = hostOf(bare ?? m?.[1] ?? '')
-  if (host === undefined || udp < 1 || udp > 65_535 || http < 1 || http > 65_535)
+  const [udpPort, httpPort] = [m?.[2] ?? ports.udpPort, m?.[3] ?? ports.httpPort].map(Number) as [
+    number,
+    number,
+  ]
+  const host = normalizeHost(bare ?? m?.[1] ?? '')
+  if (host === undefined || udpPort < 1 || udpPort > 65_535 || httpPort < 1 || httpPort > 65_535)
     throw new UsageError(`invalid host "${text}": expected host or host:UDP-port:HTTP-port`)
-  return { ...ports, host, udp, http }
+  return { ...ports, host, udpPort, httpPort }
 }
 
 /**
  * Returns the normalized host, with international names in Punycode, or undefined if it is invalid.
- * Validation is strict because the output is pasted unchecked.
+ * Validation is strict, because users paste the printed URLs into clients without checking them.
  */
-function hostOf(text: string): string | undefined {
+function normalizeHost(text: string): string | undefined {
   if (!/^(\[.*\]|[\p{L}\p{M}\p{N}._-]+)$/u.test(text)) return undefined
   const url = URL.parse(`http://${text}`)
   // Reject abbreviated IPv4 addresses such as 10.1, which only some clients accept.
@@ -101,7 +113,10 @@ function hostOf(text: string): string | undefined {
 }
 
 /** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
-export function dnsRecordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
+export function dnsTxtRecordsByHost(
+  endpoints: readonly AnnounceEndpoint[],
+  only?: AnnounceProtocol,
+): Map<string, string> {
   const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
   const ports = (protocol: TrackerPort['protocol'], numbers: readonly number[]): TrackerPort[] =>
     [...new Set(numbers)].map((port) => ({ protocol, port }))
@@ -112,25 +127,25 @@ export function dnsRecordsOf(endpoints: readonly AnnounceEndpoint[], only?: Prot
         ...(only === undefined || only === 'udp'
           ? ports(
               'UDP',
-              local.map(({ udp }) => udp),
+              local.map(({ udpPort }) => udpPort),
             )
           : []),
         ...(only === 'udp'
           ? []
           : ports(
               'TCP',
-              local.map(({ http }) => http),
+              local.map(({ httpPort }) => httpPort),
             )),
       ]),
     ]),
   )
 }
 
-const LOCAL_HOST =
+const NON_PUBLIC_HOST_PATTERN =
   /^(localhost|127\.|10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|169\.254\.|.*\.(svc|local|internal)$|\[::1\]|\[f[cde])/
 
-function endpointNotes(endpoints: readonly AnnounceEndpoint[]): string[] {
-  const localEndpoint = endpoints.find(({ host }) => LOCAL_HOST.test(host) || !/[.:]/.test(host))
+function announceUrlAdviceLines(endpoints: readonly AnnounceEndpoint[]): string[] {
+  const localEndpoint = endpoints.find(({ host }) => NON_PUBLIC_HOST_PATTERN.test(host) || !/[.:]/.test(host))
   return [
     ...(localEndpoint === undefined
       ? []

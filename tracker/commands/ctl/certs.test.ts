@@ -16,24 +16,24 @@ function createTempFolder(t: TestContext): string {
   return folder
 }
 
-async function ctl(...args: string[]): Promise<{ code: number; out: string; err: string }> {
+async function runCtl(...args: string[]): Promise<{ code: number; out: string; err: string }> {
   let [out, err] = ['', '']
   const code = await ctlCommand(args, {
     environment: {},
-    out: (text) => (out += text),
-    err: (text) => (err += text),
+    writeStdout: (text) => (out += text),
+    writeStderr: (text) => (err += text),
   })
   return { code, out, err }
 }
 
 test('the CA is created once and reused, and private keys have mode 0600', async (t) => {
   const folder = createTempFolder(t)
-  const { out } = await ctl('certs', '--out', folder, 'r0', 'localhost', '--json')
+  const { out } = await runCtl('certs', '--out', folder, 'r0', 'localhost', '--json')
   const { ca, certificates } = JSON.parse(out)
   assert.deepEqual(certificates[1].names, ['localhost', '127.0.0.1', '::1'])
   const certificateAuthority = readFileSync(ca, 'utf8')
   const before = readFileSync(certificates[0].cert, 'utf8')
-  const second = await ctl('certs', '--out', folder, 'r0', 'r1,10.0.0.2')
+  const second = await runCtl('certs', '--out', folder, 'r0', 'r1,10.0.0.2')
   assert.match(second.out, /Used the existing CA .*r0\.crt --tls-key .*r0\.key.*r1\.crt .*iPhone/s)
   assert.equal(readFileSync(ca, 'utf8'), certificateAuthority)
   assert.notEqual(readFileSync(certificates[0].cert, 'utf8'), before)
@@ -44,15 +44,15 @@ test('the CA is created once and reused, and private keys have mode 0600', async
     assert.equal(statSync(join(folder, `${name}.key`)).mode & 0o777, 0o600)
   // If only one of the CA's files exists, it must not be replaced by a new CA.
   rmSync(join(folder, 'ca.key'))
-  await assert.rejects(ctl('certs', '--out', folder, 'r0'), /only .*ca\.crt exists/)
-  await assert.rejects(ctl('certs', '--out', folder, 'r0', 'a b'), /"a b" is not a valid host name/)
+  await assert.rejects(runCtl('certs', '--out', folder, 'r0'), /only .*ca\.crt exists/)
+  await assert.rejects(runCtl('certs', '--out', folder, 'r0', 'a b'), /"a b" is not a valid host name/)
   assert.equal(readFileSync(ca, 'utf8'), certificateAuthority)
 })
 
 test('HTTPS works with the right CA or a pinned certificate, and explains each TLS failure', async (t) => {
   const folder = createTempFolder(t)
-  await ctl('certs', '--out', folder, 'localhost', 'r0')
-  await ctl('certs', '--out', join(folder, 'other'), 'localhost')
+  await runCtl('certs', '--out', folder, 'localhost', 'r0')
+  await runCtl('certs', '--out', join(folder, 'other'), 'localhost')
   const at = (name: string): string => join(folder, name)
   writeFileSync(at('network.key'), 'k'.repeat(32))
   const serve = async (name: string | null): Promise<string> => {
@@ -60,10 +60,10 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
     const server = await startControlServer({
       controlHost: '127.0.0.1',
       controlPort: 0,
-      live: () => ({ ok: true, reason: '' }),
+      checkLiveness: () => ({ ok: true, reason: '' }),
       tokens: { authenticate: () => null, isStillValid: () => false },
-      audit: () => {},
-      routes: () => {},
+      onAuditRecord: () => {},
+      registerRoutes: () => {},
       tls: certificate ? { mode: 'required', certificate } : null,
     })
     t.after(async () => {
@@ -84,11 +84,11 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
     [plain, at('ca.crt'), /does not use TLS: it runs without --tls-cert/],
   ]
   for (const [port, ca, expected] of cases) {
-    const { code, err } = await ctl('status', '--data-dir', folder, '--control-port', port, '--ca', ca)
+    const { code, err } = await runCtl('status', '--data-dir', folder, '--control-port', port, '--ca', ca)
     assert.equal(code, 1)
     assert.match(err, expected)
   }
   const localFlags = ['--data-dir', folder, '--control-port', local]
-  assert.match((await ctl('status', ...localFlags)).err, tokenRejected, 'loopback clients need no TLS')
-  await assert.rejects(ctl('status', ...localFlags, '--ca', at('network.key')), /no PEM certificate found/)
+  assert.match((await runCtl('status', ...localFlags)).err, tokenRejected, 'loopback clients need no TLS')
+  await assert.rejects(runCtl('status', ...localFlags, '--ca', at('network.key')), /no PEM certificate found/)
 })

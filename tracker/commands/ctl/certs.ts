@@ -21,18 +21,18 @@ const DNS_NAME_PATTERN = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63}
 export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'certs',
-    summary: 'Create certificates signed by a private CA, for testing TLS or for replicas.',
-    positionals: [
+    helpSummary: 'Create certificates signed by a private CA, for testing TLS or for replicas.',
+    positionalArgs: [
       ['<names...>', 'host names or IP addresses; join several with commas to put them in one certificate'],
     ],
     options: [['--out <folder>', 'Output directory. An existing CA in it is reused.']],
-    keys: [],
-    offline: () => true,
+    configKeys: [],
+    runsWithoutNetworkKey: () => true,
     run: runCerts,
   },
 ]
 
-async function runCerts({ options, json, print }: CtlContext, ...args: string[]): Promise<undefined> {
+async function runCerts({ options, wantsJson, print }: CtlContext, ...args: string[]): Promise<undefined> {
   if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is required')
   const requested = args.map(subjectNamesOf)
   const folder = options.out
@@ -45,7 +45,7 @@ async function runCerts({ options, json, print }: CtlContext, ...args: string[])
     writeKeyPair(files, certificateAuthority.issue({ names, days: CERTIFICATE_VALIDITY_DAYS }))
     return { names, ...files }
   })
-  if (json) {
+  if (wantsJson) {
     print(JSON.stringify({ ca, certificates: written }))
     return
   }

@@ -3,22 +3,22 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT_TOKEN, startFixture } from '../../admin/control/fixture.case.ts'
+import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
 import { ctlCommand } from './main.ts'
 
-const status = { udpPort: 6969, httpPort: 8168 }
+const replicaStatus = { udpPort: 6969, httpPort: 8168 }
 
 /** Returns a function that runs a command line and captures its stdout, stderr and exit code. */
-async function commandRunner(t: TestContext) {
-  const { port } = await startFixture(t, { status })
+async function createCtlRunner(t: TestContext) {
+  const { port } = await startControlApiFixture(t, { status: replicaStatus })
   return async (line: string, token = ROOT_TOKEN) => {
     const result = { out: '', err: '', code: 0 }
     result.code = await ctlCommand([...line.split(' '), `--control-port=${port}`], {
       environment: { SKEP_TOKEN: token },
-      out: (text) => {
+      writeStdout: (text) => {
         result.out += text
       },
-      err: (text) => {
+      writeStderr: (text) => {
         result.err += text
       },
     }).catch((error: { exitCode?: number; message: string }) => {
@@ -30,7 +30,7 @@ async function commandRunner(t: TestContext) {
 }
 
 test('a new passkey is printed as announce URLs, and can be shown, listed and revoked', async (t) => {
-  const run = await commandRunner(t)
+  const run = await createCtlRunner(t)
   const { out } = await run('passkeys add ada --expires 30d --peers 3 --json')
   const { passkey, announce, 'announce-list': tiers } = JSON.parse(out)
   assert.equal(announce, `http://127.0.0.1:8168/t/${passkey}/announce`)
@@ -43,7 +43,7 @@ test('a new passkey is printed as announce URLs, and can be shown, listed and re
 })
 
 test('invalid arguments are rejected before any request is sent', async (t) => {
-  const run = await commandRunner(t)
+  const run = await createCtlRunner(t)
   for (const [line, result] of [
     ['passkeys ad ada', /did you mean add\?/],
     ['passkeys add', /needs a user name/],
@@ -63,7 +63,7 @@ test('invalid arguments are rejected before any request is sent', async (t) => {
 })
 
 test('a token is limited to its role, and the error names the required role', async (t) => {
-  const run = await commandRunner(t)
+  const run = await createCtlRunner(t)
   const { out: token } = await run('token add ada --role operator')
   assert.match(token, /^skep_[\w-]{43}\n$/)
   assert.equal((await run('settings set passkeys=required', token)).code, 0)
@@ -77,13 +77,13 @@ test('a token is limited to its role, and the error names the required role', as
   assert.match((await run('settings', token)).err, /revoked/)
 })
 
-test('a change sent to a follower is forwarded to the leader', async (t) => {
-  const leader = await startFixture(t)
+test('if a follower rejects a new passkey, the client resends the request to the leader', async (t) => {
+  const leader = await startControlApiFixture(t)
   const raft = { role: Role.FOLLOWER, leaderControlAddress: `127.0.0.1:${leader.port}` }
-  const follower = await startFixture(t, { isLeader: false, status: { raft } })
+  const follower = await startControlApiFixture(t, { isLeader: false, status: { raft } })
   await follower.root.addPasskey({ name: 'ada' })
   assert.equal((await leader.root.listPasskeys({})).passkeys.length, 1)
-  const stranded = await startFixture(t, {
+  const stranded = await startControlApiFixture(t, {
     isLeader: false,
     status: { raft: { ...raft, leaderControlAddress: '127.0.0.1:1' } },
   })

@@ -6,18 +6,24 @@ import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { formatColumns } from './common/format.ts'
-import { EXPIRES_OPTION, formatExpiry, formatLastSeen, isoTime, parseLifetime } from './common/lifetime.ts'
-import { allKeys } from './common/pagination.ts'
+import {
+  EXPIRES_OPTION,
+  formatExpiry,
+  formatLastSeen,
+  parseLifetimeSeconds,
+  unixSecondsToIsoTime,
+} from './common/lifetime.ts'
+import { fetchAllClientKeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
 
-const ACTIONS = ['list', 'add', 'revoke'] as const
+const KEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'revoke'] as const
 
 export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'keys',
-    summary: 'Manage the client keys with which agents sign requests to a private tracker.',
-    positionals: [
+    helpSummary: 'Manage the client keys with which agents sign requests to a private tracker.',
+    positionalArgs: [
       ['[action]', 'list, add NAME or revoke NAME', 'list'],
       ['[name]', 'name of the agent, at most 32 bytes'],
     ],
@@ -31,28 +37,32 @@ export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
 ]
 
 async function runKeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
-  const { client, json, options, print, note } = context
-  if (!(ACTIONS as readonly string[]).includes(action))
-    throw new UsageError(`keys ${action}: expected list, add or revoke${formatSuggestion(action, ACTIONS)}`)
+  const { client, wantsJson, options, print, printToStderr } = context
+  if (!(KEYS_SUBCOMMAND_ACTIONS as readonly string[]).includes(action))
+    throw new UsageError(
+      `keys ${action}: expected list, add or revoke${formatSuggestion(action, KEYS_SUBCOMMAND_ACTIONS)}`,
+    )
   if ((action === 'list') !== (name === undefined))
     throw new UsageError(action === 'list' ? 'keys list takes no name' : `keys ${action} needs a name`)
   if (action === 'list') {
-    const all = await allKeys(client)
-    if (json) print(JSON.stringify(all.map(keyJson), null, 2))
-    else if (all.length === 0) note('no client keys; create one with skep ctl keys add NAME')
+    const all = await fetchAllClientKeys(client)
+    if (wantsJson) print(JSON.stringify(all.map(keyJson), null, 2))
+    else if (all.length === 0) printToStderr('no client keys; create one with skep ctl keys add NAME')
     else print(formatColumns(['name', 'expires', 'last seen'], all.map(keyTableRow)))
   } else if (action === 'add') {
     const { key, text } = await client.addKey({
       name: name!,
-      lifetimeSeconds: parseLifetime(options.expires),
+      lifetimeSeconds: parseLifetimeSeconds(options.expires),
     })
-    print(json ? JSON.stringify({ ...keyJson(key!), key: text }, null, 2) : text)
-    note('save this line to a file with mode 0600, and pass the file to skep agent --client-key-file')
+    print(wantsJson ? JSON.stringify({ ...keyJson(key!), key: text }, null, 2) : text)
+    printToStderr(
+      'save this line to a file with mode 0600, and pass the file to skep agent --client-key-file',
+    )
   } else {
     await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
-      throw await withNameSuggestion(error, name!, () => allKeys(client))
+      throw await withNameSuggestion(error, name!, () => fetchAllClientKeys(client))
     })
-    print(json ? '{}' : `revoked client key ${sanitizeForTerminal(name!)}`)
+    print(wantsJson ? '{}' : `revoked client key ${sanitizeForTerminal(name!)}`)
   }
   return
 }
@@ -65,7 +75,7 @@ const keyTableRow = (key: Key): string[] => [
 
 const keyJson = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({
   name,
-  expiresAt: isoTime(expiresAt),
-  createdAt: isoTime(createdAt),
+  expiresAt: unixSecondsToIsoTime(expiresAt),
+  createdAt: unixSecondsToIsoTime(createdAt),
   seenSecondsAgo: seenSecondsAgo === undefined ? null : Number(seenSecondsAgo),
 })

@@ -13,7 +13,7 @@ import { exitIfReadsHang } from '../../server/startup/exit.ts'
 import { ACCESS_COMMANDS } from './access.ts'
 import { ANNOUNCE_LIST_COMMANDS } from './announce-list.ts'
 import { CERTS_COMMANDS } from './certs.ts'
-import { CONNECTION_KEYS, type CtlIo, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
+import { CONNECTION_CONFIG_KEYS, type CtlIo, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
 import { CA_OPTION } from './common/tls-options.ts'
 import { DOCTOR_COMMANDS } from './doctor/doctor.ts'
 import { KEYS_COMMANDS } from './keys.ts'
@@ -45,24 +45,24 @@ const SUBCOMMANDS: readonly CtlSubcommand[] = [
 ]
 
 /** Subcommands and flags of `skep ctl`, for shell completion. */
-export const CTL_COMPLETIONS: readonly string[] = [
+export const CTL_SHELL_COMPLETIONS: readonly string[] = [
   ...SUBCOMMANDS.map(({ name }) => name),
-  ...['--json', '--token-file', '--ca', ...CONNECTION_KEYS.map((key) => `--${OPTIONS[key].flag}`)],
+  ...['--json', '--token-file', '--ca', ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`)],
 ]
 
 const PROCESS_IO: CtlIo = {
   environment: process.env,
-  out: (text) => void process.stdout.write(text),
-  err: (text) => void process.stderr.write(text),
+  writeStdout: (text) => void process.stdout.write(text),
+  writeStderr: (text) => void process.stderr.write(text),
 }
 
 export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promise<number> {
   let code = OK
-  const warn = (message: string): void => printErrorLines(message, io.err)
+  const warn = (message: string): void => printErrorLines(message, io.writeStderr)
   const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
   program.usage('[options] <command>').enablePositionalOptions(false)
   for (const subcommand of SUBCOMMANDS) {
-    const command = commandOf(program, subcommand)
+    const command = registerSubcommand(program, subcommand)
     command.action(async (...provided: unknown[]) => {
       const args = provided.slice(0, -2).flat() as string[]
       for (const warning of flagWarnings(command)) warn(warning)
@@ -74,15 +74,15 @@ export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promis
   return await exitIfReadsHang(code)
 }
 
-function commandOf(program: Command, subcommand: CtlSubcommand): Command {
+function registerSubcommand(program: Command, subcommand: CtlSubcommand): Command {
   const command = addConfigFlags(
-    program.command(subcommand.name).description(subcommand.summary),
-    subcommand.keys ?? CONNECTION_KEYS,
+    program.command(subcommand.name).description(subcommand.helpSummary),
+    subcommand.configKeys ?? CONNECTION_CONFIG_KEYS,
   )
-  for (const [syntax, text, defaultValue] of subcommand.positionals ?? [])
+  for (const [syntax, text, defaultValue] of subcommand.positionalArgs ?? [])
     command.argument(syntax, text, defaultValue)
   for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
-  if (subcommand.keys === undefined) command.option(...CA_OPTION)
+  if (subcommand.configKeys === undefined) command.option(...CA_OPTION)
   return addFlagAliases(command, ALIASES.ctl)
     .option(...TOKEN_FILE_OPTION)
     .option('--json', 'Print JSON instead of a table.')

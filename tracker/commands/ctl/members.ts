@@ -8,51 +8,55 @@ import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { quoteShellWords } from '@skep/cli/terminal/shell-quote.ts'
 import { Cut, type EventsResponse, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
-import { membersTable, toJson } from './common/format.ts'
+import { formatMembersTable, formatProtoJson } from './common/format.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
-  { name: 'members', summary: 'List the members with their roles and replication lag.', run: listMembers },
+  {
+    name: 'members',
+    helpSummary: 'List the members with their roles and replication lag.',
+    run: listMembers,
+  },
   {
     name: 'add',
-    summary: 'Print the command that joins a new replica to the cluster.',
-    positionals: [['[name]', 'name of the new replica', '']],
-    run: addMember,
+    helpSummary: 'Print the command that joins a new replica to the cluster.',
+    positionalArgs: [['[name]', 'name of the new replica', '']],
+    run: printJoinCommand,
   },
   {
     name: 'promote',
-    summary: 'Promote learners to voters.',
-    positionals: [['<member...>', 'names or IDs; give two to keep the number of voters odd']],
+    helpSummary: 'Promote learners to voters.',
+    positionalArgs: [['<member...>', 'names or IDs; give two to keep the number of voters odd']],
     run: promoteMembers,
   },
   {
     name: 'demote',
-    summary: 'Demote voters to learners.',
-    positionals: [['<member...>', 'names or IDs']],
+    helpSummary: 'Demote voters to learners.',
+    positionalArgs: [['<member...>', 'names or IDs']],
     run: demoteMembers,
   },
   {
     name: 'remove',
-    summary: 'Permanently remove a member from the cluster.',
-    positionals: [['<member>', 'name or ID']],
+    helpSummary: 'Permanently remove a member from the cluster.',
+    positionalArgs: [['<member>', 'name or ID']],
     run: removeMember,
   },
   {
     name: 'transfer',
-    summary: 'Transfer leadership to another voter.',
-    positionals: [['[member]', 'name or ID; default: the best candidate']],
+    helpSummary: 'Transfer leadership to another voter.',
+    positionalArgs: [['[member]', 'name or ID; default: the best candidate']],
     run: transferLeadership,
   },
   {
     name: 'events',
-    summary: 'List elections, transfers, joins and removals, oldest first.',
+    helpSummary: 'List elections, transfers, joins and removals, oldest first.',
     options: [['--watch', 'Keep printing new events until Ctrl-C.']],
     run: printEvents,
   },
   {
     name: 'fault',
-    summary: 'Inject a network fault, pause or slow disk, for testing. Requires --allow-faults.',
-    positionals: [['[member]', 'name or ID of the member whose link is affected']],
+    helpSummary: 'Inject a network fault, pause or slow disk, for testing. Requires --allow-faults.',
+    positionalArgs: [['[member]', 'name or ID of the member whose link is affected']],
     options: [
       ['--cut <out|in|both>', 'Block outgoing connections, incoming connections or both.'],
       ['--delay <duration>', 'Delay all messages to the member.'],
@@ -66,13 +70,13 @@ export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function listMembers({ client, json, print }: CtlContext): Promise<undefined> {
+async function listMembers({ client, wantsJson, print }: CtlContext): Promise<undefined> {
   const response = await client.status({})
-  if (json) print(response.raft === undefined ? '{}' : toJson('raft', response.raft))
+  if (wantsJson) print(response.raft === undefined ? '{}' : formatProtoJson('raft', response.raft))
   else
     print(
       response.bootstrapPendingReason === ''
-        ? membersTable(response)
+        ? formatMembersTable(response)
         : `Not a cluster member yet: ${response.bootstrapPendingReason}`,
     )
 }
@@ -83,8 +87,8 @@ const NETWORK_KEY_FILE_NAME = 'network.key'
  * Prints the command for starting a new replica. It changes nothing: the new replica requests membership
  * itself, with its own ID.
  */
-async function addMember(
-  { client, configured, json, print }: CtlContext,
+async function printJoinCommand(
+  { client, resolvedConfig, wantsJson, print }: CtlContext,
   name = '',
 ): Promise<number | undefined> {
   const { raft, bootstrapPendingReason } = await client.status({})
@@ -103,9 +107,9 @@ async function addMember(
   const port = /:(\d+)$/.exec(join[0]!)![1]!
   const args = ['skep', 'tracker', '--name', newName, '--join', join.join(',')]
   args.push('--replica-address', `HOST:${port}`, '--network-key-file', NETWORK_KEY_FILE_NAME)
-  if (json) print(JSON.stringify({ name: newName, join, command: quoteShellWords(args) }, null, 2))
+  if (wantsJson) print(JSON.stringify({ name: newName, join, command: quoteShellWords(args) }, null, 2))
   else {
-    const key = networkKeyPath(configured.config.dataDir, configured.config.networkKeyFile)
+    const key = networkKeyPath(resolvedConfig.config.dataDir, resolvedConfig.config.networkKeyFile)
     print(`Copy ${key} to ${NETWORK_KEY_FILE_NAME} on the new machine (mode 0600), then run there:`)
     print(`  ${quoteShellWords(args)}`)
     print(
@@ -127,8 +131,8 @@ const unusedMemberName = (names: readonly string[]): string => {
   return `r${i}`
 }
 
-const printMessage = ({ json, print }: CtlContext, { message }: { message: string }): void =>
-  print(json ? JSON.stringify({ message }) : message)
+const printMessage = ({ wantsJson, print }: CtlContext, { message }: { message: string }): void =>
+  print(wantsJson ? JSON.stringify({ message }) : message)
 
 async function promoteMembers(context: CtlContext, ...names: string[]): Promise<undefined> {
   printMessage(context, await context.client.promoteMembers({ members: names }))
@@ -146,9 +150,9 @@ async function transferLeadership(context: CtlContext, name = ''): Promise<undef
   printMessage(context, await context.client.transferLeadership({ member: name }))
 }
 
-async function printEvents({ client, json, options, print }: CtlContext): Promise<undefined> {
+async function printEvents({ client, wantsJson, options, print }: CtlContext): Promise<undefined> {
   for await (const event of client.events({ follow: options.watch === true }))
-    print(json ? toJson('event', event, false) : formatEvent(event))
+    print(wantsJson ? formatProtoJson('event', event, false) : formatEvent(event))
 }
 
 /** Formats an event as `2026-01-31 12:00:00.123  term 4  leader: r1, ID 2`. */
@@ -167,21 +171,21 @@ const formatEvent = ({
   return `${time}  term ${String(term).padEnd(4)}  ${kind}${memberText}${detail === '' ? '' : ` (${detail})`}`
 }
 
-const CUT_DIRECTIONS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
+const LINK_CUT_DIRECTIONS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
 
 /**
  * Injects a fault. Examples: `fault r1 --cut both --for 10s`, `fault r1 --heal`, `fault --pause --for 10s`.
  */
 async function injectFault(context: CtlContext, member?: string): Promise<undefined> {
-  const { client, json, options, print } = context
+  const { client, wantsJson, options, print } = context
   const isLocalFault = options.pause === true || options.slowDisk !== undefined
   if (isLocalFault === (member !== undefined))
     throw new UsageError('fault needs either a member, or --pause or --slow-disk for this replica')
   if (member === undefined) return await injectLocalFault(context)
-  const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUT_DIRECTIONS[String(options.cut)]
+  const cut = options.cut === undefined ? Cut.UNSPECIFIED : LINK_CUT_DIRECTIONS[String(options.cut)]
   if (cut === undefined)
     throw new UsageError(
-      `--cut ${options.cut}: expected out, in or both${formatSuggestion(String(options.cut), Object.keys(CUT_DIRECTIONS))}`,
+      `--cut ${options.cut}: expected out, in or both${formatSuggestion(String(options.cut), Object.keys(LINK_CUT_DIRECTIONS))}`,
     )
   const durationMs = options.heal === true ? 0 : parseDurationMs('--for', options.for ?? '10s')
   const delayMs = options.delay === undefined ? 0 : parseDurationMs('--delay', options.delay)
@@ -189,7 +193,7 @@ async function injectFault(context: CtlContext, member?: string): Promise<undefi
   if (!(loss >= 0 && loss <= 1))
     throw new UsageError(`--loss ${options.loss}: expected a fraction from 0 to 1`)
   await client.injectFault({ member, cut, delayMs, loss, durationMs })
-  if (json) print('{}')
+  if (wantsJson) print('{}')
   else
     print(
       durationMs === 0
@@ -198,13 +202,13 @@ async function injectFault(context: CtlContext, member?: string): Promise<undefi
     )
 }
 
-async function injectLocalFault({ client, json, options, print }: CtlContext): Promise<undefined> {
+async function injectLocalFault({ client, wantsJson, options, print }: CtlContext): Promise<undefined> {
   const durationMs = options.heal === true ? 0 : parseDurationMs('--for', options.for ?? '10s')
   const slow = options.slowDisk !== undefined
   if (slow && options.pause === true) throw new UsageError('--pause and --slow-disk cannot be combined')
   const delayMs = slow ? parseDurationMs('--slow-disk', options.slowDisk) : 0
   await client.injectFault({ own: slow ? OwnFault.SLOW_DISK : OwnFault.PAUSE, delayMs, durationMs })
-  print(json ? '{}' : durationMs === 0 ? 'fault removed' : `fault injected for ${durationMs / 1000} s`)
+  print(wantsJson ? '{}' : durationMs === 0 ? 'fault removed' : `fault injected for ${durationMs / 1000} s`)
 }
 
 function parseDurationMs(flag: string, provided: unknown): number {

@@ -8,10 +8,16 @@ import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
-import { announceTiersOf, memberEndpoints, portsOf } from './common/endpoints.ts'
+import { announcePortsOf, announceTiersOf, memberAnnounceEndpoints } from './common/endpoints.ts'
 import { formatColumns } from './common/format.ts'
-import { EXPIRES_OPTION, formatExpiry, formatLastSeen, isoTime, parseLifetime } from './common/lifetime.ts'
-import { allPasskeys } from './common/pagination.ts'
+import {
+  EXPIRES_OPTION,
+  formatExpiry,
+  formatLastSeen,
+  parseLifetimeSeconds,
+  unixSecondsToIsoTime,
+} from './common/lifetime.ts'
+import { fetchAllPasskeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
 
@@ -21,8 +27,8 @@ const SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'passkeys',
-    summary: 'Manage passkeys, the personal announce URLs of a private tracker.',
-    positionals: [
+    helpSummary: 'Manage passkeys, the personal announce URLs of a private tracker.',
+    positionalArgs: [
       ['[action]', 'list, add NAME, show NAME, revoke NAME or rotate (replace the signing key)', 'list'],
       ['[name]', 'name of the user, at most 32 bytes'],
     ],
@@ -51,63 +57,65 @@ async function runPasskeys(context: CtlContext, action = 'list', name?: string):
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
   if (!takesNoName && name === undefined) throw new UsageError(`passkeys ${action} needs a user name`)
   if (action === 'list') await listPasskeys(context)
-  else if (action === 'rotate') await rotatePasskeys(context)
+  else if (action === 'rotate') await rotatePasskeySigningKey(context)
   else if (action === 'revoke') await revokePasskey(context, name!)
-  else await printUrls(context, name!, action === 'add')
+  else await printPasskeyUrls(context, name!, action === 'add')
 }
 
-async function listPasskeys({ client, json, options, print, note }: CtlContext): Promise<void> {
+async function listPasskeys({ client, wantsJson, options, print, printToStderr }: CtlContext): Promise<void> {
   const sort = String(options.sort ?? 'name')
   if (!(SORT_KEYS as readonly string[]).includes(sort))
     throw new UsageError(
       `--sort ${sort}: expected one of ${SORT_KEYS.join(', ')}${formatSuggestion(sort, SORT_KEYS)}`,
     )
-  const all = await allPasskeys(client)
+  const all = await fetchAllPasskeys(client)
   const sorted = all.toSorted(PASSKEY_COMPARATORS[sort as keyof typeof PASSKEY_COMPARATORS])
-  if (json) print(JSON.stringify(sorted.map(passkeyJson), null, 2))
-  else if (all.length === 0) note('no passkeys; create one with skep ctl passkeys add NAME')
-  else print(formatColumns(PASSKEY_COLUMNS, sorted.map(passkeyTableRow)))
+  if (wantsJson) print(JSON.stringify(sorted.map(passkeyJson), null, 2))
+  else if (all.length === 0) printToStderr('no passkeys; create one with skep ctl passkeys add NAME')
+  else print(formatColumns(PASSKEY_COLUMN_TITLES, sorted.map(passkeyTableRow)))
 }
 
 /** Returns the share ratio (uploaded over downloaded), or Infinity if nothing was downloaded. */
-const ratioOf = ({ uploadedBytes, downloadedBytes }: Passkey): number =>
+const shareRatioOf = ({ uploadedBytes, downloadedBytes }: Passkey): number =>
   downloadedBytes === 0n ? Number.POSITIVE_INFINITY : Number(uploadedBytes) / Number(downloadedBytes)
 
 const secondsSinceSeen = ({ seenSecondsAgo }: Passkey): number =>
   Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
-const byName = (a: Passkey, b: Passkey): number => a.name.localeCompare(b.name, 'en', { numeric: true })
+const compareByName = (a: Passkey, b: Passkey): number =>
+  a.name.localeCompare(b.name, 'en', { numeric: true })
 
 /** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
 const PASSKEY_COMPARATORS: Readonly<Record<(typeof SORT_KEYS)[number], (a: Passkey, b: Passkey) => number>> =
   {
-    name: byName,
-    peers: (a, b) => b.peers - a.peers || byName(a, b),
-    down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || byName(a, b),
-    up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || byName(a, b),
-    ratio: (a, b) => (ratioOf(a) === ratioOf(b) ? byName(a, b) : ratioOf(a) - ratioOf(b)),
-    seen: (a, b) => secondsSinceSeen(a) - secondsSinceSeen(b) || byName(a, b),
+    name: compareByName,
+    peers: (a, b) => b.peers - a.peers || compareByName(a, b),
+    down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || compareByName(a, b),
+    up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || compareByName(a, b),
+    ratio: (a, b) =>
+      shareRatioOf(a) === shareRatioOf(b) ? compareByName(a, b) : shareRatioOf(a) - shareRatioOf(b),
+    seen: (a, b) => secondsSinceSeen(a) - secondsSinceSeen(b) || compareByName(a, b),
   }
 
-const PASSKEY_COLUMNS = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
+const PASSKEY_COLUMN_TITLES = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
 
 const passkeyTableRow = (passkey: Passkey): string[] => [
   sanitizeForTerminal(passkey.name),
-  passkey.infoHash.length === 0 ? 'all' : hex(passkey.infoHash),
+  passkey.infoHash.length === 0 ? 'all' : toHex(passkey.infoHash),
   formatExpiry(passkey.expiresAt),
   passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
   formatSize(passkey.downloadedBytes),
   formatSize(passkey.uploadedBytes),
-  passkey.downloadedBytes === 0n ? '-' : formatRounded(ratioOf(passkey)),
+  passkey.downloadedBytes === 0n ? '-' : formatRounded(shareRatioOf(passkey)),
   formatLastSeen(passkey),
 ]
 
-const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
 const passkeyJson = (passkey: Passkey): object => ({
   name: passkey.name,
-  infoHash: passkey.infoHash.length === 0 ? null : hex(passkey.infoHash),
-  expiresAt: isoTime(passkey.expiresAt),
-  createdAt: isoTime(passkey.createdAt),
+  infoHash: passkey.infoHash.length === 0 ? null : toHex(passkey.infoHash),
+  expiresAt: unixSecondsToIsoTime(passkey.expiresAt),
+  createdAt: unixSecondsToIsoTime(passkey.createdAt),
   peers: passkey.peers,
   maxPeers: passkey.maxPeers === 0 ? null : passkey.maxPeers,
   downloadedBytes: Number(passkey.downloadedBytes),
@@ -117,19 +125,19 @@ const passkeyJson = (passkey: Passkey): object => ({
 })
 
 /** Prints the announce URLs of a new or existing passkey. */
-async function printUrls(context: CtlContext, name: string, isNew: boolean): Promise<void> {
-  const { client, json, options, print, note } = context
+async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolean): Promise<void> {
+  const { client, wantsJson, options, print, printToStderr } = context
   const { passkey, text } = isNew
-    ? await client.addPasskey(addRequestOf(name, options))
+    ? await client.addPasskey(addPasskeyRequestOf(name, options))
     : await fetchPasskey(context, name)
   const status = await client.status({})
-  const endpoints = memberEndpoints(status.raft, portsOf(status))
+  const endpoints = memberAnnounceEndpoints(status.raft, announcePortsOf(status))
   // A standalone replica has no advertised address, so fall back to loopback.
-  const known = endpoints.length > 0 ? endpoints : [{ ...portsOf(status), host: '127.0.0.1' }]
+  const known = endpoints.length > 0 ? endpoints : [{ ...announcePortsOf(status), host: '127.0.0.1' }]
   const tiers = ['http', 'udp'].flatMap((protocol) =>
     announceTiersOf(known, protocol as 'http' | 'udp').map(([url]) => [withPasskey(url!, text)]),
   )
-  if (json)
+  if (wantsJson)
     print(
       JSON.stringify(
         { ...passkeyJson(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
@@ -138,13 +146,13 @@ async function printUrls(context: CtlContext, name: string, isNew: boolean): Pro
       ),
     )
   else print(tiers.join('\n\n'))
-  note(`keep these URLs private: anyone who has one can announce as ${sanitizeForTerminal(name)}`)
-  if (endpoints.length === 0) note('replace 127.0.0.1 with the public host name of this replica')
-  note(
+  printToStderr(`keep these URLs private: anyone who has one can announce as ${sanitizeForTerminal(name)}`)
+  if (endpoints.length === 0) printToStderr('replace 127.0.0.1 with the public host name of this replica')
+  printToStderr(
     'only libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://',
   )
   if (status.passkeys === PasskeyMode.OFF)
-    note('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
+    printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
 }
 
 /**
@@ -156,11 +164,11 @@ const withPasskey = (url: string, passkey: string): string =>
 
 async function fetchPasskey({ client }: CtlContext, name: string) {
   return await client.getPasskey({ name }).catch(async (error: unknown) => {
-    throw await withNameSuggestion(error, name, () => allPasskeys(client))
+    throw await withNameSuggestion(error, name, () => fetchAllPasskeys(client))
   })
 }
 
-function addRequestOf(name: string, options: CtlContext['options']) {
+function addPasskeyRequestOf(name: string, options: CtlContext['options']) {
   const { infoHash, peers } = options as { readonly infoHash?: string; readonly peers?: string }
   const hash = infoHash === undefined ? '' : readInfoHash(infoHash)
   if (hash === null)
@@ -171,26 +179,33 @@ function addRequestOf(name: string, options: CtlContext['options']) {
   return {
     name,
     infoHash: Buffer.from(hash, 'hex'),
-    lifetimeSeconds: parseLifetime(options.expires),
+    lifetimeSeconds: parseLifetimeSeconds(options.expires),
     maxPeers,
   }
 }
 
-async function revokePasskey({ client, json, print }: CtlContext, name: string): Promise<void> {
+async function revokePasskey({ client, wantsJson, print }: CtlContext, name: string): Promise<void> {
   await client.revokePasskey({ name }).catch(async (error: unknown) => {
-    throw await withNameSuggestion(error, name, () => allPasskeys(client))
+    throw await withNameSuggestion(error, name, () => fetchAllPasskeys(client))
   })
   print(
-    json
+    wantsJson
       ? '{}'
       : `revoked the passkey of ${sanitizeForTerminal(name)}; its peers are removed from their swarms`,
   )
 }
 
-async function rotatePasskeys({ client, json, print, note }: CtlContext): Promise<void> {
+async function rotatePasskeySigningKey({
+  client,
+  wantsJson,
+  print,
+  printToStderr,
+}: CtlContext): Promise<void> {
   const { generation } = await client.rotatePasskeyKey({})
-  print(json ? JSON.stringify({ generation }) : `passkeys are now signed with key generation ${generation}`)
-  note(
+  print(
+    wantsJson ? JSON.stringify({ generation }) : `passkeys are now signed with key generation ${generation}`,
+  )
+  printToStderr(
     'URLs signed with the previous key stay valid until the next rotation, and older URLs are now invalid; ' +
       'print the new URLs with skep ctl passkeys show NAME',
   )

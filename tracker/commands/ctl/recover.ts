@@ -7,55 +7,63 @@ import { join } from 'node:path'
 import { FAILURE, IO, OK } from '@skep/cli/exit-codes.ts'
 import { loadCore } from '@skep/raft'
 import { openLog } from '../../replica/log/store.ts'
-import { recover } from '../../replica/membership/recover.ts'
+import { recoverAsSoleMember } from '../../replica/membership/recover.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const RECOVER_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'recover',
-    summary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
+    helpSummary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
     options: [['--force', 'Perform the recovery. Without this flag, only report what would be lost.']],
-    keys: ['dataDir'],
-    offline: () => true,
+    configKeys: ['dataDir'],
+    runsWithoutNetworkKey: () => true,
     run: (context) => runRecover(context),
   },
 ]
 
 /** Memory limit of the Raft core while it replays the log. */
-const RAFT_CORE_MEMORY_BYTES = 64 * 1024 * 1024
+const RAFT_CORE_MEMORY_LIMIT_BYTES = 64 * 1024 * 1024
 
 /** Prints what a recovery would lose and, with `--force`, performs it. */
-async function runRecover({ configured, options, json, print, note }: CtlContext): Promise<number> {
-  const { dataDir } = configured.config
+async function runRecover({
+  resolvedConfig,
+  options,
+  wantsJson,
+  print,
+  printToStderr,
+}: CtlContext): Promise<number> {
+  const { dataDir } = resolvedConfig.config
   const force = options.force === true
   const folder = join(dataDir, 'replica')
   if (!existsSync(folder)) {
-    note(`${dataDir} contains no replica data; set --data-dir to a replica's directory, such as skep-data/r0`)
+    printToStderr(
+      `${dataDir} contains no replica data; set --data-dir to a replica's directory, such as skep-data/r0`,
+    )
     return FAILURE
   }
   try {
-    const { levelDisk } = await import('../../replica/log/leveldb.ts')
-    const log = await openLog(levelDisk(folder), { group: 0, allowUnsyncedWrites: false })
+    const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
+    const log = await openLog(levelDbDisk(folder), { group: 0, allowUnsyncedWrites: false })
     try {
-      const report = await recover(
+      const report = await recoverAsSoleMember(
         log,
-        await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_BYTES }),
+        await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES }),
         force,
         MAX_CLUSTER_VERSION,
       )
-      if (json) print(JSON.stringify(report, null, 2))
+      if (wantsJson) print(JSON.stringify(report, null, 2))
       else for (const line of report.messages) print(line)
       if (report.error !== null) return FAILURE
-      if (!json && report.done) print('Recovery complete. Start the replica with its usual options.')
-      else if (!json && report.removed.length > 0)
+      if (!wantsJson && report.done) print('Recovery complete. Start the replica with its usual options.')
+      else if (!wantsJson && report.removed.length > 0)
         print('Nothing was changed. To perform the recovery, run skep ctl recover --force.')
       return OK
     } finally {
       await log.close()
     }
   } catch (error) {
-    note(`${dataDir}: ${error instanceof Error ? error.message : String(error)}`)
+    printToStderr(`${dataDir}: ${error instanceof Error ? error.message : String(error)}`)
     return IO
   }
 }

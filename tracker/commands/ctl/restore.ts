@@ -14,21 +14,21 @@ import {
   type StatusResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { TrackerConfig } from '../../config/types.ts'
-import { replicaAddressOf } from '../../config/validation.ts'
+import { advertisedReplicaAddressOf } from '../../config/validation.ts'
 import { openLog } from '../../replica/log/store.ts'
-import { memberIdOf } from '../../replica/membership/bootstrap/decide.ts'
+import { memberIdFromRandomWords } from '../../replica/membership/bootstrap/decide.ts'
 import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import {
   BackupDamaged,
   type BackupHeader,
-  chunksIn,
-  readFilePieces,
+  readFileAsStream,
   restoreBackup,
+  snapshotChunksInBackup,
   verifyBackupFile,
 } from '../../replica/snapshot/backup-file.ts'
 import {
   loadTableFromChunks,
-  newRestoredIdentity,
+  newRestoredClusterIdentity,
   rehashTable,
 } from '../../swarm/machine/backup-conversion.ts'
 import { computeRestoreDifference, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
@@ -41,36 +41,38 @@ import type { CtlContext } from './common/subcommand.ts'
  * Required free disk space for a restore, as a multiple of the backup's size: one copy in the log and two
  * snapshots.
  */
-const FREE_SPACE_FACTOR = 3
+const FREE_BYTES_PER_BACKUP_BYTE = 3
 /** Maximum number of torrents for which the restore preview lists the peers that would be removed. */
-const MAX_LISTED_TORRENTS = 10
+const MAX_TORRENTS_IN_PREVIEW = 10
 
 /** Verifies a backup file and returns its header. On failure, prints the reason and returns an exit code. */
-export async function verifyBackup(
+export async function verifiedHeaderOrExitCode(
   file: string,
   note: (text: string) => void,
 ): Promise<BackupHeader | number> {
   try {
-    return await verifyBackupFile(readFilePieces(file))
+    return await verifyBackupFile(readFileAsStream(file))
   } catch (error) {
     note(`${file}: ${describeFileError(error)}`)
     return error instanceof BackupDamaged ? FAILURE : IO
   }
 }
 
-export async function* chunksOf(messages: AsyncIterable<SaveSnapshotResponse>): AsyncGenerator<Uint8Array> {
+export async function* backupChunksOf(
+  messages: AsyncIterable<SaveSnapshotResponse>,
+): AsyncGenerator<Uint8Array> {
   for await (const { chunk } of messages) yield chunk
 }
 
-export async function restore(context: CtlContext, file: string): Promise<number | undefined> {
-  const { options, configured, note, client } = context
-  const header = await verifyBackup(file, note)
+export async function runRestore(context: CtlContext, file: string): Promise<number | undefined> {
+  const { options, resolvedConfig, printToStderr, client } = context
+  const header = await verifiedHeaderOrExitCode(file, printToStderr)
   if (typeof header === 'number') return header
   const running = options.dryRun === true || options.yesReplace !== undefined
   if (running) return await restoreIntoRunningCluster(context, file, await client.status({}))
-  if (isEmptyOrMissing(configured.config.dataDir)) return await restoreAsNewCluster(context, file)
-  // A non-empty directory may hold just the key of a running cluster, as with `skep start --replicas`. If no
-  // replica responds, restore into the directory, which fails with an explanation if it has data.
+  if (isEmptyOrMissing(resolvedConfig.config.dataDir)) return await restoreAsNewCluster(context, file)
+  // A non-empty data directory may hold just the key of a running cluster, as with `skep start --replicas`.
+  // If no replica responds, restore into the directory, which fails with an explanation if it has data.
   const status = await client.status({}).catch(() => null)
   return status === null
     ? await restoreAsNewCluster(context, file)
@@ -84,43 +86,46 @@ async function restoreIntoRunningCluster(
   file: string,
   status: StatusResponse,
 ): Promise<number | undefined> {
-  const { client, options, json, print, note } = context
+  const { client, options, wantsJson, print, printToStderr } = context
   const { raft, table } = status
   const id = options.yesReplace
   if (id !== undefined && id !== raft?.clusterId) {
-    note(`${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`)
+    printToStderr(`${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`)
     return USAGE
   }
-  // The backup file lacks the hash key that its table was laid out with, so rehash it to make lookups
+  // A backup omits the hash key of its swarm table, so rehash the table with a known key to make lookups
   // possible.
-  const next = rehashTable(await loadTableFromChunks(chunksIn(readFilePieces(file))), {
-    level: 1,
+  const next = rehashTable(await loadTableFromChunks(snapshotChunksInBackup(readFileAsStream(file))), {
+    clusterVersion: 1,
     seed: 1,
     key: [0, 0, 0, 0],
   })
   const difference = computeRestoreDifference(
-    await loadTableFromChunks(chunksIn(chunksOf(client.saveSnapshot({})))),
+    await loadTableFromChunks(snapshotChunksInBackup(backupChunksOf(client.saveSnapshot({})))),
     next,
-    MAX_LISTED_TORRENTS,
+    MAX_TORRENTS_IN_PREVIEW,
   )
   const dry = options.dryRun === true || (id === undefined && (table?.torrents ?? 0n) > 0n)
-  if (dry && json) print(JSON.stringify({ file, clusterId: raft?.clusterId, replaced: false, ...difference }))
-  else if (!json) print(describeDifference(difference))
+  if (dry && wantsJson)
+    print(JSON.stringify({ file, clusterId: raft?.clusterId, replaced: false, ...difference }))
+  else if (!wantsJson) print(describeRestoreDifference(difference))
   if (options.dryRun === true) return
   if (dry) {
-    note(
+    printToStderr(
       'nothing was changed: to replace the existing swarms, add --yes-replace ID with the cluster ID from skep ctl status',
     )
     return FAILURE
   }
   if (raft?.role !== Role.LEADER) {
-    note(`nothing was changed: ${notLeaderMessage(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')}`)
+    printToStderr(
+      `nothing was changed: ${notLeaderMessage(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')}`,
+    )
     return TEMPORARY
   }
-  const requiredBytes = BigInt(FREE_SPACE_FACTOR * statSync(file).size)
+  const requiredBytes = BigInt(FREE_BYTES_PER_BACKUP_BYTE * statSync(file).size)
   const free = status.disk?.freeBytes ?? requiredBytes
   if (free < requiredBytes) {
-    note(
+    printToStderr(
       `nothing was changed: the leader's disk has ${formatSize(free)} free, but the restore temporarily needs ${formatSize(requiredBytes)}`,
     )
     return TEMPORARY
@@ -129,7 +134,8 @@ async function restoreIntoRunningCluster(
     restoreRequestsOf(next, id === undefined ? '' : String(id)),
   )
   const now = { torrents: Number(torrents), peers: Number(peers) }
-  if (json) print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
+  if (wantsJson)
+    print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
   else
     print(
       `restore complete: the cluster now has ${formatCount(torrents, 'torrent')} and ${formatCount(peers, 'peer')}`,
@@ -146,7 +152,7 @@ async function* restoreRequestsOf(store: Store, replaceClusterId: string) {
   yield { replaceClusterId, chunkCount }
 }
 
-function describeDifference({ removed, added, kept, torrents, examples }: RestoreDifference): string {
+function describeRestoreDifference({ removed, added, kept, torrents, examples }: RestoreDifference): string {
   const lines = [
     `restoring this file removes ${formatCount(removed, 'peer')} until the next announce, keeps ${kept} and adds ${added}`,
     ...examples.map(({ infoHash, peers, addresses }) => {
@@ -162,13 +168,13 @@ function describeDifference({ removed, added, kept, torrents, examples }: Restor
 
 /** Bootstraps a single-member cluster in `--data-dir`, with new IDs and keys. */
 async function restoreAsNewCluster(
-  { configured, json, print, note }: CtlContext,
+  { resolvedConfig, wantsJson, print, printToStderr }: CtlContext,
   file: string,
 ): Promise<number | undefined> {
-  const { config } = configured
+  const { config } = resolvedConfig
   try {
     const done = await writeNewCluster(config, file)
-    if (json) print(JSON.stringify(done, null, 2))
+    if (wantsJson) print(JSON.stringify(done, null, 2))
     else {
       print(`Created cluster ${done.clusterId} in ${config.dataDir} from ${file}.`)
       print(
@@ -177,7 +183,7 @@ async function restoreAsNewCluster(
     }
     return
   } catch (error) {
-    note(`${config.dataDir}: ${error instanceof Error ? error.message : String(error)}`)
+    printToStderr(`${config.dataDir}: ${error instanceof Error ? error.message : String(error)}`)
     return (error as NodeJS.ErrnoException).code === undefined ? FAILURE : IO
   }
 }
@@ -191,21 +197,21 @@ async function writeNewCluster(
 ): Promise<{ clusterId: string; memberId: number; name: string }> {
   const { dataDir, name } = config
   mkdirSync(dataDir, { recursive: true })
-  const { levelDisk } = await import('../../replica/log/leveldb.ts')
-  const log = await openLog(levelDisk(join(dataDir, 'replica')), { group: 0, allowUnsyncedWrites: false })
+  const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
+  const log = await openLog(levelDbDisk(join(dataDir, 'replica')), { group: 0, allowUnsyncedWrites: false })
   try {
     const random = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
-    const identity = newRestoredIdentity(random, MAX_CLUSTER_VERSION)
-    const memberId = memberIdOf(random[11]!, random[12]!)
-    const address = replicaAddressOf(config) ?? ''
-    const chunks = () => readFilePieces(file)
+    const identity = newRestoredClusterIdentity(random, MAX_CLUSTER_VERSION)
+    const memberId = memberIdFromRandomWords(random[11]!, random[12]!)
+    const address = advertisedReplicaAddressOf(config) ?? ''
+    const chunks = () => readFileAsStream(file)
     await restoreBackup({
       ...identity,
       log,
       name,
       address,
       memberId,
-      pieces: chunks,
+      openBackupStream: chunks,
       clusterVersion: MAX_CLUSTER_VERSION,
     })
     return { clusterId: identity.clusterId, memberId, name }

@@ -14,15 +14,15 @@ import {
 import { settingApiValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
-import { settingsTable, toJson } from './common/format.ts'
-import { allKeys, allPasskeys } from './common/pagination.ts'
+import { formatProtoJson, formatSettingsTable } from './common/format.ts'
+import { fetchAllClientKeys, fetchAllPasskeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'settings',
-    summary: 'Show or change the cluster settings.',
-    positionals: [
+    helpSummary: 'Show or change the cluster settings.',
+    positionalArgs: [
       ['[action]', 'get or set', 'get'],
       ['[name=value...]', 'such as interval=20m numwant-max=100 passkeys=required'],
     ],
@@ -31,7 +31,7 @@ export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
 ]
 
 /** Maps the flag name of each cluster setting to its configuration key. */
-const SETTINGS = {
+const CONFIG_KEY_BY_SETTING_NAME = {
   interval: 'intervalSeconds',
   'interval-max': 'intervalMaxSeconds',
   'numwant-default': 'numwantDefault',
@@ -42,10 +42,12 @@ const SETTINGS = {
   passkeys: 'passkeys',
 } as const
 
-const SETTING_NAMES = Object.keys(SETTINGS) as readonly (keyof typeof SETTINGS)[]
+const SETTING_NAMES = Object.keys(
+  CONFIG_KEY_BY_SETTING_NAME,
+) as readonly (keyof typeof CONFIG_KEY_BY_SETTING_NAME)[]
 
 async function runSettings(
-  { client, json, print, note }: CtlContext,
+  { client, wantsJson, print, printToStderr }: CtlContext,
   action = 'get',
   ...args: string[]
 ): Promise<undefined> {
@@ -55,12 +57,14 @@ async function runSettings(
     throw new UsageError('settings set needs name=value, such as interval=20m')
   if (action === 'get' && args.length > 0) throw new UsageError('settings get takes no arguments')
   const { settings: current } =
-    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(args, note))
-  print(json ? toJson('settings', current!) : settingsTable(current!))
+    action === 'get'
+      ? await client.getSettings({})
+      : await client.changeSettings(parseSettings(args, printToStderr))
+  print(wantsJson ? formatProtoJson('settings', current!) : formatSettingsTable(current!))
   if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
-  const passkeys = await allPasskeys(client)
-  const keys = await allKeys(client)
-  note(
+  const passkeys = await fetchAllPasskeys(client)
+  const keys = await fetchAllClientKeys(client)
+  printToStderr(
     passkeys.length === 0
       ? `no passkeys exist yet, so the tracker serves only ${formatCount(keys.length, 'agent')} with a client key; ` +
           'create a passkey with skep ctl passkeys add NAME'
@@ -71,14 +75,14 @@ async function runSettings(
 /** Parses `name=value` arguments. Throws `UsageError` for an unknown name or an out-of-range value. */
 function parseSettings(
   args: readonly string[],
-  warn: CtlContext['note'],
+  warn: CtlContext['printToStderr'],
 ): MessageInitShape<typeof ChangeSettingsRequestSchema> {
   const change: Record<string, unknown> = {}
   for (const arg of args) {
     const equals = arg.indexOf('=')
     const provided = equals < 0 ? arg : arg.slice(0, equals)
     const name = currentName(ALIASES.tracker.options, provided)
-    const key = SETTINGS[name as keyof typeof SETTINGS]
+    const key = CONFIG_KEY_BY_SETTING_NAME[name as keyof typeof CONFIG_KEY_BY_SETTING_NAME]
     if (key === undefined)
       throw new UsageError(
         `unknown setting ${name}${formatSuggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,

@@ -9,23 +9,23 @@ import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import {
   type BackupHeader,
-  readFilePieces,
+  readFileAsStream,
   rewriteBackup,
   verifyBackupFile,
   writeBackup,
 } from '../../replica/snapshot/backup-file.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
-import { anonymizeSnapshot } from '../../swarm/machine/backup-conversion.ts'
+import { rehashSnapshotWithoutKey } from '../../swarm/machine/backup-conversion.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
-import { toJson } from './common/format.ts'
-import { CONNECTION_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
-import { chunksOf, restore, verifyBackup } from './restore.ts'
+import { formatProtoJson } from './common/format.ts'
+import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
+import { backupChunksOf, runRestore, verifiedHeaderOrExitCode } from './restore.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'snapshot',
-    summary: 'Take a snapshot, or save, check or restore a backup.',
-    positionals: [
+    helpSummary: 'Take a snapshot, or save, check or restore a backup.',
+    positionalArgs: [
       ['[action]', 'take (snapshot now and compact the log), save FILE, check FILE or restore FILE', 'take'],
       [
         '[file]',
@@ -39,8 +39,8 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
         'For restore: confirm replacing all swarms of the running cluster with this ID.',
       ],
     ],
-    keys: [...CONNECTION_KEYS, 'name', 'replicaAddress'],
-    offline: ([action]) => action === 'check' || action === 'restore',
+    configKeys: [...CONNECTION_CONFIG_KEYS, 'name', 'replicaAddress'],
+    runsWithoutNetworkKey: ([action]) => action === 'check' || action === 'restore',
     run: runSnapshot,
   },
 ]
@@ -60,34 +60,35 @@ async function runSnapshot(context: CtlContext, action = 'take', file?: string):
   if (action === 'take') return await takeSnapshot(context)
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
   if (action === 'save') return await saveBackup(context, file)
-  return action === 'check' ? await checkBackup(context, file) : await restore(context, file)
+  return action === 'check' ? await checkBackup(context, file) : await runRestore(context, file)
 }
 
-async function takeSnapshot({ client, json, print }: CtlContext): Promise<undefined> {
+async function takeSnapshot({ client, wantsJson, print }: CtlContext): Promise<undefined> {
   const response = await client.snapshot({})
   print(
-    json
-      ? toJson('snapshot', response)
+    wantsJson
+      ? formatProtoJson('snapshot', response)
       : `took a snapshot at index ${response.snapshotIndex} and compacted the log`,
   )
 }
 
 async function saveBackup(
-  { client, json, print, note }: CtlContext,
+  { client, wantsJson, print, printToStderr }: CtlContext,
   file: string,
 ): Promise<number | undefined> {
-  const bytes = await writeBackup(file, anonymizeBackup(chunksOf(client.saveSnapshot({})))).catch(
-    (error: unknown) => {
-      if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
-      note(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
-      return null
-    },
-  )
+  const bytes = await writeBackup(
+    file,
+    rehashBackupWithRandomSeed(backupChunksOf(client.saveSnapshot({}))),
+  ).catch((error: unknown) => {
+    if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
+    printToStderr(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
+    return null
+  })
   if (bytes === null) return IO
-  const header = await verifyBackupFile(readFilePieces(file))
+  const header = await verifyBackupFile(readFileAsStream(file))
   print(
-    json
-      ? JSON.stringify({ file, ...headerJson(header), bytes }, null, 2)
+    wantsJson
+      ? JSON.stringify({ file, ...backupHeaderJson(header), bytes }, null, 2)
       : `${file}: ${describeBackup(header, bytes)}`,
   )
   return
@@ -99,15 +100,15 @@ function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
 }
 
 /**
- * Rehashes the table with a random seed, because its original order would leak information about the
- * cluster's hash key.
+ * Rehashes the backup's swarm table with a random seed, because its original order would leak information
+ * about the cluster's hash key.
  */
-function anonymizeBackup(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+function rehashBackupWithRandomSeed(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
   const hashSeed = randomBytes(4).readInt32LE()
   return rewriteBackup(
     source,
     (bootstrap) => ({ ...(bootstrap as BootstrapRecord), hashSeed, level: 1 }),
-    (chunks) => anonymizeSnapshot(chunks, hashSeed),
+    (chunks) => rehashSnapshotWithoutKey(chunks, hashSeed),
   )
 }
 
@@ -119,14 +120,17 @@ function describeBackup({ clusterId, index, birth: bootstrap }: BackupHeader, fi
 }
 
 /** Returns a backup's header for `--json`. The file stores the bootstrap record under the key `birth`. */
-const headerJson = ({ birth: bootstrap, ...header }: BackupHeader): object => ({ ...header, bootstrap })
+const backupHeaderJson = ({ birth: bootstrap, ...header }: BackupHeader): object => ({ ...header, bootstrap })
 
-async function checkBackup({ json, print, note }: CtlContext, file: string): Promise<number | undefined> {
-  const header = await verifyBackup(file, note)
+async function checkBackup(
+  { wantsJson, print, printToStderr }: CtlContext,
+  file: string,
+): Promise<number | undefined> {
+  const header = await verifiedHeaderOrExitCode(file, printToStderr)
   if (typeof header === 'number') return header
   print(
-    json
-      ? JSON.stringify({ file, ...headerJson(header) }, null, 2)
+    wantsJson
+      ? JSON.stringify({ file, ...backupHeaderJson(header) }, null, 2)
       : `${file}: ${describeBackup(header, statSync(file).size)}`,
   )
   return

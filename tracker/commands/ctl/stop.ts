@@ -10,7 +10,7 @@ import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'drain',
-    summary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
+    helpSummary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
     options: [
       ['--for <duration>', 'How long to wait before the command returns. Default: 5s.'],
       ['--undo', 'Cancel the drain.'],
@@ -19,7 +19,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   },
   {
     name: 'stop',
-    summary: 'Shut down the replica cleanly.',
+    helpSummary: 'Shut down the replica cleanly.',
     options: [
       ['--drain', 'Drain the replica first.'],
       ['--for <duration>', 'With --drain: how long to drain. Default: 5s.'],
@@ -33,14 +33,14 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   },
   {
     name: 'start',
-    summary: 'Restart a replica that was stopped with --standby.',
+    helpSummary: 'Restart a replica that was stopped with --standby.',
     run: startReplica,
   },
 ]
 
 /** How long `skep ctl start` waits for the replica to serve announces. */
-const START_TIMEOUT_MS = 60_000
-const STATUS_POLL_MS = 200
+const REPLICA_START_TIMEOUT_MS = 60_000
+const STATUS_POLL_INTERVAL_MS = 200
 /** Default drain duration. */
 const DEFAULT_DRAIN_DURATION = '5s'
 
@@ -48,30 +48,30 @@ const DEFAULT_DRAIN_DURATION = '5s'
  * Transfers leadership and fails readiness, then keeps serving for `--for`. The replica can then be stopped.
  */
 async function drainReplica(context: CtlContext): Promise<undefined> {
-  const { client, json, options, print } = context
+  const { client, wantsJson, options, print } = context
   const undo = options.undo === true
   const { message } = await client.drain({
     forMs: undo ? 0 : parseDrainDurationMs(options.for ?? DEFAULT_DRAIN_DURATION),
     undo,
   })
-  print(json ? JSON.stringify({ message }) : message)
+  print(wantsJson ? JSON.stringify({ message }) : message)
 }
 
 /** Stops the replica, optionally after a drain. */
 async function stopReplica(context: CtlContext): Promise<undefined> {
-  const { client, json, options, print } = context
+  const { client, wantsJson, options, print } = context
   if (options.drain !== true && options.for !== undefined) throw new UsageError('--for requires --drain')
   if (options.drain === true) {
     const { message } = await client.drain({
       forMs: parseDrainDurationMs(options.for ?? DEFAULT_DRAIN_DURATION),
     })
-    if (!json) print(message)
+    if (!wantsJson) print(message)
   }
   const keepControl = options.standby === true
   if (keepControl && options.purge === true) throw new UsageError('--standby and --purge cannot be combined')
   await client.stop({ purge: options.purge === true, keepControl })
   print(
-    json
+    wantsJson
       ? '{}'
       : keepControl
         ? 'the replica is stopping; restart it with skep ctl start'
@@ -80,20 +80,20 @@ async function stopReplica(context: CtlContext): Promise<undefined> {
 }
 
 /** Starts a stopped replica and waits until it serves, or prints why it does not. */
-async function startReplica({ client, json, print }: CtlContext): Promise<number | undefined> {
+async function startReplica({ client, wantsJson, print }: CtlContext): Promise<number | undefined> {
   await client.start({})
-  const deadline = performance.now() + START_TIMEOUT_MS
+  const deadline = performance.now() + REPLICA_START_TIMEOUT_MS
   for (;;) {
     const { name, state, notReady } = await client.status({})
     if (state === State.SERVING) {
-      print(json ? JSON.stringify({ name }) : `${name} is serving`)
+      print(wantsJson ? JSON.stringify({ name }) : `${name} is serving`)
       return undefined
     }
     if (state === State.STOPPED || performance.now() > deadline) {
-      print(json ? JSON.stringify({ name, notReady }) : `${name} is not serving: ${notReady}`)
+      print(wantsJson ? JSON.stringify({ name, notReady }) : `${name} is not serving: ${notReady}`)
       return state === State.STOPPED ? FAILURE : TEMPORARY
     }
-    await wait(STATUS_POLL_MS)
+    await wait(STATUS_POLL_INTERVAL_MS)
   }
 }
 

@@ -3,43 +3,45 @@
 
 import { setTimeout as wait } from 'node:timers/promises'
 import { Action, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { toJson } from './common/format.ts'
+import { formatProtoJson } from './common/format.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const TOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'top',
-    summary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
+    helpSummary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
     options: [['--once', 'Print once and exit.']],
     run: runTop,
   },
 ]
 
-const REFRESH_MS = 1000
-const MAX_NAMED_PEERS = 20
+const REFRESH_INTERVAL_MS = 1000
+const MAX_LISTED_PEER_NAMES = 20
 
-const ACTION_LABELS: Readonly<Record<Action, string>> = {
+const TRAFFIC_ACTION_LABELS: Readonly<Record<Action, string>> = {
   [Action.UNSPECIFIED]: '',
   [Action.SERVED]: '',
   [Action.RATE_LIMITED]: 'rate-limited',
   [Action.DENIED]: 'denied',
 }
 
-async function runTop({ client, json, options, print }: CtlContext): Promise<undefined> {
+async function runTop({ client, wantsJson, options, print }: CtlContext): Promise<undefined> {
   for (;;) {
     const response = await client.top({})
     const clear = process.stdout.isTTY && options.once !== true ? '\u001b[H\u001b[2J' : ''
-    print(json ? toJson('top', response, options.once === true) : clear + topTable(response))
+    print(
+      wantsJson ? formatProtoJson('top', response, options.once === true) : clear + formatTopTable(response),
+    )
     if (options.once === true) return
-    await wait(REFRESH_MS)
+    await wait(REFRESH_INTERVAL_MS)
   }
 }
 
-export function topTable({ networks, torrents, named }: TopResponse): string {
+export function formatTopTable({ networks, torrents, named }: TopResponse): string {
   const rows = (talkers: readonly Talker[], width: number): string[] =>
     talkers.map(({ name, perSecond, share, action }) => {
       const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
-      return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[action]}`.trimEnd()
+      return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${TRAFFIC_ACTION_LABELS[action]}`.trimEnd()
     })
   const emptyTable = ['no requests']
   return [
@@ -50,12 +52,12 @@ export function topTable({ networks, torrents, named }: TopResponse): string {
     ...(torrents.length === 0 ? emptyTable : rows(torrents, 41)),
     ...(named.length === 0 ? [] : ['', `${'peer'.padEnd(40)}seconds ago  reported name`]),
     ...named
-      .slice(0, MAX_NAMED_PEERS)
+      .slice(0, MAX_LISTED_PEER_NAMES)
       .map(
         ({ address, ageSeconds, name }) => `${address.padEnd(40)}${String(ageSeconds).padStart(11)}  ${name}`,
       ),
-    ...(named.length > MAX_NAMED_PEERS
-      ? [`and ${named.length - MAX_NAMED_PEERS} more; use --json to see all`]
+    ...(named.length > MAX_LISTED_PEER_NAMES
+      ? [`and ${named.length - MAX_LISTED_PEER_NAMES} more; use --json to see all`]
       : []),
   ].join('\n')
 }

@@ -12,62 +12,66 @@ import { explainTlsError } from '../ctl/common/tls-options.ts'
 
 export type TrackerClient = Client<typeof Tracker>
 /**
- * Timeout for unary calls, long enough to outlast an election. It is shorter if there are other replicas to
- * try.
+ * Timeout for unary calls if only one replica is known. It is long enough to outlast a leader election.
  */
-const TIMEOUT_MS = 30_000
-const FAILOVER_TIMEOUT_MS = 8000
+const CALL_TIMEOUT_MS = 30_000
+const CALL_TIMEOUT_BEFORE_FAILOVER_MS = 8000
 /** Idle timeout for streams. The server sends a keepalive message every 15 s. */
-const STREAM_IDLE_MS = 40_000
+const STREAM_IDLE_TIMEOUT_MS = 40_000
 
 /** A failed or rejected call, with the message to print and the process exit code. */
 export class CallError extends Error {
   readonly exitCode: number
-  readonly code: Code
+  readonly connectCode: Code
   constructor(message: string, exitCode: number, code: Code) {
     super(message)
     this.exitCode = exitCode
-    this.code = code
+    this.connectCode = code
   }
 }
 
-export type ServiceTarget = {
-  readonly urls: readonly string[]
+export type TrackerApiTarget = {
+  readonly baseUrls: readonly string[]
   /** TLS trust options for HTTPS. */
-  readonly secure?: AgentOptions | null
+  readonly tlsOptions?: AgentOptions | null
 }
 
 export class FailoverClient {
   private readonly endpoints: readonly { readonly url: string; readonly client: TrackerClient }[]
-  private readonly timeoutMs: number
-  private activeIndex = 0
+  private readonly callTimeoutMs: number
+  private activeEndpointIndex = 0
 
   /**
-   * `urls` are base URLs such as `http://127.0.0.1:8168`. `tokens` lists the active token first; if it is
+   * `baseUrls` are URLs such as `http://127.0.0.1:8168`. `tokens` lists the active token first; if it is
    * empty, calls are unauthenticated.
    */
-  constructor({ urls, secure = null }: ServiceTarget, tokens: readonly string[] = []) {
+  constructor({ baseUrls, tlsOptions = null }: TrackerApiTarget, tokens: readonly string[] = []) {
     const interceptors = tokens.length === 0 ? [] : [bearerInterceptor(tokens)]
-    this.timeoutMs = urls.length > 1 ? FAILOVER_TIMEOUT_MS : TIMEOUT_MS
-    const more = secure === null ? {} : { nodeOptions: secure }
-    const common = { interceptors, httpVersion: '1.1', defaultTimeoutMs: this.timeoutMs, ...more } as const
-    this.endpoints = urls.map((baseUrl) => {
+    this.callTimeoutMs = baseUrls.length > 1 ? CALL_TIMEOUT_BEFORE_FAILOVER_MS : CALL_TIMEOUT_MS
+    const more = tlsOptions === null ? {} : { nodeOptions: tlsOptions }
+    const common = {
+      interceptors,
+      httpVersion: '1.1',
+      defaultTimeoutMs: this.callTimeoutMs,
+      ...more,
+    } as const
+    this.endpoints = baseUrls.map((baseUrl) => {
       return { url: baseUrl, client: createClient(Tracker, createConnectTransport({ baseUrl, ...common })) }
     })
   }
 
   /** URL of the replica currently in use. */
-  get url(): string {
-    return this.endpoints[this.activeIndex]!.url
+  get activeBaseUrl(): string {
+    return this.endpoints[this.activeEndpointIndex]!.url
   }
 
   /** Makes a unary call, trying each replica in turn if one is unavailable. Rejects with `CallError`. */
   async call<T>(call: (client: TrackerClient) => Promise<T>): Promise<T> {
     for (let tried = 1; ; tried++)
       try {
-        return await call(this.endpoints[this.activeIndex]!.client)
+        return await call(this.endpoints[this.activeEndpointIndex]!.client)
       } catch (error) {
-        this.failOver(error, tried < this.endpoints.length)
+        this.failOverOrThrow(error, tried < this.endpoints.length)
       }
   }
 
@@ -82,20 +86,23 @@ export class FailoverClient {
     for (let tried = 1; ; tried++) {
       let started = false
       const idleAbort = new AbortController()
-      let timer = setTimeout(() => idleAbort.abort(), this.timeoutMs)
+      let timer = setTimeout(() => idleAbort.abort(), this.callTimeoutMs)
       try {
         const either = AbortSignal.any([signal, idleAbort.signal])
-        for await (const message of call(this.endpoints[this.activeIndex]!.client, either)) {
+        for await (const message of call(this.endpoints[this.activeEndpointIndex]!.client, either)) {
           clearTimeout(timer)
           started = true
           // The idle timer does not run during the yield, so that a slow consumer does not trigger it.
           yield message
-          timer = setTimeout(() => idleAbort.abort(), STREAM_IDLE_MS)
+          timer = setTimeout(() => idleAbort.abort(), STREAM_IDLE_TIMEOUT_MS)
         }
         return
       } catch (error) {
         const timeout = new ConnectError('the stream timed out without a message', Code.DeadlineExceeded)
-        this.failOver(idleAbort.signal.aborted ? timeout : error, !started && tried < this.endpoints.length)
+        this.failOverOrThrow(
+          idleAbort.signal.aborted ? timeout : error,
+          !started && tried < this.endpoints.length,
+        )
       } finally {
         clearTimeout(timer)
       }
@@ -103,16 +110,16 @@ export class FailoverClient {
   }
 
   /**
-   * Switches to the next replica if the error is specific to this one. Throws `CallError` unless the call
-   * should be retried.
+   * Switches to the next replica if the current one is unreachable or unavailable. Throws `CallError` unless
+   * the call should be retried.
    */
-  private failOver(error: unknown, canRetry: boolean): void {
-    const { url } = this
+  private failOverOrThrow(error: unknown, canRetry: boolean): void {
+    const url = this.activeBaseUrl
     const shouldFailOver =
       networkErrorCode(error) !== null ||
       (error instanceof ConnectError && FAILOVER_CODES.includes(error.code))
-    if (shouldFailOver) this.activeIndex = (this.activeIndex + 1) % this.endpoints.length
-    if (!shouldFailOver || !canRetry) throw callError(error, url)
+    if (shouldFailOver) this.activeEndpointIndex = (this.activeEndpointIndex + 1) % this.endpoints.length
+    if (!shouldFailOver || !canRetry) throw toCallError(error, url)
   }
 }
 
@@ -139,7 +146,7 @@ const TRANSIENT_CODES: readonly Code[] = [
 ]
 
 /** Converts a `ConnectError` to a `CallError`. Any other error is a bug and is rethrown. */
-function callError(error: unknown, url: string): CallError {
+function toCallError(error: unknown, url: string): CallError {
   if (!(error instanceof ConnectError)) throw error
   const reason = networkErrorCode(error)
   if (reason !== null)

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import type { WatchSwarmsResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { hex, peerJson, swarmJson } from './json.ts'
+import { peerJson, swarmJson, toHex } from './json.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 
 /**
@@ -13,25 +13,30 @@ import type { SwarmWatchEvent } from './watch.ts'
  * `removed`: a swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up
  * to the tracker's limit.
  */
-export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
+export function swarmChangeObjectsOf({
+  reset,
+  swarms,
+  gone,
+  peers,
+}: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
   return [
     ...(reset ? [{ change: 'reset' }] : []),
-    ...gone.map((infoHash) => ({ change: 'removed', infoHash: hex(infoHash) })),
+    ...gone.map((infoHash) => ({ change: 'removed', infoHash: toHex(infoHash) })),
     ...swarms.map((swarm) => ({ change: 'swarm', ...swarmJson(swarm) })),
     ...peers.map((swarmPeers) => ({
       change: 'peers',
-      infoHash: hex(swarmPeers.infoHash),
+      infoHash: toHex(swarmPeers.infoHash),
       peers: swarmPeers.peers.map(peerJson),
       moreCount: swarmPeers.moreCount,
     })),
   ]
 }
 
-export async function printChanges(events: AsyncIterable<SwarmWatchEvent>): Promise<number> {
+export async function printChangesAsJsonLines(events: AsyncIterable<SwarmWatchEvent>): Promise<number> {
   for await (const event of events) {
     if (event.kind === 'disconnected') printErrorLines(`${event.reason}; retrying`)
     else
-      for (const change of changesOf(event.message))
+      for (const change of swarmChangeObjectsOf(event.message))
         if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')
   }
   return OK

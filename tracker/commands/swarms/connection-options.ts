@@ -13,13 +13,13 @@ import {
   readNetworkKeys,
 } from '../../admin/keys/network-key.ts'
 import { TOKEN_FILE_OPTION, tokenSourceOf } from '../../admin/keys/token-file.ts'
-import { addConfigFlags, configOf } from '../../config/table.ts'
-import { CA_OPTION, secureOptions } from '../ctl/common/tls-options.ts'
+import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
+import { CA_OPTION, httpsOptionsForCa } from '../ctl/common/tls-options.ts'
 import { CallError, FailoverClient } from './api-client.ts'
 import { parseEndpoints } from './base-urls.ts'
 
 /** `read` allows listing swarms. `control` allows everything. */
-type Permission = 'read' | 'control'
+type TokenPermission = 'read' | 'control'
 
 /** Adds `--http` and the flags that select the token and CA. */
 export const addConnectionFlags = (command: Command): Command =>
@@ -32,34 +32,39 @@ export const addConnectionFlags = (command: Command): Command =>
     .option(...CA_OPTION)
 
 export type ConnectionOptions = {
-  readonly urls: readonly string[]
+  readonly baseUrls: readonly string[]
   /** TLS trust options for HTTPS, or null if none were given. */
-  readonly secure: AgentOptions | null
+  readonly tlsOptions: AgentOptions | null
   /** Returns the tokens for a permission. Rejects with `CallError` if there is none. */
-  readonly tokens: (permission: Permission) => Promise<readonly string[]>
+  readonly loadTokens: (permission: TokenPermission) => Promise<readonly string[]>
   /** Describes where the tokens come from and how to select others, for error messages. */
-  readonly source: string
+  readonly tokenSourceDescription: string
 }
 
 /** Reads the connection options from the flags and the environment. Throws `UsageError`. */
 export function connectionOptionsOf(command: Command, environment: NodeJS.ProcessEnv): ConnectionOptions {
-  const { config } = configOf(command, environment)
+  const { config } = resolveTrackerConfig(command, environment)
   const { http, tokenFile, ca } = command.opts<{ http?: string; tokenFile?: string; ca?: string }>()
-  const secure = secureOptions(ca)
+  const tlsOptions = httpsOptionsForCa(ca)
   const baseUrls = parseEndpoints(http ?? '127.0.0.1', config.httpPort)
-  const urls = secure === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
+  const urls = tlsOptions === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
   const provider = tokenSourceOf(tokenFile, environment)
   if (provider !== null)
-    return { urls, secure, source: provider.source, tokens: async () => [await provider.read()] }
+    return {
+      baseUrls: urls,
+      tlsOptions,
+      tokenSourceDescription: provider.sourceDescription,
+      loadTokens: async () => [await provider.read()],
+    }
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   const deriveToken = { read: listingToken, control: controlToken }
   const hint =
     "set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"
   return {
-    urls,
-    secure,
-    source: `${path}; ${hint}`,
-    tokens: async (permission) => {
+    baseUrls: urls,
+    tlsOptions,
+    tokenSourceDescription: `${path}; ${hint}`,
+    loadTokens: async (permission) => {
       try {
         return (await readNetworkKeys(path)).keys.map(deriveToken[permission])
       } catch (error) {
@@ -73,5 +78,5 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
 /** Returns an authenticated client. Rejects with `CallError`. */
 export const authenticatedClient = async (
   connection: ConnectionOptions,
-  permission: Permission,
-): Promise<FailoverClient> => new FailoverClient(connection, await connection.tokens(permission))
+  permission: TokenPermission,
+): Promise<FailoverClient> => new FailoverClient(connection, await connection.loadTokens(permission))

@@ -2,21 +2,24 @@
 
 import type { ListedSwarm, Publication, SwarmPeer } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 
-export const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+export const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
-type Listed = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'completed'> & {
+type SwarmSummary = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'completed'> & {
   readonly publication?: Publication | undefined
 }
 
-/** If the torrent has not been published, `name` is null and the other metadata fields are omitted. */
+/**
+ * Returns a swarm's JSON. If no metadata was registered with `skep publish`, `name` is null and the other
+ * metadata fields are omitted.
+ */
 export const swarmJson = ({
   infoHash,
   seeders,
   leechers,
   completed,
   publication: metadata,
-}: Listed): object => ({
-  infoHash: hex(infoHash),
+}: SwarmSummary): object => ({
+  infoHash: toHex(infoHash),
   name: metadata?.name ?? null,
   ...(metadata === undefined
     ? {}
@@ -33,7 +36,7 @@ export const swarmJson = ({
 })
 
 export const peerJson = (peer: SwarmPeer): object => ({
-  peerId: peer.peerId.length === 0 ? null : hex(peer.peerId),
+  peerId: peer.peerId.length === 0 ? null : toHex(peer.peerId),
   address: peer.address || null,
   port: peer.port,
   seeder: peer.seeder,

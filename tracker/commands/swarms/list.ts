@@ -7,11 +7,11 @@ import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/scree
 import { formatCount } from '@skep/wire/format.ts'
 import { ListSwarmsRequest_Order as ByOrder } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { FailoverClient } from './api-client.ts'
-import { printChanges } from './changes.ts'
+import { printChangesAsJsonLines } from './changes.ts'
 import { swarmJson } from './json.ts'
-import { tableOf } from './rows.ts'
+import { swarmTableFormatter } from './rows.ts'
 import { drawSwarms } from './screen.ts'
-import { watch } from './watch.ts'
+import { watchSwarmsWithRetry } from './watch.ts'
 
 export const SORT_KEYS = ['seeders', 'leechers', 'name', 'age'] as const
 const MAX_PAGE_SIZE = 1000
@@ -28,7 +28,9 @@ export type ListOptions = {
 export async function listSwarms(service: FailoverClient, options: ListOptions): Promise<number> {
   const { filter = '', sort, reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
   const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort]
-  const { head, row } = tableOf(process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY)
+  const { headerLine, formatRow } = swarmTableFormatter(
+    process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY,
+  )
   let started = false
   let printedCount = 0
   let total = 0
@@ -38,17 +40,19 @@ export async function listSwarms(service: FailoverClient, options: ListOptions):
     const page = await service.call((client) =>
       client.listSwarms({ filter, order, reverse, pageToken, pageSize }),
     )
-    if (!started && !json) await print(`${head}\n`)
+    if (!started && !json) await writeToStdout(`${headerLine}\n`)
     started = true
     for (const swarm of page.swarms)
-      await print(
-        json ? `${printedCount++ === 0 ? '[' : ','}\n${JSON.stringify(swarmJson(swarm))}` : `${row(swarm)}\n`,
+      await writeToStdout(
+        json
+          ? `${printedCount++ === 0 ? '[' : ','}\n${JSON.stringify(swarmJson(swarm))}`
+          : `${formatRow(swarm)}\n`,
       )
     if (!json) printedCount += page.swarms.length
     total = page.totalCount
     pageToken = page.nextPageToken
   } while (pageToken !== '' && printedCount < limit)
-  await print(
+  await writeToStdout(
     json ? `${printedCount === 0 ? '[' : '\n'}]\n` : `${formatListSummary(printedCount, total, filter)}\n`,
   )
   return OK
@@ -58,29 +62,29 @@ const formatListSummary = (printedCount: number, total: number, filter: string):
   `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${formatCount(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
 
 /** Writes to standard output, respecting backpressure. */
-async function print(text: string): Promise<void> {
+async function writeToStdout(text: string): Promise<void> {
   if (!process.stdout.write(text)) await once(process.stdout, 'drain')
 }
 
 /** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
-export async function watchList(
+export async function watchSwarmList(
   service: FailoverClient,
   options: ListOptions,
   signal: AbortSignal,
 ): Promise<number> {
   const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
-  const events = watch(service, { filter }, signal)
-  if (json || !process.stdout.isTTY) return await printChanges(events)
+  const events = watchSwarmsWithRetry(service, { filter }, signal)
+  if (json || !process.stdout.isTTY) return await printChangesAsJsonLines(events)
   return await drawSwarms(
     events,
-    () => service.url,
+    () => service.activeBaseUrl,
     (state, columns, rows) => {
-      const { head, row } = tableOf(columns)
-      const swarms = state.top(sort, reverse, Math.min(limit, rows - 2))
+      const { headerLine, formatRow } = swarmTableFormatter(columns)
+      const swarms = state.sortedSwarms(sort, reverse, Math.min(limit, rows - 2))
       return [
-        head,
-        ...swarms.map(row),
-        truncateToColumns(formatListSummary(swarms.length, state.swarms.size, filter), columns),
+        headerLine,
+        ...swarms.map(formatRow),
+        truncateToColumns(formatListSummary(swarms.length, state.swarmsByInfoHash.size, filter), columns),
       ]
     },
   )

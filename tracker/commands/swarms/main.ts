@@ -8,11 +8,11 @@ import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { CallError } from './api-client.ts'
 import { addConnectionFlags, authenticatedClient, connectionOptionsOf } from './connection-options.ts'
-import { type ListOptions, listSwarms, SORT_KEYS, watchList } from './list.ts'
+import { type ListOptions, listSwarms, SORT_KEYS, watchSwarmList } from './list.ts'
 import { showSwarm } from './show.ts'
 
 /** Subcommands and flags for shell completion. */
-export const SWARMS_COMPLETIONS = [
+export const SWARMS_SHELL_COMPLETIONS = [
   ...['list', 'show', '--json', '--watch', '--filter', '--sort', '--reverse', '--limit'],
   ...['--http', '--token-file', '--data-dir'],
 ]
@@ -24,7 +24,7 @@ export async function swarmsCommand(args: string[]): Promise<number> {
     'List, inspect and watch swarms. Requires a token or the network key.',
   )
   program.usage('[options] <command>').enablePositionalOptions(false)
-  const list = commandOf(
+  const list = addSwarmsSubcommand(
     program,
     'list',
     'List swarms with their names, sizes and peer counts, largest first.',
@@ -43,10 +43,10 @@ export async function swarmsCommand(args: string[]): Promise<number> {
   list.action(async () => {
     code = await runWithClient(list, (service, signal) => {
       const options = list.opts<ListOptions & { watch?: true }>()
-      return options.watch === true ? watchList(service, options, signal) : listSwarms(service, options)
+      return options.watch === true ? watchSwarmList(service, options, signal) : listSwarms(service, options)
     })
   })
-  const show = commandOf(
+  const show = addSwarmsSubcommand(
     program,
     'show',
     'Show one swarm with its published metadata and its peers.',
@@ -58,7 +58,7 @@ export async function swarmsCommand(args: string[]): Promise<number> {
   return code
 }
 
-const commandOf = (program: Command, name: string, summary: string): Command =>
+const addSwarmsSubcommand = (program: Command, name: string, summary: string): Command =>
   addConnectionFlags(program.command(name).description(summary))
     .option('--watch', 'Keep showing changes until Ctrl-C.')
     .option('--json', 'Print JSON instead of a table. With --watch, print one line per change.')
@@ -75,7 +75,7 @@ type SwarmsAction = (
 async function runWithClient(command: Command, call: SwarmsAction): Promise<number> {
   const connection = connectionOptionsOf(command, process.env)
   try {
-    // Only `--watch` needs to handle signals for a clean exit.
+    // This abort signal never fires. Only `--watch` catches process signals, so that it can exit cleanly.
     const { signal } = new AbortController()
     return await call(
       await authenticatedClient(connection, 'read'),
@@ -83,9 +83,11 @@ async function runWithClient(command: Command, call: SwarmsAction): Promise<numb
     )
   } catch (error) {
     if (!(error instanceof CallError)) throw error
-    const tokenRejected = error.code === Code.Unauthenticated && !error.message.startsWith('no token')
+    const tokenRejected = error.connectCode === Code.Unauthenticated && !error.message.startsWith('no token')
     printErrorLines(
-      tokenRejected ? `${error.message}. The token is from ${connection.source}` : error.message,
+      tokenRejected
+        ? `${error.message}. The token is from ${connection.tokenSourceDescription}`
+        : error.message,
     )
     return error.exitCode
   }

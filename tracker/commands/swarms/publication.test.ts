@@ -13,7 +13,7 @@ import {
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import fc from 'fast-check'
 import { formatPublishResult, publishRequest } from './publication.ts'
-import { tableOf } from './rows.ts'
+import { swarmTableFormatter } from './rows.ts'
 
 const metainfo = {
   infoHashV1: new Uint8Array(20).fill(7),
@@ -42,13 +42,13 @@ test('any torrent name is sanitized into a valid Publish request', () => {
   assert.equal(sanitizePublishedName('\n\ud800 '), '?')
 })
 
-test('the publish result distinguishes new, repeated and conflicting publications', () => {
+test('the output of `skep publish` says whether a torrent is new, already registered, or registered with other metadata', () => {
   const sent = publishRequest(metainfo, metainfo.infoHashV1, 6881)
   const text = (name: string, known: boolean) =>
     formatPublishResult(
       sent,
       create(PublishResponseSchema, { publication: { ...sent, name }, known, externalAddress: '192.0.2.1' }),
-    ).summary
+    ).summaryText
   assert.match(
     text(sent.name, false),
     /^Published: a gnp\.iso\n {2}5\.0 GiB in 2 files, pieces of 256\.0 KiB$/,
@@ -64,9 +64,12 @@ test('table rows fit the terminal width and contain no escape sequences from nam
     publication: { name: `日本\x1b[2J${'x'.repeat(200)}`, sizeBytes: 5n },
   })
   for (const columns of [40, 80, 120]) {
-    const { head, row } = tableOf(columns)
-    for (const line of [head, row(swarm)]) assert.equal(truncateToColumns(line, columns), line)
-    assert(!row(swarm).includes('\x1b'))
+    const { headerLine, formatRow } = swarmTableFormatter(columns)
+    for (const line of [headerLine, formatRow(swarm)]) assert.equal(truncateToColumns(line, columns), line)
+    assert(!formatRow(swarm).includes('\x1b'))
   }
-  assert.match(tableOf(Number.POSITIVE_INFINITY).row(swarm), /1,234,567 .*(ab){20} {2}日本.*x{200}$/)
+  assert.match(
+    swarmTableFormatter(Number.POSITIVE_INFINITY).formatRow(swarm),
+    /1,234,567 .*(ab){20} {2}日本.*x{200}$/,
+  )
 })

@@ -13,9 +13,9 @@ import type {
   PublishResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
-import { hex } from './json.ts'
+import { toHex } from './json.ts'
 
-const VERSION: string = JSON.parse(
+const SKEP_VERSION: string = JSON.parse(
   readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'),
 ).version
 
@@ -32,17 +32,17 @@ export const publishRequest = (
     name: sanitizePublishedName(metainfo.name),
     sizeBytes: BigInt(metainfo.sizeBytes),
     // A random peer ID suffices: when the seeding client announces, it is matched by address and port.
-    peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(VERSION)), randomBytes(12)])),
+    peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(SKEP_VERSION)), randomBytes(12)])),
     port,
     pieceLengthBytes: metainfo.pieceLengthBytes,
     filesCount: metainfo.filesCount,
     private: metainfo.private,
   }) satisfies MessageInitShape<typeof PublishRequestSchema>
 
-type PublishInit = ReturnType<typeof publishRequest>
+type PublishRequestFields = ReturnType<typeof publishRequest>
 
 /** True if the registered metadata matches the request. */
-export const matchesPublication = (request: PublishInit, registered: Publication): boolean =>
+export const matchesRegisteredMetadata = (request: PublishRequestFields, registered: Publication): boolean =>
   registered.name === request.name &&
   registered.sizeBytes === request.sizeBytes &&
   registered.pieceLengthBytes === request.pieceLengthBytes &&
@@ -65,13 +65,13 @@ export const formatMetadata = (
 
 /** Formats a Publish response: the registered metadata, the swarm's counts and the seeder's address. */
 export function formatPublishResult(
-  request: PublishInit,
+  request: PublishRequestFields,
   { publication, known, ...counts }: PublishResponse,
-): { readonly summary: string; readonly swarm: string; readonly seeder: string } {
+): { readonly summaryText: string; readonly swarmCountsLine: string; readonly seederLine: string } {
   const registered = publication!
   const { seeders, leechers, completed, externalAddress } = counts
   const file = `${sanitizeForTerminal(request.name)}, ${formatMetadata(request)}`
-  const summary = matchesPublication(request, registered)
+  const summary = matchesRegisteredMetadata(request, registered)
     ? [
         `${known ? 'Already published' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
         `  ${formatMetadata(registered)}`,
@@ -81,8 +81,8 @@ export function formatPublishResult(
         `  This file has ${file}; to overwrite, use --replace with the cluster's network key`,
       ]
   return {
-    summary: summary.join('\n'),
-    swarm: `  info-hash ${hex(request.infoHash)}: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
-    seeder: `  Registered as a seeder at ${externalAddress} port ${request.port}`,
+    summaryText: summary.join('\n'),
+    swarmCountsLine: `  info-hash ${toHex(request.infoHash)}: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
+    seederLine: `  Registered as a seeder at ${externalAddress} port ${request.port}`,
   }
 }

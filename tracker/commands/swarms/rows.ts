@@ -4,60 +4,64 @@ import { formatMilliseconds } from '@skep/cli/options/values.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { hex } from './json.ts'
+import { toHex } from './json.ts'
 import { formatMetadata } from './publication.ts'
 
 /** In narrower terminals an info hash is abbreviated to a prefix, which `skep swarms show` also accepts. */
-const WIDE_TERMINAL_COLUMNS = 100
+const MIN_COLUMNS_FOR_FULL_HASH = 100
 const SHORT_HASH_DIGITS = 12
 
 type Column = {
   readonly title: string
-  readonly width: number
-  readonly text: (swarm: ListedSwarm) => string
+  readonly widthInChars: number
+  readonly formatCell: (swarm: ListedSwarm) => string
 }
 
-const numberColumn = (title: string, text: Column['text']): Column => ({
+const numberColumn = (title: string, formatCell: Column['formatCell']): Column => ({
   title,
-  width: title.length + 1,
-  text,
+  widthInChars: title.length + 1,
+  formatCell,
 })
 
 /** Returns the fixed-width columns. The name follows them, so that it cannot break the alignment. */
-const columnsOf = (digits: number): readonly Column[] => [
+const fixedWidthColumns = (digits: number): readonly Column[] => [
   numberColumn('seeders', ({ seeders }) => seeders.toLocaleString('en')),
   numberColumn('leechers', ({ leechers }) => leechers.toLocaleString('en')),
   numberColumn('completed', ({ completed }) => completed.toLocaleString('en')),
   {
     title: 'size',
-    width: 11,
-    text: ({ publication }) => (publication === undefined ? '-' : formatSize(publication.sizeBytes)),
+    widthInChars: 11,
+    formatCell: ({ publication }) => (publication === undefined ? '-' : formatSize(publication.sizeBytes)),
   },
-  { title: 'info-hash', width: digits + 2, text: ({ infoHash }) => hex(infoHash).slice(0, digits) },
+  {
+    title: 'info-hash',
+    widthInChars: digits + 2,
+    formatCell: ({ infoHash }) => toHex(infoHash).slice(0, digits),
+  },
 ]
 
 /**
  * Returns the table's header and row formatter. `columns` is the terminal width, or Infinity for no
  * truncation.
  */
-export function tableOf(columns: number): {
-  readonly head: string
-  readonly row: (swarm: ListedSwarm) => string
+export function swarmTableFormatter(columns: number): {
+  readonly headerLine: string
+  readonly formatRow: (swarm: ListedSwarm) => string
 } {
-  const visibleColumns = columnsOf(columns < WIDE_TERMINAL_COLUMNS ? SHORT_HASH_DIGITS : 40)
+  const visibleColumns = fixedWidthColumns(columns < MIN_COLUMNS_FOR_FULL_HASH ? SHORT_HASH_DIGITS : 40)
   const line = (cells: readonly string[], name: string): string =>
     truncateToColumns(
-      `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`,
+      `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.widthInChars)).join('')}  ${name}`,
       columns,
     )
   return {
-    head: line(
+    headerLine: line(
       visibleColumns.map(({ title }) => title),
       'name',
     ),
-    row: (swarm) =>
+    formatRow: (swarm) =>
       line(
-        visibleColumns.map(({ text }) => text(swarm)),
+        visibleColumns.map(({ formatCell }) => formatCell(swarm)),
         swarm.publication === undefined ? '-' : sanitizeForTerminal(swarm.publication.name),
       ),
   }
@@ -75,7 +79,7 @@ export function formatSwarmDetails(swarm: ListedSwarm, peers: SwarmPeers | undef
         ]
   return [
     ...published,
-    `  info-hash ${hex(infoHash)}`,
+    `  info-hash ${toHex(infoHash)}`,
     `  ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
     ...(peers === undefined ? [] : formatPeerLines(peers)),
   ].join('\n')
@@ -86,14 +90,14 @@ function formatPeerLines({ peers, moreCount }: SwarmPeers): string[] {
     address === '' ? 'a browser' : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
   const rows = peers.map((peer) => {
     const { peerId, address, port, seeder, downloadedBytes, leftBytes } = peer
-    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${clientNameOf(peerId)}`
+    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${peerIdClientPrefix(peerId)}`
     return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
   })
   return moreCount === 0 ? rows : [...rows, `  and ${formatCount(moreCount, 'more peer')}`]
 }
 
 /** Returns the client prefix of a peer ID, such as `-TR4000-` (BEP 20). The remaining bytes are random. */
-const clientNameOf = (peerId: Uint8Array): string =>
+const peerIdClientPrefix = (peerId: Uint8Array): string =>
   String.fromCharCode(...peerId.subarray(0, 8)).replaceAll(/[^\x21-\x7e]/g, '.')
 
 const formatAge = (seconds: bigint): string => {

@@ -3,7 +3,7 @@
 import { OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
-import { SwarmState } from './swarm-state.ts'
+import { WatchedSwarms } from './swarm-state.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 
 /**
@@ -13,9 +13,9 @@ import type { SwarmWatchEvent } from './watch.ts'
 export async function drawSwarms(
   events: AsyncIterable<SwarmWatchEvent>,
   source: () => string,
-  lines: (state: SwarmState, columns: number, rows: number) => readonly string[],
+  lines: (state: WatchedSwarms, columns: number, rows: number) => readonly string[],
 ): Promise<number> {
-  const state = new SwarmState()
+  const state = new WatchedSwarms()
   let connectionError = ''
   const screen = new LiveScreen(process.stdout, (columns, rows) => [
     ...lines(state, columns, rows - 1).slice(0, rows - 1),
@@ -29,7 +29,7 @@ export async function drawSwarms(
   try {
     for await (const event of events) {
       connectionError = event.kind === 'disconnected' ? event.reason : ''
-      if (event.kind === 'disconnected' || state.apply(event.message)) screen.draw()
+      if (event.kind === 'disconnected' || state.applyAndCheckUpdateComplete(event.message)) screen.draw()
     }
   } finally {
     screen.close()

@@ -7,14 +7,14 @@ import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { CallError, type FailoverClient } from './api-client.ts'
-import { printChanges } from './changes.ts'
-import { hex, peerJson, swarmJson } from './json.ts'
+import { printChangesAsJsonLines } from './changes.ts'
+import { peerJson, swarmJson, toHex } from './json.ts'
 import { formatSwarmDetails } from './rows.ts'
 import { drawSwarms } from './screen.ts'
-import { SwarmState } from './swarm-state.ts'
-import { watch } from './watch.ts'
+import { WatchedSwarms } from './swarm-state.ts'
+import { watchSwarmsWithRetry } from './watch.ts'
 
-/** Maximum number of matches examined when resolving a prefix. */
+/** Maximum number of swarms that are fetched to resolve an info hash prefix. */
 const MAX_PREFIX_MATCHES = 100
 
 /** Prints the swarm and returns the exit code. Rejects with `CallError`. */
@@ -25,31 +25,33 @@ export async function showSwarm(
   signal: AbortSignal,
 ): Promise<number> {
   const digits = readInfoHash(entry) ?? (await resolvePrefix(service, entry))
-  const events = watch(
+  const events = watchSwarmsWithRetry(
     service,
     { infoHashes: [Uint8Array.from(Buffer.from(digits, 'hex'))], peers: true },
     signal,
   )
-  if (live && (json || !process.stdout.isTTY)) return await printChanges(events)
+  if (live && (json || !process.stdout.isTTY)) return await printChangesAsJsonLines(events)
   if (live)
     return await drawSwarms(
       events,
-      () => service.url,
+      () => service.activeBaseUrl,
       (state, columns) => {
-        const swarm = state.swarms.get(digits)
+        const swarm = state.swarmsByInfoHash.get(digits)
         const text =
-          swarm === undefined ? `No swarm ${digits}` : formatSwarmDetails(swarm, state.peers.get(digits))
+          swarm === undefined
+            ? `No swarm ${digits}`
+            : formatSwarmDetails(swarm, state.peersByInfoHash.get(digits))
         return text.split('\n').map((line) => truncateToColumns(line, columns))
       },
     )
-  const state = new SwarmState()
+  const state = new WatchedSwarms()
   for await (const event of events) {
     if (event.kind === 'disconnected') throw new CallError(event.reason, FAILURE, Code.Unavailable)
-    if (state.apply(event.message)) break
+    if (state.applyAndCheckUpdateComplete(event.message)) break
   }
-  const swarm = state.swarms.get(digits)
+  const swarm = state.swarmsByInfoHash.get(digits)
   if (swarm === undefined) throw new CallError(`there is no swarm ${digits}`, FAILURE, Code.NotFound)
-  const swarmPeers = state.peers.get(digits)
+  const swarmPeers = state.peersByInfoHash.get(digits)
   const details = {
     ...swarmJson(swarm),
     peers: swarmPeers?.peers.map(peerJson) ?? [],
@@ -59,7 +61,7 @@ export async function showSwarm(
   return OK
 }
 
-/** Resolves a prefix, as shown in narrow tables, to the single info hash that starts with it. */
+/** Returns the one info hash that starts with `prefix`. Narrow terminals show only such prefixes. */
 async function resolvePrefix(service: FailoverClient, prefix: string): Promise<string> {
   const filter = prefix.toLowerCase()
   if (!/^[0-9a-f]{4,39}$/.test(filter))
@@ -69,7 +71,7 @@ async function resolvePrefix(service: FailoverClient, prefix: string): Promise<s
   const { swarms } = await service.call((client) =>
     client.listSwarms({ filter, pageSize: MAX_PREFIX_MATCHES }),
   )
-  const found = swarms.map(({ infoHash }) => hex(infoHash)).filter((digits) => digits.startsWith(filter))
+  const found = swarms.map(({ infoHash }) => toHex(infoHash)).filter((digits) => digits.startsWith(filter))
   if (found.length === 1) return found[0]!
   throw new CallError(
     found.length === 0

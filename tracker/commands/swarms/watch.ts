@@ -10,7 +10,7 @@ import type {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { CallError, type FailoverClient, type TrackerClient } from './api-client.ts'
 
-/** Reconnect backoff, which doubles from the initial to the maximum delay. */
+/** Delay before the first reconnect. It doubles with each failed attempt, up to MAX_BACKOFF_MS. */
 const INITIAL_BACKOFF_MS = 500
 const MAX_BACKOFF_MS = 5000
 
@@ -23,7 +23,7 @@ export type SwarmWatchEvent =
  * Yields events until `signal` aborts. Rejects with `CallError` if the error is permanent or the tracker
  * never responded.
  */
-export async function* watch(
+export async function* watchSwarmsWithRetry(
   service: FailoverClient,
   request: MessageInitShape<typeof WatchSwarmsRequestSchema>,
   signal: AbortSignal,
@@ -50,5 +50,9 @@ export async function* watch(
 }
 
 /** Error codes that end the watch. After any other error, a stream that worked before is reopened. */
-const PERMANENT_CODES: readonly Code[] = [Code.Unauthenticated, Code.PermissionDenied, Code.Unimplemented]
-const isTransient = ({ code }: CallError): boolean => !PERMANENT_CODES.includes(code)
+const PERMANENT_ERROR_CODES: readonly Code[] = [
+  Code.Unauthenticated,
+  Code.PermissionDenied,
+  Code.Unimplemented,
+]
+const isTransient = ({ connectCode }: CallError): boolean => !PERMANENT_ERROR_CODES.includes(connectCode)

@@ -6,71 +6,76 @@
 import { randomFillSync } from 'node:crypto'
 import {
   CredentialLookup,
-  credentialKeys,
   credentialsRevision,
   KIND_PASSKEY as PASSKEY_RECORD,
   PASSKEYS_REQUIRED,
   passkeyMode,
+  readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
-import { HAS_PASSKEY, KIND_MASK, LEAVE, WORD_PASSKEY } from '../../swarm/table/change.ts'
+import {
+  CHANGE_KIND_MASK,
+  CHANGE_PASSKEY_OFFSET,
+  HAS_PASSKEY_FLAG,
+  KIND_REMOVE_PEER,
+} from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
-import { NO_CREDENTIAL, PASSKEY, type PresentedCredential } from './presented-credential.ts'
+import { CREDENTIAL_KIND_PASSKEY, NO_CREDENTIAL, type PresentedCredential } from './presented-credential.ts'
 import {
   ADMITTED,
   INVALID_CREDENTIAL,
   MISSING_CREDENTIAL,
-  PASSKEY_PEER_LIMIT,
-  WRONG_TORRENT,
+  PASSKEY_FOR_OTHER_TORRENT,
+  PASSKEY_PEER_LIMIT_REACHED,
 } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
-/** The low 16 bits of a credential number are its slot in the table. */
-const CREDENTIAL_SLOTS = 0x10000
+/** Number of slots in the credential table. The low 16 bits of a credential's number select its slot. */
+const CREDENTIAL_TABLE_SLOTS = 0x10000
 /**
- * 32-bit words per MAC cache entry: revision of the credentials, credential number, MAC under the current key
- * (4), MAC under the previous key (4).
+ * 32-bit words per entry of the passkey MAC cache: 1 for the credential table's revision, 1 for the
+ * credential number, 4 for the MAC under the current signing key and 4 under the previous one.
  */
-const CACHE_ENTRY_WORDS = 10
+const MAC_CACHE_ENTRY_WORDS = 10
 
 export class Authenticator {
   /**
    * Record number of the passkey or client key that `authenticate` last admitted, or 0 if there was none.
    */
-  credentialNumber = 0
+  lastAdmittedCredentialId = 0
   private readonly store: Store
-  private readonly lookup: CredentialLookup
-  private readonly signatures: SignatureVerifier
+  private readonly credentialLookup: CredentialLookup
+  private readonly signatureVerifier: SignatureVerifier
   /**
-   * MAC cache, indexed by slot and allocated on first use. One extra entry holds random MACs, against which
-   * unknown passkeys are compared.
+   * Cache of the expected MAC of each passkey, allocated on first use. One extra entry holds random MACs, so
+   * that checking an unknown passkey takes as long as checking a known one.
    */
   private macCache = new Int32Array(0)
   private readonly now: () => number
-  private nowSeconds = 0
+  private cachedUnixSeconds = 0
 
   /** `now` returns the local Unix time in milliseconds. It determines when passkeys expire. */
   constructor(store: Store, now: () => number = Date.now) {
     this.store = store
     this.now = now
-    this.lookup = new CredentialLookup(store)
-    this.signatures = new SignatureVerifier(store, this.lookup)
-    this.refresh()
+    this.credentialLookup = new CredentialLookup(store)
+    this.signatureVerifier = new SignatureVerifier(store, this.credentialLookup)
+    this.refreshClock()
   }
 
   /** Updates the cached time that credentials' expiry is checked against. Call at least twice per second. */
-  refresh(): void {
-    this.nowSeconds = Math.floor(this.now() / 1000)
+  refreshClock(): void {
+    this.cachedUnixSeconds = Math.floor(this.now() / 1000)
   }
 
   /** The passkey mode: off, optional or required. If passkeys are off, callers can skip authentication. */
-  get mode(): number {
+  get passkeyMode(): number {
     return passkeyMode(this.store)
   }
 
-  private allocateCache(): void {
-    this.macCache = new Int32Array((CREDENTIAL_SLOTS + 1) * CACHE_ENTRY_WORDS)
-    randomFillSync(this.macCache, CREDENTIAL_SLOTS * CACHE_ENTRY_WORDS)
+  private allocateMacCache(): void {
+    this.macCache = new Int32Array((CREDENTIAL_TABLE_SLOTS + 1) * MAC_CACHE_ENTRY_WORDS)
+    randomFillSync(this.macCache, CREDENTIAL_TABLE_SLOTS * MAC_CACHE_ENTRY_WORDS)
   }
 
   /**
@@ -78,25 +83,25 @@ export class Authenticator {
    * rejection code (rejections.ts).
    */
   authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
-    this.credentialNumber = 0
+    this.lastAdmittedCredentialId = 0
     if (credential.kind === NO_CREDENTIAL)
-      return this.mode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
-    if (credential.kind === PASSKEY) return this.checkPasskey(credential, words, at, count)
-    const result = this.signatures.verify(credential, this.nowSeconds)
-    if (result === ADMITTED) this.credentialNumber = credential.number
+      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
+    if (credential.kind === CREDENTIAL_KIND_PASSKEY) return this.checkPasskey(credential, words, at, count)
+    const result = this.signatureVerifier.verify(credential, this.cachedUnixSeconds)
+    if (result === ADMITTED) this.lastAdmittedCredentialId = credential.credentialNumber
     return result
   }
 
   private checkPasskey(
-    { number, mac }: PresentedCredential,
+    { credentialNumber, mac }: PresentedCredential,
     words: Int32Array,
     at: number,
     count: number,
   ): number {
-    if (this.macCache.length === 0) this.allocateCache()
-    const { lookup, macCache } = this
-    const found = lookup.find(number) && lookup.kind === PASSKEY_RECORD
-    const k = found ? this.cacheOffset(number) : CREDENTIAL_SLOTS * CACHE_ENTRY_WORDS
+    if (this.macCache.length === 0) this.allocateMacCache()
+    const { credentialLookup, macCache } = this
+    const found = credentialLookup.loadByNumber(credentialNumber) && credentialLookup.kind === PASSKEY_RECORD
+    const k = found ? this.macCacheOffsetOf(credentialNumber) : CREDENTIAL_TABLE_SLOTS * MAC_CACHE_ENTRY_WORDS
     let now = 0
     let before = 0
     for (let i = 0; i < 4; i++) {
@@ -104,14 +109,16 @@ export class Authenticator {
       before |= macCache[k + 6 + i]! ^ mac[i]!
     }
     if (now !== 0 && before !== 0) return INVALID_CREDENTIAL
-    if (lookup.expirySeconds !== 0 && lookup.expirySeconds <= this.nowSeconds) return INVALID_CREDENTIAL
-    if (!lookup.allTorrents && !this.matchesTorrent(words, at, count)) return WRONG_TORRENT
-    this.credentialNumber = number
+    if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= this.cachedUnixSeconds)
+      return INVALID_CREDENTIAL
+    if (!credentialLookup.isValidForAllTorrents && !this.passkeyCoversTorrents(words, at, count))
+      return PASSKEY_FOR_OTHER_TORRENT
+    this.lastAdmittedCredentialId = credentialNumber
     return ADMITTED
   }
 
-  private matchesTorrent(words: Int32Array, at: number, count: number): boolean {
-    const { infoHash } = this.lookup
+  private passkeyCoversTorrents(words: Int32Array, at: number, count: number): boolean {
+    const { infoHash } = this.credentialLookup
     let other = 0
     for (let i = 0; i < count * 5; i++) other |= words[at + i]! ^ infoHash[i % 5]!
     return other === 0 && count > 0
@@ -121,24 +128,33 @@ export class Authenticator {
    * Returns the offset in `macCache` of the passkey that was just looked up, and refreshes the entry if it is
    * stale.
    */
-  private cacheOffset(number: number): number {
+  private macCacheOffsetOf(number: number): number {
     const { macCache, store } = this
-    const k = (number % CREDENTIAL_SLOTS) * CACHE_ENTRY_WORDS
+    const k = (number % CREDENTIAL_TABLE_SLOTS) * MAC_CACHE_ENTRY_WORDS
     const revision = credentialsRevision(store)
-    if (macCache[k] !== revision || macCache[k + 1] !== (number | 0)) this.cacheMacs(k, number, revision)
+    if (macCache[k] !== revision || macCache[k + 1] !== (number | 0))
+      this.computeAndCacheMacs(k, number, revision)
     return k
   }
 
-  private cacheMacs(k: number, number: number, revision: number): void {
-    const { macCache, lookup } = this
-    const { generation, passkeyKey, previousPasskeyKey } = credentialKeys(this.store)
-    const { expirySeconds } = lookup
-    const infoHash = lookup.allTorrents ? null : new Uint8Array(lookup.infoHash.slice().buffer)
-    for (const [i, key] of [passkeyKey, previousPasskeyKey].entries()) {
+  private computeAndCacheMacs(k: number, number: number, revision: number): void {
+    const { macCache, credentialLookup } = this
+    const { generation, signingKey, previousSigningKey } = readSigningKeys(this.store)
+    const { expirySeconds } = credentialLookup
+    const infoHash = credentialLookup.isValidForAllTorrents
+      ? null
+      : new Uint8Array(credentialLookup.infoHash.slice().buffer)
+    for (const [i, key] of [signingKey, previousSigningKey].entries()) {
       const code = k + 2 + i * 4
       if (key === null) randomFillSync(macCache, code, 4)
       else {
-        const mac = passkeyMac({ key, generation: generation - i, number, expirySeconds, infoHash })
+        const mac = passkeyMac({
+          signingKey: key,
+          keyGeneration: generation - i,
+          number,
+          expirySeconds,
+          infoHash,
+        })
         macCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
       }
     }
@@ -147,16 +163,18 @@ export class Authenticator {
   }
 
   /**
-   * Checks the outcome after the change at words[at..] (change.ts) has been applied. `known` is true if its
-   * peer is in the table. Returns a rejection code if the state machine did not store the peer because of a
-   * passkey rule, and ADMITTED otherwise.
+   * Called after the announce at words[at..] (change.ts) was committed. `known` is true if its peer is now in
+   * the swarm table. Returns a rejection code if a passkey rule kept the peer out, and ADMITTED otherwise.
    */
-  checkAfterCommit(words: Int32Array, at: number, known: boolean): number {
+  passkeyResultAfterCommit(words: Int32Array, at: number, known: boolean): number {
     const word0 = words[at]!
-    if (known || (word0 & KIND_MASK) === LEAVE) return ADMITTED
-    if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
-    const { lookup } = this
-    if (!lookup.find(words[at + WORD_PASSKEY]!)) return INVALID_CREDENTIAL
-    return lookup.maxPeers !== 0 && lookup.peers >= lookup.maxPeers ? PASSKEY_PEER_LIMIT : ADMITTED
+    if (known || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return ADMITTED
+    if ((word0 & HAS_PASSKEY_FLAG) === 0)
+      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
+    const { credentialLookup } = this
+    if (!credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)) return INVALID_CREDENTIAL
+    return credentialLookup.maxPeers !== 0 && credentialLookup.peers >= credentialLookup.maxPeers
+      ? PASSKEY_PEER_LIMIT_REACHED
+      : ADMITTED
   }
 }

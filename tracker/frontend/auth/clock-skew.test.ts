@@ -1,22 +1,23 @@
-// Tests clock skew with two authenticators on one table, one of which is an hour behind. That one expires
-// passkeys an hour late and rejects signed requests. Both reject revoked and forged passkeys.
+// Tests two authenticators that share one credential table, while the clock of one is an hour behind. The
+// slow one expires passkeys an hour late and rejects signed requests. Both reject revoked and forged
+// passkeys.
 
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { type Hmac, signedTarget } from '@skep/wire/crypto/signing.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
-import { credentialKeys, findCredentialByName } from '../../swarm/credentials/credentials.ts'
+import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
 import { Authenticator } from './authenticator.ts'
-import { encodePasskey, keySecret } from './passkey.ts'
+import { deriveClientKeySecret, encodePasskey } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
 import { ADMITTED, CLOCK_SKEW, INVALID_CREDENTIAL } from './rejections.ts'
 
-const NOW = 1_800_000_000
-const HOUR = 3600
-const HASH = new Int32Array(5).fill(7)
+const NOW_UNIX_SECONDS = 1_800_000_000
+const HOUR_SECONDS = 3600
+const INFO_HASH_WORDS = new Int32Array(5).fill(7)
 const nonce = 'n'.repeat(16)
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 
@@ -24,41 +25,63 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
   const replica = new LocalReplica()
   t.after(() => replica.stop())
   const { store } = replica
-  const spare = new Uint8Array(64).map((_, i) => i + 1)
-  replica.propose(settingsEntry({ passkeys: 'required' }))
+  const initialSigningKeyBytes = new Uint8Array(64).map((_, i) => i + 1)
+  replica.applyEntry(settingsEntry({ passkeys: 'required' }))
   const add = (name: string, expirySeconds = 0): string => {
-    replica.propose(
-      addCredentialEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, expirySeconds }),
+    replica.applyEntry(
+      addCredentialEntry({
+        kind: 'passkey',
+        name,
+        createdAtSeconds: 1,
+        proposalId: 1,
+        initialSigningKeyBytes,
+        expirySeconds,
+      }),
     )
     const { number } = findCredentialByName(store, 'passkey', name)!
-    const { generation, passkeyKey } = credentialKeys(store)
-    return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds, infoHash: null })
+    const { generation: keyGeneration, signingKey } = readSigningKeys(store)
+    return encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds, infoHash: null })
   }
   const passkeys = {
     good: add('good'),
-    endedHalfAnHourAgo: add('half', NOW - HOUR / 2),
-    endedTwoHoursAgo: add('two', NOW - 2 * HOUR),
+    endedHalfAnHourAgo: add('half', NOW_UNIX_SECONDS - HOUR_SECONDS / 2),
+    endedTwoHoursAgo: add('two', NOW_UNIX_SECONDS - 2 * HOUR_SECONDS),
     revoked: add('revoked'),
     forged: `${add('forged').slice(0, -2)}AA`,
   }
-  replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'revoked' }))
-  replica.propose(addCredentialEntry({ kind: 'key', name: 'agent', madeSeconds: 1, mark: 1, spare }))
+  replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'revoked' }))
+  replica.applyEntry(
+    addCredentialEntry({
+      kind: 'key',
+      name: 'agent',
+      createdAtSeconds: 1,
+      proposalId: 1,
+      initialSigningKeyBytes,
+    }),
+  )
   const { number } = findCredentialByName(store, 'key', 'agent')!
-  const key = { name: 'agent', number, secret: keySecret(credentialKeys(store).clientSecret!, number) }
+  const key = {
+    name: 'agent',
+    number,
+    secret: deriveClientKeySecret(readSigningKeys(store).clientKeySecret!, number),
+  }
 
   const resultsAt = (clock: number) => {
     const authenticator = new Authenticator(store, () => clock * 1000)
     const checkPasskey = (text: string): number => {
       const credential = new PresentedCredential()
       credential.parsePasskeyText(text, 0, text.length)
-      return authenticator.authenticate(credential, HASH, 0)
+      return authenticator.authenticate(credential, INFO_HASH_WORDS, 0)
     }
-    const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds: NOW, nonce }).slice(10)
+    const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds: NOW_UNIX_SECONDS, nonce }).slice(10)
     const signed = new PresentedCredential()
     signed.parseSignedQuery('/announce', query, 0, query.length)
-    return [...Object.values(passkeys).map(checkPasskey), authenticator.authenticate(signed, HASH, 0)]
+    return [
+      ...Object.values(passkeys).map(checkPasskey),
+      authenticator.authenticate(signed, INFO_HASH_WORDS, 0),
+    ]
   }
-  assert.deepEqual(resultsAt(NOW), [
+  assert.deepEqual(resultsAt(NOW_UNIX_SECONDS), [
     ADMITTED,
     INVALID_CREDENTIAL,
     INVALID_CREDENTIAL,
@@ -66,7 +89,7 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
     INVALID_CREDENTIAL,
     ADMITTED,
   ])
-  assert.deepEqual(resultsAt(NOW - HOUR), [
+  assert.deepEqual(resultsAt(NOW_UNIX_SECONDS - HOUR_SECONDS), [
     ADMITTED,
     ADMITTED,
     INVALID_CREDENTIAL,

@@ -12,14 +12,14 @@
 
 import { createHmac } from 'node:crypto'
 
-export const PASSKEY_LENGTH = 27
+export const PASSKEY_CHARS = 27
 export const MAC_BYTES = 16
 
 export type PasskeyFields = {
   /** The cluster's passkey signing key. */
-  readonly key: Uint8Array
+  readonly signingKey: Uint8Array
   /** Generation of the passkey signing key. It increases when the key is rotated. */
-  readonly generation: number
+  readonly keyGeneration: number
   /** Number that identifies the passkey's record in the replicated table. */
   readonly number: number
   /** Unix time of expiry, or 0 if the passkey never expires. */
@@ -28,13 +28,19 @@ export type PasskeyFields = {
   readonly infoHash: Uint8Array | null
 }
 
-export function passkeyMac({ key, generation, number, expirySeconds, infoHash }: PasskeyFields): Buffer {
+export function passkeyMac({
+  signingKey,
+  keyGeneration,
+  number,
+  expirySeconds,
+  infoHash,
+}: PasskeyFields): Buffer {
   const fields = Buffer.alloc(32)
-  fields.writeUInt32BE(generation >>> 0, 0)
+  fields.writeUInt32BE(keyGeneration >>> 0, 0)
   fields.writeUInt32BE(number >>> 0, 4)
   fields.writeUInt32BE(expirySeconds >>> 0, 8)
   if (infoHash !== null) fields.set(infoHash, 12)
-  return createHmac('sha256', key).update('skep ticket').update(fields).digest().subarray(0, MAC_BYTES)
+  return createHmac('sha256', signingKey).update('skep ticket').update(fields).digest().subarray(0, MAC_BYTES)
 }
 
 /** Returns the passkey as it appears in an announce URL. */
@@ -46,7 +52,7 @@ export function encodePasskey(fields: PasskeyFields): string {
 }
 
 /** Derives the 32-byte signing secret of client key `number` from the cluster's secret. */
-export function keySecret(secret: Uint8Array, number: number): Buffer {
+export function deriveClientKeySecret(secret: Uint8Array, number: number): Buffer {
   const bytes = Buffer.alloc(4)
   bytes.writeUInt32BE(number >>> 0)
   return createHmac('sha256', secret).update('skep key').update(bytes).digest()

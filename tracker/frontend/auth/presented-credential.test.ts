@@ -4,37 +4,41 @@ import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { type ClientKey, type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
-import { encodePasskey, keySecret, passkeyMac } from './passkey.ts'
+import { deriveClientKeySecret, encodePasskey, passkeyMac } from './passkey.ts'
 import {
+  CREDENTIAL_KIND_PASSKEY,
+  CREDENTIAL_KIND_SIGNATURE,
   MALFORMED_CREDENTIAL,
   NO_CREDENTIAL,
-  PASSKEY,
   PresentedCredential,
-  SIGNATURE,
 } from './presented-credential.ts'
 
 const PASSKEY_FIELDS = {
-  key: new Uint8Array(32).fill(1),
-  generation: 3,
+  signingKey: new Uint8Array(32).fill(1),
+  keyGeneration: 3,
   number: 0xfffe_0007,
   expirySeconds: 0xffff_ffff,
   infoHash: new Uint8Array(20).fill(9),
 }
 const PASSKEY_TEXT = encodePasskey(PASSKEY_FIELDS)
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
-const KEY: ClientKey = { name: 'a', number: 65_541, secret: keySecret(PASSKEY_FIELDS.key, 65_541) }
+const CLIENT_KEY: ClientKey = {
+  name: 'a',
+  number: 65_541,
+  secret: deriveClientKeySecret(PASSKEY_FIELDS.signingKey, 65_541),
+}
 
-function readUrl(url: string, announce = new Uint8Array(98)): PresentedCredential {
+function credentialFromUrlData(url: string, announce = new Uint8Array(98)): PresentedCredential {
   const credential = new PresentedCredential()
   const bytes = Buffer.from(`${url}behind it`, 'latin1')
-  credential.parseUrlData(bytes, url.length, announce, 0, announce.length)
+  credential.parseBep41UrlData(bytes, url.length, announce, 0, announce.length)
   return credential
 }
 
 test('a passkey has a stable encoding that depends on key generation, record number, expiry and info_hash', () => {
   assert.equal(PASSKEY_TEXT, '__4AB12HehRdzKVdNRDM5YZwr7Q')
   const all = new Set([PASSKEY_TEXT])
-  for (const other of [{ generation: 4 }, { number: 7 }, { expirySeconds: 0 }, { infoHash: null }])
+  for (const other of [{ keyGeneration: 4 }, { number: 7 }, { expirySeconds: 0 }, { infoHash: null }])
     all.add(encodePasskey({ ...PASSKEY_FIELDS, ...other }))
   assert.equal(all.size, 5)
 })
@@ -49,8 +53,12 @@ test('parses a passkey from the path or query in UDP URL data', () => {
     ],
     ...[`?t=${PASSKEY_TEXT}`, `/announce?tt=1&t=${PASSKEY_TEXT}`],
   ]) {
-    const credential = readUrl(url)
-    assert.deepEqual([credential.kind, credential.number], [PASSKEY, PASSKEY_FIELDS.number], url)
+    const credential = credentialFromUrlData(url)
+    assert.deepEqual(
+      [credential.kind, credential.credentialNumber],
+      [CREDENTIAL_KIND_PASSKEY, PASSKEY_FIELDS.number],
+      url,
+    )
     assert.deepEqual(Buffer.from(credential.mac.buffer), Buffer.from(passkeyMac(PASSKEY_FIELDS)), url)
   }
   for (const url of [
@@ -63,7 +71,7 @@ test('parses a passkey from the path or query in UDP URL data', () => {
     `/${PASSKEY_TEXT}`,
     '/t',
   ])
-    assert.equal(readUrl(url).kind, NO_CREDENTIAL, url)
+    assert.equal(credentialFromUrlData(url).kind, NO_CREDENTIAL, url)
   for (const url of [
     ...[
       '/announce?t=',
@@ -77,7 +85,7 @@ test('parses a passkey from the path or query in UDP URL data', () => {
       `/announce?t=é${PASSKEY_TEXT.slice(1)}`,
     ],
   ])
-    assert.equal(readUrl(url).kind, MALFORMED_CREDENTIAL, url)
+    assert.equal(credentialFromUrlData(url).kind, MALFORMED_CREDENTIAL, url)
 })
 
 test('rejects a passkey whose two padding bits are not zero', () => {
@@ -85,23 +93,35 @@ test('rejects a passkey whose two padding bits are not zero', () => {
   const last = digits.indexOf(PASSKEY_TEXT.at(-1)!)
   for (const spare of [1, 2, 3])
     assert.equal(
-      readUrl(`/announce?t=${PASSKEY_TEXT.slice(0, 26)}${digits[last + spare]}`).kind,
+      credentialFromUrlData(`/announce?t=${PASSKEY_TEXT.slice(0, 26)}${digits[last + spare]}`).kind,
       MALFORMED_CREDENTIAL,
     )
 })
 
 test('parses signatures and the signed data from UDP URL data and HTTP queries', () => {
   const announce = new Uint8Array(98).fill(4)
-  const udp = readUrl(signedUrlData(KEY, announce, '/announce', hmac), announce)
-  assert.deepEqual([udp.kind, udp.number, udp.nonce], [SIGNATURE, KEY.number, ''])
-  assert.deepEqual(Buffer.from(udp.mac.buffer), Buffer.from(hmac(KEY.secret, udp.data)).subarray(0, 16))
+  const udp = credentialFromUrlData(signedUrlData(CLIENT_KEY, announce, '/announce', hmac), announce)
+  assert.deepEqual(
+    [udp.kind, udp.credentialNumber, udp.nonce],
+    [CREDENTIAL_KIND_SIGNATURE, CLIENT_KEY.number, ''],
+  )
+  assert.deepEqual(
+    Buffer.from(udp.mac.buffer),
+    Buffer.from(hmac(CLIENT_KEY.secret, udp.signedBytes)).subarray(0, 16),
+  )
   const signing = { hmac, atSeconds: 1_800_000_000, nonce: 'abcdefghij_-mnop' }
-  const query = signedTarget(KEY, '/announce?port=1', signing).slice('/announce?'.length)
+  const query = signedTarget(CLIENT_KEY, '/announce?port=1', signing).slice('/announce?'.length)
   const http = new PresentedCredential()
   http.parseSignedQuery('/announce', query, 0, query.length)
-  assert.deepEqual([http.kind, http.number, http.atSeconds], [SIGNATURE, KEY.number, signing.atSeconds])
-  assert.deepEqual(Buffer.from(http.mac.buffer), Buffer.from(hmac(KEY.secret, http.data)).subarray(0, 16))
-  // The last case puts a non-ASCII character in the signed query, with the same low byte as the signed one.
+  assert.deepEqual(
+    [http.kind, http.credentialNumber, http.signedAtUnixSeconds],
+    [CREDENTIAL_KIND_SIGNATURE, CLIENT_KEY.number, signing.atSeconds],
+  )
+  assert.deepEqual(
+    Buffer.from(http.mac.buffer),
+    Buffer.from(hmac(CLIENT_KEY.secret, http.signedBytes)).subarray(0, 16),
+  )
+  // The last malformed query replaces `p` (U+0070) with U+0170, which has the same low byte.
   const others = [
     `${query}&x=1`,
     query.replace('&at=', '&et='),
@@ -113,5 +133,5 @@ test('parses signatures and the signed data from UDP URL data and HTTP queries',
     http.parseSignedQuery('/announce', broken, 0, broken.length) ??
       assert.equal(http.kind, MALFORMED_CREDENTIAL, broken)
   for (const url of ['?k=', '?k=1', '?k=1.', `?k=99999999999.${'A'.repeat(22)}`, `?k=x.${'A'.repeat(22)}`])
-    assert.equal(readUrl(url).kind, MALFORMED_CREDENTIAL, url)
+    assert.equal(credentialFromUrlData(url).kind, MALFORMED_CREDENTIAL, url)
 })

@@ -2,11 +2,11 @@
 // reuses one object, so parsing a passkey allocates nothing. authenticator.ts verifies the result.
 
 import { NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH, signedCallData } from '@skep/wire/crypto/signing.ts'
-import { MAC_BYTES, PASSKEY_LENGTH } from './passkey.ts'
+import { MAC_BYTES, PASSKEY_CHARS } from './passkey.ts'
 
 export const NO_CREDENTIAL = 0
-export const PASSKEY = 1
-export const SIGNATURE = 2
+export const CREDENTIAL_KIND_PASSKEY = 1
+export const CREDENTIAL_KIND_SIGNATURE = 2
 /** The request contains a malformed passkey or signature. */
 export const MALFORMED_CREDENTIAL = 3
 
@@ -29,49 +29,55 @@ const DOT = 0x2e
 export class PresentedCredential {
   kind = NO_CREDENTIAL
   /** Number of the credential's record in the replicated table. */
-  number = 0
+  credentialNumber = 0
   /** The 16-byte MAC of the passkey or signature, viewed as four 32-bit words. */
   readonly mac = new Int32Array(MAC_BYTES / 4)
   /** The bytes that a signature covers. */
-  data: Uint8Array = new Uint8Array(0)
+  signedBytes: Uint8Array = new Uint8Array(0)
   /**
    * Unix time at which the request was signed. It is 0 for UDP, whose signatures have no timestamp.
    */
-  atSeconds = 0
+  signedAtUnixSeconds = 0
   /** Single-use value that prevents replay of a signed request. It is '' for UDP, which has no nonce. */
   nonce = ''
   /** The decoded passkey: a 4-byte number followed by the MAC. */
-  private readonly bytes = new Uint8Array(4 + MAC_BYTES)
-  private readonly passkeyCharCodes = new Uint8Array(PASSKEY_LENGTH)
+  private readonly decodedPasskey = new Uint8Array(4 + MAC_BYTES)
+  private readonly passkeyCharCodes = new Uint8Array(PASSKEY_CHARS)
   private readonly macBytes = new Uint8Array(this.mac.buffer)
 
   clear(): void {
     this.kind = NO_CREDENTIAL
   }
 
-  /** Parses the passkey in text[from..end). Each character stands for one byte. */
+  /** Parses the base64url passkey in text[from..end), a latin1 string. */
   parsePasskeyText(text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
-    if (end - from !== PASSKEY_LENGTH) return
-    for (let i = 0; i < PASSKEY_LENGTH; i++)
+    if (end - from !== PASSKEY_CHARS) return
+    for (let i = 0; i < PASSKEY_CHARS; i++)
       this.passkeyCharCodes[i] = Math.min(255, text.charCodeAt(from + i))
-    this.parsePasskey(this.passkeyCharCodes, 0, PASSKEY_LENGTH)
+    this.parsePasskey(this.passkeyCharCodes, 0, PASSKEY_CHARS)
   }
 
   private parsePasskey(codes: Uint8Array, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
-    const { bytes } = this
-    if (end - from !== PASSKEY_LENGTH || !decodeBase64Url(codes, from, bytes, bytes.length)) return
-    this.number = ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0
-    for (let i = 0; i < MAC_BYTES; i++) this.macBytes[i] = bytes[4 + i]!
-    this.kind = PASSKEY
+    const { decodedPasskey } = this
+    if (end - from !== PASSKEY_CHARS || !decodeBase64Url(codes, from, decodedPasskey, decodedPasskey.length))
+      return
+    this.credentialNumber =
+      ((decodedPasskey[0]! << 24) |
+        (decodedPasskey[1]! << 16) |
+        (decodedPasskey[2]! << 8) |
+        decodedPasskey[3]!) >>>
+      0
+    for (let i = 0; i < MAC_BYTES; i++) this.macBytes[i] = decodedPasskey[4 + i]!
+    this.kind = CREDENTIAL_KIND_PASSKEY
   }
 
   /**
    * Parses BEP 41 URL data (path and query) in url[0..end). Accepts `/t/PASSKEY/...`, `?t=PASSKEY` and
    * `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of `announce`, starting at `from`.
    */
-  parseUrlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
+  parseBep41UrlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
     this.kind = NO_CREDENTIAL
     if (url[0] === SLASH && url[1] === LETTER_T && url[2] === SLASH && end > 3) {
       let slash = 3
@@ -89,7 +95,7 @@ export class PresentedCredential {
       if (url[first] === LETTER_T) this.parsePasskey(url, first + 2, at)
       else if (url[first] === LETTER_K) {
         this.parseSignature(url, first + 2, at)
-        if (this.kind === SIGNATURE) this.data = announce.subarray(from, from + length)
+        if (this.kind === CREDENTIAL_KIND_SIGNATURE) this.signedBytes = announce.subarray(from, from + length)
       } else continue
       return
     }
@@ -107,7 +113,7 @@ export class PresentedCredential {
     }
     if (end - at - 1 !== SIGNATURE_LENGTH || number > 0xffffffff) return
     if (!decodeBase64Url(codes, at + 1, this.macBytes, SIGNATURE_BYTES)) return
-    this.setSignature(number, 0, '')
+    this.setSignatureFields(number, 0, '')
   }
 
   /**
@@ -119,44 +125,44 @@ export class PresentedCredential {
   parseSignedQuery(path: string, text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     const query = text.slice(from, end)
-    const [tail, number, at, nonce, mac] = SIGNATURE_PATTERN.exec(query) ?? []
-    if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.readMac(mac!)) return
-    this.setSignature(Number(number), Number(at), nonce!)
-    this.data = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
+    const [tail, number, at, nonce, mac] = SIGNED_QUERY_SUFFIX_PATTERN.exec(query) ?? []
+    if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.tryDecodeMac(mac!)) return
+    this.setSignatureFields(Number(number), Number(at), nonce!)
+    this.signedBytes = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
   }
 
   /** Parses a signed RPC from its raw header values and raw body. */
-  parseSignedCall({ number, at, nonce, mac, path, body }: SignedCall): void {
+  parseSignedRpc({ credentialNumber, timestampText, nonce, mac, path, body }: SignedRpcFields): void {
     this.kind = MALFORMED_CREDENTIAL
     if (
-      !/^\d{1,10}$/.test(number) ||
-      !/^\d{1,11}$/.test(at) ||
+      !/^\d{1,10}$/.test(credentialNumber) ||
+      !/^\d{1,11}$/.test(timestampText) ||
       !NONCE_PATTERN.test(nonce) ||
-      !this.readMac(mac)
+      !this.tryDecodeMac(mac)
     )
       return
-    this.setSignature(Number(number), Number(at), nonce)
-    this.data = signedCallData(path, Number(at), nonce, body)
+    this.setSignatureFields(Number(credentialNumber), Number(timestampText), nonce)
+    this.signedBytes = signedCallData(path, Number(timestampText), nonce, body)
   }
 
-  private readMac(text: string): boolean {
+  private tryDecodeMac(text: string): boolean {
     return (
       text.length === SIGNATURE_LENGTH &&
       decodeBase64Url(Buffer.from(text, 'latin1'), 0, this.macBytes, SIGNATURE_BYTES)
     )
   }
 
-  private setSignature(number: number, atSeconds: number, nonce: string): void {
-    this.kind = SIGNATURE
-    this.number = number
-    this.atSeconds = atSeconds
+  private setSignatureFields(number: number, atSeconds: number, nonce: string): void {
+    this.kind = CREDENTIAL_KIND_SIGNATURE
+    this.credentialNumber = number
+    this.signedAtUnixSeconds = atSeconds
     this.nonce = nonce
   }
 }
 
-export type SignedCall = {
-  readonly number: string
-  readonly at: string
+export type SignedRpcFields = {
+  readonly credentialNumber: string
+  readonly timestampText: string
   readonly nonce: string
   readonly mac: string
   readonly path: string
@@ -165,7 +171,7 @@ export type SignedCall = {
 
 const NONCE_PATTERN = new RegExp(`^[\\w-]{${NONCE_LENGTH}}$`)
 const VISIBLE_ASCII = /^[\x21-\x7e]+$/
-const SIGNATURE_PATTERN = new RegExp(
+const SIGNED_QUERY_SUFFIX_PATTERN = new RegExp(
   `(?:^|&)k=(\\d{1,10})&at=(\\d{1,11})&nonce=([\\w-]{${NONCE_LENGTH}})&mac=([\\w-]{${SIGNATURE_LENGTH}})$`,
 )
 

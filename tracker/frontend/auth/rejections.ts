@@ -3,17 +3,17 @@
 export const ADMITTED = 0
 export const MISSING_CREDENTIAL = 1
 export const INVALID_CREDENTIAL = 2
-export const WRONG_TORRENT = 3
-export const PASSKEY_PEER_LIMIT = 4
+export const PASSKEY_FOR_OTHER_TORRENT = 3
+export const PASSKEY_PEER_LIMIT_REACHED = 4
 export const BAD_SIGNATURE = 5
 export const CLOCK_SKEW = 6
-export const REPLAYED = 7
+export const REPLAYED_NONCE = 7
 export const TOO_MANY_SIGNED_REQUESTS = 8
 /**
  * A UDP request has no passkey: the client does not send the tracker URL (BEP 41), or the request is a
  * scrape.
  */
-export const MISSING_OVER_UDP = 9
+export const PASSKEY_MISSING_OVER_UDP = 9
 
 /** Failure messages, indexed by result code. */
 export const AUTH_FAILURE_MESSAGES: readonly string[] = [

@@ -16,15 +16,15 @@ import { ANNOUNCE_BYTES, decodeUdpResponse, encodeRequest } from '@skep/wire/tra
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import {
   CredentialLookup,
-  credentialKeys,
   findCredentialByName,
+  readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
-import { packetBench } from '../udp/packet-bench.case.ts'
+import { createPacketFixture } from '../udp/packet-bench.case.ts'
 import { Authenticator } from './authenticator.ts'
-import { keySecret } from './passkey.ts'
+import { deriveClientKeySecret } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
 import {
   ADMITTED,
@@ -32,23 +32,29 @@ import {
   BAD_SIGNATURE,
   CLOCK_SKEW,
   MISSING_CREDENTIAL,
-  MISSING_OVER_UDP,
-  REPLAYED,
+  PASSKEY_MISSING_OVER_UDP,
+  REPLAYED_NONCE,
   TOO_MANY_SIGNED_REQUESTS,
 } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
-const HASH = new Uint8Array(20).fill(1)
-const PEER = new Uint8Array(20).fill(2)
+const INFO_HASH = new Uint8Array(20).fill(1)
+const PEER_ID = new Uint8Array(20).fill(2)
 const nonce = (n: number): string => String(n).padStart(16, 'n')
 
 function addClientKey(replica: LocalReplica, name: string): ClientKey {
-  const spare = new Uint8Array(64).map((_, i) => i + 1)
-  replica.propose(settingsEntry({ passkeys: 'required' }))
-  replica.propose(addCredentialEntry({ kind: 'key', name, madeSeconds: 1, mark: 1, spare }))
+  const initialSigningKeyBytes = new Uint8Array(64).map((_, i) => i + 1)
+  replica.applyEntry(settingsEntry({ passkeys: 'required' }))
+  replica.applyEntry(
+    addCredentialEntry({ kind: 'key', name, createdAtSeconds: 1, proposalId: 1, initialSigningKeyBytes }),
+  )
   const { number } = findCredentialByName(replica.store, 'key', name)!
-  return { name, number, secret: keySecret(credentialKeys(replica.store).clientSecret!, number) }
+  return {
+    name,
+    number,
+    secret: deriveClientKeySecret(readSigningKeys(replica.store).clientKeySecret!, number),
+  }
 }
 
 test('HTTP and RPC: serves a signed request once and rejects replays, tampering and revoked keys', async (t) => {
@@ -56,7 +62,7 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   const key = addClientKey(replica, 'agent')
   const headers = { 'x-forwarded-for': '8.8.8.8' }
   const atSeconds = Math.floor(Date.now() / 1000)
-  const ids = `info_hash=${percentEncode(HASH)}&peer_id=${percentEncode(PEER)}`
+  const ids = `info_hash=${percentEncode(INFO_HASH)}&peer_id=${percentEncode(PEER_ID)}`
   const byQuery = async (target: string, more = {}): Promise<string> => {
     const reply = strictAnnounceReply((await get(port, target, { headers: { ...headers, ...more } })).body)
     return reply.kind === 'failure' ? reply.reason : ''
@@ -71,12 +77,15 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   )
   assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
   assert.equal(await byQuery(signed), '')
-  assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES[REPLAYED])
+  assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES[REPLAYED_NONCE])
   const again = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(2) })
   assert.equal(await byQuery(again, { 'odd!name': 'x' }), '')
 
   const path = '/skep.tracker.v1.Tracker/Announce'
-  const fields = { infoHash: Buffer.from(HASH).toString('hex'), peerId: Buffer.from(PEER).toString('hex') }
+  const fields = {
+    infoHash: Buffer.from(INFO_HASH).toString('hex'),
+    peerId: Buffer.from(PEER_ID).toString('hex'),
+  }
   const body = JSON.stringify({ ...fields, port: 7001 })
   const call = async (signing: Record<string, string>, text = body): Promise<string> => {
     const all = { ...headers, ...signing, 'content-type': 'application/json' }
@@ -87,9 +96,9 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
     signedHeaders(key, path, Buffer.from(body), { hmac, atSeconds, nonce: nonce(n) })
   assert.equal(await call({}), AUTH_FAILURE_MESSAGES[MISSING_CREDENTIAL])
   assert.equal(await call(sign(3)), '')
-  assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES[REPLAYED])
+  assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES[REPLAYED_NONCE])
   assert.equal(await call(sign(4), body.replace('7001', '7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
-  replica.propose(revokeCredentialEntry({ kind: 'key', name: 'agent' }))
+  replica.applyEntry(revokeCredentialEntry({ kind: 'key', name: 'agent' }))
   assert.equal(await call(sign(5)), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
 })
 
@@ -97,11 +106,11 @@ test('UDP: a signature is valid only for the announce that it covers', async (t)
   const replica = new LocalReplica()
   t.after(() => replica.stop())
   const key = addClientKey(replica, 'agent')
-  const bench = packetBench(replica.buffers, { producer: replica.producer })
+  const bench = createPacketFixture(replica.storeBuffers, { changeRingBuffers: replica.changeRingBuffers })
   const address = Uint8Array.of(8, 8, 8, 8)
   const connect = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), address, 1)!
   const connectionId = new DataView(connect.slice().buffer).getBigUint64(8)
-  const ids = { kind: 'announce', connectionId, infoHash: HASH, peerId: PEER, port: 0 } as const
+  const ids = { kind: 'announce', connectionId, infoHash: INFO_HASH, peerId: PEER_ID, port: 0 } as const
   const rest = { downloaded: 0n, left: 1n, uploaded: 0n, event: 0, ip: 0, key: 0, numWant: -1 }
   const announce = (transactionId: number, urlData = new Uint8Array(0)) =>
     encodeRequest({ ...ids, ...rest, transactionId, urlData })
@@ -111,7 +120,11 @@ test('UDP: a signature is valid only for the announce that it covers', async (t)
     const response = decodeUdpResponse(bench.handle(datagram, address, 1)!, 4)
     return response.kind === 'error' ? response.message : ''
   }
-  assert.equal(send(announce(1)), AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP], 'the announce has no URL data')
+  assert.equal(
+    send(announce(1)),
+    AUTH_FAILURE_MESSAGES[PASSKEY_MISSING_OVER_UDP],
+    'the announce has no URL data',
+  )
   assert.equal(send(announce(1, url(1))), '')
   assert.equal(send(announce(1, url(1))), '', 'a retransmission is accepted')
   assert.equal(send(announce(2, url(1))), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
@@ -124,18 +137,22 @@ test('accepts two minutes of clock skew and remembers a nonce for as long as it 
   const hour = 3600
   let now = 1_800_000_000
   const authenticator = new Authenticator(replica.store, () => now * 1000)
-  const words = new Int32Array(HASH.buffer)
+  const words = new Int32Array(INFO_HASH.buffer)
   const authenticate = (n: number, atSeconds: number): number => {
     const credential = new PresentedCredential()
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n) }).slice(10)
     credential.parseSignedQuery('/announce', query, 0, query.length)
-    authenticator.refresh()
+    authenticator.refreshClock()
     return authenticator.authenticate(credential, words, 0)
   }
   assert.deepEqual([authenticate(1, now - 120), authenticate(2, now + 120)], [ADMITTED, ADMITTED])
   assert.deepEqual([authenticate(3, now - 121), authenticate(4, now + hour)], [CLOCK_SKEW, CLOCK_SKEW])
   now += 239
-  assert.equal(authenticate(2, now - 119), REPLAYED, 'the nonce is remembered while its timestamp is valid')
+  assert.equal(
+    authenticate(2, now - 119),
+    REPLAYED_NONCE,
+    'the nonce is remembered while its timestamp is valid',
+  )
   now += 2
   assert.equal(authenticate(2, now), ADMITTED)
 })

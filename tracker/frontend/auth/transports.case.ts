@@ -14,15 +14,15 @@ import { WebSocket } from 'ws'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
-import { producerBuffers } from '../../threads/producer.ts'
+import { allocateFrontEndRings } from '../../threads/producer.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica, MEMBER_ID } from '../http/local-replica.case.ts'
-import { packetBench } from '../udp/packet-bench.case.ts'
+import { createPacketFixture } from '../udp/packet-bench.case.ts'
 import { startWebFrontEnd } from '../ws/front-end.ts'
 
-export type TestClient = {
-  /** Identifies the client. Each number has its own address, port and peer ID. */
-  readonly n: number
+export type TestClientRequest = {
+  /** Number of the simulated client, from which its IP address, port and peer ID are derived. */
+  readonly clientNumber: number
   readonly infoHash: Uint8Array<ArrayBuffer>
   /** The passkey, or null to send none. */
   readonly passkey: string | null
@@ -30,18 +30,18 @@ export type TestClient = {
 }
 export type TransportFixture = {
   readonly replica: LocalReplica
-  set(settings: Partial<Settings>): void
-  announce(caller: TestClient): Promise<string>
-  scrape(caller: TestClient): Promise<string>
+  applySettings(settings: Partial<Settings>): void
+  announce(caller: TestClientRequest): Promise<string>
+  scrape(caller: TestClientRequest): Promise<string>
 }
-export type OpenTransport = (t: TestContext) => Promise<TransportFixture>
+export type TransportFixtureFactory = (t: TestContext) => Promise<TransportFixture>
 
 const peerId = (n: number): Uint8Array<ArrayBuffer> => new Uint8Array(20).fill(64 + n)
 const forwardedForHeader = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
 const setUpBehindProxy = (t: TestContext) => setUp(t, { trustedProxies: ['127.0.0.1'] })
-const baseFixture = (replica: LocalReplica) => ({
+const replicaAndSettingsFixture = (replica: LocalReplica) => ({
   replica,
-  set: (settings: Partial<Settings>) => replica.propose(settingsEntry(settings)),
+  applySettings: (settings: Partial<Settings>) => replica.applyEntry(settingsEntry(settings)),
 })
 
 /** Creates an HTTP test transport. `urlPrefix` returns a request's path and leading query parameters. */
@@ -49,17 +49,19 @@ const httpTransport =
   (
     urlPrefix: (name: string, passkey: string | null) => string,
     headers: Record<string, string> = {},
-  ): OpenTransport =>
+  ): TransportFixtureFactory =>
   async (t) => {
     const { replica, port } = await setUpBehindProxy(t)
-    const send = (name: string, { n, passkey }: TestClient, query: string) =>
-      get(port, `${urlPrefix(name, passkey)}${query}`, { headers: { ...forwardedForHeader(n), ...headers } })
+    const send = (name: string, { clientNumber, passkey }: TestClientRequest, query: string) =>
+      get(port, `${urlPrefix(name, passkey)}${query}`, {
+        headers: { ...forwardedForHeader(clientNumber), ...headers },
+      })
     return {
-      ...baseFixture(replica),
+      ...replicaAndSettingsFixture(replica),
       async announce(caller) {
-        const { n, infoHash, event } = caller
-        const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(n))}`
-        const query = `${ids}&port=${7000 + n}&left=1${event === undefined ? '' : `&event=${event}`}`
+        const { clientNumber, infoHash, event } = caller
+        const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(clientNumber))}`
+        const query = `${ids}&port=${7000 + clientNumber}&left=1${event === undefined ? '' : `&event=${event}`}`
         const reply = strictAnnounceReply((await send('announce', caller, query)).body)
         return reply.kind === 'announce' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
       },
@@ -78,7 +80,7 @@ const passkeyInPath = (name: string, passkey: string | null): string =>
 
 /** Creates a test transport that posts RPCs as JSON. `serialize` encodes each message. */
 const jsonTransport =
-  (serialize: (message: object) => string): OpenTransport =>
+  (serialize: (message: object) => string): TransportFixtureFactory =>
   async (t) => {
     const { replica, port } = await setUpBehindProxy(t)
     const call = async (method: string, n: number, message: object): Promise<string> => {
@@ -93,17 +95,22 @@ const jsonTransport =
     const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
     const passkeyField = (passkey: string | null) => (passkey === null ? {} : { passkey })
     return {
-      ...baseFixture(replica),
-      announce: ({ n, infoHash, passkey, event = 'none' }) => {
-        const peer = { infoHash: hex(infoHash), peerId: hex(peerId(n)), port: 7000 + n, event }
-        return call('Announce', n, { ...peer, ...passkeyField(passkey) })
+      ...replicaAndSettingsFixture(replica),
+      announce: ({ clientNumber, infoHash, passkey, event = 'none' }) => {
+        const peer = {
+          infoHash: hex(infoHash),
+          peerId: hex(peerId(clientNumber)),
+          port: 7000 + clientNumber,
+          event,
+        }
+        return call('Announce', clientNumber, { ...peer, ...passkeyField(passkey) })
       },
-      scrape: ({ n, infoHash, passkey }) =>
-        call('Scrape', n, { infoHashes: [hex(infoHash)], ...passkeyField(passkey) }),
+      scrape: ({ clientNumber, infoHash, passkey }) =>
+        call('Scrape', clientNumber, { infoHashes: [hex(infoHash)], ...passkeyField(passkey) }),
     }
   }
 
-const grpcTransport: OpenTransport = async (t) => {
+const grpcTransport: TransportFixtureFactory = async (t) => {
   const { replica, port } = await setUpBehindProxy(t)
   const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
   const result = (response: Promise<unknown>): Promise<string> =>
@@ -112,60 +119,87 @@ const grpcTransport: OpenTransport = async (t) => {
       (error) => ConnectError.from(error).rawMessage,
     )
   return {
-    ...baseFixture(replica),
-    announce: ({ n, infoHash, passkey, event }) => {
-      const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: event === undefined ? 0 : 2 }
-      return result(client.announce({ ...peer, passkey: passkey ?? '' }, { headers: forwardedForHeader(n) }))
+    ...replicaAndSettingsFixture(replica),
+    announce: ({ clientNumber, infoHash, passkey, event }) => {
+      const peer = {
+        infoHash,
+        peerId: peerId(clientNumber),
+        port: 7000 + clientNumber,
+        event: event === undefined ? 0 : 2,
+      }
+      return result(
+        client.announce({ ...peer, passkey: passkey ?? '' }, { headers: forwardedForHeader(clientNumber) }),
+      )
     },
-    scrape: ({ n, infoHash, passkey }) =>
+    scrape: ({ clientNumber, infoHash, passkey }) =>
       result(
-        client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: forwardedForHeader(n) }),
+        client.scrape(
+          { infoHashes: [infoHash], passkey: passkey ?? '' },
+          { headers: forwardedForHeader(clientNumber) },
+        ),
       ),
   }
 }
 
 /** Announces through the Publish RPC, which makes the caller a seeder. */
-const publishTransport: OpenTransport = async (t) => {
+const publishRpcTransport: TransportFixtureFactory = async (t) => {
   const { replica, port } = await setUpBehindProxy(t)
   const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
-  const announce: TransportFixture['announce'] = async ({ n, infoHash, passkey, event }) => {
+  const announce: TransportFixture['announce'] = async ({ clientNumber, infoHash, passkey, event }) => {
     if (event !== undefined) {
-      const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: 2, leftBytes: 0n }
+      const peer = {
+        infoHash,
+        peerId: peerId(clientNumber),
+        port: 7000 + clientNumber,
+        event: 2,
+        leftBytes: 0n,
+      }
       return client
-        .announce({ ...peer, passkey: passkey ?? '' }, { headers: forwardedForHeader(n) })
+        .announce({ ...peer, passkey: passkey ?? '' }, { headers: forwardedForHeader(clientNumber) })
         .then(() => '')
     }
-    const torrent = { infoHash, name: 'a film', sizeBytes: 1n, peerId: peerId(n), port: 7000 + n }
-    return client.publish({ ...torrent, passkey: passkey ?? '' }, { headers: forwardedForHeader(n) }).then(
-      () => '',
-      (error) => ConnectError.from(error).rawMessage,
-    )
-  }
-  const scrape: TransportFixture['scrape'] = ({ n, infoHash, passkey }) =>
-    client
-      .scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: forwardedForHeader(n) })
+    const torrent = {
+      infoHash,
+      name: 'a film',
+      sizeBytes: 1n,
+      peerId: peerId(clientNumber),
+      port: 7000 + clientNumber,
+    }
+    return client
+      .publish({ ...torrent, passkey: passkey ?? '' }, { headers: forwardedForHeader(clientNumber) })
       .then(
         () => '',
         (error) => ConnectError.from(error).rawMessage,
       )
-  return { ...baseFixture(replica), announce, scrape }
+  }
+  const scrape: TransportFixture['scrape'] = ({ clientNumber, infoHash, passkey }) =>
+    client
+      .scrape(
+        { infoHashes: [infoHash], passkey: passkey ?? '' },
+        { headers: forwardedForHeader(clientNumber) },
+      )
+      .then(
+        () => '',
+        (error) => ConnectError.from(error).rawMessage,
+      )
+  return { ...replicaAndSettingsFixture(replica), announce, scrape }
 }
 
 /** Creates a UDP test transport. `url` returns the path and query that an announce carries (BEP 41). */
 const udpTransport =
-  (url: (passkey: string) => string): OpenTransport =>
+  (url: (passkey: string) => string): TransportFixtureFactory =>
   async (t) => {
     const replica = new LocalReplica()
     t.after(() => replica.stop())
-    const bench = packetBench(replica.buffers, { producer: replica.producer })
+    const bench = createPacketFixture(replica.storeBuffers, { changeRingBuffers: replica.changeRingBuffers })
     const send = (request: Request, n: number): string => {
-      bench.packets.readSettings()
+      bench.packetHandler.reloadSettings()
       const address = Uint8Array.of(8, 8, 8, n)
       let response = bench.handle(encodeRequest(request), address, 7000 + n)
       if (response === null) {
-        bench.ring.publish()
-        replica.runIteration()
-        response = bench.resolve(APPLIED)
+        bench.changeRing.publishToConsumer()
+        replica.applyQueuedChanges()
+        response = bench.completeOldestPending(APPLIED)
       }
       const result = decodeUdpResponse(response!, 4)
       return result.kind === 'error' ? result.message : result.kind === request.kind ? '' : result.kind
@@ -176,54 +210,68 @@ const udpTransport =
       return response.kind === 'connect' ? response.connectionId : 0n
     }
     return {
-      ...baseFixture(replica),
-      async announce({ n, infoHash, passkey, event }) {
-        const peer = { infoHash, peerId: peerId(n), port: 7000 + n, key: n, ip: 0, numWant: -1 }
+      ...replicaAndSettingsFixture(replica),
+      async announce({ clientNumber, infoHash, passkey, event }) {
+        const peer = {
+          infoHash,
+          peerId: peerId(clientNumber),
+          port: 7000 + clientNumber,
+          key: clientNumber,
+          ip: 0,
+          numWant: -1,
+        }
         const amounts = { downloaded: 0n, left: 1n, uploaded: 0n, event: event === undefined ? 0 : 3 }
         const urlData = Buffer.from(passkey === null ? '/announce' : url(passkey))
-        const ids = { kind: 'announce', connectionId: connected(n), transactionId: 2 } as const
-        return send({ ...ids, ...peer, ...amounts, urlData }, n)
+        const ids = { kind: 'announce', connectionId: connected(clientNumber), transactionId: 2 } as const
+        return send({ ...ids, ...peer, ...amounts, urlData }, clientNumber)
       },
-      async scrape({ n, infoHash }) {
+      async scrape({ clientNumber, infoHash }) {
         return send(
-          { kind: 'scrape', connectionId: connected(n), transactionId: 2, infoHashes: [infoHash] },
-          n,
+          { kind: 'scrape', connectionId: connected(clientNumber), transactionId: 2, infoHashes: [infoHash] },
+          clientNumber,
         )
       },
     }
   }
 
 const webSocketTransport =
-  (urlPrefix: (name: string, passkey: string | null) => string): OpenTransport =>
+  (urlPrefix: (name: string, passkey: string | null) => string): TransportFixtureFactory =>
   async (t) => {
     const replica = new LocalReplica()
     const { port1, port2 } = new MessageChannel()
     port2.postMessage({ kind: 'self', id: MEMBER_ID, incarnation: 1 })
-    const { controlBuffer: control, producer } = replica
+    const { controlBuffer: replicaStatus, changeRingBuffers } = replica
     const parts = {
-      store: replica.buffers,
-      control,
-      producer,
-      relays: port1,
+      store: replica.storeBuffers,
+      replicaStatus,
+      changeRingBuffers,
+      replicaRelayPort: port1,
       requestTimeoutMs: 3000,
-      maxWaiting: 9,
+      maxAwaitingLeader: 9,
     }
     const web = await startWebFrontEnd({ ...parts, relayAgents: 'nobody' })
-    const http = { trustedProxies: ['127.0.0.1'], webSockets: web.upgrade, producer: producerBuffers(64, 64) }
-    const { port } = await setUp(t, { ...http, store: replica.buffers, control })
+    const http = {
+      trustedProxies: ['127.0.0.1'],
+      webSockets: web.upgrade,
+      changeRingBuffers: allocateFrontEndRings(64, 64),
+    }
+    const { port } = await setUp(t, { ...http, store: replica.storeBuffers, replicaStatus })
     t.after(async () => {
       await web.stop()
       await replica.stop()
     })
     /** The open WebSocket of each test client, by client number. */
     const sockets = new Map<number, WebSocket>()
-    const exchange = async ({ n, passkey }: TestClient, message: object): Promise<string> => {
-      let socket = sockets.get(n)
+    const exchange = async (
+      { clientNumber, passkey }: TestClientRequest,
+      message: object,
+    ): Promise<string> => {
+      let socket = sockets.get(clientNumber)
       if (socket === undefined) {
         socket = new WebSocket(`ws://127.0.0.1:${port}${urlPrefix('announce', passkey)}`, {
-          headers: forwardedForHeader(n),
+          headers: forwardedForHeader(clientNumber),
         })
-        sockets.set(n, socket)
+        sockets.set(clientNumber, socket)
         t.after(() => socket?.terminate())
         await once(socket, 'open')
       }
@@ -233,16 +281,16 @@ const webSocketTransport =
     }
     const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
     return {
-      ...baseFixture(replica),
+      ...replicaAndSettingsFixture(replica),
       announce: (caller) => {
-        const ids = { info_hash: text(caller.infoHash), peer_id: text(peerId(caller.n)) }
+        const ids = { info_hash: text(caller.infoHash), peer_id: text(peerId(caller.clientNumber)) }
         return exchange(caller, { action: 'announce', ...ids, left: 1, event: caller.event ?? 'started' })
       },
       scrape: (caller) => exchange(caller, { action: 'scrape', info_hash: text(caller.infoHash) }),
     }
   }
 
-export const TEST_TRANSPORTS: { readonly [name: string]: OpenTransport } = {
+export const TEST_TRANSPORTS: { readonly [name: string]: TransportFixtureFactory } = {
   'HTTP, in the query': httpTransport(passkeyInQuery),
   'HTTP, in the path': httpTransport(passkeyInPath),
   'HTTP, in the path, on the slow path': httpTransport(passkeyInPath, { 'odd!name': 'x' }),
@@ -251,11 +299,11 @@ export const TEST_TRANSPORTS: { readonly [name: string]: OpenTransport } = {
     JSON.stringify(message).replace('"info', '"\\u0069nfo'),
   ),
   'RPC, by gRPC': grpcTransport,
-  'RPC, by Publish': publishTransport,
+  'RPC, by Publish': publishRpcTransport,
   'UDP, in the query': udpTransport((passkey) => `/announce?x=1&t=${passkey}`),
   'UDP, in the path': udpTransport((passkey) => `/t/${passkey}/announce`),
   'WebSocket, in the query': webSocketTransport(passkeyInQuery),
   'WebSocket, in the path': webSocketTransport(passkeyInPath),
 }
 /** True if the transport can send a passkey with a scrape. BEP 41 covers only announces, so UDP cannot. */
-export const scrapesWithPasskeys = (transport: string): boolean => !transport.startsWith('UDP')
+export const canSendPasskeyInScrape = (transport: string): boolean => !transport.startsWith('UDP')

@@ -1,34 +1,34 @@
-// Runs one table of passkey cases against every transport.
+// Runs the same passkey test cases over HTTP, RPC, UDP and WebSocket.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   addCredentialEntry,
   revokeCredentialEntry,
-  rotateKeyEntry,
+  rotateSigningKeyEntry,
 } from '../../swarm/credentials/credential-entry.ts'
-import { credentialKeys, findCredentialByName } from '../../swarm/credentials/credentials.ts'
+import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { encodePasskey } from './passkey.ts'
 import {
   AUTH_FAILURE_MESSAGES,
   INVALID_CREDENTIAL,
   MISSING_CREDENTIAL,
-  MISSING_OVER_UDP,
-  PASSKEY_PEER_LIMIT,
-  WRONG_TORRENT,
+  PASSKEY_FOR_OTHER_TORRENT,
+  PASSKEY_MISSING_OVER_UDP,
+  PASSKEY_PEER_LIMIT_REACHED,
 } from './rejections.ts'
-import { scrapesWithPasskeys, TEST_TRANSPORTS, type TransportFixture } from './transports.case.ts'
+import { canSendPasskeyInScrape, TEST_TRANSPORTS, type TransportFixture } from './transports.case.ts'
 
-const TORRENT = new Uint8Array(20).fill(1)
-const OTHER_TORRENT = new Uint8Array(20).fill(2)
+const INFO_HASH = new Uint8Array(20).fill(1)
+const OTHER_INFO_HASH = new Uint8Array(20).fill(2)
 
 /** Expected result code for each passkey, when passkeys are optional and when they are required. */
-const CASES: { readonly [passkey: string]: { optional: number; required: number } } = {
+const RESULT_CODES_BY_PASSKEY: { readonly [passkey: string]: { optional: number; required: number } } = {
   none: { optional: 0, required: MISSING_CREDENTIAL },
   'for all torrents': { optional: 0, required: 0 },
   'for this torrent': { optional: 0, required: 0 },
-  'for another torrent': { optional: WRONG_TORRENT, required: WRONG_TORRENT },
+  'for another torrent': { optional: PASSKEY_FOR_OTHER_TORRENT, required: PASSKEY_FOR_OTHER_TORRENT },
   expired: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   revoked: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   'revoked, with its slot reused': { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
@@ -38,33 +38,44 @@ const CASES: { readonly [passkey: string]: { optional: number; required: number 
   'signed with a retired key': { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
 }
 
-const passkeyOf = (store: Store, name: string): string => {
+const encodePasskeyNamed = (store: Store, name: string): string => {
   const { number, expirySeconds, infoHash } = findCredentialByName(store, 'passkey', name)!
-  const { generation, passkeyKey } = credentialKeys(store)
-  return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds, infoHash })
+  const { generation: keyGeneration, signingKey } = readSigningKeys(store)
+  return encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds, infoHash })
 }
 
-/** Issues the passkeys named in `CASES`, and one that is limited to two peers. */
+/**
+ * Issues one passkey for each test case (expired, revoked, forged and so on), and one limited to two peers.
+ */
 function issuePasskeys({ replica }: TransportFixture): { readonly [name: string]: string | null } {
   const { store } = replica
   const add = (name: string, more: object = {}): string => {
-    const spare = new Uint8Array(64).map((_, i) => i * 7 + 1)
-    replica.propose(addCredentialEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, ...more }))
-    return passkeyOf(store, name)
+    const initialSigningKeyBytes = new Uint8Array(64).map((_, i) => i * 7 + 1)
+    replica.applyEntry(
+      addCredentialEntry({
+        kind: 'passkey',
+        name,
+        createdAtSeconds: 1,
+        proposalId: 1,
+        initialSigningKeyBytes,
+        ...more,
+      }),
+    )
+    return encodePasskeyNamed(store, name)
   }
   const retired = add('gone')
-  replica.propose(rotateKeyEntry({ key: new Uint8Array(32).fill(5) }))
+  replica.applyEntry(rotateSigningKeyEntry({ key: new Uint8Array(32).fill(5) }))
   const before = add('before')
   const revoked = [add('revoked'), add('replaced')]
-  replica.propose(rotateKeyEntry({ key: new Uint8Array(32).fill(6) }))
-  replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'revoked' }))
-  replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'replaced' }))
+  replica.applyEntry(rotateSigningKeyEntry({ key: new Uint8Array(32).fill(6) }))
+  replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'revoked' }))
+  replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'replaced' }))
   const all = add('all')
   return {
     none: null,
     'for all torrents': all,
-    'for this torrent': add('here', { infoHash: TORRENT }),
-    'for another torrent': add('elsewhere', { infoHash: OTHER_TORRENT }),
+    'for this torrent': add('here', { infoHash: INFO_HASH }),
+    'for another torrent': add('elsewhere', { infoHash: OTHER_INFO_HASH }),
     expired: add('expired', { expirySeconds: 1_000_000_000 }),
     revoked: revoked[0]!,
     'revoked, with its slot reused': revoked[1]!,
@@ -76,47 +87,56 @@ function issuePasskeys({ replica }: TransportFixture): { readonly [name: string]
   }
 }
 
-const MODES = ['off', 'optional', 'required'] as const
+const PASSKEY_MODES = ['off', 'optional', 'required'] as const
 
 for (const [transport, open] of Object.entries(TEST_TRANSPORTS)) {
   test(`${transport}: accepts or rejects each kind of passkey when passkeys are optional or required, and stores only accepted peers`, async (t) => {
-    let n = 0
-    for (const mode of MODES) {
-      // Use a new tracker per mode. A stricter mode would evict WebSocket peers of the previous mode at an
-      // unpredictable time.
+    let clientNumber = 0
+    for (const mode of PASSKEY_MODES) {
+      // Start a new tracker for each passkey mode. Switching to a stricter mode would evict the earlier
+      // WebSocket peers at an unpredictable time.
       const fixture = await open(t)
       const passkeys = issuePasskeys(fixture)
       let stored = 0
-      fixture.set({ passkeys: mode })
-      for (const [name, expected] of Object.entries(CASES)) {
+      fixture.applySettings({ passkeys: mode })
+      for (const [name, expected] of Object.entries(RESULT_CODES_BY_PASSKEY)) {
         const wanted = AUTH_FAILURE_MESSAGES[mode === 'off' ? 0 : expected[mode]]
-        const client = { n: ++n, infoHash: TORRENT, passkey: passkeys[name]! }
+        const client = { clientNumber: ++clientNumber, infoHash: INFO_HASH, passkey: passkeys[name]! }
         if (wanted === '') stored++
         assert.equal(await fixture.announce(client), wanted, `${mode}: ${name}`)
         assert.equal(fixture.replica.store.peerCount, stored, `${mode}: ${name}: stored peers`)
-        if (scrapesWithPasskeys(transport))
+        if (canSendPasskeyInScrape(transport))
           assert.equal(await fixture.scrape(client), wanted, `${mode}: ${name}: scrape`)
       }
-      if (scrapesWithPasskeys(transport)) continue
-      const wanted = mode === 'required' ? AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP] : ''
-      assert.equal(await fixture.scrape({ n, infoHash: TORRENT, passkey: null }), wanted)
+      if (canSendPasskeyInScrape(transport)) continue
+      const wanted = mode === 'required' ? AUTH_FAILURE_MESSAGES[PASSKEY_MISSING_OVER_UDP] : ''
+      assert.equal(await fixture.scrape({ clientNumber, infoHash: INFO_HASH, passkey: null }), wanted)
     }
   })
 
   test(`${transport}: enforces a passkey's peer limit and admits another peer after one stops`, async (t) => {
     const fixture = await open(t)
-    fixture.set({ passkeys: 'required' })
+    fixture.applySettings({ passkeys: 'required' })
     const passkey = issuePasskeys(fixture).two!
-    const announce = (n: number, event?: 'stopped') =>
-      fixture.announce({ n, infoHash: TORRENT, passkey, ...(event === undefined ? {} : { event }) })
+    const announce = (clientNumber: number, event?: 'stopped') =>
+      fixture.announce({
+        clientNumber,
+        infoHash: INFO_HASH,
+        passkey,
+        ...(event === undefined ? {} : { event }),
+      })
     assert.deepEqual([await announce(1), await announce(2), await announce(1)], ['', '', ''])
     assert.deepEqual(
       [await announce(3), await announce(3), await announce(2)],
-      [AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT], AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT], ''],
+      [
+        AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT_REACHED],
+        AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT_REACHED],
+        '',
+      ],
     )
     assert.deepEqual(
       [await announce(1, 'stopped'), await announce(3), await announce(1)],
-      ['', '', AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT]],
+      ['', '', AUTH_FAILURE_MESSAGES[PASSKEY_PEER_LIMIT_REACHED]],
     )
     assert.equal(fixture.replica.store.peerCount, 2)
   })

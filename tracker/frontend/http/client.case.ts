@@ -17,30 +17,34 @@ import {
 import { APPLIED } from '../../threads/outcome.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { RpcPermission } from '../rpc/permissions.ts'
-import { type TrackerServiceOptions, trackerRpc } from '../rpc/tracker-service.ts'
-import { errorCallResponse } from './common/messages.ts'
+import { type TrackerServiceOptions, trackerRpcHandlerFactory } from '../rpc/tracker-service.ts'
+import { connectErrorResponse } from './common/messages.ts'
 import type { TrackedConnection } from './connection-owner.ts'
 import { LocalReplica, type LocalReplicaOptions } from './local-replica.case.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from './server.ts'
 
-export type Setup = { readonly replica: LocalReplica; readonly front: HttpFrontEnd; readonly port: number }
+export type HttpTestSetup = {
+  readonly replica: LocalReplica
+  readonly frontEnd: HttpFrontEnd
+  readonly port: number
+}
 
-export type SetupOptions = Partial<HttpOptions & Pick<TrackerServiceOptions, 'list'>>
+export type HttpTestOptions = Partial<HttpOptions & Pick<TrackerServiceOptions, 'serveSwarmListing'>>
 
 export async function setUp(
   t: TestContext | null,
-  http: SetupOptions = {},
+  http: HttpTestOptions = {},
   local: LocalReplicaOptions = {},
-): Promise<Setup> {
+): Promise<HttpTestSetup> {
   const replica = new LocalReplica(local)
-  const front = await startHttp({
+  const frontEnd = await startHttp({
     hosts: ['127.0.0.1'],
     port: 0,
-    store: replica.buffers,
-    control: replica.controlBuffer,
-    producer: replica.producer,
+    store: replica.storeBuffers,
+    replicaStatus: replica.controlBuffer,
+    changeRingBuffers: replica.changeRingBuffers,
     requestTimeoutMs: 30_000,
-    maxWaiting: 100,
+    maxAwaitingLeader: 100,
     maxConnections: 100,
     minIntervalSeconds: 60,
     fullScrape: false,
@@ -51,30 +55,30 @@ export async function setUp(
     metricsText: async () => 'skep_info 1\n',
     ready: () => ({ ok: true, reason: '' }),
     live: () => ({ ok: true, reason: '' }),
-    rpc: trackerRpc({
+    rpc: trackerRpcHandlerFactory({
       publish: replica.publish,
-      list:
-        http.list ??
-        (async () => errorCallResponse(501, 'unimplemented', 'this test has no listing handler')),
-      controlApi: async () => errorCallResponse(501, 'unimplemented', 'this test has no control API'),
-      permissionOf: (authorization) => PERMISSIONS[authorization] ?? 'invalid',
+      serveSwarmListing:
+        http.serveSwarmListing ??
+        (async () => connectErrorResponse(501, 'unimplemented', 'this test has no listing handler')),
+      serveControlApi: async () => connectErrorResponse(501, 'unimplemented', 'this test has no control API'),
+      permissionOf: (authorization) => PERMISSION_BY_AUTHORIZATION[authorization] ?? 'invalid',
     }),
-    app: () => null,
+    webUiFile: () => null,
     ...http,
   })
   const end = async () => {
-    replica.outcome = APPLIED
-    replica.control.wakeReplica()
-    await front.stop()
+    replica.commitResultToReport = APPLIED
+    replica.control.wakeReplicaThread()
+    await frontEnd.stop()
     await replica.stop()
   }
   if (t === null) after(end)
   else t.after(end)
-  return { replica, front, port: front.port }
+  return { replica, frontEnd, port: frontEnd.port }
 }
 
 /** The RPC permission that each test token grants, by the value of the `authorization` header. */
-const PERMISSIONS: { readonly [authorization: string]: RpcPermission } = {
+const PERMISSION_BY_AUTHORIZATION: { readonly [authorization: string]: RpcPermission } = {
   'Bearer reads': 'read',
   'Bearer writes': 'write',
 }
@@ -104,12 +108,12 @@ export function get(
   })
 }
 
-export const hash = (n: number) => new Uint8Array(20).fill(n)
+export const twentyBytesOf = (n: number) => new Uint8Array(20).fill(n)
 export type AnnounceOverrides = Partial<Parameters<typeof announceQuery>[0]>
-export const query = (n: number, overrides: AnnounceOverrides = {}) =>
+export const testAnnounceQuery = (n: number, overrides: AnnounceOverrides = {}) =>
   announceQuery({
-    infoHash: hash(1),
-    peerId: hash(64 + n),
+    infoHash: twentyBytesOf(1),
+    peerId: twentyBytesOf(64 + n),
     port: 7000 + n,
     uploaded: 0,
     downloaded: 0,
@@ -123,14 +127,14 @@ export async function announce(
   overrides: AnnounceOverrides = {},
   options: Parameters<typeof get>[2] = {},
 ): Promise<AnnounceReply> {
-  const { status, body } = await get(port, `/announce?${query(n, overrides)}`, options)
+  const { status, body } = await get(port, `/announce?${testAnnounceQuery(n, overrides)}`, options)
   assert.equal(status, 200)
   const reply = strictAnnounceReply(body)
   assert(reply.kind === 'announce', JSON.stringify(reply))
   return reply
 }
 
-export async function announceFailure(
+export async function expectAnnounceFailure(
   port: number,
   path: string,
   options: Parameters<typeof get>[2] = {},
@@ -154,13 +158,16 @@ export async function waitUntil(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setImmediate(resolve))
 }
 
-/** Runs the periodic timeout check as if `ms` milliseconds had passed. */
-export function sweepAfter(front: object, ms: number, nearLimit = false): void {
+/** Runs the timeout check of every open connection as if `ms` milliseconds had passed. */
+export function runTimeoutChecksAfter(front: object, ms: number, nearLimit = false): void {
   const { connections } = front as { connections: Set<TrackedConnection> }
-  for (const each of connections) each.sweep(monotonicMs() + ms, nearLimit)
+  for (const each of connections) each.closeIfTimedOut(monotonicMs() + ms, nearLimit)
 }
 
-/** Returns the number of bytes that count against the front end's buffer limit. */
+/**
+ * Returns the total bytes of unprocessed requests and unsent responses that the HTTP server holds for its
+ * clients.
+ */
 export const bufferedBytesOf = (front: object): number => (front as { bufferedBytes: number }).bufferedBytes
 
 export const peerPorts = (reply: AnnounceReply) => reply.peers.map((peer) => peer.port).sort()

@@ -6,7 +6,7 @@ import type { HttpTracker } from './announce/tracker.ts'
 import type { TrustedNetworks } from './common/address.ts'
 import type { HttpCounts } from './common/counters.ts'
 import type { RequestHead } from './common/messages.ts'
-import type { AddressQuota, ConnectionSource, IterationBudget, Schedulable } from './common/scheduling.ts'
+import type { AddressQuota, ConnectionSource, EventLoopWorkBudget, Schedulable } from './common/scheduling.ts'
 import type { FastPathParser } from './fast-path.ts'
 import type { Router } from './router.ts'
 
@@ -19,7 +19,7 @@ export type UpgradeTarget = 'http2' | 'tls' | RequestHead
 /** An open connection of any protocol that counts against the server's connection limits. */
 export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
   /** Closes the connection if it has timed out. `nearLimit` is true when few connection slots are left. */
-  sweep(nowMs: number, nearLimit: boolean): void
+  closeIfTimedOut(nowMs: number, nearLimit: boolean): void
   /** Starts a graceful shutdown. */
   shutdown(): void
   close(): void
@@ -27,17 +27,20 @@ export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
 
 export type ConnectionOwner = {
   readonly tracker: HttpTracker
-  readonly networks: TrustedNetworks
-  readonly counts: HttpCounts
-  readonly budget: IterationBudget
-  /** The fast-path parser. Connections can share it because they run one at a time. */
-  readonly fastPath: FastPathParser
+  readonly trustedProxyNetworks: TrustedNetworks
+  readonly httpCounters: HttpCounts
+  readonly workBudget: EventLoopWorkBudget
+  /**
+   * Parser for ordinary announce and scrape requests. Connections can share it because they run one at a
+   * time.
+   */
+  readonly fastPathParser: FastPathParser
   readonly router: Router
-  readonly webSockets: boolean
+  readonly supportsWebSockets: boolean
   /** Whether TLS is disabled, accepted or required. */
-  readonly tls: 'off' | 'optional' | 'required'
+  readonly tlsMode: 'off' | 'optional' | 'required'
   /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */
-  scheduleHandshake(quota: AddressQuota, start: () => void): void
+  scheduleTlsHandshake(quota: AddressQuota, start: () => void): void
   /**
    * Hands the socket to another protocol handler. `rest` is the input already read, without a WebSocket's
    * request head.
@@ -52,13 +55,13 @@ export type ConnectionOwner = {
    * Asks the server to pass the new announces to the replica thread and to reset the work budget at the end
    * of this event loop iteration.
    */
-  scheduleFlush(): void
+  scheduleIterationEnd(): void
   /** Schedules a call of `task.runTimeSlice` in the next event loop iteration. */
-  defer(task: Schedulable): void
+  deferToNextIteration(task: Schedulable): void
   /**
    * Adjusts the total of bytes buffered for clients by `bytes`, which may be negative. Returns false if the
    * total exceeds the limit.
    */
-  trackBuffered(bytes: number): boolean
+  tryAddBufferedBytes(bytes: number): boolean
   onClosed(connection: TrackedConnection): void
 }

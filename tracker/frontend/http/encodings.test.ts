@@ -14,11 +14,19 @@ import {
   strictAnnounceReply,
   strictScrapeReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import { accessEntry, networksEntry } from '../../swarm/entries/entry.ts'
-import { DENY } from '../../swarm/table/access.ts'
+import { accessListChangeEntry, deniedNetworksChangeEntry } from '../../swarm/entries/entry.ts'
+import { DENY_LIST } from '../../swarm/table/access.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { WAITING } from '../../threads/state.ts'
-import { get, hash, rawGetRequest, type Setup, sendRaw, setUp, waitUntil } from './client.case.ts'
+import {
+  get,
+  type HttpTestSetup,
+  rawGetRequest,
+  sendRaw,
+  setUp,
+  twentyBytesOf,
+  waitUntil,
+} from './client.case.ts'
 
 type AnnounceParams = {
   readonly infoHash: Uint8Array<ArrayBuffer>
@@ -29,27 +37,30 @@ type AnnounceParams = {
   readonly numwant?: number
   readonly key?: number
 }
-type Result =
+type AnnounceOrFailure =
   | { counts: string; peers: string[]; externalAddress: string | null; interval: number; min: number }
   | { reason: string; code: string }
 type ForwardingHeaders = Record<string, string>
-type Encoding = {
-  announce(port: number, params: AnnounceParams, from: ForwardingHeaders): Promise<Result>
+type EncodingClient = {
+  announce(port: number, params: AnnounceParams, from: ForwardingHeaders): Promise<AnnounceOrFailure>
   /** Returns "seeders leechers completed" for each torrent, or the failure. */
-  scrape(port: number, hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | Result>
+  scrape(port: number, hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | AnnounceOrFailure>
 }
 
 const sortedPeers = (peers: readonly { address: string; port: number }[]) =>
   peers.map(({ address, port }) => `${address} ${port}`).sort()
-/** BEP 3 failures have no error code. They distinguish only temporary from permanent failures. */
-const QUERY_CODES: { readonly [code: string]: string } = {
+/**
+ * Maps each RPC error code to what a BEP 3 client sees instead: a temporary ('soon') or a permanent
+ * ('lasting') failure.
+ */
+const BEP3_FAILURE_KIND_BY_RPC_CODE: { readonly [code: string]: string } = {
   unavailable: 'soon',
   deadline_exceeded: 'soon',
   permission_denied: 'lasting',
   failed_precondition: 'lasting',
 }
 
-const queryEncoding: Encoding = {
+const bep3QueryClient: EncodingClient = {
   async announce(port, params, headers) {
     const { infoHash, peerId, left, event, numwant, key } = params
     const query = [`info_hash=${percentEncode(infoHash)}`, `peer_id=${percentEncode(peerId)}`]
@@ -85,22 +96,22 @@ const queryEncoding: Encoding = {
 }
 
 type Counts = { seeders: number; leechers: number; completed: number }
-type Message = Counts & {
+type RpcAnnounceResponse = Counts & {
   peers: { address: string; port: number }[]
   externalAddress: string
   intervalSeconds: number
   minIntervalSeconds: number
 }
-const countsOf = ({ seeders, leechers, completed }: Counts) => `${seeders} ${leechers} ${completed}`
-const resultOf = (message: Message): Result => ({
-  counts: countsOf(message),
+const formatSwarmCounts = ({ seeders, leechers, completed }: Counts) => `${seeders} ${leechers} ${completed}`
+const resultOfRpcResponse = (message: RpcAnnounceResponse): AnnounceOrFailure => ({
+  counts: formatSwarmCounts(message),
   peers: sortedPeers(message.peers),
   externalAddress: message.externalAddress,
   interval: message.intervalSeconds,
   min: message.minIntervalSeconds,
 })
 
-const jsonEncoding = (): Encoding => {
+const createJsonClient = (): EncodingClient => {
   const call = async (port: number, method: string, value: object, from: ForwardingHeaders = {}) => {
     const headers = { 'Content-Type': 'application/json', ...from }
     const path = `/skep.tracker.v1.Tracker/${method}`
@@ -109,72 +120,75 @@ const jsonEncoding = (): Encoding => {
     assert.equal(status === 200, response.code === undefined, body.toString())
     return response
   }
-  const failed = ({ message, code }: { message: string; code: string }): Result => ({ reason: message, code })
+  const failed = ({ message, code }: { message: string; code: string }): AnnounceOrFailure => ({
+    reason: message,
+    code,
+  })
   return {
     async announce(port, { infoHash, peerId, left, ...rest }, from) {
       const ids = { infoHash: Buffer.from(infoHash).toString('hex'), peerId: base64(peerId) }
       const response = await call(port, 'Announce', { ...ids, ...rest, leftBytes: left?.toString() }, from)
-      return response.code === undefined ? resultOf(response) : failed(response)
+      return response.code === undefined ? resultOfRpcResponse(response) : failed(response)
     },
     async scrape(port, hashes) {
-      const response = await call(port, 'Scrape', { infoHashes: hashes.map(base64) }, FORWARDED)
-      return response.code === undefined ? response.swarms.map(countsOf) : failed(response)
+      const response = await call(port, 'Scrape', { infoHashes: hashes.map(base64) }, DEFAULT_FORWARDED_FOR)
+      return response.code === undefined ? response.swarms.map(formatSwarmCounts) : failed(response)
     },
   }
 }
 const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString('base64')
 
-const EVENTS: { readonly [event: string]: number } = { started: 1, stopped: 2, completed: 3 }
-const clientOf = (port: number) =>
+const PROTO_EVENT_NUMBERS: { readonly [event: string]: number } = { started: 1, stopped: 2, completed: 3 }
+const grpcClientFor = (port: number) =>
   createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
-const resultOfError = (error: unknown): Result => {
+const resultOfError = (error: unknown): AnnounceOrFailure => {
   const { rawMessage, code } = ConnectError.from(error)
   return { reason: rawMessage, code: Code[code].replace(/(?<=[a-z])[A-Z]/g, (c) => `_${c}`).toLowerCase() }
 }
-const grpcEncoding: Encoding = {
+const grpcClient: EncodingClient = {
   async announce(port, { left, event = '', numwant, key = 0, ...rest }, headers) {
     const leftBytes = left === undefined ? {} : { leftBytes: BigInt(left) }
     const wanted = numwant === undefined ? {} : { numwant }
-    const params = { ...rest, ...leftBytes, ...wanted, key, event: EVENTS[event] ?? 0 }
-    return clientOf(port).announce(params, { headers }).then(resultOf, resultOfError)
+    const params = { ...rest, ...leftBytes, ...wanted, key, event: PROTO_EVENT_NUMBERS[event] ?? 0 }
+    return grpcClientFor(port).announce(params, { headers }).then(resultOfRpcResponse, resultOfError)
   },
   async scrape(port, infoHashes) {
-    const { swarms } = await clientOf(port).scrape({ infoHashes })
-    return swarms.map(countsOf)
+    const { swarms } = await grpcClientFor(port).scrape({ infoHashes })
+    return swarms.map(formatSwarmCounts)
   },
 }
 
-const ENCODINGS: { readonly [name: string]: Encoding } = {
-  'BEP 3 query': queryEncoding,
-  JSON: jsonEncoding(),
-  gRPC: grpcEncoding,
+const ENCODINGS: { readonly [name: string]: EncodingClient } = {
+  'BEP 3 query': bep3QueryClient,
+  JSON: createJsonClient(),
+  gRPC: grpcClient,
 }
 
-const FORWARDED: ForwardingHeaders = { 'x-forwarded-for': '8.8.8.8' }
-type Case = {
+const DEFAULT_FORWARDED_FOR: ForwardingHeaders = { 'x-forwarded-for': '8.8.8.8' }
+type EncodingTestCase = {
   readonly name: string
-  readonly options?: Parameters<typeof setUp>[1]
-  readonly local?: Parameters<typeof setUp>[2]
-  readonly run: (client: TestClient, setup: Setup) => Promise<unknown>
+  readonly frontEndOptions?: Parameters<typeof setUp>[1]
+  readonly replicaOptions?: Parameters<typeof setUp>[2]
+  readonly run: (client: TestClient, setup: HttpTestSetup) => Promise<unknown>
   readonly expected: unknown
 }
 type TestClient = {
   /** Announces as client `n`. Returns "counts | peer ports", or the failure reason and code. */
   announce(n: number, more?: Partial<AnnounceParams>, from?: ForwardingHeaders): Promise<string>
-  scrape(...hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | Result>
+  scrape(...hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | AnnounceOrFailure>
 }
 
-const rejection = (reason: string, code: string) => `${reason}: ${code}`
-const NO_LEADER = rejection('tracker has no leader now', 'unavailable')
-const NO_STORE = rejection('tracker cannot store this now, try again', 'unavailable')
-const BUSY = rejection('tracker is busy', 'unavailable')
-const FORBIDDEN = rejection('info_hash not allowed', 'permission_denied')
-const announceMany = async (client: TestClient, setup: Setup, count: number) => {
+const formatRejection = (reason: string, code: string) => `${reason}: ${code}`
+const NO_LEADER_REJECTION = formatRejection('tracker has no leader now', 'unavailable')
+const CANNOT_STORE_REJECTION = formatRejection('tracker cannot store this now, try again', 'unavailable')
+const BUSY_REJECTION = formatRejection('tracker is busy', 'unavailable')
+const DENIED_TORRENT_REJECTION = formatRejection('info_hash not allowed', 'permission_denied')
+const announceMany = async (client: TestClient, setup: HttpTestSetup, count: number) => {
   for (let n = 1; n <= count; n++) await client.announce(n)
   return setup
 }
 
-const CASES: readonly Case[] = [
+const CASES: readonly EncodingTestCase[] = [
   {
     name: 'counts a seeder, a leecher, a peer without left, a completion and a stop',
     run: async (client) => [
@@ -184,7 +198,7 @@ const CASES: readonly Case[] = [
       await client.announce(2, { left: 0, event: 'completed' }),
       await client.announce(2, { left: 0, event: 'completed' }),
       await client.announce(1, { event: 'stopped' }),
-      await client.scrape(hash(1), hash(2), hash(1)),
+      await client.scrape(twentyBytesOf(1), twentyBytesOf(2), twentyBytesOf(1)),
     ],
     expected: [
       '1 0 0 | ',
@@ -217,7 +231,7 @@ const CASES: readonly Case[] = [
   },
   {
     name: 'applies the default and the maximum of numwant',
-    local: { settings: { numwantDefault: 2, numwantMax: 3 } },
+    replicaOptions: { settings: { numwantDefault: 2, numwantMax: 3 } },
     run: async (client, setup) => {
       await announceMany(client, setup, 6)
       const lengths: number[] = []
@@ -240,51 +254,55 @@ const CASES: readonly Case[] = [
   },
   {
     name: 'rejects a denied torrent',
-    run: async (client, { replica, front }) => {
-      replica.propose(accessEntry(DENY, 'add', 0, hash(1)))
+    run: async (client, { replica, frontEnd }) => {
+      replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(1)))
       const result = [await client.announce(1), await client.announce(1, { event: 'stopped' })]
-      return [...result, await client.announce(1, { infoHash: hash(2) }), front.counters().refusedAccess]
+      return [
+        ...result,
+        await client.announce(1, { infoHash: twentyBytesOf(2) }),
+        frontEnd.counters().refusedAccess,
+      ]
     },
-    expected: [FORBIDDEN, FORBIDDEN, '0 1 0 | ', 2],
+    expected: [DENIED_TORRENT_REJECTION, DENIED_TORRENT_REJECTION, '0 1 0 | ', 2],
   },
   {
     name: 'rejects a torrent that is denied while the announce awaits commit',
-    run: async (client, { replica, front }) => {
+    run: async (client, { replica, frontEnd }) => {
       await client.announce(1)
-      replica.outcome = null
+      replica.commitResultToReport = null
       const pending = client.announce(2)
-      await waitUntil(() => front.counters().pendingNow === 1)
-      replica.propose(accessEntry(DENY, 'add', 0, hash(1)))
-      replica.outcome = APPLIED
-      replica.runIteration()
+      await waitUntil(() => frontEnd.counters().pendingNow === 1)
+      replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(1)))
+      replica.commitResultToReport = APPLIED
+      replica.applyQueuedChanges()
       return pending
     },
-    expected: FORBIDDEN,
+    expected: DENIED_TORRENT_REJECTION,
   },
   {
-    name: 'rejects a denied network, but serves other clients of a trusted proxy in such a network',
+    name: 'rejects a denied network, but serves other clients through a trusted proxy whose own network is denied',
     run: async (client, { replica }) => {
       const networks = ['8.8.4.0/24', '127.0.0.0/8'].map((text) => parseNetwork(text)!)
-      replica.propose(networksEntry('replace', 1, Buffer.concat(networks)))
+      replica.applyEntry(deniedNetworksChangeEntry('replace', 1, Buffer.concat(networks)))
       // Front ends reload the deny list periodically, so retry until it applies.
       let denied: string
       do denied = await client.announce(1, { event: 'stopped' }, { 'x-forwarded-for': '8.8.4.4' })
       while (!denied.includes('denied'))
       return [denied, await client.announce(2)]
     },
-    expected: [rejection('your network is denied here', 'permission_denied'), '0 1 0 | '],
+    expected: [formatRejection('your network is denied here', 'permission_denied'), '0 1 0 | '],
   },
   {
     name: 'rejects an unroutable address, and a proxy that sends no client address',
-    run: async (client, { front }) => [
+    run: async (client, { frontEnd }) => [
       await client.announce(1, {}, { 'x-forwarded-for': '0.1.2.3' }),
       await client.announce(1, {}, {}),
-      front.counters().refusedAddress,
-      front.counters().refusedForwarded,
+      frontEnd.counters().refusedAddress,
+      frontEnd.counters().refusedForwarded,
     ],
     expected: [
-      rejection('0.1.2.3 is not a valid peer address', 'permission_denied'),
-      rejection(
+      formatRejection('0.1.2.3 is not a valid peer address', 'permission_denied'),
+      formatRejection(
         'the proxy in front of this tracker did not send the client address (X-Forwarded-For)',
         'failed_precondition',
       ),
@@ -294,68 +312,68 @@ const CASES: readonly Case[] = [
   },
   {
     name: 'rejects private addresses when they are disabled',
-    local: { settings: { allowPrivate: 'off' } },
+    replicaOptions: { settings: { allowPrivate: 'off' } },
     run: (client) => client.announce(1, {}, { 'x-forwarded-for': '10.1.2.3' }),
-    expected: rejection(
+    expected: formatRejection(
       '10.1.2.3 is a private IP address, which this tracker does not accept',
       'permission_denied',
     ),
   },
   {
-    name: 'rejects changes on a full disk, but still serves refreshes',
+    name: 'on a full disk, rejects new peers but still serves unchanged re-announces',
     run: async (client, { replica }) => {
       await client.announce(1)
-      replica.outcome = REFUSED
+      replica.commitResultToReport = REFUSED
       const afterAppend = await client.announce(2)
-      replica.outcome = APPLIED
+      replica.commitResultToReport = APPLIED
       replica.control.setDiskFull(true)
       return [afterAppend, await client.announce(2), await client.announce(1)]
     },
-    expected: [NO_STORE, NO_STORE, '0 1 0 | '],
+    expected: [CANNOT_STORE_REJECTION, CANNOT_STORE_REJECTION, '0 1 0 | '],
   },
   {
-    name: 'reports an unknown commit outcome',
+    name: 'reports a timeout if it is unknown whether the announce was committed',
     run: async (client, { replica }) => {
-      replica.outcome = UNKNOWN
+      replica.commitResultToReport = UNKNOWN
       return client.announce(1)
     },
-    expected: rejection('tracker could not store this in time', 'deadline_exceeded'),
+    expected: formatRejection('tracker could not store this in time', 'deadline_exceeded'),
   },
   {
-    name: 'times out a commit, and rejects changes while the pending queue is full',
-    options: { requestTimeoutMs: 100 },
-    local: { slots: 1 },
+    name: 'times out an uncommitted announce, and rejects the next one while the commit queue is full',
+    frontEndOptions: { requestTimeoutMs: 100 },
+    replicaOptions: { maxPendingChanges: 1 },
     run: async (client, { replica }) => {
-      replica.outcome = null
+      replica.commitResultToReport = null
       return [await client.announce(1), await client.announce(2)]
     },
-    expected: [rejection('tracker could not store this in time', 'deadline_exceeded'), BUSY],
+    expected: [formatRejection('tracker could not store this in time', 'deadline_exceeded'), BUSY_REJECTION],
   },
   {
     name: 'times out without a leader',
-    options: { requestTimeoutMs: 100 },
+    frontEndOptions: { requestTimeoutMs: 100 },
     run: async (client, { replica }) => {
       replica.control.setState(WAITING)
       return client.announce(1)
     },
-    expected: NO_LEADER,
+    expected: NO_LEADER_REJECTION,
   },
   {
     name: 'rejects requests without a leader when the wait queue is full',
-    options: { maxWaiting: 0 },
+    frontEndOptions: { maxAwaitingLeader: 0 },
     run: async (client, { replica }) => {
       replica.control.setState(WAITING)
       return client.announce(1)
     },
-    expected: NO_LEADER,
+    expected: NO_LEADER_REJECTION,
   },
   {
     name: 'serves waiting requests once there is a leader',
-    run: async (client, { replica, front }) => {
+    run: async (client, { replica, frontEnd }) => {
       await client.announce(1)
       replica.control.setLeaseUntil(0)
-      const pending = [client.announce(2), client.scrape(hash(1))]
-      await waitUntil(() => front.counters().waitingNow === 2)
+      const pending = [client.announce(2), client.scrape(twentyBytesOf(1))]
+      await waitUntil(() => frontEnd.counters().waitingNow === 2)
       replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
       return Promise.all(pending)
     },
@@ -363,7 +381,7 @@ const CASES: readonly Case[] = [
   },
   {
     name: 'responds without storing the peer when the table is full',
-    local: { memoryBytes: 1 },
+    replicaOptions: { memoryBytes: 1 },
     run: async (client, { port, replica }) => {
       const one = (n: number) => {
         const infoHash = new Uint8Array(20).fill(9)
@@ -372,16 +390,20 @@ const CASES: readonly Case[] = [
         return rawGetRequest(`/announce?${query}`, 'X-Forwarded-For: 8.8.8.9\r\n')
       }
       await sendRaw(port, Array.from({ length: 1100 }, (_, n) => one(n)).join(''), 1100)
-      const full = replica.store.counter('torrents_refused_full')
+      const full = replica.store.readCounter('torrents_refused_full')
       const result = await client.announce(1)
-      return [result, await client.scrape(hash(1)), replica.store.counter('torrents_refused_full') - full]
+      return [
+        result,
+        await client.scrape(twentyBytesOf(1)),
+        replica.store.readCounter('torrents_refused_full') - full,
+      ]
     },
     expected: ['0 0 0 | ', ['0 0 0'], 1],
   },
   {
     name: 'responds to a rate-limited client without storing it, and stores other clients',
-    options: { floodThreshold: 1 },
-    run: async (client, { port, front }) => {
+    frontEndOptions: { floodThreshold: 1 },
+    run: async (client, { port, frontEnd }) => {
       const from = 'X-Forwarded-For: 8.8.8.9\r\n'
       const one = (n: number) =>
         rawGetRequest(
@@ -389,7 +411,7 @@ const CASES: readonly Case[] = [
           from,
         )
       const hundred = Array.from({ length: 100 }, (_, n) => one(n + 1)).join('')
-      while (front.counters().notStored! < 100) await sendRaw(port, hundred, 100)
+      while (frontEnd.counters().notStored! < 100) await sendRaw(port, hundred, 100)
       const result = await client.announce(1, {}, { 'x-forwarded-for': '8.8.8.9' })
       return [result, await client.announce(2, {}, { 'x-forwarded-for': '8.8.4.4' })]
     },
@@ -398,25 +420,34 @@ const CASES: readonly Case[] = [
 ]
 
 for (const [variant, encoding] of Object.entries(ENCODINGS))
-  for (const { name, options, local, run, expected } of CASES)
+  for (const { name, frontEndOptions, replicaOptions, run, expected } of CASES)
     test(`${variant}: ${name}`, async (t) => {
-      const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'], ...options }, local)
+      const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'], ...frontEndOptions }, replicaOptions)
       const client: TestClient = {
-        async announce(n, more = {}, from = FORWARDED) {
-          const params = { infoHash: hash(1), peerId: hash(64 + n), port: 7000 + n, left: 5, ...more }
+        async announce(n, more = {}, from = DEFAULT_FORWARDED_FOR) {
+          const params = {
+            infoHash: twentyBytesOf(1),
+            peerId: twentyBytesOf(64 + n),
+            port: 7000 + n,
+            left: 5,
+            ...more,
+          }
           const result = await encoding.announce(setup.port, params, from)
-          if ('reason' in result) return rejection(result.reason, result.code)
+          if ('reason' in result) return formatRejection(result.reason, result.code)
           assert.equal(result.externalAddress, from['x-forwarded-for'])
           // A rate-limited announce gets a shorter interval.
-          const minInterval = options?.floodThreshold === undefined ? 1600 : 269
+          const minInterval = frontEndOptions?.floodThreshold === undefined ? 1600 : 269
           assert(result.interval > minInterval && result.interval <= 1800 && result.min === 60)
           return `${result.counts} | ${result.peers.map((peer) => peer.split(' ')[1]).join(' ')}`
         },
         scrape: (...hashes) => encoding.scrape(setup.port, hashes),
       }
       const expectedJson = JSON.stringify(expected)
-      const byCode = (all: string, code: string) => all.replaceAll(`: ${code}"`, `: ${QUERY_CODES[code]}"`)
+      const byCode = (all: string, code: string) =>
+        all.replaceAll(`: ${code}"`, `: ${BEP3_FAILURE_KIND_BY_RPC_CODE[code]}"`)
       const wanted =
-        encoding === queryEncoding ? Object.keys(QUERY_CODES).reduce(byCode, expectedJson) : expectedJson
+        encoding === bep3QueryClient
+          ? Object.keys(BEP3_FAILURE_KIND_BY_RPC_CODE).reduce(byCode, expectedJson)
+          : expectedJson
       assert.deepEqual(JSON.parse(JSON.stringify(await run(client, setup))), JSON.parse(wanted))
     })

@@ -3,115 +3,119 @@
 // (http1-exchange.ts), including any that two parsers could interpret differently: a GET with a body, an
 // unusual line ending, a folded header or a missing Host.
 
-import { PASSKEY_LENGTH } from '../auth/passkey.ts'
-import { MAX_TARGET_BYTES } from './announce/query.ts'
-import { ANNOUNCE, SCRAPE } from './announce/tracker.ts'
-import { withPasskey } from './routes.ts'
+import { PASSKEY_CHARS } from '../auth/passkey.ts'
+import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from './announce/tracker.ts'
+import { appendPasskeyToQuery } from './routes.ts'
 
 /** Maximum size of a request head, in bytes. */
-export const MAX_HEAD_BYTES = 16 * 1024
+export const MAX_REQUEST_HEAD_BYTES = 16 * 1024
 
 const LF = 10
-/** The letter `t` after the first slash marks a path with a passkey. */
-const PASSKEY_PATH_MARK = 0x74
+/** Character code of `t`, the first letter of a path that has a passkey (`/t/PASSKEY/announce`). */
+const LETTER_T_CODE = 0x74
 const PASSKEY_PATTERN = /^[\w-]+$/
 
 /** Reusable parser. Its fields describe the last recognized request, with offsets into the input text. */
 export class FastPathParser {
-  kind = ANNOUNCE
+  announceOrScrape = ANNOUNCE_REQUEST
   /**
-   * The string that `queryFrom` and `queryEnd` refer to. It is the input text unless the path has a passkey.
+   * The string that contains the query. It is the raw request text, unless a passkey was moved from the path
+   * into the query.
    */
-  query = ''
-  queryFrom = 0
-  queryEnd = 0
+  textContainingQuery = ''
+  queryStartOffset = 0
+  queryEndOffset = 0
   /** Offset in the input text at which the next pipelined request starts. */
-  next = 0
+  nextRequestOffset = 0
   /** True if the connection closes after the response. */
-  close = false
+  closeAfterResponse = false
   /** All X-Forwarded-For values joined by commas, or '' if there are none. */
   forwardedFor = ''
 
   /** Parses a GET request at `from`. Returns true if it is complete and qualifies for the fast path. */
-  read(text: string, from: number): boolean {
+  tryParseRequest(text: string, from: number): boolean {
     if (text.startsWith('GET /announce?', from)) {
-      this.kind = ANNOUNCE
-      this.queryFrom = from + 14
+      this.announceOrScrape = ANNOUNCE_REQUEST
+      this.queryStartOffset = from + 14
     } else if (text.startsWith('GET /scrape?', from)) {
-      this.kind = SCRAPE
-      this.queryFrom = from + 12
+      this.announceOrScrape = SCRAPE_REQUEST
+      this.queryStartOffset = from + 12
     } else if (!this.matchPasskeyPath(text, from)) return false
-    const space = text.indexOf(' ', this.queryFrom)
-    if (space < 0 || space - from - 4 > MAX_TARGET_BYTES) return false
+    const space = text.indexOf(' ', this.queryStartOffset)
+    if (space < 0 || space - from - 4 > MAX_REQUEST_TARGET_BYTES) return false
     const http10 = !text.startsWith(' HTTP/1.1\r\n', space)
     if (http10 && !text.startsWith(' HTTP/1.0\r\n', space)) return false
     if (text.indexOf('\r', from) !== space + 9 || text.indexOf('\n', from) !== space + 10) return false
-    this.queryEnd = space
-    this.query = text
+    this.queryEndOffset = space
+    this.textContainingQuery = text
     if (!this.parseHeaders(text, from, space + 11, http10)) return false
-    if (text.charCodeAt(from + 5) === PASSKEY_PATH_MARK) this.movePasskeyToQuery(text, from)
+    if (text.charCodeAt(from + 5) === LETTER_T_CODE) this.movePasskeyToQuery(text, from)
     return true
   }
 
   /** Matches `GET /t/PASSKEY/announce?` or `GET /t/PASSKEY/scrape?`. */
   private matchPasskeyPath(text: string, from: number): boolean {
     if (!text.startsWith('GET /t/', from)) return false
-    const after = from + 7 + PASSKEY_LENGTH
+    const after = from + 7 + PASSKEY_CHARS
     if (!PASSKEY_PATTERN.test(text.slice(from + 7, after))) return false
     const announces = text.startsWith('/announce?', after)
     if (!announces && !text.startsWith('/scrape?', after)) return false
-    this.kind = announces ? ANNOUNCE : SCRAPE
-    this.queryFrom = after + (announces ? 10 : 8)
+    this.announceOrScrape = announces ? ANNOUNCE_REQUEST : SCRAPE_REQUEST
+    this.queryStartOffset = after + (announces ? 10 : 8)
     return true
   }
 
   private movePasskeyToQuery(text: string, from: number): void {
-    const passkey = text.slice(from + 7, from + 7 + PASSKEY_LENGTH)
-    this.query = withPasskey(text.slice(this.queryFrom, this.queryEnd), passkey)
-    this.queryFrom = 0
-    this.queryEnd = this.query.length
+    const passkey = text.slice(from + 7, from + 7 + PASSKEY_CHARS)
+    this.textContainingQuery = appendPasskeyToQuery(
+      text.slice(this.queryStartOffset, this.queryEndOffset),
+      passkey,
+    )
+    this.queryStartOffset = 0
+    this.queryEndOffset = this.textContainingQuery.length
   }
 
   private parseHeaders(text: string, from: number, firstLine: number, http10: boolean): boolean {
-    this.close = http10
+    this.closeAfterResponse = http10
     this.forwardedFor = ''
     let host = false
     let contentLength = false
     for (let at = firstLine; ; ) {
       const end = text.indexOf('\r', at)
       if (end < 0 || text.charCodeAt(end + 1) !== LF) return false
-      if (end - from > MAX_HEAD_BYTES) return false
+      if (end - from > MAX_REQUEST_HEAD_BYTES) return false
       if (end === at) {
-        this.next = end + 2
+        this.nextRequestOffset = end + 2
         return host || http10
       }
       if (text.indexOf('\n', at) !== end + 1) return false
       const colon = text.indexOf(':', at)
-      if (colon <= at || colon > end || !isToken(text, at, colon)) return false
+      if (colon <= at || colon > end || !isSimpleHeaderName(text, at, colon)) return false
       switch (text.charCodeAt(at) | 0x20) {
         case 0x68: // h
-          if (isHeader(text, at, colon, 'host')) {
+          if (headerNameEquals(text, at, colon, 'host')) {
             if (host) return false
             host = true
           }
           break
         case 0x63: // c
-          if (isHeader(text, at, colon, 'connection')) {
+          if (headerNameEquals(text, at, colon, 'connection')) {
             const value = text
               .slice(colon + 1, end)
               .trim()
               .toLowerCase()
-            if (value === 'close') this.close = true
+            if (value === 'close') this.closeAfterResponse = true
             // A persistent HTTP/1.0 connection needs a response header that the fast path does not write.
             else if (value !== 'keep-alive' || http10) return false
-          } else if (isHeader(text, at, colon, 'content-length')) {
+          } else if (headerNameEquals(text, at, colon, 'content-length')) {
             // Some proxies add `Content-Length: 0` to a GET.
             if (contentLength || text.slice(colon + 1, end) !== ' 0') return false
             contentLength = true
           }
           break
         case 0x78: // x
-          if (isHeader(text, at, colon, 'x-forwarded-for')) {
+          if (headerNameEquals(text, at, colon, 'x-forwarded-for')) {
             const value = text.slice(colon + 1, end).trim()
             this.forwardedFor = this.forwardedFor === '' ? value : `${this.forwardedFor},${value}`
           }
@@ -120,9 +124,9 @@ export class FastPathParser {
         case 0x65: // e
         case 0x75: // u
           if (
-            isHeader(text, at, colon, 'transfer-encoding') ||
-            isHeader(text, at, colon, 'expect') ||
-            isHeader(text, at, colon, 'upgrade')
+            headerNameEquals(text, at, colon, 'transfer-encoding') ||
+            headerNameEquals(text, at, colon, 'expect') ||
+            headerNameEquals(text, at, colon, 'upgrade')
           )
             return false
       }
@@ -131,14 +135,14 @@ export class FastPathParser {
   }
 }
 
-const isHeader = (text: string, at: number, colon: number, name: string): boolean =>
+const headerNameEquals = (text: string, at: number, colon: number, name: string): boolean =>
   colon - at === name.length && text.slice(at, colon).toLowerCase() === name
 
 /**
  * True if the header name has only letters, digits, hyphens and underscores. Other legal characters are left
  * to node:http.
  */
-function isToken(text: string, at: number, end: number): boolean {
+function isSimpleHeaderName(text: string, at: number, end: number): boolean {
   for (let i = at; i < end; i++) {
     const c = text.charCodeAt(i)
     const letter = (c | 0x20) >= 0x61 && (c | 0x20) <= 0x7a

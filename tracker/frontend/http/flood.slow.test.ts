@@ -12,15 +12,15 @@ import {
   AnnounceResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { APPLIED } from '../../threads/outcome.ts'
-import { announce, get, hash, setUp, waitUntil } from './client.case.ts'
+import { announce, get, setUp, twentyBytesOf, waitUntil } from './client.case.ts'
 
-const SESSIONS = 40
-const STREAMS = 100
+const HTTP2_SESSION_COUNT = 40
+const STREAMS_PER_SESSION = 100
 
-const messageOf = (n: number): Buffer => {
+const grpcAnnounceFrame = (n: number): Buffer => {
   const peerId = Buffer.alloc(20, 65)
   peerId.writeUInt32BE(n)
-  const fields = { infoHash: hash(1), peerId, port: 1024 + n, leftBytes: 5n, event: 1, numwant: 0 }
+  const fields = { infoHash: twentyBytesOf(1), peerId, port: 1024 + n, leftBytes: 5n, event: 1, numwant: 0 }
   const message = toBinary(AnnounceRequestSchema, create(AnnounceRequestSchema, fields))
   const head = Buffer.alloc(5)
   head.writeUInt32BE(message.length, 1)
@@ -28,7 +28,7 @@ const messageOf = (n: number): Buffer => {
 }
 
 /** Announces over gRPC and returns the leecher count. */
-function call(session: ClientHttp2Session, n: number): Promise<number> {
+function announceAndGetLeechers(session: ClientHttp2Session, n: number): Promise<number> {
   const path = '/skep.tracker.v1.Tracker/Announce'
   const stream = session.request({
     ':method': 'POST',
@@ -38,7 +38,7 @@ function call(session: ClientHttp2Session, n: number): Promise<number> {
   })
   const chunks: Buffer[] = []
   stream.on('data', (chunk: Buffer) => chunks.push(chunk))
-  stream.end(messageOf(n))
+  stream.end(grpcAnnounceFrame(n))
   return new Promise((resolve, reject) => {
     stream.on('error', reject)
     stream.on('trailers', (trailers) => {
@@ -50,35 +50,37 @@ function call(session: ClientHttp2Session, n: number): Promise<number> {
   })
 }
 
-test(`responds to ${SESSIONS * STREAMS} calls that await commit and serves other clients meanwhile`, async (t) => {
-  const { port, replica, front } = await setUp(t, { maxConnections: 200 }, { slots: 8192 })
+test(`responds to ${HTTP2_SESSION_COUNT * STREAMS_PER_SESSION} calls that await commit and serves other clients meanwhile`, async (t) => {
+  const { port, replica, frontEnd } = await setUp(t, { maxConnections: 200 }, { maxPendingChanges: 8192 })
   await announce({ port }, 1)
-  replica.outcome = null
-  const sessions = Array.from({ length: SESSIONS }, (_, i) =>
+  replica.commitResultToReport = null
+  const sessions = Array.from({ length: HTTP2_SESSION_COUNT }, (_, i) =>
     connectHttp2(`http://127.0.0.1:${port}`, {
       createConnection: () => connect({ port, host: '127.0.0.1', localAddress: `127.0.0.${2 + (i >> 3)}` }),
     }),
   )
   const calls = sessions.flatMap((session, i) =>
-    Array.from({ length: STREAMS }, (_, n) => call(session, i * STREAMS + n)),
+    Array.from({ length: STREAMS_PER_SESSION }, (_, n) =>
+      announceAndGetLeechers(session, i * STREAMS_PER_SESSION + n),
+    ),
   )
-  await waitUntil(() => front.counters().pendingNow === calls.length)
+  await waitUntil(() => frontEnd.counters().pendingNow === calls.length)
   assert.equal((await get(port, '/livez')).status, 200)
   assert.equal((await announce({ port }, 1)).incomplete, 1)
-  replica.outcome = APPLIED
-  replica.control.wakeReplica()
-  replica.runIteration()
+  replica.commitResultToReport = APPLIED
+  replica.control.wakeReplicaThread()
+  replica.applyQueuedChanges()
   const leechers = await Promise.all(calls)
   assert.ok(leechers.every((count) => count > 1 && count <= calls.length + 1))
   assert.equal(replica.store.peerCount, calls.length + 1)
-  assert.deepEqual([front.counters().pendingNow, front.counters().callsNow], [0, 0])
+  assert.deepEqual([frontEnd.counters().pendingNow, frontEnd.counters().callsNow], [0, 0])
   for (const session of sessions) session.destroy()
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
 })
 
-test('stays near the connection limit under thousands of connections and releases them all', async (t) => {
+test('exceeds the connection limit only slightly when 4,000 clients connect, and frees every slot afterwards', async (t) => {
   const limit = 256
-  const { port, front } = await setUp(t, { maxConnections: limit })
+  const { port, frontEnd } = await setUp(t, { maxConnections: limit })
   const open = new Set<Socket>()
   const flood = Array.from({ length: 4000 }, (_, n) => {
     const socket = connect({ port, host: '127.0.0.1', localAddress: `127.0.${1 + (n % 50)}.1` })
@@ -93,10 +95,13 @@ test('stays near the connection limit under thousands of connections and release
       }),
     )
   })
-  await waitUntil(() => front.counters().connectionsRefused > 0)
-  assert.ok(front.counters().connectionsNow <= limit + 64, `${front.counters().connectionsNow} are open`)
+  await waitUntil(() => frontEnd.counters().connectionsRefused > 0)
+  assert.ok(
+    frontEnd.counters().connectionsNow <= limit + 64,
+    `${frontEnd.counters().connectionsNow} are open`,
+  )
   for (const socket of open) socket.destroy()
   await Promise.all(flood)
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   assert.equal((await announce({ port }, 1)).incomplete, 1)
 })

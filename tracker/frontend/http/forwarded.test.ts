@@ -4,14 +4,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { externalIpText, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { announce, get, hash, query, scrape, setUp } from './client.case.ts'
+import { announce, get, scrape, setUp, testAnnounceQuery, twentyBytesOf } from './client.case.ts'
 
-const { port, front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
+const { port, frontEnd: front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
 
-/** Headers that select the fast path or the slow path. */
-const PARSER_PATHS = { 'fast path': {}, 'slow path': { Upgrade: 'h2c' } } as const
+/**
+ * Extra headers that make a request go through the tracker's own parser (fast path) or node:http (slow path).
+ */
+const HEADERS_BY_PARSER_PATH = { 'fast path': {}, 'slow path': { Upgrade: 'h2c' } } as const
 
-const unusableHeaders: readonly (readonly [string, Record<string, string | string[]>])[] = [
+const unusableForwardedForCases: readonly (readonly [string, Record<string, string | string[]>])[] = [
   ['no header at all', {}],
   ['an empty header', { 'X-Forwarded-For': '' }],
   ['unknown', { 'X-Forwarded-For': 'unknown' }],
@@ -26,13 +28,17 @@ const unusableHeaders: readonly (readonly [string, Record<string, string | strin
   ['text after brackets', { 'X-Forwarded-For': '[2606:4700::1]x' }],
   ['only unsupported forwarding headers', { Forwarded: 'for=8.8.8.8', 'X-Real-IP': '8.8.8.8' }],
 ]
-for (const [variant, headers] of Object.entries(PARSER_PATHS)) {
-  for (const [name, forwarded] of unusableHeaders)
-    test(`${variant}: rejects the announce with a reason and stores no peer: ${name}`, async () => {
-      const infoHash = hash(40)
+for (const [variant, headers] of Object.entries(HEADERS_BY_PARSER_PATH)) {
+  for (const [name, forwarded] of unusableForwardedForCases)
+    test(`${variant}: rejects a proxied announce with an unusable X-Forwarded-For and stores no peer: ${name}`, async () => {
+      const infoHash = twentyBytesOf(40)
       for (const claim of ['', '&ip=9.9.9.9', '&ipv4=9.9.9.9', '&ipv6=2606:4700::9']) {
         const options = { headers: { ...headers, ...forwarded } as Record<string, string> }
-        const { status, body } = await get(port, `/announce?${query(1, { infoHash })}${claim}`, options)
+        const { status, body } = await get(
+          port,
+          `/announce?${testAnnounceQuery(1, { infoHash })}${claim}`,
+          options,
+        )
         const reply = strictAnnounceReply(body)
         assert.equal(status, 200)
         assert(reply.kind === 'failure', JSON.stringify(reply))
@@ -61,13 +67,13 @@ for (const [variant, headers] of Object.entries(PARSER_PATHS)) {
   ]
   for (const [name, value, peer] of usable)
     test(`${variant}: uses the forwarded address and ignores addresses in the query: ${name}`, async () => {
-      const overrides = { infoHash: hash(41), numwant: 0 }
+      const overrides = { infoHash: twentyBytesOf(41), numwant: 0 }
       const options = { headers: { ...headers, 'X-Forwarded-For': value } as Record<string, string> }
       const reply = await announce({ port }, 1, overrides, options)
       assert.equal(externalIpText(reply.externalIp!), peer)
       const claimed = await get(
         port,
-        `/announce?${query(1, overrides)}&ip=9.9.9.9&ipv6=2606:4700::9`,
+        `/announce?${testAnnounceQuery(1, overrides)}&ip=9.9.9.9&ipv6=2606:4700::9`,
         options,
       )
       const second = strictAnnounceReply(claimed.body)
@@ -79,6 +85,6 @@ for (const [variant, headers] of Object.entries(PARSER_PATHS)) {
 test('counts announces with an unusable X-Forwarded-For header', () => {
   assert.equal(
     front.counters().refusedForwarded,
-    Object.keys(PARSER_PATHS).length * unusableHeaders.length * 4,
+    Object.keys(HEADERS_BY_PARSER_PATH).length * unusableForwardedForCases.length * 4,
   )
 })

@@ -8,31 +8,31 @@ import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import {
-  announceFailure,
+  expectAnnounceFailure,
   get,
-  hash,
-  query,
   rawGetRequest,
   sendRaw,
   setUp,
   statusCodesIn,
+  testAnnounceQuery,
+  twentyBytesOf,
   waitUntil,
 } from './client.case.ts'
 
 const sharedSetup = await setUp(null)
 
 test('responds in order to pipelined announces, scrapes and page requests', async () => {
-  const overrides = { infoHash: hash(16) }
-  const scraped = `/scrape?${scrapeQuery([hash(16)])}`
+  const overrides = { infoHash: twentyBytesOf(16) }
+  const scraped = `/scrape?${scrapeQuery([twentyBytesOf(16)])}`
   const text = await sendRaw(
     sharedSetup.port,
-    rawGetRequest(`/announce?${query(1, overrides)}`) +
+    rawGetRequest(`/announce?${testAnnounceQuery(1, overrides)}`) +
       rawGetRequest(scraped) +
-      rawGetRequest(`/announce?${query(2, overrides)}`) +
+      rawGetRequest(`/announce?${testAnnounceQuery(2, overrides)}`) +
       rawGetRequest(scraped) +
       rawGetRequest('/livez') +
       rawGetRequest(scraped) +
-      rawGetRequest(`/announce?${query(3, overrides)}`, 'Connection: close\r\n'),
+      rawGetRequest(`/announce?${testAnnounceQuery(3, overrides)}`, 'Connection: close\r\n'),
   )
   assert.deepEqual(statusCodesIn(text), [200, 200, 200, 200, 200, 200, 200])
   assert.deepEqual(
@@ -42,14 +42,17 @@ test('responds in order to pipelined announces, scrapes and page requests', asyn
 })
 
 test('handles a request that arrives in several fragments', async () => {
-  const whole = rawGetRequest(`/announce?${query(1, { infoHash: hash(17) })}`, 'Connection: close\r\n')
+  const whole = rawGetRequest(
+    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(17) })}`,
+    'Connection: close\r\n',
+  )
   const text = await sendRaw(sharedSetup.port, [whole.slice(0, 9), whole.slice(9, 70), whole.slice(70)])
   assert.deepEqual(statusCodesIn(text), [200])
   assert.match(text, /incompletei1e/)
 })
 
 test('closes the connection after the response for HTTP/1.0 and Connection: close', async () => {
-  const path = `/scrape?${scrapeQuery([hash(1)])}`
+  const path = `/scrape?${scrapeQuery([twentyBytesOf(1)])}`
   assert.match(await sendRaw(sharedSetup.port, `GET ${path} HTTP/1.0\r\n\r\n`), /200 OK[\s\S]*files/)
   assert.match(
     await sendRaw(sharedSetup.port, rawGetRequest(path, 'Connection: close\r\n')),
@@ -58,7 +61,10 @@ test('closes the connection after the response for HTTP/1.0 and Connection: clos
   assert.match(
     await sendRaw(
       sharedSetup.port,
-      rawGetRequest(`/announce?${query(1, { infoHash: hash(18) })}`, 'Connection: close\r\n'),
+      rawGetRequest(
+        `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(18) })}`,
+        'Connection: close\r\n',
+      ),
     ),
     /Connection: close[\s\S]*incompletei1e/,
   )
@@ -76,10 +82,10 @@ test('returns the right status for oversized and malformed requests, wrong metho
   )
   assert.deepEqual(statusCodesIn(await sendRaw(sharedSetup.port, 'nonsense\r\n\r\n')), [400])
   assert.deepEqual(
-    statusCodesIn(await sendRaw(sharedSetup.port, `GET /announce?${query(1)} HTTP/1.1\r\n\r\n`)),
+    statusCodesIn(await sendRaw(sharedSetup.port, `GET /announce?${testAnnounceQuery(1)} HTTP/1.1\r\n\r\n`)),
     [400],
   )
-  const post = await get(sharedSetup.port, `/announce?${query(1)}`, {
+  const post = await get(sharedSetup.port, `/announce?${testAnnounceQuery(1)}`, {
     method: 'POST',
     headers: { Connection: 'keep-alive' },
     body: 'x'.repeat(100_000),
@@ -116,12 +122,12 @@ test('serves the index page, /stats, /robots.txt and probes, and returns 500 if 
 })
 
 test('at the connection limit, refuses new connections instead of accepting and resetting them', async (t) => {
-  const { port, front } = await setUp(t, { maxConnections: 2 })
+  const { port, frontEnd } = await setUp(t, { maxConnections: 2 })
   const open = [connect(port, '127.0.0.1'), connect(port, '127.0.0.1')]
-  await waitUntil(() => front.counters().connectionsRefused === 1)
+  await waitUntil(() => frontEnd.counters().connectionsRefused === 1)
   await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })
   for (const socket of open) socket.destroy()
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   let status = 0
   while (status === 0)
     status = await get(port, '/livez').then(
@@ -129,42 +135,42 @@ test('at the connection limit, refuses new connections instead of accepting and 
       () => 0,
     )
   assert.equal(status, 200)
-  assert.equal(front.port, port)
+  assert.equal(frontEnd.port, port)
 })
 
 test('returns 503 to an address over its connection limit and serves other addresses', async (t) => {
-  const { port, front } = await setUp(t, { hosts: ['127.0.0.1', '::1'], maxConnections: 40 })
+  const { port, frontEnd } = await setUp(t, { hosts: ['127.0.0.1', '::1'], maxConnections: 40 })
   const open = Array.from({ length: 16 }, () => connect(port, '127.0.0.1'))
-  await waitUntil(() => front.counters().connectionsNow === 16)
-  const overLimit = await announceFailure(port, `/announce?${query(1)}`, {}, 503)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 16)
+  const overLimit = await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(1)}`, {}, 503)
   assert.match(overLimit.reason, /too many connections from your address/)
-  assert.equal(front.counters().connectionsOverIpLimit, 1)
+  assert.equal(frontEnd.counters().connectionsOverIpLimit, 1)
   assert.equal((await get(port, '/livez', { host: '::1' })).status, 200)
   for (const socket of open) socket.destroy()
 })
 
 test('exempts a trusted proxy from the per-address connection limit', async (t) => {
-  const { port, front } = await setUp(t, { maxConnections: 40, trustedProxies: ['127.0.0.1'] })
+  const { port, frontEnd } = await setUp(t, { maxConnections: 40, trustedProxies: ['127.0.0.1'] })
   const open = Array.from({ length: 30 }, () => connect(port, '127.0.0.1'))
-  await waitUntil(() => front.counters().connectionsNow === 30)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 30)
   assert.equal((await get(port, '/livez')).status, 200)
   for (const socket of open) socket.destroy()
 })
 
 test('stops reading pipelined requests while an announce awaits commit, then responds to all', async (t) => {
-  const { replica, port, front } = await setUp(t)
-  replica.outcome = null
-  const flood = rawGetRequest(`/scrape?${scrapeQuery([hash(1)])}`).repeat(3000)
+  const { replica, port, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
+  const flood = rawGetRequest(`/scrape?${scrapeQuery([twentyBytesOf(1)])}`).repeat(3000)
   const last = rawGetRequest('/livez', 'Connection: close\r\n')
-  const responses = sendRaw(port, [rawGetRequest(`/announce?${query(1)}`), flood + last])
-  await waitUntil(() => front.counters().pendingNow === 1)
-  assert.equal(front.counters().responses, 0)
-  replica.outcome = APPLIED
-  replica.runIteration()
+  const responses = sendRaw(port, [rawGetRequest(`/announce?${testAnnounceQuery(1)}`), flood + last])
+  await waitUntil(() => frontEnd.counters().pendingNow === 1)
+  assert.equal(frontEnd.counters().responses, 0)
+  replica.commitResultToReport = APPLIED
+  replica.applyQueuedChanges()
   assert.equal(statusCodesIn(await responses).length, 3002)
 })
 
-test('renders a page once for concurrent requests', async (t) => {
+test('concurrent requests for the same status page share one computation', async (t) => {
   const gate = Promise.withResolvers<void>()
   let renders = 0
   const stats = async () => {
@@ -172,9 +178,9 @@ test('renders a page once for concurrent requests', async (t) => {
     await gate.promise
     return { role: 'leader' }
   }
-  const { port, front } = await setUp(t, { stats })
+  const { port, frontEnd } = await setUp(t, { stats })
   const pages = Array.from({ length: 5 }, () => get(port, '/stats'))
-  await waitUntil(() => front.counters().pages === 5)
+  await waitUntil(() => frontEnd.counters().pages === 5)
   gate.resolve()
   for (const page of pages) assert.equal((await page).status, 200)
   assert.equal(renders, 1)
@@ -200,23 +206,30 @@ function floodWithoutReading(port: number, count: number, request: string): { cl
   }
 }
 
-const largeScrapePath = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => hash(i)))}`
-const slowPathScrape = largeScrapePath.replace('/s', '/%73')
-for (const path of ['/', '/stats', '/metrics', slowPathScrape, `/announce?${query(1)}`, largeScrapePath])
+const largeScrapePath = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => twentyBytesOf(i)))}`
+const percentEncodedScrapePath = largeScrapePath.replace('/s', '/%73')
+for (const path of [
+  '/',
+  '/stats',
+  '/metrics',
+  percentEncodedScrapePath,
+  `/announce?${testAnnounceQuery(1)}`,
+  largeScrapePath,
+])
   test(`clients that flood ${path.slice(0, 20)} without reading use bounded memory and block no other client`, async (t) => {
     // Large responses fill the kernel's socket buffers quickly.
     const filler = 'x'.repeat(100_000)
-    const { port, front } = await setUp(t, {
+    const { port, frontEnd } = await setUp(t, {
       stats: () => ({ filler }),
       metricsText: async () => filler,
     })
     const { close } = floodWithoutReading(port, 4, rawGetRequest(path))
     t.after(close)
     // Once a connection has an unread response, the server stops reading from it.
-    await waitUntil(() => (front.counters().backpressure ?? 0) >= 4)
-    const before = front.counters()
+    await waitUntil(() => (frontEnd.counters().backpressure ?? 0) >= 4)
+    const before = frontEnd.counters()
     for (let n = 0; n < 20; n++) assert.equal((await get(port, '/livez')).status, 200)
-    const after = front.counters()
+    const after = frontEnd.counters()
     assert.deepEqual([after.announces, after.scrapes], [before.announces, before.scrapes])
     assert.equal(after.bufferLimitExceeded, 0)
     assert(
@@ -226,20 +239,20 @@ for (const path of ['/', '/stats', '/metrics', slowPathScrape, `/announce?${quer
   })
 
 test('applies backpressure to a client that does not read, and delivers every response when it resumes', async (t) => {
-  const { port, front } = await setUp(t)
+  const { port, frontEnd } = await setUp(t)
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')
   socket.pause()
   const path = largeScrapePath
   const burst = 8
   let sent = 0
-  while (front.counters().backpressure === 0) {
+  while (frontEnd.counters().backpressure === 0) {
     socket.write(rawGetRequest(path).repeat(burst))
     sent += burst
-    await waitUntil(() => front.counters().responses === sent || front.counters().backpressure! > 0)
+    await waitUntil(() => frontEnd.counters().responses === sent || frontEnd.counters().backpressure! > 0)
   }
   socket.write(rawGetRequest(path, 'Connection: close\r\n'))
-  assert.equal(front.counters().slowPath, 0)
+  assert.equal(frontEnd.counters().slowPath, 0)
   let got = 0
   socket.on('data', (chunk) => {
     got += chunk.length

@@ -6,80 +6,87 @@
 import type { Socket } from 'node:net'
 import { TLS_HANDSHAKE_BYTE } from '@skep/cli/tls/server-tls.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import type { Responder } from './announce/pending-request.ts'
+import type { ResponseRecipient } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
 import type { ClientAddress } from './common/address.ts'
-import { errorCallResponse, type HttpResponse, MAX_CALL_BYTES, toHttpResponse } from './common/messages.ts'
+import {
+  connectErrorResponse,
+  type HttpResponse,
+  MAX_RPC_BODY_BYTES,
+  toHttpResponse,
+} from './common/messages.ts'
 import {
   type AddressQuota,
-  CONNECTION_WORK_UNITS,
   type ConnectionSource,
-  SLOW_PATH_WORK_UNITS,
+  SLOW_PATH_COST_UNITS,
+  WORK_UNITS_PER_CONNECTION,
   workUnitsOf,
 } from './common/scheduling.ts'
 import type { ConnectionOwner, UpgradeTarget } from './connection-owner.ts'
-import { MAX_HEAD_BYTES } from './fast-path.ts'
+import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
 import { Http1Exchange, isIncompleteHead } from './http1-exchange.ts'
-import { MAX_UNSENT_BYTES } from './listeners.ts'
-import { isWebSocket } from './websocket-upgrade.ts'
+import { WRITE_HIGH_WATER_MARK_BYTES } from './listeners.ts'
+import { isWebSocketUpgrade } from './websocket-upgrade.ts'
 
 /** Responses to pipelined requests are flushed when they reach this many bytes. */
-const RESPONSE_FLUSH_BYTES = 32 * 1024
+const FLUSH_THRESHOLD_BYTES = 32 * 1024
 /**
  * Maximum number of bytes read and discarded after the last response. Draining avoids a TCP reset that could
  * discard the response.
  */
-const MAX_LINGER_BYTES = 1024 * 1024
+const MAX_DISCARDED_BYTES_ON_CLOSE = 1024 * 1024
 
 /**
  * Time limit for a new connection to send something, and for a request to arrive completely, in milliseconds.
  */
-const FIRST_REQUEST_TIMEOUT_MS = 10_000
+const REQUEST_ARRIVAL_TIMEOUT_MS = 10_000
 /** Idle timeout between requests, in milliseconds. */
 const KEEP_ALIVE_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
-const NEAR_LIMIT_IDLE_MS = 5000
+const IDLE_MS_NEAR_CONNECTION_LIMIT = 5000
 /** Time limit for a client to read its responses, in milliseconds. */
 const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close its side after the last response, in milliseconds. */
-const LINGER_MS = 2000
+const CLIENT_CLOSE_TIMEOUT_MS = 2000
 
-export class Http1Connection implements Responder, ConnectionSource {
+export class Http1Connection implements ResponseRecipient, ConnectionSource {
   disconnected = false
   readonly codec = null
-  readonly trusted: boolean
+  readonly isTrustedProxy: boolean
   readonly client: ClientAddress
   readonly quota: AddressQuota
-  readonly secure: boolean
+  readonly usesTls: boolean
   /** True if TLS is required and this connection does not use it. */
-  private readonly needsTls: boolean
+  private readonly lacksRequiredTls: boolean
   /** Monotonic time of the last activity, in milliseconds. */
   private lastActiveMs: number
   /** True once at least one response has been sent. */
   private hasResponded = false
   /** True while a response is pending. */
   private responsePending = false
-  /** True while the connection waits for its next time slice. */
+  /**
+   * True while processing is deferred to a later event loop iteration, so that other clients get their turn.
+   */
   private waitingForTimeSlice = false
   /** True while the client is not reading its responses. Reading is paused until it does. */
   private backpressured = false
   /** True once the last response has been written. */
   private closing = false
   /** True once the client has closed its sending side. It may still read. */
-  private clientEnded = false
+  private clientHalfClosed = false
   private readingPaused = false
   /** Unprocessed input: pipelined requests or an incomplete one. */
-  private input = ''
+  private unprocessedInput = ''
   /** Time at which the incomplete request started to arrive, or 0 if there is none. */
-  private requestStartMs = 0
+  private partialRequestStartedAtMs = 0
   private bufferedBytes = 0
-  private discardedBytes = 0
+  private bytesDiscardedWhileClosing = 0
   /** The request that node:http is currently handling (the slow path), if any. */
-  private exchange: Http1Exchange | null = null
+  private slowPathExchange: Http1Exchange | null = null
   /** True while a streaming response is being sent. */
-  private streaming = false
+  private isStreamingResponse = false
   /** Callback that resumes a node:http response once the client has read the buffered output. */
-  private onDrained: (() => void) | null = null
+  private resumeAfterDrain: (() => void) | null = null
   /** True if the connection closes after the pending response. */
   private closeAfterResponse = false
   private readonly socket: Socket
@@ -88,10 +95,10 @@ export class Http1Connection implements Responder, ConnectionSource {
   constructor(socket: Socket, source: ConnectionSource, owner: ConnectionOwner, nowMs: number) {
     this.socket = socket
     this.client = source.client
-    this.trusted = source.trusted
+    this.isTrustedProxy = source.isTrustedProxy
     this.quota = source.quota
-    this.secure = source.secure
-    this.needsTls = owner.tls === 'required' && !source.secure
+    this.usesTls = source.usesTls
+    this.lacksRequiredTls = owner.tlsMode === 'required' && !source.usesTls
     this.owner = owner
     this.lastActiveMs = nowMs
     socket.on('data', this.onData)
@@ -103,33 +110,33 @@ export class Http1Connection implements Responder, ConnectionSource {
 
   private readonly onData = (chunk: Buffer): void => {
     if (this.closing) {
-      this.discardedBytes += chunk.length
-      if (this.discardedBytes > MAX_LINGER_BYTES) this.socket.destroy()
+      this.bytesDiscardedWhileClosing += chunk.length
+      if (this.bytesDiscardedWhileClosing > MAX_DISCARDED_BYTES_ON_CLOSE) this.socket.destroy()
       return
     }
     const text = chunk.toString('latin1', 0, chunk.length)
     if (this.responsePending || this.backpressured || this.waitingForTimeSlice) {
-      this.setBuffered(this.input + text)
-      this.pause()
-    } else this.processInput(this.input === '' ? text : this.input + text)
+      this.setUnprocessedInput(this.unprocessedInput + text)
+      this.pauseReading()
+    } else this.processInput(this.unprocessedInput === '' ? text : this.unprocessedInput + text)
   }
 
   private readonly onEnd = (): void => {
-    this.clientEnded = true
+    this.clientHalfClosed = true
     // A half-closed client still gets its pending response. During a streaming response, a half-close counts
     // as a disconnect, because the response would never end.
-    if (this.streaming) this.socket.destroy()
-    else this.updateReadFlow()
+    if (this.isStreamingResponse) this.socket.destroy()
+    else this.pauseResumeOrEndSocket()
   }
 
   private readonly onDrain = (): void => {
     this.lastActiveMs = monotonicMs()
-    if (!this.backpressured || this.socket.writableLength >= MAX_UNSENT_BYTES) return
+    if (!this.backpressured || this.socket.writableLength >= WRITE_HIGH_WATER_MARK_BYTES) return
     this.backpressured = false
     this.updateBufferedBytes()
-    const { onDrained } = this
-    this.onDrained = null
-    onDrained?.()
+    const { resumeAfterDrain } = this
+    this.resumeAfterDrain = null
+    resumeAfterDrain?.()
     this.processBufferedInput()
   }
 
@@ -137,100 +144,115 @@ export class Http1Connection implements Responder, ConnectionSource {
 
   private readonly onClose = (): void => {
     this.disconnected = true
-    this.exchange?.abort()
-    this.input = ''
-    this.owner.trackBuffered(-this.bufferedBytes)
+    this.slowPathExchange?.abort()
+    this.unprocessedInput = ''
+    this.owner.tryAddBufferedBytes(-this.bufferedBytes)
     this.bufferedBytes = 0
     this.owner.onClosed(this)
   }
 
-  /** Processes as many requests in `text` as the time slice allows, and buffers the rest. */
+  /**
+   * Processes as many requests in `text` as this event loop iteration's work budget allows, and buffers the
+   * rest.
+   */
   private processInput(text: string): void {
     const { owner, quota } = this
-    const { tracker, fastPath, budget } = owner
+    const { tracker, fastPathParser, workBudget } = owner
     const now = monotonicMs()
     this.lastActiveMs = now
-    if (this.input !== '') this.setBuffered('')
-    let units = CONNECTION_WORK_UNITS
+    if (this.unprocessedInput !== '') this.setUnprocessedInput('')
+    let units = WORK_UNITS_PER_CONNECTION
     let out = ''
     let at = 0
     while (at < text.length) {
-      if (units <= 0 || !budget.hasRoomFor(quota)) {
+      if (units <= 0 || !workBudget.hasBudgetLeftFor(quota)) {
         this.waitingForTimeSlice = true
-        owner.defer(this)
+        owner.deferToNextIteration(this)
         break
       }
       const from = at
-      if (this.exchange !== null || this.needsTls || !fastPath.read(text, at)) {
-        if (this.exchange === null && text.startsWith('\r\n', at)) {
+      if (
+        this.slowPathExchange !== null ||
+        this.lacksRequiredTls ||
+        !fastPathParser.tryParseRequest(text, at)
+      ) {
+        if (this.slowPathExchange === null && text.startsWith('\r\n', at)) {
           at += 2
           continue
         }
-        if (this.exchange === null && at === 0 && !this.hasResponded && this.detectOtherProtocol(text)) return
+        if (
+          this.slowPathExchange === null &&
+          at === 0 &&
+          !this.hasResponded &&
+          this.handOffIfTlsOrHttp2(text)
+        )
+          return
         // Write the responses to earlier pipelined requests first, because node:http may write `100 Continue`
-        // at once.
+        // for this request immediately.
         if (out !== '') this.write(out)
         out = ''
-        at = this.readSlowPath(text, at)
+        at = this.parseWithNodeHttp(text, at)
         if (this.disconnected || this.closing) return
         break
       }
-      const client = this.trusted ? owner.networks.client(fastPath.forwardedFor) : this.client
-      this.closeAfterResponse = fastPath.close
-      at = fastPath.next
-      this.responsePending = !tracker.request(
-        fastPath.kind,
-        fastPath.query,
-        fastPath.queryFrom,
-        fastPath.queryEnd,
+      const client = this.isTrustedProxy
+        ? owner.trustedProxyNetworks.clientFromForwardedFor(fastPathParser.forwardedFor)
+        : this.client
+      this.closeAfterResponse = fastPathParser.closeAfterResponse
+      at = fastPathParser.nextRequestOffset
+      this.responsePending = !tracker.tryRespondNow(
+        fastPathParser.announceOrScrape,
+        fastPathParser.textContainingQuery,
+        fastPathParser.queryStartOffset,
+        fastPathParser.queryEndOffset,
         client,
         this,
         now,
       )
       const response = this.responsePending
         ? ''
-        : httpResponse(tracker.status, tracker.body, this.closeAfterResponse)
+        : httpResponse(tracker.lastResponseStatus, tracker.lastResponseBody, this.closeAfterResponse)
       const cost = workUnitsOf(at - from, response.length)
       units -= cost
-      budget.charge(quota, cost)
+      workBudget.chargeWorkUnits(quota, cost)
       out += response
-      this.requestStartMs = 0
+      this.partialRequestStartedAtMs = 0
       if (this.responsePending) break
       this.hasResponded = true
       if (this.closeAfterResponse) {
-        this.finishConnection(out)
+        this.sendLastResponseAndClose(out)
         return
       }
-      if (out.length < RESPONSE_FLUSH_BYTES) continue
+      if (out.length < FLUSH_THRESHOLD_BYTES) continue
       this.write(out)
       out = ''
       if (this.backpressured) break
     }
-    if (at < text.length) this.setBuffered(at === 0 ? text : text.slice(at))
+    if (at < text.length) this.setUnprocessedInput(at === 0 ? text : text.slice(at))
     if (out !== '') this.write(out)
-    owner.scheduleFlush()
-    this.updateReadFlow()
+    owner.scheduleIterationEnd()
+    this.pauseResumeOrEndSocket()
   }
 
   /**
    * Hands the connection off if its first bytes are a TLS handshake or the HTTP/2 preface. Returns true in
    * that case.
    */
-  private detectOtherProtocol(text: string): boolean {
+  private handOffIfTlsOrHttp2(text: string): boolean {
     const { owner } = this
-    if (text.charCodeAt(0) === TLS_HANDSHAKE_BYTE && owner.tls !== 'off' && !this.secure) {
+    if (text.charCodeAt(0) === TLS_HANDSHAKE_BYTE && owner.tlsMode !== 'off' && !this.usesTls) {
       this.waitingForTimeSlice = true
-      this.setBuffered(text)
-      owner.scheduleHandshake(this.quota, () => {
+      this.setUnprocessedInput(text)
+      owner.scheduleTlsHandshake(this.quota, () => {
         if (this.disconnected) return
-        const { input } = this
-        this.setBuffered('')
-        this.upgrade(input, 'tls')
+        const { unprocessedInput } = this
+        this.setUnprocessedInput('')
+        this.handOffSocket(unprocessedInput, 'tls')
       })
       return true
     }
     if (!text.startsWith(HTTP2_PREFACE)) return false
-    this.upgrade(text, 'http2')
+    this.handOffSocket(text, 'http2')
     return true
   }
 
@@ -238,7 +260,7 @@ export class Http1Connection implements Responder, ConnectionSource {
    * Detaches from the socket and hands it to the HTTP/2, WebSocket or TLS handler, which enforces its own
    * limits.
    */
-  private upgrade(rest: string, to: UpgradeTarget): void {
+  private handOffSocket(rest: string, to: UpgradeTarget): void {
     const { socket } = this
     socket.pause()
     socket.off('data', this.onData)
@@ -247,7 +269,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     socket.off('error', this.onError)
     socket.off('close', this.onClose)
     this.disconnected = true
-    this.exchange?.abort()
+    this.slowPathExchange?.abort()
     this.updateBufferedBytes()
     this.owner.upgrade(this, socket, rest, to)
   }
@@ -256,63 +278,67 @@ export class Http1Connection implements Responder, ConnectionSource {
    * Passes the request at text[from..] to node:http, and routes it once enough of it has arrived. Returns the
    * offset of the unread input.
    */
-  private readSlowPath(text: string, from: number): number {
+  private parseWithNodeHttp(text: string, from: number): number {
     const { owner } = this
     let at = from
-    if (this.exchange === null) {
+    if (this.slowPathExchange === null) {
       if (isIncompleteHead(text, at)) return at
-      this.exchange = new Http1Exchange((bytes, done) => this.writeSlowPath(bytes, done))
-      at = this.exchange.readHead(text, at)
-      owner.budget.charge(this.quota, SLOW_PATH_WORK_UNITS)
+      this.slowPathExchange = new Http1Exchange((bytes, done) => this.writeSlowPathBytes(bytes, done))
+      at = this.slowPathExchange.readHead(text, at)
+      owner.workBudget.chargeWorkUnits(this.quota, SLOW_PATH_COST_UNITS)
     }
-    const { exchange } = this
-    const { head, signal } = exchange
-    const needsBody = head !== null && owner.router.needsBody(head)
-    if (needsBody) at = exchange.readBody(text, at)
-    owner.budget.charge(this.quota, workUnitsOf(at - from, 0))
-    if (head === null || exchange.errorStatus !== 0) this.sendError(exchange.errorStatus)
-    else if (owner.webSockets && !this.needsTls && isWebSocket(head)) this.upgrade(text.slice(at), head)
-    else if (exchange.bodyTooLarge) {
-      owner.counts.badRequests++
-      const error = errorCallResponse(
+    const { slowPathExchange } = this
+    const { head, signal } = slowPathExchange
+    const needsBody = head !== null && owner.router.mustReadBodyFirst(head)
+    if (needsBody) at = slowPathExchange.readBody(text, at)
+    owner.workBudget.chargeWorkUnits(this.quota, workUnitsOf(at - from, 0))
+    if (head === null || slowPathExchange.errorStatus !== 0)
+      this.sendErrorAndClose(slowPathExchange.errorStatus)
+    else if (owner.supportsWebSockets && !this.lacksRequiredTls && isWebSocketUpgrade(head))
+      this.handOffSocket(text.slice(at), head)
+    else if (slowPathExchange.bodyTooLarge) {
+      owner.httpCounters.badRequests++
+      const error = connectErrorResponse(
         429,
         'resource_exhausted',
-        `the request body exceeds ${MAX_CALL_BYTES} bytes`,
+        `the request body exceeds ${MAX_RPC_BODY_BYTES} bytes`,
       )
-      void this.sendSlowPath(exchange, { ...toHttpResponse(error), close: true })
-    } else if (exchange.complete || !needsBody)
-      void this.sendSlowPath(
-        exchange,
-        owner.router.route({ head, body: exchange.takeBody(), source: this, signal }),
+      void this.sendSlowPathResponse(slowPathExchange, { ...toHttpResponse(error), closeConnection: true })
+    } else if (slowPathExchange.isRequestComplete || !needsBody)
+      void this.sendSlowPathResponse(
+        slowPathExchange,
+        owner.router.route({ head, body: slowPathExchange.takeParsedBody(), source: this, signal }),
       )
     else this.updateBufferedBytes()
     return at
   }
 
-  private async sendSlowPath(
+  private async sendSlowPathResponse(
     exchange: Http1Exchange,
     pending: HttpResponse | Promise<HttpResponse>,
   ): Promise<void> {
     this.responsePending = true
-    this.requestStartMs = 0
+    this.partialRequestStartedAtMs = 0
     const response = await pending
-    this.streaming = !(response.body instanceof Uint8Array)
-    if (this.streaming && this.clientEnded) this.socket.destroy()
+    this.isStreamingResponse = !(response.body instanceof Uint8Array)
+    if (this.isStreamingResponse && this.clientHalfClosed) this.socket.destroy()
     await exchange.send(response, (close) => {
-      this.exchange = null
+      this.slowPathExchange = null
       this.updateBufferedBytes()
-      this.streaming = false
+      this.isStreamingResponse = false
       this.closeAfterResponse = close
       this.completeRequest('')
     })
   }
 
-  /** Writes part of a slow-path response. Calls `done` once there is no backpressure. */
-  private writeSlowPath(bytes: Buffer, done: () => void): void {
+  /**
+   * Writes response bytes that node:http produced to the socket. Calls `done` once there is no backpressure.
+   */
+  private writeSlowPathBytes(bytes: Buffer, done: () => void): void {
     if (this.disconnected) return
     this.lastActiveMs = monotonicMs()
     if (bytes.length > 0) this.write(bytes)
-    if (this.backpressured) this.onDrained = done
+    if (this.backpressured) this.resumeAfterDrain = done
     else done()
   }
 
@@ -327,7 +353,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     this.hasResponded = true
     this.lastActiveMs = monotonicMs()
     if (this.closeAfterResponse) {
-      this.finishConnection(response)
+      this.sendLastResponseAndClose(response)
       return
     }
     if (response !== '') this.write(response)
@@ -337,8 +363,8 @@ export class Http1Connection implements Responder, ConnectionSource {
   /** Resumes a connection that had used up its work budget. Defers it again if there is still none. */
   runTimeSlice(): void {
     if (this.disconnected) return
-    if (!this.owner.budget.hasRoomFor(this.quota)) {
-      this.owner.defer(this)
+    if (!this.owner.workBudget.hasBudgetLeftFor(this.quota)) {
+      this.owner.deferToNextIteration(this)
       return
     }
     this.waitingForTimeSlice = false
@@ -348,39 +374,39 @@ export class Http1Connection implements Responder, ConnectionSource {
   /** Processes the buffered requests, unless the connection is waiting or closing. */
   private processBufferedInput(): void {
     if (this.responsePending || this.backpressured || this.waitingForTimeSlice || this.closing) return
-    if (this.input === '') this.updateReadFlow()
-    else this.processInput(this.input)
+    if (this.unprocessedInput === '') this.pauseResumeOrEndSocket()
+    else this.processInput(this.unprocessedInput)
   }
 
   /**
    * Called when no buffered input can be processed. Pauses or resumes reading, or closes the connection if
    * the client is done.
    */
-  private updateReadFlow(): void {
+  private pauseResumeOrEndSocket(): void {
     if (this.closing || this.disconnected) return
     if (this.responsePending || this.backpressured || this.waitingForTimeSlice) {
-      if (this.input !== '') this.pause()
+      if (this.unprocessedInput !== '') this.pauseReading()
       return
     }
-    const idle = this.input === '' && this.exchange === null
-    this.requestStartMs = idle ? 0 : this.requestStartMs || this.lastActiveMs
+    const idle = this.unprocessedInput === '' && this.slowPathExchange === null
+    this.partialRequestStartedAtMs = idle ? 0 : this.partialRequestStartedAtMs || this.lastActiveMs
     if (this.readingPaused) {
       this.readingPaused = false
       this.socket.resume()
     }
-    if (!this.clientEnded) return
+    if (!this.clientHalfClosed) return
     if (idle) this.socket.end()
-    else this.sendError(400)
+    else this.sendErrorAndClose(400)
   }
 
   /** Rejects a malformed or incomplete request and closes the connection. */
-  private sendError(status: number): void {
-    this.owner.counts.badRequests++
-    this.exchange?.abort()
-    this.finishConnection(httpResponse(status, `${ERROR_MESSAGES[status]}\n`, true))
+  private sendErrorAndClose(status: number): void {
+    this.owner.httpCounters.badRequests++
+    this.slowPathExchange?.abort()
+    this.sendLastResponseAndClose(httpResponse(status, `${ERROR_MESSAGES[status]}\n`, true))
   }
 
-  private pause(): void {
+  private pauseReading(): void {
     if (this.readingPaused) return
     this.readingPaused = true
     this.socket.pause()
@@ -388,44 +414,44 @@ export class Http1Connection implements Responder, ConnectionSource {
 
   private write(text: string | Uint8Array): void {
     const { socket } = this
-    // A TLS socket's high-water mark is above MAX_UNSENT_BYTES and cannot be set, so `drain` may not fire.
-    // Use the write callback.
-    const out = this.secure ? this.onDrain : undefined
+    // On a TLS socket, use the write callback to end backpressure. Its high-water mark is higher than ours
+    // and cannot be set, so its `drain` event may never fire.
+    const out = this.usesTls ? this.onDrain : undefined
     if (typeof text === 'string') socket.write(text, 'latin1', out)
     else socket.write(text, out)
-    if (socket.writableLength < MAX_UNSENT_BYTES) return
+    if (socket.writableLength < WRITE_HIGH_WATER_MARK_BYTES) return
     this.backpressured = true
-    this.owner.counts.backpressure++
-    this.pause()
+    this.owner.httpCounters.backpressure++
+    this.pauseReading()
     this.updateBufferedBytes()
   }
 
   /**
    * Sends the last response. Further input is read and discarded, so that the response reaches the client.
    */
-  private finishConnection(out: string): void {
+  private sendLastResponseAndClose(out: string): void {
     this.closing = true
     this.hasResponded = true
     this.socket.end(out, 'latin1')
-    this.setBuffered('')
+    this.setUnprocessedInput('')
     if (this.readingPaused) this.socket.resume()
-    this.owner.scheduleFlush()
+    this.owner.scheduleIterationEnd()
   }
 
-  private setBuffered(rest: string): void {
-    // Copy the text, because a slice would keep the whole chunk in memory.
-    this.input = rest === '' ? '' : Buffer.from(rest, 'latin1').toString('latin1')
+  private setUnprocessedInput(rest: string): void {
+    // Copy the unprocessed input, because a string slice would keep the whole received chunk in memory.
+    this.unprocessedInput = rest === '' ? '' : Buffer.from(rest, 'latin1').toString('latin1')
     this.updateBufferedBytes()
   }
 
   private updateBufferedBytes(): void {
     const unsentBytes = this.backpressured || this.closing ? this.socket.writableLength : 0
-    const requestBytes = this.input.length + (this.exchange?.retainedBytes ?? 0)
+    const requestBytes = this.unprocessedInput.length + (this.slowPathExchange?.requestMemoryBytes ?? 0)
     const bufferedBytes = this.disconnected ? 0 : requestBytes + unsentBytes
     const delta = bufferedBytes - this.bufferedBytes
     this.bufferedBytes = bufferedBytes
-    if (delta === 0 || this.owner.trackBuffered(delta) || delta < 0) return
-    this.owner.counts.bufferLimitExceeded++
+    if (delta === 0 || this.owner.tryAddBufferedBytes(delta) || delta < 0) return
+    this.owner.httpCounters.bufferLimitExceeded++
     this.socket.destroy()
   }
 
@@ -433,35 +459,35 @@ export class Http1Connection implements Responder, ConnectionSource {
    * Closes the connection if it has timed out. Called once per second. `nearLimit` is true when few
    * connection slots are left.
    */
-  sweep(nowMs: number, nearLimit: boolean): void {
+  closeIfTimedOut(nowMs: number, nearLimit: boolean): void {
     const { owner, socket } = this
     const idleMs = nowMs - this.lastActiveMs
     const unread = this.backpressured || socket.writableLength > 0
     if ((this.responsePending || this.waitingForTimeSlice) && !this.backpressured) return
     if (
-      this.requestStartMs !== 0 &&
-      nowMs - this.requestStartMs > FIRST_REQUEST_TIMEOUT_MS &&
+      this.partialRequestStartedAtMs !== 0 &&
+      nowMs - this.partialRequestStartedAtMs > REQUEST_ARRIVAL_TIMEOUT_MS &&
       !unread &&
       !this.closing
     ) {
-      owner.counts.connectionsTimedOut++
-      this.sendError(408)
+      owner.httpCounters.connectionsTimedOut++
+      this.sendErrorAndClose(408)
       return
     }
     const timeoutMs = unread
       ? UNREAD_RESPONSE_TIMEOUT_MS
       : this.closing
-        ? LINGER_MS
+        ? CLIENT_CLOSE_TIMEOUT_MS
         : Math.min(
-            this.hasResponded ? KEEP_ALIVE_MS : FIRST_REQUEST_TIMEOUT_MS,
-            nearLimit ? NEAR_LIMIT_IDLE_MS : KEEP_ALIVE_MS,
+            this.hasResponded ? KEEP_ALIVE_MS : REQUEST_ARRIVAL_TIMEOUT_MS,
+            nearLimit ? IDLE_MS_NEAR_CONNECTION_LIMIT : KEEP_ALIVE_MS,
           )
     if (idleMs < timeoutMs) return
-    if (!this.closing) owner.counts.connectionsTimedOut++
+    if (!this.closing) owner.httpCounters.connectionsTimedOut++
     socket.destroy()
   }
 
-  /** Called on shutdown, after all pending requests have received their responses. */
+  /** Closes the connection at server shutdown, after all pending requests have received their responses. */
   shutdown(): void {
     this.socket.destroy()
   }
@@ -479,7 +505,7 @@ const HTTP2_PREFACE = 'PRI * HTTP/2.0\r\n\r\n'
 
 const ERROR_MESSAGES: { readonly [status: number]: string } = {
   400: 'Malformed HTTP request',
-  408: `The request was not complete within ${FIRST_REQUEST_TIMEOUT_MS / 1000} s`,
-  431: `The request headers exceed ${MAX_HEAD_BYTES} bytes`,
+  408: `The request was not complete within ${REQUEST_ARRIVAL_TIMEOUT_MS / 1000} s`,
+  431: `The request headers exceed ${MAX_REQUEST_HEAD_BYTES} bytes`,
   505: 'Unsupported HTTP version',
 }

@@ -4,34 +4,35 @@
 
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { Duplex } from 'node:stream'
-import { type HttpResponse, MAX_CALL_BYTES, type RequestHead } from './common/messages.ts'
-import { MAX_HEAD_BYTES } from './fast-path.ts'
+import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './common/messages.ts'
+import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
 import { parseTarget } from './routes.ts'
 
 /** The empty line that ends a request head, and also a chunked body (RFC 9112, sections 2.1 and 7.1). */
 const BLANK_LINE = '\r\n\r\n'
 /** Maximum size of a chunked body including its framing, in bytes. */
-const MAX_CHUNKED_BYTES = 8 * MAX_CALL_BYTES
+const MAX_CHUNKED_BODY_BYTES = 8 * MAX_RPC_BODY_BYTES
 /** Approximate memory of one parsed header field, in bytes. */
-const PARSED_FIELD_BYTES = 128
+const MEMORY_PER_HEADER_BYTES = 128
 
 /** A node:http server that only parses and never listens. Each request reaches it as an in-memory stream. */
-const server = createServer({
-  maxHeaderSize: 2 * MAX_HEAD_BYTES,
+const parsingOnlyServer = createServer({
+  maxHeaderSize: 2 * MAX_REQUEST_HEAD_BYTES,
   requireHostHeader: false,
   keepAliveTimeout: 0,
 })
-// By default Node drops excess headers, which could hide Content-Length. MAX_HEAD_BYTES bounds their number.
-server.maxHeadersCount = 0
+// By default Node drops excess headers, which could hide Content-Length. Disable that limit; the size limit
+// of the request head still applies.
+parsingOnlyServer.maxHeadersCount = 0
 for (const event of ['request', 'checkExpectation'])
-  server.on(event, (request: IncomingMessage, response: ServerResponse) =>
+  parsingOnlyServer.on(event, (request: IncomingMessage, response: ServerResponse) =>
     request.socket.emit('request', request, response),
   )
-server.on('clientError', (_error, stream) => stream.destroy())
+parsingOnlyServer.on('clientError', (_error, stream) => stream.destroy())
 
 /** True if text[at..] looks like the start of a request head whose remainder has not arrived yet. */
 export function isIncompleteHead(text: string, at: number): boolean {
-  if (text.length - at > MAX_HEAD_BYTES || text.includes(BLANK_LINE, at)) return false
+  if (text.length - at > MAX_REQUEST_HEAD_BYTES || text.includes(BLANK_LINE, at)) return false
   const lineFeed = text.indexOf('\n', at)
   return /[a-z\r]/i.test(text[at]!) && (lineFeed < 0 || text[lineFeed - 1] === '\r')
 }
@@ -40,7 +41,7 @@ export function isIncompleteHead(text: string, at: number): boolean {
  * Percent-encodes unprintable bytes in the request line. Some clients send an info_hash as raw bytes, which
  * Node rejects.
  */
-const encodeRawBytes = (head: string): string =>
+const percentEncodeRequestLine = (head: string): string =>
   head.replace(/^[^\r\n]*/, (line) =>
     line.replace(/[^ -~]/g, (byte) => `%${byte.charCodeAt(0).toString(16).padStart(2, '0')}`),
   )
@@ -50,38 +51,38 @@ export class Http1Exchange {
   head: RequestHead | null = null
   /** The HTTP error status to respond with if the request is invalid, or 0 if it is valid. */
   errorStatus = 0
-  /** True if the body exceeds MAX_CALL_BYTES. */
+  /** True if the body exceeds the 16 KiB limit for RPC requests. */
   bodyTooLarge = false
-  private readonly stream: Duplex
+  private readonly inMemorySocket: Duplex
   private readonly aborter = new AbortController()
   private request!: IncomingMessage
   private response!: ServerResponse
   private bodyBytesRead = 0
   /** Resumes a streaming response that waits for its last chunk to be written. */
-  private resumeStream = (): void => {}
+  private resumeStreamingResponse = (): void => {}
 
   /** `write` sends response bytes to the client, and calls `done` when it can take more. */
   constructor(write: (bytes: Buffer, done: () => void) => void) {
-    this.stream = new Duplex({
+    this.inMemorySocket = new Duplex({
       read() {},
       writev: (chunks, done) => write(Buffer.concat(chunks.map(({ chunk }) => chunk)), done),
     })
-    this.stream.on('request', (request: IncomingMessage, response: ServerResponse) => {
+    this.inMemorySocket.on('request', (request: IncomingMessage, response: ServerResponse) => {
       this.request = request
       this.response = response
     })
-    server.emit('connection', this.stream)
+    parsingOnlyServer.emit('connection', this.inMemorySocket)
   }
 
   /** True once the whole request has been parsed. */
-  get complete(): boolean {
+  get isRequestComplete(): boolean {
     return this.head !== null && this.request.complete
   }
 
   /** Approximate memory of the parsed request, in bytes. It is 0 once the response is sent or aborted. */
-  get retainedBytes(): number {
-    if (this.head === null || this.stream.destroyed) return 0
-    return this.head.fields.length * PARSED_FIELD_BYTES + this.request.readableLength
+  get requestMemoryBytes(): number {
+    if (this.head === null || this.inMemorySocket.destroyed) return 0
+    return this.head.headerFields.length * MEMORY_PER_HEADER_BYTES + this.request.readableLength
   }
 
   /** Aborted when the client disconnects before the response is complete. */
@@ -90,7 +91,7 @@ export class Http1Exchange {
   }
 
   /** Removes and returns the body that has been parsed so far. */
-  takeBody(): Buffer<ArrayBuffer> {
+  takeParsedBody(): Buffer<ArrayBuffer> {
     return (this.request.read(this.request.readableLength) as Buffer<ArrayBuffer> | null) ?? Buffer.alloc(0)
   }
 
@@ -101,12 +102,15 @@ export class Http1Exchange {
   readHead(text: string, at: number): number {
     const blank = text.indexOf(BLANK_LINE, at)
     const end = blank < 0 ? text.length : blank + BLANK_LINE.length
-    if (end - at > MAX_HEAD_BYTES) this.errorStatus = 431
-    else if (!this.parse(encodeRawBytes(text.slice(at, end))) || this.request === undefined)
+    if (end - at > MAX_REQUEST_HEAD_BYTES) this.errorStatus = 431
+    else if (
+      !this.feedNodeParser(percentEncodeRequestLine(text.slice(at, end))) ||
+      this.request === undefined
+    )
       this.errorStatus = 400
     else if (this.request.httpVersionMajor !== 1) this.errorStatus = 505
     else {
-      this.head = headOf(this.request)
+      this.head = requestHeadOf(this.request)
       if (this.head === null) this.errorStatus = 400
     }
     return end
@@ -121,36 +125,43 @@ export class Http1Exchange {
     const length = Number(request.headers['content-length'] ?? 0)
     let at = from
     while (!request.complete) {
-      // Node does not report where a request ends, so stop at each offset where it could.
+      // Node's parser does not report where a request ends, so feed it only up to the next possible end:
+      // Content-Length, or a blank line in a chunked body.
       const blank = length > 0 ? -1 : text.indexOf(BLANK_LINE, at)
       const end = length > 0 ? at + length : blank < 0 ? text.length + 1 : blank + BLANK_LINE.length
-      this.bodyTooLarge = length > MAX_CALL_BYTES || this.bodyBytesRead + end - at > MAX_CHUNKED_BYTES
+      this.bodyTooLarge =
+        length > MAX_RPC_BODY_BYTES || this.bodyBytesRead + end - at > MAX_CHUNKED_BODY_BYTES
       if (this.bodyTooLarge || end > text.length) break
-      if (!this.parse(text.slice(at, end))) this.errorStatus = 400
+      if (!this.feedNodeParser(text.slice(at, end))) this.errorStatus = 400
       this.bodyBytesRead += end - at
       at = end
-      this.bodyTooLarge = request.readableLength > MAX_CALL_BYTES
+      this.bodyTooLarge = request.readableLength > MAX_RPC_BODY_BYTES
       if (this.bodyTooLarge || this.errorStatus !== 0) break
     }
-    // Node allocates a buffer for each chunk. Merge them, because one-byte chunks would take megabytes.
-    if (at > from && !request.complete) request.unshift(this.takeBody())
+    // Merge the body chunks read so far into one buffer. Node allocates a buffer per chunk, so a body of
+    // one-byte chunks would take megabytes.
+    if (at > from && !request.complete) request.unshift(this.takeParsedBody())
     return at
   }
 
   /** Runs Node's parser synchronously. Returns false if it rejects the input. */
-  private parse(input: string): boolean {
-    this.stream.emit('data', Buffer.from(input, 'latin1'))
-    return !this.stream.destroyed
+  private feedNodeParser(input: string): boolean {
+    this.inMemorySocket.emit('data', Buffer.from(input, 'latin1'))
+    return !this.inMemorySocket.destroyed
   }
 
   /**
    * Sends the response, and calls `done` afterwards unless the exchange is aborted. `close` is true if the
    * connection must be closed, which is the case after a stream and if a request body was left unread.
    */
-  async send({ status, headers, body, close }: HttpResponse, done: (close: boolean) => void): Promise<void> {
-    const { response, stream } = this
+  async send(
+    { status, headers, body, closeConnection }: HttpResponse,
+    done: (close: boolean) => void,
+  ): Promise<void> {
+    const { response, inMemorySocket } = this
     const isUnary = body instanceof Uint8Array
-    const keepAlive = response.shouldKeepAlive && this.complete && isUnary && close !== true
+    const keepAlive =
+      response.shouldKeepAlive && this.isRequestComplete && isUnary && closeConnection !== true
     response.statusCode = status
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value)
     response.setHeader('Connection', keepAlive ? 'keep-alive' : 'close')
@@ -158,15 +169,15 @@ export class Http1Exchange {
     else {
       response.flushHeaders()
       for await (const chunk of body) {
-        if (stream.destroyed) return
+        if (inMemorySocket.destroyed) return
         await new Promise<void>((resolve) => {
-          this.resumeStream = resolve
+          this.resumeStreamingResponse = resolve
           response.write(chunk, () => resolve())
         })
       }
     }
     response.end(isUnary ? body : '', () => {
-      stream.destroy()
+      inMemorySocket.destroy()
       done(!keepAlive)
     })
   }
@@ -174,24 +185,24 @@ export class Http1Exchange {
   /** Cancels the request and releases Node's parser. */
   abort(): void {
     this.aborter.abort()
-    this.stream.destroy()
-    this.resumeStream()
+    this.inMemorySocket.destroy()
+    this.resumeStreamingResponse()
   }
 }
 
 /** Returns the head of a request, or null if its Host header or target is invalid (RFC 9112, section 3.2). */
-function headOf({
+function requestHeadOf({
   method = '',
   url = '',
   rawHeaders,
   httpVersionMinor,
 }: IncomingMessage): RequestHead | null {
-  const fields: [string, string][] = []
+  const headerFields: [string, string][] = []
   for (let i = 0; i < rawHeaders.length; i += 2)
-    fields.push([rawHeaders[i]!.toLowerCase(), rawHeaders[i + 1]!])
-  const hosts = fields.filter(([name]) => name === 'host')
+    headerFields.push([rawHeaders[i]!.toLowerCase(), rawHeaders[i + 1]!])
+  const hosts = headerFields.filter(([name]) => name === 'host')
   if (hosts.length > 1 || (hosts.length === 0 && httpVersionMinor > 0)) return null
   const { authority, path, query } = parseTarget(url)
   if (!path.startsWith('/') && method !== 'OPTIONS') return null
-  return { httpVersion: '1.1', method, path, query, host: authority ?? hosts[0]?.[1] ?? '', fields }
+  return { httpVersion: '1.1', method, path, query, host: authority ?? hosts[0]?.[1] ?? '', headerFields }
 }

@@ -6,7 +6,14 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from 'nod
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { get, hash, query, setUp, sweepAfter, waitUntil } from './client.case.ts'
+import {
+  get,
+  runTimeoutChecksAfter,
+  setUp,
+  testAnnounceQuery,
+  twentyBytesOf,
+  waitUntil,
+} from './client.case.ts'
 
 async function send(session: ClientHttp2Session, path: string, method = 'GET') {
   const stream = session.request({ ':method': method, ':path': path })
@@ -20,9 +27,11 @@ async function send(session: ClientHttp2Session, path: string, method = 'GET') {
 test('serves sequential and concurrent announces and pages over HTTP/2', async (t) => {
   const { port } = await setUp(t)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
-  const join = await send(session, `/announce?${query(1)}`)
+  const join = await send(session, `/announce?${testAnnounceQuery(1)}`)
   assert.equal(join.status, 200)
-  const all = await Promise.all(Array.from({ length: 90 }, () => send(session, `/announce?${query(2)}`)))
+  const all = await Promise.all(
+    Array.from({ length: 90 }, () => send(session, `/announce?${testAnnounceQuery(2)}`)),
+  )
   for (const { body } of all) {
     const reply = strictAnnounceReply(body)
     assert(reply.kind === 'announce')
@@ -46,7 +55,7 @@ test('serves sequential and concurrent announces and pages over HTTP/2', async (
 })
 
 test('detects an HTTP/2 preface that arrives one byte at a time', async (t) => {
-  const { port, front } = await setUp(t)
+  const { port, frontEnd } = await setUp(t)
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')
   socket.setNoDelay(true)
@@ -58,12 +67,12 @@ test('detects an HTTP/2 preface that arrives one byte at a time', async (t) => {
   const [first] = (await once(socket, 'data')) as [Buffer]
   // The server's first HTTP/2 frame must be a SETTINGS frame.
   assert.equal(first[3], 4)
-  assert.equal(front.counters().sessions, 1)
+  assert.equal(frontEnd.counters().sessions, 1)
   socket.destroy()
 })
 
 test('counts HTTP/2 connections against the connection limit and releases them on close', async (t) => {
-  const { port, front } = await setUp(t, { maxConnections: 16 })
+  const { port, frontEnd } = await setUp(t, { maxConnections: 16 })
   const sessions: ClientHttp2Session[] = []
   for (let n = 0; n < 15; n++) {
     const session = connectHttp2(`http://127.0.0.1:${port}`)
@@ -71,68 +80,68 @@ test('counts HTTP/2 connections against the connection limit and releases them o
     sessions.push(session)
     await send(session, '/livez')
   }
-  assert.equal(front.counters().connectionsNow, 15)
+  assert.equal(frontEnd.counters().connectionsNow, 15)
   for (const session of sessions) session.destroy()
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   assert.equal((await get(port, '/livez')).status, 200)
 })
 
 test('advertises a limit of 100 streams and serves that many at once', async (t) => {
-  const { port, replica, front } = await setUp(t)
-  replica.outcome = null
+  const { port, replica, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const [settings] = await once(session, 'remoteSettings')
   assert.equal(settings.maxConcurrentStreams, 100)
-  const pending = Array.from({ length: 100 }, (_, n) => send(session, `/announce?${query(n)}`))
-  await waitUntil(() => front.counters().pendingNow === 100)
-  replica.outcome = 1
-  replica.runIteration()
+  const pending = Array.from({ length: 100 }, (_, n) => send(session, `/announce?${testAnnounceQuery(n)}`))
+  await waitUntil(() => frontEnd.counters().pendingNow === 100)
+  replica.commitResultToReport = 1
+  replica.applyQueuedChanges()
   for (const { status } of await Promise.all(pending)) assert.equal(status, 200)
   session.close()
 })
 
 test('releases all state of streams that the client resets', async (t) => {
-  const { port, replica, front } = await setUp(t)
-  replica.outcome = null
+  const { port, replica, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   for (let n = 0; n < 20; n++) {
-    const stream = session.request({ ':path': `/announce?${query(n)}` })
+    const stream = session.request({ ':path': `/announce?${testAnnounceQuery(n)}` })
     stream.on('error', () => {})
-    await waitUntil(() => front.counters().pendingNow === n + 1)
+    await waitUntil(() => frontEnd.counters().pendingNow === n + 1)
     stream.close(constants.NGHTTP2_CANCEL)
   }
-  const last = send(session, `/announce?${query(99, { infoHash: hash(9) })}`)
-  await waitUntil(() => front.counters().pendingNow === 21)
-  replica.outcome = 1
-  replica.runIteration()
+  const last = send(session, `/announce?${testAnnounceQuery(99, { infoHash: twentyBytesOf(9) })}`)
+  await waitUntil(() => frontEnd.counters().pendingNow === 21)
+  replica.commitResultToReport = 1
+  replica.applyQueuedChanges()
   assert.equal((await last).status, 200)
-  assert.equal(front.counters().clientDisconnected, 20)
+  assert.equal(frontEnd.counters().clientDisconnected, 20)
   session.close()
 })
 
 test('on shutdown, completes pending requests and then closes the connection', async (t) => {
-  const { port, replica, front } = await setUp(t)
-  replica.outcome = null
+  const { port, replica, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
-  const pending = send(session, `/announce?${query(1)}`)
-  await waitUntil(() => front.counters().pendingNow === 1)
+  const pending = send(session, `/announce?${testAnnounceQuery(1)}`)
+  await waitUntil(() => frontEnd.counters().pendingNow === 1)
   const closed = once(session, 'close')
-  const stopped = front.stop()
-  replica.outcome = 1
-  replica.runIteration()
+  const stopped = frontEnd.stop()
+  replica.commitResultToReport = 1
+  replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
   await stopped
   await closed
 })
 
 test('closes only the affected connection when malformed data follows the preface', async (t) => {
-  const { port, front } = await setUp(t)
+  const { port, frontEnd } = await setUp(t)
   const socket = connect(port, '127.0.0.1')
   socket.on('error', () => {})
   socket.end(`PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${'garbage '.repeat(100)}`)
   socket.resume()
   await once(socket, 'close')
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   assert.equal((await get(port, '/livez')).status, 200)
 })
 
@@ -142,106 +151,106 @@ for (const [name, requests, nearLimit, stays, ends] of [
   ['near the connection limit', 1, true, 4500, 5500],
 ] as const)
   test(`sends GOAWAY to an idle HTTP/2 connection ${name}`, async (t) => {
-    const { port, front } = await setUp(t)
+    const { port, frontEnd } = await setUp(t)
     const session = connectHttp2(`http://127.0.0.1:${port}`)
     await once(session, 'remoteSettings')
     for (let n = 0; n < requests; n++) assert.equal((await send(session, '/livez')).status, 200)
-    await waitUntil(() => front.counters().sessions === 1)
-    sweepAfter(front, stays, nearLimit)
-    assert.equal(front.counters().sessionsTimedOut, 0)
+    await waitUntil(() => frontEnd.counters().sessions === 1)
+    runTimeoutChecksAfter(frontEnd, stays, nearLimit)
+    assert.equal(frontEnd.counters().sessionsTimedOut, 0)
     const away = once(session, 'goaway')
     const closed = once(session, 'close')
-    sweepAfter(front, ends, nearLimit)
+    runTimeoutChecksAfter(frontEnd, ends, nearLimit)
     assert.equal((await away)[0], constants.NGHTTP2_NO_ERROR)
     await closed
-    assert.equal(front.counters().sessionsTimedOut, 1)
-    await waitUntil(() => front.counters().connectionsNow === 0)
+    assert.equal(frontEnd.counters().sessionsTimedOut, 1)
+    await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   })
 
 test('closes a connection that stays open after GOAWAY', async (t) => {
-  const { port, front } = await setUp(t)
+  const { port, frontEnd } = await setUp(t)
   const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
   socket.write(Buffer.from('505249202a20485454502f322e300d0a0d0a534d0d0a0d0a000000040000000000', 'hex'))
   await once(socket, 'data')
   socket.on('error', () => {})
-  sweepAfter(front, 11_000)
-  assert.equal(front.counters().sessionsTimedOut, 1)
-  sweepAfter(front, 14_000)
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  runTimeoutChecksAfter(frontEnd, 11_000)
+  assert.equal(frontEnd.counters().sessionsTimedOut, 1)
+  runTimeoutChecksAfter(frontEnd, 14_000)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   socket.destroy()
 })
 
 test("resets a stream whose request times out and keeps serving the connection's other streams", async (t) => {
-  const { port, replica, front } = await setUp(t)
-  replica.outcome = null
+  const { port, replica, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const incomplete = session.request({ ':method': 'POST', ':path': '/skep.tracker.v1.Tracker/Announce' })
   incomplete.on('error', () => {})
   incomplete.write('{')
-  const pending = send(session, `/announce?${query(1)}`)
-  await waitUntil(() => front.counters().pendingNow === 1)
-  sweepAfter(front, 9000)
-  assert.equal(front.counters().streamsTimedOut, 0)
+  const pending = send(session, `/announce?${testAnnounceQuery(1)}`)
+  await waitUntil(() => frontEnd.counters().pendingNow === 1)
+  runTimeoutChecksAfter(frontEnd, 9000)
+  assert.equal(frontEnd.counters().streamsTimedOut, 0)
   const closed = once(incomplete, 'close')
-  sweepAfter(front, 11_000)
+  runTimeoutChecksAfter(frontEnd, 11_000)
   await closed
   assert.equal(incomplete.rstCode, constants.NGHTTP2_CANCEL)
-  assert.deepEqual([front.counters().streamsTimedOut, front.counters().sessionsTimedOut], [1, 0])
-  replica.outcome = 1
-  replica.runIteration()
+  assert.deepEqual([frontEnd.counters().streamsTimedOut, frontEnd.counters().sessionsTimedOut], [1, 0])
+  replica.commitResultToReport = 1
+  replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
   session.close()
 })
 
 test('disconnects a client that does not read its response and releases the buffered bytes', async (t) => {
-  const { port, front } = await setUp(t)
+  const { port, frontEnd } = await setUp(t)
   // With a flow-control window of 0, the server can never send a response body.
   const session = connectHttp2(`http://127.0.0.1:${port}`, { settings: { initialWindowSize: 0 } })
   session.on('error', () => {})
   const stream = session.request({ ':path': '/metrics' })
   stream.on('error', () => {})
   await once(stream, 'response')
-  const { bufferedBytes } = front as unknown as { bufferedBytes: number }
+  const { bufferedBytes } = frontEnd as unknown as { bufferedBytes: number }
   assert.ok(bufferedBytes > 0)
-  sweepAfter(front, 29_000)
-  assert.equal(front.counters().sessionsTimedOut, 0)
+  runTimeoutChecksAfter(frontEnd, 29_000)
+  assert.equal(frontEnd.counters().sessionsTimedOut, 0)
   const closed = once(session, 'close')
-  sweepAfter(front, 31_000)
+  runTimeoutChecksAfter(frontEnd, 31_000)
   await closed
-  await waitUntil(() => front.counters().connectionsNow === 0)
-  assert.equal(front.counters().sessionsTimedOut, 1)
-  assert.equal((front as unknown as { bufferedBytes: number }).bufferedBytes, 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
+  assert.equal(frontEnd.counters().sessionsTimedOut, 1)
+  assert.equal((frontEnd as unknown as { bufferedBytes: number }).bufferedBytes, 0)
 })
 
 test('releases a connection at once when the client closes it without GOAWAY', async (t) => {
-  const { port, front } = await setUp(t)
+  const { port, frontEnd } = await setUp(t)
   const preface = Buffer.from('505249202a20485454502f322e300d0a0d0a534d0d0a0d0a000000040000000000', 'hex')
   for (const closeMethod of ['destroy', 'end', 'resetAndDestroy'] as const) {
     const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
     socket.on('error', () => {})
     socket.write(preface)
     await once(socket, 'data')
-    assert.equal(front.counters().connectionsNow, 1)
+    assert.equal(frontEnd.counters().connectionsNow, 1)
     socket[closeMethod]()
-    await waitUntil(() => front.counters().connectionsNow === 0)
+    await waitUntil(() => frontEnd.counters().connectionsNow === 0)
     socket.destroy()
   }
-  assert.equal(front.counters().sessionsTimedOut, 0)
+  assert.equal(frontEnd.counters().sessionsTimedOut, 0)
 })
 
 test('responds to a client that has half-closed its connection', async (t) => {
-  const { port, replica, front } = await setUp(t)
-  replica.outcome = null
+  const { port, replica, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
   const upstream = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
   const between = createServer((socket) => socket.pipe(upstream, { end: false }).pipe(socket))
   t.after(() => between.close())
   await once(between.listen(0, '127.0.0.1'), 'listening')
   const session = connectHttp2(`http://127.0.0.1:${(between.address() as AddressInfo).port}`)
-  const pending = send(session, `/announce?${query(1)}`)
-  await waitUntil(() => front.counters().pendingNow === 1)
+  const pending = send(session, `/announce?${testAnnounceQuery(1)}`)
+  await waitUntil(() => frontEnd.counters().pendingNow === 1)
   upstream.end()
-  replica.outcome = 1
-  replica.runIteration()
+  replica.commitResultToReport = 1
+  replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
 })

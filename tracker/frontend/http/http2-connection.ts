@@ -10,11 +10,11 @@ import {
 import type { Socket } from 'node:net'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ClientAddress } from './common/address.ts'
-import { type HttpResponse, MAX_CALL_BYTES, type RequestHead } from './common/messages.ts'
+import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './common/messages.ts'
 import {
   type AddressQuota,
   type ConnectionSource,
-  SLOW_PATH_WORK_UNITS,
+  SLOW_PATH_COST_UNITS,
   workUnitsOf,
 } from './common/scheduling.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
@@ -26,29 +26,29 @@ const MAX_STREAMS = 100
 const MAX_HEADER_FIELDS = 64
 const MAX_HEADER_BYTES = 16 * 1024
 /** Maximum memory that Node may use for one connection, in MiB. */
-const MAX_SESSION_MIB = 2
+const MAX_SESSION_MEMORY_MIB = 2
 /** Time limit for the first request, and for any request to arrive completely, in milliseconds. */
-const FIRST_REQUEST_TIMEOUT_MS = 10_000
+const REQUEST_ARRIVAL_TIMEOUT_MS = 10_000
 /** Idle time after which the server sends GOAWAY, in milliseconds. */
 const IDLE_TIMEOUT_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
-const NEAR_LIMIT_IDLE_MS = 5000
+const IDLE_MS_NEAR_CONNECTION_LIMIT = 5000
 /** Time limit for a client to read a response, in milliseconds. */
 const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close the connection after GOAWAY, in milliseconds. */
-const CLOSE_TIMEOUT_MS = 2000
+const CLOSE_AFTER_GOAWAY_MS = 2000
 
-type Fields = { readonly [name: string]: string | string[] | undefined }
-type Exchange = {
+type Http2Headers = { readonly [name: string]: string | string[] | undefined }
+type Http2Exchange = {
   readonly stream: ServerHttp2Stream
-  readonly fields: Fields
-  readonly sinceMs: number
+  readonly requestHeaders: Http2Headers
+  readonly openedAtMs: number
   body: Buffer<ArrayBuffer>
   /** Time at which the response was written, in monotonic milliseconds, or 0 if it has not been written. */
-  respondedMs: number
-  complete: boolean
+  respondedAtMs: number
+  isRequestComplete: boolean
   /** True if the response body is sent in chunks as they are produced, as for WatchSwarms. */
-  streaming: boolean
+  isStreamingResponse: boolean
   bufferedBytes: number
 }
 
@@ -57,12 +57,12 @@ export class Http2Connection {
   readonly quota: AddressQuota
   private readonly socket: Socket
   private readonly session: ServerHttp2Session
-  readonly trusted: boolean
-  readonly secure: boolean
+  readonly isTrustedProxy: boolean
+  readonly usesTls: boolean
   private readonly owner: ConnectionOwner
-  private readonly openExchanges = new Set<Exchange>()
-  /** Complete requests that wait for their time slice, in order. */
-  private waitingExchanges: Exchange[] = []
+  private readonly openExchanges = new Set<Http2Exchange>()
+  /** Fully received requests that wait for work budget in a later event loop iteration, oldest first. */
+  private exchangesAwaitingTimeSlice: Http2Exchange[] = []
   private waitingForTimeSlice = false
   private hasResponded = false
   private lastActiveMs: number
@@ -78,8 +78,8 @@ export class Http2Connection {
   ) {
     this.client = source.client
     this.quota = source.quota
-    this.trusted = source.trusted
-    this.secure = source.secure
+    this.isTrustedProxy = source.isTrustedProxy
+    this.usesTls = source.usesTls
     this.owner = owner
     this.lastActiveMs = nowMs
     socket.unshift(Buffer.from(first, 'latin1'))
@@ -93,11 +93,11 @@ export class Http2Connection {
     this.session = performServerHandshake(socket, {
       settings: { maxConcurrentStreams: MAX_STREAMS, maxHeaderListSize: MAX_HEADER_BYTES },
       maxHeaderListPairs: MAX_HEADER_FIELDS,
-      maxSessionMemory: MAX_SESSION_MIB,
+      maxSessionMemory: MAX_SESSION_MEMORY_MIB,
     } as Parameters<typeof performServerHandshake>[1])
     this.session.on('error', () => this.session.destroy())
     this.session.on('close', () => socket.destroy())
-    this.session.on('stream', (stream, fields) => this.onStream(stream, fields as Fields))
+    this.session.on('stream', (stream, fields) => this.onStream(stream, fields as Http2Headers))
   }
 
   /**
@@ -105,23 +105,23 @@ export class Http2Connection {
    * closes. Incomplete requests and streaming responses are canceled, because they would never end.
    */
   private onHalfClosed(): void {
-    for (const { complete, streaming, stream } of this.openExchanges)
-      if (!complete || streaming) stream.close(constants.NGHTTP2_CANCEL)
+    for (const { isRequestComplete, isStreamingResponse, stream } of this.openExchanges)
+      if (!isRequestComplete || isStreamingResponse) stream.close(constants.NGHTTP2_CANCEL)
     this.closingSinceMs ||= monotonicMs()
     this.session.close()
   }
 
-  private onStream(stream: ServerHttp2Stream, fields: Fields): void {
+  private onStream(stream: ServerHttp2Stream, requestHeaders: Http2Headers): void {
     const now = monotonicMs()
     this.lastActiveMs = now
-    const exchange: Exchange = {
+    const exchange: Http2Exchange = {
       stream,
-      fields,
-      sinceMs: now,
+      requestHeaders,
+      openedAtMs: now,
       body: Buffer.alloc(0),
-      respondedMs: 0,
-      complete: false,
-      streaming: false,
+      respondedAtMs: 0,
+      isRequestComplete: false,
+      isStreamingResponse: false,
       bufferedBytes: 0,
     }
     stream.on('error', () => {})
@@ -133,49 +133,52 @@ export class Http2Connection {
     this.openExchanges.add(exchange)
     stream.on('data', (chunk: Buffer<ArrayBuffer>) => {
       // Keep one byte over the limit to detect an oversized body, and discard the rest.
-      if (exchange.body.length <= MAX_CALL_BYTES)
-        exchange.body = Buffer.concat([exchange.body, chunk]).subarray(0, MAX_CALL_BYTES + 1)
-      if (exchange.body.length > MAX_CALL_BYTES) this.onRequestComplete(exchange)
+      if (exchange.body.length <= MAX_RPC_BODY_BYTES)
+        exchange.body = Buffer.concat([exchange.body, chunk]).subarray(0, MAX_RPC_BODY_BYTES + 1)
+      if (exchange.body.length > MAX_RPC_BODY_BYTES) this.onRequestComplete(exchange)
     })
     stream.once('end', () => this.onRequestComplete(exchange))
   }
 
-  private onRequestComplete(exchange: Exchange): void {
-    if (exchange.complete) return
-    exchange.complete = true
-    this.waitingExchanges.push(exchange)
+  private onRequestComplete(exchange: Http2Exchange): void {
+    if (exchange.isRequestComplete) return
+    exchange.isRequestComplete = true
+    this.exchangesAwaitingTimeSlice.push(exchange)
     if (!this.waitingForTimeSlice) this.runTimeSlice()
   }
 
-  /** Serves as many waiting requests as the current time slice allows. */
+  /** Serves as many queued requests as the work budget of this event loop iteration allows. */
   runTimeSlice(): void {
     this.waitingForTimeSlice = false
     const { owner, quota } = this
-    while (this.waitingExchanges.length > 0) {
-      if (!owner.budget.hasRoomFor(quota)) {
+    while (this.exchangesAwaitingTimeSlice.length > 0) {
+      if (!owner.workBudget.hasBudgetLeftFor(quota)) {
         this.waitingForTimeSlice = true
-        owner.defer(this)
+        owner.deferToNextIteration(this)
         break
       }
-      const exchange = this.waitingExchanges.shift()!
+      const exchange = this.exchangesAwaitingTimeSlice.shift()!
       if (this.openExchanges.has(exchange)) this.serve(exchange)
     }
-    owner.scheduleFlush()
+    owner.scheduleIterationEnd()
   }
 
-  private serve(exchange: Exchange): void {
-    const { stream, fields, body } = exchange
+  private serve(exchange: Http2Exchange): void {
+    const { stream, requestHeaders, body } = exchange
     this.hasResponded = true
-    const target = headerText(fields[':path'])
-    this.owner.budget.charge(this.quota, workUnitsOf(target.length + body.length, 0) + SLOW_PATH_WORK_UNITS)
+    const target = headerText(requestHeaders[':path'])
+    this.owner.workBudget.chargeWorkUnits(
+      this.quota,
+      workUnitsOf(target.length + body.length, 0) + SLOW_PATH_COST_UNITS,
+    )
     const { path, query } = parseTarget(target)
     const head: RequestHead = {
       httpVersion: '2.0',
-      method: headerText(fields[':method']),
+      method: headerText(requestHeaders[':method']),
       path,
       query,
-      host: headerText(fields[':authority'] ?? fields.host),
-      fields: Object.entries(fields).map(([name, value]) => [name, headerText(value)]),
+      host: headerText(requestHeaders[':authority'] ?? requestHeaders.host),
+      headerFields: Object.entries(requestHeaders).map(([name, value]) => [name, headerText(value)]),
     }
     const aborter = new AbortController()
     stream.once('close', () => aborter.abort())
@@ -190,12 +193,12 @@ export class Http2Connection {
 
   /** Sends a streaming response. The next chunk is produced only after the previous one has drained. */
   private async streamResponse(
-    exchange: Exchange,
+    exchange: Http2Exchange,
     { status, headers, trailer = null }: HttpResponse,
     body: AsyncIterable<Uint8Array>,
   ): Promise<void> {
     const { stream } = exchange
-    exchange.streaming = true
+    exchange.isStreamingResponse = true
     // Cancel the streaming response if the connection started closing while the request was being routed.
     if (this.closingSinceMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
     const waitForTrailers = trailer !== null
@@ -203,21 +206,21 @@ export class Http2Connection {
     for await (const chunk of body) {
       if (!this.isOpen(exchange)) return
       this.lastActiveMs = monotonicMs()
-      // Until it drains, the chunk counts as an unread response for the timeout.
-      exchange.respondedMs = this.lastActiveMs
-      if (!this.trackBuffered(exchange, chunk.length)) return
+      // Start the timeout for unread responses. It runs until the client has read this chunk.
+      exchange.respondedAtMs = this.lastActiveMs
+      if (!this.trackBufferedOrClose(exchange, chunk.length)) return
       if (!stream.write(chunk)) await whenDrained(stream)
-      this.owner.trackBuffered(-exchange.bufferedBytes)
+      this.owner.tryAddBufferedBytes(-exchange.bufferedBytes)
       exchange.bufferedBytes = 0
-      exchange.respondedMs = 0
+      exchange.respondedAtMs = 0
     }
     if (!this.isOpen(exchange)) return
-    exchange.respondedMs = monotonicMs()
+    exchange.respondedAtMs = monotonicMs()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
     stream.end()
   }
 
-  private isOpen(exchange: Exchange): boolean {
+  private isOpen(exchange: Http2Exchange): boolean {
     const { stream } = exchange
     return !stream.destroyed && !stream.closed && !this.session.destroyed && this.openExchanges.has(exchange)
   }
@@ -226,28 +229,28 @@ export class Http2Connection {
    * Accounts for buffered response bytes. If the global limit is exceeded, closes the connection and returns
    * false.
    */
-  private trackBuffered(exchange: Exchange, bytes: number): boolean {
+  private trackBufferedOrClose(exchange: Http2Exchange, bytes: number): boolean {
     exchange.bufferedBytes = bytes
-    if (this.owner.trackBuffered(bytes)) return true
-    this.owner.counts.bufferLimitExceeded++
+    if (this.owner.tryAddBufferedBytes(bytes)) return true
+    this.owner.httpCounters.bufferLimitExceeded++
     this.session.destroy()
     return false
   }
 
   private respond(
-    exchange: Exchange,
+    exchange: Http2Exchange,
     { status, headers, trailer = null }: HttpResponse,
     body: Uint8Array,
   ): void {
-    const { stream, fields } = exchange
+    const { stream, requestHeaders } = exchange
     if (!this.isOpen(exchange)) return
     this.lastActiveMs = monotonicMs()
-    exchange.respondedMs = this.lastActiveMs
-    if (!this.trackBuffered(exchange, body.length)) return
+    exchange.respondedAtMs = this.lastActiveMs
+    if (!this.trackBufferedOrClose(exchange, body.length)) return
     // Discard any request body that is still arriving.
     stream.resume()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
-    const bodiless = fields[':method'] === 'HEAD' || (body.length === 0 && trailer === null)
+    const bodiless = requestHeaders[':method'] === 'HEAD' || (body.length === 0 && trailer === null)
     stream.respond(
       { ':status': status, ...headers },
       { endStream: bodiless, waitForTrailers: trailer !== null && !bodiless },
@@ -255,8 +258,8 @@ export class Http2Connection {
     if (!bodiless) stream.end(body)
   }
 
-  private endExchange(exchange: Exchange): void {
-    if (this.openExchanges.delete(exchange)) this.owner.trackBuffered(-exchange.bufferedBytes)
+  private endExchange(exchange: Http2Exchange): void {
+    if (this.openExchanges.delete(exchange)) this.owner.tryAddBufferedBytes(-exchange.bufferedBytes)
     exchange.bufferedBytes = 0
   }
 
@@ -264,29 +267,30 @@ export class Http2Connection {
    * Closes streams and the connection if they have timed out. Called once per second. `nearLimit` is true
    * when few connection slots are left.
    */
-  sweep(nowMs: number, nearLimit: boolean): void {
+  closeIfTimedOut(nowMs: number, nearLimit: boolean): void {
     const { owner, session, socket } = this
     if (this.closingSinceMs !== 0) {
-      if (nowMs - this.closingSinceMs > CLOSE_TIMEOUT_MS && this.openExchanges.size === 0) socket.destroy()
+      if (nowMs - this.closingSinceMs > CLOSE_AFTER_GOAWAY_MS && this.openExchanges.size === 0)
+        socket.destroy()
     }
     for (const exchange of this.openExchanges) {
-      if (exchange.respondedMs !== 0) {
-        if (nowMs - exchange.respondedMs < UNREAD_RESPONSE_TIMEOUT_MS) continue
-        owner.counts.sessionsTimedOut++
+      if (exchange.respondedAtMs !== 0) {
+        if (nowMs - exchange.respondedAtMs < UNREAD_RESPONSE_TIMEOUT_MS) continue
+        owner.httpCounters.sessionsTimedOut++
         socket.destroy()
         return
       }
-      if (exchange.complete || nowMs - exchange.sinceMs < FIRST_REQUEST_TIMEOUT_MS) continue
-      owner.counts.streamsTimedOut++
+      if (exchange.isRequestComplete || nowMs - exchange.openedAtMs < REQUEST_ARRIVAL_TIMEOUT_MS) continue
+      owner.httpCounters.streamsTimedOut++
       exchange.stream.close(constants.NGHTTP2_CANCEL)
     }
     if (this.openExchanges.size > 0 || this.closingSinceMs !== 0) return
     const timeoutMs = Math.min(
-      this.hasResponded ? IDLE_TIMEOUT_MS : FIRST_REQUEST_TIMEOUT_MS,
-      nearLimit ? NEAR_LIMIT_IDLE_MS : IDLE_TIMEOUT_MS,
+      this.hasResponded ? IDLE_TIMEOUT_MS : REQUEST_ARRIVAL_TIMEOUT_MS,
+      nearLimit ? IDLE_MS_NEAR_CONNECTION_LIMIT : IDLE_TIMEOUT_MS,
     )
     if (nowMs - this.lastActiveMs < timeoutMs) return
-    owner.counts.sessionsTimedOut++
+    owner.httpCounters.sessionsTimedOut++
     this.closingSinceMs = nowMs
     session.close()
   }

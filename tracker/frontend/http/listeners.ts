@@ -6,9 +6,9 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import { ListenError } from './common/listen-error.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
-const BACKLOG = 1024
+const LISTEN_BACKLOG = 1024
 /** Number of response bytes that Node buffers for a client before backpressure applies. */
-export const MAX_UNSENT_BYTES = 4096
+export const WRITE_HIGH_WATER_MARK_BYTES = 4096
 
 export class Listeners {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
@@ -18,7 +18,7 @@ export class Listeners {
   private readonly onConnection: (socket: Socket) => void
   private readonly servers: Server[] = []
   /** True while the sockets are closed and connections are refused. */
-  suspended = false
+  isRefusingConnections = false
   private reopening = false
 
   constructor(hosts: readonly string[], port: number, connected: (socket: Socket) => void) {
@@ -31,7 +31,7 @@ export class Listeners {
   async open(failed: (error: Error) => void): Promise<void> {
     for (const host of this.requestedHosts) {
       const server = createServer(
-        { allowHalfOpen: true, noDelay: true, highWaterMark: MAX_UNSENT_BYTES },
+        { allowHalfOpen: true, noDelay: true, highWaterMark: WRITE_HIGH_WATER_MARK_BYTES },
         this.onConnection,
       )
       try {
@@ -54,17 +54,20 @@ export class Listeners {
     const ipv6Only = host === '::' && this.requestedHosts.includes('0.0.0.0')
     return new Promise((resolve, reject) => {
       server.once('error', reject)
-      server.listen({ host, port: this.port, ipv6Only, backlog: BACKLOG }, () => {
+      server.listen({ host, port: this.port, ipv6Only, backlog: LISTEN_BACKLOG }, () => {
         server.off('error', reject)
         resolve()
       })
     })
   }
 
-  /** Starts refusing connections. Returns false if already suspended. */
-  suspend(): boolean {
-    if (this.suspended) return false
-    this.suspended = true
+  /**
+   * Closes the listening sockets, so that new connections are refused. Returns false if they are already
+   * closed.
+   */
+  stopListening(): boolean {
+    if (this.isRefusingConnections) return false
+    this.isRefusingConnections = true
     for (const server of this.servers) server.close()
     return true
   }
@@ -73,17 +76,17 @@ export class Listeners {
    * Accepts connections again. Returns false if there was nothing to resume, or if another program has taken
    * the port, in which case the caller should retry.
    */
-  async resume(): Promise<boolean> {
-    if (!this.suspended || this.reopening) return false
+  async resumeListening(): Promise<boolean> {
+    if (!this.isRefusingConnections || this.reopening) return false
     this.reopening = true
     try {
       for (const [i, server] of this.servers.entries())
         if (!server.listening) await this.listen(server, this.hosts[i]!)
-      this.suspended = false
+      this.isRefusingConnections = false
     } catch {
-      // A port could not be reopened. The listeners stay suspended, and the caller retries.
+      // Listening on the port again failed. Connections are still refused, and the caller retries later.
     }
     this.reopening = false
-    return !this.suspended
+    return !this.isRefusingConnections
   }
 }

@@ -5,57 +5,63 @@
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { allocate, limitsFor, type StoreBuffers } from '../../swarm/table/layout.ts'
+import { allocateTableBuffers, type StoreBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { APPLIED, type Outcome, OutcomeRing, REFUSED } from '../../threads/outcome.ts'
-import { type ProducerBuffers, producerBuffers } from '../../threads/producer.ts'
+import { APPLIED, type ChangeCommitResult, OutcomeRing, REFUSED } from '../../threads/outcome.ts'
+import { allocateFrontEndRings, type FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
-import { Control, controlBuffer, SERVING } from '../../threads/state.ts'
+import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../threads/state.ts'
 
 export const MEMBER_ID = 7
 
 export type LocalReplicaOptions = {
   readonly memoryBytes?: number
-  readonly details?: boolean
+  readonly storesPeerDetails?: boolean
   readonly settings?: Partial<Settings>
-  /** Maximum number of changes awaiting commit. Must be a power of two. */
-  readonly slots?: number
-  /** The cluster version to bootstrap with. Defaults to the newest one. */
+  /** Maximum number of announces that can wait for their commit. Must be a power of two. */
+  readonly maxPendingChanges?: number
+  /**
+   * The cluster version (the feature level of the Raft log format) to bootstrap with. Defaults to the newest
+   * one.
+   */
   readonly clusterVersion?: number
 }
 
 export class LocalReplica {
-  readonly buffers: StoreBuffers
+  readonly storeBuffers: StoreBuffers
   readonly store: Store
-  readonly controlBuffer = controlBuffer()
-  readonly control = new Control(this.controlBuffer)
-  readonly producer: ProducerBuffers
+  readonly controlBuffer = allocateSharedStateBuffer()
+  readonly control = new SharedReplicaState(this.controlBuffer)
+  readonly changeRingBuffers: FrontEndRingBuffers
   /** The commit result that this fake replica reports for swarm changes. With null, they stay pending. */
-  outcome: Outcome | null = APPLIED
-  private readonly changes: ChangeRing
-  private readonly refreshes: WordRing
-  private readonly outcomes: OutcomeRing
+  commitResultToReport: ChangeCommitResult | null = APPLIED
+  private readonly swarmChangeRing: ChangeRing
+  private readonly peerRefreshRing: WordRing
+  private readonly commitResultRing: OutcomeRing
   private readonly applier: EntryApplier
-  private readonly writer = new BatchWriter(1 << 20)
-  private readonly words = new Int32Array(4096)
+  private readonly batchWriter = new BatchWriter(1 << 20)
+  private readonly refreshScratchWords = new Int32Array(4096)
   private batchNumber = 0
-  private timeMs = 1000
+  private clusterTimeMs = 1000
   private running = true
   /** Resolves when the loop that applies changes has ended, after `stop`. */
-  private readonly ended: Promise<void>
+  private readonly applyLoopEnded: Promise<void>
 
   constructor(options: LocalReplicaOptions = {}) {
-    const limits = limitsFor(options.memoryBytes ?? 32 * 1024 * 1024, options.details ?? false)
-    this.buffers = allocate(limits, true)
-    this.store = new Store(this.buffers)
-    this.producer = producerBuffers(options.slots ?? 1024, 4096)
-    this.changes = new ChangeRing(this.producer.changes)
-    this.refreshes = new WordRing(this.producer.refreshes)
-    this.outcomes = new OutcomeRing(this.producer.outcomes)
-    this.applier = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
-    this.propose(
+    const limits = tableLimitsForMemory(
+      options.memoryBytes ?? 32 * 1024 * 1024,
+      options.storesPeerDetails ?? false,
+    )
+    this.storeBuffers = allocateTableBuffers(limits, true)
+    this.store = new Store(this.storeBuffers)
+    this.changeRingBuffers = allocateFrontEndRings(options.maxPendingChanges ?? 1024, 4096)
+    this.swarmChangeRing = new ChangeRing(this.changeRingBuffers.changeRingBuffer)
+    this.peerRefreshRing = new WordRing(this.changeRingBuffers.peerRefreshRingBuffer)
+    this.commitResultRing = new OutcomeRing(this.changeRingBuffers.commitResultRingBuffer)
+    this.applier = new EntryApplier(this.store, { onChangesApplied: () => {}, onBatch: () => {} })
+    this.applyEntry(
       bootstrapEntry({
         clusterId: '00112233445566778899aabbccddeeff',
         hashSeed: 12345,
@@ -66,56 +72,65 @@ export class LocalReplica {
         level: options.clusterVersion ?? MAX_CLUSTER_VERSION,
       }),
     )
-    this.control.setIntervalSeconds(1800)
+    this.control.setAnnounceIntervalSeconds(1800)
     this.control.setLeaseUntil(Number.POSITIVE_INFINITY)
     this.control.setState(SERVING)
-    this.ended = this.run()
+    this.applyLoopEnded = this.runApplyLoop()
   }
 
-  /** Mimics the replica thread's publish command (replica/thread/commands.ts). */
+  /**
+   * Fake of the replica thread's command that registers a torrent's name and size
+   * (replica/thread/commands.ts).
+   */
   readonly publish = async (record: Int32Array): Promise<'applied' | 'refused' | 'unknown' | 'early'> => {
     if (this.store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
-    if (this.outcome === REFUSED) return 'refused'
-    if (this.outcome !== APPLIED) return 'unknown'
-    this.writer.begin(MEMBER_ID, 1, ++this.batchNumber)
-    this.writer.addPublications(0, [record], 1)
-    this.propose(batchEntry(++this.timeMs, [this.writer.bytes()]))
+    if (this.commitResultToReport === REFUSED) return 'refused'
+    if (this.commitResultToReport !== APPLIED) return 'unknown'
+    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.batchNumber)
+    this.batchWriter.addPublications(0, [record], 1)
+    this.applyEntry(batchEntry(++this.clusterTimeMs, [this.batchWriter.bytes()]))
     return 'applied'
   }
 
-  propose(entry: Uint8Array): void {
+  applyEntry(entry: Uint8Array): void {
     this.applier.apply(entry)
   }
 
-  /** Advances cluster time, in entries of at most 2 s each. */
+  /** Advances the replicated clock by applying empty log entries, each at most 2 s after the previous one. */
   advanceTime(ms: number): void {
     for (let left = ms; left > 0; left -= 2000) {
-      this.timeMs += Math.min(left, 2000)
-      this.propose(batchEntry(this.timeMs, []))
+      this.clusterTimeMs += Math.min(left, 2000)
+      this.applyEntry(batchEntry(this.clusterTimeMs, []))
     }
   }
 
-  /** Applies the changes and refreshes that the front end has queued, and reports the result to it. */
-  runIteration(): void {
-    const refreshes = this.refreshes.drain(this.words, 0, this.words.length)
-    const count = this.outcome === null ? 0 : this.changes.available()
+  /**
+   * Applies the swarm changes and peer expiry refreshes that the front end has queued, and reports the
+   * result.
+   */
+  applyQueuedChanges(): void {
+    const refreshes = this.peerRefreshRing.drain(this.refreshScratchWords, 0, this.refreshScratchWords.length)
+    const count = this.commitResultToReport === null ? 0 : this.swarmChangeRing.readableCount()
     if (refreshes + count === 0) return
-    this.writer.begin(MEMBER_ID, 1, ++this.batchNumber)
-    if (refreshes > 0) this.writer.addRefreshes(0, this.words, refreshes)
-    const first = this.changes.head
-    const taken = this.outcome === APPLIED ? this.writer.addChanges(0, this.changes, first, count) : count
-    this.propose(batchEntry(++this.timeMs, [this.writer.bytes()]))
+    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.batchNumber)
+    if (refreshes > 0) this.batchWriter.addRefreshes(0, this.refreshScratchWords, refreshes)
+    const first = this.swarmChangeRing.head
+    const taken =
+      this.commitResultToReport === APPLIED
+        ? this.batchWriter.addChanges(0, this.swarmChangeRing, first, count)
+        : count
+    this.applyEntry(batchEntry(++this.clusterTimeMs, [this.batchWriter.bytes()]))
     if (taken === 0) return
-    this.changes.consume(taken)
-    this.outcomes.push(first, taken, this.outcome!)
-    this.outcomes.publish()
-    if (this.outcomes.clearSleepFlag()) Atomics.notify(this.outcomes.control, 32)
+    this.swarmChangeRing.markRecordsRead(taken)
+    this.commitResultRing.push(first, taken, this.commitResultToReport!)
+    this.commitResultRing.publishToFrontEnd()
+    if (this.commitResultRing.clearSleepFlag()) Atomics.notify(this.commitResultRing.control, 32)
   }
 
-  private async run(): Promise<void> {
+  private async runApplyLoop(): Promise<void> {
     while (this.running) {
-      const sleep = this.control.sleepReplica(1000)
-      this.runIteration()
+      const sleep = this.control.sleepReplicaThread(1000)
+      this.applyQueuedChanges()
       if (sleep.async) await sleep.value
       this.control.clearReplicaSleepFlag()
     }
@@ -123,8 +138,8 @@ export class LocalReplica {
 
   async stop(): Promise<void> {
     this.running = false
-    this.control.sleepReplica(0)
-    this.control.wakeReplica()
-    await this.ended
+    this.control.sleepReplicaThread(0)
+    this.control.wakeReplicaThread()
+    await this.applyLoopEnded
   }
 }

@@ -6,19 +6,19 @@ import { addressText } from './common/address.ts'
 import { parseProxyPreamble } from './proxy-protocol.ts'
 
 const REQUEST = 'GET / HTTP/1.1\r\n'
-const SIGNATURE = '0d0a0d0a000d0a515549540a'
+const V2_SIGNATURE_HEX = '0d0a0d0a000d0a515549540a'
 const v2Header = (hex: string): string =>
-  Buffer.from(`${SIGNATURE}${hex}`.replaceAll(' ', ''), 'hex').toString('latin1')
+  Buffer.from(`${V2_SIGNATURE_HEX}${hex}`.replaceAll(' ', ''), 'hex').toString('latin1')
 const IPV6_ADDRESSES_HEX = '20010db8000000000000000000000001 20010db8000000000000000000000002 1ae1 15b4'
 
 /**
  * Parses a PROXY header. Returns 'partial', 'malformed', or the client address followed by the remaining
  * bytes.
  */
-function read(text: string): string {
+function parseAndDescribe(text: string): string {
   const result = parseProxyPreamble(Buffer.from(text, 'latin1'))
   if (typeof result === 'string') return result
-  return `${result.client === null ? 'none' : addressText(result.client)}: ${result.rest.toString('latin1')}`
+  return `${result.client === null ? 'none' : addressText(result.client)}: ${result.bytesAfterHeader.toString('latin1')}`
 }
 
 const VALID_HEADERS: readonly (readonly [string, string])[] = [
@@ -32,11 +32,11 @@ const VALID_HEADERS: readonly (readonly [string, string])[] = [
 
 test('parses v1 and v2 headers and reports every truncated header as partial', () => {
   for (const [text, client] of VALID_HEADERS) {
-    assert.equal(read(text + REQUEST), `${client}: ${REQUEST}`)
-    for (let cut = 1; cut < text.length; cut++) assert.equal(read(text.slice(0, cut)), 'partial')
+    assert.equal(parseAndDescribe(text + REQUEST), `${client}: ${REQUEST}`)
+    for (let cut = 1; cut < text.length; cut++) assert.equal(parseAndDescribe(text.slice(0, cut)), 'partial')
   }
-  assert.equal(read(REQUEST), `none: ${REQUEST}`)
-  assert.equal(read('\r\nGET'), 'none: \r\nGET')
+  assert.equal(parseAndDescribe(REQUEST), `none: ${REQUEST}`)
+  assert.equal(parseAndDescribe('\r\nGET'), 'none: \r\nGET')
 })
 
 test('reports malformed headers instead of treating them as a request', () => {
@@ -45,15 +45,16 @@ test('reports malformed headers instead of treating them as a request', () => {
     'PROXY\n',
     'PROXY \n',
     `PROXY ${'x'.repeat(120)}`,
-    // A datagram header, an unknown command, an excessive length, and a length too short for the addresses.
+    // Invalid version 2 headers: UDP transport, an unknown command, an excessive length, and a length too
+    // short for the addresses.
     v2Header('21 12 000c c0000201 cb007105 1ae1 15b4'),
     v2Header('22 11 000c c0000201 cb007105 1ae1 15b4'),
     v2Header('21 11 ffff'),
     v2Header('21 11 0004 c0000201'),
   ]
-  for (const text of broken) assert.notEqual(read(text).split(':')[0], '192.0.2.1', text)
+  for (const text of broken) assert.notEqual(parseAndDescribe(text).split(':')[0], '192.0.2.1', text)
   assert.deepEqual(
-    broken.map(read).filter((result) => result !== 'malformed'),
+    broken.map(parseAndDescribe).filter((result) => result !== 'malformed'),
     ['none: PROXY\n'],
   )
 })

@@ -6,7 +6,7 @@ import type { Socket } from 'node:net'
 import { PROXY, ProxyHeader } from '@skep/wire/net/proxy-header.ts'
 import { type ClientAddress, clientAddressFromBytes, parseAddress } from './common/address.ts'
 
-/** Version 1 is one text line, such as `PROXY TCP4 192.0.2.1 203.0.113.5 6881 8168`. */
+/** A version 1 PROXY header is one text line, such as `PROXY TCP4 192.0.2.1 203.0.113.5 6881 8168`. */
 const V1_PREFIX = 'PROXY '
 const V1_MAX_BYTES = 107
 const V1_LINE = /^PROXY (?:TCP[46] (\S+) \S+ \d{1,5} \d{1,5}|UNKNOWN[^\r]*)\r\n/
@@ -15,14 +15,14 @@ const V1_LINE = /^PROXY (?:TCP[46] (\S+) \S+ \d{1,5} \d{1,5}|UNKNOWN[^\r]*)\r\n/
  * the remainder.
  */
 const V2_SIGNATURE = '\r\n\r\n\0\r\nQUIT\n'
-const V2_HEAD_BYTES = 16
+const V2_FIXED_HEADER_BYTES = 16
 const V2_MAX_BYTES = 4096
 
 /** `client` is null if there is no header or the header names no client, as in a proxy's own health check. */
-type ProxyPreamble = { readonly client: ClientAddress | null; readonly rest: Buffer }
+type ProxyPreamble = { readonly client: ClientAddress | null; readonly bytesAfterHeader: Buffer }
 type ParseResult = ProxyPreamble | 'partial' | 'malformed'
 
-const header = new ProxyHeader('stream')
+const v2HeaderParser = new ProxyHeader('stream')
 
 /**
  * Parses the first bytes of a connection. Returns 'partial' if more are needed and 'malformed' if the header
@@ -37,19 +37,20 @@ export function parseProxyPreamble(bytes: Buffer): ParseResult {
     const client = address === undefined ? null : parseAddress(address)
     return address !== undefined && client === null
       ? 'malformed'
-      : { client, rest: bytes.subarray(line.length) }
+      : { client, bytesAfterHeader: bytes.subarray(line.length) }
   }
   if (text.startsWith(V2_SIGNATURE)) {
-    if (bytes.length < V2_HEAD_BYTES) return 'partial'
-    const length = V2_HEAD_BYTES + bytes.readUInt16BE(14)
+    if (bytes.length < V2_FIXED_HEADER_BYTES) return 'partial'
+    const length = V2_FIXED_HEADER_BYTES + bytes.readUInt16BE(14)
     if (length > V2_MAX_BYTES) return 'malformed'
     if (bytes.length < length) return 'partial'
-    if (header.read(bytes, 0, length) !== length) return 'malformed'
-    const client = header.kind === PROXY ? clientAddressFromBytes(header.addresses.slice(0, 16)) : null
-    return { client, rest: bytes.subarray(length) }
+    if (v2HeaderParser.read(bytes, 0, length) !== length) return 'malformed'
+    const client =
+      v2HeaderParser.kind === PROXY ? clientAddressFromBytes(v2HeaderParser.addresses.slice(0, 16)) : null
+    return { client, bytesAfterHeader: bytes.subarray(length) }
   }
   if (V1_PREFIX.startsWith(text) || V2_SIGNATURE.startsWith(text)) return 'partial'
-  return { client: null, rest: bytes }
+  return { client: null, bytesAfterHeader: bytes }
 }
 
 /**
@@ -67,8 +68,8 @@ export function readProxyPreamble(socket: Socket, done: (preamble: ProxyPreamble
     const more = socket.read() as Buffer | null
     if (more === null) return
     bytes = Buffer.concat([bytes, more])
-    const read = parseProxyPreamble(bytes)
-    if (read !== 'partial') end(read === 'malformed' ? null : read)
+    const parseAndDescribe = parseProxyPreamble(bytes)
+    if (parseAndDescribe !== 'partial') end(parseAndDescribe === 'malformed' ? null : parseAndDescribe)
   }
   socket.on('readable', onReadable).once('end', onClosed).once('close', onClosed)
 }

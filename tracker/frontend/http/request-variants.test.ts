@@ -6,58 +6,65 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
-import { hash, query, setUp } from './client.case.ts'
+import { setUp, testAnnounceQuery, twentyBytesOf } from './client.case.ts'
 
-const { port, front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'] })
+const { port, frontEnd: front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'] })
 
-type Variant = {
-  readonly request: (method: string, target: string) => string
+type WayOfSending = {
+  readonly formatRequest: (method: string, target: string) => string
   /** If true, the client closes its sending side right after the request. */
-  readonly halfClosed?: boolean
-  readonly pieces?: number
+  readonly halfClosesAfterRequest?: boolean
+  readonly fragmentCount?: number
 }
-const closingHeaders = 'Host: t\r\nConnection: close\r\n\r\n'
-const VARIANTS: { readonly [name: string]: Variant } = {
-  fastPath: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${closingHeaders}` },
-  fragmented: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${closingHeaders}`, pieces: 7 },
+const hostAndCloseHeaders = 'Host: t\r\nConnection: close\r\n\r\n'
+const VARIANTS: { readonly [name: string]: WayOfSending } = {
+  fastPath: { formatRequest: (method, target) => `${method} ${target} HTTP/1.1\r\n${hostAndCloseHeaders}` },
+  fragmented: {
+    formatRequest: (method, target) => `${method} ${target} HTTP/1.1\r\n${hostAndCloseHeaders}`,
+    fragmentCount: 7,
+  },
   'half-closed': {
-    request: (method, target) => `${method} ${target} HTTP/1.1\r\n${closingHeaders}`,
-    halfClosed: true,
+    formatRequest: (method, target) => `${method} ${target} HTTP/1.1\r\n${hostAndCloseHeaders}`,
+    halfClosesAfterRequest: true,
   },
   'half-closed, without Connection: close': {
-    request: (method, target) => `${method} ${target} HTTP/1.1\r\nHost: t\r\n\r\n`,
-    halfClosed: true,
+    formatRequest: (method, target) => `${method} ${target} HTTP/1.1\r\nHost: t\r\n\r\n`,
+    halfClosesAfterRequest: true,
   },
   'with uncommon headers': {
-    request: (method, target) =>
-      `${method} ${target} HTTP/1.1\r\nX.Y!: z\r\nUpgrade: h2c\r\n${closingHeaders}`,
+    formatRequest: (method, target) =>
+      `${method} ${target} HTTP/1.1\r\nX.Y!: z\r\nUpgrade: h2c\r\n${hostAndCloseHeaders}`,
   },
-  'HTTP/1.0': { request: (method, target) => `${method} ${target} HTTP/1.0\r\n\r\n` },
+  'HTTP/1.0': { formatRequest: (method, target) => `${method} ${target} HTTP/1.0\r\n\r\n` },
   'HTTP/1.0, half-closed': {
-    request: (method, target) => `${method} ${target} HTTP/1.0\r\n\r\n`,
-    halfClosed: true,
+    formatRequest: (method, target) => `${method} ${target} HTTP/1.0\r\n\r\n`,
+    halfClosesAfterRequest: true,
   },
   'absolute form': {
-    request: (method, target) => `${method} http://t:1${target} HTTP/1.1\r\n${closingHeaders}`,
+    formatRequest: (method, target) => `${method} http://t:1${target} HTTP/1.1\r\n${hostAndCloseHeaders}`,
   },
   'uppercase absolute form, HTTP/1.0': {
-    request: (method, target) => `${method} HTTPS://t${target} HTTP/1.0\r\nHost: other\r\n\r\n`,
+    formatRequest: (method, target) => `${method} HTTPS://t${target} HTTP/1.0\r\nHost: other\r\n\r\n`,
   },
   'after an empty line': {
-    request: (method, target) => `\r\n${method} ${target} HTTP/1.1\r\n${closingHeaders}`,
+    formatRequest: (method, target) => `\r\n${method} ${target} HTTP/1.1\r\n${hostAndCloseHeaders}`,
   },
   'needlessly percent-encoded path': {
-    request: (method, target) =>
-      `${method} ${target.replace(/^\/([a-z])/, (_, c: string) => `/%${c.charCodeAt(0).toString(16)}`)} HTTP/1.1\r\n${closingHeaders}`,
+    formatRequest: (method, target) =>
+      `${method} ${target.replace(/^\/([a-z])/, (_, c: string) => `/%${c.charCodeAt(0).toString(16)}`)} HTTP/1.1\r\n${hostAndCloseHeaders}`,
   },
   'pipelined after another request': {
-    request: (method, target) =>
-      `GET /livez HTTP/1.1\r\nHost: t\r\n\r\n${method} ${target} HTTP/1.1\r\n${closingHeaders}`,
+    formatRequest: (method, target) =>
+      `GET /livez HTTP/1.1\r\nHost: t\r\n\r\n${method} ${target} HTTP/1.1\r\n${hostAndCloseHeaders}`,
   },
 }
 
 /** Sends a request and returns the last response once the server has closed the connection. */
-async function send({ request, halfClosed, pieces = 1 }: Variant, method: string, target: string) {
+async function send(
+  { formatRequest, halfClosesAfterRequest, fragmentCount = 1 }: WayOfSending,
+  method: string,
+  target: string,
+) {
   const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true })
   let got = ''
   socket.on('data', (chunk) => {
@@ -65,13 +72,13 @@ async function send({ request, halfClosed, pieces = 1 }: Variant, method: string
   })
   await once(socket, 'connect')
   socket.setNoDelay(true)
-  const text = request(method, target)
-  const size = Math.ceil(text.length / pieces)
+  const text = formatRequest(method, target)
+  const size = Math.ceil(text.length / fragmentCount)
   for (let at = 0; at < text.length; at += size) {
     socket.write(text.slice(at, at + size), 'latin1')
     await new Promise((resolve) => setImmediate(resolve))
   }
-  if (halfClosed) socket.end()
+  if (halfClosesAfterRequest) socket.end()
   await once(socket, 'end')
   socket.destroy()
   const last = got.slice(got.lastIndexOf('HTTP/1.1 '))
@@ -79,20 +86,22 @@ async function send({ request, halfClosed, pieces = 1 }: Variant, method: string
   return { status: Number(last.slice(9, 12)), head: head!, body: rest.join('\r\n\r\n') }
 }
 
-const announce = (n: number, more = '') => `/announce?${query(n, { infoHash: hash(50) })}${more}`
+const announceTarget = (n: number, more = '') =>
+  `/announce?${testAnnounceQuery(n, { infoHash: twentyBytesOf(50) })}${more}`
 const minimalAnnounce = `/announce?info_hash=${'%33'.repeat(20)}&peer_id=${'a'.repeat(20)}&port=7001`
-const scrape = (count: number) => `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => hash(i)))}`
-const stoppedAnnounce = announce(9, '&event=%73topped')
+const scrapeTarget = (count: number) =>
+  `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => twentyBytesOf(i)))}`
+const stoppedAnnounce = announceTarget(9, '&event=%73topped')
 
 /** Each case has a name, a method, a target, the expected status and a pattern for the body. */
-const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
-  ['a join', 'GET', announce(1), 200, /10:incompletei[1-9]\d*e/],
+const REQUEST_CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
+  ['a first announce', 'GET', announceTarget(1), 200, /10:incompletei[1-9]\d*e/],
   ['a percent-encoded event=stopped', 'GET', stoppedAnnounce, 200, /5:peers0:/],
   ['an empty left', 'GET', `${minimalAnnounce}&left=`, 200, /8:completei0e.*10:incompletei1e/],
   ['a non-numeric left', 'GET', `${minimalAnnounce}&left=all`, 200, /8:completei0e.*10:incompletei1e/],
   ['no left', 'GET', minimalAnnounce, 200, /8:completei0e.*10:incompletei1e/],
-  ['port 0', 'GET', announce(0, '&port=0'), 200, /8:intervali/],
-  ['an invalid port', 'GET', announce(1, '&port=x'), 200, /failure reason.*port must be/],
+  ['port 0', 'GET', announceTarget(0, '&port=0'), 200, /8:intervali/],
+  ['an invalid port', 'GET', announceTarget(1, '&port=x'), 200, /failure reason.*port must be/],
   ['no query', 'GET', '/announce', 200, /failure reason.*info_hash is missing/],
   ['an empty query', 'GET', '/announce?', 200, /failure reason.*info_hash is missing/],
   ['a short hash', 'GET', '/announce?info_hash=abc', 200, /failure reason.*20 bytes/],
@@ -104,11 +113,11 @@ const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
     200,
     /20:(.\xff){10}d8:complete/,
   ],
-  ['a scrape', 'GET', scrape(1), 200, /^d5:filesd20:\0{20}d8:complete/],
-  ['a scrape of 100 torrents', 'GET', scrape(100), 200, /20:c{20}d8:complete/],
+  ['a scrape', 'GET', scrapeTarget(1), 200, /^d5:filesd20:\0{20}d8:complete/],
+  ['a scrape of 100 torrents', 'GET', scrapeTarget(100), 200, /20:c{20}d8:complete/],
   ['a disabled full scrape', 'GET', '/scrape', 200, /failure reason.*full scrape/],
-  ['HEAD of an announce', 'HEAD', announce(1), 405, /^$/],
-  ['POST of an announce', 'POST', announce(1), 405, /not allowed for this path/],
+  ['HEAD of an announce', 'HEAD', announceTarget(1), 405, /^$/],
+  ['POST of an announce', 'POST', announceTarget(1), 405, /not allowed for this path/],
   ['DELETE of a page', 'DELETE', '/stats', 405, /not allowed for this path/],
   [
     'a tracker request at /',
@@ -120,7 +129,7 @@ const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   [
     'a tracker request at another path',
     'GET',
-    `/x/announce?${query(1)}`,
+    `/x/announce?${testAnnounceQuery(1)}`,
     200,
     /failure reason.*ends in \/announce/,
   ],
@@ -135,8 +144,8 @@ const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   ['a target that is too long', 'GET', `/announce?${'a'.repeat(9000)}`, 414, /longer than/],
 ]
 for (const [variantName, variant] of Object.entries(VARIANTS))
-  for (const [name, method, target, status, pattern] of CASES)
-    test(`${variantName}: ${name}`, async () => {
+  for (const [name, method, target, status, pattern] of REQUEST_CASES)
+    test(`gives the expected status and body for ${name}, sent as: ${variantName}`, async () => {
       const { status: got, head, body } = await send(variant, method, target)
       assert.equal(got, status, head + body)
       if (got === 414) return
@@ -147,15 +156,15 @@ for (const [variantName, variant] of Object.entries(VARIANTS))
     })
 
 test('a half-closed client gets the response to an announce that awaited commit', async () => {
-  replica.outcome = null
-  const pending = send(VARIANTS['half-closed']!, 'GET', announce(8))
+  replica.commitResultToReport = null
+  const pending = send(VARIANTS['half-closed']!, 'GET', announceTarget(8))
   while (front.counters().pendingNow === 0) await new Promise((resolve) => setImmediate(resolve))
-  replica.outcome = 1
-  replica.runIteration()
+  replica.commitResultToReport = 1
+  replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
 })
 
-const MALFORMED: readonly (readonly [string, string, number])[] = [
+const MALFORMED_REQUESTS: readonly (readonly [string, string, number])[] = [
   ['text', 'nonsense\r\n\r\n', 400],
   ['TLS', '\x16\x03\x01\x02\x00\x01\x00\x01', 400],
   ['a bare line feed', 'GET /livez HTTP/1.1\nHost: t\n\n', 400],
@@ -173,19 +182,24 @@ const MALFORMED: readonly (readonly [string, string, number])[] = [
   ['an endless head', `GET /livez HTTP/1.1\r\nHost: t\r\nA: ${'a'.repeat(17_000)}`, 431],
   ['an incomplete request', 'GET /livez HTTP/1.1\r\nHos', 400],
 ]
-for (const [name, text, status] of MALFORMED)
+for (const [name, text, status] of MALFORMED_REQUESTS)
   test(`rejects a malformed request and closes the connection: ${name}`, async () => {
-    const variant: Variant = { request: () => text, halfClosed: name === 'an incomplete request' }
+    const variant: WayOfSending = {
+      formatRequest: () => text,
+      halfClosesAfterRequest: name === 'an incomplete request',
+    }
     const { status: got, head } = await send(variant, '', '')
     assert.equal(got, status)
     assert.match(head, /Connection: close/)
   })
 
 test('does not parse a request body as the next request', async () => {
-  const inner = `GET ${announce(1)} HTTP/1.1\r\nHost: t\r\n\r\n`
+  const inner = `GET ${announceTarget(1)} HTTP/1.1\r\nHost: t\r\n\r\n`
   const before = front.counters().announces
   for (const length of [`Content-Length: ${inner.length}`, 'Transfer-Encoding: chunked']) {
-    const variant: Variant = { request: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}` }
+    const variant: WayOfSending = {
+      formatRequest: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}`,
+    }
     const { status, head } = await send(variant, '', '')
     assert.equal(status, 200)
     assert.match(head, /Connection: close/)

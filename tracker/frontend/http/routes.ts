@@ -16,14 +16,14 @@ const TRACKER_ROUTE = /^(\/t\/([^/]*))?\/(announce|scrape)$/
  * Matches the agent relay path (wire/agent/agent-relay.ts), optionally prefixed by `/t/PASSKEY`. Returns null
  * for any other path.
  */
-export function matchRelayRoute(path: string): { readonly passkey: string | null } | null {
-  const found = RELAY_ROUTE.exec(path)
+export function matchAgentRelayRoute(path: string): { readonly passkey: string | null } | null {
+  const found = AGENT_RELAY_ROUTE.exec(path)
   return found === null ? null : { passkey: found[2] ?? null }
 }
-const RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
+const AGENT_RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
 
 /** Appends the passkey from the path to the query. It overrides an earlier `t` parameter. */
-export const withPasskey = (query: string, passkey: string | null): string =>
+export const appendPasskeyToQuery = (query: string, passkey: string | null): string =>
   passkey === null ? query : `${query}&t=${passkey}`
 
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?#]+)\/?/i

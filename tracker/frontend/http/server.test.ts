@@ -11,31 +11,31 @@ import {
   scrapeQuery,
   strictAnnounceReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import { accessEntry } from '../../swarm/entries/entry.ts'
-import { DENY } from '../../swarm/table/access.ts'
+import { accessListChangeEntry } from '../../swarm/entries/entry.ts'
+import { DENY_LIST } from '../../swarm/table/access.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { SERVING, WAITING } from '../../threads/state.ts'
 import {
   announce,
-  announceFailure,
+  expectAnnounceFailure,
   get,
-  hash,
   peerPorts,
-  query,
   scrape,
   setUp,
+  testAnnounceQuery,
+  twentyBytesOf,
   waitUntil,
 } from './client.case.ts'
 
-// The package has no type declarations.
+// The `bencode` npm package has no type declarations, so its type is written out here.
 const referenceBencode: { decode(bytes: Uint8Array): Record<string, unknown> } = (
   await import('bencode' as string)
 ).default
 
 const sharedSetup = await setUp(null)
 
-test('counts a new peer in its own response but omits it from the peer list', async () => {
-  const overrides = { infoHash: hash(11) }
+test('an announcing peer is included in the seeder and leecher counts of its response, but not in the peer list', async () => {
+  const overrides = { infoHash: twentyBytesOf(11) }
   const first = await announce(sharedSetup, 1, overrides)
   assert.deepEqual([first.complete, first.incomplete, first.peers.length], [0, 1, 0])
   const second = await announce(sharedSetup, 2, { ...overrides, left: 0 })
@@ -48,47 +48,47 @@ test('counts a new peer in its own response but omits it from the peer list', as
 })
 
 test('the completed and stopped events update the swarm counts, and a stopping peer gets no peers', async () => {
-  const overrides = { infoHash: hash(12) }
+  const overrides = { infoHash: twentyBytesOf(12) }
   await announce(sharedSetup, 1, overrides)
   await announce(sharedSetup, 2, overrides)
   const done = await announce(sharedSetup, 1, { ...overrides, left: 0, event: 'completed' })
   assert.deepEqual([done.complete, done.incomplete, done.downloaded], [1, 1, 1])
   const gone = await announce(sharedSetup, 2, { ...overrides, event: 'stopped' })
   assert.deepEqual([gone.complete, gone.incomplete, gone.peers.length], [1, 0, 0])
-  const { files } = await scrape(sharedSetup.port, hash(12), hash(13))
+  const { files } = await scrape(sharedSetup.port, twentyBytesOf(12), twentyBytesOf(13))
   assert.deepEqual(files.get('0c'.repeat(20)), { complete: 1, downloaded: 1, incomplete: 0 })
   assert.deepEqual(files.get('0d'.repeat(20)), { complete: 0, downloaded: 0, incomplete: 0 })
 })
 
 test('an independent bencode decoder reads announce and scrape responses', async () => {
-  const overrides = { infoHash: hash(14) }
+  const overrides = { infoHash: twentyBytesOf(14) }
   await announce(sharedSetup, 1, overrides)
   const compact = referenceBencode.decode(
-    (await get(sharedSetup.port, `/announce?${query(2, overrides)}`)).body,
+    (await get(sharedSetup.port, `/announce?${testAnnounceQuery(2, overrides)}`)).body,
   )
   assert.deepEqual([...(compact.peers as Uint8Array)], [127, 0, 0, 1, 7001 >> 8, 7001 & 255])
   const list = referenceBencode.decode(
-    (await get(sharedSetup.port, `/announce?${query(2, { ...overrides, compact: false })}`)).body,
+    (await get(sharedSetup.port, `/announce?${testAnnounceQuery(2, { ...overrides, compact: false })}`)).body,
   )
   const [peer] = list.peers as { ip: Uint8Array; port: number }[]
   assert.deepEqual([Buffer.from(peer!.ip).toString(), peer!.port], ['127.0.0.1', 7001])
   const counts = referenceBencode.decode(
-    (await get(sharedSetup.port, `/scrape?${scrapeQuery([hash(14)])}`)).body,
+    (await get(sharedSetup.port, `/scrape?${scrapeQuery([twentyBytesOf(14)])}`)).body,
   )
   assert.deepEqual(Object.values(counts.files as object), [{ complete: 0, downloaded: 0, incomplete: 2 }])
 })
 
 test("honors numwant up to the cluster's maximum", async (t) => {
   const setup = await setUp(t, {}, { settings: { numwantDefault: 3, numwantMax: 5 } })
-  for (let n = 1; n <= 8; n++) await announce(setup, n, { infoHash: hash(2) })
+  for (let n = 1; n <= 8; n++) await announce(setup, n, { infoHash: twentyBytesOf(2) })
   const count = async (numwant?: number) =>
-    (await announce(setup, 1, { infoHash: hash(2), ...(numwant === undefined ? {} : { numwant }) })).peers
-      .length
+    (await announce(setup, 1, { infoHash: twentyBytesOf(2), ...(numwant === undefined ? {} : { numwant }) }))
+      .peers.length
   assert.deepEqual([await count(0), await count(2), await count(), await count(100)], [0, 2, 3, 5])
 })
 
 test('includes peer IDs in dictionary responses if they are stored and no_peer_id is not set', async (t) => {
-  const setup = await setUp(t, { hosts: ['127.0.0.1', '::1'] }, { details: true })
+  const setup = await setUp(t, { hosts: ['127.0.0.1', '::1'] }, { storesPeerDetails: true })
   await announce(setup, 1)
   await announce(setup, 2, {}, { host: '::1' })
   const list = await announce(setup, 3, { compact: false })
@@ -114,49 +114,56 @@ test('stores IPv6 clients as IPv6 peers and IPv4-mapped clients as IPv4 peers', 
   ])
 })
 
-test('listens on both wildcard addresses with one port', async (t) => {
+test('listens on 0.0.0.0 and :: with the same port number', async (t) => {
   const setup = await setUp(t, { hosts: ['0.0.0.0', '::'] })
-  assert.deepEqual(setup.front.hosts, ['0.0.0.0', '::'])
+  assert.deepEqual(setup.frontEnd.hosts, ['0.0.0.0', '::'])
   await announce(setup, 1, {}, { host: '127.0.0.1' })
   assert.equal((await announce(setup, 2, {}, { host: '::1' })).peers.length, 1)
 })
 
 test('responds to malformed requests with a failure reason', async () => {
-  assert.match((await announceFailure(sharedSetup.port, '/announce')).reason, /info_hash is missing/)
+  assert.match((await expectAnnounceFailure(sharedSetup.port, '/announce')).reason, /info_hash is missing/)
   assert.match(
-    (await announceFailure(sharedSetup.port, `/announce?${query(1, { port: 65536 })}`)).reason,
+    (await expectAnnounceFailure(sharedSetup.port, `/announce?${testAnnounceQuery(1, { port: 65536 })}`))
+      .reason,
     /port/,
   )
-  assert.match((await announceFailure(sharedSetup.port, '/scrape')).reason, /full scrape is disabled/)
-  const reply = await announceFailure(sharedSetup.port, '/announce?info_hash=abc')
+  assert.match((await expectAnnounceFailure(sharedSetup.port, '/scrape')).reason, /full scrape is disabled/)
+  const reply = await expectAnnounceFailure(sharedSetup.port, '/announce?info_hash=abc')
   assert.match(reply.reason, /20 bytes/)
   assert.equal(reply.intervalSeconds, 1800)
 })
 
 test('rejects an announce for a denied torrent and tells the client when to retry', async (t) => {
   const setup = await setUp(t)
-  setup.replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
-  const reply = await announceFailure(setup.port, `/announce?${query(1, { infoHash: hash(5) })}`)
+  setup.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  const reply = await expectAnnounceFailure(
+    setup.port,
+    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(5) })}`,
+  )
   assert.equal(reply.reason, 'info_hash not allowed')
   assert.equal(reply.retryIn, 60)
-  await announce(setup, 1, { infoHash: hash(6) })
+  await announce(setup, 1, { infoHash: twentyBytesOf(6) })
 })
 
-test('rejects a pending announce whose torrent gets denied, but still removes a stopping peer', async (t) => {
+test('after a torrent is put on the deny list, rejects an announce that awaited commit, but still removes a stopping peer', async (t) => {
   const setup = await setUp(t)
-  const { replica, front, port } = setup
-  const overrides = { infoHash: hash(5) }
+  const { replica, frontEnd, port } = setup
+  const overrides = { infoHash: twentyBytesOf(5) }
   await announce(setup, 1, overrides)
-  replica.outcome = null
-  const pending = announceFailure(port, `/announce?${query(2, overrides)}`)
-  await waitUntil(() => front.counters().pendingNow === 1)
-  replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
-  replica.outcome = APPLIED
-  replica.runIteration()
+  replica.commitResultToReport = null
+  const pending = expectAnnounceFailure(port, `/announce?${testAnnounceQuery(2, overrides)}`)
+  await waitUntil(() => frontEnd.counters().pendingNow === 1)
+  replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  replica.commitResultToReport = APPLIED
+  replica.applyQueuedChanges()
   assert.equal((await pending).reason, 'info_hash not allowed')
-  const left = await announceFailure(port, `/announce?${query(1, { ...overrides, event: 'stopped' })}`)
+  const left = await expectAnnounceFailure(
+    port,
+    `/announce?${testAnnounceQuery(1, { ...overrides, event: 'stopped' })}`,
+  )
   assert.equal(left.reason, 'info_hash not allowed')
-  assert.equal(replica.store.counter('leaves'), 1)
+  assert.equal(replica.store.readCounter('leaves'), 1)
 })
 
 test('sends every announce with an event through the Raft log, because the local table may be stale', async (t) => {
@@ -164,35 +171,38 @@ test('sends every announce with an event through the Raft log, because the local
   for (const event of ['stopped', 'started', 'started', 'completed', 'completed'] as const)
     await announce(setup, 1, { event, left: event === 'completed' ? 0 : 1 })
   await announce(setup, 1, { event: '', left: 0 })
-  assert.equal(setup.front.counters().pending, 5)
-  assert.deepEqual([setup.replica.store.counter('joins'), setup.replica.store.counter('completions')], [1, 1])
+  assert.equal(setup.frontEnd.counters().pending, 5)
+  assert.deepEqual(
+    [setup.replica.store.readCounter('joins'), setup.replica.store.readCounter('completions')],
+    [1, 1],
+  )
 })
 
-test('rejects private addresses when they are disabled', async (t) => {
+test('rejects an announce from a private IP address when allowPrivate is off', async (t) => {
   const setup = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
-  const { reason } = await announceFailure(setup.port, `/announce?${query(1)}`)
+  const { reason } = await expectAnnounceFailure(setup.port, `/announce?${testAnnounceQuery(1)}`)
   assert.equal(reason, '127.0.0.1 is a private IP address, which this tracker does not accept')
-  assert.equal(setup.front.counters().refusedAddress, 1)
+  assert.equal(setup.frontEnd.counters().refusedAddress, 1)
 })
 
 test('uses X-Forwarded-For from a trusted proxy and ignores it from other clients', async (t) => {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'] })
   const via = (address: string) => ({ headers: { 'X-Forwarded-For': address } })
-  const direct = await announce(sharedSetup, 1, { infoHash: hash(15) }, via('198.18.0.1'))
+  const direct = await announce(sharedSetup, 1, { infoHash: twentyBytesOf(15) }, via('198.18.0.1'))
   assert.equal(externalIpText(direct.externalIp!), '127.0.0.1')
-  const claimed = await get(sharedSetup.port, `/announce?${query(2)}&ip=8.8.8.8`)
+  const claimed = await get(sharedSetup.port, `/announce?${testAnnounceQuery(2)}&ip=8.8.8.8`)
   assert.equal(externalIpText((strictAnnounceReply(claimed.body) as AnnounceReply).externalIp!), '127.0.0.1')
   const client = await announce(setup, 1, {}, via('1.1.1.1, 8.8.4.4, 127.0.0.9'))
   assert.equal(externalIpText(client.externalIp!), '8.8.4.4')
   assert.deepEqual((await announce(setup, 2, {}, via('8.8.4.5'))).peers, [{ address: '8.8.4.4', port: 7001 }])
-  const bogon = await announceFailure(setup.port, `/announce?${query(4)}`, via('0.1.2.3'))
+  const bogon = await expectAnnounceFailure(setup.port, `/announce?${testAnnounceQuery(4)}`, via('0.1.2.3'))
   assert.equal(bogon.reason, '0.1.2.3 is not a valid peer address')
 })
 
 test('returns all torrents in a full scrape when that is enabled', async (t) => {
   const setup = await setUp(t, { fullScrape: true })
-  await announce(setup, 1, { infoHash: hash(2) })
-  await announce(setup, 1, { infoHash: hash(3), left: 0 })
+  await announce(setup, 1, { infoHash: twentyBytesOf(2) })
+  await announce(setup, 1, { infoHash: twentyBytesOf(3), left: 0 })
   const { files } = await scrape(setup.port)
   assert.deepEqual(
     [...files].map(([name, { complete, incomplete }]) => [name.slice(0, 2), complete, incomplete]),
@@ -205,34 +215,37 @@ test('returns all torrents in a full scrape when that is enabled', async (t) => 
 
 test('returns 503 with a retry time for temporary failures, including a full disk', async (t) => {
   const { replica, port } = await setUp(t)
-  replica.outcome = REFUSED
+  replica.commitResultToReport = REFUSED
   assert.match(
-    (await announceFailure(port, `/announce?${query(1)}`, {}, 503)).reason,
+    (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(1)}`, {}, 503)).reason,
     /cannot store this now/,
   )
-  replica.outcome = UNKNOWN
-  const unknown = await get(port, `/announce?${query(1)}`)
+  replica.commitResultToReport = UNKNOWN
+  const unknown = await get(port, `/announce?${testAnnounceQuery(1)}`)
   assert.deepEqual([unknown.status, unknown.headers['retry-after']], [503, '5'])
   const { retryIn, intervalSeconds } = strictAnnounceReply(unknown.body) as FailureReply
   assert.deepEqual([retryIn, intervalSeconds], [1, 60])
-  replica.outcome = APPLIED
+  replica.commitResultToReport = APPLIED
   replica.control.setDiskFull(true)
   assert.match(
-    (await announceFailure(port, `/announce?${query(2)}`, {}, 503)).reason,
+    (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(2)}`, {}, 503)).reason,
     /cannot store this now/,
   )
 })
 
 test('sets an interval of at least 1800 s on permanent failures', async (t) => {
   const { replica, port } = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
-  replica.control.setIntervalSeconds(60)
-  replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
-  for (const path of ['/announce', `/announce?${query(1)}`, '/scrape'])
-    assert.equal((await announceFailure(port, path)).intervalSeconds, 1800)
+  replica.control.setAnnounceIntervalSeconds(60)
+  replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  for (const path of ['/announce', `/announce?${testAnnounceQuery(1)}`, '/scrape'])
+    assert.equal((await expectAnnounceFailure(port, path)).intervalSeconds, 1800)
   const open = await setUp(t)
-  open.replica.control.setIntervalSeconds(7200)
-  open.replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
-  const denied = await announceFailure(open.port, `/announce?${query(1, { infoHash: hash(5) })}`)
+  open.replica.control.setAnnounceIntervalSeconds(7200)
+  open.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  const denied = await expectAnnounceFailure(
+    open.port,
+    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(5) })}`,
+  )
   assert.equal(denied.intervalSeconds, 7200)
 })
 
@@ -240,7 +253,7 @@ test('omits the minimum interval when it is configured as 0', async (t) => {
   const setup = await setUp(t, { minIntervalSeconds: 0 })
   const reply = await announce(setup, 1)
   assert.equal(reply.minIntervalSeconds, undefined)
-  assert.equal((await scrape(setup.port, hash(1))).minRequestIntervalSeconds, undefined)
+  assert.equal((await scrape(setup.port, twentyBytesOf(1))).minRequestIntervalSeconds, undefined)
 })
 
 test('returns peers to a client with port 0 but does not store it', async (t) => {
@@ -250,80 +263,89 @@ test('returns peers to a client with port 0 but does not store it', async (t) =>
     const portless = await announce(setup, 2, { port: 0 }, { headers: headers as Record<string, string> })
     assert.deepEqual([portless.incomplete, peerPorts(portless)], [1, [7001]])
     assert.deepEqual(peerPorts(await announce(setup, 2, { port: 0, event: 'stopped' })), [])
-    assert.equal((await announce(setup, 3, { port: 0, infoHash: hash(9) })).incomplete, 0)
+    assert.equal((await announce(setup, 3, { port: 0, infoHash: twentyBytesOf(9) })).incomplete, 0)
   }
   assert.deepEqual(peerPorts(await announce(setup, 1)), [])
   assert.equal(setup.replica.store.torrentCount, 1)
 })
 
 test('times out an announce that waits for its commit, and frees its slot when the commit result arrives', async (t) => {
-  const { replica, port, front } = await setUp(t, { requestTimeoutMs: 100 }, { slots: 1 })
-  replica.outcome = null
-  assert.equal((await get(port, `/announce?${query(1)}`)).status, 503)
-  assert.match((await announceFailure(port, `/announce?${query(2)}`, {}, 503)).reason, /busy/)
-  assert.deepEqual([front.counters().pendingTimedOut, front.counters().pendingFull], [1, 1])
-  replica.outcome = APPLIED
-  replica.runIteration()
-  await waitUntil(() => front.counters().pendingNow === 0)
+  const { replica, port, frontEnd } = await setUp(t, { requestTimeoutMs: 100 }, { maxPendingChanges: 1 })
+  replica.commitResultToReport = null
+  assert.equal((await get(port, `/announce?${testAnnounceQuery(1)}`)).status, 503)
+  assert.match(
+    (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(2)}`, {}, 503)).reason,
+    /busy/,
+  )
+  assert.deepEqual([frontEnd.counters().pendingTimedOut, frontEnd.counters().pendingFull], [1, 1])
+  replica.commitResultToReport = APPLIED
+  replica.applyQueuedChanges()
+  await waitUntil(() => frontEnd.counters().pendingNow === 0)
   assert.deepEqual(peerPorts(await announce({ port }, 2)), [7001])
 })
 
 test('without a leader, queues a bounded number of requests and serves them once there is one', async (t) => {
-  const { replica, port, front } = await setUp(t, { maxWaiting: 2 })
+  const { replica, port, frontEnd } = await setUp(t, { maxAwaitingLeader: 2 })
   replica.control.setState(WAITING)
   const first = announce({ port }, 1)
-  const second = scrape(port, hash(1))
-  await waitUntil(() => front.counters().waitingNow === 2)
-  assert.match((await announceFailure(port, `/announce?${query(3)}`, {}, 503)).reason, /no leader/)
+  const second = scrape(port, twentyBytesOf(1))
+  await waitUntil(() => frontEnd.counters().waitingNow === 2)
+  assert.match(
+    (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(3)}`, {}, 503)).reason,
+    /no leader/,
+  )
   assert.equal((await get(port, '/livez')).status, 200)
   replica.control.setState(SERVING)
   assert.equal((await first).incomplete, 1)
   assert.equal((await second).files.size, 1)
-  assert.equal(front.counters().announces, 2)
+  assert.equal(frontEnd.counters().announces, 2)
 })
 
 test('returns 503 if no leader appears in time', async (t) => {
   const { replica, port } = await setUp(t, { requestTimeoutMs: 100 })
   replica.control.setState(WAITING)
-  assert.match((await announceFailure(port, `/announce?${query(1)}`, {}, 503)).reason, /no leader/)
+  assert.match(
+    (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(1)}`, {}, 503)).reason,
+    /no leader/,
+  )
 })
 
 test('delays requests while the read lease is expired', async (t) => {
-  const { replica, port, front } = await setUp(t)
+  const { replica, port, frontEnd } = await setUp(t)
   replica.control.setLeaseUntil(1)
   const pending = announce({ port }, 1)
-  await waitUntil(() => front.counters().waitingNow === 1)
+  await waitUntil(() => frontEnd.counters().waitingNow === 1)
   replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
   await pending
 })
 
 test('stores an announce even if its client disconnects before the commit', async (t) => {
-  const { replica, port, front } = await setUp(t)
-  replica.outcome = null
+  const { replica, port, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
   const socket = connect(port, '127.0.0.1')
-  socket.write(`GET /announce?${query(1)} HTTP/1.1\r\nHost: t\r\n\r\n`)
-  await waitUntil(() => front.counters().pendingNow === 1)
+  socket.write(`GET /announce?${testAnnounceQuery(1)} HTTP/1.1\r\nHost: t\r\n\r\n`)
+  await waitUntil(() => frontEnd.counters().pendingNow === 1)
   socket.resetAndDestroy()
-  await waitUntil(() => front.counters().connectionsNow === 0)
-  replica.outcome = APPLIED
-  replica.runIteration()
-  await waitUntil(() => front.counters().clientDisconnected === 1)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
+  replica.commitResultToReport = APPLIED
+  replica.applyQueuedChanges()
+  await waitUntil(() => frontEnd.counters().clientDisconnected === 1)
   assert.deepEqual(peerPorts(await announce({ port }, 2)), [7001])
 })
 
 test('on shutdown, completes pending requests and rejects new ones', async (t) => {
-  const { replica, port, front } = await setUp(t)
-  replica.outcome = null
+  const { replica, port, frontEnd } = await setUp(t)
+  replica.commitResultToReport = null
   const pending = announce({ port }, 1)
-  await waitUntil(() => front.counters().pendingNow === 1)
+  await waitUntil(() => frontEnd.counters().pendingNow === 1)
   const keepAlive = connect(port, '127.0.0.1')
-  await waitUntil(() => front.counters().connectionsNow === 2)
-  const stopped = front.stop()
-  keepAlive.write(`GET /announce?${query(2)} HTTP/1.1\r\nHost: t\r\n\r\n`)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 2)
+  const stopped = frontEnd.stop()
+  keepAlive.write(`GET /announce?${testAnnounceQuery(2)} HTTP/1.1\r\nHost: t\r\n\r\n`)
   const [refusal] = (await once(keepAlive, 'data')) as [Buffer]
   assert.match(refusal.toString('latin1'), /503 [\s\S]*tracker is stopping/)
-  replica.outcome = APPLIED
-  replica.runIteration()
+  replica.commitResultToReport = APPLIED
+  replica.applyQueuedChanges()
   assert.equal((await pending).incomplete, 1)
   await stopped
   await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })

@@ -10,33 +10,36 @@ import type { AddressQuota } from './common/scheduling.ts'
 const MAX_HANDSHAKES_PER_ITERATION = 4
 
 export class TlsHandshakeQueue {
-  private readonly waiting = new Map<AddressQuota, (() => void)[]>()
-  private startedThisIteration = 0
+  private readonly queuedStartsByAddress = new Map<AddressQuota, (() => void)[]>()
+  private handshakesThisIteration = 0
 
   /** Calls `start` to begin a TLS handshake, now or in a later event loop iteration. */
   schedule(source: AddressQuota, start: () => void): void {
-    const queue = this.waiting.get(source)
+    const queue = this.queuedStartsByAddress.get(source)
     if (queue !== undefined) queue.push(start)
-    else if (this.startedThisIteration === MAX_HANDSHAKES_PER_ITERATION || this.waiting.size > 0)
-      this.waiting.set(source, [start])
+    else if (
+      this.handshakesThisIteration === MAX_HANDSHAKES_PER_ITERATION ||
+      this.queuedStartsByAddress.size > 0
+    )
+      this.queuedStartsByAddress.set(source, [start])
     else {
-      this.startedThisIteration++
+      this.handshakesThisIteration++
       start()
     }
   }
 
   /** Starts the waiting handshakes that fit into a new event loop iteration. Returns true if some remain. */
-  nextIteration(): boolean {
-    this.startedThisIteration = 0
-    for (const [source, queue] of this.waiting) {
-      if (this.startedThisIteration === MAX_HANDSHAKES_PER_ITERATION) break
-      this.startedThisIteration++
-      this.waiting.delete(source)
+  startQueuedHandshakes(): boolean {
+    this.handshakesThisIteration = 0
+    for (const [source, queue] of this.queuedStartsByAddress) {
+      if (this.handshakesThisIteration === MAX_HANDSHAKES_PER_ITERATION) break
+      this.handshakesThisIteration++
+      this.queuedStartsByAddress.delete(source)
       const start = queue.shift()!
       // Reinserting moves the address to the end of the round-robin order.
-      if (queue.length > 0) this.waiting.set(source, queue)
+      if (queue.length > 0) this.queuedStartsByAddress.set(source, queue)
       start()
     }
-    return this.waiting.size > 0
+    return this.queuedStartsByAddress.size > 0
   }
 }

@@ -15,11 +15,11 @@ import { WebSocket } from 'ws'
 import {
   announce,
   get,
-  query,
   rawGetRequest,
   sendRaw,
   setUp,
   statusCodesIn,
+  testAnnounceQuery,
   waitUntil,
 } from './client.case.ts'
 import type { HttpOptions, TlsOptions } from './server.ts'
@@ -31,28 +31,33 @@ const issueTestCertificate = (name: string): Certificate => {
   return { pem, names: '', validFrom: 0, expiresAt: 0, context: createSecureContext(pem) }
 }
 
-/** Starts a front end with TLS. The returned `use` replaces the certificate. */
+/** Starts a front end with TLS. The result includes a function that replaces the certificate. */
 async function setUpTls(t: TestContext, tls: Partial<TlsOptions> = {}, http: Partial<HttpOptions> = {}) {
   const certificate = { value: issueTestCertificate('first') }
   const options: TlsOptions = { mode: 'optional', hsts: false, certificate, ...tls }
   const setup = await setUp(t, { ...http, tls: options })
-  return { ...setup, use: (name: string) => (certificate.value = issueTestCertificate(name)) }
+  return { ...setup, replaceCertificate: (name: string) => (certificate.value = issueTestCertificate(name)) }
 }
 
-type HttpsResult = { status: number; headers: NodeJS.Dict<string | string[]>; body: Buffer; shown: string }
-/** Sends a GET over HTTPS. In the result, `shown` is the common name of the server's certificate. */
+type HttpsResult = {
+  status: number
+  headers: NodeJS.Dict<string | string[]>
+  body: Buffer
+  certificateName: string
+}
+/** Sends a GET over HTTPS. The result includes the common name of the server's certificate. */
 const getHttps = (port: number, path: string, options: RequestOptions = {}): Promise<HttpsResult> =>
   new Promise((resolve, reject) => {
     request({ host: '127.0.0.1', port, path, ca, agent: false, ...options }, (response) => {
       const chunks: Buffer[] = []
-      const shown = String((response.socket as TLSSocket).getPeerCertificate().subject?.CN)
+      const certificateName = String((response.socket as TLSSocket).getPeerCertificate().subject?.CN)
       response.on('data', (chunk: Buffer) => chunks.push(chunk))
       response.on('end', () =>
         resolve({
           status: response.statusCode!,
           headers: response.headers,
           body: Buffer.concat(chunks),
-          shown,
+          certificateName,
         }),
       )
     })
@@ -66,15 +71,15 @@ const connectTls = async (port: number, options: ConnectionOptions = {}): Promis
   return socket
 }
 
-test('serves plain HTTP and TLS on one port with shared swarms', async (t) => {
-  const { port, front } = await setUpTls(t)
+test('serves HTTP and HTTPS on one port, and clients of both see the same swarm', async (t) => {
+  const { port, frontEnd } = await setUpTls(t)
   await announce({ port }, 1)
-  const reply = strictAnnounceReply((await getHttps(port, `/announce?${query(2)}`)).body)
+  const reply = strictAnnounceReply((await getHttps(port, `/announce?${testAnnounceQuery(2)}`)).body)
   assert(reply.kind === 'announce')
   assert.deepEqual(reply.peers, [{ address: '127.0.0.1', port: 7001 }])
   const { announce: urls } = JSON.parse((await getHttps(port, '/stats')).body.toString())
   assert.deepEqual(urls.slice(1), [`https://127.0.0.1:${port}/announce`, `wss://127.0.0.1:${port}/announce`])
-  assert.equal(front.counters().tls, 2)
+  assert.equal(frontEnd.counters().tls, 2)
 })
 
 test('supports HTTP/2 and WebSockets over TLS', async (t) => {
@@ -91,7 +96,7 @@ test('supports HTTP/2 and WebSockets over TLS', async (t) => {
   )
   const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
   t.after(() => session.destroy())
-  const stream = session.request({ ':path': `/announce?${query(1)}` })
+  const stream = session.request({ ':path': `/announce?${testAnnounceQuery(1)}` })
   const [chunk] = (await once(stream, 'data')) as [Buffer]
   assert.equal(strictAnnounceReply(chunk).kind, 'announce')
   assert.equal(session.alpnProtocol, 'h2')
@@ -101,23 +106,23 @@ test('supports HTTP/2 and WebSockets over TLS', async (t) => {
 })
 
 test('uses a replaced certificate for new connections and keeps existing connections open', async (t) => {
-  const { port, use } = await setUpTls(t)
+  const { port, replaceCertificate } = await setUpTls(t)
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   t.after(() => agent.destroy())
   const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
   t.after(() => session.destroy())
   await once(session, 'connect')
-  assert.equal((await getHttps(port, '/livez', { agent })).shown, 'first')
-  use('second')
-  assert.equal((await getHttps(port, '/livez')).shown, 'second')
-  assert.equal((await getHttps(port, '/livez', { agent })).shown, 'first')
+  assert.equal((await getHttps(port, '/livez', { agent })).certificateName, 'first')
+  replaceCertificate('second')
+  assert.equal((await getHttps(port, '/livez')).certificateName, 'second')
+  assert.equal((await getHttps(port, '/livez', { agent })).certificateName, 'first')
   const [headers] = await once(session.request({ ':path': '/livez' }), 'response')
   assert.equal(headers[':status'], 200)
 })
 
 test('redirects plaintext requests to HTTPS when TLS is required', async (t) => {
-  const { port, front } = await setUpTls(t, { mode: 'required', hsts: true })
-  const path = `/announce?${query(1)}`
+  const { port, frontEnd } = await setUpTls(t, { mode: 'required', hsts: true })
+  const path = `/announce?${testAnnounceQuery(1)}`
   const sent = await get(port, path)
   assert.equal(sent.status, 307)
   assert.equal(sent.headers.location, `https://127.0.0.1:${port}${path}`)
@@ -125,7 +130,7 @@ test('redirects plaintext requests to HTTPS when TLS is required', async (t) => 
   // HSTS must not be sent without TLS (RFC 6797, section 7.2).
   assert.equal(sent.headers['strict-transport-security'], undefined)
   assert.match(String((await getHttps(port, '/')).headers['strict-transport-security']), /^max-age=\d+$/)
-  // The path cannot inject headers into the redirect.
+  // An encoded CRLF in the path must not inject a header into the redirect response.
   const split = await sendRaw(port, rawGetRequest('/a%0d%0aSet-Cookie:%20b'))
   assert.match(split, /\r\nLocation: https:\/\/t\/a%0D%0ASet-Cookie:%20b\r\n/)
   assert.deepEqual(statusCodesIn(await sendRaw(port, 'GET / HTTP/1.1\r\nHost: <x>\r\n\r\n')), [400])
@@ -133,23 +138,24 @@ test('redirects plaintext requests to HTTPS when TLS is required', async (t) => 
   t.after(() => session.destroy())
   const [headers] = await once(session.request({ ':path': path }), 'response')
   assert.equal(headers[':status'], 307)
-  // RPCs over loopback are exempt, because an agent on the same machine publishes that way.
+  // RPCs over loopback need no TLS, because an agent on the same machine registers its torrents that way.
   const call = '/skep.tracker.v1.Tracker/Scrape'
   const json = { headers: { 'Content-Type': 'application/json' }, method: 'POST' }
   const own = await get(port, call, { ...json, body: JSON.stringify({ infoHashes: ['01'.repeat(20)] }) })
   assert.deepEqual([own.status, JSON.parse(own.body.toString()).swarms.length], [200, 1])
-  assert.equal(front.counters().refusedPlain, 4)
-  assert.equal(front.counters().announces, 0)
+  assert.equal(frontEnd.counters().refusedPlain, 4)
+  assert.equal(frontEnd.counters().announces, 0)
 })
 
 test('accepts a PROXY protocol header from a trusted proxy before TLS and before plain HTTP', async (t) => {
-  const { port, front } = await setUpTls(t, { mode: 'optional' }, { trustedProxies: ['127.0.0.0/8'] })
+  const { port, frontEnd } = await setUpTls(t, { mode: 'optional' }, { trustedProxies: ['127.0.0.0/8'] })
   const v1 = (address: string) => Buffer.from(`PROXY TCP4 ${address} 203.0.113.5 6881 8168\r\n`)
   const v2 = Buffer.from(
     '0d0a0d0a000d0a515549540a 21 11 000c 08080808 cb007105 1ae1 15b4'.replaceAll(' ', ''),
     'hex',
   )
-  const announceRequest = (n: number) => rawGetRequest(`/announce?${query(n)}`, 'Connection: close\r\n')
+  const announceRequest = (n: number) =>
+    rawGetRequest(`/announce?${testAnnounceQuery(n)}`, 'Connection: close\r\n')
   const ipOf = async (socket: Socket, n: number): Promise<string> => {
     socket.write(announceRequest(n))
     const data = Buffer.concat(await Array.fromAsync(socket as AsyncIterable<Buffer>))
@@ -175,17 +181,17 @@ test('accepts a PROXY protocol header from a trusted proxy before TLS and before
   // Without a PROXY header, X-Forwarded-For is required. A malformed header closes the connection.
   assert.match(await sendRaw(port, announceRequest(4)), /X-Forwarded-For/)
   assert.equal(await sendRaw(port, `PROXY TCP4 invalid\r\n${announceRequest(5)}`), '')
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
 })
 
 test('keeps serving after a client rejects the certificate or sends a malformed handshake', async (t) => {
-  const { port, front } = await setUpTls(t)
+  const { port, frontEnd } = await setUpTls(t)
   const untrusting = tlsConnect({ host: '127.0.0.1', port })
   await assert.rejects(once(untrusting, 'secureConnect'), /unable to verify|self.signed/)
   const malformed = connect(port, '127.0.0.1')
   malformed.on('error', () => {}).write(Buffer.from([0x16, 0xff, 0xff, 0xff, 0xff, ...Array(99).fill(1)]))
   await once(malformed, 'close')
-  await waitUntil(() => front.counters().tlsFailed! >= 1 && front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().tlsFailed! >= 1 && frontEnd.counters().connectionsNow === 0)
   assert.equal((await getHttps(port, '/livez')).status, 200)
 })
 

@@ -6,36 +6,36 @@ import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { announce, bufferedBytesOf, rawGetRequest, sendRaw, setUp, waitUntil } from './client.case.ts'
 import type { HttpOptions } from './server.ts'
-import type { WebSocketShare } from './websocket-upgrade.ts'
+import type { WebSocketWorkBudget } from './websocket-upgrade.ts'
 
 const upgradeRequest = (more = '', path = '/announce') =>
   `GET ${path} HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${more}\r\n`
 
 /** Starts a front end whose WebSocket handler responds with 101 and keeps each socket open. */
 async function setUpWebSockets(t: TestContext, http: Partial<HttpOptions> = {}) {
-  const taken: string[] = []
-  const { front, port } = await setUp(t, {
+  const handedOff: string[] = []
+  const { frontEnd, port } = await setUp(t, {
     webSockets: (socket, _request, rest) => {
-      taken.push(rest.toString('latin1'))
+      handedOff.push(rest.toString('latin1'))
       socket.resume()
       socket.write('HTTP/1.1 101 yours\r\n\r\n')
     },
     ...http,
   })
   /** Sends `text` and resolves to the first response data. The connection stays open. */
-  const want = (text: string): Promise<{ socket: Socket; reply: string }> =>
+  const sendAndRead = (text: string): Promise<{ socket: Socket; reply: string }> =>
     new Promise((resolve) => {
       const socket = connect(port, '127.0.0.1', () => socket.write(text, 'latin1'))
       socket.once('data', (data) => resolve({ socket, reply: data.toString('latin1') }))
       t.after(() => socket.destroy())
     })
-  return { taken, front, port, want }
+  return { handedOff, front: frontEnd, port, sendAndRead }
 }
 
-test('hands off a WebSocket with the bytes after its request and keeps serving announces', async (t) => {
-  const { taken, port, front, want } = await setUpWebSockets(t)
-  const { socket } = await want(`${upgradeRequest()}\x81\xff`)
-  assert.deepEqual(taken, ['\x81\xff'])
+test('passes the bytes that follow an upgrade request to the WebSocket handler, and keeps serving HTTP announces', async (t) => {
+  const { handedOff, port, front, sendAndRead } = await setUpWebSockets(t)
+  const { socket } = await sendAndRead(`${upgradeRequest()}\x81\xff`)
+  assert.deepEqual(handedOff, ['\x81\xff'])
   assert.equal((await announce({ port }, 1)).incomplete, 1)
   assert.equal(front.counters().webSockets, 1)
   const before = front.counters().connectionsNow!
@@ -46,26 +46,26 @@ test('hands off a WebSocket with the bytes after its request and keeps serving a
 test('treats an upgrade as an ordinary request without a WebSocket handler or on another path', async (t) => {
   const { port } = await setUp(t)
   assert.match(await sendRaw(port, upgradeRequest(), 1), /^HTTP\/1\.1 200 .*failure reason/s)
-  const { taken, port: second } = await setUpWebSockets(t)
+  const { handedOff, port: second } = await setUpWebSockets(t)
   assert.match(await sendRaw(second, upgradeRequest('', '/nothing'), 1), /^HTTP\/1\.1 404/)
-  assert.deepEqual(taken, [])
+  assert.deepEqual(handedOff, [])
 })
 
 test('behind a trusted proxy, limits WebSockets per forwarded address and rejects a missing address', async (t) => {
-  const { want, front } = await setUpWebSockets(t, { trustedProxies: ['127.0.0.1'] })
-  const from = (address: string) => want(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
-  // The per-address limit is a quarter of 100 connections.
+  const { sendAndRead, front } = await setUpWebSockets(t, { trustedProxies: ['127.0.0.1'] })
+  const from = (address: string) => sendAndRead(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
+  // One address may open 25 connections, a quarter of this test's limit of 100.
   for (let i = 0; i < 25; i++) assert.match((await from('8.8.8.8')).reply, /101/)
   assert.match((await from('8.8.8.8')).reply, /^HTTP\/1\.1 503 .*too many connections from your address/s)
   const other = await from('8.8.4.4')
   assert.match(other.reply, /101/)
-  assert.match((await want(upgradeRequest())).reply, /X-Forwarded-For/)
+  assert.match((await sendAndRead(upgradeRequest())).reply, /X-Forwarded-For/)
   assert.equal(front.counters().webSockets, 26)
 })
 
 test('WebSockets from one address share one work budget and do not affect other addresses', async (t) => {
-  const shares: WebSocketShare[] = []
-  const { want } = await setUpWebSockets(t, {
+  const shares: WebSocketWorkBudget[] = []
+  const { sendAndRead } = await setUpWebSockets(t, {
     trustedProxies: ['127.0.0.1'],
     webSockets: (socket, _request, _rest, share) => {
       shares.push(share)
@@ -73,22 +73,22 @@ test('WebSockets from one address share one work budget and do not affect other 
     },
   })
   for (const address of ['8.8.8.8', '8.8.8.8', '8.8.4.4'])
-    await want(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
+    await sendAndRead(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
   const [one, same, other] = shares
-  while (one!.hasRoom()) one!.use(60_000, 1000)
-  assert.deepEqual([same!.hasRoom(), other!.hasRoom()], [false, true])
-  await new Promise<void>((resolve) => same!.defer({ runTimeSlice: resolve }))
-  assert(one!.hasRoom())
+  while (one!.hasBudgetLeft()) one!.chargeForMessage(60_000, 1000)
+  assert.deepEqual([same!.hasBudgetLeft(), other!.hasBudgetLeft()], [false, true])
+  await new Promise<void>((resolve) => same!.deferToNextIteration({ runTimeSlice: resolve }))
+  assert(one!.hasBudgetLeft())
 })
 
 test('after a WebSocket upgrade, unsent HTTP responses no longer count against the buffer limit', async (t) => {
-  const { taken, front, want } = await setUpWebSockets(t)
-  const { socket } = await want(rawGetRequest('/scrape?a'))
+  const { handedOff, front, sendAndRead } = await setUpWebSockets(t)
+  const { socket } = await sendAndRead(rawGetRequest('/scrape?a'))
   // A corked socket behaves like one whose client does not read.
   const { connections } = front as unknown as { connections: Set<{ socket: Socket }> }
   for (const connection of connections) connection.socket.cork()
   socket.write(rawGetRequest('/scrape?a').repeat(50) + upgradeRequest())
-  await waitUntil(() => taken.length === 1)
+  await waitUntil(() => handedOff.length === 1)
   assert.equal(front.counters().backpressure, 1)
   assert.equal(bufferedBytesOf(front), 0)
 })

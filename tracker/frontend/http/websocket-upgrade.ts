@@ -5,17 +5,18 @@ import type { Socket } from 'node:net'
 import type { ClientAddress } from './common/address.ts'
 import type { RequestHead } from './common/messages.ts'
 import type { AddressQuota, Schedulable } from './common/scheduling.ts'
-import { matchRelayRoute, matchTrackerRoute } from './routes.ts'
+import { matchAgentRelayRoute, matchTrackerRoute } from './routes.ts'
 
 /**
- * Lets a WebSocket use the work budget that its client address has per event loop iteration. `use` charges
- * that budget for a message, according to the sizes of the message and its responses.
+ * Lets a WebSocket use the work budget that its client address has per event loop iteration.
+ * `chargeForMessage` charges that budget for a message, according to the sizes of the message and its
+ * responses.
  */
-export type WebSocketShare = {
-  readonly from: ClientAddress
-  hasRoom(): boolean
-  use(requestBytes: number, responseBytes: number): void
-  defer(task: Schedulable): void
+export type WebSocketWorkBudget = {
+  readonly clientAddress: ClientAddress
+  hasBudgetLeft(): boolean
+  chargeForMessage(requestBytes: number, responseBytes: number): void
+  deferToNextIteration(task: Schedulable): void
 }
 
 /** Takes over upgraded sockets. `rest` holds the bytes that were read after the request head. */
@@ -23,17 +24,17 @@ export type WebSocketHandler = (
   socket: Socket,
   request: RequestHead & { readonly passkey: string | null },
   rest: Buffer,
-  share: WebSocketShare,
+  share: WebSocketWorkBudget,
 ) => void
 
 /** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on the announce path or an agent relay path. */
-export const isWebSocket = ({ path, fields }: RequestHead): boolean =>
-  (matchTrackerRoute(path)?.name === 'announce' || matchRelayRoute(path) !== null) &&
-  fields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
+export const isWebSocketUpgrade = ({ path, headerFields }: RequestHead): boolean =>
+  (matchTrackerRoute(path)?.name === 'announce' || matchAgentRelayRoute(path) !== null) &&
+  headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
 
 /** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
 export const webSocketPasskey = ({ path, query }: RequestHead): string | null =>
-  (matchTrackerRoute(path) ?? matchRelayRoute(path))?.passkey ?? new URLSearchParams(query).get('t')
+  (matchTrackerRoute(path) ?? matchAgentRelayRoute(path))?.passkey ?? new URLSearchParams(query).get('t')
 
 export class UpgradedConnection {
   readonly quota: AddressQuota
@@ -53,7 +54,7 @@ export class UpgradedConnection {
   }
 
   /** Does nothing, because the WebSocket handler is responsible for timeouts and shutdown. */
-  sweep(): void {}
+  closeIfTimedOut(): void {}
 
   shutdown(): void {}
 

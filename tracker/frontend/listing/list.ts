@@ -8,13 +8,13 @@ import {
   type ListSwarmsRequest,
   type ListSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import type { SwarmRow } from '../../swarm/queries/row.ts'
+import type { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { decodePublication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { publicationMessage } from '../rpc/message-codec.ts'
 import { InvalidPageTokenError, type Paginator } from './pages.ts'
 
-const ORDERS = {
+const SORT_ORDER_BY_PROTO_ENUM = {
   [ListOrder.ORDER_UNSPECIFIED]: 'size',
   [ListOrder.ORDER_SEEDERS]: 'seeders',
   [ListOrder.ORDER_LEECHERS]: 'leechers',
@@ -30,12 +30,19 @@ export function listSwarms(
   pages: Paginator,
   { pageSize, pageToken, filter, order, reverse }: ListSwarmsRequest,
 ): MessageInitShape<typeof ListSwarmsResponseSchema> {
-  const query = { order: ORDERS[order as keyof typeof ORDERS], reverse, filter }
+  const query = {
+    order: SORT_ORDER_BY_PROTO_ENUM[order as keyof typeof SORT_ORDER_BY_PROTO_ENUM],
+    reverse,
+    filter,
+  }
   try {
-    const { rows, next, total } = pages.page(query, pageSize || DEFAULT_PAGE_SIZE, pageToken, (row) =>
-      listedSwarmOf(row, store.timeMs),
+    const { rows, nextPageToken, totalRows } = pages.readPage(
+      query,
+      pageSize || DEFAULT_PAGE_SIZE,
+      pageToken,
+      (row) => listedSwarmOf(row, store.timeMs),
     )
-    return { swarms: [...rows], nextPageToken: next, totalCount: total }
+    return { swarms: [...rows], nextPageToken, totalCount: totalRows }
   } catch (error) {
     if (!(error instanceof InvalidPageTokenError)) throw error
     const message = 'page_token does not match this filter and order; start again with an empty page_token'
@@ -44,10 +51,15 @@ export function listSwarms(
 }
 
 /** Converts a row of the swarm table to a ListedSwarm protobuf message. `nowMs` is the cluster time. */
-export const listedSwarmOf = (row: SwarmRow, nowMs: number): MessageInitShape<typeof ListedSwarmSchema> => ({
-  infoHash: new Uint8Array(row.hash.buffer.slice(0)),
+export const listedSwarmOf = (
+  row: SwarmRowReader,
+  nowMs: number,
+): MessageInitShape<typeof ListedSwarmSchema> => ({
+  infoHash: new Uint8Array(row.infoHash.buffer.slice(0)),
   seeders: row.seeders,
   leechers: row.leechers,
   completed: row.completed,
-  ...(row.published ? { publication: publicationMessage(decodePublication(row.publication), nowMs) } : {}),
+  ...(row.isPublished
+    ? { publication: publicationMessage(decodePublication(row.publishedMetadataWords), nowMs) }
+    : {}),
 })

@@ -2,27 +2,27 @@
 
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 
-type Fields = readonly (readonly [string, string])[]
+type HeaderFields = readonly (readonly [string, string])[]
 
-export type ListingData = { readonly store: StoreBuffers }
+export type ListingWorkerData = { readonly store: StoreBuffers }
 
 /** A command from the main thread. `id` identifies a call and is assigned by the main thread. */
 export type ListingCommand =
   | {
       readonly kind: 'call'
-      readonly id: number
+      readonly callId: number
       readonly httpVersion: string
       readonly method: string
       readonly path: string
-      readonly fields: Fields
+      readonly fields: HeaderFields
       readonly body: Uint8Array<ArrayBuffer>
       /** A key derived from the client's IP address, used to limit its streams. */
-      readonly client: string
+      readonly clientAddressKey: string
     }
   /** Requests a stream's next chunk after the previous one was consumed. */
-  | { readonly kind: 'next'; readonly id: number }
+  | { readonly kind: 'next'; readonly callId: number }
   /** Cancels a call because its client has disconnected. */
-  | { readonly kind: 'disconnected'; readonly id: number }
+  | { readonly kind: 'disconnected'; readonly callId: number }
   /** Ends all WatchSwarms streams gracefully, as if their lifetime had expired. */
   | { readonly kind: 'finish' }
   | { readonly kind: 'stop' }
@@ -30,17 +30,17 @@ export type ListingCommand =
 export type ListingEvent =
   | {
       readonly kind: 'response'
-      readonly id: number
+      readonly callId: number
       readonly status: number
-      readonly header: Fields
+      readonly header: HeaderFields
       /** The response body. Null for a stream, whose chunks are requested with `next` commands. */
       readonly body: Uint8Array<ArrayBuffer> | null
-      readonly trailer: Fields | null
+      readonly trailer: HeaderFields | null
     }
   /** A chunk of a stream. Null `bytes` marks the end. */
   | {
       readonly kind: 'chunk'
-      readonly id: number
+      readonly callId: number
       readonly bytes: Uint8Array<ArrayBuffer> | null
-      readonly trailer: Fields | null
+      readonly trailer: HeaderFields | null
     }

@@ -2,21 +2,21 @@
 // lifetime and identical on all replicas, so it serves as the tie-breaker. Rows are not retained; they are
 // reread when a page is served.
 
-import { SwarmRow } from '../../swarm/queries/row.ts'
-import { C_TORRENT_TOP, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
+import { SwarmRowReader } from '../../swarm/queries/row.ts'
+import { CTRL_TORRENT_HIGH_WATER_OFFSET, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import { decodeName } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 
-export type Order = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
-export type ListQuery = { readonly order: Order; readonly reverse: boolean; readonly filter: string }
+export type SortOrder = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
+export type ListQuery = { readonly order: SortOrder; readonly reverse: boolean; readonly filter: string }
 
-/** Sort keys that place unpublished swarms last. */
+/** The largest numeric sort key, which places swarms without published metadata last. */
 const UNPUBLISHED_NUMERIC_KEY = 0xffffffff
 const UNPUBLISHED_NAME_KEY = '\u{10ffff}'
 
 /** Returns a swarm's sort key. Smaller keys come first unless the order is reversed. */
-export function sortKeyOf(row: SwarmRow, order: Order): number | string {
+export function sortKeyOf(row: SwarmRowReader, order: SortOrder): number | string {
   switch (order) {
     case 'size':
       return UNPUBLISHED_NUMERIC_KEY - row.seeders - row.leechers
@@ -25,26 +25,26 @@ export function sortKeyOf(row: SwarmRow, order: Order): number | string {
     case 'leechers':
       return UNPUBLISHED_NUMERIC_KEY - row.leechers
     case 'age':
-      return row.published
-        ? UNPUBLISHED_NUMERIC_KEY - 1 - (row.publication[1]! >>> 0)
+      return row.isPublished
+        ? UNPUBLISHED_NUMERIC_KEY - 1 - (row.publishedMetadataWords[1]! >>> 0)
         : UNPUBLISHED_NUMERIC_KEY
     case 'name':
-      return row.published ? decodeName(row.publication).toLowerCase() : UNPUBLISHED_NAME_KEY
+      return row.isPublished ? decodeName(row.publishedMetadataWords).toLowerCase() : UNPUBLISHED_NAME_KEY
   }
 }
 
 /** Sorted torrent numbers, and how many of them were already shown on earlier pages. */
-export type SortedSwarms = { readonly numbers: Uint32Array; readonly at: number }
-type ShownPredicate = (key: number | string, number: number) => boolean
+export type SortedSwarms = { readonly torrentSlots: Uint32Array; readonly alreadyShownCount: number }
+type WasOnEarlierPage = (key: number | string, number: number) => boolean
 
 export function sortSwarms(
   store: Store,
   query: ListQuery,
-  wasShown: ShownPredicate = () => false,
+  wasShown: WasOnEarlierPage = () => false,
 ): SortedSwarms {
   const result =
     query.order === 'name' ? sortByName(store, query, wasShown) : sortByNumericKey(store, query, wasShown)
-  if (query.reverse) result.numbers.reverse()
+  if (query.reverse) result.torrentSlots.reverse()
   return result
 }
 
@@ -52,17 +52,17 @@ export function sortSwarms(
 function forEachMatch(
   store: Store,
   { filter }: ListQuery,
-  visit: (row: SwarmRow, number: number) => void,
+  visit: (row: SwarmRowReader, number: number) => void,
 ): void {
-  const row = new SwarmRow(store)
+  const row = new SwarmRowReader(store)
   const matcher = new SwarmFilter(filter)
-  const top = store.control[C_TORRENT_TOP]!
+  const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
   for (let number = 0; number < top; number++)
-    if (row.read(number * TORRENT_RECORD_WORDS) && matcher.matches(row)) visit(row, number)
+    if (row.tryReadTorrent(number * TORRENT_RECORD_WORDS) && matcher.matches(row)) visit(row, number)
 }
 
 /** Sorts swarms by a numeric key. Key and torrent number share 64 bits, so no comparator is needed. */
-function sortByNumericKey(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
+function sortByNumericKey(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
   let words = new Uint32Array(2 * 1024)
   let count = 0
   forEachMatch(store, query, (row, number) => {
@@ -76,19 +76,19 @@ function sortByNumericKey(store: Store, query: ListQuery, wasShown: ShownPredica
     count++
   })
   new BigUint64Array(words.buffer, 0, count).sort()
-  const numbers = new Uint32Array(count)
-  let at = 0
+  const torrentSlots = new Uint32Array(count)
+  let alreadyShownCount = 0
   for (let i = 0; i < count; i++) {
-    numbers[i] = words[2 * i]!
-    if (wasShown(words[2 * i + 1]!, numbers[i]!)) at++
+    torrentSlots[i] = words[2 * i]!
+    if (wasShown(words[2 * i + 1]!, torrentSlots[i]!)) alreadyShownCount++
   }
-  return { numbers, at }
+  return { torrentSlots, alreadyShownCount }
 }
 
-function sortByName(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
+function sortByName(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
   const all: { readonly name: string; readonly number: number }[] = []
   forEachMatch(store, query, (row, number) => all.push({ name: sortKeyOf(row, 'name') as string, number }))
   all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.number - b.number))
-  const at = all.filter(({ name, number }) => wasShown(name, number)).length
-  return { numbers: Uint32Array.from(all, ({ number }) => number), at }
+  const alreadyShownCount = all.filter(({ name, number }) => wasShown(name, number)).length
+  return { torrentSlots: Uint32Array.from(all, ({ number }) => number), alreadyShownCount }
 }

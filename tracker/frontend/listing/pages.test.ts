@@ -4,44 +4,44 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { ListQuery, Order } from './order.ts'
+import type { ListQuery, SortOrder } from './order.ts'
 import { InvalidPageTokenError, Paginator } from './pages.ts'
 import {
-  applySteps,
+  applySwarmOperations,
   formatSwarmRow,
-  hashOf,
   hexOf,
   type Swarm,
   SwarmModel,
-  stepArbitrary,
+  swarmOperationArbitrary,
+  testInfoHash,
 } from './swarm-model.case.ts'
 
 const PROPERTY_TEST_OPTIONS = { numRuns: 30 }
 
-const SORT_KEYS: { readonly [order in Order]: (swarm: Swarm) => number | string } = {
+const SORT_KEYS: { readonly [order in SortOrder]: (swarm: Swarm) => number | string } = {
   size: ({ seeders, leechers }) => -seeders.size - leechers.size,
   seeders: ({ seeders }) => -seeders.size,
   leechers: ({ leechers }) => -leechers.size,
-  age: ({ name, seconds }) => (name === null ? 0 : -seconds),
+  age: ({ name, publishedAtSeconds }) => (name === null ? 0 : -publishedAtSeconds),
   name: ({ name }) => name?.toLowerCase() ?? '\u{10ffff}',
 }
 
 /** Returns the expected rows with their sort keys. The order of rows with equal keys is unspecified. */
-function expected(
+function expectedRowsWithKeys(
   { swarms }: SwarmModel,
   { order, filter }: ListQuery,
-): { key: number | string; row: string }[] {
+): { sortKey: number | string; rowText: string }[] {
   const text = filter.toLowerCase()
   return [...swarms]
-    .filter(([n, { name }]) => hexOf(hashOf(n)).startsWith(text) || name?.toLowerCase().includes(text))
+    .filter(([n, { name }]) => hexOf(testInfoHash(n)).startsWith(text) || name?.toLowerCase().includes(text))
     .map(([n, swarm]) => ({
-      key: SORT_KEYS[order](swarm),
-      row: `${hexOf(hashOf(n))} ${swarm.seeders.size} ${swarm.leechers.size} ${swarm.name}`,
+      sortKey: SORT_KEYS[order](swarm),
+      rowText: `${hexOf(testInfoHash(n))} ${swarm.seeders.size} ${swarm.leechers.size} ${swarm.name}`,
     }))
 }
 
 const query = fc.record({
-  order: fc.constantFrom<Order>('size', 'seeders', 'leechers', 'name', 'age'),
+  order: fc.constantFrom<SortOrder>('size', 'seeders', 'leechers', 'name', 'age'),
   reverse: fc.boolean(),
   filter: fc.constantFrom('', 'UBU', 'ä', '0', '00', '0101', 'x', 'no match'),
 })
@@ -49,25 +49,25 @@ const query = fc.record({
 test('the concatenated pages match the reference model in content and order', () => {
   fc.assert(
     fc.property(
-      fc.array(stepArbitrary, { maxLength: 80 }),
+      fc.array(swarmOperationArbitrary, { maxLength: 80 }),
       query,
       fc.integer({ min: 1, max: 7 }),
       (steps, query, size) => {
         const model = new SwarmModel()
-        applySteps(model, steps)
+        applySwarmOperations(model, steps)
         const pages = new Paginator(model.store, 'a')
         const rows: string[] = []
         let token = ''
         do {
-          const { rows: more, next, total } = pages.page(query, size, token, formatSwarmRow)
+          const { rows: more, nextPageToken, totalRows } = pages.readPage(query, size, token, formatSwarmRow)
           rows.push(...more)
-          assert.equal(total, expected(model, query).length)
-          assert.ok(next === '' || more.length === size)
-          token = next
+          assert.equal(totalRows, expectedRowsWithKeys(model, query).length)
+          assert.ok(nextPageToken === '' || more.length === size)
+          token = nextPageToken
         } while (token !== '')
-        const expectedRows = expected(model, query)
-        assert.deepEqual([...rows].sort(), expectedRows.map(({ row }) => row).sort())
-        const keys = rows.map((each) => expectedRows.find(({ row }) => row === each)!.key)
+        const expectedRows = expectedRowsWithKeys(model, query)
+        assert.deepEqual([...rows].sort(), expectedRows.map(({ rowText }) => rowText).sort())
+        const keys = rows.map((each) => expectedRows.find(({ rowText }) => rowText === each)!.sortKey)
         const sorted = [...keys].sort((a, b) => (a < b ? -1 : a > b ? 1 : 0))
         assert.deepEqual(keys, query.reverse ? sorted.reverse() : sorted)
       },
@@ -79,24 +79,25 @@ test('the concatenated pages match the reference model in content and order', ()
 test('a swarm that exists throughout appears exactly once despite concurrent changes', () => {
   fc.assert(
     fc.property(
-      fc.array(stepArbitrary, { maxLength: 60 }),
-      fc.array(fc.array(stepArbitrary, { maxLength: 6 }), { minLength: 30, maxLength: 30 }),
+      fc.array(swarmOperationArbitrary, { maxLength: 60 }),
+      fc.array(fc.array(swarmOperationArbitrary, { maxLength: 6 }), { minLength: 30, maxLength: 30 }),
       query,
       (steps, between, query) => {
         const model = new SwarmModel()
-        applySteps(model, steps)
-        const hashes = () => new Set(expected(model, query).map(({ row }) => row.slice(0, 40)))
+        applySwarmOperations(model, steps)
+        const hashes = () =>
+          new Set(expectedRowsWithKeys(model, query).map(({ rowText }) => rowText.slice(0, 40)))
         let throughout = hashes()
         const pages = new Paginator(model.store, 'a')
         const seen: string[] = []
         let token = ''
         for (let n = 0; n === 0 || token !== ''; n++) {
-          const { rows, next } = pages.page(query, 3, token, formatSwarmRow)
+          const { rows, nextPageToken } = pages.readPage(query, 3, token, formatSwarmRow)
           seen.push(...rows.map((row) => row.slice(0, 40)))
-          token = next
+          token = nextPageToken
           if (token === '') break
           for (const each of between[n] ?? []) {
-            applySteps(model, [each])
+            applySwarmOperations(model, [each])
             const now = hashes()
             throughout = new Set([...throughout].filter((hash) => now.has(hash)))
           }
@@ -111,21 +112,26 @@ test('a swarm that exists throughout appears exactly once despite concurrent cha
 
 test('a page token can be continued on a different replica', () => {
   fc.assert(
-    fc.property(fc.array(stepArbitrary, { maxLength: 80 }), query, (steps, query) => {
+    fc.property(fc.array(swarmOperationArbitrary, { maxLength: 80 }), query, (steps, query) => {
       const model = new SwarmModel()
-      applySteps(model, steps)
+      applySwarmOperations(model, steps)
       const seen = new Set<string>()
       let token = ''
       let n = 0
       do {
-        const { rows, next } = new Paginator(model.store, String(n++)).page(query, 3, token, formatSwarmRow)
+        const { rows, nextPageToken } = new Paginator(model.store, String(n++)).readPage(
+          query,
+          3,
+          token,
+          formatSwarmRow,
+        )
         for (const row of rows) seen.add(row)
-        token = next
+        token = nextPageToken
       } while (token !== '' && n < 100)
       assert.deepEqual(
         [...seen].sort(),
-        expected(model, query)
-          .map(({ row }) => row)
+        expectedRowsWithKeys(model, query)
+          .map(({ rowText }) => rowText)
           .sort(),
       )
     }),
@@ -138,23 +144,23 @@ test('rejects a malformed page token and one from a different query', () => {
   for (let n = 0; n < 5; n++) model.announcePeer(n, 1, 'seeder')
   const pages = new Paginator(model.store, 'a')
   const all: ListQuery = { order: 'size', reverse: false, filter: '' }
-  const { next } = pages.page(all, 2, '', formatSwarmRow)
-  assert.equal(pages.page(all, 2, next, formatSwarmRow).rows.length, 2)
+  const { nextPageToken } = pages.readPage(all, 2, '', formatSwarmRow)
+  assert.equal(pages.readPage(all, 2, nextPageToken, formatSwarmRow).rows.length, 2)
   for (const [other, token] of [
-    [{ ...all, filter: '0' }, next],
-    [{ ...all, reverse: true }, next],
+    [{ ...all, filter: '0' }, nextPageToken],
+    [{ ...all, reverse: true }, nextPageToken],
     [all, 'x'],
     [all, Buffer.from('a b c d e').toString('base64url')],
   ] as const)
-    assert.throws(() => pages.page(other, 2, token, formatSwarmRow), InvalidPageTokenError)
+    assert.throws(() => pages.readPage(other, 2, token, formatSwarmRow), InvalidPageTokenError)
   // Forge a token with a torrent number beyond any table's capacity.
   const forgedToken = (query: ListQuery): string => {
-    const [mark] = Buffer.from(pages.page(query, 2, '', formatSwarmRow).next, 'base64url')
+    const [mark] = Buffer.from(pages.readPage(query, 2, '', formatSwarmRow).nextPageToken, 'base64url')
       .toString()
       .split(' ')
     return Buffer.from(`${mark} b-1 1 4000000000 1x`).toString('base64url')
   }
   const named: ListQuery = { ...all, order: 'name' }
-  assert.equal(pages.page(named, 2, forgedToken(named), formatSwarmRow).total, 5)
-  assert.throws(() => pages.page(all, 2, forgedToken(all), formatSwarmRow), InvalidPageTokenError)
+  assert.equal(pages.readPage(named, 2, forgedToken(named), formatSwarmRow).totalRows, 5)
+  assert.throws(() => pages.readPage(all, 2, forgedToken(all), formatSwarmRow), InvalidPageTokenError)
 })

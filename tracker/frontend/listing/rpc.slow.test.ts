@@ -10,8 +10,8 @@ import {
   ListSwarmsRequest_Order as Order,
   type WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { publicationRecord } from '../../swarm/table/publications.ts'
-import { hash, waitUntil } from '../http/client.case.ts'
+import { encodePublicationRecord } from '../../swarm/table/publications.ts'
+import { twentyBytesOf, waitUntil } from '../http/client.case.ts'
 import type { LocalReplicaOptions } from '../http/local-replica.case.ts'
 import {
   READ_TOKEN_HEADERS,
@@ -25,8 +25,10 @@ import { startListing } from './start.ts'
 async function startService(t: TestContext, transport: string, local: LocalReplicaOptions = {}) {
   const errors: unknown[] = []
   let listing: ReturnType<typeof startListing> | null = null
-  const setup = await setUpService(t, transport, local, { list: (request) => listing!.call(request) })
-  listing = startListing(setup.replica.buffers, (error) => errors.push(error))
+  const setup = await setUpService(t, transport, local, {
+    serveSwarmListing: (request) => listing!.call(request),
+  })
+  listing = startListing(setup.replica.storeBuffers, (error) => errors.push(error))
   t.after(async () => {
     await listing.stop()
     assert.deepEqual(errors, [])
@@ -38,7 +40,7 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
   test(`${transport}: ListSwarms returns sorted pages, requires a token and validates its input`, async (t) => {
     const { client, publish } = await startService(t, transport)
     for (const n of [1, 2, 3, 4, 5]) await publish(n, `Part ${n}`)
-    await publish(6, 'other', {}, hash(3))
+    await publish(6, 'other', {}, twentyBytesOf(3))
     const names: (string | undefined)[] = []
     let pageToken = ''
     do {
@@ -52,13 +54,13 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     } while (pageToken !== '')
     assert.deepEqual(names, ['Part 5', 'Part 4', 'Part 3', 'Part 2', 'Part 1'])
     const { swarms } = await client.listSwarms({}, { headers: READ_TOKEN_HEADERS })
-    assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [hash(3), 2])
+    assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [twentyBytesOf(3), 2])
     assert.match(await rpcErrorOf(client.listSwarms({})), /^Unauthenticated: listing swarms requires a token/)
     const invalid = { headers: { authorization: 'Bearer x' } }
     assert.match(await rpcErrorOf(client.listSwarms({}, invalid)), /^Unauthenticated: invalid token/)
     assert.match(await rpcErrorOf(client.watchSwarms({})[Symbol.asyncIterator]().next()), /^Unauthenticated/)
     const headers = READ_TOKEN_HEADERS
-    const short = { infoHashes: [hash(1), hash(1).slice(1)] }
+    const short = { infoHashes: [twentyBytesOf(1), twentyBytesOf(1).slice(1)] }
     const response = client.watchSwarms(short, { headers })[Symbol.asyncIterator]().next()
     assert.match(await rpcErrorOf(response), /^InvalidArgument: info_hashes\[1\]: /)
     assert.match(await rpcErrorOf(client.listSwarms({ pageSize: 1001 }, { headers })), /page_size/)
@@ -69,13 +71,13 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
   })
 
   test(`${transport}: WatchSwarms sends the initial state, then changes and the requested peers`, async (t) => {
-    const { client, publish, from } = await startService(t, transport, { details: true })
+    const { client, publish, from } = await startService(t, transport, { storesPeerDetails: true })
     await publish(1, 'one')
     const abort = new AbortController()
     const options = { headers: READ_TOKEN_HEADERS, signal: abort.signal }
     const all = client.watchSwarms({ periodMs: 100 }, options)[Symbol.asyncIterator]()
     const some = client
-      .watchSwarms({ periodMs: 100, infoHashes: [hash(1)], peers: true }, options)
+      .watchSwarms({ periodMs: 100, infoHashes: [twentyBytesOf(1)], peers: true }, options)
       [Symbol.asyncIterator]()
     const next = async (stream: AsyncIterator<WatchSwarmsResponse>): Promise<WatchSwarmsResponse> =>
       (await stream.next()).value!
@@ -83,8 +85,8 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     assert.deepEqual([begin.reset, begin.swarms.map(({ seeders }) => seeders)], [true, [1]])
     assert.equal((await next(some)).peers[0]!.peers.length, 1)
     const peer = {
-      infoHash: hash(1),
-      peerId: hash(99),
+      infoHash: twentyBytesOf(1),
+      peerId: twentyBytesOf(99),
       port: 7009,
       leftBytes: 5n,
       downloadedBytes: 2n ** 33n,
@@ -95,7 +97,7 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     const { peers } = (await next(some)).peers[0]!
     const { $typeName: _, ...found } = peers.find(({ seeder }) => !seeder)!
     assert.deepEqual(found, {
-      peerId: hash(99),
+      peerId: twentyBytesOf(99),
       address: '8.8.8.9',
       port: 7009,
       seeder: false,
@@ -109,12 +111,12 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
   })
 }
 
-const frameMessage = (json: string): Buffer =>
+const encodeConnectEnvelope = (json: string): Buffer =>
   Buffer.from(`\0\0\0\0${String.fromCharCode(json.length)}${json}`)
-const WATCH_REQUEST = frameMessage('{"periodMs":100}')
+const WATCH_REQUEST = encodeConnectEnvelope('{"periodMs":100}')
 
 /** Starts a watch with a raw HTTP/1.1 request. */
-function rawWatch(port: number, payload = WATCH_REQUEST): Socket {
+function sendRawWatchRequest(port: number, payload = WATCH_REQUEST): Socket {
   const socket = connect(port, '127.0.0.1')
   const head = ['POST /skep.tracker.v1.Tracker/WatchSwarms HTTP/1.1', 'Host: t', 'X-Forwarded-For: 8.8.8.8']
   head.push('Authorization: Bearer reads', 'Content-Type: application/connect+json')
@@ -127,7 +129,10 @@ test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
   const { port, publish } = await startService(t, 'gRPC')
   // The response contains this torrent name only if the server decodes the hexadecimal info hash.
   await publish(1, 'found by its digits')
-  const socket = rawWatch(port, frameMessage(`{"infoHashes":["${Buffer.from(hash(1)).toString('hex')}"]}`))
+  const socket = sendRawWatchRequest(
+    port,
+    encodeConnectEnvelope(`{"infoHashes":["${Buffer.from(twentyBytesOf(1)).toString('hex')}"]}`),
+  )
   let text = ''
   for await (const chunk of socket) {
     text += chunk
@@ -137,11 +142,11 @@ test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
 })
 
 test('an idle stream ends when the client closes its side', async (t) => {
-  const { port, front } = await startService(t, 'gRPC')
-  const socket = rawWatch(port)
+  const { port, frontEnd } = await startService(t, 'gRPC')
+  const socket = sendRawWatchRequest(port)
   await once(socket, 'data')
   socket.end()
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const stream = session.request({
     ':method': 'POST',
@@ -154,11 +159,11 @@ test('an idle stream ends when the client closes its side', async (t) => {
   stream.end(WATCH_REQUEST)
   await once(stream, 'data')
   session.destroy()
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
 })
 
 test('streams are limited per address, and a closed stream frees its slot immediately', async (t) => {
-  const { client, from, front } = await startService(t, 'Connect in JSON over HTTP/1.1')
+  const { client, from, frontEnd } = await startService(t, 'Connect in JSON over HTTP/1.1')
   const abort = new AbortController()
   const begin = (n: number) => {
     const options = { headers: { ...READ_TOKEN_HEADERS, ...from(n) }, signal: abort.signal }
@@ -171,7 +176,7 @@ test('streams are limited per address, and a closed stream frees its slot immedi
   )
   assert.equal((await begin(2)).value?.reset, true)
   abort.abort()
-  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   const again = new AbortController()
   const stream = client.watchSwarms(
     {},
@@ -185,22 +190,22 @@ test('updates for a stalled client are coalesced, and it gets the latest state w
   const { port, replica, client, from } = await startService(t, 'gRPC')
   const swarms = 3000
   const name = (n: number) => `${n} ${'x'.repeat(240)}`
-  const details = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
+  const details = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, hadWriteToken: true }
   const hashOf = (n: number) => Uint8Array.from({ length: 20 }, (_, i) => (i < 2 ? n >> (8 * i) : 7))
   const rename = async (round: number): Promise<void> => {
     for (let n = 0; n < swarms; n++)
       await replica.publish(
-        publicationRecord(hashOf(n), { ...details, name: name(n), sizeBytes: BigInt(round) }),
+        encodePublicationRecord(hashOf(n), { ...details, name: name(n), sizeBytes: BigInt(round) }),
       )
   }
   await rename(1)
-  const socket = rawWatch(port)
+  const socket = sendRawWatchRequest(port)
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   await once(socket, 'data')
   socket.pause()
-  // Each round of updates is 1.4 MB, and kernel buffers hold only a few. A second watcher confirms that each
-  // round was sent.
+  // Each round of updates is 1.4 MB, so a few rounds fill the kernel buffers of the paused socket. A second
+  // watcher that keeps reading shows when the server has sent each round.
   const over = new AbortController()
   const options = { headers: { ...READ_TOKEN_HEADERS, ...from(2) }, signal: over.signal }
   const reader = client.watchSwarms({ periodMs: 100 }, options)[Symbol.asyncIterator]()

@@ -6,22 +6,22 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { type CallRequest, type CallResponse, errorCallResponse } from '../http/common/messages.ts'
+import { type CallResponse, connectErrorResponse, type RpcRequest } from '../http/common/messages.ts'
 import { addressKeyOf } from '../http/common/scheduling.ts'
-import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
+import type { ListingCommand, ListingEvent, ListingWorkerData } from './messages.ts'
 
 /** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */
-const MAX_CALLS = 128
+const MAX_CONCURRENT_CALLS = 128
 /** Time allowed for WatchSwarms streams to end gracefully at shutdown. */
-const FINISH_TIMEOUT_MS = 1000
+const STREAM_SHUTDOWN_TIMEOUT_MS = 1000
 /** Heap limits of the listing thread, in MiB. Sorting a million torrent names takes about 200 MiB. */
 const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
 
-export type Listing = {
+export type ListingThreadHandle = {
   /** Handles a ListSwarms or WatchSwarms call. Never rejects. */
-  call(request: CallRequest): Promise<CallResponse>
+  call(request: RpcRequest): Promise<CallResponse>
   /** Ends all streams gracefully, so that their clients reconnect to another replica. */
-  finish(): Promise<void>
+  endWatchStreams(): Promise<void>
   stop(): Promise<void>
 }
 
@@ -29,67 +29,67 @@ export type Listing = {
  * Creates the handle to the listing thread, which starts on first use. `onEnd` is called with the error if
  * the thread crashes.
  */
-export function startListing(store: StoreBuffers, onEnd: (error: unknown) => void): Listing {
+export function startListing(store: StoreBuffers, onEnd: (error: unknown) => void): ListingThreadHandle {
   return new ListingThread(store, onEnd)
 }
 
-type RunningWorker = { readonly worker: Worker; readonly ended: Promise<void> }
+type RunningWorker = { readonly worker: Worker; readonly exited: Promise<void> }
 type EventCallback = (event: ListingEvent | null) => void
 type ChunkEvent = Extract<ListingEvent, { kind: 'chunk' }>
 
-class ListingThread implements Listing {
+class ListingThread implements ListingThreadHandle {
   private readonly store: StoreBuffers
-  private readonly onEnd: (error: unknown) => void
+  private readonly onThreadError: (error: unknown) => void
   /**
    * Callbacks that wait for the thread's next event, by call ID. They get null if the thread exits or the
    * client disconnects.
    */
-  private readonly pending = new Map<number, EventCallback>()
+  private readonly eventCallbacksByCallId = new Map<number, EventCallback>()
   private runningWorker: RunningWorker | null = null
-  private stopped = false
-  private callCount = 0
+  private isStopping = false
+  private lastCallId = 0
 
   constructor(store: StoreBuffers, onEnd: (error: unknown) => void) {
     this.store = store
-    this.onEnd = onEnd
+    this.onThreadError = onEnd
   }
 
-  async call({ signal, client: address, ...request }: CallRequest): Promise<CallResponse> {
-    if (this.stopped) return errorCallResponse(503, 'unavailable', 'tracker is stopping')
-    if (this.pending.size >= MAX_CALLS)
-      return errorCallResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
+  async call({ signal, client: address, ...request }: RpcRequest): Promise<CallResponse> {
+    if (this.isStopping) return connectErrorResponse(503, 'unavailable', 'tracker is stopping')
+    if (this.eventCallbacksByCallId.size >= MAX_CONCURRENT_CALLS)
+      return connectErrorResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
     this.runningWorker ??= this.spawn()
     const { worker } = this.runningWorker
-    const id = ++this.callCount
+    const callId = ++this.lastCallId
     const onDisconnect = (): void => {
-      worker.postMessage({ kind: 'disconnected', id } satisfies ListingCommand)
-      this.pending.get(id)?.(null)
+      worker.postMessage({ kind: 'disconnected', callId } satisfies ListingCommand)
+      this.eventCallbacksByCallId.get(callId)?.(null)
     }
     const end = (): void => {
       signal.removeEventListener('abort', onDisconnect)
-      this.pending.delete(id)
+      this.eventCallbacksByCallId.delete(callId)
     }
     signal.addEventListener('abort', onDisconnect)
-    const client = address === null ? '' : addressKeyOf(address)
-    const event = await this.send(worker, { kind: 'call', id, client, ...request })
+    const clientAddressKey = address === null ? '' : addressKeyOf(address)
+    const event = await this.sendAndAwaitEvent(worker, { kind: 'call', callId, clientAddressKey, ...request })
     if (event?.kind !== 'response') {
       end()
-      return errorCallResponse(503, 'unavailable', 'listing the swarms failed; try again')
+      return connectErrorResponse(503, 'unavailable', 'listing the swarms failed; try again')
     }
     const trailer = event.trailer === null ? null : headersOf(event.trailer)
     const response = { status: event.status, header: headersOf(event.header), trailer }
-    if (event.body === null) return { ...response, body: this.streamChunks(worker, id, trailer, end) }
+    if (event.body === null) return { ...response, body: this.streamChunks(worker, callId, trailer, end) }
     end()
     return { ...response, body: event.body }
   }
 
   /** Sends a command and resolves with the thread's next event for that call. */
-  private send(
+  private sendAndAwaitEvent(
     worker: Worker,
     command: Extract<ListingCommand, { id: number }>,
   ): Promise<ListingEvent | null> {
     return new Promise((resolve) => {
-      this.pending.set(command.id, resolve)
+      this.eventCallbacksByCallId.set(command.callId, resolve)
       worker.postMessage(command)
     })
   }
@@ -97,50 +97,53 @@ class ListingThread implements Listing {
   /** Yields a stream's chunks. If the thread exits, it ends early and the client sees a truncated stream. */
   private async *streamChunks(
     worker: Worker,
-    id: number,
+    callId: number,
     trailer: Headers | null,
     end: () => void,
   ): AsyncGenerator<Uint8Array<ArrayBuffer>> {
     try {
       for (;;) {
-        const chunk = (await this.send(worker, { kind: 'next', id })) as ChunkEvent | null
+        const chunk = (await this.sendAndAwaitEvent(worker, { kind: 'next', callId })) as ChunkEvent | null
         for (const [name, value] of chunk?.trailer ?? []) trailer?.set(name, value)
         if (chunk === null || chunk.bytes === null) return
         yield chunk.bytes
       }
     } finally {
-      worker.postMessage({ kind: 'disconnected', id } satisfies ListingCommand)
+      worker.postMessage({ kind: 'disconnected', callId } satisfies ListingCommand)
       end()
     }
   }
 
   private spawn(): RunningWorker {
-    const workerData: ListingData = { store: this.store }
+    const workerData: ListingWorkerData = { store: this.store }
     const options = { workerData, name: 'listing', resourceLimits: WORKER_HEAP_LIMITS }
     const worker = new Worker(new URL('./thread.ts', import.meta.url), options)
-    worker.on('message', (event: ListingEvent) => this.pending.get(event.id)?.(event))
-    const ended = new Promise<void>((resolve) => {
-      worker.on('error', this.onEnd)
+    worker.on('message', (event: ListingEvent) => this.eventCallbacksByCallId.get(event.callId)?.(event))
+    const exited = new Promise<void>((resolve) => {
+      worker.on('error', this.onThreadError)
       worker.on('exit', () => {
         this.runningWorker = null
-        for (const callback of [...this.pending.values()]) callback(null)
+        for (const callback of [...this.eventCallbacksByCallId.values()]) callback(null)
         resolve()
       })
     })
-    return { worker, ended }
+    return { worker, exited }
   }
 
-  async finish(): Promise<void> {
-    this.stopped = true
+  async endWatchStreams(): Promise<void> {
+    this.isStopping = true
     this.runningWorker?.worker.postMessage({ kind: 'finish' } satisfies ListingCommand)
-    for (const until = monotonicMs() + FINISH_TIMEOUT_MS; this.pending.size > 0 && monotonicMs() < until; )
-      await sleep(FINISH_TIMEOUT_MS / 100)
+    for (
+      const until = monotonicMs() + STREAM_SHUTDOWN_TIMEOUT_MS;
+      this.eventCallbacksByCallId.size > 0 && monotonicMs() < until;
+    )
+      await sleep(STREAM_SHUTDOWN_TIMEOUT_MS / 100)
   }
 
   async stop(): Promise<void> {
-    this.stopped = true
+    this.isStopping = true
     this.runningWorker?.worker.postMessage({ kind: 'stop' } satisfies ListingCommand)
-    await this.runningWorker?.ended
+    await this.runningWorker?.exited
   }
 }
 

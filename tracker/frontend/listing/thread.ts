@@ -9,70 +9,74 @@ import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { Store } from '../../swarm/table/store.ts'
 import { RpcDispatcher } from '../rpc/service.ts'
 import { listSwarms } from './list.ts'
-import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
+import type { ListingCommand, ListingEvent, ListingWorkerData } from './messages.ts'
 import { Paginator } from './pages.ts'
 import { Watchers } from './watchers.ts'
 
-type Stream = AsyncIterator<Uint8Array<ArrayBuffer>>
+type ResponseChunkStream = AsyncIterator<Uint8Array<ArrayBuffer>>
 /** State of a call in progress. */
-type Call = { readonly abortController: AbortController; stream: Stream | null; trailer: Headers | null }
+type Call = {
+  readonly abortController: AbortController
+  stream: ResponseChunkStream | null
+  trailer: Headers | null
+}
 
 const CLIENT_CONTEXT_KEY = createContextKey('')
-const store = new Store((workerData as ListingData).store)
-const pages = new Paginator(store, randomBytes(6).toString('hex'))
+const store = new Store((workerData as ListingWorkerData).store)
+const paginator = new Paginator(store, randomBytes(6).toString('hex'))
 const watchers = new Watchers(store)
-const calls = new Map<number, Call>()
+const activeCallsById = new Map<number, Call>()
 const service = new RpcDispatcher((router) => {
-  router.rpc(Tracker.method.listSwarms, (request) => listSwarms(store, pages, request))
+  router.rpc(Tracker.method.listSwarms, (request) => listSwarms(store, paginator, request))
   router.rpc(Tracker.method.watchSwarms, (request, { signal, values }) =>
     watchers.watch(request, values.get(CLIENT_CONTEXT_KEY), signal),
   )
 })
 
 async function handleCall({
-  id,
-  client,
+  callId,
+  clientAddressKey,
   ...request
 }: Extract<ListingCommand, { kind: 'call' }>): Promise<void> {
   const call: Call = { abortController: new AbortController(), stream: null, trailer: null }
-  calls.set(id, call)
-  const context = createContextValues().set(CLIENT_CONTEXT_KEY, client)
+  activeCallsById.set(callId, call)
+  const context = createContextValues().set(CLIENT_CONTEXT_KEY, clientAddressKey)
   const callRequest = { ...request, client: null, signal: call.abortController.signal }
   const { status, header, body, trailer } = await service.handle(callRequest, context)
   const unaryBody = body instanceof Uint8Array ? body : null
-  if (unaryBody !== null) calls.delete(id)
-  else if (!calls.has(id)) return
+  if (unaryBody !== null) activeCallsById.delete(callId)
+  else if (!activeCallsById.has(callId)) return
   else {
     call.stream = (body as AsyncIterable<Uint8Array<ArrayBuffer>>)[Symbol.asyncIterator]()
     call.trailer = trailer
   }
   postToMainThread({
     kind: 'response',
-    id,
+    callId,
     status,
     header: [...header],
     body: unaryBody,
-    trailer: fieldsOf(trailer),
+    trailer: headerEntriesOf(trailer),
   })
 }
 
-async function sendNextChunk(id: number): Promise<void> {
-  const call = calls.get(id)
+async function sendNextChunk(callId: number): Promise<void> {
+  const call = activeCallsById.get(callId)
   if (call === undefined || call.stream === null) return
   const { value, done } = await call.stream.next()
-  if (done === true) calls.delete(id)
-  const trailer = done === true ? fieldsOf(call.trailer) : null
-  postToMainThread({ kind: 'chunk', id, bytes: done === true ? null : value, trailer })
+  if (done === true) activeCallsById.delete(callId)
+  const trailer = done === true ? headerEntriesOf(call.trailer) : null
+  postToMainThread({ kind: 'chunk', callId, bytes: done === true ? null : value, trailer })
 }
 
 function cancelCall(id: number): void {
-  const call = calls.get(id)
-  calls.delete(id)
+  const call = activeCallsById.get(id)
+  activeCallsById.delete(id)
   call?.abortController.abort()
   void call?.stream?.return?.()
 }
 
-const fieldsOf = (headers: Headers | null) => (headers === null ? null : [...headers])
+const headerEntriesOf = (headers: Headers | null) => (headers === null ? null : [...headers])
 
 function postToMainThread(event: ListingEvent): void {
   parentPort!.postMessage(event)
@@ -80,11 +84,11 @@ function postToMainThread(event: ListingEvent): void {
 
 parentPort!.on('message', (command: ListingCommand) => {
   if (command.kind === 'call') void handleCall(command)
-  else if (command.kind === 'next') void sendNextChunk(command.id)
-  else if (command.kind === 'disconnected') cancelCall(command.id)
-  else if (command.kind === 'finish') watchers.finish()
+  else if (command.kind === 'next') void sendNextChunk(command.callId)
+  else if (command.kind === 'disconnected') cancelCall(command.callId)
+  else if (command.kind === 'finish') watchers.endAllStreams()
   else {
-    for (const id of calls.keys()) cancelCall(id)
+    for (const id of activeCallsById.keys()) cancelCall(id)
     parentPort!.close()
   }
 })

@@ -5,42 +5,49 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { ChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
-import { applySteps, formatSwarmRow, hashOf, hexOf, SwarmModel, stepArbitrary } from './swarm-model.case.ts'
+import {
+  applySwarmOperations,
+  formatSwarmRow,
+  hexOf,
+  SwarmModel,
+  swarmOperationArbitrary,
+  testInfoHash,
+} from './swarm-model.case.ts'
 import { AllSwarmsWatch, SelectedSwarmsWatch, type WatchUpdate } from './watch.ts'
 
 const PROPERTY_TEST_OPTIONS = { numRuns: 60 }
-const ALL_PEERS = { from: 0, limit: 0 }
+const ALL_PEERS = { firstPeerIndex: 0, maxPeers: 0 }
 
 /** Reference client that accumulates messages into rows by info hash. */
 class Client {
-  readonly rows = new Map<string, string>()
-  messages = 0
+  readonly rowsByInfoHash = new Map<string, string>()
+  messageCount = 0
 
   apply(update: WatchUpdate<string> | null): void {
     if (update === null) return
-    this.messages++
-    if (update.reset) this.rows.clear()
-    for (const hash of update.gone)
-      assert.ok(this.rows.delete(hexOf(hash)), 'a removal names a swarm that the client knows')
-    for (const row of update.swarms) this.rows.set(row.slice(0, 40), row)
+    this.messageCount++
+    if (update.reset) this.rowsByInfoHash.clear()
+    for (const hash of update.removedInfoHashes)
+      assert.ok(this.rowsByInfoHash.delete(hexOf(hash)), 'a removal names a swarm that the client knows')
+    for (const row of update.swarms) this.rowsByInfoHash.set(row.slice(0, 40), row)
   }
 }
 
-const rowOf = (model: SwarmModel, n: number): string => {
+const expectedRowOf = (model: SwarmModel, n: number): string => {
   const { seeders, leechers, name } = model.swarms.get(n)!
-  return `${hexOf(hashOf(n))} ${seeders.size} ${leechers.size} ${name}`
+  return `${hexOf(testInfoHash(n))} ${seeders.size} ${leechers.size} ${name}`
 }
 const expectedRows = (model: SwarmModel, matches: (n: number) => boolean): string[] =>
   [...model.swarms.keys()]
     .filter(matches)
-    .map((n) => rowOf(model, n))
+    .map((n) => expectedRowOf(model, n))
     .sort()
 
-const rounds = fc.array(
+const watchRoundsArbitrary = fc.array(
   fc.record({
-    steps: fc.array(stepArbitrary, { maxLength: 12 }),
-    listens: fc.boolean(),
-    looks: fc.boolean(),
+    steps: fc.array(swarmOperationArbitrary, { maxLength: 12 }),
+    readsUpdate: fc.boolean(),
+    scansTable: fc.boolean(),
   }),
   {
     maxLength: 12,
@@ -49,7 +56,7 @@ const rounds = fc.array(
 
 test('a watcher of all swarms, with or without a filter, converges to the table', () => {
   fc.assert(
-    fc.property(rounds, fc.constantFrom('', 'ubu', '01', 'x'), (all, text) => {
+    fc.property(watchRoundsArbitrary, fc.constantFrom('', 'ubu', '01', 'x'), (all, text) => {
       const model = new SwarmModel()
       const changes = new ChangeScanner(model.store)
       changes.scan()
@@ -57,25 +64,28 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
       const client = new Client()
       const matches = (n: number) => {
         const name = model.swarms.get(n)!.name?.toLowerCase()
-        return text === '' || hexOf(hashOf(n)).startsWith(text) || name?.includes(text) === true
+        return text === '' || hexOf(testInfoHash(n)).startsWith(text) || name?.includes(text) === true
       }
       client.apply(watch.nextUpdate())
-      for (const { steps, listens, looks } of [...all, { steps: [], listens: true, looks: true }]) {
+      for (const { steps, readsUpdate, scansTable } of [
+        ...all,
+        { steps: [], readsUpdate: true, scansTable: true },
+      ]) {
         // The table keeps changing between scans.
-        applySteps(model, steps.slice(0, 6))
-        if (looks) changes.scan()
-        applySteps(model, steps.slice(6))
-        if (listens) client.apply(watch.nextUpdate())
+        applySwarmOperations(model, steps.slice(0, 6))
+        if (scansTable) changes.scan()
+        applySwarmOperations(model, steps.slice(6))
+        if (readsUpdate) client.apply(watch.nextUpdate())
       }
       for (let n = 0; n < 2; n++) {
         changes.scan()
         client.apply(watch.nextUpdate())
       }
-      assert.deepEqual([...client.rows.values()].sort(), expectedRows(model, matches))
-      const { messages } = client
+      assert.deepEqual([...client.rowsByInfoHash.values()].sort(), expectedRows(model, matches))
+      const { messageCount } = client
       changes.scan()
       client.apply(watch.nextUpdate())
-      assert.equal(client.messages, messages, 'no message is sent without a change')
+      assert.equal(client.messageCount, messageCount, 'no message is sent without a change')
     }),
     PROPERTY_TEST_OPTIONS,
   )
@@ -90,19 +100,19 @@ test('a watcher that saw a seeder between two scans is told when that seeder lea
   const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), formatSwarmRow)
   model.announcePeer(1, 1, 'seeder')
   client.apply(watch.nextUpdate())
-  assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 1 0 Ubuntu`])
+  assert.deepEqual([...client.rowsByInfoHash.values()], [`${hexOf(testInfoHash(1))} 1 0 Ubuntu`])
   model.announcePeer(1, 1, 'gone')
   changes.scan()
   client.apply(watch.nextUpdate())
-  assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 0 0 Ubuntu`])
+  assert.deepEqual([...client.rowsByInfoHash.values()], [`${hexOf(testInfoHash(1))} 0 0 Ubuntu`])
 })
 
 test('a watcher of specific swarms converges to those swarms and their peers', () => {
   fc.assert(
-    fc.property(rounds, (all) => {
+    fc.property(watchRoundsArbitrary, (all) => {
       const model = new SwarmModel()
       const wanted = [1, 2, 3, 29]
-      const watch = new SelectedSwarmsWatch(model.store, wanted.map(hashOf), ALL_PEERS, formatSwarmRow)
+      const watch = new SelectedSwarmsWatch(model.store, wanted.map(testInfoHash), ALL_PEERS, formatSwarmRow)
       const client = new Client()
       const peers = new Map<string, string[]>()
       const receiveUpdate = () => {
@@ -111,16 +121,21 @@ test('a watcher of specific swarms converges to those swarms and their peers', (
         for (const { infoHash, peers: now } of update?.peers ?? [])
           peers.set(
             hexOf(infoHash),
-            now.map(({ bytes, seeder }) => `${((bytes[4]! | (bytes[5]! << 8)) >>> 0) - 1} ${seeder}`).sort(),
+            now
+              .map(
+                ({ endpointOrPeerId, seeder }) =>
+                  `${((endpointOrPeerId[4]! | (endpointOrPeerId[5]! << 8)) >>> 0) - 1} ${seeder}`,
+              )
+              .sort(),
           )
       }
-      for (const { steps, listens } of all) {
-        applySteps(model, steps)
-        if (listens) receiveUpdate()
+      for (const { steps, readsUpdate } of all) {
+        applySwarmOperations(model, steps)
+        if (readsUpdate) receiveUpdate()
       }
       receiveUpdate()
       assert.deepEqual(
-        [...client.rows.values()].sort(),
+        [...client.rowsByInfoHash.values()].sort(),
         expectedRows(model, (n) => wanted.includes(n)),
       )
       for (const n of wanted.filter((n) => model.swarms.has(n))) {
@@ -129,7 +144,7 @@ test('a watcher of specific swarms converges to those swarms and their peers', (
           ...[...seeders].map((port) => `${port} true`),
           ...[...leechers].map((port) => `${port} false`),
         ]
-        assert.deepEqual(peers.get(hexOf(hashOf(n))), all.sort())
+        assert.deepEqual(peers.get(hexOf(testInfoHash(n))), all.sort())
       }
       assert.equal(watch.nextUpdate(), null)
     }),
@@ -141,11 +156,15 @@ test('WebTorrent peers are listed by peer ID', () => {
   const model = new SwarmModel()
   model.announcePeer(1, 1, 'leecher')
   model.addWebPeer(1, Buffer.from('-WW0210-000000000042'))
-  const [swarm] = new SelectedSwarmsWatch(model.store, [hashOf(1)], ALL_PEERS, formatSwarmRow).nextUpdate()!
-    .peers
-  const found = swarm!.peers.map(({ kind, bytes, seeder }) => [
+  const [swarm] = new SelectedSwarmsWatch(
+    model.store,
+    [testInfoHash(1)],
+    ALL_PEERS,
+    formatSwarmRow,
+  ).nextUpdate()!.peers
+  const found = swarm!.peers.map(({ kind, endpointOrPeerId, seeder }) => [
     kind,
-    Buffer.from(bytes).toString('latin1'),
+    Buffer.from(endpointOrPeerId).toString('latin1'),
     seeder,
   ])
   assert.deepEqual(found.slice(1), [['web', '-WW0210-000000000042', true]])
@@ -155,14 +174,17 @@ test('WebTorrent peers are listed by peer ID', () => {
 test('peers are paginated, with a count of those not on the page', () => {
   const model = new SwarmModel()
   for (let port = 1; port <= 5; port++) model.announcePeer(1, port, 'leecher')
-  const page = (from: number, limit: number) => {
+  const page = (firstPeerIndex: number, maxPeers: number) => {
     const [swarm] = new SelectedSwarmsWatch(
       model.store,
-      [hashOf(1)],
-      { from, limit },
+      [testInfoHash(1)],
+      { firstPeerIndex, maxPeers },
       formatSwarmRow,
     ).nextUpdate()!.peers
-    return { ports: swarm!.peers.map(({ bytes }) => Buffer.from(bytes).toString('hex')), more: swarm!.more }
+    return {
+      ports: swarm!.peers.map(({ endpointOrPeerId }) => Buffer.from(endpointOrPeerId).toString('hex')),
+      more: swarm!.more,
+    }
   }
   const pages = [page(0, 2), page(2, 2), page(4, 2), page(6, 2)]
   assert.deepEqual(
@@ -177,7 +199,7 @@ test('peers are paginated, with a count of those not on the page', () => {
   assert.equal(new Set(pages.flatMap(({ ports }) => ports)).size, 5)
 })
 
-test('a swarm that is briefly absent when a message is built is sent later', () => {
+test('a swarm that disappears between a scan and the next message is sent once it reappears', () => {
   const model = new SwarmModel()
   const changes = new ChangeScanner(model.store)
   changes.scan()
@@ -189,7 +211,7 @@ test('a swarm that is briefly absent when a message is built is sent later', () 
   assert.equal(watch.nextUpdate(), null)
   model.announcePeer(1, 1, 'seeder')
   changes.scan()
-  assert.deepEqual(watch.nextUpdate()?.swarms, [rowOf(model, 1)])
+  assert.deepEqual(watch.nextUpdate()?.swarms, [expectedRowOf(model, 1)])
 })
 
 test('large updates are split into messages, and a watcher that missed too many removed swarms gets the full state again', () => {
@@ -219,6 +241,6 @@ test('large updates are split into messages, and a watcher that missed too many 
   const after = watch.nextUpdate()!
   assert.equal(after.reset, true)
   client.apply(after)
-  while (client.rows.size < 2500) client.apply(watch.nextUpdate()!)
+  while (client.rowsByInfoHash.size < 2500) client.apply(watch.nextUpdate()!)
   assert.equal(watch.nextUpdate(), null)
 })

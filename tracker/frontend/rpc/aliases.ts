@@ -6,12 +6,12 @@ import type { UniversalHandler, UniversalServerRequest } from '@connectrpc/conne
 import { DEPRECATED_METHODS, ENUM_PREFIX_ALIASES, REQUEST_FIELD_ALIASES } from '@skep/wire/proto/aliases.ts'
 
 /** Deprecated field names are translated only in requests up to this size. Valid ones are far smaller. */
-const MAX_TRANSLATED_BYTES = 64 * 1024
+const MAX_TRANSLATED_REQUEST_BYTES = 64 * 1024
 /** A message in a Connect stream follows a flags byte and a 32-bit length. */
-const ENVELOPE_BYTES = 5
+const CONNECT_ENVELOPE_HEADER_BYTES = 5
 
 /** Matches a deprecated key and, if its value is an enum name, the prefix of that name. */
-const DEPRECATED_MEMBER = new RegExp(
+const DEPRECATED_JSON_KEY_PATTERN = new RegExp(
   `"(${Object.keys(REQUEST_FIELD_ALIASES).join('|')})"\\s*:\\s*` +
     `(?:"(${Object.keys(ENUM_PREFIX_ALIASES).join('|')})(?=_[A-Z]+"))?`,
   'g',
@@ -25,7 +25,7 @@ export function acceptDeprecatedNames({ handlers }: ConnectRouter): void {
     const fields = method.input.fields.map(({ jsonName }) => jsonName)
     const handler = fields.some((name) => renamed.includes(name))
       ? Object.assign(
-          (request: UniversalServerRequest) => original(translateRequest(request, fields)),
+          (request: UniversalServerRequest) => original(renameDeprecatedFields(request, fields)),
           original,
         )
       : original
@@ -39,7 +39,7 @@ const withRequestPath = (handler: UniversalHandler, requestPath: string): Univer
   Object.assign((request: UniversalServerRequest) => handler(request), handler, { requestPath })
 
 /** Returns an uncompressed JSON request with current field names. Returns other requests unchanged. */
-function translateRequest(
+function renameDeprecatedFields(
   request: UniversalServerRequest,
   fields: readonly string[],
 ): UniversalServerRequest {
@@ -48,12 +48,16 @@ function translateRequest(
   if (type === null || (encoding ?? 'identity') !== 'identity') return request
   const header = new Headers(request.header)
   header.delete('content-length')
-  const body = translatedBody(request.body as AsyncIterable<Uint8Array>, type[1] !== undefined, fields)
+  const body = bodyWithCurrentFieldNames(
+    request.body as AsyncIterable<Uint8Array>,
+    type[1] !== undefined,
+    fields,
+  )
   return { ...request, header, body }
 }
 
 /** Yields the body with current field names. It reads lazily, so the call is authorized before that. */
-async function* translatedBody(
+async function* bodyWithCurrentFieldNames(
   body: AsyncIterable<Uint8Array>,
   isStream: boolean,
   fields: readonly string[],
@@ -63,16 +67,16 @@ async function* translatedBody(
   for await (const chunk of body) {
     buffered.push(chunk)
     size += chunk.length
-    if (size > MAX_TRANSLATED_BYTES) yield* buffered.splice(0)
+    if (size > MAX_TRANSLATED_REQUEST_BYTES) yield* buffered.splice(0)
   }
   if (buffered.length === 0) return
   const complete = Buffer.concat(buffered)
-  const start = isStream ? ENVELOPE_BYTES : 0
+  const start = isStream ? CONNECT_ENVELOPE_HEADER_BYTES : 0
   if (isStream && (size < start || complete.readUInt32BE(1) !== size - start)) return yield complete
   // Latin-1 maps bytes to characters one to one, so all other bytes are preserved.
   const text = complete
     .toString('latin1', start)
-    .replace(DEPRECATED_MEMBER, (member, key: string, prefix?: string) =>
+    .replace(DEPRECATED_JSON_KEY_PATTERN, (member, key: string, prefix?: string) =>
       fields.includes(REQUEST_FIELD_ALIASES[key]!)
         ? `"${REQUEST_FIELD_ALIASES[key]}":${prefix === undefined ? '' : `"${ENUM_PREFIX_ALIASES[prefix]}`}`
         : member,

@@ -10,11 +10,11 @@ import type {
   ScrapeResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { Publication } from '../../swarm/table/publications.ts'
-import type { PresentedCredential, SignedCall } from '../auth/presented-credential.ts'
+import type { PresentedCredential, SignedRpcFields } from '../auth/presented-credential.ts'
 import type { FailureKind, RequestCodec } from '../http/announce/codec.ts'
-import type { Responder } from '../http/announce/pending-request.ts'
+import type { ResponseRecipient } from '../http/announce/pending-request.ts'
 import type { AnnounceQuery, ScrapeQuery } from '../http/announce/query.ts'
-import type { Counts, Intervals } from '../http/announce/responses.ts'
+import type { AnnounceIntervals, SwarmCounts } from '../http/announce/responses.ts'
 import { addressText, type ClientAddress } from '../http/common/address.ts'
 
 /**
@@ -33,40 +33,46 @@ const FAILURE_CODES: { readonly [cause in FailureKind]: Code } = {
 export type RpcAnnounce = {
   readonly infoHash: Uint8Array
   readonly peerId: Uint8Array
-  readonly fields: Parameters<AnnounceQuery['fill']>[2]
+  readonly fields: Parameters<AnnounceQuery['setFromDecoded']>[2]
 }
 /** The credential that an RPC caller presents. */
-export type Credential = {
+export type RpcCredential = {
   /** The passkey, or '' if there is none. */
   readonly passkey: string
-  readonly signed: SignedCall | null
+  readonly signedCall: SignedRpcFields | null
 }
-export type AnnounceMessage = MessageInitShape<typeof AnnounceResponseSchema>
-type ScrapeMessage = MessageInitShape<typeof ScrapeResponseSchema>
+export type AnnounceResponseInit = MessageInitShape<typeof AnnounceResponseSchema>
+type ScrapeResponseInit = MessageInitShape<typeof ScrapeResponseSchema>
 
-export class MessageCodec implements RequestCodec, Responder {
+export class MessageCodec implements RequestCodec, ResponseRecipient {
   disconnected = false
   readonly codec = this
-  private readonly request: RpcAnnounce | null
-  private readonly infoHashes: readonly Uint8Array<ArrayBuffer>[]
-  private readonly credential: Credential
-  private announceMessage: AnnounceMessage = {}
-  private scrapeMessage: ScrapeMessage = {}
+  private readonly announceRequest: RpcAnnounce | null
+  private readonly scrapeInfoHashes: readonly Uint8Array<ArrayBuffer>[]
+  private readonly credential: RpcCredential
+  private announceResponse: AnnounceResponseInit = {}
+  private scrapeResponse: ScrapeResponseInit = {}
   private failure: ConnectError | null = null
   private deferredResponseCallback: () => void = () => {}
 
-  /** For an announce, pass `request` and no `infoHashes`. For a scrape, pass null and the `infoHashes`. */
+  /**
+   * For an announce, pass `request` and no `scrapeInfoHashes`. For a scrape, pass null and the
+   * `scrapeInfoHashes`.
+   */
   constructor(
     request: RpcAnnounce | null,
     infoHashes: readonly Uint8Array<ArrayBuffer>[],
-    credential: Credential,
+    credential: RpcCredential,
   ) {
     this.credential = credential
-    this.request = request
-    this.infoHashes = infoHashes
+    this.announceRequest = request
+    this.scrapeInfoHashes = infoHashes
   }
 
-  /** Registers the callback for a deferred response. */
+  /**
+   * Registers a callback that runs when a request that had to wait for a leader or a commit gets its
+   * response.
+   */
   onDeferredResponse(done: () => void): void {
     this.deferredResponseCallback = done
   }
@@ -75,24 +81,24 @@ export class MessageCodec implements RequestCodec, Responder {
     this.deferredResponseCallback()
   }
 
-  readAnnounce(query: AnnounceQuery): void {
-    const { infoHash, peerId, fields } = this.request!
-    query.fill(infoHash, peerId, fields)
+  copyAnnounceInto(query: AnnounceQuery): void {
+    const { infoHash, peerId, fields } = this.announceRequest!
+    query.setFromDecoded(infoHash, peerId, fields)
   }
 
-  readScrape(query: ScrapeQuery): void {
-    query.fill(this.infoHashes)
+  copyScrapeInto(query: ScrapeQuery): void {
+    query.setFromDecoded(this.scrapeInfoHashes)
   }
 
-  readCredential(presented: PresentedCredential): void {
-    const { passkey, signed } = this.credential
-    if (signed !== null) presented.parseSignedCall(signed)
+  copyCredentialInto(presented: PresentedCredential): void {
+    const { passkey, signedCall } = this.credential
+    if (signedCall !== null) presented.parseSignedRpc(signedCall)
     else if (passkey !== '') presented.parsePasskeyText(passkey, 0, passkey.length)
   }
 
   onAnnounced(
-    { seeders, leechers, completed }: Counts,
-    { interval, min }: Intervals,
+    { seeders, leechers, completed }: SwarmCounts,
+    { intervalSeconds, minIntervalSeconds }: AnnounceIntervals,
     client: ClientAddress,
     bytes: Uint8Array,
     count4: number,
@@ -106,14 +112,14 @@ export class MessageCodec implements RequestCodec, Responder {
       peers.push({ address, port: (bytes[at]! << 8) | bytes[at + 1]! })
     }
     const counts = { seeders, leechers, completed: completed >>> 0 }
-    const intervals = { intervalSeconds: interval, minIntervalSeconds: min }
-    this.announceMessage = { peers, ...counts, ...intervals, externalAddress: addressText(client) }
+    const intervals = { intervalSeconds, minIntervalSeconds }
+    this.announceResponse = { peers, ...counts, ...intervals, externalAddress: addressText(client) }
   }
 
-  onScraped(counts: readonly Counts[]): void {
-    this.scrapeMessage = {
+  onScraped(counts: readonly SwarmCounts[]): void {
+    this.scrapeResponse = {
       swarms: counts.map(({ seeders, leechers, completed }, i) => ({
-        infoHash: this.infoHashes[i]!,
+        infoHash: this.scrapeInfoHashes[i]!,
         seeders,
         leechers,
         completed: completed >>> 0,
@@ -126,14 +132,14 @@ export class MessageCodec implements RequestCodec, Responder {
   }
 
   /** Returns the announce response, or throws the ConnectError that the request failed with. */
-  announce(): AnnounceMessage {
+  announceResponseOrThrow(): AnnounceResponseInit {
     if (this.failure !== null) throw this.failure
-    return this.announceMessage
+    return this.announceResponse
   }
 
-  scrape(): ScrapeMessage {
+  scrapeResponseOrThrow(): ScrapeResponseInit {
     if (this.failure !== null) throw this.failure
-    return this.scrapeMessage
+    return this.scrapeResponse
   }
 }
 

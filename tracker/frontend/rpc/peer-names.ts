@@ -12,20 +12,24 @@ export type NamedPeer = { readonly name: string; readonly address: string; reado
 
 export class NamedPeers {
   /** The recorded peer names, keyed by address and name, least recently seen first. */
-  private readonly entries = new Map<string, { name: string; address: string; lastSeenMs: number }>()
+  private readonly peersByAddressAndName = new Map<
+    string,
+    { name: string; address: string; lastSeenMs: number }
+  >()
 
   /** Records a peer's name. `rawName` is untrusted and is sanitized here. */
-  record(rawName: string, address: string, nowMs: number): void {
+  recordPeerName(rawName: string, address: string, nowMs: number): void {
     const name = sanitizePublishedName(rawName)
     const key = `${address} ${name}`
-    this.entries.delete(key)
-    this.entries.set(key, { name, address, lastSeenMs: nowMs })
-    if (this.entries.size > MAX_NAMES) this.entries.delete(this.entries.keys().next().value!)
+    this.peersByAddressAndName.delete(key)
+    this.peersByAddressAndName.set(key, { name, address, lastSeenMs: nowMs })
+    if (this.peersByAddressAndName.size > MAX_NAMES)
+      this.peersByAddressAndName.delete(this.peersByAddressAndName.keys().next().value!)
   }
 
   /** Returns the unexpired names, newest first. */
   list(nowMs: number): NamedPeer[] {
-    return [...this.entries.values()]
+    return [...this.peersByAddressAndName.values()]
       .filter(({ lastSeenMs }) => nowMs - lastSeenMs < NAME_TTL_MS)
       .map(({ name, address, lastSeenMs }) => ({
         name,

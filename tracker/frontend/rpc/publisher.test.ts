@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { accessEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import { DENY } from '../../swarm/table/access.ts'
+import { accessListChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
+import { DENY_LIST } from '../../swarm/table/access.ts'
 import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
-import { hash } from '../http/client.case.ts'
+import { twentyBytesOf } from '../http/client.case.ts'
 import {
   READ_TOKEN_HEADERS,
   RPC_TRANSPORTS,
@@ -21,15 +21,15 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
     assert.equal(first.known, false)
     assert.equal(first.externalAddress, '8.8.8.1')
     assert.deepEqual([first.publication?.name, first.publication?.sizeBytes], ['A film', 2n ** 40n])
-    const second = await publish(2, 'Another', READ_TOKEN_HEADERS, hash(1))
+    const second = await publish(2, 'Another', READ_TOKEN_HEADERS, twentyBytesOf(1))
     assert.deepEqual([second.known, second.publication?.name, second.seeders], [true, 'A film', 2])
-    const third = await publish(3, 'Ein Fílm 😀', WRITE_TOKEN_HEADERS, hash(1))
+    const third = await publish(3, 'Ein Fílm 😀', WRITE_TOKEN_HEADERS, twentyBytesOf(1))
     assert.deepEqual([third.known, third.publication?.name, third.seeders], [false, 'Ein Fílm 😀', 3])
   })
 
   test(`${variant}: rejects unauthorized publishers and reports storage failures`, async (t) => {
     const { replica, publish } = await setUpService(t, variant)
-    replica.propose(settingsEntry({ publish: 'token' }))
+    replica.applyEntry(settingsEntry({ publish: 'token' }))
     assert.match(await rpcErrorOf(publish(1, 'a')), /^Unauthenticated: publishing requires a token/)
     assert.match(
       await rpcErrorOf(publish(1, 'a', READ_TOKEN_HEADERS)),
@@ -40,13 +40,13 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
       /^Unauthenticated: invalid/,
     )
     assert.equal((await publish(1, 'a', WRITE_TOKEN_HEADERS)).known, false)
-    replica.propose(settingsEntry({ publish: 'nobody' }))
+    replica.applyEntry(settingsEntry({ publish: 'nobody' }))
     assert.match(
       await rpcErrorOf(publish(1, 'b', WRITE_TOKEN_HEADERS)),
       /^PermissionDenied: publishing is disabled/,
     )
-    replica.propose(settingsEntry({ publish: 'anyone' }))
-    replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
+    replica.applyEntry(settingsEntry({ publish: 'anyone' }))
+    replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
     assert.match(await rpcErrorOf(publish(5, 'a')), /^PermissionDenied: info_hash not allowed/)
     const bogon = { 'x-forwarded-for': '0.1.2.3' }
     assert.match(await rpcErrorOf(publish(6, 'a', bogon)), /^PermissionDenied: 0.1.2.3 is not a valid/)
@@ -54,9 +54,9 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
       await rpcErrorOf(publish(6, 'a', { 'x-forwarded-for': '' })),
       /^FailedPrecondition: the proxy/,
     )
-    replica.outcome = REFUSED
+    replica.commitResultToReport = REFUSED
     assert.match(await rpcErrorOf(publish(7, 'a')), /^Unavailable: tracker cannot store/)
-    replica.outcome = UNKNOWN
+    replica.commitResultToReport = UNKNOWN
     assert.match(await rpcErrorOf(publish(7, 'a')), /^DeadlineExceeded: tracker could not/)
   })
 

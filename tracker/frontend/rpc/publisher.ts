@@ -9,18 +9,18 @@ import type {
   PublishRequest,
   PublishResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { SwarmRow } from '../../swarm/queries/row.ts'
+import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import {
   decodePublication,
+  encodePublicationRecord,
   PUBLICATIONS_MIN_VERSION,
   type Publication,
-  publicationRecord,
 } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ClientAddress } from '../http/common/address.ts'
 import type { HttpCounts } from '../http/common/counters.ts'
-import { type AnnounceMessage, publicationMessage, type RpcAnnounce } from './message-codec.ts'
+import { type AnnounceResponseInit, publicationMessage, type RpcAnnounce } from './message-codec.ts'
 import { assertMayPublish, type RpcPermission } from './permissions.ts'
 import { AddressTokenBuckets } from './token-buckets.ts'
 
@@ -33,25 +33,25 @@ const PUBLICATION_REFILL_MS = 60_000
  * Proposes a torrent's metadata record to the Raft log and returns the result. 'early' means that the cluster
  * version is too old.
  */
-export type Publish = (record: Int32Array) => Promise<'applied' | 'refused' | 'unknown' | 'early'>
+export type ProposePublication = (record: Int32Array) => Promise<'applied' | 'refused' | 'unknown' | 'early'>
 type PublishResult = MessageInitShape<typeof PublishResponseSchema>
 
 export type PublisherOptions = {
   readonly store: Store
-  readonly publish: Publish
-  readonly counts: HttpCounts
+  readonly publish: ProposePublication
+  readonly httpCounters: HttpCounts
   /** Maximum time to wait for the commit, in milliseconds. */
   readonly requestTimeoutMs: number
 }
 
 export class Publisher {
   private readonly options: PublisherOptions
-  private readonly row: SwarmRow
+  private readonly rowReader: SwarmRowReader
   private readonly rateLimit = new AddressTokenBuckets(PUBLICATION_BURST, PUBLICATION_REFILL_MS)
 
   constructor(options: PublisherOptions) {
     this.options = options
-    this.row = new SwarmRow(options.store)
+    this.rowReader = new SwarmRowReader(options.store)
   }
 
   /** Handles one Publish call. `announce` registers the caller as a seeder. Rejects with a ConnectError. */
@@ -59,19 +59,19 @@ export class Publisher {
     request: PublishRequest,
     client: ClientAddress | null,
     permission: RpcPermission,
-    announce: (fields: RpcAnnounce) => Promise<AnnounceMessage>,
+    announce: (fields: RpcAnnounce) => Promise<AnnounceResponseInit>,
   ): Promise<PublishResult> {
-    const { store, counts } = this.options
-    counts.publishes++
+    const { store, httpCounters } = this.options
+    httpCounters.publishes++
     assertMayPublish(permission, store.settings.publish)
     if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) throw clusterVersionError(store.clusterVersion)
     const announced = await announce(seederAnnounceOf(request))
     const byToken = permission === 'write'
     const before = this.currentPublication(request.infoHash)
-    if (before !== null && (!byToken || sameMetadata(before, request)))
+    if (before !== null && (!byToken || hasSameMetadata(before, request)))
       return this.buildResponse(announced, before, true)
-    if (!byToken && !this.rateLimit.take(client!, monotonicMs())) {
-      counts.publishesLimited++
+    if (!byToken && !this.rateLimit.tryTakeToken(client!, monotonicMs())) {
+      httpCounters.publishesLimited++
       throw new ConnectError(
         `publish rate limit exceeded: an address may publish ${PUBLICATION_BURST} torrents, then one per minute; ` +
           'calls with an operator token are exempt',
@@ -87,16 +87,26 @@ export class Publisher {
         Code.Unavailable,
       )
     }
-    return this.buildResponse(announced, now, !sameMetadata(now, request))
+    return this.buildResponse(announced, now, !hasSameMetadata(now, request))
   }
 
-  private async commitMetadata(request: PublishRequest, byToken: boolean): Promise<void> {
+  private async commitMetadata(request: PublishRequest, hadWriteToken: boolean): Promise<void> {
     const { publish, requestTimeoutMs, store } = this.options
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
-    const metadata = { name, sizeBytes, pieceLengthBytes, filesCount, private: request.private, byToken }
+    const metadata = {
+      name,
+      sizeBytes,
+      pieceLengthBytes,
+      filesCount,
+      private: request.private,
+      hadWriteToken,
+    }
     const { promise, resolve } = Promise.withResolvers<'unknown'>()
     const timer = setTimeout(() => resolve('unknown'), requestTimeoutMs)
-    const outcome = await Promise.race([publish(publicationRecord(request.infoHash, metadata)), promise])
+    const outcome = await Promise.race([
+      publish(encodePublicationRecord(request.infoHash, metadata)),
+      promise,
+    ])
     clearTimeout(timer)
     if (outcome === 'early') throw clusterVersionError(store.clusterVersion)
     if (outcome === 'refused')
@@ -106,13 +116,19 @@ export class Publisher {
   }
 
   private currentPublication(infoHash: Uint8Array): Publication | null {
-    const { row } = this
+    const { rowReader } = this
     const words = new Int32Array(Uint8Array.from(infoHash).buffer)
-    const k = row.find(words, 0)
-    return k >= 0 && row.read(k) && row.published ? decodePublication(row.publication) : null
+    const k = rowReader.findTorrentOffset(words, 0)
+    return k >= 0 && rowReader.tryReadTorrent(k) && rowReader.isPublished
+      ? decodePublication(rowReader.publishedMetadataWords)
+      : null
   }
 
-  private buildResponse(announced: AnnounceMessage, publication: Publication, known: boolean): PublishResult {
+  private buildResponse(
+    announced: AnnounceResponseInit,
+    publication: Publication,
+    known: boolean,
+  ): PublishResult {
     const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
     const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
     return {
@@ -137,7 +153,7 @@ function seederAnnounceOf({ infoHash, peerId, port, key }: PublishRequest): RpcA
   return { infoHash, peerId, fields: { port, key, ...none, event: 'started' } }
 }
 
-const sameMetadata = (current: Publication, fields: PublishRequest): boolean =>
+const hasSameMetadata = (current: Publication, fields: PublishRequest): boolean =>
   current.name === fields.name &&
   current.sizeBytes === fields.sizeBytes &&
   current.pieceLengthBytes === fields.pieceLengthBytes &&

@@ -18,10 +18,10 @@ import type { UniversalHandler } from '@connectrpc/connect/protocol'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import {
-  type CallRequest,
   type CallResponse,
-  errorCallResponse,
-  MAX_CALL_BYTES,
+  connectErrorResponse,
+  MAX_RPC_BODY_BYTES,
+  type RpcRequest,
 } from '../http/common/messages.ts'
 import { acceptDeprecatedNames } from './aliases.ts'
 
@@ -31,32 +31,32 @@ export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
 export const CLUSTER_RPC_PREFIX = `/${Cluster.typeName}/`
 
 export class RpcDispatcher {
-  private readonly handlers = new Map<string, UniversalHandler>()
+  private readonly handlersByPath = new Map<string, UniversalHandler>()
 
   constructor(routes: (router: ConnectRouter) => void) {
     const router = createConnectRouter({
       interceptors: [validationInterceptor()],
-      readMaxBytes: MAX_CALL_BYTES,
+      readMaxBytes: MAX_RPC_BODY_BYTES,
       jsonOptions: { ignoreUnknownFields: false, alwaysEmitImplicit: true },
     })
     routes(router)
     acceptDeprecatedNames(router)
-    for (const handler of router.handlers) this.handlers.set(handler.requestPath, handler)
+    for (const handler of router.handlers) this.handlersByPath.set(handler.requestPath, handler)
   }
 
-  async handle(request: CallRequest, context: ContextValues = createContextValues()): Promise<CallResponse> {
-    const { httpVersion, method, path, fields, body, signal } = request
-    const handler = this.handlers.get(path)
-    if (handler === undefined) return errorCallResponse(404, 'unimplemented', `unknown method ${path}`)
+  async handle(request: RpcRequest, context: ContextValues = createContextValues()): Promise<CallResponse> {
+    const { httpVersion, method, path, headerFields, body, signal } = request
+    const handler = this.handlersByPath.get(path)
+    if (handler === undefined) return connectErrorResponse(404, 'unimplemented', `unknown method ${path}`)
     const header = new Headers()
     try {
-      for (const [name, value] of fields) if (!name.startsWith(':')) header.append(name, value)
+      for (const [name, value] of headerFields) if (!name.startsWith(':')) header.append(name, value)
     } catch {
-      return errorCallResponse(400, 'invalid_argument', 'invalid request header')
+      return connectErrorResponse(400, 'invalid_argument', 'invalid request header')
     }
     const type = header.get('content-type') ?? ''
     if (httpVersion === '1.1' && /^application\/grpc(?!-web)/i.test(type))
-      return errorCallResponse(
+      return connectErrorResponse(
         505,
         'unimplemented',
         'gRPC requires HTTP/2; over HTTP/1.1, use gRPC-Web or Connect',
@@ -83,8 +83,8 @@ export class RpcDispatcher {
     const responseBody = Buffer.concat(chunks)
     // Connect reports malformed protobuf as an internal error, so convert it to a client error. In gRPC,
     // INTERNAL is the standard status for it.
-    if (status === 500 && type === 'application/proto' && !isMessage(handler.method.input, body))
-      return errorCallResponse(
+    if (status === 500 && type === 'application/proto' && !isValidProtobuf(handler.method.input, body))
+      return connectErrorResponse(
         400,
         'invalid_argument',
         `the request body is not a valid ${handler.method.input.name}`,
@@ -93,7 +93,7 @@ export class RpcDispatcher {
   }
 }
 
-function isMessage(schema: DescMessage, body: Uint8Array): boolean {
+function isValidProtobuf(schema: DescMessage, body: Uint8Array): boolean {
   try {
     fromBinary(schema, body)
     return true
@@ -106,7 +106,7 @@ async function* singleChunkStream(body: Uint8Array<ArrayBuffer>): AsyncGenerator
   yield body
 }
 
-type Hashes = {
+type HexDecodableIdFields = {
   infoHash?: Uint8Array<ArrayBuffer>
   peerId?: Uint8Array<ArrayBuffer>
   infoHashes?: Uint8Array<ArrayBuffer>[]
@@ -117,7 +117,7 @@ type Hashes = {
  * these are converted to the 20 bytes that the digits spell. Any other 30-byte value is rejected by schema
  * validation.
  */
-function decodeHexIds(message: Hashes): void {
+function decodeHexIds(message: HexDecodableIdFields): void {
   if (message.infoHash !== undefined) message.infoHash = decodeHexId(message.infoHash)
   if (message.peerId !== undefined) message.peerId = decodeHexId(message.peerId)
   if (message.infoHashes !== undefined) message.infoHashes = message.infoHashes.map(decodeHexId)
@@ -140,7 +140,7 @@ function validationInterceptor(): Interceptor {
     const { input } = request.method
     const json = /json/i.test(request.header.get('content-type') ?? '')
     const validate = (message: Message): void => {
-      if (json) decodeHexIds(message as Hashes)
+      if (json) decodeHexIds(message as HexDecodableIdFields)
       const result = validator.validate(input, message)
       if (result.kind === 'valid') return
       if (result.kind === 'error') throw new ConnectError(String(result.error), Code.Internal)
@@ -149,14 +149,14 @@ function validationInterceptor(): Interceptor {
       const summary = `${first}${more.length === 0 ? '' : ` and ${more.length} more`}`
       throw new ConnectError(summary, Code.InvalidArgument, undefined, [{ desc, value }])
     }
-    if (request.stream) return next({ ...request, message: each(request.message, validate) })
+    if (request.stream) return next({ ...request, message: validateEachMessage(request.message, validate) })
     validate(request.message)
     return next(request)
   }
 }
 
 /** Yields each message after passing it to `validate`. */
-async function* each(
+async function* validateEachMessage(
   messages: AsyncIterable<Message>,
   validate: (message: Message) => void,
 ): AsyncGenerator<Message> {

@@ -1,5 +1,5 @@
-// Per-address token bucket for operations that use memory for a long time. It tracks a bounded number of
-// addresses.
+// Per-address rate limiting with token buckets, for requests that occupy memory for a long time, such as
+// publishing a torrent. It tracks a bounded number of addresses.
 
 import type { ClientAddress } from '../http/common/address.ts'
 import { addressKeyOf } from '../http/common/scheduling.ts'
@@ -10,27 +10,30 @@ import { addressKeyOf } from '../http/common/scheduling.ts'
 const MAX_ADDRESSES = 4096
 
 export class AddressTokenBuckets {
-  private readonly burst: number
-  private readonly refillMs: number
-  private readonly buckets = new Map<string, { readonly tokens: number; readonly updatedMs: number }>()
+  private readonly maxTokens: number
+  private readonly msPerToken: number
+  private readonly bucketsByAddress = new Map<
+    string,
+    { readonly tokens: number; readonly updatedMs: number }
+  >()
 
   /** A bucket holds up to `burst` tokens and gains one every `refillMs` milliseconds. */
   constructor(burst: number, refillMs: number) {
-    this.burst = burst
-    this.refillMs = refillMs
+    this.maxTokens = burst
+    this.msPerToken = refillMs
   }
 
   /** Takes one token from the address's bucket. Returns false if it is empty. */
-  take(client: ClientAddress, nowMs: number): boolean {
-    const { buckets, burst, refillMs } = this
+  tryTakeToken(client: ClientAddress, nowMs: number): boolean {
+    const { bucketsByAddress, maxTokens, msPerToken } = this
     const key = addressKeyOf(client)
-    const before = buckets.get(key) ?? { tokens: burst, updatedMs: nowMs }
-    const tokens = Math.min(burst, before.tokens + (nowMs - before.updatedMs) / refillMs)
-    buckets.delete(key)
-    buckets.set(key, { tokens: tokens < 1 ? tokens : tokens - 1, updatedMs: nowMs })
-    for (const first of buckets.keys()) {
-      if (buckets.size <= MAX_ADDRESSES) break
-      buckets.delete(first)
+    const before = bucketsByAddress.get(key) ?? { tokens: maxTokens, updatedMs: nowMs }
+    const tokens = Math.min(maxTokens, before.tokens + (nowMs - before.updatedMs) / msPerToken)
+    bucketsByAddress.delete(key)
+    bucketsByAddress.set(key, { tokens: tokens < 1 ? tokens : tokens - 1, updatedMs: nowMs })
+    for (const first of bucketsByAddress.keys()) {
+      if (bucketsByAddress.size <= MAX_ADDRESSES) break
+      bucketsByAddress.delete(first)
     }
     return tokens >= 1
   }

@@ -10,46 +10,47 @@ import {
   Tracker,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { monotonicMs } from '../../threads/state.ts'
-import type { SignedCall } from '../auth/presented-credential.ts'
-import { ANNOUNCE, SCRAPE } from '../http/announce/tracker.ts'
+import type { SignedRpcFields } from '../auth/presented-credential.ts'
+import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../http/announce/tracker.ts'
 import { addressText, type ClientAddress } from '../http/common/address.ts'
 import type { RpcHandler } from '../http/common/messages.ts'
 import {
-  type CallRequest,
   type CallResponse,
-  isStream,
+  isStreamingResponse,
+  type RpcRequest,
   type StreamCallResponse,
 } from '../http/common/messages.ts'
 import type { RpcContext } from '../http/server.ts'
-import { type Credential, MessageCodec, type RpcAnnounce } from './message-codec.ts'
+import { MessageCodec, type RpcAnnounce, type RpcCredential } from './message-codec.ts'
 import type { NamedPeers } from './peer-names.ts'
 import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
-import { type Publish, Publisher } from './publisher.ts'
+import { type ProposePublication, Publisher } from './publisher.ts'
 import { CLUSTER_RPC_PREFIX, RpcDispatcher, TRACKER_RPC_PREFIX } from './service.ts'
 
-const CLIENT_ADDRESS = createContextKey<ClientAddress | null>(null)
-const PERMISSION = createContextKey<RpcPermission>('anonymous')
-const SIGNED_CALL_KEY = createContextKey<SignedCall | null>(null)
-const EVENTS = {
+const CLIENT_ADDRESS_CONTEXT_KEY = createContextKey<ClientAddress | null>(null)
+const PERMISSION_CONTEXT_KEY = createContextKey<RpcPermission>('anonymous')
+const SIGNED_CALL_CONTEXT_KEY = createContextKey<SignedRpcFields | null>(null)
+const ANNOUNCE_EVENT_BY_PROTO_ENUM = {
   [Event.EVENT_UNSPECIFIED]: 'none',
   [Event.EVENT_STARTED]: 'started',
   [Event.EVENT_STOPPED]: 'stopped',
   [Event.EVENT_COMPLETED]: 'completed',
 } as const
 /** Paths of the RPCs that the swarm listing thread serves. */
-const LIST_PATHS: readonly string[] = [Tracker.method.listSwarms.name, Tracker.method.watchSwarms.name].map(
-  (name) => TRACKER_RPC_PREFIX + name,
-)
+const SWARM_LISTING_RPC_PATHS: readonly string[] = [
+  Tracker.method.listSwarms.name,
+  Tracker.method.watchSwarms.name,
+].map((name) => TRACKER_RPC_PREFIX + name)
 
 export type TrackerServiceOptions = {
   /** Proposes a torrent's published metadata to the Raft log. */
-  readonly publish: Publish
+  readonly publish: ProposePublication
   /** Records the peer names from successful announces. If absent, names are not recorded. */
   readonly peerNames?: NamedPeers
-  /** Serves the RPCs in `LIST_PATHS`, which are already authorized. Never rejects. */
-  readonly list: (request: CallRequest) => Promise<CallResponse>
+  /** Serves the RPCs in `SWARM_LISTING_RPC_PATHS`, which are already authorized. Never rejects. */
+  readonly serveSwarmListing: (request: RpcRequest) => Promise<CallResponse>
   /** Serves control API calls and authorizes them itself. Never rejects. */
-  readonly controlApi: (request: CallRequest) => Promise<CallResponse>
+  readonly serveControlApi: (request: RpcRequest) => Promise<CallResponse>
   /**
    * Returns the permission of a call, given its `authorization` header ('' if absent) and its source address.
    */
@@ -57,94 +58,109 @@ export type TrackerServiceOptions = {
 }
 
 /** Returns a factory for the gRPC/Connect API handler, to pass as the HTTP server's `rpc` option. */
-export const trackerRpc =
+export const trackerRpcHandlerFactory =
   (options: TrackerServiceOptions) =>
   (context: RpcContext): RpcHandler =>
     new TrackerService({ ...options, ...context })
 
 class TrackerService implements RpcHandler {
-  inFlight = 0
+  callsInFlight = 0
   private readonly options: TrackerServiceOptions & RpcContext
-  private readonly service: RpcDispatcher
+  private readonly dispatcher: RpcDispatcher
 
   constructor(options: TrackerServiceOptions & RpcContext) {
     this.options = options
     const publisher = new Publisher(options)
     const announce = async (fields: RpcAnnounce, passkey: string, context: HandlerContext) =>
       (
-        await this.dispatch(ANNOUNCE, new MessageCodec(fields, [], credentialOf(passkey, context)), context)
-      ).announce()
-    this.service = new RpcDispatcher((router) => {
+        await this.dispatchToTracker(
+          ANNOUNCE_REQUEST,
+          new MessageCodec(fields, [], credentialOf(passkey, context)),
+          context,
+        )
+      ).announceResponseOrThrow()
+    this.dispatcher = new RpcDispatcher((router) => {
       router.rpc(Tracker.method.announce, async (request, context) => {
-        const response = await announce(announceOf(request), request.passkey, context)
+        const response = await announce(toRpcAnnounce(request), request.passkey, context)
         if (request.peerName !== '')
-          options.peerNames?.record(request.peerName, response.externalAddress!, monotonicMs())
+          options.peerNames?.recordPeerName(request.peerName, response.externalAddress!, monotonicMs())
         return response
       })
       router.rpc(Tracker.method.scrape, async ({ infoHashes, passkey }, context) => {
         const credential = credentialOf(passkey, context)
         const codec = new MessageCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
-        return (await this.dispatch(SCRAPE, codec, context)).scrape()
+        return (await this.dispatchToTracker(SCRAPE_REQUEST, codec, context)).scrapeResponseOrThrow()
       })
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
-        return publisher.handle(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (fields) =>
-          announce(fields, request.passkey, context),
+        return publisher.handle(
+          request,
+          values.get(CLIENT_ADDRESS_CONTEXT_KEY),
+          values.get(PERMISSION_CONTEXT_KEY),
+          (fields) => announce(fields, request.passkey, context),
         )
       })
       // Only unauthorized calls reach these handlers. Another thread serves the authorized ones.
-      router.rpc(Tracker.method.listSwarms, (_, { values }) => throwReadDenied(values.get(PERMISSION)))
+      router.rpc(Tracker.method.listSwarms, (_, { values }) =>
+        throwReadDenied(values.get(PERMISSION_CONTEXT_KEY)),
+      )
       // biome-ignore lint/correctness/useYield: it only throws
       router.rpc(Tracker.method.watchSwarms, async function* (_, { values }) {
-        throwReadDenied(values.get(PERMISSION))
+        throwReadDenied(values.get(PERMISSION_CONTEXT_KEY))
       })
     })
   }
 
-  private dispatch(
+  private dispatchToTracker(
     kind: number,
     codec: MessageCodec,
     { signal, values }: HandlerContext,
   ): Promise<MessageCodec> {
-    const { tracker, scheduleFlush } = this.options
+    const { tracker, scheduleIterationEnd } = this.options
     return new Promise((resolve, reject) => {
       codec.onDeferredResponse(() => resolve(codec))
       signal.addEventListener('abort', () => {
         codec.disconnected = true
         reject(ConnectError.from(signal.reason))
       })
-      if (tracker.request(kind, '', 0, 0, values.get(CLIENT_ADDRESS), codec, monotonicMs())) resolve(codec)
-      scheduleFlush()
+      if (tracker.tryRespondNow(kind, '', 0, 0, values.get(CLIENT_ADDRESS_CONTEXT_KEY), codec, monotonicMs()))
+        resolve(codec)
+      scheduleIterationEnd()
     })
   }
 
-  matches(path: string): boolean {
+  handlesPath(path: string): boolean {
     return path.startsWith(TRACKER_RPC_PREFIX) || path.startsWith(CLUSTER_RPC_PREFIX)
   }
 
-  async handle(request: CallRequest): Promise<CallResponse> {
-    this.inFlight++
+  async handle(request: RpcRequest): Promise<CallResponse> {
+    this.callsInFlight++
     try {
-      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.options.controlApi(request)
+      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.options.serveControlApi(request)
       const permission = this.permissionOf(request)
-      if (LIST_PATHS.includes(request.path) && mayRead(permission)) {
-        this.options.counts.lists++
-        const response = await this.options.list(request)
-        return isStream(response)
+      if (SWARM_LISTING_RPC_PATHS.includes(request.path) && mayRead(permission)) {
+        this.options.httpCounters.lists++
+        const response = await this.options.serveSwarmListing(request)
+        return isStreamingResponse(response)
           ? { ...response, body: this.streamWhileAuthorized(request, response.body) }
           : response
       }
-      const context = createContextValues().set(CLIENT_ADDRESS, request.client).set(PERMISSION, permission)
-      context.set(SIGNED_CALL_KEY, signedCall(request))
-      return await this.service.handle(request, context)
+      const context = createContextValues()
+        .set(CLIENT_ADDRESS_CONTEXT_KEY, request.client)
+        .set(PERMISSION_CONTEXT_KEY, permission)
+      context.set(SIGNED_CALL_CONTEXT_KEY, readCallSignature(request))
+      return await this.dispatcher.handle(request, context)
     } finally {
-      this.inFlight--
+      this.callsInFlight--
     }
   }
 
-  /** Ends a stream once its token is no longer valid, which happens when network keys are rotated. */
+  /**
+   * Yields a stream's chunks while the caller's token is valid, and ends the stream once it is not, for
+   * example after a key rotation.
+   */
   private async *streamWhileAuthorized(
-    request: CallRequest,
+    request: RpcRequest,
     body: StreamCallResponse['body'],
   ): StreamCallResponse['body'] {
     for await (const chunk of body) {
@@ -153,11 +169,11 @@ class TrackerService implements RpcHandler {
     }
   }
 
-  private permissionOf({ fields, client }: CallRequest): RpcPermission {
-    const credential = fields.find(([name]) => name === 'authorization')?.[1] ?? ''
+  private permissionOf({ headerFields, client }: RpcRequest): RpcPermission {
+    const credential = headerFields.find(([name]) => name === 'authorization')?.[1] ?? ''
     if (credential === '') return 'anonymous'
     const permission = this.options.permissionOf(credential, client === null ? '' : addressText(client))
-    if (permission === 'invalid' || permission === 'rateLimited') this.options.counts.wrongTokens++
+    if (permission === 'invalid' || permission === 'rateLimited') this.options.httpCounters.wrongTokens++
     return permission
   }
 
@@ -172,7 +188,7 @@ class TrackerService implements RpcHandler {
         httpVersion: '1.1',
         method: 'POST',
         path: TRACKER_RPC_PREFIX + name,
-        fields: [['content-type', 'application/json']],
+        headerFields: [['content-type', 'application/json']],
         body: Buffer.from(body),
         client: null,
         signal: new AbortController().signal,
@@ -180,20 +196,27 @@ class TrackerService implements RpcHandler {
   }
 }
 
-const credentialOf = (passkey: string, { values }: HandlerContext): Credential => ({
+const credentialOf = (passkey: string, { values }: HandlerContext): RpcCredential => ({
   passkey,
-  signed: values.get(SIGNED_CALL_KEY),
+  signedCall: values.get(SIGNED_CALL_CONTEXT_KEY),
 })
 
 /** Returns the signature fields of a call, or null if it is not signed. */
-function signedCall({ fields, path, body }: CallRequest): SignedCall | null {
-  const field = (name: string): string => fields.find((each) => each[0] === name)?.[1] ?? ''
+function readCallSignature({ headerFields, path, body }: RpcRequest): SignedRpcFields | null {
+  const field = (name: string): string => headerFields.find((each) => each[0] === name)?.[1] ?? ''
   const mac = field(SIGNATURE_HEADER)
   if (mac === '') return null
-  return { number: field(KEY_HEADER), at: field(TIME_HEADER), nonce: field(NONCE_HEADER), mac, path, body }
+  return {
+    credentialNumber: field(KEY_HEADER),
+    timestampText: field(TIME_HEADER),
+    nonce: field(NONCE_HEADER),
+    mac,
+    path,
+    body,
+  }
 }
 
-function announceOf(request: AnnounceRequest): RpcAnnounce {
+function toRpcAnnounce(request: AnnounceRequest): RpcAnnounce {
   const { infoHash, peerId, port, key, numwant, leftBytes, downloadedBytes, uploadedBytes, event } = request
   const fields = {
     port,
@@ -202,7 +225,7 @@ function announceOf(request: AnnounceRequest): RpcAnnounce {
     left: leftBytes ?? null,
     downloaded: downloadedBytes,
     uploaded: uploadedBytes,
-    event: EVENTS[event as keyof typeof EVENTS],
+    event: ANNOUNCE_EVENT_BY_PROTO_ENUM[event as keyof typeof ANNOUNCE_EVENT_BY_PROTO_ENUM],
   }
   return { infoHash, peerId, fields }
 }

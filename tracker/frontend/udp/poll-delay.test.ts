@@ -10,7 +10,7 @@ const DELAY_US = 200
  * Simulates `ms` milliseconds with the given arrival rate and idle fraction. Returns the number of
  * milliseconds with coalescing.
  */
-function simulate(
+function simulateAndCountDelayedMs(
   coalescer: WakeupCoalescer,
   from: number,
   ms: number,
@@ -28,9 +28,9 @@ function simulate(
 }
 
 test('delays polling for a steady stream of requests but not for sparse ones', () => {
-  assert.ok(simulate(new WakeupCoalescer(DELAY_US), 0, 2000, () => 20) > 1800)
+  assert.ok(simulateAndCountDelayedMs(new WakeupCoalescer(DELAY_US), 0, 2000, () => 20) > 1800)
   assert.equal(
-    simulate(new WakeupCoalescer(DELAY_US), 0, 2000, () => 1),
+    simulateAndCountDelayedMs(new WakeupCoalescer(DELAY_US), 0, 2000, () => 1),
     0,
   )
   assert.equal(new WakeupCoalescer(DELAY_US).nextDelayMicroseconds(0), 0)
@@ -38,13 +38,13 @@ test('delays polling for a steady stream of requests but not for sparse ones', (
 
 test('does not delay polling when the worker is busy', () => {
   assert.equal(
-    simulate(new WakeupCoalescer(DELAY_US), 0, 2000, () => 200, 0.1),
+    simulateAndCountDelayedMs(new WakeupCoalescer(DELAY_US), 0, 2000, () => 200, 0.1),
     0,
   )
 })
 
-test('slows clients that wait for each response for less than 1.5 % of the time', () => {
-  const coalescedMs = simulate(new WakeupCoalescer(DELAY_US), 0, 10_000, (isCoalescing) =>
+test('if clients wait for each response before sending again, polling is delayed less than 1.5 % of the time', () => {
+  const coalescedMs = simulateAndCountDelayedMs(new WakeupCoalescer(DELAY_US), 0, 10_000, (isCoalescing) =>
     isCoalescing ? 5 : 30,
   )
   assert.ok(coalescedMs > 0 && coalescedMs < 150, `${coalescedMs} ms of 10,000`)
@@ -52,17 +52,17 @@ test('slows clients that wait for each response for less than 1.5 % of the time'
 
 test('stops delaying polls after a burst of requests ends', () => {
   const coalescer = new WakeupCoalescer(DELAY_US)
-  simulate(coalescer, 0, 500, () => 20)
-  simulate(coalescer, 500, 300, () => 0, 1)
+  simulateAndCountDelayedMs(coalescer, 0, 500, () => 20)
+  simulateAndCountDelayedMs(coalescer, 500, 300, () => 0, 1)
   assert.equal(
-    simulate(coalescer, 800, 1000, () => 1),
+    simulateAndCountDelayedMs(coalescer, 800, 1000, () => 1),
     0,
   )
 })
 
 test('never delays polling if the configured delay is 0', () => {
   assert.equal(
-    simulate(new WakeupCoalescer(0), 0, 1000, () => 20),
+    simulateAndCountDelayedMs(new WakeupCoalescer(0), 0, 1000, () => 20),
     0,
   )
 })

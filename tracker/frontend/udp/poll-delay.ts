@@ -4,21 +4,24 @@
 // or with closed-loop clients, which send only after a response.
 
 /** Minimum arrival rate at which it pays off to delay polling so that datagrams share a wake-up. */
-const MIN_DATAGRAMS_PER_MS = 4
+const MIN_DATAGRAMS_PER_MS_TO_DELAY = 4
 /**
  * Polling is delayed only if the worker is idle for this fraction of the time. A busy one gets batches
  * anyway.
  */
-const MIN_IDLE_FRACTION = 0.15
-/** Duration of a measurement of the arrival rate, in milliseconds. */
-const MEASUREMENT_MS = 10
+const MIN_IDLE_FRACTION_TO_DELAY = 0.15
+/** Length of the window over which the datagram arrival rate is measured, in milliseconds. */
+const RATE_MEASUREMENT_MS = 10
 /** How long polling stays delayed before the arrival rate is measured again, in milliseconds. */
-const COALESCE_MS = 250
-/** If delayed polling cuts the arrival rate below this fraction, the clients are waiting for responses. */
-const MIN_RATE_RATIO = 0.7
+const DELAYED_POLLING_PERIOD_MS = 250
 /**
- * How long polling is not delayed after a delay has slowed the clients, in milliseconds. It doubles each
- * time.
+ * If delaying polls cuts the arrival rate below this fraction of the earlier rate, clients are waiting for
+ * each response before they send again, so the delay is turned off.
+ */
+const MIN_DELAYED_TO_BASELINE_RATE = 0.7
+/**
+ * Initial time for which the poll delay stays off after it has slowed the clients down, in milliseconds. It
+ * doubles each time that happens again.
  */
 const MIN_BACKOFF_MS = 40
 const MAX_BACKOFF_MS = 2560
@@ -26,14 +29,14 @@ const MAX_BACKOFF_MS = 2560
 export class WakeupCoalescer {
   /** How long to sleep before polling, so that datagrams share a wake-up. 0 disables the delay. */
   private readonly delayMicroseconds: number
-  private coalescing = false
+  private isDelayingPolls = false
   private measureStartMs = -1
-  private receivedCount = 0
-  private asleepMs = 0
+  private datagramsInMeasurement = 0
+  private idleMsInMeasurement = 0
   /** The arrival rate that was last measured while polling was not delayed. */
   private baselineDatagramsPerMs = 0
-  private rateChecked = false
-  private backoffUntilMs = -Infinity
+  private hasCheckedDelayedRate = false
+  private noDelayUntilMs = -Infinity
   private backoffMs = MIN_BACKOFF_MS
 
   constructor(delayMicroseconds: number) {
@@ -42,12 +45,12 @@ export class WakeupCoalescer {
 
   /** Records `n` received datagrams. */
   recordReceived(n: number): void {
-    this.receivedCount += n
+    this.datagramsInMeasurement += n
   }
 
   /** Records `ms` milliseconds of idle sleep. */
   recordSleep(ms: number): void {
-    this.asleepMs += ms
+    this.idleMsInMeasurement += ms
   }
 
   /** Returns how long to delay before the next poll, in microseconds, or 0 for no delay. */
@@ -55,28 +58,28 @@ export class WakeupCoalescer {
     if (this.delayMicroseconds === 0) return 0
     if (this.measureStartMs < 0) this.startMeasuring(nowMs)
     const elapsedMs = nowMs - this.measureStartMs
-    if (elapsedMs >= MEASUREMENT_MS) {
-      if (!this.coalescing) this.decideCoalescing(nowMs, elapsedMs)
-      else if (!this.rateChecked) this.checkCoalescedRate(nowMs, elapsedMs)
-      else if (elapsedMs >= COALESCE_MS) this.stopCoalescing(nowMs)
+    if (elapsedMs >= RATE_MEASUREMENT_MS) {
+      if (!this.isDelayingPolls) this.decideWhetherToDelay(nowMs, elapsedMs)
+      else if (!this.hasCheckedDelayedRate) this.backOffIfDelaySlowsClients(nowMs, elapsedMs)
+      else if (elapsedMs >= DELAYED_POLLING_PERIOD_MS) this.stopDelayingPolls(nowMs)
     }
-    return this.coalescing ? this.delayMicroseconds : 0
+    return this.isDelayingPolls ? this.delayMicroseconds : 0
   }
 
   private startMeasuring(nowMs: number): void {
     this.measureStartMs = nowMs
-    this.receivedCount = 0
-    this.asleepMs = 0
+    this.datagramsInMeasurement = 0
+    this.idleMsInMeasurement = 0
   }
 
-  private decideCoalescing(nowMs: number, elapsedMs: number): void {
-    this.baselineDatagramsPerMs = this.receivedCount / elapsedMs
-    const idle = this.asleepMs / elapsedMs
-    this.coalescing =
-      this.baselineDatagramsPerMs >= MIN_DATAGRAMS_PER_MS &&
-      idle >= MIN_IDLE_FRACTION &&
-      nowMs >= this.backoffUntilMs
-    this.rateChecked = false
+  private decideWhetherToDelay(nowMs: number, elapsedMs: number): void {
+    this.baselineDatagramsPerMs = this.datagramsInMeasurement / elapsedMs
+    const idle = this.idleMsInMeasurement / elapsedMs
+    this.isDelayingPolls =
+      this.baselineDatagramsPerMs >= MIN_DATAGRAMS_PER_MS_TO_DELAY &&
+      idle >= MIN_IDLE_FRACTION_TO_DELAY &&
+      nowMs >= this.noDelayUntilMs
+    this.hasCheckedDelayedRate = false
     this.startMeasuring(nowMs)
   }
 
@@ -84,19 +87,22 @@ export class WakeupCoalescer {
    * Stops delaying polls for a while if the request rate fell, which means that clients wait for each
    * response before they send again.
    */
-  private checkCoalescedRate(nowMs: number, elapsedMs: number): void {
-    this.rateChecked = true
-    if (this.receivedCount / elapsedMs >= this.baselineDatagramsPerMs * MIN_RATE_RATIO) {
+  private backOffIfDelaySlowsClients(nowMs: number, elapsedMs: number): void {
+    this.hasCheckedDelayedRate = true
+    if (
+      this.datagramsInMeasurement / elapsedMs >=
+      this.baselineDatagramsPerMs * MIN_DELAYED_TO_BASELINE_RATE
+    ) {
       this.backoffMs = MIN_BACKOFF_MS
       return
     }
-    this.backoffUntilMs = nowMs + this.backoffMs
+    this.noDelayUntilMs = nowMs + this.backoffMs
     this.backoffMs = Math.min(this.backoffMs * 2, MAX_BACKOFF_MS)
-    this.stopCoalescing(nowMs)
+    this.stopDelayingPolls(nowMs)
   }
 
-  private stopCoalescing(nowMs: number): void {
-    this.coalescing = false
+  private stopDelayingPolls(nowMs: number): void {
+    this.isDelayingPolls = false
     this.startMeasuring(nowMs)
   }
 }

@@ -13,19 +13,19 @@ import {
 } from '@skep/wire/net/proxy-header.ts'
 import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
-import { producerBuffers } from '../../threads/producer.ts'
-import { LocalPeers } from './filter/local-peers.ts'
+import { allocateFrontEndRings } from '../../threads/producer.ts'
+import { LsdPeerFilter } from './filter/local-peers.ts'
 import { LocalReplica } from './local-replica.case.ts'
-import { packetBench } from './packet-bench.case.ts'
+import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
-import { UDP_COUNTERS, type UdpCounter } from './socket/counters.ts'
-import { ADDRESS_WORDS, AF_INET, Inbox, Outbox, ROUTE_WORDS } from './socket/slots.ts'
+import { UDP_COUNTER_NAMES, type UdpCounter } from './socket/counters.ts'
+import { AF_INET, Inbox, Outbox, PROXY_ROUTE_WORDS, SOCKADDR_WORDS } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
 
 const BATCH_SIZE = 16
-export const GROUP = '239.192.69.69'
+export const MULTICAST_GROUP = '239.192.69.69'
 export type SentDatagram = { readonly to: string; readonly bytes: Uint8Array }
 
 /**
@@ -35,7 +35,7 @@ export type SentDatagram = { readonly to: string; readonly bytes: Uint8Array }
 function socketInMemory() {
   const arriving: { from: number[]; port: number; bytes: Uint8Array }[] = []
   const sent: SentDatagram[] = []
-  const inbox = new Inbox(4, BATCH_SIZE, undefined, { receiveBytes: 2012 })
+  const inbox = new Inbox(4, BATCH_SIZE, undefined, { maxDatagramBytes: 2012 })
   const outbox = new Outbox(4, BATCH_SIZE, 1238)
   const raw = (words: Int32Array): Uint8Array => new Uint8Array(words.buffer, words.byteOffset)
   const socket: UdpSocket = {
@@ -44,47 +44,50 @@ function socketInMemory() {
     receiveBufferBytes: 0,
     inbox,
     outbox,
-    sendErrors: 0,
+    sendErrorCount: 0,
     receive() {
       const batch = arriving.splice(0, BATCH_SIZE)
       for (const [i, { from, port, bytes }] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
         inbox.lengths[i * 16 + 14] = bytes.length
-        inbox.from[i * ADDRESS_WORDS] = AF_INET
-        raw(inbox.from).set([port >> 8, port & 255, ...from], i * ADDRESS_WORDS * 4 + 2)
+        inbox.senders[i * SOCKADDR_WORDS] = AF_INET
+        raw(inbox.senders).set([port >> 8, port & 255, ...from], i * SOCKADDR_WORDS * 4 + 2)
       }
       return batch.length
     },
     send() {
-      const n = outbox.count
+      const n = outbox.queuedCount
       for (let o = 0; o < n; o++) {
         const at = o * outbox.strideWords * 4
-        const to = raw(outbox.to).subarray(o * ADDRESS_WORDS * 4)
+        const to = raw(outbox.recipients).subarray(o * SOCKADDR_WORDS * 4)
         sent.push({
           to: `${[...to.subarray(4, 8)].join('.')}:${(to[2]! << 8) | to[3]!}`,
           bytes: outbox.bytes.slice(at, at + outbox.lengths[o * 4 + 2]!),
         })
       }
-      outbox.count = 0
+      outbox.queuedCount = 0
       return n
     },
-    drops: () => 0,
+    receiveDropCount: () => 0,
     close: () => {},
   }
   return { socket, arriving, sent }
 }
 
-export function createWorker(host = '127.0.0.1', trusted: readonly string[] = []) {
+export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonly string[] = []) {
   const replica = new LocalReplica(16 << 20)
-  const producer = producerBuffers(256, 256)
-  replica.serve(producer)
-  const { control } = replica
-  const bench = packetBench(replica.buffers, { producer, routeWords: ROUTE_WORDS })
-  const { packets, pending, ring, refreshes, counts } = bench
+  const changeRingBuffers = allocateFrontEndRings(256, 256)
+  replica.attachWorkerRings(changeRingBuffers)
+  const { control: replicaStatus } = replica
+  const bench = createPacketFixture(replica.storeBuffers, {
+    changeRingBuffers,
+    routeWords: PROXY_ROUTE_WORDS,
+  })
+  const { packetHandler, pendingCommits, changeRing, peerRefreshRing, counts } = bench
   const { socket, arriving, sent } = socketInMemory()
   const clock = [10_000]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
-  const attachment = { host, port: 0, trusted, optional: false }
+  const attachment = { host, port: 0, trustedNetworks, skipIfUnavailable: false }
   const port = new ProxiedPort({
     socket,
     listener: attachment,
@@ -92,34 +95,53 @@ export function createWorker(host = '127.0.0.1', trusted: readonly string[] = []
     maxResponseBytes: 1200,
     now: () => clock[0]!,
   })
-  const outcomes = new OutcomeRing(producer.outcomes)
-  const parts = { sockets: [port.direct, port.group], packets, pending, ring, refreshes, outcomes, control }
+  const commitResultRing = new OutcomeRing(changeRingBuffers.commitResultRingBuffer)
+  const parts = {
+    sockets: [port.unicastSocket, port.multicastSocket],
+    packetHandler,
+    pendingCommits,
+    changeRing,
+    peerRefreshRing,
+    commitResultRing,
+    replicaStatus,
+  }
   const more = {
     counts,
     coalescer: new WakeupCoalescer(0),
     requestTimeoutMs: 3500,
-    maxWaiting: BATCH_SIZE,
+    maxAwaitingLeader: BATCH_SIZE,
     now,
   }
-  const localPeers = new LocalPeers(replica.store)
-  const loop = new WorkerLoop({ ...parts, ...more, localPeers })
+  const lsdPeerFilter = new LsdPeerFilter(replica.store)
+  const loop = new WorkerLoop({ ...parts, ...more, lsdPeerFilter })
   const from = [127, 0, 0, 1]
   /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
   const exchange = (...datagrams: Uint8Array[]): SentDatagram[] => {
     for (const bytes of datagrams) arriving.push({ from, port: 9, bytes })
-    loop.resetIdleSkips()
-    loop.run()
+    loop.pollAllSocketsNext()
+    loop.runIteration()
     return sent.splice(0)
   }
   /** Applies the pending changes and returns their responses. */
   const commit = (): SentDatagram[] => {
-    replica.step()
-    loop.run()
+    replica.applyQueuedChanges()
+    loop.runIteration()
     return sent.splice(0)
   }
-  const count = (name: UdpCounter): number => counts[UDP_COUNTERS.indexOf(name)]!
-  control.setTenure(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
-  return { replica, control, loop, clock, arriving, sent, exchange, commit, count, ids: bench.ids }
+  const count = (name: UdpCounter): number => counts[UDP_COUNTER_NAMES.indexOf(name)]!
+  replicaStatus.setLeadershipPeriod(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+  return {
+    replica,
+    control: replicaStatus,
+    loop,
+    clock,
+    arriving,
+    sent,
+    exchange,
+    commit,
+    count,
+    ids: bench.connectionIds,
+  }
 }
 
 type ProxyHeaderFields = {
@@ -146,7 +168,7 @@ export const withSppHeader = (
   out.set(request, n)
   return out.slice(0, n + request.length)
 }
-export const withLocalHeader = (request: Uint8Array): Uint8Array =>
+export const withProxyV2LocalHeader = (request: Uint8Array): Uint8Array =>
   Uint8Array.from([...Buffer.from('0d0a0d0a000d0a515549540a20000000', 'hex'), ...request])
 
 export const connectRequest = (transactionId: number): Uint8Array =>
@@ -195,4 +217,4 @@ export const connectionIdOf = ([sent]: readonly SentDatagram[]): bigint => {
   return response.kind === 'connect' ? response.connectionId : -1n
 }
 export const multicastRequest = (request: Uint8Array, arrivedMs: number): Uint8Array =>
-  withProxyV2Header(request, { to: GROUP, arrivedMs })
+  withProxyV2Header(request, { to: MULTICAST_GROUP, arrivedMs })

@@ -6,16 +6,16 @@ import { createSocket } from 'node:dgram'
 import { writeSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
 import { PacketLossWarning } from '../../ratelimit/loss-warning.ts'
-import { readTopTalkers, talkersBuffer } from '../../ratelimit/top-talkers.ts'
+import { createTopTalkersBuffer, readTopTalkers } from '../../ratelimit/top-talkers.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
-import type { ProducerBuffers } from '../../threads/producer.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { counterBuffer, countsOf, sumCounters, type UdpCounter } from './socket/counters.ts'
-import type { ProxiedListener } from './socket/open.ts'
+import { counterArrayOver, createCounterBuffer, sumCounters, type UdpCounter } from './socket/counters.ts'
+import type { ProxyPortOptions } from './socket/open.ts'
 import { UdpOpenError } from './socket/socket.ts'
-import type { UdpWorkerConfig, UdpWorkerStartup, WorkerLimits } from './worker-messages.ts'
-import { assignmentOf } from './xdp/assignment.ts'
+import type { UdpWorkerConfig, UdpWorkerStartupMessage, WorkerLimits } from './worker-messages.ts'
+import { assignQueuesToWorker } from './xdp/assignment.ts'
 import type { XdpAttachment } from './xdp/attach.ts'
 
 /**
@@ -24,19 +24,19 @@ import type { XdpAttachment } from './xdp/attach.ts'
  */
 const YOUNG_GENERATION_MIB = 3
 /** Interval between checks for dropped datagrams, in milliseconds. */
-const LOSS_CHECK_MS = 1000
+const PACKET_LOSS_CHECK_MS = 1000
 
 export { UdpOpenError } from './socket/socket.ts'
 
-const UDP_LIMITS: WorkerLimits = {
+const DEFAULT_WORKER_LIMITS: WorkerLimits = {
   requestTimeoutMs: 3500,
-  waiting: 4096,
+  maxAwaitingLeader: 4096,
   maxResponseBytes: 1200,
-  batch: 128,
+  maxBatchSize: 128,
   receiveBufferBytes: 16 << 20,
   sendBufferBytes: 16 << 20,
-  sliceNanoseconds: 10_000_000,
-  batchDelayMicroseconds: 200,
+  schedulerSliceNanoseconds: 10_000_000,
+  pollDelayMicroseconds: 200,
   changesPerSecond: 0,
 }
 
@@ -46,22 +46,22 @@ export type UdpOptions = {
   /** 0 picks a free port, the same for all hosts. */
   readonly port: number
   /** The port for proxies, which the first worker serves. Disabled by default. */
-  readonly proxied?: ProxiedListener | null
-  readonly buffers: StoreBuffers
+  readonly proxied?: ProxyPortOptions | null
+  readonly storeBuffers: StoreBuffers
   /** Shared memory through which the replica thread reports its state and read lease (see `Control`). */
-  readonly control: SharedArrayBuffer
+  readonly replicaStatus: SharedArrayBuffer
   /**
    * Each worker's ring buffers to the replica thread. One worker is started per entry. Create their eventfds
    * with `createEventFd`.
    */
-  readonly producers: readonly ProducerBuffers[]
+  readonly ringBuffersByWorker: readonly FrontEndRingBuffers[]
   readonly limits?: Partial<WorkerLimits>
   /**
    * An AF_XDP interface whose queues are divided among the workers. The regular sockets receive all other
    * traffic.
    */
   readonly xdp?: XdpAttachment | null
-  /** Uses node:dgram even if batched system calls are available. `producers` must then have no eventfds. */
+  /** Uses node:dgram even if batched system calls are available. The workers must then have no eventfds. */
   readonly useDgram?: boolean
 }
 
@@ -74,7 +74,7 @@ export type UdpPorts = {
 export type UdpWorkers = {
   readonly ports: UdpPorts
   /** True if batched system calls are used, false for node:dgram. */
-  readonly native: boolean
+  readonly usesNativeSockets: boolean
   /** The receive buffer sizes that the kernel granted to the first worker's sockets, in bytes. */
   readonly receiveBufferBytes: readonly number[]
   /** Returns the counters (socket/counters.ts), summed over all workers. */
@@ -84,7 +84,7 @@ export type UdpWorkers = {
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floodWarnings(): string[]
   /** Each worker's shared memory with statistics on the busiest senders (ratelimit/top-talkers.ts). */
-  readonly talkers: readonly SharedArrayBuffer[]
+  readonly topTalkers: readonly SharedArrayBuffer[]
   /** Completes pending requests, closes the sockets and ends the threads. */
   stop(): Promise<void>
   /** Resolves with the cause if a worker exits unexpectedly. */
@@ -110,29 +110,34 @@ export async function createEventFd(useDgram = false): Promise<number> {
  * Starts the workers. Rejects with a UdpOpenError if a port cannot be opened, and then leaves nothing open.
  */
 export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> {
-  const { producers, hosts } = options
-  const native = options.useDgram !== true && (await hasNativeUdp())
-  if (producers.length === 0 || hosts.length === 0)
+  const { ringBuffersByWorker, hosts } = options
+  const usesNativeSockets = options.useDgram !== true && (await hasNativeUdp())
+  if (ringBuffersByWorker.length === 0 || hosts.length === 0)
     throw new RangeError('UDP needs at least one worker and one listen address')
-  if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
+  if (ringBuffersByWorker.some(({ wakeupEventFd }) => wakeupEventFd >= 0 !== usesNativeSockets))
     throw new RangeError('UDP workers must have an eventfd if and only if they use native sockets')
   const { xdp = null } = options
   const xdpHandle =
-    xdp === null ? null : (await import('./xdp/map-sync.ts')).startMapSync(xdp, hosts, options.buffers)
-  const port = await freePort(hosts, options.port).catch((error) => {
+    xdp === null ? null : (await import('./xdp/map-sync.ts')).startMapSync(xdp, hosts, options.storeBuffers)
+  const port = await verifyOrPickFreePort(hosts, options.port).catch((error) => {
     xdpHandle?.detach()
     throw error
   })
   const stopBuffer = new SharedArrayBuffer(4)
-  const shared = { port, native, limits: { ...UDP_LIMITS, ...options.limits }, stop: stopBuffer }
-  const running = producers.map((_, i) => startWorker(configOf(options, i, shared)))
+  const shared = {
+    port,
+    usesNativeSockets,
+    limits: { ...DEFAULT_WORKER_LIMITS, ...options.limits },
+    stopFlag: stopBuffer,
+  }
+  const running = ringBuffersByWorker.map((_, i) => startWorker(workerConfigFor(options, i, shared)))
   let stopping = false
   let lossTimer: NodeJS.Timeout | undefined
   const stop = async () => {
     stopping = true
     clearInterval(lossTimer)
     Atomics.store(new Int32Array(stopBuffer), 0, 1)
-    for (const { config } of running) wakeWorker(config.producer)
+    for (const { config } of running) wakeWorker(config.changeRingBuffers)
     await Promise.all(running.map(({ ended }) => ended))
     xdpHandle?.detach()
   }
@@ -140,7 +145,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     running.map(async ({ ended, config }) => {
       const error = await ended
       if (stopping && error === null) return new Promise<never>(() => {})
-      return error ?? new Error(`thread ${config.name} exited unexpectedly`)
+      return error ?? new Error(`thread ${config.threadName} exited unexpectedly`)
     }),
   )
   let startup: WorkerReadyMessage[]
@@ -150,31 +155,34 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     await stop()
     throw error
   }
-  const counts = running.map(({ config }) => countsOf(config.counters))
-  const talkers = running.map(({ config }) => config.talkers)
+  const counts = running.map(({ config }) => counterArrayOver(config.counters))
+  const topTalkers = running.map(({ config }) => config.topTalkers)
   const losses = new PacketLossWarning()
   lossTimer = setInterval(() => {
     const now = monotonicMs()
-    losses.update(sumCounters(counts).socketDrops, () => readTopTalkers(talkers, now).networks, now)
-  }, LOSS_CHECK_MS)
+    losses.update(sumCounters(counts).socketDrops, () => readTopTalkers(topTalkers, now).networks, now)
+  }, PACKET_LOSS_CHECK_MS)
   return {
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
-    native,
+    usesNativeSockets,
     receiveBufferBytes: startup[0]!.receiveBufferBytes,
-    counters: () => addDeniedDrops(sumCounters(counts), xdpHandle?.dropped() ?? 0),
+    counters: () => addXdpDeniedDrops(sumCounters(counts), xdpHandle?.droppedDatagramCount() ?? 0),
     xdp: {
       queues: startup.reduce((sum, { xdp }) => sum + xdp.queues, 0),
       errors: startup.flatMap(({ xdp }) => (xdp.error === '' ? [] : [xdp.error])),
     },
     floodWarnings: () => losses.warnings(),
-    talkers,
+    topTalkers,
     stop,
     failed,
   }
 }
 
-/** Adds the datagrams that the XDP program dropped, as if a worker had dropped them. */
-const addDeniedDrops = (sums: Record<UdpCounter, number>, dropped: number): Record<UdpCounter, number> => ({
+/** Adds the datagrams that the XDP program dropped to the `received` and `deniedNetwork` counters. */
+const addXdpDeniedDrops = (
+  sums: Record<UdpCounter, number>,
+  dropped: number,
+): Record<UdpCounter, number> => ({
   ...sums,
   received: sums.received + dropped,
   deniedNetwork: sums.deniedNetwork + dropped,
@@ -182,32 +190,32 @@ const addDeniedDrops = (sums: Record<UdpCounter, number>, dropped: number): Reco
 
 type SharedWorkerSettings = {
   readonly port: number
-  readonly native: boolean
+  readonly usesNativeSockets: boolean
   readonly limits: WorkerLimits
-  readonly stop: SharedArrayBuffer
+  readonly stopFlag: SharedArrayBuffer
 }
 
-const configOf = (
+const workerConfigFor = (
   options: UdpOptions,
   i: number,
-  { native, ...shared }: SharedWorkerSettings,
+  { usesNativeSockets, ...shared }: SharedWorkerSettings,
 ): UdpWorkerConfig => ({
   ...shared,
-  name: `skep-udp-${i}`,
+  threadName: `skep-udp-${i}`,
   hosts: options.hosts,
   proxied: i === 0 ? (options.proxied ?? null) : null,
-  xdp: assignmentOf(options.xdp ?? null, i, options.producers.length),
-  reusePort: options.producers.length > 1,
-  useDgram: !native,
+  xdp: assignQueuesToWorker(options.xdp ?? null, i, options.ringBuffersByWorker.length),
+  reusePort: options.ringBuffersByWorker.length > 1,
+  useDgram: !usesNativeSockets,
   seed: randomInt(1, 2 ** 31),
-  store: options.buffers,
-  control: options.control,
-  producer: options.producers[i]!,
-  counters: counterBuffer(),
-  talkers: talkersBuffer(),
+  store: options.storeBuffers,
+  replicaStatus: options.replicaStatus,
+  changeRingBuffers: options.ringBuffersByWorker[i]!,
+  counters: createCounterBuffer(),
+  topTalkers: createTopTalkersBuffer(),
 })
 
-type WorkerReadyMessage = Extract<UdpWorkerStartup, { kind: 'ready' }>
+type WorkerReadyMessage = Extract<UdpWorkerStartupMessage, { kind: 'ready' }>
 
 type RunningWorker = {
   readonly config: UdpWorkerConfig
@@ -220,30 +228,33 @@ type RunningWorker = {
 function startWorker(config: UdpWorkerConfig): RunningWorker {
   const worker = new Worker(new URL('./worker.ts', import.meta.url), {
     workerData: config,
-    name: config.name,
+    name: config.threadName,
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
   })
   const ended = new Promise<Error | null>((resolve) => {
-    worker.once('error', (cause) => resolve(new Error(`thread ${config.name} failed`, { cause })))
+    worker.once('error', (cause) => resolve(new Error(`thread ${config.threadName} failed`, { cause })))
     worker.once('exit', () => resolve(null))
   })
   const started = new Promise<WorkerReadyMessage>((resolve, reject) => {
-    worker.once('message', (startup: UdpWorkerStartup) => {
+    worker.once('message', (startup: UdpWorkerStartupMessage) => {
       if (startup.kind === 'ready') resolve(startup)
       else {
         const flag = startup.port === config.port ? 'udp-port' : 'proxied-udp-port'
         reject(new UdpOpenError(startup.code, startup.host, startup.port, 'bind', flag))
       }
     })
-    ended.then((error) => reject(error ?? new Error(`thread ${config.name} exited before it was ready`)))
+    ended.then((error) =>
+      reject(error ?? new Error(`thread ${config.threadName} exited before it was ready`)),
+    )
   })
   return { config, started, ended }
 }
 
-function wakeWorker(producer: ProducerBuffers): void {
-  if (producer.eventFd >= 0) writeSync(producer.eventFd, new Uint8Array(new BigUint64Array([1n]).buffer))
+function wakeWorker(producer: FrontEndRingBuffers): void {
+  if (producer.wakeupEventFd >= 0)
+    writeSync(producer.wakeupEventFd, new Uint8Array(new BigUint64Array([1n]).buffer))
   else {
-    const outcomes = new OutcomeRing(producer.outcomes)
+    const outcomes = new OutcomeRing(producer.commitResultRingBuffer)
     Atomics.store(outcomes.control, 32, 0)
     Atomics.notify(outcomes.control, 32)
   }
@@ -253,7 +264,7 @@ function wakeWorker(producer: ProducerBuffers): void {
  * Checks that the port is free on all hosts and returns it, resolving port 0. SO_REUSEPORT would otherwise
  * silently share the port with another process of the same user, and each would serve half of the clients.
  */
-async function freePort(hosts: readonly string[], port: number): Promise<number> {
+async function verifyOrPickFreePort(hosts: readonly string[], port: number): Promise<number> {
   let found = port
   for (const host of hosts) {
     const socket = createSocket({ type: host.includes(':') ? 'udp6' : 'udp4', ipv6Only: host.includes(':') })

@@ -12,17 +12,20 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { ID_KEY_WORDS, WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
+import {
+  CONNECTION_ID_KEY_STATE_WORDS,
+  CONNECTION_ID_WINDOW_MS,
+} from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
+import { CTRL_CONNECTION_ID_KEYS_OFFSET, TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
-import { producerBuffers } from '../../threads/producer.ts'
+import { allocateFrontEndRings } from '../../threads/producer.ts'
 import { LocalReplica } from './local-replica.case.ts'
-import { packetBench } from './packet-bench.case.ts'
+import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
-import { ANNOUNCES, BUSY_SWARMS } from './socket/counters.ts'
+import { ANNOUNCES, SWARM_READ_CONFLICTS } from './socket/counters.ts'
 import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
@@ -44,27 +47,27 @@ function socketInMemory() {
     receiveBufferBytes: 0,
     inbox,
     outbox,
-    sendErrors: 0,
+    sendErrorCount: 0,
     receive() {
       const batch = arriving.splice(0, BATCH_SIZE)
       for (const [i, bytes] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
         inbox.lengths[i * 16 + 14] = bytes.length
-        inbox.from[i * 8] = AF_INET
-        inbox.from[i * 8 + 1] = 0x05060708
+        inbox.senders[i * 8] = AF_INET
+        inbox.senders[i * 8 + 1] = 0x05060708
       }
       return batch.length
     },
     send() {
-      const n = outbox.count
+      const n = outbox.queuedCount
       for (let o = 0; o < n; o++) {
         const at = o * outbox.strideWords * 4
         sent.push(outbox.bytes.slice(at, at + outbox.lengths[o * 4 + 2]!))
       }
-      outbox.count = 0
+      outbox.queuedCount = 0
       return n
     },
-    drops: () => 0,
+    receiveDropCount: () => 0,
     close: () => {},
   }
   return { socket, arriving, sent }
@@ -75,30 +78,42 @@ function socketInMemory() {
  * last one repeats.
  */
 function createWorker(replica = new LocalReplica(16 << 20)) {
-  const producer = producerBuffers(256, 256)
-  replica.serve(producer)
-  const { packets, pending, ring, refreshes, counts } = packetBench(replica.buffers, { producer })
+  const changeRingBuffers = allocateFrontEndRings(256, 256)
+  replica.attachWorkerRings(changeRingBuffers)
+  const { packetHandler, pendingCommits, changeRing, peerRefreshRing, counts } = createPacketFixture(
+    replica.storeBuffers,
+    { changeRingBuffers },
+  )
   const { socket, arriving, sent } = socketInMemory()
-  const { control } = replica
+  const { control: replicaStatus } = replica
   const clock = [0]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
-  const outcomes = new OutcomeRing(producer.outcomes)
-  const parts = { sockets: [socket], packets, pending, ring, refreshes, outcomes, control, counts }
+  const commitResultRing = new OutcomeRing(changeRingBuffers.commitResultRingBuffer)
+  const parts = {
+    sockets: [socket],
+    packetHandler,
+    pendingCommits,
+    changeRing,
+    peerRefreshRing,
+    commitResultRing,
+    replicaStatus,
+    counts,
+  }
   const loop = new WorkerLoop({
     ...parts,
     coalescer: new WakeupCoalescer(0),
     requestTimeoutMs: 3500,
-    maxWaiting: BATCH_SIZE,
+    maxAwaitingLeader: BATCH_SIZE,
     now,
   })
   const responses = () => sent.splice(0).map((bytes) => decodeUdpResponse(bytes, 4))
   /** Delivers the requests, runs one iteration and returns the responses. */
   const exchange = (...requests: Uint8Array[]) => {
     arriving.push(...requests)
-    loop.run()
+    loop.runIteration()
     return responses()
   }
-  return { replica, control, loop, arriving, clock, responses, exchange, counts }
+  return { replica, replicaStatus, loop, arriving, clock, responses, exchange, counts }
 }
 
 const connectRequest = (transactionId: number): Uint8Array =>
@@ -125,166 +140,185 @@ const regularAnnounce = (connectionId: bigint, transactionId: number): Uint8Arra
 const scrapeRequest = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
 
-const summarize = (responses: readonly (UdpResponse | InvalidResponse)[]): string[] =>
+const kindsAndTransactionIds = (responses: readonly (UdpResponse | InvalidResponse)[]): string[] =>
   responses.flatMap((response) =>
     response.kind === 'refused' ? [] : [`${response.kind} ${response.transactionId}`],
   )
 const connectionIdOf = (responses: readonly (UdpResponse | InvalidResponse)[]): bigint =>
   responses.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
 
-test('if the read lease expires while queued requests are handled, each gets one response and each change is made once', () => {
-  const { replica, control, loop, clock, responses, exchange } = createWorker()
+test('if the read lease expires while queued requests are handled, each gets one response and no announce is applied twice', () => {
+  const { replica, replicaStatus, loop, clock, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
 
-  control.setLeaseUntil(0)
+  replicaStatus.setLeaseUntil(0)
   assert.deepEqual(
     exchange(startedAnnounce(id, 2), scrapeRequest(id, 3), startedAnnounce(id, 4), scrapeRequest(id, 5)),
     [],
   )
 
-  // The lease is valid at the start of the iteration and expired when the responses are sent.
-  control.setLeaseUntil(1000)
+  // The read lease is valid at the start of the iteration (999 ms), but not when the responses are sent (1001
+  // ms).
+  replicaStatus.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
-  loop.run()
+  loop.runIteration()
   assert.deepEqual(responses(), [])
 
-  control.setLeaseUntil(Infinity)
-  loop.run()
-  replica.step()
-  loop.run()
-  assert.deepEqual(summarize(responses()).sort(), ['announce 2', 'announce 4', 'scrape 3', 'scrape 5'])
-  assert.equal(replica.changes, 2)
+  replicaStatus.setLeaseUntil(Infinity)
+  loop.runIteration()
+  replica.applyQueuedChanges()
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()).sort(), [
+    'announce 2',
+    'announce 4',
+    'scrape 3',
+    'scrape 5',
+  ])
+  assert.equal(replica.processedChangeCount, 2)
 })
 
 test('retries a re-announce while its swarm is being modified, and sends it through the Raft log after a timeout', () => {
   const { replica, loop, clock, responses, exchange, counts } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
   exchange(startedAnnounce(id, 2))
-  replica.step()
-  loop.run()
-  assert.deepEqual(summarize(responses()), ['announce 2'])
+  replica.applyQueuedChanges()
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()), ['announce 2'])
 
-  const { torrents } = new Store(replica.buffers)
+  const { torrentRecords } = new Store(replica.storeBuffers)
   // Toggle the first torrent's seqlock, which marks its swarm as being modified or as readable again.
-  const writing = (): void => void torrents[T_SEQUENCE]!++
+  const writing = (): void => void torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
   writing()
-  assert.deepEqual(summarize(exchange(regularAnnounce(id, 2))), [])
-  assert.equal(loop.writerBlocked, false)
-  loop.run()
-  assert.deepEqual(summarize(responses()), [])
-  assert.equal(loop.writerBlocked, true)
+  assert.deepEqual(kindsAndTransactionIds(exchange(regularAnnounce(id, 2))), [])
+  assert.equal(loop.shouldYieldToReplicaThread, false)
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()), [])
+  assert.equal(loop.shouldYieldToReplicaThread, true)
   writing()
-  loop.run()
-  assert.deepEqual(summarize(responses()), ['announce 2'])
-  assert.equal(loop.writerBlocked, false)
-  assert.equal(replica.changes, 1)
-  assert.deepEqual([counts[ANNOUNCES], counts[BUSY_SWARMS]], [2, 1])
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()), ['announce 2'])
+  assert.equal(loop.shouldYieldToReplicaThread, false)
+  assert.equal(replica.processedChangeCount, 1)
+  assert.deepEqual([counts[ANNOUNCES], counts[SWARM_READ_CONFLICTS]], [2, 1])
 
   writing()
   exchange(regularAnnounce(id, 2))
   clock[0] = 25
-  loop.run()
+  loop.runIteration()
   writing()
-  replica.step()
-  loop.run()
-  assert.deepEqual(summarize(responses()), ['announce 2'])
-  assert.equal(replica.changes, 2)
+  replica.applyQueuedChanges()
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()), ['announce 2'])
+  assert.equal(replica.processedChangeCount, 2)
 })
 
 test('a postponed re-announce does not undo a later stopped announce', () => {
   const { replica, loop, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
   exchange(startedAnnounce(id, 2))
-  replica.step()
-  loop.run()
+  replica.applyQueuedChanges()
+  loop.runIteration()
   responses()
-  const { torrents } = new Store(replica.buffers)
-  torrents[T_SEQUENCE]!++
-  assert.deepEqual(summarize(exchange(regularAnnounce(id, 2))), [])
+  const { torrentRecords } = new Store(replica.storeBuffers)
+  torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  assert.deepEqual(kindsAndTransactionIds(exchange(regularAnnounce(id, 2))), [])
   exchange(startedAnnounce(id, 2, EVENT_STOPPED))
-  torrents[T_SEQUENCE]!++
-  replica.step()
+  torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  replica.applyQueuedChanges()
   for (let i = 0; i < 3; i++) {
-    loop.run()
-    replica.step()
+    loop.runIteration()
+    replica.applyQueuedChanges()
   }
-  assert.equal(new Store(replica.buffers).peerCount, 0)
-  assert.deepEqual(summarize(responses()), ['announce 2'])
+  assert.equal(new Store(replica.storeBuffers).peerCount, 0)
+  assert.deepEqual(kindsAndTransactionIds(responses()), ['announce 2'])
 })
 
 test('without a leader, serves connects and queues announces and scrapes', () => {
-  const { replica, control, loop, responses, exchange } = createWorker()
-  control.setLeaseUntil(0)
+  const { replica, replicaStatus, loop, responses, exchange } = createWorker()
+  replicaStatus.setLeaseUntil(0)
   const first = exchange(connectRequest(1))
-  assert.deepEqual(summarize(first), ['connect 1'])
+  assert.deepEqual(kindsAndTransactionIds(first), ['connect 1'])
   const id = connectionIdOf(first)
   assert.deepEqual(
-    summarize(exchange(startedAnnounce(id, 2), connectRequest(3), scrapeRequest(id, 4), connectRequest(5))),
+    kindsAndTransactionIds(
+      exchange(startedAnnounce(id, 2), connectRequest(3), scrapeRequest(id, 4), connectRequest(5)),
+    ),
     ['connect 3', 'connect 5'],
   )
-  assert.deepEqual(summarize(exchange(scrapeRequest(id, 6))), [])
-  control.setLeaseUntil(Infinity)
-  loop.run()
-  replica.step()
-  loop.run()
-  assert.deepEqual(summarize(responses()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
+  assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id, 6))), [])
+  replicaStatus.setLeaseUntil(Infinity)
+  loop.runIteration()
+  replica.applyQueuedChanges()
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
 })
 
 test('applies the current settings to requests that waited for the replica to catch up', () => {
-  const { replica, control, loop, responses, exchange } = createWorker()
+  const { replica, replicaStatus, loop, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
-  control.setLeaseUntil(0)
+  replicaStatus.setLeaseUntil(0)
   assert.deepEqual(exchange(startedAnnounce(id, 2)), [])
-  replica.propose(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
-  replica.propose(settingsEntry({ passkeys: 'required' }))
-  control.setLeaseUntil(Infinity)
-  loop.run()
-  assert.deepEqual(summarize(responses()), ['error 2'])
+  replica.applyEntry(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
+  replica.applyEntry(settingsEntry({ passkeys: 'required' }))
+  replicaStatus.setLeaseUntil(Infinity)
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()), ['error 2'])
 })
 
 test('responds exactly once to a connect request if the read lease expires before the response is sent', () => {
-  const { control, loop, clock, responses, exchange } = createWorker()
+  const { replicaStatus, loop, clock, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
-  control.setLeaseUntil(1000)
+  replicaStatus.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
   assert.deepEqual(
-    summarize(exchange(scrapeRequest(id, 2), connectRequest(3), scrapeRequest(id, 4), connectRequest(5))),
+    kindsAndTransactionIds(
+      exchange(scrapeRequest(id, 2), connectRequest(3), scrapeRequest(id, 4), connectRequest(5)),
+    ),
     ['connect 3', 'connect 5'],
   )
-  control.setLeaseUntil(Infinity)
-  loop.run()
-  assert.deepEqual(summarize(responses()).sort(), ['scrape 2', 'scrape 4'])
+  replicaStatus.setLeaseUntil(Infinity)
+  loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()).sort(), ['scrape 2', 'scrape 4'])
 })
 
 test('serves connect requests queued before bootstrap once the connection ID key is known, even without a lease', () => {
   const replica = new LocalReplica(16 << 20)
-  const words = replica.store.control
-  const keys = [...words.subarray(C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)]
-  words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
-  const { control, loop, responses, exchange } = createWorker(replica)
-  control.setLeaseUntil(0)
+  const words = replica.store.controlWords
+  const keys = [
+    ...words.subarray(
+      CTRL_CONNECTION_ID_KEYS_OFFSET,
+      CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
+    ),
+  ]
+  words.fill(
+    0,
+    CTRL_CONNECTION_ID_KEYS_OFFSET,
+    CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
+  )
+  const { replicaStatus, loop, responses, exchange } = createWorker(replica)
+  replicaStatus.setLeaseUntil(0)
   assert.deepEqual(exchange(connectRequest(1), scrapeRequest(0n, 2), connectRequest(3)), [])
   assert.deepEqual(exchange(connectRequest(4)), [])
-  words.set(keys, C_ID_KEYS)
-  loop.run()
+  words.set(keys, CTRL_CONNECTION_ID_KEYS_OFFSET)
+  loop.runIteration()
   const now = responses()
-  assert.deepEqual(summarize(now), ['connect 1', 'connect 3', 'connect 4'])
-  control.setLeaseUntil(Infinity)
-  assert.deepEqual(summarize(exchange(scrapeRequest(connectionIdOf(now), 5))), ['scrape 5'])
+  assert.deepEqual(kindsAndTransactionIds(now), ['connect 1', 'connect 3', 'connect 4'])
+  replicaStatus.setLeaseUntil(Infinity)
+  assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(connectionIdOf(now), 5))), ['scrape 5'])
 })
 
 test('a connection ID issued by a long-partitioned replica is still valid on that replica after it rejoins', () => {
-  const { replica, control, clock, exchange } = createWorker()
+  const { replica, replicaStatus, clock, exchange } = createWorker()
   const old = connectionIdOf(exchange(connectRequest(1)))
-  control.setLeaseUntil(0)
+  replicaStatus.setLeaseUntil(0)
   clock[0] = 600_000
   const id = connectionIdOf(exchange(connectRequest(2)))
-  // The rest of the cluster advanced in the meantime.
-  for (let ms = 0; ms < 10 * WINDOW_MS; ms += 2000) replica.advance(2000)
-  control.setLeaseUntil(Infinity)
+  // Advance cluster time by ten connection ID periods, as happens when the partitioned replica catches up.
+  for (let ms = 0; ms < 10 * CONNECTION_ID_WINDOW_MS; ms += 2000) replica.advanceClusterTime(2000)
+  replicaStatus.setLeaseUntil(Infinity)
   clock[0] = 630_000
-  assert.deepEqual(summarize(exchange(scrapeRequest(id, 3))), ['scrape 3'])
-  assert.deepEqual(summarize(exchange(scrapeRequest(id + 1n, 4))), [])
-  clock[0] = 600_000 + 2 * WINDOW_MS
-  assert.deepEqual(summarize(exchange(scrapeRequest(id, 5), scrapeRequest(old, 6))), [])
+  assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id, 3))), ['scrape 3'])
+  assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id + 1n, 4))), [])
+  clock[0] = 600_000 + 2 * CONNECTION_ID_WINDOW_MS
+  assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id, 5), scrapeRequest(old, 6))), [])
 })

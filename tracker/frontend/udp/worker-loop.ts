@@ -6,9 +6,9 @@
 import { MAX_PREFETCH_BATCH } from '../../swarm/machine/prefetch.ts'
 import { APPLIED, type OutcomeRing } from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
-import { type Control, STOPPING } from '../../threads/state.ts'
-import { Backlog } from './filter/backlog.ts'
-import type { LocalPeers } from './filter/local-peers.ts'
+import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
+import { HeavySenderBacklog } from './filter/backlog.ts'
+import type { LsdPeerFilter } from './filter/local-peers.ts'
 import type { SenderFilter } from './filter/sender-filter.ts'
 import type { WakeupCoalescer } from './poll-delay.ts'
 import { isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
@@ -16,96 +16,109 @@ import type { PacketHandler } from './protocol/packet.ts'
 import type { PendingCommits } from './protocol/pending.ts'
 import { looksLikeRequest, RequestQueue } from './protocol/request-queue.ts'
 import {
-  BATCHES,
-  type Counts,
-  LEASE_LOST,
-  LSD_REFUSED,
-  MULTICAST_NOT_LEADER,
-  MULTICAST_STALE,
-  PENDING_NOW,
-  RECEIVED,
+  AWAITING_COMMIT_GAUGE,
+  AWAITING_LEADER_GAUGE,
+  DATAGRAMS_RECEIVED,
+  DROPPED_LEADER_QUEUE_FULL,
+  DROPPED_SEND_BUFFER_FULL,
+  LEADER_WAIT_TIMEOUTS,
+  LSD_PEERS_REJECTED,
+  MULTICAST_BEFORE_LEADERSHIP,
+  MULTICAST_DROPPED_BY_FOLLOWER,
+  RECEIVE_BUFFER_DROPS,
+  RECEIVED_BATCHES,
   RESPONSES,
-  SEND_DROPPED,
+  RESPONSES_DROPPED_LEASE_LOST,
   SEND_ERRORS,
-  SOCKET_DROPS,
-  WAITED,
-  WAITING_FULL,
-  WAITING_NOW,
-  WAITING_TIMEOUTS,
+  type UdpCounterArray,
+  WAITED_FOR_LEADER,
 } from './socket/counters.ts'
 import type { Inbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 
 /** Number of iterations for which an empty socket is skipped while another keeps the worker busy. */
-const IDLE_SKIP_ITERATIONS = 8
-/** After a batch smaller than this, the socket is assumed to be empty until poll reports otherwise. */
-const MIN_BUSY_BATCH = 16
+const EMPTY_SOCKET_SKIP_ITERATIONS = 8
+/**
+ * If a receive call returns fewer datagrams than this, the socket is assumed to be empty and the worker may
+ * sleep.
+ */
+const MIN_BATCH_TO_KEEP_READING = 16
 /** Maximum sleep between iterations, in milliseconds. */
 export const MAX_SLEEP_MS = 250
 /** Sleep between iterations while requests wait for this replica to get a read lease, in milliseconds. */
 const NO_LEASE_SLEEP_MS = 5
 /** Sleep before a retry while the replica thread is modifying a requested swarm, in milliseconds. */
-const RETRY_SLEEP_MS = 1
+const SWARM_READ_RETRY_SLEEP_MS = 1
 /**
- * Maximum number of announces postponed because their swarm is being modified, and their maximum delay in
- * milliseconds. Beyond either limit they go through the Raft log.
+ * Maximum number of announces that wait for a retry because the replica thread was modifying their swarm.
+ * Further ones go through the Raft log instead.
  */
 const MAX_POSTPONED_REQUESTS = 64
+/** An announce whose swarm is still being modified after this many milliseconds goes through the Raft log. */
 const MAX_POSTPONE_MS = 20
 /** Interval for reloading settings and the kernel's counters, in milliseconds. */
-const HOUSEKEEPING_MS = 500
+const SETTINGS_RELOAD_INTERVAL_MS = 500
 
 export type WorkerLoopOptions = {
   readonly sockets: readonly UdpSocket[]
-  readonly packets: PacketHandler
-  readonly pending: PendingCommits
-  readonly ring: ChangeRing
-  readonly refreshes: WordRing
-  readonly outcomes: OutcomeRing
-  readonly control: Control
-  readonly counts: Counts
+  readonly packetHandler: PacketHandler
+  readonly pendingCommits: PendingCommits
+  readonly changeRing: ChangeRing
+  readonly peerRefreshRing: WordRing
+  readonly commitResultRing: OutcomeRing
+  readonly replicaStatus: SharedReplicaState
+  readonly counts: UdpCounterArray
   readonly coalescer: WakeupCoalescer
   /** Drops or defers datagrams by their sender. */
   readonly senderFilter?: SenderFilter
   /** Admission check for peers found by Local Service Discovery. Needed only with a port for proxies. */
-  readonly localPeers?: LocalPeers
+  readonly lsdPeerFilter?: LsdPeerFilter
   readonly requestTimeoutMs: number
   /** Maximum number of requests queued per socket while there is no leader. */
-  readonly maxWaiting: number
+  readonly maxAwaitingLeader: number
   /** Returns monotonic time in milliseconds. */
   readonly now: () => number
 }
 
-/** A UDP socket with its queues of waiting, postponed and deferred requests. */
+/**
+ * A UDP socket with its three request queues: waiting for a read lease, waiting for a swarm to become
+ * readable, and deferred because of a heavy sender.
+ */
 class SocketState {
-  readonly number: number
+  readonly socketIndex: number
   readonly socket: UdpSocket
-  readonly waiting: RequestQueue
+  readonly awaitingLease: RequestQueue
   /**
    * Announces postponed because the replica thread was modifying their swarm. Most of them change nothing, so
    * a retry saves a Raft log entry.
    */
-  readonly postponed: RequestQueue
-  readonly backlog = new Backlog()
+  readonly swarmBusyRetries: RequestQueue
+  readonly backlog = new HeavySenderBacklog()
   /** True if the socket carries multicast requests. */
   readonly isMulticast: boolean
   /** Number of iterations for which the socket is skipped after it was empty. */
-  readonly idleSkipIterations: number
+  readonly iterationsToSkipWhenEmpty: number
   /** For each outbox slot, the index of the datagram that it responds to, or -1 for a deferred response. */
-  readonly origin: Int32Array
-  skipIterations = 0
+  readonly requestSlotByResponse: Int32Array
+  iterationsLeftToSkip = 0
   /** True if the requests that wait for a leader may include BEP 15 connect requests. */
-  hasWaitingConnects = false
+  mayHaveQueuedConnects = false
 
   constructor(number: number, socket: UdpSocket, maxWaiting: number, isOnlySocket: boolean) {
-    this.number = number
+    this.socketIndex = number
     this.socket = socket
-    this.waiting = new RequestQueue(socket.family, maxWaiting, socket.inbox.routeWords)
-    this.postponed = new RequestQueue(socket.family, MAX_POSTPONED_REQUESTS, socket.inbox.routeWords)
+    this.awaitingLease = new RequestQueue(socket.family, maxWaiting, socket.inbox.proxyRouteWords)
+    this.swarmBusyRetries = new RequestQueue(
+      socket.family,
+      MAX_POSTPONED_REQUESTS,
+      socket.inbox.proxyRouteWords,
+    )
     this.isMulticast = socket.isMulticast === true
-    this.idleSkipIterations =
-      isOnlySocket || this.isMulticast || socket.pollsWithoutSyscall === true ? 0 : IDLE_SKIP_ITERATIONS
-    this.origin = new Int32Array(socket.outbox.slots)
+    this.iterationsToSkipWhenEmpty =
+      isOnlySocket || this.isMulticast || socket.pollsWithoutSyscall === true
+        ? 0
+        : EMPTY_SOCKET_SKIP_ITERATIONS
+    this.requestSlotByResponse = new Int32Array(socket.outbox.slotCount)
   }
 }
 
@@ -113,92 +126,101 @@ export class WorkerLoop {
   private readonly options: WorkerLoopOptions
   private readonly socketStates: readonly SocketState[]
   private nowMs = 0
-  private lastHousekeepingMs = -Infinity
+  private lastSettingsReloadMs = -Infinity
   /** True if this replica had a read lease in the previous iteration. */
   private hadReadLease = false
-  private publishedTail: number
-  /** How long the caller may sleep after `run` has returned false, in milliseconds. */
-  sleepMs = MAX_SLEEP_MS
-  /** Number of datagrams received in the last `run`. */
-  received = 0
+  private publishedChangeRingTail: number
+  /** How long the caller may sleep after `runIteration` has returned false, in milliseconds. */
+  suggestedSleepMs = MAX_SLEEP_MS
+  /** Number of datagrams received in the last `runIteration`. */
+  datagramsInLastRun = 0
   /**
    * True if a retry found the replica thread still modifying its swarm. The worker should then yield the CPU.
    */
-  writerBlocked = false
+  shouldYieldToReplicaThread = false
 
   constructor(options: WorkerLoopOptions) {
     this.options = options
     this.socketStates = options.sockets.map(
-      (socket, i) => new SocketState(i, socket, options.maxWaiting, options.sockets.length === 1),
+      (socket, i) => new SocketState(i, socket, options.maxAwaitingLeader, options.sockets.length === 1),
     )
-    this.publishedTail = options.ring.tail
+    this.publishedChangeRingTail = options.changeRing.tail
   }
 
   /** Runs one iteration. Returns false if there appears to be nothing left to do. */
-  run(): boolean {
-    const { control, counts, packets, pending } = this.options
+  runIteration(): boolean {
+    const { replicaStatus, counts, packetHandler, pendingCommits } = this.options
     const now = this.options.now()
     this.nowMs = now
-    const state = control.state
-    const serving = control.canServeReads(now)
+    const state = replicaStatus.state
+    const serving = replicaStatus.canServeReads(now)
     // Without a read lease the replicated settings may have been stale, so reload them when the lease
     // returns.
-    if (now - this.lastHousekeepingMs >= HOUSEKEEPING_MS || (serving && !this.hadReadLease))
+    if (now - this.lastSettingsReloadMs >= SETTINGS_RELOAD_INTERVAL_MS || (serving && !this.hadReadLease))
       this.reloadSettingsAndCounters(now)
     this.hadReadLease = serving
-    packets.begin(now, control.intervalSeconds, control.idGraceWindows, control.diskFull)
+    packetHandler.beginBatch(
+      now,
+      replicaStatus.intervalSeconds,
+      replicaStatus.connectionIdGraceWindows,
+      replicaStatus.diskFull,
+    )
     let busy = false
-    this.received = 0
-    this.writerBlocked = false
-    this.sleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : MAX_SLEEP_MS
-    if (control.canSendCommitted(now)) busy = this.processCommitResults()
-    else if (this.options.outcomes.available()) this.sleepMs = NO_LEASE_SLEEP_MS
+    this.datagramsInLastRun = 0
+    this.shouldYieldToReplicaThread = false
+    this.suggestedSleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : MAX_SLEEP_MS
+    if (replicaStatus.canRespondAfterCommit(now)) busy = this.processCommitResults()
+    else if (this.options.commitResultRing.hasUnreadOutcome()) this.suggestedSleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
-    let retries = pending.retryCount
+    let retries = pendingCommits.slotsToRetryCount
     for (let p = 0; p < this.socketStates.length; p++) {
       const socketState = this.socketStates[p]!
-      if (socketState.waiting.count > 0) {
-        if (!serving) this.maintainWaiting(socketState)
-        else if (socketState.isMulticast) this.handleWaitingMulticast(socketState)
-        else busy = this.handleWaiting(socketState) || busy
+      if (socketState.awaitingLease.count > 0) {
+        if (!serving) this.maintainQueueWithoutLease(socketState)
+        else if (socketState.isMulticast) this.serveOrDropQueuedMulticast(socketState)
+        else busy = this.serveQueuedRequests(socketState) || busy
       }
-      if (socketState.postponed.count > 0) this.retryPostponed(socketState, serving)
-      if (state !== STOPPING && this.receive(socketState, serving)) busy = true
-      if (socketState.socket.outbox.count > 0) this.send(socketState, socketState.socket.inbox)
-      waiting += socketState.waiting.count
-      retries += socketState.postponed.count
+      if (socketState.swarmBusyRetries.count > 0) this.retryPostponed(socketState, serving)
+      if (state !== STOPPING && this.receiveAndHandleBatch(socketState, serving)) busy = true
+      if (socketState.socket.outbox.queuedCount > 0)
+        this.sendIfLeaseHeld(socketState, socketState.socket.inbox)
+      waiting += socketState.awaitingLease.count
+      retries += socketState.swarmBusyRetries.count
     }
-    if (waiting > 0) this.sleepMs = NO_LEASE_SLEEP_MS
-    if (retries > 0) this.sleepMs = RETRY_SLEEP_MS
-    counts[WAITING_NOW] = waiting
-    counts[PENDING_NOW] = pending.count
-    this.publishRings()
+    if (waiting > 0) this.suggestedSleepMs = NO_LEASE_SLEEP_MS
+    if (retries > 0) this.suggestedSleepMs = SWARM_READ_RETRY_SLEEP_MS
+    counts[AWAITING_LEADER_GAUGE] = waiting
+    counts[AWAITING_COMMIT_GAUGE] = pendingCommits.slotsInUse
+    this.publishToReplicaThread()
     return busy
   }
 
   /** True if no request waits for its commit or for a retry. */
-  get isDrained(): boolean {
+  get hasNoPendingAnnounces(): boolean {
     return (
-      this.options.pending.count === 0 &&
-      this.socketStates.every((socketState) => socketState.postponed.count === 0)
+      this.options.pendingCommits.slotsInUse === 0 &&
+      this.socketStates.every((socketState) => socketState.swarmBusyRetries.count === 0)
     )
   }
 
   /** Builds the responses to announces for which the replica thread has reported a commit or a failure. */
   private processCommitResults(): boolean {
-    const { outcomes, packets, pending } = this.options
+    const { commitResultRing, packetHandler, pendingCommits } = this.options
     let busy = false
-    const retries = pending.retryCount
-    pending.retryCount = 0
-    // `retrySlots` is refilled from the front during this loop, but never ahead of the read position.
-    for (let j = 0; j < retries; j++) busy = this.processCommitResult(pending.retrySlots[j]!, APPLIED) || busy
-    this.writerBlocked = pending.retryCount > 0
-    while (outcomes.next()) {
+    const retries = pendingCommits.slotsToRetryCount
+    pendingCommits.slotsToRetryCount = 0
+    // Retry the responses whose swarm was being modified. Those that fail again are appended to the same
+    // array, which is safe because the write position never passes the read position.
+    for (let j = 0; j < retries; j++)
+      busy = this.processCommitResult(pendingCommits.slotsToRetry[j]!, APPLIED) || busy
+    this.shouldYieldToReplicaThread = pendingCommits.slotsToRetryCount > 0
+    while (commitResultRing.readNextOutcome()) {
       busy = true
-      const { first, count, outcome } = outcomes
-      for (let j = 0; j < count; j++) {
-        if (j % MAX_PREFETCH_BATCH === 0) packets.prefetcher.prefetchChanges(first + j, count - j)
-        const slot = pending.slot((first + j) | 0)
+      const { firstSequenceNumber, changeCount, outcome } = commitResultRing
+      for (let j = 0; j < changeCount; j++) {
+        if (j % MAX_PREFETCH_BATCH === 0)
+          packetHandler.prefetcher.prefetchCommittedAnnounces(firstSequenceNumber + j, changeCount - j)
+        const slot = pendingCommits.slotOfSequence((firstSequenceNumber + j) | 0)
         if (slot >= 0) this.processCommitResult(slot, outcome)
       }
     }
@@ -206,48 +228,48 @@ export class WorkerLoop {
   }
 
   private processCommitResult(slot: number, outcome: number): boolean {
-    const { counts, pending, packets } = this.options
-    const socketState = this.socketStates[pending.sockets[slot]!]!
+    const { counts, pendingCommits, packetHandler } = this.options
+    const socketState = this.socketStates[pendingCommits.socketIndexes[slot]!]!
     const { outbox } = socketState.socket
     // A multicast request gets a response only if this replica has been the leader ever since it arrived.
-    if (socketState.isMulticast && !(this.leaderSinceMs() <= pending.arrivedMs[slot]!)) {
-      counts[LEASE_LOST]!++
-      pending.free(slot)
+    if (socketState.isMulticast && !(this.leaderSinceMs() <= pendingCommits.arrivedMs[slot]!)) {
+      counts[RESPONSES_DROPPED_LEASE_LOST]!++
+      pendingCommits.freeSlot(slot)
       return false
     }
-    if (outbox.count === outbox.slots) this.send(socketState, socketState.socket.inbox)
-    if (packets.completePending(slot, outcome, outbox) === 0) return false
-    socketState.origin[outbox.count - 1] = -1
+    if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, socketState.socket.inbox)
+    if (packetHandler.respondToCommitResult(slot, outcome, outbox) === 0) return false
+    socketState.requestSlotByResponse[outbox.queuedCount - 1] = -1
     return true
   }
 
   /** Receives a batch from one socket, and handles it or queues it until there is a read lease. */
-  private receive(socketState: SocketState, serving: boolean): boolean {
-    if (socketState.skipIterations > 0) {
-      socketState.skipIterations--
+  private receiveAndHandleBatch(socketState: SocketState, serving: boolean): boolean {
+    if (socketState.iterationsLeftToSkip > 0) {
+      socketState.iterationsLeftToSkip--
       return false
     }
     const { socket, backlog } = socketState
     const received = socket.receive()
-    if (received === 0 && backlog.count === 0) {
-      socketState.skipIterations = socketState.idleSkipIterations
+    if (received === 0 && backlog.datagramCount === 0) {
+      socketState.iterationsLeftToSkip = socketState.iterationsToSkipWhenEmpty
       return false
     }
     const { counts, senderFilter } = this.options
-    counts[RECEIVED]! += received
-    if (received > 0) counts[BATCHES]!++
-    this.received += received
+    counts[DATAGRAMS_RECEIVED]! += received
+    if (received > 0) counts[RECEIVED_BATCHES]!++
+    this.datagramsInLastRun += received
     this.options.coalescer.recordReceived(received)
-    const more = received === socket.inbox.slots || socket.hasMoreQueued === true
+    const more = received === socket.inbox.slotCount || socket.hasMoreQueued === true
     const n = senderFilter?.filterBatch(socket.inbox, received, more, backlog, this.nowMs) ?? received
     if (socketState.isMulticast) this.receiveMulticast(socketState, n, serving)
     else if (serving) this.handleBatch(socketState, socket.inbox, 0, n)
     else this.handleWithoutLease(socketState, socket.inbox, n)
-    return n >= MIN_BUSY_BATCH || backlog.count > 0
+    return n >= MIN_BATCH_TO_KEEP_READING || backlog.datagramCount > 0
   }
 
   private leaderSinceMs(): number {
-    return this.options.control.leaderSinceMs(this.nowMs)
+    return this.options.replicaStatus.leaderSinceMs(this.nowMs)
   }
 
   /**
@@ -260,101 +282,105 @@ export class WorkerLoop {
     const since = this.leaderSinceMs()
     for (let i = 0; i < n; i++) {
       if (inbox.lengths[i * 16 + 14]! < 0) continue
-      if (serving && since === Number.POSITIVE_INFINITY) counts[MULTICAST_NOT_LEADER]!++
+      if (serving && since === Number.POSITIVE_INFINITY) counts[MULTICAST_DROPPED_BY_FOLLOWER]!++
       else if (serving) this.handleMulticast(socketState, inbox, i, since)
       else if (looksLikeRequest(inbox, i))
-        counts[socketState.waiting.push(inbox, i, inbox.arrivedMs(i)) ? WAITED : WAITING_FULL]!++
+        counts[
+          socketState.awaitingLease.push(inbox, i, inbox.arrivedMs(i))
+            ? WAITED_FOR_LEADER
+            : DROPPED_LEADER_QUEUE_FULL
+        ]!++
     }
   }
 
   private handleMulticast(socketState: SocketState, inbox: Inbox, i: number, since: number): void {
-    const { counts, requestTimeoutMs, localPeers } = this.options
+    const { counts, requestTimeoutMs, lsdPeerFilter } = this.options
     const arrivedMs = inbox.arrivedMs(i)
-    if (arrivedMs < since) counts[MULTICAST_STALE]!++
-    else if (this.nowMs - arrivedMs > requestTimeoutMs) counts[WAITING_TIMEOUTS]!++
-    else if (localPeers?.shouldReject(inbox, i) === true) counts[LSD_REFUSED]!++
+    if (arrivedMs < since) counts[MULTICAST_BEFORE_LEADERSHIP]!++
+    else if (this.nowMs - arrivedMs > requestTimeoutMs) counts[LEADER_WAIT_TIMEOUTS]!++
+    else if (lsdPeerFilter?.shouldReject(inbox, i) === true) counts[LSD_PEERS_REJECTED]!++
     else {
       const { outbox } = socketState.socket
-      if (outbox.count === outbox.slots) this.send(socketState, null)
+      if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, null)
       this.handleDatagram(socketState, inbox, i)
     }
   }
 
   /** Serves or drops the queued multicast requests once there is a leader again. */
-  private handleWaitingMulticast(socketState: SocketState): void {
-    const { waiting } = socketState
+  private serveOrDropQueuedMulticast(socketState: SocketState): void {
+    const { awaitingLease } = socketState
     const since = this.leaderSinceMs()
     if (since === Number.POSITIVE_INFINITY) {
-      this.options.counts[MULTICAST_NOT_LEADER]! += waiting.count
-      waiting.shift(waiting.count)
+      this.options.counts[MULTICAST_DROPPED_BY_FOLLOWER]! += awaitingLease.count
+      awaitingLease.removeOldest(awaitingLease.count)
     }
-    for (; waiting.count > 0; waiting.shift(1))
-      this.handleMulticast(socketState, waiting.inbox, waiting.slot(0), since)
+    for (; awaitingLease.count > 0; awaitingLease.removeOldest(1))
+      this.handleMulticast(socketState, awaitingLease.storage, awaitingLease.slotOfNthOldest(0), since)
   }
 
   /** Makes the next iteration poll every socket. Call after sleeping. */
-  resetIdleSkips(): void {
-    for (const socketState of this.socketStates) socketState.skipIterations = 0
+  pollAllSocketsNext(): void {
+    for (const socketState of this.socketStates) socketState.iterationsLeftToSkip = 0
   }
 
   private handleBatch(socketState: SocketState, inbox: Inbox, from: number, n: number): void {
-    const { packets } = this.options
+    const { packetHandler } = this.options
     const { outbox } = socketState.socket
-    if (outbox.count + n > outbox.slots) this.send(socketState, inbox)
-    packets.prefetcher.prefetchDatagrams(inbox, from, n)
+    if (outbox.queuedCount + n > outbox.slotCount) this.sendIfLeaseHeld(socketState, inbox)
+    packetHandler.prefetcher.prefetchDatagrams(inbox, from, n)
     for (let i = from; i < from + n; i++) this.handleDatagram(socketState, inbox, i)
   }
 
   private handleDatagram(socketState: SocketState, inbox: Inbox, i: number, arrivedMs = this.nowMs): void {
-    const { packets } = this.options
+    const { packetHandler } = this.options
     const { outbox } = socketState.socket
     // Discard the client's postponed announces, which would otherwise be applied after this newer one.
-    if (socketState.postponed.count > 0 && isEventAnnounce(inbox, i))
-      socketState.postponed.discardFromSender(inbox, i)
-    const length = packets.handle(inbox, i, outbox, socketState.number)
+    if (socketState.swarmBusyRetries.count > 0 && isEventAnnounce(inbox, i))
+      socketState.swarmBusyRetries.discardFromSender(inbox, i)
+    const length = packetHandler.handle(inbox, i, outbox, socketState.socketIndex)
     if (length === 0) {
-      if (packets.postponed) this.postpone(socketState, inbox, i, arrivedMs)
+      if (packetHandler.lastDatagramNeedsRetry) this.postponeWhileSwarmBusy(socketState, inbox, i, arrivedMs)
       return
     }
-    socketState.origin[outbox.count] = i
-    outbox.reply(inbox, i, length)
+    socketState.requestSlotByResponse[outbox.queuedCount] = i
+    outbox.queueReplyToSender(inbox, i, length)
   }
 
-  private postpone(socketState: SocketState, inbox: Inbox, i: number, arrivedMs: number): void {
-    const { packets } = this.options
-    packets.postponed = false
-    if (packets.isRetry) this.writerBlocked = true
+  private postponeWhileSwarmBusy(socketState: SocketState, inbox: Inbox, i: number, arrivedMs: number): void {
+    const { packetHandler } = this.options
+    packetHandler.lastDatagramNeedsRetry = false
+    if (packetHandler.isRetry) this.shouldYieldToReplicaThread = true
     const inTime = !socketState.isMulticast && this.nowMs - arrivedMs < MAX_POSTPONE_MS
-    if (inTime && socketState.postponed.push(inbox, i, arrivedMs)) return
-    const { isRetry } = packets
-    packets.isRetry = packets.isLastRetry = true
+    if (inTime && socketState.swarmBusyRetries.push(inbox, i, arrivedMs)) return
+    const { isRetry } = packetHandler
+    packetHandler.isRetry = packetHandler.isLastRetry = true
     this.handleDatagram(socketState, inbox, i)
-    packets.isRetry = isRetry
-    packets.isLastRetry = false
+    packetHandler.isRetry = isRetry
+    packetHandler.isLastRetry = false
   }
 
   /** Retries each postponed announce once. */
   private retryPostponed(socketState: SocketState, serving: boolean): void {
-    const { packets } = this.options
-    const { postponed, socket } = socketState
+    const { packetHandler } = this.options
+    const { swarmBusyRetries, socket } = socketState
     const { outbox } = socket
-    packets.isRetry = true
-    for (let n = postponed.count; n > 0; n--) {
-      const slot = postponed.slot(0)
-      const arrivedMs = postponed.oldestMs
-      postponed.shift(1)
+    packetHandler.isRetry = true
+    for (let n = swarmBusyRetries.count; n > 0; n--) {
+      const slot = swarmBusyRetries.slotOfNthOldest(0)
+      const arrivedMs = swarmBusyRetries.oldestArrivalMs
+      swarmBusyRetries.removeOldest(1)
       if (!serving) {
-        this.queueUntilLease(socketState, postponed.inbox, slot)
+        this.queueUntilLease(socketState, swarmBusyRetries.storage, slot)
         continue
       }
-      if (outbox.count === outbox.slots) this.send(socketState, socket.inbox)
-      const responsesBefore = outbox.count
-      this.handleDatagram(socketState, postponed.inbox, slot, arrivedMs)
-      // Mark the response as having no request to queue again, so that it is dropped if the read lease
-      // expires.
-      if (outbox.count > responsesBefore) socketState.origin[responsesBefore] = -1
+      if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, socket.inbox)
+      const responsesBefore = outbox.queuedCount
+      this.handleDatagram(socketState, swarmBusyRetries.storage, slot, arrivedMs)
+      // The request has left the retry queue and cannot be queued again. With -1, its response is dropped if
+      // the read lease expires before it is sent.
+      if (outbox.queuedCount > responsesBefore) socketState.requestSlotByResponse[responsesBefore] = -1
     }
-    packets.isRetry = false
+    packetHandler.isRetry = false
   }
 
   /**
@@ -362,150 +388,158 @@ export class WorkerLoop {
    * lost connect delays some clients by minutes, and a connection ID reveals no state that needs a lease.
    */
   private handleWithoutLease(socketState: SocketState, inbox: Inbox, n: number): void {
-    const { packets } = this.options
-    if (socketState.socket.outbox.count > 0) this.send(socketState, inbox)
+    const { packetHandler } = this.options
+    if (socketState.socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, inbox)
     for (let i = 0; i < n; i++) {
-      if (packets.isConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
+      if (packetHandler.isServableConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
       else this.queueUntilLease(socketState, inbox, i)
     }
-    this.sendConnects(socketState)
+    this.sendConnectResponses(socketState)
   }
 
   /** Sends the outbox without checking the read lease. It must contain only connect responses. */
-  private sendConnects(socketState: SocketState): void {
-    if (socketState.socket.outbox.count === 0) return
-    this.options.packets.noteUnleasedConnects()
-    this.transmit(socketState.socket)
+  private sendConnectResponses(socketState: SocketState): void {
+    if (socketState.socket.outbox.queuedCount === 0) return
+    this.options.packetHandler.markConnectionIdsProvisional()
+    this.sendOutboxAndCount(socketState.socket)
   }
 
   private queueUntilLease(socketState: SocketState, inbox: Inbox, i: number): void {
     const { counts } = this.options
     if (!looksLikeRequest(inbox, i)) return
-    const queued = socketState.waiting.push(inbox, i, this.nowMs)
-    counts[queued ? WAITED : WAITING_FULL]!++
-    if (queued && looksLikeConnect(inbox, i)) socketState.hasWaitingConnects = true
+    const queued = socketState.awaitingLease.push(inbox, i, this.nowMs)
+    counts[queued ? WAITED_FOR_LEADER : DROPPED_LEADER_QUEUE_FULL]!++
+    if (queued && looksLikeConnect(inbox, i)) socketState.mayHaveQueuedConnects = true
   }
 
   /**
    * Maintains the queue of waiting requests while there is no read lease. Drops expired requests, and serves
    * queued connects once the connection ID key is known.
    */
-  private maintainWaiting(socketState: SocketState): void {
-    this.dropExpired(socketState)
-    const { packets } = this.options
-    const { waiting, socket } = socketState
-    if (!socketState.hasWaitingConnects || !packets.idsKnown) return
-    socketState.hasWaitingConnects = false
-    if (socket.outbox.count > 0) this.send(socketState, socket.inbox)
-    waiting.removeWhere((slot) => {
-      if (!packets.isConnect(waiting.inbox, slot)) return false
-      if (socket.outbox.count === socket.outbox.slots) this.sendConnects(socketState)
-      this.handleDatagram(socketState, waiting.inbox, slot)
+  private maintainQueueWithoutLease(socketState: SocketState): void {
+    this.dropTimedOutRequests(socketState)
+    const { packetHandler } = this.options
+    const { awaitingLease, socket } = socketState
+    if (!socketState.mayHaveQueuedConnects || !packetHandler.hasConnectionIdKey) return
+    socketState.mayHaveQueuedConnects = false
+    if (socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, socket.inbox)
+    awaitingLease.removeWhere((slot) => {
+      if (!packetHandler.isServableConnect(awaitingLease.storage, slot)) return false
+      if (socket.outbox.queuedCount === socket.outbox.slotCount) this.sendConnectResponses(socketState)
+      this.handleDatagram(socketState, awaitingLease.storage, slot)
       return true
     })
-    this.sendConnects(socketState)
+    this.sendConnectResponses(socketState)
   }
 
-  private dropExpired(socketState: SocketState): void {
+  private dropTimedOutRequests(socketState: SocketState): void {
     const { counts, requestTimeoutMs } = this.options
-    while (this.nowMs - socketState.waiting.oldestMs > requestTimeoutMs) {
-      socketState.waiting.shift(1)
-      counts[WAITING_TIMEOUTS]!++
+    while (this.nowMs - socketState.awaitingLease.oldestArrivalMs > requestTimeoutMs) {
+      socketState.awaitingLease.removeOldest(1)
+      counts[LEADER_WAIT_TIMEOUTS]!++
     }
   }
 
   /** Handles the queued requests in order of arrival once this replica has a read lease again. */
-  private handleWaiting(socketState: SocketState): boolean {
-    this.dropExpired(socketState)
-    const { waiting, socket } = socketState
-    while (waiting.count > 0) {
-      if (socket.outbox.count > 0) this.send(socketState, socket.inbox)
+  private serveQueuedRequests(socketState: SocketState): boolean {
+    this.dropTimedOutRequests(socketState)
+    const { awaitingLease, socket } = socketState
+    while (awaitingLease.count > 0) {
+      if (socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, socket.inbox)
       // Stop where the circular queue wraps around, so that the batch is contiguous.
-      const first = waiting.slot(0)
-      const n = Math.min(waiting.count, socket.outbox.slots, waiting.inbox.slots - first)
-      this.handleBatch(socketState, waiting.inbox, first, n)
-      const replies = socket.outbox.count
-      if (replies > 0 && !this.send(socketState, null)) {
-        // Requeue only the requests whose response could not be sent. The changes among the others are
-        // already pending and would be duplicated.
-        waiting.shiftExcept(n, socketState.origin, replies)
+      const first = awaitingLease.slotOfNthOldest(0)
+      const n = Math.min(
+        awaitingLease.count,
+        socket.outbox.slotCount,
+        awaitingLease.storage.slotCount - first,
+      )
+      this.handleBatch(socketState, awaitingLease.storage, first, n)
+      const replies = socket.outbox.queuedCount
+      if (replies > 0 && !this.sendIfLeaseHeld(socketState, null)) {
+        // The read lease expired, so keep the requests whose responses were not sent. Remove the rest, which
+        // already wait for a commit and would otherwise be applied twice.
+        awaitingLease.removeOldestExcept(n, socketState.requestSlotByResponse, replies)
         return false
       }
-      waiting.shift(n)
+      awaitingLease.removeOldest(n)
     }
     return true
   }
 
   /**
-   * Sends the outbox and returns true if the read lease is still held. Otherwise sends only connect responses
-   * and queues the other requests again from `inbox`, which is null if they are still queued. Deferred
-   * responses are then dropped, because their records are already freed.
+   * If the read lease is still held, sends the outbox and returns true. Otherwise sends only connect
+   * responses, drops the responses to committed announces, and queues the other requests again from `inbox`,
+   * which is null if they are still queued.
    */
-  private send(socketState: SocketState, inbox: Inbox | null): boolean {
-    const { control, counts, packets } = this.options
+  private sendIfLeaseHeld(socketState: SocketState, inbox: Inbox | null): boolean {
+    const { replicaStatus, counts, packetHandler } = this.options
     const { outbox } = socketState.socket
     const now = this.options.now()
-    // Multicast responses were built in this iteration, so the leadership term must have started before it.
+    // Send only while the read lease is valid. Responses to multicast requests also require that this replica
+    // has been the leader since this iteration began.
     if (
-      control.canSendCommitted(now) &&
-      !(socketState.isMulticast && control.leaderSinceMs(now) > this.nowMs)
+      replicaStatus.canRespondAfterCommit(now) &&
+      !(socketState.isMulticast && replicaStatus.leaderSinceMs(now) > this.nowMs)
     ) {
-      this.transmit(socketState.socket)
+      this.sendOutboxAndCount(socketState.socket)
       return true
     }
-    const n = outbox.count
-    outbox.count = 0
+    const n = outbox.queuedCount
+    outbox.queuedCount = 0
     if (socketState.isMulticast) {
-      counts[LEASE_LOST]! += n
+      counts[RESPONSES_DROPPED_LEASE_LOST]! += n
       return false
     }
     for (let o = 0; o < n; o++) {
-      const i = socketState.origin[o]!
-      if (i < 0) counts[LEASE_LOST]!++
+      const i = socketState.requestSlotByResponse[o]!
+      if (i < 0) counts[RESPONSES_DROPPED_LEASE_LOST]!++
       else if (inbox === null) continue
-      else if (packets.isConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
+      else if (packetHandler.isServableConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
       else this.queueUntilLease(socketState, inbox, i)
     }
-    this.sendConnects(socketState)
+    this.sendConnectResponses(socketState)
     return false
   }
 
-  private transmit(socket: UdpSocket): void {
+  private sendOutboxAndCount(socket: UdpSocket): void {
     const { counts } = this.options
-    const n = socket.outbox.count
-    const errors = socket.sendErrors
+    const n = socket.outbox.queuedCount
+    const errors = socket.sendErrorCount
     const sent = socket.send()
     counts[RESPONSES]! += sent
-    if (sent < n) counts[SEND_DROPPED]! += n - sent - (socket.sendErrors - errors)
+    if (sent < n) counts[DROPPED_SEND_BUFFER_FULL]! += n - sent - (socket.sendErrorCount - errors)
   }
 
   /**
-   * Makes the queued changes and refreshes visible to the replica thread. Wakes it if there are changes or
-   * the refresh ring is half full.
+   * Makes the queued swarm changes and peer expiry refreshes visible to the replica thread. Wakes that thread
+   * if there are swarm changes or the refresh ring is half full.
    */
-  private publishRings(): void {
-    const { ring, refreshes, control } = this.options
-    refreshes.publish()
-    if (ring.tail !== this.publishedTail) {
-      this.publishedTail = ring.tail
-      ring.publish()
-      control.wakeReplica()
-    } else if (refreshes.freeWords(refreshes.words.length >> 1) < refreshes.words.length >> 1)
-      control.wakeReplica()
+  private publishToReplicaThread(): void {
+    const { changeRing, peerRefreshRing, replicaStatus } = this.options
+    peerRefreshRing.publishToConsumer()
+    if (changeRing.tail !== this.publishedChangeRingTail) {
+      this.publishedChangeRingTail = changeRing.tail
+      changeRing.publishToConsumer()
+      replicaStatus.wakeReplicaThread()
+    } else if (
+      peerRefreshRing.freeWordCount(peerRefreshRing.words.length >> 1) <
+      peerRefreshRing.words.length >> 1
+    )
+      replicaStatus.wakeReplicaThread()
   }
 
   private reloadSettingsAndCounters(now: number): void {
-    const { counts, packets, sockets } = this.options
-    this.lastHousekeepingMs = now
-    packets.readSettings()
-    this.options.senderFilter?.refresh(now)
+    const { counts, packetHandler, sockets } = this.options
+    this.lastSettingsReloadMs = now
+    packetHandler.reloadSettings()
+    this.options.senderFilter?.reloadDenyListAndDecay(now)
     let drops = 0
     let errors = 0
     for (const socket of sockets) {
-      drops += socket.drops()
-      errors += socket.sendErrors
+      drops += socket.receiveDropCount()
+      errors += socket.sendErrorCount
     }
-    counts[SOCKET_DROPS] = drops
+    counts[RECEIVE_BUFFER_DROPS] = drops
     counts[SEND_ERRORS] = errors
   }
 }

@@ -1,19 +1,19 @@
 // Types of the configuration that a UDP worker starts with, and of its startup reply.
 
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
-import type { ProducerBuffers } from '../../threads/producer.ts'
-import type { ProxiedListener } from './socket/open.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
+import type { ProxyPortOptions } from './socket/open.ts'
 import type { OpenXdpQueues, XdpAssignment } from './xdp/assignment.ts'
 
 export type WorkerLimits = {
   /** Maximum time that a request waits for its commit or for a leader, in milliseconds. */
   readonly requestTimeoutMs: number
   /** Maximum number of requests queued per listening address while there is no leader. */
-  readonly waiting: number
+  readonly maxAwaitingLeader: number
   /** Maximum response size in bytes: an even number from 576 to 1472. */
   readonly maxResponseBytes: number
   /** Maximum number of datagrams per system call. */
-  readonly batch: number
+  readonly maxBatchSize: number
   /** Receive and send buffer sizes of each socket, in bytes. */
   readonly receiveBufferBytes: number
   readonly sendBufferBytes: number
@@ -21,20 +21,22 @@ export type WorkerLimits = {
    * Scheduler time slice to request for this thread, in nanoseconds. A long one lets the replica thread run
    * first. 0 keeps the system default.
    */
-  readonly sliceNanoseconds: number
+  readonly schedulerSliceNanoseconds: number
   /** Delay for coalescing wake-ups under a steady stream of requests, in microseconds (poll-delay.ts). */
-  readonly batchDelayMicroseconds: number
-  /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
+  readonly pollDelayMicroseconds: number
+  /**
+   * Swarm-changing announces per second above which the busiest senders are rate-limited. 0 disables that.
+   */
   readonly changesPerSecond: number
 }
 
 /** The configuration that start.ts passes to a worker. */
 export type UdpWorkerConfig = {
-  readonly name: string
+  readonly threadName: string
   readonly hosts: readonly string[]
   readonly port: number
   /** The port for proxies. Null if it is disabled or another worker has it. */
-  readonly proxied: ProxiedListener | null
+  readonly proxied: ProxyPortOptions | null
   /**
    * The AF_XDP interface queues that this worker reads in addition to its sockets. Null if there are none.
    */
@@ -44,16 +46,16 @@ export type UdpWorkerConfig = {
   readonly seed: number
   readonly limits: WorkerLimits
   readonly store: StoreBuffers
-  readonly control: SharedArrayBuffer
-  readonly producer: ProducerBuffers
+  readonly replicaStatus: SharedArrayBuffer
+  readonly changeRingBuffers: FrontEndRingBuffers
   readonly counters: SharedArrayBuffer
-  readonly talkers: SharedArrayBuffer
+  readonly topTalkers: SharedArrayBuffer
   /** A shared flag. Once its first word is nonzero, the worker completes its pending requests and exits. */
-  readonly stop: SharedArrayBuffer
+  readonly stopFlag: SharedArrayBuffer
 }
 
 /** The single message that a worker sends after startup. */
-export type UdpWorkerStartup =
+export type UdpWorkerStartupMessage =
   | {
       readonly kind: 'ready'
       readonly receiveBufferBytes: readonly number[]

@@ -9,39 +9,41 @@ import { Announcer } from '../../swarm/queries/announce.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
-import { Control, monotonicMs, STOPPING } from '../../threads/state.ts'
-import { LocalPeers } from './filter/local-peers.ts'
+import { monotonicMs, SharedReplicaState, STOPPING } from '../../threads/state.ts'
+import { LsdPeerFilter } from './filter/local-peers.ts'
 import { SenderFilter } from './filter/sender-filter.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
-import { countsOf, SLEEPS, XDP_QUEUES_NOW } from './socket/counters.ts'
-import type { EventSocket } from './socket/dgram.ts'
-import { openAll } from './socket/open.ts'
-import { ROUTE_WORDS } from './socket/slots.ts'
+import { counterArrayOver, WORKER_SLEEPS, XDP_QUEUES_GAUGE } from './socket/counters.ts'
+import type { EventDrivenSocket } from './socket/dgram.ts'
+import { openAllSocketsOrNone } from './socket/open.ts'
+import { PROXY_ROUTE_WORDS } from './socket/slots.ts'
 import { UdpOpenError, type UdpSocket } from './socket/socket.ts'
 import { MAX_SLEEP_MS, WorkerLoop } from './worker-loop.ts'
-import type { UdpWorkerConfig, UdpWorkerStartup } from './worker-messages.ts'
-import { NO_XDP, type OpenXdpQueues } from './xdp/assignment.ts'
+import type { UdpWorkerConfig, UdpWorkerStartupMessage } from './worker-messages.ts'
+import { NO_XDP_QUEUES, type OpenXdpQueues } from './xdp/assignment.ts'
 
 /** How long to yield the core to the replica thread when it is writing a requested swarm, in microseconds. */
-const WRITER_YIELD_MICROSECONDS = 50
-/** Sleep between iterations while draining before exit, in milliseconds. */
-const DRAIN_SLEEP_MS = 5
+const YIELD_TO_REPLICA_MICROSECONDS = 50
+/**
+ * Sleep between iterations during shutdown, while the last announces wait for their commit, in milliseconds.
+ */
+const SHUTDOWN_POLL_MS = 5
 
 function createLoop(
   config: UdpWorkerConfig,
   opened: readonly UdpSocket[],
   proxied: UdpSocket | null,
-  outcomes: OutcomeRing,
+  commitResultRing: OutcomeRing,
   coalescer: WakeupCoalescer,
 ): WorkerLoop {
-  const { limits, producer } = config
+  const { limits, changeRingBuffers } = config
   const store = new Store(config.store)
-  const ring = new ChangeRing(producer.changes)
-  const refreshes = new WordRing(producer.refreshes)
-  const counts = countsOf(config.counters)
+  const changeRing = new ChangeRing(changeRingBuffers.changeRingBuffer)
+  const peerRefreshRing = new WordRing(changeRingBuffers.peerRefreshRingBuffer)
+  const counts = counterArrayOver(config.counters)
   const sockets = [...opened]
   if (proxied !== null) {
     const parts = {
@@ -50,18 +52,22 @@ function createLoop(
       maxResponseBytes: limits.maxResponseBytes,
       now: monotonicMs,
     }
-    const { direct, group } = new ProxiedPort({ socket: proxied, ...parts })
-    sockets.push(direct, group)
+    const { unicastSocket, multicastSocket } = new ProxiedPort({ socket: proxied, ...parts })
+    sockets.push(unicastSocket, multicastSocket)
   }
   const senderFilter = new SenderFilter(counts, store, { ...limits, ...config })
-  const pending = new PendingCommits(ring.slots, ring.tail, proxied === null ? 0 : ROUTE_WORDS)
-  const packets = new PacketHandler({
+  const pendingCommits = new PendingCommits(
+    changeRing.slotCount,
+    changeRing.tail,
+    proxied === null ? 0 : PROXY_ROUTE_WORDS,
+  )
+  const packetHandler = new PacketHandler({
     store,
     announcer: new Announcer(store, config.seed),
-    ids: new ConnectionIds(store),
-    ring,
-    refreshes,
-    pending,
+    connectionIds: new ConnectionIds(store),
+    changeRing,
+    peerRefreshRing,
+    pendingCommits,
     counts,
     seed: ~config.seed,
     maxResponseBytes: limits.maxResponseBytes,
@@ -70,18 +76,18 @@ function createLoop(
   })
   return new WorkerLoop({
     sockets,
-    packets,
-    pending,
-    ring,
-    refreshes,
-    outcomes,
-    control: new Control(config.control),
+    packetHandler,
+    pendingCommits,
+    changeRing,
+    peerRefreshRing,
+    commitResultRing,
+    replicaStatus: new SharedReplicaState(config.replicaStatus),
     counts,
     coalescer,
     senderFilter,
-    localPeers: new LocalPeers(store),
+    lsdPeerFilter: new LsdPeerFilter(store),
     requestTimeoutMs: limits.requestTimeoutMs,
-    maxWaiting: limits.waiting,
+    maxAwaitingLeader: limits.maxAwaitingLeader,
     now: monotonicMs,
   })
 }
@@ -90,41 +96,41 @@ function createLoop(
  * Returns a function that is true once the main thread or the replica has requested shutdown. The worker then
  * still completes its pending requests, for up to `requestTimeoutMs`.
  */
-function shutdownSignal(config: UdpWorkerConfig): () => boolean {
-  const stop = new Int32Array(config.stop)
-  const control = new Control(config.control)
+function createShutdownCheck(config: UdpWorkerConfig): () => boolean {
+  const stop = new Int32Array(config.stopFlag)
+  const control = new SharedReplicaState(config.replicaStatus)
   return () => Atomics.load(stop, 0) !== 0 || control.state === STOPPING
 }
 
 /** Runs the worker loop with batched system calls. Blocks this thread until shutdown. */
-async function runBatched(config: UdpWorkerConfig): Promise<void> {
+async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   const { openUdp, Poller, sleepMicroseconds: sleep } = await import('./socket/mmsg.ts')
   const { setSchedulerSlice } = await import('../../native/scheduler.ts')
-  if (config.limits.sliceNanoseconds > 0) setSchedulerSlice(config.limits.sliceNanoseconds)
-  const { sockets, proxied, all } = await openAll(config, openUdp)
+  if (config.limits.schedulerSliceNanoseconds > 0) setSchedulerSlice(config.limits.schedulerSliceNanoseconds)
+  const { sockets, proxied, all } = await openAllSocketsOrNone(config, openUdp)
   const xdp =
     config.xdp === null
-      ? NO_XDP
+      ? NO_XDP_QUEUES
       : (await import('./xdp/open.ts')).openQueues(config.xdp, { ...config.limits, seed: config.seed })
-  const poller = new Poller([...all, ...xdp.polled], config.producer.eventFd)
-  const outcomes = new OutcomeRing(config.producer.outcomes)
-  const counts = countsOf(config.counters)
-  counts[XDP_QUEUES_NOW] = xdp.queues
-  const coalescer = new WakeupCoalescer(config.limits.batchDelayMicroseconds)
+  const poller = new Poller([...all, ...xdp.socketsToPoll], config.changeRingBuffers.wakeupEventFd)
+  const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
+  const counts = counterArrayOver(config.counters)
+  counts[XDP_QUEUES_GAUGE] = xdp.queues
+  const coalescer = new WakeupCoalescer(config.limits.pollDelayMicroseconds)
   const loop = createLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, coalescer)
-  const isStopping = shutdownSignal(config)
+  const isStopping = createShutdownCheck(config)
   reportReady(sockets, proxied, xdp)
   let endMs = Infinity
   for (;;) {
-    const busy = loop.run()
-    if (loop.writerBlocked) sleep(WRITER_YIELD_MICROSECONDS)
+    const busy = loop.runIteration()
+    if (loop.shouldYieldToReplicaThread) sleep(YIELD_TO_REPLICA_MICROSECONDS)
     if (busy) continue
     if (isStopping()) {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
-      if (loop.isDrained || monotonicMs() >= endMs) break
+      if (loop.hasNoPendingAnnounces || monotonicMs() >= endMs) break
     }
     const now = monotonicMs()
-    const microseconds = loop.received > 0 ? coalescer.nextDelayMicroseconds(now) : 0
+    const microseconds = loop.datagramsInLastRun > 0 ? coalescer.nextDelayMicroseconds(now) : 0
     if (microseconds > 0) {
       // Sleeping to collect more datagrams also delays the responses to committed announces. In return, the
       // replica thread need not wake this worker.
@@ -132,77 +138,82 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
       coalescer.recordSleep(monotonicMs() - now)
       continue
     }
-    outcomes.setSleeping(true)
-    // Sleep unless the replica thread has just reported outcomes (applied, refused or timed-out changes).
-    // A shortened `sleepMs` means that the loop is waiting for a lease or a retry, so it sleeps regardless.
-    if (loop.sleepMs < MAX_SLEEP_MS || !outcomes.available()) {
-      counts[SLEEPS]!++
+    outcomes.setFrontEndSleeping(true)
+    // Sleep, unless commit results have just arrived from the replica thread. If the loop asked for a short
+    // sleep, it waits for a read lease or a retry and sleeps regardless.
+    if (loop.suggestedSleepMs < MAX_SLEEP_MS || !outcomes.hasUnreadOutcome()) {
+      counts[WORKER_SLEEPS]!++
       const from = monotonicMs()
-      poller.wait(endMs < Infinity ? DRAIN_SLEEP_MS : loop.sleepMs)
+      poller.wait(endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs)
       coalescer.recordSleep(monotonicMs() - from)
     }
-    outcomes.setSleeping(false)
-    loop.resetIdleSkips()
+    outcomes.setFrontEndSleeping(false)
+    loop.pollAllSocketsNext()
   }
-  for (const socket of [...all, ...xdp.polled]) socket.close()
+  for (const socket of [...all, ...xdp.socketsToPoll]) socket.close()
 }
 
 /** Runs the worker loop until shutdown, using node:dgram sockets and the Node.js event loop. */
-async function runEventLoop(config: UdpWorkerConfig): Promise<void> {
+async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
   const { openDgram } = await import('./socket/dgram.ts')
-  const { sockets, proxied, all } = await openAll<EventSocket>(config, openDgram)
-  const outcomes = new OutcomeRing(config.producer.outcomes)
-  const counts = countsOf(config.counters)
+  const { sockets, proxied, all } = await openAllSocketsOrNone<EventDrivenSocket>(config, openDgram)
+  const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
+  const counts = counterArrayOver(config.counters)
   const loop = createLoop(config, sockets, proxied, outcomes, new WakeupCoalescer(0))
-  const isStopping = shutdownSignal(config)
+  const isStopping = createShutdownCheck(config)
   const run = () => {
-    loop.resetIdleSkips()
-    while (loop.run());
+    loop.pollAllSocketsNext()
+    while (loop.runIteration());
   }
-  for (const socket of all) socket.listen(run)
+  for (const socket of all) socket.setReadableCallback(run)
   reportReady(sockets, proxied)
   let endMs = Infinity
   for (;;) {
     run()
     if (isStopping()) {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
-      if (loop.isDrained || monotonicMs() >= endMs) break
+      if (loop.hasNoPendingAnnounces || monotonicMs() >= endMs) break
     }
-    outcomes.setSleeping(true)
-    if (loop.sleepMs === MAX_SLEEP_MS && outcomes.available()) continue
-    counts[SLEEPS]!++
-    const timeout = endMs < Infinity ? DRAIN_SLEEP_MS : loop.sleepMs
+    outcomes.setFrontEndSleeping(true)
+    if (loop.suggestedSleepMs === MAX_SLEEP_MS && outcomes.hasUnreadOutcome()) continue
+    counts[WORKER_SLEEPS]!++
+    const timeout = endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs
     const sleep = Atomics.waitAsync(outcomes.control, 32, 1, timeout)
     if (sleep.async) await sleep.value
-    outcomes.setSleeping(false)
+    outcomes.setFrontEndSleeping(false)
   }
   for (const socket of all) socket.close()
 }
 
-const postStartup = (startup: UdpWorkerStartup): void => parentPort?.postMessage(startup)
+const postStartupMessage = (startup: UdpWorkerStartupMessage): void => parentPort?.postMessage(startup)
 
 function reportReady(
   sockets: readonly UdpSocket[],
   proxied: UdpSocket | null,
-  { queues, error }: OpenXdpQueues = NO_XDP,
+  { queues, error }: OpenXdpQueues = NO_XDP_QUEUES,
 ): void {
   const receiveBufferBytes = sockets.map((socket) => socket.receiveBufferBytes)
-  postStartup({ kind: 'ready', receiveBufferBytes, proxiedPort: proxied?.port ?? 0, xdp: { queues, error } })
+  postStartupMessage({
+    kind: 'ready',
+    receiveBufferBytes,
+    proxiedPort: proxied?.port ?? 0,
+    xdp: { queues, error },
+  })
 }
 
 if (parentPort !== null) {
   const config = workerData as UdpWorkerConfig
   try {
     // Name the thread for `top -H` and perf. Linux keeps 15 characters.
-    writeFileSync('/proc/thread-self/comm', config.name)
+    writeFileSync('/proc/thread-self/comm', config.threadName)
   } catch {
     // /proc/thread-self exists only on Linux. Elsewhere the thread stays unnamed.
   }
   try {
-    await (config.useDgram ? runEventLoop(config) : runBatched(config))
+    await (config.useDgram ? runWithNodeDgram(config) : runWithNativeSockets(config))
   } catch (error) {
     if (!(error instanceof UdpOpenError)) throw error
     const { code, host, port, message } = error
-    postStartup({ kind: 'refused', code, host, port, message })
+    postStartupMessage({ kind: 'refused', code, host, port, message })
   }
 }

@@ -3,11 +3,11 @@
 
 import { createRateLimiter, type RateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
-import { WORD_HASH } from '../../swarm/table/change.ts'
+import { CHANGE_INFO_HASH_OFFSET } from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { Client } from './connection/peer-registry.ts'
 
-export class ChangeLimiter {
+export class SwarmChangeRateLimiter {
   private readonly store: Store
   private readonly rateLimiter: RateLimiter | null
 
@@ -18,13 +18,20 @@ export class ChangeLimiter {
   }
 
   /** Updates the per-address peer limit, which depends on how full the swarm table is. Call periodically. */
-  refresh(): void {
-    if (this.rateLimiter !== null) this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.store)
+  updatePerAddressLimit(): void {
+    if (this.rateLimiter !== null) this.rateLimiter.maxPeerChangesPerAddress = maxPeersPerAddress(this.store)
   }
 
   /** True if the client may make the change in `record`. `waiting` is the number of uncommitted changes. */
-  allows({ from: { v6, words } }: Client, record: Int32Array, waiting: number, nowMs: number): boolean {
-    this.rateLimiter?.update(nowMs, waiting)
-    return this.rateLimiter?.admit(words[0]!, words[1]!, v6, record[WORD_HASH + 1]!, 1) !== false
+  allowsSwarmChange(
+    { from: { v6, words } }: Client,
+    record: Int32Array,
+    waiting: number,
+    nowMs: number,
+  ): boolean {
+    this.rateLimiter?.recalculateLimitIfDue(nowMs, waiting)
+    return (
+      this.rateLimiter?.admit(words[0]!, words[1]!, v6, record[CHANGE_INFO_HASH_OFFSET + 1]!, 1) !== false
+    )
   }
 }

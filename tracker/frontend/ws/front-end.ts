@@ -8,38 +8,38 @@ import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
 import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/tracker/web-tracker.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
-import type { ProducerBuffers } from '../../threads/producer.ts'
-import type { OutgoingRelay, RelayEvent } from '../../threads/relay.ts'
-import { Control, monotonicMs } from '../../threads/state.ts'
-import { Sweeper } from '../../threads/sweeper.ts'
-import { webCounts } from './connection/counters.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
+import type { OutgoingRelayMessage, RelayEvent } from '../../threads/relay.ts'
+import { monotonicMs, SharedReplicaState } from '../../threads/state.ts'
+import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
+import { createWebCounts } from './connection/counters.ts'
 import { PeerRegistry } from './connection/peer-registry.ts'
-import { type ConnectionShare, type Handshake, WebSockets } from './connection/server.ts'
-import { AgentAdmission, type RelayedAgents } from './relay/admission.ts'
+import { type AddressWorkBudget, type Handshake, WebSockets } from './connection/server.ts'
+import { AgentAdmission, type AgentRelayPolicy } from './relay/admission.ts'
 import { isAgentRelayMessage } from './relay/forwarding.ts'
 import { AgentSockets } from './relay/sockets.ts'
 import { WebTracker } from './tracker.ts'
 
-/** Intervals for checking waiting requests and for refreshing connected peers, in milliseconds. */
+/** Interval between the checks for timed-out requests and connections, in milliseconds. */
 const SWEEP_INTERVAL_MS = 50
-const REFRESH_INTERVAL_MS = 1000
+const PEER_REFRESH_INTERVAL_MS = 1000
 /**
  * Fraction of the rate-limiting threshold (`floodThreshold`) that applies to WebSocket announces. Each costs
  * as much as eight UDP or HTTP announces.
  */
-const CHANGE_RATE_FRACTION = 1 / 8
+const FLOOD_THRESHOLD_FRACTION = 1 / 8
 
 export type WebOptions = {
   readonly store: StoreBuffers
-  readonly control: SharedArrayBuffer
-  readonly producer: ProducerBuffers
+  readonly replicaStatus: SharedArrayBuffer
+  readonly changeRingBuffers: FrontEndRingBuffers
   /** Message port to the replica thread, for relaying to other members. */
-  readonly relays: MessagePort
+  readonly replicaRelayPort: MessagePort
   readonly requestTimeoutMs: number
   /** Maximum number of messages that wait for a leader. */
-  readonly maxWaiting: number
+  readonly maxAwaitingLeader: number
   /** Which agents may connect to this replica for relaying. */
-  readonly relayAgents: RelayedAgents
+  readonly relayAgents: AgentRelayPolicy
   /**
    * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
    */
@@ -50,120 +50,131 @@ export type WebFrontEnd = {
   /**
    * Takes over an HTTP connection that requests a WebSocket. `rest` holds the bytes read after the request.
    */
-  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: ConnectionShare): void
+  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: AddressWorkBudget): void
   counters(): Record<string, number>
   /** Closes all clients and removes their peers from the cluster. */
   stop(): Promise<void>
 }
 
-/** Starts the front end once the replica thread has sent its member ID and incarnation. */
+/**
+ * Starts the WebSocket front end once the replica thread has sent its member ID and incarnation (the number
+ * of this run of the process).
+ */
 export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd> {
-  const { relays } = options
+  const { replicaRelayPort } = options
   const self = await new Promise<Extract<RelayEvent, { kind: 'self' }>>((resolve) => {
-    relays.once('message', resolve)
+    replicaRelayPort.once('message', resolve)
   })
   return new FrontEnd(options, self)
 }
 
 class FrontEnd implements WebFrontEnd {
-  private readonly counts = webCounts()
+  private readonly counts = createWebCounts()
   private readonly registry = new PeerRegistry()
-  private readonly control: Control
+  private readonly control: SharedReplicaState
   private readonly tracker: WebTracker
   private readonly sockets: WebSockets
   private readonly agentAdmission: AgentAdmission
-  private readonly agents: AgentSockets
-  private readonly relays: MessagePort
+  private readonly agentSockets: AgentSockets
+  private readonly replicaRelayPort: MessagePort
   private readonly requestTimeoutMs: number
-  private readonly sweeper: Sweeper
-  private readonly refreshTimer: NodeJS.Timeout
-  private publishScheduled = false
+  private readonly sweeper: PeriodicClientSweeper
+  private readonly peerRefreshTimer: NodeJS.Timeout
+  private isChangeFlushScheduled = false
 
-  constructor(options: WebOptions, self: { readonly id: number; readonly incarnation: number }) {
-    const { relays } = options
+  constructor(options: WebOptions, localMember: { readonly id: number; readonly incarnation: number }) {
+    const { replicaRelayPort } = options
     const { counts, registry } = this
-    this.control = new Control(options.control)
-    this.relays = relays
+    this.control = new SharedReplicaState(options.replicaStatus)
+    this.replicaRelayPort = replicaRelayPort
     this.requestTimeoutMs = options.requestTimeoutMs
     this.tracker = new WebTracker({
       ...options,
-      self,
+      localMember,
       counts,
       registry,
-      control: this.control,
+      replicaStatus: this.control,
       store: new Store(options.store),
-      // A client could announce the info_hash that marks agent relay messages, so never forward that one.
-      relay: (to, body) => {
-        if (!isAgentRelayMessage(body)) relays.postMessage({ to, body } satisfies OutgoingRelay)
+      // Do not forward a WebTorrent message that other replicas would mistake for an agent relay message. A
+      // client could forge one by announcing the relay prefix as its info_hash.
+      sendToReplica: (to, body) => {
+        if (!isAgentRelayMessage(body))
+          replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage)
       },
-      changesPerSecond: (options.floodThreshold ?? 0) * CHANGE_RATE_FRACTION,
-      seed: (Math.random() * 2 ** 31) | 1,
+      floodChangesPerSecond: (options.floodThreshold ?? 0) * FLOOD_THRESHOLD_FRACTION,
+      randomSeed: (Math.random() * 2 ** 31) | 1,
     })
     this.sockets = new WebSockets({
       counts,
       maxMessageBytes: MAX_WEB_MESSAGE_BYTES,
       now: monotonicMs,
-      message: (client, text, nowMs) => {
+      onMessage: (client, text, nowMs) => {
         this.tracker.handleMessage(client, text, nowMs)
-        this.schedulePublish()
+        this.scheduleChangeFlush()
       },
-      closed: (client) => this.tracker.onClientClosed(client),
+      onClientClosed: (client) => this.tracker.onClientClosed(client),
     })
     this.agentAdmission = new AgentAdmission(new Store(options.store), options.relayAgents)
-    this.agents = new AgentSockets({
+    this.agentSockets = new AgentSockets({
       counts,
       now: monotonicMs,
-      rejectionReason: (request) => this.agentAdmission.rejectionReason(request),
-      captureValidityCheck: () => this.agentAdmission.captureValidityCheck(),
-      relay: (to, body) => relays.postMessage({ to, body } satisfies OutgoingRelay),
+      agentRejectionReason: (request) => this.agentAdmission.rejectionReason(request),
+      createNotRevokedCheck: () => this.agentAdmission.createNotRevokedCheck(),
+      sendToReplica: (to, body) => replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
     })
-    relays.on('message', (message: RelayEvent) => {
+    replicaRelayPort.on('message', (message: RelayEvent) => {
       if (message.kind === 'reach') {
-        this.tracker.setReachable(message.members)
-        this.agents.calls.setReachable(message.members)
+        this.tracker.setReachableMembers(message.reachableMemberIds)
+        this.agentSockets.crossReplicaRelay.setReachableMembers(message.reachableMemberIds)
       } else if (message.kind === 'relay' && isAgentRelayMessage(message.body))
-        this.agents.calls.handleRelayed(message.from, message.body)
-      else if (message.kind === 'relay') this.tracker.handleRelayed(message.body)
+        this.agentSockets.crossReplicaRelay.handleReplicaMessage(message.from, message.body)
+      else if (message.kind === 'relay') this.tracker.handleRelayedSignal(message.body)
     })
-    this.sweeper = new Sweeper(SWEEP_INTERVAL_MS, () => this.sweep())
-    this.refreshTimer = setInterval(() => {
+    this.sweeper = new PeriodicClientSweeper(SWEEP_INTERVAL_MS, () => this.runPeriodicChecks())
+    this.peerRefreshTimer = setInterval(() => {
       this.tracker.refreshPeers(monotonicMs())
-      this.schedulePublish()
-    }, REFRESH_INTERVAL_MS)
+      this.scheduleChangeFlush()
+    }, PEER_REFRESH_INTERVAL_MS)
   }
 
   readonly upgrade: WebFrontEnd['upgrade'] = (socket, handshake, rest, share) => {
-    const { sockets, agents } = this
-    this.sweeper.wake()
-    const handler = handshake.path.endsWith(RELAY_PATH) ? agents : sockets
+    const { sockets, agentSockets } = this
+    this.sweeper.resumeNormalRate()
+    const handler = handshake.path.endsWith(RELAY_PATH) ? agentSockets : sockets
     handler.upgrade(socket, handshake, rest, share)
   }
 
-  private sweep(): boolean {
+  private runPeriodicChecks(): boolean {
     const nowMs = monotonicMs()
-    this.sockets.sweep(nowMs)
-    this.agents.sweep(nowMs)
-    this.tracker.sweep(nowMs)
-    this.schedulePublish()
-    return this.sockets.size + this.agents.size + this.registry.size + this.tracker.pending.size > 0
+    this.sockets.runPeriodicChecks(nowMs)
+    this.agentSockets.runPeriodicChecks(nowMs)
+    this.tracker.runPeriodicChecks(nowMs)
+    this.scheduleChangeFlush()
+    return (
+      this.sockets.size +
+        this.agentSockets.size +
+        this.registry.size +
+        this.tracker.pendingChanges.usedSlotCount >
+      0
+    )
   }
 
   /** Schedules passing the swarm changes of this event loop iteration to the replica thread as one batch. */
-  private schedulePublish(): void {
-    if (this.publishScheduled || !this.tracker.pending.unpublished) return
-    this.publishScheduled = true
-    setImmediate(this.publish)
+  private scheduleChangeFlush(): void {
+    if (this.isChangeFlushScheduled || !this.tracker.pendingChanges.hasUnpublishedChanges) return
+    this.isChangeFlushScheduled = true
+    setImmediate(this.flushChangesToReplica)
   }
 
-  private readonly publish = (): void => {
-    this.publishScheduled = false
-    this.tracker.pending.publish(this.control)
-    this.tracker.pending.watchOutcomes(this.drain)
+  private readonly flushChangesToReplica = (): void => {
+    this.isChangeFlushScheduled = false
+    this.tracker.pendingChanges.publishToReplicaThread(this.control)
+    this.tracker.pendingChanges.watchCommitResults(this.respondToFinishedCommits)
   }
 
-  private readonly drain = (): boolean => {
-    const needsRetry = this.tracker.drain()
-    this.schedulePublish()
+  private readonly respondToFinishedCommits = (): boolean => {
+    const needsRetry = this.tracker.respondToFinishedCommits()
+    this.scheduleChangeFlush()
     return needsRetry
   }
 
@@ -172,9 +183,9 @@ class FrontEnd implements WebFrontEnd {
       ...this.counts,
       socketsNow: this.sockets.size,
       browsersNow: this.registry.size,
-      agentsNow: this.agents.agentCount,
-      agentPagesNow: this.agents.webUiCount,
-      pendingNow: this.tracker.pending.size,
+      agentsNow: this.agentSockets.agentCount,
+      agentPagesNow: this.agentSockets.webUiCount,
+      pendingNow: this.tracker.pendingChanges.usedSlotCount,
       waitingNow: this.tracker.waitingRequestCount,
     }
   }
@@ -185,14 +196,14 @@ class FrontEnd implements WebFrontEnd {
     // expire instead.
     const until = this.control.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
-    this.agents.stop('this replica is stopping; reconnect to another one')
-    this.publish()
+    this.agentSockets.closeAllGracefully('this replica is stopping; reconnect to another one')
+    this.flushChangesToReplica()
     await this.sockets.stop('this tracker replica is stopping; reconnect to another one')
-    while (this.tracker.pending.size > 0 && monotonicMs() < until)
+    while (this.tracker.pendingChanges.usedSlotCount > 0 && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_INTERVAL_MS / 5))
     this.sweeper.stop()
-    clearInterval(this.refreshTimer)
-    this.agents.end()
-    this.relays.close()
+    clearInterval(this.peerRefreshTimer)
+    this.agentSockets.terminateAll()
+    this.replicaRelayPort.close()
   }
 }

@@ -4,7 +4,7 @@
 import type { Offer, WebRequest } from '@skep/wire/tracker/web-tracker.ts'
 
 /** Maximum total length of waiting SDP text, in characters. */
-const MAX_WAITING_CHARACTERS = 32 * 1024 * 1024
+const MAX_WAITING_SDP_CHARACTERS = 32 * 1024 * 1024
 
 export const NO_OFFERS: readonly Offer[] = []
 
@@ -14,18 +14,18 @@ export const offersOf = (request: WebRequest): readonly Offer[] =>
 const totalSdpLength = (offers: readonly Offer[]): number =>
   offers.reduce((sum, { sdp }) => sum + sdp.length, 0)
 
-export class WaitingOffers {
+export class WaitingOfferSizeBudget {
   private waitingSdpLength = 0
 
   /** Reserves space for the offers. Returns false if they do not fit. */
-  add(offers: readonly Offer[]): boolean {
+  tryReserve(offers: readonly Offer[]): boolean {
     const more = totalSdpLength(offers)
-    if (this.waitingSdpLength + more > MAX_WAITING_CHARACTERS) return false
+    if (this.waitingSdpLength + more > MAX_WAITING_SDP_CHARACTERS) return false
     this.waitingSdpLength += more
     return true
   }
 
-  remove(offers: readonly Offer[]): void {
+  release(offers: readonly Offer[]): void {
     this.waitingSdpLength -= totalSdpLength(offers)
   }
 }

@@ -2,7 +2,12 @@
 // every message. Signatures are not supported, because browsers have no client keys.
 
 import { PASSKEYS_OFF } from '../../swarm/credentials/credentials.ts'
-import { DETAILS, HAS_PASSKEY, WORD_DETAILS, WORD_PASSKEY } from '../../swarm/table/change.ts'
+import {
+  CHANGE_PASSKEY_OFFSET,
+  CHANGE_PEER_DETAILS_OFFSET,
+  HAS_PASSKEY_FLAG,
+  HAS_PEER_DETAILS_FLAG,
+} from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { Authenticator } from '../auth/authenticator.ts'
 import type { PresentedCredential } from '../auth/presented-credential.ts'
@@ -16,8 +21,8 @@ export class WebPasskeys {
     this.authenticator = new Authenticator(store)
   }
 
-  refresh(): void {
-    this.authenticator.refresh()
+  reloadCredentials(): void {
+    this.authenticator.refreshClock()
   }
 
   /**
@@ -26,7 +31,7 @@ export class WebPasskeys {
    */
   rejectionReason(credential: PresentedCredential, infoHashes: readonly string[]): string {
     const { authenticator } = this
-    if (authenticator.mode === PASSKEYS_OFF) return ''
+    if (authenticator.passkeyMode === PASSKEYS_OFF) return ''
     const words = new Int32Array(infoHashes.length * 5)
     Buffer.from(words.buffer).write(infoHashes.join(''), 'latin1')
     return AUTH_FAILURE_MESSAGES[authenticator.authenticate(credential, words, 0, infoHashes.length)]!
@@ -42,22 +47,25 @@ export class WebPasskeys {
     { downloadedBytes, uploadedBytes }: AnnouncedState,
   ): void {
     const { authenticator } = this
-    if (authenticator.mode === PASSKEYS_OFF || authenticator.credentialNumber === 0) return
-    const bytes = Buffer.from(record.buffer, record.byteOffset + WORD_DETAILS * 4)
-    record[0]! |= DETAILS | HAS_PASSKEY
-    record[WORD_PASSKEY] = authenticator.credentialNumber
+    if (authenticator.passkeyMode === PASSKEYS_OFF || authenticator.lastAdmittedCredentialId === 0) return
+    const bytes = Buffer.from(record.buffer, record.byteOffset + CHANGE_PEER_DETAILS_OFFSET * 4)
+    record[0]! |= HAS_PEER_DETAILS_FLAG | HAS_PASSKEY_FLAG
+    record[CHANGE_PASSKEY_OFFSET] = authenticator.lastAdmittedCredentialId
     bytes.set(peerId)
     bytes.writeBigUInt64BE(BigInt(downloadedBytes), 24)
     bytes.writeBigUInt64BE(BigInt(uploadedBytes), 40)
   }
 
   /**
-   * Returns the failure message if a passkey rule kept a committed announce from being stored, or '' if not.
+   * Call after an announce was committed. Returns the failure message if its peer was not stored because of
+   * its passkey, or '' otherwise.
    */
-  checkAfterCommit(words: Int32Array, at: number, known: boolean): string {
+  rejectionReasonAfterCommit(words: Int32Array, at: number, known: boolean): string {
     const { authenticator } = this
     return AUTH_FAILURE_MESSAGES[
-      authenticator.mode === PASSKEYS_OFF ? ADMITTED : authenticator.checkAfterCommit(words, at, known)
+      authenticator.passkeyMode === PASSKEYS_OFF
+        ? ADMITTED
+        : authenticator.passkeyResultAfterCommit(words, at, known)
     ]!
   }
 }

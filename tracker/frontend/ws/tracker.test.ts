@@ -3,22 +3,22 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
-import { credentialKeys, findCredentialByName } from '../../swarm/credentials/credentials.ts'
-import { accessEntry, BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
+import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
+import { accessListChangeEntry, BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
-import { DENY } from '../../swarm/table/access.ts'
-import { PUT } from '../../swarm/table/change.ts'
+import { DENY_LIST } from '../../swarm/table/access.ts'
+import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { WAITING } from '../../threads/state.ts'
 import { encodePasskey } from '../auth/passkey.ts'
 import { PresentedCredential } from '../auth/presented-credential.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
-import { webCounts } from './connection/counters.ts'
+import { createWebCounts } from './connection/counters.ts'
 import { type Client, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
 import { WebTracker } from './tracker.ts'
 
-const HASH = 'h'.repeat(20)
+const INFO_HASH = 'h'.repeat(20)
 const OTHER_MEMBER_ID = 12
 type Message = Record<string, unknown> & { offer?: { sdp: string }; answer?: { sdp: string } }
 
@@ -26,12 +26,12 @@ class FakeClient implements Client {
   isClosed = false
   from = { v6: false, words: Int32Array.of(0x01010108, 0, 0, 0) }
   readonly credential = new PresentedCredential()
-  reads = true
-  readonly peers = new Set<WebPeer>()
+  isReading = true
+  readonly announcedPeers = new Set<WebPeer>()
   readonly received: Message[] = []
   send(text: string): boolean {
-    if (this.reads) this.received.push(JSON.parse(text))
-    return this.reads
+    if (this.isReading) this.received.push(JSON.parse(text))
+    return this.isReading
   }
   takeReceived(): Message[] {
     return this.received.splice(0)
@@ -40,35 +40,35 @@ class FakeClient implements Client {
 
 class Fixture {
   readonly replica: LocalReplica
-  readonly counts = webCounts()
+  readonly counts = createWebCounts()
   readonly registry = new PeerRegistry()
   readonly tracker: WebTracker
-  readonly relays: { to: number; body: Uint8Array }[] = []
+  readonly relayedMessages: { to: number; body: Uint8Array }[] = []
   nowMs = 1000
-  private batches = 0
+  private lastBatchNumber = 0
 
-  constructor(t: TestContext, options: LocalReplicaOptions = {}, maxWaiting = 2) {
+  constructor(t: TestContext, options: LocalReplicaOptions = {}, maxAwaitingLeader = 2) {
     this.replica = new LocalReplica({ clusterVersion: 3, ...options })
     t.after(() => this.replica.stop())
-    const { store, control, producer } = this.replica
+    const { store, control: replicaStatus, changeRingBuffers } = this.replica
     const { counts, registry } = this
     this.tracker = new WebTracker({
       store,
-      control,
-      producer,
+      replicaStatus,
+      changeRingBuffers,
       counts,
       registry,
       requestTimeoutMs: 3000,
-      maxWaiting,
-      seed: 5,
-      self: { id: MEMBER_ID, incarnation: 1 },
-      relay: (to, body) => this.relays.push({ to, body }),
-      changesPerSecond: 1000,
+      maxAwaitingLeader,
+      randomSeed: 5,
+      localMember: { id: MEMBER_ID, incarnation: 1 },
+      sendToReplica: (to, body) => this.relayedMessages.push({ to, body }),
+      floodChangesPerSecond: 1000,
     })
   }
 
   /** Sends one announce, commits it and returns the messages that the client received. */
-  announce(client: FakeClient, peerId: string, more: object = {}, infoHash = HASH): Message[] {
+  announce(client: FakeClient, peerId: string, more: object = {}, infoHash = INFO_HASH): Message[] {
     const message = {
       action: 'announce',
       info_hash: infoHash,
@@ -77,41 +77,41 @@ class Fixture {
       ...more,
     }
     this.tracker.handleMessage(client, JSON.stringify(message), this.nowMs)
-    this.settle()
+    this.commitAndRespond()
     return client.takeReceived()
   }
 
-  settle(): void {
-    this.tracker.pending.publish(this.replica.control)
-    this.replica.runIteration()
-    this.tracker.drain()
+  commitAndRespond(): void {
+    this.tracker.pendingChanges.publishToReplicaThread(this.replica.control)
+    this.replica.applyQueuedChanges()
+    this.tracker.respondToFinishedCommits()
   }
 
   /** Advances cluster time and runs the front end's periodic tasks. */
-  advance(seconds: number): void {
+  advanceSeconds(seconds: number): void {
     for (let i = 0; i < seconds; i++) {
       this.nowMs += 1000
       this.replica.advanceTime(1000)
-      this.tracker.sweep(this.nowMs)
+      this.tracker.runPeriodicChecks(this.nowMs)
       this.tracker.refreshPeers(this.nowMs)
-      this.settle()
+      this.commitAndRespond()
     }
   }
 
   /** Adds a peer that is connected to another member. */
   addRemotePeer(peerId: string): void {
     const words = new Int32Array(24)
-    writeWebChangeRecord(words, PUT, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(HASH))
+    writeWebChangeRecord(words, KIND_PUT_PEER, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(INFO_HASH))
     const writer = new BatchWriter(4096)
-    writer.begin(OTHER_MEMBER_ID, 1, ++this.batches)
+    writer.beginBatch(OTHER_MEMBER_ID, 1, ++this.lastBatchNumber)
     writer.addChanges(0, { words, at: () => 0 }, 0, 1)
-    this.replica.propose(batchEntry(0, [writer.bytes()]))
+    this.replica.applyEntry(batchEntry(0, [writer.bytes()]))
   }
 
   get swarmCounts(): readonly unknown[] {
     const client = new FakeClient()
-    this.tracker.handleMessage(client, JSON.stringify({ action: 'scrape', info_hash: HASH }), this.nowMs)
-    const { complete, incomplete } = (client.received[0]!.files as Record<string, Message>)[HASH]!
+    this.tracker.handleMessage(client, JSON.stringify({ action: 'scrape', info_hash: INFO_HASH }), this.nowMs)
+    const { complete, incomplete } = (client.received[0]!.files as Record<string, Message>)[INFO_HASH]!
     return [complete, incomplete]
   }
 }
@@ -141,7 +141,7 @@ test('delivers each offer to one peer and routes answers back', (t) => {
   assert.deepEqual(w.swarmCounts, [1, 2], 'a WebRTC answer does not change the swarm')
 })
 
-test('does not forward the offer of a peer to another peer from which it has just received an offer', (t) => {
+test("does not forward A's offer to B while A has a recent offer from B", (t) => {
   const w = new Fixture(t)
   const [ann, bob] = [new FakeClient(), new FakeClient()]
   w.announce(ann, 'ann')
@@ -149,7 +149,7 @@ test('does not forward the offer of a peer to another peer from which it has jus
   assert.equal(ann.takeReceived().length, 1)
   w.announce(ann, 'ann', offers('2'))
   assert.deepEqual(bob.takeReceived(), [])
-  w.advance(60)
+  w.advanceSeconds(60)
   w.announce(ann, 'ann', offers('3'))
   assert.equal(bob.takeReceived().length, 1, 'offers are delivered again after the timeout')
 })
@@ -162,7 +162,7 @@ test('removes a peer when it stops or its socket closes', (t) => {
   const [reply] = w.announce(ann, 'ann', { event: 'stopped' })
   assert.equal(reply!.incomplete, 1)
   w.tracker.onClientClosed(bob)
-  w.advance(1)
+  w.advanceSeconds(1)
   assert.deepEqual(w.swarmCounts, [0, 0])
 })
 
@@ -182,7 +182,7 @@ test('with two connections of one peer, the newer gets offers, both get answers,
   w.announce(second, 'ann', { event: 'stopped' })
   assert.deepEqual(w.swarmCounts, [0, 2])
   w.tracker.onClientClosed(first)
-  w.advance(1)
+  w.advanceSeconds(1)
   assert.deepEqual(w.swarmCounts, [0, 1])
 })
 
@@ -195,7 +195,7 @@ test("impersonating connections cannot evict a peer's first connection or remove
   w.announce(ann, 'ann')
   for (const other of others) w.announce(other, 'ann')
   for (const other of others) w.tracker.onClientClosed(other)
-  w.advance(1)
+  w.advanceSeconds(1)
   w.announce(bob, 'bob', offers('1'))
   assert.deepEqual(w.swarmCounts, [0, 2])
   assert.equal(ann.takeReceived().length, 1)
@@ -206,30 +206,30 @@ test('relays offers to a peer on another replica only if that replica is reachab
   const ann = new FakeClient()
   w.addRemotePeer('far')
   w.announce(ann, 'ann', offers('1'))
-  assert.equal(w.relays.length, 0)
-  w.tracker.setReachable([OTHER_MEMBER_ID])
+  assert.equal(w.relayedMessages.length, 0)
+  w.tracker.setReachableMembers([OTHER_MEMBER_ID])
   w.announce(ann, 'ann', offers('2'))
   assert.deepEqual(
-    w.relays.map(({ to }) => to),
+    w.relayedMessages.map(({ to }) => to),
     [OTHER_MEMBER_ID],
   )
-  const { body } = w.relays.pop()!
+  const { body } = w.relayedMessages.pop()!
   assert.equal(
     Buffer.from(body).toString('latin1', 0, 60),
-    HASH + 'far'.padEnd(20, '-') + 'ann'.padEnd(20, '-'),
+    INFO_HASH + 'far'.padEnd(20, '-') + 'ann'.padEnd(20, '-'),
   )
   // Messages relayed from the other replica are delivered to local peers.
   const far = 'far'.padEnd(20, '-')
   const back = Buffer.concat([
-    Buffer.from(HASH + 'ann'.padEnd(20, '-') + far),
+    Buffer.from(INFO_HASH + 'ann'.padEnd(20, '-') + far),
     Buffer.from('{"offer_id":"é"}'),
   ])
-  w.tracker.handleRelayed(back)
+  w.tracker.handleRelayedSignal(back)
   assert.deepEqual(ann.takeReceived(), [{ offer_id: 'é' }])
-  w.tracker.handleRelayed(
-    Buffer.concat([Buffer.from(HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]),
+  w.tracker.handleRelayedSignal(
+    Buffer.concat([Buffer.from(INFO_HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]),
   )
-  w.tracker.handleRelayed(new Uint8Array(3))
+  w.tracker.handleRelayedSignal(new Uint8Array(3))
   assert.equal(w.counts.undelivered, 2)
 })
 
@@ -240,37 +240,37 @@ test('rejects announces at cluster version 2 and names the required version', (t
     String(reply!['failure reason']),
     /requires cluster version 3, but the cluster is at version 2/,
   )
-  assert.deepEqual([reply!.info_hash, w.replica.store.peerCount], [HASH, 0])
+  assert.deepEqual([reply!.info_hash, w.replica.store.peerCount], [INFO_HASH, 0])
 })
 
 test('rejects a denied torrent and removes its connected peers', (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()
   w.announce(ann, 'ann')
-  w.replica.propose(accessEntry(DENY, 'add', 0, Buffer.from(HASH)))
+  w.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, Buffer.from(INFO_HASH)))
   assert.equal(w.announce(ann, 'ann')[0]!['failure reason'], 'info_hash not allowed')
-  w.advance(5)
-  assert.deepEqual([w.swarmCounts, ann.peers.size, w.counts.restored], [[0, 0], 0, 0])
+  w.advanceSeconds(5)
+  assert.deepEqual([w.swarmCounts, ann.announcedPeers.size, w.counts.restored], [[0, 0], 0, 0])
 })
 
-test('reports a failure if a commit is rejected or its result is unknown, and queues a bounded number of messages without a leader', (t) => {
+test('fails an announce whose commit is rejected or uncertain, and queues only `maxAwaitingLeader` requests without a leader', (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()
-  w.replica.outcome = REFUSED
+  w.replica.commitResultToReport = REFUSED
   assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /cannot store this now/)
-  w.replica.outcome = UNKNOWN
+  w.replica.commitResultToReport = UNKNOWN
   assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /could not store this in time/)
-  w.replica.outcome = 1
+  w.replica.commitResultToReport = 1
   w.replica.control.setState(WAITING)
   for (let i = 0; i < 3; i++)
-    w.tracker.handleMessage(ann, JSON.stringify({ action: 'scrape', info_hash: HASH }), 1000)
+    w.tracker.handleMessage(ann, JSON.stringify({ action: 'scrape', info_hash: INFO_HASH }), 1000)
   assert.deepEqual(
     ann.takeReceived().map((m) => m['failure reason']),
     ['tracker has no leader now'],
-    'only the message beyond maxWaiting is rejected',
+    'only the message beyond maxAwaitingLeader is rejected',
   )
   w.replica.control.setState(1)
-  w.tracker.sweep(1001)
+  w.tracker.runPeriodicChecks(1001)
   assert.equal(ann.takeReceived().length, 2)
 })
 
@@ -278,9 +278,9 @@ test('keeps a peer that does not announce again as long as its socket is open', 
   const w = new Fixture(t, { settings: { intervalSeconds: 60, intervalMaxSeconds: 60 } })
   const ann = new FakeClient()
   w.announce(ann, 'ann')
-  w.advance(600)
+  w.advanceSeconds(600)
   assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 0])
-  assert.equal(w.replica.store.counter('joins'), 1)
+  assert.equal(w.replica.store.readCounter('joins'), 1)
 })
 
 test('a peer_id that differs only in its first bytes cannot replace another peer', (t) => {
@@ -299,45 +299,45 @@ test('stores peers again that expired while this replica was partitioned', (t) =
   w.announce(ann, 'ann')
   w.replica.advanceTime(120_000)
   assert.deepEqual(w.swarmCounts, [0, 0])
-  w.advance(2)
+  w.advanceSeconds(2)
   assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 1])
 })
 
 test('removes thousands of disconnected peers gradually, and all peers with one change at shutdown', (t) => {
-  const w = new Fixture(t, { slots: 256 })
+  const w = new Fixture(t, { maxPendingChanges: 256 })
   const clients = Array.from({ length: 3000 }, () => new FakeClient())
   for (const [i, client] of clients.entries()) w.announce(client, `-p${i}`)
   assert.deepEqual(w.swarmCounts, [0, 3000])
   for (const client of clients.slice(0, 2000)) w.tracker.onClientClosed(client)
   const [reply] = w.announce(clients[2500]!, '-p2500', { event: 'completed', left: 0 })
   assert.equal(reply!.complete, 1, 'connected peers are served during the removals')
-  w.advance(20)
+  w.advanceSeconds(20)
   assert.deepEqual(w.swarmCounts, [1, 999])
   w.tracker.stop(w.nowMs)
-  w.settle()
+  w.commitAndRespond()
   w.replica.advanceTime(4000)
   assert.deepEqual([w.replica.store.webPeerCount, w.replica.store.peerCount], [0, 0])
 })
 
-test('at the limit on waiting offers, drops the offers of pending announces and rejects announces that wait for a leader', (t) => {
+test('at the 32 MiB limit on buffered offers, drops further offers, or rejects their announces if there is no leader', (t) => {
   const w = new Fixture(t, {}, 1000)
   const offer = { offer: { type: 'offer', sdp: 'x'.repeat(32 * 1024) }, offer_id: 'x' }
   const clients = Array.from({ length: 104 }, () => new FakeClient())
   const all = () => {
     for (const [i, client] of clients.entries()) {
-      const message = { action: 'announce', info_hash: HASH, peer_id: `${i}`.padEnd(20, '-'), left: 1 }
+      const message = { action: 'announce', info_hash: INFO_HASH, peer_id: `${i}`.padEnd(20, '-'), left: 1 }
       w.tracker.handleMessage(client, JSON.stringify({ ...message, offers: Array(10).fill(offer) }), w.nowMs)
     }
   }
   all()
   // 102 times 320 KiB is just below 32 MiB.
   assert.equal(w.counts.undelivered, 20)
-  w.settle()
+  w.commitAndRespond()
   assert(clients.every((client) => client.takeReceived()[0]!.action === 'announce'))
   w.replica.control.setState(WAITING)
   all()
   assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 2])
-  w.tracker.sweep(w.nowMs + 3001)
+  w.tracker.runPeriodicChecks(w.nowMs + 3001)
   all()
   assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 4])
 })
@@ -345,13 +345,20 @@ test('at the limit on waiting offers, drops the offers of pending announces and 
 test('accounts traffic to a passkey, lowers its peer count when the socket closes, and removes the peer on revocation', (t) => {
   const w = new Fixture(t, { clusterVersion: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
   const { store } = w.replica
-  const spare = new Uint8Array(64).fill(3)
-  w.replica.propose(
-    addCredentialEntry({ kind: 'passkey', name: 'ada', maxPeers: 1, madeSeconds: 1, mark: 1, spare }),
+  const initialSigningKeyBytes = new Uint8Array(64).fill(3)
+  w.replica.applyEntry(
+    addCredentialEntry({
+      kind: 'passkey',
+      name: 'ada',
+      maxPeers: 1,
+      createdAtSeconds: 1,
+      proposalId: 1,
+      initialSigningKeyBytes,
+    }),
   )
-  const { generation, passkeyKey } = credentialKeys(store)
+  const { generation: keyGeneration, signingKey } = readSigningKeys(store)
   const ada = () => findCredentialByName(store, 'passkey', 'ada')!
-  const text = encodePasskey({ ...ada(), key: passkeyKey!, generation })
+  const text = encodePasskey({ ...ada(), signingKey: signingKey!, keyGeneration })
   const client = (): FakeClient => {
     const created = new FakeClient()
     created.credential.parsePasskeyText(text, 0, text.length)
@@ -364,21 +371,21 @@ test('accounts traffic to a passkey, lowers its peer count when the socket close
   assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), [
     'too many peers with this passkey',
   ])
-  w.advance(60)
+  w.advanceSeconds(60)
   w.announce(ann, 'ann', { downloaded: 1000, uploaded: 70 })
   assert.deepEqual([ada().downloadedBytes, ada().uploadedBytes, ada().peers], [1000, 70, 1])
   w.tracker.onClientClosed(ann)
-  w.advance(1)
+  w.advanceSeconds(1)
   assert.equal(ada().peers, 0)
   assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['announce'])
   assert.equal(store.webPeerCount, 1)
-  w.replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'ada' }))
-  w.advance(17)
+  w.replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'ada' }))
+  w.advanceSeconds(17)
   assert.equal(store.webPeerCount, 0)
 })
 
 test('rate-limits a flood of peers from one address and serves other addresses', (t) => {
-  const w = new Fixture(t, { slots: 8192 }, 1000)
+  const w = new Fixture(t, { maxPendingChanges: 8192 }, 1000)
   let refused = 0
   for (let i = 0; i < 4000; i++) {
     if (i % 100 === 0) w.nowMs += 20

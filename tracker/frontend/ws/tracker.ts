@@ -1,7 +1,7 @@
 // The WebTorrent tracker protocol: announces, offers, answers and scrapes, from message to response. A change
 // to the swarm table gets its response once it is committed or has failed. Offers go to other peers of the
 // swarm, either on this replica or through a relay to another. This module has no sockets or timers; the
-// front end calls `drain`, `sweep` and `refreshPeers`.
+// front end calls `respondToFinishedCommits`, `runPeriodicChecks` and `refreshPeers`.
 
 import {
   announceReply,
@@ -13,23 +13,34 @@ import {
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
 import { memberOfOwnerBit, WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
-import { BUSY, CHANGE, DENIED } from '../../swarm/queries/announce.ts'
+import {
+  ANNOUNCE_DENIED,
+  ANNOUNCE_NEEDS_COMMIT,
+  ANNOUNCE_READ_CONFLICT,
+} from '../../swarm/queries/announce.ts'
 import { WebAnnouncer, writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
-import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
+import {
+  COMPLETED_EVENT_FLAG,
+  KIND_PUT_PEER,
+  KIND_REMOVE_MEMBER_WEB_PEERS,
+  KIND_REMOVE_PEER,
+  SEEDER_FLAG,
+  STARTED_EVENT_FLAG,
+} from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
-import type { ProducerBuffers } from '../../threads/producer.ts'
-import { RECORD_WORDS, WordRing } from '../../threads/ring.ts'
-import { type Control, STOPPING } from '../../threads/state.ts'
-import { ChangeLimiter } from './change-limit.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
+import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
+import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
+import { SwarmChangeRateLimiter } from './change-limit.ts'
 import type { WebCounts } from './connection/counters.ts'
 import {
   type AnnouncedState,
   type Client,
   hasRecentSignalFrom,
-  noteSignalFrom,
   type PeerRegistry,
+  recordWebRtcSignalFrom,
   type WebPeer,
 } from './connection/peer-registry.ts'
 import {
@@ -38,7 +49,7 @@ import {
   clusterVersionMessage,
   RATE_LIMITED_MESSAGE,
 } from './failure-messages.ts'
-import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
+import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
 import { WebPasskeys } from './passkeys.ts'
 
 /**
@@ -46,83 +57,88 @@ import { WebPasskeys } from './passkeys.ts'
  * announces.
  */
 const MAX_INTERVAL_SECONDS = 120
-/** Number of extra peers selected beyond the number of offers, because some may be unreachable. */
-const EXTRA_SELECTED_PEERS = 4
+/** Number of peers that are selected in addition to one per WebRTC offer, because some may be unreachable. */
+const SPARE_OFFER_RECIPIENTS = 4
 /**
  * Fraction of the queue of uncommitted changes that may be used to remove the peers of closed sockets. The
  * rest is reserved for connected clients.
  */
-const MAX_PENDING_REMOVAL_FRACTION = 0.5
+const MAX_QUEUE_SHARE_FOR_REMOVALS = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
-const REFRESH_CALLS_PER_ROUND = 16
+const SECONDS_TO_VISIT_ALL_PEERS = 16
 /** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
-const MAX_RESPONSE_TRIES = 16
+const MAX_RESPONSE_BUILD_ATTEMPTS = 16
 
 export type WebTrackerOptions = {
   readonly store: Store
-  readonly control: Control
-  readonly producer: ProducerBuffers
+  readonly replicaStatus: SharedReplicaState
+  readonly changeRingBuffers: FrontEndRingBuffers
   readonly counts: WebCounts
   readonly registry: PeerRegistry
   /**
    * This replica's member ID and incarnation (which run of the process this is). It owns these WebSockets.
    */
-  readonly self: { readonly id: number; readonly incarnation: number }
+  readonly localMember: { readonly id: number; readonly incarnation: number }
   /** Sends a message for a peer on another member. Delivery is not guaranteed. */
-  readonly relay: (to: number, body: Uint8Array) => void
+  readonly sendToReplica: (to: number, body: Uint8Array) => void
   /** Maximum time that a message waits for a leader or for its commit, in milliseconds. */
   readonly requestTimeoutMs: number
   /** Maximum number of messages that wait for a leader. */
-  readonly maxWaiting: number
-  readonly seed: number
+  readonly maxAwaitingLeader: number
+  readonly randomSeed: number
   /**
    * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
    */
-  readonly changesPerSecond?: number
+  readonly floodChangesPerSecond?: number
 }
 
 type Announce = Extract<WebRequest, { kind: 'announce' }>
 /**
  * A disconnected peer to remove from the swarm table. Sometimes only its key (info_hash, peer_id) is known.
  */
-type DepartedPeer = Pick<WebPeer, 'key'> & Partial<Pick<WebPeer, 'activeClient' | 'state'>>
+type DepartedPeer = Pick<WebPeer, 'infoHashAndPeerId'> &
+  Partial<Pick<WebPeer, 'lastAnnouncingClient' | 'announcedState'>>
 type WaitingRequest = { readonly client: Client; readonly request: WebRequest; readonly sinceMs: number }
 /** A swarm change that waits to be committed. `client` is null if no response is needed. */
-type Change = PendingCommit & {
+type PendingPeerChange = PendingCommit & {
   readonly client: Client | null
-  readonly key: string
+  readonly infoHashAndPeerId: string
   readonly isLeave: boolean
   offers: readonly Offer[]
-  tries: number
+  responseAttempts: number
 }
 
 export class WebTracker {
-  readonly pending: PendingChanges<Change>
+  readonly pendingChanges: PendingChanges<PendingPeerChange>
   private readonly options: WebTrackerOptions
   private readonly announcer: WebAnnouncer
   private readonly passkeys: WebPasskeys
-  private readonly refreshes: WordRing
-  private readonly changeLimiter: ChangeLimiter
-  /** The current change record, and the bytes of its peer's key. */
-  private readonly record = new Int32Array(RECORD_WORDS)
-  private readonly keyBytes = Buffer.alloc(40)
+  private readonly peerRefreshRing: WordRing
+  private readonly changeLimiter: SwarmChangeRateLimiter
+  /** Scratch space for the change record of the peer that is being handled. */
+  private readonly changeRecord = new Int32Array(WORDS_PER_CHANGE_RECORD)
+  private readonly infoHashAndPeerIdBytes = Buffer.alloc(40)
   private requestsAwaitingLeader: WaitingRequest[] = []
   /** Peers whose sockets have closed and that may still be in the table. */
   private departedPeers: DepartedPeer[] = []
-  private sequencesToRetry: number[] = []
+  private responseRetrySequences: number[] = []
   private reachableMembers: ReadonlySet<number> = new Set()
   private lastRefreshQueuedMs = Number.NEGATIVE_INFINITY
-  private readonly waitingOffers = new WaitingOffers()
+  private readonly waitingOffers = new WaitingOfferSizeBudget()
   private nowMs = 0
   private stopping = false
 
   constructor(options: WebTrackerOptions) {
     this.options = options
-    this.announcer = new WebAnnouncer(options.store, options.seed, options.self)
+    this.announcer = new WebAnnouncer(options.store, options.randomSeed, options.localMember)
     this.passkeys = new WebPasskeys(options.store)
-    this.pending = new PendingChanges<Change>(options.producer)
-    this.refreshes = new WordRing(options.producer.refreshes)
-    this.changeLimiter = new ChangeLimiter(options.store, options.changesPerSecond ?? 0, options.seed)
+    this.pendingChanges = new PendingChanges<PendingPeerChange>(options.changeRingBuffers)
+    this.peerRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
+    this.changeLimiter = new SwarmChangeRateLimiter(
+      options.store,
+      options.floodChangesPerSecond ?? 0,
+      options.randomSeed,
+    )
   }
 
   get waitingRequestCount(): number {
@@ -146,36 +162,43 @@ export class WebTracker {
   }
 
   private handleRequest(client: Client, request: WebRequest, nowMs: number): void {
-    const { control, counts, maxWaiting } = this.options
-    if (this.stopping || control.state === STOPPING) this.fail(client, request, 'tracker is stopping')
-    else if (control.canServeReads(nowMs)) this.serve(client, request, nowMs)
-    else if (this.requestsAwaitingLeader.length >= maxWaiting || !this.waitingOffers.add(offersOf(request))) {
+    const { replicaStatus, counts, maxAwaitingLeader } = this.options
+    if (this.stopping || replicaStatus.state === STOPPING)
+      this.sendFailure(client, request, 'tracker is stopping')
+    else if (replicaStatus.canServeReads(nowMs)) this.serveRequest(client, request, nowMs)
+    else if (
+      this.requestsAwaitingLeader.length >= maxAwaitingLeader ||
+      !this.waitingOffers.tryReserve(offersOf(request))
+    ) {
       counts.waitingFull++
-      this.fail(client, request, 'tracker has no leader now')
+      this.sendFailure(client, request, 'tracker has no leader now')
     } else {
       counts.waited++
       this.requestsAwaitingLeader.push({ client, request, sinceMs: nowMs })
     }
   }
 
-  private serve(client: Client, request: WebRequest, nowMs: number): void {
+  private serveRequest(client: Client, request: WebRequest, nowMs: number): void {
     const infoHashes = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
     const rejection = this.passkeys.rejectionReason(client.credential, infoHashes)
     if (rejection !== '') {
-      this.rejectClient(client, request.kind === 'announce' ? request.infoHash + request.peerId : '')
-      this.fail(client, request, rejection)
+      this.unregisterUnauthorizedPeer(
+        client,
+        request.kind === 'announce' ? request.infoHash + request.peerId : '',
+      )
+      this.sendFailure(client, request, rejection)
     } else if (request.kind === 'announce') this.announce(client, request, nowMs)
     else if (request.kind === 'scrape') this.scrape(client, request.infoHashes)
     else {
       const { infoHash, peerId, to, offer } = request
-      this.deliverToAll(infoHash + to, peerId, encodeForwardedSignal('answer', infoHash, peerId, offer))
+      this.deliverAnswer(infoHash + to, peerId, encodeForwardedSignal('answer', infoHash, peerId, offer))
     }
   }
 
   /**
    * Counts an authentication failure and unregisters the client's peer, whose passkey may have been revoked.
    */
-  private rejectClient(client: Client, key: string): void {
+  private unregisterUnauthorizedPeer(client: Client, key: string): void {
     const { counts, registry } = this.options
     counts.refusedPasskey++
     const peer = registry.get(key)
@@ -183,12 +206,12 @@ export class WebTracker {
   }
 
   private scrape(client: Client, infoHashes: readonly string[]): void {
-    const { announcer, record, keyBytes } = this
+    const { announcer, changeRecord, infoHashAndPeerIdBytes } = this
     const files = new Map<string, { seeders: number; leechers: number; completed: number }>()
     for (const infoHash of infoHashes) {
-      keyBytes.write(infoHash, 0, 'latin1')
-      new Uint8Array(record.buffer).set(keyBytes.subarray(0, 20))
-      announcer.scrape(record, 0)
+      infoHashAndPeerIdBytes.write(infoHash, 0, 'latin1')
+      new Uint8Array(changeRecord.buffer).set(infoHashAndPeerIdBytes.subarray(0, 20))
+      announcer.scrape(changeRecord, 0)
       const { seeders, leechers, completed } = announcer
       files.set(infoHash, { seeders, leechers, completed })
     }
@@ -203,117 +226,148 @@ export class WebTracker {
     counts.offers += offers.length
     if (store.clusterVersion < WEBSOCKET_MIN_VERSION) {
       counts.refusedClusterVersion++
-      this.fail(client, request, clusterVersionMessage(store.clusterVersion))
+      this.sendFailure(client, request, clusterVersionMessage(store.clusterVersion))
       return
     }
     if (event === 'stopped') {
       const peer = registry.get(key)
       // A stopped peer stays in the swarm if it has another WebSocket connection.
       const hasOtherConnection = peer !== undefined && !registry.unregister(peer, client)
-      this.writeRecord(LEAVE, seeder ? SEEDER : 0, key, request)
-      if (!hasOtherConnection) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
-      else if (this.announcer.buildWebResponse(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
+      this.writeChangeRecord(KIND_REMOVE_PEER, seeder ? SEEDER_FLAG : 0, key, request)
+      if (!hasOtherConnection) this.queueChangeForCommit(client, key, true, NO_OFFERS, nowMs)
+      else if (this.announcer.buildWebResponse(this.changeRecord, 0, 0))
+        this.respondAndForwardOffers(client, key, NO_OFFERS)
       return
     }
-    const flags = event === 'completed' ? COMPLETED : event === 'started' ? STARTED : 0
-    this.writeRecord(PUT, flags | (seeder ? SEEDER : 0), key, request)
+    const flags = event === 'completed' ? COMPLETED_EVENT_FLAG : event === 'started' ? STARTED_EVENT_FLAG : 0
+    this.writeChangeRecord(KIND_PUT_PEER, flags | (seeder ? SEEDER_FLAG : 0), key, request)
     const decision = this.announcer.announceWeb(
-      this.record,
-      offers.length === 0 ? 0 : offers.length + EXTRA_SELECTED_PEERS,
+      this.changeRecord,
+      offers.length === 0 ? 0 : offers.length + SPARE_OFFER_RECIPIENTS,
     )
-    if (decision === DENIED) {
-      this.deny(client, request)
+    if (decision === ANNOUNCE_DENIED) {
+      this.rejectDeniedTorrent(client, request)
       return
     }
-    const changes = decision === CHANGE || decision === BUSY
-    if (changes && !this.changeLimiter.allows(client, this.record, this.pending.size, nowMs)) {
+    const changes = decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT
+    if (
+      changes &&
+      !this.changeLimiter.allowsSwarmChange(
+        client,
+        this.changeRecord,
+        this.pendingChanges.usedSlotCount,
+        nowMs,
+      )
+    ) {
       counts.refusedFlood++
-      this.fail(client, request, RATE_LIMITED_MESSAGE)
+      this.sendFailure(client, request, RATE_LIMITED_MESSAGE)
       return
     }
     if (!registry.register(key, client, request)) {
       counts.refusedPeerLimit++
-      this.fail(client, request, 'too many WebTorrent peers on this replica or connection')
+      this.sendFailure(client, request, 'too many WebTorrent peers on this replica or connection')
       return
     }
-    if (changes) this.awaitCommit(client, key, false, offers, nowMs)
-    else this.reply(client, key, offers)
+    if (changes) this.queueChangeForCommit(client, key, false, offers, nowMs)
+    else this.respondAndForwardOffers(client, key, offers)
   }
 
-  private deny(client: Client, request: Announce): void {
+  private rejectDeniedTorrent(client: Client, request: Announce): void {
     const { registry, counts } = this.options
     counts.refusedAccess++
     const peer = registry.get(request.infoHash + request.peerId)
-    if (peer !== undefined) registry.drop(peer)
-    this.fail(client, request, 'info_hash not allowed')
+    if (peer !== undefined) registry.removePeer(peer)
+    this.sendFailure(client, request, 'info_hash not allowed')
   }
 
   /**
    * Writes a peer's change record. If `state` is given, its totals are accounted to the most recently
    * authenticated passkey.
    */
-  private writeRecord(
-    kind: typeof PUT | typeof LEAVE,
+  private writeChangeRecord(
+    kind: typeof KIND_PUT_PEER | typeof KIND_REMOVE_PEER,
     flags: number,
     key: string,
     state: AnnouncedState | null = null,
   ): void {
-    const { keyBytes, record } = this
-    keyBytes.write(key, 0, 'latin1')
-    writeWebChangeRecord(record, kind, flags, keyBytes.subarray(20), keyBytes.subarray(0, 20))
-    if (state !== null) this.passkeys.addPasskeyFields(record, keyBytes.subarray(20), state)
+    const { infoHashAndPeerIdBytes, changeRecord } = this
+    infoHashAndPeerIdBytes.write(key, 0, 'latin1')
+    writeWebChangeRecord(
+      changeRecord,
+      kind,
+      flags,
+      infoHashAndPeerIdBytes.subarray(20),
+      infoHashAndPeerIdBytes.subarray(0, 20),
+    )
+    if (state !== null)
+      this.passkeys.addPasskeyFields(changeRecord, infoHashAndPeerIdBytes.subarray(20), state)
   }
 
-  private awaitCommit(
+  private queueChangeForCommit(
     client: Client | null,
-    key: string,
+    infoHashAndPeerId: string,
     isLeave: boolean,
     offers: readonly Offer[],
     nowMs: number,
   ): boolean {
-    const { control, counts } = this.options
-    const change: Change = { client, key, isLeave, offers, sinceMs: nowMs, timedOut: false, tries: 0 }
-    if (!control.diskFull && this.pending.add(this.record, change)) {
+    const { replicaStatus, counts } = this.options
+    const change: PendingPeerChange = {
+      client,
+      infoHashAndPeerId,
+      isLeave,
+      offers,
+      submittedAtMs: nowMs,
+      timedOut: false,
+      responseAttempts: 0,
+    }
+    if (!replicaStatus.diskFull && this.pendingChanges.tryAddChange(this.changeRecord, change)) {
       counts.pending++
       // Drop the WebRTC offers if too many are already waiting. The client's next announce brings new ones.
-      if (!this.waitingOffers.add(offers)) {
+      if (!this.waitingOffers.tryReserve(offers)) {
         counts.undelivered += offers.length
         change.offers = NO_OFFERS
       }
       return true
     }
     if (client === null) return false
-    if (control.diskFull) counts.refusedFullDisk++
+    if (replicaStatus.diskFull) counts.refusedFullDisk++
     else counts.pendingFull++
-    this.failAnnounce(client, key, control.diskFull ? CANNOT_STORE : 'tracker is busy')
-    if (isLeave) this.departedPeers.push({ key })
+    this.sendAnnounceFailure(
+      client,
+      infoHashAndPeerId,
+      replicaStatus.diskFull ? CANNOT_STORE : 'tracker is busy',
+    )
+    if (isLeave) this.departedPeers.push({ infoHashAndPeerId })
     return false
   }
 
-  /** Sends the announce response and forwards the offers, using the announcer's last result. */
-  private reply(client: Client, key: string, offers: readonly Offer[]): void {
+  /**
+   * Sends the announce response, and forwards the client's WebRTC offers to the peers that `announcer` has
+   * just selected.
+   */
+  private respondAndForwardOffers(client: Client, key: string, offers: readonly Offer[]): void {
     this.options.counts.responses++
     const [infoHash, peerId] = [key.slice(0, 20), key.slice(20)]
     client.send(announceReply(infoHash, this.announcer, this.intervalSeconds))
     const { announcer, nowMs } = this
-    const { peerCount, owners } = announcer
+    const { selectedPeerCount, ownerReplicaMasks } = announcer
     const peer = this.options.registry.get(key)
-    const ids = Buffer.from(announcer.peerIds.subarray(0, peerCount * 20)).toString('latin1')
+    const ids = Buffer.from(announcer.selectedPeerIds.subarray(0, selectedPeerCount * 20)).toString('latin1')
     let next = 0
-    for (let i = 0; i < peerCount && next < offers.length; i++) {
+    for (let i = 0; i < selectedPeerCount && next < offers.length; i++) {
       const to = ids.slice(i * 20, i * 20 + 20)
       if (peer !== undefined && hasRecentSignalFrom(peer, to, nowMs)) continue
       const text = encodeForwardedSignal('offer', infoHash, peerId, offers[next]!)
-      if (this.deliver(infoHash + to, peerId, owners[i]!, text)) next++
+      if (this.deliverOffer(infoHash + to, peerId, ownerReplicaMasks[i]!, text)) next++
     }
   }
 
   /** Delivers an offer to a peer through one of the replicas that it is connected to. */
-  private deliver(key: string, from: string, owners: number, text: string): boolean {
-    const { ownerBit } = this.announcer
-    if ((owners & ownerBit) !== 0 && this.deliverLocally(key, from, text, false)) return true
-    for (let remaining = owners & ~ownerBit; remaining !== 0; remaining &= remaining - 1)
-      if (this.deliverRemotely(remaining & -remaining, key, from, text)) return true
+  private deliverOffer(key: string, from: string, owners: number, text: string): boolean {
+    const { localReplicaOwnerBit } = this.announcer
+    if ((owners & localReplicaOwnerBit) !== 0 && this.deliverLocally(key, from, text, false)) return true
+    for (let remaining = owners & ~localReplicaOwnerBit; remaining !== 0; remaining &= remaining - 1)
+      if (this.deliverViaReplica(remaining & -remaining, key, from, text)) return true
     this.options.counts.undelivered++
     return false
   }
@@ -321,13 +375,13 @@ export class WebTracker {
   /**
    * Delivers an answer to all connections of a peer, because only the peer knows which one sent the offer.
    */
-  private deliverToAll(key: string, from: string, text: string): void {
-    this.writeRecord(PUT, 0, key)
-    const { ownerBit } = this.announcer
-    const owners = this.announcer.ownersOf(this.record)
+  private deliverAnswer(key: string, from: string, text: string): void {
+    this.writeChangeRecord(KIND_PUT_PEER, 0, key)
+    const { localReplicaOwnerBit } = this.announcer
+    const owners = this.announcer.ownerReplicaMaskOf(this.changeRecord)
     let delivered = this.deliverLocally(key, from, text, true)
-    for (let remaining = owners & ~ownerBit; remaining !== 0; remaining &= remaining - 1)
-      delivered = this.deliverRemotely(remaining & -remaining, key, from, text) || delivered
+    for (let remaining = owners & ~localReplicaOwnerBit; remaining !== 0; remaining &= remaining - 1)
+      delivered = this.deliverViaReplica(remaining & -remaining, key, from, text) || delivered
     if (!delivered) this.options.counts.undelivered++
   }
 
@@ -335,15 +389,15 @@ export class WebTracker {
     const peer = this.options.registry.get(key)
     if (peer === undefined) return false
     let delivered = false
-    for (const client of toAll ? peer.clients : [peer.activeClient])
+    for (const client of toAll ? peer.connections : [peer.lastAnnouncingClient])
       delivered = client.send(text) || delivered
     if (!delivered) return false
-    noteSignalFrom(peer, from, this.nowMs)
+    recordWebRtcSignalFrom(peer, from, this.nowMs)
     this.options.counts.deliveredLocally++
     return true
   }
 
-  private deliverRemotely(owner: number, key: string, from: string, text: string): boolean {
+  private deliverViaReplica(owner: number, key: string, from: string, text: string): boolean {
     const member = memberOfOwnerBit(this.options.store, owner)
     if (!this.reachableMembers.has(member)) return false
     const body = new Uint8Array(RELAY_HEADER_BYTES + Buffer.byteLength(text))
@@ -351,29 +405,31 @@ export class WebTracker {
     bytes.write(key + from, 0, 'latin1')
     bytes.write(text, RELAY_HEADER_BYTES)
     this.options.counts.relayed++
-    this.options.relay(member, body)
+    this.options.sendToReplica(member, body)
     return true
   }
 
   /** Delivers a message that another replica relayed for a local peer. */
-  handleRelayed(body: Uint8Array): void {
+  handleRelayedSignal(body: Uint8Array): void {
     if (body.length <= RELAY_HEADER_BYTES) return
     const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
-    const key = bytes.toString('latin1', 0, 40)
+    const infoHashAndPeerId = bytes.toString('latin1', 0, 40)
     this.options.counts.relaysReceived++
     const from = bytes.toString('latin1', 40, RELAY_HEADER_BYTES)
-    if (this.deliverLocally(key, from, bytes.toString('utf8', RELAY_HEADER_BYTES), true)) return
+    if (this.deliverLocally(infoHashAndPeerId, from, bytes.toString('utf8', RELAY_HEADER_BYTES), true)) return
     this.options.counts.undelivered++
-    // The table lists a peer that is not connected here, so remove it.
-    if (this.options.registry.get(key) === undefined) this.departedPeers.push({ key })
+    // If the recipient is not connected here, the swarm table wrongly lists it at this replica, so queue its
+    // removal.
+    if (this.options.registry.get(infoHashAndPeerId) === undefined)
+      this.departedPeers.push({ infoHashAndPeerId })
   }
 
-  setReachable(members: readonly number[]): void {
+  setReachableMembers(members: readonly number[]): void {
     this.reachableMembers = new Set(members)
   }
 
   onClientClosed(client: Client): void {
-    for (const peer of [...client.peers])
+    for (const peer of [...client.announcedPeers])
       if (this.options.registry.unregister(peer, client)) this.departedPeers.push(peer)
   }
 
@@ -381,18 +437,20 @@ export class WebTracker {
    * Proposes removing the peers of closed sockets from their swarms, within the limit on pending removals.
    */
   private proposePeerRemovals(nowMs: number): void {
-    const { pending } = this
-    const capacity = Math.floor(pending.changes.slots * MAX_PENDING_REMOVAL_FRACTION) - pending.size
+    const { pendingChanges } = this
+    const capacity =
+      Math.floor(pendingChanges.changeRing.slotCount * MAX_QUEUE_SHARE_FOR_REMOVALS) -
+      pendingChanges.usedSlotCount
     if (this.departedPeers.length === 0 || capacity <= 0) return
     const left: DepartedPeer[] = []
     for (const [i, departed] of this.departedPeers.entries()) {
-      const { key, activeClient, state = null } = departed
+      const { infoHashAndPeerId, lastAnnouncingClient, announcedState = null } = departed
       if (i >= capacity) left.push(departed)
-      else if (this.options.registry.get(key) === undefined) {
-        if (activeClient !== undefined)
-          this.passkeys.rejectionReason(activeClient.credential, [key.slice(0, 20)])
-        this.writeRecord(LEAVE, 0, key, state)
-        if (!this.awaitCommit(null, key, true, NO_OFFERS, nowMs)) left.push(departed)
+      else if (this.options.registry.get(infoHashAndPeerId) === undefined) {
+        if (lastAnnouncingClient !== undefined)
+          this.passkeys.rejectionReason(lastAnnouncingClient.credential, [infoHashAndPeerId.slice(0, 20)])
+        this.writeChangeRecord(KIND_REMOVE_PEER, 0, infoHashAndPeerId, announcedState)
+        if (!this.queueChangeForCommit(null, infoHashAndPeerId, true, NO_OFFERS, nowMs)) left.push(departed)
       }
     }
     this.departedPeers = left
@@ -402,50 +460,58 @@ export class WebTracker {
    * Responds to every announce that has been committed or has failed. Returns true if some must be retried in
    * the next iteration.
    */
-  drain(): boolean {
-    const retries = this.sequencesToRetry
-    this.sequencesToRetry = []
+  respondToFinishedCommits(): boolean {
+    const retries = this.responseRetrySequences
+    this.responseRetrySequences = []
     for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
-    this.pending.drain(this.onCommitResult)
-    return this.sequencesToRetry.length > 0
+    this.pendingChanges.handleCommitResults(this.onCommitResult)
+    return this.responseRetrySequences.length > 0
   }
 
   private readonly onCommitResult = (sequence: number, outcome: number): void => {
-    const change = this.pending.get(sequence)
+    const change = this.pendingChanges.pendingChangeAt(sequence)
     if (change === null) return
-    const { client, key, isLeave, timedOut } = change
+    const { client, infoHashAndPeerId, isLeave, timedOut } = change
     const { counts } = this.options
-    if (outcome !== APPLIED && isLeave) this.departedPeers.push({ key })
+    if (outcome !== APPLIED && isLeave) this.departedPeers.push({ infoHashAndPeerId })
     if (outcome === APPLIED && client !== null && !client.isClosed && !timedOut) {
       if (!this.respondAfterCommit(sequence, change, client)) return
     } else if (client !== null && !timedOut) {
       if (outcome === REFUSED) counts.refusedFullDisk++
       else if (outcome !== APPLIED) counts.pendingUnknown++
-      this.failAnnounce(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
+      this.sendAnnounceFailure(
+        client,
+        infoHashAndPeerId,
+        outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT,
+      )
     }
-    this.waitingOffers.remove(change.offers)
-    this.pending.release(sequence)
+    this.waitingOffers.release(change.offers)
+    this.pendingChanges.releaseSlot(sequence)
   }
 
-  private respondAfterCommit(sequence: number, change: Change, client: Client): boolean {
-    const { announcer, pending } = this
-    const { changes } = pending
-    const { offers, key } = change
-    const want = offers.length === 0 ? 0 : offers.length + EXTRA_SELECTED_PEERS
-    if (!change.isLeave && announcer.isDenied(changes.words, changes.at(sequence))) {
+  private respondAfterCommit(sequence: number, change: PendingPeerChange, client: Client): boolean {
+    const { announcer, pendingChanges } = this
+    const { changeRing } = pendingChanges
+    const { offers, infoHashAndPeerId } = change
+    const want = offers.length === 0 ? 0 : offers.length + SPARE_OFFER_RECIPIENTS
+    if (!change.isLeave && announcer.isTorrentDenied(changeRing.words, changeRing.at(sequence))) {
       this.options.counts.refusedAccess++
-      this.failAnnounce(client, key, 'info_hash not allowed')
-    } else if (announcer.buildWebResponse(changes.words, changes.at(sequence), want)) {
-      const reason = this.passkeys.checkAfterCommit(changes.words, changes.at(sequence), announcer.isKnown)
-      if (reason === '') this.reply(client, key, offers)
+      this.sendAnnounceFailure(client, infoHashAndPeerId, 'info_hash not allowed')
+    } else if (announcer.buildWebResponse(changeRing.words, changeRing.at(sequence), want)) {
+      const reason = this.passkeys.rejectionReasonAfterCommit(
+        changeRing.words,
+        changeRing.at(sequence),
+        announcer.isClientInSwarm,
+      )
+      if (reason === '') this.respondAndForwardOffers(client, infoHashAndPeerId, offers)
       else {
-        this.rejectClient(client, key)
-        this.failAnnounce(client, key, reason)
+        this.unregisterUnauthorizedPeer(client, infoHashAndPeerId)
+        this.sendAnnounceFailure(client, infoHashAndPeerId, reason)
       }
-    } else if (++change.tries < MAX_RESPONSE_TRIES) {
-      this.sequencesToRetry.push(sequence)
+    } else if (++change.responseAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
+      this.responseRetrySequences.push(sequence)
       return false
-    } else this.failAnnounce(client, key, 'tracker is busy')
+    } else this.sendAnnounceFailure(client, infoHashAndPeerId, 'tracker is busy')
     return true
   }
 
@@ -453,73 +519,85 @@ export class WebTracker {
    * Processes waiting messages once this replica has a read lease again, and times out those that waited too
    * long. Call several times per second.
    */
-  sweep(nowMs: number): void {
+  runPeriodicChecks(nowMs: number): void {
     this.nowMs = nowMs
-    this.passkeys.refresh()
-    this.changeLimiter.refresh()
-    const { control, counts, requestTimeoutMs } = this.options
-    if (this.requestsAwaitingLeader.length > 0 && control.canServeReads(nowMs))
+    this.passkeys.reloadCredentials()
+    this.changeLimiter.updatePerAddressLimit()
+    const { replicaStatus, counts, requestTimeoutMs } = this.options
+    if (this.requestsAwaitingLeader.length > 0 && replicaStatus.canServeReads(nowMs))
       for (const { client, request } of this.requestsAwaitingLeader.splice(0)) {
-        this.waitingOffers.remove(offersOf(request))
-        if (!client.isClosed) this.serve(client, request, nowMs)
+        this.waitingOffers.release(offersOf(request))
+        if (!client.isClosed) this.serveRequest(client, request, nowMs)
       }
     while (
       this.requestsAwaitingLeader[0] !== undefined &&
       nowMs - this.requestsAwaitingLeader[0].sinceMs > requestTimeoutMs
     ) {
       const { client, request } = this.requestsAwaitingLeader.shift()!
-      this.waitingOffers.remove(offersOf(request))
+      this.waitingOffers.release(offersOf(request))
       counts.waitingTimedOut++
-      this.fail(client, request, 'tracker has no leader now')
+      this.sendFailure(client, request, 'tracker has no leader now')
     }
-    this.pending.abandonTimedOut(nowMs, requestTimeoutMs, (change) => {
-      const { client, key } = change
-      this.waitingOffers.remove(change.offers)
+    this.pendingChanges.abandonTimedOut(nowMs, requestTimeoutMs, (change) => {
+      const { client, infoHashAndPeerId } = change
+      this.waitingOffers.release(change.offers)
       change.offers = NO_OFFERS
       if (client === null) return
       counts.pendingTimedOut++
-      this.failAnnounce(client, key, COMMIT_TIMED_OUT)
+      this.sendAnnounceFailure(client, infoHashAndPeerId, COMMIT_TIMED_OUT)
     })
     this.proposePeerRemovals(nowMs)
   }
 
   /**
    * Keeps connected peers in the table for as long as their sockets are open. Call once per second. It
-   * refreshes peers that are due, and at least one per round so that this replica's owner slot stays alive
-   * (socket-owners.ts). Peers that are missing from the table are stored again.
+   * refreshes the peers that are due, and stores missing peers again. It also refreshes at least one peer
+   * every 8 seconds, which tells the cluster that this replica still holds its sockets (socket-owners.ts).
    */
   refreshPeers(nowMs: number): void {
-    const { control, registry, store } = this.options
-    if (registry.size === 0 || this.stopping || !control.canServeReads(nowMs)) return
+    const { replicaStatus, registry, store } = this.options
+    if (registry.size === 0 || this.stopping || !replicaStatus.canServeReads(nowMs)) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
-    for (const peer of registry.next(Math.ceil(registry.size / REFRESH_CALLS_PER_ROUND))) {
-      const { key, state, activeClient } = peer
-      if (this.passkeys.rejectionReason(activeClient.credential, [key.slice(0, 20)]) !== '') {
-        registry.drop(peer)
+    for (const peer of registry.nextPeersRoundRobin(Math.ceil(registry.size / SECONDS_TO_VISIT_ALL_PEERS))) {
+      const { infoHashAndPeerId, announcedState, lastAnnouncingClient } = peer
+      if (
+        this.passkeys.rejectionReason(lastAnnouncingClient.credential, [infoHashAndPeerId.slice(0, 20)]) !==
+        ''
+      ) {
+        registry.removePeer(peer)
         this.departedPeers.push(peer)
         continue
       }
-      this.writeRecord(PUT, state.seeder ? SEEDER : 0, key, state)
-      const heartbeatDue = nowMs - this.lastRefreshQueuedMs >= REFRESH_CALLS_PER_ROUND * 500
-      const refreshWord = this.announcer.refreshWordOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
-      if (refreshWord === null) this.restorePeer(peer, nowMs)
+      this.writeChangeRecord(
+        KIND_PUT_PEER,
+        announcedState.seeder ? SEEDER_FLAG : 0,
+        infoHashAndPeerId,
+        announcedState,
+      )
+      const heartbeatDue = nowMs - this.lastRefreshQueuedMs >= SECONDS_TO_VISIT_ALL_PEERS * 500
+      const refreshWord = this.announcer.encodeRefreshIfDue(
+        this.changeRecord,
+        heartbeatDue ? 0 : refreshAfterMs,
+      )
+      if (refreshWord === null) this.storeMissingPeerAgain(peer, nowMs)
       else if (refreshWord !== 0) this.queueRefresh(refreshWord, nowMs)
     }
-    this.refreshes.publish()
-    control.wakeReplica()
+    this.peerRefreshRing.publishToConsumer()
+    replicaStatus.wakeReplicaThread()
   }
 
-  private restorePeer(peer: WebPeer, nowMs: number): void {
-    if (this.announcer.isDenied(this.record, 0)) this.options.registry.drop(peer)
-    else if (this.awaitCommit(null, peer.key, false, NO_OFFERS, nowMs)) this.options.counts.restored++
+  private storeMissingPeerAgain(peer: WebPeer, nowMs: number): void {
+    if (this.announcer.isTorrentDenied(this.changeRecord, 0)) this.options.registry.removePeer(peer)
+    else if (this.queueChangeForCommit(null, peer.infoHashAndPeerId, false, NO_OFFERS, nowMs))
+      this.options.counts.restored++
   }
 
   private queueRefresh(word: number, nowMs: number): void {
-    if (this.refreshes.freeWords(1) < 1) {
+    if (this.peerRefreshRing.freeWordCount(1) < 1) {
       this.options.counts.refreshesDropped++
       return
     }
-    this.refreshes.push(word)
+    this.peerRefreshRing.push(word)
     this.lastRefreshQueuedMs = nowMs
   }
 
@@ -527,24 +605,24 @@ export class WebTracker {
   stop(nowMs: number): void {
     this.stopping = true
     for (const { client, request } of this.requestsAwaitingLeader.splice(0))
-      this.fail(client, request, 'tracker is stopping')
+      this.sendFailure(client, request, 'tracker is stopping')
     this.departedPeers = []
     if (this.options.registry.size === 0) return
-    this.record.fill(0)
-    this.record[0] = CLOSE_ALL_SOCKETS
-    this.awaitCommit(null, '', false, NO_OFFERS, nowMs)
+    this.changeRecord.fill(0)
+    this.changeRecord[0] = KIND_REMOVE_MEMBER_WEB_PEERS
+    this.queueChangeForCommit(null, '', false, NO_OFFERS, nowMs)
   }
 
   private get intervalSeconds(): number {
-    return Math.min(this.options.control.intervalSeconds, MAX_INTERVAL_SECONDS)
+    return Math.min(this.options.replicaStatus.intervalSeconds, MAX_INTERVAL_SECONDS)
   }
 
-  private fail(client: Client, request: WebRequest, reason: string): void {
+  private sendFailure(client: Client, request: WebRequest, reason: string): void {
     const infoHash = request.kind === 'scrape' ? '' : request.infoHash
     client.send(failureReply(reason, request.kind === 'scrape' ? 'scrape' : 'announce', infoHash))
   }
 
-  private failAnnounce(client: Client, key: string, reason: string): void {
+  private sendAnnounceFailure(client: Client, key: string, reason: string): void {
     client.send(failureReply(reason, 'announce', key.slice(0, 20)))
   }
 }

@@ -1,6 +1,6 @@
 // The sidecar's event counters and their help texts. Each name becomes a value of the `event` metric label.
 
-export const MULTICAST_COUNTERS = {
+export const HELP_TEXT_BY_COUNTER = {
   received: 'Datagrams received on the multicast groups',
   forwarded: 'BEP 15 requests forwarded to the replica',
   responses: 'Responses forwarded from the replica to clients',
@@ -22,7 +22,7 @@ export const MULTICAST_COUNTERS = {
   sendErrors: 'Datagrams that could not be sent',
 } as const
 
-export type Counts = { -readonly [K in keyof typeof MULTICAST_COUNTERS]: number }
+export type SidecarEventCounts = { -readonly [K in keyof typeof HELP_TEXT_BY_COUNTER]: number }
 
-export const newCounts = (): Counts =>
-  Object.fromEntries(Object.keys(MULTICAST_COUNTERS).map((name) => [name, 0])) as Counts
+export const newSidecarEventCounts = (): SidecarEventCounts =>
+  Object.fromEntries(Object.keys(HELP_TEXT_BY_COUNTER).map((name) => [name, 0])) as SidecarEventCounts

@@ -7,10 +7,10 @@ import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { type Discovered, decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
-import { groupsOnLink, type Link } from './links.ts'
+import { groupsForInterfaceFamilies, type NetworkInterface } from './links.ts'
 
 /** Interval at which a discovery query is resent until a tracker responds. */
-const RETRANSMIT_MS = 500
+const QUERY_RETRANSMIT_INTERVAL_MS = 500
 /** How long to wait for other clusters after the first response. */
 const WAIT_FOR_OTHER_CLUSTERS_MS = 300
 /** Maximum number of results, since any host on the network can send responses. */
@@ -19,16 +19,16 @@ const MAX_DISCOVERED_CLUSTERS = 64
 /** A discovered cluster. `from` lists the addresses that responded. */
 export type DiscoveredCluster = Discovered & { readonly from: readonly string[] }
 
-type Groups = { readonly group: Endpoint | null; readonly group6: Endpoint | null }
+type MulticastGroups = { readonly group: Endpoint | null; readonly group6: Endpoint | null }
 
 /**
  * Sends a discovery query on each network interface in `links` and returns one result per cluster, possibly
- * none. Stops shortly after the first response, at `timeoutMs`, or when `signal` aborts. Rejects if no link
- * can send.
+ * none. Stops shortly after the first response, at `timeoutMs`, or when `signal` aborts. Rejects if no
+ * interface can send.
  */
-export async function queryLinks(
-  links: readonly Link[],
-  groups: Groups,
+export async function discoverClustersByMulticast(
+  links: readonly NetworkInterface[],
+  groups: MulticastGroups,
   timeoutMs: number,
   signal = new AbortController().signal,
 ): Promise<DiscoveredCluster[]> {
@@ -49,18 +49,21 @@ export async function queryLinks(
     )
     first.abort()
   }
-  const targets = links.flatMap((link) => groupsOnLink(link, groups).map((group) => ({ link, group })))
+  const targets = links.flatMap((link) =>
+    groupsForInterfaceFamilies(link, groups).map((group) => ({ link, group })),
+  )
   const opened = await Promise.allSettled(
     targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
   const sockets = opened.flatMap((item) => (item.status === 'fulfilled' ? [item.value] : []))
   try {
     const failure = opened.find((item) => item.status === 'rejected')
-    if (sockets.length === 0) throw failure?.reason ?? new Error('no interface has an address')
+    if (sockets.length === 0)
+      throw failure?.reason ?? new Error('no network interface has an IP address for multicast')
     const until = performance.now() + timeoutMs
     for (let left = timeoutMs; left > 0 && !stop.aborted; left = until - performance.now()) {
       for (const { socket, group } of sockets) socket.send(query, group.port, group.host, () => {})
-      await wait(Math.min(RETRANSMIT_MS, left), undefined, { signal: stop }).catch(() => {})
+      await wait(Math.min(QUERY_RETRANSMIT_INTERVAL_MS, left), undefined, { signal: stop }).catch(() => {})
     }
     if (found.size > 0) await wait(WAIT_FOR_OTHER_CLUSTERS_MS)
   } finally {
@@ -69,9 +72,9 @@ export async function queryLinks(
   return [...found.values()]
 }
 
-/** Opens a socket for querying a group on one link. `onResponse` receives the responses. */
+/** Opens a socket for querying a multicast group on one network interface. */
 export async function openQuerySocket(
-  { name, addresses }: Link,
+  { name, addresses }: NetworkInterface,
   group: Endpoint,
   onResponse: (bytes: Uint8Array, from: string) => void,
 ): Promise<{ readonly socket: Socket; readonly group: Endpoint }> {

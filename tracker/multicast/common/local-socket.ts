@@ -5,13 +5,13 @@
 import { createSocket, type Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
-import { Networks } from '../../frontend/udp/socket/networks.ts'
-import type { Counts } from './counters.ts'
-import type { Link } from './links.ts'
-import { openGroupFd } from './sockets.ts'
+import { CidrSet } from '../../frontend/udp/socket/networks.ts'
+import type { SidecarEventCounts } from './counters.ts'
+import type { NetworkInterface } from './links.ts'
+import { openMulticastSocketFd } from './sockets.ts'
 
 /** Maximum bytes processed per socket and second. This is many times the traffic of a busy link. */
-const MAX_BYTES_PER_SECOND = 128 << 10
+const MAX_RECEIVED_BYTES_PER_SECOND = 128 << 10
 const SECOND_MS = 1000
 
 /** Handles a received multicast datagram. `from.address` has no IPv6 zone suffix such as `%eth0`. */
@@ -24,15 +24,15 @@ export type DatagramHandler = (
  * Opens a socket that joins a multicast group on one network interface. `hops` is the TTL of outgoing
  * datagrams. Throws `SocketError`.
  */
-export function openLocalSocket(
-  link: Link,
+export function openLanMulticastSocket(
+  link: NetworkInterface,
   group: Endpoint,
   hops: number,
-  counts: Counts,
+  counts: SidecarEventCounts,
   onDatagram: DatagramHandler,
 ): Socket {
-  const onLink = new Networks([
-    ...link.addresses.map((item) => `${item.address}/${item.prefix}`),
+  const onLink = new CidrSet([
+    ...link.addresses.map((item) => `${item.address}/${item.prefixLength}`),
     'fe80::/10',
   ])
   const socket = createSocket(group.host.includes(':') ? 'udp6' : 'udp4')
@@ -45,7 +45,7 @@ export function openLocalSocket(
       read = 0
     }
     read += bytes.length
-    if (read > MAX_BYTES_PER_SECOND) {
+    if (read > MAX_RECEIVED_BYTES_PER_SECOND) {
       counts.lsdMdnsDropped++
       return
     }
@@ -54,7 +54,7 @@ export function openLocalSocket(
     if (onLink.has(words[0]!, words[1]!, words[2]!, words[3]!))
       onDatagram(bytes, { address, port: from.port })
   })
-  socket.bind({ fd: openGroupFd(link, group, hops) })
+  socket.bind({ fd: openMulticastSocketFd(link, group, hops) })
   // Ignore socket errors. If the interface disappears, `watchLinks` reports it and the socket is closed.
   socket.on('error', () => {})
   return socket

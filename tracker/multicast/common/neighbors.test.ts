@@ -5,16 +5,21 @@ import { test } from 'node:test'
 import type { Neighbor, NeighborMessage } from '@skep/wire/tracker/neighbor.ts'
 import { NEIGHBOR_TIMEOUT_MS, NeighborTable } from './neighbors.ts'
 
-const neighbor = (name: string): Neighbor => ({ name, addresses: ['192.0.2.1'], udpPort: 1, httpPort: 2 })
+const neighborNamed = (name: string): Neighbor => ({
+  name,
+  addresses: ['192.0.2.1'],
+  udpPort: 1,
+  httpPort: 2,
+})
 
-let sessions = 0
+let lastSessionNumber = 0
 const createSidecar = (name: string) => {
-  const core = new NeighborTable(() => (++sessions).toString(16).padStart(16, '0'))
+  const core = new NeighborTable(() => (++lastSessionNumber).toString(16).padStart(16, '0'))
   const message = (nowMs: number): NeighborMessage => ({
-    neighbor: neighbor(name),
+    neighbor: neighborNamed(name),
     ...core.nextSessionFields(nowMs),
   })
-  const known = (nowMs: number): string[] => core.current(nowMs).map((item) => item.name)
+  const known = (nowMs: number): string[] => core.liveNeighbors(nowMs).map((item) => item.name)
   return { core, announcement: message, known }
 }
 
@@ -29,7 +34,7 @@ test('two sidecars discover each other in three messages, and expire a silent ne
   assert.deepEqual(b.known(3 + NEIGHBOR_TIMEOUT_MS), [])
 })
 
-test('sidecars still know each other after their session IDs rotate', () => {
+test('two sidecars keep listing each other as neighbors when their session IDs rotate', () => {
   const [a, b] = [createSidecar('a'), createSidecar('b')]
   for (let nowMs = 0; nowMs < 600_000; nowMs += 2000) {
     const [ofA, ofB] = [a.announcement(nowMs), b.announcement(nowMs)]

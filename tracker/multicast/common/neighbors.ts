@@ -10,14 +10,14 @@ const SESSION_LIFETIME_MS = 60_000
  * How long the session IDs of other sidecars are remembered. This exceeds the time in which a replay could
  * still echo a valid session ID.
  */
-const SESSION_RETENTION_MS = 3 * SESSION_LIFETIME_MS
+const REMOTE_SESSION_RETENTION_MS = 3 * SESSION_LIFETIME_MS
 /** Another replica's sidecar is forgotten after this long without a message from it. */
 export const NEIGHBOR_TIMEOUT_MS = 7000
-const MAX_SESSIONS = 256
+const MAX_REMOTE_SESSIONS = 256
 /** Size of the anti-replay window, which bounds reordering. */
 const REPLAY_WINDOW_SIZE = 32
 
-type Session = { highest: number; replayWindow: number; lastSeenMs: number }
+type RemoteSidecarSession = { highestMessageCounter: number; replayWindowBitmap: number; lastSeenMs: number }
 
 /**
  * Result of receiving a message:
@@ -28,92 +28,98 @@ type Session = { highest: number; replayWindow: number; lastSeenMs: number }
  *   message soon.
  * - `own`: our own message, looped back.
  */
-export type NeighborResult = 'new' | 'known' | 'duplicate' | 'unproven' | 'own'
+export type NeighborMessageResult = 'new' | 'known' | 'duplicate' | 'unproven' | 'own'
 
 export class NeighborTable {
   private readonly createSessionId: () => string
-  private readonly sessions = new Map<string, Session>()
-  private readonly neighbors = new Map<string, { readonly neighbor: Neighbor; readonly lastSeenMs: number }>()
-  private session = ''
-  private previousSession = ''
-  private sessionSinceMs = Number.NEGATIVE_INFINITY
-  private counter = 0
+  private readonly remoteSessionsById = new Map<string, RemoteSidecarSession>()
+  private readonly neighborsByName = new Map<
+    string,
+    { readonly neighbor: Neighbor; readonly lastSeenMs: number }
+  >()
+  private ownSessionId = ''
+  private previousOwnSessionId = ''
+  private ownSessionStartedAtMs = Number.NEGATIVE_INFINITY
+  private sentMessageCounter = 0
 
   /** `createSessionId` returns 16 random hexadecimal digits. */
   constructor(createSessionId: () => string) {
     this.createSessionId = createSessionId
   }
 
-  /** Returns the session fields for the next outgoing message. */
+  /** Returns the replay protection fields of this sidecar's next message: session IDs and a counter. */
   nextSessionFields(nowMs: number): Pick<NeighborMessage, 'session' | 'counter' | 'seenSessions'> {
-    if (nowMs - this.sessionSinceMs >= SESSION_LIFETIME_MS) {
-      this.previousSession = this.session
-      this.session = this.createSessionId()
-      this.sessionSinceMs = nowMs
-      this.counter = 0
+    if (nowMs - this.ownSessionStartedAtMs >= SESSION_LIFETIME_MS) {
+      this.previousOwnSessionId = this.ownSessionId
+      this.ownSessionId = this.createSessionId()
+      this.ownSessionStartedAtMs = nowMs
+      this.sentMessageCounter = 0
     }
-    const heardSessions = [...this.sessions]
+    const heardSessions = [...this.remoteSessionsById]
       .filter(([, { lastSeenMs }]) => nowMs - lastSeenMs < NEIGHBOR_TIMEOUT_MS)
       .map(([session]) => session)
     return {
-      session: this.session,
-      counter: ++this.counter,
+      session: this.ownSessionId,
+      counter: ++this.sentMessageCounter,
       seenSessions: heardSessions.slice(-MAX_SEEN_SESSIONS),
     }
   }
 
-  receive({ neighbor, session, counter, seenSessions }: NeighborMessage, nowMs: number): NeighborResult {
-    if (session === this.session || session === this.previousSession) return 'own'
-    if (!this.checkReplayWindow(session, counter, nowMs)) return 'duplicate'
+  receive(
+    { neighbor: neighborNamed, session, counter, seenSessions }: NeighborMessage,
+    nowMs: number,
+  ): NeighborMessageResult {
+    if (session === this.ownSessionId || session === this.previousOwnSessionId) return 'own'
+    if (!this.acceptIfNotReplayed(session, counter, nowMs)) return 'duplicate'
     if (
-      !seenSessions.includes(this.session) &&
-      (this.previousSession === '' || !seenSessions.includes(this.previousSession))
+      !seenSessions.includes(this.ownSessionId) &&
+      (this.previousOwnSessionId === '' || !seenSessions.includes(this.previousOwnSessionId))
     )
       return 'unproven'
-    const known = this.neighbors.has(neighbor.name)
-    this.neighbors.set(neighbor.name, { neighbor, lastSeenMs: nowMs })
+    const known = this.neighborsByName.has(neighborNamed.name)
+    this.neighborsByName.set(neighborNamed.name, { neighbor: neighborNamed, lastSeenMs: nowMs })
     return known ? 'known' : 'new'
   }
 
-  get size(): number {
-    return this.neighbors.size
+  get neighborCount(): number {
+    return this.neighborsByName.size
   }
 
-  /** Returns the current neighbors, sorted by name. */
-  current(nowMs: number): Neighbor[] {
-    for (const [name, { lastSeenMs }] of this.neighbors)
-      if (nowMs - lastSeenMs >= NEIGHBOR_TIMEOUT_MS) this.neighbors.delete(name)
-    return [...this.neighbors.values()]
-      .map(({ neighbor }) => neighbor)
+  /** Returns the replicas whose sidecars were heard recently, sorted by name. */
+  liveNeighbors(nowMs: number): Neighbor[] {
+    for (const [name, { lastSeenMs }] of this.neighborsByName)
+      if (nowMs - lastSeenMs >= NEIGHBOR_TIMEOUT_MS) this.neighborsByName.delete(name)
+    return [...this.neighborsByName.values()]
+      .map(({ neighbor: neighborNamed }) => neighborNamed)
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
   /**
-   * Anti-replay check (RFC 4303, section 3.4.3). Bit i of `replayWindow` stands for the counter `highest` -
-   * i.
+   * Anti-replay check (RFC 4303, section 3.4.3). Returns true, and records the counter, if it is new. Bit i
+   * of the window's bitmap stands for the highest counter minus i.
    */
-  private checkReplayWindow(name: string, counter: number, nowMs: number): boolean {
-    const session = this.sessions.get(name) ?? this.trackSession(name, nowMs)
+  private acceptIfNotReplayed(name: string, counter: number, nowMs: number): boolean {
+    const session = this.remoteSessionsById.get(name) ?? this.trackSession(name, nowMs)
     if (session === null) return false
-    const ahead = counter - session.highest
-    if (ahead <= -REPLAY_WINDOW_SIZE || (ahead <= 0 && ((session.replayWindow >>> -ahead) & 1) === 1))
+    const ahead = counter - session.highestMessageCounter
+    if (ahead <= -REPLAY_WINDOW_SIZE || (ahead <= 0 && ((session.replayWindowBitmap >>> -ahead) & 1) === 1))
       return false
     if (ahead > 0) {
-      session.replayWindow = ahead >= REPLAY_WINDOW_SIZE ? 1 : (session.replayWindow << ahead) | 1
-      session.highest = counter
-    } else session.replayWindow |= 1 << -ahead
+      session.replayWindowBitmap = ahead >= REPLAY_WINDOW_SIZE ? 1 : (session.replayWindowBitmap << ahead) | 1
+      session.highestMessageCounter = counter
+    } else session.replayWindowBitmap |= 1 << -ahead
     session.lastSeenMs = nowMs
     return true
   }
 
-  /** Starts tracking a session. Returns null if the table is full. */
-  private trackSession(name: string, nowMs: number): Session | null {
-    if (this.sessions.size >= MAX_SESSIONS)
-      for (const [old, { lastSeenMs }] of this.sessions)
-        if (nowMs - lastSeenMs >= SESSION_RETENTION_MS) this.sessions.delete(old)
-    if (this.sessions.size >= MAX_SESSIONS) return null
-    const session = { highest: 0, replayWindow: 1, lastSeenMs: nowMs }
-    this.sessions.set(name, session)
+  /** Starts tracking another sidecar's session. Returns null if MAX_REMOTE_SESSIONS are already tracked. */
+  private trackSession(name: string, nowMs: number): RemoteSidecarSession | null {
+    if (this.remoteSessionsById.size >= MAX_REMOTE_SESSIONS)
+      for (const [old, { lastSeenMs }] of this.remoteSessionsById)
+        if (nowMs - lastSeenMs >= REMOTE_SESSION_RETENTION_MS) this.remoteSessionsById.delete(old)
+    if (this.remoteSessionsById.size >= MAX_REMOTE_SESSIONS) return null
+    const session = { highestMessageCounter: 0, replayWindowBitmap: 1, lastSeenMs: nowMs }
+    this.remoteSessionsById.set(name, session)
     return session
   }
 }

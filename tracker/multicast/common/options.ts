@@ -16,8 +16,8 @@ import { OPTIONS as TRACKER } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 
 /** The difference between the port numbers of consecutive replicas in `skep start --replicas`. */
-const PORT_STEP = 10
-const MAX_REPLICAS = 9
+const PORT_STEP_BETWEEN_REPLICAS = 10
+const MAX_LOCAL_REPLICAS = 9
 
 export type MulticastConfig = Pick<
   TrackerConfig,
@@ -125,16 +125,20 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
  * Returns the port offset of the local replica with this `--proxied-udp-port`, or 0 if `skep start
  * --replicas` does not assign that port by default.
  */
-export function portOffset(proxiedUdpPort: number): number {
+export function localReplicaPortOffset(proxiedUdpPort: number): number {
   const offset = proxiedUdpPort - OPTIONS.replica.default.port
-  return offset > 0 && offset % PORT_STEP === 0 && offset / PORT_STEP < MAX_REPLICAS ? offset : 0
+  return offset > 0 &&
+    offset % PORT_STEP_BETWEEN_REPLICAS === 0 &&
+    offset / PORT_STEP_BETWEEN_REPLICAS < MAX_LOCAL_REPLICAS
+    ? offset
+    : 0
 }
 
-function deriveDefaults(
+function shiftDefaultPortsToReplica(
   config: MulticastConfig,
   isDefault: (key: keyof MulticastConfig) => boolean,
 ): MulticastConfig {
-  const offset = portOffset(config.replica.port)
+  const offset = localReplicaPortOffset(config.replica.port)
   const { control, healthPort } = config
   return {
     ...config,
@@ -149,7 +153,7 @@ export const OPTION_TABLE: OptionTable<MulticastConfig> = {
   prefix: 'SKEP_MULTICAST',
   otherVariables: ['SKEP_MULTICAST_CONFIG'],
   programs: 'skep multicast',
-  derive: deriveDefaults,
+  derive: shiftDefaultPortsToReplica,
   validate: ({ group, group6 }) =>
     group === null && group6 === null ? '--group and --group6 cannot both be off' : null,
 }
@@ -158,9 +162,9 @@ const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
   keys.map((key) => `--${OPTIONS[key].flag}`)
 
 /** The flags of `skep multicast`, for shell completion. */
-export const MULTICAST_COMPLETIONS = flagsOf(optionKeys(OPTION_TABLE))
-export const DISCOVER_KEYS = ['interfaces', 'group', 'group6'] as const
-export const DISCOVER_COMPLETIONS = [...flagsOf(DISCOVER_KEYS), '--timeout', '--json']
+export const MULTICAST_SHELL_COMPLETIONS = flagsOf(optionKeys(OPTION_TABLE))
+export const DISCOVER_COMMAND_OPTION_KEYS = ['interfaces', 'group', 'group6'] as const
+export const DISCOVER_SHELL_COMPLETIONS = [...flagsOf(DISCOVER_COMMAND_OPTION_KEYS), '--timeout', '--json']
 
 /** Uses the replica's SKEP_DATA_DIR and SKEP_NETWORK_KEY_FILE as defaults for the sidecar's own variables. */
 export const inheritReplicaEnvironment = (environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {

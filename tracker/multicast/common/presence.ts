@@ -10,44 +10,44 @@ import {
   SESSION_ID_BYTES,
   type SealingKey,
 } from '@skep/wire/tracker/neighbor.ts'
-import type { Counts } from './counters.ts'
-import type { Link } from './links.ts'
+import type { SidecarEventCounts } from './counters.ts'
+import type { NetworkInterface } from './links.ts'
 import { NeighborTable } from './neighbors.ts'
 import type { ReplicaState } from './replica-state.ts'
 
 /** How long an encoded discovery response is cached. */
-const RESPONSE_CACHE_MS = 1000
+const DISCOVERY_RESPONSE_CACHE_MS = 1000
 
-export type PresenceOptions = {
-  readonly link: Link
+export type ClusterMessageBuilderOptions = {
+  readonly networkInterface: NetworkInterface
   readonly state: () => ReplicaState | null
   /** Returns the keys that encrypt announcements between sidecars, with the active key first. */
-  readonly keys: () => readonly SealingKey[]
-  readonly counts: Counts
+  readonly encryptionKeys: () => readonly SealingKey[]
+  readonly eventCounts: SidecarEventCounts
   /** Called when another cluster is seen on the same multicast group. */
-  readonly onForeignCluster: (cluster: string) => void
+  readonly onOtherClusterSeen: (cluster: string) => void
 }
 
-export class Presence {
-  private readonly options: PresenceOptions
+export class ClusterMessageBuilder {
+  private readonly options: ClusterMessageBuilderOptions
   private readonly neighbors = new NeighborTable(() => randomBytes(SESSION_ID_BYTES).toString('hex'))
-  private readonly responses: {
+  private readonly cachedResponseByIpFamily: {
     readonly state: ReplicaState
-    readonly atMs: number
+    readonly encodedAtMs: number
     readonly bytes: Uint8Array
   }[] = []
 
-  constructor(options: PresenceOptions) {
+  constructor(options: ClusterMessageBuilderOptions) {
     this.options = options
   }
 
   /**
    * Returns the announcement for other sidecars, or null if the replica's state or the key is not known yet.
    */
-  announcement(nowMs: number): Uint8Array | null {
-    const { state, keys } = this.options
-    const [key] = keys()
-    const own = this.ownNeighbor()
+  encodeSidecarAnnouncement(nowMs: number): Uint8Array | null {
+    const { state, encryptionKeys } = this.options
+    const [key] = encryptionKeys()
+    const own = this.localReplicaEndpoints()
     if (own === null || key === undefined) return null
     return encodeNeighbor(state()!.clusterId, key, {
       neighbor: own,
@@ -59,53 +59,60 @@ export class Presence {
    * Handles another sidecar's announcement. Returns true if this sidecar should announce itself soon, because
    * the sender may not know it yet.
    */
-  receive(bytes: Uint8Array, nowMs: number): boolean {
-    const { counts, state, keys, onForeignCluster } = this.options
-    const decoded = decodeNeighbor(bytes, state()?.clusterId ?? '', keys())
+  receiveSidecarAnnouncement(bytes: Uint8Array, nowMs: number): boolean {
+    const { eventCounts, state, encryptionKeys, onOtherClusterSeen } = this.options
+    const decoded = decodeNeighbor(bytes, state()?.clusterId ?? '', encryptionKeys())
     if (decoded.kind === 'message') {
       const result = this.neighbors.receive(decoded.message, nowMs)
-      if (result === 'duplicate') counts.replayed++
+      if (result === 'duplicate') eventCounts.replayed++
       return result === 'new' || result === 'unproven'
     }
-    counts[decoded.kind === 'other-cluster' ? 'otherCluster' : 'authFailed']++
-    if (decoded.kind === 'other-cluster' && state() !== null) onForeignCluster(decoded.cluster)
+    eventCounts[decoded.kind === 'other-cluster' ? 'otherCluster' : 'authFailed']++
+    if (decoded.kind === 'other-cluster' && state() !== null) onOtherClusterSeen(decoded.cluster)
     return false
   }
 
   get neighborCount(): number {
-    return this.neighbors.size
+    return this.neighbors.neighborCount
   }
 
   /** Returns the discovery response with a transaction ID of 0, or null if the replica's state is unknown. */
   discoveryResponse(v6: boolean, nowMs: number): Uint8Array | null {
     const state = this.options.state()
-    const own = this.ownNeighbor()
+    const own = this.localReplicaEndpoints()
     if (state === null || own === null) return null
-    const cached = this.responses[Number(v6)]
-    if (cached?.state === state && nowMs - cached.atMs < RESPONSE_CACHE_MS) return cached.bytes
-    const others = this.neighbors.current(nowMs).filter(({ name }) => name !== state.name)
-    const { clusterId: cluster, name: leader, number: leaderId, members } = state
+    const cached = this.cachedResponseByIpFamily[Number(v6)]
+    if (cached?.state === state && nowMs - cached.encodedAtMs < DISCOVERY_RESPONSE_CACHE_MS)
+      return cached.bytes
+    const others = this.neighbors.liveNeighbors(nowMs).filter(({ name }) => name !== state.name)
+    const { clusterId: cluster, name: leader, shortMemberId: leaderId, memberNames } = state
     const announceList = announceTiersOf([own, ...others], v6)
-    const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members })
-    this.responses[Number(v6)] = { state, atMs: nowMs, bytes }
+    const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members: memberNames })
+    this.cachedResponseByIpFamily[Number(v6)] = { state, encodedAtMs: nowMs, bytes }
     return bytes
   }
 
-  private ownNeighbor(): Neighbor | null {
+  private localReplicaEndpoints(): Neighbor | null {
     const state = this.options.state()
     if (state === null) return null
     const { name, udpPort, httpPort } = state
-    const addresses = addressesOn(state, this.options.link)
+    const addresses = replicaAddressesOnInterface(state, this.options.networkInterface)
     return { name, addresses, udpPort, httpPort }
   }
 }
 
 /** Returns the link's addresses on which the replica listens, excluding IPv6 link-local ones. */
-export const addressesOn = ({ hosts }: ReplicaState, link: Link): string[] =>
+export const replicaAddressesOnInterface = (
+  { listenAddresses }: ReplicaState,
+  link: NetworkInterface,
+): string[] =>
   link.addresses
     .map(({ address }) => address)
     .filter((item) => !item.startsWith('fe80:'))
-    .filter((item) => hosts.includes(item) || hosts.includes(item.includes(':') ? '::' : '0.0.0.0'))
+    .filter(
+      (item) =>
+        listenAddresses.includes(item) || listenAddresses.includes(item.includes(':') ? '::' : '0.0.0.0'),
+    )
 
 /**
  * Returns one announce URL per tier, UDP first, so that clients fail over in order. Uses the client's IP

@@ -7,30 +7,33 @@ const RATE_LIMIT_PERIOD_MS = 1000
 
 export class QueryRateLimiter {
   private readonly queriesPerBucket = new Uint8Array(ADDRESS_BUCKET_COUNT)
-  private totalQueries = 0
+  private queriesInCurrentPeriod = 0
   private periodStartMs = Number.NEGATIVE_INFINITY
-  private readonly perAddressLimit: number
-  private readonly totalLimit: number
+  private readonly maxPerAddressPerSecond: number
+  private readonly maxTotalPerSecond: number
 
   /** Limits in queries per second. `perAddress` must be at most 255. */
   constructor(perAddress = 4, totalLimit = 64) {
-    this.perAddressLimit = perAddress
-    this.totalLimit = totalLimit
+    this.maxPerAddressPerSecond = perAddress
+    this.maxTotalPerSecond = totalLimit
   }
 
   /** Counts a query from this address, given as four 32-bit words. Returns false if it exceeds a limit. */
-  allow(a0: number, a1: number, a2: number, a3: number, nowMs: number): boolean {
+  tryAdmitQuery(a0: number, a1: number, a2: number, a3: number, nowMs: number): boolean {
     if (nowMs - this.periodStartMs >= RATE_LIMIT_PERIOD_MS) {
       this.queriesPerBucket.fill(0)
-      this.totalQueries = 0
+      this.queriesInCurrentPeriod = 0
       this.periodStartMs = nowMs
     }
     const mixed = Math.imul(a0 ^ Math.imul(a1, 0x85ebca6b) ^ Math.imul(a2, 0xc2b2ae35) ^ a3, 0x9e3779b1)
     const bucket = mixed >>> 24
-    if (this.totalQueries >= this.totalLimit || this.queriesPerBucket[bucket]! >= this.perAddressLimit)
+    if (
+      this.queriesInCurrentPeriod >= this.maxTotalPerSecond ||
+      this.queriesPerBucket[bucket]! >= this.maxPerAddressPerSecond
+    )
       return false
     this.queriesPerBucket[bucket]!++
-    this.totalQueries++
+    this.queriesInCurrentPeriod++
     return true
   }
 }

@@ -12,130 +12,130 @@ export type ReplicaState = {
   readonly clusterId: string
   readonly isLeader: boolean
   /** Name of the leader, or '' if none is known. */
-  readonly leader: string
+  readonly leaderName: string
   /** Member names, sorted. */
-  readonly members: readonly string[]
+  readonly memberNames: readonly string[]
   /** The replica's `--id`, or 0 if it is not known yet. */
-  readonly number: number
-  /** The replica's announce ports. */
+  readonly shortMemberId: number
+  /** The replica's port for UDP announces. */
   readonly udpPort: number
   readonly httpPort: number
   /** Listen addresses. 0.0.0.0 and :: mean all addresses of that family. */
-  readonly hosts: readonly string[]
+  readonly listenAddresses: readonly string[]
   /** True if the cluster accepts peers from Local Service Discovery (BEP 14). */
-  readonly lsd: boolean
+  readonly isLsdEnabled: boolean
 }
 
 /** Interval between status requests to the replica while its state is known. */
-const STATUS_POLL_MS = 5000
-const POLL_UNKNOWN_MS = 1000
+const STATUS_POLL_INTERVAL_MS = 5000
+const POLL_WHILE_STATE_UNKNOWN_MS = 1000
 /**
  * Polling interval after an authentication failure, slow enough to stay under the invalid token rate limit.
  */
-const POLL_REJECTED_MS = 15_000
+const POLL_AFTER_AUTH_FAILURE_MS = 15_000
 const STATUS_TIMEOUT_MS = 2000
 /** The replica counts as down after this long without a response. */
-const DOWN_AFTER_MS = 12_000
+const REPLICA_DOWN_AFTER_MS = 12_000
 
 export class ReplicaStatePoller {
   /** The replica's state, or null if it is unknown. */
   state: ReplicaState | null = null
   /** Why the replica's state is unknown, or '' if it is known. */
-  error = "the replica's status has not been requested yet"
-  private readonly url: string
-  private readonly keys: () => readonly string[]
+  unknownStateReason = "the replica's status has not been requested yet"
+  private readonly controlApiUrl: string
+  private readonly networkKeys: () => readonly string[]
   private readonly onChange: () => void
-  private client: { readonly keys: readonly string[]; readonly client: ClusterClient } | null = null
-  private lastSeenMs = Number.NEGATIVE_INFINITY
-  private tokenRejected = false
-  private timer: NodeJS.Timeout | undefined
-  private readonly stopping = new AbortController()
+  private client: { readonly networkKeys: readonly string[]; readonly client: ClusterClient } | null = null
+  private lastStatusReceivedAtMs = Number.NEGATIVE_INFINITY
+  private wasAuthTokenRejected = false
+  private nextPollTimer: NodeJS.Timeout | undefined
+  private readonly stopController = new AbortController()
 
   /** `onChange` is called whenever the state or the error changes. */
   constructor(control: Endpoint, keys: () => readonly string[], onChange: () => void) {
-    this.url = `http://${formatEndpoint(control)}`
-    this.keys = keys
+    this.controlApiUrl = `http://${formatEndpoint(control)}`
+    this.networkKeys = keys
     this.onChange = onChange
   }
 
   /** Polls now and keeps polling until `stop` is called. */
-  async run(): Promise<void> {
-    const before = JSON.stringify([this.state, this.error])
+  async pollUntilStopped(): Promise<void> {
+    const before = JSON.stringify([this.state, this.unknownStateReason])
     await this.poll()
-    if (this.stopping.signal.aborted) return
-    const pauseMs = this.tokenRejected
-      ? POLL_REJECTED_MS
+    if (this.stopController.signal.aborted) return
+    const pauseMs = this.wasAuthTokenRejected
+      ? POLL_AFTER_AUTH_FAILURE_MS
       : this.state === null
-        ? POLL_UNKNOWN_MS
-        : STATUS_POLL_MS
-    this.timer = setTimeout(() => void this.run(), pauseMs)
-    if (JSON.stringify([this.state, this.error]) !== before) this.onChange()
+        ? POLL_WHILE_STATE_UNKNOWN_MS
+        : STATUS_POLL_INTERVAL_MS
+    this.nextPollTimer = setTimeout(() => void this.pollUntilStopped(), pauseMs)
+    if (JSON.stringify([this.state, this.unknownStateReason]) !== before) this.onChange()
   }
 
   stop(): void {
-    this.stopping.abort()
-    clearTimeout(this.timer)
+    this.stopController.abort()
+    clearTimeout(this.nextPollTimer)
   }
 
   private async poll(): Promise<void> {
-    const keys = this.keys()
-    if (this.client?.keys !== keys)
-      this.client = { keys, client: clusterClient(this.url, keys.map(controlToken)) }
-    this.tokenRejected = false
-    const options = { timeoutMs: STATUS_TIMEOUT_MS, signal: this.stopping.signal }
+    const networkKeys = this.networkKeys()
+    if (this.client?.networkKeys !== networkKeys)
+      this.client = { networkKeys, client: clusterClient(this.controlApiUrl, networkKeys.map(controlToken)) }
+    this.wasAuthTokenRejected = false
+    const options = { timeoutMs: STATUS_TIMEOUT_MS, signal: this.stopController.signal }
     const found =
-      keys.length === 0
+      networkKeys.length === 0
         ? 'the network key is not available yet'
         : await this.client.client
             .status({}, options)
-            .then(stateOf, (error: unknown) => this.describeFailure(error))
+            .then(replicaStateFromStatus, (error: unknown) => this.describeFailure(error))
     if (found === null) return
     this.state = typeof found === 'string' ? null : found
-    this.error = typeof found === 'string' ? found : ''
-    if (typeof found !== 'string') this.lastSeenMs = performance.now()
+    this.unknownStateReason = typeof found === 'string' ? found : ''
+    if (typeof found !== 'string') this.lastStatusReceivedAtMs = performance.now()
   }
 
   /**
-   * Describes a failed poll. Returns null if the last response is less than DOWN_AFTER_MS old, since the
+   * Describes a failed poll. Returns null if the last response is recent, since the
    * replica may just be busy.
    */
   private describeFailure(error: unknown): string | null {
-    this.tokenRejected = ConnectError.from(error).code === Code.Unauthenticated
-    if (this.tokenRejected)
-      return `the replica at ${this.url} uses a different network key; set --network-key-file to that key`
-    return performance.now() - this.lastSeenMs < DOWN_AFTER_MS
+    this.wasAuthTokenRejected = ConnectError.from(error).code === Code.Unauthenticated
+    if (this.wasAuthTokenRejected)
+      return `the replica at ${this.controlApiUrl} uses a different network key; set --network-key-file to that key`
+    return performance.now() - this.lastStatusReceivedAtMs < REPLICA_DOWN_AFTER_MS
       ? null
-      : `no response from the replica's control API at ${this.url}`
+      : `no response from the replica's control API at ${this.controlApiUrl}`
   }
 }
 
 /**
  * Extracts the state from a status response. Returns an error message if the replica is not a cluster member.
  */
-function stateOf({
+function replicaStateFromStatus({
   name,
   raft,
   bootstrapPendingReason,
   udpPort,
   httpPort,
-  hosts,
-  lsd,
+  hosts: listenAddresses,
+  lsd: isLsdEnabled,
 }: StatusResponse): ReplicaState | string {
   if (raft === undefined) return `the replica is not a cluster member yet: ${bootstrapPendingReason}`
   if (raft.removed !== '') return `the replica was removed from its cluster: ${raft.removed}`
-  const { clusterId, role, leaderName: leader } = raft
-  const members = raft.members.map((member) => member.name).sort()
-  const number = raft.members.find(({ id }) => id === raft.memberId)?.number ?? 0
+  const { clusterId, role, leaderName } = raft
+  const memberNames = raft.members.map((member) => member.name).sort()
+  const shortMemberId = raft.members.find(({ id }) => id === raft.memberId)?.number ?? 0
   return {
     name,
     clusterId,
     isLeader: role === Role.LEADER,
-    leader,
-    members,
-    number,
+    leaderName,
+    memberNames,
+    shortMemberId,
     udpPort,
     httpPort,
-    hosts,
-    lsd,
+    listenAddresses,
+    isLsdEnabled,
   }
 }

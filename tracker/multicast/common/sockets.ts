@@ -5,18 +5,18 @@
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { BatchSocket } from '../../frontend/udp/socket/mmsg.ts'
-import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../../frontend/udp/socket/slots.ts'
+import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '../../frontend/udp/socket/slots.ts'
 import {
   allocatePinned,
   bind,
   clockGettime,
   close,
-  errorName,
   getsockname,
+  lastErrnoName,
   setsockopt,
   socket,
 } from '../../native/libc.ts'
-import type { Link } from './links.ts'
+import type { NetworkInterface } from './links.ts'
 
 const SOCK_DGRAM = 2
 const SOCK_CLOEXEC = 0o2000000
@@ -42,57 +42,58 @@ const IPV6_MULTICAST_ALL = 29
 /** Requested receive buffer size for each socket. */
 const RECEIVE_BUFFER_BYTES = 1 << 20
 /** Maximum number of datagrams that one system call sends or receives. */
-const BATCH_SIZE = 32
+const DATAGRAMS_PER_SYSCALL = 32
 
-const { words: scratch, address: scratchAddress } = allocatePinned()
-const scratchBytes = new Uint8Array(scratch.buffer)
+const { words: syscallScratchWords, address: scratchAddress } = allocatePinned()
+const syscallScratchBytes = new Uint8Array(syscallScratchWords.buffer)
 
 /** A socket could not be opened. The message names the failed step and the errno. */
 export class SocketError extends Error {}
 
 class SocketBuilder {
   readonly fd: number
-  readonly description: string
+  readonly labelForErrors: string
 
   constructor(family: 4 | 6, description: string) {
-    this.description = description
+    this.labelForErrors = description
     this.fd = socket(family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0) as number
-    if (this.fd < 0) this.fail('socket')
+    if (this.fd < 0) this.closeAndThrow('socket')
   }
 
   /** Sets a socket option whose value is one or more 32-bit words. */
   setOption(level: number, option: number, name: string, ...words: readonly number[]): void {
-    scratch.set(words)
-    if (setsockopt(this.fd, level, option, scratchAddress, words.length * 4) !== 0) this.fail(name)
+    syscallScratchWords.set(words)
+    if (setsockopt(this.fd, level, option, scratchAddress, words.length * 4) !== 0) this.closeAndThrow(name)
   }
 
   setTextOption(level: number, option: number, name: string, text: string): void {
     const bytes = new TextEncoder().encode(text)
-    scratchBytes.set(bytes)
-    if (setsockopt(this.fd, level, option, scratchAddress, bytes.length) !== 0) this.fail(name)
+    syscallScratchBytes.set(bytes)
+    if (setsockopt(this.fd, level, option, scratchAddress, bytes.length) !== 0) this.closeAndThrow(name)
   }
 
   /** Binds the socket and returns its port. */
   bind(family: 4 | 6, { host, port }: Endpoint): number {
-    scratch.fill(0, 0, ADDRESS_WORDS)
-    putEndpoint(scratch, 0, { host, port })
-    if (bind(this.fd, scratchAddress, family === 4 ? 16 : 28) !== 0) this.fail(`bind to ${host} port ${port}`)
-    scratch[16] = 28
+    syscallScratchWords.fill(0, 0, SOCKADDR_WORDS)
+    writeSockaddr(syscallScratchWords, 0, { host, port })
+    if (bind(this.fd, scratchAddress, family === 4 ? 16 : 28) !== 0)
+      this.closeAndThrow(`bind to ${host} port ${port}`)
+    syscallScratchWords[16] = 28
     getsockname(this.fd, scratchAddress, scratchAddress + 64)
-    return (scratchBytes[2]! << 8) | scratchBytes[3]!
+    return (syscallScratchBytes[2]! << 8) | syscallScratchBytes[3]!
   }
 
-  fail(step: string): never {
-    const error = new SocketError(`${this.description}: ${step} failed with ${errorName()}`)
+  closeAndThrow(step: string): never {
+    const error = new SocketError(`${this.labelForErrors}: ${step} failed with ${lastErrnoName()}`)
     if (this.fd >= 0) close(this.fd)
     throw error
   }
 }
 
 /** Writes a host and port as a sockaddr into the 8 words from `words[at]` (see udp/socket/slots.ts). */
-export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpoint, scope = 0): void {
+export function writeSockaddr(words: Int32Array, at: number, { host, port }: Endpoint, scope = 0): void {
   const raw4 = parseIPv4(host)
-  const bytes = new Uint8Array(words.buffer, words.byteOffset + at * 4, ADDRESS_WORDS * 4)
+  const bytes = new Uint8Array(words.buffer, words.byteOffset + at * 4, SOCKADDR_WORDS * 4)
   words[at] = raw4 === null ? AF_INET6 : AF_INET
   bytes[2] = port >>> 8
   bytes[3] = port & 0xff
@@ -100,22 +101,28 @@ export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpo
   if (raw4 === null) words[at + 6] = scope
 }
 
-/** Opens a batch socket that has joined a group on one link, with receive timestamps and a TTL of 1. */
-export function openGroupSocket(link: Link, group: Endpoint, maxResponseBytes: number): BatchSocket {
-  const fd = openGroupFd(link, group, 1)
+/**
+ * Opens a batch socket that has joined a multicast group on one interface, with timestamps and a TTL of 1.
+ */
+export function openMulticastBatchSocket(
+  link: NetworkInterface,
+  group: Endpoint,
+  maxResponseBytes: number,
+): BatchSocket {
+  const fd = openMulticastSocketFd(link, group, 1)
   const family = group.host.includes(':') ? 6 : 4
-  const boxes = { batch: BATCH_SIZE, maxResponseBytes }
-  return new BatchSocket(fd, family, group.port, { received: true, sent: false }, boxes)
+  const boxes = { maxBatchSize: DATAGRAMS_PER_SYSCALL, maxResponseBytes }
+  return new BatchSocket(fd, family, group.port, { onReceivedDatagrams: true, onSentDatagrams: false }, boxes)
 }
 
 /**
- * Opens a socket that has joined a group on one link, and returns its file descriptor. `hops` is the TTL of
- * outgoing datagrams.
+ * Opens a socket that has joined a multicast group on one interface, and returns its file descriptor. `hops`
+ * is the TTL of outgoing datagrams.
  */
-export function openGroupFd(link: Link, group: Endpoint, hops: number): number {
+export function openMulticastSocketFd(link: NetworkInterface, group: Endpoint, hops: number): number {
   const family = group.host.includes(':') ? 6 : 4
   const builder = new SocketBuilder(family, `group ${group.host} on ${link.name}`)
-  // Other processes on this machine may join the group too. Each gets every datagram.
+  // Other processes on this machine may join the multicast group too. Each gets every datagram.
   builder.setOption(SOL_SOCKET, SO_REUSEADDR, 'SO_REUSEADDR', 1)
   builder.setTextOption(SOL_SOCKET, SO_BINDTODEVICE, 'SO_BINDTODEVICE', link.name)
   builder.setOption(SOL_SOCKET, SO_TIMESTAMPNS, 'SO_TIMESTAMPNS', 1)
@@ -146,20 +153,27 @@ export function openGroupFd(link: Link, group: Endpoint, hops: number): number {
 export function openReplicaSocket(
   replica: Endpoint,
   requestBytes: number,
-  receiveBytes: number,
+  maxDatagramBytes: number,
 ): BatchSocket {
   const family = replica.host.includes(':') ? 6 : 4
   const builder = new SocketBuilder(family, 'socket to the replica')
   builder.setOption(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', RECEIVE_BUFFER_BYTES)
   const port = builder.bind(family, { host: family === 4 ? '0.0.0.0' : '::', port: 0 })
-  const boxes = { batch: BATCH_SIZE, maxResponseBytes: requestBytes, receiveBytes }
-  const socket = new BatchSocket(builder.fd, family, port, { received: false, sent: false }, boxes)
-  for (let o = 0; o < BATCH_SIZE; o++) putEndpoint(socket.outbox.to, o * ADDRESS_WORDS, replica)
+  const boxes = { maxBatchSize: DATAGRAMS_PER_SYSCALL, maxResponseBytes: requestBytes, maxDatagramBytes }
+  const socket = new BatchSocket(
+    builder.fd,
+    family,
+    port,
+    { onReceivedDatagrams: false, onSentDatagrams: false },
+    boxes,
+  )
+  for (let o = 0; o < DATAGRAMS_PER_SYSCALL; o++)
+    writeSockaddr(socket.outbox.recipients, o * SOCKADDR_WORDS, replica)
   return socket
 }
 
 /** Scratch memory for one struct timespec (four 32-bit words) per clock. */
-const clocks = allocatePinned()
+const timespecScratchMemory = allocatePinned()
 const CLOCK_REALTIME = 0
 const CLOCK_MONOTONIC = 1
 
@@ -167,24 +181,25 @@ const CLOCK_MONOTONIC = 1
  * Reads the real-time and monotonic clocks in milliseconds. Receive timestamps use the former, and the
  * replica uses the latter.
  */
-export class Clocks {
-  realMs = 0
+export class SystemClocks {
+  wallClockMs = 0
   monotonicMs = 0
 
-  read(): void {
-    const { words, address } = clocks
+  readClocks(): void {
+    const { words, address } = timespecScratchMemory
     clockGettime(CLOCK_REALTIME, address)
     clockGettime(CLOCK_MONOTONIC, address + 16)
-    this.realMs = secondsAt(words, 0) * 1000 + words[2]! / 1e6
-    this.monotonicMs = secondsAt(words, 4) * 1000 + words[6]! / 1e6
+    this.wallClockMs = readTimespecSeconds(words, 0) * 1000 + words[2]! / 1e6
+    this.monotonicMs = readTimespecSeconds(words, 4) * 1000 + words[6]! / 1e6
   }
 }
 
 /** Reads the 64-bit seconds field of a struct timespec. Its upper half is nonzero from 2106 on. */
-const secondsAt = (words: Int32Array, at: number): number => (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
+const readTimespecSeconds = (words: Int32Array, at: number): number =>
+  (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
 
 /** Returns the milliseconds since datagram `i` arrived, by the real-time clock. */
-export function ageMs({ inbox }: BatchSocket, i: number, { realMs }: Clocks): number {
-  const at = i * inbox.controlWords + 4
-  return realMs - (secondsAt(inbox.control, at) * 1000 + inbox.control[at + 2]! / 1e6)
+export function datagramAgeMs({ inbox }: BatchSocket, i: number, { wallClockMs }: SystemClocks): number {
+  const at = i * inbox.pktinfoWords + 4
+  return wallClockMs - (readTimespecSeconds(inbox.pktinfo, at) * 1000 + inbox.pktinfo[at + 2]! / 1e6)
 }

@@ -3,28 +3,28 @@
 // leader's response is used.
 
 import type { Endpoint } from '@skep/cli/options/values.ts'
-import { type DiscoveredCluster, queryLinks } from '../common/discovery-client.ts'
-import type { Link } from '../common/links.ts'
-import { browseLinks } from '../dns-sd/browsing.ts'
+import { type DiscoveredCluster, discoverClustersByMulticast } from '../common/discovery-client.ts'
+import type { NetworkInterface } from '../common/links.ts'
+import { discoverTrackersByMdns } from '../dns-sd/browsing.ts'
 
 /** Once the multicast query or mDNS has found a tracker, the other method gets this much more time. */
-const WAIT_FOR_OTHER_METHOD_MS = 500
+const WAIT_FOR_SLOWER_DISCOVERY_MS = 500
 
-/** Returns the trackers found within `timeoutMs`, possibly none. Rejects if no link can send. */
+/** Returns the trackers found within `timeoutMs`, possibly none. Rejects if no interface can send. */
 export async function discoverTrackers(
-  links: readonly Link[],
+  links: readonly NetworkInterface[],
   groups: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
   timeoutMs: number,
 ): Promise<DiscoveredCluster[]> {
   const signal = new AbortController()
   let timer: NodeJS.Timeout | undefined
   const then = (found: DiscoveredCluster[]): DiscoveredCluster[] => {
-    if (found.length > 0) timer ??= setTimeout(() => signal.abort(), WAIT_FOR_OTHER_METHOD_MS)
+    if (found.length > 0) timer ??= setTimeout(() => signal.abort(), WAIT_FOR_SLOWER_DISCOVERY_MS)
     return found
   }
   const methods = [
-    queryLinks(links, groups, timeoutMs, signal.signal),
-    browseLinks(links, timeoutMs, signal.signal),
+    discoverClustersByMulticast(links, groups, timeoutMs, signal.signal),
+    discoverTrackersByMdns(links, timeoutMs, signal.signal),
   ]
   const [queried, browsed] = await Promise.allSettled(methods.map((method) => method.then(then)))
   clearTimeout(timer)

@@ -5,70 +5,76 @@
 import type { Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
-import type { Counts } from '../common/counters.ts'
-import { groupsOnLink, type Link } from '../common/links.ts'
-import { openLocalSocket } from '../common/local-socket.ts'
+import type { SidecarEventCounts } from '../common/counters.ts'
+import { groupsForInterfaceFamilies, type NetworkInterface } from '../common/links.ts'
+import { openLanMulticastSocket } from '../common/local-socket.ts'
 import type { ReplicaState } from '../common/replica-state.ts'
 import { type Advertisement, advertisementOf, MDNS_GROUPS } from './records.ts'
-import { type MdnsOutput, Responder } from './responder.ts'
+import { type OutgoingMdnsMessage, Responder } from './responder.ts'
 
 /**
  * IP TTL of 255, which older queriers check to verify that a packet came from the local link (RFC 6762,
  * section 11).
  */
-const HOP_LIMIT = 255
+const MDNS_IP_TTL = 255
 /** Retry interval after a socket failed to open. */
-const SOCKET_RETRY_MS = 10_000
+const SOCKET_OPEN_RETRY_MS = 10_000
 
-class LinkAdvertiser {
-  private readonly link: Link
-  private readonly group: Endpoint
-  private readonly counts: Counts
+class InterfaceMdnsAdvertiser {
+  private readonly networkInterface: NetworkInterface
+  private readonly multicastGroup: Endpoint
+  private readonly eventCounts: SidecarEventCounts
   private readonly responder = new Responder(Math.random)
   private socket: Socket | null = null
-  private timer: NodeJS.Timeout | undefined
-  private advertisedText = ''
+  private sendOrReopenTimer: NodeJS.Timeout | undefined
+  private lastAdvertisementJson = ''
 
-  constructor(link: Link, group: Endpoint, counts: Counts) {
-    this.counts = counts
-    this.link = link
-    this.group = group
-    this.open()
+  constructor(link: NetworkInterface, group: Endpoint, counts: SidecarEventCounts) {
+    this.eventCounts = counts
+    this.networkInterface = link
+    this.multicastGroup = group
+    this.openSocket()
   }
 
-  private open(): void {
+  private openSocket(): void {
     try {
-      this.socket = openLocalSocket(this.link, this.group, HOP_LIMIT, this.counts, (bytes, from) => {
-        const message = decodeDns(bytes)
-        if (message !== null) this.send(this.responder.receive({ message, ...from }, performance.now()))
-      })
+      this.socket = openLanMulticastSocket(
+        this.networkInterface,
+        this.multicastGroup,
+        MDNS_IP_TTL,
+        this.eventCounts,
+        (bytes, from) => {
+          const message = decodeDns(bytes)
+          if (message !== null) this.send(this.responder.receive({ message, ...from }, performance.now()))
+        },
+      )
       this.send([])
     } catch {
-      this.timer = setTimeout(() => this.open(), SOCKET_RETRY_MS)
+      this.sendOrReopenTimer = setTimeout(() => this.openSocket(), SOCKET_OPEN_RETRY_MS)
     }
   }
 
   advertise(advertisement: Advertisement): void {
     const text = JSON.stringify(advertisement)
-    if (text === this.advertisedText) return
-    this.advertisedText = text
+    if (text === this.lastAdvertisementJson) return
+    this.lastAdvertisementJson = text
     this.send(this.responder.advertise(advertisement, performance.now()))
   }
 
   /** Sends the messages and sets a timer for the mDNS responder's next scheduled message. */
-  private send(current: readonly MdnsOutput[]): Promise<unknown> {
-    const { socket, group, responder } = this
+  private send(current: readonly OutgoingMdnsMessage[]): Promise<unknown> {
+    const { socket, multicastGroup, responder } = this
     if (socket === null) return Promise.resolve()
     const sent = current.map(({ message, to }) => {
-      const [port, host] = to === null ? [group.port, group.host] : [to.port, to.address]
+      const [port, host] = to === null ? [multicastGroup.port, multicastGroup.host] : [to.port, to.address]
       // Send errors are ignored, because queriers retry.
       return new Promise<void>((done) => socket.send(encodeDns(message), port, host, () => done()))
     })
-    clearTimeout(this.timer)
-    const next = responder.nextMs
+    clearTimeout(this.sendOrReopenTimer)
+    const next = responder.nextSendDueAtMs
     if (next < Number.POSITIVE_INFINITY)
-      this.timer = setTimeout(
-        () => this.send(responder.tick(performance.now())),
+      this.sendOrReopenTimer = setTimeout(
+        () => this.send(responder.takeDueMessages(performance.now())),
         Math.max(1, next - performance.now()),
       )
     return Promise.all(sent)
@@ -76,32 +82,33 @@ class LinkAdvertiser {
 
   async close(): Promise<void> {
     await this.send(this.responder.advertise(null, performance.now()))
-    clearTimeout(this.timer)
+    clearTimeout(this.sendOrReopenTimer)
     this.socket?.close()
   }
 }
 
-export class Advertiser {
-  /** Advertisers by link and group. */
-  private readonly advertisers = new Map<string, LinkAdvertiser>()
-  private readonly counts: Counts
+export class MdnsAdvertiser {
+  /** The mDNS advertisers, by network interface and multicast group. */
+  private readonly advertisers = new Map<string, InterfaceMdnsAdvertiser>()
+  private readonly eventCounts: SidecarEventCounts
 
-  constructor(counts: Counts) {
-    this.counts = counts
+  constructor(counts: SidecarEventCounts) {
+    this.eventCounts = counts
   }
 
   /**
    * Updates the mDNS advertisements on `links`. A null `state` means that the replica is down, and goodbye
    * packets are sent.
    */
-  serve(links: readonly Link[], state: ReplicaState | null): void {
+  updateAdvertisements(links: readonly NetworkInterface[], state: ReplicaState | null): void {
     const before = new Set(this.advertisers.keys())
     for (const link of state === null ? [] : links) {
       const advertisement = advertisementOf(state!, link)
       if (advertisement === null) continue
-      for (const group of groupsOnLink(link, MDNS_GROUPS)) {
+      for (const group of groupsForInterfaceFamilies(link, MDNS_GROUPS)) {
         const key = JSON.stringify([link, group.host])
-        const advertiser = this.advertisers.get(key) ?? new LinkAdvertiser(link, group, this.counts)
+        const advertiser =
+          this.advertisers.get(key) ?? new InterfaceMdnsAdvertiser(link, group, this.eventCounts)
         this.advertisers.set(key, advertiser)
         before.delete(key)
         advertiser.advertise(advertisement)

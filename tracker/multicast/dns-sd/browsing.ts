@@ -8,23 +8,24 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
 import { isAnnounceUrl, isClusterId, isValidName } from '@skep/wire/tracker/discovery.ts'
 import { type DiscoveredCluster, openQuerySocket } from '../common/discovery-client.ts'
-import { groupsOnLink, type Link } from '../common/links.ts'
+import { groupsForInterfaceFamilies, type NetworkInterface } from '../common/links.ts'
 import { MDNS_GROUPS, SKEP_SERVICE_TYPE, TRACKER_SERVICE_TYPE } from './records.ts'
-import { type NamedService, ServiceResolver } from './resolver.ts'
+import { type ResolvedService, ServiceResolver } from './resolver.ts'
 
 /** Interval at which an unanswered mDNS query is resent. */
-const RETRANSMIT_MS = 1000
+const QUERY_RETRANSMIT_INTERVAL_MS = 1000
 /** How long to wait for more responses after the last new record. */
-const QUIET_PERIOD_MS = 300
+const WAIT_FOR_MORE_RECORDS_MS = 300
 /** Maximum number of times that one search waits for mDNS responses and then queries again. */
 const MAX_QUERY_ROUNDS = 20
 const SERVICE_TYPES = [`${SKEP_SERVICE_TYPE}.local`, `${TRACKER_SERVICE_TYPE}.local`]
 
 /**
- * Returns the trackers found within `timeoutMs` or until `stopSignal` aborts. Rejects if no link can send.
+ * Returns the trackers found within `timeoutMs` or until `stopSignal` aborts. Rejects if it cannot send at
+ * all.
  */
-export async function browseLinks(
-  links: readonly Link[],
+export async function discoverTrackersByMdns(
+  links: readonly NetworkInterface[],
   timeoutMs: number,
   stopSignal = new AbortController().signal,
 ): Promise<DiscoveredCluster[]> {
@@ -38,7 +39,9 @@ export async function browseLinks(
     from.add(address)
     newRecord.abort()
   }
-  const targets = links.flatMap((link) => groupsOnLink(link, MDNS_GROUPS).map((group) => ({ link, group })))
+  const targets = links.flatMap((link) =>
+    groupsForInterfaceFamilies(link, MDNS_GROUPS).map((group) => ({ link, group })),
+  )
   const opened = await Promise.allSettled(
     targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
@@ -50,7 +53,8 @@ export async function browseLinks(
   }
   try {
     const failure = opened.find((item) => item.status === 'rejected')
-    if (sockets.length === 0) throw failure?.reason ?? new Error('no interface has an address')
+    if (sockets.length === 0)
+      throw failure?.reason ?? new Error('no network interface has an IP address for multicast')
     const until = performance.now() + timeoutMs
     const services = SERVICE_TYPES.map((name): Question => ({ name, type: 'PTR', unicast: false }))
     query(services)
@@ -59,43 +63,47 @@ export async function browseLinks(
       round < MAX_QUERY_ROUNDS && !stopSignal.aborted && performance.now() < until;
       round++
     ) {
-      const complete = resolver.services().length > 0 && resolver.missingQuestions().length === 0
-      const longest = Math.min(complete ? QUIET_PERIOD_MS : RETRANSMIT_MS, until - performance.now())
+      const complete =
+        resolver.resolvedServices().length > 0 && resolver.questionsForMissingRecords().length === 0
+      const longest = Math.min(
+        complete ? WAIT_FOR_MORE_RECORDS_MS : QUERY_RETRANSMIT_INTERVAL_MS,
+        until - performance.now(),
+      )
       newRecord = new AbortController()
       const signal = AbortSignal.any([newRecord.signal, stopSignal])
       const quiet = await wait(longest, true, { signal }).catch(() => false)
       if (quiet && complete) break
-      const missing = resolver.missingQuestions()
+      const missing = resolver.questionsForMissingRecords()
       if (missing.length > 0) query(missing)
       else if (quiet) query(services)
     }
   } finally {
     for (const { socket } of sockets) socket.close()
   }
-  return groupByCluster(resolver.services(), [...from])
+  return groupByCluster(resolver.resolvedServices(), [...from])
 }
 
 /** Groups Skep replicas by cluster. Other trackers are returned individually, with an empty cluster ID. */
 export function groupByCluster(
-  services: readonly NamedService[],
+  services: readonly ResolvedService[],
   from: readonly string[],
 ): DiscoveredCluster[] {
   const clusters = new Map<string, { members: Set<string>; urls: Set<string> }>()
   const others: DiscoveredCluster[] = []
-  for (const { txt, instance, type, addresses, port } of services) {
-    const cluster = txt.get('cluster') ?? ''
-    const name = txt.get('name') ?? ''
+  for (const { txtAttributes, serviceInstanceName, type, addresses, port } of services) {
+    const cluster = txtAttributes.get('cluster') ?? ''
+    const name = txtAttributes.get('name') ?? ''
     if (isClusterId(cluster) && isValidName(name)) {
       const known = clusters.get(cluster) ?? { members: new Set(), urls: new Set() }
       clusters.set(cluster, known)
       known.members.add(name)
       for (const key of ['udp', 'udp6', 'http', 'http6'])
-        if (isAnnounceUrl(txt.get(key) ?? '')) known.urls.add(txt.get(key)!)
+        if (isAnnounceUrl(txtAttributes.get(key) ?? '')) known.urls.add(txtAttributes.get(key)!)
     } else if (type === SERVICE_TYPES[1]) {
       const urls = addresses
         .filter((address) => !address.startsWith('fe80:'))
         .map((address) => `udp://${address.includes(':') ? `[${address}]` : address}:${port}/announce`)
-      const plain = instance.replace(/[^\w .:()-]/g, '?')
+      const plain = serviceInstanceName.replace(/[^\w .:()-]/g, '?')
       if (urls.length > 0)
         others.push({
           cluster: '',

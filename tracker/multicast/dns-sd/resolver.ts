@@ -11,35 +11,35 @@ import {
 } from '@skep/wire/net/dns.ts'
 import { sameRecord } from './records.ts'
 
-export type NamedService = {
+export type ResolvedService = {
   /** Service type, such as _skep._tcp.local. */
   readonly type: string
-  readonly instance: string
+  readonly serviceInstanceName: string
   readonly port: number
   readonly addresses: readonly string[]
   /** TXT attributes by key. If a key repeats, the first value wins. */
-  readonly txt: ReadonlyMap<string, string>
+  readonly txtAttributes: ReadonlyMap<string, string>
 }
 
-const MAX_RECORDS = 1024
+const MAX_STORED_DNS_RECORDS = 1024
 
 export class ServiceResolver {
-  private readonly types: readonly string[]
+  private readonly browsedServiceTypes: readonly string[]
   private readonly records: DnsRecord[] = []
 
   constructor(types: readonly string[]) {
-    this.types = types
+    this.browsedServiceTypes = types
   }
 
   /** Stores a response's records. Returns true if any of them was new. */
-  addResponse({ response, answers, additionals }: DnsMessage): boolean {
-    if (!response) return false
+  addResponse({ response: dnsResponseWith, answers, additionals }: DnsMessage): boolean {
+    if (!dnsResponseWith) return false
     const before = this.records.length
     for (const record of [...answers, ...additionals])
       if (
         ['PTR', 'SRV', 'TXT', 'A', 'AAAA'].includes(record.type) &&
         record.ttlSeconds > 0 &&
-        this.records.length < MAX_RECORDS &&
+        this.records.length < MAX_STORED_DNS_RECORDS &&
         !this.records.some((known) => sameRecord(known, record))
       )
         this.records.push(record)
@@ -47,9 +47,9 @@ export class ServiceResolver {
   }
 
   /** Returns the questions needed to resolve the known service instances. */
-  missingQuestions(): Question[] {
+  questionsForMissingRecords(): Question[] {
     const question = (name: string, type: string): Question => ({ name, type, unicast: false })
-    return this.instances().flatMap(({ target }) => {
+    return this.instancePtrRecords().flatMap(({ target }) => {
       const [srv] = this.recordsOf('SRV', target)
       if (srv === undefined) return [question(target, 'SRV'), question(target, 'TXT')]
       return this.addressesOf(srv.target).length > 0
@@ -59,8 +59,8 @@ export class ServiceResolver {
   }
 
   /** Returns the services whose port and address are known. */
-  services(): NamedService[] {
-    return this.instances().flatMap(({ name: type, target }) => {
+  resolvedServices(): ResolvedService[] {
+    return this.instancePtrRecords().flatMap(({ name: type, target }) => {
       const [srv] = this.recordsOf('SRV', target)
       const addresses = srv === undefined ? [] : this.addressesOf(srv.target)
       if (addresses.length === 0) return []
@@ -70,14 +70,14 @@ export class ServiceResolver {
         type,
         port: srv!.port,
         addresses,
-        instance: labelsOf(target)[0] ?? '',
-        txt: new Map(texts.toReversed().map(([key, value]) => [key.toLowerCase(), value ?? ''])),
+        serviceInstanceName: labelsOf(target)[0] ?? '',
+        txtAttributes: new Map(texts.toReversed().map(([key, value]) => [key.toLowerCase(), value ?? ''])),
       }
     })
   }
 
-  private instances(): (DnsRecord & { readonly type: 'PTR' })[] {
-    return this.types.flatMap((type) => this.recordsOf('PTR', type))
+  private instancePtrRecords(): (DnsRecord & { readonly type: 'PTR' })[] {
+    return this.browsedServiceTypes.flatMap((type) => this.recordsOf('PTR', type))
   }
 
   private recordsOf<T extends RecordData['type']>(

@@ -7,33 +7,33 @@ import { runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { type DnsMessage, type DnsRecord, decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
 import type { Advertisement } from './records.ts'
-import { type MdnsOutput, Responder } from './responder.ts'
+import { type OutgoingMdnsMessage, Responder } from './responder.ts'
 
-const replica = (name: string, port = 8168): Advertisement => ({
-  instance: name,
+const replicaAdvertisement = (name: string, port = 8168): Advertisement => ({
+  serviceInstanceName: name,
   host: name.toLowerCase(),
   addresses: ['10.0.0.1', 'fd00::1'],
-  services: [{ type: '_skep._tcp', port, txt: ['id=1'] }],
+  services: [{ type: '_skep._tcp', port, txtStrings: ['id=1'] }],
 })
 
-const dataOf = (record: DnsRecord): string => {
+const formatRecordData = (record: DnsRecord): string => {
   if (record.type === 'PTR') return record.target
   if (record.type === 'SRV') return `${record.port} ${record.target}`
   if (record.type === 'TXT') return record.strings.join(' ')
   if (record.type === 'NSEC') return `only ${record.types.join(' ')}`
   return record.type === 'OTHER' ? '' : record.address
 }
-const recordLine = (record: DnsRecord): string => {
+const formatRecordLine = (record: DnsRecord): string => {
   const ttl = record.ttlSeconds === 0 ? 'goodbye' : `${record.ttlSeconds}s`
-  return `${record.name} ${record.type} ${dataOf(record)} (${ttl}${record.flush ? ', cache-flush' : ''})`
+  return `${record.name} ${record.type} ${formatRecordData(record)} (${ttl}${record.flush ? ', cache-flush' : ''})`
 }
 
 /** Formats an outgoing message, after checking that its wire encoding can be decoded. */
-function formatOutput({ message, to }: MdnsOutput): string[] {
+function formatOutput({ message, to }: OutgoingMdnsMessage): string[] {
   const sent = decodeDns(encodeDns(message))
   assert.ok(sent !== null)
   const lines = (prefix: string, records: readonly DnsRecord[]): string[] =>
-    records.map((record) => `  ${prefix}${recordLine(record)}`)
+    records.map((record) => `  ${prefix}${formatRecordLine(record)}`)
   const query = message.questions.map(({ name, type }) => `  ${name} ${type}?`)
   return [
     `${to === null ? 'multicast' : `to ${to.address}:${to.port}`}${message.id === 0 ? '' : ` #${message.id}`}`,
@@ -52,7 +52,7 @@ function parseMessageText(text: string): DnsMessage {
   const questions: Question[] = []
   const answers: DnsRecord[] = []
   const authorities: DnsRecord[] = []
-  let response = false
+  let dnsResponseWith = false
   for (const line of text.split('\n').filter((item) => item !== '')) {
     const probe = line.startsWith('authority ')
     const [name, type, ...data] = line.replace('authority ', '').replace('known ', '').split(' ')
@@ -68,20 +68,29 @@ function parseMessageText(text: string): DnsMessage {
             : { ...head, type: 'A', address: data[0]! }
       if (probe) authorities.push(record)
       else answers.push(record)
-      response ||= !probe && !line.startsWith('known ')
+      dnsResponseWith ||= !probe && !line.startsWith('known ')
     }
   }
-  return { id: 7, response, truncated: false, questions, answers, authorities, additionals: [] }
+  return {
+    id: 7,
+    response: dnsResponseWith,
+    truncated: false,
+    questions,
+    answers,
+    authorities,
+    additionals: [],
+  }
 }
 
-test('probes, announces, defends and releases names, and responds to queries', async () => {
+test('the mDNS responder probes for, announces, defends and releases its names, and answers queries', async () => {
   let responder = new Responder(() => 0.5)
   let now = 0
   const run = (until: number): string[] => {
     const lines: string[] = []
-    for (; responder.nextMs <= until; ) {
-      now = Math.max(now, responder.nextMs)
-      for (const output of responder.tick(now)) lines.push(`${now} ms ${formatOutput(output).join('\n')}`)
+    for (; responder.nextSendDueAtMs <= until; ) {
+      now = Math.max(now, responder.nextSendDueAtMs)
+      for (const output of responder.takeDueMessages(now))
+        lines.push(`${now} ms ${formatOutput(output).join('\n')}`)
     }
     now = until
     return lines
@@ -106,7 +115,7 @@ test('probes, announces, defends and releases names, and responds to queries', a
             )
           : args[0] === undefined
             ? []
-            : responder.advertise(replica(args[0], Number(options.get('port') ?? 8168)), now)
+            : responder.advertise(replicaAdvertisement(args[0], Number(options.get('port') ?? 8168)), now)
     return [...output.map((item) => `${now} ms ${formatOutput(item).join('\n')}`), ...run(now + more)].join(
       '\n',
     )
@@ -116,7 +125,7 @@ test('probes, announces, defends and releases names, and responds to queries', a
 test('output stays bounded under a flood of queries and conflicts, and the responder recovers', () => {
   const random = new Random(7)
   const responder = new Responder(() => random.nextFraction())
-  responder.advertise(replica('R1'), 0)
+  responder.advertise(replicaAdvertisement('R1'), 0)
   let now = 0
   let output = 0
   const texts = [
@@ -132,12 +141,12 @@ test('output stays bounded under a flood of queries and conflicts, and the respo
       { message: parseMessageText(random.pick(texts)), address: '10.0.0.9', port },
       now,
     ).length
-    if (responder.nextMs <= now) output += responder.tick(now).length
+    if (responder.nextSendDueAtMs <= now) output += responder.takeDueMessages(now).length
   }
   // Over twenty seconds: at most fifty unicast responses per second, plus some multicast ones.
   assert.ok(output < 20 * 60, `${output} messages`)
-  for (; responder.nextMs < Number.POSITIVE_INFINITY; now = Math.max(now, responder.nextMs))
-    responder.tick(now)
+  for (; responder.nextSendDueAtMs < Number.POSITIVE_INFINITY; now = Math.max(now, responder.nextSendDueAtMs))
+    responder.takeDueMessages(now)
   const query = { message: parseMessageText('_skep._tcp.local PTR?'), address: '10.0.0.9', port: 4000 }
   assert.equal(responder.receive(query, now + 2000).length, 1)
 })

@@ -21,11 +21,11 @@ import {
   EVENT_STOPPED,
   encodeRequest,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import type { Counts } from '../common/counters.ts'
-import { groupsOnLink, type Link } from '../common/links.ts'
-import { openLocalSocket } from '../common/local-socket.ts'
+import type { SidecarEventCounts } from '../common/counters.ts'
+import { groupsForInterfaceFamilies, type NetworkInterface } from '../common/links.ts'
+import { openLanMulticastSocket } from '../common/local-socket.ts'
 import type { ReplicaState } from '../common/replica-state.ts'
-import type { Clocks } from '../common/sockets.ts'
+import type { SystemClocks } from '../common/sockets.ts'
 import { LsdPeerCache, type PeerWithSwarms } from './peer-cache.ts'
 
 const LSD_GROUPS = {
@@ -41,69 +41,69 @@ const PEER_ID_PREFIX = '-LS0014-'
  * respond.
  */
 const MAX_PENDING_REQUESTS = 1024
-const PENDING_TIMEOUT_MS = 5000
+const REQUEST_TIMEOUT_MS = 5000
 /** Interval at which unanswered requests expire and silent LSD peers are announced as stopped. */
 const EXPIRY_CHECK_INTERVAL_MS = 5000
-const MAX_DEPARTURES_PER_SWEEP = 64
+const MAX_PEERS_EXPIRED_PER_CHECK = 64
 
-type Request = {
+type PendingTrackerRequest = {
   readonly peer: PeerWithSwarms
-  readonly hasLeft: boolean
-  readonly atMs: number
+  readonly isStoppedEvent: boolean
+  readonly createdAtMs: number
   /** The hexadecimal info hash of an announce, or '' for a connect request. */
   readonly infoHash: string
 }
 
 export type LsdBridgeOptions = {
-  readonly replica: Endpoint
-  readonly clocks: Clocks
-  readonly counts: Counts
+  readonly replicaEndpoint: Endpoint
+  readonly systemClocks: SystemClocks
+  readonly eventCounts: SidecarEventCounts
 }
 
 export class LsdBridge {
   private readonly options: LsdBridgeOptions
   private readonly peerCache = new LsdPeerCache()
-  private readonly sockets = new Map<string, Socket>()
+  private readonly lsdSocketsByInterface = new Map<string, Socket>()
   /** Pending requests by transaction ID. */
-  private readonly pendingRequests = new Map<number, Request>()
-  private readonly header = new ProxyHeader()
+  private readonly pendingRequests = new Map<number, PendingTrackerRequest>()
+  private readonly responseProxyHeader = new ProxyHeader()
   private replicaSocket: Socket | null = null
-  private timer: NodeJS.Timeout | undefined
+  private expiryTimer: NodeJS.Timeout | undefined
 
   constructor(options: LsdBridgeOptions) {
     this.options = options
   }
 
-  /** Listens on these links while the cluster has LSD enabled. */
-  serve(links: readonly Link[], state: ReplicaState | null): void {
-    const before = new Set(this.sockets.keys())
-    for (const link of state?.lsd === true ? links : [])
-      for (const group of groupsOnLink(link, LSD_GROUPS)) {
+  /** Listens for BEP 14 messages on the given network interfaces while the cluster has LSD enabled. */
+  updateLsdSockets(links: readonly NetworkInterface[], state: ReplicaState | null): void {
+    const before = new Set(this.lsdSocketsByInterface.keys())
+    for (const link of state?.isLsdEnabled === true ? links : [])
+      for (const group of groupsForInterfaceFamilies(link, LSD_GROUPS)) {
         const key = JSON.stringify([link, group.host])
-        if (!before.delete(key)) this.listen(key, link, group)
+        if (!before.delete(key)) this.openLsdSocket(key, link, group)
       }
     for (const key of before) {
-      this.sockets.get(key)!.close()
-      this.sockets.delete(key)
+      this.lsdSocketsByInterface.get(key)!.close()
+      this.lsdSocketsByInterface.delete(key)
     }
-    if (this.sockets.size > 0) this.openReplicaSocket()
+    if (this.lsdSocketsByInterface.size > 0) this.openReplicaSocket()
   }
 
   /**
    * Stops the bridge without removing its peers from their swarms, since other sidecars will still hear them.
    */
   stop(): void {
-    this.serve([], null)
-    clearInterval(this.timer)
+    this.updateLsdSockets([], null)
+    clearInterval(this.expiryTimer)
     this.replicaSocket?.close()
     this.replicaSocket = null
   }
 
-  private listen(key: string, link: Link, group: Endpoint): void {
+  private openLsdSocket(key: string, link: NetworkInterface, group: Endpoint): void {
     try {
-      this.sockets.set(
+      this.lsdSocketsByInterface.set(
         key,
-        openLocalSocket(link, group, 1, this.options.counts, (bytes, from) =>
+        openLanMulticastSocket(link, group, 1, this.options.eventCounts, (bytes, from) =>
           this.onAnnouncement(bytes, from.address),
         ),
       )
@@ -115,54 +115,55 @@ export class LsdBridge {
 
   private openReplicaSocket(): void {
     if (this.replicaSocket !== null) return
-    const socket = createSocket(this.options.replica.host.includes(':') ? 'udp6' : 'udp4')
+    const socket = createSocket(this.options.replicaEndpoint.host.includes(':') ? 'udp6' : 'udp4')
     socket.on('message', (bytes, { port }) => {
-      if (port === this.options.replica.port) this.onResponse(bytes)
+      if (port === this.options.replicaEndpoint.port) this.onResponse(bytes)
     })
     socket.on('error', () => {})
     this.replicaSocket = socket
-    this.timer = setInterval(() => this.expireRequestsAndPeers(), EXPIRY_CHECK_INTERVAL_MS)
+    this.expiryTimer = setInterval(() => this.expireRequestsAndPeers(), EXPIRY_CHECK_INTERVAL_MS)
   }
 
   private nowMs(): number {
-    this.options.clocks.read()
-    return this.options.clocks.monotonicMs
+    this.options.systemClocks.readClocks()
+    return this.options.systemClocks.monotonicMs
   }
 
   private onAnnouncement(bytes: Uint8Array, address: string): void {
-    const { counts } = this.options
+    const { eventCounts } = this.options
     const announcement = decodeLocalAnnounce(bytes)
-    counts.lsdReceived++
+    eventCounts.lsdReceived++
     if (announcement === null) {
-      counts.malformed++
+      eventCounts.malformed++
       return
     }
     const infoHashes = announcement.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
     const peer = { address, port: announcement.port, infoHashes }
-    const atMs = this.nowMs()
-    this.peerCache.refresh(peer, atMs)
-    if (this.peerCache.allowForward(peer, atMs)) this.send({ peer, hasLeft: false, atMs, infoHash: '' }, 0n)
-    else counts.lsdRateLimited++
+    const createdAtMs = this.nowMs()
+    this.peerCache.updateLastSeen(peer, createdAtMs)
+    if (this.peerCache.isWithinForwardRateLimit(peer, createdAtMs))
+      this.sendRequestToReplica({ peer, isStoppedEvent: false, createdAtMs, infoHash: '' }, 0n)
+    else eventCounts.lsdRateLimited++
   }
 
   /** Expires unanswered requests, and sends `stopped` for peers that went silent. */
   private expireRequestsAndPeers(): void {
-    const atMs = this.nowMs()
+    const createdAtMs = this.nowMs()
     for (const [transaction, request] of this.pendingRequests) {
-      if (atMs - request.atMs < PENDING_TIMEOUT_MS) break
+      if (createdAtMs - request.createdAtMs < REQUEST_TIMEOUT_MS) break
       this.pendingRequests.delete(transaction)
     }
-    for (const peer of this.peerCache.takeExpired(atMs, MAX_DEPARTURES_PER_SWEEP))
-      this.send({ peer, hasLeft: true, atMs, infoHash: '' }, 0n)
+    for (const peer of this.peerCache.takeExpiredPeers(createdAtMs, MAX_PEERS_EXPIRED_PER_CHECK))
+      this.sendRequestToReplica({ peer, isStoppedEvent: true, createdAtMs, infoHash: '' }, 0n)
   }
 
-  private send(request: Request, connectionId: bigint): void {
-    const { replica, counts } = this.options
+  private sendRequestToReplica(request: PendingTrackerRequest, connectionId: bigint): void {
+    const { replicaEndpoint, eventCounts } = this.options
     if (this.pendingRequests.size >= MAX_PENDING_REQUESTS) {
-      counts.lsdRateLimited++
+      eventCounts.lsdRateLimited++
       return
     }
-    const { peer, infoHash, hasLeft, atMs } = request
+    const { peer, infoHash, isStoppedEvent, createdAtMs } = request
     const transactionId = randomInt(2 ** 32)
     this.pendingRequests.set(transactionId, request)
     const bytes = encodeRequest(
@@ -176,14 +177,14 @@ export class LsdBridge {
             // BEP 14 does not report progress. Announce the peer as a leecher, which is returned to all
             // clients.
 
-            peerId: peerIdOf(peer),
+            peerId: derivePeerIdFromAddress(peer),
             downloaded: 0n,
             left: 1n,
             uploaded: 0n,
             ip: 0,
             key: BRIDGED_ANNOUNCE_KEY,
             numWant: 0,
-            event: hasLeft ? EVENT_STOPPED : EVENT_NONE,
+            event: isStoppedEvent ? EVENT_STOPPED : EVENT_NONE,
             port: peer.port,
             urlData: new Uint8Array(0),
           },
@@ -191,33 +192,41 @@ export class LsdBridge {
     const client = mappedAddress(peer.address)!
     const group = mappedAddress(peer.address.includes(':') ? LSD_GROUP_6 : LSD_GROUP_4)!
     const out = new Uint8Array(MAX_PROXY_V2_BYTES + bytes.length)
-    const head = writeProxyV2(out, 0, client, peer.port, group, LSD_PORT, atMs)
+    const head = writeProxyV2(out, 0, client, peer.port, group, LSD_PORT, createdAtMs)
     out.set(bytes, head)
-    this.replicaSocket?.send(out.subarray(0, head + bytes.length), replica.port, replica.host, () => {})
+    this.replicaSocket?.send(
+      out.subarray(0, head + bytes.length),
+      replicaEndpoint.port,
+      replicaEndpoint.host,
+      () => {},
+    )
   }
 
   private onResponse(bytes: Uint8Array): void {
-    const { header, options, pendingRequests } = this
-    const head = header.read(bytes, 0, bytes.length)
+    const { responseProxyHeader, options, pendingRequests } = this
+    const head = responseProxyHeader.read(bytes, 0, bytes.length)
     const response = decodeUdpResponse(bytes.subarray(head), 4)
-    if (head === 0 || header.kind !== SPP || response.kind === 'refused') return
+    if (head === 0 || responseProxyHeader.kind !== SPP || response.kind === 'refused') return
     const request = pendingRequests.get(response.transactionId >>> 0)
     if (request === undefined) return
     pendingRequests.delete(response.transactionId >>> 0)
-    const { peer, hasLeft, infoHash } = request
-    const atMs = this.nowMs()
+    const { peer, isStoppedEvent, infoHash } = request
+    const createdAtMs = this.nowMs()
     if (response.kind === 'connect' && infoHash === '')
       for (const each of peer.infoHashes)
-        this.send({ peer, hasLeft, atMs, infoHash: each }, response.connectionId)
-    else if (response.kind === 'announce' && infoHash !== '' && !hasLeft) {
-      options.counts.lsdPeersAccepted++
-      this.peerCache.recordAccepted(peer, infoHash, atMs)
+        this.sendRequestToReplica(
+          { peer, isStoppedEvent, createdAtMs, infoHash: each },
+          response.connectionId,
+        )
+    else if (response.kind === 'announce' && infoHash !== '' && !isStoppedEvent) {
+      options.eventCounts.lsdPeersAccepted++
+      this.peerCache.recordAcceptedByTracker(peer, infoHash, createdAtMs)
     }
   }
 }
 
 /** Derives a peer ID from the address and port, so that all sidecars use the same one. */
-function peerIdOf({ address, port }: PeerWithSwarms): Uint8Array {
+function derivePeerIdFromAddress({ address, port }: PeerWithSwarms): Uint8Array {
   const digest = createHash('sha256').update(`${address} ${port}`).digest()
   return Uint8Array.from([...Buffer.from(PEER_ID_PREFIX), ...digest.subarray(0, 20 - PEER_ID_PREFIX.length)])
 }

@@ -5,12 +5,12 @@ import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import { QueryRateLimiter } from '../common/rate-limit.ts'
 
 /** A peer expires after two announce intervals (five minutes each in BEP 14) plus a minute. */
-const SILENCE_TIMEOUT_MS = 660_000
+const SILENT_PEER_EXPIRY_MS = 660_000
 /** Maximum number of tracked peer and swarm pairs. */
-const MAX_PEERS = 16_384
+const MAX_PEER_SWARM_PAIRS = 16_384
 /** Maximum number of BEP 14 messages per second that are forwarded to the tracker from one address. */
-const MAX_PER_ADDRESS_PER_SECOND = 32
-const MAX_TOTAL_PER_SECOND = 128
+const MAX_MESSAGES_PER_IP_PER_SECOND = 32
+const MAX_TOTAL_MESSAGES_PER_SECOND = 128
 
 export type Peer = { readonly address: string; readonly port: number }
 /** A peer and the hexadecimal info hashes of its swarms. */
@@ -21,24 +21,27 @@ export class LsdPeerCache {
    * When each peer was last heard, by info hash, port and address. Holds only peers that the tracker
    * accepted.
    */
-  private readonly lastSeenByPeer = new Map<string, number>()
-  private readonly rateLimiter = new QueryRateLimiter(MAX_PER_ADDRESS_PER_SECOND, MAX_TOTAL_PER_SECOND)
+  private readonly lastSeenMsByPeerAndSwarm = new Map<string, number>()
+  private readonly rateLimiter = new QueryRateLimiter(
+    MAX_MESSAGES_PER_IP_PER_SECOND,
+    MAX_TOTAL_MESSAGES_PER_SECOND,
+  )
 
   /** True if the rate limit allows forwarding this peer's message. */
-  allowForward({ address }: Peer, nowMs: number): boolean {
+  isWithinForwardRateLimit({ address }: Peer, nowMs: number): boolean {
     const words = new Int32Array(mappedAddress(address)!.buffer)
-    return this.rateLimiter.allow(words[0]!, words[1]!, words[2]!, words[3]!, nowMs)
+    return this.rateLimiter.tryAdmitQuery(words[0]!, words[1]!, words[2]!, words[3]!, nowMs)
   }
 
   /**
    * Updates the time at which a tracked peer was last heard. The peer stays tracked after a leader change,
    * although the tracker then accepts its announces through another sidecar.
    */
-  refresh({ address, port, infoHashes }: PeerWithSwarms, nowMs: number): void {
+  updateLastSeen({ address, port, infoHashes }: PeerWithSwarms, nowMs: number): void {
     for (const infoHash of infoHashes) {
       const key = `${infoHash} ${port} ${address}`
-      // Reinsert to keep the map ordered by time.
-      if (this.lastSeenByPeer.delete(key)) this.lastSeenByPeer.set(key, nowMs)
+      // Delete and reinsert a known peer, so that the map stays ordered by the time last heard.
+      if (this.lastSeenMsByPeerAndSwarm.delete(key)) this.lastSeenMsByPeerAndSwarm.set(key, nowMs)
     }
   }
 
@@ -46,22 +49,26 @@ export class LsdPeerCache {
    * Records that the tracker accepted a peer through this sidecar. If the map is full, the peer is left to
    * the tracker's own expiry.
    */
-  recordAccepted({ address, port }: Peer, infoHash: string, nowMs: number): void {
+  recordAcceptedByTracker({ address, port }: Peer, infoHash: string, nowMs: number): void {
     const key = `${infoHash} ${port} ${address}`
-    if (!this.lastSeenByPeer.delete(key) && this.lastSeenByPeer.size >= MAX_PEERS) return
-    this.lastSeenByPeer.set(key, nowMs)
+    if (
+      !this.lastSeenMsByPeerAndSwarm.delete(key) &&
+      this.lastSeenMsByPeerAndSwarm.size >= MAX_PEER_SWARM_PAIRS
+    )
+      return
+    this.lastSeenMsByPeerAndSwarm.set(key, nowMs)
   }
 
   /** Removes and returns up to `limit` peers that have been silent for too long. */
-  takeExpired(nowMs: number, limit: number): PeerWithSwarms[] {
+  takeExpiredPeers(nowMs: number, limit: number): PeerWithSwarms[] {
     const peers = new Map<string, PeerWithSwarms & { readonly infoHashes: string[] }>()
-    for (const [key, lastSeenMs] of this.lastSeenByPeer) {
-      if (nowMs - lastSeenMs < SILENCE_TIMEOUT_MS) break
+    for (const [key, lastSeenMs] of this.lastSeenMsByPeerAndSwarm) {
+      if (nowMs - lastSeenMs < SILENT_PEER_EXPIRY_MS) break
       const [infoHash, port, address] = key.split(' ') as [string, string, string]
       const peerKey = `${port} ${address}`
       const known = peers.get(peerKey)
       if (known === undefined && peers.size === limit) break
-      this.lastSeenByPeer.delete(key)
+      this.lastSeenMsByPeerAndSwarm.delete(key)
       if (known === undefined) peers.set(peerKey, { address, port: Number(port), infoHashes: [infoHash] })
       else known.infoHashes.push(infoHash)
     }

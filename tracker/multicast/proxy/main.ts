@@ -8,41 +8,41 @@ import { once } from 'node:events'
 import type { Logger } from '@skep/cli/log.ts'
 import { type Endpoint, formatEndpoint, parseEndpoint } from '@skep/cli/options/values.ts'
 import { openQuerySocket } from '../common/discovery-client.ts'
-import { groupsOnLink, type Link, watchLinks } from '../common/links.ts'
+import { groupsForInterfaceFamilies, type NetworkInterface, watchNetworkInterfaces } from '../common/links.ts'
 import type { MulticastConfig } from '../common/options.ts'
 import { discoverTrackers } from '../discovery/discover.ts'
-import { type Datagram, LoopbackProxy } from './loopback-proxy.ts'
+import { LoopbackProxy, type OutgoingDatagram } from './loopback-proxy.ts'
 
-const RETRANSMIT_CHECK_MS = 250
+const RETRANSMIT_CHECK_INTERVAL_MS = 250
 /**
  * After this long without a response, the proxy switches between the multicast group and a unicast tracker. A
  * leader election takes less time.
  */
-const SILENCE_TIMEOUT_MS = 4000
+const SWITCH_UPSTREAM_AFTER_MS = 4000
 /** How long one attempt to discover a unicast tracker may take. */
 const DISCOVERY_TIMEOUT_MS = 5000
-const DISCOVERY_INTERVAL_MS = 30_000
+const MIN_DISCOVERY_INTERVAL_MS = 30_000
 
 type ProxyConfig = Pick<MulticastConfig, 'interfaces' | 'group' | 'group6' | 'listen'>
 
 /** A UDP tracker endpoint on one loopback address, which forwards local clients' requests to the cluster. */
-class LocalTracker {
-  readonly at: Endpoint
+class LoopbackListener {
+  readonly listenEndpoint: Endpoint
   private readonly options: ProxyConfig
   private readonly log: Logger
   private readonly proxy = new LoopbackProxy()
   private readonly clientSocket: Socket
-  private links: readonly Link[] = []
+  private networkInterfaces: readonly NetworkInterface[] = []
   private group: Endpoint | null = null
   /** The unicast tracker used instead of the group, or null if the group is used. */
   private unicastTarget: Endpoint | null = null
   private upstreamSocket: Socket | null = null
-  private timer: NodeJS.Timeout | undefined
+  private retransmitTimer: NodeJS.Timeout | undefined
   private lastDiscoveryMs = Number.NEGATIVE_INFINITY
   private stopped = false
 
   constructor(at: Endpoint, options: ProxyConfig, log: Logger) {
-    this.at = at
+    this.listenEndpoint = at
     this.options = options
     this.log = log
     this.clientSocket = createSocket(at.host.includes(':') ? 'udp6' : 'udp4')
@@ -53,19 +53,19 @@ class LocalTracker {
     this.clientSocket.on('message', (bytes, { address, port }) => {
       this.send(this.proxy.handleRequest(formatEndpoint({ host: address, port }), bytes, performance.now()))
     })
-    this.clientSocket.bind(this.at.port, this.at.host)
+    this.clientSocket.bind(this.listenEndpoint.port, this.listenEndpoint.host)
     await once(this.clientSocket, 'listening')
     // Ignore socket errors after the bind. They affect single datagrams, for example to a client that has
     // exited.
     this.clientSocket.on('error', () => {})
   }
 
-  /** Reopens the upstream socket on the first link that has the listen address's IP family. */
-  async useLinks(links: readonly Link[]): Promise<void> {
-    this.links = links
-    const v6 = this.at.host.includes(':')
+  /** Reopens the upstream socket on the first interface that has the listen address's IP family. */
+  async reopenUpstreamSocket(links: readonly NetworkInterface[]): Promise<void> {
+    this.networkInterfaces = links
+    const v6 = this.listenEndpoint.host.includes(':')
     const routes = links.flatMap((link) =>
-      groupsOnLink(link, this.options).flatMap((group) =>
+      groupsForInterfaceFamilies(link, this.options).flatMap((group) =>
         group.host.includes(':') === v6 ? [{ link, group }] : [],
       ),
     )
@@ -78,7 +78,7 @@ class LocalTracker {
     }).catch(() => null)
     if (opened === null) return
     // Discard the socket if the interfaces changed or the proxy stopped while it was opening.
-    if (this.links !== links || this.stopped) {
+    if (this.networkInterfaces !== links || this.stopped) {
       opened.socket.close()
       return
     }
@@ -87,45 +87,51 @@ class LocalTracker {
     this.send(this.proxy.resetUpstream(performance.now()))
   }
 
-  private send(sent: readonly Datagram[]): void {
+  private send(sent: readonly OutgoingDatagram[]): void {
     const upstream = this.unicastTarget ?? this.group
-    for (const { to, bytes } of sent) {
-      const client = to === null ? null : parseEndpoint(to)
+    for (const { destinationClientAddress, bytes } of sent) {
+      const client = destinationClientAddress === null ? null : parseEndpoint(destinationClientAddress)
       if (client !== null) this.clientSocket.send(bytes, client.port, client.host, () => {})
       else if (upstream !== null) this.upstreamSocket?.send(bytes, upstream.port, upstream.host, () => {})
     }
-    if (this.proxy.size > 0) this.timer ??= setInterval(() => this.tick(), RETRANSMIT_CHECK_MS)
+    if (this.proxy.pendingRequestCount > 0)
+      this.retransmitTimer ??= setInterval(
+        () => this.retransmitOrSwitchUpstream(),
+        RETRANSMIT_CHECK_INTERVAL_MS,
+      )
   }
 
-  private tick(): void {
+  private retransmitOrSwitchUpstream(): void {
     const now = performance.now()
-    this.send(this.proxy.tick(now))
-    if (this.proxy.size === 0) {
-      clearInterval(this.timer)
-      this.timer = undefined
+    this.send(this.proxy.retransmitAndExpire(now))
+    if (this.proxy.pendingRequestCount === 0) {
+      clearInterval(this.retransmitTimer)
+      this.retransmitTimer = undefined
       return
     }
-    const { silentSinceMs } = this.proxy
-    if (silentSinceMs === null || now - silentSinceMs < SILENCE_TIMEOUT_MS) return
-    if (this.unicastTarget !== null) this.switchTo(null)
-    else if (now - this.lastDiscoveryMs > DISCOVERY_INTERVAL_MS) void this.discover(now)
+    const { upstreamSilentSinceMs } = this.proxy
+    if (upstreamSilentSinceMs === null || now - upstreamSilentSinceMs < SWITCH_UPSTREAM_AFTER_MS) return
+    if (this.unicastTarget !== null) this.switchUpstream(null)
+    else if (now - this.lastDiscoveryMs > MIN_DISCOVERY_INTERVAL_MS) void this.discoverUnicastTracker(now)
   }
 
-  private async discover(now: number): Promise<void> {
+  private async discoverUnicastTracker(now: number): Promise<void> {
     this.lastDiscoveryMs = now
-    const found = await discoverTrackers(this.links, this.options, DISCOVERY_TIMEOUT_MS).catch(() => [])
-    const v6 = this.at.host.includes(':')
+    const found = await discoverTrackers(this.networkInterfaces, this.options, DISCOVERY_TIMEOUT_MS).catch(
+      () => [],
+    )
+    const v6 = this.listenEndpoint.host.includes(':')
     const endpoints = found
       .flatMap(({ announceList }) => announceList.flat())
       .filter((url) => url.startsWith('udp://'))
       .flatMap((url) => parseEndpoint(new URL(url).host) ?? [])
       .filter(({ host }) => host.includes(':') === v6)
     // Switch to unicast only if the multicast group did not respond during the discovery.
-    if (!this.stopped && endpoints[0] !== undefined && this.proxy.silentSinceMs !== null)
-      this.switchTo(endpoints[0])
+    if (!this.stopped && endpoints[0] !== undefined && this.proxy.upstreamSilentSinceMs !== null)
+      this.switchUpstream(endpoints[0])
   }
 
-  private switchTo(unicastTarget: Endpoint | null): void {
+  private switchUpstream(unicastTarget: Endpoint | null): void {
     this.unicastTarget = unicastTarget
     this.log.info(
       { target: unicastTarget === null ? 'multicast group' : formatEndpoint(unicastTarget) },
@@ -136,39 +142,39 @@ class LocalTracker {
 
   stop(): void {
     this.stopped = true
-    clearInterval(this.timer)
+    clearInterval(this.retransmitTimer)
     this.clientSocket.close()
     this.upstreamSocket?.close()
   }
 }
 
 export class ProxyServer {
-  private readonly trackers: readonly LocalTracker[]
+  private readonly listeners: readonly LoopbackListener[]
   private readonly options: ProxyConfig
   private readonly log: Logger
-  private stopWatching = (): void => {}
+  private stopWatchingInterfaces = (): void => {}
 
   constructor(options: ProxyConfig, log: Logger) {
     this.options = options
     this.log = log
-    this.trackers = options.listen.map((text) => new LocalTracker(parseEndpoint(text)!, options, log))
+    this.listeners = options.listen.map((text) => new LoopbackListener(parseEndpoint(text)!, options, log))
   }
 
   /** Starts all listeners. Rejects if a port is in use. */
   async open(): Promise<void> {
-    await Promise.all(this.trackers.map((tracker) => tracker.open()))
-    this.stopWatching = watchLinks(this.options.interfaces, (links) => {
+    await Promise.all(this.listeners.map((tracker) => tracker.open()))
+    this.stopWatchingInterfaces = watchNetworkInterfaces(this.options.interfaces, (links) => {
       const interfaces = links.map(({ name }) => name)
       if (links.length === 0) this.log.warn('no network interface is up; select one with --interface')
       else this.log.info({ interfaces }, "forwarding local clients' requests to the multicast group")
-      for (const tracker of this.trackers) void tracker.useLinks(links)
+      for (const tracker of this.listeners) void tracker.reopenUpstreamSocket(links)
     })
-    for (const { at } of this.trackers)
-      this.log.info(`announce URL for local clients: udp://${formatEndpoint(at)}/announce`)
+    for (const { listenEndpoint } of this.listeners)
+      this.log.info(`announce URL for local clients: udp://${formatEndpoint(listenEndpoint)}/announce`)
   }
 
   stop(): void {
-    this.stopWatching()
-    for (const tracker of this.trackers) tracker.stop()
+    this.stopWatchingInterfaces()
+    for (const tracker of this.listeners) tracker.stop()
   }
 }

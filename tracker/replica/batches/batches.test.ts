@@ -4,19 +4,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { batchNumberOf, ExpectedBatches, epochOf, InFlightBatches, wireNumber } from './batches.ts'
+import { batchNumberOf, ExpectedBatches, epochOf, InFlightBatches, packEpochAndNumber } from './batches.ts'
 
-test('batches are numbered, resolved in order, and limited in number', () => {
+test('in-flight batches get consecutive numbers, are resolved in order, and cannot exceed the limit', () => {
   const b = new InFlightBatches<string>(3, 2)
   assert.equal(b.add('a', 0), 1)
   assert.equal(b.add('b', 5), 2)
-  assert.equal(b.canAdd(), false)
+  assert.equal(b.canAddBatch(), false)
   assert.deepEqual(b.takeApplied(2, 2), [])
   assert.deepEqual(
     b.takeApplied(3, 1).map((x) => x.content),
     ['a'],
   )
-  assert.equal(b.oldest?.content, 'b')
+  assert.equal(b.oldestBatch?.content, 'b')
   assert.equal(b.next, 3)
 })
 
@@ -28,14 +28,15 @@ test('rejecting a batch also rejects later ones, and its number is reused', () =
     ['c', 'd'],
   )
   assert.equal(b.add('e', 1), 3)
-  assert.deepEqual(b.takeRejected(0, 3), [], 'a repeated rejection belongs to an ended flow and is ignored')
+  assert.deepEqual(b.takeRejected(0, 3), [], 'a duplicate of an already handled rejection is ignored')
   assert.deepEqual(b.takeRejected(1, 9), [])
 })
 
 test('a new leader is sent every batch after the last applied one', () => {
   const b = new InFlightBatches<string>(2, 9)
   for (const c of 'abc') b.add(c, 0)
-  const contents = (last: { incarnation: number; number: number }) => b.unresolved(last).map((x) => x.content)
+  const contents = (last: { incarnation: number; number: number }) =>
+    b.unappliedBatches(last).map((x) => x.content)
   assert.deepEqual(contents({ incarnation: 2, number: 1 }), ['b', 'c'])
   assert.deepEqual(contents({ incarnation: 1, number: 77 }), ['a', 'b', 'c'])
 })
@@ -45,15 +46,15 @@ test('a batch is reported as timed out only once and can still be applied afterw
   b.add('a', 0)
   b.add('b', 10)
   assert.deepEqual(
-    b.abandon(5).map((x) => x.content),
+    b.markTimedOut(5).map((x) => x.content),
     ['a'],
   )
-  assert.deepEqual(b.abandon(5), [])
-  assert.equal(b.oldest?.abandoned, true)
+  assert.deepEqual(b.markTimedOut(5), [])
+  assert.equal(b.oldestBatch?.hasTimedOut, true)
   assert.equal(b.takeApplied(1, 1).length, 1)
 })
 
-test('the epoch and the batch number round-trip through the integer that is sent on the wire', () => {
+test('the rejection count (epoch) and batch number round-trip through their packed wire integer', () => {
   for (const [epoch, number] of [
     [0, 1],
     [65535, -1],
@@ -61,17 +62,17 @@ test('the epoch and the batch number round-trip through the integer that is sent
     [0, 2 ** 31 - 1],
   ] as const)
     assert.deepEqual(
-      [epochOf(wireNumber(epoch, number)), batchNumberOf(wireNumber(epoch, number))],
+      [epochOf(packEpochAndNumber(epoch, number)), batchNumberOf(packEpochAndNumber(epoch, number))],
       [epoch, number],
     )
 })
 
-test('a delayed copy of a rejected batch is rejected again, even when the epoch counter wraps around', () => {
+test('a delayed copy of a rejected batch is rejected again, even when the rejection counter wraps', () => {
   const expected = new ExpectedBatches(1, () => ({ incarnation: 1, number: 4 }))
   for (let epoch = 65530; epoch < 65560; epoch++) {
-    assert.equal(expected.classify(1, 9, 1, 5, epoch % 65536), 'accept')
-    expected.reject(9, 1, 5, epoch % 65536)
-    assert.equal(expected.classify(1, 9, 1, 5, epoch % 65536), 'refused')
+    assert.equal(expected.classifyBatch(1, 9, 1, 5, epoch % 65536), 'accept')
+    expected.recordRejected(9, 1, 5, epoch % 65536)
+    assert.equal(expected.classifyBatch(1, 9, 1, 5, epoch % 65536), 'refused')
     assert.equal(expected.next(9), 5)
   }
 })
@@ -81,70 +82,85 @@ test('a delayed copy of a rejected batch is rejected again, even when the epoch 
  * number of times, in any order.
  */
 type SentMessage =
-  | { kind: 'batch'; term: number; number: number; epoch: number; content: number }
-  | { kind: 'rejection'; term: number; number: number; epoch: number }
+  | { kind: 'batch'; leaderTerm: number; number: number; rejectionEpoch: number; content: number }
+  | { kind: 'rejection'; leaderTerm: number; number: number; rejectionEpoch: number }
 
 /**
- * Model of a member, successive leaders, the apply rule, and a network that loses, duplicates and reorders
- * messages.
+ * Models batch forwarding: one member that sends batches, successive leaders that commit them, and a network
+ * that loses, duplicates and reorders messages.
  */
 class BatchProtocolModel {
-  member: InFlightBatches<number>
-  applied: number[] = []
-  rejected = new Set<number>()
-  lastBatch: { incarnation: number; number: number }
-  sent: SentMessage[] = []
-  term = 1
-  expected = new ExpectedBatches(1, () => this.lastBatch)
-  appended: { number: number; content: number }[] = []
-  ready = true
+  memberBatches: InFlightBatches<number>
+  appliedContents: number[] = []
+  rejectedContents = new Set<number>()
+  lastAppliedBatch: { incarnation: number; number: number }
+  sentMessages: SentMessage[] = []
+  leaderTerm = 1
+  expectedBatches = new ExpectedBatches(1, () => this.lastAppliedBatch)
+  uncommittedBatches: { number: number; content: number }[] = []
+  leaderCanWrite = true
   private content = 0
 
   constructor(first: number) {
-    this.member = new InFlightBatches(1, 4, first)
-    this.lastBatch = first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
+    this.memberBatches = new InFlightBatches(1, 4, first)
+    this.lastAppliedBatch =
+      first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
   }
 
   add(): void {
-    if (this.member.canAdd()) this.send(this.member.add(++this.content, 0), this.content)
+    if (this.memberBatches.canAddBatch()) this.send(this.memberBatches.add(++this.content, 0), this.content)
   }
   resend(): void {
-    for (const b of this.member.unresolved(this.lastBatch)) this.send(b.number, b.content)
+    for (const b of this.memberBatches.unappliedBatches(this.lastAppliedBatch)) this.send(b.number, b.content)
   }
   private send(number: number, content: number): void {
-    this.sent.push({ kind: 'batch', term: this.term, number, epoch: this.member.epoch, content })
+    this.sentMessages.push({
+      kind: 'batch',
+      leaderTerm: this.leaderTerm,
+      number,
+      rejectionEpoch: this.memberBatches.rejectionEpoch,
+      content,
+    })
   }
   /** Elects a new leader. Uncommitted entries are lost, and the new leader has applied all committed ones. */
   elect(): void {
-    this.appended = []
-    this.term++
-    this.expected = new ExpectedBatches(this.term, () => this.lastBatch)
+    this.uncommittedBatches = []
+    this.leaderTerm++
+    this.expectedBatches = new ExpectedBatches(this.leaderTerm, () => this.lastAppliedBatch)
     this.resend()
   }
   deliver(nth: number): void {
-    const x = this.sent[nth % Math.max(1, this.sent.length)]
-    if (x === undefined || x.term !== this.term) return
+    const x = this.sentMessages[nth % Math.max(1, this.sentMessages.length)]
+    if (x === undefined || x.leaderTerm !== this.leaderTerm) return
     if (x.kind === 'rejection') {
-      for (const b of this.member.takeRejected(x.epoch, x.number)) this.rejected.add(b.content)
+      for (const b of this.memberBatches.takeRejected(x.rejectionEpoch, x.number))
+        this.rejectedContents.add(b.content)
       return
     }
-    const verdict = this.expected.classify(x.term, 1, 1, x.number, x.epoch)
-    if (verdict === 'accept' && this.ready) {
-      this.expected.recordAccepted(1, 1, x.number, x.epoch)
-      this.appended.push(x)
+    const verdict = this.expectedBatches.classifyBatch(x.leaderTerm, 1, 1, x.number, x.rejectionEpoch)
+    if (verdict === 'accept' && this.leaderCanWrite) {
+      this.expectedBatches.recordAccepted(1, 1, x.number, x.rejectionEpoch)
+      this.uncommittedBatches.push(x)
     } else if (verdict === 'accept' || verdict === 'refused') {
-      if (verdict === 'accept') this.expected.reject(1, 1, x.number, x.epoch)
-      this.sent.push({ kind: 'rejection', term: this.term, number: this.expected.next(1), epoch: x.epoch })
+      if (verdict === 'accept') this.expectedBatches.recordRejected(1, 1, x.number, x.rejectionEpoch)
+      this.sentMessages.push({
+        kind: 'rejection',
+        leaderTerm: this.leaderTerm,
+        number: this.expectedBatches.next(1),
+        rejectionEpoch: x.rejectionEpoch,
+      })
     }
   }
   commit(n: number): void {
-    for (const e of this.appended.splice(0, n)) {
+    for (const e of this.uncommittedBatches.splice(0, n)) {
       const next =
-        this.lastBatch.incarnation === 0 ? e.number === 1 : e.number === ((this.lastBatch.number + 1) | 0)
+        this.lastAppliedBatch.incarnation === 0
+          ? e.number === 1
+          : e.number === ((this.lastAppliedBatch.number + 1) | 0)
       if (!next) continue
-      this.lastBatch = { incarnation: 1, number: e.number }
-      this.applied.push(e.content)
-      this.member.takeApplied(1, e.number)
+      this.lastAppliedBatch = { incarnation: 1, number: e.number }
+      this.appliedContents.push(e.content)
+      this.memberBatches.takeApplied(1, e.number)
     }
   }
 }
@@ -159,7 +175,7 @@ test('batches are applied once and in order, and rejected ones never, under any 
     fc.constant('resend' as const),
     fc.constant('toggle ready' as const),
   )
-  // Also start just before the 32-bit number changes sign, and just before it wraps to 0.
+  // Start the 32-bit batch number at 1, just before it changes sign, or just before it wraps to 0.
   const first = fc.constantFrom(1, 2 ** 31 - 3, -3)
   fc.assert(
     fc.property(first, fc.array(step, { maxLength: 100, size: 'max' }), (number, steps) => {
@@ -168,23 +184,24 @@ test('batches are applied once and in order, and rejected ones never, under any 
         if (s === 'add') model.add()
         else if (s === 'elect') model.elect()
         else if (s === 'resend') model.resend()
-        else if (s === 'toggle ready') model.ready = !model.ready
+        else if (s === 'toggle ready') model.leaderCanWrite = !model.leaderCanWrite
         else if ('deliver' in s) model.deliver(s.deliver)
         else model.commit(s.commit)
       }
-      const { applied, rejected } = model
+      const { appliedContents, rejectedContents } = model
       assert.deepEqual(
-        applied,
-        [...new Set(applied)].sort((a, b) => a - b),
+        appliedContents,
+        [...new Set(appliedContents)].sort((a, b) => a - b),
       )
-      for (const c of applied) assert.ok(!rejected.has(c), `${c} was both rejected and applied`)
+      for (const c of appliedContents)
+        assert.ok(!rejectedContents.has(c), `${c} was both rejected and applied`)
       // Liveness: once the network heals, all in-flight batches resolve.
-      model.ready = true
-      model.sent = []
+      model.leaderCanWrite = true
+      model.sentMessages = []
       model.elect()
-      for (let i = 0; i < model.sent.length; i++) model.deliver(i)
+      for (let i = 0; i < model.sentMessages.length; i++) model.deliver(i)
       model.commit(99)
-      assert.equal(model.member.inFlightCount, 0)
+      assert.equal(model.memberBatches.inFlightCount, 0)
     }),
     { numRuns: 400 },
   )

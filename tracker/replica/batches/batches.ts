@@ -14,30 +14,30 @@
  * Returns true if batch number `a` comes after `b`, using serial number arithmetic. Numbers are 32-bit and
  * wrap around after a few hundred days on a busy member.
  */
-export const isAfter = (a: number, b: number): boolean => ((a - b) | 0) > 0
+export const isLaterBatchNumber = (a: number, b: number): boolean => ((a - b) | 0) > 0
 export const nextBatchNumber = (number: number): number => (number + 1) | 0
 
-export type Batch<T> = {
+export type InFlightBatch<T> = {
   readonly number: number
   readonly content: T
   /** Start of the batch's timeout, in milliseconds on this member's clock. */
-  readonly sentMs: number
+  readonly timeoutStartMs: number
   /**
    * True once the batch has timed out and clients were told that its outcome is unknown. It is still resent
    * until it is applied or rejected.
    */
-  abandoned: boolean
+  hasTimedOut: boolean
 }
 
-/** An epoch counts a member's rejected batches. It is 16 bits wide and wraps around at this value. */
+/** An epoch counts the rejections that a member's batches have received. It wraps around at this value. */
 const EPOCH_MODULUS = 0x10000
 
-/** Returns true if epoch `a` is older than `b`, using serial number arithmetic. */
+/** Returns true if the 16-bit rejection count (epoch) `a` is older than `b`, allowing for wraparound. */
 const isOlderEpoch = (a: number, b: number): boolean =>
   a !== b && ((b - a) & (EPOCH_MODULUS - 1)) < EPOCH_MODULUS / 2
 
-/** Packs epoch and batch number into the 48-bit integer used on the wire. */
-export const wireNumber = (epoch: number, number: number): number => epoch * 2 ** 32 + (number >>> 0)
+/** Packs a member's rejection count (epoch) and a batch number into the 48-bit integer used on the wire. */
+export const packEpochAndNumber = (epoch: number, number: number): number => epoch * 2 ** 32 + (number >>> 0)
 export const epochOf = (wire: number): number => Math.floor(wire / 2 ** 32)
 export const batchNumberOf = (wire: number): number => (wire % 2 ** 32) | 0
 
@@ -47,42 +47,42 @@ export class InFlightBatches<T> {
    * Incremented each time the leader rejects a batch, so that a reused batch number can be told from its
    * earlier use.
    */
-  epoch = 0
+  rejectionEpoch = 0
   /** Maximum number of batches in flight. */
-  readonly limit: number
-  private inFlight: Batch<T>[] = []
-  private nextNumber: number
+  readonly maxInFlightBatches: number
+  private inFlightBatches: InFlightBatch<T>[] = []
+  private nextUnusedNumber: number
 
   /** Batch numbers start at 1 with each start of the process. Only tests pass another `first`. */
   constructor(incarnation: number, limit: number, first = 1) {
     this.incarnation = incarnation
-    this.limit = limit
-    this.nextNumber = first
+    this.maxInFlightBatches = limit
+    this.nextUnusedNumber = first
   }
 
   /** Number of the next batch. */
   get next(): number {
-    return this.nextNumber
+    return this.nextUnusedNumber
   }
 
   get inFlightCount(): number {
-    return this.inFlight.length
+    return this.inFlightBatches.length
   }
 
   /** The batch that will be applied next. */
-  get oldest(): Batch<T> | undefined {
-    return this.inFlight[0]
+  get oldestBatch(): InFlightBatch<T> | undefined {
+    return this.inFlightBatches[0]
   }
 
-  canAdd(): boolean {
-    return this.inFlight.length < this.limit
+  canAddBatch(): boolean {
+    return this.inFlightBatches.length < this.maxInFlightBatches
   }
 
   /** Records a new in-flight batch and returns its number. */
   add(content: T, nowMs: number): number {
-    const number = this.nextNumber
-    this.nextNumber = nextBatchNumber(number)
-    this.inFlight.push({ number, content, sentMs: nowMs, abandoned: false })
+    const number = this.nextUnusedNumber
+    this.nextUnusedNumber = nextBatchNumber(number)
+    this.inFlightBatches.push({ number, content, timeoutStartMs: nowMs, hasTimedOut: false })
     return number
   }
 
@@ -90,49 +90,54 @@ export class InFlightBatches<T> {
    * Removes and returns the batches up to `number`, which have been applied. Returns none if they came from
    * another incarnation (start) of this member.
    */
-  takeApplied(incarnation: number, number: number): Batch<T>[] {
+  takeApplied(incarnation: number, number: number): InFlightBatch<T>[] {
     if (incarnation !== this.incarnation) return []
     let n = 0
-    while (n < this.inFlight.length && !isAfter(this.inFlight[n]!.number, number)) n++
-    return this.inFlight.splice(0, n)
+    while (n < this.inFlightBatches.length && !isLaterBatchNumber(this.inFlightBatches[n]!.number, number))
+      n++
+    return this.inFlightBatches.splice(0, n)
   }
 
   /**
-   * Handles a rejection: removes and returns batch `number` and all later ones. A rejection for another epoch
-   * is a duplicate and returns nothing.
+   * Handles the leader's rejection: removes and returns batch `number` and all later ones. Returns nothing
+   * for a duplicate rejection, whose `epoch` differs from the current rejection count.
    */
-  takeRejected(epoch: number, number: number): Batch<T>[] {
-    if (epoch !== this.epoch) return []
-    this.epoch = (epoch + 1) % EPOCH_MODULUS
-    const at = this.inFlight.findIndex((b) => !isAfter(number, b.number))
+  takeRejected(epoch: number, number: number): InFlightBatch<T>[] {
+    if (epoch !== this.rejectionEpoch) return []
+    this.rejectionEpoch = (epoch + 1) % EPOCH_MODULUS
+    const at = this.inFlightBatches.findIndex((b) => !isLaterBatchNumber(number, b.number))
     if (at < 0) return []
-    this.nextNumber = this.inFlight[at]!.number
-    return this.inFlight.splice(at)
+    this.nextUnusedNumber = this.inFlightBatches[at]!.number
+    return this.inFlightBatches.splice(at)
   }
 
   /**
    * Returns, in order, the batches after `last`, this member's last applied batch. They must be resent,
    * because a new leader may lack them.
    */
-  unresolved(last: { incarnation: number; number: number }): Batch<T>[] {
-    if (last.incarnation !== this.incarnation) return [...this.inFlight]
-    return this.inFlight.filter((b) => isAfter(b.number, last.number))
+  unappliedBatches(last: { incarnation: number; number: number }): InFlightBatch<T>[] {
+    if (last.incarnation !== this.incarnation) return [...this.inFlightBatches]
+    return this.inFlightBatches.filter((b) => isLaterBatchNumber(b.number, last.number))
   }
 
   /** Marks the batches sent before `beforeMs` as timed out, and returns those that were not marked before. */
-  abandon(beforeMs: number): Batch<T>[] {
-    const timedOut = this.inFlight.filter((b) => !b.abandoned && b.sentMs < beforeMs)
-    for (const b of timedOut) b.abandoned = true
+  markTimedOut(beforeMs: number): InFlightBatch<T>[] {
+    const timedOut = this.inFlightBatches.filter((b) => !b.hasTimedOut && b.timeoutStartMs < beforeMs)
+    for (const b of timedOut) b.hasTimedOut = true
     return timedOut
   }
 }
 
-type LastBatch = { readonly incarnation: number; readonly number: number; readonly epoch: number | null }
+type LastAcceptedBatch = {
+  readonly incarnation: number
+  readonly number: number
+  readonly rejectionEpoch: number | null
+}
 
 /** The leader's side: tracks the next batch that it expects from each member. */
 export class ExpectedBatches {
-  private readonly members = new Map<number, LastBatch>()
-  private readonly term: number
+  private readonly lastBatchByMember = new Map<number, LastAcceptedBatch>()
+  private readonly leaderTerm: number
   private readonly lastAppliedBatchOf: (member: number) => { incarnation: number; number: number }
 
   /**
@@ -140,7 +145,7 @@ export class ExpectedBatches {
    * batch of that member.
    */
   constructor(term: number, applied: (member: number) => { incarnation: number; number: number }) {
-    this.term = term
+    this.leaderTerm = term
     this.lastAppliedBatchOf = applied
   }
 
@@ -149,40 +154,47 @@ export class ExpectedBatches {
    * - 'accept': it is the next one.
    * - 'duplicate': it was already accepted, or is meant for another term. Ignore it.
    * - 'early': an earlier batch is missing. It will be resent.
-   * - 'refused': its epoch was already rejected. Repeat the rejection.
+   * - 'refused': it was sent before its member learned of a rejection. Repeat the rejection.
    */
-  classify(
+  classifyBatch(
     term: number,
     member: number,
     incarnation: number,
     number: number,
     epoch: number,
   ): 'accept' | 'duplicate' | 'early' | 'refused' {
-    if (term !== this.term) return 'duplicate'
+    if (term !== this.leaderTerm) return 'duplicate'
     const last = this.lastBatchOf(member)
     if (incarnation < last.incarnation) return 'duplicate'
     if (incarnation > last.incarnation) return number === 1 ? 'accept' : 'early'
-    if (last.epoch !== null && isOlderEpoch(epoch, last.epoch)) return 'refused'
-    if (!isAfter(number, last.number)) return 'duplicate'
+    if (last.rejectionEpoch !== null && isOlderEpoch(epoch, last.rejectionEpoch)) return 'refused'
+    if (!isLaterBatchNumber(number, last.number)) return 'duplicate'
     return number === nextBatchNumber(last.number) ? 'accept' : 'early'
   }
 
   /** Records that the batch was accepted for proposal. */
-  recordAccepted(member: number, incarnation: number, number: number, epoch: number): void {
-    this.members.set(member, { incarnation, number, epoch })
+  recordAccepted(member: number, incarnation: number, number: number, rejectionEpoch: number): void {
+    this.lastBatchByMember.set(member, { incarnation, number, rejectionEpoch })
   }
 
-  /** Records a rejection: neither this batch nor a later one of this epoch will be proposed. */
-  reject(member: number, incarnation: number, number: number, epoch: number): void {
-    this.members.set(member, { incarnation, number: (number - 1) | 0, epoch: (epoch + 1) % EPOCH_MODULUS })
+  /**
+   * Records that the leader rejected this batch. It will propose neither this batch nor any later one that
+   * the member sent before it learned of the rejection.
+   */
+  recordRejected(member: number, incarnation: number, number: number, epoch: number): void {
+    this.lastBatchByMember.set(member, {
+      incarnation,
+      number: (number - 1) | 0,
+      rejectionEpoch: (epoch + 1) % EPOCH_MODULUS,
+    })
   }
 
-  /** Returns the member's first batch number that was not accepted, for a repeated rejection. */
+  /** Returns the first batch number that the leader has not accepted from `member`. */
   next(member: number): number {
     return nextBatchNumber(this.lastBatchOf(member).number)
   }
 
-  private lastBatchOf(member: number): LastBatch {
-    return this.members.get(member) ?? { ...this.lastAppliedBatchOf(member), epoch: null }
+  private lastBatchOf(member: number): LastAcceptedBatch {
+    return this.lastBatchByMember.get(member) ?? { ...this.lastAppliedBatchOf(member), rejectionEpoch: null }
   }
 }

@@ -3,11 +3,11 @@
 // stalled disk.
 
 /** Maximum time by which one log entry advances the cluster time. */
-const MAX_STEP_MS = 2000
+const MAX_ADVANCE_PER_ENTRY_MS = 2000
 
 export class ClusterClock {
   private clusterTimeMs: number
-  private lastLocalMs: number
+  private localTimeAtLastAdvanceMs: number
 
   /**
    * `timeMs` is the applied cluster time when this leader took over, and `nowMs` its local clock at that
@@ -15,16 +15,17 @@ export class ClusterClock {
    */
   constructor(timeMs: number, nowMs: number) {
     this.clusterTimeMs = timeMs
-    this.lastLocalMs = nowMs
+    this.localTimeAtLastAdvanceMs = nowMs
   }
 
   /** Returns the cluster time for an entry proposed now, in whole milliseconds. */
-  next(nowMs: number): number {
-    const elapsedMs = Math.floor(nowMs - this.lastLocalMs)
+  advanceClusterTime(nowMs: number): number {
+    const elapsedMs = Math.floor(nowMs - this.localTimeAtLastAdvanceMs)
     if (elapsedMs <= 0) return this.clusterTimeMs
     // Time beyond the maximum step is discarded, not carried over.
-    this.lastLocalMs = elapsedMs > MAX_STEP_MS ? nowMs : this.lastLocalMs + elapsedMs
-    this.clusterTimeMs += Math.min(elapsedMs, MAX_STEP_MS)
+    this.localTimeAtLastAdvanceMs =
+      elapsedMs > MAX_ADVANCE_PER_ENTRY_MS ? nowMs : this.localTimeAtLastAdvanceMs + elapsedMs
+    this.clusterTimeMs += Math.min(elapsedMs, MAX_ADVANCE_PER_ENTRY_MS)
     return this.clusterTimeMs
   }
 }

@@ -1,30 +1,30 @@
-// Tests how an incarnation recognizes its own batches. The rest of Forward is covered by member.test.ts.
+// Tests that a member detects log batches that another process created with its member ID.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Clients, Ledger } from '../ledger.case.ts'
+import { FakeClientFeed, LedgerMachine } from '../ledger.case.ts'
 import { BatchForwarder } from './forward.ts'
 
-test('reports a copied data directory when the log has a batch of this or a later incarnation that it never created', () => {
+test('a member reports a duplicate process if the log has a batch with its ID from neither it nor an earlier start', () => {
   const seen: string[] = []
   const forward = new BatchForwarder({
-    id: 1,
+    memberId: 1,
     incarnation: 5,
-    feed: new Clients(1, 5, new Ledger()),
-    linger: { ms: 2 },
-    send: () => true,
+    feed: new FakeClientFeed(1, 5, new LedgerMachine()),
+    linger: { lingerMs: 2 },
+    sendBatch: () => true,
     resendAfterMs: 1000,
-    onForeignBatch: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
+    onBatchFromDuplicateMember: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
   })
-  forward.onBatchApplied(1, 4, 7) // the previous incarnation
-  forward.onBatchApplied(2, 9, 1) // another member
+  forward.onBatchApplied(1, 4, 7) // a batch from this member's previous start
+  forward.onBatchApplied(2, 9, 1) // a batch from another member
   assert.deepEqual(seen, [])
   forward.onBatchApplied(1, 5, 1)
   assert.deepEqual(seen, ['5.1'])
   forward.onBatchApplied(1, 6, 1)
   assert.deepEqual(seen, ['5.1', '6.1'])
-  assert.equal(forward.batches.next, 1)
-  forward.batches.add({ section: new Uint8Array(0), content: [] as never }, 0)
+  assert.equal(forward.inFlightBatches.next, 1)
+  forward.inFlightBatches.add({ encodedBatch: new Uint8Array(0), content: [] as never }, 0)
   forward.onBatchApplied(1, 5, 1)
-  assert.deepEqual(seen, ['5.1', '6.1'], 'this incarnation created the batch')
+  assert.deepEqual(seen, ['5.1', '6.1'], 'a batch that this process created is not reported')
 })

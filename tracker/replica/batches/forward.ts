@@ -3,60 +3,60 @@
 // An unknown batch is still resent to each new leader until it is resolved, because later batches can only be
 // applied after it.
 
-import { InFlightBatches, isAfter, nextBatchNumber, wireNumber } from './batches.ts'
-import type { Feed } from './feed.ts'
+import { InFlightBatches, isLaterBatchNumber, nextBatchNumber, packEpochAndNumber } from './batches.ts'
+import type { ChangeFeed } from './feed.ts'
 import type { Linger } from './linger.ts'
 
 /**
  * Maximum number of batches in flight to the leader. The first is sent when it is due. Further ones are sent
  * only in the same write as an append acknowledgement, so that they are committed together.
  */
-const MAX_FORWARDED_BATCHES = 4
+const MAX_BATCHES_IN_FLIGHT_TO_LEADER = 4
 /**
  * Maximum number of a leader's own unapplied batches. This also limits how many it must resend after it loses
  * leadership.
  */
-const MAX_IN_FLIGHT_BATCHES = 64
+const MAX_OWN_UNAPPLIED_BATCHES = 64
 /** Retry delay after the transport did not accept a batch. */
 const SEND_RETRY_MS = 10
 
-export type OwnBatch<T> = { readonly section: Uint8Array; readonly content: T }
+export type OwnBatch<T> = { readonly encodedBatch: Uint8Array; readonly content: T }
 
 export type BatchForwarderOptions<T> = {
-  readonly id: number
+  readonly memberId: number
   readonly incarnation: number
-  readonly feed: Feed<T>
-  readonly linger: Pick<Linger, 'ms'>
+  readonly feed: ChangeFeed<T>
+  readonly linger: Pick<Linger, 'lingerMs'>
   /** Sends a batch. Returns false if it was not sent and must be retried. */
-  readonly send: (leaderId: number, wireNumber: number, section: Uint8Array) => boolean
+  readonly sendBatch: (leaderId: number, wireNumber: number, section: Uint8Array) => boolean
   /** A batch that was neither applied nor rejected is resent to the same leader after this long. */
   readonly resendAfterMs: number
   /**
    * Called if the log contains a batch with this member's ID that neither this process nor an earlier one
    * created. Another process must be running from a copy of the data directory.
    */
-  readonly onForeignBatch: (incarnation: number, number: number) => void
+  readonly onBatchFromDuplicateMember: (incarnation: number, number: number) => void
 }
 
 export class BatchForwarder<T> {
   private readonly options: BatchForwarderOptions<T>
-  readonly batches: InFlightBatches<OwnBatch<T>>
+  readonly inFlightBatches: InFlightBatches<OwnBatch<T>>
   /** The leader that batches are sent to, or 0 for none. */
   private leaderId = 0
-  private term = 0
+  private leaderTerm = 0
   /** Number of the last batch sent to the current leader, or null if none was sent. */
   private lastSentBatchNumber: number | null = null
   private lastSentAtMs = Number.NEGATIVE_INFINITY
   /** Earliest time of the next send, after the connection was full or down. */
-  private blockedUntilMs = Number.NEGATIVE_INFINITY
-  /** Number of batches sent for the first time. The next two fields count resent and rejected batches. */
-  forwarded = 0
-  resent = 0
-  rejected = 0
+  private sendRetryAtMs = Number.NEGATIVE_INFINITY
+  /** Number of batches sent to the leader, not counting retransmissions. */
+  forwardedBatchCount = 0
+  resentBatchCount = 0
+  rejectedBatchCount = 0
 
   constructor(options: BatchForwarderOptions<T>) {
     this.options = options
-    this.batches = new InFlightBatches(options.incarnation, MAX_IN_FLIGHT_BATCHES)
+    this.inFlightBatches = new InFlightBatches(options.incarnation, MAX_OWN_UNAPPLIED_BATCHES)
   }
 
   /**
@@ -64,8 +64,8 @@ export class BatchForwarder<T> {
    * leads.
    */
   setLeader(term: number, leader: number): void {
-    if (term === this.term && leader === this.leaderId) return
-    this.term = term
+    if (term === this.leaderTerm && leader === this.leaderId) return
+    this.leaderTerm = term
     this.leaderId = leader
     this.resendAll()
   }
@@ -73,77 +73,95 @@ export class BatchForwarder<T> {
   /** Schedules all unresolved batches for resending, because they may have been lost. */
   resendAll(): void {
     this.lastSentBatchNumber = null
-    this.blockedUntilMs = Number.NEGATIVE_INFINITY
+    this.sendRetryAtMs = Number.NEGATIVE_INFINITY
   }
 
   /**
    * Builds the next batch from the waiting changes. Returns null if there are none or too many batches are in
    * flight.
    */
-  createBatch(nowMs: number): { number: number; section: Uint8Array } | null {
-    const { batches } = this
-    if (!batches.canAdd()) return null
-    const feedBatch = this.options.feed.next(batches.next, nowMs)
+  createBatch(nowMs: number): { number: number; encodedBatch: Uint8Array } | null {
+    const { inFlightBatches } = this
+    if (!inFlightBatches.canAddBatch()) return null
+    const feedBatch = this.options.feed.buildNextBatch(inFlightBatches.next, nowMs)
     if (feedBatch === null) return null
-    // Keep a copy, because it may have to be resent to another leader.
-    const section = Uint8Array.from(feedBatch.section)
+    // Copy the encoded batch, because it may have to be resent to another leader.
+    const encodedBatch = Uint8Array.from(feedBatch.encodedBatch)
     return {
-      section,
-      number: batches.add({ section, content: feedBatch.content }, Math.min(feedBatch.sinceMs, nowMs)),
+      encodedBatch,
+      number: inFlightBatches.add(
+        { encodedBatch, content: feedBatch.content },
+        Math.min(feedBatch.oldestChangeAtMs, nowMs),
+      ),
     }
   }
 
   /** Returns this member's unapplied batches, in order. */
-  unresolvedBatches(): { number: number; section: Uint8Array }[] {
-    const last = this.options.feed.lastBatch(this.options.id)
-    this.detectForeignBatch(last.incarnation, last.number)
-    return this.batches.unresolved(last).map(({ number, content }) => ({ number, section: content.section }))
+  unresolvedBatches(): { number: number; encodedBatch: Uint8Array }[] {
+    const last = this.options.feed.lastAppliedBatch(this.options.memberId)
+    this.detectDuplicateMemberBatch(last.incarnation, last.number)
+    return this.inFlightBatches
+      .unappliedBatches(last)
+      .map(({ number, content }) => ({ number, encodedBatch: content.encodedBatch }))
   }
 
   /**
    * Sends the batches that are due to the leader. `piggyback` means that a write to the leader is happening
    * anyway, so waiting changes are sent with it.
    */
-  runOnce(nowMs: number, piggyback = false): void {
-    if (this.leaderId === 0 || nowMs < this.blockedUntilMs) return
-    const { batches } = this
+  sendDueBatches(nowMs: number, piggyback = false): void {
+    if (this.leaderId === 0 || nowMs < this.sendRetryAtMs) return
+    const { inFlightBatches } = this
     if (
       this.lastSentBatchNumber !== null &&
-      batches.inFlightCount > 0 &&
+      inFlightBatches.inFlightCount > 0 &&
       nowMs >= this.lastSentAtMs + this.options.resendAfterMs
     )
       this.resendAll()
-    if (this.hasUnsent && batches.inFlightCount > 0)
+    if (this.hasUnsentBatch && inFlightBatches.inFlightCount > 0)
       for (const b of this.unresolvedBatches())
-        if (this.lastSentBatchNumber === null || isAfter(b.number, this.lastSentBatchNumber)) {
-          if (!this.send(b.number, b.section, nowMs)) return
-          this.resent++
+        if (this.lastSentBatchNumber === null || isLaterBatchNumber(b.number, this.lastSentBatchNumber)) {
+          if (!this.sendBatch(b.number, b.encodedBatch, nowMs)) return
+          this.resentBatchCount++
         }
-    if (piggyback ? batches.inFlightCount >= MAX_FORWARDED_BATCHES : this.isWaitingForRound) return
-    // Peer refreshes are sent only when due. If they joined every acknowledgement, each would cause another
-    // append and acknowledgement, without end.
-    if (this.options.feed.nextDueMs(nowMs, piggyback ? 0 : this.options.linger.ms) > nowMs) return
+    if (
+      piggyback ? inFlightBatches.inFlightCount >= MAX_BATCHES_IN_FLIGHT_TO_LEADER : this.isWaitingForLeader
+    )
+      return
+    // Refreshes of known BitTorrent peers wait until they are due. If they were piggybacked on every
+    // acknowledgement, each would cause another append and acknowledgement, without end.
+    if (this.options.feed.nextDueMs(nowMs, piggyback ? 0 : this.options.linger.lingerMs) > nowMs) return
     const batch = this.createBatch(nowMs)
     if (batch === null) return
-    this.forwarded++
-    this.send(batch.number, batch.section, nowMs)
+    this.forwardedBatchCount++
+    this.sendBatch(batch.number, batch.encodedBatch, nowMs)
   }
 
   /** True if the next batch must wait for a message from the leader. */
-  get isWaitingForRound(): boolean {
-    return this.batches.inFlightCount >= (this.options.feed.relaxed ? MAX_FORWARDED_BATCHES : 1)
-  }
-
-  /** True if the newest batch has not been sent to the current leader. */
-  private get hasUnsent(): boolean {
+  get isWaitingForLeader(): boolean {
     return (
-      this.lastSentBatchNumber === null || nextBatchNumber(this.lastSentBatchNumber) !== this.batches.next
+      this.inFlightBatches.inFlightCount >=
+      (this.options.feed.acknowledgesBeforeCommit ? MAX_BATCHES_IN_FLIGHT_TO_LEADER : 1)
     )
   }
 
-  private send(number: number, section: Uint8Array, nowMs: number): boolean {
-    if (!this.options.send(this.leaderId, wireNumber(this.batches.epoch, number), section)) {
-      this.blockedUntilMs = nowMs + SEND_RETRY_MS
+  /** True if the newest batch has not been sent to the current leader. */
+  private get hasUnsentBatch(): boolean {
+    return (
+      this.lastSentBatchNumber === null ||
+      nextBatchNumber(this.lastSentBatchNumber) !== this.inFlightBatches.next
+    )
+  }
+
+  private sendBatch(number: number, section: Uint8Array, nowMs: number): boolean {
+    if (
+      !this.options.sendBatch(
+        this.leaderId,
+        packEpochAndNumber(this.inFlightBatches.rejectionEpoch, number),
+        section,
+      )
+    ) {
+      this.sendRetryAtMs = nowMs + SEND_RETRY_MS
       return false
     }
     this.lastSentBatchNumber = number
@@ -151,50 +169,54 @@ export class BatchForwarder<T> {
     return true
   }
 
-  /** Returns the time at which `runOnce` next has work. */
+  /** Returns the time at which a batch must next be sent or resent to the leader, or Infinity for never. */
   nextDueMs(nowMs: number): number {
     if (this.leaderId === 0) return Number.POSITIVE_INFINITY
-    if (nowMs < this.blockedUntilMs) return this.blockedUntilMs
-    const { batches } = this
-    if (this.hasUnsent && batches.inFlightCount > 0) return nowMs
+    if (nowMs < this.sendRetryAtMs) return this.sendRetryAtMs
+    const { inFlightBatches } = this
+    if (this.hasUnsentBatch && inFlightBatches.inFlightCount > 0) return nowMs
     const again =
-      batches.inFlightCount > 0 ? this.lastSentAtMs + this.options.resendAfterMs : Number.POSITIVE_INFINITY
-    return this.isWaitingForRound
+      inFlightBatches.inFlightCount > 0
+        ? this.lastSentAtMs + this.options.resendAfterMs
+        : Number.POSITIVE_INFINITY
+    return this.isWaitingForLeader
       ? again
-      : Math.min(again, this.options.feed.nextDueMs(nowMs, this.options.linger.ms))
+      : Math.min(again, this.options.feed.nextDueMs(nowMs, this.options.linger.lingerMs))
   }
 
   /** Handles a rejection by the leader of `term`: no batch from `number` on was or will be appended. */
   onRejection(term: number, incarnation: number, epoch: number, number: number): void {
-    if (term !== this.term || incarnation !== this.options.incarnation) return
-    this.reject(epoch, number)
+    if (term !== this.leaderTerm || incarnation !== this.options.incarnation) return
+    this.rejectBatchesFrom(epoch, number)
   }
 
   /** Rejects the batches from `number` on. Called directly when this member is the leader. */
-  reject(epoch: number, number: number): void {
-    for (const { content } of this.batches.takeRejected(epoch, number)) {
-      this.rejected++
+  rejectBatchesFrom(epoch: number, number: number): void {
+    for (const { content } of this.inFlightBatches.takeRejected(epoch, number)) {
+      this.rejectedBatchCount++
       this.options.feed.reportOutcome(content.content, 'refused')
     }
-    if (this.lastSentBatchNumber !== null && !isAfter(number, this.lastSentBatchNumber))
+    if (this.lastSentBatchNumber !== null && !isLaterBatchNumber(number, this.lastSentBatchNumber))
       this.lastSentBatchNumber = (number - 1) | 0
     this.options.feed.publishOutcomes()
   }
 
   /** Called when the state machine has applied a batch and reported the outcome of its changes. */
   onBatchApplied(member: number, incarnation: number, number: number): void {
-    if (member !== this.options.id) return
-    this.detectForeignBatch(incarnation, number)
-    this.batches.takeApplied(incarnation, number)
+    if (member !== this.options.memberId) return
+    this.detectDuplicateMemberBatch(incarnation, number)
+    this.inFlightBatches.takeApplied(incarnation, number)
   }
 
   /**
-   * Calls `onForeignBatch` unless the batch was created by this process or by an earlier start of this
-   * member.
+   * Calls `onBatchFromDuplicateMember` unless this process or an earlier start of this member created the
+   * batch.
    */
-  private detectForeignBatch(incarnation: number, number: number): void {
-    const batch = incarnation === this.options.incarnation && isAfter(this.batches.next, number)
-    if (incarnation >= this.options.incarnation && !batch) this.options.onForeignBatch(incarnation, number)
+  private detectDuplicateMemberBatch(incarnation: number, number: number): void {
+    const batch =
+      incarnation === this.options.incarnation && isLaterBatchNumber(this.inFlightBatches.next, number)
+    if (incarnation >= this.options.incarnation && !batch)
+      this.options.onBatchFromDuplicateMember(incarnation, number)
   }
 
   /**
@@ -202,18 +224,18 @@ export class BatchForwarder<T> {
    * report them.
    */
   onSnapshotRestored(): void {
-    const last = this.options.feed.lastBatch(this.options.id)
-    this.detectForeignBatch(last.incarnation, last.number)
-    for (const b of this.batches.takeApplied(last.incarnation, last.number))
+    const last = this.options.feed.lastAppliedBatch(this.options.memberId)
+    this.detectDuplicateMemberBatch(last.incarnation, last.number)
+    for (const b of this.inFlightBatches.takeApplied(last.incarnation, last.number))
       this.options.feed.reportOutcome(b.content.content, 'applied')
     this.options.feed.publishOutcomes()
   }
 
   /** Times out the changes that arrived before `beforeMs` and reports their outcome as unknown. */
-  abandon(beforeMs: number): void {
-    const timedOut = this.batches.abandon(beforeMs)
+  timeOutChangesBefore(beforeMs: number): void {
+    const timedOut = this.inFlightBatches.markTimedOut(beforeMs)
     for (const b of timedOut) this.options.feed.reportOutcome(b.content.content, 'unknown')
-    const dropped = this.options.feed.dropWaiting(beforeMs)
+    const dropped = this.options.feed.dropUnbatchedChanges(beforeMs)
     if (timedOut.length > 0 || dropped > 0) this.options.feed.publishOutcomes()
   }
 }

@@ -2,9 +2,9 @@
 // and stamps it with the cluster time. Rejects batches while no majority can write to disk. An accepted batch
 // is proposed or rejected; if leadership is lost first, its member resends it to the next leader.
 
-import { batchNumberOf, ExpectedBatches, epochOf, wireNumber } from './batches.ts'
+import { batchNumberOf, ExpectedBatches, epochOf, packEpochAndNumber } from './batches.ts'
 import { ClusterClock } from './cluster-clock.ts'
-import type { Feed } from './feed.ts'
+import type { ChangeFeed } from './feed.ts'
 import type { BatchForwarder } from './forward.ts'
 import type { Linger } from './linger.ts'
 import type { EntrySource } from './source.ts'
@@ -19,66 +19,63 @@ const PROPOSE_THRESHOLD_BYTES = 64 * 1024
  */
 const MAX_COMMIT_WAIT_MS = 50
 /** Interval between an idle leader's empty entries, which advance the cluster time so that peers expire. */
-const IDLE_MS = 1000
+const IDLE_ENTRY_INTERVAL_MS = 1000
 /**
  * Retry delay after Raft dropped a proposal, because of too much uncommitted data or a leadership transfer.
  */
-const DROPPED_RETRY_MS = 2
+const DROPPED_PROPOSAL_RETRY_MS = 2
 /**
  * Maximum total size of the batches that wait to be proposed. The leader drops further ones, and their
  * senders resend them. Each member sends at most four at once, unless it was the previous leader.
  */
-const MAX_WAITING_BYTES = 16 * 1024 * 1024
+const MAX_QUEUED_BATCH_BYTES = 16 * 1024 * 1024
 
-type Section = {
+type MemberBatch = {
   readonly member: number
   readonly incarnation: number
   readonly number: number
-  readonly epoch: number
+  readonly rejectionEpoch: number
   readonly bytes: Uint8Array
 }
 
 export type LeaderBatcherOptions<T> = {
-  readonly id: number
+  readonly memberId: number
   readonly incarnation: number
-  readonly feed: Feed<T>
+  readonly feed: ChangeFeed<T>
   readonly forwarder: BatchForwarder<T>
-  readonly linger: Pick<Linger, 'ms'>
+  readonly linger: Pick<Linger, 'lingerMs'>
   /** Returns true while proposals are not allowed. */
-  readonly isPaused: () => boolean
+  readonly areProposalsPaused: () => boolean
   /** Returns true if the log has uncommitted entries. */
-  readonly hasUncommitted: () => boolean
+  readonly hasUncommittedEntries: () => boolean
   readonly sendRejection: (to: number, incarnation: number, wireNumber: number) => void
-  readonly onLeading: (isLeader: boolean, nowMs: number) => void
+  readonly onLeadershipChange: (isLeader: boolean, nowMs: number) => void
   readonly term: () => number
 }
 
 export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private readonly options: LeaderBatcherOptions<T>
   private expectedBatches = new ExpectedBatches(0, () => ({ incarnation: 0, number: 0 }))
-  private clock = new ClusterClock(0, 0)
-  private waitingSections: Section[] = []
-  private waitingBytes = 0
-  private lastOffered: 'first' | number = 0
-  private offeredAtMs = 0
-  private bootstrapInFlight = false
+  private clusterClock = new ClusterClock(0, 0)
+  private queuedBatches: MemberBatch[] = []
+  private queuedBatchBytes = 0
+  private lastProposalBatchCount: 'bootstrap' | number = 0
+  private lastProposalAttemptAtMs = 0
+  private isBootstrapEntryProposed = false
   /** Batches that arrived before this leader had applied the entries of earlier terms. */
-  private earlySections: { term: number; section: Section }[] = []
+  private batchesAwaitingLeadership: { term: number; section: MemberBatch }[] = []
   private isLeading = false
   private lastEntryAtMs = Number.NEGATIVE_INFINITY
-  private notBeforeMs = Number.NEGATIVE_INFINITY
+  private proposalRetryAtMs = Number.NEGATIVE_INFINITY
   /** True while proposals are paused for a leadership transfer. */
   pausedForTransfer = false
   private rejectingChanges = false
-  /**
-   * Number of batches proposed for other members. The next two fields count rejected and out-of-order
-   * batches.
-   */
-  proposedSections = 0
-  rejected = 0
-  earlySectionCount = 0
+  /** Number of batches that this leader has proposed for other members. */
+  proposedRemoteBatchCount = 0
+  rejectedBatchCount = 0
+  outOfOrderBatchCount = 0
   /** Number of received batches that were malformed or came from a non-member. */
-  malformedSections = 0
+  invalidBatchCount = 0
 
   constructor(options: LeaderBatcherOptions<T>) {
     this.options = options
@@ -86,166 +83,187 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
 
   onBecameLeader(nowMs: number): void {
     const { feed, forwarder } = this.options
-    this.clock = new ClusterClock(feed.timeMs(), nowMs)
-    this.expectedBatches = new ExpectedBatches(this.options.term(), (member) => feed.lastBatch(member))
-    this.clear()
+    this.clusterClock = new ClusterClock(feed.timeMs(), nowMs)
+    this.expectedBatches = new ExpectedBatches(this.options.term(), (member) => feed.lastAppliedBatch(member))
+    this.clearQueuedBatches()
     this.isLeading = true
     this.pausedForTransfer = false
-    this.bootstrapInFlight = false
-    this.notBeforeMs = Number.NEGATIVE_INFINITY
+    this.isBootstrapEntryProposed = false
+    this.proposalRetryAtMs = Number.NEGATIVE_INFINITY
     // Queue the batches that this member created before it became leader and that are not applied yet.
-    for (const { number, section } of forwarder.unresolvedBatches()) this.enqueueOwnBatch(number, section)
-    for (const { term, section } of this.earlySections.splice(0)) this.handleBatch(term, section)
-    this.options.onLeading(true, nowMs)
+    for (const { number, encodedBatch } of forwarder.unresolvedBatches())
+      this.enqueueOwnBatch(number, encodedBatch)
+    for (const { term, section } of this.batchesAwaitingLeadership.splice(0)) this.handleBatch(term, section)
+    this.options.onLeadershipChange(true, nowMs)
   }
 
   onLostLeadership(): void {
-    this.clear()
+    this.clearQueuedBatches()
     this.isLeading = false
-    this.earlySections = []
-    this.options.onLeading(false, 0)
+    this.batchesAwaitingLeadership = []
+    this.options.onLeadershipChange(false, 0)
   }
 
   /** Discards the queued batches from senders that are no longer in `members`. */
-  retainOnly(members: ReadonlySet<number>): void {
-    this.earlySections = this.earlySections.filter(({ section }) => members.has(section.member))
-    this.waitingSections = this.waitingSections.filter(({ member }) => members.has(member))
-    this.waitingBytes = this.waitingSections.reduce((sum, { bytes }) => sum + bytes.length, 0)
+  dropBatchesOfNonMembers(members: ReadonlySet<number>): void {
+    this.batchesAwaitingLeadership = this.batchesAwaitingLeadership.filter(({ section }) =>
+      members.has(section.member),
+    )
+    this.queuedBatches = this.queuedBatches.filter(({ member }) => members.has(member))
+    this.queuedBatchBytes = this.queuedBatches.reduce((sum, { bytes }) => sum + bytes.length, 0)
   }
 
-  private clear(): void {
-    this.waitingSections = []
-    this.waitingBytes = 0
+  private clearQueuedBatches(): void {
+    this.queuedBatches = []
+    this.queuedBatchBytes = 0
   }
 
   /** Earliest time of the next proposal, unless the previous entry commits sooner. */
-  get roundEndsMs(): number {
-    return this.options.hasUncommitted() && !this.options.feed.relaxed
+  get commitWaitEndsAtMs(): number {
+    return this.options.hasUncommittedEntries() && !this.options.feed.acknowledgesBeforeCommit
       ? this.lastEntryAtMs + MAX_COMMIT_WAIT_MS
       : Number.NEGATIVE_INFINITY
   }
 
   nextDueMs(nowMs: number): number {
-    if (this.pausedForTransfer || this.rejectingChanges || this.options.isPaused())
+    if (this.pausedForTransfer || this.rejectingChanges || this.options.areProposalsPaused())
       return Number.POSITIVE_INFINITY
-    const notBeforeMs = Math.max(this.notBeforeMs, this.roundEndsMs)
+    const notBeforeMs = Math.max(this.proposalRetryAtMs, this.commitWaitEndsAtMs)
     if (nowMs < notBeforeMs) return notBeforeMs
     const { feed, linger } = this.options
-    if (feed.bootstrapEntry() !== null) return this.bootstrapInFlight ? Number.POSITIVE_INFINITY : nowMs
-    if (this.waitingBytes >= PROPOSE_THRESHOLD_BYTES) return nowMs
+    if (feed.pendingBootstrapEntry() !== null)
+      return this.isBootstrapEntryProposed ? Number.POSITIVE_INFINITY : nowMs
+    if (this.queuedBatchBytes >= PROPOSE_THRESHOLD_BYTES) return nowMs
     const lingerEndMs =
-      this.waitingSections.length > 0 ? this.lastEntryAtMs + linger.ms : Number.POSITIVE_INFINITY
-    return Math.min(this.lastEntryAtMs + IDLE_MS, lingerEndMs, feed.nextDueMs(nowMs, linger.ms))
+      this.queuedBatches.length > 0 ? this.lastEntryAtMs + linger.lingerMs : Number.POSITIVE_INFINITY
+    return Math.min(
+      this.lastEntryAtMs + IDLE_ENTRY_INTERVAL_MS,
+      lingerEndMs,
+      feed.nextDueMs(nowMs, linger.lingerMs),
+    )
   }
 
-  next(nowMs: number): Uint8Array {
+  nextEntry(nowMs: number): Uint8Array {
     const { feed, forwarder } = this.options
-    const first = feed.bootstrapEntry()
-    this.offeredAtMs = nowMs
+    const first = feed.pendingBootstrapEntry()
+    this.lastProposalAttemptAtMs = nowMs
     if (first !== null) {
-      this.lastOffered = 'first'
+      this.lastProposalBatchCount = 'bootstrap'
       return first
     }
     // If one of this member's batches is still queued after a dropped proposal, do not add to the backlog.
-    if (!this.waitingSections.some((s) => s.member === this.options.id)) {
+    if (!this.queuedBatches.some((s) => s.member === this.options.memberId)) {
       const own = forwarder.createBatch(nowMs)
-      if (own !== null) this.enqueueOwnBatch(own.number, own.section)
+      if (own !== null) this.enqueueOwnBatch(own.number, own.encodedBatch)
     }
     let bytes = 0
     let count = 0
-    for (const s of this.waitingSections) {
+    for (const s of this.queuedBatches) {
       bytes += s.bytes.length
       if (count > 0 && bytes > MAX_ENTRY_BYTES) break
       count++
     }
-    this.lastOffered = count
+    this.lastProposalBatchCount = count
     return feed.encodeEntry(
-      this.clock.next(nowMs),
-      this.waitingSections.slice(0, count).map((s) => s.bytes),
+      this.clusterClock.advanceClusterTime(nowMs),
+      this.queuedBatches.slice(0, count).map((s) => s.bytes),
     )
   }
 
   onProposed(appended: boolean): void {
-    this.lastEntryAtMs = this.offeredAtMs
-    this.notBeforeMs = appended ? Number.NEGATIVE_INFINITY : this.offeredAtMs + DROPPED_RETRY_MS
-    if (this.lastOffered === 'first') {
-      this.bootstrapInFlight = appended
+    this.lastEntryAtMs = this.lastProposalAttemptAtMs
+    this.proposalRetryAtMs = appended
+      ? Number.NEGATIVE_INFINITY
+      : this.lastProposalAttemptAtMs + DROPPED_PROPOSAL_RETRY_MS
+    if (this.lastProposalBatchCount === 'bootstrap') {
+      this.isBootstrapEntryProposed = appended
       return
     }
     if (!appended) return
-    for (const s of this.waitingSections.splice(0, this.lastOffered)) {
-      this.waitingBytes -= s.bytes.length
-      if (s.member !== this.options.id) this.proposedSections++
+    for (const s of this.queuedBatches.splice(0, this.lastProposalBatchCount)) {
+      this.queuedBatchBytes -= s.bytes.length
+      if (s.member !== this.options.memberId) this.proposedRemoteBatchCount++
     }
   }
 
   /** Handles a batch that another member sent to the leader of `term`. Copies its bytes. */
-  receive(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
+  receiveBatch(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
     if (term !== this.options.term()) return
     const number = batchNumberOf(wire)
-    const epoch = epochOf(wire)
-    if (!this.options.feed.isValidSection(section, member, incarnation, number)) {
-      this.malformedSections++
+    const rejectionEpoch = epochOf(wire)
+    if (!this.options.feed.isValidEncodedBatch(section, member, incarnation, number)) {
+      this.invalidBatchCount++
       return
     }
     const bytes = Uint8Array.from(section)
-    const received: Section = { member, incarnation, number, epoch, bytes }
+    const received: MemberBatch = { member, incarnation, number, rejectionEpoch, bytes }
     if (this.isLeading) this.handleBatch(term, received)
-    else this.holdEarlySection(term, received)
+    else this.bufferUntilLeading(term, received)
   }
 
-  private holdEarlySection(term: number, section: Section): void {
-    if (this.earlySections[0] !== undefined && this.earlySections[0].term !== term) this.earlySections = []
-    const bytes = this.earlySections.reduce((sum, p) => sum + p.section.bytes.length, 0)
-    if (bytes < MAX_WAITING_BYTES) this.earlySections.push({ term, section })
+  private bufferUntilLeading(term: number, section: MemberBatch): void {
+    if (this.batchesAwaitingLeadership[0] !== undefined && this.batchesAwaitingLeadership[0].term !== term)
+      this.batchesAwaitingLeadership = []
+    const bytes = this.batchesAwaitingLeadership.reduce((sum, p) => sum + p.section.bytes.length, 0)
+    if (bytes < MAX_QUEUED_BATCH_BYTES) this.batchesAwaitingLeadership.push({ term, section })
   }
 
-  private handleBatch(term: number, section: Section): void {
-    const { member, incarnation, number, epoch } = section
-    const verdict = this.expectedBatches.classify(term, member, incarnation, number, epoch)
-    if (verdict === 'early') this.earlySectionCount++
-    if (verdict === 'refused') this.repeatRejection(member, incarnation, epoch)
+  private handleBatch(term: number, section: MemberBatch): void {
+    const { member, incarnation, number, rejectionEpoch } = section
+    const verdict = this.expectedBatches.classifyBatch(term, member, incarnation, number, rejectionEpoch)
+    if (verdict === 'early') this.outOfOrderBatchCount++
+    if (verdict === 'refused') this.repeatRejection(member, incarnation, rejectionEpoch)
     if (verdict !== 'accept') return
-    if (this.rejectingChanges) this.reject(member, incarnation, number, epoch)
-    else if (this.waitingBytes < MAX_WAITING_BYTES) this.enqueue(section)
+    if (this.rejectingChanges) this.rejectBatch(member, incarnation, number, rejectionEpoch)
+    else if (this.queuedBatchBytes < MAX_QUEUED_BATCH_BYTES) this.enqueueBatch(section)
   }
 
   private enqueueOwnBatch(number: number, bytes: Uint8Array): void {
-    const { id: member, incarnation, forwarder } = this.options
-    this.enqueue({ member, incarnation, number, epoch: forwarder.batches.epoch, bytes })
+    const { memberId: member, incarnation, forwarder } = this.options
+    this.enqueueBatch({
+      member,
+      incarnation,
+      number,
+      rejectionEpoch: forwarder.inFlightBatches.rejectionEpoch,
+      bytes,
+    })
   }
 
-  private enqueue(s: Section): void {
-    this.expectedBatches.recordAccepted(s.member, s.incarnation, s.number, s.epoch)
-    this.waitingSections.push(s)
-    this.waitingBytes += s.bytes.length
+  private enqueueBatch(s: MemberBatch): void {
+    this.expectedBatches.recordAccepted(s.member, s.incarnation, s.number, s.rejectionEpoch)
+    this.queuedBatches.push(s)
+    this.queuedBatchBytes += s.bytes.length
   }
 
   /** Sets whether no majority can write to disk. While true, queued and incoming batches are rejected. */
   setRejectingChanges(rejecting: boolean): void {
     this.rejectingChanges = rejecting
     if (!rejecting) return
-    this.options.feed.rejectWaiting()
+    this.options.feed.rejectUnbatchedChanges()
     this.options.feed.publishOutcomes()
     const seen = new Set<number>()
-    const queued = this.waitingSections
-    this.clear()
+    const queued = this.queuedBatches
+    this.clearQueuedBatches()
     for (const s of queued) {
-      // Rejecting a member's oldest batch also rejects its later ones.
+      // Rejecting a member's oldest batch also rejects its later ones, so reject only one batch per member.
       if (seen.has(s.member)) continue
       seen.add(s.member)
-      this.reject(s.member, s.incarnation, s.number, s.epoch)
+      this.rejectBatch(s.member, s.incarnation, s.number, s.rejectionEpoch)
     }
   }
 
-  private reject(member: number, incarnation: number, number: number, epoch: number): void {
-    this.rejected++
-    this.expectedBatches.reject(member, incarnation, number, epoch)
-    if (member === this.options.id) this.options.forwarder.reject(epoch, number)
-    else this.options.sendRejection(member, incarnation, wireNumber(epoch, number))
+  private rejectBatch(member: number, incarnation: number, number: number, epoch: number): void {
+    this.rejectedBatchCount++
+    this.expectedBatches.recordRejected(member, incarnation, number, epoch)
+    if (member === this.options.memberId) this.options.forwarder.rejectBatchesFrom(epoch, number)
+    else this.options.sendRejection(member, incarnation, packEpochAndNumber(epoch, number))
   }
 
   private repeatRejection(member: number, incarnation: number, epoch: number): void {
-    this.options.sendRejection(member, incarnation, wireNumber(epoch, this.expectedBatches.next(member)))
+    this.options.sendRejection(
+      member,
+      incarnation,
+      packEpochAndNumber(epoch, this.expectedBatches.next(member)),
+    )
   }
 }

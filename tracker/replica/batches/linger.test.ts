@@ -5,13 +5,13 @@ import { test } from 'node:test'
 import { Linger } from './linger.ts'
 
 const lingerAfterCycles = (linger: Linger, cycles: number, ms: number): number => {
-  for (let i = 0; i < cycles; i++) linger.recordCycle(ms)
-  return linger.ms
+  for (let i = 0; i < cycles; i++) linger.recordWriteCycle(ms)
+  return linger.lingerMs
 }
 
-test('changes accumulate for three average write cycles, clamped to between one and four times the minimum', () => {
+test('the linger time is three times the average write duration, clamped to 1 to 4 times the minimum', () => {
   const linger = new Linger(2)
-  assert.equal(linger.ms, 2)
+  assert.equal(linger.lingerMs, 2)
   assert.equal(lingerAfterCycles(linger, 100, 0.3), 2)
   assert.ok(Math.abs(lingerAfterCycles(linger, 100, 1.5) - 4.5) < 0.01)
   assert.equal(lingerAfterCycles(linger, 100, 300), 8)

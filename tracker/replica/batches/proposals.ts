@@ -5,79 +5,82 @@
 import type { Entry } from '@skep/raft'
 import { ENTRY_NORMAL } from '@skep/raft'
 
-export type Outcome = 'committed' | 'refused' | 'unknown'
-type OutcomeCallback = (outcome: Outcome) => void
-type PendingProposal = { readonly index: number; readonly term: number; readonly done: OutcomeCallback }
+export type ProposalOutcome = 'committed' | 'refused' | 'unknown'
+type OutcomeCallback = (outcome: ProposalOutcome) => void
+type PendingProposal = { readonly index: number; readonly term: number; readonly onOutcome: OutcomeCallback }
 
-export class Proposals {
+export class PendingProposals {
   /**
-   * Proposals whose log index is not known yet, in order. The core's next Ready reveals it. `done` is null if
-   * the outcome is tracked elsewhere.
+   * Proposals whose log index is not known yet, in order. The Raft core's next Ready reveals the index.
+   * `onOutcome` is null if the outcome is tracked elsewhere.
    */
-  private awaitingIndex: {
+  private proposalsAwaitingIndex: {
     readonly term: number
-    readonly change: boolean
-    readonly done: OutcomeCallback | null
+    readonly isConfChange: boolean
+    readonly onOutcome: OutcomeCallback | null
   }[] = []
-  private readonly awaitingCommit: PendingProposal[] = []
+  private readonly proposalsAwaitingCommit: PendingProposal[] = []
 
-  /** Records a proposal that the core accepted in `term`. `change` is true for a configuration change. */
-  recordAccepted(term: number, change: boolean, done: OutcomeCallback | null): void {
-    this.awaitingIndex.push({ term, change, done })
+  /** Records a proposal that the Raft core accepted in `term`, so that its outcome can be reported. */
+  recordAccepted(term: number, isConfChange: boolean, onOutcome: OutcomeCallback | null): void {
+    this.proposalsAwaitingIndex.push({ term, isConfChange, onOutcome })
   }
 
   /**
    * Matches new proposals to the entries of a Ready to learn their indexes. Only a term's leader creates its
    * entries, so they appear in proposal order.
    */
-  assignIndexes(entries: readonly Entry[]): void {
-    if (this.awaitingIndex.length === 0) return
+  assignLogIndexes(entries: readonly Entry[]): void {
+    if (this.proposalsAwaitingIndex.length === 0) return
     const at = new Map<string, number>()
-    for (const { term, change, done } of this.awaitingIndex) {
-      const key = `${term} ${change}`
+    for (const { term, isConfChange, onOutcome } of this.proposalsAwaitingIndex) {
+      const key = `${term} ${isConfChange}`
       const from = at.get(key) ?? 0
       const found = entries.findIndex(
-        (e, i) => i >= from && e.term === term && matchesProposalKind(e, change),
+        (e, i) => i >= from && e.term === term && matchesProposalKind(e, isConfChange),
       )
       at.set(key, found < 0 ? entries.length : found + 1)
-      if (done === null) continue
-      // The entry was overwritten before this Ready, but it may already have been sent to followers.
-      if (found < 0) done('unknown')
-      else this.awaitingCommit.push({ index: entries[found]!.index, term, done })
+      if (onOutcome === null) continue
+      // If the proposed entry is not in this Ready, it was overwritten, but followers may already have it.
+      if (found < 0) onOutcome('unknown')
+      else this.proposalsAwaitingCommit.push({ index: entries[found]!.index, term, onOutcome })
     }
-    this.awaitingIndex = []
-    this.awaitingCommit.sort((a, b) => a.index - b.index)
+    this.proposalsAwaitingIndex = []
+    this.proposalsAwaitingCommit.sort((a, b) => a.index - b.index)
   }
 
   /** Reports the outcome of each proposal whose index is at most that of the entry just applied. */
   resolveApplied(index: number, term: number): void {
-    for (let w = this.awaitingCommit[0]; w !== undefined && w.index <= index; w = this.awaitingCommit[0]) {
-      this.awaitingCommit.shift()
-      // Another term's entry is at its index, so the proposal can never commit.
-      w.done(w.index === index && w.term === term ? 'committed' : 'refused')
+    for (
+      let w = this.proposalsAwaitingCommit[0];
+      w !== undefined && w.index <= index;
+      w = this.proposalsAwaitingCommit[0]
+    ) {
+      this.proposalsAwaitingCommit.shift()
+      // If an entry of another term is at the proposal's index, the proposal can never commit.
+      w.onOutcome(w.index === index && w.term === term ? 'committed' : 'refused')
     }
   }
 
   /** Resolves the proposals up to `index` as 'unknown', because a snapshot skipped their entries. */
-  skip(index: number): void {
-    while (this.awaitingCommit[0] !== undefined && this.awaitingCommit[0].index <= index)
-      this.awaitingCommit.shift()!.done('unknown')
+  resolveAsUnknownUpTo(index: number): void {
+    while (this.proposalsAwaitingCommit[0] !== undefined && this.proposalsAwaitingCommit[0].index <= index)
+      this.proposalsAwaitingCommit.shift()!.onOutcome('unknown')
   }
 
   /** Resolves all pending proposals as 'unknown'. */
-  abandon(): void {
-    for (const w of this.awaitingCommit.splice(0)) w.done('unknown')
-    this.awaitingIndex = this.awaitingIndex.map((u) => {
-      u.done?.('unknown')
-      return { ...u, done: null }
+  resolveAllAsUnknown(): void {
+    for (const w of this.proposalsAwaitingCommit.splice(0)) w.onOutcome('unknown')
+    this.proposalsAwaitingIndex = this.proposalsAwaitingIndex.map((u) => {
+      u.onOutcome?.('unknown')
+      return { ...u, onOutcome: null }
     })
   }
 }
 
 /**
- * Returns true if the entry can be a proposed configuration change (if `change`) or a normal proposal. A new
- * leader's empty entry is not a proposal. An empty configuration change is one: it leaves a joint
- * configuration.
+ * Returns true if the entry can stem from a proposal of the given kind: a configuration change or a normal
+ * entry. A new leader's empty entry is not a proposal, but an empty configuration change is one.
  */
 const matchesProposalKind = (entry: Entry, change: boolean): boolean =>
   change ? entry.type !== ENTRY_NORMAL : entry.type === ENTRY_NORMAL && entry.data.byteLength > 0

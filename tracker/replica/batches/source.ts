@@ -10,9 +10,9 @@ export interface EntrySource {
    */
   nextDueMs(nowMs: number): number
   /** Returns the next entry, which the caller copies, or null if there is none. */
-  next(nowMs: number): Uint8Array | null
+  nextEntry(nowMs: number): Uint8Array | null
   /**
-   * Reports whether Raft appended the entry that `next` returned. If not, the source must offer it again
+   * Reports whether Raft appended the entry that `nextEntry` returned. If not, the source must offer it again
    * later.
    */
   onProposed(appended: boolean): void

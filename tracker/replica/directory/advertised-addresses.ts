@@ -28,18 +28,18 @@ export type AdvertisedAddress = {
 export type IncarnationState = 'current' | 'unconfirmed' | 'superseded'
 
 /** Maximum number of addresses kept per member, one for each incarnation (start of its process). */
-const MAX_INCARNATIONS = 3
+const MAX_ADDRESSES_PER_MEMBER = 3
 
 export class AdvertisedAddresses {
-  private readonly stateOf: (advertised: AdvertisedAddress) => IncarnationState
+  private readonly senderProcessStateOf: (advertised: AdvertisedAddress) => IncarnationState
   private readonly addressesByMember = new Map<number, AdvertisedAddress[]>()
 
   constructor(stateOf: (advertised: AdvertisedAddress) => IncarnationState) {
-    this.stateOf = stateOf
+    this.senderProcessStateOf = stateOf
   }
 
-  /** Records an advertised address. An incarnation's first address is kept; only `seen` can be set later. */
-  record(directory: Directory, advertised: AdvertisedAddress): void {
+  /** Records the address that a member's process advertised. A later address from that process is ignored. */
+  recordAddress(directory: Directory, advertised: AdvertisedAddress): void {
     const member = directory.members.find((m) => m.id === advertised.id)
     if (member === undefined || parseMemberAddress(advertised.address) === null) return
     const before = this.addressesByMember.get(advertised.id) ?? []
@@ -50,44 +50,44 @@ export class AdvertisedAddresses {
     const others = before.filter((w) => w !== same)
     this.addressesByMember.set(
       advertised.id,
-      this.sortByState([record, ...others]).slice(0, MAX_INCARNATIONS),
+      this.sortCurrentProcessFirst([record, ...others]).slice(0, MAX_ADDRESSES_PER_MEMBER),
     )
     for (const id of this.addressesByMember.keys())
       if (this.addressesByMember.size > MAX_MEMBERS) this.addressesByMember.delete(id)
   }
 
-  /** Sorts by incarnation state, the current one first, then by descending incarnation. */
-  private sortByState(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
+  /** Sorts addresses by the process that sent them: current, unconfirmed, superseded, each newest first. */
+  private sortCurrentProcessFirst(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
     const rank = (w: AdvertisedAddress): number =>
-      ['superseded', 'unconfirmed', 'current'].indexOf(this.stateOf(w))
+      ['superseded', 'unconfirmed', 'current'].indexOf(this.senderProcessStateOf(w))
     return incarnations.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
   }
 
   /**
-   * Returns the addresses that differ from the directory and may be passed on. Unconfirmed incarnations are
-   * included if there is no leader (`leader` is 0) or they belong to the leader, because members could not
-   * find each other otherwise.
+   * Returns the changed member addresses that may be reported to other members. A restarted member's address
+   * needs the leader's confirmation, unless there is no leader (`leader` is 0) or it is the leader's own.
    */
-  changedAddresses(directory: Directory, leader: number): AdvertisedAddress[] {
-    return this.differingAddresses(directory, leader, false)
+  changedAddressesToReport(directory: Directory, leader: number): AdvertisedAddress[] {
+    return this.addressesNotInDirectory(directory, leader, false)
   }
 
   /**
-   * Returns the extra addresses to dial. Unlike `changedAddresses`, it includes unconfirmed incarnations that
-   * connected directly.
+   * Returns the changed member addresses to dial. They include those of restarted members that have connected
+   * directly but that the leader has not confirmed yet.
    */
   addressesToDial(directory: Directory, leader: number): AdvertisedAddress[] {
-    return this.differingAddresses(directory, leader, true)
+    return this.addressesNotInDirectory(directory, leader, true)
   }
 
-  /** Returns, per member, the address of the current incarnation, then that of a usable unconfirmed one. */
-  private differingAddresses(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
+  /** Returns each member's new addresses: from its confirmed process, then from a usable unconfirmed one. */
+  private addressesNotInDirectory(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
     return directory.members.flatMap(({ id, address }) => {
-      const incarnations = this.sortByState(this.addressesByMember.get(id) ?? [])
-      const current = incarnations.find((w) => this.stateOf(w) === 'current')
+      const incarnations = this.sortCurrentProcessFirst(this.addressesByMember.get(id) ?? [])
+      const current = incarnations.find((w) => this.senderProcessStateOf(w) === 'current')
       const allowUnconfirmed = leader === 0 || leader === id
       const open = incarnations.find(
-        (w) => this.stateOf(w) === 'unconfirmed' && (allowUnconfirmed || (seen && w.seen === true)),
+        (w) =>
+          this.senderProcessStateOf(w) === 'unconfirmed' && (allowUnconfirmed || (seen && w.seen === true)),
       )
       return [current, open].filter((w) => w !== undefined && w.address !== address) as AdvertisedAddress[]
     })

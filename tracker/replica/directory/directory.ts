@@ -14,7 +14,7 @@ export type Member = {
   readonly address: string
   /** True for a permanent learner, which is never promoted automatically. */
   readonly learner?: boolean
-  /** The member number shown to users, if it differs from the one derived from the name (see numbers.ts). */
+  /** The short ID shown to users (`--id`), if it differs from the one derived from the member's name. */
   readonly number?: number
 }
 
@@ -54,20 +54,20 @@ export const memberIdsOf = (c: ConfState): number[] => [
 ]
 
 /** Encodes the context of a configuration change: the records of new or updated members. */
-export const encodeContext = (members: readonly Member[]): Uint8Array =>
+export const encodeConfChangeContext = (members: readonly Member[]): Uint8Array =>
   new TextEncoder().encode(JSON.stringify({ version: 1, members }))
 
 /**
  * Decodes the member records in a configuration change's context. The entry that leaves a joint configuration
  * has an empty context and thus none.
  */
-const decodeContext = (context: Uint8Array): readonly Member[] => {
+const decodeConfChangeContext = (context: Uint8Array): readonly Member[] => {
   if (context.length === 0) return []
   try {
     const value = JSON.parse(new TextDecoder().decode(context)) as { members?: unknown }
     return Array.isArray(value.members) ? value.members.flatMap(parseMember) : []
   } catch {
-    // The entry is committed and every member must apply it the same way, so do not throw.
+    // Ignore invalid JSON instead of throwing: every member must apply the committed entry the same way.
     return []
   }
 }
@@ -84,13 +84,13 @@ const parseMember = (value: unknown): Member[] => {
  * Returns the directory after a configuration change. `entry` is null for a restored snapshot. Members
  * missing from `confState` move to `removed`. The result is deterministic.
  */
-export const applyConfiguration = (
+export const directoryAfterConfChange = (
   before: Directory,
   confState: ConfState,
   entry: Entry | null,
 ): Directory => {
   const change = entry === null ? null : confChangeOf(entry)
-  const updated = new Map(decodeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
+  const updated = new Map(decodeConfChangeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
   const known = new Map(before.members.map((m) => [m.id, m]))
   const ids = new Set(memberIdsOf(confState))
   const members = [...ids].map((id) => updated.get(id) ?? known.get(id) ?? { id, name: '', address: '' })
@@ -108,7 +108,7 @@ const sortById = (members: readonly Member[]): Member[] => [...members].sort((a,
  * Returns a member's display name: `r1`, or `r1 (member 17)` if the name is ambiguous, or `member 17` if it
  * has none.
  */
-export const nameOf = (directory: Directory, id: number): string => {
+export const memberDisplayName = (directory: Directory, id: number): string => {
   const name = [...directory.members, ...directory.removed].find((m) => m.id === id)?.name ?? ''
   if (name === '') return `member ${id}`
   const same = directory.members.filter((m) => m.name === name).length
@@ -124,7 +124,7 @@ export const parseMemberAddress = (text: string): Address | null => {
 }
 
 /** Returns all other members that have an address, for `ClusterTransport.setPeers`. */
-export const peersOf = (directory: Directory, self: number): Peer[] =>
+export const otherMembersToDial = (directory: Directory, self: number): Peer[] =>
   directory.members.flatMap(({ id, name, address }) => {
     const at = parseMemberAddress(address)
     return id === self || at === null ? [] : [{ id, name, address: at }]
@@ -140,7 +140,7 @@ export const memberRoleOf = (directory: Directory, confState: ConfState, id: num
 }
 
 /** The message that a removed replica shows to its administrator. */
-export const REMOVED_MESSAGE =
+export const REMOVED_FROM_CLUSTER_MESSAGE =
   'this replica was removed from its cluster, so it no longer votes or serves requests. To rejoin as a new member, ' +
   'stop it, delete its data directory and start it with --join.'
 
@@ -149,7 +149,7 @@ export const REMOVED_MESSAGE =
  * (`applied` 0) accepts every authenticated replica of its cluster. Otherwise an unknown member is accepted
  * only if it advertises an address (see tracker/replica/membership/unknown-members.ts).
  */
-export const checkAdmission = (
+export const rejectionIfNotMember = (
   directory: Directory,
   confState: ConfState,
   applied: number,

@@ -6,12 +6,12 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { decodeHello, encodeHello, type IncarnationInfo } from '../transport/frames/frame-body.ts'
 import {
-  checkHeartbeatCommit,
-  type IncarnationContext,
+  type ConnectingMemberContext,
   IncarnationRegistry,
   IncarnationRejected,
   type KnownIncarnation,
   parseIncarnations,
+  staleCopyErrorFromHeartbeat,
 } from './incarnations.ts'
 
 const incarnationInfoOf = (
@@ -25,87 +25,100 @@ const incarnationInfoOf = (
   began,
   lastIndex,
 })
-const contextWith = (change: Partial<IncarnationContext> = {}): IncarnationContext => ({
+const connectingMemberContext = (change: Partial<ConnectingMemberContext> = {}): ConnectingMemberContext => ({
   name: 'r2',
   isLeader: true,
-  isLeaderId: false,
-  match: 0,
-  rival: null,
+  claimsLeaderId: false,
+  matchIndex: 0,
+  otherProcessWithSameId: null,
   ...change,
 })
 const SELF_ID = 1
 const newRegistry = (stored: Uint8Array | null = null): IncarnationRegistry =>
   new IncarnationRegistry(SELF_ID, incarnationInfoOf('self', 1, 0), stored)
-/** Returns a registry that knows incarnation 4 of member 2, with 50 synced batches. */
+/** Returns a registry that has recorded the fourth process start of member 2, with 50 synced log writes. */
 const registryWithMember = (): IncarnationRegistry => {
   const incarnations = newRegistry()
-  assert.equal(incarnations.check(2, incarnationInfoOf('a', 4, 40), contextWith()), null)
-  incarnations.mergeReport([{ id: 2, nonce: 'a', incarnation: 4, batch: 50 }], null)
+  assert.equal(
+    incarnations.checkConnectingMember(2, incarnationInfoOf('a', 4, 40), connectingMemberContext()),
+    null,
+  )
+  incarnations.mergeStatusReport([{ id: 2, nonce: 'a', incarnation: 4, batch: 50 }], null)
   return incarnations
 }
 
-const CASES: readonly (readonly [string, IncarnationInfo | null, Partial<IncarnationContext>, string])[] = [
-  ['the same incarnation reconnects', incarnationInfoOf('a', 4, 40), {}, 'in'],
+const ADMISSION_CASES: readonly (readonly [
+  string,
+  IncarnationInfo | null,
+  Partial<ConnectingMemberContext>,
+  string,
+])[] = [
+  ['the same process that reconnects', incarnationInfoOf('a', 4, 40), {}, 'in'],
   [
-    'the same incarnation, which has acknowledged more entries than it started with',
+    'the same process, which has acknowledged more entries than it started with',
     incarnationInfoOf('a', 4, 40),
-    { match: 90 },
+    { matchIndex: 90 },
     'in',
   ],
-  ['the next incarnation, with all synced batches', incarnationInfoOf('b', 5, 50), {}, 'in'],
+  ['a restarted process that has all synced log writes', incarnationInfoOf('b', 5, 50), {}, 'in'],
+  ['a process after several restarts that only other members saw', incarnationInfoOf('b', 9, 77), {}, 'in'],
+  ['an older release, which sends no details of its process start', null, { matchIndex: 90 }, 'in'],
   [
-    'a later incarnation, where the intermediate ones connected to other members',
-    incarnationInfoOf('b', 9, 77),
+    'a copied data directory that lacks one synced log write',
+    incarnationInfoOf('b', 5, 49),
     {},
-    'in',
+    'older life, final',
   ],
-  ['an older release, which sends no incarnation details', null, { match: 90 }, 'in'],
-  ['a copy that lacks one synced batch', incarnationInfoOf('b', 5, 49), {}, 'older life, final'],
   ['an old copy that kept running on its own', incarnationInfoOf('b', 3, 60), {}, 'older life, final'],
-  ['a second incarnation 4, from a copied directory', incarnationInfoOf('b', 4, 60), {}, 'older life, final'],
+  [
+    'a copied data directory that repeats a start count',
+    incarnationInfoOf('b', 4, 60),
+    {},
+    'older life, final',
+  ],
   [
     'a log that ends before the acknowledged index',
     incarnationInfoOf('b', 5, 50, 10),
-    { match: 11 },
+    { matchIndex: 11 },
     'older life, final',
   ],
-  ['a log that reaches the acknowledged index', incarnationInfoOf('b', 5, 50, 11), { match: 11 }, 'in'],
+  ['a log that reaches the acknowledged index', incarnationInfoOf('b', 5, 50, 11), { matchIndex: 11 }, 'in'],
   ['a copy that connects to a follower', incarnationInfoOf('b', 5, 49), { isLeader: false }, 'older life'],
   [
     'a copy of the connected leader',
     incarnationInfoOf('b', 5, 49),
-    { isLeader: false, isLeaderId: true, rival: { alive: false } },
+    { isLeader: false, claimsLeaderId: true, otherProcessWithSameId: { alive: false } },
     'older life, final',
   ],
   [
     'a duplicate whose original may have exited',
     incarnationInfoOf('b', 5, 50),
-    { rival: { alive: false } },
+    { otherProcessWithSameId: { alive: false } },
     'held',
   ],
   [
     'a duplicate whose original responds',
     incarnationInfoOf('b', 5, 50),
-    { rival: { alive: true } },
+    { otherProcessWithSameId: { alive: true } },
     'doubled, final',
   ],
   [
     'a duplicate whose original responds to a follower',
     incarnationInfoOf('b', 5, 50),
-    { isLeader: false, rival: { alive: true } },
+    { isLeader: false, otherProcessWithSameId: { alive: true } },
     'doubled',
   ],
   [
     'a duplicate of the leader',
     incarnationInfoOf('b', 5, 50),
-    { isLeader: false, isLeaderId: true, rival: { alive: true } },
+    { isLeader: false, claimsLeaderId: true, otherProcessWithSameId: { alive: true } },
     'doubled, final',
   ],
 ]
 
-for (const [what, dials, change, expected] of CASES)
-  test(`${what}: ${expected}`, () => {
-    const rejection = registryWithMember().check(2, dials, contextWith(change))
+for (const [what, dials, change, expected] of ADMISSION_CASES)
+  test(`admission check of a connecting member, for ${what}: ${expected}`, () => {
+    const rejection = registryWithMember().checkConnectingMember(2, dials, connectingMemberContext(change))
     const verdict =
       rejection === null ? 'in' : `${rejection.code}${rejection.final === true ? ', final' : ''}`
     assert.equal(verdict, expected)
@@ -118,23 +131,30 @@ for (const [what, dials, change, expected] of CASES)
 
 test('a follower admits a restarted member provisionally, and the leader decides which process is current', () => {
   const incarnations = registryWithMember()
-  const follows = contextWith({ isLeader: false })
-  assert.equal(incarnations.check(2, incarnationInfoOf('b', 5, 50), follows), null)
+  const follows = connectingMemberContext({ isLeader: false })
+  assert.equal(incarnations.checkConnectingMember(2, incarnationInfoOf('b', 5, 50), follows), null)
   assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
-  // The recorded incarnation is still admitted if it reconnects.
-  assert.equal(incarnations.check(2, incarnationInfoOf('a', 4, 40), follows), null)
-  // Only the leader's report can change the current incarnation.
+  // The member's previous process is still admitted if it reconnects.
+  assert.equal(incarnations.checkConnectingMember(2, incarnationInfoOf('a', 4, 40), follows), null)
+  // Only the leader's status report can change which of a member's processes counts as current.
   const report: KnownIncarnation = { id: 2, nonce: 'b', incarnation: 5, batch: 60 }
-  assert.deepEqual(incarnations.mergeReport([report], null), [])
+  assert.deepEqual(incarnations.mergeStatusReport([report], null), [])
   assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
-  assert.deepEqual(incarnations.mergeReport([report], { id: 1, term: 3 }), [2])
+  assert.deepEqual(incarnations.mergeStatusReport([report], { id: 1, term: 3 }), [2])
   assert.deepEqual(incarnations.knownIncarnationOf(2), report)
-  assert.equal(incarnations.check(2, incarnationInfoOf('a', 4, 40), follows)!.code, 'older life')
+  assert.equal(
+    incarnations.checkConnectingMember(2, incarnationInfoOf('a', 4, 40), follows)!.code,
+    'older life',
+  )
 })
 
 test('a new leader confirms the restarted members that it admitted provisionally as a follower', () => {
   const incarnations = registryWithMember()
-  incarnations.check(2, incarnationInfoOf('b', 5, 50), contextWith({ isLeader: false }))
+  incarnations.checkConnectingMember(
+    2,
+    incarnationInfoOf('b', 5, 50),
+    connectingMemberContext({ isLeader: false }),
+  )
   incarnations.onLeadershipChange(true, () => true)
   assert.deepEqual(incarnations.knownIncarnationOf(2), { id: 2, nonce: 'b', incarnation: 5, batch: 50 })
   assert.equal(incarnations.saveUrgency, 'now')
@@ -142,11 +162,15 @@ test('a new leader confirms the restarted members that it admitted provisionally
 
 test('a new leader does not confirm a provisionally admitted copy of a member that has disconnected', () => {
   const incarnations = registryWithMember()
-  incarnations.check(2, incarnationInfoOf('copy', 5, 50), contextWith({ isLeader: false }))
+  incarnations.checkConnectingMember(
+    2,
+    incarnationInfoOf('copy', 5, 50),
+    connectingMemberContext({ isLeader: false }),
+  )
   incarnations.onLeadershipChange(true, (id, nonce) => id === 2 && nonce !== 'copy')
   assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
   assert.equal(
-    incarnations.check(2, incarnationInfoOf('a', 4, 40), contextWith()),
+    incarnations.checkConnectingMember(2, incarnationInfoOf('a', 4, 40), connectingMemberContext()),
     null,
     'the original is still admitted',
   )
@@ -160,17 +184,21 @@ test('a status report from a copy of the leader is ignored within the same term'
     incarnation: nonce === 'a' ? 4 : 5,
     batch: 60,
   })
-  incarnations.mergeReport([report('a')], { id: 2, term: 3 })
-  assert.deepEqual(incarnations.mergeReport([report('copy')], { id: 2, term: 3 }), [])
+  incarnations.mergeStatusReport([report('a')], { id: 2, term: 3 })
+  assert.deepEqual(incarnations.mergeStatusReport([report('copy')], { id: 2, term: 3 }), [])
   assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
   // The member restarted and was elected in a later term.
-  incarnations.mergeReport([report('b')], { id: 2, term: 4 })
+  incarnations.mergeStatusReport([report('b')], { id: 2, term: 4 })
   assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'b')
 })
 
-test('recorded incarnations survive a restart, and a corrupt record is ignored', () => {
+test('the recorded process starts of other members survive a restart, and a corrupt record is ignored', () => {
   const stored = registryWithMember().encode()
-  assert.equal(newRegistry(stored).check(2, incarnationInfoOf('b', 5, 49), contextWith())!.code, 'older life')
+  assert.equal(
+    newRegistry(stored).checkConnectingMember(2, incarnationInfoOf('b', 5, 49), connectingMemberContext())!
+      .code,
+    'older life',
+  )
   for (let at = 0; at < stored.length; at++) {
     const corrupt = Uint8Array.from(stored)
     corrupt[at]! ^= 1
@@ -181,27 +209,27 @@ test('recorded incarnations survive a restart, and a corrupt record is ignored',
 
 test('a permanently rejected data directory fails at the next start', () => {
   const incarnations = newRegistry()
-  incarnations.markRejected('because')
+  incarnations.markDataDirectoryRejected('because')
   assert.throws(() => newRegistry(incarnations.encode()), new IncarnationRejected('because'))
 })
 
 test('a heartbeat with a commit index beyond the log yields an error message instead of a panic', () => {
   // raftpb.Message: type 8, term 3, commit 9.
   const heartbeat = Uint8Array.of(0x08, 8, 0x10, 1, 0x18, 2, 0x20, 3, 0x40, 9)
-  assert.equal(checkHeartbeatCommit(heartbeat, { term: 3, lastIndex: 9 }), '')
-  assert.equal(checkHeartbeatCommit(heartbeat, { term: 4, lastIndex: 8 }), '')
+  assert.equal(staleCopyErrorFromHeartbeat(heartbeat, { term: 3, lastIndex: 9 }), '')
+  assert.equal(staleCopyErrorFromHeartbeat(heartbeat, { term: 4, lastIndex: 8 }), '')
   assert.match(
-    checkHeartbeatCommit(heartbeat, { term: 3, lastIndex: 8 }),
+    staleCopyErrorFromHeartbeat(heartbeat, { term: 3, lastIndex: 8 }),
     /ends at entry 8, .*acknowledged entry 9/,
   )
 })
 
-test('hello frames with and without incarnation details decode in both versions', () => {
+test('handshake messages with and without process start details are compatible with version 0.1.0', () => {
   const old = { clusterId: 'c', from: 2, to: 1, name: 'r2', channel: 0, level: 1, incarnation: 3, dial: 4 }
   assert.deepEqual(decodeHello(encodeHello(old)), old)
   const told = { ...old, life: incarnationInfoOf('ab', 3, 7) }
   assert.deepEqual(decodeHello(encodeHello(told)), told)
-  // Version 0.1.0 accepts any object that has the fields it knows.
+  // The encoded hello is plain JSON, so version 0.1.0 can read it and ignore the fields it does not know.
   assert.deepEqual(JSON.parse(new TextDecoder().decode(encodeHello(told))), told)
   const odd = { ...old, life: { nonce: 7 } as unknown as IncarnationInfo }
   assert.deepEqual(decodeHello(encodeHello(odd)), old)
@@ -230,21 +258,21 @@ test('a data directory that is never rolled back is never rejected, across resta
           incarnations.onLeadershipChange(isLeader, () => true)
         }
         assert.equal(
-          incarnations.check(
+          incarnations.checkConnectingMember(
             2,
             incarnationInfoOf(nonce, incarnation, began, batch),
-            contextWith({ isLeader }),
+            connectingMemberContext({ isLeader }),
           ),
           null,
         )
         batch += writes
-        if (heard) incarnations.mergeReport([{ id: 2, nonce, incarnation, batch }], null)
+        if (heard) incarnations.mergeStatusReport([{ id: 2, nonce, incarnation, batch }], null)
       }
     }),
   )
 })
 
-test('malformed incarnation records are dropped', () => {
+test("malformed records of members' process starts are dropped when parsing", () => {
   const good = { id: 2, nonce: 'a', incarnation: 1, batch: 3 }
   assert.deepEqual(parseIncarnations([good, null, 7, { ...good, batch: -1 }, { ...good, nonce: 5 }]), [good])
   assert.deepEqual(parseIncarnations('x'), [])

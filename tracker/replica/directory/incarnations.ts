@@ -10,7 +10,12 @@ import { crc32 } from 'node:zlib'
 import { messageInfo } from '@skep/raft/message.ts'
 import type { LogStore } from '../log/log.ts'
 import type { Replica } from '../ready-loop/replica.ts'
-import { type Hello, type IncarnationInfo, isCount, type Rejection } from '../transport/frames/frame-body.ts'
+import {
+  type Hello,
+  type IncarnationInfo,
+  isNonNegativeInteger,
+  type Rejection,
+} from '../transport/frames/frame-body.ts'
 import type { AdvertisedAddress, IncarnationState } from './advertised-addresses.ts'
 
 /** What this replica has recorded about the current incarnation (process start) of a member. */
@@ -26,29 +31,29 @@ export type KnownIncarnation = {
  * The Raft and connection state that is needed to check whether a connecting member runs from a copied data
  * directory.
  */
-export type IncarnationContext = {
+export type ConnectingMemberContext = {
   readonly name: string
   /** True if this member is the leader, so that its rejections are final. */
   readonly isLeader: boolean
   /**
-   * True if the connecting member's ID is the leader's. Rejecting a second incarnation of the leader is final
-   * too.
+   * True if the connecting member's ID is the leader's. A duplicate of the leader's process is rejected
+   * permanently, even by a follower.
    */
-  readonly isLeaderId: boolean
+  readonly claimsLeaderId: boolean
   /** The connecting member's match index, or 0 if it has none or this member is not the leader. */
-  readonly match: number
+  readonly matchIndex: number
   /**
    * Another process that is connected with the same member ID, or null. `alive` is true if it has responded
    * since the new one connected.
    */
-  readonly rival: { readonly alive: boolean } | null
+  readonly otherProcessWithSameId: { readonly alive: boolean } | null
 }
 
 /**
  * Maximum number of recorded members. It exceeds the maximum cluster size and keeps connection attempts from
  * filling the disk.
  */
-const MAX_KNOWN_INCARNATIONS = 64
+const MAX_RECORDED_MEMBERS = 64
 const CRC_BYTES = 4
 
 /**
@@ -59,23 +64,23 @@ export class IncarnationRejected extends Error {
   override readonly name = 'IncarnationRejected'
 }
 
-const COPY_ADVICE =
+const COPIED_DATA_DIRECTORY_ADVICE =
   'It will not vote or serve requests. If it is a copy that runs alongside the original, stop the copy. If its data ' +
   'directory was rolled back, stop it, delete the directory and start it with --join to replace the member ' +
   '(or run `skep ctl remove NAME` on another replica to remove the member).'
 
 const staleCopyMessage = (label: string, reason: string): string =>
-  `${label} is running from an outdated copy of its data directory: ${reason}. The copy lacks data that the member acknowledged later. ${COPY_ADVICE}`
+  `${label} is running from an outdated copy of its data directory: ${reason}. The copy lacks data that the member acknowledged later. ${COPIED_DATA_DIRECTORY_ADVICE}`
 
-const duplicateMessage = (label: string): string =>
-  `${label} is running twice: another process with a copy of the same data directory is connected. ${COPY_ADVICE}`
+const duplicateProcessMessage = (label: string): string =>
+  `${label} is running twice: another process with a copy of the same data directory is connected. ${COPIED_DATA_DIRECTORY_ADVICE}`
 
 /**
  * Returns an error message if a heartbeat shows that this replica runs from a stale copy, otherwise ''. A
  * leader never sends a commit index beyond what the follower has acknowledged, and the core would panic on
  * it.
  */
-export const checkHeartbeatCommit = (
+export const staleCopyErrorFromHeartbeat = (
   heartbeat: Uint8Array,
   at: { readonly term: number; readonly lastIndex: number },
 ): string => {
@@ -91,7 +96,7 @@ export const checkHeartbeatCommit = (
  * Returns the error message for a batch in the log that has this member's ID but that this process did not
  * create. Incarnation numbers are unique per directory, so another process must have run from a copy of it.
  */
-export const foreignBatchMessage = (incarnation: number, number: number): string =>
+export const batchFromOtherProcessMessage = (incarnation: number, number: number): string =>
   staleCopyMessage(
     'this replica',
     `the log contains batch ${number} of its incarnation ${incarnation}, which this process did not create`,
@@ -100,23 +105,23 @@ export const foreignBatchMessage = (incarnation: number, number: number): string
 export class IncarnationRegistry {
   private readonly selfId: number
   readonly ownIncarnation: IncarnationInfo
-  private readonly known = new Map<number, KnownIncarnation>()
+  private readonly currentIncarnationByMemberId = new Map<number, KnownIncarnation>()
   /**
    * The incarnation (process start) of each member that was admitted last, possibly not yet confirmed by a
    * leader.
    */
-  private readonly admitted = new Map<number, IncarnationInfo>()
-  /** ID, term and incarnation nonce of the leader whose report was accepted last. */
-  private lastLeader = { id: 0, term: 0, nonce: '' }
+  private readonly lastAdmittedByMemberId = new Map<number, IncarnationInfo>()
+  /** Member ID, term and random process ID (`nonce`) of the leader whose status report was accepted last. */
+  private lastReportingLeader = { id: 0, term: 0, nonce: '' }
   /** The reason why this data directory must not be used again, or ''. */
-  private rejectionReason = ''
+  private permanentRejectionReason = ''
   /**
    * How urgently the registry must be saved: '' if it is unchanged, 'soon' without fsync, or 'now' with
    * fsync.
    */
   saveUrgency: '' | 'soon' | 'now' = ''
   /** Number of rejected connections. `lastRejectionReason` is the latest reason. */
-  rejectedCount = 0
+  rejectedConnectionCount = 0
   lastRejectionReason = ''
 
   /**
@@ -125,23 +130,23 @@ export class IncarnationRegistry {
   constructor(self: number, info: IncarnationInfo, stored: Uint8Array | null) {
     this.selfId = self
     this.ownIncarnation = info
-    const { known, rejectionReason } = decodeRegistry(stored)
-    if (rejectionReason !== '') throw new IncarnationRejected(rejectionReason)
-    for (const k of known) this.known.set(k.id, k)
+    const { known, permanentRejectionReason } = decodeRegistry(stored)
+    if (permanentRejectionReason !== '') throw new IncarnationRejected(permanentRejectionReason)
+    for (const k of known) this.currentIncarnationByMemberId.set(k.id, k)
   }
 
-  /** Returns a member's recorded incarnation, or null if there is none. */
+  /** Returns the record of a member's current incarnation (process start), or null if there is none. */
   knownIncarnationOf(id: number): KnownIncarnation | null {
-    return this.known.get(id) ?? null
+    return this.currentIncarnationByMemberId.get(id) ?? null
   }
 
-  /** Classifies an incarnation as current, superseded or not yet confirmed by a leader. */
+  /** Classifies a member's process as current, superseded or not yet confirmed by a leader. */
   incarnationState({
     id,
     nonce,
     incarnation,
   }: Pick<AdvertisedAddress, 'id' | 'nonce' | 'incarnation'>): IncarnationState {
-    const current = id === this.selfId ? this.ownIncarnation : this.known.get(id)
+    const current = id === this.selfId ? this.ownIncarnation : this.currentIncarnationByMemberId.get(id)
     if (current !== undefined && current.nonce === nonce) return 'current'
     if (current !== undefined && incarnation <= current.incarnation) return 'superseded'
     return nonce === undefined ? 'current' : 'unconfirmed'
@@ -152,107 +157,121 @@ export class IncarnationRegistry {
    * Returns the rejection, or null to admit it. The caller must then close the connections of the member's
    * other incarnations.
    */
-  check(id: number, info: IncarnationInfo | null, context: IncarnationContext): Rejection | null {
+  checkConnectingMember(
+    id: number,
+    info: IncarnationInfo | null,
+    context: ConnectingMemberContext,
+  ): Rejection | null {
     if (info === null) return null
-    const rejection = this.findConflict(id, info, context)
+    const rejection = this.findCopyRejection(id, info, context)
     if (rejection !== null) {
       if (rejection.code === 'held') return rejection
-      this.rejectedCount++
+      this.rejectedConnectionCount++
       this.lastRejectionReason = rejection.message
       return rejection
     }
-    this.admitted.set(id, info)
-    if (context.isLeader) this.adopt(id, info)
+    this.lastAdmittedByMemberId.set(id, info)
+    if (context.isLeader) this.acceptAsCurrentIncarnation(id, info)
     return null
   }
 
-  private findConflict(id: number, info: IncarnationInfo, context: IncarnationContext): Rejection | null {
-    const known = this.known.get(id)
+  private findCopyRejection(
+    id: number,
+    info: IncarnationInfo,
+    context: ConnectingMemberContext,
+  ): Rejection | null {
+    const known = this.currentIncarnationByMemberId.get(id)
     if (known?.nonce === info.nonce) return null
     const label = `"${context.name}" (member ${id})`
     const staleCopyRejection = (reason: string): Rejection => ({
       code: 'older life',
       message: staleCopyMessage(label, reason),
-      final: context.isLeader || (context.isLeaderId && context.rival !== null),
+      final: context.isLeader || (context.claimsLeaderId && context.otherProcessWithSameId !== null),
     })
     if (known !== undefined && info.began < known.batch)
       return staleCopyRejection(
         `its log had ${info.began} write batches at startup, but it had already synced batch ${known.batch}`,
       )
-    if (context.match > info.lastIndex)
+    if (context.matchIndex > info.lastIndex)
       return staleCopyRejection(
-        `its log ended at entry ${info.lastIndex} at startup, but it had already acknowledged entry ${context.match}`,
+        `its log ended at entry ${info.lastIndex} at startup, but it had already acknowledged entry ${context.matchIndex}`,
       )
     if (known !== undefined && info.incarnation <= known.incarnation)
       return staleCopyRejection(
         `it started as incarnation ${info.incarnation}, but incarnation ${known.incarnation} has already connected`,
       )
-    if (context.rival === null) return null
-    if (!context.rival.alive)
+    if (context.otherProcessWithSameId === null) return null
+    if (!context.otherProcessWithSameId.alive)
       return {
         code: 'held',
         message: `another incarnation of ${label} was connected a moment ago; checking whether it is still running`,
       }
     return {
       code: 'doubled',
-      message: duplicateMessage(label),
-      final: context.isLeader || context.isLeaderId,
+      message: duplicateProcessMessage(label),
+      final: context.isLeader || context.claimsLeaderId,
     }
   }
 
-  private adopt(id: number, info: IncarnationInfo): void {
-    const known = this.known.get(id)
+  private acceptAsCurrentIncarnation(id: number, info: IncarnationInfo): void {
+    const known = this.currentIncarnationByMemberId.get(id)
     if (known?.nonce === info.nonce) return
-    this.storeKnown({ id, nonce: info.nonce, incarnation: info.incarnation, batch: info.began })
+    this.storeIncarnationRecord({ id, nonce: info.nonce, incarnation: info.incarnation, batch: info.began })
     this.saveUrgency = 'now'
   }
 
-  private storeKnown(known: KnownIncarnation): void {
-    this.known.set(known.id, known)
-    for (const id of this.known.keys()) if (this.known.size > MAX_KNOWN_INCARNATIONS) this.known.delete(id)
+  private storeIncarnationRecord(known: KnownIncarnation): void {
+    this.currentIncarnationByMemberId.set(known.id, known)
+    for (const id of this.currentIncarnationByMemberId.keys())
+      if (this.currentIncarnationByMemberId.size > MAX_RECORDED_MEMBERS)
+        this.currentIncarnationByMemberId.delete(id)
   }
 
   /**
-   * On becoming leader, adopts the provisionally admitted incarnations that are still connected. A
-   * disconnected one may be a copy that the last leader rejected, so it is checked again if it returns.
+   * On becoming leader, confirms the restarted members that this replica admitted as a follower, if they are
+   * still connected. A disconnected one may run from a copied data directory, so it is checked again later.
    */
   onLeadershipChange(isLeader: boolean, isConnected: (id: number, nonce: string) => boolean): void {
     if (isLeader)
-      for (const [id, info] of this.admitted) if (isConnected(id, info.nonce)) this.adopt(id, info)
+      for (const [id, info] of this.lastAdmittedByMemberId)
+        if (isConnected(id, info.nonce)) this.acceptAsCurrentIncarnation(id, info)
   }
 
   /**
-   * Returns the incarnations for this member's status report, its own first. `synced` is the number of its
-   * durable log batches.
+   * Returns the current incarnation (process start) of every known member, this one first, for a status
+   * report. `synced` is the number of log write batches that this member has synced to disk.
    */
   incarnationsToReport(synced: number): KnownIncarnation[] {
     const { nonce, incarnation } = this.ownIncarnation
-    return [{ id: this.selfId, nonce, incarnation, batch: synced }, ...this.known.values()]
+    return [
+      { id: this.selfId, nonce, incarnation, batch: synced },
+      ...this.currentIncarnationByMemberId.values(),
+    ]
   }
 
   /**
-   * Merges the incarnations in another member's report. `leader` is set if the sender is the current leader.
-   * Returns the IDs of members that are connected with a superseded incarnation.
+   * Merges the incarnations (process starts) in another member's status report. `leader` is set if the sender
+   * is the leader. Returns the IDs of members whose connected process has been replaced by another.
    */
-  mergeReport(
+  mergeStatusReport(
     reported: readonly KnownIncarnation[],
     leader: { readonly id: number; readonly term: number } | null,
   ): number[] {
     const out: number[] = []
-    const byLeader = leader !== null && this.isFromLeader(reported, leader)
+    const byLeader = leader !== null && this.isReportFromRealLeader(reported, leader)
     for (const k of reported) {
       if (k.id === this.selfId) continue
-      const recorded = this.known.get(k.id)
+      const recorded = this.currentIncarnationByMemberId.get(k.id)
       if (recorded?.nonce === k.nonce) {
         if (k.batch <= recorded.batch) continue
-        this.storeKnown({ ...recorded, batch: k.batch })
+        this.storeIncarnationRecord({ ...recorded, batch: k.batch })
         this.saveUrgency ||= 'soon'
       } else if (byLeader) {
-        this.storeKnown(k)
+        this.storeIncarnationRecord(k)
         this.saveUrgency = 'now'
-        const connected = this.admitted.get(k.id)
+        const connected = this.lastAdmittedByMemberId.get(k.id)
         if (connected === undefined || connected.nonce === k.nonce) continue
-        this.admitted.delete(k.id)
+        this.lastAdmittedByMemberId.delete(k.id)
         out.push(k.id)
       }
     }
@@ -263,36 +282,36 @@ export class IncarnationRegistry {
    * Returns true if the status report comes from the real leader. Only one process leads a term, so a report
    * with another nonce in that term comes from a copy of the leader's data directory.
    */
-  private isFromLeader(
+  private isReportFromRealLeader(
     reported: readonly KnownIncarnation[],
     { id, term }: { id: number; term: number },
   ): boolean {
     const nonce = reported.find((k) => k.id === id)?.nonce ?? ''
-    const { lastLeader: previousLeader } = this
+    const { lastReportingLeader: previousLeader } = this
     if (previousLeader.id === id && previousLeader.term === term) return previousLeader.nonce === nonce
-    this.lastLeader = { id, term, nonce }
+    this.lastReportingLeader = { id, term, nonce }
     return true
   }
 
   /** Drops the record of a removed member, whose ID is never reused. */
-  forget(id: number): void {
-    this.admitted.delete(id)
-    if (this.known.delete(id)) this.saveUrgency ||= 'soon'
+  forgetRemovedMember(id: number): void {
+    this.lastAdmittedByMemberId.delete(id)
+    if (this.currentIncarnationByMemberId.delete(id)) this.saveUrgency ||= 'soon'
   }
 
   /** Marks this data directory as permanently rejected. `encode` includes the reason from now on. */
-  markRejected(message: string): void {
-    this.rejectionReason = message
+  markDataDirectoryRejected(message: string): void {
+    this.permanentRejectionReason = message
     this.saveUrgency = 'now'
   }
 
   /** Persists unsaved changes, unless the log is currently failing. */
-  async save(log: Pick<LogStore, 'setIncarnations' | 'failed'>): Promise<void> {
+  async save(log: Pick<LogStore, 'storeMemberStarts' | 'writeFailure'>): Promise<void> {
     const { saveUrgency } = this
-    if (saveUrgency === '' || log.failed !== null) return
+    if (saveUrgency === '' || log.writeFailure !== null) return
     this.saveUrgency = ''
-    // A failed write stays pending in the log until it recovers.
-    await log.setIncarnations(this.encode(), saveUrgency === 'now').catch(() => {})
+    // Ignore a failed write: the log store keeps the data and writes it once the disk recovers.
+    await log.storeMemberStarts(this.encode(), saveUrgency === 'now').catch(() => {})
   }
 
   /**
@@ -300,7 +319,11 @@ export class IncarnationRegistry {
    * the reason for a permanent rejection.
    */
   encode(): Uint8Array {
-    const stored = { v: 1, verdict: this.rejectionReason, known: [...this.known.values()] }
+    const stored = {
+      v: 1,
+      verdict: this.permanentRejectionReason,
+      known: [...this.currentIncarnationByMemberId.values()],
+    }
     const text = Buffer.from(JSON.stringify(stored))
     const out = Buffer.alloc(CRC_BYTES + text.length)
     out.writeUInt32LE(crc32(text))
@@ -313,42 +336,49 @@ export class IncarnationRegistry {
  * Checks that a connecting member does not run from a copied data directory. Returns the rejection, or null
  * to admit it.
  */
-export const admitIncarnation = (
+export const rejectionIfCopiedMember = (
   registry: IncarnationRegistry,
   replica: Pick<Replica, 'isLeader' | 'status' | 'progress'>,
   hello: Pick<Hello, 'from' | 'name' | 'life'>,
-  rival: IncarnationContext['rival'],
+  otherProcessWithSameId: ConnectingMemberContext['otherProcessWithSameId'],
 ): Rejection | null => {
   const { from, name, life: info = null } = hello
   const acked = replica.status.role === 'leader' && info !== null ? replica.progress() : []
-  const match = acked.find((p) => p.id === from)?.match ?? 0
-  return registry.check(from, info, {
+  const matchIndex = acked.find((p) => p.id === from)?.match ?? 0
+  return registry.checkConnectingMember(from, info, {
     name,
-    match,
-    rival,
+    matchIndex,
+    otherProcessWithSameId,
     isLeader: replica.isLeader,
-    isLeaderId: replica.status.leader === from,
+    claimsLeaderId: replica.status.leader === from,
   })
 }
 
 const decodeRegistry = (
   stored: Uint8Array | null,
-): { known: KnownIncarnation[]; rejectionReason: string } => {
+): { known: KnownIncarnation[]; permanentRejectionReason: string } => {
   const bytes = Buffer.from(stored ?? [])
   const text = bytes.subarray(CRC_BYTES)
-  // A lost or corrupt record need not prevent startup, because the other members have theirs.
-  if (text.length === 0 || crc32(text) !== bytes.readUInt32LE()) return { known: [], rejectionReason: '' }
+  // Treat a missing or corrupt registry as empty. The other members can still detect copies with theirs.
+  if (text.length === 0 || crc32(text) !== bytes.readUInt32LE())
+    return { known: [], permanentRejectionReason: '' }
   const value = JSON.parse(text.toString()) as Record<string, unknown>
   return {
     known: parseIncarnations(value.known),
-    rejectionReason: typeof value.verdict === 'string' ? value.verdict : '',
+    permanentRejectionReason: typeof value.verdict === 'string' ? value.verdict : '',
   }
 }
 
-/** Parses received or stored incarnation records and drops malformed ones. */
+/** Parses received or stored records of members' process starts, and drops malformed ones. */
 export const parseIncarnations = (value: unknown): KnownIncarnation[] =>
-  (Array.isArray(value) ? value : []).slice(0, MAX_KNOWN_INCARNATIONS).flatMap((one): KnownIncarnation[] => {
+  (Array.isArray(value) ? value : []).slice(0, MAX_RECORDED_MEMBERS).flatMap((one): KnownIncarnation[] => {
     const { id, nonce, incarnation, batch } = (one ?? {}) as Record<string, unknown>
-    if (!isCount(id) || !isCount(incarnation) || !isCount(batch) || typeof nonce !== 'string') return []
+    if (
+      !isNonNegativeInteger(id) ||
+      !isNonNegativeInteger(incarnation) ||
+      !isNonNegativeInteger(batch) ||
+      typeof nonce !== 'string'
+    )
+      return []
     return [{ id, nonce: nonce.slice(0, 64), incarnation, batch }]
   })

@@ -7,10 +7,10 @@
 import { crc32 } from 'node:zlib'
 import type { ConfState, Entry } from '@skep/raft'
 import type { MachineSnapshot, StateMachine } from '../ready-loop/state-machine.ts'
-import { applyConfiguration, type Directory } from './directory.ts'
+import { type Directory, directoryAfterConfChange } from './directory.ts'
 
-const MAGIC = 0x444d4b53 // "SKMD"
-const HEADER_BYTES = 8
+const DIRECTORY_CHUNK_MAGIC = 0x444d4b53 // "SKMD"
+const DIRECTORY_CHUNK_HEADER_BYTES = 8
 
 /**
  * A state machine with the member directory. Call `onConfigurationChange` from
@@ -18,8 +18,8 @@ const HEADER_BYTES = 8
  * entry on every replica, so that the machine can free that member's state.
  */
 export class MembersMachine implements StateMachine {
-  private readonly machine: StateMachine
-  private readonly onRemoved: (id: number) => void
+  private readonly wrappedStateMachine: StateMachine
+  private readonly onMemberRemoved: (id: number) => void
   directory: Directory
 
   /**
@@ -27,37 +27,37 @@ export class MembersMachine implements StateMachine {
    * entries update it.
    */
   constructor(machine: StateMachine, directory: Directory, onRemoved: (id: number) => void = () => {}) {
-    this.machine = machine
+    this.wrappedStateMachine = machine
     this.directory = directory
-    this.onRemoved = onRemoved
+    this.onMemberRemoved = onRemoved
   }
 
   /** Applies a new configuration. `entry` is null if it came from a restored snapshot. */
   onConfigurationChange(confState: ConfState, entry: Entry | null): void {
     const before = this.directory
-    this.directory = applyConfiguration(before, confState, entry)
+    this.directory = directoryAfterConfChange(before, confState, entry)
     if (entry === null) return
     const now = new Set(this.directory.members.map((m) => m.id))
-    for (const { id } of before.members) if (!now.has(id)) this.onRemoved(id)
+    for (const { id } of before.members) if (!now.has(id)) this.onMemberRemoved(id)
   }
 
   apply(index: number, term: number, data: Uint8Array): void {
-    this.machine.apply(index, term, data)
+    this.wrappedStateMachine.apply(index, term, data)
   }
 
-  applied(index: number): void {
-    this.machine.applied(index)
+  onEntriesApplied(index: number): void {
+    this.wrappedStateMachine.onEntriesApplied(index)
   }
 
   get oldestNeededIndex(): number {
-    return this.machine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
+    return this.wrappedStateMachine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
   }
 
   snapshot(): MachineSnapshot {
     const first = encodeDirectory(this.directory)
-    const inner = this.machine.snapshot()
+    const inner = this.wrappedStateMachine.snapshot()
     return {
-      bytes: first.length + inner.bytes,
+      estimatedBytes: first.length + inner.estimatedBytes,
       release: () => inner.release(),
       async *chunks() {
         yield first
@@ -68,7 +68,7 @@ export class MembersMachine implements StateMachine {
 
   restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const take = (directory: Directory): void => void (this.directory = directory)
-    return this.machine.restore(
+    return this.wrappedStateMachine.restore(
       (async function* () {
         let first = true
         for await (const chunk of chunks) {
@@ -88,10 +88,10 @@ export const encodeDirectory = ({ members, removed }: Directory): Uint8Array => 
   // Pad with spaces to a multiple of 4 bytes, so that the following chunks are aligned and need no copy when
   // read.
   const text = Buffer.from(json + ' '.repeat((4 - (Buffer.byteLength(json) % 4)) % 4))
-  const out = Buffer.alloc(HEADER_BYTES + text.length)
-  out.writeUInt32LE(MAGIC, 0)
+  const out = Buffer.alloc(DIRECTORY_CHUNK_HEADER_BYTES + text.length)
+  out.writeUInt32LE(DIRECTORY_CHUNK_MAGIC, 0)
   out.writeUInt32LE(crc32(text), 4)
-  text.copy(out, HEADER_BYTES)
+  text.copy(out, DIRECTORY_CHUNK_HEADER_BYTES)
   return out
 }
 
@@ -101,8 +101,9 @@ export const encodeDirectory = ({ members, removed }: Directory): Uint8Array => 
  */
 export const decodeDirectory = (chunk: Uint8Array): Directory | null => {
   const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength)
-  if (bytes.length < HEADER_BYTES || bytes.readUInt32LE(0) !== MAGIC) return null
-  const text = bytes.subarray(HEADER_BYTES)
+  if (bytes.length < DIRECTORY_CHUNK_HEADER_BYTES || bytes.readUInt32LE(0) !== DIRECTORY_CHUNK_MAGIC)
+    return null
+  const text = bytes.subarray(DIRECTORY_CHUNK_HEADER_BYTES)
   if (crc32(text) !== bytes.readUInt32LE(4))
     throw new Error('the member directory in the snapshot has an invalid checksum')
   const value = JSON.parse(text.toString()) as Directory & { version: number }

@@ -9,7 +9,7 @@ import type { Member } from './directory.ts'
  * First cluster version whose member directory stores member numbers (`--id`). Older versions would drop
  * them.
  */
-export const MEMBER_NUMBERS_MIN_VERSION = 3
+export const MEMBER_NUMBERS_CLUSTER_VERSION = 3
 /** Maximum member number (`--id`). */
 export const MAX_MEMBER_NUMBER = 65_535
 
@@ -17,7 +17,7 @@ export const MAX_MEMBER_NUMBER = 65_535
  * Returns the name's trailing number plus one: 1 for r0, 3 for skep-2. Returns 0 if there is none or it is
  * too large.
  */
-export const ordinalNumber = (name: string): number => {
+export const memberNumberFromName = (name: string): number => {
   const number = Number(/\d+$/.exec(name)?.[0] ?? Number.NaN) + 1
   return number <= MAX_MEMBER_NUMBER ? number : 0
 }
@@ -37,7 +37,7 @@ export const memberNumbersOf = (members: readonly Member[]): ReadonlyMap<number,
   for (const { name, number } of named) if (number !== undefined) numbers.set(name, number)
   const unassigned = named.filter((m) => !numbers.has(m.name))
   for (const { name } of unassigned) {
-    const number = ordinalNumber(name)
+    const number = memberNumberFromName(name)
     if (number > 0 && !isNumberTaken(numbers, number)) numbers.set(name, number)
   }
   for (const { name } of unassigned)

@@ -6,32 +6,32 @@ import type { ConfState } from '@skep/raft'
 
 export class DiskHealth {
   /** Expiry time of each member's failure report. */
-  private readonly failingUntilMs = new Map<number, number>()
-  private readonly reportTtlMs: number
+  private readonly failureReportExpiryByMember = new Map<number, number>()
+  private readonly failureReportTtlMs: number
 
   /** A failure report expires after `reportTtlMs` unless it is repeated. */
   constructor(reportTtlMs: number) {
-    this.reportTtlMs = reportTtlMs
+    this.failureReportTtlMs = reportTtlMs
   }
 
   /** Records whether a member reports that its disk writes fail. Returns true if that has changed. */
-  record(member: number, diskFailing: boolean, nowMs: number): boolean {
-    const wasReady = this.failingUntilMs.has(member)
-    if (diskFailing) this.failingUntilMs.set(member, nowMs + this.reportTtlMs)
-    else if (wasReady) this.failingUntilMs.delete(member)
-    return wasReady !== diskFailing
+  recordDiskState(member: number, diskFailing: boolean, nowMs: number): boolean {
+    const wasFailing = this.failureReportExpiryByMember.has(member)
+    if (diskFailing) this.failureReportExpiryByMember.set(member, nowMs + this.failureReportTtlMs)
+    else if (wasFailing) this.failureReportExpiryByMember.delete(member)
+    return wasFailing !== diskFailing
   }
 
-  isReady(member: number, nowMs: number): boolean {
-    const until = this.failingUntilMs.get(member)
+  canWriteToDisk(member: number, nowMs: number): boolean {
+    const until = this.failureReportExpiryByMember.get(member)
     return until === undefined || until < nowMs
   }
 
   /** Returns true if no majority can write to disk, in either half of a joint configuration. */
   isMajorityFailing(confState: ConfState, nowMs: number): boolean {
-    if (this.failingUntilMs.size === 0) return false
+    if (this.failureReportExpiryByMember.size === 0) return false
     return [confState.voters, confState.votersOutgoing].some((voters) => {
-      const ready = voters.filter((id) => this.isReady(id, nowMs)).length
+      const ready = voters.filter((id) => this.canWriteToDisk(id, nowMs)).length
       return voters.length > 0 && ready <= Math.floor(voters.length / 2)
     })
   }

@@ -1,26 +1,27 @@
-// Tests election timing, the choice of a transfer target and disk readiness votes.
+// Tests election timing, the choice of a transfer target and the tracking of disk failures.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { DiskHealth } from './disk-health.ts'
-import { campaignRankOf, Election } from './election.ts'
-import { LeadershipTransfer, pickSuccessor } from './transfer.ts'
+import { ElectionTimer, positionInCampaignOrder } from './election.ts'
+import { LeadershipTransfer, pickNextLeader } from './transfer.ts'
 
-test('election timing (testdata/election.txt)', async () => {
-  let election = new Election({ tickMs: 100, electionTicks: 20 }, 0)
+test('the order and times of election campaigns match the cases in testdata/election.txt', async () => {
+  let election = new ElectionTimer({ tickMs: 100, electionTicks: 20 }, 0)
   await runCases(new URL('testdata/election.txt', import.meta.url), (c) => {
     const voters = integersOption(c, 'voters')
     const at = integerOption(c, 'at', 0)
     switch (c.command) {
       case 'ranks': {
-        const leader = integerOption(c, 'leader', 0)
-        const preference = (id: number): number => (c.args.includes('all-equal') ? 0 : id)
-        const rank = (id: number): string => `${id}: ${campaignRankOf({ id, voters, leader, preference })}`
+        const lastKnownLeaderId = integerOption(c, 'leader', 0)
+        const leaderPriorityOf = (id: number): number => (c.args.includes('all-equal') ? 0 : id)
+        const rank = (memberId: number): string =>
+          `${memberId}: ${positionInCampaignOrder({ memberId, voters, lastKnownLeaderId, leaderPriorityOf })}`
         return integersOption(c, 'of').map(rank).join('\n')
       }
       case 'new':
-        election = new Election(
+        election = new ElectionTimer(
           { tickMs: integerOption(c, 'tick'), electionTicks: integerOption(c, 'ticks') },
           at,
         )
@@ -30,7 +31,7 @@ test('election timing (testdata/election.txt)', async () => {
         election.resetTimer(at)
         return ''
       case 'voted':
-        election.postpone(at, integerOption(c, 'voters'))
+        election.postponeCampaign(at, integerOption(c, 'voters'))
         return ''
       case 'campaigned':
         election.recordCampaign(at)
@@ -38,7 +39,7 @@ test('election timing (testdata/election.txt)', async () => {
       case 'next-campaign': {
         const many = integerOption(c, 'voters', 3)
         return integersOption(c, 'ranks')
-          .map((rank) => `rank ${rank}: ${election.nextCampaignMs(rank, many)}`)
+          .map((rank) => `rank ${rank}: ${election.nextCampaignAtMs(rank, many)}`)
           .join('\n')
       }
       default:
@@ -56,10 +57,10 @@ test('disk failure reports expire and count in both halves of a joint configurat
     learnersNext: [],
     autoLeave: false,
   })
-  assert.equal(votes.record(1, true, 0), true)
-  assert.equal(votes.record(1, true, 10), false)
+  assert.equal(votes.recordDiskState(1, true, 0), true)
+  assert.equal(votes.recordDiskState(1, true, 10), false)
   assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 10), false)
-  votes.record(2, true, 20)
+  votes.recordDiskState(2, true, 20)
   assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 20), true)
   assert.equal(votes.isMajorityFailing(conf([1, 2, 3, 4, 5]), 20), false)
   assert.equal(votes.isMajorityFailing(conf([3, 4, 5], [1, 2, 3]), 20), true)
@@ -68,8 +69,8 @@ test('disk failure reports expire and count in both halves of a joint configurat
     false,
     'the failure report of the first member has expired',
   )
-  assert.equal(votes.record(2, false, 2016), true)
-  assert.ok(votes.isReady(2, 2016))
+  assert.equal(votes.recordDiskState(2, false, 2016), true)
+  assert.ok(votes.canWriteToDisk(2, 2016))
 })
 
 const progressOf = (id: number, match: number, more = {}) => ({
@@ -83,7 +84,7 @@ const progressOf = (id: number, match: number, more = {}) => ({
   ...more,
 })
 
-test('the successor is the preferred voter among those that are active, healthy and caught up', () => {
+test('the next leader is the highest-priority voter among those that are active, eligible and caught up', () => {
   const all = [
     progressOf(1, 100),
     progressOf(2, 95),
@@ -92,7 +93,7 @@ test('the successor is the preferred voter among those that are active, healthy 
     progressOf(5, 100, { recentActive: false }),
     progressOf(6, 100),
   ]
-  const choose = (eligible: (id: number) => boolean) => pickSuccessor(1, 100, 10, all, eligible, (id) => id)
+  const choose = (eligible: (id: number) => boolean) => pickNextLeader(1, 100, 10, all, eligible, (id) => id)
   assert.equal(
     choose(() => true),
     6,
@@ -108,20 +109,24 @@ test('the successor is the preferred voter among those that are active, healthy 
 })
 
 test('a leadership transfer waits for proposals to apply, is requested once, and times out', () => {
-  const input = { nowMs: 0, isLeader: true, term: 3, applied: 9, lastIndex: 10, transferee: 0 }
+  const input = { nowMs: 0, isLeader: true, term: 3, appliedIndex: 9, lastIndex: 10, transferee: 0 }
   const h = new LeadershipTransfer(2, 3, 2000)
   const both = [progressOf(1, 10), progressOf(2, 10)]
-  assert.equal(h.step({ ...input, progress: both }).kind, 'wait', 'not applied yet')
-  assert.equal(h.step({ ...input, applied: 10, progress: [progressOf(2, 9)] }).kind, 'wait')
-  assert.deepEqual(h.step({ ...input, applied: 10, progress: both }), { kind: 'move', to: 2 })
-  assert.equal(h.step({ ...input, transferee: 2, progress: both }).kind, 'wait')
-  assert.equal(h.step({ ...input, isLeader: false, progress: [] }).kind, 'done')
-  assert.equal(h.step({ ...input, term: 4, progress: both }).kind, 'done')
+  assert.equal(
+    h.nextStep({ ...input, progress: both }).kind,
+    'wait',
+    'the transfer waits for unapplied entries',
+  )
+  assert.equal(h.nextStep({ ...input, appliedIndex: 10, progress: [progressOf(2, 9)] }).kind, 'wait')
+  assert.deepEqual(h.nextStep({ ...input, appliedIndex: 10, progress: both }), { kind: 'move', to: 2 })
+  assert.equal(h.nextStep({ ...input, transferee: 2, progress: both }).kind, 'wait')
+  assert.equal(h.nextStep({ ...input, isLeader: false, progress: [] }).kind, 'done')
+  assert.equal(h.nextStep({ ...input, term: 4, progress: both }).kind, 'done')
   assert.match(
-    JSON.stringify(h.step({ ...input, progress: both })),
+    JSON.stringify(h.nextStep({ ...input, progress: both })),
     /leadership transfer to member \d+ timed out/,
   )
   const slow = new LeadershipTransfer(2, 3, 2000)
-  const behind = slow.step({ ...input, nowMs: 2000, applied: 10, progress: [progressOf(2, 3)] })
+  const behind = slow.nextStep({ ...input, nowMs: 2000, appliedIndex: 10, progress: [progressOf(2, 3)] })
   assert.match(JSON.stringify(behind), /7 entries behind/)
 })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConfState } from '@skep/raft'
-import { JointExit } from './joint-exit.ts'
+import { LeaveJointGuard } from './joint-exit.ts'
 
 const confStateOf = (voters: number[], learners: number[], votersOutgoing: number[] = []): ConfState => ({
   voters,
@@ -12,11 +12,11 @@ const confStateOf = (voters: number[], learners: number[], votersOutgoing: numbe
   learnersNext: [],
   autoLeave: false,
 })
-const membersAllowedEntries = (end: JointExit, commit: number): number[] =>
+const membersAllowedEntries = (end: LeaveJointGuard, commit: number): number[] =>
   [1, 2, 3].filter((to) => end.canSendEntries(to, commit))
 
 test('demoted voters get no entries after leaving a joint configuration until a later entry commits', () => {
-  const end = new JointExit(confStateOf([1, 2, 3], []), 10)
+  const end = new LeaveJointGuard(confStateOf([1, 2, 3], []), 10)
   assert.deepEqual(membersAllowedEntries(end, 11), [1, 2, 3])
   end.onConfigurationChange(confStateOf([1], [], [1, 2, 3]), 20)
   assert.deepEqual(membersAllowedEntries(end, 20), [1, 2, 3])
@@ -26,7 +26,7 @@ test('demoted voters get no entries after leaving a joint configuration until a 
 })
 
 test('after a restart, a learner gets no entries until the first commit', () => {
-  const end = new JointExit(confStateOf([1, 2], [3]), 7)
+  const end = new LeaveJointGuard(confStateOf([1, 2], [3]), 7)
   assert.deepEqual(membersAllowedEntries(end, 7), [1, 2])
   assert.deepEqual(membersAllowedEntries(end, 8), [1, 2, 3])
   end.onConfigurationChange(confStateOf([1, 2], [3]), 9)
@@ -34,13 +34,13 @@ test('after a restart, a learner gets no entries until the first commit', () => 
 })
 
 test('leaving a joint configuration is in progress until the proposal is decided or leadership changes', async () => {
-  const end = new JointExit(confStateOf([1, 2, 3], []), 1)
+  const end = new LeaveJointGuard(confStateOf([1, 2, 3], []), 1)
   const [first, second] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()]
-  end.onExitProposed(first.promise)
+  end.onLeaveJointProposed(first.promise)
   first.resolve('applied')
-  await end.inProgress
-  assert.equal(end.inProgress, null)
-  end.onExitProposed(second.promise)
-  end.forget()
-  assert.equal(end.inProgress, null)
+  await end.pendingLeaveProposal
+  assert.equal(end.pendingLeaveProposal, null)
+  end.onLeaveJointProposed(second.promise)
+  end.forgetLeaveProposal()
+  assert.equal(end.pendingLeaveProposal, null)
 })

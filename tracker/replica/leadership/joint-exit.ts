@@ -10,16 +10,19 @@
 
 import type { ConfState } from '@skep/raft'
 
-export class JointExit {
+export class LeaveJointGuard {
   /**
    * Resolves when this member's proposal to leave the joint configuration has an outcome. Null if there is
    * none in progress.
    */
-  inProgress: Promise<void> | null = null
+  pendingLeaveProposal: Promise<void> | null = null
   private isJoint = false
-  /** The only members that are sent entries until an entry after `index` commits. Null means all members. */
-  private voters: ReadonlySet<number> | null = null
-  private index = 0
+  /**
+   * The members that may be sent entries just after a joint configuration has ended, until a later entry
+   * commits. Null means all members.
+   */
+  private allowedEntryRecipients: ReadonlySet<number> | null = null
+  private restrictedUntilAfterIndex = 0
 
   /**
    * At first only voters are sent entries, because after a restart or snapshot a joint configuration may have
@@ -27,36 +30,37 @@ export class JointExit {
    */
   constructor(confState: ConfState, applied: number) {
     this.isJoint = confState.votersOutgoing.length > 0
-    this.begin(confState, applied)
+    this.restrictEntriesToVoters(confState, applied)
   }
 
-  private begin({ voters, votersOutgoing }: ConfState, index: number): void {
-    this.voters = new Set([...voters, ...votersOutgoing])
-    this.index = index
+  private restrictEntriesToVoters({ voters, votersOutgoing }: ConfState, index: number): void {
+    this.allowedEntryRecipients = new Set([...voters, ...votersOutgoing])
+    this.restrictedUntilAfterIndex = index
   }
 
-  onExitProposed(outcome: Promise<unknown>): void {
+  onLeaveJointProposed(outcome: Promise<unknown>): void {
     const decided: Promise<void> = outcome.then(() => {
-      if (this.inProgress === decided) this.inProgress = null
+      if (this.pendingLeaveProposal === decided) this.pendingLeaveProposal = null
     })
-    this.inProgress = decided
+    this.pendingLeaveProposal = decided
   }
 
   /** Stops waiting for the proposal to leave the joint configuration. Called when leadership changes. */
-  forget(): void {
-    this.inProgress = null
+  forgetLeaveProposal(): void {
+    this.pendingLeaveProposal = null
   }
 
   /** Records the configuration that resulted from entry `index`. */
   onConfigurationChange(confState: ConfState, index: number): void {
     const joint = confState.votersOutgoing.length > 0
-    if (this.isJoint && !joint) this.begin(confState, index)
+    if (this.isJoint && !joint) this.restrictEntriesToVoters(confState, index)
     this.isJoint = joint
   }
 
   /** Returns true if `to` may be sent entries at commit index `commit`. */
   canSendEntries(to: number, commit: number): boolean {
-    if (this.voters !== null && commit > this.index) this.voters = null
-    return this.voters === null || this.voters.has(to)
+    if (this.allowedEntryRecipients !== null && commit > this.restrictedUntilAfterIndex)
+      this.allowedEntryRecipients = null
+    return this.allowedEntryRecipients === null || this.allowedEntryRecipients.has(to)
   }
 }

@@ -9,45 +9,45 @@ import { followerLeaseUntil, type LeaseGrant } from './lease.ts'
  */
 const MAX_PENDING_GRANTS = 64
 
-export class LeaseGrants {
-  private readonly leaseMs: number
+export class FollowerLeaseGrants {
+  private readonly leaseDurationMs: number
   private leaseUntilMs = Number.NEGATIVE_INFINITY
-  private pendingGrants: { commit: number; untilMs: number }[] = []
+  private grantsAwaitingApply: { commit: number; untilMs: number }[] = []
 
   constructor(leaseMs: number) {
-    this.leaseMs = leaseMs
+    this.leaseDurationMs = leaseMs
   }
 
   /** Discards all grants. Called when the term or the leader changes. */
   clear(): void {
     this.leaseUntilMs = Number.NEGATIVE_INFINITY
-    this.pendingGrants = []
+    this.grantsAwaitingApply = []
   }
 
   /** Adds the read lease granted in a leader's frame of the current term. */
   add(grant: LeaseGrant, applied: number): void {
-    const untilMs = followerLeaseUntil(grant, Number.POSITIVE_INFINITY, this.leaseMs)
+    const untilMs = followerLeaseUntil(grant, Number.POSITIVE_INFINITY, this.leaseDurationMs)
     if (!(untilMs > this.leaseUntilMs)) return
-    if (grant.commit <= applied) {
+    if (grant.leaderCommitIndex <= applied) {
       this.leaseUntilMs = untilMs
       return
     }
-    const last = this.pendingGrants.at(-1)
+    const last = this.grantsAwaitingApply.at(-1)
     // Frames may be reordered. Ignore a grant for an older commit index, and keep the later expiry for the
     // same one.
-    if (last !== undefined && grant.commit <= last.commit) {
-      if (grant.commit === last.commit) last.untilMs = Math.max(last.untilMs, untilMs)
-    } else if (this.pendingGrants.length < MAX_PENDING_GRANTS)
-      this.pendingGrants.push({ commit: grant.commit, untilMs })
-    else this.pendingGrants[MAX_PENDING_GRANTS - 1] = { commit: grant.commit, untilMs }
+    if (last !== undefined && grant.leaderCommitIndex <= last.commit) {
+      if (grant.leaderCommitIndex === last.commit) last.untilMs = Math.max(last.untilMs, untilMs)
+    } else if (this.grantsAwaitingApply.length < MAX_PENDING_GRANTS)
+      this.grantsAwaitingApply.push({ commit: grant.leaderCommitIndex, untilMs })
+    else this.grantsAwaitingApply[MAX_PENDING_GRANTS - 1] = { commit: grant.leaderCommitIndex, untilMs }
   }
 
   /**
    * Returns the time until which reads may be served at index `applied`, or -Infinity if there is no lease.
    */
   untilMs(applied: number): number {
-    while (this.pendingGrants[0] !== undefined && this.pendingGrants[0].commit <= applied)
-      this.leaseUntilMs = Math.max(this.leaseUntilMs, this.pendingGrants.shift()!.untilMs)
+    while (this.grantsAwaitingApply[0] !== undefined && this.grantsAwaitingApply[0].commit <= applied)
+      this.leaseUntilMs = Math.max(this.leaseUntilMs, this.grantsAwaitingApply.shift()!.untilMs)
     return this.leaseUntilMs
   }
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { ClusterClock } from '../batches/cluster-clock.ts'
-import { currentTenure, followerLeaseUntil, leaderLeaseUntil, leaseMs, NO_TENURE } from './lease.ts'
+import { currentTenure, followerLeaseUntil, leaderLeaseUntil, leaseDurationMs, NO_TENURE } from './lease.ts'
 
 const confStateOf = (voters: number[], votersOutgoing: number[] = []) => ({
   voters,
@@ -14,20 +14,20 @@ const confStateOf = (voters: number[], votersOutgoing: number[] = []) => ({
   autoLeave: false,
 })
 const BASE_LEASE_INPUT = {
-  self: 1,
+  selfId: 1,
   nowMs: 1000,
   confState: confStateOf([1, 2, 3]),
-  echoed: new Map([
+  echoedTimeMsByMember: new Map([
     [2, 900],
     [3, 400],
   ]),
-  leaseMs: leaseMs(20, 100),
-  ownTermApplied: true,
+  leaseDurationMs: leaseDurationMs(20, 100),
+  hasAppliedEntryOfOwnTerm: true,
   timeoutNowSent: false,
 }
 
 test("a leader's lease starts at its latest timestamp that a majority has echoed", () => {
-  assert.equal(BASE_LEASE_INPUT.leaseMs, 1710)
+  assert.equal(BASE_LEASE_INPUT.leaseDurationMs, 1710)
   assert.equal(leaderLeaseUntil(BASE_LEASE_INPUT), 900 + 1710)
   assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 2, 3, 4, 5]) }), 400 + 1710)
   assert.equal(
@@ -47,8 +47,11 @@ test('a joint configuration needs echoes from a majority of both halves', () => 
   )
 })
 
-test("no lease before an entry of the term is applied or after TimeoutNow; a single voter's lease never ends", () => {
-  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, ownTermApplied: false }), Number.NEGATIVE_INFINITY)
+test("a leader has no lease before it applies an entry of its term or after it sends TimeoutNow; a sole voter's lease never ends", () => {
+  assert.equal(
+    leaderLeaseUntil({ ...BASE_LEASE_INPUT, hasAppliedEntryOfOwnTerm: false }),
+    Number.NEGATIVE_INFINITY,
+  )
   assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, timeoutNowSent: true }), Number.NEGATIVE_INFINITY)
   assert.equal(
     leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1]) }),
@@ -61,7 +64,7 @@ test('a leader that is not a voter does not count itself toward the majority for
 })
 
 test("a follower's lease starts at its echoed timestamp minus the lease age, once the commit index is applied", () => {
-  const grant = { echoMs: 5000, ageMs: 300, commit: 77 }
+  const grant = { echoedLocalTimeMs: 5000, leaderLeaseAgeMs: 300, leaderCommitIndex: 77 }
   assert.equal(followerLeaseUntil(grant, 77, 1710), 6410)
   assert.equal(followerLeaseUntil(grant, 76, 1710), Number.NEGATIVE_INFINITY)
 })
@@ -78,16 +81,16 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
       rate,
       fc.array(fc.tuple(rate, fc.nat(3000)), { minLength: 2, maxLength: 4 }),
       (own, others) => {
-        // Real time 0 is now. Voter i was last heard at real time -ago, when the leader's clock read -ago *
-        // own.
+        // Real time 0 is now. Each other voter last heard the leader `ago` ms before that. `own` is the rate
+        // of the leader's clock.
         const voters = [1, ...others.map((_, i) => i + 2)]
-        const echoed = new Map(others.map(([, ago], i) => [i + 2, -ago * own]))
+        const echoedTimeMsByMember = new Map(others.map(([, ago], i) => [i + 2, -ago * own]))
         const until = leaderLeaseUntil({
           ...BASE_LEASE_INPUT,
           nowMs: 0,
           confState: confStateOf(voters),
-          echoed,
-          leaseMs: leaseMs(20, 100),
+          echoedTimeMsByMember,
+          leaseDurationMs: leaseDurationMs(20, 100),
         })
         const untilTrue = until / own
         // A voter times out `election` ms of its own clock after it was heard. An election needs a majority
@@ -107,24 +110,24 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
 
 test("cluster time follows the leader's clock, never goes back, and advances by a limited amount per entry", () => {
   const clock = new ClusterClock(10_000, 50.5)
-  assert.equal(clock.next(50.5), 10_000)
-  assert.equal(clock.next(51.4), 10_000)
-  assert.equal(clock.next(51.6), 10_001)
-  assert.equal(clock.next(40), 10_001)
-  assert.equal(clock.next(1051.5), 11_001)
-  // A one-hour stall is not made up later.
-  assert.equal(clock.next(3_600_000), 13_001)
-  assert.equal(clock.next(3_600_100), 13_101)
+  assert.equal(clock.advanceClusterTime(50.5), 10_000)
+  assert.equal(clock.advanceClusterTime(51.4), 10_000)
+  assert.equal(clock.advanceClusterTime(51.6), 10_001)
+  assert.equal(clock.advanceClusterTime(40), 10_001)
+  assert.equal(clock.advanceClusterTime(1051.5), 11_001)
+  // After a one-hour stall, the cluster time advances by only 2 s and does not catch up later.
+  assert.equal(clock.advanceClusterTime(3_600_000), 13_001)
+  assert.equal(clock.advanceClusterTime(3_600_100), 13_101)
 })
 
 test('a leadership period starts shortly after the election and ends with the term or the role', () => {
   const leader = { role: 'leader', term: 7 } as const
   const period = currentTenure(NO_TENURE, leader, 5000)
-  assert.ok(period.sinceMs > 5000, 'echoes of one broadcast may arrive at slightly different times')
+  assert.ok(period.leadingSinceMs > 5000, 'echoes of one broadcast may arrive at slightly different times')
   assert.equal(currentTenure(period, leader, 9000), period)
   const over = currentTenure(period, { role: 'follower', term: 7 }, 9000)
-  assert.equal(over.sinceMs, Number.POSITIVE_INFINITY)
-  assert.ok(currentTenure(over, { role: 'leader', term: 9 }, 9500).sinceMs > 9500)
+  assert.equal(over.leadingSinceMs, Number.POSITIVE_INFINITY)
+  assert.ok(currentTenure(over, { role: 'leader', term: 9 }, 9500).leadingSinceMs > 9500)
   // Leadership was lost and regained between two checks.
-  assert.ok(currentTenure(period, { role: 'leader', term: 8 }, 9500).sinceMs > 9500)
+  assert.ok(currentTenure(period, { role: 'leader', term: 8 }, 9500).leadingSinceMs > 9500)
 })

@@ -11,11 +11,11 @@ import type { ConfState, Status } from '@skep/raft'
  * Lease duration as a fraction of the shortest possible election timeout. It allows 10 % clock drift between
  * members.
  */
-const SAFETY_FACTOR = 0.9
+const LEASE_TO_ELECTION_TIMEOUT_RATIO = 0.9
 
 /** Returns the duration of a read lease, which is shorter than the shortest election timeout. */
-export const leaseMs = (electionTicks: number, tickMs: number): number =>
-  Math.floor(SAFETY_FACTOR * (electionTicks - 1) * tickMs)
+export const leaseDurationMs = (electionTicks: number, tickMs: number): number =>
+  Math.floor(LEASE_TO_ELECTION_TIMEOUT_RATIO * (electionTicks - 1) * tickMs)
 
 /**
  * Returns the latest local timestamp that a majority of `voters` has echoed, or -Infinity if there is none.
@@ -34,14 +34,14 @@ const majorityEchoTime = (
 }
 
 export type LeaderLeaseInput = {
-  readonly self: number
+  readonly selfId: number
   readonly nowMs: number
   readonly confState: ConfState
   /** The latest local timestamp that each member has echoed in this term. */
-  readonly echoed: ReadonlyMap<number, number>
-  readonly leaseMs: number
+  readonly echoedTimeMsByMember: ReadonlyMap<number, number>
+  readonly leaseDurationMs: number
   /** True once an entry of the leader's own term is applied. */
-  readonly ownTermApplied: boolean
+  readonly hasAppliedEntryOfOwnTerm: boolean
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   readonly timeoutNowSent: boolean
 }
@@ -51,29 +51,29 @@ export type LeaderLeaseInput = {
  * halves.
  */
 export const leaderLeaseUntil = (f: LeaderLeaseInput): number => {
-  if (!f.ownTermApplied || f.timeoutNowSent) return Number.NEGATIVE_INFINITY
+  if (!f.hasAppliedEntryOfOwnTerm || f.timeoutNowSent) return Number.NEGATIVE_INFINITY
   const { voters, votersOutgoing } = f.confState
   // With a single voter, no other member can be elected.
-  if (voters.length === 1 && voters[0] === f.self && votersOutgoing.length === 0)
+  if (voters.length === 1 && voters[0] === f.selfId && votersOutgoing.length === 0)
     return Number.POSITIVE_INFINITY
   const since = Math.min(
-    majorityEchoTime(voters, f.self, f.nowMs, f.echoed),
-    majorityEchoTime(votersOutgoing, f.self, f.nowMs, f.echoed),
+    majorityEchoTime(voters, f.selfId, f.nowMs, f.echoedTimeMsByMember),
+    majorityEchoTime(votersOutgoing, f.selfId, f.nowMs, f.echoedTimeMsByMember),
   )
-  return since + f.leaseMs
+  return since + f.leaseDurationMs
 }
 
 /**
  * A member's period as the leader of a term. A request that was multicast to all members is answered only by
- * the lease-holding leader, and only if it arrived after `sinceMs`, when no earlier leader's lease was valid
- * any more. An earlier leader thus answers only requests that arrived before, even if it was paused and
+ * the lease-holding leader, and only if it arrived after `leadingSinceMs`, when no earlier leader's lease was
+ * valid any more. An earlier leader thus answers only requests that arrived before, even if it was paused and
  * responds late, so two members never answer the same request.
  *
  * This holds because a lease is shorter than the voters' election timeout by more than the clock drift, and
  * because a leader gives up its lease before a leadership transfer.
  */
-export type LeaderTenure = { readonly term: number; readonly sinceMs: number }
-export const NO_TENURE: LeaderTenure = { term: 0, sinceMs: Number.POSITIVE_INFINITY }
+export type LeaderTenure = { readonly term: number; readonly leadingSinceMs: number }
+export const NO_TENURE: LeaderTenure = { term: 0, leadingSinceMs: Number.POSITIVE_INFINITY }
 
 /** Maximum difference between the arrival times of a multicast request at different members. */
 const MAX_MULTICAST_SKEW_MS = 50
@@ -87,23 +87,25 @@ export const currentTenure = (
   if (status.role !== 'leader') return NO_TENURE
   return previous.term === status.term
     ? previous
-    : { term: status.term, sinceMs: nowMs + MAX_MULTICAST_SKEW_MS }
+    : { term: status.term, leadingSinceMs: nowMs + MAX_MULTICAST_SKEW_MS }
 }
 
 /** The lease information in a leader's frame. */
 export type LeaseGrant = {
   /** The receiver's latest timestamp that the leader had processed in this term when it sent the frame. */
-  readonly echoMs: number
+  readonly echoedLocalTimeMs: number
   /** Time since the leader's lease was last confirmed, on the leader's clock at the time of sending. */
-  readonly ageMs: number
+  readonly leaderLeaseAgeMs: number
   /** The leader's commit index at the time of sending. */
-  readonly commit: number
+  readonly leaderCommitIndex: number
 }
 
 /**
- * Returns the time at which a follower's or learner's lease ends, or -Infinity if `commit` is not applied
- * yet. It counts from the echoed timestamp: the frame was sent after that moment, when the leader's lease was
- * `ageMs` old.
+ * Returns the time at which a follower's or learner's lease ends, or -Infinity if the grant's commit index is
+ * not applied yet. The lease counts from the follower's own timestamp that the leader echoed, minus the age
+ * of the leader's lease.
  */
 export const followerLeaseUntil = (grant: LeaseGrant, appliedIndex: number, lease: number): number =>
-  appliedIndex < grant.commit ? Number.NEGATIVE_INFINITY : grant.echoMs + lease - grant.ageMs
+  appliedIndex < grant.leaderCommitIndex
+    ? Number.NEGATIVE_INFINITY
+    : grant.echoedLocalTimeMs + lease - grant.leaderLeaseAgeMs

@@ -8,7 +8,7 @@ export type LeadershipTransferInput = {
   readonly nowMs: number
   readonly isLeader: boolean
   readonly term: number
-  readonly applied: number
+  readonly appliedIndex: number
   readonly lastIndex: number
   readonly progress: readonly Progress[]
   /** Target of the transfer in progress in the Raft core, or 0 for none. */
@@ -17,43 +17,43 @@ export type LeadershipTransferInput = {
 
 export type LeadershipTransferStep =
   | { readonly kind: 'wait' }
-  /** Ask Raft to transfer leadership to `to` now. */
-  | { readonly kind: 'move'; readonly to: number }
+  /** The target has caught up, so the caller must now ask Raft to transfer leadership to it. */
+  | { readonly kind: 'move'; readonly targetId: number }
   | { readonly kind: 'done' }
   | { readonly kind: 'failed'; readonly reason: string }
 
 export class LeadershipTransfer {
-  readonly to: number
+  readonly targetId: number
   private readonly term: number
-  private readonly deadlineMs: number
-  private requested = false
+  private readonly catchUpDeadlineMs: number
+  private hasAskedRaftToTransfer = false
 
   constructor(to: number, term: number, untilMs: number) {
-    this.to = to
+    this.targetId = to
     this.term = term
-    this.deadlineMs = untilMs
+    this.catchUpDeadlineMs = untilMs
   }
 
-  step(f: LeadershipTransferInput): LeadershipTransferStep {
+  nextStep(f: LeadershipTransferInput): LeadershipTransferStep {
     if (!f.isLeader || f.term !== this.term) return { kind: 'done' }
-    if (this.requested) {
+    if (this.hasAskedRaftToTransfer) {
       if (f.transferee !== 0) return { kind: 'wait' }
-      return { kind: 'failed', reason: `the leadership transfer to member ${this.to} timed out` }
+      return { kind: 'failed', reason: `the leadership transfer to member ${this.targetId} timed out` }
     }
-    const target = f.progress.find((p) => p.id === this.to)
+    const target = f.progress.find((p) => p.id === this.targetId)
     if (target === undefined || target.isLearner)
-      return { kind: 'failed', reason: `member ${this.to} is not a voter` }
-    if (f.applied === f.lastIndex && target.match === f.lastIndex) {
-      this.requested = true
-      return { kind: 'move', to: this.to }
+      return { kind: 'failed', reason: `member ${this.targetId} is not a voter` }
+    if (f.appliedIndex === f.lastIndex && target.match === f.lastIndex) {
+      this.hasAskedRaftToTransfer = true
+      return { kind: 'move', targetId: this.targetId }
     }
-    if (f.nowMs < this.deadlineMs) return { kind: 'wait' }
+    if (f.nowMs < this.catchUpDeadlineMs) return { kind: 'wait' }
     const behind = f.lastIndex - target.match
     return {
       kind: 'failed',
       reason: target.recentActive
-        ? `member ${this.to} is ${behind} ${behind === 1 ? 'entry' : 'entries'} behind and did not catch up in time`
-        : `member ${this.to} is not responding`,
+        ? `member ${this.targetId} is ${behind} ${behind === 1 ? 'entry' : 'entries'} behind and did not catch up in time`
+        : `member ${this.targetId} is not responding`,
     }
   }
 }
@@ -62,7 +62,7 @@ export class LeadershipTransfer {
  * Returns the next leader: the most preferred other voter that is active, passes `eligible` and is at most
  * `lag` entries behind. Returns 0 if there is none.
  */
-export const pickSuccessor = (
+export const pickNextLeader = (
   self: number,
   lastIndex: number,
   lag: number,

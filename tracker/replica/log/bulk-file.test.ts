@@ -6,13 +6,13 @@ import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { PIECE_BYTES, readBulk, writeBulk } from './bulk-file.ts'
+import { createBulkFileWriter, IO_BUFFER_BYTES, readBulkFileChunks } from './bulk-file.ts'
 
 const skipUnlessLinux = process.platform !== 'linux' && 'linux: needs /proc and /dev'
 
 async function readAll(path: string): Promise<Buffer> {
   const pieces: Buffer[] = []
-  for await (const piece of await readBulk(path)) pieces.push(Buffer.from(piece))
+  for await (const piece of await readBulkFileChunks(path)) pieces.push(Buffer.from(piece))
   return Buffer.concat(pieces)
 }
 
@@ -20,10 +20,18 @@ test('files of any length contain exactly the bytes written', async (t) => {
   const dir = await mkdtemp(join(tmpdir(), 'skep-bulk-'))
   t.after(() => rm(dir, { recursive: true }))
   const path = join(dir, 'file')
-  const all = randomBytes(9 * PIECE_BYTES + 5)
-  for (const length of [all.length, 2 * PIECE_BYTES, PIECE_BYTES + 1, PIECE_BYTES - 1, 4096, 1, 0]) {
+  const all = randomBytes(9 * IO_BUFFER_BYTES + 5)
+  for (const length of [
+    all.length,
+    2 * IO_BUFFER_BYTES,
+    IO_BUFFER_BYTES + 1,
+    IO_BUFFER_BYTES - 1,
+    4096,
+    1,
+    0,
+  ]) {
     const bytes = all.subarray(0, length)
-    const file = await writeBulk(path)
+    const file = await createBulkFileWriter(path)
     for (let at = 0; at < length; at += 700_001) {
       const mine = Buffer.from(bytes.subarray(at, at + 700_001))
       await file.write([mine.subarray(0, 8), mine.subarray(8)])
@@ -40,8 +48,8 @@ test('reads fall back to buffered I/O if O_DIRECT is not supported', { skip: ski
 })
 
 test('a failed write is reported by the next write and by finish', { skip: skipUnlessLinux }, async () => {
-  const file = await writeBulk('/dev/full')
-  await assert.rejects(file.write([new Uint8Array(2 * PIECE_BYTES)]), { code: 'ENOSPC' })
+  const file = await createBulkFileWriter('/dev/full')
+  await assert.rejects(file.write([new Uint8Array(2 * IO_BUFFER_BYTES)]), { code: 'ENOSPC' })
   await assert.rejects(file.finish(), { code: 'ENOSPC' })
   await file.abort()
 })

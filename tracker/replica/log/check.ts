@@ -1,42 +1,42 @@
-// Verifies the whole log when it is opened, without writing. Cross-checks the metadata record, the mark file
-// (a checkpoint of the last synced write), the entries' CRC chain and the snapshot, and throws LogDamaged on
-// any inconsistency. Also encodes the snapshot record.
+// Verifies the whole log when it is opened, without writing. Cross-checks the metadata record, the checkpoint
+// of the last synced write (the file `mark`), the entries' CRC chain and the snapshot, and throws LogDamaged
+// on any inconsistency. Also encodes the snapshot record.
 
 import { crc32 } from 'node:zlib'
-import type { KeyValue, LogDisk } from './disk.ts'
+import type { KeyValueStore, LogDisk } from './disk.ts'
 import type { SnapshotRecord } from './log.ts'
 import { LogDamaged } from './log.ts'
-import type { LogPosition, Mark, Meta } from './record.ts'
+import type { LogMetadata, LogPosition, SyncCheckpoint } from './record.ts'
 import {
   decodeEntryRecord,
-  decodeMark,
   decodeMeta,
-  entryRange,
+  decodeSyncCheckpoint,
+  entryKeyRange,
   identityKey,
-  incarnationsKey,
+  memberStartsKey,
   metaKey,
   snapshotKey,
 } from './record.ts'
-import { snapshotBlobName } from './snapshot.ts'
+import { snapshotFileName } from './snapshot.ts'
 
 export type CheckedLog = {
-  readonly meta: Meta
-  readonly mark: Mark | null
+  readonly meta: LogMetadata
+  readonly syncCheckpoint: SyncCheckpoint | null
   readonly snapshot: SnapshotRecord | null
-  readonly identity: Uint8Array | null
-  readonly incarnations: Uint8Array | null
-  /** Stored size of each entry, oldest first. */
-  readonly sizes: number[]
+  readonly encodedIdentity: Uint8Array | null
+  readonly encodedMemberStarts: Uint8Array | null
+  /** Stored size in bytes of each log entry, oldest first. */
+  readonly entrySizesBytes: number[]
 }
 
-const ZERO_POSITION: LogPosition = { index: 0, term: 0, crc: 0 }
-const EMPTY_META: Meta = {
-  batch: 0,
-  syncedBatch: 0,
+const EMPTY_LOG_POSITION: LogPosition = { index: 0, term: 0, crc: 0 }
+const EMPTY_META: LogMetadata = {
+  writeBatchNumber: 0,
+  lastSyncedWriteBatch: 0,
   hardState: { term: 0, vote: 0, commit: 0 },
-  before: ZERO_POSITION,
-  last: ZERO_POSITION,
-  incarnation: 0,
+  positionBeforeFirstEntry: EMPTY_LOG_POSITION,
+  lastEntryPosition: EMPTY_LOG_POSITION,
+  replicaStartCount: 0,
   snapshotIndex: 0,
   identityCrc: 0,
 }
@@ -45,60 +45,77 @@ const EMPTY_META: Meta = {
  * Verifies the log and returns its state. `isNew` means that the directory was just created and must hold no
  * records.
  */
-export const checkLog = async (
+export const verifyAndLoadLog = async (
   disk: LogDisk,
-  store: KeyValue,
+  store: KeyValueStore,
   group: number,
   isNew: boolean,
 ): Promise<CheckedLog> => {
   const damaged = (what: string, location = ''): LogDamaged =>
     new LogDamaged(location === '' ? disk.location : `${disk.location}, ${location}`, what)
-  const markBytes = disk.readMark()
-  const mark = markBytes === null ? null : decodeMark(markBytes)
-  if (markBytes !== null && mark === null && markBytes.some((b) => b !== 0))
+  const markBytes = disk.readCheckpointFile()
+  const syncCheckpoint = markBytes === null ? null : decodeSyncCheckpoint(markBytes)
+  if (markBytes !== null && syncCheckpoint === null && markBytes.some((b) => b !== 0))
     throw damaged('both slots of the mark file are unreadable', 'mark file')
   const metaBytes = readStoredValue(store, metaKey(group), damaged)
   if (metaBytes === undefined) {
     const left = await checkEntries(store, group, EMPTY_META, damaged, true)
-    if (mark !== null || left.length > 0)
+    if (syncCheckpoint !== null || left.length > 0)
       throw damaged('the metadata record is missing from the key-value store')
-    return { meta: EMPTY_META, mark: null, snapshot: null, identity: null, incarnations: null, sizes: [] }
+    return {
+      meta: EMPTY_META,
+      syncCheckpoint: null,
+      snapshot: null,
+      encodedIdentity: null,
+      encodedMemberStarts: null,
+      entrySizesBytes: [],
+    }
   }
   const meta = decodeMeta(metaBytes)
   if (meta === null) throw damaged('the metadata record is corrupt', 'metadata record')
   if (isNew) throw damaged('the directory contains records but no FORMAT file')
-  if (mark === null && !isInitialMeta(meta)) throw damaged('the mark file is missing', 'mark file')
-  if (mark !== null) checkAgainstMark(meta, mark, damaged)
-  if (meta.last.index < meta.hardState.commit)
+  if (syncCheckpoint === null && !isInitialMeta(meta)) throw damaged('the mark file is missing', 'mark file')
+  if (syncCheckpoint !== null) checkAgainstSyncCheckpoint(meta, syncCheckpoint, damaged)
+  if (meta.lastEntryPosition.index < meta.hardState.commit)
     throw damaged(
-      `the log ends at entry ${meta.last.index}, but the commit index is ${meta.hardState.commit}`,
+      `the log ends at entry ${meta.lastEntryPosition.index}, but the commit index is ${meta.hardState.commit}`,
       'metadata record',
     )
-  const sizes = await checkEntries(store, group, meta, damaged, false)
+  const entrySizesBytes = await checkEntries(store, group, meta, damaged, false)
   const snapshot = await checkSnapshot(disk, store, group, meta, damaged)
-  if (meta.before.index > (snapshot?.index ?? 0))
-    throw damaged(`entries up to ${meta.before.index} were compacted, but no snapshot covers them`)
+  if (meta.positionBeforeFirstEntry.index > (snapshot?.index ?? 0))
+    throw damaged(
+      `entries up to ${meta.positionBeforeFirstEntry.index} were compacted, but no snapshot covers them`,
+    )
   const sealed = readStoredValue(store, identityKey(group), damaged)
   if ((sealed === undefined ? 0 : crc32(sealed)) !== meta.identityCrc)
     throw damaged('the identity record of this replica is missing or corrupt', 'identity record')
-  const identity = sealed === undefined ? null : Uint8Array.from(sealed)
-  const storedIncarnations = readStoredValue(store, incarnationsKey(group), damaged)
-  const incarnations = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
-  return { meta, mark, snapshot, identity, incarnations, sizes }
+  const encodedIdentity = sealed === undefined ? null : Uint8Array.from(sealed)
+  const storedIncarnations = readStoredValue(store, memberStartsKey(group), damaged)
+  const encodedMemberStarts = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
+  return { meta, syncCheckpoint, snapshot, encodedIdentity, encodedMemberStarts, entrySizesBytes }
 }
 
 /**
- * Returns true if the log's metadata is still in its initial state. Only then may the mark file (the
- * checkpoint of the last synced write) be missing, because it is created right after the first write.
+ * Returns true if the log's metadata is still in its initial state. Only then may the checkpoint file be
+ * missing, because it is created right after the first write.
  */
-const isInitialMeta = ({ hardState, last, incarnation, snapshotIndex, identityCrc }: Meta): boolean =>
-  [hardState.term, last.index, incarnation, snapshotIndex, identityCrc].every((word) => word === 0)
+const isInitialMeta = ({
+  hardState,
+  lastEntryPosition,
+  replicaStartCount,
+  snapshotIndex,
+  identityCrc,
+}: LogMetadata): boolean =>
+  [hardState.term, lastEntryPosition.index, replicaStartCount, snapshotIndex, identityCrc].every(
+    (word) => word === 0,
+  )
 
 type DamageErrorFactory = (what: string, location?: string) => LogDamaged
 
 /** Reads a key. Any error from the store is treated as corruption. */
 const readStoredValue = (
-  store: KeyValue,
+  store: KeyValueStore,
   key: Uint8Array,
   damaged: DamageErrorFactory,
 ): Uint8Array | undefined => {
@@ -109,19 +126,27 @@ const readStoredValue = (
   }
 }
 
-const checkAgainstMark = (meta: Meta, mark: Mark, damaged: DamageErrorFactory): void => {
-  if (meta.batch < mark.batch)
+const checkAgainstSyncCheckpoint = (
+  meta: LogMetadata,
+  mark: SyncCheckpoint,
+  damaged: DamageErrorFactory,
+): void => {
+  if (meta.writeBatchNumber < mark.writeBatchNumber)
     throw damaged(
-      `the store ends at write batch ${meta.batch}, but batch ${mark.batch} had already been synced`,
+      `the store ends at write batch ${meta.writeBatchNumber}, but batch ${mark.writeBatchNumber} had already been synced`,
       'newest batches',
     )
-  const same = meta.last.index === mark.lastIndex && meta.last.crc === mark.lastCrc
+  const same =
+    meta.lastEntryPosition.index === mark.lastIndex && meta.lastEntryPosition.crc === mark.lastEntryCrc
   const { term, vote, commit } = meta.hardState
-  if (meta.batch === mark.batch && !(same && term === mark.term && vote === mark.vote))
-    throw damaged(`write batch ${meta.batch} differs from the batch that was synced`, 'newest batch')
-  if (term < mark.term || commit < mark.commit)
+  if (meta.writeBatchNumber === mark.writeBatchNumber && !(same && term === mark.term && vote === mark.vote))
     throw damaged(
-      `term ${term} and commit index ${commit} are older than the synced term ${mark.term} and commit index ${mark.commit}`,
+      `write batch ${meta.writeBatchNumber} differs from the batch that was synced`,
+      'newest batch',
+    )
+  if (term < mark.term || commit < mark.commitIndex)
+    throw damaged(
+      `term ${term} and commit index ${commit} are older than the synced term ${mark.term} and commit index ${mark.commitIndex}`,
       'hard state',
     )
 }
@@ -130,15 +155,15 @@ const checkAgainstMark = (meta: Meta, mark: Mark, damaged: DamageErrorFactory): 
  * Verifies all entries and returns their sizes. With `stopAtFirst`, returns as soon as one entry is found.
  */
 const checkEntries = async (
-  store: KeyValue,
+  store: KeyValueStore,
   group: number,
-  meta: Meta,
+  meta: LogMetadata,
   damaged: DamageErrorFactory,
   stopAtFirst: boolean,
 ): Promise<number[]> => {
-  const [from, to] = entryRange(group)
+  const [from, to] = entryKeyRange(group)
   const sizes: number[] = []
-  let at = meta.before
+  let at = meta.positionBeforeFirstEntry
   const pairs = store.range(from, to)[Symbol.asyncIterator]()
   for (;;) {
     const step = await pairs.next().catch((error: unknown) => {
@@ -150,36 +175,42 @@ const checkEntries = async (
     const index = view.getUint32(5) * 2 ** 32 + view.getUint32(9)
     if (stopAtFirst) return [value.byteLength]
     // This entry is left over from a compaction whose batch was not synced. The snapshot already covers it.
-    if (index <= meta.before.index) continue
+    if (index <= meta.positionBeforeFirstEntry.index) continue
     if (index !== at.index + 1)
       throw damaged(
         `entry ${at.index + 1} is missing; the next stored entry is ${index}`,
         `entry ${at.index + 1}`,
       )
-    if (index > meta.last.index)
-      throw damaged(`entry ${index} is beyond the last index ${meta.last.index}`, `entry ${index}`)
+    if (index > meta.lastEntryPosition.index)
+      throw damaged(
+        `entry ${index} is beyond the last index ${meta.lastEntryPosition.index}`,
+        `entry ${index}`,
+      )
     const read = decodeEntryRecord(value, index)
     if (typeof read === 'string') throw damaged(read, `entry ${index}`)
-    if (read.previousCrc !== at.crc)
+    if (read.previousEntryCrc !== at.crc)
       throw damaged(`entry ${index} does not match the checksum of the previous entry`, `entry ${index}`)
     sizes.push(value.byteLength)
     at = { index, term: read.entry.term, crc: read.crc }
   }
-  if (at.index !== meta.last.index)
+  if (at.index !== meta.lastEntryPosition.index)
     throw damaged(
-      `the entries end at index ${at.index}, but the last index is ${meta.last.index}`,
+      `the entries end at index ${at.index}, but the last index is ${meta.lastEntryPosition.index}`,
       `entry ${at.index + 1}`,
     )
-  if (at.index > meta.before.index && (at.crc !== meta.last.crc || at.term !== meta.last.term))
+  if (
+    at.index > meta.positionBeforeFirstEntry.index &&
+    (at.crc !== meta.lastEntryPosition.crc || at.term !== meta.lastEntryPosition.term)
+  )
     throw damaged('the last entry differs from the entry that was written', `entry ${at.index}`)
   return sizes
 }
 
 const checkSnapshot = async (
   disk: LogDisk,
-  store: KeyValue,
+  store: KeyValueStore,
   group: number,
-  meta: Meta,
+  meta: LogMetadata,
   damaged: DamageErrorFactory,
 ): Promise<SnapshotRecord | null> => {
   const sealed = readStoredValue(store, snapshotKey(group), damaged)
@@ -187,19 +218,19 @@ const checkSnapshot = async (
     if (meta.snapshotIndex !== 0) throw damaged('the snapshot record is missing', 'snapshot record')
     return null
   }
-  const record = unsealSnapshot(sealed)
+  const record = decodeSnapshotRecord(sealed)
   if (record === null || record.index !== meta.snapshotIndex)
     throw damaged('the snapshot record is corrupt', 'snapshot record')
-  if (!(await disk.listBlobs()).includes(snapshotBlobName(record)))
+  if (!(await disk.listSnapshotFiles()).includes(snapshotFileName(record)))
     throw damaged(
       `the snapshot file for index ${record.index} is missing`,
-      `file ${snapshotBlobName(record)}`,
+      `file ${snapshotFileName(record)}`,
     )
   return record
 }
 
 /** Encodes a snapshot record as a CRC-32 followed by JSON. */
-export const sealSnapshot = (record: SnapshotRecord): Uint8Array => {
+export const encodeSnapshotRecord = (record: SnapshotRecord): Uint8Array => {
   const text = Buffer.from(JSON.stringify(record))
   const out = Buffer.alloc(4 + text.length)
   out.writeUInt32LE(crc32(text), 0)
@@ -207,7 +238,7 @@ export const sealSnapshot = (record: SnapshotRecord): Uint8Array => {
   return out
 }
 
-const unsealSnapshot = (sealed: Uint8Array): SnapshotRecord | null => {
+const decodeSnapshotRecord = (sealed: Uint8Array): SnapshotRecord | null => {
   const b = Buffer.from(sealed.buffer, sealed.byteOffset, sealed.byteLength)
   if (b.length < 4 || crc32(b.subarray(4)) !== b.readUInt32LE(0)) return null
   return JSON.parse(b.toString('utf8', 4)) as SnapshotRecord

@@ -3,30 +3,30 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { LogDisk } from './disk.ts'
 
-export class DiskDelay {
-  private delayMs = 0
-  private untilMs = 0
+export class InjectedDiskDelay {
+  private delayPerWriteMs = 0
+  private faultEndsAtMs = 0
 
   /** Delays each write by `delayMs` for the next `forMs`. A `forMs` of 0 ends the fault. */
-  begin(delayMs: number, forMs: number): void {
-    this.delayMs = delayMs
-    this.untilMs = performance.now() + forMs
+  startDelayingWrites(delayMs: number, forMs: number): void {
+    this.delayPerWriteMs = delayMs
+    this.faultEndsAtMs = performance.now() + forMs
   }
 
-  async wait(): Promise<void> {
-    const leftMs = this.untilMs - performance.now()
-    if (leftMs > 0) await wait(Math.min(this.delayMs, leftMs))
+  async waitBeforeWrite(): Promise<void> {
+    const leftMs = this.faultEndsAtMs - performance.now()
+    if (leftMs > 0) await wait(Math.min(this.delayPerWriteMs, leftMs))
   }
 }
 
 /** Patches `disk` so that its store waits for the injected delay before each write. */
-export function withDiskDelay(disk: LogDisk, diskDelay: DiskDelay): LogDisk {
+export function withDiskDelay(disk: LogDisk, diskDelay: InjectedDiskDelay): LogDisk {
   const open = disk.openStore.bind(disk)
   disk.openStore = async () => {
     const store = await open()
     const write = store.write.bind(store)
     store.write = async (...args) => {
-      await diskDelay.wait()
+      await diskDelay.waitBeforeWrite()
       await write(...args)
     }
     return store

@@ -12,23 +12,24 @@ import { mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/p
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
-import { readBulk, writeBulk } from './bulk-file.ts'
-import type { BlobWriter, KeyValue, LogDisk } from './disk.ts'
-import { MARK_SLOT_BYTES } from './disk.ts'
+import { createBulkFileWriter, readBulkFileChunks } from './bulk-file.ts'
+import type { KeyValueStore, LogDisk, SnapshotFileWriter } from './disk.ts'
+import { CHECKPOINT_SLOT_BYTES } from './disk.ts'
 import { LogDamaged, LogFormatUnsupported, LogLocked } from './log.ts'
-import { FORMAT } from './record.ts'
+import { LOG_FORMAT_NAME } from './record.ts'
 
 /** Opens the key-value store in `dir`. `locked` creates the error to throw if another process holds it. */
-export type OpenKeyValue = (dir: string, locked: (cause: unknown) => LogLocked) => Promise<KeyValue>
+export type OpenKeyValueStore = (dir: string, locked: (cause: unknown) => LogLocked) => Promise<KeyValueStore>
 
 /** Contents of the format file. */
-const FORMAT_LINE = `${FORMAT} classic-level\n`
+const FORMAT_FILE_CONTENTS = `${LOG_FORMAT_NAME} classic-level\n`
 
 /** Creates a file-backed LogDisk. */
-export const fileDisk = (dir: string, openKeyValue: OpenKeyValue): LogDisk => new FileDisk(dir, openKeyValue)
+export const fileDisk = (dir: string, openKeyValue: OpenKeyValueStore): LogDisk =>
+  new FileDisk(dir, openKeyValue)
 
 /** Returns the error for a directory whose format file contains `found`. */
-const formatError = (dir: string, found: string): LogFormatUnsupported =>
+const unsupportedFormatError = (dir: string, found: string): LogFormatUnsupported =>
   new LogFormatUnsupported(
     found.endsWith(' lmdb')
       ? `${dir} was written with --log-store lmdb, which this version does not support. The log is unchanged. ` +
@@ -36,24 +37,25 @@ const formatError = (dir: string, found: string): LogFormatUnsupported =>
           'run `skep ctl snapshot save FILE` with version 0.4.0, then `skep ctl snapshot restore FILE` with ' +
           'this version and an empty --data-dir. That creates a new cluster, so existing passkey URLs and tokens ' +
           'stop working. See docs/operations/upgrades.md.'
-      : `${dir} has the log format "${found}", but this version reads "${FORMAT_LINE.trim()}". ` +
+      : `${dir} has the log format "${found}", but this version reads "${FORMAT_FILE_CONTENTS.trim()}". ` +
           'Run the version that wrote it.',
   )
 
 class FileDisk implements LogDisk {
   readonly location: string
-  private readonly openKeyValue: OpenKeyValue
-  private markFd = -1
+  private readonly openKeyValueStore: OpenKeyValueStore
+  private checkpointFileFd = -1
 
-  constructor(dir: string, openKeyValue: OpenKeyValue) {
+  constructor(dir: string, openKeyValue: OpenKeyValueStore) {
     this.location = dir
-    this.openKeyValue = openKeyValue
+    this.openKeyValueStore = openKeyValue
   }
 
-  async prepareDirectory(): Promise<boolean> {
+  async initDirectoryIfEmpty(): Promise<boolean> {
     await mkdir(this.location, { recursive: true })
     const format = await readFile(join(this.location, 'FORMAT'), 'utf8').catch(nullIfMissing)
-    if (format !== null && format !== FORMAT_LINE) throw formatError(this.location, format.trim())
+    if (format !== null && format !== FORMAT_FILE_CONTENTS)
+      throw unsupportedFormatError(this.location, format.trim())
     if (format === null) {
       const rest = (await readdir(this.location)).filter((name) => name !== 'lost+found' && name !== 'owner')
       if (rest.length > 0) {
@@ -63,16 +65,17 @@ class FileDisk implements LogDisk {
           `the FORMAT file is missing, but the directory contains ${what}`,
         )
       }
-      await writeSynced(join(this.location, 'FORMAT'), FORMAT_LINE)
+      await writeSynced(join(this.location, 'FORMAT'), FORMAT_FILE_CONTENTS)
     } else await syncFile(join(this.location, 'FORMAT'))
-    // Sync even if the file existed, because the process that wrote it may have died before syncing.
+    // Sync the directory even if FORMAT existed, because the process that wrote it may have died before
+    // syncing.
     await syncFile(this.location)
     return format === null
   }
 
-  async openStore(): Promise<KeyValue> {
+  async openStore(): Promise<KeyValueStore> {
     const owner = await readFile(join(this.location, 'owner'), 'utf8').catch(nullIfMissing)
-    const kv = await this.openKeyValue(
+    const kv = await this.openKeyValueStore(
       join(this.location, 'store'),
       (cause) => new LogLocked(this.location, owner?.trim() ?? '', { cause }),
     )
@@ -83,34 +86,40 @@ class FileDisk implements LogDisk {
     return kv
   }
 
-  readMark(): Uint8Array | null {
-    if (this.markFd >= 0) closeSync(this.markFd)
-    this.markFd = -1
+  readCheckpointFile(): Uint8Array | null {
+    if (this.checkpointFileFd >= 0) closeSync(this.checkpointFileFd)
+    this.checkpointFileFd = -1
     try {
-      this.markFd = openSync(join(this.location, 'mark'), 'r+')
+      this.checkpointFileFd = openSync(join(this.location, 'mark'), 'r+')
     } catch (error) {
       return nullIfMissing(error)
     }
-    const bytes = Buffer.alloc(2 * MARK_SLOT_BYTES)
-    return bytes.subarray(0, readSync(this.markFd, bytes, 0, bytes.length, 0))
+    const bytes = Buffer.alloc(2 * CHECKPOINT_SLOT_BYTES)
+    return bytes.subarray(0, readSync(this.checkpointFileFd, bytes, 0, bytes.length, 0))
   }
 
-  writeMark(slot: number, bytes: Uint8Array): void {
-    if (this.markFd < 0) {
-      this.markFd = openSync(join(this.location, 'mark'), 'w+')
-      writeSync(this.markFd, Buffer.alloc(2 * MARK_SLOT_BYTES), 0, 2 * MARK_SLOT_BYTES, 0)
+  writeCheckpointSlot(slot: number, bytes: Uint8Array): void {
+    if (this.checkpointFileFd < 0) {
+      this.checkpointFileFd = openSync(join(this.location, 'mark'), 'w+')
+      writeSync(
+        this.checkpointFileFd,
+        Buffer.alloc(2 * CHECKPOINT_SLOT_BYTES),
+        0,
+        2 * CHECKPOINT_SLOT_BYTES,
+        0,
+      )
     }
-    writeSync(this.markFd, bytes, 0, bytes.byteLength, slot * MARK_SLOT_BYTES)
+    writeSync(this.checkpointFileFd, bytes, 0, bytes.byteLength, slot * CHECKPOINT_SLOT_BYTES)
   }
 
-  syncMark(): Promise<void> {
+  syncCheckpointFile(): Promise<void> {
     return syncFile(join(this.location, 'mark'))
   }
 
-  async createBlob(name: string): Promise<BlobWriter> {
+  async createSnapshotFile(name: string): Promise<SnapshotFileWriter> {
     const dir = join(this.location, 'snapshots')
     const part = join(dir, `${name}.part`)
-    const file = await writeBulk(part)
+    const file = await createBulkFileWriter(part)
     return {
       write: (parts) => file.write(parts),
       async finish() {
@@ -125,19 +134,19 @@ class FileDisk implements LogDisk {
     }
   }
 
-  readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null> {
-    return readBulk(join(this.location, 'snapshots', name)).catch(nullIfMissing)
+  readSnapshotFile(name: string): Promise<AsyncIterable<Uint8Array> | null> {
+    return readBulkFileChunks(join(this.location, 'snapshots', name)).catch(nullIfMissing)
   }
 
-  async listBlobs(): Promise<string[]> {
+  async listSnapshotFiles(): Promise<string[]> {
     return (await readdir(join(this.location, 'snapshots')).catch(nullIfMissing)) ?? []
   }
 
-  async removeBlob(name: string): Promise<void> {
+  async removeSnapshotFile(name: string): Promise<void> {
     await rm(join(this.location, 'snapshots', name), { force: true })
   }
 
-  bootNumber(): number {
+  machineBootId(): number {
     try {
       return crc32(readFileSync('/proc/sys/kernel/random/boot_id'))
     } catch {
@@ -145,13 +154,13 @@ class FileDisk implements LogDisk {
     }
   }
 
-  async release(): Promise<void> {
-    if (this.markFd >= 0) closeSync(this.markFd)
-    this.markFd = -1
+  async releaseDirectory(): Promise<void> {
+    if (this.checkpointFileFd >= 0) closeSync(this.checkpointFileFd)
+    this.checkpointFileFd = -1
     await rm(join(this.location, 'owner'), { force: true })
   }
 
-  async destroy(): Promise<void> {
+  async deleteAllData(): Promise<void> {
     for (const name of ['store', 'snapshots', 'mark', 'owner', 'FORMAT'])
       await rm(join(this.location, name), { recursive: true, force: true })
   }

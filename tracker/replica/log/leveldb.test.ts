@@ -6,11 +6,17 @@ import { cp, mkdtemp, readdir, readFile, rm, stat, truncate, writeFile } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { levelDisk } from './leveldb.ts'
-import { describeLog, makeEntries, OPTIONS, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
+import { levelDbDisk } from './leveldb.ts'
+import {
+  DEFAULT_LOG_OPTIONS,
+  describeLog,
+  makeEntries,
+  registerLogTests,
+  SINGLE_VOTER_CONF_STATE,
+} from './log.case.ts'
 import type { LogStore } from './log.ts'
 import { LogDamaged, LogFormatUnsupported } from './log.ts'
-import { FORMAT } from './record.ts'
+import { LOG_FORMAT_NAME } from './record.ts'
 import { openLog } from './store.ts'
 
 /** Prefer tmpfs for speed. The tests simulate crashes and corruption, so they need no real disk. */
@@ -18,10 +24,13 @@ const TEMP_ROOT = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
 
 registerLogTests('classic-level', async () => {
   const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
-  return { disk: () => levelDisk(join(dir, 'log')), remove: () => rm(dir, { recursive: true, force: true }) }
+  return {
+    openDisk: () => levelDbDisk(join(dir, 'log')),
+    remove: () => rm(dir, { recursive: true, force: true }),
+  }
 })
 
-const withDir = async (body: (dir: string) => Promise<void>): Promise<void> => {
+const withTempDir = async (body: (dir: string) => Promise<void>): Promise<void> => {
   const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
   try {
     await body(dir)
@@ -34,15 +43,15 @@ const withDir = async (body: (dir: string) => Promise<void>): Promise<void> => {
  * Writes a log with every kind of record, and copies its files as `kill -9` would leave them, `before` and
  * `after` the last batch.
  */
-const crashImages = async (
+const createCrashImages = async (
   dir: string,
 ): Promise<{ before: unknown; after: unknown; wal: string; walBytes: number }> => {
-  const log = await openLog(levelDisk(join(dir, 'live')), OPTIONS)
+  const log = await openLog(levelDbDisk(join(dir, 'live')), DEFAULT_LOG_OPTIONS)
   await log.setIdentity(Buffer.from('member'))
   await log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
     entries: makeEntries(1, 40, 1, 500),
-    sync: true,
+    mustSync: true,
   })
   const w = await log.createSnapshot({ index: 10, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   await w.write(Buffer.alloc(3000, 7))
@@ -51,7 +60,7 @@ const crashImages = async (
     await log.append({
       hardState: { term: 1, vote: 1, commit: i - 1 },
       entries: makeEntries(i, i, 1, 900),
-      sync: true,
+      mustSync: true,
     })
   await cp(join(dir, 'live'), join(dir, 'before'), { recursive: true })
   const before = describeLog(log)
@@ -61,7 +70,7 @@ const crashImages = async (
   await log.append({
     hardState: { term: 1, vote: 1, commit: 59 },
     entries: makeEntries(60, 64, 1, 700),
-    sync: true,
+    mustSync: true,
   })
   await cp(join(dir, 'live'), join(dir, 'after'), { recursive: true })
   const after = describeLog(log)
@@ -69,18 +78,18 @@ const crashImages = async (
   return { before, after, wal, walBytes }
 }
 
-test('a torn tail is truncated if it was not synced, and reported as corruption if it was', () =>
-  withDir(async (dir) => {
-    const { before, after, wal, walBytes } = await crashImages(dir)
+test('a partly written last batch is discarded if it was not synced, and reported as corruption if it was', () =>
+  withTempDir(async (dir) => {
+    const { before, after, wal, walBytes } = await createCrashImages(dir)
     const whole = (await stat(join(dir, 'after', wal))).size
     const at = join(dir, 'try')
     let cut = 0
     for (let size = walBytes; size <= whole; size += Math.max(1, Math.floor((whole - walBytes) / 12))) {
-      // Use the earlier mark, as if the last batch's sync had not returned.
+      // Use the checkpoint file from before the last batch, as if that batch's sync had not returned.
       await cp(join(dir, 'after'), at, { recursive: true })
       await cp(join(dir, 'before', 'mark'), join(at, 'mark'))
       await truncate(join(at, wal), size)
-      const log = await openLog(levelDisk(at), OPTIONS)
+      const log = await openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS)
       assert.deepEqual(describeLog(log), log.lastIndex === 64 ? after : before)
       if (log.lastIndex === 59) cut++
       await log.close()
@@ -88,21 +97,21 @@ test('a torn tail is truncated if it was not synced, and reported as corruption 
       if (size === whole) continue
       await cp(join(dir, 'after'), at, { recursive: true })
       await truncate(join(at, wal), size)
-      await assert.rejects(openLog(levelDisk(at), OPTIONS), LogDamaged)
+      await assert.rejects(openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS), LogDamaged)
       await rm(at, { recursive: true })
     }
     assert.ok(cut >= 10)
   }))
 
 test('a bit flip in any file is either harmless or detected', () =>
-  withDir(async (dir) => {
-    const { after } = await crashImages(dir)
+  withTempDir(async (dir) => {
+    const { after } = await createCrashImages(dir)
     const at = join(dir, 'try')
     let detected = 0
     let same = 0
     for (const name of await readdir(join(dir, 'after'), { recursive: true })) {
       const path = join(dir, 'after', name)
-      // LOG, LOCK and owner hold no log data.
+      // Skip LevelDB's LOG and LOCK files and the owner file, which hold no Raft data.
       if (!(await stat(path)).isFile() || /LOG(\.old)?$|LOCK$|owner$/.test(name)) continue
       const bytes = await readFile(path)
       const step = Math.max(1, Math.floor(bytes.length / 25))
@@ -113,9 +122,9 @@ test('a bit flip in any file is either harmless or detected', () =>
         await writeFile(join(at, name), flipped)
         let log: LogStore | undefined
         try {
-          log = await openLog(levelDisk(at), OPTIONS)
+          log = await openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS)
           assert.deepEqual(describeLog(log), after, `${name} byte ${offset}`)
-          assert.equal(Buffer.from(log.identity!).toString(), 'member')
+          assert.equal(Buffer.from(log.encodedIdentity!).toString(), 'member')
           for await (const _ of log.readSnapshot(log.snapshot!));
           same++
         } catch (error) {
@@ -134,8 +143,8 @@ test('a bit flip in any file is either harmless or detected', () =>
   }))
 
 test('a missing file is either harmless or detected', () =>
-  withDir(async (dir) => {
-    const { after } = await crashImages(dir)
+  withTempDir(async (dir) => {
+    const { after } = await createCrashImages(dir)
     const at = join(dir, 'try')
     for (const name of await readdir(join(dir, 'after'), { recursive: true })) {
       if (!(await stat(join(dir, 'after', name))).isFile() || /LOG(\.old)?$|LOCK$|owner$/.test(name)) continue
@@ -143,27 +152,27 @@ test('a missing file is either harmless or detected', () =>
       await rm(join(at, name))
       // LevelDB recreates CURRENT and still finds its write-ahead log.
       if (name === 'store/CURRENT') {
-        const log = await openLog(levelDisk(at), OPTIONS)
+        const log = await openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS)
         assert.deepEqual(describeLog(log), after)
         await log.close()
-      } else await assert.rejects(openLog(levelDisk(at), OPTIONS), LogDamaged, name)
+      } else await assert.rejects(openLog(levelDbDisk(at), DEFAULT_LOG_OPTIONS), LogDamaged, name)
       await rm(at, { recursive: true })
     }
   }))
 
 test('a directory with another format is rejected', () =>
-  withDir(async (dir) => {
-    const log = await openLog(levelDisk(dir), OPTIONS)
+  withTempDir(async (dir) => {
+    const log = await openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS)
     await log.close()
     await writeFile(join(dir, 'FORMAT'), 'skep log 9 classic-level\n')
-    await assert.rejects(openLog(levelDisk(dir), OPTIONS), LogFormatUnsupported)
+    await assert.rejects(openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS), LogFormatUnsupported)
   }))
 
 test('a directory written with lmdb is left unchanged, and the error says how to migrate', () =>
-  withDir(async (dir) => {
-    const files = { FORMAT: `${FORMAT} lmdb\n`, owner: 'process 1\n', mark: 'mark' }
+  withTempDir(async (dir) => {
+    const files = { FORMAT: `${LOG_FORMAT_NAME} lmdb\n`, owner: 'process 1\n', mark: 'mark' }
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
-    await assert.rejects(openLog(levelDisk(dir), OPTIONS), {
+    await assert.rejects(openLog(levelDbDisk(dir), DEFAULT_LOG_OPTIONS), {
       name: 'LogFormatUnsupported',
       message:
         /--log-store lmdb.*replace this member.*snapshot save.*snapshot restore.*passkey URLs and tokens stop working/,

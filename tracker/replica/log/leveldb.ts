@@ -1,31 +1,31 @@
-// KeyValue adapter for classic-level (LevelDB). A synced batch costs one flush of the write-ahead log.
+// The key-value store on classic-level (LevelDB). A synced batch costs one flush of the write-ahead log.
 // LevelDB silently skips write-ahead log records with a bad checksum, so the log verifies its contents when
 // it opens (see store.ts).
 
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { ClassicLevel } from 'classic-level'
-import type { KeyValue, Pair } from './disk.ts'
-import type { OpenKeyValue } from './files.ts'
+import type { KeyValuePair, KeyValueStore } from './disk.ts'
+import type { OpenKeyValueStore } from './files.ts'
 import { fileDisk } from './files.ts'
 import { isDiskFullError, LogDamaged } from './log.ts'
 
 /**
  * Size of LevelDB's memtable. Every LevelDB table file starts with the log's metadata record, so all tables
  * overlap and LevelDB rewrites its whole first level after every four. Write amplification is 3.2 with this
- * value and TABLE_BYTES, and 4.3 with 2 MiB for both.
+ * value and MAX_TABLE_FILE_BYTES, and 4.3 with 2 MiB for both.
  */
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
-const TABLE_BYTES = 1024 * 1024
+const MAX_TABLE_FILE_BYTES = 1024 * 1024
 
-export const levelDisk = (dir: string): ReturnType<typeof fileDisk> => fileDisk(dir, openLevel)
+export const levelDbDisk = (dir: string): ReturnType<typeof fileDisk> => fileDisk(dir, openLevelDbStore)
 
-const openLevel: OpenKeyValue = async (dir, locked) => {
+const openLevelDbStore: OpenKeyValueStore = async (dir, locked) => {
   const db = new ClassicLevel<Uint8Array, Uint8Array>(dir, {
     keyEncoding: 'view',
     valueEncoding: 'view',
     compression: false,
     writeBufferSize: WRITE_BUFFER_BYTES,
-    maxFileSize: TABLE_BYTES,
+    maxFileSize: MAX_TABLE_FILE_BYTES,
   })
   try {
     await db.open()
@@ -39,17 +39,17 @@ const openLevel: OpenKeyValue = async (dir, locked) => {
       throw new LogDamaged(dir, `LevelDB cannot open the store: ${cause?.message}`, { cause: error })
     throw error
   }
-  return new LevelStore(db)
+  return new LevelDbStore(db)
 }
 
-class LevelStore implements KeyValue {
+class LevelDbStore implements KeyValueStore {
   private readonly db: ClassicLevel<Uint8Array, Uint8Array>
 
   constructor(db: ClassicLevel<Uint8Array, Uint8Array>) {
     this.db = db
   }
 
-  write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
+  write(puts: readonly KeyValuePair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
     const operations: (
       | { type: 'put'; key: Uint8Array; value: Uint8Array }
       | { type: 'del'; key: Uint8Array }
@@ -63,7 +63,7 @@ class LevelStore implements KeyValue {
     return this.db.getSync(key)
   }
 
-  async *range(from: Uint8Array, to: Uint8Array): AsyncGenerator<Pair> {
+  async *range(from: Uint8Array, to: Uint8Array): AsyncGenerator<KeyValuePair> {
     for await (const [key, value] of this.db.iterator({ gte: from, lt: to })) yield { key, value }
   }
 
@@ -71,7 +71,7 @@ class LevelStore implements KeyValue {
    * Forces a compaction. LevelDB drops deleted keys only when a compaction reaches them, which can take long
    * for the old end of the log.
    */
-  reclaim(from: Uint8Array, to: Uint8Array): Promise<void> {
+  reclaimDeletedSpace(from: Uint8Array, to: Uint8Array): Promise<void> {
     return this.db.compactRange(from, to)
   }
 

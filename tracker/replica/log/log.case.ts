@@ -5,18 +5,18 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Entry } from '@skep/raft'
 import fc from 'fast-check'
-import type { KeyValue, LogDisk } from './disk.ts'
+import type { KeyValueStore, LogDisk } from './disk.ts'
 import type { LogStore } from './log.ts'
 import { LogDamaged, LogLocked, LogWriteFailed } from './log.ts'
 import { openLog } from './store.ts'
 
 export type LogLocation = {
   /** Returns a disk at the same location on every call, with the data that the last log left there. */
-  disk(): LogDisk
+  openDisk(): LogDisk
   remove(): Promise<void>
 }
 
-export const OPTIONS = { group: 0, allowUnsyncedWrites: false }
+export const DEFAULT_LOG_OPTIONS = { group: 0, allowUnsyncedWrites: false }
 export const SINGLE_VOTER_CONF_STATE = {
   voters: [1],
   learners: [],
@@ -48,15 +48,18 @@ export const describeLog = (log: LogStore): unknown => ({
   ]),
 })
 
-/** Wraps a disk so that its store fails as `fault.now` specifies. */
-const withFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
-  const openStore = async (): Promise<KeyValue> => {
+/**
+ * Wraps a disk so that its key-value store fails before a write, after a write or on open, depending on the
+ * current value of `fault.now`.
+ */
+const withStoreFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
+  const openStore = async (): Promise<KeyValueStore> => {
     if (fault.now === 'open') throw new Error('ENOSPC: no space left on device')
     const kv = await disk.openStore()
     return {
       get: (k) => kv.get(k),
       range: (a, b) => kv.range(a, b),
-      reclaim: (a, b) => kv.reclaim(a, b),
+      reclaimDeletedSpace: (a, b) => kv.reclaimDeletedSpace(a, b),
       close: () => kv.close(),
       write: async (puts, deletes, sync) => {
         if (fault.now === 'before') throw new Error('ENOSPC: no space left on device')
@@ -89,30 +92,30 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
     })
   }
   const put = (log: LogStore, list: readonly Entry[], hardState: LogStore['hardState'] = null) =>
-    log.append({ hardState, entries: list, sync: true })
+    log.append({ hardState, entries: list, mustSync: true })
 
   withLocation('a new log is empty', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
-    assert.deepEqual([log.hardState, log.firstIndex, log.lastIndex, log.identity], [null, 1, 0, null])
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    assert.deepEqual([log.hardState, log.firstIndex, log.lastIndex, log.encodedIdentity], [null, 1, 0, null])
     assert.equal(log.readEntries(1, 2, 100), null)
     await log.close()
   })
 
   withLocation('appended entries survive a reopen', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 5, 1), { term: 1, vote: 7, commit: 0 })
     await put(log, makeEntries(6, 6, 2, 0), { term: 2, vote: 2 ** 52 + 1, commit: 4 })
     const before = describeLog(log)
     assert.equal(log.term(5), 1)
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual(describeLog(again), before)
     assert.deepEqual(again.hardState, { term: 2, vote: 2 ** 52 + 1, commit: 4 })
     await again.close()
   })
 
   withLocation('reads respect the byte limit but return at least one entry', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 10, 1, 100))
     assert.deepEqual(
       log.readEntries(3, 9, 250)?.map((e) => e.index),
@@ -124,7 +127,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
   })
 
   withLocation('conflicting entries replace the end of the log, also after a reopen', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 8, 1))
     await put(log, makeEntries(4, 5, 2))
     assert.equal(log.lastIndex, 5)
@@ -132,49 +135,52 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
     await put(log, makeEntries(6, 6, 3))
     const before = describeLog(log)
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual(describeLog(again), before)
     await again.close()
   })
 
   withLocation('stores one huge entry and many small entries', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, [makeEntry(1, 1, 5_000_000)])
     await put(log, makeEntries(2, 3000, 1, 20))
     const before = describeLog(log)
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual(describeLog(again), before)
     await again.close()
   })
 
-  withLocation('persists the hard state, incarnation and identity without any entries', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
-    await put(log, [], { term: 9, vote: 3, commit: 0 })
-    await log.setIdentity(Buffer.from('who'))
-    assert.equal(await log.nextIncarnation(), 1)
-    await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
-    assert.deepEqual(again.hardState, { term: 9, vote: 3, commit: 0 })
-    assert.equal(Buffer.from(again.identity!).toString(), 'who')
-    assert.equal(await again.nextIncarnation(), 2)
-    await again.close()
-  })
+  withLocation(
+    'persists the hard state, start count and identity even if the log has no entries',
+    async (at) => {
+      const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      await put(log, [], { term: 9, vote: 3, commit: 0 })
+      await log.setIdentity(Buffer.from('who'))
+      assert.equal(await log.incrementStartCount(), 1)
+      await log.close()
+      const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      assert.deepEqual(again.hardState, { term: 9, vote: 3, commit: 0 })
+      assert.equal(Buffer.from(again.encodedIdentity!).toString(), 'who')
+      assert.equal(await again.incrementStartCount(), 2)
+      await again.close()
+    },
+  )
 
   withLocation('rejects a second open while the log is in use', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
-    await assert.rejects(openLog(at.disk(), OPTIONS), LogLocked)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+    await assert.rejects(openLog(at.openDisk(), DEFAULT_LOG_OPTIONS), LogLocked)
     await put(log, makeEntries(1, 1, 1))
     await log.close()
-    await (await openLog(at.disk(), OPTIONS)).close()
+    await (await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)).close()
   })
 
-  withLocation('Raft groups are isolated from each other', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+  withLocation('the entries of a Raft group are unchanged after a reopen', async (at) => {
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 3, 1))
     const first = describeLog(log)
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual(describeLog(again), first)
     await again.close()
   })
@@ -197,7 +203,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
       )
       await fc.assert(
         fc.asyncProperty(fc.array(step, { maxLength: 12 }), async (steps) => {
-          let log = await openLog(at.disk(), OPTIONS)
+          let log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
           let model: Entry[] = []
           let first = 1
           let term = 1
@@ -221,7 +227,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
               first = index + 1
             } else {
               await log.close()
-              log = await openLog(at.disk(), OPTIONS)
+              log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
             }
             assert.deepEqual([log.firstIndex, log.lastIndex], [first, first + model.length - 1])
             assert.deepEqual(
@@ -229,7 +235,7 @@ export const registerLogTests = (name: string, newLocation: () => Promise<LogLoc
               model.map((e) => [e.index, e.term]),
             )
           }
-          await log.purge()
+          await log.closeAndDeleteData()
         }),
         { numRuns: 25 },
       )
@@ -252,7 +258,7 @@ const readSnapshotChunks = async (log: LogStore): Promise<string[]> => {
 
 const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): void => {
   withLocation('a snapshot replaces the entries it covers', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 20, 1), { term: 1, vote: 1, commit: 20 })
     const w = await log.createSnapshot({ index: 15, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await w.write(Buffer.from('one'))
@@ -266,7 +272,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     await put(log, makeEntries(21, 22, 1))
     const before = describeLog(log)
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual(describeLog(again), before)
     assert.deepEqual(again.snapshot?.confState, SINGLE_VOTER_CONF_STATE)
     assert.deepEqual(await readSnapshotChunks(again), ['one', 'two'])
@@ -274,7 +280,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
   })
 
   withLocation('does not compact without a snapshot', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 20, 1))
     await log.compactTo(10)
     assert.equal(log.firstIndex, 1)
@@ -282,7 +288,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
   })
 
   withLocation('an unfinished snapshot leaves the previous snapshot in place', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 9, 1))
     const first = await log.createSnapshot({ index: 3, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await first.write(Buffer.from('old'))
@@ -290,7 +296,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     const second = await log.createSnapshot({ index: 8, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await second.write(Buffer.from('new, unfinished'))
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.equal(again.snapshot?.index, 3)
     assert.deepEqual(await readSnapshotChunks(again), ['old'])
     const third = await again.createSnapshot({ index: 8, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
@@ -298,12 +304,12 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
     await third.abort()
     assert.deepEqual(await readSnapshotChunks(again), ['old'])
     await again.close()
-    assert.deepEqual(await at.disk().listBlobs(), ['snapshot-3-1'])
+    assert.deepEqual(await at.openDisk().listSnapshotFiles(), ['snapshot-3-1'])
     await second.abort()
   })
 
   withLocation('discards a local snapshot that finishes after a newer snapshot was received', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 5 })
     const own = await log.createSnapshot({ index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await own.write(Buffer.from('old'))
@@ -318,31 +324,31 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
       hardState,
       entries: makeEntries(101, 102, 4),
       snapshot: record,
-      sync: true,
+      mustSync: true,
     })
     await own.commit()
     await appended
     assert.equal(log.snapshot?.index, 100)
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual([again.snapshot?.index, again.firstIndex, again.lastIndex], [100, 101, 102])
-    assert.deepEqual(await at.disk().listBlobs(), ['snapshot-100-3'])
+    assert.deepEqual(await at.openDisk().listSnapshotFiles(), ['snapshot-100-3'])
     await again.close()
   })
 
   withLocation('the log restarts after the index of a received snapshot', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 9, 1), { term: 1, vote: 1, commit: 5 })
     const w = await log.createSnapshot({ index: 100, term: 4, confState: SINGLE_VOTER_CONF_STATE }, false)
     await w.write(Buffer.from('from the leader'))
     const record = await w.commit()
     assert.equal(log.snapshot, null)
     const hardState = { term: 4, vote: 0, commit: 100 }
-    await log.append({ hardState, entries: makeEntries(101, 102, 4), snapshot: record, sync: true })
+    await log.append({ hardState, entries: makeEntries(101, 102, 4), snapshot: record, mustSync: true })
     const before = describeLog(log)
     assert.deepEqual([log.firstIndex, log.lastIndex, log.term(100)], [101, 102, 4])
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual(describeLog(again), before)
     assert.deepEqual(await readSnapshotChunks(again), ['from the leader'])
     await again.close()
@@ -351,58 +357,58 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
 
 const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): void => {
   for (const now of ['before', 'after', 'open'] as const)
-    withLocation(`a failed write (${now}) stays pending until the log recovers`, async (at) => {
-      const fault: Parameters<typeof withFault>[1] = { now: 'none' }
-      const log = await openLog(withFault(at.disk(), fault), OPTIONS)
+    withLocation(`a failed write is completed when the log recovers (injected fault: ${now})`, async (at) => {
+      const fault: Parameters<typeof withStoreFault>[1] = { now: 'none' }
+      const log = await openLog(withStoreFault(at.openDisk(), fault), DEFAULT_LOG_OPTIONS)
       await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
       fault.now = now === 'open' ? 'before' : now
       const failed = put(log, makeEntries(4, 9, 2), { term: 2, vote: 1, commit: 4 })
       await assert.rejects(
         failed,
-        (e: unknown) => e instanceof LogWriteFailed && e.full === (now !== 'after'),
+        (e: unknown) => e instanceof LogWriteFailed && e.isDiskFull === (now !== 'after'),
       )
       await assert.rejects(put(log, makeEntries(10, 10, 2)), LogWriteFailed)
       fault.now = now
-      await assert.rejects(log.recover(), LogWriteFailed)
-      assert.ok(log.failed)
+      await assert.rejects(log.recoverFromWriteFailure(), LogWriteFailed)
+      assert.ok(log.writeFailure)
       fault.now = 'none'
-      await log.recover()
-      assert.equal(log.failed, null)
+      await log.recoverFromWriteFailure()
+      assert.equal(log.writeFailure, null)
       await put(log, makeEntries(10, 11, 2))
       const before = describeLog(log)
       assert.equal(log.lastIndex, 11)
       await log.close()
-      const again = await openLog(at.disk(), OPTIONS)
+      const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
       assert.deepEqual(describeLog(again), before)
       assert.deepEqual(again.hardState, { term: 2, vote: 1, commit: 4 })
       await again.close()
     })
 
   withLocation('closing the log during a pending write keeps all acknowledged entries', async (at) => {
-    const fault: Parameters<typeof withFault>[1] = { now: 'none' }
-    const log = await openLog(withFault(at.disk(), fault), OPTIONS)
+    const fault: Parameters<typeof withStoreFault>[1] = { now: 'none' }
+    const log = await openLog(withStoreFault(at.openDisk(), fault), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
     const before = describeLog(log)
     fault.now = 'before'
     await assert.rejects(put(log, makeEntries(6, 9, 1)), LogWriteFailed)
     await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.deepEqual(describeLog(again), before)
     await again.close()
   })
 
   withLocation('rejects entries that are not consecutive', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 2, 1))
     assert.throws(() => put(log, makeEntries(4, 5, 1)), RangeError)
     await log.close()
   })
 
   withLocation('purge deletes all data', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 2, 1))
-    await log.purge()
-    const again = await openLog(at.disk(), OPTIONS)
+    await log.closeAndDeleteData()
+    const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     assert.equal(again.lastIndex, 0)
     await again.close()
   })
@@ -410,30 +416,33 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
   withLocation(
     'the recorded starts of other members and the write batch counter survive a reopen',
     async (at) => {
-      const log = await openLog(at.disk(), OPTIONS)
-      assert.deepEqual([log.batchAtOpen, log.incarnations], [0, null])
+      const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      assert.deepEqual([log.writeBatchCountAtOpen, log.encodedMemberStarts], [0, null])
       await put(log, makeEntries(1, 3, 1))
-      const { syncedBatch } = log
-      await log.setIncarnations(Uint8Array.of(1, 2), true)
-      assert.ok(log.syncedBatch > syncedBatch)
-      await log.setIncarnations(Uint8Array.of(3), false)
-      assert.equal(log.syncedBatch, syncedBatch + 1)
+      const { lastSyncedWriteBatch } = log
+      await log.storeMemberStarts(Uint8Array.of(1, 2), true)
+      assert.ok(log.lastSyncedWriteBatch > lastSyncedWriteBatch)
+      await log.storeMemberStarts(Uint8Array.of(3), false)
+      assert.equal(log.lastSyncedWriteBatch, lastSyncedWriteBatch + 1)
       await put(log, makeEntries(4, 4, 1))
-      assert.equal(log.syncedBatch, syncedBatch + 3)
-      const before = log.syncedBatch
+      assert.equal(log.lastSyncedWriteBatch, lastSyncedWriteBatch + 3)
+      const before = log.lastSyncedWriteBatch
       await log.close()
-      const again = await openLog(at.disk(), OPTIONS)
-      assert.deepEqual([...again.incarnations!], [3])
-      assert.ok(again.batchAtOpen >= before)
+      const again = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
+      assert.deepEqual([...again.encodedMemberStarts!], [3])
+      assert.ok(again.writeBatchCountAtOpen >= before)
       assert.equal(again.lastIndex, 4)
       await again.close()
     },
   )
 
-  withLocation('reports a missing mark file as corruption', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
+  withLocation('reports a missing checkpoint (mark) file as corruption', async (at) => {
+    const log = await openLog(at.openDisk(), DEFAULT_LOG_OPTIONS)
     await put(log, makeEntries(1, 2, 1))
     await log.close()
-    await assert.rejects(openLog(withOverrides(at.disk(), { readMark: () => null }), OPTIONS), LogDamaged)
+    await assert.rejects(
+      openLog(withOverrides(at.openDisk(), { readCheckpointFile: () => null }), DEFAULT_LOG_OPTIONS),
+      LogDamaged,
+    )
   })
 }

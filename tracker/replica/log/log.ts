@@ -7,7 +7,7 @@ import type { ConfState, Entry, HardState } from '@skep/raft'
  * The Raft state that one loop iteration must persist. Its data may be short-lived views, because `append`
  * copies it before returning.
  */
-export type LogBatch = {
+export type LogWriteBatch = {
   readonly hardState: HardState | null
   /**
    * Consecutive entries. If the first is at or below the last index, it and all later stored entries are
@@ -23,7 +23,7 @@ export type LogBatch = {
    * True if the write must be synced. It is false only with `--fsync interval`, if term and vote are
    * unchanged.
    */
-  readonly sync: boolean
+  readonly mustSync: boolean
 }
 
 /** Metadata of a complete snapshot. */
@@ -56,39 +56,38 @@ export interface LogStore {
   /** Total size of the stored entries, including headers. */
   readonly bytes: number
   /**
-   * The value stored with `setIdentity`: this replica's identity and bootstrap record. Null for a new
-   * replica.
+   * This replica's encoded identity (cluster ID, member ID and bootstrap record), or null for a new replica.
    */
-  readonly identity: Uint8Array | null
+  readonly encodedIdentity: Uint8Array | null
   /**
-   * The encoded records of the other members' latest starts (incarnations), as stored with `setIncarnations`,
-   * or null if none were stored.
+   * The encoded record of each other member's latest start, which is used to detect copied data directories.
+   * Null if none was stored.
    */
-  readonly incarnations: Uint8Array | null
+  readonly encodedMemberStarts: Uint8Array | null
   /**
    * Number of write batches that the log had when it was opened, counted since the data directory was
    * created.
    */
-  readonly batchAtOpen: number
+  readonly writeBatchCountAtOpen: number
   /** Number of the last write batch that is known to be durable. */
-  readonly syncedBatch: number
+  readonly lastSyncedWriteBatch: number
   /**
    * True if the machine crashed while running with `--fsync interval`. Acknowledged changes may be missing.
    */
-  readonly uncleanShutdown: boolean
-  /** The error of a failed write until `recover` succeeds, otherwise null. */
-  readonly failed: LogWriteFailed | null
+  readonly mayHaveLostUnsyncedWrites: boolean
+  /** The error of a failed write until the log has recovered, otherwise null. */
+  readonly writeFailure: LogWriteFailed | null
 
   /**
-   * Writes one batch atomically. Resolves when it is durable or, without `sync`, handed to the OS. Calls must
-   * not overlap.
+   * Writes one batch atomically. Resolves when it is durable or, without `mustSync`, handed to the OS. Calls
+   * must not overlap.
    */
-  append(batch: LogBatch): Promise<void>
+  append(batch: LogWriteBatch): Promise<void>
   /**
    * Recovers from a failed write: reopens and verifies the store, then retries the pending write. Rejects if
    * that fails.
    */
-  recover(): Promise<void>
+  recoverFromWriteFailure(): Promise<void>
   /**
    * Synchronously reads entries in [from, to): at least one, and further ones up to `maxBytes`. Returns null
    * if `from` is not in the log.
@@ -98,20 +97,17 @@ export interface LogStore {
   term(index: number): number | null
   /** Deletes the entries up to `index`, which a committed snapshot must cover. */
   compactTo(index: number): Promise<void>
-  /**
-   * Durably increments and returns the incarnation counter, so that every start of a replica has a unique
-   * number.
-   */
-  nextIncarnation(): Promise<number>
+  /** Durably increments and returns the number of times that this replica has started (its incarnation). */
+  incrementStartCount(): Promise<number>
   setIdentity(identity: Uint8Array): Promise<void>
   /**
-   * Stores the other members' incarnations (see directory/incarnations.ts). Without `sync`, they become
-   * durable with the next synced batch.
+   * Stores the record of each other member's latest start (see directory/incarnations.ts). Without `sync`,
+   * the record becomes durable with the next synced batch.
    */
-  setIncarnations(incarnations: Uint8Array, sync: boolean): Promise<void>
+  storeMemberStarts(incarnations: Uint8Array, sync: boolean): Promise<void>
   /**
    * Starts writing a snapshot. With `adopt`, used for local snapshots, it becomes the log's snapshot on
-   * commit. A snapshot from the leader is adopted through `LogBatch` instead.
+   * commit. A snapshot from the leader is adopted through `append` instead.
    */
   createSnapshot(
     at: { index: number; term: number; confState: ConfState },
@@ -119,11 +115,11 @@ export interface LogStore {
   ): Promise<SnapshotWriter>
   /** Yields the chunks in order, each valid only until the next is read. */
   readSnapshot(record: SnapshotRecord): AsyncIterable<Uint8Array>
-  /** Makes everything written without `sync` durable. */
+  /** Makes all unsynced writes durable. */
   flush(): Promise<void>
   close(): Promise<void>
   /** Closes the log and deletes all its data. */
-  purge(): Promise<void>
+  closeAndDeleteData(): Promise<void>
 }
 
 /** The log is corrupt and its data must be considered lost. `location` is where the corruption was found. */
@@ -159,11 +155,11 @@ export class LogFormatUnsupported extends Error {
   override readonly name = 'LogFormatUnsupported'
 }
 
-/** A write did not reach the disk. The log accepts no writes until `recover` succeeds. */
+/** A write did not reach the disk. The log accepts no writes until it has recovered. */
 export class LogWriteFailed extends Error {
   override readonly name = 'LogWriteFailed'
   /** True if the disk is full or a quota is exceeded. Recovery is possible once space is freed. */
-  readonly full: boolean
+  readonly isDiskFull: boolean
   constructor(full: boolean, cause: unknown) {
     const detail = cause instanceof Error ? cause.message : String(cause)
     super(
@@ -172,7 +168,7 @@ export class LogWriteFailed extends Error {
         : `cannot write to the Raft log: ${detail}`,
       { cause },
     )
-    this.full = full
+    this.isDiskFull = full
   }
 }
 

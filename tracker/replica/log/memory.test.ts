@@ -2,26 +2,35 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { describeLog, makeEntries, OPTIONS, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
+import {
+  DEFAULT_LOG_OPTIONS,
+  describeLog,
+  makeEntries,
+  registerLogTests,
+  SINGLE_VOTER_CONF_STATE,
+} from './log.case.ts'
 import { LogDamaged } from './log.ts'
 import { memoryDisk } from './memory.ts'
 import { openLog } from './store.ts'
 
 registerLogTests('memory', async () => {
   const disk = memoryDisk()
-  return { disk: () => disk, remove: async () => {} }
+  return { openDisk: () => disk, remove: async () => {} }
 })
 
 const HARD_STATE = { term: 1, vote: 1, commit: 0 }
 
-test('a crash during a sync keeps either all of the batch or none of it', async () => {
+test('a crash while a write batch is being synced keeps either all of the batch or none', async () => {
   for (const kept of [false, true]) {
     const disk = memoryDisk()
-    const log = await openLog(disk, OPTIONS)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
-    disk.delay = () => new Promise(() => {})
-    void log.append({ hardState: null, entries: makeEntries(6, 9, 1), sync: true })
-    const again = await openLog(disk.crash({ survives: () => kept }), OPTIONS)
+    const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+    disk.simulateWriteLatency = () => new Promise(() => {})
+    void log.append({ hardState: null, entries: makeEntries(6, 9, 1), mustSync: true })
+    const again = await openLog(
+      disk.crashAndReboot({ unsyncedWriteSurvives: () => kept }),
+      DEFAULT_LOG_OPTIONS,
+    )
     assert.equal(again.lastIndex, kept ? 9 : 5)
   }
 })
@@ -29,15 +38,15 @@ test('a crash during a sync keeps either all of the batch or none of it', async 
 test('the loss of a synced batch is detected, even if it held only a vote', async () => {
   for (const last of [makeEntries(6, 9, 1), []]) {
     const disk = memoryDisk()
-    const log = await openLog(disk, OPTIONS)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
-    const earlier = new Map(disk.values)
-    await log.append({ hardState: { ...HARD_STATE, vote: 2 }, entries: last, sync: true })
-    const next = disk.crash()
-    next.values.clear()
-    for (const [k, v] of earlier) next.values.set(k, v)
+    const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+    const earlier = new Map(disk.valuesByHexKey)
+    await log.append({ hardState: { ...HARD_STATE, vote: 2 }, entries: last, mustSync: true })
+    const next = disk.crashAndReboot()
+    next.valuesByHexKey.clear()
+    for (const [k, v] of earlier) next.valuesByHexKey.set(k, v)
     await assert.rejects(
-      openLog(next, OPTIONS),
+      openLog(next, DEFAULT_LOG_OPTIONS),
       (e: unknown) => e instanceof LogDamaged && /batch/.test(e.message),
     )
   }
@@ -45,65 +54,65 @@ test('the loss of a synced batch is detected, even if it held only a vote', asyn
 
 test('the reappearance of an overwritten entry is detected', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 8, 1), sync: true })
-  const earlier = new Map(disk.values)
-  await log.append({ hardState: { ...HARD_STATE, term: 2 }, entries: makeEntries(4, 8, 2), sync: true })
-  await log.append({ hardState: null, entries: makeEntries(9, 9, 2), sync: true })
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 8, 1), mustSync: true })
+  const earlier = new Map(disk.valuesByHexKey)
+  await log.append({ hardState: { ...HARD_STATE, term: 2 }, entries: makeEntries(4, 8, 2), mustSync: true })
+  await log.append({ hardState: null, entries: makeEntries(9, 9, 2), mustSync: true })
   for (const [key, old] of earlier) {
-    const stale = disk.crash()
-    if (Buffer.compare(stale.values.get(key)!, old) === 0) continue
-    stale.values.set(key, old)
-    await assert.rejects(openLog(stale, OPTIONS), LogDamaged, key)
+    const stale = disk.crashAndReboot()
+    if (Buffer.compare(stale.valuesByHexKey.get(key)!, old) === 0) continue
+    stale.valuesByHexKey.set(key, old)
+    await assert.rejects(openLog(stale, DEFAULT_LOG_OPTIONS), LogDamaged, key)
   }
 })
 
 test('a checkpoint (mark) file that lags behind the log is not reported as corruption', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
-  const again = await openLog(disk.crash({ keepsUnsyncedMark: false }), OPTIONS)
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
+  const again = await openLog(disk.crashAndReboot({ keepsUnsyncedCheckpoint: false }), DEFAULT_LOG_OPTIONS)
   assert.equal(again.lastIndex, 5)
 })
 
 test('deleting any stored value or altering any of its bytes is detected', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, OPTIONS)
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
   await log.setIdentity(Buffer.from('member'))
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
   const w = await log.createSnapshot({ index: 2, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   await w.write(Buffer.from('state'))
   await w.commit()
-  await log.append({ hardState: null, entries: makeEntries(6, 7, 1), sync: true })
-  for (const key of disk.values.keys()) {
-    const lost = disk.crash()
-    lost.values.delete(key)
-    await assert.rejects(openLog(lost, OPTIONS), LogDamaged, `without ${key}`)
-    for (let at = 0; at < disk.values.get(key)!.byteLength; at++) {
-      const flipped = disk.crash()
-      const bytes = Uint8Array.from(disk.values.get(key)!)
+  await log.append({ hardState: null, entries: makeEntries(6, 7, 1), mustSync: true })
+  for (const key of disk.valuesByHexKey.keys()) {
+    const lost = disk.crashAndReboot()
+    lost.valuesByHexKey.delete(key)
+    await assert.rejects(openLog(lost, DEFAULT_LOG_OPTIONS), LogDamaged, `without ${key}`)
+    for (let at = 0; at < disk.valuesByHexKey.get(key)!.byteLength; at++) {
+      const flipped = disk.crashAndReboot()
+      const bytes = Uint8Array.from(disk.valuesByHexKey.get(key)!)
       bytes[at]! ^= 4
-      flipped.values.set(key, bytes)
-      await assert.rejects(openLog(flipped, OPTIONS), LogDamaged, `${key} byte ${at}`)
+      flipped.valuesByHexKey.set(key, bytes)
+      await assert.rejects(openLog(flipped, DEFAULT_LOG_OPTIONS), LogDamaged, `${key} byte ${at}`)
     }
   }
-  const lost = disk.crash()
-  lost.blobs.clear()
-  await assert.rejects(openLog(lost, OPTIONS), LogDamaged)
+  const lost = disk.crashAndReboot()
+  lost.snapshotFilesByName.clear()
+  await assert.rejects(openLog(lost, DEFAULT_LOG_OPTIONS), LogDamaged)
 })
 
 test('a bit flip in a snapshot is detected while reading it', async () => {
   const disk = memoryDisk()
-  const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), mustSync: true })
   const w = await log.createSnapshot({ index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   for (let i = 0; i < 3; i++) await w.write(Buffer.alloc(50, i))
   await w.commit()
-  const blob = disk.blobs.get('snapshot-5-1')!
+  const blob = disk.snapshotFilesByName.get('snapshot-5-1')!
   for (let at = 0; at < blob.byteLength; at += 3) {
     const bytes = Uint8Array.from(blob)
     bytes[at]! ^= 1
-    disk.blobs.set('snapshot-5-1', bytes)
+    disk.snapshotFilesByName.set('snapshot-5-1', bytes)
     await assert.rejects(async () => {
       for await (const _ of log.readSnapshot(log.snapshot!));
     }, LogDamaged)
@@ -114,27 +123,30 @@ test('after a crash at any point of a snapshot, the log opens with the old or th
   const points: string[] = []
   for (let stop = 0; stop < 6; stop++) {
     const disk = memoryDisk()
-    const log = await openLog(disk, OPTIONS)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 9, 1), sync: true })
+    const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 9, 1), mustSync: true })
     const before = describeLog(log)
     const steps = async (): Promise<void> => {
       const w = await log.createSnapshot({ index: 7, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
       if (stop === 0) return
       await w.write(Buffer.from('x'))
       if (stop === 1) return
-      if (stop === 2) disk.delay = () => new Promise(() => {})
+      if (stop === 2) disk.simulateWriteLatency = () => new Promise(() => {})
       const done = w.commit()
       if (stop === 2) return
       await done
       if (stop === 3) return
-      if (stop === 4) disk.delay = () => new Promise(() => {})
+      if (stop === 4) disk.simulateWriteLatency = () => new Promise(() => {})
       const compacted = log.compactTo(7)
       if (stop === 5) await compacted
     }
     await steps()
     await new Promise((resolve) => setImmediate(resolve))
     for (const kept of [false, true]) {
-      const again = await openLog(disk.crash({ survives: () => kept }), OPTIONS)
+      const again = await openLog(
+        disk.crashAndReboot({ unsyncedWriteSurvives: () => kept }),
+        DEFAULT_LOG_OPTIONS,
+      )
       points.push(`${stop}: snapshot ${again.snapshot?.index ?? 0}, first ${again.firstIndex}`)
       assert.equal(again.lastIndex, 9)
       if (again.firstIndex === 1) assert.deepEqual(describeLog(again), before)
@@ -149,9 +161,12 @@ test('unsynced batches that reached the disk out of order are detected', async (
   const disk = memoryDisk()
   const log = await openLog(disk, { group: 0, allowUnsyncedWrites: true })
   for (let i = 1; i < 5; i++)
-    await log.append({ hardState: HARD_STATE, entries: makeEntries(i, i, 1), sync: false })
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(i, i, 1), mustSync: false })
   await assert.rejects(
-    openLog(disk.crash({ survives: (i) => i !== 1 }), { group: 0, allowUnsyncedWrites: true }),
+    openLog(disk.crashAndReboot({ unsyncedWriteSurvives: (i) => i !== 1 }), {
+      group: 0,
+      allowUnsyncedWrites: true,
+    }),
     LogDamaged,
   )
 })
@@ -160,26 +175,30 @@ test('a log without per-batch fsync detects a machine crash', async () => {
   const unsynced = { group: 0, allowUnsyncedWrites: true }
   let disk = memoryDisk()
   let log = await openLog(disk, unsynced)
-  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 3, 1), sync: false })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 3, 1), mustSync: false })
   await log.close()
   log = await openLog(disk, unsynced)
-  assert.equal(log.uncleanShutdown, false)
-  await log.append({ hardState: null, entries: makeEntries(4, 5, 1), sync: false })
-  disk = disk.crash()
+  assert.equal(log.mayHaveLostUnsyncedWrites, false)
+  await log.append({ hardState: null, entries: makeEntries(4, 5, 1), mustSync: false })
+  disk = disk.crashAndReboot()
   log = await openLog(disk, unsynced)
-  assert.equal(log.uncleanShutdown, true)
+  assert.equal(log.mayHaveLostUnsyncedWrites, true)
 })
 
 test('the log still opens after repeated crashes before its checkpoint (mark) file is first synced', async () => {
   let disk = memoryDisk()
   for (let attempt = 0; attempt < 3; attempt++) {
     const syncing = Promise.withResolvers<void>()
-    disk.syncMark = () => new Promise(() => syncing.resolve())
-    await Promise.race([openLog(disk, OPTIONS), syncing.promise])
-    disk = disk.crash({ keepsUnsyncedMark: false })
+    disk.syncCheckpointFile = () => new Promise(() => syncing.resolve())
+    await Promise.race([openLog(disk, DEFAULT_LOG_OPTIONS), syncing.promise])
+    disk = disk.crashAndReboot({ keepsUnsyncedCheckpoint: false })
   }
-  await (await openLog(disk, OPTIONS)).append({ hardState: HARD_STATE, entries: [], sync: true })
-  disk = disk.crash()
-  disk.readMark = () => null
-  await assert.rejects(openLog(disk, OPTIONS), /the mark file is missing/)
+  await (await openLog(disk, DEFAULT_LOG_OPTIONS)).append({
+    hardState: HARD_STATE,
+    entries: [],
+    mustSync: true,
+  })
+  disk = disk.crashAndReboot()
+  disk.readCheckpointFile = () => null
+  await assert.rejects(openLog(disk, DEFAULT_LOG_OPTIONS), /the mark file is missing/)
 })

@@ -1,8 +1,8 @@
 // In-memory LogDisk for tests and the simulator. It can delay writes, inject failures, and lose unsynced data
 // in a crash. It has no clock or randomness: the caller decides when writes complete and what a crash leaves.
 
-import type { BlobWriter, KeyValue, LogDisk, Pair } from './disk.ts'
-import { MARK_SLOT_BYTES } from './disk.ts'
+import type { KeyValuePair, KeyValueStore, LogDisk, SnapshotFileWriter } from './disk.ts'
+import { CHECKPOINT_SLOT_BYTES } from './disk.ts'
 import { LogLocked } from './log.ts'
 
 type UnsyncedWrite = { readonly puts: readonly [string, Uint8Array][]; readonly deletes: readonly string[] }
@@ -10,175 +10,185 @@ type UnsyncedWrite = { readonly puts: readonly [string, Uint8Array][]; readonly 
 /** Specifies which unsynced data survives a crash. */
 export type CrashOptions = {
   /** Returns true if an unsynced write, indexed from the oldest, survives. By default none does. */
-  readonly survives?: (index: number, count: number) => boolean
+  readonly unsyncedWriteSurvives?: (index: number, count: number) => boolean
   /**
-   * True if unsynced writes to the mark file (the log's checkpoint) survive. Defaults to true, as when only
+   * True if unsynced writes to the log's checkpoint file survive the crash. Defaults to true, as when only
    * the process is killed.
    */
-  readonly keepsUnsyncedMark?: boolean
+  readonly keepsUnsyncedCheckpoint?: boolean
 }
 
 export type MemoryDisk = LogDisk & {
   /** Makes writes fail. With 'fails-but-lands', the data is written before the error is thrown. */
-  fault: 'none' | 'full' | 'fails' | 'fails-but-lands'
+  injectedWriteFault: 'none' | 'full' | 'fails' | 'fails-but-lands'
   /** Awaited after a write becomes visible and before it is durable, to simulate disk latency. */
-  delay: (() => Promise<void>) | null
-  /** Number of writes, for tests that assert that nothing was written. `syncs` counts the synced ones. */
-  writes: number
-  syncs: number
+  simulateWriteLatency: (() => Promise<void>) | null
+  /** Number of writes, for tests that assert that nothing was written.  */
+  writeCount: number
+  syncedWriteCount: number
   /** Simulates a crash and returns the disk after the reboot. Writes to the old disk never complete. */
-  crash(what?: CrashOptions): MemoryDisk
+  crashAndReboot(what?: CrashOptions): MemoryDisk
   /** All stored values by hex key, so that tests can corrupt them. */
-  readonly values: Map<string, Uint8Array>
-  readonly blobs: Map<string, Uint8Array>
+  readonly valuesByHexKey: Map<string, Uint8Array>
+  readonly snapshotFilesByName: Map<string, Uint8Array>
 }
 
 export const memoryDisk = (name = 'memory'): MemoryDisk => new InMemoryDisk(name)
 
 class InMemoryDisk implements MemoryDisk {
   readonly location: string
-  fault: MemoryDisk['fault'] = 'none'
-  delay: MemoryDisk['delay'] = null
-  writes = 0
-  syncs = 0
-  values = new Map<string, Uint8Array>()
-  blobs = new Map<string, Uint8Array>()
+  injectedWriteFault: MemoryDisk['injectedWriteFault'] = 'none'
+  simulateWriteLatency: MemoryDisk['simulateWriteLatency'] = null
+  writeCount = 0
+  syncedWriteCount = 0
+  valuesByHexKey = new Map<string, Uint8Array>()
+  snapshotFilesByName = new Map<string, Uint8Array>()
   private durableValues = new Map<string, Uint8Array>()
   private unsyncedWrites: UnsyncedWrite[] = []
-  private mark: Uint8Array | null = null
-  private durableMark: Uint8Array | null = null
-  private claimed = false
+  private checkpointBytes: Uint8Array | null = null
+  private durableCheckpointBytes: Uint8Array | null = null
+  private isDirectoryInitialized = false
   private isStoreOpen = false
-  private crashed = false
+  private hasCrashed = false
   private bootCount = 1
 
   constructor(location: string) {
     this.location = location
   }
 
-  async prepareDirectory(): Promise<boolean> {
-    const isNew = !this.claimed
-    this.claimed = true
+  async initDirectoryIfEmpty(): Promise<boolean> {
+    const isNew = !this.isDirectoryInitialized
+    this.isDirectoryInitialized = true
     return isNew
   }
 
-  async openStore(): Promise<KeyValue> {
+  async openStore(): Promise<KeyValueStore> {
     if (this.isStoreOpen) throw new LogLocked(this.location, 'this process')
-    if (this.fault === 'full') throw new Error('ENOSPC: no space left')
+    if (this.injectedWriteFault === 'full') throw new Error('ENOSPC: no space left')
     this.isStoreOpen = true
     return {
       write: (puts, deletes, sync) => this.write(puts, deletes, sync),
-      get: (key) => this.values.get(toHex(key)),
+      get: (key) => this.valuesByHexKey.get(toHex(key)),
       range: (from, to) => this.range(toHex(from), toHex(to)),
-      reclaim: async () => {},
+      reclaimDeletedSpace: async () => {},
       close: async () => {
         this.isStoreOpen = false
       },
     }
   }
 
-  private async write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
-    this.writes++
-    if (this.crashed) return new Promise(() => {})
-    if (this.fault === 'full') throw new Error('ENOSPC: no space left on device')
-    if (this.fault === 'fails') throw new Error('EIO: i/o error')
+  private async write(
+    puts: readonly KeyValuePair[],
+    deletes: readonly Uint8Array[],
+    sync: boolean,
+  ): Promise<void> {
+    this.writeCount++
+    if (this.hasCrashed) return new Promise(() => {})
+    if (this.injectedWriteFault === 'full') throw new Error('ENOSPC: no space left on device')
+    if (this.injectedWriteFault === 'fails') throw new Error('EIO: i/o error')
     const write: UnsyncedWrite = {
       puts: puts.map(({ key, value }) => [toHex(key), Uint8Array.from(value)]),
       deletes: deletes.map(toHex),
     }
-    applyWrite(this.values, write)
+    applyWrite(this.valuesByHexKey, write)
     this.unsyncedWrites.push(write)
-    if (this.delay !== null) await this.delay()
-    if (this.crashed) return new Promise(() => {})
-    if (this.fault === 'fails-but-lands') throw new Error('EIO: i/o error')
+    if (this.simulateWriteLatency !== null) await this.simulateWriteLatency()
+    if (this.hasCrashed) return new Promise(() => {})
+    if (this.injectedWriteFault === 'fails-but-lands') throw new Error('EIO: i/o error')
     if (!sync) return
-    this.syncs++
+    this.syncedWriteCount++
     for (const w of this.unsyncedWrites) applyWrite(this.durableValues, w)
     this.unsyncedWrites = []
   }
 
-  private async *range(from: string, to: string): AsyncGenerator<Pair> {
-    for (const key of [...this.values.keys()].filter((k) => k >= from && k < to).sort())
-      yield { key: Uint8Array.from(Buffer.from(key, 'hex')), value: this.values.get(key)! }
+  private async *range(from: string, to: string): AsyncGenerator<KeyValuePair> {
+    for (const key of [...this.valuesByHexKey.keys()].filter((k) => k >= from && k < to).sort())
+      yield { key: Uint8Array.from(Buffer.from(key, 'hex')), value: this.valuesByHexKey.get(key)! }
   }
 
-  crash(what: CrashOptions = {}): MemoryDisk {
-    this.crashed = true
+  crashAndReboot(what: CrashOptions = {}): MemoryDisk {
+    this.hasCrashed = true
     const next = new InMemoryDisk(this.location)
-    next.claimed = this.claimed
+    next.isDirectoryInitialized = this.isDirectoryInitialized
     next.bootCount = this.bootCount + 1
     next.durableValues = new Map(this.durableValues)
     this.unsyncedWrites.forEach((w, i) => {
-      if (what.survives?.(i, this.unsyncedWrites.length) ?? false) applyWrite(next.durableValues, w)
+      if (what.unsyncedWriteSurvives?.(i, this.unsyncedWrites.length) ?? false)
+        applyWrite(next.durableValues, w)
     })
-    next.values = new Map(next.durableValues)
-    next.mark = what.keepsUnsyncedMark === false ? this.durableMark : this.mark
-    next.durableMark = next.mark
-    next.blobs = new Map(this.blobs)
+    next.valuesByHexKey = new Map(next.durableValues)
+    next.checkpointBytes =
+      what.keepsUnsyncedCheckpoint === false ? this.durableCheckpointBytes : this.checkpointBytes
+    next.durableCheckpointBytes = next.checkpointBytes
+    next.snapshotFilesByName = new Map(this.snapshotFilesByName)
     return next
   }
 
-  readMark(): Uint8Array | null {
-    return this.mark === null ? null : Uint8Array.from(this.mark)
+  readCheckpointFile(): Uint8Array | null {
+    return this.checkpointBytes === null ? null : Uint8Array.from(this.checkpointBytes)
   }
-  writeMark(slot: number, bytes: Uint8Array): void {
-    if (this.crashed) return
-    this.mark = this.mark === null ? new Uint8Array(2 * MARK_SLOT_BYTES) : Uint8Array.from(this.mark)
-    this.mark.set(bytes, slot * MARK_SLOT_BYTES)
+  writeCheckpointSlot(slot: number, bytes: Uint8Array): void {
+    if (this.hasCrashed) return
+    this.checkpointBytes =
+      this.checkpointBytes === null
+        ? new Uint8Array(2 * CHECKPOINT_SLOT_BYTES)
+        : Uint8Array.from(this.checkpointBytes)
+    this.checkpointBytes.set(bytes, slot * CHECKPOINT_SLOT_BYTES)
   }
-  async syncMark(): Promise<void> {
-    this.durableMark = this.mark
+  async syncCheckpointFile(): Promise<void> {
+    this.durableCheckpointBytes = this.checkpointBytes
   }
 
-  async createBlob(name: string): Promise<BlobWriter> {
+  async createSnapshotFile(name: string): Promise<SnapshotFileWriter> {
     const parts: Uint8Array[] = []
     const failing = (): void => {
-      if (this.fault !== 'none') throw new Error(this.fault === 'full' ? 'ENOSPC' : 'EIO')
+      if (this.injectedWriteFault !== 'none')
+        throw new Error(this.injectedWriteFault === 'full' ? 'ENOSPC' : 'EIO')
     }
     return {
       write: async (more) => {
         failing()
         for (const p of more) parts.push(Uint8Array.from(p))
-        if (!this.crashed) this.blobs.set(`${name}.part`, Buffer.concat(parts))
+        if (!this.hasCrashed) this.snapshotFilesByName.set(`${name}.part`, Buffer.concat(parts))
       },
       finish: async () => {
         failing()
-        if (this.crashed) return new Promise(() => {})
-        this.blobs.delete(`${name}.part`)
-        this.blobs.set(name, Buffer.concat(parts))
+        if (this.hasCrashed) return new Promise(() => {})
+        this.snapshotFilesByName.delete(`${name}.part`)
+        this.snapshotFilesByName.set(name, Buffer.concat(parts))
       },
       abort: async () => {
-        this.blobs.delete(`${name}.part`)
+        this.snapshotFilesByName.delete(`${name}.part`)
       },
     }
   }
-  async readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null> {
-    const blob = this.blobs.get(name)
+  async readSnapshotFile(name: string): Promise<AsyncIterable<Uint8Array> | null> {
+    const blob = this.snapshotFilesByName.get(name)
     if (blob === undefined) return null
     return (async function* () {
       for (let at = 0; at < blob.byteLength; at += 1000) yield blob.subarray(at, at + 1000)
     })()
   }
-  async listBlobs(): Promise<string[]> {
-    return [...this.blobs.keys()]
+  async listSnapshotFiles(): Promise<string[]> {
+    return [...this.snapshotFilesByName.keys()]
   }
-  async removeBlob(name: string): Promise<void> {
-    if (!this.crashed) this.blobs.delete(name)
+  async removeSnapshotFile(name: string): Promise<void> {
+    if (!this.hasCrashed) this.snapshotFilesByName.delete(name)
   }
 
-  bootNumber(): number {
+  machineBootId(): number {
     return this.bootCount
   }
-  async release(): Promise<void> {
+  async releaseDirectory(): Promise<void> {
     this.isStoreOpen = false
   }
-  async destroy(): Promise<void> {
-    this.claimed = false
-    this.values.clear()
+  async deleteAllData(): Promise<void> {
+    this.isDirectoryInitialized = false
+    this.valuesByHexKey.clear()
     this.durableValues.clear()
-    this.blobs.clear()
+    this.snapshotFilesByName.clear()
     this.unsyncedWrites = []
-    this.mark = this.durableMark = null
+    this.checkpointBytes = this.durableCheckpointBytes = null
   }
 }
 

@@ -1,12 +1,12 @@
-// Binary encoding of the log: keys, CRC-chained entries, the metadata record and the mark (a checkpoint kept
-// outside the store). Integers are little-endian, except in keys, which are big-endian so that they sort.
+// Binary encoding of the log: keys, CRC-chained entries, the metadata record and the checkpoint that is kept
+// outside the store. Integers are little-endian, except in keys, which are big-endian so that they sort.
 
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
 
-export const FORMAT = 'skep log 1'
+export const LOG_FORMAT_NAME = 'skep log 1'
 
-const ENTRY_KEY_KIND = 2
+const ENTRY_KEY_PREFIX_BYTE = 2
 /**
  * Size of an entry's header. Fields in bytes: index 8, term 8, type 4, length 4, previous entry's CRC 4, CRC
  * 4.
@@ -16,7 +16,7 @@ export const ENTRY_HEADER_BYTES = 32
 /** Returns the key of an entry. Fields in bytes: kind 1, group 4, index 8. */
 export const entryKey = (group: number, index: number): Uint8Array => {
   const key = Buffer.allocUnsafe(13)
-  key[0] = ENTRY_KEY_KIND
+  key[0] = ENTRY_KEY_PREFIX_BYTE
   key.writeUInt32BE(group, 1)
   key.writeUInt32BE(Math.floor(index / 2 ** 32), 5)
   key.writeUInt32BE(index >>> 0, 9)
@@ -32,12 +32,10 @@ const recordKey = (kind: number, group: number): Uint8Array => {
 export const metaKey = (group: number): Uint8Array => recordKey(1, group)
 export const snapshotKey = (group: number): Uint8Array => recordKey(3, group)
 export const identityKey = (group: number): Uint8Array => recordKey(4, group)
-/**
- * Returns the key of the record of the other members' latest starts (incarnations). Version 0.1.0 ignores it.
- */
-export const incarnationsKey = (group: number): Uint8Array => recordKey(5, group)
+/** Returns the key of the record of the other members' latest starts. Skep 0.1.0 ignores this record. */
+export const memberStartsKey = (group: number): Uint8Array => recordKey(5, group)
 /** Returns the key range that contains all entries of a group. */
-export const entryRange = (group: number): [Uint8Array, Uint8Array] => [
+export const entryKeyRange = (group: number): [Uint8Array, Uint8Array] => [
   entryKey(group, 0),
   Buffer.concat([entryKey(group, 0).subarray(0, 5), Buffer.alloc(9, 0xff)]),
 ]
@@ -68,34 +66,34 @@ export const encodeEntryRecord = (to: Buffer, at: number, entry: Entry, previous
   return crc
 }
 
-export type EntryRecord = { readonly entry: Entry; readonly previousCrc: number; readonly crc: number }
+export type EntryRecord = { readonly entry: Entry; readonly previousEntryCrc: number; readonly crc: number }
 
 /** Decodes and verifies an entry. Returns an error message if it is corrupt. */
 export const decodeEntryRecord = (bytes: Uint8Array, index: number): EntryRecord | string => {
   if (bytes.byteLength < ENTRY_HEADER_BYTES) return `entry ${index} is truncated`
   const b = asBuffer(bytes)
   const length = b.readUInt32LE(20)
-  const previousCrc = b.readUInt32LE(24)
+  const previousEntryCrc = b.readUInt32LE(24)
   const crc = b.readUInt32LE(28)
   if (b.length !== ENTRY_HEADER_BYTES + length) return `entry ${index} has the wrong length`
-  if (crc32(b.subarray(ENTRY_HEADER_BYTES), crc32(b.subarray(0, 28), previousCrc)) !== crc)
+  if (crc32(b.subarray(ENTRY_HEADER_BYTES), crc32(b.subarray(0, 28), previousEntryCrc)) !== crc)
     return `entry ${index} has an invalid checksum`
   if (readUint64(b, 0) !== index) return `the record of entry ${index} contains index ${readUint64(b, 0)}`
   const data = b.subarray(ENTRY_HEADER_BYTES)
-  return { entry: { index, term: readUint64(b, 8), type: b.readUInt32LE(16), data }, previousCrc, crc }
+  return { entry: { index, term: readUint64(b, 8), type: b.readUInt32LE(16), data }, previousEntryCrc, crc }
 }
 
 /** Summary of the log's state, rewritten atomically with every batch. */
-export type Meta = {
+export type LogMetadata = {
   /** Number of write batches so far, including the one that stored this record. */
-  readonly batch: number
+  readonly writeBatchNumber: number
   /** Number of the last write batch that was known to be durable when this record was written. */
-  readonly syncedBatch: number
+  readonly lastSyncedWriteBatch: number
   readonly hardState: HardState
   /** The entry before the first stored one, where the CRC chain and Raft's term checks start. */
-  readonly before: LogPosition
-  readonly last: LogPosition
-  readonly incarnation: number
+  readonly positionBeforeFirstEntry: LogPosition
+  readonly lastEntryPosition: LogPosition
+  readonly replicaStartCount: number
   /** Index of the current snapshot, or 0 if there is none. */
   readonly snapshotIndex: number
   /** CRC of the identity record, or 0 if there is none. */
@@ -103,37 +101,51 @@ export type Meta = {
 }
 export type LogPosition = { readonly index: number; readonly term: number; readonly crc: number }
 
-const META_BYTES = 112
+const METADATA_RECORD_BYTES = 112
 const META_MAGIC = 0x314d4b53 // "SKM1"
 
-export const encodeMeta = (m: Meta): Uint8Array => {
-  const b = Buffer.alloc(META_BYTES)
+export const encodeMeta = (m: LogMetadata): Uint8Array => {
+  const b = Buffer.alloc(METADATA_RECORD_BYTES)
   b.writeUInt32LE(META_MAGIC, 0)
-  const words = [m.batch, m.syncedBatch, m.hardState.term, m.hardState.vote, m.hardState.commit]
-  words.push(m.before.index, m.before.term, m.last.index, m.last.term, m.incarnation, m.snapshotIndex)
+  const words = [
+    m.writeBatchNumber,
+    m.lastSyncedWriteBatch,
+    m.hardState.term,
+    m.hardState.vote,
+    m.hardState.commit,
+  ]
+  words.push(
+    m.positionBeforeFirstEntry.index,
+    m.positionBeforeFirstEntry.term,
+    m.lastEntryPosition.index,
+    m.lastEntryPosition.term,
+    m.replicaStartCount,
+    m.snapshotIndex,
+  )
   words.forEach((w, i) => {
     writeUint64(b, 4 + i * 8, w)
   })
-  b.writeUInt32LE(m.before.crc, 92)
-  b.writeUInt32LE(m.last.crc, 96)
+  b.writeUInt32LE(m.positionBeforeFirstEntry.crc, 92)
+  b.writeUInt32LE(m.lastEntryPosition.crc, 96)
   b.writeUInt32LE(m.identityCrc, 100)
-  b.writeUInt32LE(crc32(b.subarray(0, META_BYTES - 4)), META_BYTES - 4)
+  b.writeUInt32LE(crc32(b.subarray(0, METADATA_RECORD_BYTES - 4)), METADATA_RECORD_BYTES - 4)
   return b
 }
 
 /** Decodes a meta record. Returns null if it is malformed or corrupt. */
-export const decodeMeta = (bytes: Uint8Array): Meta | null => {
+export const decodeMeta = (bytes: Uint8Array): LogMetadata | null => {
   const b = asBuffer(bytes)
-  if (b.length !== META_BYTES || b.readUInt32LE(0) !== META_MAGIC) return null
-  if (crc32(b.subarray(0, META_BYTES - 4)) !== b.readUInt32LE(META_BYTES - 4)) return null
+  if (b.length !== METADATA_RECORD_BYTES || b.readUInt32LE(0) !== META_MAGIC) return null
+  if (crc32(b.subarray(0, METADATA_RECORD_BYTES - 4)) !== b.readUInt32LE(METADATA_RECORD_BYTES - 4))
+    return null
   const word = (i: number): number => readUint64(b, 4 + i * 8)
   return {
-    batch: word(0),
-    syncedBatch: word(1),
+    writeBatchNumber: word(0),
+    lastSyncedWriteBatch: word(1),
     hardState: { term: word(2), vote: word(3), commit: word(4) },
-    before: { index: word(5), term: word(6), crc: b.readUInt32LE(92) },
-    last: { index: word(7), term: word(8), crc: b.readUInt32LE(96) },
-    incarnation: word(9),
+    positionBeforeFirstEntry: { index: word(5), term: word(6), crc: b.readUInt32LE(92) },
+    lastEntryPosition: { index: word(7), term: word(8), crc: b.readUInt32LE(96) },
+    replicaStartCount: word(9),
     snapshotIndex: word(10),
     identityCrc: b.readUInt32LE(100),
   }
@@ -143,65 +155,65 @@ export const decodeMeta = (bytes: Uint8Array): Meta | null => {
  * A checkpoint of the log's state, kept outside the store to detect lost batches. It is written after a sync
  * returns, so it is never ahead of the disk.
  */
-export type Mark = {
+export type SyncCheckpoint = {
   /**
-   * Sequence number of this checkpoint. Of the mark file's two slots, the one with the higher number is
+   * Sequence number of this checkpoint. Of the checkpoint file's two slots, the one with the higher number is
    * newer.
    */
-  readonly sequence: number
-  readonly batch: number
+  readonly checkpointSequenceNumber: number
+  readonly writeBatchNumber: number
   readonly lastIndex: number
-  readonly lastCrc: number
+  readonly lastEntryCrc: number
   readonly term: number
   readonly vote: number
-  readonly commit: number
+  readonly commitIndex: number
   /** True if batches may be unsynced (`--fsync interval`). */
   readonly allowUnsyncedWrites: boolean
-  /** True after a clean shutdown. */
+  /** True if this checkpoint was written while the log was being closed normally. */
   readonly cleanShutdown: boolean
   /** A number that changes with each reboot of the machine, so that a machine crash can be detected. */
-  readonly bootNumber: number
+  readonly machineBootId: number
 }
 
-const MARK_MAGIC = 0x4b4d // "MK"
-const MARK_BYTES = 64
+const CHECKPOINT_MAGIC = 0x4b4d // "MK"
+const CHECKPOINT_BYTES = 64
 
-export const encodeMark = (m: Mark): Uint8Array => {
-  const b = Buffer.alloc(MARK_BYTES)
-  b.writeUInt16LE(MARK_MAGIC, 0)
+export const encodeSyncCheckpoint = (m: SyncCheckpoint): Uint8Array => {
+  const b = Buffer.alloc(CHECKPOINT_BYTES)
+  b.writeUInt16LE(CHECKPOINT_MAGIC, 0)
   b.writeUInt16LE((m.allowUnsyncedWrites ? 1 : 0) | (m.cleanShutdown ? 2 : 0), 2)
-  b.writeUInt32LE(m.bootNumber, 4)
-  writeUint64(b, 8, m.batch)
+  b.writeUInt32LE(m.machineBootId, 4)
+  writeUint64(b, 8, m.writeBatchNumber)
   writeUint64(b, 16, m.lastIndex)
   writeUint64(b, 24, m.term)
   writeUint64(b, 32, m.vote)
-  writeUint64(b, 40, m.commit)
-  b.writeUInt32LE(m.lastCrc, 48)
-  writeUint64(b, 52, m.sequence)
-  b.writeUInt32LE(crc32(b.subarray(0, MARK_BYTES - 4)), MARK_BYTES - 4)
+  writeUint64(b, 40, m.commitIndex)
+  b.writeUInt32LE(m.lastEntryCrc, 48)
+  writeUint64(b, 52, m.checkpointSequenceNumber)
+  b.writeUInt32LE(crc32(b.subarray(0, CHECKPOINT_BYTES - 4)), CHECKPOINT_BYTES - 4)
   return b
 }
 
-/** Decodes the newest valid checkpoint in the mark file's two slots. Returns null if neither is valid. */
-export const decodeMark = (bytes: Uint8Array): Mark | null => {
-  let best: Mark | null = null
-  for (let at = 0; at + MARK_BYTES <= bytes.byteLength; at += MARK_BYTES) {
-    const b = asBuffer(bytes).subarray(at, at + MARK_BYTES)
-    if (b.readUInt16LE(0) !== MARK_MAGIC) continue
-    if (crc32(b.subarray(0, MARK_BYTES - 4)) !== b.readUInt32LE(MARK_BYTES - 4)) continue
-    const mark: Mark = {
-      sequence: readUint64(b, 52),
-      batch: readUint64(b, 8),
+/** Decodes the newest valid checkpoint in the file's two slots. Returns null if neither is valid. */
+export const decodeSyncCheckpoint = (bytes: Uint8Array): SyncCheckpoint | null => {
+  let best: SyncCheckpoint | null = null
+  for (let at = 0; at + CHECKPOINT_BYTES <= bytes.byteLength; at += CHECKPOINT_BYTES) {
+    const b = asBuffer(bytes).subarray(at, at + CHECKPOINT_BYTES)
+    if (b.readUInt16LE(0) !== CHECKPOINT_MAGIC) continue
+    if (crc32(b.subarray(0, CHECKPOINT_BYTES - 4)) !== b.readUInt32LE(CHECKPOINT_BYTES - 4)) continue
+    const mark: SyncCheckpoint = {
+      checkpointSequenceNumber: readUint64(b, 52),
+      writeBatchNumber: readUint64(b, 8),
       lastIndex: readUint64(b, 16),
       term: readUint64(b, 24),
       vote: readUint64(b, 32),
-      commit: readUint64(b, 40),
-      lastCrc: b.readUInt32LE(48),
+      commitIndex: readUint64(b, 40),
+      lastEntryCrc: b.readUInt32LE(48),
       allowUnsyncedWrites: (b.readUInt16LE(2) & 1) !== 0,
       cleanShutdown: (b.readUInt16LE(2) & 2) !== 0,
-      bootNumber: b.readUInt32LE(4),
+      machineBootId: b.readUInt32LE(4),
     }
-    if (best === null || mark.sequence > best.sequence) best = mark
+    if (best === null || mark.checkpointSequenceNumber > best.checkpointSequenceNumber) best = mark
   }
   return best
 }

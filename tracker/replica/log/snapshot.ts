@@ -9,31 +9,31 @@ import type { SnapshotRecord, SnapshotWriter } from './log.ts'
 import { LogDamaged } from './log.ts'
 
 /** Maximum chunk size, which bounds a reader's memory. */
-export const CHUNK_LIMIT_BYTES = 16 * 1024 * 1024
+export const MAX_SNAPSHOT_CHUNK_BYTES = 16 * 1024 * 1024
 
 /** Size of a frame header: length and CRC. */
-const HEADER_BYTES = 8
+const CHUNK_HEADER_BYTES = 8
 
-export const snapshotBlobName = (at: { index: number; term: number }): string =>
+export const snapshotFileName = (at: { index: number; term: number }): string =>
   `snapshot-${at.index}-${at.term}`
 
-export const writeSnapshotBlob = async (
+export const createSnapshotWriter = async (
   disk: LogDisk,
   at: { index: number; term: number; confState: ConfState },
   onCommitted: (record: SnapshotRecord) => Promise<void>,
 ): Promise<SnapshotWriter> => {
-  const blob = await disk.createBlob(snapshotBlobName(at))
+  const blob = await disk.createSnapshotFile(snapshotFileName(at))
   let bytes = 0
   let chunks = 0
   let crc = 0
   const frames = (some: readonly Uint8Array[]): Promise<void> => {
-    const headers = Buffer.allocUnsafe(HEADER_BYTES * some.length)
+    const headers = Buffer.allocUnsafe(CHUNK_HEADER_BYTES * some.length)
     const parts: Uint8Array[] = []
     some.forEach((chunk, i) => {
       crc = crc32(chunk, crc)
-      headers.writeUInt32LE(chunk.byteLength, i * HEADER_BYTES)
-      headers.writeUInt32LE(crc, i * HEADER_BYTES + 4)
-      parts.push(headers.subarray(i * HEADER_BYTES, (i + 1) * HEADER_BYTES), chunk)
+      headers.writeUInt32LE(chunk.byteLength, i * CHUNK_HEADER_BYTES)
+      headers.writeUInt32LE(crc, i * CHUNK_HEADER_BYTES + 4)
+      parts.push(headers.subarray(i * CHUNK_HEADER_BYTES, (i + 1) * CHUNK_HEADER_BYTES), chunk)
     })
     return blob.write(parts)
   }
@@ -42,7 +42,7 @@ export const writeSnapshotBlob = async (
       // Skip empty chunks, because a length of 0 marks the end.
       const some = all.filter((chunk) => chunk.byteLength > 0)
       for (const { byteLength } of some) {
-        if (byteLength > CHUNK_LIMIT_BYTES)
+        if (byteLength > MAX_SNAPSHOT_CHUNK_BYTES)
           throw new RangeError(`invalid snapshot chunk size: ${byteLength} bytes`)
         bytes += byteLength
         chunks++
@@ -64,10 +64,13 @@ export const writeSnapshotBlob = async (
  * Yields a snapshot's chunks in order, each valid until the next is read. Throws LogDamaged if the file is
  * corrupt or does not match `record`.
  */
-export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): AsyncGenerator<Uint8Array> {
-  const name = snapshotBlobName(record)
+export async function* readSnapshotFileChunks(
+  disk: LogDisk,
+  record: SnapshotRecord,
+): AsyncGenerator<Uint8Array> {
+  const name = snapshotFileName(record)
   const damaged = (what: string): LogDamaged => new LogDamaged(`${disk.location}, file ${name}`, what)
-  const pieces = await disk.readBlob(name)
+  const pieces = await disk.readSnapshotFile(name)
   if (pieces === null) throw damaged('the snapshot file is missing')
   const assembler = new FrameAssembler()
   let crc = 0
@@ -77,16 +80,16 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
     const bytes = Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength)
     for (let at = 0; at < bytes.length; ) {
       if (ended) throw damaged('the snapshot file does not match its record')
-      const frame = assembler.buffered > 0 ? null : completeFrameAt(bytes, at)
-      if (frame === null) at += assembler.add(bytes, at)
+      const frame = assembler.bufferedBytes > 0 ? null : completeFrameAt(bytes, at)
+      if (frame === null) at += assembler.consumeFrameBytes(bytes, at)
       else at += frame.length
-      const whole = frame ?? assembler.completeFrame()
-      if (assembler.length > CHUNK_LIMIT_BYTES + HEADER_BYTES)
+      const whole = frame ?? assembler.takeCompleteFrame()
+      if (assembler.expectedFrameBytes > MAX_SNAPSHOT_CHUNK_BYTES + CHUNK_HEADER_BYTES)
         throw damaged(
-          `snapshot chunk ${chunks} has an invalid length of ${assembler.length - HEADER_BYTES} bytes`,
+          `snapshot chunk ${chunks} has an invalid length of ${assembler.expectedFrameBytes - CHUNK_HEADER_BYTES} bytes`,
         )
       if (whole === null) continue
-      const chunk = whole.subarray(HEADER_BYTES)
+      const chunk = whole.subarray(CHUNK_HEADER_BYTES)
       crc = crc32(chunk, crc)
       if (crc !== whole.readUInt32LE(4)) throw damaged(`snapshot chunk ${chunks} has an invalid checksum`)
       if (chunk.length > 0) {
@@ -102,39 +105,44 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
 
 /** Returns the frame at `at`, or null if it extends beyond `bytes`. */
 const completeFrameAt = (bytes: Buffer, at: number): Buffer | null => {
-  if (bytes.length - at < HEADER_BYTES) return null
-  const end = at + HEADER_BYTES + bytes.readUInt32LE(at)
+  if (bytes.length - at < CHUNK_HEADER_BYTES) return null
+  const end = at + CHUNK_HEADER_BYTES + bytes.readUInt32LE(at)
   return end <= bytes.length ? bytes.subarray(at, end) : null
 }
 
 /** Reassembles a frame that spans several reads, in a reused buffer. */
 class FrameAssembler {
   private bytes = Buffer.allocUnsafe(64 * 1024)
-  buffered = 0
+  bufferedBytes = 0
 
   /** Total length of the frame, or the header size while the header is incomplete. */
-  get length(): number {
-    return this.buffered < HEADER_BYTES ? HEADER_BYTES : HEADER_BYTES + this.bytes.readUInt32LE(0)
+  get expectedFrameBytes(): number {
+    return this.bufferedBytes < CHUNK_HEADER_BYTES
+      ? CHUNK_HEADER_BYTES
+      : CHUNK_HEADER_BYTES + this.bytes.readUInt32LE(0)
   }
 
   /** Consumes this frame's bytes from `piece`. Returns how many it consumed. */
-  add(piece: Buffer, at: number): number {
-    const n = Math.min(this.length - this.buffered, piece.length - at)
-    this.bytes.set(piece.subarray(at, at + n), this.buffered)
-    this.buffered += n
-    if (this.length > this.bytes.length && this.length <= HEADER_BYTES + CHUNK_LIMIT_BYTES) {
-      const larger = Buffer.allocUnsafe(this.length)
-      larger.set(this.bytes.subarray(0, this.buffered))
+  consumeFrameBytes(piece: Buffer, at: number): number {
+    const n = Math.min(this.expectedFrameBytes - this.bufferedBytes, piece.length - at)
+    this.bytes.set(piece.subarray(at, at + n), this.bufferedBytes)
+    this.bufferedBytes += n
+    if (
+      this.expectedFrameBytes > this.bytes.length &&
+      this.expectedFrameBytes <= CHUNK_HEADER_BYTES + MAX_SNAPSHOT_CHUNK_BYTES
+    ) {
+      const larger = Buffer.allocUnsafe(this.expectedFrameBytes)
+      larger.set(this.bytes.subarray(0, this.bufferedBytes))
       this.bytes = larger
     }
     return n
   }
 
-  /** Returns the complete frame, valid until the next `add`, or null if it is incomplete. */
-  completeFrame(): Buffer | null {
-    const { length } = this
-    if (this.buffered < HEADER_BYTES || this.buffered < length) return null
-    this.buffered = 0
-    return this.bytes.subarray(0, length)
+  /** Returns the complete frame, valid until more bytes are consumed, or null if it is incomplete. */
+  takeCompleteFrame(): Buffer | null {
+    const { expectedFrameBytes } = this
+    if (this.bufferedBytes < CHUNK_HEADER_BYTES || this.bufferedBytes < expectedFrameBytes) return null
+    this.bufferedBytes = 0
+    return this.bytes.subarray(0, expectedFrameBytes)
   }
 }

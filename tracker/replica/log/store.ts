@@ -15,41 +15,41 @@
 
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
-import { checkLog, sealSnapshot } from './check.ts'
-import type { KeyValue, LogDisk, Pair } from './disk.ts'
-import type { LogBatch, LogStore, SnapshotRecord } from './log.ts'
+import { encodeSnapshotRecord, verifyAndLoadLog } from './check.ts'
+import type { KeyValuePair, KeyValueStore, LogDisk } from './disk.ts'
+import type { LogStore, LogWriteBatch, SnapshotRecord } from './log.ts'
 import { isDiskFullError, LogDamaged, LogWriteFailed } from './log.ts'
-import type { LogPosition, Meta } from './record.ts'
+import type { LogMetadata, LogPosition } from './record.ts'
 import {
   decodeEntryRecord,
   ENTRY_HEADER_BYTES,
   encodeEntryRecord,
-  encodeMark,
   encodeMeta,
+  encodeSyncCheckpoint,
   entryKey,
   identityKey,
-  incarnationsKey,
+  memberStartsKey,
   metaKey,
   snapshotKey,
 } from './record.ts'
-import { readSnapshotBlob, snapshotBlobName, writeSnapshotBlob } from './snapshot.ts'
+import { createSnapshotWriter, readSnapshotFileChunks, snapshotFileName } from './snapshot.ts'
 
 export type LogOptions = {
   /** ID of the Raft group, which is part of every key. */
   readonly group: number
-  /** True for `--fsync interval`, which allows batches without `sync`. */
+  /** True for `--fsync interval`, which allows unsynced write batches. */
   readonly allowUnsyncedWrites: boolean
 }
 
 /** Maximum number of keys deleted per batch during compaction. */
-const COMPACTION_BATCH_KEYS = 4096
+const MAX_DELETES_PER_COMPACTION_WRITE = 4096
 
 type WriteJob = {
-  readonly puts: readonly Pair[]
+  readonly puts: readonly KeyValuePair[]
   readonly deletes: readonly Uint8Array[]
-  readonly sync: boolean
+  readonly mustSync: boolean
   /** Returns the log's metadata after this write, given the metadata before it. */
-  readonly change: (meta: Meta) => Meta
+  readonly updateMetadata: (meta: LogMetadata) => LogMetadata
   readonly onWritten: () => void
   readonly resolve: () => void
   readonly reject: (error: Error) => void
@@ -57,15 +57,17 @@ type WriteJob = {
 
 /** Opens and verifies the log. Rejects with LogLocked, LogFormatUnsupported, LogDamaged or LogWriteFailed. */
 export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogStore> => {
-  const isNew = await disk.prepareDirectory()
-  let store: KeyValue | undefined
+  const isNew = await disk.initDirectoryIfEmpty()
+  let store: KeyValueStore | undefined
   try {
     store = await disk.openStore()
-    const found = await checkLog(disk, store, options.group, isNew)
-    return await new Log(disk, store, options, found).start(found.mark?.sequence ?? 0)
+    const found = await verifyAndLoadLog(disk, store, options.group, isNew)
+    return await new Log(disk, store, options, found).start(
+      found.syncCheckpoint?.checkpointSequenceNumber ?? 0,
+    )
   } catch (error) {
     await store?.close().catch(() => {})
-    await disk.release().catch(() => {})
+    await disk.releaseDirectory().catch(() => {})
     throw error
   }
 }
@@ -73,64 +75,64 @@ export const openLog = async (disk: LogDisk, options: LogOptions): Promise<LogSt
 class Log implements LogStore {
   private readonly disk: LogDisk
   private readonly options: LogOptions
-  private readonly keys: Record<'meta' | 'snapshot' | 'identity' | 'incarnations', Uint8Array>
-  private readonly bootNumber: number
-  private store: KeyValue
-  private meta: Meta
+  private readonly recordKeys: Record<'meta' | 'snapshot' | 'identity' | 'incarnations', Uint8Array>
+  private readonly machineBootId: number
+  private store: KeyValueStore
+  private meta: LogMetadata
   /** Position of the log's last entry once all queued writes are done. */
   private queuedLastPosition: LogPosition
-  private markSequence = 0
-  private writeJobs: WriteJob[] = []
-  private isDrainingJobs = false
+  private checkpointSequenceNumber = 0
+  private queuedWriteJobs: WriteJob[] = []
+  private isDrainingWriteQueue = false
   /** Buffer into which entries are encoded. It is reused only when no earlier append is pending. */
-  private buffer = Buffer.allocUnsafe(64 * 1024)
-  /** Size of each stored entry, oldest first. `totalBytes` is their sum. */
+  private entryEncodingBuffer = Buffer.allocUnsafe(64 * 1024)
+  /** Size in bytes of each stored entry, oldest first. */
   private entrySizes: number[]
-  private totalBytes: number
+  private totalEntryBytes: number
   private closed = false
-  private pendingReclaim: Promise<void> = Promise.resolve()
+  private pendingSpaceReclaim: Promise<void> = Promise.resolve()
   /** Index of the log's newest snapshot, including one whose record is still being written. */
   private newestSnapshotIndex: number
   snapshot: SnapshotRecord | null
-  identity: Uint8Array | null
-  incarnations: Uint8Array | null
-  readonly batchAtOpen: number
-  syncedBatch: number
-  failed: LogWriteFailed | null = null
-  readonly uncleanShutdown: boolean
+  encodedIdentity: Uint8Array | null
+  encodedMemberStarts: Uint8Array | null
+  readonly writeBatchCountAtOpen: number
+  lastSyncedWriteBatch: number
+  writeFailure: LogWriteFailed | null = null
+  readonly mayHaveLostUnsyncedWrites: boolean
 
   constructor(
     disk: LogDisk,
-    store: KeyValue,
+    store: KeyValueStore,
     options: LogOptions,
-    found: Awaited<ReturnType<typeof checkLog>>,
+    found: Awaited<ReturnType<typeof verifyAndLoadLog>>,
   ) {
     this.disk = disk
     this.store = store
     this.options = options
     const g = options.group
-    this.keys = {
+    this.recordKeys = {
       meta: metaKey(g),
       snapshot: snapshotKey(g),
       identity: identityKey(g),
-      incarnations: incarnationsKey(g),
+      incarnations: memberStartsKey(g),
     }
-    this.bootNumber = disk.bootNumber()
+    this.machineBootId = disk.machineBootId()
     this.meta = found.meta
-    this.queuedLastPosition = found.meta.last
-    this.entrySizes = found.sizes
-    this.totalBytes = sum(found.sizes)
+    this.queuedLastPosition = found.meta.lastEntryPosition
+    this.entrySizes = found.entrySizesBytes
+    this.totalEntryBytes = sum(found.entrySizesBytes)
     this.snapshot = found.snapshot
     this.newestSnapshotIndex = found.snapshot?.index ?? 0
-    this.identity = found.identity
-    this.incarnations = found.incarnations
-    this.batchAtOpen = found.meta.batch
-    this.syncedBatch = found.mark?.batch ?? 0
-    const mark = found.mark
-    this.uncleanShutdown =
+    this.encodedIdentity = found.encodedIdentity
+    this.encodedMemberStarts = found.encodedMemberStarts
+    this.writeBatchCountAtOpen = found.meta.writeBatchNumber
+    this.lastSyncedWriteBatch = found.syncCheckpoint?.writeBatchNumber ?? 0
+    const mark = found.syncCheckpoint
+    this.mayHaveLostUnsyncedWrites =
       mark?.allowUnsyncedWrites === true &&
       !mark.cleanShutdown &&
-      (mark.bootNumber !== this.bootNumber || this.bootNumber === 0)
+      (mark.machineBootId !== this.machineBootId || this.machineBootId === 0)
   }
 
   /**
@@ -138,11 +140,12 @@ class Log implements LogStore {
    * stale snapshot files.
    */
   async start(markSequence: number): Promise<LogStore> {
-    this.markSequence = markSequence
+    this.checkpointSequenceNumber = markSequence
     await this.enqueueWrite([], [], true, (m) => m)
-    await this.disk.syncMark()
-    const keep = this.snapshot === null ? '' : snapshotBlobName(this.snapshot)
-    for (const name of await this.disk.listBlobs()) if (name !== keep) await this.disk.removeBlob(name)
+    await this.disk.syncCheckpointFile()
+    const keep = this.snapshot === null ? '' : snapshotFileName(this.snapshot)
+    for (const name of await this.disk.listSnapshotFiles())
+      if (name !== keep) await this.disk.removeSnapshotFile(name)
     return this
   }
 
@@ -151,52 +154,54 @@ class Log implements LogStore {
     return h.term === 0 && h.vote === 0 && h.commit === 0 ? null : h
   }
   get firstIndex(): number {
-    return this.meta.before.index + 1
+    return this.meta.positionBeforeFirstEntry.index + 1
   }
   get lastIndex(): number {
     return this.queuedLastPosition.index
   }
   get bytes(): number {
-    return this.totalBytes
+    return this.totalEntryBytes
   }
 
-  append(batch: LogBatch): Promise<void> {
-    if (this.failed !== null) return Promise.reject(this.failed)
+  append(batch: LogWriteBatch): Promise<void> {
+    if (this.writeFailure !== null) return Promise.reject(this.writeFailure)
     const { entries, hardState, snapshot } = batch
     let deletes: Uint8Array[] = []
     let tail = this.queuedLastPosition
     if (snapshot) {
       this.newestSnapshotIndex = snapshot.index
-      deletes = this.keysBetween(this.meta.before.index + 1, tail.index)
+      deletes = this.entryKeysBetween(this.meta.positionBeforeFirstEntry.index + 1, tail.index)
       tail = { index: snapshot.index, term: snapshot.term, crc: 0 }
     }
-    const before = snapshot ? tail : this.meta.before
+    const before = snapshot ? tail : this.meta.positionBeforeFirstEntry
     if (entries.length > 0 && entries[0]!.index <= tail.index) {
       const from = entries[0]!.index
       if (from <= before.index)
         throw new RangeError(`cannot write entry ${from}: the log is compacted up to entry ${before.index}`)
-      deletes = deletes.concat(this.keysBetween(from + entries.length, tail.index))
+      deletes = deletes.concat(this.entryKeysBetween(from + entries.length, tail.index))
       tail = this.positionAt(from - 1)
     }
     const written = this.encodeEntries(entries, tail)
     const puts = written.puts
-    if (snapshot) puts.push({ key: this.keys.snapshot, value: sealSnapshot(snapshot) })
+    if (snapshot) puts.push({ key: this.recordKeys.snapshot, value: encodeSnapshotRecord(snapshot) })
     this.queuedLastPosition = written.last
     const onWritten = (): void => {
-      this.totalBytes -= sum(this.entrySizes.splice(snapshot ? 0 : tail.index - this.meta.before.index))
-      for (const size of written.sizes) this.entrySizes.push(size)
-      this.totalBytes += sum(written.sizes)
+      this.totalEntryBytes -= sum(
+        this.entrySizes.splice(snapshot ? 0 : tail.index - this.meta.positionBeforeFirstEntry.index),
+      )
+      for (const size of written.entrySizesBytes) this.entrySizes.push(size)
+      this.totalEntryBytes += sum(written.entrySizesBytes)
       if (snapshot) this.snapshot = snapshot
     }
     return this.enqueueWrite(
       puts,
       deletes,
-      batch.sync,
+      batch.mustSync,
       (m) => ({
         ...m,
         hardState: hardState ?? m.hardState,
-        before: snapshot ? before : m.before,
-        last: written.last,
+        positionBeforeFirstEntry: snapshot ? before : m.positionBeforeFirstEntry,
+        lastEntryPosition: written.last,
         snapshotIndex: snapshot ? snapshot.index : m.snapshotIndex,
       }),
       onWritten,
@@ -205,10 +210,10 @@ class Log implements LogStore {
 
   readEntries(from: number, to: number, maxBytes: number): Entry[] | null {
     if (
-      from <= this.meta.before.index ||
+      from <= this.meta.positionBeforeFirstEntry.index ||
       from > this.queuedLastPosition.index ||
       this.closed ||
-      this.failed !== null
+      this.writeFailure !== null
     )
       return null
     const out: Entry[] = []
@@ -225,134 +230,141 @@ class Log implements LogStore {
 
   term(index: number): number | null {
     if (index === this.queuedLastPosition.index) return this.queuedLastPosition.term
-    if (index === this.meta.before.index) return this.meta.before.term
+    if (index === this.meta.positionBeforeFirstEntry.index) return this.meta.positionBeforeFirstEntry.term
     return this.readEntries(index, index + 1, 0)?.[0]?.term ?? null
   }
 
   async compactTo(index: number): Promise<void> {
     const end = Math.min(index, this.snapshot?.index ?? 0, this.queuedLastPosition.index)
-    if (end <= this.meta.before.index) return
-    while (this.meta.before.index < end) {
-      const from = this.meta.before.index + 1
-      const to = Math.min(end, from + COMPACTION_BATCH_KEYS - 1)
-      const before = this.positionAt(to)
+    if (end <= this.meta.positionBeforeFirstEntry.index) return
+    while (this.meta.positionBeforeFirstEntry.index < end) {
+      const from = this.meta.positionBeforeFirstEntry.index + 1
+      const to = Math.min(end, from + MAX_DELETES_PER_COMPACTION_WRITE - 1)
+      const positionBeforeFirstEntry = this.positionAt(to)
       // No sync is needed: entries that reappear after a crash are covered by the snapshot and compacted
       // again.
       await this.enqueueWrite(
         [],
-        this.keysBetween(from, to),
+        this.entryKeysBetween(from, to),
         false,
-        (m) => ({ ...m, before }),
+        (m) => ({ ...m, positionBeforeFirstEntry }),
         () => {
-          this.totalBytes -= sum(this.entrySizes.splice(0, to - from + 1))
+          this.totalEntryBytes -= sum(this.entrySizes.splice(0, to - from + 1))
         },
       )
     }
     const { group } = this.options
-    // Ignore errors. Only disk space is affected, and the next compaction reclaims it.
-    this.pendingReclaim = this.store.reclaim(entryKey(group, 0), entryKey(group, end)).catch(() => {})
+    // Reclaim the deleted entries' disk space in the background. Ignore errors, because the next compaction
+    // tries again.
+    this.pendingSpaceReclaim = this.store
+      .reclaimDeletedSpace(entryKey(group, 0), entryKey(group, end))
+      .catch(() => {})
   }
 
-  async nextIncarnation(): Promise<number> {
-    await this.enqueueWrite([], [], true, (m) => ({ ...m, incarnation: m.incarnation + 1 }))
-    return this.meta.incarnation
+  async incrementStartCount(): Promise<number> {
+    await this.enqueueWrite([], [], true, (m) => ({ ...m, replicaStartCount: m.replicaStartCount + 1 }))
+    return this.meta.replicaStartCount
   }
 
   setIdentity(identity: Uint8Array): Promise<void> {
     const value = Uint8Array.from(identity)
     const identityCrc = crc32(value)
     return this.enqueueWrite(
-      [{ key: this.keys.identity, value }],
+      [{ key: this.recordKeys.identity, value }],
       [],
       true,
       (m) => ({ ...m, identityCrc }),
       () => {
-        this.identity = value
+        this.encodedIdentity = value
       },
     )
   }
 
-  setIncarnations(incarnations: Uint8Array, sync: boolean): Promise<void> {
+  storeMemberStarts(incarnations: Uint8Array, sync: boolean): Promise<void> {
     const value = Uint8Array.from(incarnations)
     const onWritten = (): void => {
-      this.incarnations = value
+      this.encodedMemberStarts = value
     }
-    return this.enqueueWrite([{ key: this.keys.incarnations, value }], [], sync, (m) => m, onWritten)
+    return this.enqueueWrite([{ key: this.recordKeys.incarnations, value }], [], sync, (m) => m, onWritten)
   }
 
   createSnapshot: LogStore['createSnapshot'] = (at, adopt) =>
-    writeSnapshotBlob(this.disk, at, async (record) => {
+    createSnapshotWriter(this.disk, at, async (record) => {
       if (!adopt) return
-      // A newer snapshot arrived from the leader while this one was being written, so the log may start after
-      // this one.
+      // Do not adopt this local snapshot if one at least as new arrived from the leader while it was being
+      // written.
       if (record.index <= this.newestSnapshotIndex) {
-        if (record.index < this.newestSnapshotIndex) await this.disk.removeBlob(snapshotBlobName(record))
+        if (record.index < this.newestSnapshotIndex)
+          await this.disk.removeSnapshotFile(snapshotFileName(record))
         return
       }
       this.newestSnapshotIndex = record.index
-      const puts = [{ key: this.keys.snapshot, value: sealSnapshot(record) }]
+      const puts = [{ key: this.recordKeys.snapshot, value: encodeSnapshotRecord(record) }]
       const old = this.snapshot
-      const change = (m: Meta): Meta => ({ ...m, snapshotIndex: record.index })
+      const change = (m: LogMetadata): LogMetadata => ({ ...m, snapshotIndex: record.index })
       await this.enqueueWrite(puts, [], true, change, () => {
         this.snapshot = record
       })
-      if (old !== null && snapshotBlobName(old) !== snapshotBlobName(record))
-        await this.disk.removeBlob(snapshotBlobName(old))
+      if (old !== null && snapshotFileName(old) !== snapshotFileName(record))
+        await this.disk.removeSnapshotFile(snapshotFileName(old))
     })
 
   readSnapshot(record: SnapshotRecord): AsyncIterable<Uint8Array> {
-    return readSnapshotBlob(this.disk, record)
+    return readSnapshotFileChunks(this.disk, record)
   }
 
-  async recover(): Promise<void> {
-    if (this.failed === null) return
-    await this.pendingReclaim
+  async recoverFromWriteFailure(): Promise<void> {
+    if (this.writeFailure === null) return
+    await this.pendingSpaceReclaim
     await this.store.close().catch(() => {})
     try {
       this.store = await this.disk.openStore()
-      const found = await checkLog(this.disk, this.store, this.options.group, false)
+      const found = await verifyAndLoadLog(this.disk, this.store, this.options.group, false)
       // The failed batch may or may not have been written. Any other batch number is corruption.
-      if (found.meta.batch < this.meta.batch || found.meta.batch > this.meta.batch + 1)
+      if (
+        found.meta.writeBatchNumber < this.meta.writeBatchNumber ||
+        found.meta.writeBatchNumber > this.meta.writeBatchNumber + 1
+      )
         throw new LogDamaged(
           this.disk.location,
-          `found write batch ${found.meta.batch} after reopening the store, expected ${this.meta.batch}`,
+          `found write batch ${found.meta.writeBatchNumber} after reopening the store, expected ${this.meta.writeBatchNumber}`,
         )
-      for (let job = this.writeJobs[0]; job !== undefined; job = this.writeJobs[0]) {
+      for (let job = this.queuedWriteJobs[0]; job !== undefined; job = this.queuedWriteJobs[0]) {
         await this.write(job)
-        this.writeJobs.shift()
+        this.queuedWriteJobs.shift()
       }
     } catch (error) {
       if (error instanceof LogDamaged) throw error
-      throw (this.failed = new LogWriteFailed(isDiskFullError(error), error))
+      throw (this.writeFailure = new LogWriteFailed(isDiskFullError(error), error))
     }
-    this.failed = null
+    this.writeFailure = null
   }
 
   async flush(): Promise<void> {
     if (this.options.allowUnsyncedWrites) await this.enqueueWrite([], [], true, (m) => m)
-    await this.disk.syncMark()
+    await this.disk.syncCheckpointFile()
   }
 
   async close(): Promise<void> {
     if (this.closed) return
     this.closed = true
-    if (this.failed === null) {
+    if (this.writeFailure === null) {
       await this.enqueueWrite([], [], true, (m) => m).then(
         async () => {
-          this.writeMark(true)
-          await this.disk.syncMark()
+          this.writeSyncCheckpoint(true)
+          await this.disk.syncCheckpointFile()
         },
         () => {},
       )
     }
-    await this.pendingReclaim
+    await this.pendingSpaceReclaim
     await this.store.close().catch(() => {})
-    await this.disk.release()
+    await this.disk.releaseDirectory()
   }
 
-  async purge(): Promise<void> {
+  async closeAndDeleteData(): Promise<void> {
     await this.close()
-    await this.disk.destroy()
+    await this.disk.deleteAllData()
   }
 
   private readEntryRecord(index: number): Uint8Array {
@@ -362,14 +374,14 @@ class Log implements LogStore {
   }
 
   private positionAt(index: number): LogPosition {
-    if (index === this.meta.before.index) return this.meta.before
+    if (index === this.meta.positionBeforeFirstEntry.index) return this.meta.positionBeforeFirstEntry
     if (index === this.queuedLastPosition.index) return this.queuedLastPosition
     const read = decodeEntryRecord(this.readEntryRecord(index), index)
     if (typeof read === 'string') throw new LogDamaged(this.disk.location, read)
     return { index, term: read.entry.term, crc: read.crc }
   }
 
-  private keysBetween(from: number, to: number): Uint8Array[] {
+  private entryKeysBetween(from: number, to: number): Uint8Array[] {
     const keys: Uint8Array[] = []
     for (let i = from; i <= to; i++) keys.push(entryKey(this.options.group, i))
     return keys
@@ -378,90 +390,98 @@ class Log implements LogStore {
   private encodeEntries(
     entries: readonly Entry[],
     after: LogPosition,
-  ): { puts: Pair[]; sizes: number[]; last: LogPosition } {
+  ): { puts: KeyValuePair[]; entrySizesBytes: number[]; last: LogPosition } {
     let bytes = 0
     for (const e of entries) bytes += ENTRY_HEADER_BYTES + e.data.byteLength
-    if (this.isDrainingJobs || this.writeJobs.length > 0) this.buffer = Buffer.allocUnsafe(bytes)
-    else if (bytes > this.buffer.length) this.buffer = Buffer.allocUnsafe(2 * bytes)
-    const puts: Pair[] = []
-    const sizes: number[] = []
+    if (this.isDrainingWriteQueue || this.queuedWriteJobs.length > 0)
+      this.entryEncodingBuffer = Buffer.allocUnsafe(bytes)
+    else if (bytes > this.entryEncodingBuffer.length) this.entryEncodingBuffer = Buffer.allocUnsafe(2 * bytes)
+    const puts: KeyValuePair[] = []
+    const entrySizesBytes: number[] = []
     let last = after
     let at = 0
     for (const e of entries) {
       if (e.index !== last.index + 1)
         throw new RangeError(`entries must be consecutive: got entry ${e.index} after entry ${last.index}`)
-      const crc = encodeEntryRecord(this.buffer, at, e, last.crc)
+      const crc = encodeEntryRecord(this.entryEncodingBuffer, at, e, last.crc)
       const end = at + ENTRY_HEADER_BYTES + e.data.byteLength
-      puts.push({ key: entryKey(this.options.group, e.index), value: this.buffer.subarray(at, end) })
-      sizes.push(end - at)
+      puts.push({
+        key: entryKey(this.options.group, e.index),
+        value: this.entryEncodingBuffer.subarray(at, end),
+      })
+      entrySizesBytes.push(end - at)
       last = { index: e.index, term: e.term, crc }
       at = end
     }
-    return { puts, sizes, last }
+    return { puts, entrySizesBytes, last }
   }
 
   private enqueueWrite(
-    puts: readonly Pair[],
+    puts: readonly KeyValuePair[],
     deletes: readonly Uint8Array[],
-    sync: boolean,
-    change: (meta: Meta) => Meta,
+    mustSync: boolean,
+    updateMetadata: (meta: LogMetadata) => LogMetadata,
     onWritten: () => void = () => {},
   ): Promise<void> {
     return new Promise((resolve, reject) => {
-      if (this.failed !== null) {
-        reject(this.failed)
+      if (this.writeFailure !== null) {
+        reject(this.writeFailure)
         return
       }
-      this.writeJobs.push({ puts, deletes, sync, change, onWritten, resolve, reject })
-      if (!this.isDrainingJobs) void this.drainJobs()
+      this.queuedWriteJobs.push({ puts, deletes, mustSync, updateMetadata, onWritten, resolve, reject })
+      if (!this.isDrainingWriteQueue) void this.drainWriteQueue()
     })
   }
 
-  private async drainJobs(): Promise<void> {
-    this.isDrainingJobs = true
-    for (let job = this.writeJobs[0]; job !== undefined; job = this.writeJobs[0]) {
+  private async drainWriteQueue(): Promise<void> {
+    this.isDrainingWriteQueue = true
+    for (let job = this.queuedWriteJobs[0]; job !== undefined; job = this.queuedWriteJobs[0]) {
       try {
         await this.write(job)
       } catch (error) {
-        // Reject every caller, but keep the jobs queued in order so that `recover` can write them.
-        this.failed = new LogWriteFailed(isDiskFullError(error), error)
-        this.isDrainingJobs = false
-        for (const waiting of this.writeJobs) waiting.reject(this.failed)
+        // Reject every caller, but keep the jobs queued in order so that recovery can write them.
+        this.writeFailure = new LogWriteFailed(isDiskFullError(error), error)
+        this.isDrainingWriteQueue = false
+        for (const waiting of this.queuedWriteJobs) waiting.reject(this.writeFailure)
         return
       }
-      this.writeJobs.shift()
+      this.queuedWriteJobs.shift()
       job.resolve()
     }
-    this.isDrainingJobs = false
+    this.isDrainingWriteQueue = false
   }
 
   private async write(job: WriteJob): Promise<void> {
     const m = this.meta
-    const next = { ...job.change(m), batch: m.batch + 1, syncedBatch: job.sync ? m.batch : m.syncedBatch }
-    const puts = [...job.puts, { key: this.keys.meta, value: encodeMeta(next) }]
-    await this.store.write(puts, job.deletes, job.sync)
+    const next = {
+      ...job.updateMetadata(m),
+      writeBatchNumber: m.writeBatchNumber + 1,
+      lastSyncedWriteBatch: job.mustSync ? m.writeBatchNumber : m.lastSyncedWriteBatch,
+    }
+    const puts = [...job.puts, { key: this.recordKeys.meta, value: encodeMeta(next) }]
+    await this.store.write(puts, job.deletes, job.mustSync)
     this.meta = next
     job.onWritten()
-    if (job.sync) this.writeMark(false)
+    if (job.mustSync) this.writeSyncCheckpoint(false)
   }
 
-  private writeMark(cleanShutdown: boolean): void {
+  private writeSyncCheckpoint(cleanShutdown: boolean): void {
     const m = this.meta
-    this.markSequence++
-    const mark = encodeMark({
-      sequence: this.markSequence,
-      batch: m.batch,
-      lastIndex: m.last.index,
-      lastCrc: m.last.crc,
+    this.checkpointSequenceNumber++
+    const mark = encodeSyncCheckpoint({
+      checkpointSequenceNumber: this.checkpointSequenceNumber,
+      writeBatchNumber: m.writeBatchNumber,
+      lastIndex: m.lastEntryPosition.index,
+      lastEntryCrc: m.lastEntryPosition.crc,
       term: m.hardState.term,
       vote: m.hardState.vote,
-      commit: m.hardState.commit,
+      commitIndex: m.hardState.commit,
       allowUnsyncedWrites: this.options.allowUnsyncedWrites,
       cleanShutdown,
-      bootNumber: this.bootNumber,
+      machineBootId: this.machineBootId,
     })
-    this.disk.writeMark(this.markSequence & 1, mark)
-    this.syncedBatch = m.batch
+    this.disk.writeCheckpointSlot(this.checkpointSequenceNumber & 1, mark)
+    this.lastSyncedWriteBatch = m.writeBatchNumber
   }
 }
 

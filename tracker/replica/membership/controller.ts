@@ -3,8 +3,8 @@
 // On a follower it only redirects to the leader.
 
 import type { ConfChange } from '@skep/raft'
-import type { Outcome } from '../batches/proposals.ts'
-import { nameOf } from '../directory/directory.ts'
+import type { ProposalOutcome } from '../batches/proposals.ts'
+import { memberDisplayName } from '../directory/directory.ts'
 import type { Identity } from './bootstrap/decide.ts'
 import {
   decodeMembershipQuery,
@@ -12,7 +12,7 @@ import {
   type MembershipQuery,
   type MembershipResponse,
 } from './bootstrap/messages.ts'
-import { tooOldMessage } from './cluster-version.ts'
+import { versionTooOldMessage } from './cluster-version.ts'
 import { planMembershipChange } from './plan.ts'
 import { decideRequest, type MembershipRequest, notLeaderMessageOf } from './requests.ts'
 import type { ClusterView, MembershipStep } from './view.ts'
@@ -22,15 +22,15 @@ const RECONCILE_INTERVAL_MS = 1000
 
 export type MembershipControllerOptions = {
   readonly identity: Identity
-  readonly view: () => ClusterView
+  readonly clusterView: () => ClusterView
   /** Returns the cluster version as applied on this member. */
   readonly clusterVersion: () => number
   /** Proposes a configuration change (`Member.proposeConfChange`). */
-  readonly propose: (change: ConfChange) => Promise<Outcome>
-  /** Transfers leadership (`Member.transfer`). Resolves with '' on success, otherwise with the reason. */
-  readonly transfer: (to: number) => Promise<string>
+  readonly proposeConfChange: (change: ConfChange) => Promise<ProposalOutcome>
+  /** Transfers leadership to member `to`. Resolves with '' on success, otherwise with the reason. */
+  readonly transferLeadership: (to: number) => Promise<string>
   /** Records a committed change in the event log. */
-  readonly onChanged: (message: string) => void
+  readonly onMembershipChanged: (message: string) => void
 }
 
 export type MembershipReply = {
@@ -45,7 +45,7 @@ export type MembershipReply = {
 export class MembershipController {
   private readonly options: MembershipControllerOptions
   private changeInProgress = false
-  private nextReconcileMs = Number.NEGATIVE_INFINITY
+  private nextReconcileAtMs = Number.NEGATIVE_INFINITY
   /** What the next automatic membership change is waiting for, or '' if nothing. Shown in the status. */
   pendingReason = ''
 
@@ -54,8 +54,8 @@ export class MembershipController {
   }
 
   /** Handles an administrator's request. Resolves with the outcome and a human-readable message. */
-  async request(request: MembershipRequest): Promise<MembershipReply> {
-    const view = this.options.view()
+  async handleRequest(request: MembershipRequest): Promise<MembershipReply> {
+    const view = this.options.clusterView()
     if (!view.isLeader) return membershipReply(false, notLeaderMessageOf(view), true)
     if (this.changeInProgress)
       return membershipReply(false, 'a membership change is already in progress: retry in a moment', true)
@@ -63,20 +63,20 @@ export class MembershipController {
   }
 
   /** True while a membership change is in progress. */
-  get isChanging(): boolean {
+  get isMembershipChanging(): boolean {
     return this.changeInProgress
   }
 
-  /** Time at which `runOnce` next has work. */
+  /** Time of the next check for automatic membership changes, or Infinity while a change is in progress. */
   get nextDueMs(): number {
-    return this.changeInProgress ? Number.POSITIVE_INFINITY : this.nextReconcileMs
+    return this.changeInProgress ? Number.POSITIVE_INFINITY : this.nextReconcileAtMs
   }
 
   /** Runs at most one automatic membership change, if one is due. Callers need not await it. */
-  async runOnce(nowMs: number): Promise<void> {
-    if (this.changeInProgress || nowMs < this.nextReconcileMs) return
-    this.nextReconcileMs = nowMs + RECONCILE_INTERVAL_MS
-    const step = planMembershipChange(this.options.view())
+  async reconcileIfDue(nowMs: number): Promise<void> {
+    if (this.changeInProgress || nowMs < this.nextReconcileAtMs) return
+    this.nextReconcileAtMs = nowMs + RECONCILE_INTERVAL_MS
+    const step = planMembershipChange(this.options.clusterView())
     this.pendingReason = step?.kind === 'wait' ? step.message : ''
     if (step?.kind === 'change' || step?.kind === 'transfer') await this.executeStep(step, false)
   }
@@ -89,7 +89,7 @@ export class MembershipController {
     this.changeInProgress = true
     try {
       if (step.kind === 'transfer') return await this.transferLeadership(step, transferRequested)
-      const outcome = await this.options.propose(step.change)
+      const outcome = await this.options.proposeConfChange(step.change)
       if (outcome === 'refused')
         return membershipReply(false, 'another membership change was in progress: retry the request', true)
       if (outcome === 'unknown')
@@ -98,8 +98,8 @@ export class MembershipController {
           'the membership change timed out and may still be committed: check `skep ctl members`',
           true,
         )
-      this.options.onChanged(step.message)
-      if (step.change.transition === 'joint-explicit') this.nextReconcileMs = Number.NEGATIVE_INFINITY
+      this.options.onMembershipChanged(step.message)
+      if (step.change.transition === 'joint-explicit') this.nextReconcileAtMs = Number.NEGATIVE_INFINITY
       return membershipReply(true, step.message)
     } finally {
       this.changeInProgress = false
@@ -110,15 +110,15 @@ export class MembershipController {
     step: Extract<MembershipStep, { kind: 'transfer' }>,
     requested: boolean,
   ): Promise<MembershipReply> {
-    const error = await this.options.transfer(step.to)
+    const error = await this.options.transferLeadership(step.to)
     if (error !== '') return membershipReply(false, error, true)
-    const to = nameOf(this.options.view().directory, step.to)
+    const to = memberDisplayName(this.options.clusterView().directory, step.to)
     return requested
       ? membershipReply(true, `${to} is now the leader`)
       : membershipReply(false, `${step.message}: done, so repeat the request on ${to}`, true)
   }
 
-  /** Handles a request from a joining or leaving replica, for `Receiver.onQuery`. */
+  /** Handles a request from a joining or leaving replica. */
   async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
     const query = decodeMembershipQuery(bytes)
     return encodeMembershipResponse(
@@ -137,26 +137,26 @@ export class MembershipController {
     if (query.ask === 'who' || query.ask === 'pledge') return { is: 'member', name, clusterId, id }
     if (query.clusterId !== clusterId)
       return { is: 'refused', sentence: `"${name}" belongs to cluster ${clusterId}`, final: true }
-    const { members } = this.options.view().directory
+    const { members } = this.options.clusterView().directory
     if (query.ask === 'record') return { is: 'record', clusterId, birth, members }
     if (query.ask === 'join' && (query.level ?? 1) < this.options.clusterVersion())
       return {
         is: 'refused',
-        sentence: tooOldMessage(this.options.clusterVersion(), query.name, query.level ?? 1),
+        sentence: versionTooOldMessage(this.options.clusterVersion(), query.name, query.level ?? 1),
         final: true,
       }
     const request: MembershipRequest =
       query.ask === 'join' ? { kind: 'add', ...query } : { kind: 'remove', target: String(query.id) }
     if (query.ask === 'leave' && !members.some((m) => m.id === query.id))
       return { is: 'done', sentence: 'no longer a member', members }
-    const done = await this.request(request)
-    const view = this.options.view()
+    const done = await this.handleRequest(request)
+    const view = this.options.clusterView()
     const stillMember = view.directory.members.some((m) => m.id === query.id)
     // A leaving member must stay until the joint configuration ends, because its vote may be needed.
     if (done.ok && query.ask === 'leave' && stillMember) return { is: 'later', sentence: done.message }
     if (done.ok) return { is: 'done', sentence: done.message, members: view.directory.members }
     if (!done.retryable) return { is: 'refused', sentence: done.message, final: done.final }
-    const leader = view.directory.members.find((m) => m.id === view.leader)
+    const leader = view.directory.members.find((m) => m.id === view.leaderId)
     if (view.isLeader || leader === undefined || leader.address === '')
       return { is: 'later', sentence: done.message }
     return { is: 'elsewhere', name: leader.name, address: leader.address, sentence: done.message }

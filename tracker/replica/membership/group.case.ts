@@ -3,17 +3,17 @@
 // for those.
 
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import { Counter, NumberEntrySource, testCore } from '../counter.case.ts'
+import { CounterMachine, NumberEntrySource, sharedTestCore } from '../counter.case.ts'
 import { memberIdsOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import { OPTIONS } from '../log/log.case.ts'
+import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
-import { IDLE, Replica, WRITING } from '../ready-loop/replica.ts'
+import { ITERATION_AWAITS_WRITE, ITERATION_IDLE, Replica } from '../ready-loop/replica.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../snapshot/streams.ts'
-import type { StreamOut } from '../transport/frames/types.ts'
+import type { OutgoingStream } from '../transport/frames/types.ts'
 import { StreamFailed } from '../transport/frames/types.ts'
 import type { Identity } from './bootstrap/decide.ts'
 import { initialDirectory, initLogForIdentity } from './bootstrap/flow.ts'
@@ -31,36 +31,46 @@ export const identityOf = (id: number, name: string, members: Identity['initialM
   birth: {},
 })
 
-type Machines = { machine: MembersMachine; counter: Counter; removedIds: number[] }
+type NodeStateMachines = {
+  membersMachine: MembersMachine
+  counter: CounterMachine
+  removedMemberIds: number[]
+}
 
-export class Node {
-  readonly group: Group
+export class TestNode {
+  readonly cluster: TestCluster
   readonly identity: Identity
   readonly disk: MemoryDisk
   readonly log: LogStore
-  readonly counter: Counter
-  readonly numbers = new NumberEntrySource()
-  readonly machine: MembersMachine
+  readonly counter: CounterMachine
+  readonly entrySource = new NumberEntrySource()
+  readonly membersMachine: MembersMachine
   readonly replica: Replica
-  readonly transfers: SnapshotTransfers
+  readonly snapshotTransfers: SnapshotTransfers
   readonly controller: MembershipController
-  readonly lastContactMs = new Map<number, number>()
-  readonly statusMessages: string[] = []
-  readonly removedIds: number[]
+  readonly lastContactAtMsByMember = new Map<number, number>()
+  readonly membershipChangeMessages: string[] = []
+  readonly removedMemberIds: number[]
   isUp = true
 
-  private constructor(group: Group, identity: Identity, disk: MemoryDisk, log: LogStore, machine: Machines) {
-    this.group = group
+  private constructor(
+    group: TestCluster,
+    identity: Identity,
+    disk: MemoryDisk,
+    log: LogStore,
+    machine: NodeStateMachines,
+  ) {
+    this.cluster = group
     this.identity = identity
     this.disk = disk
     this.log = log
-    this.machine = machine.machine
+    this.membersMachine = machine.membersMachine
     this.counter = machine.counter
-    this.removedIds = machine.removedIds
+    this.removedMemberIds = machine.removedMemberIds
     const id = identity.memberId
     const now = (): number => group.nowMs
-    this.transfers = new SnapshotTransfers({
-      group: 0,
+    this.snapshotTransfers = new SnapshotTransfers({
+      raftGroupId: 0,
       log,
       now,
       transport: {
@@ -68,26 +78,26 @@ export class Node {
       },
       yieldToEventLoop: () => Promise.resolve(),
       partBytes: 64,
-      report: (to, ok) => this.replica.reportSnapshot(to, ok),
-      pin: (index) => this.replica.snapshots.pin(index),
+      reportResultToRaft: (to, ok) => this.replica.reportSnapshotResult(to, ok),
+      retainLogEntriesAfter: (index) => this.replica.snapshots.pinAgainstCompaction(index),
       retakeSnapshot: () => {},
       term: () => this.replica.status.term,
-      commit: () => this.replica.status.commit,
-      install: (message, record) =>
+      commitIndex: () => this.replica.status.commit,
+      installSnapshot: (message, record) =>
         record === null
           ? void this.replica.step(message, now())
           : void this.replica.stepSnapshot(message, record, now()),
     })
-    const numbers = this.numbers
-    const source = {
+    const numbers = this.entrySource
+    const entrySource = {
       nextDueMs: (ms: number) => numbers.nextDueMs(ms),
-      next: () => numbers.next(),
+      nextEntry: () => numbers.nextEntry(),
       onProposed: (ok: boolean) => numbers.onProposed(ok),
       onBecameLeader: () => {},
-      onLostLeadership: () => this.transfers.retainOnly(null),
+      onLostLeadership: () => this.snapshotTransfers.cancelTransfersExceptTo(null),
       onConfigurationChange: (...args: Parameters<MembersMachine['onConfigurationChange']>) => {
-        this.machine.onConfigurationChange(...args)
-        this.transfers.retainOnly(new Set(memberIdsOf(args[0])))
+        this.membersMachine.onConfigurationChange(...args)
+        this.snapshotTransfers.cancelTransfersExceptTo(new Set(memberIdsOf(args[0])))
       },
     }
     this.replica = new Replica(
@@ -96,8 +106,8 @@ export class Node {
         group: 0,
         id,
         log,
-        machine: this.machine,
-        source,
+        machine: this.membersMachine,
+        entrySource,
         allowUnsyncedWrites: false,
 
         tickMs: TICK_MS,
@@ -110,116 +120,123 @@ export class Node {
     )
     this.controller = new MembershipController({
       identity,
-      view: () => this.view(),
+      clusterView: () => this.clusterView(),
       clusterVersion: () => 1,
-      propose: (change) => this.replica.proposeConfChange(change),
-      transfer: (to) => this.transfer(to),
-      onChanged: (message) => void this.statusMessages.push(message),
+      proposeConfChange: (change) => this.replica.proposeConfChange(change),
+      transferLeadership: (to) => this.transferLeadership(to),
+      onMembershipChanged: (message) => void this.membershipChangeMessages.push(message),
     })
   }
 
-  static async start(group: Group, identity: Identity, disk: MemoryDisk): Promise<Node> {
-    const log = await openLog(disk, OPTIONS)
+  static async start(group: TestCluster, identity: Identity, disk: MemoryDisk): Promise<TestNode> {
+    const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
     await initLogForIdentity(log, identity)
-    const counter = new Counter()
-    const removedIds: number[] = []
-    const machine = new MembersMachine(counter, initialDirectory(identity), (id) => void removedIds.push(id))
-    await restoreSnapshot(log, machine)
-    return new Node(group, identity, disk, log, { machine, counter, removedIds })
+    const counter = new CounterMachine()
+    const removedMemberIds: number[] = []
+    const membersMachine = new MembersMachine(
+      counter,
+      initialDirectory(identity),
+      (id) => void removedMemberIds.push(id),
+    )
+    await restoreSnapshot(log, membersMachine)
+    return new TestNode(group, identity, disk, log, { membersMachine, counter, removedMemberIds })
   }
 
   get id(): number {
     return this.identity.memberId
   }
 
-  view(): ClusterView {
-    const { replica, group } = this
+  clusterView(): ClusterView {
+    const { replica, cluster } = this
     return {
-      self: this.id,
+      selfId: this.id,
       isLeader: replica.isLeader,
-      leader: replica.status.leader,
+      leaderId: replica.status.leader,
       confState: replica.confState,
-      directory: this.machine.directory,
+      directory: this.membersMachine.directory,
       lastIndex: replica.status.lastIndex,
       progress: replica.isLeader ? replica.progress() : [],
-      msSinceContact: new Map([...this.lastContactMs].map(([id, ms]) => [id, group.nowMs - ms])),
-      deadAfterMs: 1000,
-      maxVoters: group.maxVoters,
-      autoPromote: group.autoPromote,
+      msSinceContact: new Map([...this.lastContactAtMsByMember].map(([id, ms]) => [id, cluster.nowMs - ms])),
+      deadAfterSilenceMs: 1000,
+      maxVoters: cluster.maxVoters,
+      autoPromoteLearners: cluster.autoPromoteLearners,
     }
   }
 
   private send(to: number, message: Uint8Array): void {
-    if (messageInfo(message)?.type === MSG_SNAP) this.transfers.offer(to, message)
-    else this.group.inFlight.push({ from: this.id, to, message: Uint8Array.from(message) })
+    if (messageInfo(message)?.type === MSG_SNAP) this.snapshotTransfers.offer(to, message)
+    else this.cluster.messagesInFlight.push({ from: this.id, to, message: Uint8Array.from(message) })
   }
 
-  private async transfer(to: number): Promise<string> {
+  private async transferLeadership(to: number): Promise<string> {
     this.replica.transferLeadership(to)
     for (let i = 0; i < 50 && this.replica.status.leader !== to; i++)
       await new Promise((resolve) => setImmediate(resolve))
     return this.replica.status.leader === to ? '' : 'the leadership transfer timed out'
   }
 
-  /** Runs the replica until it is idle, then the transfers once. Returns true if the replica did any work. */
-  async runPendingWork(): Promise<boolean> {
+  /**
+   * Runs the replica until it is idle, then advances the snapshot transfers once. Returns true if the replica
+   * did any work.
+   */
+  async runAndReportIfBusy(): Promise<boolean> {
     let didWork = false
     for (
-      let what = this.replica.runOnce(this.group.nowMs);
-      what !== IDLE;
-      what = this.replica.runOnce(this.group.nowMs)
+      let what = this.replica.runOnce(this.cluster.nowMs);
+      what !== ITERATION_IDLE;
+      what = this.replica.runOnce(this.cluster.nowMs)
     ) {
       didWork = true
-      if (what !== WRITING) continue
-      await this.replica.writing
-      this.replica.finish(this.group.nowMs)
+      if (what !== ITERATION_AWAITS_WRITE) continue
+      await this.replica.pendingLogWrite
+      this.replica.finishAfterLogWrite(this.cluster.nowMs)
     }
-    this.transfers.runOnce(this.group.nowMs)
+    this.snapshotTransfers.startAndExpireTransfers(this.cluster.nowMs)
     return didWork
   }
 }
 
-export class Group {
-  readonly core: Awaited<ReturnType<typeof testCore>>
-  readonly nodes = new Map<number, Node>()
-  inFlight: { from: number; to: number; message: Uint8Array }[] = []
+export class TestCluster {
+  readonly core: Awaited<ReturnType<typeof sharedTestCore>>
+  readonly nodesById = new Map<number, TestNode>()
+  messagesInFlight: { from: number; to: number; message: Uint8Array }[] = []
   nowMs = 0
   maxVoters = 5
   snapshotLogBytes = 1024 * 1024
-  /** As in View: promote and demote members automatically to keep the number of voters odd. */
-  autoPromote = true
-  /** For each of the next streams, the number of parts after which it breaks. */
-  streamBreaks: number[] = []
+  /** If true, members are promoted and demoted automatically to keep the number of voters odd. */
+  autoPromoteLearners = true
+  /** For each upcoming snapshot stream, the number of parts after which the test breaks it. */
+  partsBeforeStreamBreaks: number[] = []
 
-  private constructor(core: Group['core']) {
+  private constructor(core: TestCluster['core']) {
     this.core = core
   }
 
-  static async create(): Promise<Group> {
-    return new Group(await testCore())
+  static async create(): Promise<TestCluster> {
+    return new TestCluster(await sharedTestCore())
   }
 
-  async start(identity: Identity, disk = memoryDisk(identity.name)): Promise<Node> {
-    const node = await Node.start(this, identity, disk)
-    this.nodes.set(identity.memberId, node)
+  async start(identity: Identity, disk = memoryDisk(identity.name)): Promise<TestNode> {
+    const node = await TestNode.start(this, identity, disk)
+    this.nodesById.set(identity.memberId, node)
     return node
   }
 
   kill(id: number): void {
-    this.nodes.get(id)!.isUp = false
+    this.nodesById.get(id)!.isUp = false
   }
 
-  async restart(id: number): Promise<Node> {
-    const old = this.nodes.get(id)!
+  async restart(id: number): Promise<TestNode> {
+    const old = this.nodesById.get(id)!
     old.isUp = false
-    return this.start(old.identity, old.disk.crash())
+    return this.start(old.identity, old.disk.crashAndReboot())
   }
 
-  get liveNodes(): Node[] {
-    return [...this.nodes.values()].filter((n) => n.isUp)
+  get liveNodes(): TestNode[] {
+    return [...this.nodesById.values()].filter((n) => n.isUp)
   }
 
-  get leader(): Node | undefined {
+  get leader(): TestNode | undefined {
     return this.liveNodes
       .filter((n) => n.replica.isLeader)
       .sort((a, b) => b.replica.status.term - a.replica.status.term)[0]
@@ -228,7 +245,7 @@ export class Group {
   /**
    * Makes nodes campaign in turn until one is elected, because their election timeouts are identical here.
    */
-  async elect(): Promise<void> {
+  async electLeader(): Promise<void> {
     for (let i = 0; i < 20 && this.leader === undefined; i++) {
       const { liveNodes } = this
       liveNodes[i % liveNodes.length]!.replica.campaign()
@@ -244,42 +261,49 @@ export class Group {
       this.nowMs += TICK_MS
       for (let busy = true; busy; ) {
         busy = false
-        for (const n of this.liveNodes) busy = (await n.runPendingWork()) || busy
-        for (const { from, to, message } of this.inFlight.splice(0)) {
-          const node = this.nodes.get(to)
-          if (node?.isUp !== true || this.nodes.get(from)?.isUp !== true) continue
-          node.lastContactMs.set(from, this.nowMs)
+        for (const n of this.liveNodes) busy = (await n.runAndReportIfBusy()) || busy
+        for (const { from, to, message } of this.messagesInFlight.splice(0)) {
+          const node = this.nodesById.get(to)
+          if (node?.isUp !== true || this.nodesById.get(from)?.isUp !== true) continue
+          node.lastContactAtMsByMember.set(from, this.nowMs)
           node.replica.step(message, this.nowMs)
           busy = true
         }
         await new Promise((resolve) => setImmediate(resolve))
       }
-      for (const n of this.liveNodes) void n.controller.runOnce(this.nowMs)
+      for (const n of this.liveNodes) void n.controller.reconcileIfDue(this.nowMs)
     }
     return what()
   }
 
-  openSnapshotStream(from: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
-    const node = this.nodes.get(to)
-    const breaksAt = this.streamBreaks.shift() ?? Number.POSITIVE_INFINITY
+  openSnapshotStream(
+    from: number,
+    to: number,
+    streamMetadata: Uint8Array,
+    totalBytes: number,
+  ): OutgoingStream {
+    const node = this.nodesById.get(to)
+    const breaksAt = this.partsBeforeStreamBreaks.shift() ?? Number.POSITIVE_INFINITY
     let parts = 0
     const connectionDown = (): StreamFailed => new StreamFailed('the bulk connection is down')
     const isConnected = (): boolean =>
-      node?.isUp === true && this.nodes.get(to) === node && this.nodes.get(from)?.isUp === true
-    const sink = isConnected() ? node!.transfers.stream({ group: 0, from, head, totalBytes }) : null
+      node?.isUp === true && this.nodesById.get(to) === node && this.nodesById.get(from)?.isUp === true
+    const sink = isConnected()
+      ? node!.snapshotTransfers.stream({ group: 0, from, streamMetadata, totalBytes })
+      : null
     const usable = sink !== null && !('message' in sink) ? sink : null
-    const first =
+    const firstNeededChunk =
       usable !== null
-        ? Promise.resolve(usable.first)
+        ? Promise.resolve(usable.firstNeededChunk)
         : Promise.reject(
             sink !== null && 'message' in sink ? new StreamFailed(sink.message, true) : connectionDown(),
           )
-    first.catch(() => {})
+    firstNeededChunk.catch(() => {})
     return {
-      first,
+      firstNeededChunk,
       async write(part) {
         if (!isConnected() || ++parts > breaksAt) {
-          usable?.broken('the connection broke')
+          usable?.onStreamBroken('the connection broke')
           throw connectionDown()
         }
         await usable!.write(Uint8Array.from(part))
@@ -288,7 +312,7 @@ export class Group {
         if (!isConnected()) throw connectionDown()
         await usable!.end()
       },
-      abort: () => usable?.broken('aborted'),
+      abort: () => usable?.onStreamBroken('aborted'),
     }
   }
 }

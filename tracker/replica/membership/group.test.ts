@@ -4,55 +4,65 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConfState } from '@skep/raft'
-import { checkAdmission, memberRoleOf, nameOf, peersOf } from '../directory/directory.ts'
+import {
+  memberDisplayName,
+  memberRoleOf,
+  otherMembersToDial,
+  rejectionIfNotMember,
+} from '../directory/directory.ts'
 import { decodeMembershipResponse, encodeMembershipResponse } from './bootstrap/messages.ts'
-import { Group, identityOf, type Node } from './group.case.ts'
-import { leaveGroup } from './leave.ts'
+import { identityOf, TestCluster, type TestNode } from './group.case.ts'
+import { leaveCluster } from './leave.ts'
 
 const FIRST_MEMBER = { name: 'r0', id: 1, address: 'r0:1' }
 
-const requestAdd = (g: Group, id: number, name: string): Promise<{ ok: boolean; message: string }> =>
-  g.leader!.controller.request({ kind: 'add', id, name, address: `${name}:1` })
+const requestAdd = (g: TestCluster, id: number, name: string): Promise<{ ok: boolean; message: string }> =>
+  g.leader!.controller.handleRequest({ kind: 'add', id, name, address: `${name}:1` })
 
-const addMember = async (g: Group, id: number, name: string): Promise<Node> => {
-  const node = await g.start({ ...identityOf(id, name, []), known: g.leader!.machine.directory.members })
+const addMember = async (g: TestCluster, id: number, name: string): Promise<TestNode> => {
+  const node = await g.start({
+    ...identityOf(id, name, []),
+    known: g.leader!.membersMachine.directory.members,
+  })
   const reply = requestAdd(g, id, name)
-  await g.runUntil(() => node.replica.applied > 0)
+  await g.runUntil(() => node.replica.appliedIndex > 0)
   assert.deepEqual((await reply).ok, true, (await reply).message)
   return node
 }
 
-const commitNumbers = async (g: Group, ...numbers: number[]): Promise<void> => {
+const commitNumbers = async (g: TestCluster, ...numbers: number[]): Promise<void> => {
   const leader = g.leader!
-  leader.numbers.queue.push(...numbers)
-  assert.ok(await g.runUntil(() => leader.numbers.queue.length === 0))
+  leader.entrySource.numbersToPropose.push(...numbers)
+  assert.ok(await g.runUntil(() => leader.entrySource.numbersToPropose.length === 0))
 }
 
 /** Asserts that all live nodes converge on the same state, directory and voters. */
-const assertConverged = async (g: Group): Promise<void> => {
+const assertConverged = async (g: TestCluster): Promise<void> => {
   const same = (): boolean => {
     const leader = g.leader
-    return leader !== undefined && g.liveNodes.every((n) => n.replica.applied === leader.replica.applied)
+    return (
+      leader !== undefined && g.liveNodes.every((n) => n.replica.appliedIndex === leader.replica.appliedIndex)
+    )
   }
   assert.ok(await g.runUntil(same))
   for (const n of g.liveNodes) {
     assert.equal(n.counter.sum, g.leader!.counter.sum)
-    assert.deepEqual(n.machine.directory, g.leader!.machine.directory)
+    assert.deepEqual(n.membersMachine.directory, g.leader!.membersMachine.directory)
     const sorted = (ids: readonly number[]): number[] => [...ids].sort()
     assert.deepEqual(sorted(n.replica.confState.voters), sorted(g.leader!.replica.confState.voters))
   }
 }
 
-const formatVoters = (g: Group): string =>
+const formatVoters = (g: TestCluster): string =>
   [...g.leader!.replica.confState.voters]
-    .map((id) => nameOf(g.leader!.machine.directory, id))
+    .map((id) => memberDisplayName(g.leader!.membersMachine.directory, id))
     .sort()
     .join(' ')
 
-const startThreeMemberGroup = async (): Promise<Group> => {
-  const g = await Group.create()
+const startThreeMemberGroup = async (): Promise<TestCluster> => {
+  const g = await TestCluster.create()
   await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
-  await g.elect()
+  await g.electLeader()
   await commitNumbers(g, 1, 10, 100)
   await addMember(g, 2, 'r1')
   await addMember(g, 3, 'r2')
@@ -66,83 +76,85 @@ test('growing from one to three members sends the state and promotes both learne
   const g = await startThreeMemberGroup()
   await assertConverged(g)
   assert.equal(formatVoters(g), 'r0 r1 r2')
-  assert.equal(g.nodes.get(3)!.counter.sum, 111)
-  assert.deepEqual(g.leader!.statusMessages, [
+  assert.equal(g.nodesById.get(3)!.counter.sum, 111)
+  assert.deepEqual(g.leader!.membershipChangeMessages, [
     'r1 joins as a learner',
     'r2 joins as a learner',
     'promoted r1, r2: the cluster now has 3 voters',
     'the joint membership change is complete',
   ])
   assert.deepEqual(
-    peersOf(g.nodes.get(2)!.machine.directory, 2).map((p) => `${p.name} ${p.address.host}`),
+    otherMembersToDial(g.nodesById.get(2)!.membersMachine.directory, 2).map(
+      (p) => `${p.name} ${p.address.host}`,
+    ),
     ['r0 r0', 'r2 r2'],
   )
   await commitNumbers(g, 1000)
   await assertConverged(g)
-  assert.equal(g.nodes.get(2)!.counter.sum, 1111)
+  assert.equal(g.nodesById.get(2)!.counter.sum, 1111)
 })
 
 test('a snapshot transfer completes despite repeatedly broken streams', async () => {
-  const g = await Group.create()
+  const g = await TestCluster.create()
   await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
-  await g.elect()
+  await g.electLeader()
   await commitNumbers(g, ...Array.from({ length: 40 }, (_, i) => i))
-  g.streamBreaks = [0, 1, 0]
+  g.partsBeforeStreamBreaks = [0, 1, 0]
   await addMember(g, 2, 'r1')
   await assertConverged(g)
-  assert.equal(g.streamBreaks.length, 0)
-  assert.equal(g.nodes.get(2)!.counter.sum, 780)
+  assert.equal(g.partsBeforeStreamBreaks.length, 0)
+  assert.equal(g.nodesById.get(2)!.counter.sum, 780)
 })
 
 test('a member behind the compacted log gets a snapshot while writes continue', async () => {
   const g = await startThreeMemberGroup()
   g.snapshotLogBytes = 2000
   for (const id of [1, 2, 3]) await g.restart(id)
-  await g.elect()
+  await g.electLeader()
   const away = [1, 2, 3].find((id) => id !== g.leader!.id)!
   g.kill(away)
   for (let i = 0; i < 60; i++) await commitNumbers(g, 1, 1, 1, 1, 1)
   assert.ok(g.leader!.log.firstIndex > 100)
   const back = await g.restart(away)
-  const installed = back.replica.applied
+  const installed = back.replica.appliedIndex
   await commitNumbers(g, 5)
   await assertConverged(g)
   assert.ok(back.log.snapshot!.index > installed)
-  assert.equal(back.transfers.receiver.received, 1)
+  assert.equal(back.snapshotTransfers.receiver.receivedSnapshotCount, 1)
   assert.equal(back.counter.sum, 111 + 300 + 5)
 })
 
 test("a new member with a lost voter's name replaces it in one change, and the old ID is rejected", async () => {
   const g = await startThreeMemberGroup()
   const lost = [2, 3].find((id) => id !== g.leader!.id)!
-  const name = g.nodes.get(lost)!.identity.name
+  const name = g.nodesById.get(lost)!.identity.name
   g.kill(lost)
   await commitNumbers(g, 7)
   await g.runUntil(() => false, 15)
   await addMember(g, 9, name)
-  assert.ok(await g.runUntil(() => !g.leader!.machine.directory.members.some((m) => m.id === lost)))
+  assert.ok(await g.runUntil(() => !g.leader!.membersMachine.directory.members.some((m) => m.id === lost)))
   await assertConverged(g)
   assert.equal(formatVoters(g), 'r0 r1 r2')
   for (const n of g.liveNodes) {
-    const { directory } = n.machine
-    const { confState, applied } = n.replica
+    const { directory } = n.membersMachine
+    const { confState, appliedIndex } = n.replica
     assert.deepEqual(
       directory.removed.map((m) => [m.id, m.name]),
       [[lost, name]],
     )
     assert.deepEqual(
-      [n.removedIds.includes(lost), memberRoleOf(directory, confState, lost)],
+      [n.removedMemberIds.includes(lost), memberRoleOf(directory, confState, lost)],
       [true, 'removed'],
     )
-    const rejection = checkAdmission(directory, confState, applied, { from: lost, name })
+    const rejection = rejectionIfNotMember(directory, confState, appliedIndex, { from: lost, name })
     assert.equal(rejection?.code, 'removed member')
     assert.match(rejection!.message, /delete its data directory and start it with --join/)
-    assert.equal(checkAdmission(directory, confState, applied, { from: 9, name }), null)
+    assert.equal(rejectionIfNotMember(directory, confState, appliedIndex, { from: 9, name }), null)
     assert.equal(
-      checkAdmission(directory, confState, applied, { from: 55, name: 'x' })?.code,
+      rejectionIfNotMember(directory, confState, appliedIndex, { from: 55, name: 'x' })?.code,
       'unknown member',
     )
-    assert.equal(checkAdmission(directory, confState, 0, { from: 55, name: 'x' }), null)
+    assert.equal(rejectionIfNotMember(directory, confState, 0, { from: 55, name: 'x' }), null)
   }
   const again = await requestAdd(g, lost, name)
   assert.match(again.message, /member IDs are never reused/)
@@ -152,42 +164,43 @@ test('the member directory survives a full restart, from the log and from a snap
   for (const snapshot of [false, true]) {
     const g = await startThreeMemberGroup()
     if (snapshot)
-      for (const n of g.liveNodes) await n.replica.snapshots.take(n.replica.applied, n.replica.confState)
-    const before = g.leader!.machine.directory
+      for (const n of g.liveNodes)
+        await n.replica.snapshots.takeSnapshot(n.replica.appliedIndex, n.replica.confState)
+    const before = g.leader!.membersMachine.directory
     for (const id of [1, 2, 3]) await g.restart(id)
-    if (snapshot) assert.deepEqual(g.nodes.get(3)!.machine.directory, before)
-    await g.elect()
+    if (snapshot) assert.deepEqual(g.nodesById.get(3)!.membersMachine.directory, before)
+    await g.electLeader()
     await assertConverged(g)
-    assert.deepEqual(g.leader!.machine.directory, before)
+    assert.deepEqual(g.leader!.membersMachine.directory, before)
   }
 })
 
 test('a leaving leader transfers leadership and is removed, and another voter is demoted to keep the count odd', async () => {
   const g = await startThreeMemberGroup()
   const old = g.leader!
-  g.autoPromote = false
-  const left = leaveGroup({
+  g.autoPromoteLearners = false
+  const left = leaveCluster({
     identity: old.identity,
-    view: () => old.view(),
+    clusterView: () => old.clusterView(),
     controller: old.controller,
-    query: async (address, query) => {
+    sendQuery: async (address, query) => {
       const node = g.liveNodes.find((n) => `${n.identity.name}:1` === address)
       return node!.controller.handleQuery(query)
     },
     now: () => g.nowMs,
     pause: () => new Promise((resolve) => setImmediate(resolve)),
-    untilMs: 60_000,
+    deadlineMs: 60_000,
   })
   let result: string | null = null
   void left.then((s) => (result = s))
   assert.ok(await g.runUntil(() => result !== null))
   assert.equal(result, '')
   g.kill(old.id)
-  await g.elect()
+  await g.electLeader()
   assert.equal(g.leader!.replica.confState.voters.length, 1)
-  assert.deepEqual(g.leader!.machine.directory.members.length, 2)
+  assert.deepEqual(g.leader!.membersMachine.directory.members.length, 2)
   assert.deepEqual(
-    g.leader!.machine.directory.removed.map((m) => m.id),
+    g.leader!.membersMachine.directory.removed.map((m) => m.id),
     [old.id],
   )
   await commitNumbers(g, 3)
@@ -195,23 +208,23 @@ test('a leaving leader transfers leadership and is removed, and another voter is
 
 test('a leaving follower is told that it has left only after the joint configuration ends', async () => {
   const g = await startThreeMemberGroup()
-  g.autoPromote = false
+  g.autoPromoteLearners = false
   const leader = g.leader!
   const leaver = g.liveNodes.find((n) => n !== leader)!
   const result: string[] = []
-  const left = leaveGroup({
+  const left = leaveCluster({
     identity: leaver.identity,
-    view: () => leaver.view(),
+    clusterView: () => leaver.clusterView(),
     controller: leaver.controller,
-    query: async (_address, query) => {
+    sendQuery: async (_address, query) => {
       const response = decodeMembershipResponse(await leader.controller.handleQuery(query))!
-      const still = leader.machine.directory.members.some((m) => m.id === leaver.id)
+      const still = leader.membersMachine.directory.members.some((m) => m.id === leaver.id)
       result.push(`${response.is}${still ? ' while still a member' : ''}`)
       return encodeMembershipResponse(response)
     },
     now: () => g.nowMs,
     pause: () => new Promise((resolve) => setImmediate(resolve)),
-    untilMs: 60_000,
+    deadlineMs: 60_000,
   })
   let outcome: string | null = null
   void left.then((s) => (outcome = s))
@@ -222,13 +235,13 @@ test('a leaving follower is told that it has left only after the joint configura
 })
 
 test('removing the last voter promotes a learner in the same change', async () => {
-  const g = await Group.create()
+  const g = await TestCluster.create()
   await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
-  await g.elect()
+  await g.electLeader()
   await commitNumbers(g, 4)
   const successor = await addMember(g, 2, 'r1')
   await assertConverged(g)
-  const reply = g.leader!.controller.request({ kind: 'remove', target: 'r0' })
+  const reply = g.leader!.controller.handleRequest({ kind: 'remove', target: 'r0' })
   assert.ok(await g.runUntil(() => successor.replica.isLeader))
   assert.match((await reply).message, /r0 is removed, and r1 replaces it as a voter/)
   // The remaining member leaves the joint configuration, so no other member needs to learn that it ended.
@@ -239,19 +252,19 @@ test('removing the last voter promotes a learner in the same change', async () =
   await commitNumbers(g, 6)
   assert.equal(successor.counter.sum, 10)
   assert.deepEqual(
-    successor.machine.directory.members.map((m) => m.name),
+    successor.membersMachine.directory.members.map((m) => m.name),
     ['r1'],
   )
 })
 
 test('of two concurrent membership requests, one succeeds and the other is told to retry', async () => {
   const g = await startThreeMemberGroup()
-  g.autoPromote = false
+  g.autoPromoteLearners = false
   const [one, two] = [requestAdd(g, 11, 'r7'), requestAdd(g, 12, 'r8')]
   await g.runUntil(() => false, 5)
   assert.deepEqual([(await one).ok, (await two).ok], [true, false])
   assert.match((await two).message, /already in progress/)
   const follower = g.liveNodes.find((n) => !n.replica.isLeader)!
-  const message = (await follower.controller.request({ kind: 'remove', target: 'r7' })).message
+  const message = (await follower.controller.handleRequest({ kind: 'remove', target: 'r7' })).message
   assert.match(message, /this replica is not the leader: send the request to r\d through its own control API/)
 })

@@ -11,41 +11,41 @@ const RETRY_INTERVAL_MS = 200
 
 export type LeaveOptions = {
   readonly identity: Identity
-  readonly view: () => ClusterView
-  readonly controller: Pick<MembershipController, 'request'>
+  readonly clusterView: () => ClusterView
+  readonly controller: Pick<MembershipController, 'handleRequest'>
   /** Sends one request to a replica and returns the response. */
-  readonly query: (address: string, query: Uint8Array) => Promise<Uint8Array>
+  readonly sendQuery: (address: string, query: Uint8Array) => Promise<Uint8Array>
   readonly now: () => number
   readonly pause: (ms: number) => Promise<void>
-  readonly untilMs: number
+  readonly deadlineMs: number
 }
 
 /**
  * Leaves the cluster. Returns '' once this replica is removed or is the last member, so that its data may be
  * deleted. Otherwise returns the reason for the failure.
  */
-export const leaveGroup = async (o: LeaveOptions): Promise<string> => {
+export const leaveCluster = async (o: LeaveOptions): Promise<string> => {
   const { clusterId, memberId: id } = o.identity
   const query = encodeMembershipQuery({ ask: 'leave', clusterId, id })
   let reason = 'no leader is responding'
   for (;;) {
-    const view = o.view()
+    const view = o.clusterView()
     const { members } = view.directory
     if (!members.some((m) => m.id === id) || members.length === 1) return ''
     if (view.isLeader) {
-      const reply = await o.controller.request({ kind: 'remove', target: String(id) })
+      const reply = await o.controller.handleRequest({ kind: 'remove', target: String(id) })
       // Keep looping after success: the member is removed only when the joint configuration ends.
       if (!reply.ok && !reply.retryable) return reply.message
       reason = reply.message
     } else {
-      const address = members.find((m) => m.id === view.leader)?.address ?? ''
+      const address = members.find((m) => m.id === view.leaderId)?.address ?? ''
       const response =
-        address === '' ? null : await o.query(address, query).then(decodeMembershipResponse, () => null)
+        address === '' ? null : await o.sendQuery(address, query).then(decodeMembershipResponse, () => null)
       if (response?.is === 'done') return ''
       if (response?.is === 'refused') return response.sentence
       if (response !== null && 'sentence' in response) reason = response.sentence
     }
-    if (o.now() >= o.untilMs) return `timed out leaving the cluster: ${reason}`
+    if (o.now() >= o.deadlineMs) return `timed out leaving the cluster: ${reason}`
     await o.pause(RETRY_INTERVAL_MS)
   }
 }

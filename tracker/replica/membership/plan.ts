@@ -5,14 +5,13 @@
 // A member is never removed just for being unreachable. An administrator declares it lost, by removing it or
 // by starting a new replica under the same name.
 
-import { nameOf } from '../directory/directory.ts'
+import { memberDisplayName } from '../directory/directory.ts'
 import { largestOddUpTo } from '../directory/voters.ts'
-import { renumber } from './renumber.ts'
+import { planMemberRenumbering } from './renumber.ts'
 import {
   addressChangeStep,
+  buildConfChange,
   type ClusterView,
-  checkQuorum,
-  confChangeTo,
   describeLag,
   evenVotersMessage,
   formatMemberNames,
@@ -23,9 +22,10 @@ import {
   isVoter,
   type MembershipStep,
   memberOf,
+  missingQuorumMessage,
   pickBestLeader,
   promotableLearners,
-  sortByName,
+  sortIdsByMemberName,
   waitStep,
 } from './view.ts'
 
@@ -35,14 +35,14 @@ import {
  */
 export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
   if (!v.isLeader) return null
-  if (isJoint(v.confState)) return leaveJointConfiguration(v)
+  if (isJoint(v.confState)) return planLeavingJointConfiguration(v)
   // Without a quorum the change could not commit and would only block the next one.
-  if (checkQuorum(v, v.confState.voters) !== null) return null
+  if (missingQuorumMessage(v, v.confState.voters) !== null) return null
   return (
-    updateAddress(v) ??
-    renumber(v) ??
-    replaceLostMember(v) ??
-    (v.autoPromote ? (promoteLearners(v) ?? demoteToOddCount(v)) : null)
+    planAddressUpdate(v) ??
+    planMemberRenumbering(v) ??
+    planLostMemberReplacement(v) ??
+    (v.autoPromoteLearners ? (planLearnerPromotion(v) ?? planDemotionToOddVoterCount(v)) : null)
   )
 }
 
@@ -50,17 +50,17 @@ export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
  * Returns the step that ends a joint configuration, or null if Raft ends it automatically. An outgoing leader
  * first transfers leadership to a remaining voter.
  */
-const leaveJointConfiguration = (v: ClusterView): MembershipStep | null => {
+const planLeavingJointConfiguration = (v: ClusterView): MembershipStep | null => {
   if (v.confState.autoLeave) return null
-  if (!isVoter(v, v.self)) {
+  if (!isVoter(v, v.selfId)) {
     const to = pickBestLeader(v, v.confState.voters)
-    const name = nameOf(v.directory, v.self)
+    const name = memberDisplayName(v.directory, v.selfId)
     if (to === null)
       return waitStep(`${name} is leaving the voters, but no remaining voter can take over as leader yet`)
     return {
       kind: 'transfer',
       to,
-      message: `transferring leadership to ${nameOf(v.directory, to)} because ${name} is leaving the voters`,
+      message: `transferring leadership to ${memberDisplayName(v.directory, to)} because ${name} is leaving the voters`,
     }
   }
   const change = { steps: [], transition: 'auto', context: new Uint8Array() } as const
@@ -68,7 +68,7 @@ const leaveJointConfiguration = (v: ClusterView): MembershipStep | null => {
 }
 
 /** Updates the directory for a member that advertises a new address. */
-const updateAddress = (v: ClusterView): MembershipStep | null => {
+const planAddressUpdate = (v: ClusterView): MembershipStep | null => {
   for (const { id, address } of v.changedMemberAddresses ?? []) {
     const known = v.directory.members.find((m) => m.id === id)
     if (known !== undefined && known.address !== address) return addressChangeStep(v, known, address)
@@ -80,15 +80,15 @@ const updateAddress = (v: ClusterView): MembershipStep | null => {
  * Replaces a lost member with a new one of the same name. A voter is swapped in one joint change, once the
  * new member has caught up.
  */
-const replaceLostMember = (v: ClusterView): MembershipStep | null => {
+const planLostMemberReplacement = (v: ClusterView): MembershipStep | null => {
   let waiting: MembershipStep | null = null
-  for (const id of sortByName(v, v.confState.learners)) {
+  for (const id of sortIdsByMemberName(v, v.confState.learners)) {
     const { name } = memberOf(v, id)
     const old = v.directory.members.find((m) => m.id !== id && m.name === name && name !== '')
     if (old === undefined || !isAlive(v, id) || (isAlive(v, old.id) && isLearner(v, old.id))) continue
     if (isAlive(v, old.id)) {
       waiting ??= waitStep(
-        `${nameOf(v.directory, old.id)} is responding again, so ${nameOf(v.directory, id)} does not replace it: ` +
+        `${memberDisplayName(v.directory, old.id)} is responding again, so ${memberDisplayName(v.directory, id)} does not replace it: ` +
           `stop one of the two, or remove the new member (skep ctl remove ${id})`,
       )
       continue
@@ -97,7 +97,7 @@ const replaceLostMember = (v: ClusterView): MembershipStep | null => {
     if (isLearner(v, old.id))
       return {
         kind: 'change',
-        change: confChangeTo(
+        change: buildConfChange(
           v,
           voters,
           learners.filter((o) => o !== old.id),
@@ -112,7 +112,7 @@ const replaceLostMember = (v: ClusterView): MembershipStep | null => {
       continue
     }
     const next = [...voters.filter((o) => o !== old.id), id]
-    const quorumError = checkQuorum(v, next)
+    const quorumError = missingQuorumMessage(v, next)
     if (quorumError !== null) {
       waiting ??= waitStep(quorumError)
       continue
@@ -120,7 +120,7 @@ const replaceLostMember = (v: ClusterView): MembershipStep | null => {
     const { learner, ...record } = memberOf(v, id)
     return {
       kind: 'change',
-      change: confChangeTo(
+      change: buildConfChange(
         v,
         next,
         learners.filter((o) => o !== id),
@@ -133,17 +133,17 @@ const replaceLostMember = (v: ClusterView): MembershipStep | null => {
 }
 
 /** Promotes as many learners as keeps the number of voters odd and within `maxVoters`. */
-const promoteLearners = (v: ClusterView): MembershipStep | null => {
+const planLearnerPromotion = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
   const ready = promotableLearners(v)
   const target = largestOddUpTo(Math.min(voters.length + ready.length, v.maxVoters))
   if (target <= voters.length) return null
   const chosen = ready.slice(0, target - voters.length)
   const next = [...voters, ...chosen]
-  if (checkQuorum(v, next) !== null) return null
+  if (missingQuorumMessage(v, next) !== null) return null
   return {
     kind: 'change',
-    change: confChangeTo(
+    change: buildConfChange(
       v,
       next,
       learners.filter((id) => !chosen.includes(id)),
@@ -156,20 +156,20 @@ const promoteLearners = (v: ClusterView): MembershipStep | null => {
  * Demotes one of an even number of voters, which tolerates no more failures than one voter fewer. Prefers a
  * dead voter and never picks the leader.
  */
-const demoteToOddCount = (v: ClusterView): MembershipStep | null => {
+const planDemotionToOddVoterCount = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
   if (voters.length % 2 === 1) return null
-  const others = sortByName(
+  const others = sortIdsByMemberName(
     v,
-    voters.filter((id) => id !== v.self),
+    voters.filter((id) => id !== v.selfId),
   )
   const demoted = others.filter((id) => !isAlive(v, id)).at(-1) ?? others.at(-1)
   if (demoted === undefined) return null
   const next = voters.filter((id) => id !== demoted)
-  if (checkQuorum(v, next) !== null) return null
+  if (missingQuorumMessage(v, next) !== null) return null
   return {
     kind: 'change',
-    change: confChangeTo(v, next, [...learners, demoted]),
-    message: `demoted ${nameOf(v.directory, demoted)} to learner: ${evenVotersMessage(voters.length)}`,
+    change: buildConfChange(v, next, [...learners, demoted]),
+    message: `demoted ${memberDisplayName(v.directory, demoted)} to learner: ${evenVotersMessage(voters.length)}`,
   }
 }

@@ -6,56 +6,56 @@ import { test } from 'node:test'
 import { type ConfChange, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
 import { confChangeOf } from '@skep/raft/message.ts'
 import fc from 'fast-check'
-import { testCore } from '../counter.case.ts'
-import { checkAdmission } from '../directory/directory.ts'
-import { OPTIONS } from '../log/log.case.ts'
+import { sharedTestCore } from '../counter.case.ts'
+import { rejectionIfNotMember } from '../directory/directory.ts'
+import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import { encodeIdentity } from './bootstrap/decide.ts'
 import { initLogForIdentity } from './bootstrap/flow.ts'
-import { Group, identityOf, type Node } from './group.case.ts'
-import { encodeConfChange, recover } from './recover.ts'
+import { identityOf, TestCluster, type TestNode } from './group.case.ts'
+import { encodeConfChange, recoverAsSoleMember } from './recover.ts'
 
-const NAMES = ['r0', 'r1', 'r2']
-const MEMBERS = NAMES.map((name, i) => ({ name, id: i + 1, address: `${name}:1` }))
+const MEMBER_NAMES = ['r0', 'r1', 'r2']
+const MEMBERS = MEMBER_NAMES.map((name, i) => ({ name, id: i + 1, address: `${name}:1` }))
 
-const startBootstrappedGroup = async (members = MEMBERS): Promise<Group> => {
-  const g = await Group.create()
+const startBootstrappedGroup = async (members = MEMBERS): Promise<TestCluster> => {
+  const g = await TestCluster.create()
   for (const m of members) {
     const node = await g.start(identityOf(m.id, m.name, members))
     await node.log.setIdentity(encodeIdentity(node.identity))
   }
-  await g.elect()
+  await g.electLeader()
   return g
 }
 
-const commitNumbers = async (g: Group, ...numbers: number[]): Promise<void> => {
-  g.leader!.numbers.queue.push(...numbers)
+const commitNumbers = async (g: TestCluster, ...numbers: number[]): Promise<void> => {
+  g.leader!.entrySource.numbersToPropose.push(...numbers)
   const { sum } = g.leader!.counter
   const goal = sum + numbers.reduce((a, b) => a + b, 0)
   assert.ok(await g.runUntil(() => g.liveNodes.every((n) => n.counter.sum === goal)))
 }
 
-/** Stops all nodes, recovers `who` and restarts it in a new group. */
+/** Stops all nodes, runs forced recovery on member `who` and restarts it as a single-member cluster. */
 const recoverMember = async (
-  g: Group,
+  g: TestCluster,
   who: number,
-): Promise<{ node: Node; recovered: Group; text: string }> => {
-  const old = g.nodes.get(who)!
+): Promise<{ node: TestNode; recovered: TestCluster; text: string }> => {
+  const old = g.nodesById.get(who)!
   for (const n of g.liveNodes) g.kill(n.id)
-  const disk = old.disk.crash()
-  const log = await openLog(disk, OPTIONS)
+  const disk = old.disk.crashAndReboot()
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
   const before = { last: log.lastIndex, hard: log.hardState }
-  const dry = await recover(log, await testCore(), false, 1)
+  const dry = await recoverAsSoleMember(log, await sharedTestCore(), false, 1)
   assert.equal(dry.error, null, dry.error ?? '')
   assert.deepEqual({ last: log.lastIndex, hard: log.hardState }, before)
-  const report = await recover(log, await testCore(), true, 1)
+  const report = await recoverAsSoleMember(log, await sharedTestCore(), true, 1)
   assert.ok(report.done)
   assert.deepEqual({ ...report, done: false }, dry)
   await log.close()
-  const recovered = await Group.create()
-  const node = await recovered.start(old.identity, disk.crash())
-  await recovered.elect()
+  const recovered = await TestCluster.create()
+  const node = await recovered.start(old.identity, disk.crashAndReboot())
+  await recovered.electLeader()
   return { node, recovered, text: report.messages.join('\n') }
 }
 
@@ -66,17 +66,20 @@ test('one survivor of three becomes a single-member cluster with all its data an
   assert.equal(node.counter.sum, 111)
   assert.deepEqual([node.replica.confState.voters, node.replica.confState.learners], [[2], []])
   assert.deepEqual(
-    node.machine.directory.members.map((m) => m.name),
+    node.membersMachine.directory.members.map((m) => m.name),
     ['r1'],
   )
   assert.deepEqual(
-    node.machine.directory.removed.map((m) => m.id),
+    node.membersMachine.directory.removed.map((m) => m.id),
     [1, 3],
   )
-  const { directory } = node.machine
-  const { confState, applied } = node.replica
-  assert.equal(checkAdmission(directory, confState, applied, { from: 3, name: 'r2' })?.code, 'removed member')
-  node.numbers.queue.push(1000)
+  const { directory } = node.membersMachine
+  const { confState, appliedIndex } = node.replica
+  assert.equal(
+    rejectionIfNotMember(directory, confState, appliedIndex, { from: 3, name: 'r2' })?.code,
+    'removed member',
+  )
+  node.entrySource.numbersToPropose.push(1000)
   assert.ok(await recovered.runUntil(() => node.counter.sum === 1111))
   assert.match(text, /r1 continues as the only member, with all log entries up to index \d+/)
   assert.match(text, /Removed from the cluster: r0 \(member 1\), r2 \(member 3\)/)
@@ -88,10 +91,10 @@ test('recovery keeps and counts the entries that are not known to be committed',
   await commitNumbers(g, 1)
   const leader = g.leader!
   for (const n of g.liveNodes) if (n !== leader) g.kill(n.id)
-  leader.numbers.queue.push(50)
+  leader.entrySource.numbersToPropose.push(50)
   await g.runUntil(() => false, 2)
-  const log = await openLog(leader.disk.crash(), OPTIONS)
-  const report = await recover(log, await testCore(), false, 1)
+  const log = await openLog(leader.disk.crashAndReboot(), DEFAULT_LOG_OPTIONS)
+  const report = await recoverAsSoleMember(log, await sharedTestCore(), false, 1)
   assert.equal(report.uncertain, 1)
   assert.match(report.messages.join('\n'), /Kept: 1 entry not known to be committed\./)
   await log.close()
@@ -112,7 +115,7 @@ test('a learner can be recovered, with a warning that it may lack more data', as
 
 test('recovery works in the middle of a joint configuration change', async () => {
   const disk = memoryDisk()
-  const g = await Group.create()
+  const g = await TestCluster.create()
   const node = await g.start(identityOf(1, 'r0', MEMBERS), disk)
   await node.log.setIdentity(encodeIdentity(node.identity))
   const jointEntry: Entry = {
@@ -125,11 +128,11 @@ test('recovery works in the middle of a joint configuration change', async () =>
       { type: 'add-learner', id: 2 },
     ]),
   }
-  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [jointEntry], sync: true })
+  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [jointEntry], mustSync: true })
   const after = await recoverMember(g, 1)
   assert.deepEqual(after.node.replica.confState.voters, [1])
   assert.deepEqual(
-    after.node.machine.directory.members.map((m) => m.id),
+    after.node.membersMachine.directory.members.map((m) => m.id),
     [1],
   )
 })
@@ -137,16 +140,16 @@ test('recovery works in the middle of a joint configuration change', async () =>
 test('recovery reads member names from the snapshot and is idempotent', async () => {
   const g = await startBootstrappedGroup()
   await commitNumbers(g, 5)
-  const one = g.nodes.get(1)!
-  void g.leader!.controller.request({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
-  assert.ok(await g.runUntil(() => one.machine.directory.members.some((m) => m.id === 9)))
-  await one.replica.snapshots.take(one.replica.applied, one.replica.confState)
+  const one = g.nodesById.get(1)!
+  void g.leader!.controller.handleRequest({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
+  assert.ok(await g.runUntil(() => one.membersMachine.directory.members.some((m) => m.id === 9)))
+  await one.replica.snapshots.takeSnapshot(one.replica.appliedIndex, one.replica.confState)
   const { node, recovered, text } = await recoverMember(g, 1)
   assert.match(text, /r1 \(member 2\), r2 \(member 3\), r9 \(member 9, learner\)/)
   assert.equal(node.counter.sum, 5)
   recovered.kill(1)
-  const log = await openLog(node.disk.crash(), OPTIONS)
-  const again = await recover(log, await testCore(), true, 1)
+  const log = await openLog(node.disk.crashAndReboot(), DEFAULT_LOG_OPTIONS)
+  const again = await recoverAsSoleMember(log, await sharedTestCore(), true, 1)
   assert.deepEqual(
     [again.done, again.messages],
     [false, ['r0 is already the only member: start it normally']],
@@ -154,20 +157,20 @@ test('recovery reads member names from the snapshot and is idempotent', async ()
 })
 
 test('recovery is rejected with advice if the replica has no usable state', async () => {
-  const core = await testCore()
-  const empty = await openLog(memoryDisk(), OPTIONS)
-  assert.match((await recover(empty, core, true, 1)).error!, /does not belong to a cluster/)
+  const core = await sharedTestCore()
+  const empty = await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS)
+  assert.match((await recoverAsSoleMember(empty, core, true, 1)).error!, /does not belong to a cluster/)
   await empty.setIdentity(encodeIdentity({ ...identityOf(1, 'r0', MEMBERS), phase: 'forming' }))
-  assert.match((await recover(empty, core, true, 1)).error!, /never became a member/)
+  assert.match((await recoverAsSoleMember(empty, core, true, 1)).error!, /never became a member/)
   await empty.setIdentity(encodeIdentity(identityOf(1, 'r0', [])))
-  assert.match((await recover(empty, core, true, 1)).error!, /never received its state/)
-  const removed = await openLog(memoryDisk(), OPTIONS)
+  assert.match((await recoverAsSoleMember(empty, core, true, 1)).error!, /never received its state/)
+  const removed = await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS)
   await removed.setIdentity(encodeIdentity(identityOf(3, 'r2', MEMBERS)))
   await initLogForIdentity(removed, identityOf(3, 'r2', MEMBERS))
   const data = encodeConfChange([{ type: 'remove', id: 3 }])
   const entries = [{ index: 2, term: 1, type: ENTRY_CONF_CHANGE_V2, data }]
-  await removed.append({ hardState: null, entries, sync: true })
-  assert.match((await recover(removed, core, true, 1)).error!, /was removed from the cluster/)
+  await removed.append({ hardState: null, entries, mustSync: true })
+  assert.match((await recoverAsSoleMember(removed, core, true, 1)).error!, /was removed from the cluster/)
 })
 
 test('encoded configuration changes decode to the same steps', () => {

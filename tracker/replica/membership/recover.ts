@@ -7,14 +7,19 @@
 // so that no entries from an old leader can follow.
 
 import { type ConfChange, type ConfState, type Core, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
-import { applyConfiguration, type Directory, memberIdsOf, nameOf } from '../directory/directory.ts'
+import {
+  type Directory,
+  directoryAfterConfChange,
+  memberDisplayName,
+  memberIdsOf,
+} from '../directory/directory.ts'
 import { decodeDirectory } from '../directory/members-machine.ts'
 import { newestEntries } from '../log/initialize.ts'
 import type { LogStore } from '../log/log.ts'
 import { decodeIdentity, type Identity } from './bootstrap/decide.ts'
 import { initialDirectory } from './bootstrap/flow.ts'
 
-export type RecoverReport = {
+export type ForcedRecoveryReport = {
   /** The reason why recovery is impossible, or null. */
   readonly error: string | null
   readonly done: boolean
@@ -34,26 +39,26 @@ export type RecoverReport = {
  * Replays a stopped replica's log in `core` and, with `force`, writes the new configuration. Idempotent.
  * `clusterVersion` is the highest cluster version that this program supports.
  */
-export const recover = async (
+export const recoverAsSoleMember = async (
   log: LogStore,
   core: Core,
   force: boolean,
   clusterVersion: number,
-): Promise<RecoverReport> => {
-  const identity = log.identity === null ? null : decodeIdentity(log.identity, clusterVersion)
-  const error = checkRecoverable(log, identity)
-  if (error !== null || identity === null) return rejectedReport(identity, error ?? '')
+): Promise<ForcedRecoveryReport> => {
+  const identity = log.encodedIdentity === null ? null : decodeIdentity(log.encodedIdentity, clusterVersion)
+  const error = reasonRecoveryIsImpossible(log, identity)
+  if (error !== null || identity === null) return failedRecoveryReport(identity, error ?? '')
   const { confState, directory } = await replayConfiguration(log, core, identity)
   const id = identity.memberId
   const known = memberIdsOf(confState).includes(id)
   if (!known)
-    return rejectedReport(
+    return failedRecoveryReport(
       identity,
       `${identity.name} (member ${id}) was removed from the cluster, so its state is outdated: recover ` +
         'from another replica, or delete this data directory and join again',
     )
   const others = memberIdsOf(confState).filter((o) => o !== id)
-  const entries = soleMemberEntries(log, confState, id)
+  const entries = entriesRemovingOtherMembers(log, confState, id)
   const report = describeRecovery(log, identity, confState, directory, others)
   if (!force || entries.length === 0) return report
   const term = report.term + 1
@@ -61,14 +66,15 @@ export const recover = async (
   await log.append({
     hardState: { term, vote: id, commit: last },
     entries: entries.map((e) => ({ ...e, term })),
-    sync: true,
+    mustSync: true,
   })
-  // The recorded incarnations, and any rejection of this one, belong to the old cluster.
-  await log.setIncarnations(new Uint8Array(), true)
+  // Clear the recorded starts of other members and any stored rejection of this replica, because both belong
+  // to the old cluster.
+  await log.storeMemberStarts(new Uint8Array(), true)
   return { ...report, done: true }
 }
 
-const checkRecoverable = (log: LogStore, identity: Identity | null): string | null => {
+const reasonRecoveryIsImpossible = (log: LogStore, identity: Identity | null): string | null => {
   if (identity === null)
     return 'this data directory does not belong to a cluster, so there is nothing to recover. Set --data-dir to the directory of a surviving replica'
   if (identity.phase !== undefined)
@@ -78,7 +84,7 @@ const checkRecoverable = (log: LogStore, identity: Identity | null): string | nu
   return null
 }
 
-const rejectedReport = (identity: Identity | null, message: string): RecoverReport => ({
+const failedRecoveryReport = (identity: Identity | null, message: string): ForcedRecoveryReport => ({
   error: message,
   done: false,
   name: identity?.name ?? '',
@@ -128,7 +134,7 @@ const replayConfiguration = async (
       const members = ready.committed.filter((e) => e.type !== 0)
       for (const e of members.map((entry) => ({ ...entry, data: Uint8Array.from(entry.data) }))) {
         confState = core.applyConfChange(handle, e)
-        directory = applyConfiguration(directory, confState, e)
+        directory = directoryAfterConfChange(directory, confState, e)
       }
       core.advance(handle)
     }
@@ -139,7 +145,7 @@ const replayConfiguration = async (
 }
 
 /** Returns the entries that leave `id` as the only member, as a sequence of individually valid changes. */
-const soleMemberEntries = (log: LogStore, c: ConfState, id: number): Entry[] => {
+const entriesRemovingOtherMembers = (log: LogStore, c: ConfState, id: number): Entry[] => {
   const list: ConfChange['steps'][] = []
   if (c.votersOutgoing.length > 0) list.push([])
   if (!c.voters.includes(id)) list.push([{ type: 'add-voter', id }])
@@ -156,7 +162,7 @@ const soleMemberEntries = (log: LogStore, c: ConfState, id: number): Entry[] => 
   }))
 }
 
-const CONF_CHANGE_TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
+const CONF_CHANGE_TYPE_CODES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
 
 /**
  * Encodes a raftpb.ConfChangeV2 without context. Each step is a field 2 with type (1) and node ID (2). With
@@ -166,7 +172,7 @@ export const encodeConfChange = (steps: ConfChange['steps']): Uint8Array =>
   Uint8Array.from(
     steps.flatMap(({ type, id }) => {
       const step = [
-        ...(CONF_CHANGE_TYPES[type] === 0 ? [] : [0x08, CONF_CHANGE_TYPES[type]]),
+        ...(CONF_CHANGE_TYPE_CODES[type] === 0 ? [] : [0x08, CONF_CHANGE_TYPE_CODES[type]]),
         0x10,
         ...encodeVarint(id),
       ]
@@ -183,14 +189,14 @@ const describeRecovery = (
   confState: ConfState,
   directory: Directory,
   others: readonly number[],
-): RecoverReport => {
+): ForcedRecoveryReport => {
   const { name, clusterId } = identity
   const commit = log.hardState?.commit ?? 0
   const term = Math.max(log.hardState?.term ?? 0, log.term(log.lastIndex) ?? 0)
   const uncertain = Math.max(0, log.lastIndex - commit)
   const removed = others.map((id) => ({
     id,
-    name: nameOf(directory, id),
+    name: memberDisplayName(directory, id),
     voter: confState.voters.includes(id) || confState.votersOutgoing.includes(id),
   }))
   const base = {

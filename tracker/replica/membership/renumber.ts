@@ -2,29 +2,30 @@
 // requests with `--id`, unless a recently active member holds it. The leader proposes the result. Differently
 // named members never share a number, and none is written while the cluster version does not support them.
 
-import { encodeContext, type Member } from '../directory/directory.ts'
+import { encodeConfChangeContext, type Member } from '../directory/directory.ts'
 import {
   compareNamesNaturally,
   lowestFreeNumber,
+  memberNumberFromName,
   memberNumbersOf,
-  ordinalNumber,
 } from '../directory/numbers.ts'
 import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.ts'
 
 /**
  * A member that has been unreachable for this long loses its member number (`--id`) to one that requests it.
  */
-const NUMBER_EXPIRY_MS = 600_000
+const KEEP_NUMBER_WHILE_UNREACHABLE_MS = 600_000
 
 export const numberTakenMessage = (number: number, holder: string, name: string): string =>
   `ID ${number} is already used by ${holder}: start ${name} with another --id, or without --id`
 
 /**
- * Returns true if the member keeps its number. One that this leader has never heard from keeps it, because
- * the length of its absence is unknown.
+ * Returns true if the member was active recently enough to keep its member number (`--id`). One that this
+ * leader has never heard from keeps it, because the length of its absence is unknown.
  */
-const keepsNumber = (v: ClusterView, id: number): boolean =>
-  id === v.self || (v.msSinceContact.get(id) ?? 0) <= Math.max(NUMBER_EXPIRY_MS, v.deadAfterMs)
+const isMemberNumberStillReserved = (v: ClusterView, id: number): boolean =>
+  id === v.selfId ||
+  (v.msSinceContact.get(id) ?? 0) <= Math.max(KEEP_NUMBER_WHILE_UNREACHABLE_MS, v.deadAfterSilenceMs)
 
 /**
  * Returns the number field for a new member's record, or an error message if the requested number is taken.
@@ -36,12 +37,12 @@ export const numberForNewMember = (
 ): { readonly number?: number } | string => {
   const now = memberNumbersOf(v.directory.members)
   const others = v.directory.members.filter((m) => m.name !== name)
-  const holder = others.find((m) => now.get(m.id) === desired && keepsNumber(v, m.id))
+  const holder = others.find((m) => now.get(m.id) === desired && isMemberNumberStillReserved(v, m.id))
   if (desired > 0 && holder !== undefined) return numberTakenMessage(desired, holder.name, name)
   if (v.desiredNumbers === undefined) return {}
   const sameName = v.directory.members.find((m) => m.name === name)
   const taken = others.map((m) => now.get(m.id)!)
-  const candidates = [desired, sameName === undefined ? 0 : now.get(sameName.id)!, ordinalNumber(name)]
+  const candidates = [desired, sameName === undefined ? 0 : now.get(sameName.id)!, memberNumberFromName(name)]
   // If a long-unreachable member holds the requested number, the number is reassigned later, when the new
   // member requests it in its status report.
   return { number: candidates.find((n) => n > 0 && !taken.includes(n)) ?? lowestFreeNumber(taken) }
@@ -50,21 +51,26 @@ export const numberForNewMember = (
 /**
  * Returns the change that gives members their requested numbers where possible, or null if none is needed.
  */
-export const renumber = (v: ClusterView): MembershipStep | null => {
+export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => {
   if (v.desiredNumbers === undefined) return null
   const { members } = v.directory
-  const next = resolveNumbers(v, v.desiredNumbers)
+  const next = resolveRequestedNumbers(v, v.desiredNumbers)
   const updated = members.flatMap((m): Member[] => {
     const number = next.get(m.id)!
-    return number === (m.number ?? ordinalNumber(m.name)) || number === 0 ? [] : [{ ...m, number }]
+    return number === (m.number ?? memberNumberFromName(m.name)) || number === 0 ? [] : [{ ...m, number }]
   })
   const first = updated[0]
   if (first === undefined) return null
-  // The step changes no member's role. The entry only carries the context.
+  // Re-add a member in its current role, so that the configuration change only delivers the new member
+  // numbers in its context.
   const type = isVoter(v, first.id) ? 'add-voter' : 'add-learner'
   return {
     kind: 'change',
-    change: { steps: [{ type, id: first.id }], transition: 'auto', context: encodeContext(updated) },
+    change: {
+      steps: [{ type, id: first.id }],
+      transition: 'auto',
+      context: encodeConfChangeContext(updated),
+    },
     message: [...updated]
       .sort(compareNamesNaturally)
       .map((m) => `${m.name} now has ID ${m.number}`)
@@ -73,7 +79,7 @@ export const renumber = (v: ClusterView): MembershipStep | null => {
 }
 
 /** Returns each member's number after resolving all requests. Two members may swap numbers. */
-const resolveNumbers = (
+const resolveRequestedNumbers = (
   v: ClusterView,
   desiredNumbers: ReadonlyMap<number, number>,
 ): ReadonlyMap<number, number> => {
@@ -88,7 +94,8 @@ const resolveNumbers = (
   // A member keeps its old number if another one retains the requested number or an earlier name requests it
   // too. Each iteration reverts one more member, so the loop ends.
   const loses = (m: Member): boolean =>
-    !stays(m) && rivals(m).some((o) => (stays(o) ? keepsNumber(v, o.id) : compareNamesNaturally(o, m) < 0))
+    !stays(m) &&
+    rivals(m).some((o) => (stays(o) ? isMemberNumberStillReserved(v, o.id) : compareNamesNaturally(o, m) < 0))
   for (let m = members.find(loses); m !== undefined; m = members.find(loses)) next.set(m.id, now.get(m.id)!)
   for (const m of members)
     if (stays(m) && rivals(m).some((o) => !stays(o))) next.set(m.id, lowestFreeNumber([...next.values()]))

@@ -8,47 +8,47 @@ import type { ConfChange, ConfState, Progress } from '@skep/raft'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import fc from 'fast-check'
 import {
-  applyConfiguration,
   type Directory,
+  directoryAfterConfChange,
   EMPTY_DIRECTORY,
   type Member,
+  memberDisplayName,
   memberIdsOf,
-  nameOf,
 } from '../directory/directory.ts'
 import { memberNumbersOf } from '../directory/numbers.ts'
 import { planMembershipChange } from './plan.ts'
 import { decideRequest, type MembershipRequest } from './requests.ts'
 import { type ClusterView, type MembershipStep, majoritySize } from './view.ts'
 
-type MemberState = { id: number; lag: number | null; silentMs: number | null }
+type MemberState = { id: number; lagEntries: number | null; msSinceContact: number | null }
 type ClusterModel = {
-  self: number
+  selfId: number
   isLeader: boolean
   leader: number
   confState: ConfState
   directory: Directory
   memberStates: Map<number, MemberState>
-  max: number
+  maxVoters: number
   autoPromote: boolean
-  index: number
+  lastConfChangeIndex: number
   /** Requested numbers by member ID, or null if the cluster version does not support numbers. */
   desiredNumbers: Map<number, number> | null
 }
 
 const viewOf = (w: ClusterModel): ClusterView => ({
-  self: w.self,
+  selfId: w.selfId,
   isLeader: w.isLeader,
-  leader: w.leader,
+  leaderId: w.leader,
   confState: w.confState,
   directory: w.directory,
   lastIndex: 10_000,
-  progress: [...w.memberStates.values()].flatMap(({ id, lag }): Progress[] =>
-    lag === null
+  progress: [...w.memberStates.values()].flatMap(({ id, lagEntries }): Progress[] =>
+    lagEntries === null
       ? []
       : [
           {
             id,
-            match: 10_000 - lag,
+            match: 10_000 - lagEntries,
             next: 0,
             state: 'replicate',
             recentActive: true,
@@ -58,11 +58,13 @@ const viewOf = (w: ClusterModel): ClusterView => ({
         ],
   ),
   msSinceContact: new Map(
-    [...w.memberStates.values()].flatMap(({ id, silentMs }) => (silentMs === null ? [] : [[id, silentMs]])),
+    [...w.memberStates.values()].flatMap(({ id, msSinceContact }) =>
+      msSinceContact === null ? [] : [[id, msSinceContact]],
+    ),
   ),
-  deadAfterMs: 2000,
-  maxVoters: w.max,
-  autoPromote: w.autoPromote,
+  deadAfterSilenceMs: 2000,
+  maxVoters: w.maxVoters,
+  autoPromoteLearners: w.autoPromote,
   ...(w.desiredNumbers === null ? {} : { desiredNumbers: w.desiredNumbers }),
 })
 
@@ -82,16 +84,19 @@ const confStateAfter = (c: ConfState, change: ConfChange): ConfState => {
 const applyConfChange = (w: ClusterModel, change: ConfChange): void => {
   w.confState = confStateAfter(w.confState, change)
   const context = Buffer.from(change.context)
-  // Mirrors `applyConfiguration`, without encoding an entry.
+  // Merge the member records from the change's context, as `applyConfiguration` does for a log entry.
   const members =
     context.length === 0 ? [] : (JSON.parse(context.toString()) as { members: Member[] }).members
   const before: Directory = {
     removed: w.directory.removed,
     members: [...w.directory.members.filter((m) => !members.some((n) => n.id === m.id)), ...members],
   }
-  const { members: now, removed } = applyConfiguration(before, w.confState, null)
-  w.index++
-  w.directory = { members: now, removed: removed.map((r) => (r.index === 0 ? { ...r, index: w.index } : r)) }
+  const { members: now, removed } = directoryAfterConfChange(before, w.confState, null)
+  w.lastConfChangeIndex++
+  w.directory = {
+    members: now,
+    removed: removed.map((r) => (r.index === 0 ? { ...r, index: w.lastConfChangeIndex } : r)),
+  }
 }
 
 const parseClusterCase = (c: Case): ClusterModel => {
@@ -100,7 +105,7 @@ const parseClusterCase = (c: Case): ClusterModel => {
   const learners: number[] = []
   const memberStates = new Map<number, MemberState>()
   const desiredNumbers = new Map<number, number>()
-  let self = 0
+  let selfId = 0
   for (const [i, line] of c.input.split('\n').entries()) {
     const [name, kind, ...more] = line.trim().split(/\s+/)
     const option = (key: string): string | undefined =>
@@ -120,16 +125,16 @@ const parseClusterCase = (c: Case): ClusterModel => {
     const lag = option('lag') ?? '0'
     memberStates.set(id, {
       id,
-      lag: lag === 'unknown' ? null : Number(lag),
-      silentMs: silent === 'never' ? null : Number(silent ?? 100),
+      lagEntries: lag === 'unknown' ? null : Number(lag),
+      msSinceContact: silent === 'never' ? null : Number(silent ?? 100),
     })
-    if (more.includes('leader')) self = id
+    if (more.includes('leader')) selfId = id
   }
   const outgoing = c.options.get('joint') === undefined ? [] : [...voters]
   return {
-    self,
+    selfId,
     isLeader: !c.args.includes('follower'),
-    leader: c.args.includes('leaderless') ? 0 : self,
+    leader: c.args.includes('leaderless') ? 0 : selfId,
     confState: {
       voters,
       learners,
@@ -139,19 +144,19 @@ const parseClusterCase = (c: Case): ClusterModel => {
     },
     directory: { members, removed: [] },
     memberStates,
-    max: integerOption(c, 'max', 5),
+    maxVoters: integerOption(c, 'max', 5),
     autoPromote: !c.args.includes('operator'),
-    index: 100,
+    lastConfChangeIndex: 100,
     desiredNumbers: c.args.includes('old') ? null : desiredNumbers,
   }
 }
 
-const describeStep = (w: ClusterModel, step: MembershipStep | null): string => {
+const applyAndDescribeStep = (w: ClusterModel, step: MembershipStep | null): string => {
   if (step === null) return 'nothing to do'
   if (step.kind !== 'change')
-    return `${step.kind}${step.kind === 'transfer' ? ` to ${nameOf(w.directory, step.to)}` : ''}: ${step.message}`
+    return `${step.kind}${step.kind === 'transfer' ? ` to ${memberDisplayName(w.directory, step.to)}` : ''}: ${step.message}`
   const call = (id: number): string => {
-    const name = nameOf(w.directory, id)
+    const name = memberDisplayName(w.directory, id)
     return name === `member ${id}` ? `#${id}` : name
   }
   const steps = step.change.steps.map((s) => `${s.type} ${call(s.id)}`).join(', ')
@@ -159,7 +164,7 @@ const describeStep = (w: ClusterModel, step: MembershipStep | null): string => {
   applyConfChange(w, step.change)
   const list = (ids: readonly number[]): string =>
     [...ids]
-      .map((id) => nameOf(w.directory, id))
+      .map((id) => memberDisplayName(w.directory, id))
       .sort()
       .join(' ')
   lines.push(`  voters ${list(w.confState.voters)}; learners ${list(w.confState.learners) || '-'}`)
@@ -168,7 +173,7 @@ const describeStep = (w: ClusterModel, step: MembershipStep | null): string => {
 
 const formatMemberNumbers = ({ directory: { members } }: ClusterModel): string =>
   [...memberNumbersOf(members)]
-    .map(([id, number]) => `${nameOf({ members, removed: [] }, id)}=${number}`)
+    .map(([id, number]) => `${memberDisplayName({ members, removed: [] }, id)}=${number}`)
     .join(' ')
 
 const requestOf = (c: Case): MembershipRequest => {
@@ -189,7 +194,7 @@ const requestOf = (c: Case): MembershipRequest => {
 
 const TESTDATA_URL = new URL('testdata/', import.meta.url)
 for (const file of readdirSync(TESTDATA_URL))
-  test(`membership cases in ${file}`, async () => {
+  test(`membership decisions match the cases in testdata/${file}`, async () => {
     let world: ClusterModel | null = null
     await runCases(new URL(file, TESTDATA_URL), (c) => {
       if (c.command === 'cluster') {
@@ -204,7 +209,7 @@ for (const file of readdirSync(TESTDATA_URL))
         return 'ok'
       }
       if (c.command !== 'is')
-        return describeStep(
+        return applyAndDescribeStep(
           world,
           c.command === 'reconcile'
             ? planMembershipChange(viewOf(world))
@@ -216,44 +221,44 @@ for (const file of readdirSync(TESTDATA_URL))
       const silent = c.options.get('silent') ?? '100'
       world.memberStates.set(id, {
         id,
-        lag: lag === 'unknown' ? null : Number(lag),
-        silentMs: silent === 'never' ? null : Number(silent),
+        lagEntries: lag === 'unknown' ? null : Number(lag),
+        msSinceContact: silent === 'never' ? null : Number(silent),
       })
       return 'ok'
     })
   })
 
-type RandomAction = readonly [what: number, a: number, b: number, lag: number, silentMs: number]
+type RandomAction = readonly [what: number, a: number, b: number, lagEntries: number, msSinceContact: number]
 
 /**
  * Runs random requests and failures against a cluster with up to nine member names, calling `check` after
  * each.
  */
-const playActions = (
+const runRandomActions = (
   acts: readonly RandomAction[],
   check: (w: ClusterModel, before: ClusterModel, step: MembershipStep | null) => void,
 ): void => {
   const w: ClusterModel = {
-    self: 1,
+    selfId: 1,
     isLeader: true,
     leader: 1,
     confState: { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
     directory: { ...EMPTY_DIRECTORY, members: [{ id: 1, name: 'r1', address: 'a:1' }] },
     memberStates: new Map(),
-    max: 5,
+    maxVoters: 5,
     autoPromote: true,
-    index: 1,
+    lastConfChangeIndex: 1,
     desiredNumbers: new Map(),
   }
   let ids = 1
-  for (const [what, a, b, lag, silentMs] of acts) {
+  for (const [what, a, b, lagEntries, msSinceContact] of acts) {
     const members = w.directory.members
     const pick = (n: number): string => String(members[n % members.length]!.id)
     const before = { ...w }
     let step: MembershipStep | null = null
-    if (what === 0) w.memberStates.set(Number(pick(a)), { id: Number(pick(a)), lag, silentMs })
+    if (what === 0) w.memberStates.set(Number(pick(a)), { id: Number(pick(a)), lagEntries, msSinceContact })
     else if (what === 1) {
-      w.memberStates.set(++ids, { id: ids, lag, silentMs })
+      w.memberStates.set(++ids, { id: ids, lagEntries, msSinceContact })
       step = decideRequest(viewOf(w), {
         kind: 'add',
         id: ids,
@@ -265,11 +270,11 @@ const playActions = (
     else if (what === 4) step = decideRequest(viewOf(w), { kind: 'remove', target: pick(a) })
     else if (what === 5) step = decideRequest(viewOf(w), { kind: 'transfer', to: pick(a) })
     else step = planMembershipChange(viewOf(w))
-    if (step?.kind === 'transfer') w.self = w.leader = step.to
+    if (step?.kind === 'transfer') w.selfId = w.leader = step.to
     if (step?.kind === 'change') applyConfChange(w, step.change)
     check(w, before, step)
     // A leader that is no longer a voter is replaced by one that is.
-    if (!w.confState.voters.includes(w.self)) w.self = w.leader = w.confState.voters[0]!
+    if (!w.confState.voters.includes(w.selfId)) w.selfId = w.leader = w.confState.voters[0]!
   }
 }
 
@@ -285,18 +290,18 @@ test('every membership change keeps an odd number of voters and a live quorum, r
   fc.assert(
     fc.property(fc.array(act, { minLength: 30, maxLength: 60 }), (acts) => {
       const used = new Set<number>([1])
-      playActions(acts, (w, before, step) => {
+      runRandomActions(acts, (w, before, step) => {
         if (step?.kind !== 'change') return
         changes++
         const { voters } = w.confState
         const v = viewOf({ ...before, directory: w.directory })
         assert.equal(voters.length % 2, 1)
         assert.ok(voters.length <= 7)
-        const live = voters.filter((id) => id === before.self || (v.msSinceContact.get(id) ?? 1e9) <= 2000)
+        const live = voters.filter((id) => id === before.selfId || (v.msSinceContact.get(id) ?? 1e9) <= 2000)
         assert.ok(live.length >= majoritySize(voters.length))
         for (const id of memberIdsOf(w.confState))
           if (!memberIdsOf(before.confState).includes(id)) {
-            assert.ok(!used.has(id), `${id} again`)
+            assert.ok(!used.has(id), `member ID ${id} was reused`)
             assert.ok(w.confState.learners.includes(id), 'a new member starts as a learner')
             used.add(id)
           }
@@ -322,7 +327,7 @@ test('automatic membership changes end after a finite number of steps', () => {
     fc.property(fc.array(act, { maxLength: 30 }), (acts) => {
       const idleSteps = Array.from({ length: 12 }, (): RandomAction => [6, 0, 0, 0, 100])
       let last: MembershipStep | null = null
-      playActions([...acts, ...idleSteps], (_w, _b, step) => {
+      runRandomActions([...acts, ...idleSteps], (_w, _b, step) => {
         last = step
       })
       assert.notEqual((last as MembershipStep | null)?.kind, 'change')

@@ -5,16 +5,15 @@
 // Every new member starts as a learner. The number of voters stays odd: members are promoted, demoted or
 // swapped in pairs, in one joint consensus change. Three voters thus become five without ever being four.
 
-import { MAX_MEMBERS, type Member, nameOf, parseMemberAddress } from '../directory/directory.ts'
+import { MAX_MEMBERS, type Member, memberDisplayName, parseMemberAddress } from '../directory/directory.ts'
 import { MAX_VOTERS } from '../directory/voters.ts'
 import { numberForNewMember } from './renumber.ts'
 import {
   addressChangeStep,
+  buildConfChange,
   type ClusterView,
-  checkQuorum,
-  confChangeTo,
   describeLag,
-  describeSilence,
+  describeLastContact,
   doneStep,
   evenVotersMessage,
   formatMemberNames,
@@ -25,12 +24,13 @@ import {
   isVoter,
   type MembershipStep,
   memberOf,
+  missingQuorumMessage,
+  permanentRejectStep,
   pickBestLeader,
   promotableLearners,
-  rejectPermanently,
   rejectStep,
   resolveMemberId,
-  sortByName,
+  sortIdsByMemberName,
   waitStep,
 } from './view.ts'
 
@@ -59,7 +59,7 @@ export const decideRequest = (v: ClusterView, request: MembershipRequest): Membe
   if (!v.isLeader) return rejectStep(notLeaderMessageOf(v))
   if (isJoint(v.confState))
     return waitStep('a joint membership change is already in progress: retry in a moment')
-  const quorumError = checkQuorum(v, v.confState.voters)
+  const quorumError = missingQuorumMessage(v, v.confState.voters)
   if (quorumError !== null) return rejectStep(`cannot change membership without a quorum: ${quorumError}`)
   if (request.kind === 'add') return decideAdd(v, request)
   if (request.kind === 'transfer') return decideTransfer(v, request.to)
@@ -79,7 +79,10 @@ export const decideRequest = (v: ClusterView, request: MembershipRequest): Membe
 }
 
 export const notLeaderMessageOf = (v: ClusterView): string =>
-  notLeaderMessage(v.leader === 0 ? '' : nameOf(v.directory, v.leader), v.controlAddressOf?.(v.leader) ?? '')
+  notLeaderMessage(
+    v.leaderId === 0 ? '' : memberDisplayName(v.directory, v.leaderId),
+    v.controlAddressOf?.(v.leaderId) ?? '',
+  )
 
 /**
  * Returns the message that redirects a client to the leader. `leader` is its name, or '' if there is none.
@@ -94,21 +97,21 @@ const MEMBER_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 
 const decideAdd = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): MembershipStep => {
   if (!MEMBER_NAME_PATTERN.test(r.name))
-    return rejectPermanently(
+    return permanentRejectStep(
       `invalid member name "${r.name}": use at most 63 letters, digits, dots, dashes and underscores`,
     )
   if (parseMemberAddress(r.address) === null)
-    return rejectPermanently(
+    return permanentRejectStep(
       `invalid member address "${r.address}": use the host:port at which other replicas can reach the replica port`,
     )
   const removed = v.directory.removed.find((m) => m.id === r.id)
   if (removed !== undefined)
-    return rejectPermanently(
+    return permanentRejectStep(
       `member ${r.id} ("${removed.name}") was removed by log entry ${removed.index}, and member IDs are never reused: ` +
         'delete the data directory of that replica and start it with --join to add it as a new member',
     )
   const numberField = numberForNewMember(v, r.name, r.number ?? 0)
-  if (typeof numberField === 'string') return rejectPermanently(numberField)
+  if (typeof numberField === 'string') return permanentRejectStep(numberField)
   const member: Member = {
     id: r.id,
     name: r.name,
@@ -117,7 +120,7 @@ const decideAdd = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }
     ...numberField,
   }
   const known = v.directory.members.find((m) => m.id === r.id)
-  if (known !== undefined) return decideRejoin(v, known, member)
+  if (known !== undefined) return decideRepeatedJoin(v, known, member)
   const other = v.directory.members.find(
     (m) => m.name !== r.name && m.address === r.address && isAlive(v, m.id),
   )
@@ -125,20 +128,20 @@ const decideAdd = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }
     return rejectStep(
       `${r.address} is already used by the running member ${other.name}: give ${r.name} a different address`,
     )
-  return addNewMember(v, member)
+  return decideNewMember(v, member)
 }
 
 /** Handles a repeated join request, which updates the member's address if it has changed. */
-const decideRejoin = (v: ClusterView, known: Member, requested: Member): MembershipStep => {
+const decideRepeatedJoin = (v: ClusterView, known: Member, requested: Member): MembershipStep => {
   if (known.name !== requested.name)
-    return rejectPermanently(
+    return permanentRejectStep(
       `member ${requested.id} is named "${known.name}", not "${requested.name}": start it with --name ${known.name}`,
     )
   if (known.address === requested.address) return doneStep(`${known.name} is already a member`)
   return addressChangeStep(v, known, requested.address)
 }
 
-const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
+const decideNewMember = (v: ClusterView, member: Member): MembershipStep => {
   const { voters, learners } = v.confState
   const same = v.directory.members.filter((m) => m.name === member.name)
   const liveMember = same.find((m) => isAlive(v, m.id))
@@ -160,8 +163,8 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
     lost === undefined
       ? `${member.name} joins as a learner`
       : `${member.name} joins as a learner to replace the lost voter with the same name (member ${lost.id}, ` +
-        `${describeSilence(v, lost.id)}); a joint change will swap the two once the learner has caught up`
-  return { kind: 'change', change: confChangeTo(v, voters, [...kept, member.id], [member]), message }
+        `${describeLastContact(v, lost.id)}); a joint change will swap the two once the learner has caught up`
+  return { kind: 'change', change: buildConfChange(v, voters, [...kept, member.id], [member]), message }
 }
 
 const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
@@ -182,11 +185,11 @@ const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep =
     return rejectStep(
       `${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`,
     )
-  if (voters.length % 2 === 0) return rejectStep(evenPromotionMessage(v, voters, wanted))
+  if (voters.length % 2 === 0) return rejectStep(evenVotersAfterPromotionMessage(v, voters, wanted))
   return confChangeStep(
     v,
     voters,
-    clearLearnerFlags(v, wanted),
+    recordsWithoutLearnerFlag(v, wanted),
     replaced,
     `promoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'voter', 'voters')}`,
   )
@@ -195,7 +198,7 @@ const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep =
 const lostVotersWithSameName = (v: ClusterView, id: number): number[] =>
   v.confState.voters.filter((o) => memberOf(v, o).name === memberOf(v, id).name && !isAlive(v, o))
 
-const evenPromotionMessage = (
+const evenVotersAfterPromotionMessage = (
   v: ClusterView,
   voters: readonly number[],
   wanted: readonly number[],
@@ -220,9 +223,9 @@ const decideDemote = (v: ClusterView, ids: readonly number[]): MembershipStep =>
   if (voters.length % 2 === 0)
     return rejectStep(
       `${evenVotersMessage(voters.length)}: ` +
-        `demote a second voter at the same time (one of ${formatMemberNames(v, sortByName(v, voters))})`,
+        `demote a second voter at the same time (one of ${formatMemberNames(v, sortIdsByMemberName(v, voters))})`,
     )
-  if (wanted.includes(v.self)) return transferAway(v, voters, 'demoted')
+  if (wanted.includes(v.selfId)) return decideTransferToBestVoter(v, voters, 'demoted')
   const records = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
   return confChangeStep(
     v,
@@ -234,7 +237,7 @@ const decideDemote = (v: ClusterView, ids: readonly number[]): MembershipStep =>
 }
 
 const decideRemove = (v: ClusterView, id: number): MembershipStep => {
-  const name = nameOf(v.directory, id)
+  const name = memberDisplayName(v.directory, id)
   const { voters } = v.confState
   if (v.directory.members.length === 1)
     return rejectStep(
@@ -242,23 +245,23 @@ const decideRemove = (v: ClusterView, id: number): MembershipStep => {
     )
   if (isLearner(v, id)) return confChangeStep(v, voters, [], [id], `${name} is removed`)
   const left = voters.filter((o) => o !== id)
-  if (left.length === 0) return replaceLastVoter(v, id)
-  if (id === v.self) return transferAway(v, left, 'removed')
+  if (left.length === 0) return decideLastVoterRemoval(v, id)
+  if (id === v.selfId) return decideTransferToBestVoter(v, left, 'removed')
   if (left.length % 2 === 1) return confChangeStep(v, left, [], [id], `${name} is removed`)
   const successor = promotableLearners(v)[0]
   if (successor !== undefined)
     return confChangeStep(
       v,
       [...left, successor],
-      clearLearnerFlags(v, [successor]),
+      recordsWithoutLearnerFlag(v, [successor]),
       [id],
-      `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
+      `${name} is removed, and ${memberDisplayName(v.directory, successor)} replaces it as a voter`,
     )
   // No learner can replace the removed voter. To keep the number of voters odd, demote another, preferably a
   // dead one.
-  const candidates = sortByName(
+  const candidates = sortIdsByMemberName(
     v,
-    left.filter((o) => o !== v.self),
+    left.filter((o) => o !== v.selfId),
   ).sort((a, b) => Number(isAlive(v, a)) - Number(isAlive(v, b)))
   const spare = candidates.filter((o) => isAlive(v, o) === isAlive(v, candidates[0]!)).at(-1)!
   const rest = left.filter((o) => o !== spare)
@@ -267,15 +270,15 @@ const decideRemove = (v: ClusterView, id: number): MembershipStep => {
     rest,
     [],
     [id],
-    `${name} is removed, and ${nameOf(v.directory, spare)} is demoted to learner: ${evenVotersMessage(left.length)}. ` +
+    `${name} is removed, and ${memberDisplayName(v.directory, spare)} is demoted to learner: ${evenVotersMessage(left.length)}. ` +
       'It is promoted again as soon as a second learner is available',
   )
 }
 
 /** Removes the only voter. A learner must be promoted in the same change, or no member could lead. */
-const replaceLastVoter = (v: ClusterView, id: number): MembershipStep => {
+const decideLastVoterRemoval = (v: ClusterView, id: number): MembershipStep => {
   const successor = promotableLearners(v)[0]
-  const name = nameOf(v.directory, id)
+  const name = memberDisplayName(v.directory, id)
   if (successor === undefined)
     return rejectStep(
       `cannot remove ${name}: it is the only voter, and no learner has caught up to replace it. ` +
@@ -284,47 +287,59 @@ const replaceLastVoter = (v: ClusterView, id: number): MembershipStep => {
   return confChangeStep(
     v,
     [successor],
-    clearLearnerFlags(v, [successor]),
+    recordsWithoutLearnerFlag(v, [successor]),
     [id],
-    `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
+    `${name} is removed, and ${memberDisplayName(v.directory, successor)} replaces it as a voter`,
   )
 }
 
 const decideTransfer = (v: ClusterView, to: string): MembershipStep => {
-  if (to === '') return transferAway(v, v.confState.voters, '')
+  if (to === '') return decideTransferToBestVoter(v, v.confState.voters, '')
   const id = resolveMemberId(v, to)
   if (typeof id === 'string') return rejectStep(id)
-  if (id === v.self) return doneStep(`${nameOf(v.directory, id)} is already the leader`)
+  if (id === v.selfId) return doneStep(`${memberDisplayName(v.directory, id)} is already the leader`)
   if (!isVoter(v, id))
     return rejectStep(
-      `${nameOf(v.directory, id)} is a learner and cannot become the leader: promote it first (skep ctl promote)`,
+      `${memberDisplayName(v.directory, id)} is a learner and cannot become the leader: promote it first (skep ctl promote)`,
     )
   if (!isCaughtUp(v, id)) return rejectStep(`${describeLag(v, id)}: it cannot become the leader now`)
-  return { kind: 'transfer', to: id, message: `transferring leadership to ${nameOf(v.directory, id)}` }
+  return {
+    kind: 'transfer',
+    to: id,
+    message: `transferring leadership to ${memberDisplayName(v.directory, id)}`,
+  }
 }
 
 /**
  * Returns a leadership transfer to the best voter in `among`. The last argument names what happens to this
  * replica afterwards, for the message.
  */
-const transferAway = (v: ClusterView, among: readonly number[], nextAction: string): MembershipStep => {
+const decideTransferToBestVoter = (
+  v: ClusterView,
+  among: readonly number[],
+  nextAction: string,
+): MembershipStep => {
   const to = pickBestLeader(v, among)
   if (v.confState.voters.length === 1)
     return rejectStep(
-      `${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`,
+      `${memberDisplayName(v.directory, v.selfId)} is the only voter, so no other member can become the leader`,
     )
   if (to === null)
     return rejectStep(
-      `${nameOf(v.directory, v.self)} is the leader, and no other voter is reachable and up to date: ` +
-        sortByName(
+      `${memberDisplayName(v.directory, v.selfId)} is the leader, and no other voter is reachable and up to date: ` +
+        sortIdsByMemberName(
           v,
-          among.filter((id) => id !== v.self),
+          among.filter((id) => id !== v.selfId),
         )
           .map((id) => describeLag(v, id))
           .join(', '),
     )
-  const then = nextAction === '' ? '' : ` before ${nameOf(v.directory, v.self)} is ${nextAction}`
-  return { kind: 'transfer', to, message: `transferring leadership to ${nameOf(v.directory, to)}${then}` }
+  const then = nextAction === '' ? '' : ` before ${memberDisplayName(v.directory, v.selfId)} is ${nextAction}`
+  return {
+    kind: 'transfer',
+    to,
+    message: `transferring leadership to ${memberDisplayName(v.directory, to)}${then}`,
+  }
 }
 
 /**
@@ -338,17 +353,17 @@ const confChangeStep = (
   removedMembers: readonly number[],
   message: string,
 ): MembershipStep => {
-  const quorumError = checkQuorum(v, voters)
+  const quorumError = missingQuorumMessage(v, voters)
   if (quorumError !== null) return rejectStep(quorumError)
   const { confState } = v
   const learners = [...confState.voters, ...confState.learners].filter(
     (id) => !voters.includes(id) && !removedMembers.includes(id),
   )
-  return { kind: 'change', change: confChangeTo(v, voters, learners, records), message }
+  return { kind: 'change', change: buildConfChange(v, voters, learners, records), message }
 }
 
 /** Returns the records of members to be promoted, with their permanent-learner flag cleared. */
-const clearLearnerFlags = (v: ClusterView, ids: readonly number[]): Member[] =>
+const recordsWithoutLearnerFlag = (v: ClusterView, ids: readonly number[]): Member[] =>
   ids
     .map((id) => memberOf(v, id))
     .filter((m) => m.learner === true)

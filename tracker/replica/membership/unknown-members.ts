@@ -3,7 +3,7 @@
 // their advertised addresses. Raft tolerates messages from unknown members. Only a few are kept, because the
 // log or a snapshot soon supplies the real directory.
 
-import { type Directory, parseMemberAddress, peersOf } from '../directory/directory.ts'
+import { type Directory, otherMembersToDial, parseMemberAddress } from '../directory/directory.ts'
 import type { Hello } from '../transport/frames/frame-body.ts'
 import type { Peer } from '../transport/frames/types.ts'
 
@@ -11,12 +11,12 @@ import type { Peer } from '../transport/frames/types.ts'
  * Maximum number of tracked members that have connected but are not in the directory yet. The oldest is
  * evicted first.
  */
-export const MAX_UNKNOWN_MEMBERS = 8
+export const MAX_MEMBERS_NOT_IN_DIRECTORY = 8
 
-export class UnknownMembers {
+export class MembersNotInDirectory {
   private readonly peersById = new Map<number, Peer>()
 
-  /** Records an admitted connection. Returns true if the result of `peers` has changed. */
+  /** Records an admitted connection. Returns true if the list of peers to dial has changed. */
   recordConnection(directory: Directory, hello: Pick<Hello, 'from' | 'name' | 'address'>): boolean {
     const { from: id, name } = hello
     if (directory.members.some((m) => m.id === id)) return false
@@ -27,13 +27,13 @@ export class UnknownMembers {
     this.peersById.delete(id)
     this.peersById.set(id, { id, name, address })
     for (const first of this.peersById.keys())
-      if (this.peersById.size > MAX_UNKNOWN_MEMBERS) this.peersById.delete(first)
+      if (this.peersById.size > MAX_MEMBERS_NOT_IN_DIRECTORY) this.peersById.delete(first)
     return true
   }
 
   /** Returns the peers to dial: the directory's members and the unknown ones. */
-  peers(directory: Directory, self: number): Peer[] {
+  peersToDial(directory: Directory, self: number): Peer[] {
     for (const { id } of [...directory.members, ...directory.removed]) this.peersById.delete(id)
-    return [...peersOf(directory, self), ...this.peersById.values()]
+    return [...otherMembersToDial(directory, self), ...this.peersById.values()]
   }
 }

@@ -2,18 +2,24 @@
 // and quorum. requests.ts and plan.ts make the decisions.
 
 import type { ConfChange, ConfChangeStep, ConfState, Progress } from '@skep/raft'
-import { type Directory, encodeContext, type Member, nameOf } from '../directory/directory.ts'
+import {
+  type Directory,
+  encodeConfChangeContext,
+  type Member,
+  memberDisplayName,
+} from '../directory/directory.ts'
 import { memberNumbersOf } from '../directory/numbers.ts'
 import type { Member as Served } from '../member.ts'
 
 /**
- * The leader's view of the cluster. On other members, only `self`, `leader` and `directory` are meaningful.
+ * The leader's view of the cluster. On other members, only `selfId`, `leaderId` and `directory` are
+ * meaningful.
  */
 export type ClusterView = {
-  readonly self: number
+  readonly selfId: number
   readonly isLeader: boolean
   /** The leader's ID, or 0 if it is unknown. */
-  readonly leader: number
+  readonly leaderId: number
   readonly confState: ConfState
   readonly directory: Directory
   readonly lastIndex: number
@@ -25,14 +31,14 @@ export type ClusterView = {
    * A member that is silent for longer is considered dead. Equals the keepalive interval times
    * `maxMissedKeepalives`.
    */
-  readonly deadAfterMs: number
+  readonly deadAfterSilenceMs: number
   /**
    * Learners are promoted automatically up to this many voters. Explicit promotions are subject only to
    * MAX_VOTERS.
    */
   readonly maxVoters: number
   /** If false, members are promoted only on request, for example by the operator. */
-  readonly autoPromote: boolean
+  readonly autoPromoteLearners: boolean
   /** Members that advertise an address other than the one in the directory. */
   readonly changedMemberAddresses?: readonly { readonly id: number; readonly address: string }[]
   /** Requested member numbers (`--id`) by ID. Absent if the cluster version does not support numbers. */
@@ -48,19 +54,19 @@ export const viewFromMember = (
   nowMs: number,
 ): Pick<
   ClusterView,
-  'isLeader' | 'leader' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'msSinceContact'
+  'isLeader' | 'leaderId' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'msSinceContact'
 > => {
   const msSinceContact = new Map<number, number>()
   for (const { id } of directory.members) {
     const peerState = peers.contactOf(id)
-    if (peerState !== null) msSinceContact.set(id, nowMs - peerState.lastContactMs)
+    if (peerState !== null) msSinceContact.set(id, nowMs - peerState.lastContactAtMs)
   }
   return {
     directory,
     msSinceContact,
     isLeader: replica.isLeader,
     confState: replica.confState,
-    leader: replica.status.leader,
+    leaderId: replica.status.leader,
     lastIndex: replica.status.lastIndex,
     progress: replica.progress(),
   }
@@ -86,7 +92,7 @@ export type MembershipStep =
   | { readonly kind: 'refused'; readonly message: string; readonly final?: boolean }
 
 export const rejectStep = (message: string): MembershipStep => ({ kind: 'refused', message })
-export const rejectPermanently = (message: string): MembershipStep => ({
+export const permanentRejectStep = (message: string): MembershipStep => ({
   kind: 'refused',
   message,
   final: true,
@@ -100,7 +106,7 @@ export const doneStep = (message: string): MembershipStep => ({ kind: 'done', me
  */
 export const addressChangeStep = (v: ClusterView, known: Member, address: string): MembershipStep => {
   const type = isVoter(v, known.id) ? 'add-voter' : 'add-learner'
-  const context = encodeContext([{ ...known, address }])
+  const context = encodeConfChangeContext([{ ...known, address }])
   return {
     kind: 'change',
     change: { steps: [{ type, id: known.id }], transition: 'auto', context },
@@ -113,28 +119,29 @@ export const isJoint = (c: ConfState): boolean => c.votersOutgoing.length > 0
 export const isVoter = (v: ClusterView, id: number): boolean => v.confState.voters.includes(id)
 export const isLearner = (v: ClusterView, id: number): boolean => v.confState.learners.includes(id)
 
-/** Returns true if the member is this one or was heard within `deadAfterMs`. */
+/** Returns true if the member is this one or was heard within `deadAfterSilenceMs`. */
 export const isAlive = (v: ClusterView, id: number): boolean =>
-  id === v.self || (v.msSinceContact.get(id) ?? Number.POSITIVE_INFINITY) <= v.deadAfterMs
+  id === v.selfId || (v.msSinceContact.get(id) ?? Number.POSITIVE_INFINITY) <= v.deadAfterSilenceMs
 
 /** Returns the number of entries that a member lacks, or null if that is not known yet. */
-const lagOf = (v: ClusterView, id: number): number | null => {
-  if (id === v.self) return 0
+const replicationLagEntries = (v: ClusterView, id: number): number | null => {
+  if (id === v.selfId) return 0
   const p = v.progress.find((x) => x.id === id)
   return p === undefined || p.match === 0 ? null : Math.max(0, v.lastIndex - p.match)
 }
 
 export const isCaughtUp = (v: ClusterView, id: number): boolean =>
-  isAlive(v, id) && (lagOf(v, id) ?? Number.POSITIVE_INFINITY) <= MAX_CAUGHT_UP_LAG_ENTRIES
+  isAlive(v, id) && (replicationLagEntries(v, id) ?? Number.POSITIVE_INFINITY) <= MAX_CAUGHT_UP_LAG_ENTRIES
 
 /** Describes a member's replication state for a message. */
 export const describeLag = (v: ClusterView, id: number): string => {
-  if (!isAlive(v, id)) return `${nameOf(v.directory, id)} is not responding (${describeSilence(v, id)})`
-  const lag = lagOf(v, id)
-  return `${nameOf(v.directory, id)} ${lag === null ? 'is still receiving the initial state' : `is ${lag} ${lag === 1 ? 'entry' : 'entries'} behind`}`
+  if (!isAlive(v, id))
+    return `${memberDisplayName(v.directory, id)} is not responding (${describeLastContact(v, id)})`
+  const lag = replicationLagEntries(v, id)
+  return `${memberDisplayName(v.directory, id)} ${lag === null ? 'is still receiving the initial state' : `is ${lag} ${lag === 1 ? 'entry' : 'entries'} behind`}`
 }
 
-export const describeSilence = (v: ClusterView, id: number): string => {
+export const describeLastContact = (v: ClusterView, id: number): string => {
   const ms = v.msSinceContact.get(id)
   return ms === undefined ? 'no contact since this leader was elected' : `silent for ${formatSeconds(ms)}`
 }
@@ -143,11 +150,11 @@ const formatSeconds = (ms: number): string =>
   ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 1000)} s`
 
 export const formatMemberNames = (v: ClusterView, ids: readonly number[]): string =>
-  ids.map((id) => nameOf(v.directory, id)).join(', ')
+  ids.map((id) => memberDisplayName(v.directory, id)).join(', ')
 
-export const sortByName = (v: ClusterView, ids: readonly number[]): number[] =>
+export const sortIdsByMemberName = (v: ClusterView, ids: readonly number[]): number[] =>
   [...ids].sort((a, b) => {
-    const [x, y] = [nameOf(v.directory, a), nameOf(v.directory, b)]
+    const [x, y] = [memberDisplayName(v.directory, a), memberDisplayName(v.directory, b)]
     return x < y ? -1 : x > y ? 1 : a - b
   })
 
@@ -171,7 +178,7 @@ export const resolveMemberId = (v: ClusterView, text: string): number | string =
   if (removedMember !== undefined) return `${text} was already removed`
   return `there is no member ${text}; members are ${formatMemberNames(
     v,
-    sortByName(
+    sortIdsByMemberName(
       v,
       v.directory.members.map((m) => m.id),
     ),
@@ -185,14 +192,14 @@ export const evenVotersMessage = (voters: number): string =>
   `${voters} voters tolerate no more failures than ${voters - 1}, so the number of voters must be odd`
 
 /** Returns an error message if these voters have no live quorum, otherwise null. */
-export const checkQuorum = (v: ClusterView, voters: readonly number[]): string | null => {
+export const missingQuorumMessage = (v: ClusterView, voters: readonly number[]): string | null => {
   const dead = voters.filter((id) => !isAlive(v, id))
   const live = voters.length - dead.length
   const need = majoritySize(voters.length)
   if (live >= need) return null
   return (
     `only ${live} of ${voters.length} voters would be reachable, but a quorum needs ${need}: ` +
-    `restart ${formatMemberNames(v, sortByName(v, dead))} first, or start a new replica with the same name`
+    `restart ${formatMemberNames(v, sortIdsByMemberName(v, dead))} first, or start a new replica with the same name`
   )
 }
 
@@ -201,7 +208,7 @@ export const checkQuorum = (v: ClusterView, voters: readonly number[]): string |
  * explicitly, by a leader that remains a voter (see plan.ts). An outgoing leader could crash as the only
  * member that knows it has ended, holding entries that block the election of the remaining voters.
  */
-export const confChangeTo = (
+export const buildConfChange = (
   v: ClusterView,
   voters: readonly number[],
   learners: readonly number[],
@@ -212,7 +219,7 @@ export const confChangeTo = (
   for (const id of learners) if (!isLearner(v, id)) steps.push({ type: 'add-learner', id })
   for (const id of [...v.confState.voters, ...v.confState.learners])
     if (!voters.includes(id) && !learners.includes(id)) steps.push({ type: 'remove', id })
-  const context = records.length === 0 ? new Uint8Array() : encodeContext(records)
+  const context = records.length === 0 ? new Uint8Array() : encodeConfChangeContext(records)
   return { steps, transition: steps.length > 1 ? 'joint-explicit' : 'auto', context }
 }
 
@@ -221,11 +228,12 @@ export const confChangeTo = (
  * there is none.
  */
 export const pickBestLeader = (v: ClusterView, among: readonly number[]): number | null =>
-  among.filter((id) => id !== v.self && isVoter(v, id) && isCaughtUp(v, id)).sort((a, b) => b - a)[0] ?? null
+  among.filter((id) => id !== v.selfId && isVoter(v, id) && isCaughtUp(v, id)).sort((a, b) => b - a)[0] ??
+  null
 
 /** Returns the learners that are eligible for automatic promotion, sorted by name. */
 export const promotableLearners = (v: ClusterView): number[] =>
-  sortByName(
+  sortIdsByMemberName(
     v,
     v.confState.learners.filter((id) => {
       const m = memberOf(v, id)

@@ -22,20 +22,20 @@ import type {
   Status,
 } from '@skep/raft'
 import { ENTRY_NORMAL } from '@skep/raft'
-import { type Outcome, Proposals } from '../batches/proposals.ts'
+import { PendingProposals, type ProposalOutcome } from '../batches/proposals.ts'
 import type { EntrySource } from '../batches/source.ts'
 import { newestEntries } from '../log/initialize.ts'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
 import type { Transport } from '../transport/frames/types.ts'
-import { restoreSnapshot, Snapshots } from './snapshots.ts'
+import { restoreSnapshot, Snapshotter } from './snapshots.ts'
 import type { StateMachine } from './state-machine.ts'
 
 /** Result of `runOnce`: there was nothing to do. */
-export const IDLE = 0
+export const ITERATION_IDLE = 0
 /** Result of `runOnce`: work was done, so call it again. */
-export const DONE = 1
-/** Result of `runOnce`: a write is in progress. Await `writing`, then call `finish`. */
-export const WRITING = 2
+export const ITERATION_DID_WORK = 1
+/** Result of `runOnce`: a write is in progress. Await `pendingLogWrite`, then call `finishAfterLogWrite`. */
+export const ITERATION_AWAITS_WRITE = 2
 
 export type ReplicaOptions = {
   readonly core: Core
@@ -43,7 +43,7 @@ export type ReplicaOptions = {
   readonly id: number
   readonly log: LogStore
   readonly machine: StateMachine
-  readonly source: EntrySource
+  readonly entrySource: EntrySource
   readonly transport: Transport
   /** Duration of a Raft tick, the unit of `electionTicks` and `heartbeatTicks`. */
   readonly tickMs: number
@@ -58,7 +58,7 @@ export type ReplicaOptions = {
  * Size of the core's cache of recent entries. Older ones are read from the log, which keeps its memory
  * bounded.
  */
-const CORE_KEEP_BYTES = 4 * 1024 * 1024
+const CORE_ENTRY_CACHE_BYTES = 4 * 1024 * 1024
 /** Raft flow control: limits on message size, uncommitted data, and unacknowledged appends per member. */
 const RAFT_CORE_LIMITS = {
   maxSizePerMessageBytes: 256 * 1024,
@@ -71,63 +71,63 @@ const MAX_CATCH_UP_TICKS = 3
 
 export class Replica {
   private readonly options: ReplicaOptions
-  private readonly coreHandle: number
-  readonly proposals = new Proposals()
+  private readonly raftNodeHandle: number
+  readonly proposals = new PendingProposals()
   private hardState: HardState
   private messagesAwaitingWrite: { to: number; data: Uint8Array }[] = []
-  private lastTickMs: number
+  private lastTickAtMs: number
   private appliedTerm: number
   private writeInProgress = false
   /** A received snapshot that is on disk and that the next Ready should install. */
   private receivedSnapshot: SnapshotRecord | null = null
-  readonly snapshots: Snapshots
+  readonly snapshots: Snapshotter
   confState: ConfState
   status: Status
-  applied: number
+  appliedIndex: number
   /**
    * True if this replica is the leader and has applied an entry of its own term, so that its state is current
    * and it may propose.
    */
   isLeader = false
   /** The snapshot being installed, or null. The state machine must not be read meanwhile. */
-  installing: SnapshotRecord | null = null
-  /** The write in progress after `runOnce` returned `WRITING`. Rejects with LogWriteFailed. */
-  writing: Promise<void> = Promise.resolve()
-  busyIterations = 0
-  writes = 0
-  appliedEntries = 0
-  droppedProposals = 0
+  snapshotBeingInstalled: SnapshotRecord | null = null
+  /** The log write that the last iteration started. Rejects with LogWriteFailed. */
+  pendingLogWrite: Promise<void> = Promise.resolve()
+  processedReadyCount = 0
+  logWriteCount = 0
+  appliedEntryCount = 0
+  droppedProposalCount = 0
 
   /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
     const { core, log, machine, snapshotLogBytes } = options
     this.options = options
     const { snapshot } = log
-    this.applied = snapshot?.index ?? 0
+    this.appliedIndex = snapshot?.index ?? 0
     this.appliedTerm = snapshot?.term ?? 0
-    this.coreHandle = core.create({
+    this.raftNodeHandle = core.create({
       id: options.id,
       electionTicks: options.electionTicks,
       heartbeatTicks: options.heartbeatTicks,
       ...RAFT_CORE_LIMITS,
       hardState: log.hardState,
-      entries: newestEntries(log, CORE_KEEP_BYTES),
-      applied: this.applied,
-      keepBytes: CORE_KEEP_BYTES,
+      entries: newestEntries(log, CORE_ENTRY_CACHE_BYTES),
+      applied: this.appliedIndex,
+      keepBytes: CORE_ENTRY_CACHE_BYTES,
       readEntries: (from, to, maxBytes) => log.readEntries(from, to, maxBytes),
       snapshot: snapshot && { ...snapshot, data: Buffer.from(JSON.stringify(snapshot)) },
       ...(snapshot && { compacted: { index: log.firstIndex - 1, term: log.term(log.firstIndex - 1)! } }),
     })
-    this.confState = core.confState(this.coreHandle)
+    this.confState = core.confState(this.raftNodeHandle)
     this.hardState = log.hardState ?? { term: 0, vote: 0, commit: 0 }
-    this.status = core.status(this.coreHandle)
-    this.lastTickMs = nowMs
-    this.snapshots = new Snapshots({
+    this.status = core.status(this.raftNodeHandle)
+    this.lastTickAtMs = nowMs
+    this.snapshots = new Snapshotter({
       core,
-      handle: this.coreHandle,
+      raftNodeHandle: this.raftNodeHandle,
       log,
       machine,
-      logBytes: snapshotLogBytes,
+      snapshotAtLogBytes: snapshotLogBytes,
     })
   }
 
@@ -138,7 +138,7 @@ export class Replica {
   }
 
   campaign(): void {
-    this.options.core.campaign(this.coreHandle)
+    this.options.core.campaign(this.raftNodeHandle)
   }
 
   /**
@@ -146,8 +146,8 @@ export class Replica {
    * count against a timer that the message resets.
    */
   step(message: Uint8Array, nowMs: number): Result {
-    this.tick(nowMs)
-    return this.options.core.step(this.coreHandle, message)
+    this.runElapsedTicks(nowMs)
+    return this.options.core.step(this.raftNodeHandle, message)
   }
 
   /** Passes to the Raft core a MsgSnap whose snapshot is on disk as `record`. */
@@ -157,133 +157,136 @@ export class Replica {
   }
 
   /**
-   * Proposes a log entry that is not part of a batch. Resolves when its outcome is known or
-   * `proposals.abandon` is called.
+   * Proposes a log entry that is not part of a batch. Resolves when its outcome is known or all pending
+   * proposals are resolved as unknown.
    */
-  propose(data: Uint8Array): Promise<Outcome> {
-    return this.proposeStandalone(false, () => this.options.core.propose(this.coreHandle, data))
+  propose(data: Uint8Array): Promise<ProposalOutcome> {
+    return this.proposeAndAwaitOutcome(false, () => this.options.core.propose(this.raftNodeHandle, data))
   }
 
-  proposeConfChange(change: ConfChange): Promise<Outcome> {
-    return this.proposeStandalone(true, () => this.options.core.proposeConfChange(this.coreHandle, change))
+  proposeConfChange(change: ConfChange): Promise<ProposalOutcome> {
+    return this.proposeAndAwaitOutcome(true, () =>
+      this.options.core.proposeConfChange(this.raftNodeHandle, change),
+    )
   }
 
-  private proposeStandalone(change: boolean, propose: () => Result): Promise<Outcome> {
+  private proposeAndAwaitOutcome(change: boolean, propose: () => Result): Promise<ProposalOutcome> {
     if (!this.isLeader || !propose().ok) return Promise.resolve('refused')
     return new Promise((done) => this.proposals.recordAccepted(this.status.term, change, done))
   }
 
   progress(): Progress[] {
-    return this.options.core.progress(this.coreHandle)
+    return this.options.core.progress(this.raftNodeHandle)
   }
 
   transferLeadership(to: number): void {
-    this.options.core.transferLeadership(this.coreHandle, to)
+    this.options.core.transferLeadership(this.raftNodeHandle, to)
   }
 
-  reportSnapshot(to: number, ok: boolean): void {
-    this.options.core.reportSnapshot(this.coreHandle, to, ok)
+  reportSnapshotResult(to: number, ok: boolean): void {
+    this.options.core.reportSnapshot(this.raftNodeHandle, to, ok)
   }
 
   /** Returns the time at which `runOnce` next has work, unless input arrives first. */
   nextDueMs(nowMs: number): number {
-    const tick = this.lastTickMs + this.options.tickMs
-    return this.isLeader ? Math.min(tick, this.options.source.nextDueMs(nowMs)) : tick
+    const tick = this.lastTickAtMs + this.options.tickMs
+    return this.isLeader ? Math.min(tick, this.options.entrySource.nextDueMs(nowMs)) : tick
   }
 
   /**
-   * Runs one iteration. IDLE means that there is no work until `nextDueMs`, a message or a new change. Throws
-   * RaftPanic.
+   * Runs one iteration of the Raft loop. ITERATION_IDLE means that there is no work until `nextDueMs`, a
+   * message or a new change. Throws RaftPanic.
    */
-  runOnce(nowMs: number): typeof IDLE | typeof DONE | typeof WRITING {
-    if (this.writeInProgress) throw new Error('a log write is in progress: call `finish` first')
-    this.tick(nowMs)
-    if (this.isLeader && this.options.source.nextDueMs(nowMs) <= nowMs) this.proposeFromSource(nowMs)
-    const ready = this.options.core.ready(this.coreHandle)
-    if (ready === null) return IDLE
-    this.busyIterations++
+  runOnce(nowMs: number): typeof ITERATION_IDLE | typeof ITERATION_DID_WORK | typeof ITERATION_AWAITS_WRITE {
+    if (this.writeInProgress) throw new Error('a log write is in progress: call `finishAfterLogWrite` first')
+    this.runElapsedTicks(nowMs)
+    if (this.isLeader && this.options.entrySource.nextDueMs(nowMs) <= nowMs) this.proposeFromSource(nowMs)
+    const ready = this.options.core.ready(this.raftNodeHandle)
+    if (ready === null) return ITERATION_IDLE
+    this.processedReadyCount++
     for (const m of ready.messages) if (m.early) this.options.transport.send(this.options.group, m.to, m.data)
     if (ready.hardState !== null) this.hardState = ready.hardState
-    this.proposals.assignIndexes(ready.entries)
-    const writes = this.persistReady(ready)
+    this.proposals.assignLogIndexes(ready.entries)
+    const writes = this.startPersistingIfNeeded(ready)
     for (const m of ready.messages)
       if (!m.early)
         this.messagesAwaitingWrite.push({ to: m.to, data: writes ? Uint8Array.from(m.data) : m.data })
-    if (!writes) this.sendAfterWrite()
-    this.apply(ready.committed)
-    if (writes) return WRITING
+    if (!writes) this.sendMessagesAwaitingWrite()
+    this.applyCommittedEntries(ready.committed)
+    if (writes) return ITERATION_AWAITS_WRITE
     this.advance(nowMs)
-    return DONE
+    return ITERATION_DID_WORK
   }
 
   /**
    * Sends the messages that waited for the log write and advances the Raft core. Call it once the write is on
    * disk.
    */
-  finish(nowMs: number): void {
+  finishAfterLogWrite(nowMs: number): void {
     this.writeInProgress = false
-    this.installing = null
-    this.sendAfterWrite()
+    this.snapshotBeingInstalled = null
+    this.sendMessagesAwaitingWrite()
     this.advance(nowMs)
   }
 
-  tick(nowMs: number): void {
+  runElapsedTicks(nowMs: number): void {
     const { tickMs, core } = this.options
-    let ticks = Math.max(0, Math.floor((nowMs - this.lastTickMs) / tickMs))
-    this.lastTickMs += ticks * tickMs
+    let ticks = Math.max(0, Math.floor((nowMs - this.lastTickAtMs) / tickMs))
+    this.lastTickAtMs += ticks * tickMs
     // Drop excess ticks after the thread was blocked, so that the pause does not trigger an election.
-    for (ticks = Math.min(ticks, MAX_CATCH_UP_TICKS); ticks > 0; ticks--) core.tick(this.coreHandle)
+    for (ticks = Math.min(ticks, MAX_CATCH_UP_TICKS); ticks > 0; ticks--) core.tick(this.raftNodeHandle)
   }
 
   private proposeFromSource(nowMs: number): void {
-    const data = this.options.source.next(nowMs)
+    const data = this.options.entrySource.nextEntry(nowMs)
     if (data === null) return
-    const { ok } = this.options.core.propose(this.coreHandle, data)
+    const { ok } = this.options.core.propose(this.raftNodeHandle, data)
     if (ok) this.proposals.recordAccepted(this.status.term, false, null)
-    else this.droppedProposals++
-    this.options.source.onProposed(ok)
+    else this.droppedProposalCount++
+    this.options.entrySource.onProposed(ok)
   }
 
-  private persistReady(ready: Ready): boolean {
+  private startPersistingIfNeeded(ready: Ready): boolean {
     if (!ready.mustSync && ready.entries.length === 0) return false
     const { entries, hardState } = ready
     const old = this.options.log.hardState
     const voted = hardState !== null && (hardState.term !== old?.term || hardState.vote !== old.vote)
-    const snapshot = ready.snapshot === null ? null : this.receivedSnapshotAt(ready.snapshot.index)
-    const sync = !this.options.allowUnsyncedWrites || voted || snapshot !== null
-    this.writing = this.options.log.append({ hardState: this.hardState, entries, snapshot, sync })
-    if (snapshot !== null) this.writing = this.writing.then(() => this.resume())
+    const snapshot = ready.snapshot === null ? null : this.beginInstallingSnapshot(ready.snapshot.index)
+    const mustSync = !this.options.allowUnsyncedWrites || voted || snapshot !== null
+    this.pendingLogWrite = this.options.log.append({ hardState: this.hardState, entries, snapshot, mustSync })
+    if (snapshot !== null)
+      this.pendingLogWrite = this.pendingLogWrite.then(() => this.restoreFromReceivedSnapshot())
     this.writeInProgress = true
-    this.writes++
+    this.logWriteCount++
     return true
   }
 
-  private receivedSnapshotAt(index: number): SnapshotRecord {
+  private beginInstallingSnapshot(index: number): SnapshotRecord {
     const record = this.receivedSnapshot
     this.receivedSnapshot = null
     if (record?.index !== index)
       throw new Error(`Raft requested the snapshot at index ${index}, which was never received`)
-    this.installing = record
+    this.snapshotBeingInstalled = record
     return record
   }
 
   /**
    * Restores the state machine from the snapshot being installed, if any. Runs after the write is on disk,
-   * possibly after log recovery, and before `finish`.
+   * possibly after log recovery, and before `finishAfterLogWrite`.
    */
-  async resume(): Promise<void> {
-    const record = this.installing
+  async restoreFromReceivedSnapshot(): Promise<void> {
+    const record = this.snapshotBeingInstalled
     if (record === null) return
     await restoreSnapshot(this.options.log, this.options.machine)
-    this.applied = record.index
+    this.appliedIndex = record.index
     this.appliedTerm = record.term
     this.confState = record.confState
-    this.proposals.skip(record.index)
-    this.options.source.onConfigurationChange?.(record.confState, null)
-    this.options.machine.applied(record.index)
+    this.proposals.resolveAsUnknownUpTo(record.index)
+    this.options.entrySource.onConfigurationChange?.(record.confState, null)
+    this.options.machine.onEntriesApplied(record.index)
   }
 
-  private apply(committed: readonly Entry[]): void {
+  private applyCommittedEntries(committed: readonly Entry[]): void {
     if (committed.length === 0) return
     // Applying a configuration change calls into the core and invalidates the entries' views, so copy them
     // first.
@@ -291,29 +294,29 @@ export class Replica {
     const entries = allNormal ? committed : committed.map((e) => ({ ...e, data: Uint8Array.from(e.data) }))
     for (const e of entries) {
       if (e.type !== ENTRY_NORMAL) {
-        this.confState = this.options.core.applyConfChange(this.coreHandle, e)
-        this.options.source.onConfigurationChange?.(this.confState, e)
+        this.confState = this.options.core.applyConfChange(this.raftNodeHandle, e)
+        this.options.entrySource.onConfigurationChange?.(this.confState, e)
       } else if (e.data.byteLength > 0) this.options.machine.apply(e.index, e.term, e.data)
-      this.applied = e.index
+      this.appliedIndex = e.index
       this.appliedTerm = e.term
       this.proposals.resolveApplied(e.index, e.term)
     }
-    this.appliedEntries += entries.length
-    this.options.machine.applied(this.applied)
+    this.appliedEntryCount += entries.length
+    this.options.machine.onEntriesApplied(this.appliedIndex)
   }
 
-  private sendAfterWrite(): void {
+  private sendMessagesAwaitingWrite(): void {
     for (const m of this.messagesAwaitingWrite) this.options.transport.send(this.options.group, m.to, m.data)
     this.messagesAwaitingWrite.length = 0
   }
 
   private advance(nowMs: number): void {
-    this.options.core.advance(this.coreHandle)
+    this.options.core.advance(this.raftNodeHandle)
     this.refreshStatus(nowMs)
-    const { snapshots, applied, confState } = this
+    const { snapshots, appliedIndex, confState } = this
     // If a follower needs compacted entries and the snapshot is too old for it, take a new one.
-    if (this.status.snapshotWanted) void snapshots.take(applied, confState).catch(() => {})
-    else snapshots.takeIfDue(nowMs, applied, confState)
+    if (this.status.snapshotWanted) void snapshots.takeSnapshot(appliedIndex, confState).catch(() => {})
+    else snapshots.takeIfDue(nowMs, appliedIndex, confState)
   }
 
   /**
@@ -321,13 +324,13 @@ export class Replica {
    * iteration.
    */
   refreshStatus(nowMs: number): void {
-    const status = this.options.core.status(this.coreHandle)
+    const status = this.options.core.status(this.raftNodeHandle)
     const leads = status.role === 'leader' && this.appliedTerm === status.term
     const changed = leads !== this.isLeader || (leads && status.term !== this.status.term)
     this.status = status
     if (!changed) return
-    if (this.isLeader) this.options.source.onLostLeadership()
+    if (this.isLeader) this.options.entrySource.onLostLeadership()
     this.isLeader = leads
-    if (leads) this.options.source.onBecameLeader(nowMs)
+    if (leads) this.options.entrySource.onBecameLeader(nowMs)
   }
 }

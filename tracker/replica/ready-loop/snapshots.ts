@@ -8,50 +8,55 @@ import type { StateMachine } from './state-machine.ts'
 /**
  * Number of entries kept before the snapshot index, so that a slightly lagging follower needs no snapshot.
  */
-const KEEP_ENTRIES = 256
+const ENTRIES_KEPT_AFTER_COMPACTION = 256
 /**
  * Maximum size of the entries that are kept before the snapshot index, as a fraction of the log's size limit.
  */
-const KEEP_FRACTION = 0.25
+const MAX_KEPT_FRACTION_OF_LOG_LIMIT = 0.25
 /** Delay before retrying a failed snapshot. */
-const RETRY_MS = 10_000
+const SNAPSHOT_RETRY_MS = 10_000
 /**
  * Maximum log size while a snapshot transfer or backup delays compaction, as a multiple of the normal limit.
  */
-const PINNED_LOG_SIZE_FACTOR = 4
+const LOG_LIMIT_FACTOR_WHILE_PINNED = 4
 
-export type SnapshotsOptions = {
+export type SnapshotterOptions = {
   readonly core: Core
-  readonly handle: number
+  readonly raftNodeHandle: number
   readonly log: LogStore
   readonly machine: StateMachine
   /** Log size at which a snapshot is taken. */
-  readonly logBytes: number
+  readonly snapshotAtLogBytes: number
 }
 
-export class Snapshots {
-  private readonly options: SnapshotsOptions
-  private notBeforeMs = Number.NEGATIVE_INFINITY
-  private readonly pins = new Set<{ readonly index: number }>()
+export class Snapshotter {
+  private readonly options: SnapshotterOptions
+  private snapshotRetryAtMs = Number.NEGATIVE_INFINITY
+  private readonly compactionPins = new Set<{ readonly index: number }>()
   /** The snapshot in progress, or null. Resolves on success and on failure. */
-  running: Promise<void> | null = null
-  takenCount = 0
+  snapshotInProgress: Promise<void> | null = null
+  snapshotsTakenCount = 0
   lastError: Error | null = null
 
-  constructor(options: SnapshotsOptions) {
+  constructor(options: SnapshotterOptions) {
     this.options = options
   }
 
   /** Starts a snapshot if the log is too large. Called after entries are applied. */
   takeIfDue(nowMs: number, applied: number, confState: ConfState): void {
     const { log } = this.options
-    if (this.running !== null || log.bytes < this.options.logBytes || nowMs < this.notBeforeMs) return
-    if (this.pins.size > 0 && !this.exceedsLogLimit) return
+    if (
+      this.snapshotInProgress !== null ||
+      log.bytes < this.options.snapshotAtLogBytes ||
+      nowMs < this.snapshotRetryAtMs
+    )
+      return
+    if (this.compactionPins.size > 0 && !this.exceedsHardLogLimit) return
     // The state machine still needs old entries, so compaction would gain nothing.
     if (this.oldestNeededIndex <= applied) return
     if (applied <= (log.snapshot?.index ?? 0)) return
-    void this.take(applied, confState).catch(() => {
-      this.notBeforeMs = nowMs + RETRY_MS
+    void this.takeSnapshot(applied, confState).catch(() => {
+      this.snapshotRetryAtMs = nowMs + SNAPSHOT_RETRY_MS
     })
   }
 
@@ -60,36 +65,36 @@ export class Snapshots {
    * entries after it are kept and log size triggers no new snapshot, so that the receiver can catch up. Pins
    * are ignored once the log grows beyond a hard limit.
    */
-  pin(index: number): () => void {
+  pinAgainstCompaction(index: number): () => void {
     const pin = { index }
-    this.pins.add(pin)
-    return () => void this.pins.delete(pin)
+    this.compactionPins.add(pin)
+    return () => void this.compactionPins.delete(pin)
   }
 
   private get oldestNeededIndex(): number {
     return this.options.machine.oldestNeededIndex ?? Number.POSITIVE_INFINITY
   }
 
-  private get exceedsLogLimit(): boolean {
-    return this.options.log.bytes >= PINNED_LOG_SIZE_FACTOR * this.options.logBytes
+  private get exceedsHardLogLimit(): boolean {
+    return this.options.log.bytes >= LOG_LIMIT_FACTOR_WHILE_PINNED * this.options.snapshotAtLogBytes
   }
 
   /**
    * Takes a snapshot at the applied index. Rejects if it cannot be written, in which case the old one stays
    * valid.
    */
-  take(applied: number, confState: ConfState): Promise<void> {
-    if (this.running !== null) return this.running
+  takeSnapshot(applied: number, confState: ConfState): Promise<void> {
+    if (this.snapshotInProgress !== null) return this.snapshotInProgress
     if (applied <= (this.options.log.snapshot?.index ?? 0)) return Promise.resolve()
     const run = this.writeSnapshot(applied, confState)
-    this.running = run.then(
+    this.snapshotInProgress = run.then(
       () => {
-        this.running = null
+        this.snapshotInProgress = null
         this.lastError = null
-        this.takenCount++
+        this.snapshotsTakenCount++
       },
       (error: Error) => {
-        this.running = null
+        this.snapshotInProgress = null
         this.lastError = error
       },
     )
@@ -97,7 +102,7 @@ export class Snapshots {
   }
 
   private async writeSnapshot(index: number, confState: ConfState): Promise<void> {
-    const { log, machine, core, handle } = this.options
+    const { log, machine, core, raftNodeHandle } = this.options
     const term = log.term(index)
     if (term === null) throw new Error(`the term of applied entry ${index} is not in the log`)
     const state = machine.snapshot()
@@ -114,11 +119,11 @@ export class Snapshots {
     } finally {
       state.release()
     }
-    const created = core.createSnapshot(handle, index, confState, Buffer.from(JSON.stringify(record)))
+    const created = core.createSnapshot(raftNodeHandle, index, confState, Buffer.from(JSON.stringify(record)))
     if (!created.ok && created.code !== 'snapshot-out-of-date') throw new Error(created.message)
-    const pinned = this.exceedsLogLimit ? [] : [...this.pins].map((pin) => pin.index)
+    const pinned = this.exceedsHardLogLimit ? [] : [...this.compactionPins].map((pin) => pin.index)
     const upTo = Math.min(index, this.lastIndexToCompact(index), this.oldestNeededIndex - 1, ...pinned)
-    const compacted = core.compact(handle, upTo)
+    const compacted = core.compact(raftNodeHandle, upTo)
     if (compacted.ok) await log.compactTo(upTo)
   }
 
@@ -126,7 +131,13 @@ export class Snapshots {
     const { log } = this.options
     const entries = Math.max(1, log.lastIndex - log.firstIndex + 1)
     const average = Math.max(1, log.bytes / entries)
-    return index - Math.min(KEEP_ENTRIES, Math.floor((this.options.logBytes * KEEP_FRACTION) / average))
+    return (
+      index -
+      Math.min(
+        ENTRIES_KEPT_AFTER_COMPACTION,
+        Math.floor((this.options.snapshotAtLogBytes * MAX_KEPT_FRACTION_OF_LOG_LIMIT) / average),
+      )
+    )
   }
 }
 

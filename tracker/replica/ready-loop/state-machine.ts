@@ -11,7 +11,7 @@ export interface StateMachine {
    * Called after a group of committed entries is applied. The front ends learn here that their changes were
    * applied.
    */
-  applied(index: number): void
+  onEntriesApplied(index: number): void
   /** Starts a snapshot at the applied index. The machine keeps applying entries while `chunks` is read. */
   snapshot(): MachineSnapshot
   /**
@@ -25,7 +25,7 @@ export interface StateMachine {
 
 export interface MachineSnapshot {
   /** Estimated total size, for progress reporting. */
-  readonly bytes: number
+  readonly estimatedBytes: number
   /** Yields self-validating chunks in order. Each is valid until the next is requested. */
   chunks(): AsyncIterable<Uint8Array>
   /** Abandons the snapshot. Safe to call after it has been read. */

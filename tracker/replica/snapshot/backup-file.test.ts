@@ -9,21 +9,25 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { BatchWriter, type BootstrapRecord, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
-import { rehashSnapshot, reidentifySnapshot, withoutKeys } from '../../swarm/machine/backup-conversion.ts'
+import {
+  chunkWithoutSecrets,
+  rehashSnapshot,
+  snapshotWithNewClusterId,
+} from '../../swarm/machine/backup-conversion.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import {
-  allocate,
-  C_COUNTERS,
-  C_HASH_KEY,
-  C_ID_KEYS,
-  limitsFor,
+  allocateTableBuffers,
+  CTRL_CONNECTION_ID_KEYS_OFFSET,
+  CTRL_COUNTERS_OFFSET,
+  CTRL_HASH_KEY_OFFSET,
   TORRENT_RECORD_WORDS,
+  tableLimitsForMemory,
 } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { directoryOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import { OPTIONS } from '../log/log.case.ts'
+import { DEFAULT_LOG_OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
@@ -32,7 +36,7 @@ import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import {
   BackupDamaged,
   encodeBackup,
-  readFilePieces,
+  readFileAsStream,
   restoreBackup,
   verifyBackupFile,
   writeBackup,
@@ -40,24 +44,24 @@ import {
 
 const SOURCE_CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 const TARGET_CLUSTER_ID = 'fedcba9876543210fedcba9876543210'
-const OLD_KEY = [0x5ec3e7a1, 0x5ec3e7a2] as const
-const NEW_KEY = [0x11111111, 0x22222222] as const
-const LIMITS = limitsFor(16 << 20, false)
-const BOOTSTRAP: BootstrapRecord = {
+const OLD_CONNECTION_ID_KEY = [0x5ec3e7a1, 0x5ec3e7a2] as const
+const NEW_CONNECTION_ID_KEY = [0x11111111, 0x22222222] as const
+const SWARM_TABLE_LIMITS = tableLimitsForMemory(16 << 20, false)
+const BOOTSTRAP_RECORD: BootstrapRecord = {
   clusterId: SOURCE_CLUSTER_ID,
   hashSeed: 12345,
-  idKey: OLD_KEY,
-  limits: LIMITS,
+  idKey: OLD_CONNECTION_ID_KEY,
+  limits: SWARM_TABLE_LIMITS,
   settings: DEFAULT_SETTINGS,
   level: 1,
 }
 const MEMBER_ID = 2 ** 40 + 5
 
-const newMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMachine } => {
-  const store = new Store(allocate(LIMITS, true))
+const newSwarmStateMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMachine } => {
+  const store = new Store(allocateTableBuffers(SWARM_TABLE_LIMITS, true))
   const swarm = new SwarmMachine(
     store,
-    { onPart: () => {}, onBatch: () => {} },
+    { onChangesApplied: () => {}, onBatch: () => {} },
     () => {},
     () => null,
   )
@@ -67,8 +71,8 @@ const newMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMach
 
 /** Creates a log with a snapshot of a table with 300 peers. */
 const createSourceLog = async (): Promise<{ log: LogStore; store: Store }> => {
-  const { store, machine } = newMachine()
-  machine.apply(2, 1, bootstrapEntry(BOOTSTRAP))
+  const { store, machine } = newSwarmStateMachine()
+  machine.apply(2, 1, bootstrapEntry(BOOTSTRAP_RECORD))
   const random = new Random(3)
   const words = new Int32Array(24 * 300)
   for (let i = 0; i < 300; i++) {
@@ -77,10 +81,10 @@ const createSourceLog = async (): Promise<{ log: LogStore; store: Store }> => {
       words[i * 24 + k] = k === 1 ? random.nextUint32() | 1 : Math.imul(i % 7, k) + k
   }
   const writer = new BatchWriter(1 << 20)
-  writer.begin(MEMBER_ID, 1, 1)
+  writer.beginBatch(MEMBER_ID, 1, 1)
   writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 300)
   machine.apply(3, 1, batchEntry(1000, [writer.bytes()]))
-  const log = await openLog(memoryDisk(), OPTIONS)
+  const log = await openLog(memoryDisk(), DEFAULT_LOG_OPTIONS)
   const confState = {
     voters: [MEMBER_ID],
     learners: [],
@@ -95,9 +99,9 @@ const createSourceLog = async (): Promise<{ log: LogStore; store: Store }> => {
   return { log, store }
 }
 
-const { idKey: _key, ...PUBLIC } = BOOTSTRAP
+const { idKey: _key, ...BOOTSTRAP_WITHOUT_KEY } = BOOTSTRAP_RECORD
 const backupPiecesOf = (log: LogStore): AsyncIterable<Uint8Array> =>
-  encodeBackup(log, log.snapshot!, SOURCE_CLUSTER_ID, PUBLIC, withoutKeys)
+  encodeBackup(log, log.snapshot!, SOURCE_CLUSTER_ID, BOOTSTRAP_WITHOUT_KEY, chunkWithoutSecrets)
 
 const concatPieces = async (from: AsyncIterable<Uint8Array>): Promise<Buffer> => {
   const out: Uint8Array[] = []
@@ -106,17 +110,17 @@ const concatPieces = async (from: AsyncIterable<Uint8Array>): Promise<Buffer> =>
 }
 
 /** Splits `bytes` into pieces of an odd size. */
-async function* cut(bytes: Buffer, size = 1013): AsyncGenerator<Uint8Array> {
+async function* splitIntoPieces(bytes: Buffer, size = 1013): AsyncGenerator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
 }
 
 const NEW_HASH_KEY = [11, 12, 13, 14]
 
 const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise<LogStore> => {
-  const log = await openLog(disk, OPTIONS)
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
   await restoreBackup({
     log,
-    pieces: () => cut(file),
+    openBackupStream: () => splitIntoPieces(file),
     name: 'r0',
     address: 'r0.example:5560',
     clusterId: TARGET_CLUSTER_ID,
@@ -124,13 +128,13 @@ const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()):
     convertBootstrapRecord: (bootstrapRecord) => ({
       ...(bootstrapRecord as BootstrapRecord),
       clusterId: TARGET_CLUSTER_ID,
-      idKey: NEW_KEY,
+      idKey: NEW_CONNECTION_ID_KEY,
     }),
     convertChunks: (chunks) =>
-      reidentifySnapshot(
-        rehashSnapshot(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }),
+      snapshotWithNewClusterId(
+        rehashSnapshot(chunks, { clusterVersion: 2, seed: 5, key: NEW_HASH_KEY }),
         TARGET_CLUSTER_ID,
-        NEW_KEY,
+        NEW_CONNECTION_ID_KEY,
       ),
     clusterVersion: 2,
   })
@@ -140,47 +144,61 @@ const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()):
 test('a restored backup starts a new cluster with the same peers, a new ID and new keys', async () => {
   const { log, store } = await createSourceLog()
   const file = await concatPieces(backupPiecesOf(log))
-  assert.deepEqual(await verifyBackupFile(cut(file)), {
+  assert.deepEqual(await verifyBackupFile(splitIntoPieces(file)), {
     clusterId: SOURCE_CLUSTER_ID,
     index: 3,
     term: 1,
     bytes: log.snapshot!.bytes,
-    birth: JSON.parse(JSON.stringify(PUBLIC)),
+    birth: JSON.parse(JSON.stringify(BOOTSTRAP_WITHOUT_KEY)),
   })
   const taken = await restoreIntoNewLog(file)
-  const identity = decodeIdentity(taken.identity!, 2)
+  const identity = decodeIdentity(taken.encodedIdentity!, 2)
   assert.deepEqual(
     [identity.phase, identity.memberId, identity.clusterId],
     [undefined, 77, TARGET_CLUSTER_ID],
   )
   assert.deepEqual(taken.snapshot!.confState.voters, [77])
-  const restored = newMachine()
+  const restored = newSwarmStateMachine()
   await restoreSnapshot(taken, restored.machine)
   assert.equal(clusterIdOf(restored.store), TARGET_CLUSTER_ID)
-  assert.deepEqual([...restored.store.control.subarray(C_ID_KEYS, C_ID_KEYS + 5)], [...NEW_KEY, 0, 0, 0])
+  assert.deepEqual(
+    [
+      ...restored.store.controlWords.subarray(
+        CTRL_CONNECTION_ID_KEYS_OFFSET,
+        CTRL_CONNECTION_ID_KEYS_OFFSET + 5,
+      ),
+    ],
+    [...NEW_CONNECTION_ID_KEY, 0, 0, 0],
+  )
   assert.deepEqual(restored.swarm.lastBatch(MEMBER_ID), { incarnation: 0, number: 0 })
   assert.deepEqual(
     restored.machine.directory.members.map((m) => [m.id, m.name, m.address]),
     [[77, 'r0', 'r0.example:5560']],
   )
-  assert.equal(restored.store.control[C_COUNTERS], 300)
+  assert.equal(restored.store.controlWords[CTRL_COUNTERS_OFFSET], 300)
   assert.equal(restored.store.clusterVersion, 2)
-  assert.deepEqual([...restored.store.control.subarray(C_HASH_KEY, C_HASH_KEY + 4)], NEW_HASH_KEY)
+  assert.deepEqual(
+    [...restored.store.controlWords.subarray(CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + 4)],
+    NEW_HASH_KEY,
+  )
   assert.equal(restored.store.peerCount, store.peerCount)
   assert.equal(restored.store.torrentCount, store.torrentCount)
   for (let k = 0; k < store.torrentCount * TORRENT_RECORD_WORDS; k += TORRENT_RECORD_WORDS)
-    assert.ok(restored.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new hash key')
+    assert.ok(
+      restored.store.findTorrentOffset(store.torrentRecords, k) >= 0,
+      'each torrent is found under the new hash key',
+    )
 })
 
 test('a backup contains no keys, member names or member addresses', async () => {
   const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
-  const key = Buffer.from(Int32Array.from(OLD_KEY).buffer)
+  const key = Buffer.from(Int32Array.from(OLD_CONNECTION_ID_KEY).buffer)
   assert.equal(file.indexOf(key), -1)
   assert.equal(file.indexOf('secret'), -1)
   assert.equal(file.indexOf('idKey'), -1)
 })
 
-test('bit flips, truncation and trailing bytes are detected before anything is written', async () => {
+test('a restore detects bit flips, truncation and trailing bytes before it writes anything', async () => {
   const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const random = new Random(5)
   for (let i = 0; i < 60; i++) {
@@ -190,31 +208,31 @@ test('bit flips, truncation and trailing bytes are detected before anything is w
     const long = i % 3 === 2 ? Buffer.concat([short, random.bytes(1 + random.below(9))]) : short
     const disk = memoryDisk()
     await assert.rejects(restoreIntoNewLog(long, disk), BackupDamaged)
-    const log = await openLog(disk.crash(), OPTIONS)
-    assert.deepEqual([log.identity, log.snapshot], [null, null])
+    const log = await openLog(disk.crashAndReboot(), DEFAULT_LOG_OPTIONS)
+    assert.deepEqual([log.encodedIdentity, log.snapshot], [null, null])
   }
 })
 
-test('a newer file version is reported as such', async () => {
+test('a backup file with a newer format version is rejected with both version numbers', async () => {
   const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   file.writeUInt32LE(2, 8)
-  await assert.rejects(verifyBackupFile(cut(file)), /version 2, but this release reads version 1/)
+  await assert.rejects(verifyBackupFile(splitIntoPieces(file)), /version 2, but this release reads version 1/)
 })
 
 test('restoring into an initialized data directory is rejected', async () => {
   const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const disk = memoryDisk()
   await (await restoreIntoNewLog(file, disk)).close()
-  await assert.rejects(restoreIntoNewLog(file, disk.crash()), /already belongs to a cluster/)
+  await assert.rejects(restoreIntoNewLog(file, disk.crashAndReboot()), /already belongs to a cluster/)
 })
 
 test('an interrupted restore prevents startup and can be repeated', async () => {
   const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const disk = memoryDisk()
-  const log = await openLog(disk, OPTIONS)
+  const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
   const stop = restoreBackup({
     log,
-    pieces: () => cut(file),
+    openBackupStream: () => splitIntoPieces(file),
     name: 'r0',
     address: '',
     clusterId: TARGET_CLUSTER_ID,
@@ -226,20 +244,20 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
     },
   })
   await assert.rejects(stop, /power cut/)
-  const after = disk.crash()
-  const again = await openLog(after, OPTIONS)
+  const after = disk.crashAndReboot()
+  const again = await openLog(after, DEFAULT_LOG_OPTIONS)
   const step = nextBootstrapStep({
-    identity: decodeIdentity(again.identity!, 2),
+    identity: decodeIdentity(again.encodedIdentity!, 2),
     name: 'r0',
     initialMembers: [],
-    joinOnly: false,
+    neverCreatesCluster: false,
     level: 1,
     probeResults: new Map(),
   })
   assert.equal(step.kind, 'fail')
   assert.match('reason' in step ? step.reason : '', /restore` again, or delete/)
-  const done = await restoreIntoNewLog(file, after.crash())
-  assert.equal(decodeIdentity(done.identity!, 2).phase, undefined)
+  const done = await restoreIntoNewLog(file, after.crashAndReboot())
+  assert.equal(decodeIdentity(done.encodedIdentity!, 2).phase, undefined)
 })
 
 test('a backup file is written atomically', async () => {
@@ -249,7 +267,7 @@ test('a backup file is written atomically', async () => {
     const path = join(dir, 'table.skep')
     const bytes = await writeBackup(path, backupPiecesOf(log))
     assert.equal((await readFile(path)).length, bytes)
-    assert.equal((await verifyBackupFile(readFilePieces(path))).index, 3)
+    assert.equal((await verifyBackupFile(readFileAsStream(path))).index, 3)
     const broken = async function* (): AsyncGenerator<Uint8Array> {
       yield Buffer.from('half')
       throw new Error('the disk is full')

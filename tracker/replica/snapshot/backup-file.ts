@@ -12,14 +12,14 @@ import { dirname } from 'node:path'
 import { directoryOf } from '../directory/directory.ts'
 import { decodeDirectory, encodeDirectory } from '../directory/members-machine.ts'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
-import { CHUNK_LIMIT_BYTES } from '../log/snapshot.ts'
+import { MAX_SNAPSHOT_CHUNK_BYTES } from '../log/snapshot.ts'
 import { encodeIdentity, type Identity } from '../membership/bootstrap/decide.ts'
 
-const MAGIC = Buffer.from('SKEPSNAP')
+const BACKUP_FILE_MAGIC = Buffer.from('SKEPSNAP')
 const BACKUP_FORMAT_VERSION = 1
-const SHA_BYTES = 32
+const SHA256_DIGEST_BYTES = 32
 const MAX_HEADER_BYTES = 1024 * 1024
-const SYNC_EVERY_BYTES = 4 * 1024 * 1024
+const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
 
 export type BackupHeader = {
   /** ID of the cluster that was backed up. `index` and `term` identify the snapshot's last entry. */
@@ -51,13 +51,13 @@ export async function* encodeBackup(
   strip: (chunk: Uint8Array) => Uint8Array,
 ): AsyncGenerator<Uint8Array> {
   const { index, term, bytes } = record
-  yield* backupWithChecksum(
+  yield* encodeBackupWithChecksum(
     { clusterId, index, term, bytes, birth: bootstrapRecord },
-    strippedChunks(log, record, strip),
+    snapshotChunksWithoutSecrets(log, record, strip),
   )
 }
 
-async function* strippedChunks(
+async function* snapshotChunksWithoutSecrets(
   log: Pick<LogStore, 'readSnapshot'>,
   record: SnapshotRecord,
   strip: (chunk: Uint8Array) => Uint8Array,
@@ -71,7 +71,7 @@ async function* strippedChunks(
   }
 }
 
-async function* backupWithChecksum(
+async function* encodeBackupWithChecksum(
   head: BackupHeader,
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
@@ -82,7 +82,12 @@ async function* backupWithChecksum(
   }
   const header = Buffer.from(JSON.stringify(head))
   yield sealed(
-    Buffer.concat([MAGIC, encodeUint32(BACKUP_FORMAT_VERSION), encodeUint32(header.length), header]),
+    Buffer.concat([
+      BACKUP_FILE_MAGIC,
+      encodeUint32(BACKUP_FORMAT_VERSION),
+      encodeUint32(header.length),
+      header,
+    ]),
   )
   for await (const chunk of chunks) yield sealed(Buffer.concat([encodeUint32(chunk.byteLength), chunk]))
   yield sealed(encodeUint32(0))
@@ -106,7 +111,7 @@ export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array
       for (let at = 0; at < piece.byteLength; ) at += (await file.write(piece, at)).bytesWritten
       bytes += piece.byteLength
       unsynced += piece.byteLength
-      if (unsynced < SYNC_EVERY_BYTES) continue
+      if (unsynced < FSYNC_INTERVAL_BYTES) continue
       unsynced = 0
       await file.datasync()
     }
@@ -131,7 +136,7 @@ export const verifyBackupFile = async (pieces: AsyncIterable<Uint8Array>): Promi
   return header
 }
 
-/** Yields the header, then the chunks. The checksum is verified only after the last chunk. */
+/** Yields a backup file's header, then its chunks. The checksum is verified only after the last chunk. */
 async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<BackupHeader | Uint8Array> {
   const sha = createHash('sha256')
   const source = pieces[Symbol.asyncIterator]()
@@ -151,15 +156,15 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
     sha.update(taken)
     return taken
   }
-  const head = await takeHashed(MAGIC.length + 8, 'its signature')
-  if (!head.subarray(0, MAGIC.length).equals(MAGIC))
+  const head = await takeHashed(BACKUP_FILE_MAGIC.length + 8, 'its signature')
+  if (!head.subarray(0, BACKUP_FILE_MAGIC.length).equals(BACKUP_FILE_MAGIC))
     throw new BackupDamaged('the file does not start with the backup signature')
-  const version = head.readUInt32LE(MAGIC.length)
+  const version = head.readUInt32LE(BACKUP_FILE_MAGIC.length)
   if (version !== BACKUP_FORMAT_VERSION)
     throw new BackupDamaged(
       `the file has format version ${version}, but this release reads version ${BACKUP_FORMAT_VERSION}`,
     )
-  const length = head.readUInt32LE(MAGIC.length + 4)
+  const length = head.readUInt32LE(BACKUP_FILE_MAGIC.length + 4)
   if (length > MAX_HEADER_BYTES)
     throw new BackupDamaged(
       `the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`,
@@ -169,11 +174,11 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
   for (let chunk = 0; ; chunk++) {
     const bytes = (await takeHashed(4, `chunk ${chunk}`)).readUInt32LE()
     if (bytes === 0) break
-    if (bytes > CHUNK_LIMIT_BYTES)
+    if (bytes > MAX_SNAPSHOT_CHUNK_BYTES)
       throw new BackupDamaged(`chunk ${chunk} has an invalid length of ${bytes} bytes`)
     yield await takeHashed(bytes, `chunk ${chunk}`)
   }
-  const expected = await take(SHA_BYTES, 'its checksum')
+  const expected = await take(SHA256_DIGEST_BYTES, 'its checksum')
   if (!sha.digest().equals(expected)) throw new BackupDamaged('the checksum does not match')
   if (buffered.length > 0 || (await source.next()).done !== true)
     throw new BackupDamaged('the file has extra data after its checksum')
@@ -201,7 +206,7 @@ export type RestoreOptions = {
   /** The target log. It must be empty or left by an interrupted restore. */
   readonly log: LogStore
   /** Opens the backup file. It is read twice: to verify it and to restore it. */
-  readonly pieces: () => AsyncIterable<Uint8Array>
+  readonly openBackupStream: () => AsyncIterable<Uint8Array>
   readonly name: string
   /** The advertised `host:port`, or '' for a standalone replica. */
   readonly address: string
@@ -223,13 +228,13 @@ export type RestoreOptions = {
  */
 export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
   const { log, name, address, clusterId, memberId } = o
-  const interrupted = log.identity !== null && isRestoring(log.identity)
-  if (!interrupted && (log.identity !== null || log.lastIndex > 0))
+  const interrupted = log.encodedIdentity !== null && isRestoreUnfinished(log.encodedIdentity)
+  if (!interrupted && (log.encodedIdentity !== null || log.lastIndex > 0))
     throw new Error(
       'this data directory already belongs to a cluster: restore the backup into an empty directory (--data-dir), ' +
         'then let the other replicas join with empty directories',
     )
-  const header = await verifyBackupFile(o.pieces())
+  const header = await verifyBackupFile(o.openBackupStream())
   const identity: Identity = {
     version: o.clusterVersion,
     clusterId,
@@ -249,7 +254,8 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
   const writer = await log.createSnapshot({ index: header.index, term: 1, confState }, false)
   try {
     await writer.write(encodeDirectory(directoryOf([{ id: memberId, name, address }])))
-    for await (const chunk of o.convertChunks(chunksIn(o.pieces()))) await writer.write(chunk)
+    for await (const chunk of o.convertChunks(snapshotChunksInBackup(o.openBackupStream())))
+      await writer.write(chunk)
   } catch (error) {
     await writer.abort()
     throw error
@@ -259,17 +265,19 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
     hardState: { term: 1, vote: 0, commit: header.index },
     entries: [],
     snapshot,
-    sync: true,
+    mustSync: true,
   })
   await log.setIdentity(encodeIdentity(identity))
   return identity
 }
 
-/** Yields the state machine's chunks in a backup. They are verified only after the last one. */
-export const chunksIn = (pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
-  chunksOf(decodeBackup(pieces))
+/** Yields the snapshot chunks in a backup file. The file's checksum is verified only after the last one. */
+export const snapshotChunksInBackup = (pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
+  chunksWithoutHeader(decodeBackup(pieces))
 
-async function* chunksOf(items: AsyncIterable<BackupHeader | Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* chunksWithoutHeader(
+  items: AsyncIterable<BackupHeader | Uint8Array>,
+): AsyncGenerator<Uint8Array> {
   for await (const item of items) if (item instanceof Uint8Array) yield item
 }
 
@@ -282,14 +290,14 @@ export async function* rewriteBackup(
   const items = decodeBackup(pieces)
   const first = await items.next()
   if (first.done === true || first.value instanceof Uint8Array) throw new BackupDamaged('the file is empty')
-  yield* backupWithChecksum(
+  yield* encodeBackupWithChecksum(
     { ...first.value, birth: convertBootstrapRecord(first.value.birth) },
-    convertChunks(chunksOf(items)),
+    convertChunks(chunksWithoutHeader(items)),
   )
 }
 
-const isRestoring = (identity: Uint8Array): boolean =>
+const isRestoreUnfinished = (identity: Uint8Array): boolean =>
   (JSON.parse(Buffer.from(identity).toString()) as Identity).phase === 'restoring'
 
-export const readFilePieces = (path: string): AsyncIterable<Uint8Array> =>
+export const readFileAsStream = (path: string): AsyncIterable<Uint8Array> =>
   createReadStream(path, { highWaterMark: 1024 * 1024 })

@@ -7,20 +7,20 @@ import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
 import type { Rejection } from '../transport/frames/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
 import {
-  decodeHead,
+  decodeStreamHeader,
   isSameSnapshot,
   NO_PARTS_NEEDED,
-  openPart,
-  PART_BYTES,
+  SNAPSHOT_PART_BYTES,
   type TransferStatus,
   transferProgress,
+  verifyAndUnpackPart,
 } from './transfer.ts'
 
 /**
  * Maximum number of received snapshot parts that wait to be written. This buffer lets network and disk I/O
  * overlap.
  */
-const WRITE_BEHIND_PARTS = 8
+const MAX_PARTS_AWAITING_DISK_WRITE = 8
 /** An unfinished snapshot is deleted if no stream resumes it for this long. */
 const PARTIAL_SNAPSHOT_TTL_MS = 10 * 60_000
 
@@ -32,70 +32,71 @@ export type TransferReceiverOptions = {
    * committed, transfers no data.
    */
   readonly term: () => number
-  readonly commit: () => number
+  readonly commitIndex: () => number
   /**
    * Passes the MsgSnap to Raft (`Member.stepSnapshot`) once the snapshot is on disk as `record`. `record` is
    * null if the log already covers it; Raft's response then tells the leader so.
    */
-  readonly install: (message: Uint8Array, record: SnapshotRecord | null) => void
+  readonly installSnapshot: (message: Uint8Array, record: SnapshotRecord | null) => void
 }
 
 /** Pool of buffers for parts that are being written, because allocating costs more than copying. */
 class BufferPool {
   private readonly freeBuffers: Uint8Array<ArrayBuffer>[] = []
 
-  copyOf(part: Uint8Array): Uint8Array<ArrayBuffer> {
+  copyIntoPooledBuffer(part: Uint8Array): Uint8Array<ArrayBuffer> {
     const taken = this.freeBuffers.pop()
     const memory =
       taken !== undefined && taken.length >= part.length
         ? taken
-        : new Uint8Array(Math.max(part.length, PART_BYTES))
+        : new Uint8Array(Math.max(part.length, SNAPSHOT_PART_BYTES))
     memory.set(part)
     return memory.subarray(0, part.length)
   }
 
   release(copy: Uint8Array<ArrayBuffer>): void {
-    if (this.freeBuffers.length <= WRITE_BEHIND_PARTS) this.freeBuffers.push(new Uint8Array(copy.buffer))
+    if (this.freeBuffers.length <= MAX_PARTS_AWAITING_DISK_WRITE)
+      this.freeBuffers.push(new Uint8Array(copy.buffer))
   }
 }
 
 type IncomingSnapshot = {
   readonly record: SnapshotRecord
-  from: number
+  senderMemberId: number
   term: number
   writer: SnapshotWriter | null
-  /** Pending writes, oldest first. `disk` resolves after the last one. */
+  /** Unfinished disk writes of received snapshot parts, oldest first. */
   pendingWrites: Promise<void>[]
-  disk: Promise<void>
-  failed: Error | null
+  allWritesDone: Promise<void>
+  writeError: Error | null
   /** Token of the stream that may write. Writes from older streams are rejected. */
-  owner: object | null
-  next: number
-  chunks: number
+  activeStreamToken: object | null
+  nextPartNumber: number
+  receivedChunkCount: number
   bytes: number
-  attemptBytes: number
-  sinceMs: number
+  bytesInCurrentAttempt: number
+  attemptStartedAtMs: number
   lastActivityMs: number
 }
 
 export class TransferReceiver {
   private readonly options: TransferReceiverOptions
   private partialSnapshot: IncomingSnapshot | null = null
-  private pool = new BufferPool()
+  private partBufferPool = new BufferPool()
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
   private diskQueueTail: Promise<void> = Promise.resolve()
-  received = 0
+  receivedSnapshotCount = 0
   receivedBytes = 0
-  errors = 0
+  errorCount = 0
   lastError = ''
 
   constructor(options: TransferReceiverOptions) {
     this.options = options
   }
 
-  /** Accepts or rejects an incoming stream, for `Receiver.stream`. */
+  /** Accepts an incoming snapshot stream and returns the sink for its data, or returns a rejection. */
   stream(begin: StreamBegin): StreamSink | Rejection {
-    const head = decodeHead(begin.head)
+    const head = decodeStreamHeader(begin.streamMetadata)
     if (typeof head === 'string') return { code: 'malformed', message: head }
     const { record, message, term } = head
     if (term < this.options.term())
@@ -103,7 +104,7 @@ export class TransferReceiver {
         code: 'superseded',
         message: `the snapshot comes from the leader of the outdated term ${term}`,
       }
-    if (record.index <= this.options.commit()) return this.emptySink(message)
+    if (record.index <= this.options.commitIndex()) return this.sinkThatRequestsNoData(message)
     const old = this.partialSnapshot
     if (old !== null && !isSameSnapshot(old.record, record)) {
       if (old.term > term)
@@ -117,69 +118,69 @@ export class TransferReceiver {
     const existing = this.partialSnapshot
     const p: IncomingSnapshot = existing ?? {
       record,
-      from: begin.from,
+      senderMemberId: begin.from,
       term,
       writer: null,
       pendingWrites: [],
-      disk: Promise.resolve(),
-      failed: null,
-      owner: null,
-      next: 0,
-      chunks: 0,
+      allWritesDone: Promise.resolve(),
+      writeError: null,
+      activeStreamToken: null,
+      nextPartNumber: 0,
+      receivedChunkCount: 0,
       bytes: 0,
-      attemptBytes: 0,
-      sinceMs: nowMs,
+      bytesInCurrentAttempt: 0,
+      attemptStartedAtMs: nowMs,
       lastActivityMs: nowMs,
     }
-    p.from = begin.from
+    p.senderMemberId = begin.from
     p.term = Math.max(p.term, term)
-    p.attemptBytes = 0
-    p.sinceMs = nowMs
+    p.bytesInCurrentAttempt = 0
+    p.attemptStartedAtMs = nowMs
     this.partialSnapshot = p
     return this.createSink(p, message)
   }
 
   private createSink(p: IncomingSnapshot, message: Uint8Array): StreamSink {
     const owner = {}
-    p.owner = owner
+    p.activeStreamToken = owner
     const assertOwner = (): void => {
-      if (this.partialSnapshot !== p || p.owner !== owner)
+      if (this.partialSnapshot !== p || p.activeStreamToken !== owner)
         throw new Error('the snapshot stream was superseded by a newer stream')
     }
     return {
-      first: p.next,
-      write: (part) => this.runSerially(p, assertOwner, () => this.writePart(p, part)),
-      end: () => this.runSerially(p, assertOwner, () => this.finishSnapshot(p, message)),
-      broken: (reason) => {
-        if (p.owner !== owner) return
-        p.owner = null
+      firstNeededChunk: p.nextPartNumber,
+      write: (part) => this.enqueueDiskOperation(p, assertOwner, () => this.writePart(p, part)),
+      end: () => this.enqueueDiskOperation(p, assertOwner, () => this.finishSnapshot(p, message)),
+      onStreamBroken: (reason) => {
+        if (p.activeStreamToken !== owner) return
+        p.activeStreamToken = null
         this.lastError = reason
       },
     }
   }
 
   /** Returns a sink that requests no data, for a snapshot that the log already covers. */
-  private emptySink(message: Uint8Array): StreamSink {
+  private sinkThatRequestsNoData(message: Uint8Array): StreamSink {
     return {
-      first: NO_PARTS_NEEDED,
+      firstNeededChunk: NO_PARTS_NEEDED,
       write: () => Promise.reject(new Error('received snapshot data although none was requested')),
-      end: async () => this.options.install(message, null),
-      broken: () => {},
+      end: async () => this.options.installSnapshot(message, null),
+      onStreamBroken: () => {},
     }
   }
 
-  /** Returns the time at which `runOnce` next has work. */
-  nextDueMs(): number {
+  /** Returns the time at which the partly received snapshot may expire, or Infinity if there is none. */
+  nextExpiryCheckAtMs(): number {
     return this.partialSnapshot === null
       ? Number.POSITIVE_INFINITY
       : this.partialSnapshot.lastActivityMs + PARTIAL_SNAPSHOT_TTL_MS
   }
 
-  runOnce(nowMs: number): void {
+  expireAbandonedSnapshot(nowMs: number): void {
     const p = this.partialSnapshot
-    if (p !== null && p.owner === null && p.lastActivityMs + PARTIAL_SNAPSHOT_TTL_MS <= nowMs)
+    if (p !== null && p.activeStreamToken === null && p.lastActivityMs + PARTIAL_SNAPSHOT_TTL_MS <= nowMs)
       this.discardSnapshot(p)
-    else if (p !== null && p.owner !== null) p.lastActivityMs = nowMs
+    else if (p !== null && p.activeStreamToken !== null) p.lastActivityMs = nowMs
   }
 
   /** Discards any unfinished snapshot. Resolves when all disk access has ended. */
@@ -194,20 +195,20 @@ export class TransferReceiver {
     const { record, bytes } = p
     return [
       {
-        member: p.from,
+        otherMemberId: p.senderMemberId,
         direction: 'from',
-        index: record.index,
-        state: p.owner === null ? 'waiting' : bytes >= record.bytes ? 'finishing' : 'moving',
+        snapshotIndex: record.index,
+        state: p.activeStreamToken === null ? 'waiting' : bytes >= record.bytes ? 'finishing' : 'moving',
         bytes,
         totalBytes: record.bytes,
-        ...transferProgress(bytes, record.bytes, p.attemptBytes, p.sinceMs, nowMs),
-        attempts: 0,
+        ...transferProgress(bytes, record.bytes, p.bytesInCurrentAttempt, p.attemptStartedAtMs, nowMs),
+        failedAttemptCount: 0,
         lastError: this.lastError,
       },
     ]
   }
 
-  private runSerially(
+  private enqueueDiskOperation(
     p: IncomingSnapshot,
     assertOwner: () => void,
     work: () => Promise<void>,
@@ -218,41 +219,43 @@ export class TransferReceiver {
       await work()
     })
     this.diskQueueTail = done.catch((error: unknown) => {
-      this.errors++
+      this.errorCount++
       this.lastError = error instanceof Error ? error.message : String(error)
     })
     return done
   }
 
   private async writePart(p: IncomingSnapshot, part: Uint8Array): Promise<void> {
-    // Copy the part, because the transport reuses its buffer once this resolves.
-    const copy = this.pool.copyOf(part)
-    const chunks = openPart(copy, p.next)
+    // Copy the snapshot part, because the transport reuses its buffer before the disk write has finished.
+    const copy = this.partBufferPool.copyIntoPooledBuffer(part)
+    const chunks = verifyAndUnpackPart(copy, p.nextPartNumber)
     if (chunks === 'duplicate' || 'error' in chunks) {
-      this.pool.release(copy)
+      this.partBufferPool.release(copy)
       if (chunks === 'duplicate') return
       throw new Error(chunks.error)
     }
-    p.next++
+    p.nextPartNumber++
     for (const chunk of chunks) {
       p.bytes += chunk.byteLength
-      p.attemptBytes += chunk.byteLength
-      p.chunks++
+      p.bytesInCurrentAttempt += chunk.byteLength
+      p.receivedChunkCount++
     }
     this.receivedBytes += part.byteLength
-    p.disk = p.disk.then(() => this.writeChunks(p, chunks)).then(() => this.pool.release(copy))
-    p.pendingWrites.push(p.disk)
-    if (p.pendingWrites.length > WRITE_BEHIND_PARTS) await p.pendingWrites.shift()
+    p.allWritesDone = p.allWritesDone
+      .then(() => this.writeChunks(p, chunks))
+      .then(() => this.partBufferPool.release(copy))
+    p.pendingWrites.push(p.allWritesDone)
+    if (p.pendingWrites.length > MAX_PARTS_AWAITING_DISK_WRITE) await p.pendingWrites.shift()
     this.throwIfFailed(p)
   }
 
   private async writeChunks(p: IncomingSnapshot, chunks: readonly Uint8Array[]): Promise<void> {
-    if (p.failed !== null) return
+    if (p.writeError !== null) return
     try {
       p.writer ??= await this.options.log.createSnapshot(p.record, false)
       await p.writer.write(...chunks)
     } catch (error) {
-      p.failed = error instanceof Error ? error : new Error(String(error))
+      p.writeError = error instanceof Error ? error : new Error(String(error))
     }
   }
 
@@ -261,46 +264,47 @@ export class TransferReceiver {
    * be resumed.
    */
   private throwIfFailed(p: IncomingSnapshot): void {
-    if (p.failed === null) return
+    if (p.writeError === null) return
     this.discardSnapshot(p)
-    throw p.failed
+    throw p.writeError
   }
 
   private async finishSnapshot(p: IncomingSnapshot, message: Uint8Array): Promise<void> {
     const { record } = p
-    await p.disk
+    await p.allWritesDone
     this.throwIfFailed(p)
-    if (p.chunks < record.chunks)
-      throw new Error(`the snapshot stream ended after ${p.chunks} of ${record.chunks} chunks`)
-    if (p.writer === null || p.chunks !== record.chunks || p.bytes !== record.bytes) {
+    if (p.receivedChunkCount < record.chunks)
+      throw new Error(`the snapshot stream ended after ${p.receivedChunkCount} of ${record.chunks} chunks`)
+    if (p.writer === null || p.receivedChunkCount !== record.chunks || p.bytes !== record.bytes) {
       this.discardSnapshot(p)
-      throw new Error('the received snapshot does not match its record')
+      throw new Error('the received snapshot does not match its announced size, chunk count or checksum')
     }
-    if (record.index <= this.options.commit()) {
+    if (record.index <= this.options.commitIndex()) {
       this.discardSnapshot(p)
-      return this.options.install(message, null)
+      return this.options.installSnapshot(message, null)
     }
     const { writer } = p
     this.partialSnapshot = null
-    this.pool = new BufferPool()
+    this.partBufferPool = new BufferPool()
     const written = await writer.commit().catch(async (error: unknown) => {
       await writer.abort().catch(() => {})
       throw error
     })
-    // A mismatched file can stay on disk, because the log does not refer to it. The next attempt overwrites
-    // it, or the next start deletes it.
-    if (!isSameSnapshot(written, record)) throw new Error('the received snapshot does not match its record')
-    this.received++
+    // A snapshot file that fails this check can stay on disk: the log does not refer to it. The next attempt
+    // overwrites it, or the next start deletes it.
+    if (!isSameSnapshot(written, record))
+      throw new Error('the received snapshot does not match its announced size, chunk count or checksum')
+    this.receivedSnapshotCount++
     this.lastError = ''
-    this.options.install(message, written)
+    this.options.installSnapshot(message, written)
   }
 
   private discardSnapshot(p: IncomingSnapshot): void {
     if (this.partialSnapshot === p) this.partialSnapshot = null
     // Wait for pending writes, because one of them may still create the file.
     const abort = async (): Promise<void> => {
-      p.failed ??= new Error('the snapshot transfer was aborted')
-      await p.disk
+      p.writeError ??= new Error('the snapshot transfer was aborted')
+      await p.allWritesDone
       await p.writer?.abort()
       p.writer = null
     }

@@ -4,15 +4,15 @@
 
 import type { LogStore } from '../log/log.ts'
 import { LogDamaged } from '../log/log.ts'
-import type { ClusterTransport, StreamOut } from '../transport/frames/types.ts'
+import type { ClusterTransport, OutgoingStream } from '../transport/frames/types.ts'
 import { StreamFailed } from '../transport/frames/types.ts'
 import {
-  encodeHead,
+  encodeStreamHeader,
   isSameSnapshot,
   NO_PARTS_NEEDED,
   type OutgoingSnapshot,
+  packChunksIntoParts,
   parseSnapshotMessage,
-  partsOf,
   SendSchedule,
   type TransferStatus,
 } from './transfer.ts'
@@ -21,20 +21,20 @@ import {
  * How long the log entries after a delivered snapshot are kept, so that the receiver can restore it and then
  * fetch them.
  */
-const PIN_AFTER_DELIVERY_MS = 30_000
+const LOG_RETENTION_AFTER_SEND_MS = 30_000
 
 export type TransferSenderOptions = {
-  readonly group: number
+  readonly raftGroupId: number
   readonly log: LogStore
   readonly transport: Pick<ClusterTransport, 'openStream'>
   readonly now: () => number
   /** Yields to other work: `setImmediate` in production, the next event in the simulator. */
   readonly yieldToEventLoop: () => Promise<void>
-  /** Tells Raft whether a snapshot reached `to` (`Member.reportSnapshot`), once per finished transfer. */
-  readonly report: (to: number, ok: boolean) => void
+  /** Tells Raft whether a snapshot reached `to`, once per finished transfer. */
+  readonly reportResultToRaft: (to: number, ok: boolean) => void
   /** Keeps the entries after a snapshot until the returned function is called (`Snapshots.pin`). */
-  readonly pin: (index: number) => () => void
-  /** Takes a new snapshot because the current file is corrupt. */
+  readonly retainLogEntriesAfter: (index: number) => () => void
+  /** Called to take a new snapshot when the current snapshot file turns out to be corrupt. */
   readonly retakeSnapshot: (error: LogDamaged) => void
   /**
    * Size of the parts in which a snapshot is sent, which must be equal on all replicas. Defaults to
@@ -43,18 +43,18 @@ export type TransferSenderOptions = {
   readonly partBytes?: number
 }
 
-type SnapshotPin = { readonly release: () => void; untilMs: number }
+type LogEntryRetention = { readonly release: () => void; releaseAtMs: number }
 
 export class TransferSender {
   private readonly options: TransferSenderOptions
-  private readonly schedule = new SendSchedule()
-  private readonly pins = new Map<number, SnapshotPin>()
+  private readonly sendSchedule = new SendSchedule()
+  private readonly logRetentionByMemberId = new Map<number, LogEntryRetention>()
   /**
-   * Number of malformed MsgSnap messages. The next two fields count completed transfers and failed attempts.
+   * Number of MsgSnap messages from Raft that could not be parsed.
    */
-  malformed = 0
-  sent = 0
-  failures = 0
+  malformedMsgSnapCount = 0
+  sentSnapshotCount = 0
+  failedAttemptCount = 0
   sentBytes = 0
 
   constructor(options: TransferSenderOptions) {
@@ -63,33 +63,39 @@ export class TransferSender {
 
   /**
    * Queues the transfer for a MsgSnap from Raft. The message is copied, and sending starts in a later
-   * `runOnce`.
+   * `startDueTransfers`.
    */
-  offer(to: number, message: Uint8Array): void {
+  queueSnapshotTransfer(to: number, message: Uint8Array): void {
     const copy = Uint8Array.from(message)
     const named = parseSnapshotMessage(copy)
     if (named === null) {
-      this.malformed++
+      this.malformedMsgSnapCount++
       return
     }
-    this.schedule.schedule(to, named.record, copy)
-    this.unpin(to)
-    this.pins.set(to, { release: this.options.pin(named.record.index), untilMs: Number.POSITIVE_INFINITY })
+    this.sendSchedule.schedule(to, named.record, copy)
+    this.releaseRetainedLogEntries(to)
+    this.logRetentionByMemberId.set(to, {
+      release: this.options.retainLogEntriesAfter(named.record.index),
+      releaseAtMs: Number.POSITIVE_INFINITY,
+    })
   }
 
   /**
-   * Starts the transfers that are due. Do not call it while processing a Ready, because it may report to the
-   * core.
+   * Starts the snapshot transfers that are due. It may call into Raft, so do not call it while processing a
+   * Raft Ready.
    */
-  runOnce(nowMs: number): void {
-    for (const [to, pinned] of this.pins) if (pinned.untilMs <= nowMs) this.unpin(to)
-    for (const s of this.schedule.startDue(nowMs)) void this.attemptTransfer(s)
+  startDueTransfers(nowMs: number): void {
+    for (const [to, pinned] of this.logRetentionByMemberId)
+      if (pinned.releaseAtMs <= nowMs) this.releaseRetainedLogEntries(to)
+    for (const s of this.sendSchedule.startDueTransfers(nowMs)) void this.attemptTransfer(s)
   }
 
-  /** Returns the time at which `runOnce` next has work, or Infinity if it has none. */
+  /**
+   * Returns the time at which a transfer must next start or retained log entries be released, or Infinity.
+   */
   nextDueMs(): number {
-    let dueMs = this.schedule.nextDueMs()
-    for (const { untilMs } of this.pins.values()) dueMs = Math.min(dueMs, untilMs)
+    let dueMs = this.sendSchedule.nextDueMs()
+    for (const { releaseAtMs } of this.logRetentionByMemberId.values()) dueMs = Math.min(dueMs, releaseAtMs)
     return dueMs
   }
 
@@ -97,33 +103,34 @@ export class TransferSender {
    * Cancels the transfers to all but `members`, without reporting them to Raft. Null cancels all, for when
    * leadership is lost.
    */
-  retainOnly(members: ReadonlySet<number> | null): void {
-    this.schedule.retainOnly(members)
-    for (const to of [...this.pins.keys()]) if (members === null || !members.has(to)) this.unpin(to)
+  cancelTransfersExceptTo(members: ReadonlySet<number> | null): void {
+    this.sendSchedule.cancelTransfersExceptTo(members)
+    for (const to of [...this.logRetentionByMemberId.keys()])
+      if (members === null || !members.has(to)) this.releaseRetainedLogEntries(to)
   }
 
   status(nowMs: number): TransferStatus[] {
-    return this.schedule.status(nowMs)
+    return this.sendSchedule.status(nowMs)
   }
 
   private async attemptTransfer(s: OutgoingSnapshot): Promise<void> {
-    const { log, transport, group } = this.options
+    const { log, transport, raftGroupId } = this.options
     if (log.snapshot === null || !isSameSnapshot(log.snapshot, s.record)) {
-      if (this.schedule.dropReplaced(s)) this.abandon(s.to)
+      if (this.sendSchedule.dropOutdatedTransfer(s)) this.reportTransferFailed(s.to)
       return
     }
-    let out: StreamOut | null = null
+    let out: OutgoingStream | null = null
     try {
-      out = transport.openStream(group, s.to, encodeHead(s.record, s.message), s.record.bytes)
+      out = transport.openStream(raftGroupId, s.to, encodeStreamHeader(s.record, s.message), s.record.bytes)
       if (!(await this.streamParts(s, out))) {
         out.abort()
         return
       }
-      this.sent++
-      this.schedule.recordSuccess(s)
-      const pinned = this.pins.get(s.to)
-      if (pinned !== undefined) pinned.untilMs = this.options.now() + PIN_AFTER_DELIVERY_MS
-      this.options.report(s.to, true)
+      this.sentSnapshotCount++
+      this.sendSchedule.recordSuccess(s)
+      const pinned = this.logRetentionByMemberId.get(s.to)
+      if (pinned !== undefined) pinned.releaseAtMs = this.options.now() + LOG_RETENTION_AFTER_SEND_MS
+      this.options.reportResultToRaft(s.to, true)
     } catch (error) {
       out?.abort()
       this.onAttemptFailed(s, error)
@@ -131,41 +138,45 @@ export class TransferSender {
   }
 
   /** Streams the snapshot. Returns false if the transfer was canceled or superseded. */
-  private async streamParts(s: OutgoingSnapshot, out: StreamOut): Promise<boolean> {
-    const first = await out.first
+  private async streamParts(s: OutgoingSnapshot, out: OutgoingStream): Promise<boolean> {
+    const first = await out.firstNeededChunk
     let number = 0
     if (first !== NO_PARTS_NEEDED)
-      for await (const part of partsOf(this.options.log.readSnapshot(s.record), this.options.partBytes)) {
-        if (!this.schedule.isCurrent(s)) return false
+      for await (const part of packChunksIntoParts(
+        this.options.log.readSnapshot(s.record),
+        this.options.partBytes,
+      )) {
+        if (!this.sendSchedule.isTransferStillActive(s)) return false
         const isNew = number++ >= first
         if (isNew) {
           await out.write(part)
           this.sentBytes += part.byteLength
         }
-        this.schedule.recordProgress(s, part.byteLength, isNew)
+        this.sendSchedule.recordProgress(s, part.byteLength, isNew)
         await this.options.yieldToEventLoop()
       }
-    if (!this.schedule.isCurrent(s)) return false
+    if (!this.sendSchedule.isTransferStillActive(s)) return false
     s.state = 'finishing'
     await out.end()
-    return this.schedule.isCurrent(s)
+    return this.sendSchedule.isTransferStillActive(s)
   }
 
   private onAttemptFailed(s: OutgoingSnapshot, error: unknown): void {
     const message = error instanceof Error ? error.message : String(error)
     const retryable = error instanceof StreamFailed && !error.rejected
-    this.failures++
+    this.failedAttemptCount++
     if (error instanceof LogDamaged) this.options.retakeSnapshot(error)
-    if (this.schedule.recordFailure(s, !retryable, message, this.options.now())) this.abandon(s.to)
+    if (this.sendSchedule.recordFailure(s, !retryable, message, this.options.now()))
+      this.reportTransferFailed(s.to)
   }
 
-  private abandon(to: number): void {
-    this.unpin(to)
-    this.options.report(to, false)
+  private reportTransferFailed(to: number): void {
+    this.releaseRetainedLogEntries(to)
+    this.options.reportResultToRaft(to, false)
   }
 
-  private unpin(to: number): void {
-    this.pins.get(to)?.release()
-    this.pins.delete(to)
+  private releaseRetainedLogEntries(to: number): void {
+    this.logRetentionByMemberId.get(to)?.release()
+    this.logRetentionByMemberId.delete(to)
   }
 }

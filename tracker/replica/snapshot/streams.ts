@@ -1,8 +1,8 @@
 // Combines the sending and receiving sides of snapshot transfer for a member. The caller must call:
 // - `offer` instead of sending a MsgSnap.
 // - `stream` from `Receiver.stream`.
-// - `runOnce` and `nextDueMs` along with its own, but not while processing a Ready.
-// - `retainOnly` after each configuration change and when leadership is lost.
+// - `startAndExpireTransfers` and `nextDueMs` along with its own, but not while processing a Ready.
+// - `cancelTransfersExceptTo` after each configuration change and when leadership is lost.
 
 import type { Rejection } from '../transport/frames/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
@@ -16,7 +16,7 @@ export class SnapshotTransfers {
   readonly sender: TransferSender
   readonly receiver: TransferReceiver
   /** Number of MsgSnaps received without a stream. Skep never sends such messages. */
-  unexpectedMessages = 0
+  msgSnapWithoutDataCount = 0
 
   constructor(options: SnapshotTransfersOptions) {
     this.sender = new TransferSender(options)
@@ -24,33 +24,33 @@ export class SnapshotTransfers {
   }
 
   offer(to: number, message: Uint8Array): void {
-    this.sender.offer(to, message)
+    this.sender.queueSnapshotTransfer(to, message)
   }
 
   /** Ignores a MsgSnap that arrived as a plain message, because its snapshot data is missing. */
   onSnapshotMessage(_from: number, _message: Uint8Array): void {
-    this.unexpectedMessages++
+    this.msgSnapWithoutDataCount++
   }
 
   stream(begin: StreamBegin): StreamSink | Rejection {
     return this.receiver.stream(begin)
   }
 
-  runOnce(nowMs: number): void {
-    this.sender.runOnce(nowMs)
-    this.receiver.runOnce(nowMs)
+  startAndExpireTransfers(nowMs: number): void {
+    this.sender.startDueTransfers(nowMs)
+    this.receiver.expireAbandonedSnapshot(nowMs)
   }
 
   nextDueMs(): number {
-    return Math.min(this.sender.nextDueMs(), this.receiver.nextDueMs())
+    return Math.min(this.sender.nextDueMs(), this.receiver.nextExpiryCheckAtMs())
   }
 
-  retainOnly(members: ReadonlySet<number> | null): void {
-    this.sender.retainOnly(members)
+  cancelTransfersExceptTo(members: ReadonlySet<number> | null): void {
+    this.sender.cancelTransfersExceptTo(members)
   }
 
   stop(): Promise<void> {
-    this.sender.retainOnly(null)
+    this.sender.cancelTransfersExceptTo(null)
     return this.receiver.stop()
   }
 

@@ -3,11 +3,11 @@
 
 import type { ConfState } from '@skep/raft'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
-import type { StreamOut } from '../transport/frames/types.ts'
+import type { OutgoingStream } from '../transport/frames/types.ts'
 import { StreamFailed } from '../transport/frames/types.ts'
 import { TransferReceiver } from './receive.ts'
 import { TransferSender } from './send.ts'
-import { encodeHead } from './transfer.ts'
+import { encodeStreamHeader } from './transfer.ts'
 
 const SINGLE_VOTER_CONF_STATE: ConfState = {
   voters: [1],
@@ -21,7 +21,7 @@ const SINGLE_VOTER_CONF_STATE: ConfState = {
 export const SMALL_PART_BYTES = 1024
 
 /** Writes a snapshot with these chunks to the log. */
-export const withSnapshot = async (
+export const writeSnapshotToLog = async (
   log: LogStore,
   index: number,
   chunks: readonly Uint8Array[],
@@ -71,85 +71,85 @@ export type PartFault = 'ok' | 'break' | 'delay' | 'repeat' | 'corrupt' | 'swap'
 export type TransferFixture = {
   readonly sender: TransferSender
   receiver: TransferReceiver
-  readonly log: LogStore
-  to: LogStore
+  readonly senderLog: LogStore
+  receiverLog: LogStore
   nowMs: number
   /**
-   * Faults to apply in order to the stream's start, its parts and its end. Once it is empty, there are none.
+   * Queue of faults to inject: one for the snapshot stream's start, one per part, and one for its end.
    */
-  readonly faults: PartFault[]
-  readonly reports: boolean[]
-  installed: { message: Uint8Array; record: SnapshotRecord | null }[]
-  pins: number
-  retakes: number
+  readonly pendingFaults: PartFault[]
+  readonly resultsReportedToRaft: boolean[]
+  installedSnapshots: { message: Uint8Array; record: SnapshotRecord | null }[]
+  logRetentionCount: number
+  snapshotRetakeCount: number
   term: number
-  commit: number
+  commitIndex: number
   /** Awaited before each part is delivered. */
-  gate: (() => Promise<void>) | null
-  parts: number
+  beforePartDelivery: (() => Promise<void>) | null
+  deliveredPartCount: number
 }
 
-export const newTransferFixture = (log: LogStore, to: LogStore): TransferFixture => {
+export const newTransferFixture = (senderLog: LogStore, receiverLog: LogStore): TransferFixture => {
   const w: TransferFixture = {
     sender: new TransferSender({
-      group: 0,
-      log,
+      raftGroupId: 0,
+      log: senderLog,
       transport: { openStream: (_group, _to, head, total) => openFaultyStream(w, head, total) },
       now: () => w.nowMs,
       yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
-      report: (_to, ok) => void w.reports.push(ok),
-      pin: () => {
-        w.pins++
-        return () => void w.pins--
+      reportResultToRaft: (_to, ok) => void w.resultsReportedToRaft.push(ok),
+      retainLogEntriesAfter: () => {
+        w.logRetentionCount++
+        return () => void w.logRetentionCount--
       },
-      retakeSnapshot: () => void w.retakes++,
+      retakeSnapshot: () => void w.snapshotRetakeCount++,
       partBytes: SMALL_PART_BYTES,
     }),
     receiver: null as unknown as TransferReceiver,
-    log,
-    to,
+    senderLog,
+    receiverLog,
     nowMs: 0,
-    faults: [],
-    reports: [],
-    installed: [],
-    pins: 0,
-    retakes: 0,
+    pendingFaults: [],
+    resultsReportedToRaft: [],
+    installedSnapshots: [],
+    logRetentionCount: 0,
+    snapshotRetakeCount: 0,
     term: 1,
-    commit: 0,
-    gate: null,
-    parts: 0,
+    commitIndex: 0,
+    beforePartDelivery: null,
+    deliveredPartCount: 0,
   }
-  startReceiver(w)
+  restartReceiver(w)
   return w
 }
 
 /** Replaces the receiver, as a restart would, dropping any unfinished transfer. */
-export const startReceiver = (w: TransferFixture): void => {
+export const restartReceiver = (w: TransferFixture): void => {
   w.receiver = new TransferReceiver({
-    log: w.to,
+    log: w.receiverLog,
     now: () => w.nowMs,
     term: () => w.term,
-    commit: () => w.commit,
-    install: (message, record) => void w.installed.push({ message, record }),
+    commitIndex: () => w.commitIndex,
+    installSnapshot: (message, record) => void w.installedSnapshots.push({ message, record }),
   })
 }
 
-const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: number): StreamOut => {
+const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: number): OutgoingStream => {
   const broken = (): StreamFailed => new StreamFailed('the connection broke')
   const refused = (error: unknown): StreamFailed => new StreamFailed((error as Error).message, true)
   let open = true
   let buffered: Uint8Array | null = null
   const breaks = (reason = 'the connection broke'): StreamFailed => {
     open = false
-    if (!('message' in sink)) sink.broken(reason)
+    if (!('message' in sink)) sink.onStreamBroken(reason)
     return broken()
   }
-  const nextFault = (): PartFault => w.faults.shift() ?? 'ok'
-  const sink = w.receiver.stream({ group: 0, from: 1, head: Uint8Array.from(head), totalBytes })
+  const nextFault = (): PartFault => w.pendingFaults.shift() ?? 'ok'
+  const sink = w.receiver.stream({ group: 0, from: 1, streamMetadata: Uint8Array.from(head), totalBytes })
   const deliver = async (part: Uint8Array): Promise<void> => {
     if ('message' in sink) return
-    if (w.gate !== null) await w.gate()
-    w.parts++
+    if (w.beforePartDelivery !== null) await w.beforePartDelivery()
+    w.deliveredPartCount++
     await sink.write(part).catch((error: unknown) => {
       breaks((error as Error).message)
       throw refused(error)
@@ -158,12 +158,12 @@ const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: numb
   const started = async (): Promise<number> => {
     if ('message' in sink) throw new StreamFailed(sink.message, true)
     if (nextFault() !== 'ok') throw breaks()
-    return sink.first
+    return sink.firstNeededChunk
   }
-  const first = started()
-  first.catch(() => {})
+  const firstNeededChunk = started()
+  firstNeededChunk.catch(() => {})
   return {
-    first,
+    firstNeededChunk,
     async write(part) {
       if (!open) throw broken()
       const copy = Uint8Array.from(part)
@@ -201,16 +201,16 @@ export const runTransfer = async (w: TransferFixture, maxAttempts = 100): Promis
   for (let i = 0; i < maxAttempts && w.sender.status(w.nowMs).length > 0; i++) {
     const [s] = w.sender.status(w.nowMs)
     if (s?.state === 'waiting') w.nowMs = Math.max(w.nowMs, w.sender.nextDueMs())
-    w.sender.runOnce(w.nowMs)
+    w.sender.startDueTransfers(w.nowMs)
     while (w.sender.status(w.nowMs)[0] !== undefined && w.sender.status(w.nowMs)[0]!.state !== 'waiting')
       await new Promise((resolve) => setImmediate(resolve))
   }
 }
 
-export const headOf = (record: SnapshotRecord, term: number): Uint8Array =>
-  encodeHead(record, encodeMsgSnap(record, term))
+export const encodeStreamHeaderFor = (record: SnapshotRecord, term: number): Uint8Array =>
+  encodeStreamHeader(record, encodeMsgSnap(record, term))
 
-export const readAll = async (log: LogStore, record: SnapshotRecord): Promise<Buffer> => {
+export const readWholeSnapshot = async (log: LogStore, record: SnapshotRecord): Promise<Buffer> => {
   const out: Uint8Array[] = []
   for await (const chunk of log.readSnapshot(record)) out.push(Uint8Array.from(chunk))
   return Buffer.concat(out)

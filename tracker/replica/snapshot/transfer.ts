@@ -18,19 +18,19 @@ import type { SnapshotRecord } from '../log/log.ts'
  * Maximum size of the parts in which a snapshot is sent, unless a single chunk is larger. One part is
  * processed per loop iteration.
  */
-export const PART_BYTES = 256 * 1024
+export const SNAPSHOT_PART_BYTES = 256 * 1024
 const PART_HEADER_BYTES = 8
 /** Maximum number of concurrent outgoing transfers. */
 const MAX_CONCURRENT_SENDS = 2
 /** Initial delay before a failed snapshot transfer is retried. It doubles up to MAX_RETRY_MS. */
-const RETRY_MS = 500
-const MAX_RETRY_MS = 15_000
+const INITIAL_RETRY_DELAY_MS = 500
+const MAX_RETRY_DELAY_MS = 15_000
 /** Number of consecutive attempts without progress after which a failure is reported to Raft. */
-const MAX_ATTEMPTS = 6
+const MAX_ATTEMPTS_WITHOUT_PROGRESS = 6
 /** The part number with which a receiver requests no data, because its log already covers the snapshot. */
 export const NO_PARTS_NEEDED = 2 ** 32 - 2
 
-export type StreamHead = {
+export type SnapshotStreamHeader = {
   readonly record: SnapshotRecord
   /** The protobuf-encoded MsgSnap. */
   readonly message: Uint8Array
@@ -38,13 +38,13 @@ export type StreamHead = {
   readonly term: number
 }
 
-export const encodeHead = (record: SnapshotRecord, message: Uint8Array): Uint8Array =>
+export const encodeStreamHeader = (record: SnapshotRecord, message: Uint8Array): Uint8Array =>
   new TextEncoder().encode(
     JSON.stringify({ version: 1, record, message: Buffer.from(message).toString('base64') }),
   )
 
 /** Decodes the JSON header of a snapshot stream. Returns an error message if it is invalid. */
-export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
+export const decodeStreamHeader = (bytes: Uint8Array): SnapshotStreamHeader | string => {
   let value: { version?: unknown; record?: SnapshotRecord; message?: unknown }
   try {
     value = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes)) ?? {}
@@ -87,9 +87,9 @@ export const isSameSnapshot = (a: SnapshotRecord, b: SnapshotRecord): boolean =>
  * Packs a snapshot's chunks into parts. Each part is valid only until the next is requested, because the
  * buffer is reused.
  */
-export async function* partsOf(
+export async function* packChunksIntoParts(
   chunks: AsyncIterable<Uint8Array>,
-  partBytes = PART_BYTES,
+  partBytes = SNAPSHOT_PART_BYTES,
 ): AsyncGenerator<Uint8Array> {
   let part = Buffer.alloc(0)
   let at = PART_HEADER_BYTES
@@ -97,7 +97,7 @@ export async function* partsOf(
   for await (const chunk of chunks) {
     const bytes = 4 + chunk.byteLength
     if (at > PART_HEADER_BYTES && at + bytes > partBytes) {
-      yield sealPart(number++, part.subarray(0, at))
+      yield writePartNumberAndCrc(number++, part.subarray(0, at))
       at = PART_HEADER_BYTES
     }
     if (at === PART_HEADER_BYTES && part.length < Math.max(partBytes, PART_HEADER_BYTES + bytes))
@@ -106,10 +106,10 @@ export async function* partsOf(
     part.set(chunk, at + 4)
     at += bytes
   }
-  if (at > PART_HEADER_BYTES) yield sealPart(number, part.subarray(0, at))
+  if (at > PART_HEADER_BYTES) yield writePartNumberAndCrc(number, part.subarray(0, at))
 }
 
-const sealPart = (number: number, part: Buffer): Uint8Array => {
+const writePartNumberAndCrc = (number: number, part: Buffer): Uint8Array => {
   part.writeUInt32LE(number, 0)
   part.writeUInt32LE(crc32(part.subarray(PART_HEADER_BYTES)), 4)
   return part
@@ -119,7 +119,7 @@ const sealPart = (number: number, part: Buffer): Uint8Array => {
  * Verifies a part and returns views of its chunks. Returns 'duplicate' if its number is below `next`, and an
  * error if it is corrupt or out of order.
  */
-export const openPart = (
+export const verifyAndUnpackPart = (
   part: Uint8Array,
   next: number,
 ): readonly Uint8Array[] | 'duplicate' | { error: string } => {
@@ -144,20 +144,20 @@ export const openPart = (
 
 /** Progress of a transfer, for the status output. */
 export type TransferStatus = {
-  readonly member: number
+  readonly otherMemberId: number
   readonly direction: 'to' | 'from'
   /** Index of the snapshot. */
-  readonly index: number
+  readonly snapshotIndex: number
   readonly state: 'waiting' | 'moving' | 'finishing'
   readonly bytes: number
   readonly totalBytes: number
   /** Share of the snapshot that has been transferred, from 0 to 100. */
-  readonly percent: number
-  /** Rate of the current attempt, or 0 if it is not known yet. */
+  readonly percentDone: number
+  /** Transfer rate of the current attempt, or 0 if it is not known yet. */
   readonly bytesPerSecond: number
   /** Estimated remaining time, or null if it is unknown. */
   readonly secondsLeft: number | null
-  readonly attempts: number
+  readonly failedAttemptCount: number
   readonly lastError: string
 }
 
@@ -171,11 +171,11 @@ export const transferProgress = (
   attemptBytes: number,
   sinceMs: number,
   nowMs: number,
-): Pick<TransferStatus, 'percent' | 'bytesPerSecond' | 'secondsLeft'> => {
+): Pick<TransferStatus, 'percentDone' | 'bytesPerSecond' | 'secondsLeft'> => {
   const bytesPerSecond = nowMs > sinceMs && attemptBytes > 0 ? (attemptBytes * 1000) / (nowMs - sinceMs) : 0
   const left = Math.max(0, totalBytes - bytes)
   return {
-    percent: totalBytes === 0 ? 100 : Math.min(100, (bytes * 100) / totalBytes),
+    percentDone: totalBytes === 0 ? 100 : Math.min(100, (bytes * 100) / totalBytes),
     bytesPerSecond,
     secondsLeft: bytesPerSecond === 0 ? null : left / bytesPerSecond,
   }
@@ -187,66 +187,68 @@ export type OutgoingSnapshot = {
   readonly record: SnapshotRecord
   readonly message: Uint8Array
   /** Number of consecutive failed attempts without progress. */
-  attempts: number
-  notBeforeMs: number
+  failedAttemptCount: number
+  nextAttemptAtMs: number
   state: 'waiting' | 'moving' | 'finishing'
   /**
-   * Bytes that the receiver has. `attemptBytes` of them were sent in this attempt, which started at
-   * `sinceMs`.
+   * Bytes of the snapshot that the receiver has. This includes those from earlier attempts.
    */
   bytes: number
-  attemptBytes: number
-  sinceMs: number
+  bytesInCurrentAttempt: number
+  attemptStartedAtMs: number
 }
 
 /**
  * Schedules outgoing transfers with a concurrency limit and backoff. The caller starts those returned by
- * `startDue`, and reports to Raft after `recordSuccess` or when `recordFailure` returns true, so that no
- * MsgSnap is reported twice.
+ * `startDueTransfers`, and reports to Raft after `recordSuccess` or when `recordFailure` returns true, so
+ * that no MsgSnap is reported twice.
  */
 export class SendSchedule {
-  private readonly activeTransfers = new Map<number, OutgoingSnapshot>()
+  private readonly transferByMemberId = new Map<number, OutgoingSnapshot>()
   /**
    * Backoff state by member. It outlives a failed transfer, because Raft requests another at the next
    * heartbeat.
    */
-  private readonly backoffs = new Map<number, { failures: number; untilMs: number; lastError: string }>()
+  private readonly backoffByMemberId = new Map<
+    number,
+    { failures: number; untilMs: number; lastError: string }
+  >()
 
   /** Schedules a transfer, superseding any earlier one to that member. */
   schedule(to: number, record: SnapshotRecord, message: Uint8Array): OutgoingSnapshot {
-    const notBeforeMs = this.backoffs.get(to)?.untilMs ?? Number.NEGATIVE_INFINITY
+    const nextAttemptAtMs = this.backoffByMemberId.get(to)?.untilMs ?? Number.NEGATIVE_INFINITY
     const transfer: OutgoingSnapshot = {
       to,
       record,
       message,
-      attempts: 0,
-      notBeforeMs,
+      failedAttemptCount: 0,
+      nextAttemptAtMs,
       state: 'waiting',
       bytes: 0,
-      attemptBytes: 0,
-      sinceMs: 0,
+      bytesInCurrentAttempt: 0,
+      attemptStartedAtMs: 0,
     }
-    this.activeTransfers.set(to, transfer)
+    this.transferByMemberId.set(to, transfer)
     return transfer
   }
 
   /** Returns true if the transfer has not been superseded or canceled. */
-  isCurrent(s: OutgoingSnapshot): boolean {
-    return this.activeTransfers.get(s.to) === s
+  isTransferStillActive(s: OutgoingSnapshot): boolean {
+    return this.transferByMemberId.get(s.to) === s
   }
 
   /** Returns the transfers to start now and marks them as running. */
-  startDue(nowMs: number): OutgoingSnapshot[] {
+  startDueTransfers(nowMs: number): OutgoingSnapshot[] {
     let moving = 0
-    for (const s of this.activeTransfers.values()) if (s.state !== 'waiting') moving++
+    for (const s of this.transferByMemberId.values()) if (s.state !== 'waiting') moving++
     const started: OutgoingSnapshot[] = []
-    for (const s of this.activeTransfers.values()) {
-      if (moving >= MAX_CONCURRENT_SENDS || s.state !== 'waiting' || s.notBeforeMs > nowMs) continue
+    for (const s of this.transferByMemberId.values()) {
+      if (moving >= MAX_CONCURRENT_SENDS || s.state !== 'waiting' || s.nextAttemptAtMs > nowMs) continue
       moving++
       s.state = 'moving'
       s.bytes = 0
-      s.attemptBytes = 0
-      s.sinceMs = nowMs
+      s.bytesInCurrentAttempt = 0
+      s.attemptStartedAtMs = nowMs
       started.push(s)
     }
     return started
@@ -255,8 +257,8 @@ export class SendSchedule {
   nextDueMs(): number {
     let dueMs = Number.POSITIVE_INFINITY
     let moving = 0
-    for (const s of this.activeTransfers.values())
-      if (s.state === 'waiting') dueMs = Math.min(dueMs, s.notBeforeMs)
+    for (const s of this.transferByMemberId.values())
+      if (s.state === 'waiting') dueMs = Math.min(dueMs, s.nextAttemptAtMs)
       else moving++
     return moving >= MAX_CONCURRENT_SENDS ? Number.POSITIVE_INFINITY : dueMs
   }
@@ -264,13 +266,13 @@ export class SendSchedule {
   /** Records progress. `isNew` is false for a part that the receiver has from an earlier attempt. */
   recordProgress(s: OutgoingSnapshot, bytes: number, isNew: boolean): void {
     s.bytes += bytes
-    if (isNew) s.attemptBytes += bytes
+    if (isNew) s.bytesInCurrentAttempt += bytes
   }
 
   /** Records that the receiver has stored the whole snapshot. The caller reports success. */
   recordSuccess(s: OutgoingSnapshot): void {
-    if (this.isCurrent(s)) this.activeTransfers.delete(s.to)
-    this.backoffs.delete(s.to)
+    if (this.isTransferStillActive(s)) this.transferByMemberId.delete(s.to)
+    this.backoffByMemberId.delete(s.to)
   }
 
   /**
@@ -279,17 +281,17 @@ export class SendSchedule {
    * gone.
    */
   recordFailure(s: OutgoingSnapshot, final: boolean, error: string, nowMs: number): boolean {
-    const old = this.backoffs.get(s.to)
+    const old = this.backoffByMemberId.get(s.to)
     // Progress resets the backoff, because an unreliable connection can still complete the transfer.
-    const failures = s.attemptBytes > 0 && !final ? 1 : (old?.failures ?? 0) + 1
-    const untilMs = nowMs + Math.min(RETRY_MS * 2 ** (failures - 1), MAX_RETRY_MS)
-    this.backoffs.set(s.to, { failures, untilMs, lastError: error })
-    if (!this.isCurrent(s)) return false
-    s.attempts = s.attemptBytes > 0 ? 1 : s.attempts + 1
-    s.notBeforeMs = untilMs
+    const failures = s.bytesInCurrentAttempt > 0 && !final ? 1 : (old?.failures ?? 0) + 1
+    const untilMs = nowMs + Math.min(INITIAL_RETRY_DELAY_MS * 2 ** (failures - 1), MAX_RETRY_DELAY_MS)
+    this.backoffByMemberId.set(s.to, { failures, untilMs, lastError: error })
+    if (!this.isTransferStillActive(s)) return false
+    s.failedAttemptCount = s.bytesInCurrentAttempt > 0 ? 1 : s.failedAttemptCount + 1
+    s.nextAttemptAtMs = untilMs
     s.state = 'waiting'
-    if (!final && s.attempts < MAX_ATTEMPTS) return false
-    this.activeTransfers.delete(s.to)
+    if (!final && s.failedAttemptCount < MAX_ATTEMPTS_WITHOUT_PROGRESS) return false
+    this.transferByMemberId.delete(s.to)
     return true
   }
 
@@ -298,36 +300,36 @@ export class SendSchedule {
    * which Raft offers the new one. There is no backoff, because a fast-growing log could replace every
    * snapshot during the wait.
    */
-  dropReplaced(s: OutgoingSnapshot): boolean {
-    return this.isCurrent(s) && this.activeTransfers.delete(s.to)
+  dropOutdatedTransfer(s: OutgoingSnapshot): boolean {
+    return this.isTransferStillActive(s) && this.transferByMemberId.delete(s.to)
   }
 
   /** Drops the transfers to all but `members`. Null drops all, for when leadership is lost. */
-  retainOnly(members: ReadonlySet<number> | null): void {
-    for (const to of [...this.activeTransfers.keys(), ...this.backoffs.keys()])
+  cancelTransfersExceptTo(members: ReadonlySet<number> | null): void {
+    for (const to of [...this.transferByMemberId.keys(), ...this.backoffByMemberId.keys()])
       if (members === null || !members.has(to)) {
-        this.activeTransfers.delete(to)
-        this.backoffs.delete(to)
+        this.transferByMemberId.delete(to)
+        this.backoffByMemberId.delete(to)
       }
   }
 
   status(nowMs: number): TransferStatus[] {
-    return [...this.activeTransfers.values()].map((s) => ({
-      member: s.to,
+    return [...this.transferByMemberId.values()].map((s) => ({
+      otherMemberId: s.to,
       direction: 'to',
-      index: s.record.index,
+      snapshotIndex: s.record.index,
       state: s.state,
       bytes: s.bytes,
       totalBytes: s.record.bytes,
       ...transferProgress(
         s.bytes,
         s.record.bytes,
-        s.attemptBytes,
-        s.sinceMs,
-        s.state === 'waiting' ? s.sinceMs : nowMs,
+        s.bytesInCurrentAttempt,
+        s.attemptStartedAtMs,
+        s.state === 'waiting' ? s.attemptStartedAtMs : nowMs,
       ),
-      attempts: s.attempts,
-      lastError: this.backoffs.get(s.to)?.lastError ?? '',
+      failedAttemptCount: s.failedAttemptCount,
+      lastError: this.backoffByMemberId.get(s.to)?.lastError ?? '',
     }))
   }
 }

@@ -3,24 +3,28 @@
 
 import { randomUUID } from 'node:crypto'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
-import { withoutKeys } from '../../swarm/machine/backup-conversion.ts'
+import { chunkWithoutSecrets } from '../../swarm/machine/backup-conversion.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { encodeBackup } from '../snapshot/backup-file.ts'
 import type { StartedBackup } from './common/messages.ts'
 import type { ReplicaComponents } from './components.ts'
 
-/** Maximum number of concurrent backups. Each one delays log compaction. */
+/** Maximum number of concurrent backups. Each one delays compaction of the Raft log. */
 const MAX_CONCURRENT_BACKUPS = 2
 /** A backup is abandoned if no chunk is read for this long. */
-const IDLE_TIMEOUT_MS = 60_000
+const BACKUP_IDLE_TIMEOUT_MS = 60_000
 /** Small pieces of a backup file are concatenated into chunks of at least this size. */
-const CHUNK_BYTES = 256 * 1024
+const MIN_BACKUP_CHUNK_BYTES = 256 * 1024
 
-type OpenBackup = { readonly pieces: AsyncGenerator<Uint8Array>; readonly unpin: () => void; atMs: number }
+type OpenBackup = {
+  readonly fileChunks: AsyncGenerator<Uint8Array>
+  readonly unpinSnapshot: () => void
+  lastReadAtMs: number
+}
 
 export class BackupStreams {
   private readonly components: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>
-  private readonly backups = new Map<string, OpenBackup>()
+  private readonly openBackupsById = new Map<string, OpenBackup>()
 
   constructor(parts: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>) {
     this.components = parts
@@ -30,52 +34,55 @@ export class BackupStreams {
    * Starts a backup from a new snapshot, or from the latest one if it is current. Rejects if there is no data
    * or too many backups are running.
    */
-  async begin(): Promise<StartedBackup> {
+  async startBackup(): Promise<StartedBackup> {
     this.closeIdleBackups()
-    if (this.backups.size >= MAX_CONCURRENT_BACKUPS)
+    if (this.openBackupsById.size >= MAX_CONCURRENT_BACKUPS)
       throw new Error(
         `the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`,
       )
     const { log, identity, member } = this.components
     const { replica } = member
-    await replica.snapshots.take(replica.applied, replica.confState)
+    await replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState)
     const record = log.snapshot
     if (record === null || record.chunks === 0) throw new Error('there is no data to back up yet')
     const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.birth as BootstrapRecord
-    const unpin = replica.snapshots.pin(record.index)
-    const pieces = coalesceChunks(encodeBackup(log, record, identity.clusterId, open, withoutKeys))
+    const unpinSnapshot = replica.snapshots.pinAgainstCompaction(record.index)
+    const fileChunks = coalesceChunks(
+      encodeBackup(log, record, identity.clusterId, open, chunkWithoutSecrets),
+    )
     const id = randomUUID()
-    this.backups.set(id, { pieces, unpin, atMs: monotonicMs() })
-    return { id, index: record.index, totalBytes: record.bytes }
+    this.openBackupsById.set(id, { fileChunks, unpinSnapshot, lastReadAtMs: monotonicMs() })
+    return { id, snapshotIndex: record.index, totalBytes: record.bytes }
   }
 
   /** Returns the next chunk, or null at the end. */
-  async next(id: string): Promise<Uint8Array | null> {
-    const backup = this.backups.get(id)
+  async readNextChunk(id: string): Promise<Uint8Array | null> {
+    const backup = this.openBackupsById.get(id)
     if (backup === undefined) throw new Error('the backup was canceled because the client stopped reading it')
-    backup.atMs = monotonicMs()
-    const { done, value } = await backup.pieces.next()
-    backup.atMs = monotonicMs()
+    backup.lastReadAtMs = monotonicMs()
+    const { done, value } = await backup.fileChunks.next()
+    backup.lastReadAtMs = monotonicMs()
     if (done !== true) return value
-    this.end(id)
+    this.endBackup(id)
     return null
   }
 
   /** Ends a backup, so that it no longer delays log compaction. */
-  end(id: string): void {
-    const backup = this.backups.get(id)
-    this.backups.delete(id)
-    backup?.unpin()
-    void backup?.pieces.return(undefined).catch(() => {})
+  endBackup(id: string): void {
+    const backup = this.openBackupsById.get(id)
+    this.openBackupsById.delete(id)
+    backup?.unpinSnapshot()
+    void backup?.fileChunks.return(undefined).catch(() => {})
   }
 
   /** Ends backups that have been idle for too long. */
   closeIdleBackups(): void {
-    for (const [id, { atMs }] of this.backups) if (monotonicMs() - atMs > IDLE_TIMEOUT_MS) this.end(id)
+    for (const [id, { lastReadAtMs }] of this.openBackupsById)
+      if (monotonicMs() - lastReadAtMs > BACKUP_IDLE_TIMEOUT_MS) this.endBackup(id)
   }
 
-  stop(): void {
-    for (const id of [...this.backups.keys()]) this.end(id)
+  endAllBackups(): void {
+    for (const id of [...this.openBackupsById.keys()]) this.endBackup(id)
   }
 }
 
@@ -86,7 +93,7 @@ async function* coalesceChunks(pieces: AsyncIterable<Uint8Array>): AsyncGenerato
     // Copy the piece, because its bytes are valid only until the next read.
     buffered.push(Uint8Array.from(piece))
     bytes += piece.length
-    if (bytes < CHUNK_BYTES) continue
+    if (bytes < MIN_BACKUP_CHUNK_BYTES) continue
     yield Buffer.concat(buffered)
     buffered = []
     bytes = 0

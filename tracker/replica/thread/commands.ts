@@ -1,107 +1,121 @@
 // Dispatches commands from the main thread to the replica's components, and tags each response with the
-// command's number.
+// command's ID.
 
 import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { BackupStreams } from './backup.ts'
 import { recordAuditEvent } from './changes/audit.ts'
-import type { DisplayEvent, LocalFault, ReplicaCommand, ReplicaResponses } from './common/messages.ts'
+import type {
+  ClusterEventForDisplay,
+  InjectedReplicaFault,
+  ReplicaCommand,
+  ResponseByCommandKind,
+} from './common/messages.ts'
 import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
-import { drain } from './drain.ts'
+import { startOrCancelDrain } from './drain.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
-import { type LoopState, statusOf } from './status.ts'
+import { collectReplicaStatus, type MainLoopState } from './status.ts'
 
 export type CommandHandlerOptions = {
-  readonly parts: ReplicaComponents
+  readonly components: ReplicaComponents
   readonly backups: BackupStreams
   readonly shutdown: ReplicaShutdown
-  readonly loopState: () => LoopState
+  readonly getMainLoopState: () => MainLoopState
 }
 
 /** Returns the command handler. The response to a stop is sent at the end of shutdown (see shutdown.ts). */
 export function createCommandHandler(options: CommandHandlerOptions): (command: ReplicaCommand) => void {
-  const { emit } = options.parts
+  const { emitToMainThread } = options.components
   return (command) => {
     // thread.ts handles updates of keys, addresses and certificates, because they can arrive before there is
     // a member.
     if (command.kind === 'keys' || command.kind === 'seedAddresses' || command.kind === 'certificates') return
-    if (command.kind === 'stop') return options.shutdown.begin(command)
-    const { number } = command
-    // Send synchronous results immediately, before any other work runs.
+    if (command.kind === 'stop') return options.shutdown.beginShutdown(command)
+    const { commandId } = command
+    // If the command finishes synchronously, respond at once, before any other work runs.
     const result = executeCommand(options, command)
-    const respond = (value: unknown): void => emit({ kind: 'response', number, value })
+    const respond = (value: unknown): void => emitToMainThread({ kind: 'response', commandId, value })
     if (!(result instanceof Promise)) respond(result)
-    else result.then(respond, (error: Error) => emit({ kind: 'error', number, message: error.message }))
+    else
+      result.then(respond, (error: Error) =>
+        emitToMainThread({ kind: 'error', commandId, message: error.message }),
+      )
   }
 }
 
-type CommandResult = ReplicaResponses[keyof ReplicaResponses]
+type CommandResult = ResponseByCommandKind[keyof ResponseByCommandKind]
 
 function executeCommand(
   o: CommandHandlerOptions,
   command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'seedAddresses' | 'certificates' }>,
 ): CommandResult | Promise<CommandResult> {
-  const { parts, backups } = o
+  const { components, backups } = o
   switch (command.kind) {
     case 'status':
-      return statusOf(parts, o.loopState())
+      return collectReplicaStatus(components, o.getMainLoopState())
     case 'snapshot':
-      return takeSnapshotNow(parts)
+      return takeSnapshotNow(components)
     case 'propose':
       return proposeEntry(o, command.entry)
     case 'publish':
-      return publishTorrent(o, command.record)
+      return publishTorrent(o, command.publicationRecord)
     case 'members':
-      return parts.controller.request(command.request)
+      return components.membershipController.handleRequest(command.request)
     case 'events':
-      return listDisplayEvents(parts, command.since)
+      return listDisplayEvents(components, command.afterEventNumber)
     case 'note':
       return recordAuditEvent(
-        parts.member,
+        components.member,
         command.detail,
-        command.replicate ? (entry) => proposeEntry(o, entry) : null,
+        command.replicateToAllMembers ? (entry) => proposeEntry(o, entry) : null,
       )
     case 'fault':
-      return parts.network?.injectFault(command.member, command.fault) ?? false
+      return components.network?.injectFault(command.member, command.fault) ?? false
     case 'localFault':
-      return injectLocalFault(parts, command.fault)
+      return injectLocalFault(components, command.fault)
     case 'drain':
-      return drain(parts, command.on)
+      return startOrCancelDrain(components, command.isDraining)
     case 'backup':
-      return backups.begin()
+      return backups.startBackup()
     case 'backupChunk':
-      return backups.next(command.id)
+      return backups.readNextChunk(command.id)
     case 'endBackup':
-      backups.end(command.id)
+      backups.endBackup(command.id)
       return undefined
   }
 }
 
-/** Injects a fault into this replica. A pause is deferred so that the response is sent first. */
-function injectLocalFault({ options, control, diskDelay }: ReplicaComponents, fault: LocalFault): boolean {
-  if (options.cluster?.allowFaults !== true) return false
-  if (fault.kind === 'slow disk') diskDelay.begin(fault.delayMs, fault.forMs)
-  else if (fault.forMs > 0) setImmediate(() => control.pause(fault.forMs))
+/** Injects a slow disk or a thread pause. The pause starts only after the command's response is sent. */
+function injectLocalFault(
+  { options, sharedReplicaState, diskDelayInjector }: ReplicaComponents,
+  fault: InjectedReplicaFault,
+): boolean {
+  if (options.cluster?.allowFaultInjection !== true) return false
+  if (fault.kind === 'slow disk') diskDelayInjector.startDelayingWrites(fault.delayMs, fault.durationMs)
+  else if (fault.durationMs > 0) setImmediate(() => sharedReplicaState.blockReplicaThread(fault.durationMs))
   return true
 }
 
-/** Returns the events after `since`, with monotonic times converted to wall-clock times for display. */
-function listDisplayEvents({ member, roster }: ReplicaComponents, since: number): readonly DisplayEvent[] {
+/** Returns the cluster events after event number `since`, with wall-clock times for display. */
+function listDisplayEvents(
+  { member, roster }: ReplicaComponents,
+  since: number,
+): readonly ClusterEventForDisplay[] {
   const offsetMs = Date.now() - monotonicMs()
-  return member.events.eventsAfter(since).map(({ atMs, ...e }) => ({
+  return member.events.eventsAfterNumber(since).map(({ atMs, ...e }) => ({
     ...e,
     at: new Date(atMs + offsetMs).toISOString(),
     name: e.member === 0 ? '' : roster.nameOf(e.member),
-    memberNumber: e.member === 0 ? 0 : roster.numberOf(e.member),
+    memberNumber: e.member === 0 ? 0 : roster.shortIdOf(e.member),
   }))
 }
 
 async function proposeEntry(
-  { parts, shutdown }: CommandHandlerOptions,
+  { components, shutdown }: CommandHandlerOptions,
   entry: Uint8Array,
-): Promise<ReplicaResponses['propose']> {
-  const { log, member, options } = parts
-  if (log.failed !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
+): Promise<ResponseByCommandKind['propose']> {
+  const { log, member, options } = components
+  if (log.writeFailure !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
   const { promise, resolve } = Promise.withResolvers<'unknown'>()
   const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
   const outcome = await Promise.race([member.propose(entry), promise])
@@ -110,17 +124,17 @@ async function proposeEntry(
 }
 
 async function publishTorrent(
-  { parts, shutdown }: CommandHandlerOptions,
+  { components, shutdown }: CommandHandlerOptions,
   record: Int32Array,
-): Promise<ReplicaResponses['publish']> {
-  const { feed, log, member, store } = parts
-  if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
-  if (log.failed !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
-  return await feed.publications.add(record, monotonicMs())
+): Promise<ResponseByCommandKind['publish']> {
+  const { changeFeed, log, member, swarmTable } = components
+  if (swarmTable.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
+  if (log.writeFailure !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
+  return await changeFeed.publicationQueue.enqueuePublication(record, monotonicMs())
 }
 
 async function takeSnapshotNow({ member, log }: ReplicaComponents): Promise<number> {
   const { replica } = member
-  await replica.snapshots.take(replica.applied, replica.confState)
+  await replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState)
   return log.snapshot!.index
 }

@@ -9,191 +9,227 @@ import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { Control, monotonicMs } from '../../threads/state.ts'
-import { checkAdmission, type Directory, memberIdsOf, REMOVED_MESSAGE } from '../directory/directory.ts'
-import { admitIncarnation, IncarnationRegistry, type KnownIncarnation } from '../directory/incarnations.ts'
+import { monotonicMs, SharedReplicaState } from '../../threads/state.ts'
+import {
+  type Directory,
+  memberIdsOf,
+  REMOVED_FROM_CLUSTER_MESSAGE,
+  rejectionIfNotMember,
+} from '../directory/directory.ts'
+import {
+  IncarnationRegistry,
+  type KnownIncarnation,
+  rejectionIfCopiedMember,
+} from '../directory/incarnations.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import type { DiskDelay } from '../log/disk-delay.ts'
+import type { InjectedDiskDelay } from '../log/disk-delay.ts'
 import type { LogStore } from '../log/log.ts'
 import { Member } from '../member.ts'
 import type { Identity } from '../membership/bootstrap/decide.ts'
-import { admitClusterVersion } from '../membership/cluster-version.ts'
+import { recordVersionAndRejectIfOld } from '../membership/cluster-version.ts'
 import { MembershipController } from '../membership/controller.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../snapshot/streams.ts'
 import type { Frame } from '../transport/frames/frame.ts'
-import { applyAuditEvent } from './changes/audit.ts'
+import { addAuditEventToLocalLog } from './changes/audit.ts'
 import { type PendingRingBatch, RingFeed } from './changes/feed.ts'
 import { WebSocketRelay } from './changes/websocket-relay.ts'
 import type { ReplicaOptions, ReplicaThreadEvent } from './common/messages.ts'
 import type { Network } from './common/network.ts'
-import { Roster } from './common/roster.ts'
-import { MAX_OBSERVED_ADDRESSES, MemberReports } from './common/status-report.ts'
-import { viewOf } from './view.ts'
+import { MemberRoster } from './common/roster.ts'
+import { MAX_ADDRESSES_PER_REPORT, MemberReports } from './common/status-report.ts'
+import { buildClusterView } from './view.ts'
 
 /** Default keepalive interval, which a standalone replica uses. */
 const DEFAULT_KEEPALIVE_MS = 1000
-const DEFAULT_MISSED_KEEPALIVES = 2
+const DEFAULT_MAX_MISSED_KEEPALIVES = 2
 export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
-const RAISE_CLUSTER_VERSION_AFTER_MS = 600_000
+const UPTIME_BEFORE_VERSION_RAISE_MS = 600_000
 
 /** The components that exist before the member is created. */
-export type OpenedReplica = {
+export type ReplicaStartupResources = {
   readonly options: ReplicaOptions
-  readonly emit: (event: ReplicaThreadEvent) => void
+  readonly emitToMainThread: (event: ReplicaThreadEvent) => void
   readonly log: LogStore
   /** Injects delays into disk writes. */
-  readonly diskDelay: DiskDelay
-  readonly core: Core
+  readonly diskDelayInjector: InjectedDiskDelay
+  readonly raftCore: Core
   readonly identity: Identity
   /** The members known before the log or a snapshot is applied. */
-  readonly directory: Directory
-  readonly buffers: Store['buffers']
+  readonly initialMemberDirectory: Directory
+  readonly swarmTableBuffers: Store['buffers']
   /** Null for a standalone replica. */
   readonly network: Network | null
 }
 
 /** Callbacks into the main loop. */
-export type LoopCallbacks = {
-  /** Runs `what` and wakes the loop. */
-  wake<T>(what: () => T): T
+export type MainLoopCallbacks = {
+  /** Calls `what`, wakes the replica's main loop, and returns the call's result. */
+  runAndWakeLoop<T>(what: () => T): T
   /** Called after frames from other members arrive, to update the state that front ends see. */
-  received(): void
+  onFramesReceived(): void
   /** Called when this replica has been removed from the cluster. */
-  removed(message: string): void
+  onRemovedFromCluster(message: string): void
   /**
    * Called with the reason when another member rejects this process as a stale or duplicate copy, and with ''
    * when one accepts it.
    */
-  incarnationRejected(message: string): void
+  onRejectedAsCopy(message: string): void
 }
 
-export type ReplicaComponents = OpenedReplica & {
-  readonly loop: LoopCallbacks
+export type ReplicaComponents = ReplicaStartupResources & {
+  readonly mainLoopCallbacks: MainLoopCallbacks
   readonly incarnation: number
   readonly keepaliveMs: number
   readonly maxMissedKeepalives: number
-  readonly control: Control
-  readonly store: Store
-  readonly swarm: SwarmMachine
-  readonly members: MembersMachine
-  readonly roster: Roster
-  readonly feed: RingFeed
+  readonly sharedReplicaState: SharedReplicaState
+  readonly swarmTable: Store
+  readonly swarmStateMachine: SwarmMachine
+  readonly directoryStateMachine: MembersMachine
+  readonly roster: MemberRoster
+  readonly changeFeed: RingFeed
   readonly member: Member<PendingRingBatch>
-  readonly controller: MembershipController
-  readonly reports: MemberReports
+  readonly membershipController: MembershipController
+  readonly statusReports: MemberReports
   readonly incarnations: IncarnationRegistry
   /** Null for a standalone replica. */
-  readonly transfers: SnapshotTransfers | null
-  readonly relay: WebSocketRelay
+  readonly snapshotTransfers: SnapshotTransfers | null
+  readonly webSocketRelay: WebSocketRelay
   /** Returns true once the bootstrap entry has been applied. */
   readonly isBootstrapped: () => boolean
 }
 
-/** Restores the snapshot and builds the components. */
+/** Loads the latest snapshot into the swarm table and builds the replica thread's components. */
 export async function createComponents(
-  opened: OpenedReplica,
-  loop: LoopCallbacks,
+  opened: ReplicaStartupResources,
+  mainLoopCallbacks: MainLoopCallbacks,
 ): Promise<ReplicaComponents> {
-  const { options, log, identity, directory, network } = opened
-  const store = new Store(opened.buffers)
+  const { options, log, identity, initialMemberDirectory, network } = opened
+  const swarmTable = new Store(opened.swarmTableBuffers)
   let wasBootstrapped = false
   const isBootstrapped = (): boolean => {
-    wasBootstrapped ||= clusterIdOf(store) !== ''
+    wasBootstrapped ||= clusterIdOf(swarmTable) !== ''
     return wasBootstrapped
   }
   // `swarm`, `feed` and `member` refer to each other, but only in callbacks that run after all three exist.
-  const swarm = new SwarmMachine(
-    store,
+  const swarmStateMachine = new SwarmMachine(
+    swarmTable,
     {
-      onPart: (...applied) => feed.onPartApplied(...applied),
+      onChangesApplied: (...applied) => changeFeed.onPartApplied(...applied),
       onBatch: (from, incarnation, number, taken) => {
-        if (taken) feed.onBatchApplied(from, incarnation)
+        if (taken) changeFeed.onBatchApplied(from, incarnation)
         member.forwarder.onBatchApplied(from, incarnation, number)
       },
-      onAuditEvent: (note) => applyAuditEvent(member, note),
+      onAuditEvent: (note) => addAuditEventToLocalLog(member, note),
     },
-    () => feed.publishOutcomes(),
+    () => changeFeed.publishOutcomes(),
     (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
   )
-  const members = new MembersMachine(swarm, directory, (id) => {
-    swarm.forgetMember(id)
-    incarnations.forget(id)
+  const directoryStateMachine = new MembersMachine(swarmStateMachine, initialMemberDirectory, (id) => {
+    swarmStateMachine.forgetMember(id)
+    incarnations.forgetRemovedMember(id)
   })
-  await restoreSnapshot(log, members)
-  const incarnation = await log.nextIncarnation()
-  const incarnations = newIncarnations(opened, incarnation)
-  const feed = newFeed(opened, incarnation, swarm, isBootstrapped)
-  const reports = newMemberReports(opened, incarnations, () => member)
-  const roster = newRoster(opened, members, store, reports)
+  await restoreSnapshot(log, directoryStateMachine)
+  const incarnation = await log.incrementStartCount()
+  const incarnations = createIncarnationRegistry(opened, incarnation)
+  const changeFeed = createChangeFeed(opened, incarnation, swarmStateMachine, isBootstrapped)
+  const statusReports = newMemberReports(opened, incarnations, () => member)
+  const roster = newRoster(opened, directoryStateMachine, swarmTable, statusReports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
-  const maxMissedKeepalives = options.cluster?.maxMissedKeepalives ?? DEFAULT_MISSED_KEEPALIVES
+  const maxMissedKeepalives = options.cluster?.maxMissedKeepalives ?? DEFAULT_MAX_MISSED_KEEPALIVES
   const base = {
     ...opened,
-    loop,
+    mainLoopCallbacks,
     incarnation,
     keepaliveMs,
     maxMissedKeepalives,
-    store,
-    swarm,
-    members,
+    swarmTable,
+    swarmStateMachine,
+    directoryStateMachine,
     roster,
-    feed,
-    reports,
+    changeFeed,
+    statusReports,
     incarnations,
   }
-  const member: Member<PendingRingBatch> = newMember(base, () => parts)
-  const controller = newMembershipController(opened, () => parts)
-  const transfers = network === null ? null : newTransfers(opened, network, member, loop)
-  const control = new Control(options.control)
-  const relay = new WebSocketRelay(options.relays, network, { id: identity.memberId, incarnation })
-  const parts: ReplicaComponents = { ...base, control, member, controller, transfers, relay, isBootstrapped }
-  if (network !== null) attachNetwork(parts, network)
+  const member: Member<PendingRingBatch> = createRaftMember(base, () => parts)
+  const membershipController = newMembershipController(opened, () => parts)
+  const snapshotTransfers =
+    network === null ? null : createSnapshotTransfers(opened, network, member, mainLoopCallbacks)
+  const sharedReplicaState = new SharedReplicaState(options.control)
+  const webSocketRelay = new WebSocketRelay(options.webSocketRelayPort, network, {
+    id: identity.memberId,
+    incarnation,
+  })
+  const parts: ReplicaComponents = {
+    ...base,
+    sharedReplicaState,
+    member,
+    membershipController,
+    snapshotTransfers,
+    webSocketRelay,
+    isBootstrapped,
+  }
+  if (network !== null) routeNetworkEventsToMember(parts, network)
   return parts
 }
 
-/** Creates the member. Its callbacks call `parts` only after all components exist. */
-function newMember(
+/** Creates the Raft member. `parts` returns the other components, and is called only once they all exist. */
+function createRaftMember(
   base: Omit<
     ReplicaComponents,
-    'control' | 'member' | 'controller' | 'transfers' | 'relay' | 'isBootstrapped'
+    | 'sharedReplicaState'
+    | 'member'
+    | 'membershipController'
+    | 'snapshotTransfers'
+    | 'webSocketRelay'
+    | 'isBootstrapped'
   >,
   parts: () => ReplicaComponents,
 ): Member<PendingRingBatch> {
-  const { options, core, identity, log, network, loop, incarnation, keepaliveMs, maxMissedKeepalives } = base
-  const { store, members, roster, feed, reports, incarnations } = base
+  const {
+    options,
+    raftCore,
+    identity,
+    log,
+    network,
+    mainLoopCallbacks,
+    incarnation,
+    keepaliveMs,
+    maxMissedKeepalives,
+  } = base
+  const { swarmTable, directoryStateMachine, roster, changeFeed, statusReports, incarnations } = base
   return new Member(
     {
-      core,
+      core: raftCore,
       group: 0,
       id: identity.memberId,
       incarnation,
       log,
-      machine: members,
-      feed,
+      machine: directoryStateMachine,
+      feed: changeFeed,
       keepaliveMs,
       maxMissedKeepalives,
       transport: network?.transport ?? NULL_TRANSPORT,
-      snapshots: {
-        offer: (to, m) => parts().transfers?.offer(to, m),
-        onSnapshotMessage: (from, m) => parts().transfers?.onSnapshotMessage(from, m),
+      snapshotTransport: {
+        sendSnapshot: (to, m) => parts().snapshotTransfers?.offer(to, m),
+        onSnapshotMessage: (from, m) => parts().snapshotTransfers?.onSnapshotMessage(from, m),
       },
-      lingerMs: options.lingerMs,
+      lingerMs: options.batchLingerMs,
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       allowUnsyncedWrites: options.fsync === 'interval',
-      snapshotLogBytes: options.snapshotLogBytes,
+      snapshotLogBytes: options.snapshotThresholdLogBytes,
       isFirstStart: incarnation === 1,
-      clusterVersion: () => store.clusterVersion,
-      preference: (id) => roster.preference(id),
-      preferHighest: options.cluster?.preferHighest ?? false,
-      leadsByRequest: () => reports.wasTransferTarget(parts().member.term),
-      onLeaseReleased: () => loop.received(),
+      clusterVersion: () => swarmTable.clusterVersion,
+      preference: (id) => roster.leadershipPreferenceOf(id),
+      preferHighest: options.cluster?.preferHighestIdAsLeader ?? false,
+      leadsByRequest: () => statusReports.becameLeaderByTransfer(parts().member.term),
+      onLeaseReleased: () => mainLoopCallbacks.onFramesReceived(),
       onLeading: (isLeader) => {
         incarnations.onLeadershipChange(
           isLeader,
-          (id, nonce) => network?.transport.isConnected(id, nonce) ?? false,
+          (id, nonce) => network?.transport.isProcessConnected(id, nonce) ?? false,
         )
-        if (!isLeader) parts().transfers?.retainOnly(null)
+        if (!isLeader) parts().snapshotTransfers?.cancelTransfersExceptTo(null)
       },
       onConfState: (confState, entry) => handleConfigurationChange(parts(), confState, entry),
     },
@@ -201,8 +237,8 @@ function newMember(
   )
 }
 
-const newFeed = (
-  { options, identity }: OpenedReplica,
+const createChangeFeed = (
+  { options, identity }: ReplicaStartupResources,
   incarnation: number,
   swarm: SwarmMachine,
   isBootstrapped: () => boolean,
@@ -211,11 +247,11 @@ const newFeed = (
     member: identity.memberId,
     incarnation,
     producers: options.producers,
-    relaxed: options.consistency === 'relaxed',
+    acknowledgesBeforeCommit: options.consistency === 'relaxed',
     now: monotonicMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (from) => swarm.lastBatch(from),
-    pendingBootstrapEntry: () =>
+    unappliedBootstrapEntry: () =>
       isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })
 
@@ -223,141 +259,158 @@ const newFeed = (
  * Creates the registry that detects copied data directories, from this start's details and the stored starts
  * of the other members.
  */
-const newIncarnations = ({ identity, log }: OpenedReplica, incarnation: number): IncarnationRegistry => {
+const createIncarnationRegistry = (
+  { identity, log }: ReplicaStartupResources,
+  incarnation: number,
+): IncarnationRegistry => {
   const nonce = randomBytes(8).toString('hex')
-  const incarnationInfo = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
-  return new IncarnationRegistry(identity.memberId, incarnationInfo, log.incarnations)
+  const incarnationInfo = { nonce, incarnation, began: log.writeBatchCountAtOpen, lastIndex: log.lastIndex }
+  return new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
 }
 
 const newMemberReports = (
-  { options, identity, log, network }: OpenedReplica,
+  { options, identity, log, network }: ReplicaStartupResources,
   incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
 ): MemberReports =>
   new MemberReports({
-    self: identity.memberId,
-    others: () => member().others,
-    send: (to, body) => network?.transport.keepalive(0, to, body),
-    onObservedAddress: (observed) => network?.recordAddress(observed),
+    localMemberId: identity.memberId,
+    otherMemberIds: () => member().otherMemberIds,
+    send: (to, body) => network?.transport.sendKeepalive(0, to, body),
+    onObservedAddress: (observed) => network?.recordAdvertisedAddress(observed),
     ownReport: () => ({
-      version: options.version ?? '',
-      applied: member().replica.applied,
+      version: options.softwareVersion ?? '',
+      applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
       control: options.controlAddress ?? '',
-      agrees: agreedClusterVersion(options),
+      agrees: clusterVersionReadyFor(options),
       number: options.id ?? 0,
-      met: (network?.changedMemberAddresses() ?? []).slice(0, MAX_OBSERVED_ADDRESSES),
-      lives: incarnations.incarnationsToReport(log.syncedBatch),
+      met: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
+      lives: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
     }),
   })
 
 const newRoster = (
-  { options, network }: OpenedReplica,
+  { options, network }: ReplicaStartupResources,
   members: MembersMachine,
   store: Store,
   reports: MemberReports,
-): Roster =>
-  new Roster({
+): MemberRoster =>
+  new MemberRoster({
     members,
-    draining: (id) => reports.reportOf(id)?.draining === true,
+    isMemberDraining: (id) => reports.reportOf(id)?.draining === true,
     clusterVersion: () => store.clusterVersion,
-    standaloneNumber: network === null ? (options.id ?? 0) : 0,
+    standaloneShortId: network === null ? (options.id ?? 0) : 0,
   })
 
 /** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
-const agreedClusterVersion = ({
-  raiseClusterVersionAfterMs = RAISE_CLUSTER_VERSION_AFTER_MS,
+const clusterVersionReadyFor = ({
+  raiseClusterVersionAfterMs = UPTIME_BEFORE_VERSION_RAISE_MS,
 }: ReplicaOptions): number => (performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0)
 
 const newMembershipController = (
-  { identity }: OpenedReplica,
+  { identity }: ReplicaStartupResources,
   parts: () => ReplicaComponents,
 ): MembershipController =>
   new MembershipController({
     identity,
-    view: () => viewOf(parts()),
-    clusterVersion: () => parts().store.clusterVersion,
-    propose: (change) => parts().member.proposeConfChange(change),
-    transfer: (to) => {
-      const { reports, member } = parts()
-      reports.announceTransfer(member.term, to, monotonicMs())
-      return member.transfer(to, monotonicMs())
+    clusterView: () => buildClusterView(parts()),
+    clusterVersion: () => parts().swarmTable.clusterVersion,
+    proposeConfChange: (change) => parts().member.proposeConfChange(change),
+    transferLeadership: (to) => {
+      const { statusReports, member } = parts()
+      statusReports.announceLeadershipTransfer(member.term, to, monotonicMs())
+      return member.transferLeadership(to, monotonicMs())
     },
-    onChanged: (message) => {
+    onMembershipChanged: (message) => {
       const { member } = parts()
       member.events.add(monotonicMs(), 'members changed', member.term, 0, message)
     },
   })
 
-const newTransfers = (
-  { log }: OpenedReplica,
+const createSnapshotTransfers = (
+  { log }: ReplicaStartupResources,
   network: Network,
   member: Member<PendingRingBatch>,
-  loop: LoopCallbacks,
+  loop: MainLoopCallbacks,
 ): SnapshotTransfers => {
   const { replica } = member
   return new SnapshotTransfers({
-    group: 0,
+    raftGroupId: 0,
     log,
     transport: network.transport,
     now: monotonicMs,
     yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
-    report: (to, ok) => loop.wake(() => member.reportSnapshot(to, ok)),
-    pin: (index) => replica.snapshots.pin(index),
-    retakeSnapshot: () => void replica.snapshots.take(replica.applied, replica.confState).catch(() => {}),
+    reportResultToRaft: (to, ok) => loop.runAndWakeLoop(() => member.reportSnapshotResult(to, ok)),
+    retainLogEntriesAfter: (index) => replica.snapshots.pinAgainstCompaction(index),
+    retakeSnapshot: () =>
+      void replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState).catch(() => {}),
     term: () => replica.status.term,
-    commit: () => replica.status.commit,
-    install: (message, record) => loop.wake(() => member.stepSnapshot(message, record, monotonicMs())),
+    commitIndex: () => replica.status.commit,
+    installSnapshot: (message, record) =>
+      loop.runAndWakeLoop(() => member.stepSnapshot(message, record, monotonicMs())),
   })
 }
 
 /** Routes network events to the member from now on. */
-function attachNetwork(parts: ReplicaComponents, network: Network): void {
-  const { identity, incarnations, member, members, reports, transfers, controller, loop, store } = parts
+function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network): void {
+  const {
+    identity,
+    incarnations,
+    member,
+    directoryStateMachine,
+    statusReports,
+    snapshotTransfers,
+    membershipController,
+    mainLoopCallbacks,
+    swarmTable,
+  } = parts
   const { replica } = member
   const { lastIndex } = parts.log
-  network.attach(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
+  network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
     frame: (frame) => {
-      if (parts.relay.receive(frame)) return
-      const report = reports.receive(frame)
-      if (report !== null) applyReportedIncarnations(parts, network, frame, report.lives)
-      member.receive(frame, monotonicMs())
+      if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
+      const report = statusReports.storeReportFromFrame(frame)
+      if (report !== null) applyReportedMemberStarts(parts, network, frame, report.lives)
+      member.receiveFrame(frame, monotonicMs())
     },
-    received: () => loop.wake(() => loop.received()),
-    stamp: (to, stamp) => member.stamp(to, stamp),
+    received: () => mainLoopCallbacks.runAndWakeLoop(() => mainLoopCallbacks.onFramesReceived()),
+    stamp: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
     admit: (hello, rival) =>
-      checkAdmission(members.directory, replica.confState, replica.applied, hello) ??
-      admitIncarnation(incarnations, replica, hello, rival) ??
-      admitClusterVersion(member.peers, store.clusterVersion, hello),
-    connected: (id) => {
-      loop.incarnationRejected('')
-      loop.wake(() => member.connected(id))
+      rejectionIfNotMember(directoryStateMachine.directory, replica.confState, replica.appliedIndex, hello) ??
+      rejectionIfCopiedMember(incarnations, replica, hello, rival) ??
+      recordVersionAndRejectIfOld(member.peers, swarmTable.clusterVersion, hello),
+    onMemberConnected: (id) => {
+      mainLoopCallbacks.onRejectedAsCopy('')
+      mainLoopCallbacks.runAndWakeLoop(() => member.onMemberConnected(id))
     },
     started: (id) => {
-      reports.forget(id)
-      member.peerStarted(id)
+      statusReports.discardReportOf(id)
+      member.onMemberRestarted(id)
     },
-    refused: (_id, rejection) => {
-      if (rejection.code === 'removed member') loop.removed(REMOVED_MESSAGE)
+    onRejectedByMember: (_id, rejection) => {
+      if (rejection.code === 'removed member')
+        mainLoopCallbacks.onRemovedFromCluster(REMOVED_FROM_CLUSTER_MESSAGE)
       if (rejection.code === 'older life' || rejection.code === 'doubled')
-        loop.incarnationRejected(rejection.message)
-      if (rejection.final === true) loop.wake(() => member.rejectIncarnation(rejection.message))
+        mainLoopCallbacks.onRejectedAsCopy(rejection.message)
+      if (rejection.final === true)
+        mainLoopCallbacks.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))
     },
-    stream: (begin) => transfers!.stream(begin),
-    onQuery: (query) => controller.handleQuery(query),
-    isReplayDone: () => replica.applied >= lastIndex,
+    stream: (begin) => snapshotTransfers!.stream(begin),
+    onQuery: (query) => membershipController.handleQuery(query),
+    isLogReplayDone: () => replica.appliedIndex >= lastIndex,
     incarnationState: (reported) => incarnations.incarnationState(reported),
-    leader: () => replica.status.leader,
-    moved: (message) => parts.emit({ kind: 'note', message }),
+    currentLeaderId: () => replica.status.leader,
+    onMemberAddressChanged: (message) => parts.emitToMainThread({ kind: 'note', message }),
   })
-  network.setDirectory(members.directory, identity.memberId)
+  network.setMemberDirectory(directoryStateMachine.directory, identity.memberId)
 }
 
 /**
  * Records the member starts (incarnations) in a status report, and disconnects processes that they supersede.
  * The leader's report is authoritative.
  */
-function applyReportedIncarnations(
+function applyReportedMemberStarts(
   parts: ReplicaComponents,
   network: Network,
   frame: Frame,
@@ -365,7 +418,7 @@ function applyReportedIncarnations(
 ): void {
   const { leader, term } = parts.member.replica.status
   const byLeader = frame.from === leader && frame.term === term
-  for (const id of parts.incarnations.mergeReport(reported, byLeader ? { id: leader, term } : null))
+  for (const id of parts.incarnations.mergeStatusReport(reported, byLeader ? { id: leader, term } : null))
     network.transport.disconnectIncoming(id)
 }
 
@@ -374,19 +427,20 @@ function handleConfigurationChange(
   confState: ConfState,
   entry: Entry | null,
 ): void {
-  const { network, identity, members, roster, transfers, loop } = parts
-  members.onConfigurationChange(confState, entry)
-  roster.refresh()
-  transfers?.retainOnly(new Set(memberIdsOf(confState)))
-  network?.setDirectory(members.directory, identity.memberId)
-  if (entry !== null && !memberIdsOf(confState).includes(identity.memberId)) loop.removed(REMOVED_MESSAGE)
+  const { network, identity, directoryStateMachine, roster, snapshotTransfers, mainLoopCallbacks } = parts
+  directoryStateMachine.onConfigurationChange(confState, entry)
+  roster.recomputeFromDirectory()
+  snapshotTransfers?.cancelTransfersExceptTo(new Set(memberIdsOf(confState)))
+  network?.setMemberDirectory(directoryStateMachine.directory, identity.memberId)
+  if (entry !== null && !memberIdsOf(confState).includes(identity.memberId))
+    mainLoopCallbacks.onRemovedFromCluster(REMOVED_FROM_CLUSTER_MESSAGE)
 }
 
 /** No-op transport for a standalone replica. */
 const NULL_TRANSPORT = {
   send: () => {},
   sendBatch: () => false,
-  sendNotice: () => {},
-  keepalive: () => {},
+  sendBatchVerdict: () => {},
+  sendKeepalive: () => {},
   flush: () => {},
 }

@@ -36,15 +36,15 @@ test('on a full disk the replica rejects changes, keeps serving, and recovers wh
   const disk = mountSmallDisk()
   if (disk === null) return t.skip('root: needed to mount a small file system')
   try {
-    const { handle, front, control } = await startTestReplica(disk.dir)
-    for (const [, , outcome] of await front.addPeers(1, 0, 100)) assert.equal(outcome, APPLIED)
+    const { handle, frontEnd, control } = await startTestReplica(disk.dir)
+    for (const [, , outcome] of await frontEnd.addPeers(1, 0, 100)) assert.equal(outcome, APPLIED)
     const ballast = join(disk.dir, 'ballast')
     fillDisk(ballast)
     let refused = 0
     let submitted = 100
-    // Changes are accepted while they fit. After that, all are rejected promptly.
+    // Changes are accepted while they fit on the disk. After that, all are rejected promptly.
     for (; refused < 200; submitted += 100)
-      for (const [, count, outcome] of await front.addPeers(1, submitted, 100))
+      for (const [, count, outcome] of await frontEnd.addPeers(1, submitted, 100))
         if (outcome !== APPLIED) {
           // The batch that hit the full disk was already appended, so its outcome is unknown until space is
           // freed.
@@ -54,11 +54,11 @@ test('on a full disk the replica rejects changes, keeps serving, and recovers wh
     assert.ok(full.diskFull)
     assert.match(full.diskError, /full/)
     assert.ok(control.diskFull)
-    assert.ok(control.canServeReads(1e15), 'refreshes are still served')
+    assert.ok(control.canServeReads(1e15), 'announces that need no disk write are still served')
     assert.equal(await handle.propose(new Uint8Array(16)), 'refused')
     rmSync(ballast)
     while ((await handle.status()).diskFull) await new Promise((resolve) => setImmediate(resolve))
-    for (const [, , outcome] of await front.addPeers(2, 0, 100)) assert.equal(outcome, APPLIED)
+    for (const [, , outcome] of await frontEnd.addPeers(2, 0, 100)) assert.equal(outcome, APPLIED)
     const one = countSeeders(handle, 1)
     await handle.stop({ purge: false })
     const again = await startTestReplica(disk.dir)

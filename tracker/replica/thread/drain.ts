@@ -2,38 +2,39 @@
 // keeps serving. If no other member can take over, it remains the leader and reports why.
 
 import { monotonicMs } from '../../threads/state.ts'
-import { nameOf } from '../directory/directory.ts'
+import { memberDisplayName } from '../directory/directory.ts'
 import { isCaughtUp, isVoter } from '../membership/view.ts'
 import type { ReplicaComponents } from './components.ts'
-import { viewOf } from './view.ts'
+import { buildClusterView } from './view.ts'
 
 /** How long a drain keeps trying to transfer leadership. */
-const TRANSFER_TIMEOUT_MS = 10_000
-const POLL_INTERVAL_MS = 100
+const LEADERSHIP_TRANSFER_TIMEOUT_MS = 10_000
+const TRANSFER_RETRY_INTERVAL_MS = 100
 
 /**
  * Starts or cancels draining. Resolves with a human-readable result once another member leads or the attempt
  * times out.
  */
-export async function drain(parts: ReplicaComponents, on: boolean): Promise<string> {
-  const { reports, member, members } = parts
-  reports.draining = on
-  reports.send(monotonicMs(), true)
+export async function startOrCancelDrain(parts: ReplicaComponents, on: boolean): Promise<string> {
+  const { statusReports, member, directoryStateMachine } = parts
+  statusReports.draining = on
+  statusReports.send(monotonicMs(), true)
   if (!on) return 'the drain was canceled, and the replica can become the leader again'
-  if (member.others.length === 0)
+  if (member.otherMemberIds.length === 0)
     return 'this replica is the only member, so leadership cannot be transferred'
-  const untilMs = monotonicMs() + TRANSFER_TIMEOUT_MS
+  const untilMs = monotonicMs() + LEADERSHIP_TRANSFER_TIMEOUT_MS
   let reason = ''
   for (;;) {
     const { isLeader, status } = member.replica
-    if (!isLeader && status.leader !== 0) return `${nameOf(members.directory, status.leader)} is the leader`
-    if (!reports.draining) return 'the drain was canceled'
+    if (!isLeader && status.leader !== 0)
+      return `${memberDisplayName(directoryStateMachine.directory, status.leader)} is the leader`
+    if (!statusReports.draining) return 'the drain was canceled'
     if (monotonicMs() >= untilMs)
       return isLeader
         ? `this replica is still the leader: ${reason === '' ? 'no other member has taken over' : reason}`
         : 'the cluster has no leader'
     if (isLeader) reason = await transferLeadershipForDrain(parts)
-    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS))
+    await new Promise((resolve) => setTimeout(resolve, TRANSFER_RETRY_INTERVAL_MS))
   }
 }
 
@@ -42,22 +43,22 @@ export async function drain(parts: ReplicaComponents, on: boolean): Promise<stri
  * reason.
  */
 export async function transferLeadershipForDrain(parts: ReplicaComponents): Promise<string> {
-  const { reports, member, loop } = parts
-  const to = pickTransferee(parts)
+  const { statusReports, member, mainLoopCallbacks } = parts
+  const to = pickNextLeaderId(parts)
   if (to === 0) return 'all other voters are unreachable, behind or draining'
-  reports.announceTransfer(member.term, to, monotonicMs())
-  return await loop.wake(() => member.transfer(to, monotonicMs()))
+  statusReports.announceLeadershipTransfer(member.term, to, monotonicMs())
+  return await mainLoopCallbacks.runAndWakeLoop(() => member.transferLeadership(to, monotonicMs()))
 }
 
 /** Returns the best target for a leadership transfer, or 0 if no member is eligible. */
-function pickTransferee(parts: ReplicaComponents): number {
-  const { reports, roster } = parts
-  const view = viewOf(parts)
-  const { self, confState } = view
+function pickNextLeaderId(parts: ReplicaComponents): number {
+  const { statusReports, roster } = parts
+  const view = buildClusterView(parts)
+  const { selfId, confState } = view
   return (
     confState.voters
-      .filter((id) => id !== self && isVoter(view, id) && isCaughtUp(view, id))
-      .filter((id) => reports.reportOf(id)?.draining !== true)
-      .sort((a, b) => roster.preference(b) - roster.preference(a))[0] ?? 0
+      .filter((id) => id !== selfId && isVoter(view, id) && isCaughtUp(view, id))
+      .filter((id) => statusReports.reportOf(id)?.draining !== true)
+      .sort((a, b) => roster.leadershipPreferenceOf(b) - roster.leadershipPreferenceOf(a))[0] ?? 0
   )
 }

@@ -8,48 +8,54 @@ import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { DEFAULT_SETTINGS, readSettings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED } from '../../threads/outcome.ts'
-import { controlBuffer, SERVING } from '../../threads/state.ts'
+import { allocateSharedStateBuffer, SERVING } from '../../threads/state.ts'
 import type { ReplicaOptions } from './common/messages.ts'
-import { countSeeders, FrontEnd, MEMORY_BYTES, startTestReplica, withDir } from './front-end.case.ts'
+import {
+  countSeeders,
+  FakeFrontEnd,
+  SWARM_TABLE_MEMORY_BYTES,
+  startTestReplica,
+  withTempDirectory,
+} from './front-end.case.ts'
 import { ReplicaFailed } from './handle.ts'
 
 test('acknowledged changes survive restarts and a snapshot', () =>
-  withDir(async (dir) => {
-    let { handle, front, control } = await startTestReplica(dir)
+  withTempDirectory(async (dir) => {
+    let { handle, frontEnd, control } = await startTestReplica(dir)
     assert.equal(control.state, SERVING)
     assert.ok(control.canServeReads(1e15))
     for (let i = 0; i < 10; i++)
-      for (const [, , outcome] of await front.addPeers(7, i * 20, 20)) assert.equal(outcome, APPLIED)
+      for (const [, , outcome] of await frontEnd.addPeers(7, i * 20, 20)) assert.equal(outcome, APPLIED)
     assert.equal(countSeeders(handle, 7), 200)
     const status = await handle.status()
     assert.equal(status.role, 'leader')
-    assert.equal(status.changes, 200)
+    assert.equal(status.batchedChangeCount, 200)
     assert.equal(status.members.length, 1)
     await handle.stop({ purge: false })
 
-    ;({ handle, front } = await startTestReplica(dir))
+    ;({ handle, frontEnd } = await startTestReplica(dir))
     assert.equal(countSeeders(handle, 7), 200)
-    const index = await handle.snapshot()
+    const index = await handle.takeSnapshot()
     assert.equal((await handle.status()).snapshotIndex, index)
-    await front.addPeers(8, 0, 5)
+    await frontEnd.addPeers(8, 0, 5)
     const before = await handle.status()
     assert.equal(before.clusterId, status.clusterId)
     assert.equal(before.incarnation, status.incarnation + 1)
     await handle.stop({ purge: false })
 
-    ;({ handle, front } = await startTestReplica(dir))
+    ;({ handle, frontEnd } = await startTestReplica(dir))
     assert.deepEqual([countSeeders(handle, 7), countSeeders(handle, 8)], [200, 5])
     await handle.stop({ purge: true })
     assert.deepEqual(await readdir(join(dir, 'replica')), [])
   }))
 
-test('each of several front ends receives the outcomes of its changes exactly once and in order', () =>
-  withDir(async (dir) => {
-    const buffer = controlBuffer()
-    const fronts = [new FrontEnd(buffer), new FrontEnd(buffer), new FrontEnd(buffer)]
+test('each of several front ends receives the commit results of its changes exactly once and in order', () =>
+  withTempDirectory(async (dir) => {
+    const buffer = allocateSharedStateBuffer()
+    const fronts = [new FakeFrontEnd(buffer), new FakeFrontEnd(buffer), new FakeFrontEnd(buffer)]
     const { handle } = await startTestReplica(dir, {
       control: buffer,
-      producers: fronts.map((f) => f.buffers),
+      producers: fronts.map((f) => f.ringBuffers),
     })
     await Promise.all(
       fronts.map(async (front, f) => {
@@ -67,36 +73,36 @@ test('each of several front ends receives the outcomes of its changes exactly on
     await handle.stop({ purge: false })
   }))
 
-test('the log is compacted under load, and an idle leader advances the cluster time', () =>
-  withDir(async (dir) => {
-    let { handle, front } = await startTestReplica(dir, { snapshotLogBytes: 64 * 1024 })
-    for (let i = 0; i < 60; i++) await front.addPeers(i, 0, 100)
+test('the log is compacted under load, and an idle leader advances the replicated clock', () =>
+  withTempDirectory(async (dir) => {
+    let { handle, frontEnd } = await startTestReplica(dir, { snapshotThresholdLogBytes: 64 * 1024 })
+    for (let i = 0; i < 60; i++) await frontEnd.addPeers(i, 0, 100)
     let status = await handle.status()
-    while (status.snapshotRunning) status = await handle.status()
+    while (status.isTakingSnapshot) status = await handle.status()
     assert.ok(status.snapshotsTaken > 0)
     assert.ok(status.logBytes < 128 * 1024, `${status.logBytes}`)
-    const { timeMs } = status
-    while ((await handle.status()).timeMs === timeMs);
+    const { clusterTimeMs } = status
+    while ((await handle.status()).clusterTimeMs === clusterTimeMs);
     await handle.stop({ purge: false })
-    ;({ handle, front } = await startTestReplica(dir))
+    ;({ handle, frontEnd } = await startTestReplica(dir))
     for (let i = 0; i < 60; i++) assert.equal(countSeeders(handle, i), 100)
     await handle.stop({ purge: false })
   }))
 
 test('proposed settings survive a restart', () =>
-  withDir(async (dir) => {
+  withTempDirectory(async (dir) => {
     let { handle } = await startTestReplica(dir)
     assert.equal(await handle.propose(settingsEntry({ numwantDefault: 33 })), 'committed')
-    assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
+    assert.equal(readSettings(new Store(handle.swarmTableBuffers).controlWords).numwantDefault, 33)
     await handle.stop({ purge: false })
     ;({ handle } = await startTestReplica(dir, {
       bootstrapSettings: { ...DEFAULT_SETTINGS, numwantDefault: 1 },
     }))
-    assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
+    assert.equal(readSettings(new Store(handle.swarmTableBuffers).controlWords).numwantDefault, 33)
     await handle.stop({ purge: false })
   }))
 
-const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> => {
+const expectStartupFailure = async (dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> => {
   try {
     const { handle } = await startTestReplica(dir, change)
     await handle.stop({ purge: false })
@@ -107,22 +113,25 @@ const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promi
   return assert.fail('expected the startup to fail')
 }
 
-test('startup fails with a reason on a locked directory, a different name, or too little memory', () =>
-  withDir(async (dir) => {
+test('startup fails with a reason on a locked data directory, a changed replica name, or too little memory', () =>
+  withTempDirectory(async (dir) => {
     const { handle } = await startTestReplica(dir)
-    const locked = await startupError(dir, {})
+    const locked = await expectStartupFailure(dir, {})
     assert.deepEqual([locked.kind, locked.exitCode], ['locked', 74])
     assert.match(locked.message, /in use/)
     await handle.stop({ purge: false })
-    assert.match((await startupError(dir, { name: 'r1' })).message, /belongs to "r0"/)
-    assert.match((await startupError(dir, { memoryBytes: MEMORY_BYTES / 2 })).message, /--memory/)
+    assert.match((await expectStartupFailure(dir, { name: 'r1' })).message, /belongs to "r0"/)
+    assert.match(
+      (await expectStartupFailure(dir, { memoryBytes: SWARM_TABLE_MEMORY_BYTES / 2 })).message,
+      /--memory/,
+    )
     await (await startTestReplica(dir)).handle.stop({ purge: false })
   }))
 
 test('startup fails on a corrupt log and says how to recover', () =>
-  withDir(async (dir) => {
-    const { handle, front } = await startTestReplica(dir)
-    for (let i = 0; i < 5; i++) await front.addPeers(1, i * 50, 50)
+  withTempDirectory(async (dir) => {
+    const { handle, frontEnd } = await startTestReplica(dir)
+    for (let i = 0; i < 5; i++) await frontEnd.addPeers(1, i * 50, 50)
     // Copy the live store, as a kill would leave it, and flip four bytes in the middle of its write-ahead
     // log.
     const copy = `${dir}-copy`
@@ -133,20 +142,20 @@ test('startup fails on a corrupt log and says how to recover', () =>
     const bytes = await readFile(wal)
     for (let i = 0; i < 4; i++) bytes[(bytes.length >> 1) + i]! ^= 0xff
     await writeFile(wal, bytes)
-    const damaged = await startupError(copy, {})
+    const damaged = await expectStartupFailure(copy, {})
     await rm(copy, { recursive: true })
     assert.deepEqual([damaged.kind, damaged.exitCode], ['damaged', 74])
     assert.match(damaged.message, /delete this data directory/)
   }))
 
-test('a thread crash resolves `failed` and rejects pending and later requests', () =>
-  withDir(async (dir) => {
+test('a crash of the replica thread is reported as a failure and rejects pending and later requests', () =>
+  withTempDirectory(async (dir) => {
     const { handle } = await startTestReplica(dir)
     // A settings entry with invalid JSON. No real code proposes one, so applying it is treated as a bug.
     const proposal = handle.propose(
       new Uint8Array(new Int32Array([2 | (1 << 8), 0, 0, 4, 0x78787878]).buffer),
     )
-    const failure = await handle.failed
+    const failure = await handle.whenFailed
     assert.deepEqual([failure.kind, failure.exitCode], ['bug', 70])
     await assert.rejects(proposal, ReplicaFailed)
     await assert.rejects(handle.status(), ReplicaFailed)

@@ -1,106 +1,107 @@
 // The main thread's handle to the replica thread: starts it, sends it commands and stops it. The thread is
-// never restarted. If it exits, `failed` gives the reason and the process must exit too.
+// never restarted. If it exits, `whenFailed` gives the reason and the process must exit too.
 
 import { Worker } from 'node:worker_threads'
 import { COPY, INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
-import { filledParts } from '../../swarm/snapshot/snapshot.ts'
+import { residentMemoryRanges } from '../../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { Control } from '../../threads/state.ts'
-import type { Outcome } from '../batches/proposals.ts'
+import { SharedReplicaState } from '../../threads/state.ts'
+import type { ProposalOutcome } from '../batches/proposals.ts'
 import type { MembershipReply } from '../membership/controller.ts'
 import type { MembershipRequest } from '../membership/requests.ts'
-import type { Pem } from '../transport/auth/certificates.ts'
-import type { Fault } from '../transport/frames/types.ts'
+import type { CertificatePems } from '../transport/auth/certificates.ts'
+import type { InjectedNetworkFault } from '../transport/frames/types.ts'
 import type {
-  DisplayEvent,
-  FailureKind,
-  LocalFault,
-  ReplicaCommandBody,
+  ClusterEventForDisplay,
+  InjectedReplicaFault,
+  ReplicaCommand,
+  ReplicaCommandWithoutId,
+  ReplicaFailureKind,
   ReplicaOptions,
-  ReplicaResponses,
   ReplicaStatus,
   ReplicaThreadEvent,
+  ResponseByCommandKind,
 } from './common/messages.ts'
 
 /**
  * Young generation limit of the replica thread. Its allocations are short-lived, and V8's default would let
  * up to 48 MiB of garbage accumulate.
  */
-const YOUNG_GENERATION_MIB = 6
+const V8_YOUNG_GENERATION_MIB = 6
 
-export type OpenOptions = ReplicaOptions & {
+export type OpenReplicaOptions = ReplicaOptions & {
   /**
    * Receives progress messages, such as what startup is waiting for. '' means that it is no longer waiting.
    */
-  readonly onStatus?: (message: string) => void
+  readonly onStatusMessage?: (message: string) => void
   /** Source of network key updates. */
-  readonly keys?: { subscribe(take: (keys: readonly string[]) => void): void }
+  readonly networkKeyUpdates?: { subscribe(take: (keys: readonly string[]) => void): void }
   /** Source of updates to the addresses in the peers file. */
-  readonly seedAddresses?: { subscribe(take: (addresses: readonly string[]) => void): void } | null
+  readonly seedAddressUpdates?: { subscribe(take: (addresses: readonly string[]) => void): void } | null
   /** Source of replica certificate updates. */
-  readonly certificates?: { subscribe(take: (pem: Pem) => void): void } | null
+  readonly certificateUpdates?: { subscribe(take: (pem: CertificatePems) => void): void } | null
   /** Aborts a startup that is still waiting for other replicas. */
   readonly signal?: AbortSignal
 }
 
 export interface ReplicaHandle {
-  readonly store: StoreBuffers
+  readonly swarmTableBuffers: StoreBuffers
   status(): Promise<ReplicaStatus>
   /**
-   * Proposes a log entry outside the batches, such as settings or access lists. 'unknown' means that it timed
+   * Proposes a single Raft log entry, such as new settings or access lists. 'unknown' means that it timed
    * out and may still commit.
    */
-  propose(entry: Uint8Array): Promise<Outcome>
+  propose(entry: Uint8Array): Promise<ProposalOutcome>
   /**
    * Publishes a torrent (see swarm/table/publications.ts). The record is batched with the front ends'
    * changes.
    */
-  publish(record: Int32Array): Promise<ReplicaResponses['publish']>
+  publishTorrent(record: Int32Array): Promise<ResponseByCommandKind['publish']>
   /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
-  snapshot(): Promise<number>
+  takeSnapshot(): Promise<number>
   /**
    * Adds, promotes, demotes or removes a member, or transfers leadership. Succeeds only on the leader. The
    * reply includes a human-readable message.
    */
-  members(request: MembershipRequest): Promise<MembershipReply>
-  /** Returns the events after number `since`, oldest first. The last 1,000 are kept. */
-  events(since: number): Promise<readonly DisplayEvent[]>
+  changeMembership(request: MembershipRequest): Promise<MembershipReply>
+  /** Returns the cluster events after event number `since`, oldest first. The last 1,000 are kept. */
+  clusterEventsAfter(since: number): Promise<readonly ClusterEventForDisplay[]>
   /** Adds an audit event. With `replicate`, it is replicated to the event logs of all members. */
-  note(detail: string, replicate: boolean): void
+  recordAuditEvent(detail: string, replicate: boolean): void
   /**
    * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false
    * if the member is unknown or fault injection is disabled.
    */
-  fault(member: number, fault: Fault | null): Promise<boolean>
+  injectNetworkFault(member: number, fault: InjectedNetworkFault | null): Promise<boolean>
   /** Injects a fault into this replica. Returns false if fault injection is disabled. */
-  injectLocalFault(fault: LocalFault): Promise<boolean>
+  injectLocalFault(fault: InjectedReplicaFault): Promise<boolean>
   /**
    * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member can
    * lead. Resolves with a human-readable result.
    */
-  drain(on: boolean): Promise<string>
+  setDraining(on: boolean): Promise<string>
   /** Takes a snapshot and streams it in chunks as a backup file, with the secret keys removed. */
-  backup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncGenerator<Uint8Array> }>
+  startBackup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncGenerator<Uint8Array> }>
   /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
-  removed(): string
+  removalReason(): string
   /**
    * Returns the reason why another member rejects this process as a stale or duplicate copy, or '' if none
    * does.
    */
-  incarnationRejected(): string
+  copyRejectionReason(): string
   /**
    * Stops the replica after committing the changes that the front ends have queued. With `purge`, also
    * deletes the log.
    */
   stop(options: { readonly purge: boolean }): Promise<void>
   /** Resolves when the replica first becomes able to serve announces. */
-  readonly serving: Promise<void>
+  readonly whenFirstServing: Promise<void>
   /** Resolves if the thread exits without having been stopped. */
-  readonly failed: Promise<ReplicaFailed>
+  readonly whenFailed: Promise<ReplicaFailed>
 }
 
-const EXIT_CODES: Record<FailureKind, number> = {
+const EXIT_CODE_BY_FAILURE_KIND: Record<ReplicaFailureKind, number> = {
   damaged: IO,
   locked: IO,
   format: IO,
@@ -118,12 +119,12 @@ const EXIT_CODES: Record<FailureKind, number> = {
 /** The reason why the replica failed to start or exited, with the matching process exit code. */
 export class ReplicaFailed extends Error {
   override readonly name = 'ReplicaFailed'
-  readonly kind: FailureKind
+  readonly kind: ReplicaFailureKind
   readonly exitCode: number
-  constructor(kind: FailureKind, message: string, stack?: string) {
+  constructor(kind: ReplicaFailureKind, message: string, stack?: string) {
     super(message)
     this.kind = kind
-    this.exitCode = EXIT_CODES[kind]
+    this.exitCode = EXIT_CODE_BY_FAILURE_KIND[kind]
     if (stack !== undefined && (kind === 'bug' || kind === 'panic')) this.stack = stack
   }
 }
@@ -135,25 +136,25 @@ type PendingCommand = { readonly resolve: (value: never) => void; readonly rejec
  * leader. Rejects with ReplicaFailed.
  */
 export const openReplica = ({
-  onStatus,
-  keys,
-  seedAddresses,
-  certificates,
+  onStatusMessage,
+  networkKeyUpdates,
+  seedAddressUpdates,
+  certificateUpdates,
   signal,
   ...options
-}: OpenOptions): Promise<ReplicaHandle> => {
+}: OpenReplicaOptions): Promise<ReplicaHandle> => {
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
     name: 'replica',
     workerData: options,
-    transferList: options.relays ? [options.relays] : [],
-    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
+    transferList: options.webSocketRelayPort ? [options.webSocketRelayPort] : [],
+    resourceLimits: { maxYoungGenerationSizeMb: V8_YOUNG_GENERATION_MIB },
   })
-  const control = new Control(options.control)
+  const control = new SharedReplicaState(options.control)
   const pending = new Map<number, PendingCommand>()
   let count = 0
   let stopping = false
   let failure: ReplicaFailed | null = null
-  const lastMessages = { note: '', removed: '', incarnationRejected: '' }
+  const lastMessageByKind = new Map<ReplicaThreadEvent['kind'], string>()
   const failed = createDeferred<ReplicaFailed>()
   const serving = createDeferred<void>()
   const opened = createDeferred<ReplicaHandle>()
@@ -163,23 +164,24 @@ export const openReplica = ({
       if (failure !== null) return reject(failure)
       count++
       pending.set(count, { resolve, reject })
-      worker.postMessage({ ...command, number: count })
+      worker.postMessage({ ...command, commandId: count })
     })
-  const handle = (store: StoreBuffers): ReplicaHandle => ({
-    store,
-    serving: serving.promise,
-    failed: failed.promise,
-    ...commandMethods(send, control),
-    removed: () => lastMessages.removed,
-    incarnationRejected: () => lastMessages.incarnationRejected,
+  const handle = (swarmTableBuffers: StoreBuffers): ReplicaHandle => ({
+    swarmTableBuffers,
+    whenFirstServing: serving.promise,
+    whenFailed: failed.promise,
+    ...createCommandMethods(send, control),
+    removalReason: () => lastMessageByKind.get('removed') ?? '',
+    copyRejectionReason: () => lastMessageByKind.get('incarnationRejected') ?? '',
     stop: async ({ purge }) => {
       stopping = true
-      control.resume()
+      control.unblockReplicaThread()
       if (failure === null) await send({ kind: 'stop', purge })
       await ended.promise
     },
   })
-  const stopEarly = (): void => worker.postMessage({ kind: 'stop', number: 0, purge: false })
+  const post = (command: ReplicaCommand): void => worker.postMessage(command)
+  const stopEarly = (): void => post({ kind: 'stop', commandId: 0, purge: false })
   const fail = (error: ReplicaFailed): void => {
     failure ??=
       signal?.aborted === true
@@ -195,69 +197,77 @@ export const openReplica = ({
     else if (event.kind === 'open') opened.resolve(handle(event.store))
     else if (event.kind === 'serving') serving.resolve()
     else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'incarnationRejected') {
-      lastMessages[event.kind] = event.message
-      onStatus?.(event.message)
-    } else if (event.kind === 'failed') fail(new ReplicaFailed(event.failure, event.message, event.stack))
-    else if (event.kind === 'response') pending.get(event.number)?.resolve(event.value as never)
-    else pending.get(event.number)?.reject(new Error(event.message))
-    if (event.kind === 'response' || event.kind === 'error') pending.delete(event.number)
+      lastMessageByKind.set(event.kind, event.message)
+      onStatusMessage?.(event.message)
+    } else if (event.kind === 'failed') fail(new ReplicaFailed(event.failureKind, event.message, event.stack))
+    else if (event.kind === 'response') pending.get(event.commandId)?.resolve(event.value as never)
+    else pending.get(event.commandId)?.reject(new Error(event.message))
+    if (event.kind === 'response' || event.kind === 'error') pending.delete(event.commandId)
   })
   signal?.addEventListener('abort', stopEarly)
-  keys?.subscribe((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
-  seedAddresses?.subscribe((now) =>
-    worker.postMessage({ kind: 'seedAddresses', number: 0, seedAddresses: now }),
-  )
-  certificates?.subscribe((now) => worker.postMessage({ kind: 'certificates', number: 0, pem: now }))
+  networkKeyUpdates?.subscribe((now) => post({ kind: 'keys', commandId: 0, keys: now }))
+  seedAddressUpdates?.subscribe((now) => post({ kind: 'seedAddresses', commandId: 0, seedAddresses: now }))
+  certificateUpdates?.subscribe((now) => post({ kind: 'certificates', commandId: 0, pem: now }))
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {
     if (code !== OK || !stopping)
       fail(new ReplicaFailed('bug', `the replica thread exited unexpectedly (exit code ${code})`))
     ended.resolve()
   })
-  return opened.promise.then((replica) => moveToHugePages(replica, ended.promise))
+  return opened.promise.then((replica) => keepSwarmTableInHugePages(replica, ended.promise))
 }
 
 /** Returns the handle's methods that each send one command to the replica thread. */
-const commandMethods = (
+const createCommandMethods = (
   send: SendCommand,
-  control: Control,
-): Omit<ReplicaHandle, 'store' | 'serving' | 'failed' | 'removed' | 'incarnationRejected' | 'stop'> => ({
+  control: SharedReplicaState,
+): Omit<
+  ReplicaHandle,
+  'swarmTableBuffers' | 'whenFirstServing' | 'whenFailed' | 'removalReason' | 'copyRejectionReason' | 'stop'
+> => ({
   status: () => send({ kind: 'status' }),
   propose: (entry) => send({ kind: 'propose', entry }),
-  publish: (record) => send({ kind: 'publish', record }),
-  snapshot: () => send({ kind: 'snapshot' }),
-  members: (request) => send({ kind: 'members', request }),
-  events: (since) => send({ kind: 'events', since }),
-  note: (detail, replicate) => void send({ kind: 'note', detail, replicate }).catch(() => {}),
-  fault: (member, fault) => send({ kind: 'fault', member, fault }),
+  publishTorrent: (publicationRecord) => send({ kind: 'publish', publicationRecord }),
+  takeSnapshot: () => send({ kind: 'snapshot' }),
+  changeMembership: (request) => send({ kind: 'members', request }),
+  clusterEventsAfter: (afterEventNumber) => send({ kind: 'events', afterEventNumber }),
+  recordAuditEvent: (detail, replicateToAllMembers) =>
+    void send({ kind: 'note', detail, replicateToAllMembers }).catch(() => {}),
+  injectNetworkFault: (member, fault) => send({ kind: 'fault', member, fault }),
   injectLocalFault: (fault) => {
-    control.resume()
+    control.unblockReplicaThread()
     return send({ kind: 'localFault', fault })
   },
-  drain: (on) => send({ kind: 'drain', on }),
-  backup: () => streamBackup(send),
+  setDraining: (isDraining) => send({ kind: 'drain', isDraining }),
+  startBackup: () => streamBackup(send),
 })
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
-async function moveToHugePages(replica: ReplicaHandle, ended: Promise<void>): Promise<ReplicaHandle> {
+async function keepSwarmTableInHugePages(
+  replica: ReplicaHandle,
+  ended: Promise<void>,
+): Promise<ReplicaHandle> {
   const native = await import('../../native/huge-pages.ts').catch(() => null)
-  const store = new Store(replica.store)
-  if (native !== null) void ended.then(native.keepInHugePages(() => filledParts(store)))
+  const store = new Store(replica.swarmTableBuffers)
+  if (native !== null) void ended.then(native.keepInHugePages(() => residentMemoryRanges(store)))
   return replica
 }
 
-type SendCommand = <K extends keyof ReplicaResponses>(
-  command: Extract<ReplicaCommandBody, { kind: K }>,
-) => Promise<ReplicaResponses[K]>
+type SendCommand = <K extends keyof ResponseByCommandKind>(
+  command: Extract<ReplicaCommandWithoutId, { kind: K }>,
+) => Promise<ResponseByCommandKind[K]>
 
-async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['backup']> {
+async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['startBackup']> {
   const { id, totalBytes } = await send({ kind: 'backup' })
   const piece = () => send({ kind: 'backupChunk', id })
-  return { totalBytes, chunks: chunksOf(piece, () => void send({ kind: 'endBackup', id }).catch(() => {})) }
+  return {
+    totalBytes,
+    chunks: pullBackupChunks(piece, () => void send({ kind: 'endBackup', id }).catch(() => {})),
+  }
 }
 
 /** Yields backup chunks on demand, without read-ahead. A slow reader delays only its own backup. */
-async function* chunksOf(
+async function* pullBackupChunks(
   next: () => Promise<Uint8Array | null>,
   end: () => void,
 ): AsyncGenerator<Uint8Array> {
@@ -274,7 +284,7 @@ const createDeferred = <T>(): {
   reject: (error: Error) => void
 } => {
   const resolvers = Promise.withResolvers<T>()
-  // Avoid an unhandled rejection if there is no listener yet.
+  // Avoid an unhandled rejection if the promise is rejected before anything awaits it.
   resolvers.promise.catch(() => {})
   return resolvers
 }

@@ -5,7 +5,7 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { withDir } from './front-end.case.ts'
+import { withTempDirectory } from './front-end.case.ts'
 
 /**
  * Runs the child process and kills it after `lines` rounds. Returns the number of peers that it found at
@@ -14,31 +14,34 @@ import { withDir } from './front-end.case.ts'
 const runUntilKilled = async (
   dir: string,
   lines: number,
-): Promise<{ found: number; acknowledged: number }> => {
+): Promise<{ peersFoundAtStartup: number; peersAcknowledged: number }> => {
   const child = spawn(process.execPath, [join(import.meta.dirname, 'kill.case.ts'), dir], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
-  let found = -1
-  let acknowledged = 0
+  let peersFoundAtStartup = -1
+  let peersAcknowledged = 0
   let seen = 0
   for await (const line of createInterface(child.stdout)) {
     const [what, count] = line.split(' ')
-    if (what === 'found') found = Number(count)
+    if (what === 'found') peersFoundAtStartup = Number(count)
     else {
-      acknowledged = Number(count)
+      peersAcknowledged = Number(count)
       if (++seen === lines) child.kill('SIGKILL')
     }
   }
-  return { found, acknowledged }
+  return { peersFoundAtStartup, peersAcknowledged }
 }
 
 test('no acknowledged peer is lost after repeated kill -9 under load', () =>
-  withDir(async (dir) => {
+  withTempDirectory(async (dir) => {
     let acknowledged = 0
     for (const lines of [1, 30, 7, 90, 2]) {
-      const { found, acknowledged: answered } = await runUntilKilled(dir, lines)
-      assert.ok(found >= acknowledged, `found ${found} peers after ${acknowledged} were acknowledged`)
-      acknowledged = Math.max(found, answered)
+      const { peersFoundAtStartup, peersAcknowledged: answered } = await runUntilKilled(dir, lines)
+      assert.ok(
+        peersFoundAtStartup >= acknowledged,
+        `found ${peersFoundAtStartup} peers after ${acknowledged} were acknowledged`,
+      )
+      acknowledged = Math.max(peersFoundAtStartup, answered)
     }
     assert.ok(acknowledged > 500)
   }))

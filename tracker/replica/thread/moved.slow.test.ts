@@ -6,15 +6,15 @@ import { test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
-import { controlBuffer } from '../../threads/state.ts'
-import { FrontEnd, MEMORY_BYTES, withDir } from './front-end.case.ts'
+import { allocateSharedStateBuffer } from '../../threads/state.ts'
+import { FakeFrontEnd, SWARM_TABLE_MEMORY_BYTES, withTempDirectory } from './front-end.case.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
 
 type TestReplica = {
   readonly name: string
   readonly address: string
   readonly handle: ReplicaHandle
-  readonly front: FrontEnd
+  readonly frontEnd: FakeFrontEnd
   readonly statusMessages: string[]
 }
 
@@ -25,49 +25,49 @@ const startNamedReplica = async (
   name: string,
   named: ReadonlyMap<string, number>,
 ): Promise<TestReplica> => {
-  const control = controlBuffer()
-  const front = new FrontEnd(control)
+  const control = allocateSharedStateBuffer()
+  const frontEnd = new FakeFrontEnd(control)
   const statusMessages: string[] = []
   const address = `127.0.0.1:${named.get(name)}`
   const handle = await openReplica({
     dataDir: join(dir, name),
     name,
     fsync: 'always',
-    memoryBytes: MEMORY_BYTES,
-    peerDetails: false,
+    memoryBytes: SWARM_TABLE_MEMORY_BYTES,
+    storesPeerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,
     control,
-    producers: [front.buffers],
-    lingerMs: 1,
-    snapshotLogBytes: 64 * 1024 * 1024,
-    onStatus: (note) => statusMessages.push(note),
+    producers: [frontEnd.ringBuffers],
+    batchLingerMs: 1,
+    snapshotThresholdLogBytes: 64 * 1024 * 1024,
+    onStatusMessage: (note) => statusMessages.push(note),
     cluster: {
       address,
-      host: '127.0.0.1',
+      listenHost: '127.0.0.1',
       replicaPort: named.get(name)!,
       initialMembers: [...named].map(([n, port]) => ({ name: n, address: `127.0.0.1:${port}` })),
-      join: null,
-      learner: false,
+      joinAddresses: null,
+      joinAsLearner: false,
       networkKeys: [NETWORK_KEY],
       keepaliveMs: 1000,
       maxMissedKeepalives: 2,
       maxVoters: 5,
       autoPromote: true,
-      preferHighest: false,
-      allowFaults: true,
+      preferHighestIdAsLeader: false,
+      allowFaultInjection: true,
     },
   })
-  void handle.failed.then((error) => {
-    front.dead = error
+  void handle.whenFailed.then((error) => {
+    frontEnd.replicaFailure = error
   })
-  return { name, address, handle, front, statusMessages }
+  return { name, address, handle, frontEnd, statusMessages }
 }
 
-/** Runs `run` with three replicas. It may replace the entries of `all`. */
+/** Starts three replicas, calls `run`, and stops those in `all`, where `run` may put restarted ones. */
 const withThreeReplicas = (
   run: (all: Map<string, TestReplica>, dir: string, ports: Map<string, number>) => Promise<void>,
 ) =>
-  withDir(async (dir) => {
+  withTempDirectory(async (dir) => {
     const ports = new Map<string, number>()
     for (const name of ['r0', 'r1', 'r2']) ports.set(name, await freePort())
     const all = new Map<string, TestReplica>()
@@ -75,33 +75,38 @@ const withThreeReplicas = (
       await Promise.all(
         [...ports.keys()].map(async (name) => all.set(name, await startNamedReplica(dir, name, ports))),
       )
-      await Promise.all([...all.values()].map((one) => one.handle.serving))
+      await Promise.all([...all.values()].map((one) => one.handle.whenFirstServing))
       await run(all, dir, ports)
     } finally {
       await Promise.all([...all.values()].map((one) => one.handle.stop({ purge: false }).catch(() => {})))
     }
   })
 
-const leaderOf = async (all: ReadonlyMap<string, TestReplica>): Promise<TestReplica> => {
+const waitForLeader = async (all: ReadonlyMap<string, TestReplica>): Promise<TestReplica> => {
   for (;;) for (const one of all.values()) if ((await one.handle.status()).role === 'leader') return one
 }
 
 let nextInfoHash = 1
 /** Waits until every replica commits changes and is connected to all members at their current addresses. */
 const waitUntilHealthy = async (all: ReadonlyMap<string, TestReplica>): Promise<void> => {
-  await Promise.all([...all.values()].map((one) => one.handle.serving))
+  await Promise.all([...all.values()].map((one) => one.handle.whenFirstServing))
   const h = ++nextInfoHash
   await Promise.all(
     [...all.values()].map(async (one, i) => {
-      for (const [, , outcome] of await one.front.addPeers(h, i * 10, 5)) assert.equal(outcome, APPLIED)
+      for (const [, , outcome] of await one.frontEnd.addPeers(h, i * 10, 5)) assert.equal(outcome, APPLIED)
     }),
   )
   const expected = new Map([...all.values()].map((one) => [one.name, one.address]))
   for (const one of all.values())
     for (;;) {
-      const { members, moved } = await one.handle.status()
-      const there = members.every((m) => m.self || m.connectionState === 'connected')
-      if (there && moved.length === 0 && members.every((m) => m.address === expected.get(m.name))) break
+      const { members, membersWithNewAddress } = await one.handle.status()
+      const there = members.every((m) => m.isLocalReplica || m.connectionState === 'connected')
+      if (
+        there &&
+        membersWithNewAddress.length === 0 &&
+        members.every((m) => m.address === expected.get(m.name))
+      )
+        break
     }
 }
 
@@ -116,7 +121,7 @@ for (const [what, select] of [
 ] as const)
   test(`the cluster recovers after restarting ${what} with a new port`, () =>
     withThreeReplicas(async (all, dir, ports) => {
-      const leader = await leaderOf(all)
+      const leader = await waitForLeader(all)
       const names = select(leader.name, [...all.keys()])
       await Promise.all(names.map((name) => all.get(name)!.handle.stop({ purge: false })))
       for (const name of names) {
@@ -139,7 +144,7 @@ for (const [what, select] of [
               one.statusMessages.join(),
             )
       }
-      // The new address is in the log, so another restart reports no move.
+      // The new address is in the log, so another restart reports no address change.
       const back = names[0]!
       await all.get(back)!.handle.stop({ purge: false })
       all.set(

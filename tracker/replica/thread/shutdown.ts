@@ -3,22 +3,22 @@
 // If it cannot leave, it keeps the data and reports why.
 
 import { monotonicMs, STOPPING } from '../../threads/state.ts'
-import { leaveGroup } from '../membership/leave.ts'
+import { leaveCluster } from '../membership/leave.ts'
 import type { BackupStreams } from './backup.ts'
 import type { ReplicaCommand } from './common/messages.ts'
 import type { ReplicaComponents } from './components.ts'
-import { viewOf } from './view.ts'
+import { buildClusterView } from './view.ts'
 
 /** How long a graceful stop waits for work in progress. */
-const STOP_WAIT_MS = 3000
-const LEAVE_WAIT_MS = 20_000
+const GRACEFUL_STOP_TIMEOUT_MS = 3000
+const LEAVE_CLUSTER_TIMEOUT_MS = 20_000
 
 type StopRequest = {
-  readonly number: number
+  readonly commandId: number
   readonly purge: boolean
   deadlineMs: number
-  moved: boolean
-  leaveError: string
+  needsNoLeadershipTransfer: boolean
+  leaveClusterError: string
 }
 
 export class ReplicaShutdown {
@@ -40,13 +40,19 @@ export class ReplicaShutdown {
     return this.stopRequest?.deadlineMs ?? Number.POSITIVE_INFINITY
   }
 
-  begin({ number, purge }: Extract<ReplicaCommand, { kind: 'stop' }>): void {
+  beginShutdown({ commandId, purge }: Extract<ReplicaCommand, { kind: 'stop' }>): void {
     const { member, network } = this.components
-    const leavesCluster = purge && member.others.length > 0 && network !== null
-    const stop = { number, purge, deadlineMs: monotonicMs() + STOP_WAIT_MS, moved: false, leaveError: '' }
+    const leavesCluster = purge && member.otherMemberIds.length > 0 && network !== null
+    const stop = {
+      commandId,
+      purge,
+      deadlineMs: monotonicMs() + GRACEFUL_STOP_TIMEOUT_MS,
+      needsNoLeadershipTransfer: false,
+      leaveClusterError: '',
+    }
     if (leavesCluster) {
-      stop.deadlineMs = monotonicMs() + LEAVE_WAIT_MS
-      stop.leaveError = 'timed out leaving the cluster'
+      stop.deadlineMs = monotonicMs() + LEAVE_CLUSTER_TIMEOUT_MS
+      stop.leaveClusterError = 'timed out leaving the cluster'
       void this.leaveCluster(stop)
     }
     this.stopRequest = stop
@@ -55,20 +61,20 @@ export class ReplicaShutdown {
   /** Removes this member from the cluster, which must happen before its data is deleted. */
   private async leaveCluster(stop: StopRequest): Promise<void> {
     const { components } = this
-    const { identity, controller, loop } = components
+    const { identity, membershipController, mainLoopCallbacks } = components
     const network = components.network!
-    stop.leaveError = await leaveGroup({
+    stop.leaveClusterError = await leaveCluster({
       identity,
-      view: () => viewOf(components),
-      controller,
-      query: (address, query) => network.query(address, query),
+      clusterView: () => buildClusterView(components),
+      controller: membershipController,
+      sendQuery: (address, query) => network.queryReplicaAt(address, query),
       now: monotonicMs,
       pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
-      untilMs: stop.deadlineMs,
+      deadlineMs: stop.deadlineMs,
     })
-    loop.wake(() => {
-      stop.deadlineMs = monotonicMs() + STOP_WAIT_MS
-      stop.moved = true
+    mainLoopCallbacks.runAndWakeLoop(() => {
+      stop.deadlineMs = monotonicMs() + GRACEFUL_STOP_TIMEOUT_MS
+      stop.needsNoLeadershipTransfer = true
     })
   }
 
@@ -78,37 +84,38 @@ export class ReplicaShutdown {
    */
   canFinish(): boolean {
     const { stopRequest } = this
-    const { member, log, feed } = this.components
+    const { member, log, changeFeed } = this.components
     if (stopRequest === null) return false
     const nowMs = monotonicMs()
-    if (nowMs >= stopRequest.deadlineMs || log.failed !== null) return true
-    if (stopRequest.leaveError !== '' && !stopRequest.moved) return false
-    if (!stopRequest.moved && member.replica.isLeader && !member.replica.isSoleVoter) {
-      stopRequest.moved = true
-      void member.transfer(0, nowMs)
+    if (nowMs >= stopRequest.deadlineMs || log.writeFailure !== null) return true
+    if (stopRequest.leaveClusterError !== '' && !stopRequest.needsNoLeadershipTransfer) return false
+    if (!stopRequest.needsNoLeadershipTransfer && member.replica.isLeader && !member.replica.isSoleVoter) {
+      stopRequest.needsNoLeadershipTransfer = true
+      void member.transferLeadership(0, nowMs)
     }
-    if (member.isTransferring) return false
-    return feed.idle || member.removed
+    if (member.isTransferringLeadership) return false
+    return changeFeed.idle || member.isRemovedFromCluster
   }
 
-  async end(): Promise<void> {
+  async finishShutdown(): Promise<void> {
     const stop = this.stopRequest!
-    const { control, member, feed, transfers, log, emit, network } = this.components
-    control.setState(STOPPING)
-    member.replica.proposals.abandon()
-    feed.rejectWaiting()
-    feed.publishOutcomes()
-    this.backups.stop()
-    await transfers?.stop()
+    const { sharedReplicaState, member, changeFeed, snapshotTransfers, log, emitToMainThread, network } =
+      this.components
+    sharedReplicaState.setState(STOPPING)
+    member.replica.proposals.resolveAllAsUnknown()
+    changeFeed.rejectUnbatchedChanges()
+    changeFeed.publishOutcomes()
+    this.backups.endAllBackups()
+    await snapshotTransfers?.stop()
     await network?.transport.close()
-    await member.replica.snapshots.running
-    await (stop.purge && stop.leaveError === '' ? log.purge() : log.close())
-    if (stop.purge && stop.leaveError !== '')
-      emit({
+    await member.replica.snapshots.snapshotInProgress
+    await (stop.purge && stop.leaveClusterError === '' ? log.closeAndDeleteData() : log.close())
+    if (stop.purge && stop.leaveClusterError !== '')
+      emitToMainThread({
         kind: 'error',
-        number: stop.number,
-        message: `the replica stopped, but its data was not deleted: ${stop.leaveError}`,
+        commandId: stop.commandId,
+        message: `the replica stopped, but its data was not deleted: ${stop.leaveClusterError}`,
       })
-    else emit({ kind: 'response', number: stop.number, value: undefined })
+    else emitToMainThread({ kind: 'response', commandId: stop.commandId, value: undefined })
   }
 }

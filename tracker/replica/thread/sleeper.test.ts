@@ -3,22 +3,22 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { Control, controlBuffer } from '../../threads/state.ts'
+import { allocateSharedStateBuffer, SharedReplicaState } from '../../threads/state.ts'
 import { Sleeper } from './sleeper.ts'
 
-/** Creates a fake feed. `arrive` submits a change as a front end would. */
-function setUp() {
-  const control = new Control(controlBuffer())
+/** Creates a fake queue of swarm changes. `arrive` submits a change and wakes the replica thread. */
+function createFakeChangeFeed() {
+  const control = new SharedReplicaState(allocateSharedStateBuffer())
   const feed = { changes: 0, hasWaitingChanges: () => feed.changes > 0 }
   const arrive = (): void => {
     feed.changes++
-    control.wakeReplica()
+    control.wakeReplicaThread()
   }
   return { control, feed, arrive }
 }
 
-test('a change that arrives while the deadline is being computed ends the sleep', async () => {
-  const { control, feed, arrive } = setUp()
+test('a change that arrives while the replica thread computes its sleep deadline wakes it', async () => {
+  const { control, feed, arrive } = createFakeChangeFeed()
   let awake = false
   const sleep = new Sleeper().sleep(feed, control, (nowMs) => {
     arrive()
@@ -29,8 +29,8 @@ test('a change that arrives while the deadline is being computed ends the sleep'
   assert.equal(awake, true)
 })
 
-test('a later change ends the sleep, unless other changes are already waiting for the next batch', async () => {
-  const { control, feed, arrive } = setUp()
+test('a new change wakes the sleeping replica thread, unless other changes are already waiting', async () => {
+  const { control, feed, arrive } = createFakeChangeFeed()
   const sleeper = new Sleeper()
   const alone = sleeper.sleep(feed, control, (nowMs) => nowMs + 500)
   arrive()

@@ -1,28 +1,28 @@
 // Puts the replica thread to sleep until a deadline, or until new work wakes it.
 
-import { type Control, monotonicMs } from '../../threads/state.ts'
+import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
 import type { RingFeed } from './changes/feed.ts'
-import type { LoopCallbacks } from './components.ts'
+import type { MainLoopCallbacks } from './components.ts'
 
 const MAX_SLEEP_MS = 1000
 
 export class Sleeper {
-  private wakeUp: (() => void) | null = null
+  private endCurrentSleep: (() => void) | null = null
 
-  readonly wake: LoopCallbacks['wake'] = (what) => {
+  readonly wake: MainLoopCallbacks['runAndWakeLoop'] = (what) => {
     const done = what()
-    this.wakeUp?.()
+    this.endCurrentSleep?.()
     return done
   }
 
   /**
    * Sleeps until work arrives or is due. New changes do not end the sleep if others are already waiting, or
-   * if no batch can be sent yet (`isWaitingForRound`). The front ends would otherwise wake the thread
+   * if no batch can be sent yet. The front ends would otherwise wake the thread
    * needlessly.
    */
   async sleep(
     feed: Pick<RingFeed, 'hasWaitingChanges'>,
-    control: Pick<Control, 'sleepReplica' | 'clearReplicaSleepFlag'>,
+    control: Pick<SharedReplicaState, 'sleepReplicaThread' | 'clearReplicaSleepFlag'>,
     due: (nowMs: number) => number,
     isWaitingForRound: (nowMs: number) => boolean = () => false,
   ): Promise<void> {
@@ -34,16 +34,16 @@ export class Sleeper {
     const ms = Math.min(due(nowMs) - nowMs, MAX_SLEEP_MS)
     if (ms <= 0) return
     const woken = new Promise<void>((resolve) => {
-      this.wakeUp = resolve
+      this.endCurrentSleep = resolve
     })
     if (hasWaiting || isWaitingForRound(nowMs)) {
-      const timer = setTimeout(() => this.wakeUp?.(), Math.max(1, ms))
+      const timer = setTimeout(() => this.endCurrentSleep?.(), Math.max(1, ms))
       await woken
       clearTimeout(timer)
       return
     }
-    const slept = control.sleepReplica(ms)
-    // Check again: a producer that published before the sleep flag was set did not send a wakeup.
+    const slept = control.sleepReplicaThread(ms)
+    // Check for changes again: a front end that submitted one before the sleep flag was set sent no wakeup.
     if (slept.async && !feed.hasWaitingChanges()) await Promise.race([slept.value, woken])
     control.clearReplicaSleepFlag()
   }

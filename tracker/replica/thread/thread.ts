@@ -8,29 +8,29 @@ import { join } from 'node:path'
 import { parentPort, workerData } from 'node:worker_threads'
 import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { loadCore, RaftPanic } from '@skep/raft'
-import { type DataDirError, describeDataDirError } from '../../admin/keys/data-dir.ts'
+import { type DataDirError, toDataDirError } from '../../admin/keys/data-dir.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
+import { allocateTableBuffers, type TableLimits, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
-import { DiskDelay, withDiskDelay } from '../log/disk-delay.ts'
-import { levelDisk } from '../log/leveldb.ts'
+import { InjectedDiskDelay, withDiskDelay } from '../log/disk-delay.ts'
+import { levelDbDisk } from '../log/leveldb.ts'
 import { LogDamaged, LogFormatUnsupported, LogLocked, type LogStore, LogWriteFailed } from '../log/log.ts'
 import { openLog } from '../log/store.ts'
-import { type Identity, IdentityTooNew } from '../membership/bootstrap/decide.ts'
+import { DataDirectoryTooNewError, type Identity } from '../membership/bootstrap/decide.ts'
 import {
   Bootstrap,
   BootstrapError,
   BootstrapStopped,
   initialDirectory,
 } from '../membership/bootstrap/flow.ts'
-import { pskOf } from '../transport/auth/psk.ts'
-import type { Certificates } from '../transport/auth/security.ts'
+import { derivePsk } from '../transport/auth/psk.ts'
+import type { CertificateConfig } from '../transport/auth/security.ts'
 import { createRestoreStep } from './changes/restore.ts'
 import type {
   ClusterOptions,
-  FailureKind,
   ReplicaCommand,
+  ReplicaFailureKind,
   ReplicaOptions,
   ReplicaThreadEvent,
 } from './common/messages.ts'
@@ -38,11 +38,11 @@ import { Network } from './common/network.ts'
 import { runMember } from './main-loop.ts'
 
 const options = workerData as ReplicaOptions
-const port = parentPort!
-const emit = (event: ReplicaThreadEvent): void => port.postMessage(event)
+const mainThreadPort = parentPort!
+const emitToMainThread = (event: ReplicaThreadEvent): void => mainThreadPort.postMessage(event)
 
-/** Memory limit of the Raft core, at which Go collects garbage. The core caches 4 MiB of the log. */
-const RAFT_CORE_MEMORY_BYTES = 32 * 1024 * 1024
+/** Memory limit of the Raft core (Go compiled to WebAssembly), at which it collects garbage. */
+const RAFT_CORE_MEMORY_LIMIT_BYTES = 32 * 1024 * 1024
 
 const main = async (): Promise<void> => {
   try {
@@ -50,41 +50,58 @@ const main = async (): Promise<void> => {
   } catch {
     // Thread naming works only on Linux and is optional.
   }
-  port.on('message', handleEarlyCommand)
-  const diskDelay = new DiskDelay()
-  const log = await openLog(withDiskDelay(levelDisk(join(options.dataDir, 'replica')), diskDelay), {
+  mainThreadPort.on('message', handleStopOrUpdateCommand)
+  const diskDelayInjector = new InjectedDiskDelay()
+  const log = await openLog(withDiskDelay(levelDbDisk(join(options.dataDir, 'replica')), diskDelayInjector), {
     group: 0,
     allowUnsyncedWrites: options.fsync === 'interval',
   })
   throwIfStopped()
   const { identity, network } = await establishIdentity(log)
-  const core = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_BYTES, touch: true })
-  core.warmUp()
+  const raftCore = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES, touch: true })
+  raftCore.warmUp()
   throwIfStopped()
-  const buffers = allocate((identity.birth as BootstrapRecord).limits, process.arch === 'x64')
-  const directory = initialDirectory(identity)
-  await runMember({ options, emit, log, diskDelay, core, identity, directory, buffers, network }, port)
+  const swarmTableBuffers = allocateTableBuffers(
+    (identity.birth as BootstrapRecord).limits,
+    process.arch === 'x64',
+  )
+  const initialMemberDirectory = initialDirectory(identity)
+  await runMember(
+    {
+      options,
+      emitToMainThread,
+      log,
+      diskDelayInjector,
+      raftCore,
+      identity,
+      initialMemberDirectory,
+      swarmTableBuffers,
+      network,
+    },
+    mainThreadPort,
+  )
 }
 
 /** The active network keys. */
-let networkKeys = (options.cluster?.networkKeys ?? []).map(pskOf)
+let networkKeys = (options.cluster?.networkKeys ?? []).map(derivePsk)
 
 /** The active replica certificate and trusted CAs. */
-let pem = options.cluster?.certificates?.pem
+let currentTlsPem = options.cluster?.certificates?.pem
 
 /** The current addresses from `--peers-file`, or null if there is no such file. */
 let seedAddresses = options.cluster?.seedAddresses ?? null
 
 /** Aborted by a stop command during startup. The current step ends and the remaining ones are skipped. */
-const stopController = new AbortController()
-const handleEarlyCommand = (command: ReplicaCommand): void => {
-  if (command.kind === 'stop') stopController.abort()
-  if (command.kind === 'keys') networkKeys = command.keys.map(pskOf)
-  if (command.kind === 'certificates') pem = command.pem
+const startupAbortController = new AbortController()
+const handleStopOrUpdateCommand = (command: ReplicaCommand): void => {
+  if (command.kind === 'stop') startupAbortController.abort()
+  if (command.kind === 'keys') networkKeys = command.keys.map(derivePsk)
+  if (command.kind === 'certificates') currentTlsPem = command.pem
   if (command.kind === 'seedAddresses') seedAddresses = command.seedAddresses
 }
 const throwIfStopped = (): void => {
-  if (stopController.signal.aborted) throw new BootstrapStopped('the replica was stopped during startup')
+  if (startupAbortController.signal.aborted)
+    throw new BootstrapStopped('the replica was stopped during startup')
 }
 
 /**
@@ -99,18 +116,20 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     name: options.name,
     address: cluster?.address ?? '',
     initialMembers: cluster?.initialMembers ?? [],
-    join: cluster?.join ?? null,
+    joinAddresses: cluster?.joinAddresses ?? null,
     seedAddresses: () => seedAddresses,
-    learner: cluster?.learner ?? false,
+    joinsAsPermanentLearner: cluster?.joinAsLearner ?? false,
     ...(typeof options.id === 'number' ? { number: options.id } : {}),
-    query: (address, query) => network!.query(address, query),
-    randomWord: () => randomBytes(4).readInt32LE(),
+    sendQuery: (address, query) => network!.queryReplicaAt(address, query),
+    randomUint32: () => randomBytes(4).readInt32LE(),
     maxClusterVersion: MAX_CLUSTER_VERSION,
     createBootstrapRecord: newBootstrapRecord,
-    checkCompatibility: (record) => capacityError((record as BootstrapRecord).limits),
-    restore: options.restoreFrom ? createRestoreStep(options.restoreFrom, options, log, capacityError) : null,
+    findIncompatibility: (record) => findMemoryCapacityError((record as BootstrapRecord).limits),
+    restore: options.restoreFrom
+      ? createRestoreStep(options.restoreFrom, options, log, findMemoryCapacityError)
+      : null,
     pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
-    onStatus: (message) => emit({ kind: 'note', message }),
+    onStatusMessage: (message) => emitToMainThread({ kind: 'note', message }),
   })
   if (cluster !== undefined && cluster !== null) {
     network = new Network(
@@ -123,16 +142,21 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     )
     await network.transport.listen()
   }
-  stopController.signal.addEventListener('abort', () => bootstrap.stop())
+  startupAbortController.signal.addEventListener('abort', () => bootstrap.stop())
   const identity = await bootstrap.run()
-  emit({ kind: 'note', message: '' })
+  emitToMainThread({ kind: 'note', message: '' })
   return { identity, network }
 }
 
-const certificatesOf = ({ certificates, replicaPort }: ClusterOptions): Certificates | null => {
+const certificatesOf = ({ certificates, replicaPort }: ClusterOptions): CertificateConfig | null => {
   if (certificates == null) return null
-  const { port, required } = certificates
-  return { pem: () => pem!, port, portOffset: port - replicaPort, required }
+  const { port: certificatePort, isCertificateRequired: rejectsNetworkKey } = certificates
+  return {
+    currentPems: () => currentTlsPem!,
+    certificatePort,
+    offsetFromReplicaPort: certificatePort - replicaPort,
+    rejectsNetworkKey,
+  }
 }
 
 const newBootstrapRecord = (clusterId: string, clusterVersion: number): BootstrapRecord => {
@@ -142,7 +166,7 @@ const newBootstrapRecord = (clusterId: string, clusterVersion: number): Bootstra
     hashSeed: words[0]!,
     ...(clusterVersion < 2 ? {} : { hashKey: [words[3]!, words[4]!, words[5]!, words[6]!] }),
     idKey: [words[1]!, words[2]!],
-    limits: limitsFor(options.memoryBytes, options.peerDetails),
+    limits: tableLimitsForMemory(options.memoryBytes, options.storesPeerDetails),
     settings: options.bootstrapSettings,
     level: clusterVersion,
   }
@@ -152,8 +176,12 @@ const newBootstrapRecord = (clusterId: string, clusterVersion: number): Bootstra
  * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
  * members apply the same entries, so all need that capacity.
  */
-const capacityError = (required: Limits): string | null => {
-  const available = limitsFor(options.memoryBytes, required.details, required.publications !== undefined)
+const findMemoryCapacityError = (required: TableLimits): string | null => {
+  const available = tableLimitsForMemory(
+    options.memoryBytes,
+    required.details,
+    required.publications !== undefined,
+  )
   for (const name of ['torrents', 'pages4', 'pages6'] as const)
     if (available[name] < required[name])
       return (
@@ -164,16 +192,16 @@ const capacityError = (required: Limits): string | null => {
 }
 
 const dataDirError = (error: unknown): DataDirError =>
-  describeDataDirError(options.dataDir, join(options.dataDir, 'replica'), error)
+  toDataDirError(options.dataDir, join(options.dataDir, 'replica'), error)
 
-const failureKindOf = (error: unknown): FailureKind => {
+const failureKindOf = (error: unknown): ReplicaFailureKind => {
   if (error instanceof LogDamaged) return 'damaged'
   if (error instanceof LogLocked) return 'locked'
   if (error instanceof LogFormatUnsupported) return 'format'
   if (error instanceof BootstrapStopped) return 'stopped'
   if (
     error instanceof BootstrapError ||
-    error instanceof IdentityTooNew ||
+    error instanceof DataDirectoryTooNewError ||
     error instanceof ClusterVersionUnsupported
   )
     return 'refused'
@@ -188,11 +216,11 @@ const failureKindOf = (error: unknown): FailureKind => {
 
 const reportFailure = (error: unknown): void => {
   const { message: originalMessage, stack } = error instanceof Error ? error : new Error(String(error))
-  const failure = failureKindOf(error)
+  const failureKind = failureKindOf(error)
   const message =
-    failure === 'full' || failure === 'forbidden' ? dataDirError(error).message : originalMessage
-  emit({ kind: 'failed', failure, message, ...(stack === undefined ? {} : { stack }) })
-  port.close()
+    failureKind === 'full' || failureKind === 'forbidden' ? dataDirError(error).message : originalMessage
+  emitToMainThread({ kind: 'failed', failureKind, message, ...(stack === undefined ? {} : { stack }) })
+  mainThreadPort.close()
   // Let the failure message reach the main thread, then exit so that nothing else runs on inconsistent state.
   setImmediate(() => process.exit(1))
 }

@@ -2,35 +2,40 @@
 
 import { monotonicMs } from '../../threads/state.ts'
 import type { Directory } from '../directory/directory.ts'
-import { MEMBER_NUMBERS_MIN_VERSION } from '../directory/numbers.ts'
+import { MEMBER_NUMBERS_CLUSTER_VERSION } from '../directory/numbers.ts'
 import { type ClusterView, viewFromMember } from '../membership/view.ts'
 import type { MemberReports } from './common/status-report.ts'
 import type { ReplicaComponents } from './components.ts'
 
-export function viewOf(parts: ReplicaComponents): ClusterView {
-  const { identity, options, reports, keepaliveMs, maxMissedKeepalives } = parts
+export function buildClusterView(parts: ReplicaComponents): ClusterView {
+  const { identity, options, statusReports, keepaliveMs, maxMissedKeepalives } = parts
   const nowMs = monotonicMs()
   return {
-    self: identity.memberId,
-    ...viewFromMember(parts.member, parts.members.directory, nowMs),
-    deadAfterMs: keepaliveMs * maxMissedKeepalives,
+    selfId: identity.memberId,
+    ...viewFromMember(parts.member, parts.directoryStateMachine.directory, nowMs),
+    deadAfterSilenceMs: keepaliveMs * maxMissedKeepalives,
     maxVoters: options.cluster?.maxVoters ?? 1,
-    autoPromote: options.cluster?.autoPromote ?? false,
-    // Without a lease the directory may be stale, and an address change may already be in the log.
+    autoPromoteLearners: options.cluster?.autoPromote ?? false,
+    // Report address changes only with a lease. Otherwise the member list may be stale and lack a change
+    // that is already in the Raft log.
     changedMemberAddresses: parts.member.canServeReads(nowMs)
       ? (parts.network?.changedMemberAddresses() ?? [])
       : [],
-    ...desiredNumbersOf(parts.store.clusterVersion, parts.members.directory, reports),
-    controlAddressOf: (id) => reports.reportOf(id)?.control ?? '',
+    ...requestedShortIdsOf(
+      parts.swarmTable.clusterVersion,
+      parts.directoryStateMachine.directory,
+      statusReports,
+    ),
+    controlAddressOf: (id) => statusReports.reportOf(id)?.control ?? '',
   }
 }
 
 /** Returns the member numbers (`--id`) that members request in their status reports. */
-export const desiredNumbersOf = (
+export const requestedShortIdsOf = (
   clusterVersion: number,
   { members }: Directory,
   reports: Pick<MemberReports, 'reportOf'>,
 ): Pick<ClusterView, 'desiredNumbers'> =>
-  clusterVersion < MEMBER_NUMBERS_MIN_VERSION
+  clusterVersion < MEMBER_NUMBERS_CLUSTER_VERSION
     ? {}
     : { desiredNumbers: new Map(members.map(({ id }) => [id, reports.reportOf(id)?.number ?? 0])) }

@@ -6,18 +6,25 @@ import { type AddressInfo, connect } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
-import { parseKeyFile, pskClientOptions, pskOf } from './auth/psk.ts'
+import { derivePsk, parseKeyFile, pskClientOptions } from './auth/psk.ts'
 import { backoffMs } from './backoff.ts'
-import { HELLO, PING, PONG, RAFT, REJECTED, WELCOME } from './frames/frame.ts'
+import {
+  HELLO_FRAME,
+  PING_FRAME,
+  PONG_FRAME,
+  RAFT_MESSAGE_FRAME,
+  REJECTED_FRAME,
+  WELCOME_FRAME,
+} from './frames/frame.ts'
 import { encodeHello, type Hello } from './frames/frame-body.ts'
-import { APPENDS, CONTROL } from './frames/types.ts'
+import { APPENDS_CHANNEL, CONTROL_CHANNEL } from './frames/types.ts'
 import {
   CLUSTER_ID,
   credentialsWithKeys,
-  KEY,
-  OTHER_KEY,
+  NETWORK_KEY,
+  OTHER_NETWORK_KEY,
+  openRawConnection,
   raftMessageOf,
-  rawConnection,
   type TestMember,
   withMembers,
 } from './tcp.case.ts'
@@ -27,16 +34,16 @@ const setDialTarget = (a: TestMember, b: TestMember, change = {}): void =>
 
 test('a wrong network key is rejected and reported on both sides', () =>
   withMembers(
-    [{}, { security: credentialsWithKeys(OTHER_KEY) }],
+    [{}, { security: credentialsWithKeys(OTHER_NETWORK_KEY) }],
     async (a, b) => {
       setDialTarget(a!, b!)
-      await a!.waitUntil(() => a!.stateOf(2)!.state === 'refused')
+      await a!.waitUntil(() => a!.peerStatusOf(2)!.state === 'refused')
       assert.equal(
-        a!.stateOf(2)!.detail,
+        a!.peerStatusOf(2)!.detail,
         'refused: wrong network key; give both replicas the same --network-key-file',
       )
-      await b!.waitUntil(() => b!.events.length > 0)
-      assert.equal(b!.events[0], 'rejected incoming: wrong network key')
+      await b!.waitUntil(() => b!.callbackEvents.length > 0)
+      assert.equal(b!.callbackEvents[0], 'rejected incoming: wrong network key')
       assert.equal(b!.transport.rejectedConnections[0]!.message, 'wrong network key')
       assert.equal(b!.transport.rejectedConnections[0]!.from, '127.0.0.1')
     },
@@ -45,10 +52,10 @@ test('a wrong network key is rejected and reported on both sides', () =>
 
 test('during a key rotation, members connect if they share at least one key', async () => {
   const rings = [
-    credentialsWithKeys(KEY),
-    credentialsWithKeys(KEY, OTHER_KEY),
-    credentialsWithKeys(OTHER_KEY, KEY),
-    credentialsWithKeys(OTHER_KEY),
+    credentialsWithKeys(NETWORK_KEY),
+    credentialsWithKeys(NETWORK_KEY, OTHER_NETWORK_KEY),
+    credentialsWithKeys(OTHER_NETWORK_KEY, NETWORK_KEY),
+    credentialsWithKeys(OTHER_NETWORK_KEY),
   ]
   const meet = [
     [0, 1],
@@ -65,13 +72,13 @@ test('during a key rotation, members connect if they share at least one key', as
 })
 
 test('a changed key takes effect at the next dial', async () => {
-  let keys = parseKeyFile(OTHER_KEY)
+  let keys = parseKeyFile(OTHER_NETWORK_KEY)
   await withMembers(
     [{ security: { keys: () => keys }, random: () => 0.999 }, {}],
     async (a, b) => {
       setDialTarget(a!, b!)
-      await b!.waitUntil(() => b!.events.includes('rejected incoming: wrong network key'))
-      keys = parseKeyFile(KEY)
+      await b!.waitUntil(() => b!.callbackEvents.includes('rejected incoming: wrong network key'))
+      keys = parseKeyFile(NETWORK_KEY)
       await a!.waitForConnection(2)
     },
     true,
@@ -79,15 +86,15 @@ test('a changed key takes effect at the next dial', async () => {
 })
 
 test('removing a key closes its connections, which reconnect with the remaining key', async () => {
-  let mine = parseKeyFile(`${OTHER_KEY}\n${KEY}`)
-  let its = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
+  let mine = parseKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
+  let its = parseKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a, b) => {
-    // The connections use the old key, which is now replaced and removed everywhere.
-    mine = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
-    const before = a!.stateOf(2)!.connectCount
-    its = parseKeyFile(KEY)
-    mine = parseKeyFile(KEY)
-    await a!.waitUntil(() => a!.stateOf(2)!.connectCount >= before + 3)
+    // The connections use the old key. Both members now switch to the new key and remove the old one.
+    mine = parseKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
+    const before = a!.peerStatusOf(2)!.connectCount
+    its = parseKeyFile(NETWORK_KEY)
+    mine = parseKeyFile(NETWORK_KEY)
+    await a!.waitUntil(() => a!.peerStatusOf(2)!.connectCount >= before + 3)
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
   })
@@ -99,15 +106,15 @@ test('plain TCP and TLS without the key are rejected', () =>
     const plain = connect(port, '127.0.0.1')
     plain.on('error', () => {})
     plain.write('GET / HTTP/1.1\r\n\r\n')
-    await a!.waitUntil(() => a!.events.length === 1)
-    assert.match(a!.events[0]!, /^rejected incoming: the TLS handshake with a network key failed/)
+    await a!.waitUntil(() => a!.callbackEvents.length === 1)
+    assert.match(a!.callbackEvents[0]!, /^rejected incoming: the TLS handshake with a network key failed/)
     const certificate = tlsConnect({ port, host: '127.0.0.1', rejectUnauthorized: false })
     await new Promise<void>((resolve) => certificate.on('error', () => resolve()))
-    await a!.waitUntil(() => a!.events.length === 2)
+    await a!.waitUntil(() => a!.callbackEvents.length === 2)
     const older = tlsConnect({
       port,
       host: '127.0.0.1',
-      ...pskClientOptions(pskOf(KEY)),
+      ...pskClientOptions(derivePsk(NETWORK_KEY)),
       minVersion: 'TLSv1.2',
       maxVersion: 'TLSv1.2',
     })
@@ -118,14 +125,14 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
   const other = 'f'.repeat(32)
   const self = { clusterId: CLUSTER_ID, id: 1, name: 'r1', maxClusterVersion: 1, incarnation: 1 }
   await withMembers(
-    [{ self: { ...self, clusterId: other } }, {}],
+    [{ localIdentity: { ...self, clusterId: other } }, {}],
     async (a, b) => {
       setDialTarget(a!, b!)
-      await a!.waitUntil(() => a!.stateOf(2)!.state === 'refused')
+      await a!.waitUntil(() => a!.peerStatusOf(2)!.state === 'refused')
       const reason = `"r2" belongs to cluster ${CLUSTER_ID}, not to ${other}`
-      assert.equal(a!.stateOf(2)!.detail, `refused: ${reason}`)
-      assert.deepEqual(a!.events[0], `refused by 2: wrong cluster: ${reason}`)
-      assert.equal(b!.events[0], `rejected incoming: "r1" (member 1): ${reason}`)
+      assert.equal(a!.peerStatusOf(2)!.detail, `refused: ${reason}`)
+      assert.deepEqual(a!.callbackEvents[0], `refused by 2: wrong cluster: ${reason}`)
+      assert.equal(b!.callbackEvents[0], `rejected incoming: "r1" (member 1): ${reason}`)
     },
     true,
   )
@@ -133,27 +140,32 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
     [{}, {}],
     async (a, b) => {
       setDialTarget(a!, b!, { id: 7 })
-      await a!.waitUntil(() => a!.stateOf(7)!.state === 'refused')
+      await a!.waitUntil(() => a!.peerStatusOf(7)!.state === 'refused')
       assert.equal(
-        a!.stateOf(7)!.detail,
+        a!.peerStatusOf(7)!.detail,
         'refused: expected member 7 at this address, but found "r2" (member 2)',
       )
-      b!.admitted = (hello) => ({ code: 'removed member', message: `member ${hello.from} was removed` })
+      b!.admissionHandler = (hello) => ({
+        code: 'removed member',
+        message: `member ${hello.from} was removed`,
+      })
       setDialTarget(a!, b!)
-      await a!.waitUntil(() => a!.events.at(-1) === 'refused by 2: removed member: member 1 was removed')
-      assert.equal(a!.stateOf(2)!.detail, 'refused: member 1 was removed')
+      await a!.waitUntil(
+        () => a!.callbackEvents.at(-1) === 'refused by 2: removed member: member 1 was removed',
+      )
+      assert.equal(a!.peerStatusOf(2)!.detail, 'refused: member 1 was removed')
     },
     true,
   )
 })
 
-test('a replica rejects all connections until it has bootstrapped, and does not warn about them', () =>
+test('a replica rejects member connections until it has bootstrapped, and does not warn about them', () =>
   withMembers(
-    [{}, { self: { clusterId: '', id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 1 } }],
+    [{}, { localIdentity: { clusterId: '', id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 1 } }],
     async (a, b) => {
       setDialTarget(a!, b!)
-      await a!.waitUntil(() => a!.events.some((e) => e.startsWith('refused by 2: no cluster yet')))
-      b!.transport.identify({
+      await a!.waitUntil(() => a!.callbackEvents.some((e) => e.startsWith('refused by 2: no cluster yet')))
+      b!.transport.setLocalIdentity({
         clusterId: CLUSTER_ID,
         id: 2,
         name: 'r2',
@@ -187,8 +199,8 @@ test('dialing a port that does not speak TLS reports an error', () =>
     [{}, { security: 'plain' }],
     async (a, b) => {
       setDialTarget(a!, b!)
-      await a!.waitUntil(() => a!.stateOf(2)!.lastError !== '')
-      assert.notEqual(a!.stateOf(2)!.state, 'connected')
+      await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
+      assert.notEqual(a!.peerStatusOf(2)!.state, 'connected')
     },
     true,
   ))
@@ -199,7 +211,7 @@ const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
     from: 1,
     to: 2,
     name: 'r1',
-    channel: APPENDS,
+    channel: APPENDS_CHANNEL,
     level: 1,
     incarnation: 5,
     dial: 5,
@@ -211,21 +223,24 @@ test('a frame before the hello, a wrong sender or an oversized hello closes the 
     [{}, { security: 'plain' }],
     async (_a, b) => {
       const { port } = b!.address
-      const early = await rawConnection(port)
-      early.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 1))
-      assert.deepEqual([await early.next(), await early.next()], [`${REJECTED} malformed`, 'closed'])
-      const admitted = await rawConnection(port)
-      admitted.send(HELLO, 1, 2, encodeTestHello())
-      assert.equal(await admitted.next(), `${WELCOME}`)
-      admitted.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 2))
+      const early = await openRawConnection(port)
+      early.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 1))
+      assert.deepEqual(
+        [await early.nextFrameKind(), await early.nextFrameKind()],
+        [`${REJECTED_FRAME} malformed`, 'closed'],
+      )
+      const admitted = await openRawConnection(port)
+      admitted.send(HELLO_FRAME, 1, 2, encodeTestHello())
+      assert.equal(await admitted.nextFrameKind(), `${WELCOME_FRAME}`)
+      admitted.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 2))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
-      admitted.send(PING, 1, 2)
-      assert.equal(await admitted.next(), `${PONG}`)
-      admitted.send(RAFT, 3, 2, raftMessageOf(MSG_APP, 3))
-      assert.equal(await admitted.next(), 'closed')
-      const long = await rawConnection(port)
-      long.send(HELLO, 1, 2, new Uint8Array(70_000))
-      assert.equal(await long.next(), 'closed')
+      admitted.send(PING_FRAME, 1, 2)
+      assert.equal(await admitted.nextFrameKind(), `${PONG_FRAME}`)
+      admitted.send(RAFT_MESSAGE_FRAME, 3, 2, raftMessageOf(MSG_APP, 3))
+      assert.equal(await admitted.nextFrameKind(), 'closed')
+      const long = await openRawConnection(port)
+      long.send(HELLO_FRAME, 1, 2, new Uint8Array(70_000))
+      assert.equal(await long.nextFrameKind(), 'closed')
       assert.deepEqual(b!.receivedFrames, ['1: raft 0 3/2'])
     },
     true,
@@ -236,26 +251,26 @@ test("a member's newest connection closes older ones, whose frames are ignored",
     [{}, { security: 'plain' }],
     async (_a, b) => {
       const { port } = b!.address
-      const old = await rawConnection(port)
-      old.send(HELLO, 1, 2, encodeTestHello())
-      assert.equal(await old.next(), `${WELCOME}`)
+      const old = await openRawConnection(port)
+      old.send(HELLO_FRAME, 1, 2, encodeTestHello())
+      assert.equal(await old.nextFrameKind(), `${WELCOME_FRAME}`)
       for (const older of [{ dial: 4 }, { incarnation: 4, dial: 9 }, {}]) {
-        const late = await rawConnection(port)
-        late.send(HELLO, 1, 2, encodeTestHello(older))
-        late.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 1))
-        assert.equal(await late.next(), `${REJECTED} superseded`)
+        const late = await openRawConnection(port)
+        late.send(HELLO_FRAME, 1, 2, encodeTestHello(older))
+        late.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 1))
+        assert.equal(await late.nextFrameKind(), `${REJECTED_FRAME} superseded`)
       }
-      const other = await rawConnection(port)
-      other.send(HELLO, 1, 2, encodeTestHello({ channel: CONTROL }))
-      assert.equal(await other.next(), `${WELCOME}`)
-      const restarted = await rawConnection(port)
-      restarted.send(HELLO, 1, 2, encodeTestHello({ incarnation: 6, dial: 1 }))
-      assert.equal(await restarted.next(), `${WELCOME}`)
-      assert.equal(await old.next(), 'closed')
-      restarted.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 2))
+      const other = await openRawConnection(port)
+      other.send(HELLO_FRAME, 1, 2, encodeTestHello({ channel: CONTROL_CHANNEL }))
+      assert.equal(await other.nextFrameKind(), `${WELCOME_FRAME}`)
+      const restarted = await openRawConnection(port)
+      restarted.send(HELLO_FRAME, 1, 2, encodeTestHello({ incarnation: 6, dial: 1 }))
+      assert.equal(await restarted.nextFrameKind(), `${WELCOME_FRAME}`)
+      assert.equal(await old.nextFrameKind(), 'closed')
+      restarted.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 2))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
       assert.deepEqual(b!.receivedFrames, ['1: raft 0 3/2'])
-      assert.deepEqual(b!.events, ['started 1 5', 'started 1 6'])
+      assert.deepEqual(b!.callbackEvents, ['started 1 5', 'started 1 6'])
     },
     true,
   ))
@@ -265,34 +280,34 @@ test('a second process with the same member ID is rejected while the first answe
     [{}, { security: 'plain' }],
     async (_a, b) => {
       const { port } = b!.address
-      b!.admitted = (_hello, rival) =>
+      b!.admissionHandler = (_hello, rival) =>
         rival === null ? null : { code: rival.alive ? 'doubled' : 'held', message: 'two' }
       const incarnationInfo = (nonce: string) => ({ nonce, incarnation: 5, began: 9, lastIndex: 3 })
-      const original = await rawConnection(port)
-      original.send(HELLO, 1, 2, encodeTestHello({ life: incarnationInfo('aa') }))
-      assert.equal(await original.next(), `${WELCOME}`)
+      const original = await openRawConnection(port)
+      original.send(HELLO_FRAME, 1, 2, encodeTestHello({ life: incarnationInfo('aa') }))
+      assert.equal(await original.nextFrameKind(), `${WELCOME_FRAME}`)
       const connectCopy = async (): Promise<string> => {
-        const copy = await rawConnection(port)
-        copy.send(HELLO, 1, 2, encodeTestHello({ life: incarnationInfo('bb'), incarnation: 6 }))
-        return copy.next()
+        const copy = await openRawConnection(port)
+        copy.send(HELLO_FRAME, 1, 2, encodeTestHello({ life: incarnationInfo('bb'), incarnation: 6 }))
+        return copy.nextFrameKind()
       }
-      assert.equal(await connectCopy(), `${REJECTED} held`)
-      assert.equal(await original.next(), `${PING}`)
-      original.send(PONG, 1, 2)
-      original.send(PING, 1, 2)
-      assert.equal(await original.next(), `${PONG}`)
-      assert.equal(await connectCopy(), `${REJECTED} doubled`)
-      // A pong counts only for the copy that triggered the ping.
-      const another = await rawConnection(port)
-      another.send(HELLO, 1, 2, encodeTestHello({ life: incarnationInfo('cc'), incarnation: 6 }))
-      assert.equal(await another.next(), `${REJECTED} held`)
-      // The original's frames are still delivered. Once it disconnects, the copy is admitted.
-      original.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 2))
+      assert.equal(await connectCopy(), `${REJECTED_FRAME} held`)
+      assert.equal(await original.nextFrameKind(), `${PING_FRAME}`)
+      original.send(PONG_FRAME, 1, 2)
+      original.send(PING_FRAME, 1, 2)
+      assert.equal(await original.nextFrameKind(), `${PONG_FRAME}`)
+      assert.equal(await connectCopy(), `${REJECTED_FRAME} doubled`)
+      // The original process's earlier pong does not count for a second copy, which must wait for a new ping.
+      const another = await openRawConnection(port)
+      another.send(HELLO_FRAME, 1, 2, encodeTestHello({ life: incarnationInfo('cc'), incarnation: 6 }))
+      assert.equal(await another.nextFrameKind(), `${REJECTED_FRAME} held`)
+      // The original process's frames are still delivered. Once it disconnects, the duplicate is admitted.
+      original.send(RAFT_MESSAGE_FRAME, 1, 2, raftMessageOf(MSG_APP, 2))
       await b!.waitUntil(() => b!.receivedFrames.length === 1)
       original.close()
-      for (let response = ''; response !== `${WELCOME}`; ) response = await connectCopy()
+      for (let response = ''; response !== `${WELCOME_FRAME}`; ) response = await connectCopy()
       assert.deepEqual(
-        b!.events.filter((e) => e.startsWith('started')),
+        b!.callbackEvents.filter((e) => e.startsWith('started')),
         ['started 1 5', 'started 1 6'],
       )
     },
@@ -309,8 +324,8 @@ test('a server that presents a certificate instead of the key is not trusted', a
       [{}],
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
-        await a!.waitUntil(() => a!.stateOf(2)!.lastError !== '')
-        assert.equal(a!.stateOf(2)!.connectCount, 0)
+        await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
+        assert.equal(a!.peerStatusOf(2)!.connectCount, 0)
       },
       true,
     )
@@ -325,12 +340,12 @@ test('a key file with no keys or with more than 8 keys is rejected', () => {
 })
 
 test('a PSK identity is deterministic, differs per key and does not contain the key', () => {
-  const [a, b, again] = [pskOf(KEY), pskOf(OTHER_KEY), pskOf(KEY)]
+  const [a, b, again] = [derivePsk(NETWORK_KEY), derivePsk(OTHER_NETWORK_KEY), derivePsk(NETWORK_KEY)]
   assert.deepEqual(a, again)
   assert.notEqual(a.identity, b.identity)
   assert.notDeepEqual(a.key, b.key)
   assert.equal(a.identity.includes(a.key.toString('hex').slice(0, 8)), false)
-  assert.deepEqual(parseKeyFile(` ${KEY} \r\n\n${OTHER_KEY}\n`), [a, b])
+  assert.deepEqual(parseKeyFile(` ${NETWORK_KEY} \r\n\n${OTHER_NETWORK_KEY}\n`), [a, b])
 })
 
 test('dial backoff doubles up to one second, with jitter, and is never zero', () => {

@@ -4,25 +4,25 @@
 // member's new connection closes its old one, whose frames would be stale.
 
 import type { Server, Socket } from 'node:net'
-import { type MemberName, nameMismatchMessage, namesMatchMember } from './auth/certificates.ts'
-import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './auth/security.ts'
-import { type Counters, FramedConnection, newCounters } from './connection.ts'
+import { type MemberNameAndHost, nameMismatchMessage, namesMatchMember } from './auth/certificates.ts'
+import { CA_REMOVAL_GRACE_MS, isCredentialActive, type TransportSecurity } from './auth/security.ts'
+import { FramedConnection, newTrafficCounters, type TrafficCounters } from './connection.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
 import {
   type Frame,
   HEADER_BYTES,
-  HELLO,
+  HELLO_FRAME,
   MAX_FRAME_BYTES,
-  PING,
-  PONG,
-  QUERY,
-  REJECTED,
-  RESPONSE,
-  STREAM_BEGIN,
-  STREAM_CHUNK,
-  STREAM_END,
-  WELCOME,
+  PING_FRAME,
+  PONG_FRAME,
+  QUERY_FRAME,
+  QUERY_RESPONSE_FRAME,
+  REJECTED_FRAME,
+  STREAM_BEGIN_FRAME,
+  STREAM_CHUNK_FRAME,
+  STREAM_END_FRAME,
+  WELCOME_FRAME,
 } from './frames/frame.ts'
 import {
   decodeHello,
@@ -31,45 +31,46 @@ import {
   type Hello,
   type Rejection,
 } from './frames/frame-body.ts'
-import { CHANNELS, type CompetingIncarnation, type StreamBegin, type StreamSink } from './frames/types.ts'
+import { CHANNELS, type ProcessWithSameMemberId, type StreamBegin, type StreamSink } from './frames/types.ts'
 import { KnownNetworks, networkOf } from './handshake-limits.ts'
 import { type ConnectionAuth, createListener, type PortAuth } from './listener.ts'
 import type { RejectionLog } from './rejections.ts'
 import { IncomingStreams } from './stream.ts'
 
 /** Maximum size of the queued responses on an accepted connection. */
-const MAX_QUEUED_BYTES = 4 * 1024 * 1024
+const MAX_QUEUED_RESPONSE_BYTES = 4 * 1024 * 1024
 /** Idle timeout of an accepted connection. The other side pings many times within it. */
 const IDLE_TIMEOUT_MS = 60_000
 /** Maximum number of remembered networks in which a replica has authenticated, in either direction. */
 const MAX_AUTHENTICATED_NETWORKS = 256
 
 export type AcceptOptions = {
-  readonly security: Security
-  readonly rejections: RejectionLog
-  readonly writer: FrameWriter
+  readonly security: TransportSecurity
+  readonly rejectionLog: RejectionLog
+  readonly frameWriter: FrameWriter
   readonly now: () => number
   /** Returns a known member's traffic counters, or null for an unknown one. */
-  readonly countersOf: (member: number) => Counters | null
-  readonly admit: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null
+  readonly countersOf: (member: number) => TrafficCounters | null
+  readonly rejectionForHello: (hello: Hello, rival: ProcessWithSameMemberId | null) => Rejection | null
   /** Returns a known member's name and host, or null for an unknown one. */
-  readonly memberNameOf: (member: number) => MemberName | null
+  readonly memberNameOf: (member: number) => MemberNameAndHost | null
   /**
    * A process that has been silent for longer counts as dead, so another may connect with the same member ID.
    */
-  readonly deadAfterMs: number
+  readonly deadAfterSilenceMs: number
   /**
    * Called when a member connects for the first time since it started. `from` is its IP address, or '' if the
    * socket is already closed.
    */
-  readonly started: (member: number, incarnation: number, from: string) => void
+  readonly onMemberStarted: (member: number, incarnation: number, from: string) => void
   /**
-   * Handles the frames that the transport does not process itself, such as RAFT, BATCH, NOTICE and KEEPALIVE.
+   * Handles the frames that the transport does not process itself, such as Raft messages, batches and
+   * keepalives.
    */
-  readonly frame: (frame: Frame) => void
-  readonly received: () => void
+  readonly onFrame: (frame: Frame) => void
+  readonly onReadFinished: () => void
   readonly onIncomingRejected: (from: string, message: string) => void
-  readonly stream: (begin: StreamBegin) => StreamSink | Rejection
+  readonly onStreamBegin: (begin: StreamBegin) => StreamSink | Rejection
   readonly onQuery: (query: Uint8Array) => Promise<Uint8Array>
 }
 
@@ -78,14 +79,14 @@ type AcceptedConnection = {
   readonly auth: ConnectionAuth
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
   untrustedSinceMs: number
-  hello: Hello | null
-  streams: IncomingStreams | null
+  acceptedHello: Hello | null
+  incomingStreams: IncomingStreams | null
   /**
-   * When another process connects with the same member ID, this connection is pinged and that process's nonce
-   * is stored here. The pong copies it to `aliveForNonce`.
+   * Nonce of the process that last caused a ping on this connection by connecting with the same member ID. A
+   * pong then proves to that duplicate that the original process is alive.
    */
-  pingedForNonce: string
-  aliveForNonce: string
+  duplicateNonceAtLastPing: string
+  duplicateNonceAtLastPong: string
 }
 
 export class Acceptor {
@@ -94,13 +95,13 @@ export class Acceptor {
   private readonly options: AcceptOptions
   private readonly acceptedConnections = new Set<AcceptedConnection>()
   /** The latest admitted connection, by member and channel. */
-  private readonly newestConnections = new Map<string, { hello: Hello; accepted: AcceptedConnection }>()
+  private readonly newestConnections = new Map<
+    string,
+    { acceptedHello: Hello; accepted: AcceptedConnection }
+  >()
 
-  private closing = false
-  /**
-   * Networks of the members' configured addresses. `authenticatedNetworks` holds those in which a replica has
-   * authenticated.
-   */
+  private isClosing = false
+  /** The networks (IPv4 address or IPv6 /64) of the members' configured addresses. */
   private memberNetworks: ReadonlySet<string> = new Set()
   private readonly authenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_NETWORKS)
 
@@ -109,9 +110,10 @@ export class Acceptor {
     this.servers = authMethodsOf(options.security).map((authMethod) =>
       createListener({
         authMethod,
-        isKnown: (network) => this.memberNetworks.has(network) || this.authenticatedNetworks.has(network),
-        opened: (socket, auth) => this.open(socket, auth),
-        rejected: (from, failure) => this.recordRejection({ from, ...failure }),
+        isKnownNetwork: (network) =>
+          this.memberNetworks.has(network) || this.authenticatedNetworks.has(network),
+        onAuthenticated: (socket, auth) => this.onAuthenticatedSocket(socket, auth),
+        onRejected: (from, failure) => this.recordRejection({ from, ...failure }),
       }),
     )
   }
@@ -130,102 +132,119 @@ export class Acceptor {
   }
 
   /** Closes all connections accepted from `member`. */
-  drop(member: number, reason: string): void {
-    for (const a of [...this.acceptedConnections]) if (a.hello?.from === member) a.connection.close(reason)
+  closeConnectionsFrom(member: number, reason: string): void {
+    for (const a of [...this.acceptedConnections])
+      if (a.acceptedHello?.from === member) a.connection.close(reason)
   }
 
-  isConnected(member: number, nonce: string): boolean {
+  isProcessConnected(member: number, nonce: string): boolean {
     return [...this.acceptedConnections].some(
-      ({ hello }) => hello?.from === member && hello.life?.nonce === nonce,
+      ({ acceptedHello }) => acceptedHello?.from === member && acceptedHello.life?.nonce === nonce,
     )
   }
 
-  sweep(nowMs: number): void {
+  closeIdleAndUntrusted(nowMs: number): void {
     for (const a of [...this.acceptedConnections]) {
       a.untrustedSinceMs = isCredentialActive(this.options.security, a.auth.credential)
         ? Number.POSITIVE_INFINITY
         : Math.min(a.untrustedSinceMs, nowMs)
       const forMs = nowMs - a.untrustedSinceMs
-      if (forMs >= 0 && a.auth.names === null)
+      if (forMs >= 0 && a.auth.certificateDnsNames === null)
         a.connection.close('the network key of the connection was removed')
       else if (forMs >= CA_REMOVAL_GRACE_MS)
         a.connection.close('the CA of the peer certificate is no longer trusted')
-      else if (!a.connection.isReadPaused && nowMs - a.connection.lastContactMs > IDLE_TIMEOUT_MS)
+      else if (!a.connection.isReadPaused && nowMs - a.connection.lastReceivedAtMs > IDLE_TIMEOUT_MS)
         a.connection.close('idle timeout')
     }
   }
 
   async close(): Promise<void> {
-    this.closing = true
+    this.isClosing = true
     const closed = this.servers.map((s) => new Promise((resolve) => s.close(resolve)))
     for (const a of [...this.acceptedConnections]) a.connection.close('this replica is shutting down')
     await Promise.all(closed)
   }
 
-  private open(socket: Socket, auth: ConnectionAuth): void {
-    // The handshake finished after `close`, so nothing else would close this socket.
-    if (this.closing) return void socket.destroy()
+  private onAuthenticatedSocket(socket: Socket, auth: ConnectionAuth): void {
+    // If the acceptor was closed during the TLS handshake, nothing else would close this socket.
+    if (this.isClosing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'unknown client'
     this.recordAuthenticated(socket.remoteAddress ?? '')
-    const connection = new FramedConnection(socket, MAX_QUEUED_BYTES, newCounters(), this.options.now, {
-      frame: (frame) => this.receive(accepted, frame, from),
-      read: () => {
-        if (accepted.hello !== null) this.options.received()
+    const connection = new FramedConnection(
+      socket,
+      MAX_QUEUED_RESPONSE_BYTES,
+      newTrafficCounters(),
+      this.options.now,
+      {
+        onFrame: (frame) => this.receive(accepted, frame, from),
+        onReadFinished: () => {
+          if (accepted.acceptedHello !== null) this.options.onReadFinished()
+        },
+        onClosed: (reason) => {
+          clearTimeout(timer)
+          this.acceptedConnections.delete(accepted)
+          accepted.incomingStreams?.onConnectionLost(reason)
+        },
       },
-      closed: (reason) => {
-        clearTimeout(timer)
-        this.acceptedConnections.delete(accepted)
-        accepted.streams?.onConnectionLost(reason)
-      },
-    })
+    )
     const accepted: AcceptedConnection = {
       connection,
       auth,
       untrustedSinceMs: Number.POSITIVE_INFINITY,
-      hello: null,
-      streams: null,
-      pingedForNonce: '',
-      aliveForNonce: '',
+      acceptedHello: null,
+      incomingStreams: null,
+      duplicateNonceAtLastPing: '',
+      duplicateNonceAtLastPong: '',
     }
     const timer = setTimeout(() => {
-      if (accepted.hello === null) connection.close('timed out waiting for the HELLO frame')
+      if (accepted.acceptedHello === null) connection.close('timed out waiting for the HELLO frame')
     }, HANDSHAKE_TIMEOUT_MS)
     this.acceptedConnections.add(accepted)
   }
 
   private receive(a: AcceptedConnection, frame: Frame, from: string): Promise<void> | undefined {
-    if (a.hello === null) {
-      if (frame.kind === QUERY) return this.handleQuery(a, frame)
+    if (a.acceptedHello === null) {
+      if (frame.kind === QUERY_FRAME) return this.handleQuery(a, frame)
       this.handleHello(a, frame, from)
       return
     }
-    const { self } = this.options.writer
-    if (frame.from !== a.hello.from || frame.to !== self.id) {
+    const { localIdentity } = this.options.frameWriter
+    if (frame.from !== a.acceptedHello.from || frame.to !== localIdentity.id) {
       a.connection.close('received a frame with the wrong sender or recipient')
       return
     }
     switch (frame.kind) {
-      case PING:
-        this.options.writer.writeEcho(a.connection, PONG, a.hello.from, frame.sentUs)
+      case PING_FRAME:
+        this.options.frameWriter.writeWithEchoedTimestamp(
+          a.connection,
+          PONG_FRAME,
+          a.acceptedHello.from,
+          frame.senderTimestampUs,
+        )
         return
-      case PONG:
-        a.aliveForNonce = a.pingedForNonce
+      case PONG_FRAME:
+        a.duplicateNonceAtLastPong = a.duplicateNonceAtLastPing
         return
-      case STREAM_BEGIN:
-      case STREAM_CHUNK:
-      case STREAM_END:
+      case STREAM_BEGIN_FRAME:
+      case STREAM_CHUNK_FRAME:
+      case STREAM_END_FRAME:
         return this.handleStreamFrame(a, frame)
       default:
-        this.options.frame(frame)
+        this.options.onFrame(frame)
         return
     }
   }
 
   private handleStreamFrame(a: AcceptedConnection, frame: Frame): Promise<void> | undefined {
-    const { writer, stream } = this.options
-    a.streams ??= new IncomingStreams(writer, () => a.connection, a.hello!.from, stream)
+    const { frameWriter, onStreamBegin } = this.options
+    a.incomingStreams ??= new IncomingStreams(
+      frameWriter,
+      () => a.connection,
+      a.acceptedHello!.from,
+      onStreamBegin,
+    )
     try {
-      return a.streams.receive(frame)
+      return a.incomingStreams.receive(frame)
     } catch (error) {
       a.connection.close((error as Error).message)
       return
@@ -234,51 +253,66 @@ export class Acceptor {
 
   private async handleQuery(a: AcceptedConnection, frame: Frame): Promise<void> {
     const response = await this.options.onQuery(Uint8Array.from(frame.body))
-    this.options.writer.writeUnstamped(
+    this.options.frameWriter.writeWithoutRaftState(
       a.connection,
-      RESPONSE,
+      QUERY_RESPONSE_FRAME,
       frame.from,
       response.subarray(0, MAX_FRAME_BYTES - HEADER_BYTES),
     )
-    a.connection.finish('answered')
+    a.connection.flushAndClose('answered')
   }
 
   private handleHello(a: AcceptedConnection, frame: Frame, from: string): void {
-    if (frame.kind === REJECTED) {
+    if (frame.kind === REJECTED_FRAME) {
       this.handleCertificateRejected(a, frame, from)
       return
     }
-    const hello = frame.kind === HELLO ? decodeHello(frame.body) : null
+    const acceptedHello = frame.kind === HELLO_FRAME ? decodeHello(frame.body) : null
     const rejection: Rejection | null =
-      hello === null
+      acceptedHello === null
         ? { code: 'malformed', message: 'the first frame is not a valid HELLO' }
-        : this.checkHello(hello, a.auth)
-    if (hello === null || rejection !== null) {
+        : this.checkHello(acceptedHello, a.auth)
+    if (acceptedHello === null || rejection !== null) {
       const certificate = rejection!.code === 'certificate'
-      const message = certificate ? rejection!.message : `${nameOf(hello)}: ${rejection!.message}`
-      if (!TRANSIENT_CODES.includes(rejection!.code))
-        this.recordRejection({ from, name: hello?.name, message, certificate })
-      this.options.writer.writeUnstamped(a.connection, REJECTED, frame.from, encodeRejection(rejection!))
-      a.connection.finish('refused')
+      const message = certificate
+        ? rejection!.message
+        : `${describeHelloSender(acceptedHello)}: ${rejection!.message}`
+      if (!TRANSIENT_REJECTION_CODES.includes(rejection!.code))
+        this.recordRejection({ from, name: acceptedHello?.name, message, certificate })
+      this.options.frameWriter.writeWithoutRaftState(
+        a.connection,
+        REJECTED_FRAME,
+        frame.from,
+        encodeRejection(rejection!),
+      )
+      a.connection.flushAndClose('refused')
       return
     }
-    const key = `${hello.from} ${hello.channel}`
+    const key = `${acceptedHello.from} ${acceptedHello.channel}`
     const last = this.newestConnections.get(key)
     last?.accepted.connection.close('superseded by a newer connection')
-    for (const rival of this.competingConnections(hello))
+    for (const rival of this.connectionsOfDuplicates(acceptedHello))
       rival.connection.close('superseded by another incarnation of this member')
     const isNewIncarnation = !CHANNELS.some((c) => {
-      const known = this.newestConnections.get(`${hello.from} ${c}`)?.hello
-      return known?.incarnation === hello.incarnation && isSameIncarnation(known, hello)
+      const known = this.newestConnections.get(`${acceptedHello.from} ${c}`)?.acceptedHello
+      return known?.incarnation === acceptedHello.incarnation && mayBeSameProcess(known, acceptedHello)
     })
-    this.newestConnections.set(key, { hello, accepted: a })
-    this.options.rejections.clearFor(from, hello.name, a.auth.names === null ? 'key' : 'certificate')
-    a.hello = hello
-    a.connection.counters = this.options.countersOf(hello.from) ?? a.connection.counters
+    this.newestConnections.set(key, { acceptedHello, accepted: a })
+    this.options.rejectionLog.clearAuthFailuresOf(
+      from,
+      acceptedHello.name,
+      a.auth.certificateDnsNames === null ? 'key' : 'certificate',
+    )
+    a.acceptedHello = acceptedHello
+    a.connection.counters = this.options.countersOf(acceptedHello.from) ?? a.connection.counters
     a.connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
     if (isNewIncarnation)
-      this.options.started(hello.from, hello.incarnation, a.connection.socket.remoteAddress ?? '')
-    this.options.writer.writeUnstamped(a.connection, WELCOME, hello.from)
+      this.options.onMemberStarted(
+        acceptedHello.from,
+        acceptedHello.incarnation,
+        a.connection.socket.remoteAddress ?? '',
+      )
+    this.options.frameWriter.writeWithoutRaftState(a.connection, WELCOME_FRAME, acceptedHello.from)
   }
 
   /**
@@ -286,59 +320,64 @@ export class Acceptor {
    */
   private handleCertificateRejected(a: AcceptedConnection, frame: Frame, from: string): void {
     const { message = 'no reason given' } = decodeRejection(frame.body) ?? {}
-    this.recordRejection({ from, name: a.auth.names?.[0]?.split('.')[0], message, certificate: true })
+    this.recordRejection({
+      from,
+      name: a.auth.certificateDnsNames?.[0]?.split('.')[0],
+      message,
+      certificate: true,
+    })
     a.connection.close('the peer rejected the certificate of this replica')
   }
 
-  private checkHello(hello: Hello, { names }: ConnectionAuth): Rejection | null {
-    const { self } = this.options.writer
+  private checkHello(hello: Hello, { certificateDnsNames }: ConnectionAuth): Rejection | null {
+    const { localIdentity } = this.options.frameWriter
     const who = this.options.memberNameOf(hello.from) ?? { name: hello.name, host: hostOf(hello.address) }
-    if (names !== null && !namesMatchMember(names, who))
-      return { code: 'certificate', message: nameMismatchMessage(names, who) }
-    if (self.clusterId === '')
-      return { code: 'no cluster yet', message: `"${self.name}" does not belong to a cluster yet` }
-    if (hello.clusterId !== self.clusterId)
+    if (certificateDnsNames !== null && !namesMatchMember(certificateDnsNames, who))
+      return { code: 'certificate', message: nameMismatchMessage(certificateDnsNames, who) }
+    if (localIdentity.clusterId === '')
+      return { code: 'no cluster yet', message: `"${localIdentity.name}" does not belong to a cluster yet` }
+    if (hello.clusterId !== localIdentity.clusterId)
       return {
         code: 'wrong cluster',
-        message: `"${self.name}" belongs to cluster ${self.clusterId}, not to ${hello.clusterId || 'none'}`,
+        message: `"${localIdentity.name}" belongs to cluster ${localIdentity.clusterId}, not to ${hello.clusterId || 'none'}`,
       }
-    if (hello.to !== self.id)
+    if (hello.to !== localIdentity.id)
       return {
         code: 'wrong member',
-        message: `expected member ${hello.to} at this address, but found "${self.name}" (member ${self.id})`,
+        message: `expected member ${hello.to} at this address, but found "${localIdentity.name}" (member ${localIdentity.id})`,
       }
-    const last = this.newestConnections.get(`${hello.from} ${hello.channel}`)?.hello
+    const last = this.newestConnections.get(`${hello.from} ${hello.channel}`)?.acceptedHello
     const older =
       last !== undefined &&
-      isSameIncarnation(last, hello) &&
+      mayBeSameProcess(last, hello) &&
       (hello.incarnation < last.incarnation ||
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
     if (older) return { code: 'superseded', message: 'a newer connection already exists' }
     const nowMs = this.options.now()
-    const rivals = this.competingConnections(hello).filter(
-      (r) => nowMs - r.connection.lastContactMs <= this.options.deadAfterMs,
+    const rivals = this.connectionsOfDuplicates(hello).filter(
+      (r) => nowMs - r.connection.lastReceivedAtMs <= this.options.deadAfterSilenceMs,
     )
     const nonce = hello.life?.nonce ?? ''
-    const alive = rivals.some((r) => r.aliveForNonce === nonce)
-    const rejection = this.options.admit(hello, rivals.length === 0 ? null : { alive })
+    const alive = rivals.some((r) => r.duplicateNonceAtLastPong === nonce)
+    const rejection = this.options.rejectionForHello(hello, rivals.length === 0 ? null : { alive })
     if (rejection?.code === 'held')
       for (const rival of rivals) {
-        rival.pingedForNonce = nonce
-        this.options.writer.writeUnstamped(rival.connection, PING, hello.from)
+        rival.duplicateNonceAtLastPing = nonce
+        this.options.frameWriter.writeWithoutRaftState(rival.connection, PING_FRAME, hello.from)
       }
     return rejection
   }
 
   /** Returns the connections of other processes that use the same member ID as `hello`. */
-  private competingConnections(hello: Hello): AcceptedConnection[] {
+  private connectionsOfDuplicates(hello: Hello): AcceptedConnection[] {
     if (hello.life === undefined) return []
     return [...this.acceptedConnections].filter(
-      (a) => a.hello?.from === hello.from && !isSameIncarnation(a.hello, hello),
+      (a) => a.acceptedHello?.from === hello.from && !mayBeSameProcess(a.acceptedHello, hello),
     )
   }
 
   private recordRejection(dial: Parameters<RejectionLog['add']>[0]): void {
-    this.options.rejections.add(dial, this.options.now())
+    this.options.rejectionLog.add(dial, this.options.now())
     this.options.onIncomingRejected(dial.from, dial.message)
   }
 }
@@ -347,26 +386,26 @@ export class Acceptor {
  * Returns true if two HELLO frames may come from the same process. One without a nonce (version 0.1.0)
  * matches any.
  */
-const isSameIncarnation = (a: Hello, b: Hello): boolean =>
+const mayBeSameProcess = (a: Hello, b: Hello): boolean =>
   a.life === undefined || b.life === undefined || a.life.nonce === b.life.nonce
 
 /**
  * Codes of transient rejections, which are not recorded. 'held' means that the dialer must wait while this
  * replica checks whether another process with the same member ID is still running.
  */
-const TRANSIENT_CODES: readonly string[] = ['superseded', 'held', 'no cluster yet']
+const TRANSIENT_REJECTION_CODES: readonly string[] = ['superseded', 'held', 'no cluster yet']
 
-const nameOf = (hello: Hello | null): string =>
+const describeHelloSender = (hello: Hello | null): string =>
   hello === null ? 'unknown client' : `"${hello.name}" (member ${hello.from})`
 
 /** Strips the port from `host:port`. */
 const hostOf = (address = ''): string => address.replace(/:\d+$/, '')
 
 /** Returns the authentication method of each port. The second port is for certificates. */
-const authMethodsOf = (security: Security): readonly PortAuth[] => {
+const authMethodsOf = (security: TransportSecurity): readonly PortAuth[] => {
   if (security === 'plain') return [{ kind: 'plain' }]
   const { keys, certificates } = security
   if (certificates === undefined || certificates === null) return [{ kind: 'keys', keys }]
-  const certificateAuth: PortAuth = { kind: 'certificates', pem: certificates.pem }
-  return [certificates.required ? certificateAuth : { kind: 'keys', keys }, certificateAuth]
+  const certificateAuth: PortAuth = { kind: 'certificates', currentPems: certificates.currentPems }
+  return [certificates.rejectsNetworkKey ? certificateAuth : { kind: 'keys', keys }, certificateAuth]
 }

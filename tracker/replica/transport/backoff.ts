@@ -3,11 +3,11 @@
 
 const INITIAL_BACKOFF_MS = 50
 /**
- * Maximum delay. It is half the usual election timeout, so that a restarted member is reconnected before an
- * election starts.
+ * Maximum delay between dials. It is half the usual election timeout, so that a restarted member is
+ * reconnected before an election starts.
  */
 const MAX_BACKOFF_MS = 1000
-/** Delay after a rejection, which usually needs an administrator to resolve. */
+/** Delay before redialing after a rejection, which usually needs an administrator to resolve. */
 const BACKOFF_AFTER_REJECTION_MS = 2000
 
 /**

@@ -2,7 +2,7 @@
 // dialing and the accepting side use it.
 
 import type { Socket } from 'node:net'
-import type { Frame, Head, Stamp } from './frames/frame.ts'
+import type { BaseHeaderFields, Frame, RaftHeaderFields } from './frames/frame.ts'
 import { FrameDecoder } from './frames/frame-decoder.ts'
 import { type CoalescedWrite, Outbox } from './outbox.ts'
 
@@ -10,7 +10,7 @@ import { type CoalescedWrite, Outbox } from './outbox.ts'
 export const MAX_HANDSHAKE_BODY_BYTES = 64 * 1024
 
 /** Traffic counters of one member, over all its connections. */
-export type Counters = {
+export type TrafficCounters = {
   sentFrames: number
   sentBytes: number
   writes: number
@@ -18,7 +18,7 @@ export type Counters = {
   receivedBytes: number
 }
 
-export const newCounters = (): Counters => ({
+export const newTrafficCounters = (): TrafficCounters => ({
   sentFrames: 0,
   sentBytes: 0,
   writes: 0,
@@ -31,11 +31,11 @@ export type ConnectionEvents = {
    * Handles a frame. If it returns a promise, reading pauses until that resolves, and a rejection closes the
    * connection.
    */
-  readonly frame: (frame: Frame) => Promise<void> | undefined
+  readonly onFrame: (frame: Frame) => Promise<void> | undefined
   /** Called after all frames of one read are delivered. */
-  readonly read?: () => void
-  /** Called exactly once, whichever side closes. */
-  readonly closed: (reason: string) => void
+  readonly onReadFinished?: () => void
+  /** Called exactly once when the connection closes, whichever side closed it. */
+  readonly onClosed: (reason: string) => void
 }
 
 type DrainWaiter = {
@@ -46,12 +46,12 @@ type DrainWaiter = {
 
 export class FramedConnection {
   readonly socket: Socket
-  counters: Counters
-  /** Time of the last received data. `lastWriteMs` is that of the last completed write. */
-  lastContactMs: number
-  lastWriteMs: number
+  counters: TrafficCounters
+  /** Time at which data was last received on this connection. */
+  lastReceivedAtMs: number
+  lastWriteFinishedAtMs: number
   /** Delay of all writes, set by fault injection. */
-  delayMs = 0
+  injectedWriteDelayMs = 0
   private readonly outbox: Outbox
   private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
   private readonly events: ConnectionEvents
@@ -59,14 +59,14 @@ export class FramedConnection {
   private readonly delayedWrites: CoalescedWrite[] = []
   private readonly drainWaiters: DrainWaiter[] = []
   private isOpen = true
-  private finishing = false
-  private paused = false
+  private isFlushingBeforeClose = false
+  private isSocketPaused = false
   private closeReason = ''
 
   constructor(
     socket: Socket,
     limitBytes: number,
-    counters: Counters,
+    counters: TrafficCounters,
     now: () => number,
     events: ConnectionEvents,
   ) {
@@ -75,7 +75,7 @@ export class FramedConnection {
     this.now = now
     this.events = events
     this.outbox = new Outbox(limitBytes)
-    this.lastContactMs = this.lastWriteMs = now()
+    this.lastReceivedAtMs = this.lastWriteFinishedAtMs = now()
     socket.setNoDelay(true)
     socket.on('data', (piece: Buffer) => this.receive(piece))
     socket.on('error', (error) => this.close(error.message.trim()))
@@ -89,7 +89,7 @@ export class FramedConnection {
 
   /** True while reading is paused for a frame handler. */
   get isReadPaused(): boolean {
-    return this.paused
+    return this.isSocketPaused
   }
 
   /** Raises the maximum body size once the other side has identified itself. */
@@ -98,15 +98,20 @@ export class FramedConnection {
   }
 
   /** Queues a frame for the next `flush`. Returns false if the connection is closed or the queue is full. */
-  push(head: Head, stamp: Stamp, body: Uint8Array, prefix?: Uint8Array): boolean {
-    return this.isOpen && this.outbox.push(head, stamp, body, prefix)
+  queueFrame(
+    head: BaseHeaderFields,
+    stamp: RaftHeaderFields,
+    body: Uint8Array,
+    prefix?: Uint8Array,
+  ): boolean {
+    return this.isOpen && this.outbox.queueFrame(head, stamp, body, prefix)
   }
 
   flush(): void {
     if (!this.isOpen) return
-    const batch = this.outbox.take()
+    const batch = this.outbox.takeCoalescedWrite()
     if (batch === null) return
-    if (this.delayMs === 0 && this.delayedWrites.length === 0) this.write(batch)
+    if (this.injectedWriteDelayMs === 0 && this.delayedWrites.length === 0) this.write(batch)
     else this.writeDelayed(batch)
   }
 
@@ -115,11 +120,11 @@ export class FramedConnection {
     setTimeout(() => {
       const due = this.delayedWrites.shift()
       if (due !== undefined && this.isOpen) this.write(due)
-    }, this.delayMs)
+    }, this.injectedWriteDelayMs)
   }
 
   /** Resolves when fewer than `bytes` are queued. Rejects if the connection closes. */
-  waitUntilBelow(bytes: number): Promise<void> {
+  waitUntilQueueBelow(bytes: number): Promise<void> {
     if (!this.isOpen) return Promise.reject(new Error(this.closeReason))
     if (this.queuedBytes < bytes) return Promise.resolve()
     return new Promise((resolve, reject) =>
@@ -134,24 +139,24 @@ export class FramedConnection {
     this.closeReason = reason
     this.socket.destroy()
     for (const w of this.drainWaiters.splice(0)) w.reject(new Error(reason))
-    this.events.closed(reason)
+    this.events.onClosed(reason)
   }
 
   /** Sends the queued frames, then closes. Further input is ignored. */
-  finish(reason: string): void {
+  flushAndClose(reason: string): void {
     if (!this.isOpen) return
-    this.finishing = true
+    this.isFlushingBeforeClose = true
     this.flush()
     this.socket.end(() => this.close(reason))
   }
 
   private write(batch: CoalescedWrite): void {
     this.counters.writes++
-    this.counters.sentFrames += batch.frames
+    this.counters.sentFrames += batch.frameCount
     this.counters.sentBytes += batch.bytes.length
     this.socket.write(batch.bytes, () => {
       this.outbox.onWriteFinished(batch)
-      this.lastWriteMs = this.now()
+      this.lastWriteFinishedAtMs = this.now()
       if (!this.isOpen) return
       this.flush()
       for (let i = this.drainWaiters.length - 1; i >= 0; i--)
@@ -162,41 +167,41 @@ export class FramedConnection {
 
   private receive(piece: Buffer): void {
     this.counters.receivedBytes += piece.length
-    this.lastContactMs = this.now()
-    if (this.finishing) return
+    this.lastReceivedAtMs = this.now()
+    if (this.isFlushingBeforeClose) return
     this.decoder.push(piece)
     this.dispatchFrames()
-    this.decoder.free()
+    this.decoder.freeInputBufferIfUnused()
   }
 
   private dispatchFrames(): void {
     const { decoder } = this
-    for (let f = decoder.next(); f !== null; f = decoder.next()) {
+    for (let f = decoder.nextFrame(); f !== null; f = decoder.nextFrame()) {
       this.counters.receivedFrames++
-      const work = this.events.frame(f)
+      const work = this.events.onFrame(f)
       if (work !== undefined) {
-        void this.pauseDuring(work)
+        void this.pauseReadingDuring(work)
         return
       }
-      if (!this.isOpen || this.finishing) return
+      if (!this.isOpen || this.isFlushingBeforeClose) return
     }
     if (decoder.error !== null) this.close(`received a malformed frame: ${decoder.error}`)
-    else this.events.read?.()
+    else this.events.onReadFinished?.()
   }
 
   /** Pauses reading until `work` settles, which applies backpressure to the sender. */
-  private async pauseDuring(work: Promise<void>): Promise<void> {
+  private async pauseReadingDuring(work: Promise<void>): Promise<void> {
     this.socket.pause()
-    this.paused = true
+    this.isSocketPaused = true
     try {
       await work
     } catch (error) {
       this.close(error instanceof Error ? error.message : String(error))
     }
-    this.paused = false
-    if (!this.isOpen || this.finishing) return
-    this.lastContactMs = this.now()
+    this.isSocketPaused = false
+    if (!this.isOpen || this.isFlushingBeforeClose) return
+    this.lastReceivedAtMs = this.now()
     this.dispatchFrames()
-    if (!this.paused) this.socket.resume()
+    if (!this.isSocketPaused) this.socket.resume()
   }
 }

@@ -5,13 +5,13 @@ import { connect, type LookupFunction, type Socket } from 'node:net'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import {
   certificateClientOptions,
-  type MemberName,
-  rootOf,
-  verifyPeerCertificate,
+  type MemberNameAndHost,
+  peerCertificateError,
+  peerRootCaFingerprint,
 } from './auth/certificates.ts'
 import { isWrongKey, pskClientOptions, usedPsk } from './auth/psk.ts'
-import type { CredentialId, DialFailure, DialRoute, Security } from './auth/security.ts'
-import { rejectionFrame } from './frames/frame-body.ts'
+import type { CredentialId, DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
+import { encodeRejectionFrame } from './frames/frame-body.ts'
 import type { Address } from './frames/types.ts'
 
 /** Time limit for a new connection to authenticate and identify itself. */
@@ -19,12 +19,12 @@ export const HANDSHAKE_TIMEOUT_MS = 5000
 
 export type DialOptions = {
   readonly route: DialRoute
-  readonly security: Security
+  readonly security: TransportSecurity
   readonly lookup?: LookupFunction | undefined
   /** Name of the dialing replica. */
   readonly name?: string
   /** The expected member, or null for any. It can be verified only with certificates. */
-  readonly expectedMember?: MemberName | null
+  readonly expectedMember?: MemberNameAndHost | null
 }
 
 /**
@@ -56,17 +56,17 @@ export const dial = (
     fail({ wrongKey: true, message: 'the peer did not authenticate with the network key' })
   })
   const verifyPeer = (tlsSocket: TLSSocket): void => {
-    const message = verifyPeerCertificate(tlsSocket, o.expectedMember ?? null)
+    const message = peerCertificateError(tlsSocket, o.expectedMember ?? null)
     if (message === '') {
-      once(() => opened(tlsSocket, rootOf(tlsSocket)))
+      once(() => opened(tlsSocket, peerRootCaFingerprint(tlsSocket)))
       return
     }
     const failure = { wrongKey: false, certificate: true, message }
     certificateFailure = failure
     // The peer may trust this replica, so tell it why its certificate was rejected.
-    tlsSocket.end(rejectionFrame({ code: 'certificate', message }), () => fail(failure))
+    tlsSocket.end(encodeRejectionFrame({ code: 'certificate', message }), () => fail(failure))
   }
-  socket.on('error', (error) => fail(failureOf(error, route)))
+  socket.on('error', (error) => fail(dialFailureOf(error, route)))
   socket.on('close', () => fail({ wrongKey: false, message: 'the connection closed during the handshake' }))
   return socket
 }
@@ -76,22 +76,22 @@ const openSocket = ({ route, security, lookup, name }: DialOptions): Socket => {
   const to = { host, port, ...(lookup === undefined ? {} : { lookup }) }
   if (route.auth === 'plain' || security === 'plain') return connect(to)
   if (route.auth !== 'certificate') return tlsConnect({ ...to, ...pskClientOptions(route.auth, name) })
-  return tlsConnect({ ...to, ...certificateClientOptions(security.certificates!.pem()) })
+  return tlsConnect({ ...to, ...certificateClientOptions(security.certificates!.currentPems()) })
 }
 
 export const errorCodeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message
 
-const failureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
+const dialFailureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
   const at = formatAddress(address)
   if (auth === 'certificate' && isWrongKey(error))
     return {
       wrongKey: false,
       certificate: true,
-      otherPort: true,
+      portRejectsCertificates: true,
       message: `${at} accepts only the network key, not certificates`,
     }
   if (isWrongKey(error)) return { wrongKey: true, message: 'wrong network key' }
-  if (UNTRUSTED_CODES.test(errorCodeOf(error)))
+  if (CERTIFICATE_ERROR_CODE_PATTERN.test(errorCodeOf(error)))
     return {
       wrongKey: false,
       certificate: true,
@@ -104,7 +104,7 @@ const failureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
  * OpenSSL's certificate verification errors. When dialing with the network key, they mean that the peer
  * requires certificates.
  */
-const UNTRUSTED_CODES = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTNAME_)/
+const CERTIFICATE_ERROR_CODE_PATTERN = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTNAME_)/
 
 const describeDialError = (code: string, { host, port }: Address): string => {
   if (code === 'ENOTFOUND') return `cannot resolve the host name ${host}`

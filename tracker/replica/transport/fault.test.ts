@@ -5,23 +5,28 @@ import { test } from 'node:test'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { raftMessageOf, type TestMember, withMembers } from './tcp.case.ts'
 
-const cutLink = (m: TestMember, member: number, direction: 'in' | 'out' | 'both', ms: number): void => {
+const injectPartition = (
+  m: TestMember,
+  member: number,
+  direction: 'in' | 'out' | 'both',
+  ms: number,
+): void => {
   assert.equal(m.transport.setFault(member, { cut: direction, untilMs: performance.now() + ms }), true)
 }
 
 test('a partition drops frames in the chosen directions and then heals', () =>
   withMembers([{}, {}], async (a, b) => {
-    cutLink(a!, 2, 'out', 1e9)
-    assert.equal(a!.stateOf(2)!.state, 'cut')
+    injectPartition(a!, 2, 'out', 1e9)
+    assert.equal(a!.peerStatusOf(2)!.state, 'cut')
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
     assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
-    assert.equal(a!.stateOf(2)!.droppedFrames, 1)
+    assert.equal(a!.peerStatusOf(2)!.droppedFrames, 1)
     b!.transport.send(0, 1, raftMessageOf(MSG_APP, 2))
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
     assert.deepEqual(b!.receivedFrames, [])
-    // A new fault replaces the old one. This one expires immediately.
-    cutLink(a!, 2, 'both', 0)
-    await b!.waitUntil(() => b!.events.includes('down 1 appends'))
+    // Replace the partition with one that expires immediately, so that the link heals.
+    injectPartition(a!, 2, 'both', 0)
+    await b!.waitUntil(() => b!.callbackEvents.includes('down 1 appends'))
     await a!.waitForConnection(2)
     await b!.waitForConnection(1)
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 3))
@@ -59,6 +64,6 @@ test('injected loss drops Raft messages at the given rate, but never batches', (
     for (let i = 0; i < 10; i++) assert.equal(a!.transport.sendBatch(0, 2, 1, i, new Uint8Array(4)), true)
     await b!.waitUntil(() => b!.receivedFrames.length === 15)
     assert.equal(b!.receivedFrames.filter((h) => h.includes('batch')).length, 10)
-    assert.equal(a!.stateOf(2)!.droppedFrames, 5)
+    assert.equal(a!.peerStatusOf(2)!.droppedFrames, 5)
   })
 })

@@ -3,117 +3,122 @@
 
 import type { FramedConnection } from './connection.ts'
 import type { WireClock } from './frames/echo.ts'
-import { clusterDigest, type Head, newStamp } from './frames/frame.ts'
-import type { LocalIdentity, Receiver } from './frames/types.ts'
+import { type BaseHeaderFields, clusterIdPrefixWords, newRaftHeaderFields } from './frames/frame.ts'
+import type { LocalIdentity, TransportCallbacks } from './frames/types.ts'
 
 /** The part of a connection that the writer uses. */
-export type FrameSink = Pick<FramedConnection, 'push' | 'flush'>
+export type FrameSink = Pick<FramedConnection, 'queueFrame' | 'flush'>
 
-const EMPTY: Uint8Array = new Uint8Array(0)
+const EMPTY_BYTES: Uint8Array = new Uint8Array(0)
 /** The empty Raft state in the header of frames that do not belong to a Raft group. */
-const BLANK_STAMP = newStamp()
+const EMPTY_RAFT_HEADER_FIELDS = newRaftHeaderFields()
 
 export class FrameWriter {
-  private readonly clock: WireClock
+  private readonly wireClock: WireClock
   private readonly now: () => number
-  private readonly receiver: Pick<Receiver, 'stamp'>
-  private readonly head: Head = {
+  private readonly receiver: Pick<TransportCallbacks, 'fillRaftHeaderFields'>
+  private readonly reusedHeaderFields: BaseHeaderFields = {
     kind: 0,
     maxClusterVersion: 0,
-    clusterHigh: 0,
-    clusterLow: 0,
+    clusterIdHighWord: 0,
+    clusterIdLowWord: 0,
     from: 0,
     to: 0,
     group: 0,
-    sentUs: 0,
+    senderTimestampUs: 0,
   }
-  private readonly stamp = newStamp()
-  private readonly pongStamp = newStamp()
-  private readonly unflushedSinks = new Set<FrameSink>()
-  private flushing = false
-  self: LocalIdentity
+  private readonly reusedRaftHeaderFields = newRaftHeaderFields()
+  private readonly pongRaftHeaderFields = newRaftHeaderFields()
+  private readonly unflushedConnections = new Set<FrameSink>()
+  private isFlushScheduled = false
+  localIdentity: LocalIdentity
   /**
    * Number of dials so far, to all members. Receivers use it to recognize this process's newest connection.
    */
   dialCount = 0
   /** This replica's certificate-only port, advertised in each hello, or 0 for none. */
-  tlsPort = 0
+  certificatePort = 0
 
-  constructor(self: LocalIdentity, clock: WireClock, now: () => number, receiver: Pick<Receiver, 'stamp'>) {
-    this.self = self
-    this.clock = clock
+  constructor(
+    self: LocalIdentity,
+    clock: WireClock,
+    now: () => number,
+    receiver: Pick<TransportCallbacks, 'fillRaftHeaderFields'>,
+  ) {
+    this.localIdentity = self
+    this.wireClock = clock
     this.now = now
     this.receiver = receiver
-    this.identify(self)
+    this.setLocalIdentity(self)
   }
 
-  identify(self: LocalIdentity): void {
-    const { high, low } = clusterDigest(self.clusterId)
-    this.self = self
-    this.head.clusterHigh = high
-    this.head.clusterLow = low
-    this.head.from = self.id
-    this.head.maxClusterVersion = self.maxClusterVersion
+  setLocalIdentity(self: LocalIdentity): void {
+    const { high, low } = clusterIdPrefixWords(self.clusterId)
+    this.localIdentity = self
+    this.reusedHeaderFields.clusterIdHighWord = high
+    this.reusedHeaderFields.clusterIdLowWord = low
+    this.reusedHeaderFields.from = self.id
+    this.reusedHeaderFields.maxClusterVersion = self.maxClusterVersion
   }
 
   /** Writes a frame with the group's current Raft state. Returns false if the queue is full. */
-  writeStamped(
+  writeWithRaftState(
     connection: FrameSink,
     kind: number,
     group: number,
     to: number,
-    body = EMPTY,
-    prefix = EMPTY,
+    body = EMPTY_BYTES,
+    prefix = EMPTY_BYTES,
   ): boolean {
-    this.receiver.stamp(group, to, this.stamp)
-    return this.push(connection, kind, group, to, this.stamp, body, prefix)
+    this.receiver.fillRaftHeaderFields(group, to, this.reusedRaftHeaderFields)
+    return this.queueFrame(connection, kind, group, to, this.reusedRaftHeaderFields, body, prefix)
   }
 
   /** Writes a frame without Raft state, for connection control or streams. */
-  writeUnstamped(
+  writeWithoutRaftState(
     connection: FrameSink,
     kind: number,
     to: number,
-    body = EMPTY,
-    prefix = EMPTY,
+    body = EMPTY_BYTES,
+    prefix = EMPTY_BYTES,
     group = 0,
   ): boolean {
-    return this.push(connection, kind, group, to, BLANK_STAMP, body, prefix)
+    return this.queueFrame(connection, kind, group, to, EMPTY_RAFT_HEADER_FIELDS, body, prefix)
   }
 
   /** Writes a frame that echoes the recipient's timestamp. */
-  writeEcho(connection: FrameSink, kind: number, to: number, sentUs: number): boolean {
-    this.pongStamp.echoUs = sentUs
-    return this.push(connection, kind, 0, to, this.pongStamp, EMPTY, EMPTY)
+  writeWithEchoedTimestamp(connection: FrameSink, kind: number, to: number, sentUs: number): boolean {
+    this.pongRaftHeaderFields.echoedTimestampUs = sentUs
+    return this.queueFrame(connection, kind, 0, to, this.pongRaftHeaderFields, EMPTY_BYTES, EMPTY_BYTES)
   }
 
   /** Flushes all frames written since the last flush, with one write per connection. */
   flush(): void {
-    for (const connection of this.unflushedSinks) connection.flush()
-    this.unflushedSinks.clear()
+    for (const connection of this.unflushedConnections) connection.flush()
+    this.unflushedConnections.clear()
   }
 
-  private push(
+  private queueFrame(
     connection: FrameSink,
     kind: number,
     group: number,
     to: number,
-    stamp: typeof BLANK_STAMP,
+    stamp: typeof EMPTY_RAFT_HEADER_FIELDS,
     body: Uint8Array,
     prefix: Uint8Array,
   ): boolean {
-    const { head } = this
-    head.kind = kind
-    head.group = group
-    head.to = to
-    head.sentUs = this.clock.toWire(this.now())
-    if (!connection.push(head, stamp, body, prefix)) return false
-    this.unflushedSinks.add(connection)
-    if (!this.flushing) {
-      // Flush in a microtask, in case the caller does not.
-      this.flushing = true
+    const { reusedHeaderFields } = this
+    reusedHeaderFields.kind = kind
+    reusedHeaderFields.group = group
+    reusedHeaderFields.to = to
+    reusedHeaderFields.senderTimestampUs = this.wireClock.toWireTimestampUs(this.now())
+    if (!connection.queueFrame(reusedHeaderFields, stamp, body, prefix)) return false
+    this.unflushedConnections.add(connection)
+    if (!this.isFlushScheduled) {
+      // Flush the queued frames in a microtask, in case the caller does not call `flush`.
+      this.isFlushScheduled = true
       queueMicrotask(() => {
-        this.flushing = false
+        this.isFlushScheduled = false
         this.flush()
       })
     }

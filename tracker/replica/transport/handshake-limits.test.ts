@@ -5,14 +5,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { HandshakeLimiter, KnownNetworks, networkOf } from './handshake-limits.ts'
 
-const LIMITS = { max: 4, maxPerNetwork: 3, timeoutMs: 60_000 }
+const TEST_HANDSHAKE_LIMITS = { maxPendingHandshakes: 4, maxPerNetwork: 3, timeoutMs: 60_000 }
 
-function setUp(known: readonly string[] = []) {
+function createLimiterFixture(known: readonly string[] = []) {
   const evictions: string[] = []
   const networks = new KnownNetworks(2)
   for (const address of known) networks.add(address)
   const limiter = new HandshakeLimiter<string>(
-    LIMITS,
+    TEST_HANDSHAKE_LIMITS,
     (who) => evictions.push(who),
     (network) => networks.has(network),
   )
@@ -20,7 +20,7 @@ function setUp(known: readonly string[] = []) {
 }
 
 test('an address with too many pending handshakes loses its own oldest connection', () => {
-  const { evictions, connect, limiter } = setUp()
+  const { evictions, connect, limiter } = createLimiterFixture()
   connect('other', '10.0.0.2')
   for (const n of [1, 2, 3, 4, 5]) connect(`a${n}`, '10.0.0.1')
   assert.deepEqual(evictions, ['a1', 'a2'])
@@ -30,7 +30,7 @@ test('an address with too many pending handshakes loses its own oldest connectio
 })
 
 test('when the limit on pending handshakes is reached, the address with the most connections loses one', () => {
-  const { evictions, connect } = setUp()
+  const { evictions, connect } = createLimiterFixture()
   connect('a1', '10.0.0.1')
   for (const n of [1, 2, 3]) connect(`b${n}`, '10.0.0.2')
   connect('c1', '10.0.0.3')
@@ -40,7 +40,7 @@ test('when the limit on pending handshakes is reached, the address with the most
 })
 
 test('a flood from unknown addresses does not evict connections from known ones', () => {
-  const { evictions, connect } = setUp(['10.0.0.9'])
+  const { evictions, connect } = createLimiterFixture(['10.0.0.9'])
   connect('member', '::ffff:10.0.0.9')
   for (let n = 0; n < 100; n++) connect(`s${n}`, `10.1.0.${n}`)
   assert.equal(evictions.length, 96)
@@ -51,7 +51,7 @@ test('a connection that does not authenticate in time is evicted', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const evicted: string[] = []
   const limiter = new HandshakeLimiter<string>(
-    { ...LIMITS, timeoutMs: 5 },
+    { ...TEST_HANDSHAKE_LIMITS, timeoutMs: 5 },
     (who, reason) => void evicted.push(`${who} ${reason}`),
     () => false,
   )
@@ -60,7 +60,7 @@ test('a connection that does not authenticate in time is evicted', (t) => {
   assert.deepEqual(evicted, [])
   t.mock.timers.tick(1)
   assert.deepEqual(evicted, ['slow timeout'])
-  assert.equal(limiter.count, 0)
+  assert.equal(limiter.pendingHandshakeCount, 0)
 })
 
 test('networkOf unmaps IPv4 addresses and groups IPv6 addresses by /64', () => {

@@ -8,7 +8,7 @@ export type HandshakeLimits = {
    * Maximum number of connections from unknown networks. Known networks have a separate pool of the same
    * size.
    */
-  readonly max: number
+  readonly maxPendingHandshakes: number
   /** Maximum number of connections from one IPv4 address or IPv6 /64. */
   readonly maxPerNetwork: number
   /** Time limit for authenticating. */
@@ -18,37 +18,45 @@ export type HandshakeLimits = {
 /** Closes an evicted connection. 'limit' means that a limit was exceeded, and 'timeout' that it timed out. */
 export type EvictConnection<T> = (connection: T, reason: 'limit' | 'timeout') => void
 
-type PendingHandshake = { readonly network: string; readonly known: boolean; readonly timer: NodeJS.Timeout }
+type PendingHandshake = {
+  readonly network: string
+  readonly isKnownNetwork: boolean
+  readonly timeoutTimer: NodeJS.Timeout
+}
 
 export class HandshakeLimiter<T> {
   private readonly limits: HandshakeLimits
   private readonly onEvict: EvictConnection<T>
-  private readonly isKnown: (network: string) => boolean
+  private readonly isKnownNetwork: (network: string) => boolean
   /** The connections that have not authenticated yet, oldest first. */
   private readonly pendingHandshakes = new Map<T, PendingHandshake>()
 
-  /** `isKnown` receives a network in the format of `networkOf`. */
+  /** The last argument tells whether a network (see `networkOf`) belongs in the pool for known networks. */
   constructor(limits: HandshakeLimits, onEvict: EvictConnection<T>, isKnown: (network: string) => boolean) {
     this.limits = limits
     this.onEvict = onEvict
-    this.isKnown = isKnown
+    this.isKnownNetwork = isKnown
   }
 
-  get count(): number {
+  get pendingHandshakeCount(): number {
     return this.pendingHandshakes.size
   }
 
   add(connection: T, address: string): void {
     const network = networkOf(address)
-    const known = this.isKnown(network)
-    const timer = setTimeout(() => this.evict(connection, 'timeout'), this.limits.timeoutMs)
-    timer.unref()
-    this.pendingHandshakes.set(connection, { network, known, timer })
-    const { countByNetwork, total } = this.countByNetwork(known)
-    const busiest = total > this.limits.max ? busiestNetwork(countByNetwork) : network
-    if (total <= this.limits.max && countByNetwork.get(network)! <= this.limits.maxPerNetwork) return
+    const isKnownNetwork = this.isKnownNetwork(network)
+    const timeoutTimer = setTimeout(() => this.evict(connection, 'timeout'), this.limits.timeoutMs)
+    timeoutTimer.unref()
+    this.pendingHandshakes.set(connection, { network, isKnownNetwork, timeoutTimer })
+    const { countByNetwork, total } = this.countByNetwork(isKnownNetwork)
+    const busiest = total > this.limits.maxPendingHandshakes ? busiestNetwork(countByNetwork) : network
+    if (
+      total <= this.limits.maxPendingHandshakes &&
+      countByNetwork.get(network)! <= this.limits.maxPerNetwork
+    )
+      return
     for (const [oldest, k] of this.pendingHandshakes)
-      if (k.known === known && k.network === busiest) {
+      if (k.isKnownNetwork === isKnownNetwork && k.network === busiest) {
         this.evict(oldest, 'limit')
         return
       }
@@ -56,7 +64,7 @@ export class HandshakeLimiter<T> {
 
   /** Stops tracking a connection that has authenticated or closed. */
   remove(connection: T): void {
-    clearTimeout(this.pendingHandshakes.get(connection)?.timer)
+    clearTimeout(this.pendingHandshakes.get(connection)?.timeoutTimer)
     this.pendingHandshakes.delete(connection)
   }
 
@@ -64,7 +72,7 @@ export class HandshakeLimiter<T> {
     const countByNetwork = new Map<string, number>()
     let total = 0
     for (const k of this.pendingHandshakes.values())
-      if (k.known === known) {
+      if (k.isKnownNetwork === known) {
         countByNetwork.set(k.network, (countByNetwork.get(k.network) ?? 0) + 1)
         total++
       }

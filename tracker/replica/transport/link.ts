@@ -12,70 +12,70 @@ import {
   type CredentialId,
   type DialFailure,
   type DialRoute,
+  dialRoutesTo,
   isCredentialActive,
   moreInformativeFailure,
-  nextRoute,
-  routesTo,
-  type Security,
+  nextRouteIndex,
+  type TransportSecurity,
 } from './auth/security.ts'
 import { backoffMs } from './backoff.ts'
-import { type Counters, FramedConnection } from './connection.ts'
+import { FramedConnection, type TrafficCounters } from './connection.ts'
 import { dial } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
 import {
   type Frame,
   HEADER_BYTES,
-  HELLO,
+  HELLO_FRAME,
   MAX_FRAME_BYTES,
-  PING,
-  PONG,
-  REJECTED,
-  WELCOME,
+  PING_FRAME,
+  PONG_FRAME,
+  REJECTED_FRAME,
+  WELCOME_FRAME,
 } from './frames/frame.ts'
 import { decodeRejection, encodeHello, type Rejection } from './frames/frame-body.ts'
-import { type Address, BULK, type Channel, type Peer } from './frames/types.ts'
+import { type Address, BULK_CHANNEL, type Channel, type Peer } from './frames/types.ts'
 
 /** Time limit from the DNS lookup to the WELCOME frame. */
 const CONNECT_TIMEOUT_MS = 3000
 /** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
-const BULK_TIMEOUT_FACTOR = 10
+const BULK_CHANNEL_TIMEOUT_FACTOR = 10
 /**
- * Delay before trying certificate authentication again after it got no response. The network key is used
- * meanwhile. The next constant is the delay after a certificate was rejected.
+ * Delay before certificate authentication is tried again after it got no response. The network key is used
+ * meanwhile.
  */
-const RETRY_AFTER_SILENCE_MS = 5000
-const RETRY_AFTER_REJECTION_MS = 60_000
+const CERT_RETRY_AFTER_NO_RESPONSE_MS = 5000
+const CERT_RETRY_AFTER_REJECTION_MS = 60_000
 
 export type LinkOptions = {
   readonly peer: Peer
   readonly channel: Channel
-  readonly writer: FrameWriter
-  readonly counters: Counters
-  readonly security: Security
+  readonly frameWriter: FrameWriter
+  readonly counters: TrafficCounters
+  readonly security: TransportSecurity
   readonly lookup?: LookupFunction | undefined
   readonly now: () => number
   /** Returns a random number in [0, 1). */
   readonly random: () => number
-  readonly queueBytes: number
+  readonly maxQueuedBytes: number
   /** A connection that is silent for this long is closed. */
-  readonly deadAfterMs: number
-  readonly up: () => void
-  readonly down: (reason: string) => void
-  readonly rejected: (rejection: Rejection) => void
+  readonly deadAfterSilenceMs: number
+  readonly onUp: () => void
+  readonly onDown: (reason: string) => void
+  readonly onRejectedByPeer: (rejection: Rejection) => void
   /** Returns the peer's advertised certificate-only port, or 0 if there is none. */
-  readonly tlsPort: () => number
+  readonly peerCertificatePort: () => number
   /** Called if the peer has another network key or a certificate is rejected. */
-  readonly onUntrusted: (failure: DialFailure, route: DialRoute) => void
-  readonly changed: () => void
+  readonly onAuthenticationFailure: (failure: DialFailure, route: DialRoute) => void
+  readonly onStateChanged: () => void
   /** Handles frames received on this connection after the handshake. */
-  readonly reply: (frame: Frame) => void
+  readonly onReplyFrame: (frame: Frame) => void
 }
 
 /**
  * Codes of transient rejections. 'held' means that the other replica is checking whether another process with
  * this member ID is still running.
  */
-const TRANSIENT_CODES: readonly string[] = ['cut by a fault on request', 'no cluster yet', 'held']
+const TRANSIENT_REJECTION_CODES: readonly string[] = ['cut by a fault on request', 'no cluster yet', 'held']
 
 export type LinkState = 'stopped' | 'dialing' | 'up' | 'refused'
 
@@ -88,25 +88,22 @@ export class Link {
   lastError = ''
   connectCount = 0
   private socket: Socket | null = null
-  private timer: ReturnType<typeof setTimeout> | undefined
+  private connectOrRedialTimer: ReturnType<typeof setTimeout> | undefined
   /** Number of the current dial attempt. Callbacks of older attempts are ignored. */
-  private attemptNumber = 0
-  private failureCount = 0
-  /**
-   * The combinations of address and authentication method to try, in order. `routeIndex` is the index of the
-   * current one.
-   */
-  private routes: readonly DialRoute[] = []
+  private dialAttemptNumber = 0
+  private consecutiveDialFailures = 0
+  /** The combinations of address and authentication method to try, in order.  */
+  private dialRoutes: readonly DialRoute[] = []
   private routeIndex = 0
-  private bestDialFailure: DialFailure | null = null
+  private mostInformativeDialFailure: DialFailure | null = null
   private credential: CredentialId = ''
   /** Certificates are not tried before this time if another route exists. */
-  private certificatesNotBeforeMs = Number.NEGATIVE_INFINITY
+  private certificateRetryAtMs = Number.NEGATIVE_INFINITY
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
   private untrustedSinceMs = Number.POSITIVE_INFINITY
   private faultDelayMs = 0
   /** An address at which the peer was just seen, or null. It is dialed once. */
-  private observedAddress: Address | null = null
+  private peerLastSeenAddress: Address | null = null
   /** An alternative address, which every second dial uses. */
   private alternativeAddress: Address | null
   /** The address of the current dial. */
@@ -144,35 +141,35 @@ export class Link {
   }
 
   private redialAt(address: Address): void {
-    this.end(this.lastError)
-    this.observedAddress = address
+    this.closeDialOrConnection(this.lastError)
+    this.peerLastSeenAddress = address
     this.dial()
   }
 
   /** The route of the current connection or of the last dial. */
   get route(): DialRoute | undefined {
-    return this.routes[this.routeIndex]
+    return this.dialRoutes[this.routeIndex]
   }
 
   /**
    * Allows certificates to be tried again, because the peer has restarted or changed its certificate port.
    */
-  retryCertificates(): void {
-    this.certificatesNotBeforeMs = Number.NEGATIVE_INFINITY
+  clearCertificateRetryDelay(): void {
+    this.certificateRetryAtMs = Number.NEGATIVE_INFINITY
   }
 
   /** Closes the connection and stops dialing. Queued frames are lost. */
   stop(reason: string): void {
-    this.end(reason)
-    this.observedAddress = null
+    this.closeDialOrConnection(reason)
+    this.peerLastSeenAddress = null
     this.state = 'stopped'
-    this.failureCount = 0
+    this.consecutiveDialFailures = 0
   }
 
   /** Sets the delay of all writes, for fault injection. */
-  set delayMs(ms: number) {
+  set injectedWriteDelayMs(ms: number) {
     this.faultDelayMs = ms
-    if (this.connection !== null) this.connection.delayMs = ms
+    if (this.connection !== null) this.connection.injectedWriteDelayMs = ms
   }
 
   /**
@@ -182,16 +179,19 @@ export class Link {
   checkLiveness(nowMs: number): void {
     const { connection } = this
     if (connection === null) return
-    const { channel, deadAfterMs, writer, peer } = this.options
-    const timeoutMs = channel === BULK ? deadAfterMs * BULK_TIMEOUT_FACTOR : deadAfterMs
+    const { channel, deadAfterSilenceMs, frameWriter, peer } = this.options
+    const timeoutMs =
+      channel === BULK_CHANNEL ? deadAfterSilenceMs * BULK_CHANNEL_TIMEOUT_FACTOR : deadAfterSilenceMs
     const lastActivityMs =
-      channel === BULK ? Math.max(connection.lastContactMs, connection.lastWriteMs) : connection.lastContactMs
+      channel === BULK_CHANNEL
+        ? Math.max(connection.lastReceivedAtMs, connection.lastWriteFinishedAtMs)
+        : connection.lastReceivedAtMs
     const revocationReason = this.revocationReason(nowMs)
     if (revocationReason !== '') connection.close(revocationReason)
     else if (nowMs - lastActivityMs > timeoutMs)
       connection.close(`no data received for ${Math.round(nowMs - lastActivityMs)} ms`)
     else {
-      writer.writeUnstamped(connection, PING, peer.id)
+      frameWriter.writeWithoutRaftState(connection, PING_FRAME, peer.id)
       this.upgradeToCertificate(connection, nowMs)
     }
   }
@@ -217,74 +217,75 @@ export class Link {
    * switches over on success.
    */
   private upgradeToCertificate(connection: FramedConnection, nowMs: number): void {
-    const { security, lookup, peer, writer, tlsPort } = this.options
+    const { security, lookup, peer, frameWriter, peerCertificatePort } = this.options
     const usesTrustedCertificate =
       this.route?.auth === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
-    const route = routesTo(security, this.currentAddress, tlsPort())[0]
-    if (usesTrustedCertificate || route?.auth !== 'certificate' || nowMs < this.certificatesNotBeforeMs)
-      return
+    const route = dialRoutesTo(security, this.currentAddress, peerCertificatePort())[0]
+    if (usesTrustedCertificate || route?.auth !== 'certificate' || nowMs < this.certificateRetryAtMs) return
     // Block further attempts to upgrade to a certificate connection until this attempt ends.
-    this.certificatesNotBeforeMs = Number.POSITIVE_INFINITY
+    this.certificateRetryAtMs = Number.POSITIVE_INFINITY
     const socket = dial(
       {
         route,
         security,
         lookup,
-        name: writer.self.name,
+        name: frameWriter.localIdentity.name,
         expectedMember: { name: peer.name, host: this.currentAddress.host },
       },
       (opened, credential) => {
         clearTimeout(timeout)
-        this.retryCertificates()
+        this.clearCertificateRetryDelay()
         if (this.connection !== connection) return void opened.destroy()
-        this.end('replaced by a connection that uses certificates')
+        this.closeDialOrConnection('replaced by a connection that uses certificates')
         this.state = 'dialing'
-        this.routes = [route]
+        this.dialRoutes = [route]
         this.routeIndex = 0
-        this.onSocketOpened(opened, credential, this.attemptNumber)
+        this.onSocketOpened(opened, credential, this.dialAttemptNumber)
       },
       (failure) => {
         clearTimeout(timeout)
-        this.certificatesNotBeforeMs = this.options.now() + certificateRetryMs(failure)
-        if (failure.certificate === true) this.options.onUntrusted(failure, route)
+        this.certificateRetryAtMs = this.options.now() + certificateRetryMs(failure)
+        if (failure.certificate === true) this.options.onAuthenticationFailure(failure, route)
       },
     )
     const timeout = setTimeout(() => socket.destroy(), CONNECT_TIMEOUT_MS)
   }
 
   private dial(): void {
-    const { peer, security, tlsPort, now } = this.options
+    const { peer, security, peerCertificatePort, now } = this.options
     if (this.state !== 'refused') this.state = 'dialing'
     const defaultAddress =
-      this.alternativeAddress !== null && this.failureCount % 2 === 1 ? this.alternativeAddress : peer.address
-    this.currentAddress = this.observedAddress ?? defaultAddress
-    const byKey = security === 'plain' || security.certificates?.required !== true
-    this.routes = routesTo(
+      this.alternativeAddress !== null && this.consecutiveDialFailures % 2 === 1
+        ? this.alternativeAddress
+        : peer.address
+    this.currentAddress = this.peerLastSeenAddress ?? defaultAddress
+    const byKey = security === 'plain' || security.certificates?.rejectsNetworkKey !== true
+    this.dialRoutes = dialRoutesTo(
       security,
       this.currentAddress,
-      byKey && now() < this.certificatesNotBeforeMs ? 0 : tlsPort(),
+      byKey && now() < this.certificateRetryAtMs ? 0 : peerCertificatePort(),
     )
-    this.bestDialFailure = null
+    this.mostInformativeDialFailure = null
     this.tryRoute(0)
   }
 
   private tryRoute(number: number): void {
-    const { peer, security, lookup, writer } = this.options
-    const route = this.routes[number]
+    const { peer, security, lookup, frameWriter } = this.options
+    const route = this.dialRoutes[number]
     if (route === undefined) {
-      this.fail({ wrongKey: true, message: 'no network key is configured' })
+      this.failAndScheduleRedial({ wrongKey: true, message: 'no network key is configured' })
       return
     }
     this.routeIndex = number
-    const attempt = ++this.attemptNumber
-    const current = (): boolean => this.attemptNumber === attempt && this.state !== 'stopped'
+    const attempt = ++this.dialAttemptNumber
+    const current = (): boolean => this.dialAttemptNumber === attempt && this.state !== 'stopped'
     this.startConnectTimeout(attempt)
     this.socket = dial(
       {
         route,
         security,
         lookup,
-        name: writer.self.name,
+        name: frameWriter.localIdentity.name,
         expectedMember: { name: peer.name, host: this.currentAddress.host },
       },
       (socket, credential) => {
@@ -298,9 +299,9 @@ export class Link {
   }
 
   private startConnectTimeout(attempt: number): void {
-    clearTimeout(this.timer)
-    this.timer = setTimeout(() => {
-      if (this.attemptNumber === attempt && this.state !== 'stopped')
+    clearTimeout(this.connectOrRedialTimer)
+    this.connectOrRedialTimer = setTimeout(() => {
+      if (this.dialAttemptNumber === attempt && this.state !== 'stopped')
         this.onRouteFailed({
           wrongKey: false,
           message: `the handshake timed out after ${CONNECT_TIMEOUT_MS} ms`,
@@ -314,13 +315,14 @@ export class Link {
    */
   private onRouteFailed(failure: DialFailure): void {
     const { route } = this
-    const next = nextRoute(this.routes, this.routeIndex, failure)
+    const next = nextRouteIndex(this.dialRoutes, this.routeIndex, failure)
     if (route?.auth === 'certificate')
-      this.certificatesNotBeforeMs = this.options.now() + certificateRetryMs(failure)
-    if (route !== undefined && failure.certificate === true) this.options.onUntrusted(failure, route)
-    this.bestDialFailure = moreInformativeFailure(this.bestDialFailure, failure)
+      this.certificateRetryAtMs = this.options.now() + certificateRetryMs(failure)
+    if (route !== undefined && failure.certificate === true)
+      this.options.onAuthenticationFailure(failure, route)
+    this.mostInformativeDialFailure = moreInformativeFailure(this.mostInformativeDialFailure, failure)
     if (next < 0) {
-      this.fail(this.bestDialFailure)
+      this.failAndScheduleRedial(this.mostInformativeDialFailure)
       return
     }
     this.socket?.destroy()
@@ -336,19 +338,27 @@ export class Link {
   }
 
   private sendHello(socket: Socket, number: number): void {
-    const { peer, channel, writer, queueBytes, counters, now } = this.options
-    const connection: FramedConnection = new FramedConnection(socket, queueBytes, counters, now, {
-      frame: (frame) => {
-        if (this.attemptNumber === number) this.receive(connection, frame)
+    const { peer, channel, frameWriter, maxQueuedBytes, counters, now } = this.options
+    const connection: FramedConnection = new FramedConnection(socket, maxQueuedBytes, counters, now, {
+      onFrame: (frame) => {
+        if (this.dialAttemptNumber === number) this.receive(connection, frame)
         return undefined
       },
-      closed: (reason) => {
-        if (this.attemptNumber === number && this.state !== 'stopped')
-          this.fail({ wrongKey: false, message: reason })
+      onClosed: (reason) => {
+        if (this.dialAttemptNumber === number && this.state !== 'stopped')
+          this.failAndScheduleRedial({ wrongKey: false, message: reason })
       },
     })
-    connection.delayMs = this.faultDelayMs
-    const { clusterId, id, name, address = '', maxClusterVersion, incarnation, incarnationInfo } = writer.self
+    connection.injectedWriteDelayMs = this.faultDelayMs
+    const {
+      clusterId,
+      id,
+      name,
+      address = '',
+      maxClusterVersion,
+      incarnation,
+      incarnationInfo,
+    } = frameWriter.localIdentity
     const hello = encodeHello({
       clusterId,
       from: id,
@@ -358,31 +368,31 @@ export class Link {
       channel,
       level: maxClusterVersion,
       incarnation,
-      dial: ++writer.dialCount,
+      dial: ++frameWriter.dialCount,
       ...(incarnationInfo === undefined ? {} : { life: incarnationInfo }),
-      ...(writer.tlsPort === 0 ? {} : { tlsPort: writer.tlsPort }),
+      ...(frameWriter.certificatePort === 0 ? {} : { tlsPort: frameWriter.certificatePort }),
     })
-    writer.writeUnstamped(connection, HELLO, peer.id, hello)
+    frameWriter.writeWithoutRaftState(connection, HELLO_FRAME, peer.id, hello)
   }
 
   private receive(connection: FramedConnection, frame: Frame): void {
-    const { writer, peer } = this.options
-    // The peer pings to check whether this process is alive when another one connects with the same member
-    // ID.
-    if (this.connection !== null && frame.kind === PING)
-      writer.writeEcho(connection, PONG, peer.id, frame.sentUs)
-    else if (this.connection !== null) this.options.reply(frame)
-    else if (frame.kind === WELCOME) {
-      clearTimeout(this.timer)
+    const { frameWriter, peer } = this.options
+    // Answer pings. The peer sends one when another process connects with this member ID, to check whether
+    // this process is alive.
+    if (this.connection !== null && frame.kind === PING_FRAME)
+      frameWriter.writeWithEchoedTimestamp(connection, PONG_FRAME, peer.id, frame.senderTimestampUs)
+    else if (this.connection !== null) this.options.onReplyFrame(frame)
+    else if (frame.kind === WELCOME_FRAME) {
+      clearTimeout(this.connectOrRedialTimer)
       connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
       this.connection = connection
       this.state = 'up'
-      this.failureCount = 0
-      this.observedAddress = null
+      this.consecutiveDialFailures = 0
+      this.peerLastSeenAddress = null
       this.connectCount++
-      this.options.changed()
-      this.options.up()
-    } else if (frame.kind === REJECTED) {
+      this.options.onStateChanged()
+      this.options.onUp()
+    } else if (frame.kind === REJECTED_FRAME) {
       const rejection = decodeRejection(frame.body)
       if (rejection === null) connection.close('the peer rejected the connection without a reason')
       else if (rejection.code === 'certificate')
@@ -392,19 +402,21 @@ export class Link {
   }
 
   private onRejected(rejection: Rejection): void {
-    // Report only rejections from the directory's address. Another replica may be listening at an alternative
-    // one.
-    if (this.currentAddress === this.options.peer.address) this.options.rejected(rejection)
-    // The callback may have stopped this link.
-    if (this.state !== 'stopped') this.fail({ wrongKey: false, message: rejection.message }, rejection)
+    // Report a rejection only if it came from the member's registered address. An unrelated replica may be
+    // listening at an alternative address.
+    if (this.currentAddress === this.options.peer.address) this.options.onRejectedByPeer(rejection)
+    // The rejection callback may have stopped this link, in which case it must not redial.
+    if (this.state !== 'stopped')
+      this.failAndScheduleRedial({ wrongKey: false, message: rejection.message }, rejection)
   }
 
   /** Ends the current dial or connection and schedules the next dial. */
-  private fail(failure: DialFailure, refusal: Rejection | null = null): void {
-    if (failure.wrongKey && this.route !== undefined) this.options.onUntrusted(failure, this.route)
-    this.end(failure.message)
-    if (this.observedAddress !== null) {
-      this.observedAddress = null
+  private failAndScheduleRedial(failure: DialFailure, refusal: Rejection | null = null): void {
+    if (failure.wrongKey && this.route !== undefined)
+      this.options.onAuthenticationFailure(failure, this.route)
+    this.closeDialOrConnection(failure.message)
+    if (this.peerLastSeenAddress !== null) {
+      this.peerLastSeenAddress = null
       this.dial()
       return
     }
@@ -413,31 +425,31 @@ export class Link {
       failure.wrongKey ||
       failure.certificate === true ||
       (rejection !== null && rejection.code !== 'superseded')
-    const transient = refusal !== null && TRANSIENT_CODES.includes(refusal.code)
-    this.failureCount++
+    const transient = refusal !== null && TRANSIENT_REJECTION_CODES.includes(refusal.code)
+    this.consecutiveDialFailures++
     this.state = persistent && !transient ? 'refused' : 'dialing'
-    this.timer = setTimeout(
+    this.connectOrRedialTimer = setTimeout(
       () => {
         if (this.state !== 'stopped') this.dial()
       },
-      backoffMs(this.failureCount, this.state === 'refused', this.options.random()),
+      backoffMs(this.consecutiveDialFailures, this.state === 'refused', this.options.random()),
     )
-    this.options.changed()
+    this.options.onStateChanged()
   }
 
-  private end(reason: string): void {
+  private closeDialOrConnection(reason: string): void {
     const { connection, socket } = this
-    clearTimeout(this.timer)
-    this.attemptNumber++
+    clearTimeout(this.connectOrRedialTimer)
+    this.dialAttemptNumber++
     this.lastError = reason
     this.connection = null
     this.socket = null
     socket?.destroy()
     if (connection === null) return
     connection.close(reason)
-    this.options.down(reason)
+    this.options.onDown(reason)
   }
 }
 
 const certificateRetryMs = ({ certificate }: DialFailure): number =>
-  certificate === true ? RETRY_AFTER_REJECTION_MS : RETRY_AFTER_SILENCE_MS
+  certificate === true ? CERT_RETRY_AFTER_REJECTION_MS : CERT_RETRY_AFTER_NO_RESPONSE_MS

@@ -7,10 +7,16 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/sim/random.ts'
-import { foreignCa, replicaPem } from './auth/certificates.case.ts'
+import { replicaPem, untrustedCa } from './auth/certificates.case.ts'
 import { certificateClientOptions } from './auth/certificates.ts'
-import { parseKeyFile, pskClientOptions, pskOf } from './auth/psk.ts'
-import { credentialsWithKeys, KEY, OTHER_KEY, type TestMember, withMembers } from './tcp.case.ts'
+import { derivePsk, parseKeyFile, pskClientOptions } from './auth/psk.ts'
+import {
+  credentialsWithKeys,
+  NETWORK_KEY,
+  OTHER_NETWORK_KEY,
+  type TestMember,
+  withMembers,
+} from './tcp.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
 function floodWithConnections(port: number, localAddress: string, count: number) {
@@ -39,7 +45,7 @@ function floodWithConnections(port: number, localAddress: string, count: number)
 }
 
 const restartedMemberOptions = {
-  self: {
+  localIdentity: {
     clusterId: '0123456789abcdef0123456789abcdef',
     id: 2,
     name: 'r2',
@@ -52,11 +58,12 @@ test('600 idle connections do not lock out a restarted member', { timeout: 60_00
   withMembers(
     [{}, restartedMemberOptions],
     async (a, b) => {
-      // The member's address is known in advance.
+      // Tell `a` the address of `b` before the flood, so that handshakes from `b` use the pool for known
+      // networks.
       a!.transport.setPeers([b!.peer])
       const others = floodWithConnections(a!.address.port, '127.0.0.2', 600)
       try {
-        await a!.waitUntil(() => a!.events.some((e) => e.startsWith('rejected incoming')))
+        await a!.waitUntil(() => a!.callbackEvents.some((e) => e.startsWith('rejected incoming')))
         b!.transport.setPeers([a!.peer])
         await b!.waitForConnection(1)
       } finally {
@@ -76,14 +83,14 @@ const dialTls = (port: number, options: object): TLSSocket => {
 }
 
 test('a saved TLS session is never resumed, before or after its key is removed', async () => {
-  let keys = parseKeyFile(`${OTHER_KEY}\n${KEY}`)
+  let keys = parseKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
   await withMembers(
     [{ security: { keys: () => keys } }],
     async (a) => {
       const { port } = a!.address
-      const first = dialTls(port, pskClientOptions(pskOf(KEY)))
+      const first = dialTls(port, pskClientOptions(derivePsk(NETWORK_KEY)))
       const [session] = (await once(first, 'session')) as [Buffer]
-      assert.ok(first.isSessionReused(), 'with the network key')
+      assert.ok(first.isSessionReused(), 'the first handshake must use the network key')
       const kept = [session, first.getSession()!]
       first.destroy()
       const without = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' }
@@ -100,21 +107,21 @@ test('a saved TLS session is never resumed, before or after its key is removed',
         }
       }
       await tried()
-      keys = parseKeyFile(OTHER_KEY)
+      keys = parseKeyFile(OTHER_NETWORK_KEY)
       await tried()
     },
     true,
   )
 })
 
-const connectCountOf = (a: TestMember): number => a.stateOf(2)!.connectCount
+const connectCountOf = (a: TestMember): number => a.peerStatusOf(2)!.connectCount
 
 test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
-  let mine = parseKeyFile(`${OTHER_KEY}\n${KEY}`)
-  const its = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
+  let mine = parseKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
+  const its = parseKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a) => {
     const before = connectCountOf(a!)
-    mine = parseKeyFile(KEY)
+    mine = parseKeyFile(NETWORK_KEY)
     await a!.waitUntil(() => connectCountOf(a!) >= before + 3)
   })
 })
@@ -125,8 +132,13 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
   const certificates = (name: string) => {
     const pem = replicaPem(name)
     return {
-      ...credentialsWithKeys(KEY),
-      certificates: { pem: () => pem, port: 0, portOffset: 0, required: true },
+      ...credentialsWithKeys(NETWORK_KEY),
+      certificates: {
+        currentPems: () => pem,
+        certificatePort: 0,
+        offsetFromReplicaPort: 0,
+        rejectsNetworkKey: true,
+      },
     }
   }
   await withMembers(
@@ -134,8 +146,8 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
     async (a, b) => {
       const random = new Random(14)
       const { port } = a!.address
-      const clientHello = await captureFirstBytes(certificateClientOptions(replicaPem('r2')))
-      const foreignClient = certificateClientOptions(replicaPem('r2', foreignCa))
+      const clientHello = await captureClientHello(certificateClientOptions(replicaPem('r2')))
+      const foreignClient = certificateClientOptions(replicaPem('r2', untrustedCa))
       const noise = (): Uint8Array => {
         const bytes = Uint8Array.from(clientHello.subarray(0, random.below(clientHello.length) + 1))
         for (let n = random.below(6); n > 0; n--) bytes[random.below(bytes.length)] = random.below(256)
@@ -159,7 +171,7 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
       b!.transport.setPeers([a!.peer])
       await Promise.all([a!.waitForConnection(2), b!.waitForConnection(1)])
       await all
-      assert.deepEqual([a!.stateOf(2)!.state, b!.stateOf(1)!.state], ['connected', 'connected'])
+      assert.deepEqual([a!.peerStatusOf(2)!.state, b!.peerStatusOf(1)!.state], ['connected', 'connected'])
       assert.ok(a!.transport.rejectedConnections.length <= 16)
       assert.deepEqual(a!.receivedFrames, [])
     },
@@ -168,7 +180,7 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
 })
 
 /** Returns the ClientHello of a TLS client with these options. */
-const captureFirstBytes = async (options: object): Promise<Buffer> => {
+const captureClientHello = async (options: object): Promise<Buffer> => {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const client = dialTls((server.address() as AddressInfo).port, options)

@@ -4,16 +4,22 @@
 import { createServer, type Server, type Socket } from 'node:net'
 import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from 'node:tls'
 import {
+  type CertificatePems,
   certificateServerOptions,
-  type Pem,
+  peerCertificateError,
   peerCertificateNames,
-  rootOf,
-  verifyPeerCertificate,
+  peerRootCaFingerprint,
 } from './auth/certificates.ts'
-import { isWrongKey, type Psk, presentedIdentity, presentedValidKey, pskServerOptions } from './auth/psk.ts'
+import {
+  isWrongKey,
+  type Psk,
+  presentedPskIdentity,
+  presentedValidKey,
+  pskServerOptions,
+} from './auth/psk.ts'
 import type { CredentialId, DialFailure } from './auth/security.ts'
 import { errorCodeOf, HANDSHAKE_TIMEOUT_MS } from './dial.ts'
-import { rejectionFrame } from './frames/frame-body.ts'
+import { encodeRejectionFrame } from './frames/frame-body.ts'
 import { HandshakeLimiter } from './handshake-limits.ts'
 
 /**
@@ -22,15 +28,15 @@ import { HandshakeLimiter } from './handshake-limits.ts'
  */
 const MAX_ACCEPTED_CONNECTIONS = 512
 /** Limits on unauthenticated connections. Members' addresses get a separate pool of the same size. */
-const HANDSHAKE_LIMITS = { max: 128, maxPerNetwork: 64, timeoutMs: HANDSHAKE_TIMEOUT_MS }
+const HANDSHAKE_LIMITS = { maxPendingHandshakes: 128, maxPerNetwork: 64, timeoutMs: HANDSHAKE_TIMEOUT_MS }
 /** Time for a rejected client to read the reason before the connection is destroyed. */
-const REJECTION_LINGER_MS = 1000
+const CLOSE_DELAY_AFTER_REJECTION_MS = 1000
 
 /** The authentication method of a port. */
 export type PortAuth =
   | { readonly kind: 'plain' }
   | { readonly kind: 'keys'; readonly keys: () => readonly Psk[] }
-  | { readonly kind: 'certificates'; readonly pem: () => Pem }
+  | { readonly kind: 'certificates'; readonly currentPems: () => CertificatePems }
 
 /** A rejected incoming connection, with the name and key identity that it presented, if any. */
 export type RejectedClient = DialFailure & { readonly name?: string; readonly identity?: string }
@@ -38,32 +44,34 @@ export type RejectedClient = DialFailure & { readonly name?: string; readonly id
 export type ConnectionAuth = {
   readonly credential: CredentialId
   /** The DNS names in the client's certificate, or null if it authenticated otherwise. */
-  readonly names: readonly string[] | null
+  readonly certificateDnsNames: readonly string[] | null
 }
 
 export type ListenerOptions = {
   readonly authMethod: PortAuth
   /** Returns true for a network of members, which has its own pool of unauthenticated connections. */
-  readonly isKnown: (network: string) => boolean
+  readonly isKnownNetwork: (network: string) => boolean
   /** Called once a connection is authenticated. */
-  readonly opened: (socket: Socket, auth: ConnectionAuth) => void
-  readonly rejected: (from: string, failure: RejectedClient) => void
+  readonly onAuthenticated: (socket: Socket, auth: ConnectionAuth) => void
+  readonly onRejected: (from: string, failure: RejectedClient) => void
 }
 
 /** Creates the server, without listening yet. */
 export const createListener = (o: ListenerOptions): Server => {
-  const { authMethod, opened } = o
+  const { authMethod, onAuthenticated } = o
   const server =
     authMethod.kind === 'plain'
-      ? createServer({ noDelay: true }, (socket) => opened(socket, { credential: '', names: null }))
+      ? createServer({ noDelay: true }, (socket) =>
+          onAuthenticated(socket, { credential: '', certificateDnsNames: null }),
+        )
       : createTlsListener(o, authMethod)
-  server.maxConnections = MAX_ACCEPTED_CONNECTIONS + 2 * HANDSHAKE_LIMITS.max
+  server.maxConnections = MAX_ACCEPTED_CONNECTIONS + 2 * HANDSHAKE_LIMITS.maxPendingHandshakes
   server.on('drop', (d) => reportRejection(o, d?.remoteAddress, 'too many connections'))
   return server
 }
 
-const reportRejection = ({ rejected }: ListenerOptions, from: string | undefined, message: string): void =>
-  rejected(from ?? 'unknown client', { wrongKey: false, message })
+const reportRejection = ({ onRejected }: ListenerOptions, from: string | undefined, message: string): void =>
+  onRejected(from ?? 'unknown client', { wrongKey: false, message })
 
 const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { kind: 'plain' }>): Server => {
   // The raw socket and its TLS wrapper are different objects, so both are looked up by remote address and
@@ -82,7 +90,7 @@ const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { k
       reportRejection(o, socket.remoteAddress, message)
       socket.destroy()
     },
-    o.isKnown,
+    o.isKnownNetwork,
   )
   const settled = (name: string): void => {
     limiter.remove(name)
@@ -92,7 +100,7 @@ const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { k
   const tls =
     authMethod.kind === 'keys'
       ? pskServerOptions(authMethod.keys)
-      : certificateServerOptions(authMethod.pem())
+      : certificateServerOptions(authMethod.currentPems())
   const server = createTlsServer({ ...tls, ...common }, (socket) => {
     const auth =
       authMethod.kind === 'keys'
@@ -100,9 +108,9 @@ const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { k
         : authenticateByCertificate(o, socket)
     if (auth === null) return
     settled(nameOf(socket))
-    o.opened(socket, auth)
+    o.onAuthenticated(socket, auth)
   })
-  if (authMethod.kind === 'certificates') reloadCertificate(server, authMethod.pem)
+  if (authMethod.kind === 'certificates') applyCertificateReloads(server, authMethod.currentPems)
   server.prependListener('connection', (socket: Socket) => {
     const name = nameOf(socket)
     socket.once('close', () => {
@@ -112,13 +120,13 @@ const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { k
     limiter.add(name, socket.remoteAddress ?? '')
   })
   server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
-    if (!DISCONNECT_CODES.includes(errorCodeOf(error))) reportHandshakeError(o, error, socket)
+    if (!CLIENT_DISCONNECT_ERROR_CODES.includes(errorCodeOf(error))) reportHandshakeError(o, error, socket)
   })
   return server
 }
 
 /** Applies a reloaded certificate from the next connection on. */
-const reloadCertificate = (server: TlsServer, pem: () => Pem): void => {
+const applyCertificateReloads = (server: TlsServer, pem: () => CertificatePems): void => {
   let used = pem()
   server.prependListener('connection', () => {
     if (pem() === used) return
@@ -132,7 +140,8 @@ const authenticateByKey = (
   keys: () => readonly Psk[],
   socket: TLSSocket,
 ): ConnectionAuth | null => {
-  if (presentedValidKey(socket, keys())) return { credential: presentedIdentity(socket), names: null }
+  if (presentedValidKey(socket, keys()))
+    return { credential: presentedPskIdentity(socket), certificateDnsNames: null }
   reportRejection(o, socket.remoteAddress, 'the network key of the connection was removed')
   socket.destroy()
   return null
@@ -143,15 +152,20 @@ const authenticateByKey = (
  * disconnects.
  */
 const authenticateByCertificate = (o: ListenerOptions, socket: TLSSocket): ConnectionAuth | null => {
-  const names = peerCertificateNames(socket)
-  const message = verifyPeerCertificate(socket, null)
-  if (message === '') return { credential: rootOf(socket), names }
-  const name = names[0]?.split('.')[0] ?? ''
-  o.rejected(socket.remoteAddress ?? 'unknown client', { wrongKey: false, certificate: true, message, name })
+  const certificateDnsNames = peerCertificateNames(socket)
+  const message = peerCertificateError(socket, null)
+  if (message === '') return { credential: peerRootCaFingerprint(socket), certificateDnsNames }
+  const name = certificateDnsNames[0]?.split('.')[0] ?? ''
+  o.onRejected(socket.remoteAddress ?? 'unknown client', {
+    wrongKey: false,
+    certificate: true,
+    message,
+    name,
+  })
   socket.on('error', () => {})
   socket.resume()
-  socket.end(rejectionFrame({ code: 'certificate', message }))
-  setTimeout(() => socket.destroy(), REJECTION_LINGER_MS).unref()
+  socket.end(encodeRejectionFrame({ code: 'certificate', message }))
+  setTimeout(() => socket.destroy(), CLOSE_DELAY_AFTER_REJECTION_MS).unref()
   return null
 }
 
@@ -164,9 +178,13 @@ const reportHandshakeError = (o: ListenerOptions, error: Error, socket: TLSSocke
   }
   // `servername` is false or null if the client sent no SNI.
   const serverName = socket.servername as string | false | null
-  const client = { identity: presentedIdentity(socket), ...(serverName ? { name: serverName } : {}) }
-  o.rejected(socket.remoteAddress ?? 'unknown client', { wrongKey, message: 'wrong network key', ...client })
+  const client = { identity: presentedPskIdentity(socket), ...(serverName ? { name: serverName } : {}) }
+  o.onRejected(socket.remoteAddress ?? 'unknown client', {
+    wrongKey,
+    message: 'wrong network key',
+    ...client,
+  })
 }
 
 /** Errors caused by the client disconnecting, which are not reported as rejections. */
-const DISCONNECT_CODES: readonly string[] = ['ECONNRESET', 'EPIPE', 'ECONNABORTED']
+const CLIENT_DISCONNECT_ERROR_CODES: readonly string[] = ['ECONNRESET', 'EPIPE', 'ECONNABORTED']

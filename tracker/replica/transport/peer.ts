@@ -4,32 +4,32 @@
 
 import type { LookupFunction } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, messageInfo } from '@skep/raft/message.ts'
-import type { DialFailure, DialRoute, Security } from './auth/security.ts'
-import { newCounters } from './connection.ts'
+import type { DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
+import { newTrafficCounters } from './connection.ts'
 import { formatAddress } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
-import { raftType, type WireClock } from './frames/echo.ts'
+import { raftMessageType, type WireClock } from './frames/echo.ts'
 import {
-  BATCH,
+  BATCH_FRAME,
+  BATCH_VERDICT_FRAME,
   type Frame,
-  KEEPALIVE,
-  NOTICE,
-  PONG,
-  RAFT,
-  RELAY,
-  RELAY_MIN_VERSION,
-  STREAM_ACK,
+  KEEPALIVE_FRAME,
+  PONG_FRAME,
+  RAFT_MESSAGE_FRAME,
+  RELAY_MIN_CLUSTER_VERSION,
+  STREAM_ACK_FRAME,
+  WEBSOCKET_RELAY_FRAME,
 } from './frames/frame.ts'
 import { encodeBatchHead, type Rejection } from './frames/frame-body.ts'
 import {
   type Address,
-  APPENDS,
-  BULK,
+  APPENDS_CHANNEL,
+  BULK_CHANNEL,
   CHANNEL_NAMES,
   CHANNELS,
   type Channel,
-  CONTROL,
-  type Fault,
+  CONTROL_CHANNEL,
+  type InjectedNetworkFault,
   type Peer,
   type PeerState,
   type PeerStatus,
@@ -38,108 +38,113 @@ import { Link } from './link.ts'
 import { OutgoingStreams } from './stream.ts'
 
 /** Queue limit of each channel. Raft keeps at most 8 MiB of appends in flight to a member. */
-const QUEUE_BYTES: Record<Channel, number> = {
-  [CONTROL]: 1024 * 1024,
-  [APPENDS]: 32 * 1024 * 1024,
-  [BULK]: 36 * 1024 * 1024,
+const MAX_QUEUED_BYTES_BY_CHANNEL: Record<Channel, number> = {
+  [CONTROL_CHANNEL]: 1024 * 1024,
+  [APPENDS_CHANNEL]: 32 * 1024 * 1024,
+  [BULK_CHANNEL]: 36 * 1024 * 1024,
 }
 /**
- * `sendBatch` fails while this many bytes are queued, because a leader so far behind would reject them
- * anyway.
+ * `sendBatch` fails if the queue would exceed this size, because a leader that is so far behind would drop
+ * the batch anyway.
  */
-export const BATCH_QUEUE_BYTES = 8 * 1024 * 1024
-/** Relay frames are dropped while this much is queued, because they are useless when late. */
-const RELAY_QUEUE_BYTES = 256 * 1024
+export const MAX_QUEUED_BYTES_FOR_BATCHES = 8 * 1024 * 1024
+/** Relayed WebSocket messages are dropped while this much is queued, because they are useless when late. */
+const MAX_QUEUED_BYTES_FOR_RELAY = 256 * 1024
 /** Maximum size of an empty append, which only carries the commit index. */
 const MAX_EMPTY_APPEND_BYTES = 96
 
 export type PeerOptions = {
-  readonly writer: FrameWriter
-  readonly clock: WireClock
-  readonly security: Security
+  readonly frameWriter: FrameWriter
+  readonly wireClock: WireClock
+  readonly security: TransportSecurity
   readonly lookup: LookupFunction | undefined
   readonly now: () => number
   readonly random: () => number
-  readonly deadAfterMs: number
+  readonly deadAfterSilenceMs: number
   /** How long an empty append is delayed in case an append with entries replaces it. 0 disables the delay. */
   readonly emptyAppendDelayMs: number
-  readonly up: (channel: Channel) => void
-  readonly down: (channel: Channel, reason: string) => void
-  readonly rejected: (rejection: Rejection) => void
+  readonly onChannelUp: (channel: Channel) => void
+  readonly onChannelDown: (channel: Channel, reason: string) => void
+  readonly onRejectedByPeer: (rejection: Rejection) => void
   /** Called if the peer has another network key or a certificate is rejected. */
-  readonly onUntrusted: (failure: DialFailure, route: DialRoute) => void
-  readonly changed: () => void
+  readonly onAuthenticationFailure: (failure: DialFailure, route: DialRoute) => void
+  readonly onStateChanged: () => void
 }
 
 export class PeerConnections {
   readonly peer: Peer
-  readonly counters = newCounters()
-  readonly streams: OutgoingStreams
+  readonly counters = newTrafficCounters()
+  readonly outgoingStreams: OutgoingStreams
   private readonly options: PeerOptions
-  private readonly links: readonly Link[]
-  private heldAppend: { group: number; message: Uint8Array } | null = null
-  private heldAppendTimer: ReturnType<typeof setTimeout> | undefined
-  private faultTimer: ReturnType<typeof setTimeout> | undefined
-  fault: Fault | null = null
+  private readonly linksByChannel: readonly Link[]
+  private delayedEmptyAppend: { group: number; message: Uint8Array } | null = null
+  private delayedEmptyAppendTimer: ReturnType<typeof setTimeout> | undefined
+  private faultExpiryTimer: ReturnType<typeof setTimeout> | undefined
+  injectedFault: InjectedNetworkFault | null = null
   rttMs: number | null = null
   maxClusterVersion = 0
-  lastContactMs = Number.NEGATIVE_INFINITY
+  lastContactAtMs = Number.NEGATIVE_INFINITY
   droppedFrames = 0
   rejectedBatches = 0
-  private tlsPort = 0
+  private peerCertificatePort = 0
 
   constructor(peer: Peer, options: PeerOptions) {
     this.peer = peer
     this.options = options
-    this.links = CHANNELS.map((channel) => this.createLink(channel))
-    this.streams = new OutgoingStreams(options.writer, peer.id, () => this.links[BULK]!.connection)
+    this.linksByChannel = CHANNELS.map((channel) => this.createLink(channel))
+    this.outgoingStreams = new OutgoingStreams(
+      options.frameWriter,
+      peer.id,
+      () => this.linksByChannel[BULK_CHANNEL]!.connection,
+    )
   }
 
   start(): void {
-    for (const link of this.links) link.start()
+    for (const link of this.linksByChannel) link.start()
   }
 
   /** Redials the member at `host`, from which it has just connected after a restart. */
   redialHost(host: string): void {
-    for (const link of this.links) link.retryCertificates()
-    for (const link of this.links) link.redialHost(host)
+    for (const link of this.linksByChannel) link.clearCertificateRetryDelay()
+    for (const link of this.linksByChannel) link.redialHost(host)
   }
 
   /** Sets the member's advertised certificate-only port, or 0 for none. */
-  setTlsPort(tlsPort: number): void {
-    if (this.tlsPort !== tlsPort) for (const link of this.links) link.retryCertificates()
-    this.tlsPort = tlsPort
+  setPeerCertificatePort(tlsPort: number): void {
+    if (this.peerCertificatePort !== tlsPort)
+      for (const link of this.linksByChannel) link.clearCertificateRetryDelay()
+    this.peerCertificatePort = tlsPort
   }
 
   /** Sets an alternative address, or clears it with null. */
   setAlternativeAddress(alternativeAddress: Address | null): void {
-    for (const link of this.links) link.setAlternativeAddress(alternativeAddress)
+    for (const link of this.linksByChannel) link.setAlternativeAddress(alternativeAddress)
   }
 
   /** Returns the address and authentication method with which a channel was dialed. */
   routeOf(channel: Channel): DialRoute | undefined {
-    return this.links[channel]!.route
+    return this.linksByChannel[channel]!.route
   }
 
   /** Returns a channel's remote IP address, or '' if it is down. */
   remoteAddressOf(channel: Channel): string {
-    return this.links[channel]!.connection?.socket.remoteAddress ?? ''
+    return this.linksByChannel[channel]!.connection?.socket.remoteAddress ?? ''
   }
 
   stop(reason: string): void {
-    clearTimeout(this.faultTimer)
-    this.fault = null
+    clearTimeout(this.faultExpiryTimer)
+    this.injectedFault = null
     this.disconnect(reason)
   }
 
   private disconnect(reason: string): void {
-    clearTimeout(this.heldAppendTimer)
-    this.heldAppend = null
-    for (const link of this.links) link.stop(reason)
+    clearTimeout(this.delayedEmptyAppendTimer)
+    this.delayedEmptyAppend = null
+    for (const link of this.linksByChannel) link.stop(reason)
   }
 
   sendRaftMessage(group: number, message: Uint8Array): void {
-    const type = raftType(message)
+    const type = raftMessageType(message)
     const append = type === MSG_APP
     const small = append && this.options.emptyAppendDelayMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
     if (small && messageInfo(message)?.entries === 0) {
@@ -147,34 +152,46 @@ export class PeerConnections {
       return
     }
     // Every append carries the current commit index, so the delayed empty one is redundant.
-    if (append && this.heldAppend?.group === group) this.heldAppend = null
-    this.sendUnreliable(append || type === MSG_APP_RESP ? APPENDS : CONTROL, RAFT, group, message)
+    if (append && this.delayedEmptyAppend?.group === group) this.delayedEmptyAppend = null
+    this.sendUnreliable(
+      append || type === MSG_APP_RESP ? APPENDS_CHANNEL : CONTROL_CHANNEL,
+      RAFT_MESSAGE_FRAME,
+      group,
+      message,
+    )
   }
 
   /** Queues a batch. Returns false if it was not accepted. */
   sendBatch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    const connection = this.links[APPENDS]!.connection
+    const connection = this.linksByChannel[APPENDS_CHANNEL]!.connection
     const prefix = encodeBatchHead(incarnation, number)
     const sent =
       connection !== null &&
-      connection.queuedBytes + section.length <= BATCH_QUEUE_BYTES &&
-      this.options.writer.writeStamped(connection, BATCH, group, this.peer.id, section, prefix)
+      connection.queuedBytes + section.length <= MAX_QUEUED_BYTES_FOR_BATCHES &&
+      this.options.frameWriter.writeWithRaftState(
+        connection,
+        BATCH_FRAME,
+        group,
+        this.peer.id,
+        section,
+        prefix,
+      )
     if (!sent) this.rejectedBatches++
     return sent
   }
 
-  sendBatchNotice(group: number, incarnation: number, number: number, verdict: number): void {
-    const connection = this.links[APPENDS]!.connection
+  sendBatchVerdict(group: number, incarnation: number, number: number, verdict: number): void {
+    const connection = this.linksByChannel[APPENDS_CHANNEL]!.connection
     const body = encodeBatchHead(incarnation, number, verdict)
     if (
       connection === null ||
-      !this.options.writer.writeStamped(connection, NOTICE, group, this.peer.id, body)
+      !this.options.frameWriter.writeWithRaftState(connection, BATCH_VERDICT_FRAME, group, this.peer.id, body)
     )
       this.droppedFrames++
   }
 
   sendKeepalive(group: number, body?: Uint8Array): void {
-    this.sendUnreliable(CONTROL, KEEPALIVE, group, body)
+    this.sendUnreliable(CONTROL_CHANNEL, KEEPALIVE_FRAME, group, body)
   }
 
   /**
@@ -182,142 +199,167 @@ export class PeerConnections {
    * dropped.
    */
   sendRelay(body: Uint8Array): boolean {
-    const { connection } = this.links[BULK]!
-    const lost = this.fault?.loss !== undefined && this.options.random() < this.fault.loss
-    if (lost || connection === null || this.maxClusterVersion < RELAY_MIN_VERSION) return false
-    if (connection.queuedBytes + body.length > RELAY_QUEUE_BYTES) return false
-    return this.options.writer.writeUnstamped(connection, RELAY, this.peer.id, body)
+    const { connection } = this.linksByChannel[BULK_CHANNEL]!
+    const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
+    if (lost || connection === null || this.maxClusterVersion < RELAY_MIN_CLUSTER_VERSION) return false
+    if (connection.queuedBytes + body.length > MAX_QUEUED_BYTES_FOR_RELAY) return false
+    return this.options.frameWriter.writeWithoutRaftState(
+      connection,
+      WEBSOCKET_RELAY_FRAME,
+      this.peer.id,
+      body,
+    )
   }
 
   /** True if the member is connected and supports relay frames. */
   get canRelay(): boolean {
     return (
-      this.links[BULK]!.state === 'up' &&
-      this.links[CONTROL]!.state === 'up' &&
-      this.maxClusterVersion >= RELAY_MIN_VERSION
+      this.linksByChannel[BULK_CHANNEL]!.state === 'up' &&
+      this.linksByChannel[CONTROL_CHANNEL]!.state === 'up' &&
+      this.maxClusterVersion >= RELAY_MIN_CLUSTER_VERSION
     )
   }
 
   checkLiveness(nowMs: number): void {
-    for (const link of this.links) link.checkLiveness(nowMs)
+    for (const link of this.linksByChannel) link.checkLiveness(nowMs)
   }
 
-  setFault(fault: Fault | null): void {
-    clearTimeout(this.faultTimer)
-    this.fault = fault
+  setFault(fault: InjectedNetworkFault | null): void {
+    clearTimeout(this.faultExpiryTimer)
+    this.injectedFault = fault
     if (fault !== null) {
       const inMs = Math.max(0, Math.min(fault.untilMs - this.options.now(), 2 ** 31 - 1))
-      this.faultTimer = setTimeout(() => this.setFault(null), inMs)
+      this.faultExpiryTimer = setTimeout(() => this.setFault(null), inMs)
     }
-    for (const link of this.links) link.delayMs = fault?.delayMs ?? 0
+    for (const link of this.linksByChannel) link.injectedWriteDelayMs = fault?.delayMs ?? 0
     const cut = fault?.cut
     if (cut === 'out' || cut === 'both') this.disconnect('blocked by an injected fault')
     else this.start()
-    this.options.changed()
+    this.options.onStateChanged()
   }
 
   status(): PeerStatus {
     const { peer, counters } = this
     const state = this.state()
-    const downLink = this.links.find((l) => l.state !== 'up')
-    const usesCertificate = this.links.every((l) => l.route?.auth === 'certificate')
-    const heard = Number.isFinite(this.lastContactMs) ? this.options.now() - this.lastContactMs : null
+    const downLink = this.linksByChannel.find((l) => l.state !== 'up')
+    const usesCertificate = this.linksByChannel.every((l) => l.route?.auth === 'certificate')
+    const heard = Number.isFinite(this.lastContactAtMs) ? this.options.now() - this.lastContactAtMs : null
     return {
       id: peer.id,
       name: peer.name,
       address: formatAddress(peer.address),
       state,
-      detail: detailOf(state, downLink, usesCertificate),
-      lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
+      detail: describeConnectionState(state, downLink, usesCertificate),
+      lastError: this.linksByChannel.find((l) => l.lastError !== '')?.lastError ?? '',
       rttMs: this.rttMs,
       maxClusterVersion: this.maxClusterVersion,
       msSinceContact: heard,
-      queuedBytes: this.links.reduce((sum, l) => sum + (l.connection?.queuedBytes ?? 0), 0),
+      queuedBytes: this.linksByChannel.reduce((sum, l) => sum + (l.connection?.queuedBytes ?? 0), 0),
       droppedFrames: this.droppedFrames,
       rejectedBatches: this.rejectedBatches,
       ...counters,
-      connectCount: this.links.reduce((sum, l) => sum + l.connectCount, 0),
+      connectCount: this.linksByChannel.reduce((sum, l) => sum + l.connectCount, 0),
     }
   }
 
   private state(): PeerState {
-    if (this.fault?.cut !== undefined) return 'cut'
-    const up = this.links.filter((l) => l.state === 'up').length
-    if (up === this.links.length) return 'connected'
-    if (this.links.some((l) => l.state === 'refused')) return 'refused'
+    if (this.injectedFault?.cut !== undefined) return 'cut'
+    const up = this.linksByChannel.filter((l) => l.state === 'up').length
+    if (up === this.linksByChannel.length) return 'connected'
+    if (this.linksByChannel.some((l) => l.state === 'refused')) return 'refused'
     return up > 0 ? 'connecting' : 'dialing'
   }
 
   /** Sends a frame that may be dropped. */
   private sendUnreliable(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
-    const { connection } = this.links[channel]!
-    const lost = this.fault?.loss !== undefined && this.options.random() < this.fault.loss
+    const { connection } = this.linksByChannel[channel]!
+    const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
     if (
       lost ||
       connection === null ||
-      !this.options.writer.writeStamped(connection, kind, group, this.peer.id, body)
+      !this.options.frameWriter.writeWithRaftState(connection, kind, group, this.peer.id, body)
     )
       this.droppedFrames++
   }
 
   private delayEmptyAppend(group: number, message: Uint8Array): void {
-    if (this.heldAppend !== null && this.heldAppend.group !== group) this.sendHeldAppend()
-    const waits = this.heldAppend !== null
-    this.heldAppend = { group, message: Uint8Array.from(message) }
+    if (this.delayedEmptyAppend !== null && this.delayedEmptyAppend.group !== group)
+      this.sendDelayedEmptyAppend()
+    const waits = this.delayedEmptyAppend !== null
+    this.delayedEmptyAppend = { group, message: Uint8Array.from(message) }
     if (waits) return
-    clearTimeout(this.heldAppendTimer)
-    this.heldAppendTimer = setTimeout(() => this.sendHeldAppend(), this.options.emptyAppendDelayMs)
+    clearTimeout(this.delayedEmptyAppendTimer)
+    this.delayedEmptyAppendTimer = setTimeout(
+      () => this.sendDelayedEmptyAppend(),
+      this.options.emptyAppendDelayMs,
+    )
   }
 
-  private sendHeldAppend(): void {
-    const { heldAppend: notice } = this
-    this.heldAppend = null
-    if (notice !== null) this.sendUnreliable(APPENDS, RAFT, notice.group, notice.message)
+  private sendDelayedEmptyAppend(): void {
+    const { delayedEmptyAppend: notice } = this
+    this.delayedEmptyAppend = null
+    if (notice !== null)
+      this.sendUnreliable(APPENDS_CHANNEL, RAFT_MESSAGE_FRAME, notice.group, notice.message)
   }
 
   private createLink(channel: Channel): Link {
-    const { writer, security, lookup, now, random, deadAfterMs, up, down, rejected, onUntrusted, changed } =
-      this.options
+    const {
+      frameWriter,
+      security,
+      lookup,
+      now,
+      random,
+      deadAfterSilenceMs,
+      onChannelUp,
+      onChannelDown,
+      onRejectedByPeer,
+      onAuthenticationFailure,
+      onStateChanged,
+    } = this.options
     return new Link({
       peer: this.peer,
       channel,
-      writer,
+      frameWriter,
       counters: this.counters,
       security,
       lookup,
       now,
       random,
-      queueBytes: QUEUE_BYTES[channel],
-      deadAfterMs,
-      up: () => up(channel),
-      down: (reason) => {
-        if (channel === BULK) this.streams.onConnectionLost(reason)
-        if (channel === CONTROL) this.rttMs = null
-        down(channel, reason)
+      maxQueuedBytes: MAX_QUEUED_BYTES_BY_CHANNEL[channel],
+      deadAfterSilenceMs,
+      onUp: () => onChannelUp(channel),
+      onDown: (reason) => {
+        if (channel === BULK_CHANNEL) this.outgoingStreams.onConnectionLost(reason)
+        if (channel === CONTROL_CHANNEL) this.rttMs = null
+        onChannelDown(channel, reason)
       },
-      rejected,
-      tlsPort: () => this.tlsPort,
-      onUntrusted,
-      changed,
-      reply: (frame) => this.handleReply(channel, frame),
+      onRejectedByPeer,
+      peerCertificatePort: () => this.peerCertificatePort,
+      onAuthenticationFailure,
+      onStateChanged,
+      onReplyFrame: (frame) => this.handleReply(channel, frame),
     })
   }
 
   private handleReply(channel: Channel, frame: Frame): void {
     const now = this.options.now()
-    this.lastContactMs = now
+    this.lastContactAtMs = now
     this.maxClusterVersion = frame.maxClusterVersion
-    if (frame.kind === STREAM_ACK) this.streams.handleAck(frame)
-    else if (frame.kind === PONG && channel === CONTROL) {
-      const sent = this.options.clock.fromWire(frame.echoUs, now)
+    if (frame.kind === STREAM_ACK_FRAME) this.outgoingStreams.handleAck(frame)
+    else if (frame.kind === PONG_FRAME && channel === CONTROL_CHANNEL) {
+      const sent = this.options.wireClock.toLocalTimeMs(frame.echoedTimestampUs, now)
       const first = this.rttMs === null
       if (Number.isFinite(sent)) this.rttMs = now - sent
-      if (first) this.options.changed()
+      if (first) this.options.onStateChanged()
     }
   }
 }
 
-const detailOf = (state: PeerState, link: Link | undefined, usesCertificate: boolean): string => {
+const describeConnectionState = (
+  state: PeerState,
+  link: Link | undefined,
+  usesCertificate: boolean,
+): string => {
   if (state === 'connected') return usesCertificate ? 'connected by certificate' : 'connected'
   if (state === 'cut') return 'blocked by an injected fault, which expires automatically'
   const reason = link?.lastError === '' || link === undefined ? '' : `: ${link.lastError}`

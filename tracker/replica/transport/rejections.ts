@@ -4,11 +4,11 @@
 import type { RejectedConnectionRecord } from './frames/types.ts'
 
 /** Maximum number of rejected connections that are remembered. */
-const MAX_RECORDS = 16
-const MAX_PER_ADDRESS = 4
+const MAX_REJECTION_RECORDS = 16
+const MAX_RECORDS_PER_ADDRESS = 4
 
 const MEMBER_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
-const KEY_IDENTITY_PATTERN = /^skep-([0-9a-f]{24})$/
+const PSK_IDENTITY_PATTERN = /^skep-([0-9a-f]{24})$/
 
 type RejectedConnection = Pick<RejectedConnectionRecord, 'from' | 'message'> &
   Partial<Pick<RejectedConnectionRecord, 'outgoing' | 'wrongKey' | 'certificate'>> & {
@@ -19,7 +19,7 @@ type RejectedConnection = Pick<RejectedConnectionRecord, 'from' | 'message'> &
 
 export class RejectionLog {
   /** The recently rejected connections, oldest first. */
-  readonly list: RejectedConnectionRecord[] = []
+  readonly recentRejections: RejectedConnectionRecord[] = []
 
   add(
     {
@@ -40,22 +40,27 @@ export class RejectionLog {
       wrongKey,
       certificate,
       name: MEMBER_NAME_PATTERN.test(name) ? name : '',
-      key: KEY_IDENTITY_PATTERN.exec(identity)?.[1] ?? '',
+      key: PSK_IDENTITY_PATTERN.exec(identity)?.[1] ?? '',
     }
     const same = (r: RejectedConnectionRecord): boolean =>
       (Object.keys(dial) as (keyof typeof dial)[]).every((key) => r[key] === dial[key])
     const before = this.removeMatching(same)
-    this.list.push({ ...dial, count: (before?.count ?? 0) + 1, sinceMs: before?.sinceMs ?? atMs, atMs })
-    const matching = this.list.filter((r) => r.from === from)
-    if (matching.length > MAX_PER_ADDRESS) this.removeMatching((r) => r === matching[0])
-    if (this.list.length > MAX_RECORDS) this.list.shift()
+    this.recentRejections.push({
+      ...dial,
+      count: (before?.count ?? 0) + 1,
+      sinceMs: before?.sinceMs ?? atMs,
+      atMs,
+    })
+    const matching = this.recentRejections.filter((r) => r.from === from)
+    if (matching.length > MAX_RECORDS_PER_ADDRESS) this.removeMatching((r) => r === matching[0])
+    if (this.recentRejections.length > MAX_REJECTION_RECORDS) this.recentRejections.shift()
   }
 
   /**
    * Clears the records of a peer that has now connected. Certificate errors are cleared only if it connected
    * by certificate.
    */
-  clearFor(from: string, name: string, by: 'key' | 'certificate', outgoing = false): void {
+  clearAuthFailuresOf(from: string, name: string, by: 'key' | 'certificate', outgoing = false): void {
     const matching = (r: RejectedConnectionRecord): boolean =>
       (r.wrongKey || (r.certificate && by === 'certificate')) &&
       r.from === from &&
@@ -67,7 +72,7 @@ export class RejectionLog {
   private removeMatching(
     which: (r: RejectedConnectionRecord) => boolean,
   ): RejectedConnectionRecord | undefined {
-    const at = this.list.findIndex(which)
-    return at < 0 ? undefined : this.list.splice(at, 1)[0]
+    const at = this.recentRejections.findIndex(which)
+    return at < 0 ? undefined : this.recentRejections.splice(at, 1)[0]
   }
 }

@@ -9,16 +9,16 @@ import { raftMessageOf, type TestMember, testEachAuthMethod, withMembers } from 
 const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
 /** Returns a sink that collects chunks and asks to start at chunk `first`. */
-const collectingSink = (m: TestMember, first = 0): { sink: StreamSink; chunks: Uint8Array[] } => {
+const collectingSink = (m: TestMember, firstNeededChunk = 0): { sink: StreamSink; chunks: Uint8Array[] } => {
   const chunks: Uint8Array[] = []
   const sink: StreamSink = {
-    first,
+    firstNeededChunk,
     write: async (chunk) => {
       chunks.push(Uint8Array.from(chunk))
       m.recordEvent(`chunk ${chunks.length}`)
     },
     end: async () => m.recordEvent('whole'),
-    broken: (reason) => m.recordEvent(`broken: ${reason}`),
+    onStreamBroken: (reason) => m.recordEvent(`broken: ${reason}`),
   }
   return { sink, chunks }
 }
@@ -27,16 +27,16 @@ testEachAuthMethod('a stream arrives complete, and the receiver confirms its end
   withMembers([{}, {}], async (a, b) => {
     const { sink, chunks } = collectingSink(b!)
     let begun = ''
-    b!.sink = (begin) => {
-      begun = `${begin.from} ${begin.group} ${decodeText(begin.head)} ${begin.totalBytes}`
+    b!.streamBeginHandler = (begin) => {
+      begun = `${begin.from} ${begin.group} ${decodeText(begin.streamMetadata)} ${begin.totalBytes}`
       return sink
     }
     const out = a!.transport.openStream(3, 2, Buffer.from('entry 17'), 6_000_000)
-    assert.equal(await out.first, 0)
+    assert.equal(await out.firstNeededChunk, 0)
     for (let i = 0; i < 60; i++) await out.write(new Uint8Array(100_000).fill(i))
     await out.end()
     assert.equal(begun, '1 3 entry 17 6000000')
-    assert.equal(b!.events.at(-1), 'whole')
+    assert.equal(b!.callbackEvents.at(-1), 'whole')
     assert.deepEqual(
       chunks.map((c) => [c.length, c[0], c[99_999]]),
       Array.from({ length: 60 }, (_, i) => [100_000, i, i]),
@@ -51,7 +51,7 @@ testEachAuthMethod('a slow receiver applies backpressure without delaying heartb
     const held = new Promise<void>((resolve) => {
       release = resolve
     })
-    b!.sink = () => ({
+    b!.streamBeginHandler = () => ({
       ...sink,
       write: async (chunk) => {
         await sink.write(chunk)
@@ -88,7 +88,7 @@ testEachAuthMethod('a slow receiver applies backpressure without delaying heartb
 testEachAuthMethod('a broken stream resumes at the chunk that the receiver requests', () =>
   withMembers([{}, {}], async (a, b) => {
     const first = collectingSink(b!)
-    b!.sink = () => first.sink
+    b!.streamBeginHandler = () => first.sink
     const out = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
     await out.write(Buffer.from('a'))
     await b!.waitUntil(() => first.chunks.length === 1)
@@ -96,12 +96,12 @@ testEachAuthMethod('a broken stream resumes at the chunk that the receiver reque
     b!.transport.setFault(1, { cut: 'in', untilMs: now + 20 })
     await assert.rejects(out.end(), (e) => e instanceof StreamFailed && !e.rejected)
     await assert.rejects(out.write(Buffer.from('b')), StreamFailed)
-    assert.match(b!.events.at(-1)!, /^broken: blocked by an injected fault/)
+    assert.match(b!.callbackEvents.at(-1)!, /^broken: blocked by an injected fault/)
     await a!.waitForConnection(2)
     const second = collectingSink(b!, 1)
-    b!.sink = () => second.sink
+    b!.streamBeginHandler = () => second.sink
     const again = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
-    assert.equal(await again.first, 1)
+    assert.equal(await again.firstNeededChunk, 1)
     await again.write(Buffer.from('b'))
     await again.end()
     assert.deepEqual([...first.chunks, ...second.chunks].map(decodeText), ['a', 'b'])
@@ -114,7 +114,7 @@ testEachAuthMethod(
     withMembers([{}, {}], async (a, b) => {
       const rejectedWith = (message: string) => (e: unknown) =>
         e instanceof StreamFailed && e.rejected && e.message === message
-      b!.sink = () => ({ code: 'malformed', message: 'not now' })
+      b!.streamBeginHandler = () => ({ code: 'malformed', message: 'not now' })
       const at = async (message: string): Promise<void> => {
         const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
         await assert.rejects(
@@ -128,9 +128,15 @@ testEachAuthMethod(
       }
       await at('not now')
       const { sink } = collectingSink(b!)
-      b!.sink = () => ({ ...sink, write: () => Promise.reject(new Error('checksum of chunk 0')) })
+      b!.streamBeginHandler = () => ({
+        ...sink,
+        write: () => Promise.reject(new Error('checksum of chunk 0')),
+      })
       await at('checksum of chunk 0')
-      b!.sink = () => ({ ...sink, end: () => Promise.reject(new Error('the last chunk is missing')) })
+      b!.streamBeginHandler = () => ({
+        ...sink,
+        end: () => Promise.reject(new Error('the last chunk is missing')),
+      })
       await at('the last chunk is missing')
     }),
 )
@@ -138,24 +144,24 @@ testEachAuthMethod(
 testEachAuthMethod('a sender can abort a stream, and streams to unknown or disconnected members fail', () =>
   withMembers([{}, {}], async (a, b) => {
     const { sink } = collectingSink(b!)
-    b!.sink = () => sink
+    b!.streamBeginHandler = () => sink
     const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
     await out.write(new Uint8Array(10))
     out.abort()
     await assert.rejects(out.end(), StreamFailed)
-    await b!.waitUntil(() => b!.events.some((e) => e.includes('the stream was aborted')))
+    await b!.waitUntil(() => b!.callbackEvents.some((e) => e.includes('the stream was aborted')))
     assert.throws(() => a!.transport.openStream(0, 9, new Uint8Array(0), 1), StreamFailed)
     await b!.transport.close()
-    await a!.waitUntil(() => a!.events.includes('down 2 bulk'))
-    await assert.rejects(a!.transport.openStream(0, 2, new Uint8Array(0), 1).first, StreamFailed)
+    await a!.waitUntil(() => a!.callbackEvents.includes('down 2 bulk'))
+    await assert.rejects(a!.transport.openStream(0, 2, new Uint8Array(0), 1).firstNeededChunk, StreamFailed)
   }),
 )
 
 testEachAuthMethod('a member can send at most four concurrent streams', () =>
   withMembers([{}, {}], async (a, b) => {
-    b!.sink = () => collectingSink(b!).sink
+    b!.streamBeginHandler = () => collectingSink(b!).sink
     const streams = Array.from({ length: 5 }, () => a!.transport.openStream(0, 2, new Uint8Array(0), 1))
-    const results = await Promise.allSettled(streams.map((s) => s.first))
+    const results = await Promise.allSettled(streams.map((s) => s.firstNeededChunk))
     assert.deepEqual(
       results.map((r) => r.status),
       ['fulfilled', 'fulfilled', 'fulfilled', 'fulfilled', 'rejected'],

@@ -8,10 +8,10 @@ import {
   type Frame,
   HEADER_BYTES,
   MAX_FRAME_BYTES,
-  STREAM_ACK,
-  STREAM_BEGIN,
-  STREAM_CHUNK,
-  STREAM_END,
+  STREAM_ACK_FRAME,
+  STREAM_BEGIN_FRAME,
+  STREAM_CHUNK_FRAME,
+  STREAM_END_FRAME,
 } from './frames/frame.ts'
 import {
   decodeStreamAck,
@@ -20,24 +20,24 @@ import {
   encodeStreamAck,
   encodeStreamBegin,
   encodeStreamPart,
-  MAX_STREAM_HEAD_BYTES,
+  MAX_STREAM_METADATA_BYTES,
   type Rejection,
-  STREAM_COMPLETE,
-  STREAM_CONTINUE,
-  STREAM_REJECTED,
+  STREAM_STATUS_COMPLETE,
+  STREAM_STATUS_CONTINUE,
+  STREAM_STATUS_REJECTED,
 } from './frames/frame-body.ts'
-import type { StreamBegin, StreamOut, StreamSink } from './frames/types.ts'
+import type { OutgoingStream, StreamBegin, StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
 
 /** The part of a connection that a stream uses. */
-export type StreamConnection = FrameSink & Pick<FramedConnection, 'waitUntilBelow'>
+export type StreamConnection = FrameSink & Pick<FramedConnection, 'waitUntilQueueBelow'>
 
 /** Maximum size of a chunk. */
 const MAX_CHUNK_BYTES = MAX_FRAME_BYTES - HEADER_BYTES - 8
 /** A stream's sender waits while at least this many bytes are queued on the connection. */
-const HIGH_WATER_BYTES = 1024 * 1024
+const SEND_QUEUE_HIGH_WATER_BYTES = 1024 * 1024
 /** Maximum number of concurrent streams from one member. */
-const MAX_STREAMS = 4
+const MAX_STREAMS_PER_MEMBER = 4
 
 type Deferred<T> = { promise: Promise<T>; resolve: (value: T) => void; reject: (error: Error) => void }
 const createDeferred = <T>(): Deferred<T> => {
@@ -48,73 +48,88 @@ const createDeferred = <T>(): Deferred<T> => {
 }
 
 type OutgoingStreamState = {
-  readonly first: Deferred<number>
-  readonly done: Deferred<void>
-  failed: StreamFailed | null
+  readonly firstNeededChunk: Deferred<number>
+  readonly completion: Deferred<void>
+  failure: StreamFailed | null
 }
 
 /**
  * The outgoing streams to one member. `connection` returns its bulk connection, or null while that is down.
  */
 export class OutgoingStreams {
-  private readonly writer: FrameWriter
-  private readonly member: number
+  private readonly frameWriter: FrameWriter
+  private readonly peerMemberId: number
   private readonly connection: () => StreamConnection | null
-  private readonly openStreams = new Map<number, OutgoingStreamState>()
-  private lastStreamNumber = 0
+  private readonly openStreamsById = new Map<number, OutgoingStreamState>()
+  private lastStreamId = 0
 
   constructor(writer: FrameWriter, member: number, connection: () => StreamConnection | null) {
-    this.writer = writer
-    this.member = member
+    this.frameWriter = writer
+    this.peerMemberId = member
     this.connection = connection
   }
 
-  open(group: number, head: Uint8Array, totalBytes: number): StreamOut {
-    if (head.length > MAX_STREAM_HEAD_BYTES)
+  open(group: number, head: Uint8Array, totalBytes: number): OutgoingStream {
+    if (head.length > MAX_STREAM_METADATA_BYTES)
       throw new RangeError(
-        `a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_HEAD_BYTES} bytes`,
+        `a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_METADATA_BYTES} bytes`,
       )
-    const stream = ++this.lastStreamNumber
-    const s: OutgoingStreamState = { first: createDeferred(), done: createDeferred(), failed: null }
+    const stream = ++this.lastStreamId
+    const s: OutgoingStreamState = {
+      firstNeededChunk: createDeferred(),
+      completion: createDeferred(),
+      failure: null,
+    }
     const connection = this.connection()
-    this.openStreams.set(stream, s)
+    this.openStreamsById.set(stream, s)
     const begin = encodeStreamBegin(stream, totalBytes)
     if (
       connection === null ||
-      !this.writer.writeUnstamped(connection, STREAM_BEGIN, this.member, head, begin, group)
+      !this.frameWriter.writeWithoutRaftState(
+        connection,
+        STREAM_BEGIN_FRAME,
+        this.peerMemberId,
+        head,
+        begin,
+        group,
+      )
     )
       this.fail(stream, new StreamFailed('the bulk connection is down'))
     let number = -1
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
-      if (number < 0) number = await s.first.promise
-      if (s.failed !== null) throw s.failed
-      const prefix = encodeStreamPart(stream, kind === STREAM_CHUNK ? number++ : number)
-      if (connection === null || !this.writer.writeUnstamped(connection, kind, this.member, body, prefix))
+      if (number < 0) number = await s.firstNeededChunk.promise
+      if (s.failure !== null) throw s.failure
+      const prefix = encodeStreamPart(stream, kind === STREAM_CHUNK_FRAME ? number++ : number)
+      if (
+        connection === null ||
+        !this.frameWriter.writeWithoutRaftState(connection, kind, this.peerMemberId, body, prefix)
+      )
         throw this.fail(stream, new StreamFailed('the bulk connection is closed or its send queue is full'))
     }
     return {
-      first: s.first.promise,
+      firstNeededChunk: s.firstNeededChunk.promise,
       write: async (chunk) => {
         if (chunk.length > MAX_CHUNK_BYTES)
           throw new RangeError(
             `a stream chunk of ${chunk.length} bytes exceeds the maximum of ${MAX_CHUNK_BYTES} bytes`,
           )
-        await part(STREAM_CHUNK, chunk)
-        // This threshold is far below the queue limit, so the next chunk fits.
-        await connection!.waitUntilBelow(HIGH_WATER_BYTES).catch(() => {})
-        if (s.failed !== null) throw s.failed
+        await part(STREAM_CHUNK_FRAME, chunk)
+        // Wait for the send queue to drain. The high-water mark is far below the queue limit, so the next
+        // chunk fits.
+        await connection!.waitUntilQueueBelow(SEND_QUEUE_HIGH_WATER_BYTES).catch(() => {})
+        if (s.failure !== null) throw s.failure
       },
       end: async () => {
-        await part(STREAM_END)
-        await s.done.promise
+        await part(STREAM_END_FRAME)
+        await s.completion.promise
       },
       abort: () => {
         // An end frame with a wrong chunk count signals the abort to the receiver.
-        if (connection !== null && this.openStreams.has(stream))
-          this.writer.writeUnstamped(
+        if (connection !== null && this.openStreamsById.has(stream))
+          this.frameWriter.writeWithoutRaftState(
             connection,
-            STREAM_END,
-            this.member,
+            STREAM_END_FRAME,
+            this.peerMemberId,
             undefined,
             encodeStreamPart(stream, 2 ** 32 - 1),
           )
@@ -123,44 +138,44 @@ export class OutgoingStreams {
     }
   }
 
-  /** Handles a STREAM_ACK. */
+  /** Handles the receiver's response to a stream: the chunk to start from, completion or rejection. */
   handleAck(frame: Frame): void {
     const ack = decodeStreamAck(frame.body)
-    const s = ack === null ? undefined : this.openStreams.get(ack.stream)
+    const s = ack === null ? undefined : this.openStreamsById.get(ack.streamId)
     if (ack === null || s === undefined) return
-    if (ack.status === STREAM_CONTINUE) s.first.resolve(ack.chunk)
-    else if (ack.status === STREAM_COMPLETE) {
-      s.done.resolve()
-      this.openStreams.delete(ack.stream)
+    if (ack.status === STREAM_STATUS_CONTINUE) s.firstNeededChunk.resolve(ack.nextChunkNumber)
+    else if (ack.status === STREAM_STATUS_COMPLETE) {
+      s.completion.resolve()
+      this.openStreamsById.delete(ack.streamId)
     } else {
-      this.fail(ack.stream, new StreamFailed(ack.message, true))
+      this.fail(ack.streamId, new StreamFailed(ack.message, true))
     }
   }
 
   onConnectionLost(reason: string): void {
-    for (const stream of [...this.openStreams.keys()]) this.fail(stream, new StreamFailed(reason))
+    for (const stream of [...this.openStreamsById.keys()]) this.fail(stream, new StreamFailed(reason))
   }
 
   private fail(stream: number, error: StreamFailed): StreamFailed {
-    const s = this.openStreams.get(stream)
+    const s = this.openStreamsById.get(stream)
     if (s === undefined) return error
-    s.failed = error
-    s.first.reject(error)
-    s.done.reject(error)
-    this.openStreams.delete(stream)
+    s.failure = error
+    s.firstNeededChunk.reject(error)
+    s.completion.reject(error)
+    this.openStreamsById.delete(stream)
     return error
   }
 }
 
-type IncomingStreamState = { readonly sink: StreamSink; next: number }
+type IncomingStreamState = { readonly sink: StreamSink; nextChunkNumber: number }
 
 /** The incoming streams of one connection. */
 export class IncomingStreams {
-  private readonly writer: FrameWriter
+  private readonly frameWriter: FrameWriter
   private readonly connection: () => StreamConnection
-  private readonly member: number
+  private readonly peerMemberId: number
   private readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
-  private readonly openStreams = new Map<number, IncomingStreamState>()
+  private readonly openStreamsById = new Map<number, IncomingStreamState>()
 
   constructor(
     writer: FrameWriter,
@@ -168,9 +183,9 @@ export class IncomingStreams {
     member: number,
     onBegin: (begin: StreamBegin) => StreamSink | Rejection,
   ) {
-    this.writer = writer
+    this.frameWriter = writer
     this.connection = connection
-    this.member = member
+    this.peerMemberId = member
     this.onBegin = onBegin
   }
 
@@ -179,71 +194,75 @@ export class IncomingStreams {
    * frame is malformed.
    */
   receive(frame: Frame): Promise<void> | undefined {
-    if (frame.kind === STREAM_BEGIN) {
-      this.begin(frame)
+    if (frame.kind === STREAM_BEGIN_FRAME) {
+      this.handleBeginFrame(frame)
       return
     }
     const part = decodeStreamPart(frame.body)
     if (part === null) throw new Error('received a malformed stream frame')
-    const r = this.openStreams.get(part.stream)
-    // The stream was rejected, and the sender does not know yet.
+    const r = this.openStreamsById.get(part.streamId)
+    // Ignore frames of a stream that is no longer open. It was rejected, and the sender does not know yet.
     if (r === undefined) return
-    if (frame.kind === STREAM_END) return this.end(part.stream, r, part.number)
-    if (part.number !== r.next) {
-      this.reject(part.stream, r, `received stream chunk ${part.number}, expected chunk ${r.next}`)
+    if (frame.kind === STREAM_END_FRAME) return this.end(part.streamId, r, part.number)
+    if (part.number !== r.nextChunkNumber) {
+      this.reject(
+        part.streamId,
+        r,
+        `received stream chunk ${part.number}, expected chunk ${r.nextChunkNumber}`,
+      )
       return
     }
-    r.next++
-    return r.sink.write(part.bytes).catch((e: unknown) => this.reject(part.stream, r, messageOf(e)))
+    r.nextChunkNumber++
+    return r.sink.write(part.bytes).catch((e: unknown) => this.reject(part.streamId, r, messageOf(e)))
   }
 
   onConnectionLost(reason: string): void {
-    for (const r of this.openStreams.values()) r.sink.broken(reason)
-    this.openStreams.clear()
+    for (const r of this.openStreamsById.values()) r.sink.onStreamBroken(reason)
+    this.openStreamsById.clear()
   }
 
-  private begin(frame: Frame): void {
+  private handleBeginFrame(frame: Frame): void {
     const begin = decodeStreamBegin(frame.body)
     if (begin === null) throw new Error('received a malformed STREAM_BEGIN frame')
-    const { stream, totalBytes } = begin
-    const head = Uint8Array.from(begin.head)
+    const { streamId, totalBytes } = begin
+    const streamMetadata = Uint8Array.from(begin.streamMetadata)
     const sink: StreamSink | Rejection =
-      this.openStreams.size >= MAX_STREAMS
+      this.openStreamsById.size >= MAX_STREAMS_PER_MEMBER
         ? {
             code: 'too many connections',
-            message: `the maximum of ${MAX_STREAMS} concurrent streams is reached`,
+            message: `the maximum of ${MAX_STREAMS_PER_MEMBER} concurrent streams is reached`,
           }
-        : this.onBegin({ group: frame.group, from: frame.from, head, totalBytes })
+        : this.onBegin({ group: frame.group, from: frame.from, streamMetadata, totalBytes })
     if ('message' in sink) {
-      this.sendAck(stream, STREAM_REJECTED, 0, sink.message)
+      this.sendAck(streamId, STREAM_STATUS_REJECTED, 0, sink.message)
       return
     }
-    this.openStreams.set(stream, { sink, next: sink.first })
-    this.sendAck(stream, STREAM_CONTINUE, sink.first)
+    this.openStreamsById.set(streamId, { sink, nextChunkNumber: sink.firstNeededChunk })
+    this.sendAck(streamId, STREAM_STATUS_CONTINUE, sink.firstNeededChunk)
   }
 
   private async end(stream: number, r: IncomingStreamState, chunks: number): Promise<void> {
-    if (chunks !== r.next)
-      return this.reject(stream, r, `the stream was aborted after ${r.next} of ${chunks} chunks`)
+    if (chunks !== r.nextChunkNumber)
+      return this.reject(stream, r, `the stream was aborted after ${r.nextChunkNumber} of ${chunks} chunks`)
     try {
       await r.sink.end()
-      this.openStreams.delete(stream)
-      this.sendAck(stream, STREAM_COMPLETE, r.next)
+      this.openStreamsById.delete(stream)
+      this.sendAck(stream, STREAM_STATUS_COMPLETE, r.nextChunkNumber)
     } catch (error) {
-      this.openStreams.delete(stream)
-      this.sendAck(stream, STREAM_REJECTED, 0, messageOf(error))
+      this.openStreamsById.delete(stream)
+      this.sendAck(stream, STREAM_STATUS_REJECTED, 0, messageOf(error))
     }
   }
 
   private reject(stream: number, r: IncomingStreamState, message: string): void {
-    if (!this.openStreams.delete(stream)) return
-    r.sink.broken(message)
-    this.sendAck(stream, STREAM_REJECTED, 0, message)
+    if (!this.openStreamsById.delete(stream)) return
+    r.sink.onStreamBroken(message)
+    this.sendAck(stream, STREAM_STATUS_REJECTED, 0, message)
   }
 
-  private sendAck(stream: number, status: number, chunk: number, message = ''): void {
-    const body = encodeStreamAck({ stream, status, chunk, message })
-    this.writer.writeUnstamped(this.connection(), STREAM_ACK, this.member, body)
+  private sendAck(streamId: number, status: number, nextChunkNumber: number, message = ''): void {
+    const body = encodeStreamAck({ streamId, status, nextChunkNumber, message })
+    this.frameWriter.writeWithoutRaftState(this.connection(), STREAM_ACK_FRAME, this.peerMemberId, body)
   }
 }
 

@@ -5,19 +5,19 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { replicaPem } from './auth/certificates.case.ts'
 import { parseKeyFile } from './auth/psk.ts'
-import type { Security } from './auth/security.ts'
+import type { TransportSecurity } from './auth/security.ts'
 import {
-  clusterDigest,
+  clusterIdPrefixWords,
   type Frame,
   HEADER_BYTES,
-  newStamp,
-  RAFT,
-  type Stamp,
+  newRaftHeaderFields,
+  RAFT_MESSAGE_FRAME,
+  type RaftHeaderFields,
   writeHeader,
 } from './frames/frame.ts'
 import {
   decodeBatch,
-  decodeNotice,
+  decodeBatchVerdict,
   decodeRejection,
   type Hello,
   type Rejection,
@@ -27,17 +27,17 @@ import {
   type Address,
   CHANNEL_NAMES,
   type Channel,
-  type CompetingIncarnation,
   type Peer,
-  type Receiver,
+  type ProcessWithSameMemberId,
   type StreamBegin,
   type StreamSink,
+  type TransportCallbacks,
 } from './frames/types.ts'
 import { type TcpOptions, TcpTransport } from './tcp.ts'
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
-export const KEY = 'a network key that is long enough, first'
-export const OTHER_KEY = 'a network key that is long enough, second'
+export const NETWORK_KEY = 'a network key that is long enough, first'
+export const OTHER_NETWORK_KEY = 'a network key that is long enough, second'
 
 export const credentialsWithKeys = (...keys: string[]) => {
   const psks = parseKeyFile(keys.join('\n'))
@@ -46,17 +46,22 @@ export const credentialsWithKeys = (...keys: string[]) => {
 
 /** The authentication methods under test. */
 const SECURITY_BY_AUTH_METHOD = {
-  key: () => credentialsWithKeys(KEY),
-  certificate: (name: string): Security => {
+  key: () => credentialsWithKeys(NETWORK_KEY),
+  certificate: (name: string): TransportSecurity => {
     const pem = replicaPem(name)
     return {
-      ...credentialsWithKeys(KEY),
-      certificates: { pem: () => pem, port: 0, portOffset: 0, required: true },
+      ...credentialsWithKeys(NETWORK_KEY),
+      certificates: {
+        currentPems: () => pem,
+        certificatePort: 0,
+        offsetFromReplicaPort: 0,
+        rejectsNetworkKey: true,
+      },
     }
   },
-  plain: (): Security => 'plain',
+  plain: (): TransportSecurity => 'plain',
 }
-/** The method used by members whose options do not set one. */
+/** The authentication method used by members whose options do not set one. */
 let currentAuthMethod: keyof typeof SECURITY_BY_AUTH_METHOD = 'key'
 
 /** Registers the test once per authentication method. */
@@ -72,32 +77,36 @@ export const testEachAuthMethod = (name: string, body: () => Promise<void>): voi
 export const raftMessageOf = (type: number, marker: number, term = 1): Uint8Array =>
   Uint8Array.of(8, type, 16, 2, 24, 1, 32, term, 0x30, marker & 0x7f)
 
-export class TestMember implements Receiver {
+export class TestMember implements TransportCallbacks {
   readonly id: number
   readonly transport: TcpTransport
-  /** Text descriptions of the received frames. `events` holds those of other callbacks. */
+  /** Text descriptions of the received frames, in order. */
   receivedFrames: string[] = []
-  events: string[] = []
-  reads = 0
-  admitted: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null = () => null
-  sink: (begin: StreamBegin) => StreamSink | Rejection = () => ({ code: 'malformed', message: 'no' })
-  response: (query: Uint8Array) => Promise<Uint8Array> = async (q) => q
-  onFrame: (frame: Frame) => void = () => {}
-  stampOverrides: Partial<Stamp> = {}
+  callbackEvents: string[] = []
+  socketReadCount = 0
+  admissionHandler: (hello: Hello, rival: ProcessWithSameMemberId | null) => Rejection | null = () => null
+  streamBeginHandler: (begin: StreamBegin) => StreamSink | Rejection = () => ({
+    code: 'malformed',
+    message: 'no',
+  })
+  queryHandler: (query: Uint8Array) => Promise<Uint8Array> = async (q) => q
+  frameObserver: (frame: Frame) => void = () => {}
+  raftHeaderOverrides: Partial<RaftHeaderFields> = {}
   address: Address = { host: '127.0.0.1', port: 0 }
-  private waiters: (() => void)[] = []
+  private eventWaiters: (() => void)[] = []
 
   constructor(id: number, options: Partial<TcpOptions> = {}) {
     this.id = id
     this.transport = new TcpTransport({
-      self: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
+      localIdentity: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
       listen: this.address,
       security: SECURITY_BY_AUTH_METHOD[currentAuthMethod](`r${id}`),
-      receiver: this,
+      callbacks: this,
       now: () => performance.now(),
       random: () => 0.5,
       keepaliveMs: 1000,
-      // High enough that a busy machine does not time out a connection and lose its queue.
+      // Allow many missed keepalives, so that a busy machine does not time out a connection and lose its
+      // queue.
       maxMissedKeepalives: 600,
       ...options,
     })
@@ -114,74 +123,74 @@ export class TestMember implements Receiver {
 
   /** Resolves once `test` returns true. It is checked after each event. */
   async waitUntil(test: () => boolean): Promise<void> {
-    while (!test()) await new Promise<void>((resolve) => this.waiters.push(resolve))
+    while (!test()) await new Promise<void>((resolve) => this.eventWaiters.push(resolve))
   }
 
   waitForConnection(member: number): Promise<void> {
-    return this.waitUntil(() => this.stateOf(member)?.state === 'connected')
+    return this.waitUntil(() => this.peerStatusOf(member)?.state === 'connected')
   }
 
-  stateOf(member: number) {
+  peerStatusOf(member: number) {
     return this.transport.status().find((p) => p.id === member)
   }
 
-  frame(frame: Frame): void {
-    this.onFrame(frame)
+  onFrame(frame: Frame): void {
+    this.frameObserver(frame)
     this.receivedFrames.push(`${frame.from}: ${describeFrame(frame)}`)
-    this.wake()
+    this.wakeEventWaiters()
   }
-  received(): void {
-    this.reads++
+  onReadFinished(): void {
+    this.socketReadCount++
   }
-  stamp(_group: number, _to: number, stamp: Stamp): void {
-    Object.assign(stamp, this.stampOverrides)
+  fillRaftHeaderFields(_group: number, _to: number, stamp: RaftHeaderFields): void {
+    Object.assign(stamp, this.raftHeaderOverrides)
   }
-  admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null {
-    return this.admitted(hello, rival)
+  rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null {
+    return this.admissionHandler(hello, rival)
   }
-  up(member: number, channel: Channel): void {
+  onChannelUp(member: number, channel: Channel): void {
     this.recordEvent(`up ${member} ${CHANNEL_NAMES[channel]}`)
   }
-  down(member: number, channel: Channel): void {
+  onChannelDown(member: number, channel: Channel): void {
     this.recordEvent(`down ${member} ${CHANNEL_NAMES[channel]}`)
   }
-  started(member: number, incarnation: number): void {
+  onMemberStarted(member: number, incarnation: number): void {
     this.recordEvent(`started ${member} ${incarnation}`)
   }
   rejected(member: number, rejection: Rejection): void {
     this.recordEvent(`refused by ${member}: ${rejection.code}: ${rejection.message}`)
   }
-  changed(_member: number): void {
-    this.wake()
+  onConnectionStateChanged(_member: number): void {
+    this.wakeEventWaiters()
   }
   onIncomingRejected(_from: string, message: string): void {
     this.recordEvent(`rejected incoming: ${message}`)
   }
-  stream(begin: StreamBegin): StreamSink | Rejection {
-    return this.sink(begin)
+  onStreamBegin(begin: StreamBegin): StreamSink | Rejection {
+    return this.streamBeginHandler(begin)
   }
   onQuery(query: Uint8Array): Promise<Uint8Array> {
-    return this.response(query)
+    return this.queryHandler(query)
   }
 
   recordEvent(event: string): void {
-    this.events.push(event)
-    this.wake()
+    this.callbackEvents.push(event)
+    this.wakeEventWaiters()
   }
-  private wake(): void {
-    for (const resolve of this.waiters.splice(0)) resolve()
+  private wakeEventWaiters(): void {
+    for (const resolve of this.eventWaiters.splice(0)) resolve()
   }
 }
 
 /**
- * Opens a raw plaintext connection. The test sends frames itself, and `next` returns the kind of each
- * response.
+ * Opens a raw plaintext connection. The test sends frames itself, and `nextFrameKind` returns the kind of
+ * each response.
  */
-export const rawConnection = async (
+export const openRawConnection = async (
   port: number,
 ): Promise<{
   send(kind: number, from: number, to: number, body?: Uint8Array): void
-  next(): Promise<string>
+  nextFrameKind(): Promise<string>
   close(): void
 }> => {
   const socket = connect(port, '127.0.0.1')
@@ -190,7 +199,7 @@ export const rawConnection = async (
   let wake = (): void => {}
   socket.on('data', (piece: Buffer) => {
     decoder.push(piece)
-    for (let f = decoder.next(); f !== null; f = decoder.next())
+    for (let f = decoder.nextFrame(); f !== null; f = decoder.nextFrame())
       received.push(`${f.kind} ${decodeRejection(f.body)?.code ?? ''}`.trim())
     wake()
   })
@@ -200,25 +209,25 @@ export const rawConnection = async (
     wake()
   })
   await new Promise<void>((resolve) => socket.once('connect', () => resolve()))
-  const { high, low } = clusterDigest(CLUSTER_ID)
+  const { high, low } = clusterIdPrefixWords(CLUSTER_ID)
   return {
     send: (kind, from, to, body = new Uint8Array(0)) => {
       const frame = new Uint8Array(HEADER_BYTES + body.length)
       const head = {
         kind,
         maxClusterVersion: 1,
-        clusterHigh: high,
-        clusterLow: low,
+        clusterIdHighWord: high,
+        clusterIdLowWord: low,
         from,
         to,
         group: 0,
-        sentUs: 0,
+        senderTimestampUs: 0,
       }
-      writeHeader(new DataView(frame.buffer), 0, head, newStamp(), body.length)
+      writeHeader(new DataView(frame.buffer), 0, head, newRaftHeaderFields(), body.length)
       frame.set(body, HEADER_BYTES)
       socket.write(frame)
     },
-    next: async () => {
+    nextFrameKind: async () => {
       while (received.length === 0)
         await new Promise<void>((resolve) => {
           wake = resolve
@@ -230,10 +239,10 @@ export const rawConnection = async (
 }
 
 const describeFrame = (frame: Frame): string => {
-  if (frame.kind === RAFT) return `raft ${frame.group} ${frame.body[1]}/${frame.body[9]}`
+  if (frame.kind === RAFT_MESSAGE_FRAME) return `raft ${frame.group} ${frame.body[1]}/${frame.body[9]}`
   const batch = decodeBatch(frame.body)
-  if (batch !== null) return `batch ${batch.incarnation}.${batch.number} ${batch.section.length} bytes`
-  const notice = decodeNotice(frame.body)
+  if (batch !== null) return `batch ${batch.incarnation}.${batch.number} ${batch.encodedBatch.length} bytes`
+  const notice = decodeBatchVerdict(frame.body)
   return notice === null
     ? `kind ${frame.kind}`
     : `notice ${notice.incarnation}.${notice.number} ${notice.verdict}`

@@ -4,14 +4,20 @@
 import assert from 'node:assert/strict'
 import { type AddressInfo, createServer } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
-import { Echoes } from './frames/echo.ts'
-import { HEADER_BYTES, newStamp, RELAY, WELCOME, writeHeader } from './frames/frame.ts'
-import { NOTICE_REJECTED } from './frames/frame-body.ts'
-import { BATCH_QUEUE_BYTES } from './peer.ts'
+import { TimestampEchoes } from './frames/echo.ts'
+import {
+  HEADER_BYTES,
+  newRaftHeaderFields,
+  WEBSOCKET_RELAY_FRAME,
+  WELCOME_FRAME,
+  writeHeader,
+} from './frames/frame.ts'
+import { VERDICT_BATCH_REJECTED } from './frames/frame-body.ts'
+import { MAX_QUEUED_BYTES_FOR_BATCHES } from './peer.ts'
 import { CLUSTER_ID, raftMessageOf, TestMember, testEachAuthMethod, withMembers } from './tcp.case.ts'
 
 testEachAuthMethod(
-  'delivers messages, batches and notices to their recipients, in order per connection',
+  'delivers Raft messages, batches and batch verdicts to their recipients, in order per connection',
   () =>
     withMembers([{}, {}, {}], async (a, b, c) => {
       for (let i = 0; i < 100; i++) {
@@ -19,7 +25,7 @@ testEachAuthMethod(
         assert.equal(a!.transport.sendBatch(0, 2, 7, i, new Uint8Array(i)), true)
       }
       a!.transport.send(0, 3, raftMessageOf(MSG_VOTE, 1))
-      c!.transport.sendNotice(0, 1, 7, 5, NOTICE_REJECTED)
+      c!.transport.sendBatchVerdict(0, 1, 7, 5, VERDICT_BATCH_REJECTED)
       await b!.waitUntil(() => b!.receivedFrames.length === 200)
       await c!.waitUntil(() => c!.receivedFrames.length === 1)
       await a!.waitUntil(() => a!.receivedFrames.length === 1)
@@ -35,20 +41,20 @@ testEachAuthMethod(
 
 testEachAuthMethod('sends the frames of one loop iteration in one write and delivers them together', () =>
   withMembers([{}, {}], async (a, b) => {
-    const before = a!.stateOf(2)!
-    const { reads } = b!
+    const before = a!.peerStatusOf(2)!
+    const { socketReadCount } = b!
     for (let i = 0; i < 50; i++) a!.transport.send(0, 2, raftMessageOf(MSG_APP, i))
     a!.transport.flush()
     await b!.waitUntil(() => b!.receivedFrames.length === 50)
-    const after = a!.stateOf(2)!
+    const after = a!.peerStatusOf(2)!
     assert.equal(after.writes - before.writes, 1)
     assert.equal(after.sentFrames - before.sentFrames, 50)
-    assert.equal(b!.reads - reads, 1)
+    assert.equal(b!.socketReadCount - socketReadCount, 1)
     // Frames are also coalesced without an explicit flush.
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 2))
     await b!.waitUntil(() => b!.receivedFrames.length === 52)
-    assert.equal(a!.stateOf(2)!.writes - after.writes, 1)
+    assert.equal(a!.peerStatusOf(2)!.writes - after.writes, 1)
   }),
 )
 
@@ -58,7 +64,7 @@ testEachAuthMethod('delivers large messages intact', () =>
     large.set(raftMessageOf(MSG_APP, 9))
     large[8_999_999] = 77
     let last = 0
-    b!.onFrame = (f) => {
+    b!.frameObserver = (f) => {
       last = f.body.length === large.length ? f.body[8_999_999]! : -1
     }
     a!.transport.send(0, 2, large)
@@ -74,8 +80,8 @@ testEachAuthMethod('drops and counts Raft messages and rejects batches while dis
       a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port: 1 } }])
       a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
       assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
-      await a!.waitUntil(() => a!.stateOf(2)!.lastError !== '')
-      const { state, droppedFrames, rejectedBatches, lastError } = a!.stateOf(2)!
+      await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
+      const { state, droppedFrames, rejectedBatches, lastError } = a!.peerStatusOf(2)!
       assert.deepEqual([state, droppedFrames, rejectedBatches], ['dialing', 1, 1])
       assert.equal(lastError, 'connection refused by 127.0.0.1:1')
       a!.transport.send(0, 99, raftMessageOf(MSG_APP, 1))
@@ -91,17 +97,18 @@ testEachAuthMethod('a full send queue rejects batches first, then drops Raft mes
     const section = new Uint8Array(1024 * 1024)
     let taken = 0
     while (a!.transport.sendBatch(0, 2, 1, taken + 1, section)) taken++
-    assert.equal(taken, BATCH_QUEUE_BYTES / section.length - 1)
+    assert.equal(taken, MAX_QUEUED_BYTES_FOR_BATCHES / section.length - 1)
     const large = new Uint8Array(4 * 1024 * 1024)
     large.set(raftMessageOf(MSG_APP, 1))
     let sent = 0
-    while (a!.stateOf(2)!.droppedFrames === 0) {
+    while (a!.peerStatusOf(2)!.droppedFrames === 0) {
       a!.transport.send(0, 2, large)
       sent++
     }
     assert.equal(sent - 1, 6)
-    assert.ok(a!.stateOf(2)!.queuedBytes <= 32 * 1024 * 1024)
-    // A vote bypasses the queue, and everything that was accepted arrives.
+    assert.ok(a!.peerStatusOf(2)!.queuedBytes <= 32 * 1024 * 1024)
+    // A vote uses the control channel and bypasses the full queue. Every frame that was accepted still
+    // arrives.
     a!.transport.send(0, 2, raftMessageOf(MSG_VOTE, 1))
     await b!.waitUntil(() => b!.receivedFrames.length === taken + sent)
     const batches = b!.receivedFrames.filter((h) => h.includes('batch'))
@@ -117,25 +124,25 @@ testEachAuthMethod(
   'sends relay frames only to members that support them, and drops them under backpressure',
   () => {
     const at = (id: number, maxClusterVersion: number) => ({
-      self: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
+      localIdentity: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
     })
     return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
       const { transport } = a!
-      // These frames tell `a` their cluster versions.
+      // Members `b` and `c` each send a frame, from whose header `a` learns their supported cluster versions.
       for (const other of [b!, c!]) other.transport.send(0, 1, raftMessageOf(MSG_VOTE, 1))
       await a!.waitUntil(() => a!.receivedFrames.length === 2)
-      assert.deepEqual(transport.relayTargets(), [2])
-      assert.equal(transport.relay(3, Uint8Array.of(1)), false)
+      assert.deepEqual(transport.relayReachableMemberIds(), [2])
+      assert.equal(transport.sendWebSocketRelay(3, Uint8Array.of(1)), false)
       let got = 0
-      b!.onFrame = ({ kind, body }) => {
-        got = kind === RELAY ? body.length : -1
+      b!.frameObserver = ({ kind, body }) => {
+        got = kind === WEBSOCKET_RELAY_FRAME ? body.length : -1
       }
-      assert.equal(transport.relay(2, new Uint8Array(60_000)), true)
+      assert.equal(transport.sendWebSocketRelay(2, new Uint8Array(60_000)), true)
       await b!.waitUntil(() => got !== 0)
       assert.equal(got, 60_000)
       let sent = 0
-      while (transport.relay(2, new Uint8Array(60_000))) sent++
-      // The previous frame may still be queued.
+      while (transport.sendWebSocketRelay(2, new Uint8Array(60_000))) sent++
+      // Four 60 kB frames fit in the relay queue, or three if the previous frame is still queued.
       assert(sent === 3 || sent === 4, `${sent} relay frames were queued, but the limit is 256 KiB`)
     })
   },
@@ -144,21 +151,21 @@ testEachAuthMethod(
 testEachAuthMethod('reports a member that exits, and reconnects after it restarts', () =>
   withMembers([{}, {}], async (a, b) => {
     await b!.transport.close()
-    await a!.waitUntil(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
+    await a!.waitUntil(() => a!.callbackEvents.filter((e) => e.startsWith('down 2')).length === 3)
     assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
     const again = new TestMember(2, {
       listen: b!.address,
-      self: { ...localIdentityOf(2), incarnation: 2 },
+      localIdentity: { ...localIdentityOf(2), incarnation: 2 },
     })
     await again.open()
     try {
       again.transport.setPeers([a!.peer])
       await a!.waitForConnection(2)
-      await a!.waitUntil(() => a!.events.includes('started 2 2'))
-      assert.equal(a!.events.filter((e) => e === 'started 2 1').length, 1)
+      await a!.waitUntil(() => a!.callbackEvents.includes('started 2 2'))
+      assert.equal(a!.callbackEvents.filter((e) => e === 'started 2 1').length, 1)
       a!.transport.send(0, 2, raftMessageOf(MSG_APP, 5))
       await again.waitUntil(() => again.receivedFrames.length === 1)
-      assert.equal(a!.stateOf(2)!.connectCount, 6)
+      assert.equal(a!.peerStatusOf(2)!.connectCount, 6)
     } finally {
       await again.transport.close()
     }
@@ -170,16 +177,16 @@ testEachAuthMethod('disconnects and redials a member that stops responding', asy
   const unresponsive = createServer((socket) => {
     const frame = new Uint8Array(HEADER_BYTES)
     const head = {
-      kind: WELCOME,
+      kind: WELCOME_FRAME,
       maxClusterVersion: 1,
-      clusterHigh: 0,
-      clusterLow: 0,
+      clusterIdHighWord: 0,
+      clusterIdLowWord: 0,
       from: 2,
       to: 1,
       group: 0,
-      sentUs: 0,
+      senderTimestampUs: 0,
     }
-    writeHeader(new DataView(frame.buffer), 0, head, newStamp(), 0)
+    writeHeader(new DataView(frame.buffer), 0, head, newRaftHeaderFields(), 0)
     socket.on('error', () => {})
     socket.write(frame)
   })
@@ -190,9 +197,9 @@ testEachAuthMethod('disconnects and redials a member that stops responding', asy
       [{ security: 'plain', keepaliveMs: 5, maxMissedKeepalives: 2 }],
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
-        await a!.waitUntil(() => a!.events.includes('down 2 control'))
-        assert.match(a!.stateOf(2)!.lastError, /^no data received for \d+ ms$/)
-        await a!.waitUntil(() => a!.events.filter((e) => e === 'up 2 control').length === 2)
+        await a!.waitUntil(() => a!.callbackEvents.includes('down 2 control'))
+        assert.match(a!.peerStatusOf(2)!.lastError, /^no data received for \d+ ms$/)
+        await a!.waitUntil(() => a!.callbackEvents.filter((e) => e === 'up 2 control').length === 2)
       },
       true,
     )
@@ -203,32 +210,51 @@ testEachAuthMethod('disconnects and redials a member that stops responding', asy
 
 testEachAuthMethod('frames carry the term, lease, commit index, disk health and echoed timestamp', () =>
   withMembers([{}, {}], async (a, b) => {
-    const echoes = new Echoes()
+    const echoes = new TimestampEchoes()
     echoes.setTerm(4)
-    b!.onFrame = (f) => {
-      echoes.recordFrame(f, false)
+    b!.frameObserver = (f) => {
+      echoes.recordFrameTimestamps(f, false)
       assert.deepEqual(
-        [f.term, f.isLeader, f.diskFailing, f.leaseAgeMs, f.commit, f.maxClusterVersion, f.echoMs],
+        [
+          f.term,
+          f.isLeader,
+          f.diskFailing,
+          f.leaseAgeMs,
+          f.leaderCommitIndex,
+          f.maxClusterVersion,
+          f.echoedLocalTimeMs,
+        ],
         [4, true, false, 1.5, 1234, 1, Number.NEGATIVE_INFINITY],
       )
     }
-    a!.stampOverrides = { term: 4, isLeader: true, diskFailing: false, leaseAgeMs: 1.5, commit: 1234 }
+    a!.raftHeaderOverrides = {
+      term: 4,
+      isLeader: true,
+      diskFailing: false,
+      leaseAgeMs: 1.5,
+      leaderCommitIndex: 1234,
+    }
     const before = performance.now()
     a!.transport.send(0, 2, raftMessageOf(MSG_HEARTBEAT, 1, 4))
     const after = performance.now()
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
-    b!.stampOverrides = { term: 4, isLeader: false, diskFailing: true, echoUs: echoes.echoFor(1) }
-    let echoMs = 0
-    a!.onFrame = (f) => {
-      assert.equal(f.diskFailing, true)
-      echoMs = f.echoMs
+    b!.raftHeaderOverrides = {
+      term: 4,
+      isLeader: false,
+      diskFailing: true,
+      echoedTimestampUs: echoes.timestampToEchoTo(1),
     }
-    b!.transport.keepalive(0, 1)
+    let echoMs = 0
+    a!.frameObserver = (f) => {
+      assert.equal(f.diskFailing, true)
+      echoMs = f.echoedLocalTimeMs
+    }
+    b!.transport.sendKeepalive(0, 1)
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
     assert.ok(echoMs > before - 0.001 && echoMs <= after, `${before} ${echoMs} ${after}`)
     // An echo of a timestamp that was never sent is invalid.
-    b!.stampOverrides = { echoUs: 5 }
-    b!.transport.keepalive(0, 1)
+    b!.raftHeaderOverrides = { echoedTimestampUs: 5 }
+    b!.transport.sendKeepalive(0, 1)
     await a!.waitUntil(() => a!.receivedFrames.length === 2)
     assert.equal(echoMs, Number.NEGATIVE_INFINITY)
   }),
@@ -244,7 +270,7 @@ testEachAuthMethod('delays an empty append and merges it into the next append', 
     a!.transport.send(0, 2, append)
     await b!.waitUntil(() => b!.receivedFrames.length === 2)
     assert.deepEqual(b!.receivedFrames, ['1: raft 0 4/9', '1: raft 0 3/3'])
-    // Without a following append, it is sent after the delay.
+    // Without a following append, the empty append is sent once its delay ends.
     b!.transport.send(0, 1, raftMessageOf(MSG_APP, 4))
     await a!.waitUntil(() => a!.receivedFrames.length === 1)
     assert.deepEqual(a!.receivedFrames, ['2: raft 0 3/4'])
@@ -253,7 +279,7 @@ testEachAuthMethod('delays an empty append and merges it into the next append', 
 
 testEachAuthMethod('dials a moved member at its new address and disconnects a removed member', () =>
   withMembers([{}, {}], async (a, b) => {
-    const moved = new TestMember(2, { self: { ...localIdentityOf(2), incarnation: 2 } })
+    const moved = new TestMember(2, { localIdentity: { ...localIdentityOf(2), incarnation: 2 } })
     await moved.open()
     try {
       await b!.transport.close()
@@ -265,8 +291,8 @@ testEachAuthMethod('dials a moved member at its new address and disconnects a re
       await moved.waitForConnection(1)
       a!.transport.setPeers([])
       assert.deepEqual(a!.transport.status(), [])
-      await moved.waitUntil(() => moved.events.some((e) => e.startsWith('down 1')))
-      // When it is added again with the same incarnation, its newer dials are accepted.
+      await moved.waitUntil(() => moved.callbackEvents.some((e) => e.startsWith('down 1')))
+      // When the removed member is added again without a restart, both sides reconnect.
       a!.transport.setPeers([moved.peer])
       await a!.waitForConnection(2)
       await moved.waitForConnection(1)
@@ -299,11 +325,11 @@ testEachAuthMethod('resolves host names on every dial', async () => {
       await b!.transport.close()
       const moved = new TestMember(2, {
         listen: { host: '127.0.0.2', port: b!.address.port },
-        self: { ...localIdentityOf(2), incarnation: 2 },
+        localIdentity: { ...localIdentityOf(2), incarnation: 2 },
       })
       await moved.open()
       try {
-        await a!.waitUntil(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
+        await a!.waitUntil(() => a!.callbackEvents.filter((e) => e.startsWith('down 2')).length === 3)
         await a!.waitForConnection(2)
         assert.ok(lookups.includes('r2.example 127.0.0.2'))
       } finally {
@@ -318,9 +344,9 @@ testEachAuthMethod('dials a member with a stale DNS record at the address that i
   withMembers(
     [{}, {}],
     async (a, b) => {
-      // Nothing listens there, as with a pod's previous address.
+      // Give `a` an address for `b` at which nothing listens, like a pod's previous address.
       a!.transport.setPeers([{ ...b!.peer, address: { host: '127.0.0.9', port: b!.address.port } }])
-      await a!.waitUntil(() => a!.stateOf(2)!.lastError.startsWith('connection refused by 127.0.0.9'))
+      await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError.startsWith('connection refused by 127.0.0.9'))
       b!.transport.setPeers([a!.peer])
       await a!.waitForConnection(2)
       a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
@@ -343,7 +369,7 @@ testEachAuthMethod('falls back to the host name if another replica listens at th
         other.transport.setPeers([a!.peer])
         await a!.waitForConnection(2)
         assert.deepEqual(
-          a!.events.filter((e) => e.startsWith('refused')),
+          a!.callbackEvents.filter((e) => e.startsWith('refused')),
           [],
         )
       } finally {
@@ -356,9 +382,9 @@ testEachAuthMethod('falls back to the host name if another replica listens at th
 
 testEachAuthMethod('measures the round-trip time with every keepalive', () =>
   withMembers([{ keepaliveMs: 5 }, {}], async (a) => {
-    await a!.waitUntil(() => a!.stateOf(2)!.rttMs !== null)
-    assert.ok(a!.stateOf(2)!.rttMs! >= 0)
-    assert.equal(a!.stateOf(2)!.maxClusterVersion, 1)
+    await a!.waitUntil(() => a!.peerStatusOf(2)!.rttMs !== null)
+    assert.ok(a!.peerStatusOf(2)!.rttMs! >= 0)
+    assert.equal(a!.peerStatusOf(2)!.maxClusterVersion, 1)
   }),
 )
 

@@ -3,22 +3,22 @@
 
 import type { AddressInfo, LookupFunction, Server } from 'node:net'
 import { Acceptor } from './accept.ts'
-import type { DialFailure, DialRoute, Security } from './auth/security.ts'
+import type { DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
 import { formatAddress } from './dial.ts'
 import { FrameWriter } from './frame-writer.ts'
 import { WireClock } from './frames/echo.ts'
-import { clusterDigest, type Frame } from './frames/frame.ts'
+import { clusterIdPrefixWords, type Frame } from './frames/frame.ts'
 import type { Rejection } from './frames/frame-body.ts'
 import type {
   Address,
   ClusterTransport,
-  Fault,
+  InjectedNetworkFault,
   LocalIdentity,
+  OutgoingStream,
   Peer,
   PeerStatus,
-  Receiver,
   RejectedConnectionRecord,
-  StreamOut,
+  TransportCallbacks,
 } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
 import { identityResponse, isIdentityQuery } from './identity.ts'
@@ -26,11 +26,11 @@ import { PeerConnections } from './peer.ts'
 import { RejectionLog } from './rejections.ts'
 
 export type TcpOptions = {
-  readonly self: LocalIdentity
+  readonly localIdentity: LocalIdentity
   /** Listen address. Port 0 picks a free port. */
   readonly listen: Address
-  readonly security: Security
-  readonly receiver: Receiver
+  readonly security: TransportSecurity
+  readonly callbacks: TransportCallbacks
   /** Monotonic clock in milliseconds. */
   readonly now: () => number
   /** Returns a random number in [0, 1). */
@@ -49,55 +49,56 @@ export const MAX_PEERS = 64
 
 export class TcpTransport implements ClusterTransport {
   private readonly options: TcpOptions
-  private readonly clock: WireClock
-  private readonly writer: FrameWriter
+  private readonly wireClock: WireClock
+  private readonly frameWriter: FrameWriter
   private readonly acceptor: Acceptor
-  private readonly connections = new Map<number, PeerConnections>()
-  private readonly rejections = new RejectionLog()
-  private clusterIdDigest: { high: number; low: number }
+  private readonly connectionsByMemberId = new Map<number, PeerConnections>()
+  private readonly rejectionLog = new RejectionLog()
+  private clusterIdPrefix: { high: number; low: number }
   private pingTimer: ReturnType<typeof setInterval> | undefined
-  private lastCheckMs: number
+  private lastLivenessCheckAtMs: number
   private closed = false
   /** Number of received frames with a wrong cluster ID. */
-  wrongClusterFrames = 0
+  wrongClusterFrameCount = 0
 
   constructor(options: TcpOptions) {
-    const { self, security, receiver, now, random } = options
+    const { localIdentity, security, callbacks, now, random } = options
     if (security !== 'plain' && security.keys().length === 0) throw new Error('no network key is configured')
     this.options = options
-    this.clock = new WireClock(now(), random())
-    this.writer = new FrameWriter(self, this.clock, now, receiver)
-    this.clusterIdDigest = clusterDigest(self.clusterId)
-    this.lastCheckMs = now()
+    this.wireClock = new WireClock(now(), random())
+    this.frameWriter = new FrameWriter(localIdentity, this.wireClock, now, callbacks)
+    this.clusterIdPrefix = clusterIdPrefixWords(localIdentity.clusterId)
+    this.lastLivenessCheckAtMs = now()
     this.acceptor = new Acceptor({
       security,
-      rejections: this.rejections,
-      writer: this.writer,
+      rejectionLog: this.rejectionLog,
+      frameWriter: this.frameWriter,
       now,
-      countersOf: (member) => this.connections.get(member)?.counters ?? null,
+      countersOf: (member) => this.connectionsByMemberId.get(member)?.counters ?? null,
       memberNameOf: (member) => {
-        const { name = '', address } = this.connections.get(member)?.peer ?? {}
+        const { name = '', address } = this.connectionsByMemberId.get(member)?.peer ?? {}
         return name === '' ? null : { name, host: address!.host }
       },
-      deadAfterMs: options.keepaliveMs * (options.maxMissedKeepalives + 1),
-      admit: (hello, rival) => {
-        const cut = this.connections.get(hello.from)?.fault?.cut
+      deadAfterSilenceMs: options.keepaliveMs * (options.maxMissedKeepalives + 1),
+      rejectionForHello: (hello, rival) => {
+        const cut = this.connectionsByMemberId.get(hello.from)?.injectedFault?.cut
         if (cut === 'in' || cut === 'both')
           return { code: 'cut by a fault on request', message: 'blocked by an injected fault' }
-        const rejection = receiver.admit(hello, rival)
-        if (rejection === null) this.connections.get(hello.from)?.setTlsPort(hello.tlsPort ?? 0)
+        const rejection = callbacks.rejectionForHello(hello, rival)
+        if (rejection === null)
+          this.connectionsByMemberId.get(hello.from)?.setPeerCertificatePort(hello.tlsPort ?? 0)
         return rejection
       },
-      started: (member, incarnation, from) => {
-        receiver.started(member, incarnation)
-        if (from !== '') this.connections.get(member)?.redialHost(from)
+      onMemberStarted: (member, incarnation, from) => {
+        callbacks.onMemberStarted(member, incarnation)
+        if (from !== '') this.connectionsByMemberId.get(member)?.redialHost(from)
       },
-      frame: (frame) => this.frame(frame),
-      received: () => receiver.received(),
-      onIncomingRejected: (from, message) => receiver.onIncomingRejected(from, message),
-      stream: (begin) => receiver.stream(begin),
+      onFrame: (frame) => this.handleFrame(frame),
+      onReadFinished: () => callbacks.onReadFinished(),
+      onIncomingRejected: (from, message) => callbacks.onIncomingRejected(from, message),
+      onStreamBegin: (begin) => callbacks.onStreamBegin(begin),
       onQuery: async (query) =>
-        isIdentityQuery(query) ? identityResponse(this.writer.self) : receiver.onQuery(query),
+        isIdentityQuery(query) ? identityResponse(this.frameWriter.localIdentity) : callbacks.onQuery(query),
     })
   }
 
@@ -106,9 +107,9 @@ export class TcpTransport implements ClusterTransport {
     const { listen, security } = this.options
     const [first, second] = this.acceptor.servers
     const port = await listenOn(first!, listen)
-    const tlsPort = security === 'plain' ? undefined : security.certificates?.port
+    const tlsPort = security === 'plain' ? undefined : security.certificates?.certificatePort
     if (second !== undefined && tlsPort !== undefined)
-      this.writer.tlsPort = await listenOn(second, { host: listen.host, port: tlsPort })
+      this.frameWriter.certificatePort = await listenOn(second, { host: listen.host, port: tlsPort })
     this.pingTimer = setInterval(() => this.checkLiveness(), this.options.keepaliveMs)
     return { host: listen.host, port }
   }
@@ -117,15 +118,16 @@ export class TcpTransport implements ClusterTransport {
     if (this.closed) return
     this.closed = true
     clearInterval(this.pingTimer)
-    for (const connection of this.connections.values()) connection.stop('this replica is shutting down')
-    this.connections.clear()
+    for (const connection of this.connectionsByMemberId.values())
+      connection.stop('this replica is shutting down')
+    this.connectionsByMemberId.clear()
     await this.acceptor.close()
   }
 
   /** Sets this replica's identity after bootstrap or joining. Call it before `setPeers`. */
-  identify(self: LocalIdentity): void {
-    this.clusterIdDigest = clusterDigest(self.clusterId)
-    this.writer.identify(self)
+  setLocalIdentity(self: LocalIdentity): void {
+    this.clusterIdPrefix = clusterIdPrefixWords(self.clusterId)
+    this.frameWriter.setLocalIdentity(self)
   }
 
   setPeers(peers: readonly Peer[]): void {
@@ -133,74 +135,76 @@ export class TcpTransport implements ClusterTransport {
     if (peers.length > MAX_PEERS)
       throw new RangeError(`${peers.length} peers exceed the maximum of ${MAX_PEERS}`)
     this.acceptor.setMemberHosts(peers.map((p) => p.address.host))
-    const wanted = new Map(peers.filter((p) => p.id !== this.writer.self.id).map((p) => [p.id, p]))
-    for (const [id, connection] of [...this.connections]) {
+    const wanted = new Map(
+      peers.filter((p) => p.id !== this.frameWriter.localIdentity.id).map((p) => [p.id, p]),
+    )
+    for (const [id, connection] of [...this.connectionsByMemberId]) {
       const peer = wanted.get(id)
       if (peer === undefined) {
         connection.stop('the peer is no longer a member')
-        this.connections.delete(id)
-        this.acceptor.drop(id, 'the peer is no longer a member')
+        this.connectionsByMemberId.delete(id)
+        this.acceptor.closeConnectionsFrom(id, 'the peer is no longer a member')
       } else if (isSamePeer(peer, connection.peer)) {
         connection.setAlternativeAddress(peer.alternativeAddress ?? null)
         wanted.delete(id)
       } else {
         connection.stop('the address of the peer has changed')
-        this.connections.delete(id)
+        this.connectionsByMemberId.delete(id)
       }
     }
     for (const peer of wanted.values()) {
       const connection = this.createConnections(peer)
-      this.connections.set(peer.id, connection)
+      this.connectionsByMemberId.set(peer.id, connection)
       connection.start()
     }
   }
 
   send(group: number, to: number, message: Uint8Array): void {
-    this.connections.get(to)?.sendRaftMessage(group, message)
+    this.connectionsByMemberId.get(to)?.sendRaftMessage(group, message)
   }
 
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    return this.connections.get(to)?.sendBatch(group, incarnation, number, section) ?? false
+    return this.connectionsByMemberId.get(to)?.sendBatch(group, incarnation, number, section) ?? false
   }
 
-  sendNotice(group: number, to: number, incarnation: number, number: number, verdict: number): void {
-    this.connections.get(to)?.sendBatchNotice(group, incarnation, number, verdict)
+  sendBatchVerdict(group: number, to: number, incarnation: number, number: number, verdict: number): void {
+    this.connectionsByMemberId.get(to)?.sendBatchVerdict(group, incarnation, number, verdict)
   }
 
-  keepalive(group: number, to: number, body?: Uint8Array): void {
-    this.connections.get(to)?.sendKeepalive(group, body)
+  sendKeepalive(group: number, to: number, body?: Uint8Array): void {
+    this.connectionsByMemberId.get(to)?.sendKeepalive(group, body)
   }
 
   /** Sends a message to another member's front end. Returns false if it was dropped. */
-  relay(to: number, body: Uint8Array): boolean {
-    return this.connections.get(to)?.sendRelay(body) ?? false
+  sendWebSocketRelay(to: number, body: Uint8Array): boolean {
+    return this.connectionsByMemberId.get(to)?.sendRelay(body) ?? false
   }
 
   /** Returns the members that relay frames can currently reach. */
-  relayTargets(): readonly number[] {
-    return [...this.connections].filter(([, connection]) => connection.canRelay).map(([id]) => id)
+  relayReachableMemberIds(): readonly number[] {
+    return [...this.connectionsByMemberId].filter(([, connection]) => connection.canRelay).map(([id]) => id)
   }
 
   flush(): void {
-    this.writer.flush()
+    this.frameWriter.flush()
   }
 
-  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
-    const connection = this.connections.get(to)
+  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): OutgoingStream {
+    const connection = this.connectionsByMemberId.get(to)
     if (connection === undefined) throw new StreamFailed(`cannot open a stream to the unknown member ${to}`)
-    return connection.streams.open(group, head, totalBytes)
+    return connection.outgoingStreams.open(group, head, totalBytes)
   }
 
   /**
    * Injects a fault between this replica and `member`, or clears it if `fault` is null. Returns false if the
    * member is unknown.
    */
-  setFault(member: number, fault: Fault | null): boolean {
-    const connection = this.connections.get(member)
+  setFault(member: number, fault: InjectedNetworkFault | null): boolean {
+    const connection = this.connectionsByMemberId.get(member)
     if (connection === undefined) return false
     connection.setFault(fault)
     if (fault?.cut === 'in' || fault?.cut === 'both')
-      this.acceptor.drop(member, 'blocked by an injected fault')
+      this.acceptor.closeConnectionsFrom(member, 'blocked by an injected fault')
     return true
   }
 
@@ -209,84 +213,95 @@ export class TcpTransport implements ClusterTransport {
    * member ID. The old process is checked again if it redials.
    */
   disconnectIncoming(member: number): void {
-    this.acceptor.drop(member, 'superseded by another incarnation of this member')
+    this.acceptor.closeConnectionsFrom(member, 'superseded by another incarnation of this member')
   }
 
   /** Returns true if the member's process with this nonce is connected. */
-  isConnected(member: number, incarnationNonce: string): boolean {
-    return this.acceptor.isConnected(member, incarnationNonce)
+  isProcessConnected(member: number, incarnationNonce: string): boolean {
+    return this.acceptor.isProcessConnected(member, incarnationNonce)
   }
 
   status(): readonly PeerStatus[] {
-    return [...this.connections.values()].map((connection) => connection.status())
+    return [...this.connectionsByMemberId.values()].map((connection) => connection.status())
   }
 
   /** Recently rejected connections, incoming and outgoing. */
   get rejectedConnections(): readonly RejectedConnectionRecord[] {
-    return this.rejections.list
+    return this.rejectionLog.recentRejections
   }
 
   /**
    * Records an outgoing connection that failed because of a different network key or a rejected certificate.
    */
-  onUntrusted({ message, wrongKey, certificate = false }: DialFailure, route: DialRoute, name: string): void {
+  recordAuthenticationFailure(
+    { message, wrongKey, certificate = false }: DialFailure,
+    route: DialRoute,
+    name: string,
+  ): void {
     const identity = typeof route.auth === 'string' ? '' : route.auth.identity
     const dial = { from: formatAddress(route.address), name, identity, message }
-    this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.options.now())
+    this.rejectionLog.add({ ...dial, outgoing: true, wrongKey, certificate }, this.options.now())
   }
 
-  private frame(frame: Frame): void {
-    const { now, receiver } = this.options
-    if (frame.clusterHigh !== this.clusterIdDigest.high || frame.clusterLow !== this.clusterIdDigest.low) {
-      this.wrongClusterFrames++
+  private handleFrame(frame: Frame): void {
+    const { now, callbacks } = this.options
+    if (
+      frame.clusterIdHighWord !== this.clusterIdPrefix.high ||
+      frame.clusterIdLowWord !== this.clusterIdPrefix.low
+    ) {
+      this.wrongClusterFrameCount++
       return
     }
-    const connection = this.connections.get(frame.from)
+    const connection = this.connectionsByMemberId.get(frame.from)
     const nowMs = now()
     if (connection !== undefined) {
-      connection.lastContactMs = nowMs
+      connection.lastContactAtMs = nowMs
       connection.maxClusterVersion = frame.maxClusterVersion
     }
-    frame.echoMs = frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : this.clock.fromWire(frame.echoUs, nowMs)
-    receiver.frame(frame)
+    frame.echoedLocalTimeMs =
+      frame.echoedTimestampUs < 0
+        ? Number.NEGATIVE_INFINITY
+        : this.wireClock.toLocalTimeMs(frame.echoedTimestampUs, nowMs)
+    callbacks.onFrame(frame)
   }
 
   private checkLiveness(): void {
     const nowMs = this.options.now()
-    const wasPaused = nowMs - this.lastCheckMs > 2 * this.options.keepaliveMs
-    this.lastCheckMs = nowMs
+    const wasPaused = nowMs - this.lastLivenessCheckAtMs > 2 * this.options.keepaliveMs
+    this.lastLivenessCheckAtMs = nowMs
     // After a pause, this process has not yet read the frames that would keep its connections alive, so skip
     // one check.
     if (wasPaused) return
-    for (const connection of this.connections.values()) connection.checkLiveness(nowMs)
-    this.acceptor.sweep(nowMs)
-    this.writer.flush()
+    for (const connection of this.connectionsByMemberId.values()) connection.checkLiveness(nowMs)
+    this.acceptor.closeIdleAndUntrusted(nowMs)
+    this.frameWriter.flush()
   }
 
   private createConnections(peer: Peer): PeerConnections {
-    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, receiver } =
+    const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, callbacks } =
       this.options
     const connection: PeerConnections = new PeerConnections(peer, {
-      writer: this.writer,
-      clock: this.clock,
+      frameWriter: this.frameWriter,
+      wireClock: this.wireClock,
       security,
       lookup,
       now,
       random,
-      // One extra interval, because the first ping can be up to one interval after the last frame.
-      deadAfterMs: keepaliveMs * (maxMissedKeepalives + 1),
+      // Allow one extra keepalive interval, because the first ping can be sent up to one interval after the
+      // last frame.
+      deadAfterSilenceMs: keepaliveMs * (maxMissedKeepalives + 1),
       emptyAppendDelayMs: emptyAppendDelayMs ?? 0,
-      up: (channel) => {
+      onChannelUp: (channel) => {
         this.acceptor.recordAuthenticated(connection.remoteAddressOf(channel))
         const { address, auth } = connection.routeOf(channel) ?? { address: peer.address, auth: 'plain' }
         const what = auth === 'certificate' ? auth : 'key'
-        this.rejections.clearFor(formatAddress(address), peer.name, what, true)
-        receiver.up(peer.id, channel)
+        this.rejectionLog.clearAuthFailuresOf(formatAddress(address), peer.name, what, true)
+        callbacks.onChannelUp(peer.id, channel)
       },
-      down: (channel, reason) => receiver.down(peer.id, channel, reason),
-      rejected: (rejection: Rejection) => receiver.rejected(peer.id, rejection),
-      onUntrusted: (failure, by) => this.onUntrusted(failure, by, peer.name),
-      changed: () => receiver.changed(peer.id),
+      onChannelDown: (channel, reason) => callbacks.onChannelDown(peer.id, channel, reason),
+      onRejectedByPeer: (rejection: Rejection) => callbacks.rejected(peer.id, rejection),
+      onAuthenticationFailure: (failure, by) => this.recordAuthenticationFailure(failure, by, peer.name),
+      onStateChanged: () => callbacks.onConnectionStateChanged(peer.id),
     })
     return connection
   }

@@ -5,9 +5,14 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, 
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { backupFileName, expiredBackups, type PeriodicBackups, startPeriodicBackups } from './periodic.ts'
+import {
+  backupFileName,
+  backupFilesToDelete,
+  type PeriodicBackups,
+  startPeriodicBackups,
+} from './periodic.ts'
 
-const log = { info: () => {}, warn: () => {} }
+const silentLog = { info: () => {}, warn: () => {} }
 
 function createTempFolder(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'skep-saves-'))
@@ -18,7 +23,7 @@ function createTempFolder(t: TestContext): string {
 /**
  * Starts backups of a fake replica. `saved(n)` resolves when backup n starts, so backup n - 1 has finished.
  */
-function setUp(t: TestContext, backupDir: string, backupKeep = 2) {
+function startFakeBackups(t: TestContext, backupDir: string, maxBackupFiles = 2) {
   let count = 0
   const waiting = new Map<number, () => void>()
   const replica = {
@@ -35,10 +40,10 @@ function setUp(t: TestContext, backupDir: string, backupKeep = 2) {
     },
   }
   const backups: PeriodicBackups = startPeriodicBackups(
-    { name: 'r0', backupDir, backupIntervalMs: 1, backupKeep, backupMaxAgeMs: Number.POSITIVE_INFINITY },
+    { name: 'r0', backupDir, backupIntervalMs: 1, maxBackupFiles, backupMaxAgeMs: Number.POSITIVE_INFINITY },
     replica,
     () => true,
-    log,
+    silentLog,
   )
   t.after(backups.stop)
   return { backups, saved: (n: number) => new Promise<void>((resolve) => waiting.set(n, resolve)) }
@@ -57,37 +62,37 @@ test("file names sort by time; retention keeps this replica's newest backups and
     `${at(0, 'r1')}.part`,
     at(0, 'x-r0'),
   ]
-  assert.deepEqual(expiredBackups(files, 'r0', at(3), 2), [at(1), `${at(0)}.part`])
-  assert.deepEqual(expiredBackups(files, 'r0', at(1), 2), [at(2), `${at(0)}.part`])
-  assert.deepEqual(expiredBackups(files, 'r0', at(1), 1), [at(2), at(3), `${at(0)}.part`])
-  assert.deepEqual(expiredBackups(files, 'r0', at(3), 9), [`${at(0)}.part`])
+  assert.deepEqual(backupFilesToDelete(files, 'r0', at(3), 2), [at(1), `${at(0)}.part`])
+  assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 2), [at(2), `${at(0)}.part`])
+  assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 1), [at(2), at(3), `${at(0)}.part`])
+  assert.deepEqual(backupFilesToDelete(files, 'r0', at(3), 9), [`${at(0)}.part`])
   assert.deepEqual(
-    expiredBackups(files, 'r0', at(3), 9, at(2)),
+    backupFilesToDelete(files, 'r0', at(3), 9, at(2)),
     [at(1), `${at(0)}.part`],
     'the age limit applies below the count limit',
   )
-  assert.deepEqual(expiredBackups(files, 'r0', at(1), 9, at(9)), [at(2), at(3), `${at(0)}.part`])
+  assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 9, at(9)), [at(2), at(3), `${at(0)}.part`])
 })
 
-test('reports and retries a missing directory, writes complete files and ignores other files', async (t) => {
+test('backups to a missing directory are reported and retried, leave no partial files and keep unrelated files', async (t) => {
   const parent = createTempFolder(t)
   const path = join(parent, 'saves')
-  const { backups, saved } = setUp(t, path)
+  const { backups, saved } = startFakeBackups(t, path)
   await saved(2)
-  assert.match(backups.error(), /^backup to .*saves failed: the directory does not exist$/)
-  assert.deepEqual([backups.stats()?.ageSeconds, backups.stats()!.failures > 0], [null, true])
+  assert.match(backups.lastFailureMessage(), /^backup to .*saves failed: the directory does not exist$/)
+  assert.deepEqual([backups.stats()?.ageSeconds, backups.stats()!.failureCount > 0], [null, true])
   mkdirSync(path)
   writeFileSync(join(path, 'other'), '')
   const old = join(path, backupFileName('r0', 0))
   writeFileSync(old, 'old')
   utimesSync(old, 0, 0)
-  while (backups.error() !== '') await new Promise(setImmediate)
+  while (backups.lastFailureMessage() !== '') await new Promise(setImmediate)
   await backups.stop()
   const files = readdirSync(path).sort()
   assert.ok(files.includes('other') && files.length >= 2 && files.length <= 3, files.join())
   assert.ok(!files.some((file) => file.endsWith('.part')))
   assert.match(readFileSync(join(path, files.at(-2)!), 'utf8'), /^save \d+$/)
-  assert.deepEqual([backups.stats()!.bytes! >= 6, backups.stats()!.ageSeconds! < 60], [true, true])
+  assert.deepEqual([backups.stats()!.sizeBytes! >= 6, backups.stats()!.ageSeconds! < 60], [true, true])
 })
 
 test('takes no backups if no directory is configured', () => {
@@ -95,14 +100,14 @@ test('takes no backups if no directory is configured', () => {
     name: 'r0',
     backupDir: null,
     backupIntervalMs: 1,
-    backupKeep: 1,
+    maxBackupFiles: 1,
     backupMaxAgeMs: Number.POSITIVE_INFINITY,
   }
   const backups = startPeriodicBackups(
     options,
-    { backup: () => Promise.reject(new Error('no')) },
+    { startBackup: () => Promise.reject(new Error('no')) },
     () => true,
-    log,
+    silentLog,
   )
-  assert.deepEqual([backups.stats(), backups.error()], [null, ''])
+  assert.deepEqual([backups.stats(), backups.lastFailureMessage()], [null, ''])
 })

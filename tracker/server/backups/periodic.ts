@@ -16,43 +16,43 @@ import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 /** Maximum delay before retrying a failed backup. */
 const RETRY_AFTER_FAILURE_MS = 60_000
 /** Delay before retrying a backup that was skipped because the replica is not serving. */
-const RETRY_NOT_SERVING_MS = 5000
+const RETRY_WHILE_NOT_SERVING_MS = 5000
 
 export type BackupStats = {
-  /** Age of this replica's latest backup. It is null if there is no backup, and so is `bytes`. */
+  /** Age of this replica's latest backup, or null if there is no backup. */
   readonly ageSeconds: number | null
-  readonly bytes: number | null
-  readonly failures: number
+  readonly sizeBytes: number | null
+  readonly failureCount: number
 }
 
 export type PeriodicBackups = {
   /** Returns backup statistics, or null if backups are disabled. */
   stats(): BackupStats | null
   /** Returns a description of the last failure, or '' if the last backup succeeded. */
-  error(): string
+  lastFailureMessage(): string
   stop(): Promise<void>
 }
 
-type BackupInfo = { readonly atMs: number; readonly bytes: number }
+type BackupTimeAndSize = { readonly writtenAtMs: number; readonly sizeBytes: number }
 
 export type PeriodicBackupOptions = Pick<
   TrackerConfig,
-  'name' | 'backupDir' | 'backupIntervalMs' | 'backupKeep' | 'backupMaxAgeMs'
+  'name' | 'backupDir' | 'backupIntervalMs' | 'maxBackupFiles' | 'backupMaxAgeMs'
 >
 
 /** Starts periodic backups. `isServing` returns true while the replica is serving and its data is current. */
 export function startPeriodicBackups(
-  { name, backupDir, backupIntervalMs, backupKeep, backupMaxAgeMs }: PeriodicBackupOptions,
-  replica: Pick<ReplicaHandle, 'backup'>,
+  { name, backupDir, backupIntervalMs, maxBackupFiles, backupMaxAgeMs }: PeriodicBackupOptions,
+  replica: Pick<ReplicaHandle, 'startBackup'>,
   isServing: () => boolean,
   log: Pick<Logger, 'info' | 'warn'>,
 ): PeriodicBackups {
-  if (backupDir === null) return { stats: () => null, error: () => '', stop: async () => {} }
+  if (backupDir === null) return { stats: () => null, lastFailureMessage: () => '', stop: async () => {} }
   const stopped = Promise.withResolvers<void>()
   let running = true
-  let last: BackupInfo | null = null
+  let last: BackupTimeAndSize | null = null
   let lastError = ''
-  let failures = 0
+  let failureCount = 0
 
   /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
   async function* whileRunning(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
@@ -62,13 +62,15 @@ export function startPeriodicBackups(
     }
   }
   const backUp = async (): Promise<number> => {
-    if (!isServing()) return RETRY_NOT_SERVING_MS
-    const { chunks } = await replica.backup()
+    if (!isServing()) return RETRY_WHILE_NOT_SERVING_MS
+    const { chunks } = await replica.startBackup()
     const file = backupFileName(name, Date.now())
-    const bytes = await writeBackup(join(backupDir, file), whileRunning(chunks))
-    last = { atMs: Date.now(), bytes }
-    const oldest = Number.isFinite(backupMaxAgeMs) ? backupFileName(name, last.atMs - backupMaxAgeMs) : ''
-    for (const old of expiredBackups(await readdir(backupDir), name, file, backupKeep, oldest))
+    const sizeBytes = await writeBackup(join(backupDir, file), whileRunning(chunks))
+    last = { writtenAtMs: Date.now(), sizeBytes }
+    const oldest = Number.isFinite(backupMaxAgeMs)
+      ? backupFileName(name, last.writtenAtMs - backupMaxAgeMs)
+      : ''
+    for (const old of backupFilesToDelete(await readdir(backupDir), name, file, maxBackupFiles, oldest))
       await rm(join(backupDir, old), { force: true })
     if (lastError !== '') log.info(`backups to ${backupDir} are succeeding again`)
     lastError = ''
@@ -76,15 +78,16 @@ export function startPeriodicBackups(
   }
   const run = async (): Promise<void> => {
     last = await findNewestBackup(backupDir, name)
-    let waitMs = last === null ? 0 : Math.min(backupIntervalMs, last.atMs + backupIntervalMs - Date.now())
+    let waitMs =
+      last === null ? 0 : Math.min(backupIntervalMs, last.writtenAtMs + backupIntervalMs - Date.now())
     while (running) {
-      await Promise.race([pause(waitMs), stopped.promise])
+      await Promise.race([sleepUnreferenced(waitMs), stopped.promise])
       if (!running) return
       waitMs = await backUp().catch((error: unknown) => {
         const message = `backup to ${backupDir} failed: ${describeDirError(error)}`
         if (message !== lastError) log.warn(message)
         lastError = message
-        failures++
+        failureCount++
         return Math.min(backupIntervalMs, RETRY_AFTER_FAILURE_MS)
       })
     }
@@ -92,14 +95,14 @@ export function startPeriodicBackups(
   const ended = run()
   return {
     stats: () => ({
-      ageSeconds: last === null ? null : Math.max(0, (Date.now() - last.atMs) / 1000),
-      bytes: last?.bytes ?? null,
-      failures,
+      ageSeconds: last === null ? null : Math.max(0, (Date.now() - last.writtenAtMs) / 1000),
+      sizeBytes: last?.sizeBytes ?? null,
+      failureCount,
     }),
-    error: () =>
+    lastFailureMessage: () =>
       lastError === '' || last === null
         ? lastError
-        : `${lastError}; the latest backup is ${formatMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
+        : `${lastError}; the latest backup is ${formatMilliseconds(roundMsToWholeMinutes(Date.now() - last.writtenAtMs))} old`,
     stop: () => {
       running = false
       stopped.resolve()
@@ -108,15 +111,15 @@ export function startPeriodicBackups(
   }
 }
 
-const pause = (ms: number): Promise<void> =>
+const sleepUnreferenced = (ms: number): Promise<void> =>
   new Promise((resolve) => {
     setTimeout(resolve, ms).unref()
   })
 
-const roundMinutes = (ms: number): number => Math.max(1, Math.round(ms / 60_000)) * 60_000
+const roundMsToWholeMinutes = (ms: number): number => Math.max(1, Math.round(ms / 60_000)) * 60_000
 
 const BACKUP_FILE_EXTENSION = '.skep'
-const PARTIAL_SUFFIX = '.part'
+const PARTIAL_FILE_SUFFIX = '.part'
 
 /** Returns a backup file name such as `20260131T120000Z-r0.skep`. Names sort by time across replicas. */
 export const backupFileName = (name: string, atMs: number): string =>
@@ -126,10 +129,10 @@ const isBackupOf = (file: string, name: string): boolean =>
   /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${BACKUP_FILE_EXTENSION}`
 
 /**
- * Returns this replica's files to delete once `written` is complete, including partial files left by a crash.
- * Names that sort before `oldest` are deleted regardless of `keep`.
+ * Returns this replica's backup files to delete once the new backup `written` is complete, including partial
+ * files left by a crash. Names that sort before `oldest` are deleted regardless of `keep`.
  */
-export const expiredBackups = (
+export const backupFilesToDelete = (
   files: readonly string[],
   name: string,
   written: string,
@@ -139,12 +142,13 @@ export const expiredBackups = (
   // Always keep the backup that was just written, even if the clock went backwards.
   const own = files.filter((file) => isBackupOf(file, name) && file !== written).sort()
   const parts = files.filter(
-    (file) => file.endsWith(PARTIAL_SUFFIX) && isBackupOf(file.slice(0, -PARTIAL_SUFFIX.length), name),
+    (file) =>
+      file.endsWith(PARTIAL_FILE_SUFFIX) && isBackupOf(file.slice(0, -PARTIAL_FILE_SUFFIX.length), name),
   )
   return [...own.filter((file, i) => i <= own.length - keep || file < oldest), ...parts]
 }
 
-async function findNewestBackup(folder: string, name: string): Promise<BackupInfo | null> {
+async function findNewestBackup(folder: string, name: string): Promise<BackupTimeAndSize | null> {
   const files = await readdir(folder).catch(() => [])
   const newest = files
     .filter((file) => isBackupOf(file, name))
@@ -152,7 +156,7 @@ async function findNewestBackup(folder: string, name: string): Promise<BackupInf
     .at(-1)
   if (newest === undefined) return null
   const found = await stat(join(folder, newest)).catch(() => null)
-  return found === null ? null : { atMs: found.mtimeMs, bytes: found.size }
+  return found === null ? null : { writtenAtMs: found.mtimeMs, sizeBytes: found.size }
 }
 
 function describeDirError(error: unknown): string {

@@ -18,14 +18,14 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import {
-  announceUrl,
+  announcePath,
+  createTempDir,
   ctl,
-  get,
-  HASH,
-  LOCAL_JSON_FLAGS,
+  httpGet,
+  INFO_HASH_HEX,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
-  startServing,
-  tempDir,
+  startServingTracker,
 } from './process.case.ts'
 
 const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
@@ -35,13 +35,13 @@ const NEEDS_FUSE =
     : { skip: 'fuse: needs root and /dev/fuse' }
 
 test('a deny list applies from the very first response', async (t) => {
-  const path = join(tempDir(t), 'deny.txt')
-  writeFileSync(path, `${HASH}\n`)
+  const path = join(createTempDir(t), 'deny.txt')
+  writeFileSync(path, `${INFO_HASH_HEX}\n`)
   const [port] = (await freePorts(1)) as [number]
   const args = [
     'tracker',
-    ...LOCAL_JSON_FLAGS,
-    `--data-dir=${tempDir(t)}`,
+    ...LOCAL_FLAGS_WITH_JSON_LOGS,
+    `--data-dir=${createTempDir(t)}`,
     `--http-port=${port}`,
     `--deny-list=${path}`,
   ]
@@ -49,7 +49,7 @@ test('a deny list applies from the very first response', async (t) => {
   const serving = waitForLog(/^serving$/).then(() => true)
   for (let done = false; !done; ) {
     done = await Promise.race([serving, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
-    const { text: body } = await get(port, announceUrl(7001)).catch(() => ({ text: '' }))
+    const { text: body } = await httpGet(port, announcePath(7001)).catch(() => ({ text: '' }))
     assert.doesNotMatch(body, /8:complete/, text())
     if (done) assert.match(body, /failure reason/)
   }
@@ -60,12 +60,12 @@ test(
   'an unreadable or invalid list prevents startup, and the error names the file and line',
   POSIX_ONLY,
   async (t) => {
-    const dir = tempDir(t)
+    const dir = createTempDir(t)
     const [missing, bad, pipe] = [join(dir, 'none'), join(dir, 'bad'), join(dir, 'pipe')]
-    writeFileSync(bad, `# mine\n${HASH}\n${HASH.slice(1)}\n`)
+    writeFileSync(bad, `# mine\n${INFO_HASH_HEX}\n${INFO_HASH_HEX.slice(1)}\n`)
     execFileSync('mkfifo', [pipe])
     const start = (...more: string[]) =>
-      spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dir}/data`, ...more])
+      spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dir}/data`, ...more])
     for (const [tracker, expected] of [
       [start(`--deny-list=${missing}`), /--deny-list .*none: no such file/],
       [start(`--allow-list=${bad}`), /--allow-list .*bad, line 3: .*1234.* is not an info_hash/],
@@ -82,14 +82,14 @@ test(
   'an access list stays active when its file becomes unusable, the error is reported, and shutdown does not block',
   POSIX_ONLY,
   async (t) => {
-    const dataDir = tempDir(t)
+    const dataDir = createTempDir(t)
     const path = join(dataDir, 'deny.txt')
-    writeFileSync(path, `${HASH}\n`)
-    const tracker = await startServing(t, dataDir, `--deny-list=${path}`)
+    writeFileSync(path, `${INFO_HASH_HEX}\n`)
+    const tracker = await startServingTracker(t, dataDir, `--deny-list=${path}`)
     rmSync(path)
     execFileSync('mkfifo', [path])
     await tracker.waitForLog(/deny.txt: it is a named pipe.*keeping the current list/)
-    assert.match((await tracker.get(announceUrl(7001))).text, /failure reason/)
+    assert.match((await tracker.get(announcePath(7001))).text, /failure reason/)
     const ready = await tracker.get('/readyz')
     assert.deepEqual([ready.status, /deny.txt: it is a named pipe/.test(ready.text)], [200, true], ready.text)
     assert.match((await tracker.get('/metrics')).text, /^skep_access_list_error\{list="deny"\} 1$/m)
@@ -104,16 +104,16 @@ test(
   'the tracker keeps serving and stops cleanly when the file system of a list hangs',
   NEEDS_FUSE,
   async (t) => {
-    const dataDir = tempDir(t)
+    const dataDir = createTempDir(t)
     const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
-    writeFileSync(good, `${HASH}\n`)
+    writeFileSync(good, `${INFO_HASH_HEX}\n`)
     symlinkSync(good, link)
-    const tracker = await startServing(t, dataDir, `--deny-list=${link}`)
+    const tracker = await startServingTracker(t, dataDir, `--deny-list=${link}`)
     const mount = mountHangingFileSystem(t)
     rmSync(link)
     symlinkSync(join(mount, 'list'), link)
     await tracker.waitForLog(/link: the file system did not respond within 10 s; keeping the current list/)
-    assert.match((await tracker.get(announceUrl(7001))).text, /failure reason/)
+    assert.match((await tracker.get(announcePath(7001))).text, /failure reason/)
     tracker.child.kill('SIGTERM')
     assert.equal((await tracker.ended).code, 0)
     assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
@@ -124,12 +124,12 @@ test(
   'the network key stays valid and shutdown does not block when its file becomes a pipe or hangs',
   NEEDS_FUSE,
   async (t) => {
-    const dir = tempDir(t)
+    const dir = createTempDir(t)
     const [link, pipe] = [join(dir, 'link'), join(dir, 'pipe')]
     writeFileSync(join(dir, 'good'), `${'0123456789abcdef'.repeat(4)}\n`)
     execFileSync('mkfifo', [pipe])
     symlinkSync(join(dir, 'good'), link)
-    const tracker = await startServing(t, join(dir, 'data'), `--network-key-file=${link}`)
+    const tracker = await startServingTracker(t, join(dir, 'data'), `--network-key-file=${link}`)
     const status = async (): Promise<string> => {
       const where = [`--control-port=${tracker.control}`, `--network-key-file=${join(dir, 'good')}`]
       return (await ctl('status', ...where)).text
@@ -152,12 +152,12 @@ test(
 )
 
 test(
-  'a key file that hangs at startup causes a temporary failure instead of a hang',
+  'if reading the network key file hangs at startup, the tracker exits with the code for a temporary failure',
   NEEDS_FUSE,
   async (t) => {
-    const [dir, mount] = [tempDir(t), mountHangingFileSystem(t)]
+    const [dir, mount] = [createTempDir(t), mountHangingFileSystem(t)]
     const key = `--network-key-file=${mount}/key`
-    const tracker = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dir}/data`, key])
+    const tracker = spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dir}/data`, key])
     const ctl = spawnSkep(t, ['ctl', 'status', key])
     assert.equal((await tracker.ended).code, 75, tracker.text())
     assert.match(tracker.text(), /network key .*key: the file system did not respond within 10 s/)

@@ -5,21 +5,27 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { startFixture } from '../../admin/control/fixture.case.ts'
-import { controlToken, openNetworkKey } from '../../admin/keys/network-key.ts'
-import { agentKeyFile } from './agent-key.ts'
+import { startControlApiFixture } from '../../admin/control/fixture.case.ts'
+import { controlToken, readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
+import { ensureAgentKeyFile } from './agent-key.ts'
 
 test('the agents of two replicas get distinct keys and reuse them', async (t) => {
-  const { root, port, tokens } = await startFixture(t)
+  const { root, port, tokens } = await startControlApiFixture(t)
   const folder = mkdtempSync(join(tmpdir(), 'skep-agent-key-'))
   t.after(() => rmSync(folder, { recursive: true }))
-  const { keys, path } = await openNetworkKey(folder, null)
-  tokens.setRoot(['made-from-the-network-key', controlToken(keys[0]!)])
+  const { keys, path } = await readOrGenerateNetworkKey(folder, null)
+  tokens.setRootTokens(['made-from-the-network-key', controlToken(keys[0]!)])
   const keyOf = async (name: string): Promise<string> => {
     const dataDir = mkdtempSync(join(folder, 'replica-'))
-    const options = { name, dataDir, control: port, networkKeyFile: path, passkeys: 'required' } as const
-    const file = await agentKeyFile(options, assert.fail)
-    assert.equal(await agentKeyFile(options, assert.fail), file)
+    const options = {
+      replicaName: name,
+      dataDir,
+      controlPort: port,
+      networkKeyFile: path,
+      passkeys: 'required',
+    } as const
+    const file = await ensureAgentKeyFile(options, assert.fail)
+    assert.equal(await ensureAgentKeyFile(options, assert.fail), file)
     return readFileSync(file!, 'utf8')
   }
   const names = ['skep-of-the-library-replicas-0', 'skep-of-the-library-replicas-1']

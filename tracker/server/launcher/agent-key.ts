@@ -8,36 +8,36 @@ import { ConnectError } from '@connectrpc/connect'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { controlToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
-import { allKeys } from '../../commands/ctl/common/pagination.ts'
+import { fetchAllClientKeys } from '../../commands/ctl/common/pagination.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 
 export type AgentCredentialOptions = {
   /** Name of the replica. Each replica may have its own agent. */
-  readonly name: string
+  readonly replicaName: string
   readonly passkeys: Settings['passkeys']
   /** Local port of the control API. */
-  readonly control: number
+  readonly controlPort: number
   readonly dataDir: string
   readonly networkKeyFile: string
 }
 
 /** File name and API operations for one kind of credential. */
-type CredentialKind = {
-  readonly file: string
+type CredentialOperations = {
+  readonly fileName: string
   readonly list: (client: ClusterClient) => Promise<readonly { readonly name: string }[]>
   readonly revoke: (client: ClusterClient, name: string) => Promise<unknown>
   readonly add: (client: ClusterClient, name: string) => Promise<{ readonly text: string }>
 }
 
-const KEY_CREDENTIAL: CredentialKind = {
-  file: 'agent-client-key',
-  list: allKeys,
+const CLIENT_KEY_OPERATIONS: CredentialOperations = {
+  fileName: 'agent-client-key',
+  list: fetchAllClientKeys,
   revoke: (client, name) => client.revokeKey({ name }),
   add: (client, name) => client.addKey({ name }),
 }
 /** The token for the agent's web UI. The admin role adds no risk, as the user already has the network key. */
-const TOKEN_CREDENTIAL: CredentialKind = {
-  file: 'agent-cluster-token',
+const ADMIN_TOKEN_OPERATIONS: CredentialOperations = {
+  fileName: 'agent-cluster-token',
   list: async (client) => (await client.listTokens({})).tokens,
   revoke: (client, name) => client.revokeToken({ name }),
   add: (client, name) => client.addToken({ name, role: TokenRole.ADMIN }),
@@ -47,40 +47,41 @@ const TOKEN_CREDENTIAL: CredentialKind = {
  * Returns the credential's name. A long replica name is cut to its end, which is the part that distinguishes
  * replicas.
  */
-const credentialNameOf = ({ name }: AgentCredentialOptions): string => `agent of ${name.slice(-20)}`
+const credentialNameOf = ({ replicaName }: AgentCredentialOptions): string =>
+  `agent of ${replicaName.slice(-20)}`
 
 /**
  * Returns the path of the client key file, creating the key if needed. Returns null on failure, which is
  * reported only if passkeys are enabled.
  */
-export const agentKeyFile = (
+export const ensureAgentKeyFile = (
   options: AgentCredentialOptions,
   report: (text: string) => void,
 ): Promise<string | null> =>
-  ensureCredentialFile(KEY_CREDENTIAL, options, (reason) => {
+  ensureCredentialFile(CLIENT_KEY_OPERATIONS, options, (reason) => {
     if (options.passkeys !== 'off')
       report(`this tracker uses passkeys, but creating a client key for the agent failed: ${reason}`)
   })
 
 /** Returns the path of the token file, creating the token if needed. Reports a failure and returns null. */
-export const agentTokenFile = (
+export const ensureAgentTokenFile = (
   options: AgentCredentialOptions,
   report: (text: string) => void,
 ): Promise<string | null> =>
-  ensureCredentialFile(TOKEN_CREDENTIAL, options, (reason) =>
+  ensureCredentialFile(ADMIN_TOKEN_OPERATIONS, options, (reason) =>
     report(`the agent's web UI cannot show the cluster, because creating its token failed: ${reason}`),
   )
 
 async function ensureCredentialFile(
-  kind: CredentialKind,
+  kind: CredentialOperations,
   options: AgentCredentialOptions,
   failed: (reason: string) => void,
 ): Promise<string | null> {
-  const path = join(options.dataDir, kind.file)
+  const path = join(options.dataDir, kind.fileName)
   const own = credentialNameOf(options)
   try {
     const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(controlToken)
-    const client = clusterClient(`http://127.0.0.1:${options.control}`, tokens)
+    const client = clusterClient(`http://127.0.0.1:${options.controlPort}`, tokens)
     const exists = (await kind.list(client)).some(({ name }) => name === own)
     if (exists && existsSync(path)) return path
     if (exists) await kind.revoke(client, own)

@@ -7,10 +7,10 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { get, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
+import { createTempDir, httpGet, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
 
-test('skep start runs an agent; it reports a taken port, and restarts the agent with backoff', async (t) => {
-  const dataDir = tempDir(t)
+test('skep start runs an agent on a free port if the default is taken, and restarts a crashed agent with backoff', async (t) => {
+  const dataDir = createTempDir(t)
   // Occupy the agent's default control port. The test also works if another process already holds it.
   const taken = createServer().listen(5550, '127.0.0.1')
   await once(taken, 'listening').catch(() => {})
@@ -18,7 +18,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   const { child, waitForOutput, waitForLog, ended, text } = spawnSkep(
     t,
     [
-      ...['start', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`],
+      ...['start', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`],
       ...['--agent-listen-port=0', `--agent-download-dir=${join(dataDir, 'files')}`],
     ],
     { env: bareEnvironment({ SKEP_AGENT: 'on' }) },
@@ -28,7 +28,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   const { control } = await waitForLog(/^ready$/)
   const port = Number(String(control).split(':')[1])
   assert.notEqual(port, 5550)
-  assert.equal((await get(port, '/readyz')).status, 200)
+  assert.equal((await httpGet(port, '/readyz')).status, 200)
 
   const listed = spawnSkep(t, ['agent', 'list', '--json', `--data-dir=${join(dataDir, 'agent')}`])
   assert.deepEqual([(await listed.ended).code, listed.text()], [0, '[]\n'])
@@ -37,7 +37,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   const agent = await waitForLog(/^ready$/)
   process.kill(Number(agent.pid), 'SIGKILL')
   await waitForOutput(/the agent crashed \(SIGKILL\); restarting it in 1 s/)
-  assert.equal((await get(http, '/readyz')).status, 200)
+  assert.equal((await httpGet(http, '/readyz')).status, 200)
 
   await waitForOutput(/\(agent\) is running[\s\S]*\(agent\) is running/)
   const pids = [...text().matchAll(/"pid":(\d+)/g)].map(([, pid]) => Number(pid))
@@ -49,15 +49,15 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
 })
 
 for (const enabledLater of [false, true])
-  test(`the bundled agent is accepted when passkeys are required${enabledLater ? ' later' : ''}`, async (t) => {
-    const dataDir = tempDir(t)
+  test(`the tracker accepts announces from the agent of skep start if passkeys are required ${enabledLater ? 'only after startup' : 'from the start'}`, async (t) => {
+    const dataDir = createTempDir(t)
     const files = join(dataDir, 'files')
     mkdirSync(files)
     writeFileSync(join(files, 'a.txt'), 'a')
     const { child, waitForOutput, ended, text } = spawnSkep(
       t,
       [
-        ...['start', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, '--agent-control-port=0'],
+        ...['start', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`, '--agent-control-port=0'],
         ...(enabledLater ? [] : ['--passkeys=required']),
         ...['--agent-listen-port=0', `--agent-download-dir=${files}`],
       ],
@@ -80,7 +80,7 @@ for (const enabledLater of [false, true])
     const published = spawnSkep(t, ['agent', 'publish', join(files, 'a.txt'), agent])
     assert.equal((await published.ended).code, 0, published.text())
     const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
-    for (let peers = 0; peers === 0; ) peers = JSON.parse((await get(http, '/stats')).text).peers
+    for (let peers = 0; peers === 0; ) peers = JSON.parse((await httpGet(http, '/stats')).text).peers
     for (let top = ''; !/127\.0\.0\.1 +\d+ {2}attic/.test(top); ) {
       const run = spawnSkep(t, ['ctl', 'top', '--once', `--data-dir=${dataDir}`, `--control-port=${control}`])
       assert.equal((await run.ended).code, 0, run.text())

@@ -12,21 +12,24 @@ import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { originalUmask } from '@skep/cli/process-setup.ts'
 import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
-import type { Configured } from '../../config/table.ts'
+import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
-import { type AgentCredentialOptions, agentKeyFile, agentTokenFile } from './agent-key.ts'
+import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
 import { addressRejectionNote } from './banner.ts'
 
-const SKEP_SCRIPT = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
-const STOP_TIMEOUT_MS = 15_000
-/** The delay before a restart doubles with each crash. An agent that ran for the max delay resets it. */
+const AGENT_STOP_TIMEOUT_MS = 15_000
+/**
+ * Delay before a crashed agent is first restarted. It doubles with each crash, and is reset after a run that
+ * lasted at least the maximum delay.
+ */
 const MIN_RESTART_DELAY_MS = 1000
 const MAX_RESTART_DELAY_MS = 60_000
 /**
  * The agent is not restarted after these exit codes: the user stopped it (130: forced) or must fix its setup.
  */
-const FINAL_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
+const NO_RESTART_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
 /** Flags of `skep start` that are forwarded to the agent, with the agent's names for them. */
 const FORWARDED_FLAGS = [
@@ -40,7 +43,12 @@ const FORWARDED_FLAGS = [
   ['agent-listen-port', 'listen-port', 'port', 'Port on which the agent accepts peers.'],
   ['agent-download-dir', 'download-dir', 'folder', 'Directory for downloads.'],
 ] as const
-const FLAG_DEFAULT_TEXTS = ['127.0.0.1', '5550, or a free port', '6881, or a free port', './downloads']
+const FORWARDED_FLAG_DEFAULT_TEXTS = [
+  '127.0.0.1',
+  '5550, or a free port',
+  '6881, or a free port',
+  './downloads',
+]
 
 export function addAgentFlags(command: Command): Command {
   const add = (flag: string, text: string): void => {
@@ -51,14 +59,14 @@ export function addAgentFlags(command: Command): Command {
     'Also run a BitTorrent client; add torrents with skep agent add. Configure it with SKEP_AGENT_* variables or the "agent:" section of the file. Default: on. [SKEP_AGENT]',
   )
   for (const [i, [flag, , value, text]] of FORWARDED_FLAGS.entries())
-    add(`--${flag} <${value}>`, `${text} Default: ${FLAG_DEFAULT_TEXTS[i]}.`)
+    add(`--${flag} <${value}>`, `${text} Default: ${FORWARDED_FLAG_DEFAULT_TEXTS[i]}.`)
   return command
 }
 
 /** Returns the `skep` arguments that run the agent, or null if it is disabled. Throws `UsageError`. */
 export function agentArgs(
   command: Command,
-  { config, file }: Configured,
+  { config, file }: ResolvedTrackerConfig,
   environment: NodeJS.ProcessEnv,
 ): readonly string[] | null {
   const setting = (command.getOptionValue('agent') as string | undefined) ?? (environment.SKEP_AGENT || 'on')
@@ -72,17 +80,17 @@ export function agentArgs(
   })
   return [
     'agent',
-    `--data-dir=${agentFolder(config.dataDir)}`,
+    `--data-dir=${agentDataDir(config.dataDir)}`,
     `--log-format=${config.logFormat === 'auto' ? 'pretty' : config.logFormat}`,
     ...(file === null ? [] : [`--config=${file}`]),
     ...forwarded,
   ]
 }
 
-const agentFolder = (dataDir: string): string => join(dataDir, 'agent')
+const agentDataDir = (dataDir: string): string => join(dataDir, 'agent')
 
 /** The message that the agent sends once it is running. */
-type AgentReady = {
+type AgentReadyMessage = {
   readonly control: string
   readonly listenPort: number
   readonly downloadDir: string
@@ -102,23 +110,23 @@ const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
 export async function startAgent(
   args: readonly string[],
   trackers: readonly string[],
-  replica: AgentCredentialOptions & { readonly http: number },
-  httpPorts: readonly number[] = [replica.http],
-): Promise<LocalAgent> {
-  const keyFile = await agentKeyFile(replica, print)
-  const tokenFile = await agentTokenFile(replica, print)
+  replica: AgentCredentialOptions & { readonly httpPort: number },
+  httpPorts: readonly number[] = [replica.httpPort],
+): Promise<AgentSupervisor> {
+  const keyFile = await ensureAgentKeyFile(replica, print)
+  const tokenFile = await ensureAgentTokenFile(replica, print)
   const variables = {
-    ...trackerVariables(trackers, replica, keyFile),
+    ...trackerEnvironmentForAgent(trackers, replica, keyFile),
     SKEP_AGENT_CLUSTER: httpPorts.map((port) => `http://127.0.0.1:${port}`).join(','),
     SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile ?? '',
   }
-  return new LocalAgent(args, variables, replica.dataDir)
+  return new AgentSupervisor(args, variables, replica.dataDir)
 }
 
-export class LocalAgent {
+export class AgentSupervisor {
   private process!: ChildProcess
-  private ended!: Promise<void>
-  private stopping = false
+  private processExited!: Promise<void>
+  private isStopping = false
   private restartDelayMs = MIN_RESTART_DELAY_MS
   private restartTimer: NodeJS.Timeout | undefined
 
@@ -130,11 +138,11 @@ export class LocalAgent {
     const startedMs = performance.now()
     // Spawn with the user's umask, so that downloads get the usual permissions.
     const previousUmask = process.umask(originalUmask)
-    this.process = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT, ...args], {
+    this.process = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT_PATH, ...args], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       env: { ...process.env, ...variables },
       // Run the agent in a separate process group. Otherwise Ctrl-C would signal the agent directly, in
-      // addition to our own signal.
+      // addition to the signal that this process sends.
       detached: process.platform !== 'win32',
       windowsHide: true,
     })
@@ -142,16 +150,18 @@ export class LocalAgent {
     // The streams are missing if the process could not be spawned for lack of file descriptors.
     for (const stream of [this.process.stdout, this.process.stderr])
       if (stream) createInterface({ input: stream }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
-    this.process.once('message', (ready) => STANDARD_OUTPUT.write(agentBanner(ready as AgentReady, dataDir)))
+    this.process.once('message', (ready) =>
+      STANDARD_OUTPUT.write(agentBanner(ready as AgentReadyMessage, dataDir)),
+    )
     const exit = new Promise<{ code: number | null; cause: string }>((resolve) => {
       this.process.on('error', ({ message }) => resolve({ code: null, cause: message }))
       this.process.once('close', (code, signal) =>
         resolve({ code, cause: signal ?? (code === OK ? 'stopped' : `exit code ${code}`) }),
       )
     })
-    this.ended = exit.then(({ code, cause }) => {
-      if (this.stopping) return
-      if (FINAL_EXIT_CODES.has(code))
+    this.processExited = exit.then(({ code, cause }) => {
+      if (this.isStopping) return
+      if (NO_RESTART_EXIT_CODES.has(code))
         return print(
           `the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`,
         )
@@ -164,36 +174,40 @@ export class LocalAgent {
 
   /** Stops the agent. Resolves once it has exited, and kills it after a timeout. */
   async stop(): Promise<void> {
-    this.stopping = true
+    this.isStopping = true
     clearTimeout(this.restartTimer)
     this.process.kill('SIGTERM')
-    const killTimer = setTimeout(() => this.process.kill('SIGKILL'), STOP_TIMEOUT_MS)
-    await this.ended
+    const killTimer = setTimeout(() => this.process.kill('SIGKILL'), AGENT_STOP_TIMEOUT_MS)
+    await this.processExited
     clearTimeout(killTimer)
   }
 }
 
 /** Returns the environment variables that connect the agent to this tracker (see agent/options.ts). */
-const trackerVariables = (
+const trackerEnvironmentForAgent = (
   trackers: readonly string[],
-  { http, passkeys }: AgentCredentialOptions & { readonly http: number },
+  { httpPort, passkeys }: AgentCredentialOptions & { readonly httpPort: number },
   keyFile: string | null,
 ): NodeJS.ProcessEnv => ({
   SKEP_AGENT_BESIDE: trackers.join(','),
-  SKEP_AGENT_SERVICE: `http://${new URL(trackers[0]!).hostname}:${http}`,
+  SKEP_AGENT_SERVICE: `http://${new URL(trackers[0]!).hostname}:${httpPort}`,
   ...(keyFile === null
     ? {}
     : passkeys === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
       : // A key file that the user configured takes precedence.
-        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...clientKeyVariables(process.env) }),
+        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...userClientKeyEnvironment(process.env) }),
 })
 
-const clientKeyVariables = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS.ProcessEnv =>
-  path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path }
+const userClientKeyEnvironment = ({
+  SKEP_AGENT_CLIENT_KEY_FILE: path,
+}: NodeJS.ProcessEnv): NodeJS.ProcessEnv => (path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path })
 
-function agentBanner({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
-  const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentFolder(dataDir)]
+function agentBanner(
+  { control, listenPort, downloadDir, invitation }: AgentReadyMessage,
+  dataDir: string,
+): string {
+  const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentDataDir(dataDir)]
   const agentCommand = (subcommand: string): string =>
     `${skepCommand()} ${quoteShellWords(['agent', subcommand, ...where])}`
   const webUiText = process.stdout.isTTY
@@ -214,7 +228,7 @@ ${webUiText}
  * Returns the announce URLs for the agent. A non-loopback address comes first if there is one, because the
  * tracker returns the announce's source address to other peers.
  */
-export function announceUrls(
+export function agentAnnounceUrls(
   host: string,
   udpPort: number,
   allowPrivate: Settings['allowPrivate'],

@@ -5,15 +5,21 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { newCommand } from '@skep/cli/command.ts'
-import { addConfigFlags, configOf } from '../../config/table.ts'
+import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
 import { clusterBanner } from './banner.ts'
-import { announceUrl, get, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
+import {
+  announcePath,
+  createTempDir,
+  httpGet,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  spawnSkep,
+} from './process.case.ts'
 
-test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
-  const dataDir = join(tempDir(t), 'data')
+test('with private IPs disallowed, skep start marks its private announce URLs and warns when it rejects an announce', async (t) => {
+  const dataDir = join(createTempDir(t), 'data')
   const args = [
     'start',
-    ...LOCAL_JSON_FLAGS.filter((flag) => !/log-format/.test(flag)),
+    ...LOCAL_FLAGS_WITH_JSON_LOGS.filter((flag) => !/log-format/.test(flag)),
     `--data-dir=${dataDir}`,
   ]
   const { child, waitForOutput, ended, text } = spawnSkep(t, [...args, '--allow-private-ips=off'])
@@ -30,7 +36,7 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   assert.equal((await announced.ended).code, 1)
   assert.match(announced.text(), new RegExp(reason))
   await waitForOutput(/announces were rejected because of their source address/)
-  assert.match((await get(port, announceUrl(7001))).text, new RegExp(reason))
+  assert.match((await httpGet(port, announcePath(7001))).text, new RegExp(reason))
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 
@@ -39,16 +45,16 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   assert.match(again.text(), /^skep: starting r0 with the existing data in .*data/)
 })
 
-test('the cluster banner marks URLs whose clients would be rejected, and omits such extra addresses', () => {
+test('with private IPs disallowed, the cluster banner marks private announce URLs and omits other private addresses', () => {
   const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
-  const { config } = configOf(command, {})
+  const { config } = resolveTrackerConfig(command, {})
   const banner = (hosts: string[], allowPrivate: 'off' | 'auto'): string => {
     const row = {
-      id: 1,
+      shortId: 1,
       pid: 1,
-      udp: 6969,
-      http: 8168,
-      control: 8169,
+      udpPort: 6969,
+      httpPort: 8168,
+      controlPort: 8169,
       replicaPort: 5560,
       proxiedUdpPort: 5557,
       dataDir: 'd',
@@ -65,21 +71,21 @@ test('the cluster banner marks URLs whose clients would be rejected, and omits s
   assert.match(banner(hosts, 'auto'), /also listen on 10\.0\.0\.2, 5\.6\.7\.8\./)
 })
 
-test('the cluster banner shows the sidecar command for each replica', {
+test('the cluster banner shows the multicast sidecar command for each replica', {
   skip: process.platform !== 'linux' && 'linux: the test runs only on Linux',
 }, () => {
   const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
-  const { config } = configOf(command, {})
+  const { config } = resolveTrackerConfig(command, {})
   const row = (i: number, proxiedUdpPort = 5557 + 10 * i) => ({
     name: `r${i}`,
-    id: i + 1,
+    shortId: i + 1,
     pid: 1,
     dataDir: 'd',
     hosts: ['127.0.0.1'],
     allowPrivate: 'auto' as const,
-    udp: 6969,
-    http: 8168,
-    control: 8169 + 10 * i,
+    udpPort: 6969,
+    httpPort: 8168,
+    controlPort: 8169 + 10 * i,
     replicaPort: 5560,
     proxiedUdpPort,
   })
@@ -96,6 +102,6 @@ test('a bare --allow-private-ips means on, --no-allow-private-ips off', () => {
     [[], 'auto'],
   ] as const) {
     const command = addConfigFlags(newCommand('skep start', '')).parse(flags, { from: 'user' })
-    assert.equal(configOf(command, {}).config.allowPrivate, value)
+    assert.equal(resolveTrackerConfig(command, {}).config.allowPrivate, value)
   }
 })

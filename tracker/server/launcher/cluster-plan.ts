@@ -5,23 +5,23 @@ import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import { formatOptionValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from '../../config/options.ts'
-import { type Configured, OPTION_TABLE } from '../../config/table.ts'
+import { OPTION_TABLE, type ResolvedTrackerConfig } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 
 /** Port offset between consecutive replicas. */
-const PORT_STEP = 10
+const PORT_OFFSET_PER_REPLICA = 10
 
-export type ReplicaPlan = {
+export type ReplicaLaunchPlan = {
   readonly name: string
   readonly dataDir: string
   readonly replicaPort: number
   readonly proxiedUdpPort: number
   /** The command-line arguments of `skep` that start this replica. */
-  readonly args: readonly string[]
+  readonly commandLineArgs: readonly string[]
 }
 
 /** Options that the plan sets for each replica instead of passing them through. */
-const PER_REPLICA_KEYS: readonly ConfigKey[] = [
+const PER_REPLICA_CONFIG_KEYS: readonly ConfigKey[] = [
   ...(['name', 'id', 'dataDir', 'networkKeyFile', 'initialMembers', 'join', 'replicaAddress'] as const),
   ...([
     'udpPort',
@@ -32,13 +32,13 @@ const PER_REPLICA_KEYS: readonly ConfigKey[] = [
     'replicaPort',
     'replicaTlsPort',
     'replicaHost',
-    'udpWorkers',
+    'udpWorkerCount',
     'logFormat',
     'allowFaults',
   ] as const),
 ]
 /** Options that cannot be combined with `--replicas`, because they must differ between replicas. */
-const SINGLE_REPLICA_OPTIONS = [
+const SINGLE_REPLICA_ONLY_OPTIONS = [
   'name',
   'initialMembers',
   'join',
@@ -48,9 +48,13 @@ const SINGLE_REPLICA_OPTIONS = [
 ] as const
 
 /** Returns the plan for each replica. `keyFile` is the shared network key. Throws `UsageError`. */
-export function replicaPlans(configured: Configured, replicas: number, keyFile: string): ReplicaPlan[] {
+export function replicaLaunchPlans(
+  configured: ResolvedTrackerConfig,
+  replicas: number,
+  keyFile: string,
+): ReplicaLaunchPlan[] {
   const { config, sources, file } = configured
-  for (const key of SINGLE_REPLICA_OPTIONS)
+  for (const key of SINGLE_REPLICA_ONLY_OPTIONS)
     if (sources.get(key) !== 'default')
       throw new UsageError(
         `--${OPTIONS[key].flag} cannot be combined with --replicas, which configures each replica automatically`,
@@ -58,18 +62,18 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
   if (config.replicaPort === 0) throw new UsageError('--replicas needs a --replica-port that is not 0')
   const host = sources.get('replicaHost') === 'default' ? '127.0.0.1' : config.replicaHost
   const numbers = Array.from({ length: replicas }, (_, i) => i)
-  checkPorts(config, numbers)
+  assertNoPortCollisions(config, numbers)
   const name = (i: number): string => `r${(config.id ?? 1) - 1 + i}`
   const address = (i: number): string =>
-    `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_STEP * i}`
+    `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_OFFSET_PER_REPLICA * i}`
   const members = numbers.map((i) => `${name(i)}=${address(i)}`).join(',')
   const passedThrough = [...sources.keys()].filter(
-    (key) => sources.get(key) === 'flag' && !PER_REPLICA_KEYS.includes(key),
+    (key) => sources.get(key) === 'flag' && !PER_REPLICA_CONFIG_KEYS.includes(key),
   )
   const workers =
-    sources.get('udpWorkers') === 'default'
-      ? Math.max(1, Math.floor(config.udpWorkers / replicas))
-      : config.udpWorkers
+    sources.get('udpWorkerCount') === 'default'
+      ? Math.max(1, Math.floor(config.udpWorkerCount / replicas))
+      : config.udpWorkerCount
   return numbers.map((i) => {
     const dataDir = join(config.dataDir, name(i))
     const own: Partial<Record<ConfigKey, string | number | boolean | null>> = {
@@ -85,9 +89,9 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       healthPort: portOfReplica(config.healthPort, i),
       controlPort: portOfReplica(config.controlPort, i),
       replicaPort: portOfReplica(config.replicaPort, i),
-      replicaTlsPort: config.replicaTlsCert === null ? null : portOfReplica(config.replicaTlsPort, i),
+      replicaTlsPort: config.replicaTlsCertFile === null ? null : portOfReplica(config.replicaTlsPort, i),
       replicaHost: host,
-      udpWorkers: workers,
+      udpWorkerCount: workers,
       // A loopback-only cluster is for experiments, so allow fault injection by default.
       allowFaults: config.allowFaults || (sources.get('allowFaults') === 'default' && isLoopback(host)),
       logFormat: config.logFormat === 'auto' ? 'pretty' : config.logFormat,
@@ -97,7 +101,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       dataDir,
       replicaPort: portOfReplica(config.replicaPort, i),
       proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
-      args: [
+      commandLineArgs: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
         ...passedThrough.flatMap((key) => flagArgs(key, formatOptionValue(OPTION_TABLE, config, key))),
@@ -110,14 +114,15 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
 const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
 
 /** Returns replica `i`'s port. Port 0 stays 0, so that the system picks one for each replica. */
-const portOfReplica = (first: number, i: number): number => (first === 0 ? 0 : first + PORT_STEP * i)
+const portOfReplica = (first: number, i: number): number =>
+  first === 0 ? 0 : first + PORT_OFFSET_PER_REPLICA * i
 
 const flagArgs = (key: ConfigKey, value: unknown): string[] =>
   value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
 
-function checkPorts(config: TrackerConfig, numbers: readonly number[]): void {
+function assertNoPortCollisions(config: TrackerConfig, numbers: readonly number[]): void {
   assertPortsDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
-  if (config.replicaTlsCert !== null)
+  if (config.replicaTlsCertFile !== null)
     assertPortsDistinct(config, numbers, ['controlPort', 'replicaPort', 'replicaTlsPort'])
   assertPortsDistinct(config, numbers, ['udpPort', 'proxiedUdpPort'])
 }

@@ -13,18 +13,18 @@ import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { addConfigFlags, configOf } from '../../config/table.ts'
+import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
 import { addReplicasFlag, replicaCountOf } from './cluster.ts'
-import { replicaPlans } from './cluster-plan.ts'
-import { ctl as ctlHere, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
+import { replicaLaunchPlans } from './cluster-plan.ts'
+import { createTempDir, ctl as ctlHere, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
 
-const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
+const INFO_HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
 /** Retransmission interval, shorter than in BEP 15. */
-const RETRANSMIT_MS = 500
+const UDP_RETRANSMIT_INTERVAL_MS = 500
 /** How long a client waits for a response. It ends before the client would renew its connection ID. */
 const RESPONSE_TIMEOUT_MS = 40_000
 
-type Row = { name: string; pid: number; udp: number; http: number; control: number }
+type ReplicaBannerRow = { name: string; pid: number; udpPort: number; httpPort: number; controlPort: number }
 
 /** Runs `skep start --replicas 3` on free ports. Resolves once it has printed its banner. */
 async function startCluster(t: TestContext) {
@@ -34,51 +34,58 @@ async function startCluster(t: TestContext) {
     `--data-dir=${dataDir}`,
     `--replica-port=${replicaPort}`,
     '--keepalive=600ms',
-    // Otherwise leadership would move to r2 during the test, ten heartbeats after bootstrap.
+    // Without this flag, leadership would move to r2, which has the highest ID, during the test, ten
+    // heartbeats after bootstrap.
     '--prefer-highest=off',
     '--allow-faults',
   ]
   // Register this cleanup first, so that `skep start` can stop its replicas before it is killed.
   t.after(async () => {
     child.kill('SIGTERM')
-    await ended
+    await exited
     rmSync(dataDir, { recursive: true, force: true })
   })
-  const { child, ended, waitForOutput, text } = spawnSkep(t, [
-    'start',
-    '--replicas',
-    '3',
-    ...LOCAL_FLAGS,
-    ...own,
-  ])
+  const {
+    child,
+    ended: exited,
+    waitForOutput,
+    text,
+  } = spawnSkep(t, ['start', '--replicas', '3', ...LOCAL_FLAGS, ...own])
   await waitForOutput(/Ctrl-C to stop all replicas/)
-  const rows: Row[] = [...text().matchAll(/^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm)].map((found) => {
-    const [pid, udp, http, control] = found.slice(2).map(Number) as [number, number, number, number]
-    return { name: found[1]!, pid, udp, http, control }
-  })
-  const ctl = (row: Row, ...args: string[]) =>
-    ctlHere(...args, `--data-dir=${dataDir}`, `--control-port=${row.control}`)
-  return { child, ended, dataDir, rows, waitForOutput, text, ctl }
+  const rows: ReplicaBannerRow[] = [...text().matchAll(/^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm)].map(
+    (found) => {
+      const [pid, udpPort, httpPort, controlPort] = found.slice(2).map(Number) as [
+        number,
+        number,
+        number,
+        number,
+      ]
+      return { name: found[1]!, pid, udpPort, httpPort, controlPort }
+    },
+  )
+  const ctl = (row: ReplicaBannerRow, ...args: string[]) =>
+    ctlHere(...args, `--data-dir=${dataDir}`, `--control-port=${row.controlPort}`)
+  return { child, exited, dataDir, rows, waitForOutput, text, ctl }
 }
 
 type Cluster = Awaited<ReturnType<typeof startCluster>>
 
 /** Returns the index of the leader according to the first replica. */
-async function leaderOf(rows: readonly Row[], ctl: Cluster['ctl']): Promise<number> {
+async function leaderIndexOf(rows: readonly ReplicaBannerRow[], ctl: Cluster['ctl']): Promise<number> {
   type Members = { leaderId: string; members: { id: string; name: string }[] }
   const { leaderId, members } = JSON.parse((await ctl(rows[0]!, 'members', '--json')).text) as Members
   return rows.findIndex(({ name }) => members.some((m) => m.id === leaderId && m.name === name))
 }
 
 /** Connects to one replica. The requests are retransmitted, because a failover may drop them. */
-async function connectTo(t: TestContext, { udp }: Row) {
-  const client = await UdpClient.open('127.0.0.1', udp)
+async function connectUdpClient(t: TestContext, { udpPort }: ReplicaBannerRow) {
+  const client = await UdpClient.open('127.0.0.1', udpPort)
   t.after(() => client.close())
   await client.connect()
   const announce = async (port: number) => {
-    const fields = { infoHash: HASH, peerId: hashFromNumber(port), port, key: port, left: 0n }
+    const fields = { infoHash: INFO_HASH, peerId: hashFromNumber(port), port, key: port, left: 0n }
     const response = await until('a response', RESPONSE_TIMEOUT_MS, () =>
-      client.tryAnnounce(fields, RETRANSMIT_MS),
+      client.tryAnnounce(fields, UDP_RETRANSMIT_INTERVAL_MS),
     )
     assert.equal(response.kind, 'announce')
     return response
@@ -86,27 +93,27 @@ async function connectTo(t: TestContext, { udp }: Row) {
   /** Waits for the seeder count, because followers apply a commit slightly later than the leader. */
   const sees = (seeders: number) =>
     until(`${seeders} seeders`, RESPONSE_TIMEOUT_MS, async () => {
-      const response = await client.tryScrape([HASH], RETRANSMIT_MS)
+      const response = await client.tryScrape([INFO_HASH], UDP_RETRANSMIT_INTERVAL_MS)
       assert.notEqual(response?.kind, 'error')
       return response?.kind === 'scrape' && response.counts[0]!.seeders === seeders
     })
   return { announce, sees }
 }
 
-test('three replicas agree, lose nothing when the leader is killed, and issue connection IDs without a quorum', {
+test('three replicas see the same peers, lose none when the leader is killed, and issue UDP connection IDs without a quorum', {
   timeout: 60_000,
 }, async (t) => {
-  const { child, ended, dataDir, rows, waitForOutput, text, ctl } = await startCluster(t)
+  const { child, exited, dataDir, rows, waitForOutput, text, ctl } = await startCluster(t)
   assert.deepEqual(
     rows.map((row) => row.name),
     ['r0', 'r1', 'r2'],
   )
   assert.equal(statSync(join(dataDir, 'network.key')).mode & 0o777, 0o600)
-  const clients = await Promise.all(rows.map((row) => connectTo(t, row)))
+  const clients = await Promise.all(rows.map((row) => connectUdpClient(t, row)))
   for (const [i, client] of clients.entries()) await client.announce(7001 + i)
   await Promise.all(clients.map((client) => client.sees(3)))
 
-  const leaderIndex = await leaderOf(rows, ctl)
+  const leaderIndex = await leaderIndexOf(rows, ctl)
   const leader = rows[leaderIndex]!.name
   const { text: table } = await ctl(rows[leaderIndex]!, 'members')
   assert.match(table, new RegExp(`^${leaderIndex + 1} +${leader} \\* +leader +127\\.0\\.0\\.1:\\d+ +0 `, 'm'))
@@ -149,15 +156,16 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
   await waitForOutput(new RegExp(`${leader} \\(process \\d+\\) was killed \\(SIGKILL\\)`))
   assert.match(text(), new RegExp(`skep tracker .*--name=${leader} `))
 
-  // Connect must work without a quorum, because some clients wait minutes before they retry a lost one.
+  // UDP connect requests (BEP 15) must succeed without a quorum, because some clients wait minutes before
+  // they retry a lost one.
   const last = rows[(leaderIndex + 2) % 3]!
   process.kill(follower.pid, 'SIGKILL')
   while (!/"STATE_WAITING"/.test((await ctl(last, 'status', '--json')).text)) await new Promise(setImmediate)
-  await connectTo(t, last)
+  await connectUdpClient(t, last)
   assert.match((await ctl(last, 'status', '--json')).text, /"STATE_WAITING"/)
 
   child.kill('SIGINT')
-  assert.equal((await ended).code, 0, text())
+  assert.equal((await exited).code, 0, text())
   assert.equal(text().match(/^\S+ info +r\d stopped$/gm)?.length, 1)
   assert.deepEqual(readdirSync(dataDir).sort(), ['network.key', 'r0', 'r1', 'r2'])
 })
@@ -166,7 +174,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   const plans = (...args: string[]) => {
     const command = addReplicasFlag(addConfigFlags(newCommand('skep start', '')))
     command.parse(args, { from: 'user' })
-    return replicaPlans(configOf(command, {}), replicaCountOf(command), 'the.key')
+    return replicaLaunchPlans(resolveTrackerConfig(command, {}), replicaCountOf(command), 'the.key')
   }
   const [, , third] = plans('--replicas', '3', '--interval', '20m', '--udp-workers', '2', '--deny-list', 'd')
   assert.deepEqual([third!.name, third!.dataDir, third!.replicaPort], ['r2', 'skep-data/r2', 5580])
@@ -182,7 +190,8 @@ test('--replicas builds a command line for each replica and rejects invalid comb
     ],
     '--initial-members=r0=127.0.0.1:5560,r1=127.0.0.1:5570,r2=127.0.0.1:5580',
   ]
-  for (const arg of words) assert.ok(third!.args.includes(arg), `${arg} in ${third!.args.join(' ')}`)
+  for (const arg of words)
+    assert.ok(third!.commandLineArgs.includes(arg), `${arg} in ${third!.commandLineArgs.join(' ')}`)
   for (const [args, expected] of [
     [['--replicas', '0'], /--replicas is "0"/],
     [['--replicas', '3', '--name', 'x'], /--name cannot be combined with --replicas/],
@@ -205,7 +214,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
 test('a replica that waits to bootstrap names the missing members and stops cleanly', {
   timeout: 60_000,
 }, async (t) => {
-  const dataDir = tempDir(t)
+  const dataDir = createTempDir(t)
   const port = await freePortSeries()
   const key = join(dataDir, 'key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
@@ -215,7 +224,7 @@ test('a replica that waits to bootstrap names the missing members and stops clea
     spawnSkep(t, [
       'tracker',
       `--data-dir=${join(dataDir, 'r0')}`,
-      ...LOCAL_JSON_FLAGS,
+      ...LOCAL_FLAGS_WITH_JSON_LOGS,
       ...own,
       `--replica-port=${replicaPort}`,
     ])

@@ -14,24 +14,24 @@ import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { catchSignals, type Signals } from '@skep/cli/signals.ts'
 import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { DataDirError, prepareDataDir } from '../../admin/keys/data-dir.ts'
-import { NetworkKeyError, openNetworkKey } from '../../admin/keys/network-key.ts'
-import type { Configured } from '../../config/table.ts'
+import { NetworkKeyError, readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
+import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { exitIfReadsHang } from '../startup/exit.ts'
-import { announceUrls, startAgent } from './agent.ts'
-import { type ClusterRow, clusterBanner } from './banner.ts'
-import { type ReplicaPlan, replicaPlans } from './cluster-plan.ts'
+import { agentAnnounceUrls, startAgent } from './agent.ts'
+import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
+import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
 
-const SKEP_SCRIPT = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 const MAX_REPLICAS = 9
 
 /** The IPC message that a replica sends to its parent once it is serving. */
-export type ReplicaReady = {
+export type ReplicaReadyMessage = {
   /** The replica's short ID (`--id`). */
-  readonly id: number
-  readonly udp: number
-  readonly http: number
-  readonly control: number
+  readonly shortId: number
+  readonly udpPort: number
+  readonly httpPort: number
+  readonly controlPort: number
   readonly hosts: readonly string[]
   readonly allowPrivate: Settings['allowPrivate']
   readonly passkeys: Settings['passkeys']
@@ -39,10 +39,10 @@ export type ReplicaReady = {
 
 type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
 type ReplicaProcess = {
-  readonly plan: ReplicaPlan
+  readonly plan: ReplicaLaunchPlan
   readonly process: ChildProcess
-  readonly ready: Promise<ReplicaReady>
-  readonly ended: Promise<ExitStatus>
+  readonly ready: Promise<ReplicaReadyMessage>
+  readonly exited: Promise<ExitStatus>
 }
 
 export const addReplicasFlag = (command: Command): Command =>
@@ -69,7 +69,7 @@ const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
  * the agent's arguments, or null for no agent.
  */
 export async function runCluster(
-  configured: Configured,
+  configured: ResolvedTrackerConfig,
   replicas: number,
   agent: readonly string[] | null,
 ): Promise<number> {
@@ -77,13 +77,13 @@ export async function runCluster(
   let keyFile: string
   try {
     prepareDataDir(config.dataDir)
-    keyFile = (await openNetworkKey(config.dataDir, config.networkKeyFile)).path
+    keyFile = (await readOrGenerateNetworkKey(config.dataDir, config.networkKeyFile)).path
   } catch (error) {
     if (!(error instanceof DataDirError || error instanceof NetworkKeyError)) throw error
     printErrorLines(error.message)
     return await exitIfReadsHang(error.exitCode)
   }
-  const plans = replicaPlans(configured, replicas, keyFile)
+  const plans = replicaLaunchPlans(configured, replicas, keyFile)
   if (existsSync(join(config.dataDir, 'replica')))
     print(
       `${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`,
@@ -91,24 +91,29 @@ export async function runCluster(
   process.title = 'skep start'
   STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
   const signals = catchSignals()
-  if (signals.startupSignal.aborted) return reportEarlyStop()
+  if (signals.startupSignal.aborted) return printStoppedAndReturnOk()
   print(`starting ${replicas} replicas; they serve requests once they have elected a leader`)
   const children = plans.map(spawnReplica)
-  const failed = await untilServing(children, signals)
+  const failed = await waitForServingOrFirstExit(children, signals)
   if (signals.startupSignal.aborted) {
-    await stopAll(children, signals, false)
-    return reportEarlyStop()
+    await stopAllReplicas(children, signals, false)
+    return printStoppedAndReturnOk()
   }
   if (failed !== null) {
-    const { plan, end } = failed
-    print(`${plan.name} failed to start (${formatExit(end)}, see above); stopping all replicas`)
-    await stopAll(children, signals, false)
-    return end.code ?? FAILURE
+    const { plan, exitStatus } = failed
+    print(`${plan.name} failed to start (${formatExit(exitStatus)}, see above); stopping all replicas`)
+    await stopAllReplicas(children, signals, false)
+    return exitStatus.code ?? FAILURE
   }
   const rows = await Promise.all(children.map(bannerRowOf))
   STANDARD_OUTPUT.write(clusterBanner(rows, config, keyFile))
-  const urls = rows.flatMap((row) => announceUrls(row.hosts[0]!, row.udp, row.allowPrivate))
-  const firstReplica = { ...rows[0]!, dataDir: config.dataDir, networkKeyFile: keyFile }
+  const urls = rows.flatMap((row) => agentAnnounceUrls(row.hosts[0]!, row.udpPort, row.allowPrivate))
+  const firstReplica = {
+    ...rows[0]!,
+    replicaName: rows[0]!.name,
+    dataDir: config.dataDir,
+    networkKeyFile: keyFile,
+  }
   const localAgent =
     agent === null
       ? null
@@ -116,11 +121,12 @@ export async function runCluster(
           agent,
           urls,
           firstReplica,
-          rows.map(({ http }) => http),
+          rows.map(({ httpPort }) => httpPort),
         )
   let stopping = false
-  for (const child of children) void child.ended.then((end) => stopping || print(describeExit(child, end)))
-  const outcome = await Promise.race([signals.first, Promise.all(children.map((child) => child.ended))])
+  for (const child of children)
+    void child.exited.then((end) => stopping || print(describeUnexpectedExit(child, end)))
+  const outcome = await Promise.race([signals.first, Promise.all(children.map((child) => child.exited))])
   if (typeof outcome !== 'string') {
     await localAgent?.stop()
     print('all replicas have exited')
@@ -131,23 +137,23 @@ export async function runCluster(
   stopping = true
   print(`${outcome}: stopping all replicas`)
   await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
-  const ends = await stopAll(children, signals, config.purgeOnStop)
-  const bad = children.filter((_, i) => ends[i]!.code !== OK && !reportedExits.has(children[i]!))
-  for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.ended)}`)
+  const ends = await stopAllReplicas(children, signals, config.purgeOnStop)
+  const bad = children.filter((_, i) => ends[i]!.code !== OK && !replicasWithReportedExit.has(children[i]!))
+  for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.exited)}`)
   print('stopped')
   return bad.length === 0 ? OK : FAILURE
 }
 
-function reportEarlyStop(): number {
+function printStoppedAndReturnOk(): number {
   print('stopped')
   return OK
 }
 
 /** Replicas that exited on their own and were already reported. */
-const reportedExits = new WeakSet<ReplicaProcess>()
+const replicasWithReportedExit = new WeakSet<ReplicaProcess>()
 
-function spawnReplica(plan: ReplicaPlan): ReplicaProcess {
-  const child = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT, ...plan.args], {
+function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
+  const child = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT_PATH, ...plan.commandLineArgs], {
     stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     // Run each replica in a separate process group. Otherwise Ctrl-C would signal each replica twice, which
     // forces an unclean stop.
@@ -159,32 +165,32 @@ function spawnReplica(plan: ReplicaPlan): ReplicaProcess {
   createInterface({ input: child.stderr! }).on('line', (line) =>
     process.stderr.write(`${plan.name}: ${line}\n`),
   )
-  const ready = new Promise<ReplicaReady>((resolve) => child.once('message', resolve as never))
-  const ended = new Promise<ExitStatus>((resolve) => {
+  const ready = new Promise<ReplicaReadyMessage>((resolve) => child.once('message', resolve as never))
+  const exited = new Promise<ExitStatus>((resolve) => {
     child.once('error', () => resolve({ code: FAILURE, signal: null }))
     child.once('close', (code, signal) => resolve({ code, signal }))
   })
-  return { plan, process: child, ready, ended }
+  return { plan, process: child, ready, exited }
 }
 
 /**
  * Resolves with null once all replicas are serving or a signal arrives, or with the first replica that exits
  * before that.
  */
-const untilServing = (
+const waitForServingOrFirstExit = (
   children: readonly ReplicaProcess[],
   signals: Signals,
-): Promise<{ plan: ReplicaPlan; end: ExitStatus } | null> =>
+): Promise<{ plan: ReplicaLaunchPlan; exitStatus: ExitStatus } | null> =>
   Promise.race([
     Promise.all(children.map((child) => child.ready)).then(() => null),
-    ...children.map((child) => child.ended.then((end) => ({ plan: child.plan, end }))),
+    ...children.map((child) => child.exited.then((exitStatus) => ({ plan: child.plan, exitStatus }))),
     signals.first.then(() => null),
   ])
 
 /**
  * Stops all replicas concurrently, or one by one if they purge their data and must leave the cluster first.
  */
-async function stopAll(
+async function stopAllReplicas(
   children: readonly ReplicaProcess[],
   signals: Signals,
   oneByOne: boolean,
@@ -195,8 +201,8 @@ async function stopAll(
   })
   for (const child of children) {
     child.process.kill('SIGTERM')
-    ends.push(child.ended)
-    if (oneByOne) await child.ended
+    ends.push(child.exited)
+    if (oneByOne) await child.exited
   }
   return await Promise.all(ends)
 }
@@ -205,15 +211,15 @@ async function bannerRowOf({
   plan,
   process: { pid },
   ready,
-}: ReplicaProcess): Promise<ClusterRow & ReplicaReady> {
+}: ReplicaProcess): Promise<ReplicaBannerRow & ReplicaReadyMessage> {
   return { ...plan, ...(await ready), pid: pid ?? 0 }
 }
 
 const formatExit = ({ code, signal }: ExitStatus): string =>
   signal === null ? `exit code ${code}` : `${signal}`
 
-function describeExit(child: ReplicaProcess, end: ExitStatus): string {
-  reportedExits.add(child)
+function describeUnexpectedExit(child: ReplicaProcess, end: ExitStatus): string {
+  replicasWithReportedExit.add(child)
   const { plan, process: exitedProcess } = child
   const outcome =
     end.signal !== null
@@ -221,5 +227,5 @@ function describeExit(child: ReplicaProcess, end: ExitStatus): string {
       : end.code === OK
         ? 'has stopped'
         : `exited with ${formatExit(end)}`
-  return `${plan.name} (process ${exitedProcess.pid}) ${outcome}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${quoteShellWords(plan.args)}`
+  return `${plan.name} (process ${exitedProcess.pid}) ${outcome}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${quoteShellWords(plan.commandLineArgs)}`
 }

@@ -21,8 +21,8 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { estimateEntropyBits, MIN_KEY_BITS } from '../../admin/keys/key-warnings.ts'
-import { LOCAL_JSON_FLAGS, spawnSkep, startServing, tempDir } from './process.case.ts'
+import { estimateEntropyBits, MIN_KEY_ENTROPY_BITS } from '../../admin/keys/key-warnings.ts'
+import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep, startServingTracker } from './process.case.ts'
 
 const isWindows = process.platform === 'win32'
 const isRoot = process.getuid?.() === 0
@@ -43,8 +43,8 @@ test(
   'a new data directory is private, and one that others can read is made private at startup with a log message',
   POSIX_ONLY,
   async (t) => {
-    const path = join(tempDir(t), 'a', 'b')
-    const first = await startServing(t, path)
+    const path = join(createTempDir(t), 'a', 'b')
+    const first = await startServingTracker(t, path)
     assert.equal(
       (await first.get(`/announce?info_hash=${'%01'.repeat(20)}&peer_id=${'p'.repeat(20)}&port=7001&left=0`))
         .status,
@@ -55,7 +55,7 @@ test(
     assert.equal((await first.ended).code, 0)
     for (const p of listRecursively(path)) chmodSync(p, lstatSync(p).isDirectory() ? 0o755 : 0o644)
 
-    const second = await startServing(t, path)
+    const second = await startServingTracker(t, path)
     assert.deepEqual(pathsOpenToOthers(path), [])
     const { files } = await second.waitForLog(/was accessible to other users; restricted it/)
     assert.ok(Number(files) > 5, String(files))
@@ -63,16 +63,16 @@ test(
 )
 
 test(
-  'a world-readable or guessable key is used, with a warning that gives the fix',
+  'a world-readable or guessable network key is still used, with a warning that gives the fix',
   POSIX_ONLY,
   async (t) => {
-    const [path, other] = [join(tempDir(t), 'key'), tempDir(t)]
+    const [path, other] = [join(createTempDir(t), 'key'), createTempDir(t)]
     chmodSync(other, 0o755)
     writeFileSync(join(other, 'letter.txt'), 'mine')
     chmodSync(join(other, 'letter.txt'), 0o644)
     writeFileSync(path, `${'swordfish'.repeat(4)}\n`)
     chmodSync(path, 0o644)
-    const { waitForLog } = await startServing(t, other, `--network-key-file=${path}`)
+    const { waitForLog } = await startServingTracker(t, other, `--network-key-file=${path}`)
     await waitForLog(/readable by other users \(mode 644\).*chmod 600/)
     await waitForLog(/line 1: the key is easy to guess.*openssl rand -hex 32/)
     // A directory with unrelated files keeps its mode. Only Skep's own files are made private.
@@ -85,9 +85,9 @@ test('random keys are never rated guessable, and typical hand-made keys are', ()
     const bytes = crypto.getRandomValues(new Uint8Array(32))
     for (const encoding of ['hex', 'base64', 'base64url'] as const) {
       const key = Buffer.from(bytes).toString(encoding)
-      assert.ok(estimateEntropyBits(key) > MIN_KEY_BITS, key)
+      assert.ok(estimateEntropyBits(key) > MIN_KEY_ENTROPY_BITS, key)
     }
-    assert.ok(estimateEntropyBits(Buffer.from(bytes).toString('hex').slice(0, 32)) > MIN_KEY_BITS)
+    assert.ok(estimateEntropyBits(Buffer.from(bytes).toString('hex').slice(0, 32)) > MIN_KEY_ENTROPY_BITS)
   }
   for (const key of [
     'k'.repeat(64),
@@ -98,7 +98,7 @@ test('random keys are never rated guessable, and typical hand-made keys are', ()
     'password1password1password1password1',
     '12345678901234567890123456789012',
   ])
-    assert.ok(estimateEntropyBits(key) < MIN_KEY_BITS, `${key}: ${estimateEntropyBits(key)}`)
+    assert.ok(estimateEntropyBits(key) < MIN_KEY_ENTROPY_BITS, `${key}: ${estimateEntropyBits(key)}`)
 })
 
 /** Mounts a tmpfs with the given options and returns its path. */
@@ -117,7 +117,7 @@ async function expectStartupFailure(
   path: string,
   more: Parameters<typeof spawnSkep>[2] = {},
 ) {
-  const tracker = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${path}`], more)
+  const tracker = spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${path}`], more)
   const { code } = await tracker.ended
   const { msg } = await tracker.waitForLog(/data directory/)
   assert.doesNotMatch(tracker.text(), /report this/)
@@ -138,7 +138,7 @@ function fillDisk(path: string): void {
 }
 
 test(
-  'a full disk exits with 75 and a suggested fix, and startup works again once space is freed',
+  'on a full disk the tracker exits with code 75 and a suggested fix, and startup works again once space is freed',
   NEEDS_MOUNT,
   async (t) => {
     const disk = mountFileSystem(t, 'size=8m')
@@ -147,22 +147,22 @@ test(
     assert.equal(fresh.code, 75)
     assert.match(fresh.msg, /data directory .*data: the disk is full.* KiB free.*free some space/)
     rmSync(join(disk, 'filling'))
-    const first = await startServing(t, join(disk, 'data'))
+    const first = await startServingTracker(t, join(disk, 'data'))
     first.child.kill('SIGTERM')
     assert.equal((await first.ended).code, 0)
     fillDisk(join(disk, 'filling'))
     assert.equal((await expectStartupFailure(t, join(disk, 'data'))).code, 75)
     rmSync(join(disk, 'filling'))
-    await startServing(t, join(disk, 'data'))
+    await startServingTracker(t, join(disk, 'data'))
   },
 )
 
 test(
-  'a read-only file system exits with 77 for both new and existing data directories',
+  'on a read-only file system the tracker exits with code 77 for both new and existing data directories',
   NEEDS_MOUNT,
   async (t) => {
     const disk = mountFileSystem(t, 'size=8m')
-    const first = await startServing(t, join(disk, 'data'))
+    const first = await startServingTracker(t, join(disk, 'data'))
     first.child.kill('SIGTERM')
     await first.ended
     execFileSync('mount', ['-o', 'remount,ro', disk])
@@ -174,30 +174,34 @@ test(
   },
 )
 
-test('a data directory of another user exits with 77 and names the owner', POSIX_ONLY, async (t) => {
-  const path = tempDir(t)
-  chmodSync(path, 0o755)
-  const data = join(path, 'data')
-  mkdirSync(join(data, 'replica'), { recursive: true })
-  const file = join(data, 'replica', 'mark')
-  writeFileSync(file, 'm')
-  // As root, simulate files that root created for another user. Otherwise, remove our own write permission.
-  const other = isRoot ? { uid: 65_534, gid: 65_534 } : {}
-  if (isRoot) chownSync(data, 65_534, 65_534)
-  chmodSync(file, isRoot ? 0o644 : 0o400)
-  const inside = await expectStartupFailure(t, data, other)
-  assert.equal(inside.code, 77)
-  assert.match(
-    inside.msg,
-    new RegExp(`user ${isRoot ? 65_534 : process.getuid!()} may not access .*replica.*belongs to user`),
-  )
-  chmodSync(path, isRoot ? 0o755 : 0o500)
-  assert.equal((await expectStartupFailure(t, join(path, 'new'), other)).code, 77)
-  chmodSync(path, 0o755)
-})
+test(
+  'if another user owns the data directory, the tracker exits with code 77 and names the owner',
+  POSIX_ONLY,
+  async (t) => {
+    const path = createTempDir(t)
+    chmodSync(path, 0o755)
+    const data = join(path, 'data')
+    mkdirSync(join(data, 'replica'), { recursive: true })
+    const file = join(data, 'replica', 'mark')
+    writeFileSync(file, 'm')
+    // As root, simulate files that root created for another user. Otherwise, remove our own write permission.
+    const other = isRoot ? { uid: 65_534, gid: 65_534 } : {}
+    if (isRoot) chownSync(data, 65_534, 65_534)
+    chmodSync(file, isRoot ? 0o644 : 0o400)
+    const inside = await expectStartupFailure(t, data, other)
+    assert.equal(inside.code, 77)
+    assert.match(
+      inside.msg,
+      new RegExp(`user ${isRoot ? 65_534 : process.getuid!()} may not access .*replica.*belongs to user`),
+    )
+    chmodSync(path, isRoot ? 0o755 : 0o500)
+    assert.equal((await expectStartupFailure(t, join(path, 'new'), other)).code, 77)
+    chmodSync(path, 0o755)
+  },
+)
 
-test('a data directory that is a file exits with 74', async (t) => {
-  const path = join(tempDir(t), 'file')
+test('if the data directory is a regular file, the tracker exits with code 74', async (t) => {
+  const path = join(createTempDir(t), 'file')
   writeFileSync(path, '')
   const { code, msg } = await expectStartupFailure(t, path)
   assert.equal(code, 74)

@@ -6,11 +6,17 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { LOCAL_JSON_FLAGS, type SkepProcess, spawnSkep, startServing, tempDir } from './process.case.ts'
+import {
+  createTempDir,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  type SkepProcess,
+  spawnSkep,
+  startServingTracker,
+} from './process.case.ts'
 
 const LINUX_ONLY = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */
-const HANGUP_BIT = 1n
+const SIGHUP_MASK_BIT = 1n
 
 const readProcFile = (pid: number, path: string): string => {
   try {
@@ -21,9 +27,10 @@ const readProcFile = (pid: number, path: string): string => {
 }
 
 /** Startup stages, each with a check that detects it from outside the process. */
-const STAGES: Readonly<Record<string, (pid: number, dataDir: string) => boolean>> = {
+const STARTUP_STAGE_DETECTORS: Readonly<Record<string, (pid: number, dataDir: string) => boolean>> = {
   'signal handlers installed': (pid) =>
-    (BigInt(`0x${/^SigCgt:\s*(\w+)/m.exec(readProcFile(pid, 'status'))?.[1] ?? '0'}`) & HANGUP_BIT) !== 0n,
+    (BigInt(`0x${/^SigCgt:\s*(\w+)/m.exec(readProcFile(pid, 'status'))?.[1] ?? '0'}`) & SIGHUP_MASK_BIT) !==
+    0n,
   'process title set': (pid) => readProcFile(pid, 'cmdline').startsWith('skep r'),
   'replica thread started': (pid) =>
     readdirSync(`/proc/${pid}/task`).some((task) => readProcFile(pid, `task/${task}/comm`) === 'replica\n'),
@@ -33,8 +40,12 @@ const STAGES: Readonly<Record<string, (pid: number, dataDir: string) => boolean>
   },
 }
 
-async function stopAt({ child, ended, text }: SkepProcess, dataDir: string, stage: string): Promise<void> {
-  const reached = STAGES[stage]!
+async function assertCleanStopAtStage(
+  { child, ended, text }: SkepProcess,
+  dataDir: string,
+  stage: string,
+): Promise<void> {
+  const reached = STARTUP_STAGE_DETECTORS[stage]!
   while (child.exitCode === null && !reached(child.pid!, dataDir)) await new Promise(setImmediate)
   child.kill('SIGTERM')
   const { code, signal } = await ended
@@ -48,25 +59,25 @@ for (const [label, data] of [
   ['a directory with data', true],
 ] as const)
   test(`SIGTERM during startup on ${label} exits with 0 and logs "stopped" last`, LINUX_ONLY, async (t) => {
-    const dataDir = join(tempDir(t), 'data')
+    const dataDir = join(createTempDir(t), 'data')
     if (data) {
-      const { child, ended } = await startServing(t, dataDir)
+      const { child, ended } = await startServingTracker(t, dataDir)
       child.kill('SIGTERM')
       await ended
     }
-    for (const stage of Object.keys(STAGES)) {
-      const started = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`])
-      await stopAt(started, dataDir, stage)
+    for (const stage of Object.keys(STARTUP_STAGE_DETECTORS)) {
+      const started = spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`])
+      await assertCleanStopAtStage(started, dataDir, stage)
       assert.doesNotMatch(started.text(), /"msg":"serving"\}\n(?!.*"stopping")/, stage)
     }
   })
 
 test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', LINUX_ONLY, async (t) => {
-  const dataDir = tempDir(t)
+  const dataDir = createTempDir(t)
   const args = [
     'start',
     '--replicas=3',
-    ...LOCAL_JSON_FLAGS,
+    ...LOCAL_FLAGS_WITH_JSON_LOGS,
     `--replica-port=${await freePortSeries()}`,
     `--data-dir=${dataDir}`,
   ]

@@ -5,5 +5,5 @@ import { type ExtraFlag, extraFlags } from '@skep/cli/options/completion.ts'
 import { addAgentFlags } from './agent.ts'
 import { addReplicasFlag } from './cluster.ts'
 
-export const startFlags = (): readonly ExtraFlag[] =>
+export const startCommandExtraFlags = (): readonly ExtraFlag[] =>
   extraFlags(addAgentFlags(addReplicasFlag(newCommand('skep start', ''))))

@@ -6,15 +6,15 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import {
-  announceUrl,
+  announcePath,
+  createTempDir,
   ctl as ctlHere,
-  startServing,
+  startServingTracker,
   startTrackerUntilLogged,
-  tempDir,
 } from './process.case.ts'
 
 test('before bootstrap a replica is live but not ready, and names the members it waits for', async (t) => {
-  const dir = tempDir(t)
+  const dir = createTempDir(t)
   const key = join(dir, 'key')
   const [old, fresh] = ['o'.repeat(32), 'f'.repeat(32)]
   writeFileSync(key, `${old}\n${fresh}\n`, { mode: 0o600 })
@@ -29,7 +29,7 @@ test('before bootstrap a replica is live but not ready, and names the members it
     if (/no response from r1/.test(text)) break
     assert.match(text, /reading the Raft log/)
   }
-  assert.match((await get(announceUrl(7001))).text, /no response from r1/)
+  assert.match((await get(announcePath(7001))).text, /no response from r1/)
   const status = await ctl('status', `--network-key-file=${key}`)
   assert.match(status.text, /state +starting\nnot ready +.*no response from r1/)
   assert.match((await ctl('members', `--network-key-file=${key}`)).text, /Not a cluster member yet: .*r1/)
@@ -47,7 +47,7 @@ test('before bootstrap a replica is live but not ready, and names the members it
 })
 
 test('a draining replica is not ready but keeps serving, and the drain can be undone', async (t) => {
-  const { get, ctl, ended } = await startServing(t, tempDir(t))
+  const { get, ctl, ended } = await startServingTracker(t, createTempDir(t))
   assert.equal((await get('/readyz')).status, 200)
   const { text } = await ctl('drain', '--for', '1ms')
   assert.match(
@@ -56,7 +56,7 @@ test('a draining replica is not ready but keeps serving, and the drain can be un
   )
   const ready = await get('/readyz')
   assert.deepEqual([ready.status, /draining/.test(ready.text)], [503, true])
-  assert.match((await get(announceUrl(7001))).text, /8:completei1e/)
+  assert.match((await get(announcePath(7001))).text, /8:completei1e/)
   assert.match((await ctl('status')).text, /serving, draining/)
   assert.equal((await ctl('drain', '--undo')).code, 0)
   assert.equal((await get('/readyz')).status, 200)
@@ -64,11 +64,11 @@ test('a draining replica is not ready but keeps serving, and the drain can be un
   assert.equal((await ended).code, 0)
 })
 
-test('a backup bootstraps a new cluster, and a restore never overwrites existing data', async (t) => {
-  const dir = tempDir(t)
+test('a backup bootstraps a new cluster, and restoring into a data directory that already has a cluster fails', async (t) => {
+  const dir = createTempDir(t)
   const [first, second, file] = [join(dir, 'a'), join(dir, 'b'), join(dir, 'table.skep')]
-  const from = await startServing(t, first)
-  for (const port of [7001, 7002, 7003]) assert.equal((await from.get(announceUrl(port))).status, 200)
+  const from = await startServingTracker(t, first)
+  for (const port of [7001, 7002, 7003]) assert.equal((await from.get(announcePath(port))).status, 200)
   const nowhere = await from.ctl('snapshot', 'save', join(dir, 'none', 'table.skep'))
   assert.deepEqual([nowhere.code, /^skep: .*: the directory does not exist/.test(nowhere.text)], [74, true])
   const saved = await from.ctl('snapshot', 'save', file)
@@ -99,8 +99,8 @@ test('a backup bootstraps a new cluster, and a restore never overwrites existing
 
   const restored = await ctlHere('snapshot', 'restore', file, `--data-dir=${second}`, '--name=r5')
   assert.equal(restored.code, 0, restored.text)
-  const to = await startServing(t, second, '--name=r5')
-  assert.match((await to.get(announceUrl(7004))).text, /8:completei4e/)
+  const to = await startServingTracker(t, second, '--name=r5')
+  assert.match((await to.get(announcePath(7004))).text, /8:completei4e/)
   const { clusterId } = JSON.parse((await to.get('/stats')).text) as { clusterId: string }
   assert.ok(!saved.text.includes(clusterId) && restored.text.includes(clusterId))
   await to.ctl('stop')

@@ -8,24 +8,26 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { announceUrl, HASH, spawnSkep, startServing, tempDir } from './process.case.ts'
+import { announcePath, createTempDir, INFO_HASH_HEX, spawnSkep, startServingTracker } from './process.case.ts'
 
 /** Runs skep until it exits. */
-const run = (args: readonly string[], environment: Record<string, string> = {}): Promise<CommandResult> =>
-  runProgram(skepCommand(args), { env: bareEnvironment(environment) })
+const runSkepToExit = (
+  args: readonly string[],
+  environment: Record<string, string> = {},
+): Promise<CommandResult> => runProgram(skepCommand(args), { env: bareEnvironment(environment) })
 
 test('a tracker serves announces, keeps its peers across a restart and exits with 0', async (t) => {
-  const dataDir = join(tempDir(t), 'a', 'b')
-  const first = await startServing(t, dataDir)
+  const dataDir = join(createTempDir(t), 'a', 'b')
+  const first = await startServingTracker(t, dataDir)
   assert.equal((await first.get('/livez')).status, 200)
   assert.equal((await first.get('/readyz')).status, 200)
-  assert.match((await first.get(announceUrl(7001))).text, /8:completei1e/)
+  assert.match((await first.get(announcePath(7001))).text, /8:completei1e/)
   assert.equal(statSync(join(dataDir, 'network.key')).mode & 0o777, 0o600)
   first.child.kill('SIGTERM')
   assert.equal((await first.ended).code, 0)
 
-  const second = await startServing(t, dataDir)
-  assert.match((await second.get(announceUrl(7002))).text, /8:completei2e/)
+  const second = await startServingTracker(t, dataDir)
+  assert.match((await second.get(announcePath(7002))).text, /8:completei2e/)
   const stats = JSON.parse((await second.get('/stats')).text)
   assert.deepEqual([stats.role, stats.members, stats.torrents, stats.peers], ['leader', 1, 1, 2])
   assert.ok(stats.responses >= 1)
@@ -35,8 +37,8 @@ test('a tracker serves announces, keeps its peers across a restart and exits wit
 })
 
 test('ctl status, settings, access, snapshot, doctor and stop --purge work against a real tracker', async (t) => {
-  const dataDir = tempDir(t)
-  const { get, ctl, ended } = await startServing(t, dataDir)
+  const dataDir = createTempDir(t)
+  const { get, ctl, ended } = await startServingTracker(t, dataDir)
   assert.match((await ctl('status')).out, /^state +serving$/m)
   const status = JSON.parse((await ctl('status', '--json')).out)
   assert.deepEqual([status.state, status.raft.role], ['STATE_SERVING', 'ROLE_LEADER'])
@@ -49,14 +51,14 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
   )
 
   assert.match(
-    (await ctl('access', 'deny', 'add', `magnet:?xt=urn:btih:${HASH}`)).out,
+    (await ctl('access', 'deny', 'add', `magnet:?xt=urn:btih:${INFO_HASH_HEX}`)).out,
     /active: 1 entry, revision 1/,
   )
-  assert.match((await get(announceUrl(7001))).text, /failure reason/)
-  assert.match((await ctl('access', 'deny', 'remove', HASH, '--revision', '7')).err, /revision 1/)
-  assert.match((await ctl('access', 'deny', 'list')).out, new RegExp(`^${HASH}$`, 'm'))
+  assert.match((await get(announcePath(7001))).text, /failure reason/)
+  assert.match((await ctl('access', 'deny', 'remove', INFO_HASH_HEX, '--revision', '7')).err, /revision 1/)
+  assert.match((await ctl('access', 'deny', 'list')).out, new RegExp(`^${INFO_HASH_HEX}$`, 'm'))
   assert.equal((await ctl('access', 'deny', 'off')).code, 0)
-  assert.match((await get(announceUrl(7001))).text, /8:completei1e/)
+  assert.match((await get(announcePath(7001))).text, /8:completei1e/)
 
   assert.match((await ctl('snapshot')).out, /snapshot at index \d+/)
   assert.match((await ctl('doctor')).out, /ok {4}replica r0 is serving announces/)
@@ -71,23 +73,23 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
 })
 
 test('a watched deny list applies at startup, and an invalid update keeps the old list', async (t) => {
-  const dataDir = tempDir(t)
+  const dataDir = createTempDir(t)
   const list = join(dataDir, 'deny.txt')
-  writeFileSync(list, `${HASH}\n`)
-  const { get, waitForLog, ctl } = await startServing(t, dataDir, '--deny-list', list)
+  writeFileSync(list, `${INFO_HASH_HEX}\n`)
+  const { get, waitForLog, ctl } = await startServingTracker(t, dataDir, '--deny-list', list)
   await waitForLog(/--deny-list: list applied/)
-  assert.match((await get(announceUrl(7001))).text, /failure reason/)
+  assert.match((await get(announcePath(7001))).text, /failure reason/)
   writeFileSync(list, 'no hash\n')
   await waitForLog(/line 1: "no hash" is not an info_hash/)
-  assert.match((await ctl('access', 'deny', 'list')).out, new RegExp(HASH))
+  assert.match((await ctl('access', 'deny', 'list')).out, new RegExp(INFO_HASH_HEX))
 })
 
 test('startup failures print the cause and a fix, and exit with the matching code', async (t) => {
-  const dataDir = tempDir(t)
-  const { ports } = await startServing(t, dataDir)
+  const dataDir = createTempDir(t)
+  const { ports } = await startServingTracker(t, dataDir)
   const other = join(dataDir, 'other')
   const start = (...args: string[]) =>
-    run(['tracker', ...LOCAL_FLAGS, '--data-dir', other, '--log-format', 'json', ...args])
+    runSkepToExit(['tracker', ...LOCAL_FLAGS, '--data-dir', other, '--log-format', 'json', ...args])
   const cases = [
     [
       start('--udp-port', String(ports.udp)),
@@ -114,20 +116,20 @@ test('startup failures print the cause and a fix, and exit with the matching cod
   }
 })
 
-test('a corrupt log exits with 74 and explains what to do', async (t) => {
-  const dataDir = tempDir(t)
-  const { child, ended } = await startServing(t, dataDir)
+test('with a corrupt Raft log, the tracker exits with code 74 and explains what to do', async (t) => {
+  const dataDir = createTempDir(t)
+  const { child, ended } = await startServingTracker(t, dataDir)
   child.kill('SIGTERM')
   await ended
   rmSync(join(dataDir, 'replica', 'mark'))
   rmSync(join(dataDir, 'replica', 'FORMAT'))
-  const { code, out } = await run(['tracker', ...LOCAL_FLAGS, '--data-dir', dataDir])
+  const { code, out } = await runSkepToExit(['tracker', ...LOCAL_FLAGS, '--data-dir', dataDir])
   assert.equal(code, 74)
   assert.match(out, /the Raft log is damaged.*delete/)
 })
 
-test('skep start prints announce URLs, and --purge-on-stop deletes the log', async (t) => {
-  const dataDir = tempDir(t)
+test('skep start prints announce URLs, and --purge-on-stop deletes the Raft log', async (t) => {
+  const dataDir = createTempDir(t)
   const { child, waitForOutput, ended } = spawnSkep(t, [
     'start',
     ...LOCAL_FLAGS,
@@ -147,18 +149,18 @@ test('skep start prints announce URLs, and --purge-on-stop deletes the log', asy
 test('commands print help and version, and suggest corrections for typos', async () => {
   const { version } = JSON.parse(readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'))
   const commands = ['start', 'ctl', 'bench', 'completion']
-  const helps = await Promise.all(commands.map((command) => run([command, '--help'])))
+  const helps = await Promise.all(commands.map((command) => runSkepToExit([command, '--help'])))
   for (const [i, { code, out }] of helps.entries()) {
     assert.equal(code, 0)
     assert.match(out, new RegExp(`Usage: skep ${commands[i]}`))
   }
-  const versionRun = await run(['tracker', '--version'])
+  const versionRun = await runSkepToExit(['tracker', '--version'])
   assert.deepEqual([versionRun.code, versionRun.out.trim()], [0, version])
   const [top, typo, flag, variable] = await Promise.all([
-    run(['--help']),
-    run(['trakcer']),
-    run(['tracker', '--memroy', '1GiB']),
-    run(['tracker', '--print-config'], { SKEP_UDP_PROT: '1' }),
+    runSkepToExit(['--help']),
+    runSkepToExit(['trakcer']),
+    runSkepToExit(['tracker', '--memroy', '1GiB']),
+    runSkepToExit(['tracker', '--print-config'], { SKEP_UDP_PROT: '1' }),
   ])
   assert.match(top.out, /Exit codes:\n +0 +done/)
   assert.deepEqual([typo.code, flag.code, variable.code], [64, 64, 64])

@@ -11,8 +11,8 @@ import { CertificateError } from '@skep/cli/tls/certificates.ts'
 import { InvalidListError } from '../../admin/access/lists.ts'
 import { DataDirError } from '../../admin/keys/data-dir.ts'
 import { NetworkKeyError, networkKeyPath } from '../../admin/keys/network-key.ts'
-import { LiveConfig, readOverrides } from '../../config/overrides.ts'
-import { addConfigFlags, configOf } from '../../config/table.ts'
+import { OverridableConfig, readOverrides } from '../../config/overrides.ts'
+import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
 import { UdpOpenError } from '../../frontend/udp/start.ts'
@@ -22,9 +22,9 @@ import { exitIfReadsHang } from '../startup/exit.ts'
 import { type RunningReplica, runReplica } from '../startup/replica.ts'
 import type { StandbyReplica } from '../startup/standby.ts'
 import { setUpXdp } from '../startup/xdp-engine.ts'
-import { addAgentFlags, agentArgs, announceUrls, type LocalAgent, startAgent } from './agent.ts'
-import { singleReplicaBanner, startingMessage, version } from './banner.ts'
-import { addReplicasFlag, type ReplicaReady, replicaCountOf, runCluster } from './cluster.ts'
+import { type AgentSupervisor, addAgentFlags, agentAnnounceUrls, agentArgs, startAgent } from './agent.ts'
+import { singleReplicaBanner, skepVersion, startingMessage } from './banner.ts'
+import { addReplicasFlag, type ReplicaReadyMessage, replicaCountOf, runCluster } from './cluster.ts'
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
 export const trackerCommand = (args: string[]): Promise<number> =>
@@ -38,7 +38,16 @@ export const trackerCommand = (args: string[]): Promise<number> =>
       log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'serving')
       const { allowPrivate, passkeys } = running.settings()
       // Tell the parent process, `skep start --replicas`, that this replica is serving.
-      process.send?.({ id, ...ports, hosts, allowPrivate, passkeys } satisfies ReplicaReady)
+      const { udp: udpPort, http: httpPort, control: controlPort } = ports
+      process.send?.({
+        shortId: id,
+        udpPort,
+        httpPort,
+        controlPort,
+        hosts,
+        allowPrivate,
+        passkeys,
+      } satisfies ReplicaReadyMessage)
     },
   )
 
@@ -54,7 +63,7 @@ export const startCommand = (args: string[]): Promise<number> =>
     },
   )
 
-/** Called once the replica is serving. `id` is its short ID (`--id`). */
+/** Called once the replica is serving. `id` is its numeric ID (`--id`). */
 type OnServing = (running: RunningReplica, id: number, config: TrackerConfig, log: Logger) => void
 
 async function runServerCommand(
@@ -67,7 +76,7 @@ async function runServerCommand(
   const parsed = addConfigFlags(newCommand(name, description))
   if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
   await parsed.parseAsync(args, { from: 'user' })
-  const configured = configOf(parsed, process.env, readOverrides)
+  const configured = resolveTrackerConfig(parsed, process.env, readOverrides)
   const { config, configText, warnings } = configured
   if (configText !== null) {
     for (const warning of warnings) printErrorLines(warning)
@@ -91,23 +100,38 @@ async function runServerCommand(
     return OK
   }
   const xdp = await setUpXdp(config, configured.file, signals.startupSignal)
-  let localAgent: LocalAgent | null = null
+  let localAgent: AgentSupervisor | null = null
   try {
     const { startupSignal: signal } = signals
     const running = await Promise.race([
-      runReplica({ setup: new LiveConfig(configured), version: version(), log, signal, xdp }),
+      runReplica({
+        overridableConfig: new OverridableConfig(configured),
+        version: skepVersion(),
+        log,
+        signal,
+        xdp,
+      }),
       signals.second,
     ])
-    const early = Promise.race([running.failed, running.lifecycleRequested, signals.first]).then(() => false)
+    const early = Promise.race([running.failed, running.stopOrStartRequested, signals.first]).then(
+      () => false,
+    )
     if (await Promise.race([early, running.serving.then(() => !signals.startupSignal.aborted)])) {
       for (const warning of running.warnings) log.warn(warning)
-      onServing(running, await running.memberNumber(), config, log)
+      onServing(running, await running.shortId(), config, log)
       if (agent !== null) {
         const { hosts, ports } = running
         const { allowPrivate, passkeys } = running.settings()
         const networkKeyFile = networkKeyPath(config.dataDir, config.networkKeyFile)
-        const urls = announceUrls(hosts[0]!, ports.udp, allowPrivate)
-        localAgent = await startAgent(agent, urls, { ...config, ...ports, passkeys, networkKeyFile })
+        const urls = agentAnnounceUrls(hosts[0]!, ports.udp, allowPrivate)
+        localAgent = await startAgent(agent, urls, {
+          replicaName: config.name,
+          dataDir: config.dataDir,
+          httpPort: ports.http,
+          controlPort: ports.control,
+          passkeys,
+          networkKeyFile,
+        })
       }
     }
     return await exitIfReadsHang(await runUntilExit(running, localAgent, config, signals, log))
@@ -116,7 +140,7 @@ async function runServerCommand(
       log.info('stopped')
       return await exitIfReadsHang(OK)
     }
-    return await exitIfReadsHang(reportFatalError(error, config, log))
+    return await exitIfReadsHang(logFatalAndGetExitCode(error, config, log))
   }
 }
 
@@ -126,14 +150,14 @@ async function runServerCommand(
  */
 async function runUntilExit(
   running: RunningReplica,
-  localAgent: LocalAgent | null,
+  localAgent: AgentSupervisor | null,
   config: TrackerConfig,
   signals: Signals,
   log: Logger,
 ): Promise<number> {
   const end = await Promise.race([
     signals.first.then((signal) => ({ reason: signal, purge: config.purgeOnStop, stays: false })),
-    running.lifecycleRequested.then((request) => {
+    running.stopOrStartRequested.then((request) => {
       const { purge, keepControl: stays } = { keepControl: false, purge: false, ...request }
       return { reason: 'control API', purge: purge || (config.purgeOnStop && !stays), stays }
     }),
@@ -141,12 +165,12 @@ async function runUntilExit(
   ])
   if (end instanceof Error) {
     // The caller exits the process, which also stops the parts that are still running.
-    return reportFatalError(end, config, log)
+    return logFatalAndGetExitCode(end, config, log)
   }
   log.info({ reason: end.reason, purge: end.purge }, 'stopping')
   if (end.stays) {
     const next = await waitInStandby(await running.enterStandby(), signals, log)
-    if (next instanceof Error) return reportFatalError(next, config, log)
+    if (next instanceof Error) return logFatalAndGetExitCode(next, config, log)
     if (next !== null) return await runUntilExit(next, localAgent, config, signals, log)
     await Promise.race([localAgent?.stop(), signals.second])
     log.info('stopped')
@@ -157,10 +181,13 @@ async function runUntilExit(
   await Promise.race([running.stop({ purge: end.purge }), signals.second])
   log.info('stopped')
   // A distinct exit code tells a supervisor not to restart a removed replica.
-  return running.removed() !== '' && !end.purge ? REMOVED : OK
+  return running.removalReason() !== '' && !end.purge ? REMOVED : OK
 }
 
-/** Waits in standby. Returns the restarted replica, an error, or null if it was told to exit. */
+/**
+ * Waits in standby (stopped, with the control API still up). Returns the restarted replica, an error, or null
+ * if it was told to exit.
+ */
 async function waitInStandby(
   standby: StandbyReplica<RunningReplica>,
   signals: Signals,
@@ -170,7 +197,7 @@ async function waitInStandby(
     'in standby: only the control API, probes and web UI are running; restart the replica with skep ctl start',
   )
   for (;;) {
-    const event = await Promise.race([signals.first, standby.lifecycleRequested, standby.failed])
+    const event = await Promise.race([signals.first, standby.stopOrStartRequested, standby.failed])
     if (event instanceof Error) return event
     if (typeof event === 'string' || event.kind === 'stop') {
       await Promise.race([standby.stop(), signals.second])
@@ -188,10 +215,11 @@ async function waitInStandby(
 }
 
 /** Logs a fatal error and returns the exit code for its cause. */
-function reportFatalError(error: unknown, config: TrackerConfig, log: Logger): number {
+function logFatalAndGetExitCode(error: unknown, config: TrackerConfig, log: Logger): number {
   const { code, syscall } = error as NodeJS.ErrnoException
   if (error instanceof ReplicaFailed && error.kind === 'port') {
-    const isTlsPort = config.replicaTlsCert !== null && error.message.includes(`:${config.replicaTlsPort}`)
+    const isTlsPort =
+      config.replicaTlsCertFile !== null && error.message.includes(`:${config.replicaTlsPort}`)
     const [port, flag] = isTlsPort
       ? [config.replicaTlsPort, '--replica-tls-port']
       : [config.replicaPort, '--replica-port']

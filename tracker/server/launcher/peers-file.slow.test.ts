@@ -6,40 +6,40 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { networkKeyName } from '../../admin/keys/network-key.ts'
+import { networkKeyFingerprint } from '../../admin/keys/network-key.ts'
 import {
-  announceUrl,
+  announcePath,
+  createTempDir,
   ctl,
-  get,
-  LOCAL_JSON_FLAGS,
+  httpGet,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
   type SkepProcess,
   spawnSkep,
-  tempDir,
 } from './process.case.ts'
 
-type Member = { readonly name: string; readonly number: number; readonly connection: string }
-type RejectedConnection = {
+type MemberJson = { readonly name: string; readonly number: number; readonly connection: string }
+type RejectedConnectionJson = {
   readonly from: string
   readonly name: string
   readonly key: string
   readonly outgoing: boolean
 }
-type Status = {
-  readonly raft?: { readonly members: Member[]; readonly rejectedConnections: RejectedConnection[] }
+type CtlStatusJson = {
+  readonly raft?: { readonly members: MemberJson[]; readonly rejectedConnections: RejectedConnectionJson[] }
   readonly warnings: readonly string[]
   readonly bootstrapPendingReason: string
 }
 
-const KEYS = { right: 'r'.repeat(40), wrong: 'w'.repeat(40) }
+const NETWORK_KEYS = { right: 'r'.repeat(40), wrong: 'w'.repeat(40) }
 
 function setUpReplicas(t: TestContext) {
-  const dir = tempDir(t)
-  for (const [name, key] of Object.entries(KEYS)) writeFileSync(join(dir, name), key, { mode: 0o600 })
+  const dir = createTempDir(t)
+  for (const [name, key] of Object.entries(NETWORK_KEYS)) writeFileSync(join(dir, name), key, { mode: 0o600 })
   const start = (name: string, port: number, more: readonly string[], key = 'right'): SkepProcess =>
     spawnSkep(t, [
       ...[
         'tracker',
-        ...LOCAL_JSON_FLAGS,
+        ...LOCAL_FLAGS_WITH_JSON_LOGS,
         `--name=${name}`,
         `--data-dir=${join(dir, name)}`,
         '--keepalive=300ms',
@@ -47,12 +47,16 @@ function setUpReplicas(t: TestContext) {
       ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${join(dir, key)}`],
       ...more,
     ])
-  const status = async (control: unknown, key = 'right'): Promise<Status> => {
+  const status = async (control: unknown, key = 'right'): Promise<CtlStatusJson> => {
     const where = [`--control-port=${control}`, `--network-key-file=${join(dir, key)}`]
-    return JSON.parse((await ctl('status', '--json', ...where)).text) as Status
+    return JSON.parse((await ctl('status', '--json', ...where)).text) as CtlStatusJson
   }
   /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
-  const until = async (control: unknown, is: (status: Status) => boolean, key = 'right'): Promise<Status> => {
+  const until = async (
+    control: unknown,
+    is: (status: CtlStatusJson) => boolean,
+    key = 'right',
+  ): Promise<CtlStatusJson> => {
     for (;;) {
       const now = await status(control, key)
       if (is(now)) return now
@@ -91,20 +95,27 @@ test('a replica joins through a peers file, and one with the wrong key is reject
     (s) => s.raft!.rejectedConnections.length > 0 && s.raft!.members.length === 2,
   )
   const { from, name, key, outgoing } = status.raft!.rejectedConnections[0]!
-  assert.deepEqual([from, name, key, outgoing], ['127.0.0.1', 'r2', networkKeyName(KEYS.wrong), false])
+  assert.deepEqual(
+    [from, name, key, outgoing],
+    ['127.0.0.1', 'r2', networkKeyFingerprint(NETWORK_KEYS.wrong), false],
+  )
   const warning = status.warnings.find((w) => /\(reported name r2\): wrong network key/.test(w))
   assert.match(
     warning ?? '',
-    new RegExp(`${networkKeyName(KEYS.wrong)}, expected ${networkKeyName(KEYS.right)}`),
+    new RegExp(
+      `${networkKeyFingerprint(NETWORK_KEYS.wrong)}, expected ${networkKeyFingerprint(NETWORK_KEYS.right)}`,
+    ),
   )
-  assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([status, its]).includes(secret)))
+  assert.ok(
+    ![...Object.values(NETWORK_KEYS)].some((secret) => JSON.stringify([status, its]).includes(secret)),
+  )
 
   // The cluster is unaffected: it keeps serving, and both members have the expected IDs.
   assert.deepEqual(status.raft!.members.map((m) => [m.name, m.number]).sort(), [
     ['r0', 1],
     ['r1', 7],
   ])
-  assert.match((await get(http, announceUrl(7001))).text, /8:interval/)
+  assert.match((await httpGet(http, announcePath(7001))).text, /8:interval/)
   outsider.child.kill('SIGTERM')
   assert.equal((await outsider.ended).code, 0)
 

@@ -13,16 +13,16 @@ import { SKEP } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 
-export const LOCAL_JSON_FLAGS = [...LOCAL_FLAGS, '--log-format=json']
-export const HASH = '0123456789abcdef0123456789abcdef01234567'
+export const LOCAL_FLAGS_WITH_JSON_LOGS = [...LOCAL_FLAGS, '--log-format=json']
+export const INFO_HASH_HEX = '0123456789abcdef0123456789abcdef01234567'
 
-export function tempDir(t: TestContext): string {
+export function createTempDir(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'skep-process-'))
   t.after(() => rmSync(path, { recursive: true, force: true }))
   return path
 }
 
-export const announceUrl = (port: number, more = '', hash = HASH): string =>
+export const announcePath = (port: number, more = '', hash = INFO_HASH_HEX): string =>
   `/announce?info_hash=${hash.replace(/../g, '%$&')}&peer_id=-TS0000-${String(port).padStart(12, '0')}` +
   `&port=${port}&left=0&event=started&compact=1${more}`
 
@@ -66,7 +66,7 @@ export function spawnSkep(
 
 export type HttpResult = { readonly status: number; readonly text: string }
 
-export async function get(port: unknown, path: string): Promise<HttpResult> {
+export async function httpGet(port: unknown, path: string): Promise<HttpResult> {
   const response = await fetch(`http://127.0.0.1:${port}${path}`)
   return { status: response.status, text: await response.text() }
 }
@@ -78,12 +78,14 @@ export async function ctl(...args: string[]) {
     result[stream] += text
     result.text += text
   }
-  const [out, err] = [writer('out'), writer('err')]
-  result.code = await ctlCommand(args, { environment: {}, out, err }).catch((error: unknown) => {
-    if (!(error instanceof UsageError)) throw error
-    err(error.message)
-    return error.exitCode
-  })
+  const [writeStdout, writeStderr] = [writer('out'), writer('err')]
+  result.code = await ctlCommand(args, { environment: {}, writeStdout, writeStderr }).catch(
+    (error: unknown) => {
+      if (!(error instanceof UsageError)) throw error
+      writeStderr(error.message)
+      return error.exitCode
+    },
+  )
   return result
 }
 
@@ -94,18 +96,18 @@ export async function startTrackerUntilLogged(
   dataDir: string,
   ...more: string[]
 ) {
-  const tracker = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, ...more])
+  const tracker = spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`, ...more])
   const ports = await tracker.waitForLog(ready)
   return {
     ...tracker,
     ports,
     udp: ports.udp,
     control: ports.control,
-    get: (path: string) => get(ports.http, path),
+    get: (path: string) => httpGet(ports.http, path),
     ctl: (...args: string[]) => ctl(...args, `--data-dir=${dataDir}`, `--control-port=${ports.control}`),
   }
 }
 
 /** Starts a tracker on free ports and resolves once it is serving. */
-export const startServing = (t: TestContext, dataDir: string, ...more: string[]) =>
+export const startServingTracker = (t: TestContext, dataDir: string, ...more: string[]) =>
   startTrackerUntilLogged(t, /^serving$/, dataDir, ...more)

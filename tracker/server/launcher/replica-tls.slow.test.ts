@@ -6,18 +6,18 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { clusterCa, foreignCa, replicaPem } from '../../replica/transport/auth/certificates.case.ts'
+import { clusterCa, replicaPem, untrustedCa } from '../../replica/transport/auth/certificates.case.ts'
 import {
-  announceUrl,
+  announcePath,
+  createTempDir,
   ctl,
-  get,
-  LOCAL_JSON_FLAGS,
+  httpGet,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
   type SkepProcess,
   spawnSkep,
-  tempDir,
 } from './process.case.ts'
 
-type Status = {
+type CtlStatusJson = {
   readonly raft?: {
     readonly members: readonly {
       readonly name: string
@@ -35,7 +35,7 @@ type Status = {
 }
 
 function setUpReplicas(t: TestContext) {
-  const dir = tempDir(t)
+  const dir = createTempDir(t)
   const key = join(dir, 'network.key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
   const tls = (name: string, pem = replicaPem(name)): string[] =>
@@ -48,7 +48,7 @@ function setUpReplicas(t: TestContext) {
     spawnSkep(t, [
       ...[
         'tracker',
-        ...LOCAL_JSON_FLAGS,
+        ...LOCAL_FLAGS_WITH_JSON_LOGS,
         `--name=${name}`,
         `--data-dir=${join(dir, name)}`,
         '--keepalive=300ms',
@@ -61,16 +61,16 @@ function setUpReplicas(t: TestContext) {
     `--network-key-file=${key}`,
   ]
   /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
-  const until = async (control: unknown, is: (status: Status) => boolean): Promise<Status> => {
+  const until = async (control: unknown, is: (status: CtlStatusJson) => boolean): Promise<CtlStatusJson> => {
     for (;;) {
-      const now = JSON.parse((await ctl('status', '--json', ...controlArgs(control))).text) as Status
+      const now = JSON.parse((await ctl('status', '--json', ...controlArgs(control))).text) as CtlStatusJson
       if (is(now)) return now
     }
   }
   return { dir, start, tls, controlArgs, until }
 }
 
-test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {
+test('with replica TLS required, a cluster bootstraps, adds a member by snapshot, rejects a foreign CA and recovers from quorum loss', {
   timeout: 400_000,
 }, async (t) => {
   const { dir, start, tls, controlArgs, until } = setUpReplicas(t)
@@ -83,12 +83,12 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
 
   // Announces at either replica must reach both, and also a new member through a snapshot.
   for (const [i, { http }] of [a, b].entries())
-    assert.match((await get(http, announceUrl(7001 + i))).text, /8:interval/)
+    assert.match((await httpGet(http, announcePath(7001 + i))).text, /8:interval/)
   for (const { control } of [a, b])
     assert.equal((await ctl('snapshot', 'take', ...controlArgs(control))).code, 0)
   const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
   const c = await third.waitForLog(/^serving$/)
-  assert.match((await get(c.http, announceUrl(7003))).text, /8:completei3e/)
+  assert.match((await httpGet(c.http, announcePath(7003))).text, /8:completei3e/)
   const { raft } = await until(
     a.control,
     (s) => s.raft!.members.filter((m) => m.connectionDetail === 'connected by certificate').length === 2,
@@ -96,7 +96,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   assert.deepEqual(raft!.rejectedConnections, [])
 
   // This certificate comes from a different CA.
-  const by = tls('r3', replicaPem('r3', foreignCa))
+  const by = tls('r3', replicaPem('r3', untrustedCa))
   const outsider = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
   const waits = await outsider.waitForLog(/^waiting: /)
   const its = await until(waits.control, (s) => /is not in --replica-tls-ca/.test(s.bootstrapPendingReason))
@@ -117,7 +117,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   await first.ended
   assert.equal((await ctl('recover', '--force', `--data-dir=${join(dir, 'r0')}`)).code, 0)
   const alone = await start('r0', port, [named]).waitForLog(/^serving$/)
-  assert.match((await get(alone.http, announceUrl(7004))).text, /8:completei4e/)
+  assert.match((await httpGet(alone.http, announcePath(7004))).text, /8:completei4e/)
 })
 
 test('a replica does not start with a certificate that the others would reject', async (t) => {
@@ -125,7 +125,7 @@ test('a replica does not start with a certificate that the others would reject',
   const members = '--initial-members=r0=127.0.0.1:1'
   for (const [pem, expected] of [
     [replicaPem('r7'), /it was issued for r7, but this replica is r0/],
-    [replicaPem('r0', foreignCa, [clusterCa]), /not issued by a CA in --replica-tls-ca/],
+    [replicaPem('r0', untrustedCa, [clusterCa]), /not issued by a CA in --replica-tls-ca/],
   ] as const) {
     const refused = start('r0', 1, [members], tls('r0', pem))
     assert.equal((await refused.ended).code, 64)

@@ -12,14 +12,21 @@ import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
-import { get, LOCAL_JSON_FLAGS, type LogLine, spawnSkep, startServing, tempDir } from './process.case.ts'
+import {
+  createTempDir,
+  httpGet,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  type LogLine,
+  spawnSkep,
+  startServingTracker,
+} from './process.case.ts'
 
 const POSIX_ONLY =
   process.platform === 'win32' ? { skip: 'posix: Windows has neither FIFOs nor SIGUSR1' } : {}
 const NEEDS_DEV_FULL = existsSync('/dev/full') ? {} : { skip: 'linux: needs /dev/full' }
 
 /** Reads log lines from a named pipe until one matches, then closes the pipe. */
-async function readUntil(path: string, pattern: RegExp): Promise<LogLine> {
+async function readLogPipeUntil(path: string, pattern: RegExp): Promise<LogLine> {
   const socket = new Socket({ fd: openSync(path, constants.O_RDONLY | constants.O_NONBLOCK) })
   try {
     for await (const text of createInterface({ input: socket })) {
@@ -33,28 +40,28 @@ async function readUntil(path: string, pattern: RegExp): Promise<LogLine> {
 }
 
 const lostLogLineCount = async (http: unknown): Promise<number> =>
-  Number(/^skep_lost_log_lines_total (\d+)$/m.exec((await get(http, '/metrics')).text)?.[1] ?? 'NaN')
+  Number(/^skep_lost_log_lines_total (\d+)$/m.exec((await httpGet(http, '/metrics')).text)?.[1] ?? 'NaN')
 
 test(
   'when the log reader disconnects, the tracker keeps serving and reports the lost lines to the next reader',
   POSIX_ONLY,
   async (t) => {
-    const dataDir = tempDir(t)
+    const dataDir = createTempDir(t)
     const [pipe, list] = [join(dataDir, 'pipe'), join(dataDir, 'list')]
     execFileSync('mkfifo', [pipe])
     let entries = 0
     const change = (): void => writeFileSync(list, `${String(++entries).padStart(40, '0')}\n`)
     change()
-    const reading = readUntil(pipe, /^serving$/)
+    const reading = readLogPipeUntil(pipe, /^serving$/)
     const out = openSync(pipe, 'w')
-    const args = ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, `--deny-list=${list}`]
+    const args = ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`, `--deny-list=${list}`]
     const { child, ended } = spawnSkep(t, args, { stdio: ['ignore', out, 'ignore'] })
     closeSync(out)
     const { http } = await reading
     change()
     while ((await lostLogLineCount(http)) === 0);
-    assert.equal((await get(http, '/readyz')).status, 200)
-    const lossReport = readUntil(pipe, /log lines were dropped/)
+    assert.equal((await httpGet(http, '/readyz')).status, 200)
+    const lossReport = readLogPipeUntil(pipe, /log lines were dropped/)
     change()
     assert.match(String((await lossReport).reason), /reader of standard output has exited/)
     child.kill('SIGTERM')
@@ -68,36 +75,41 @@ test(
   async (t) => {
     const full = openSync('/dev/full', 'w')
     const [port] = (await freePorts(1)) as [number]
-    const args = ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${tempDir(t)}`, `--http-port=${port}`]
+    const args = [
+      'tracker',
+      ...LOCAL_FLAGS_WITH_JSON_LOGS,
+      `--data-dir=${createTempDir(t)}`,
+      `--http-port=${port}`,
+    ]
     const { child, ended } = spawnSkep(t, args, { stdio: ['ignore', full, full] })
     closeSync(full)
     for (let status = 0; status !== 200; )
-      status = (await get(port, '/readyz').catch(() => ({ status: 0 }))).status
+      status = (await httpGet(port, '/readyz').catch(() => ({ status: 0 }))).status
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)
   },
 )
 
 /** Node prints this to standard error when it opens its inspector. */
-const DEBUGGER_OPENED = /Debugger listening/
+const DEBUGGER_OPENED_PATTERN = /Debugger listening/
 
 test(
   'SIGUSR1 does not open the debugger in a tracker, a cluster parent or its replicas',
   POSIX_ONLY,
   async (t) => {
-    const alone = await startServing(t, tempDir(t))
+    const alone = await startServingTracker(t, createTempDir(t))
     alone.child.kill('SIGUSR1')
     assert.equal((await alone.get('/livez')).status, 200)
     alone.child.kill('SIGTERM')
     assert.equal((await alone.ended).code, 0)
-    assert.doesNotMatch(alone.text(), DEBUGGER_OPENED)
+    assert.doesNotMatch(alone.text(), DEBUGGER_OPENED_PATTERN)
 
     const cluster = spawnSkep(t, [
       'start',
       '--replicas=3',
-      ...LOCAL_JSON_FLAGS,
+      ...LOCAL_FLAGS_WITH_JSON_LOGS,
       `--replica-port=${await freePortSeries()}`,
-      `--data-dir=${tempDir(t)}`,
+      `--data-dir=${createTempDir(t)}`,
     ])
     await cluster.waitForOutput(/Ctrl-C to stop all/)
     const pids = [...cluster.text().matchAll(/^ +r\d +\d +(\d+) /gm)].map((m) => Number(m[1]))
@@ -105,7 +117,7 @@ test(
     for (const pid of [cluster.child.pid!, ...pids]) process.kill(pid, 'SIGUSR1')
     cluster.child.kill('SIGTERM')
     assert.equal((await cluster.ended).code, 0)
-    assert.doesNotMatch(cluster.text(), DEBUGGER_OPENED)
+    assert.doesNotMatch(cluster.text(), DEBUGGER_OPENED_PATTERN)
   },
 )
 
@@ -116,7 +128,7 @@ test('SIGUSR1 does not open the debugger in the operator or a client command', P
   t.after(() => api.close())
   await once(api, 'listening')
   const { port } = api.address() as { port: number }
-  const kubeconfig = join(tempDir(t), 'config')
+  const kubeconfig = join(createTempDir(t), 'config')
   const cluster = { clusters: [{ name: 'c', cluster: { server: `http://127.0.0.1:${port}` } }] }
   const user = {
     users: [{ name: 'u', user: {} }],
@@ -131,7 +143,7 @@ test('SIGUSR1 does not open the debugger in the operator or a client command', P
   operator.child.kill('SIGUSR1')
   operator.child.kill('SIGTERM')
   await operator.ended
-  assert.doesNotMatch(operator.text(), DEBUGGER_OPENED)
+  assert.doesNotMatch(operator.text(), DEBUGGER_OPENED_PATTERN)
 
   const requestReceived = once(api, 'request')
   const announce = spawnSkep(t, ['announce', `http://127.0.0.1:${port}/announce`])
@@ -139,5 +151,5 @@ test('SIGUSR1 does not open the debugger in the operator or a client command', P
   announce.child.kill('SIGUSR1')
   announce.child.kill('SIGTERM')
   await announce.ended
-  assert.doesNotMatch(announce.text(), DEBUGGER_OPENED)
+  assert.doesNotMatch(announce.text(), DEBUGGER_OPENED_PATTERN)
 })

@@ -12,8 +12,8 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 
-const SKEP_SCRIPT = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
-const ANNOUNCE = '/announce?info_hash=aaaaaaaaaaaaaaaaaaaa&left=0&event=started&compact=1'
+const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const ANNOUNCE_PATH = '/announce?info_hash=aaaaaaaaaaaaaaaaaaaa&left=0&event=started&compact=1'
 
 test('announced peers survive a stop and restart', async (t) => {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-restart-'))
@@ -24,7 +24,7 @@ test('announced peers survive a stop and restart', async (t) => {
     [7001, 1],
     [7002, 2],
   ] as const) {
-    const command = [SKEP_SCRIPT, ...args, '--log-format', 'json']
+    const command = [SKEP_SCRIPT_PATH, ...args, '--log-format', 'json']
     const child = spawn(process.execPath, command, {
       env: bareEnvironment(),
       stdio: ['ignore', 'pipe', 2],
@@ -39,7 +39,7 @@ test('announced peers survive a stop and restart', async (t) => {
       }
     }
     const peer = `&peer_id=-XX0000-00000000${port}&port=${port}`
-    const response = await fetch(`http://127.0.0.1:${http}${ANNOUNCE}${peer}`)
+    const response = await fetch(`http://127.0.0.1:${http}${ANNOUNCE_PATH}${peer}`)
     assert.match(await response.text(), new RegExp(`8:completei${seeders}e`))
     const end = once(child, 'exit')
     child.kill('SIGTERM')

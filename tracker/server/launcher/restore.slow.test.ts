@@ -9,37 +9,47 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { controlToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { chunksIn } from '../../replica/snapshot/backup-file.ts'
+import { snapshotChunksInBackup } from '../../replica/snapshot/backup-file.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
 import { computeRestoreDifference, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
-import { PUT, SEEDER } from '../../swarm/table/change.ts'
-import { limitsFor } from '../../swarm/table/layout.ts'
+import { KIND_PUT_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
+import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { announceUrl, ctl, HASH, LOCAL_JSON_FLAGS, spawnSkep, startServing, tempDir } from './process.case.ts'
+import {
+  announcePath,
+  createTempDir,
+  ctl,
+  INFO_HASH_HEX,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  spawnSkep,
+  startServingTracker,
+} from './process.case.ts'
 
-const OTHER_HASH = 'f'.repeat(40)
-const KEY = 'k'.repeat(40)
+const OTHER_INFO_HASH_HEX = 'f'.repeat(40)
+const NETWORK_KEY = 'k'.repeat(40)
 
 test('restoring into a running cluster previews the peers that would be lost and requires the cluster ID', async (t) => {
-  const dir = tempDir(t)
+  const dir = createTempDir(t)
   const [file, data] = [join(dir, 'table.skep'), join(dir, 'data')]
-  const { control, get } = await startServing(t, data)
+  const { control, get } = await startServingTracker(t, data)
   const here = [`--data-dir=${data}`, `--control-port=${control}`]
-  for (const port of [7001, 7002, 7003]) await get(announceUrl(port))
+  for (const port of [7001, 7002, 7003]) await get(announcePath(port))
   assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
-  await get(announceUrl(7001, '').replace('event=started', 'event=stopped'))
-  await get(announceUrl(7004))
-  await get(announceUrl(7005, '', OTHER_HASH))
+  await get(announcePath(7001, '').replace('event=started', 'event=stopped'))
+  await get(announcePath(7004))
+  await get(announcePath(7005, '', OTHER_INFO_HASH_HEX))
   const restore = (...more: string[]) => ctl('snapshot', 'restore', file, ...here, ...more)
 
   const dry = await restore('--dry-run')
   assert.deepEqual([dry.code, /removes 2 peers .*, keeps 2 and adds 1/.test(dry.text)], [0, true], dry.text)
   assert.match(
     dry.text,
-    new RegExp(`${HASH} +loses 1 peer: 127.0.0.1:7004\n +${OTHER_HASH} +loses 1 peer: 127.0.0.1:7005\n$`),
+    new RegExp(
+      `${INFO_HASH_HEX} +loses 1 peer: 127.0.0.1:7004\n +${OTHER_INFO_HASH_HEX} +loses 1 peer: 127.0.0.1:7005\n$`,
+    ),
   )
   const unnamed = await restore()
   assert.deepEqual(
@@ -47,7 +57,7 @@ test('restoring into a running cluster previews the peers that would be lost and
     [1, true],
     unnamed.text,
   )
-  // A directory with only the cluster's key, as with `skep start --replicas`, must not become a second
+  // A restore into a directory that holds only a running cluster's network key must not create a second
   // cluster.
   const beside = join(dir, 'beside')
   mkdirSync(beside)
@@ -56,55 +66,58 @@ test('restoring into a running cluster previews the peers that would be lost and
   assert.deepEqual([there.code, readdirSync(beside)], [1, ['network.key']], there.text)
   const wrong = await restore(`--yes-replace=${'0'.repeat(32)}`)
   assert.deepEqual([wrong.code, /not the ID.*skep ctl status/s.test(wrong.text)], [64, true], wrong.text)
-  assert.match((await get(`/scrape?info_hash=${OTHER_HASH.replace(/../g, '%$&')}`)).text, /8:completei1e/)
+  assert.match(
+    (await get(`/scrape?info_hash=${OTHER_INFO_HASH_HEX.replace(/../g, '%$&')}`)).text,
+    /8:completei1e/,
+  )
 
   const { clusterId } = JSON.parse((await get('/stats')).text) as { clusterId: string }
   const done = await restore(`--yes-replace=${clusterId}`)
   assert.deepEqual([done.code, /now has 1 torrent and 3 peers/.test(done.text)], [0, true], done.text)
-  assert.match((await get(announceUrl(7006))).text, /8:completei4e/)
+  assert.match((await get(announcePath(7006))).text, /8:completei4e/)
   assert.doesNotMatch(
-    (await get(`/scrape?info_hash=${OTHER_HASH.replace(/../g, '%$&')}`)).text,
+    (await get(`/scrape?info_hash=${OTHER_INFO_HASH_HEX.replace(/../g, '%$&')}`)).text,
     /8:completei1e/,
   )
 
-  // An empty cluster needs no confirmation.
-  const fresh = await startServing(t, join(dir, 'fresh'))
+  // Restoring into a cluster without torrents needs no --yes-replace confirmation.
+  const fresh = await startServingTracker(t, join(dir, 'fresh'))
   const into = await ctl(
     ...['snapshot', 'restore', file],
     ...[`--data-dir=${join(dir, 'fresh')}`, `--control-port=${fresh.control}`],
   )
   assert.equal(into.code, 0, into.text)
-  assert.match((await fresh.get(announceUrl(7006))).text, /8:completei4e/)
+  assert.match((await fresh.get(announcePath(7006))).text, /8:completei4e/)
 })
 
 test('--restore-from initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
-  const dir = tempDir(t)
+  const dir = createTempDir(t)
   const [backups, data] = [join(dir, 'saves'), join(dir, 'data')]
   mkdirSync(backups)
-  const before = await startServing(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
-  for (const port of [7001, 7002, 7003]) await before.get(announceUrl(port))
+  const before = await startServingTracker(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
+  for (const port of [7001, 7002, 7003]) await before.get(announcePath(port))
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
   while (
     !/^warning +backup to .* failed: the directory does not exist$/m.test((await ctl('status', ...here)).text)
   );
   before.child.kill('SIGTERM')
   await before.ended
-  const from = await startServing(t, join(dir, 'from'), `--backup-dir=${backups}`)
+  const from = await startServingTracker(t, join(dir, 'from'), `--backup-dir=${backups}`)
   while (!readdirSync(backups).some((name) => /^\d{8}T\d{6}Z-r0.skep$/.test(name))) await wait(20)
   const file = join(backups, readdirSync(backups)[0]!)
   while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
 
-  const to = await startServing(t, data, `--restore-from=${file}`)
-  assert.match((await to.get(announceUrl(7004))).text, /8:completei4e/)
+  const to = await startServingTracker(t, data, `--restore-from=${file}`)
+  assert.match((await to.get(announcePath(7004))).text, /8:completei4e/)
   to.child.kill('SIGTERM')
   await to.ended
-  const again = await startServing(t, data, `--restore-from=${file}`)
+  const again = await startServingTracker(t, data, `--restore-from=${file}`)
   await again.waitForLog(/ignoring --restore-from .*: this data directory already belongs to a cluster/)
-  assert.match((await again.get(announceUrl(7005))).text, /8:completei5e/)
+  assert.match((await again.get(announcePath(7005))).text, /8:completei5e/)
   writeFileSync(file, 'no table')
   const refused = spawnSkep(t, [
     'tracker',
-    ...LOCAL_JSON_FLAGS,
+    ...LOCAL_FLAGS_WITH_JSON_LOGS,
     `--data-dir=${join(dir, 'none')}`,
     `--restore-from=${file}`,
   ])
@@ -114,17 +127,17 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
 
 /** Returns a table with `peers` peers in 100 swarms. */
 function storeWithPeers(peers: number): Store {
-  const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
+  const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
   const writer = new BatchWriter(1 << 20)
   const words = new Int32Array(24 * 1000)
   for (let batch = 0; batch * 1000 < peers; batch++) {
     for (let i = 0; i < 1000; i++) {
       const at = i * 24
-      words[at] = PUT | SEEDER | (i << 16)
+      words[at] = KIND_PUT_PEER | SEEDER_FLAG | (i << 16)
       words[at + 1] = 0x01010101 + batch
       words.fill(i % 100, at + 5, at + 10)
     }
-    writer.begin(1, 1, batch + 1)
+    writer.beginBatch(1, 1, batch + 1)
     writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 1000)
     apply.apply(batchEntry(0, [writer.bytes()]))
   }
@@ -133,10 +146,10 @@ function storeWithPeers(peers: number): Store {
 
 /** Starts three replicas that can be killed and restarted. */
 async function setUpThreeReplicas(t: TestContext, ...all: string[]) {
-  const dir = tempDir(t)
+  const dir = createTempDir(t)
   const port = await freePortSeries()
   const key = join(dir, 'key')
-  writeFileSync(key, KEY, { mode: 0o600 })
+  writeFileSync(key, NETWORK_KEY, { mode: 0o600 })
   const members = [0, 1, 2].map((i) => `r${i}=127.0.0.1:${port + 10 * i}`).join(',')
   const start = async (i: number) => {
     const own = [`--name=r${i}`, `--replica-port=${port + 10 * i}`, `--initial-members=${members}`]
@@ -147,8 +160,8 @@ async function setUpThreeReplicas(t: TestContext, ...all: string[]) {
       '--allow-faults',
     ]
     const more = [...all, ...own, ...cluster, `--network-key-file=${key}`]
-    const running = await startServing(t, join(dir, `r${i}`), ...more)
-    const client = clusterClient(`http://127.0.0.1:${running.control}`, [controlToken(KEY)])
+    const running = await startServingTracker(t, join(dir, `r${i}`), ...more)
+    const client = clusterClient(`http://127.0.0.1:${running.control}`, [controlToken(NETWORK_KEY)])
     const kill = async (): Promise<void> => {
       running.child.kill('SIGKILL')
       await running.ended
@@ -160,17 +173,17 @@ async function setUpThreeReplicas(t: TestContext, ...all: string[]) {
 
 type Replica = Awaited<ReturnType<Awaited<ReturnType<typeof setUpThreeReplicas>>['start']>>
 
-async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
+async function waitForLeader(replicas: readonly Replica[]): Promise<Replica> {
   for (;;)
     for (const replica of replicas) if ((await replica.client.status({})).raft?.role === 4) return replica
 }
 
 /** Returns the difference between a replica's table and the expected one. */
-async function differenceAt({ client }: Replica, expected: Store): Promise<RestoreDifference> {
+async function tableDifferenceAt({ client }: Replica, expected: Store): Promise<RestoreDifference> {
   const chunks = async function* () {
     for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
-  return computeRestoreDifference(await loadTableFromChunks(chunksIn(chunks())), expected, 1)
+  return computeRestoreDifference(await loadTableFromChunks(snapshotChunksInBackup(chunks())), expected, 1)
 }
 
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {
@@ -180,8 +193,8 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   const table = storeWithPeers(20_000)
   const chunks = [...restoreChunksOf(table)].map((chunk) => new Uint8Array(chunk.buffer))
   assert.ok(chunks.length > 1)
-  const first = await leaderOf(replicas)
-  for (const port of [7001, 7002]) await first.get(announceUrl(port))
+  const first = await waitForLeader(replicas)
+  for (const port of [7001, 7002]) await first.get(announcePath(port))
   const replaceClusterId = (await first.client.status({})).raft!.clusterId
   const [away, slow] = replicas.filter((replica) => replica !== first) as [Replica, Replica]
   await away.kill()
@@ -200,8 +213,8 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   )
   await assert.rejects(cut)
   const back = await start(away.i)
-  const second = await leaderOf([back, slow])
-  assert.match((await second.get(announceUrl(7003))).text, /8:completei3e/)
+  const second = await waitForLeader([back, slow])
+  assert.match((await second.get(announcePath(7003))).text, /8:completei3e/)
   assert.equal((await second.client.status({})).table!.torrents, 1n)
 
   const other = second === back ? slow : back
@@ -224,20 +237,20 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   const expected = { removed: 0, added: 0, kept: 20_000, torrents: 0, examples: [] }
   for (const replica of [second, other, third]) {
     while ((await replica.client.status({})).raft!.appliedIndex < appliedIndex) await wait(20)
-    assert.deepEqual(await differenceAt(replica, table), expected)
+    assert.deepEqual(await tableDifferenceAt(replica, table), expected)
   }
   // Replaying the log after a restart gives the same table.
   await other.kill()
   const again = await start(other.i)
-  assert.deepEqual(await differenceAt(again, table), expected)
+  assert.deepEqual(await tableDifferenceAt(again, table), expected)
 })
 
 test('with --restore-from, all initial members form one cluster that holds the swarms of the backup', {
   timeout: 300_000,
 }, async (t) => {
-  const dir = tempDir(t)
-  const from = await startServing(t, join(dir, 'from'))
-  for (const port of [7001, 7002]) await from.get(announceUrl(port))
+  const dir = createTempDir(t)
+  const from = await startServingTracker(t, join(dir, 'from'))
+  for (const port of [7001, 7002]) await from.get(announcePath(port))
   const file = join(dir, 'table.skep')
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${from.control}`]
   assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
@@ -248,5 +261,5 @@ test('with --restore-from, all initial members form one cluster that holds the s
   const voters = async () =>
     (await replicas[0]!.client.status({})).raft!.members.filter((m) => m.voter).length
   while ((await voters()) < 3) await wait(50)
-  assert.match((await (await leaderOf(replicas)).get(announceUrl(7003))).text, /8:completei3e/)
+  assert.match((await (await waitForLeader(replicas)).get(announcePath(7003))).text, /8:completei3e/)
 })

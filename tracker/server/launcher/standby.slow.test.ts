@@ -10,12 +10,18 @@ import { test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { controlToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { announceUrl, LOCAL_JSON_FLAGS, spawnSkep, startServing, tempDir } from './process.case.ts'
+import {
+  announcePath,
+  createTempDir,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  spawnSkep,
+  startServingTracker,
+} from './process.case.ts'
 
-test('a replica in standby can be reconfigured and restarts with its swarms', async (t) => {
-  const dataDir = tempDir(t)
-  const tracker = await startServing(t, dataDir)
-  assert.match((await tracker.get(announceUrl(7001))).text, /complete/)
+test('a replica stopped with --standby can be reconfigured and restarts with its swarms', async (t) => {
+  const dataDir = createTempDir(t)
+  const tracker = await startServingTracker(t, dataDir)
+  assert.match((await tracker.get(announcePath(7001))).text, /complete/)
   const { ctl } = tracker
   const key = readFileSync(join(dataDir, 'network.key'), 'utf8').trim()
   const client = clusterClient(`http://127.0.0.1:${tracker.control}`, [controlToken(key)])
@@ -28,7 +34,7 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
   assert.equal((await tracker.get('/livez')).status, 200)
   const ready = await tracker.get('/readyz')
   assert.deepEqual([ready.status, /in standby/.test(ready.text)], [503, true])
-  assert.match((await tracker.get(announceUrl(7001))).text, /tracker is stopping/)
+  assert.match((await tracker.get(announcePath(7001))).text, /tracker is stopping/)
   await assert.rejects(client.getSettings({}), /this replica is stopped/)
 
   // Invalid values are rejected as on the command line, and nothing changes.
@@ -54,8 +60,13 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
 
   assert.match((await ctl('start')).text, /is serving/)
   assert.equal((await client.status({})).udpPort, Number(port))
-  assert.match((await tracker.get(announceUrl(7002))).text, /8:completei2e/)
-  const printed = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, '--print-config'])
+  assert.match((await tracker.get(announcePath(7002))).text, /8:completei2e/)
+  const printed = spawnSkep(t, [
+    'tracker',
+    ...LOCAL_FLAGS_WITH_JSON_LOGS,
+    `--data-dir=${dataDir}`,
+    '--print-config',
+  ])
   await printed.ended
   assert.match(printed.text(), new RegExp(`Source: changed in the web UI.*\\n.*udp-port: ${port}`))
   assert.equal((await ctl('stop')).code, 0)

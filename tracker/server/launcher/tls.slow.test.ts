@@ -11,15 +11,15 @@ import { test } from 'node:test'
 import { connect } from 'node:tls'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { WebSocket } from 'ws'
-import { announceUrl, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
+import { announcePath, createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
 
-const ROUNDS = 50
-const authority = createCertificateAuthority('Test', 2)
-const ca = authority.pair.cert
+const RENEWAL_COUNT = 50
+const certificateAuthority = createCertificateAuthority('Test', 2)
+const caCertificatePem = certificateAuthority.pair.cert
 
 /** Installs certificate number `n` by replacing the key and then the certificate, as renewal tools do. */
 function renewCertificate(path: string, n: number): void {
-  const pair = authority.issue({ names: [`n${n}`, '127.0.0.1'], days: 1 })
+  const pair = certificateAuthority.issue({ names: [`n${n}`, '127.0.0.1'], days: 1 })
   for (const part of ['key', 'cert'] as const) {
     writeFileSync(`${path}.new`, pair[part])
     // Backdate the file, so that the replica does not wait for further writes.
@@ -28,16 +28,16 @@ function renewCertificate(path: string, n: number): void {
   }
 }
 
-test(`${ROUNDS} certificate renewals under load cause no failed requests or closed connections`, async (t) => {
-  const dataDir = tempDir(t)
+test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests or closed connections`, async (t) => {
+  const dataDir = createTempDir(t)
   const path = join(dataDir, 'tls')
   renewCertificate(path, 0)
   const replica = spawnSkep(t, [
-    ...['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
+    ...['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
     ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
   ])
   const port = Number((await replica.waitForLog(/^serving$/)).http)
-  const target = { host: '127.0.0.1', port, ca }
+  const target = { host: '127.0.0.1', port, ca: caCertificatePem }
   const done = { fresh: 0, kept: 0, http2: 0, webSocket: 0 }
   let stopped = false
   const loop = async (kind: keyof typeof done, send: (n: number) => Promise<unknown>): Promise<void> => {
@@ -46,7 +46,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
 
   const byHttp = (agent: Agent | false, n: number): Promise<void> =>
     new Promise((resolve, reject) => {
-      get({ ...target, path: announceUrl(1000 + (n % 1000)), agent }, (response) => {
+      get({ ...target, path: announcePath(1000 + (n % 1000)), agent }, (response) => {
         assert.equal(response.statusCode, 200)
         response.resume().once('end', resolve).once('error', reject)
       }).once('error', reject)
@@ -55,15 +55,15 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
   const keepAliveSockets = new Set<unknown>()
   agent.on('free', (socket) => keepAliveSockets.add(socket))
 
-  const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
+  const session = connectHttp2(`https://127.0.0.1:${port}`, { ca: caCertificatePem })
   const byHttp2 = async (n: number): Promise<void> => {
-    const stream = session.request({ ':path': announceUrl(3000 + (n % 1000)) })
+    const stream = session.request({ ':path': announcePath(3000 + (n % 1000)) })
     const [headers] = await once(stream, 'response')
     assert.equal(headers[':status'], 200)
     await once(stream.resume(), 'end')
   }
 
-  const browser = new WebSocket(`wss://127.0.0.1:${port}/announce`, { ca })
+  const browser = new WebSocket(`wss://127.0.0.1:${port}/announce`, { ca: caCertificatePem })
   await once(browser, 'open')
   const id = '-WW0000-000000000000'
   const text = JSON.stringify({ action: 'announce', info_hash: id, peer_id: id, numwant: 0, left: 0 })
@@ -87,7 +87,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
     return name
   }
   const replace = async (): Promise<void> => {
-    for (let n = 1; n <= ROUNDS; n++) {
+    for (let n = 1; n <= RENEWAL_COUNT; n++) {
       renewCertificate(path, n)
       let name: string
       do name = await servedName()
@@ -97,7 +97,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
   }
   await Promise.all([replace(), load])
   assert.equal(keepAliveSockets.size, 1, 'the keep-alive connection must stay open')
-  t.diagnostic(`${ROUNDS} certificates, 0 failed of ${JSON.stringify(done)}`)
+  t.diagnostic(`${RENEWAL_COUNT} certificates, 0 failed of ${JSON.stringify(done)}`)
   agent.destroy()
   session.destroy()
   browser.terminate()

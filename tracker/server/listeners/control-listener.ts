@@ -5,69 +5,69 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { create } from '@bufbuild/protobuf'
 import type { Logger } from '@skep/cli/log.ts'
 import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { Tokens } from '../../admin/auth/tokens.ts'
+import { TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import type { AuditRecord } from '../../admin/control/audit.ts'
 import {
   type ControlledReplica,
-  clusterRoutes,
-  type LifecycleRequest,
+  clusterServiceRoutes,
   type MemberOperations,
   type StatusMessage,
+  type StopOrStartRequest,
 } from '../../admin/control/cluster.ts'
-import { tokenLookup } from '../../admin/control/credentials.ts'
-import { passkeyMetrics } from '../../admin/control/passkey-metrics.ts'
+import { createTokenLookup } from '../../admin/control/credentials.ts'
+import { renderPasskeyMetrics } from '../../admin/control/passkey-metrics.ts'
 import {
-  type ControlCounts,
+  type ControlCounters,
   type ControlServer,
-  controlCounts,
+  createControlCounters,
   startControlServer,
 } from '../../admin/control/server.ts'
-import { controlToken, networkKeyName, type WatchedKeys } from '../../admin/keys/network-key.ts'
-import type { LiveConfig } from '../../config/overrides.ts'
-import type { Probe } from '../../frontend/http/health/health.ts'
+import { controlToken, networkKeyFingerprint, type WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
+import type { OverridableConfig } from '../../config/overrides.ts'
+import type { ProbeResult } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
-import { controlNamesOf } from '../components.ts'
+import { controlApiHostNamesOf } from '../components.ts'
 import type { CertificateState } from '../stats/metrics.ts'
-import type { Tls } from './tls.ts'
+import type { PublicTlsSettings } from './tls.ts'
 
-/** The running member that the control API delegates to. */
+/** The operations of a replica that is a running cluster member. The control API delegates to them. */
 export type RunningMember = MemberOperations & {
   status(): Promise<StatusMessage>
-  readonly live: () => Probe
-  readonly ready: () => Probe
-  readonly replica: Pick<ReplicaHandle, 'drain' | 'note'>
+  readonly live: () => ProbeResult
+  readonly ready: () => ProbeResult
+  readonly replica: Pick<ReplicaHandle, 'setDraining' | 'recordAuditEvent'>
 }
 
-type WatchedResource = {
+type WatchedConfigFile = {
   readonly error: string
   /** Returns all warnings about the file, including `error`. */
   warnings?(): string[]
   stop(): void
 }
 
-const STANDBY_REASON = 'in standby until skep ctl start'
+const STANDBY_NOT_READY_REASON = 'in standby until skep ctl start'
 
 class ControlListener implements ControlledReplica {
   private readonly name: string
   private readonly version: string
-  private readonly tls: Tls | null
+  private readonly tls: PublicTlsSettings | null
   /** The active network keys. They stay valid if their file becomes unreadable. */
-  readonly keys: WatchedKeys
+  readonly watchedNetworkKeys: WatchedNetworkKeys
   /** Tokens that the control API accepts. */
-  readonly tokens = new Tokens()
+  readonly tokens = new TokenAuthenticator()
   private readonly log: Logger
   private stopController = new AbortController()
-  private lifecycleRequest = Promise.withResolvers<LifecycleRequest>()
-  watchedFiles: WatchedResource[] = []
-  readonly setup: LiveConfig
+  private nextStopOrStartRequest = Promise.withResolvers<StopOrStartRequest>()
+  watchedFiles: WatchedConfigFile[] = []
+  readonly overridableConfig: OverridableConfig
   /** The certificate for connections to other replicas, or null if only the network key is used. */
   replicaTls: CertificateState | null = null
   private runningMember: RunningMember | null = null
   private notMemberReason = 'reading the Raft log'
   /** True if the replica is in standby: stopped, but able to start again. */
   private inStandby = false
-  /** Error of the last failed start, or ''. */
-  private startError = ''
+  /** The error of the last failed attempt to restart the replica from standby, or ''. */
+  private lastStartError = ''
   /** True once a stop without standby has been requested, after which the process exits. */
   private isExiting = false
   /** The control server, or null until it is listening. */
@@ -75,22 +75,28 @@ class ControlListener implements ControlledReplica {
   /** True while draining before a shutdown. The replica fails readiness but keeps serving. */
   draining = false
 
-  constructor(setup: LiveConfig, version: string, keys: WatchedKeys, tls: Tls | null, log: Logger) {
+  constructor(
+    setup: OverridableConfig,
+    version: string,
+    keys: WatchedNetworkKeys,
+    tls: PublicTlsSettings | null,
+    log: Logger,
+  ) {
     this.tls = tls
-    this.setup = setup
+    this.overridableConfig = setup
     this.name = setup.config.name
     this.version = version
-    this.keys = keys
+    this.watchedNetworkKeys = keys
     // Log audit records at info level, whatever the configured level, unless logging is silent.
     this.log = log.level === 'silent' ? log : log.child({}, { level: 'info' })
-    const onChange = (now: readonly string[]): void => this.tokens.setRoot(now.map(controlToken))
+    const onChange = (now: readonly string[]): void => this.tokens.setRootTokens(now.map(controlToken))
     onChange(keys.keys)
     keys.subscribe(onChange)
   }
 
   /** Resolves when a stop or start is requested through the control API. */
-  get lifecycleRequested(): Promise<LifecycleRequest> {
-    return this.lifecycleRequest.promise
+  get stopOrStartRequested(): Promise<StopOrStartRequest> {
+    return this.nextStopOrStartRequest.promise
   }
 
   /** Aborted when a stop is requested. */
@@ -104,7 +110,8 @@ class ControlListener implements ControlledReplica {
    */
   enterStandby(startError: string): void {
     const { runningMember: member } = this
-    if (member !== null) this.tokens.setStoredLookup(tokenLookup(member.changes.credentials.list('token')))
+    if (member !== null)
+      this.tokens.setStoredTokenLookup(createTokenLookup(member.stateEditor.credentials.list('token')))
     for (const file of this.watchedFiles) file.stop()
     this.watchedFiles = []
     this.runningMember = null
@@ -112,22 +119,24 @@ class ControlListener implements ControlledReplica {
     this.draining = false
     this.inStandby = true
     if (!this.isExiting) {
-      this.lifecycleRequest = Promise.withResolvers()
+      this.nextStopOrStartRequest = Promise.withResolvers()
       this.stopController = new AbortController()
     }
-    this.startError = startError === '' ? '' : `the last start failed: ${startError}`
-    this.notMemberReason = startError === '' ? STANDBY_REASON : `${STANDBY_REASON}; ${this.startError}`
+    this.lastStartError = startError === '' ? '' : `the last start failed: ${startError}`
+    this.notMemberReason =
+      startError === '' ? STANDBY_NOT_READY_REASON : `${STANDBY_NOT_READY_REASON}; ${this.lastStartError}`
   }
 
   /**
-   * Sets the reason why this replica is not a member yet. An empty reason is shown as "reading the Raft log".
+   * Sets the reason why this replica is not a cluster member yet. An empty reason is shown as "reading the
+   * Raft log".
    */
-  setPendingReason(reason: string): void {
+  setMembershipPendingReason(reason: string): void {
     this.notMemberReason = reason === '' ? 'reading the Raft log' : reason
   }
 
   /** Registers a watched file. Its errors appear in the status, and it is watched until the replica stops. */
-  watch(file: WatchedResource): void {
+  registerWatchedFile(file: WatchedConfigFile): void {
     this.watchedFiles.push(file)
   }
 
@@ -139,43 +148,43 @@ class ControlListener implements ControlledReplica {
     }
   }
 
-  /** Attaches the running member, which enables the full API. */
+  /** Enables all control API calls once the replica is a running cluster member. */
   attachMember(runningMember: RunningMember): void {
     this.runningMember = runningMember
-    this.tokens.setStoredLookup(runningMember.changes.credentials.token)
-    if (this.draining) void runningMember.replica.drain(true).catch(() => {})
+    this.tokens.setStoredTokenLookup(runningMember.stateEditor.credentials.findTokenByDigest)
+    if (this.draining) void runningMember.replica.setDraining(true).catch(() => {})
   }
 
-  /** Records an attempted change in the audit log. */
-  audit(record: AuditRecord): void {
+  /** Records a control API call in the process log and in the replica's event log. */
+  writeAuditRecord(record: AuditRecord): void {
     const { caller, from, request, outcome } = record
     this.log.info({ audit: true, ...record }, 'control API request')
     const result = outcome === 'done' ? '' : `: ${outcome}`
     // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
-    this.runningMember?.replica.note(
+    this.runningMember?.replica.recordAuditEvent(
       `${caller} from ${from}: ${request}${result}`,
       outcome !== 'permission_denied',
     )
   }
 
   /** Returns the control server's counters. */
-  counts(): Readonly<ControlCounts> {
-    return this.server?.counts ?? controlCounts()
+  serverCounters(): Readonly<ControlCounters> {
+    return this.server?.counters ?? createControlCounters()
   }
 
   memberOperations(): MemberOperations | null {
     return this.runningMember
   }
 
-  pendingReason(): string {
+  membershipPendingReason(): string {
     return this.runningMember === null ? this.notMemberReason : ''
   }
 
-  live(): Probe {
+  live(): ProbeResult {
     return this.runningMember?.live() ?? { ok: true, reason: 'alive' }
   }
 
-  ready(): Probe {
+  ready(): ProbeResult {
     return this.runningMember?.ready() ?? { ok: false, reason: this.notMemberReason }
   }
 
@@ -183,10 +192,10 @@ class ControlListener implements ControlledReplica {
     const certificates = Object.entries(this.certificates()).map(([use, { expiresAt, error }]) =>
       create(CertificateSchema, { use, error, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
     )
-    const networkKeys = this.keys.keys.map(networkKeyName)
+    const networkKeys = this.watchedNetworkKeys.keys.map(networkKeyFingerprint)
     const own = { networkKeys, certificates, draining: this.draining }
-    const warnings = [this.keys, ...this.watchedFiles].flatMap(
-      (file: WatchedResource) =>
+    const warnings = [this.watchedNetworkKeys, ...this.watchedFiles].flatMap(
+      (file: WatchedConfigFile) =>
         file.warnings?.() ?? (file.error === '' ? [] : [`${file.error}. The previous content stays active`]),
     )
     warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
@@ -199,7 +208,7 @@ class ControlListener implements ControlledReplica {
         state: this.inStandby ? State.STOPPED : State.STARTING,
         notReady: this.notMemberReason,
         bootstrapPendingReason: this.notMemberReason,
-        warnings: this.startError === '' ? warnings : [this.startError, ...warnings],
+        warnings: this.lastStartError === '' ? warnings : [this.lastStartError, ...warnings],
       }
     const status = await this.runningMember.status()
     return { ...status, ...own, warnings: [...(status.warnings ?? []), ...warnings] }
@@ -209,29 +218,29 @@ class ControlListener implements ControlledReplica {
     this.draining = !undo
     if (this.runningMember === null)
       return 'this replica is not a cluster member yet, so there is no leadership to transfer'
-    const result = await this.runningMember.replica.drain(!undo)
+    const result = await this.runningMember.replica.setDraining(!undo)
     if (undo) return result
     await wait(forMs, undefined, { signal, ref: false }).catch(() => {})
     return `${result}; this replica fails readiness but keeps serving until it is stopped`
   }
 
-  stopped(): boolean {
+  isInStandby(): boolean {
     return this.inStandby
   }
 
   stop(purge: boolean, keepControl: boolean): void {
     if (keepControl && this.inStandby) return
     this.isExiting = !keepControl
-    this.lifecycleRequest.resolve({ kind: 'stop', purge, keepControl })
+    this.nextStopOrStartRequest.resolve({ kind: 'stop', purge, keepControl })
     this.stopController.abort()
   }
 
   start(): void {
     this.inStandby = false
-    this.startError = ''
+    this.lastStartError = ''
     this.notMemberReason = 'reading the Raft log'
-    this.lifecycleRequest.resolve({ kind: 'start' })
-    this.lifecycleRequest = Promise.withResolvers()
+    this.nextStopOrStartRequest.resolve({ kind: 'start' })
+    this.nextStopOrStartRequest = Promise.withResolvers()
   }
 }
 
@@ -239,26 +248,29 @@ export type OpenControlListener = ControlListener & { readonly port: number; clo
 
 /** Starts the control API listener. Rejects with the error from `listen`. */
 export async function openControlListener(
-  setup: LiveConfig,
+  setup: OverridableConfig,
   version: string,
-  keys: WatchedKeys,
-  tls: Tls | null,
+  keys: WatchedNetworkKeys,
+  tls: PublicTlsSettings | null,
   log: Logger,
 ): Promise<OpenControlListener> {
   const { config } = setup
   const listener = new ControlListener(setup, version, keys, tls, log)
   const server = await startControlServer({
     ...config,
-    names: controlNamesOf(config),
+    allowedHostNames: controlApiHostNamesOf(config),
     tls,
     tokens: listener.tokens,
-    audit: (audited) => listener.audit(audited),
-    routes: clusterRoutes(listener),
-    live: () => listener.live(),
-    passkeyMetrics: () =>
-      passkeyMetrics(
+    onAuditRecord: (audited) => listener.writeAuditRecord(audited),
+    registerRoutes: clusterServiceRoutes(listener),
+    checkLiveness: () => listener.live(),
+    renderPasskeyMetrics: () =>
+      renderPasskeyMetrics(
         (slot) =>
-          listener.memberOperations()?.changes.credentials.page('passkey', slot) ?? { found: [], next: 0 },
+          listener.memberOperations()?.stateEditor.credentials.readPage('passkey', slot) ?? {
+            credentials: [],
+            nextPageSlot: 0,
+          },
       ),
   })
   listener.server = server

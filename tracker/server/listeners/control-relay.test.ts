@@ -3,24 +3,24 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT_TOKEN, startFixture } from '../../admin/control/fixture.case.ts'
+import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
 import { parseAddress } from '../../frontend/http/common/address.ts'
-import type { CallRequest } from '../../frontend/http/common/messages.ts'
+import type { RpcRequest } from '../../frontend/http/common/messages.ts'
 import { ControlRelay } from './control-relay.ts'
 
 type CallOptions = {
-  readonly token: string
-  readonly call?: string
+  readonly tokenOrTokenName: string
+  readonly methodName?: string
   readonly from?: string
   readonly secure?: boolean
-  readonly fields?: Readonly<Record<string, string>>
+  readonly extraHeaders?: Readonly<Record<string, string>>
 }
 
 /** Starts two replicas with a control API each, and a relay on r0. */
 async function setUpRelay(t: TestContext) {
   const [r0, r1] = [
-    await startFixture(t, { status: { name: 'r0' } }),
-    await startFixture(t, { status: { name: 'r1' } }),
+    await startControlApiFixture(t, { status: { name: 'r0' } }),
+    await startControlApiFixture(t, { status: { name: 'r1' } }),
   ]
   const tokens = new Map<string, string>()
   for (const [name, role] of [
@@ -31,54 +31,69 @@ async function setUpRelay(t: TestContext) {
   const relay = new ControlRelay({
     tokens: r0.tokens,
     permissionOf: () => 'invalid',
-    localEndpoint: `127.0.0.1:${r0.port}`,
-    members: async () => [
-      { name: 'r0', self: true, controlAddress: '' },
-      { name: 'r1', self: false, controlAddress: `127.0.0.1:${r1.port}` },
-      { name: 'r2', self: false, controlAddress: '127.0.0.1:1' },
+    localControlEndpoint: `127.0.0.1:${r0.port}`,
+    listMembers: async () => [
+      { name: 'r0', isLocalReplica: true, controlAddress: '' },
+      { name: 'r1', isLocalReplica: false, controlAddress: `127.0.0.1:${r1.port}` },
+      { name: 'r2', isLocalReplica: false, controlAddress: '127.0.0.1:1' },
     ],
-    certificate: null,
+    pinnedCertificate: null,
   })
   t.after(() => relay.stop())
   const send = async ({
-    token,
-    call = 'Status',
+    tokenOrTokenName,
+    methodName = 'Status',
     from = '127.0.0.1',
-    secure = false,
-    fields = {},
+    secure: usesTls = false,
+    extraHeaders = {},
   }: CallOptions) => {
-    const all = { 'content-type': 'application/json', host: 'tracker.example:8168', ...fields }
-    const request: CallRequest = {
+    const all = { 'content-type': 'application/json', host: 'tracker.example:8168', ...extraHeaders }
+    const request: RpcRequest = {
       httpVersion: '1.1',
       method: 'POST',
-      path: `/skep.cluster.v1.Cluster/${call}`,
-      secure,
-      fields: Object.entries({ ...all, authorization: `Bearer ${tokens.get(token) ?? token}` }),
+      path: `/skep.cluster.v1.Cluster/${methodName}`,
+      usesTls,
+      headerFields: Object.entries({
+        ...all,
+        authorization: `Bearer ${tokens.get(tokenOrTokenName) ?? tokenOrTokenName}`,
+      }),
       body: Buffer.from('{}'),
       client: parseAddress(from),
       signal: new AbortController().signal,
     }
-    const { status, body } = await relay.call(request)
+    const { status, body } = await relay.relayCall(request)
     const text = Buffer.concat(await Array.fromAsync(body instanceof Uint8Array ? [body] : body)).toString()
     return { status, body: JSON.parse(text) as { name?: string; code?: string; message?: string } }
   }
-  return { ask: send, r0, r1 }
+  return { send, r0, r1 }
 }
 
 test('routes to this replica or the named member, and reports unreachable or unknown members', async (t) => {
-  const { ask: send } = await setUpRelay(t)
-  assert.equal((await send({ token: 'anna' })).body.name, 'r0')
-  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r0' } })).body.name, 'r0')
+  const { send } = await setUpRelay(t)
+  assert.equal((await send({ tokenOrTokenName: 'anna' })).body.name, 'r0')
+  assert.equal(
+    (await send({ tokenOrTokenName: 'anna', extraHeaders: { 'skep-member': 'r0' } })).body.name,
+    'r0',
+  )
   // In this test r1 belongs to another cluster, so it rejects the token.
-  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r1' } })).status, 401)
-  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r2' } })).body.code, 'unavailable')
-  assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r9' } })).body.code, 'not_found')
+  assert.equal((await send({ tokenOrTokenName: 'anna', extraHeaders: { 'skep-member': 'r1' } })).status, 401)
+  assert.equal(
+    (await send({ tokenOrTokenName: 'anna', extraHeaders: { 'skep-member': 'r2' } })).body.code,
+    'unavailable',
+  )
+  assert.equal(
+    (await send({ tokenOrTokenName: 'anna', extraHeaders: { 'skep-member': 'r9' } })).body.code,
+    'not_found',
+  )
 })
 
 test("enforces the token's role and audits the original client address", async (t) => {
-  const { ask: send, r0 } = await setUpRelay(t)
-  assert.equal((await send({ token: 'anna', call: 'Stop' })).body.code, 'permission_denied')
-  assert.equal((await send({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
+  const { send, r0 } = await setUpRelay(t)
+  assert.equal((await send({ tokenOrTokenName: 'anna', methodName: 'Stop' })).body.code, 'permission_denied')
+  assert.equal(
+    (await send({ tokenOrTokenName: 'otto', methodName: 'Stop', from: '192.0.2.7', secure: true })).status,
+    200,
+  )
   assert.deepEqual(
     r0.audits.filter(({ request }) => request === 'Stop').map(({ caller, from }) => [caller, from]),
     [
@@ -89,22 +104,26 @@ test("enforces the token's role and audits the original client address", async (
 })
 
 test('rejects remote plaintext calls, the root token, unknown tokens and cross-origin calls', async (t) => {
-  const { ask: send } = await setUpRelay(t)
+  const { send } = await setUpRelay(t)
   const rejectionMessage = async (callOptions: CallOptions): Promise<string | undefined> => {
     const { status, body } = await send(callOptions)
     assert.ok(status >= 400)
     return body.message
   }
-  assert.match((await rejectionMessage({ token: 'otto', from: '192.0.2.7' }))!, /requires HTTPS/)
+  assert.match((await rejectionMessage({ tokenOrTokenName: 'otto', from: '192.0.2.7' }))!, /requires HTTPS/)
   assert.match(
-    (await rejectionMessage({ token: 'otto', fields: { 'x-forwarded-for': '192.0.2.7' } }))!,
+    (await rejectionMessage({ tokenOrTokenName: 'otto', extraHeaders: { 'x-forwarded-for': '192.0.2.7' } }))!,
     /requires HTTPS/,
   )
-  assert.match((await rejectionMessage({ token: ROOT_TOKEN }))!, /network key/)
-  assert.match((await rejectionMessage({ token: 'unknown' }))!, /skep ctl token add/)
+  assert.match((await rejectionMessage({ tokenOrTokenName: ROOT_TOKEN }))!, /network key/)
+  assert.match((await rejectionMessage({ tokenOrTokenName: 'unknown' }))!, /skep ctl token add/)
   assert.match(
-    (await rejectionMessage({ token: 'otto', fields: { origin: 'http://evil.example' } }))!,
+    (await rejectionMessage({ tokenOrTokenName: 'otto', extraHeaders: { origin: 'http://evil.example' } }))!,
     /cross-origin/,
   )
-  assert.equal((await send({ token: 'otto', fields: { origin: 'http://tracker.example:8168' } })).status, 200)
+  assert.equal(
+    (await send({ tokenOrTokenName: 'otto', extraHeaders: { origin: 'http://tracker.example:8168' } }))
+      .status,
+    200,
+  )
 })

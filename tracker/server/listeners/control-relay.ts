@@ -8,84 +8,85 @@ import type { WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
-import { ROOT_TOKEN_NAME, type Tokens } from '../../admin/auth/tokens.ts'
+import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import { addressText } from '../../frontend/http/common/address.ts'
 import {
-  type CallRequest,
   type CallResponse,
-  errorCallResponse,
+  connectErrorResponse,
+  type RpcRequest,
 } from '../../frontend/http/common/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 
 /**
- * Maximum number of concurrent calls. It is below the control API's limit, to leave capacity for `skep ctl`.
+ * Maximum number of concurrent relayed calls. It is below the control API's limit, to leave capacity for
+ * `skep ctl`.
  */
 const MAX_CONCURRENT_CALLS = 40
 /**
  * Idle timeout of outgoing connections. It is shorter than the control API's, so that this side closes first.
  */
 const IDLE_TIMEOUT_MS = 30_000
-const LOOPBACK = /^127\.|^::1$/
+const LOOPBACK_ADDRESS_PATTERN = /^127\.|^::1$/
 /** Request headers that are forwarded to the control API. */
-const FORWARDED_HEADERS = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
-const STREAMING_CONTENT_TYPES = /^application\/(connect\+|grpc-web)/
+const FORWARDED_HEADER_PATTERN = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
+const STREAMING_CONTENT_TYPE_PATTERN = /^application\/(connect\+|grpc-web)/
 
-type Member = { readonly name: string; readonly self: boolean; readonly controlAddress: string }
+type Member = { readonly name: string; readonly isLocalReplica: boolean; readonly controlAddress: string }
 
 export type ControlRelayOptions = {
-  readonly tokens: Pick<Tokens, 'authenticate'>
+  readonly tokens: Pick<TokenAuthenticator, 'authenticate'>
   /** Returns a token's permission, and counts invalid tokens per address. */
   readonly permissionOf: (authorization: string, address: string) => RpcPermission
   /** host:port of this replica's control API. */
-  readonly localEndpoint: string
-  readonly members: () => Promise<readonly Member[]>
+  readonly localControlEndpoint: string
+  readonly listMembers: () => Promise<readonly Member[]>
   /** If set, members on other machines are called over TLS and must present this same certificate. */
-  readonly certificate: Pick<WatchedCertificate, 'pem'> | null
+  readonly pinnedCertificate: Pick<WatchedCertificate, 'pem'> | null
 }
 
 export class ControlRelay {
   private readonly options: ControlRelayOptions
-  private readonly plainAgent = new Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
-  private readonly tlsAgent: Agent | null
-  private inFlight = 0
+  private readonly plainHttpAgent = new Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
+  private readonly pinnedHttpsAgent: Agent | null
+  private callsInFlight = 0
 
   constructor(options: ControlRelayOptions) {
     this.options = options
-    const { certificate } = options
-    this.tlsAgent =
-      certificate === null
+    const { pinnedCertificate } = options
+    this.pinnedHttpsAgent =
+      pinnedCertificate === null
         ? null
-        : createPinnedAgent(() => [certificate.pem.cert], { keepAlive: true, timeout: IDLE_TIMEOUT_MS })
+        : createPinnedAgent(() => [pinnedCertificate.pem.cert], { keepAlive: true, timeout: IDLE_TIMEOUT_MS })
   }
 
   /** Forwards one call. Failures become error responses, so it never rejects. */
-  async call(request: CallRequest): Promise<CallResponse> {
-    const rejection = this.checkAccess(request)
+  async relayCall(request: RpcRequest): Promise<CallResponse> {
+    const rejection = this.accessErrorResponse(request)
     if (rejection !== null) return rejection
-    if (this.inFlight >= MAX_CONCURRENT_CALLS)
-      return errorCallResponse(
+    if (this.callsInFlight >= MAX_CONCURRENT_CALLS)
+      return connectErrorResponse(
         429,
         'resource_exhausted',
         `the limit of ${MAX_CONCURRENT_CALLS} concurrent calls is reached; try again`,
       )
     const name = headerOf(request, MEMBER_HEADER)
-    const endpoint = name === '' ? this.options.localEndpoint : await this.endpointOf(name)
+    const endpoint = name === '' ? this.options.localControlEndpoint : await this.memberEndpointOrError(name)
     if (typeof endpoint !== 'string') return endpoint
-    this.inFlight++
-    return await this.forward(endpoint, request, () => this.inFlight--)
+    this.callsInFlight++
+    return await this.forward(endpoint, request, () => this.callsInFlight--)
   }
 
   stop(): void {
-    this.plainAgent.destroy()
-    this.tlsAgent?.destroy()
+    this.plainHttpAgent.destroy()
+    this.pinnedHttpsAgent?.destroy()
   }
 
   /** Returns an error response if the call is not allowed, or null if it may be forwarded. */
-  private checkAccess(request: CallRequest): CallResponse | null {
+  private accessErrorResponse(request: RpcRequest): CallResponse | null {
     const address = request.client === null ? '' : addressText(request.client)
     // A proxied request counts as remote even if it comes from loopback, because its client may be anywhere.
     const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
-    if (request.secure !== true && (proxied || !LOOPBACK.test(address)))
+    if (request.usesTls !== true && (proxied || !LOOPBACK_ADDRESS_PATTERN.test(address)))
       return permissionDeniedResponse('managing the cluster from another machine requires HTTPS')
     const origin = headerOf(request, 'origin')
     const host = headerOf(request, 'host') || headerOf(request, ':authority')
@@ -95,8 +96,8 @@ export class ControlRelay {
     const token = this.options.tokens.authenticate(parseBearerToken(authorization) ?? '')
     if (token === null) {
       if (this.options.permissionOf(authorization, address) === 'rateLimited')
-        return errorCallResponse(429, 'resource_exhausted', 'too many invalid tokens from your address')
-      return errorCallResponse(
+        return connectErrorResponse(429, 'resource_exhausted', 'too many invalid tokens from your address')
+      return connectErrorResponse(
         401,
         'unauthenticated',
         'a valid token is required; create one with skep ctl token add',
@@ -107,30 +108,34 @@ export class ControlRelay {
         'tokens derived from the network key are not accepted here, because they have full access and never expire; create a personal token with skep ctl token add',
       )
     if (request.method === 'POST') return null
-    return errorCallResponse(405, 'unimplemented', 'calls must use POST')
+    return connectErrorResponse(405, 'unimplemented', 'calls must use POST')
   }
 
-  private async endpointOf(name: string): Promise<string | CallResponse> {
-    const members = await this.options.members().catch(() => [])
+  private async memberEndpointOrError(name: string): Promise<string | CallResponse> {
+    const members = await this.options.listMembers().catch(() => [])
     const member = members.find((each) => each.name === name)
-    if (member === undefined) return errorCallResponse(404, 'not_found', `there is no member named ${name}`)
-    if (member.self) return this.options.localEndpoint
+    if (member === undefined)
+      return connectErrorResponse(404, 'not_found', `there is no member named ${name}`)
+    if (member.isLocalReplica) return this.options.localControlEndpoint
     if (member.controlAddress !== '') return member.controlAddress
-    return errorCallResponse(
+    return connectErrorResponse(
       503,
       'unavailable',
       `${name} does not advertise a control API address that is reachable from this replica`,
     )
   }
 
-  private forward(endpoint: string, request: CallRequest, done: () => void): Promise<CallResponse> {
+  private forward(endpoint: string, request: RpcRequest, done: () => void): Promise<CallResponse> {
     const { hostname, port } = new URL(`http://${endpoint}`)
     const host = hostname.replace(/^\[(.*)\]$/, '$1')
-    const headers = Object.fromEntries(request.fields.filter(([name]) => FORWARDED_HEADERS.test(name)))
+    const headers = Object.fromEntries(
+      request.headerFields.filter(([name]) => FORWARDED_HEADER_PATTERN.test(name)),
+    )
     if (request.client !== null) headers[RELAYED_HEADER] = addressText(request.client)
     const { path, body, signal } = request
-    const useTls = this.tlsAgent !== null && !LOOPBACK.test(host) && host !== 'localhost'
-    const agent = useTls ? this.tlsAgent! : this.plainAgent
+    const useTls =
+      this.pinnedHttpsAgent !== null && !LOOPBACK_ADDRESS_PATTERN.test(host) && host !== 'localhost'
+    const agent = useTls ? this.pinnedHttpsAgent! : this.plainHttpAgent
     const { promise, resolve } = Promise.withResolvers<CallResponse>()
     const upstream = (useTls ? requestSecure : requestPlain)(
       { host, port, path, method: 'POST', headers, agent, signal },
@@ -139,7 +144,11 @@ export class ControlRelay {
     upstream.once('close', done)
     upstream.on('error', ({ message }) =>
       resolve(
-        errorCallResponse(503, 'unavailable', `no response from the control API at ${endpoint}: ${message}`),
+        connectErrorResponse(
+          503,
+          'unavailable',
+          `no response from the control API at ${endpoint}: ${message}`,
+        ),
       ),
     )
     upstream.end(body)
@@ -148,17 +157,17 @@ export class ControlRelay {
 }
 
 const permissionDeniedResponse = (message: string): CallResponse =>
-  errorCallResponse(403, 'permission_denied', message)
+  connectErrorResponse(403, 'permission_denied', message)
 
-const headerOf = ({ fields }: CallRequest, name: string): string =>
-  fields.find((each) => each[0] === name)?.[1] ?? ''
+const headerOf = ({ headerFields }: RpcRequest, name: string): string =>
+  headerFields.find((each) => each[0] === name)?.[1] ?? ''
 
 async function toCallResponse(response: IncomingMessage): Promise<CallResponse> {
   const type = response.headers['content-type'] ?? ''
   const header = new Headers({ 'content-type': type, 'cache-control': 'no-store' })
   const head = { status: response.statusCode ?? 502, header, trailer: null }
-  const chunks = chunksOf(response)
-  if (STREAMING_CONTENT_TYPES.test(type)) return { ...head, body: chunks }
+  const chunks = responseBodyChunks(response)
+  if (STREAMING_CONTENT_TYPE_PATTERN.test(type)) return { ...head, body: chunks }
   return { ...head, body: Buffer.concat(await Array.fromAsync(chunks)) }
 }
 
@@ -166,7 +175,7 @@ async function toCallResponse(response: IncomingMessage): Promise<CallResponse> 
  * Yields the response body. If the member goes away, the stream just stops, and clients detect the missing
  * end-of-stream message.
  */
-async function* chunksOf(response: IncomingMessage): AsyncGenerator<Uint8Array<ArrayBuffer>> {
+async function* responseBodyChunks(response: IncomingMessage): AsyncGenerator<Uint8Array<ArrayBuffer>> {
   try {
     yield* response as AsyncIterable<Buffer<ArrayBuffer>>
   } catch {

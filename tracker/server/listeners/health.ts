@@ -4,12 +4,16 @@
 import type { Source } from '@skep/cli/options/layers.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
-import { type Health, type Probes, startHealth } from '../../frontend/http/health/health.ts'
+import {
+  type HealthServer,
+  type LivenessAndReadiness,
+  startHealthServer,
+} from '../../frontend/http/health/health.ts'
 
-export type OpenHealth = Health & { readonly warnings: readonly string[] }
+export type HealthListener = HealthServer & { readonly warnings: readonly string[] }
 
 /** Returns a health listener that serves nothing and only carries a warning that its port is unavailable. */
-const withoutHealthPort = (warning: string): OpenHealth => ({
+const disabledHealthListener = (warning: string): HealthListener => ({
   port: 0,
   failed: new Promise(() => {}),
   close: async () => {},
@@ -17,23 +21,23 @@ const withoutHealthPort = (warning: string): OpenHealth => ({
 })
 
 /** Starts the health listener. Rejects with ListenError if an explicit `--health-port` cannot be bound. */
-export async function openHealth(
+export async function openHealthListener(
   config: TrackerConfig,
   sources: ReadonlyMap<ConfigKey, Source>,
   hosts: readonly string[],
-  probes: () => Probes,
-): Promise<OpenHealth> {
+  probes: () => LivenessAndReadiness,
+): Promise<HealthListener> {
   const { healthPort: port } = config
   const explicit = sources.get('healthPort') !== 'default'
   const own = [config.httpPort, config.controlPort, config.replicaPort]
   if (!explicit && own.includes(port))
-    return withoutHealthPort(
+    return disabledHealthListener(
       `the default probe port ${port} is used by another listener of this replica; choose another port with --health-port`,
     )
   try {
-    return { ...(await startHealth({ hosts, port }, probes)), warnings: [] }
+    return { ...(await startHealthServer({ hosts, port }, probes)), warnings: [] }
   } catch (error) {
     if (explicit || !(error instanceof ListenError)) throw error
-    return withoutHealthPort(error.message)
+    return disabledHealthListener(error.message)
   }
 }

@@ -5,101 +5,104 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { Logger } from '@skep/cli/log.ts'
 import { formatEndpoint } from '@skep/cli/options/values.ts'
-import type { Tokens } from '../../admin/auth/tokens.ts'
-import type { WatchedKeys } from '../../admin/keys/network-key.ts'
+import type { TokenAuthenticator } from '../../admin/auth/tokens.ts'
+import type { WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import { startListing } from '../../frontend/listing/start.ts'
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
-import { trackerRpc } from '../../frontend/rpc/tracker-service.ts'
+import { trackerRpcHandlerFactory } from '../../frontend/rpc/tracker-service.ts'
 import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
-import type { ProducerBuffers } from '../../threads/producer.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
 import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
-import type { Tls } from './tls.ts'
+import type { PublicTlsSettings } from './tls.ts'
 import { webUiFile } from './web-ui.ts'
 
-type Options = Omit<HttpOptions, 'rpc' | 'app' | 'webSockets' | 'tls'> & {
-  readonly named: NamedPeers
-  readonly tls: Tls | null
+type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets' | 'tls'> & {
+  readonly namedPeers: NamedPeers
+  readonly tls: PublicTlsSettings | null
   readonly controlHost: string
   readonly log: Logger
   /** Ring buffers that carry browser peers' changes to the replica thread. */
-  readonly web: ProducerBuffers
+  readonly webSocketRingBuffers: FrontEndRingBuffers
   readonly relayAgents: TrackerConfig['relayAgents']
-  readonly relays: MessagePort
+  readonly replicaRelayPort: MessagePort
 }
 
-/** `webCounters` returns the WebSocket front end's counters. */
-type HttpPort = HttpFrontEnd & { warnings(): string[]; webCounters(): Record<string, number> }
+/** The running HTTP and WebSocket servers, which share the HTTP port. */
+type HttpAndWebSocketFrontEnds = HttpFrontEnd & {
+  warnings(): string[]
+  webSocketCounters(): Record<string, number>
+}
 
-type ControlAccess = {
-  readonly keys: WatchedKeys
-  readonly tokens: Pick<Tokens, 'authenticate'>
+type ControlApiAccess = {
+  readonly watchedNetworkKeys: WatchedNetworkKeys
+  readonly tokens: Pick<TokenAuthenticator, 'authenticate'>
   /** Port of the control API. */
   readonly port: number
 }
 
-export type Member = Awaited<ReturnType<ControlRelayOptions['members']>>[number]
+export type Member = Awaited<ReturnType<ControlRelayOptions['listMembers']>>[number]
 
 /** Creates the token permission check and the relay from the HTTP port to the control API of any member. */
 export function createControlRelay(
-  { tls, controlHost }: Pick<Options, 'tls' | 'controlHost'>,
-  { keys, tokens, port }: ControlAccess,
-  members: () => Promise<readonly Member[]>,
+  { tls, controlHost }: Pick<HttpPortOptions, 'tls' | 'controlHost'>,
+  { watchedNetworkKeys, tokens, port }: ControlApiAccess,
+  listMembers: () => Promise<readonly Member[]>,
 ) {
-  const authenticator = new ApiAuthenticator(keys, tokens)
+  const authenticator = new ApiAuthenticator(watchedNetworkKeys, tokens)
   const permissionOf = (authorization: string, address: string): RpcPermission =>
     authenticator.permissionOf(authorization, address)
   const relay = new ControlRelay({
     tokens,
     permissionOf,
-    certificate: tls?.certificate ?? null,
-    members,
-    localEndpoint: formatEndpoint({ host: localAddressOf(controlHost), port }),
+    pinnedCertificate: tls?.certificate ?? null,
+    listMembers,
+    localControlEndpoint: formatEndpoint({ host: localAddressOf(controlHost), port }),
   })
   return { relay, permissionOf, warnings: () => authenticator.warnings() }
 }
 
 /** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
 export async function openHttp(
-  { log, ...options }: Options,
-  controlAccess: ControlAccess,
+  { log, ...options }: HttpPortOptions,
+  controlAccess: ControlApiAccess,
   replica: ReplicaHandle,
-): Promise<HttpPort> {
+): Promise<HttpAndWebSocketFrontEnds> {
   const { relay, permissionOf, warnings } = createControlRelay(
     options,
     controlAccess,
     async () => (await replica.status()).members,
   )
-  const listing = startListing(replica.store, (error) =>
+  const listing = startListing(replica.swarmTableBuffers, (error) =>
     log.error({ err: error }, 'the swarm listing thread failed; the next listing request restarts it'),
   )
-  const web = await startWebFrontEnd({ ...options, producer: options.web })
+  const web = await startWebFrontEnd({ ...options, changeRingBuffers: options.webSocketRingBuffers })
   const http = await startHttp({
     ...options,
-    rpc: trackerRpc({
-      publish: replica.publish,
-      list: (request) => listing.call(request),
-      controlApi: (request) => relay.call(request),
+    rpc: trackerRpcHandlerFactory({
+      publish: replica.publishTorrent,
+      serveSwarmListing: (request) => listing.call(request),
+      serveControlApi: (request) => relay.relayCall(request),
       permissionOf,
-      peerNames: options.named,
+      peerNames: options.namedPeers,
     }),
-    app: webUiFile,
+    webUiFile,
     webSockets: web.upgrade,
   })
   return {
     port: http.port,
     hosts: http.hosts,
-    failed: http.failed,
+    listenerFailure: http.listenerFailure,
     counters: () => http.counters(),
-    webCounters: () => web.counters(),
+    webSocketCounters: () => web.counters(),
     warnings,
     stop: async () => {
       await web.stop()
-      await listing.finish()
+      await listing.endWatchStreams()
       await http.stop()
       await listing.stop()
       relay.stop()

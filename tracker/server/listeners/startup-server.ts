@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
 
 /** Delay before the temporary HTTP server opens. It never opens if the replica starts faster than this. */
-const OPEN_DELAY_MS = 300
+const LISTEN_DELAY_MS = 300
 const REQUEST_TIMEOUT_MS = 5000
 const MAX_CONNECTIONS = 64
 
@@ -23,7 +23,7 @@ export type StartupServerOptions = {
   /** Returns a description of what startup is waiting for. */
   readonly pendingReason: () => string
   /** Called once the server is listening. */
-  readonly opened: (port: number) => void
+  readonly onListening: (port: number) => void
 }
 
 /**
@@ -39,8 +39,8 @@ export function openStartupServer(
   let opening: Promise<void> | null = null
   const timer = setTimeout(() => {
     opening = openServers(options, servers)
-    opening.then(() => options.opened(portOf(servers)), reject)
-  }, OPEN_DELAY_MS)
+    opening.then(() => options.onListening(portOf(servers)), reject)
+  }, LISTEN_DELAY_MS)
   return {
     failed,
     async close() {

@@ -6,7 +6,7 @@ import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certific
 import type { TrackerConfig } from '../../config/types.ts'
 
 /** The TLS mode, certificate and HSTS setting that the HTTP port and the control API use. */
-export type Tls = {
+export type PublicTlsSettings = {
   /** With `required`, plaintext connections are rejected. */
   readonly mode: 'optional' | 'required'
   readonly certificate: WatchedCertificate
@@ -14,14 +14,14 @@ export type Tls = {
 }
 
 /** Loads the certificate. Returns null if TLS is off. Rejects with CertificateError. */
-export async function openTls(
-  { tls, tlsCert, tlsKey, hsts }: TrackerConfig,
+export async function loadPublicTls(
+  { tls, tlsCertFile, tlsKeyFile, hsts }: TrackerConfig,
   log: Logger,
   signal: AbortSignal,
-): Promise<Tls | null> {
-  if (tls === 'off' || tlsCert === null || tlsKey === null) return null
+): Promise<PublicTlsSettings | null> {
+  if (tls === 'off' || tlsCertFile === null || tlsKeyFile === null) return null
   const onWarning = (warning: string): void => log.warn(warning)
-  const certificate = await openCertificate({ cert: tlsCert, key: tlsKey }, { signal, onWarning })
+  const certificate = await openCertificate({ cert: tlsCertFile, key: tlsKeyFile }, { signal, onWarning })
   certificate.subscribe(({ names, expiresAt }) =>
     log.info({ names, expiresAt: new Date(expiresAt).toISOString() }, 'TLS certificate reloaded'),
   )

@@ -5,20 +5,23 @@ import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { WebUiFiles } from '../../../pwa/files.ts'
 import type { Page } from '../../frontend/http/pages/pages.ts'
 
-const PAGES: Readonly<Record<string, string>> = { '/app': '/tracker.html', [AGENTS_PATH]: '/index.html' }
-const ASSET_PATHS = /^\/(assets\/|icon)/
+const HTML_FILE_BY_URL_PATH: Readonly<Record<string, string>> = {
+  '/app': '/tracker.html',
+  [AGENTS_PATH]: '/index.html',
+}
+const ASSET_PATH_PATTERN = /^\/(assets\/|icon)/
 
 /** The web UI's static files. They are loaded on first use, because most trackers only receive announces. */
-let files: WebUiFiles | null = null
+let cachedWebUiFiles: WebUiFiles | null = null
 
 /** Returns the web UI file at `path`, or null if there is none. */
 export function webUiFile(path: string, encodings: string): Page | null {
-  const file = PAGES[path] ?? (ASSET_PATHS.test(path) ? path : null)
+  const file = HTML_FILE_BY_URL_PATH[path] ?? (ASSET_PATH_PATTERN.test(path) ? path : null)
   if (file === null) return null
-  files ??= new WebUiFiles()
+  cachedWebUiFiles ??= new WebUiFiles()
   const requestHeaders = { encoding: encodings, etag: '' }
-  const response = files.answer(file, requestHeaders)
+  const response = cachedWebUiFiles.answer(file, requestHeaders)
   if (response === null) return null
-  const { 'content-type': type = '', ...fields } = response.headers
-  return { status: 200, type, body: response.body, fields, omitDefaultFields: true }
+  const { 'content-type': contentType = '', ...extraHeaders } = response.headers
+  return { status: 200, contentType, body: response.body, extraHeaders, omitDefaultHeaders: true }
 }

@@ -3,16 +3,16 @@
 // the front ends are started separately.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { LiveConfig } from '../../config/overrides.ts'
+import type { OverridableConfig } from '../../config/overrides.ts'
 import { listenHostsOf } from '../components.ts'
 import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
-import { type OpenHealth, openHealth } from '../listeners/health.ts'
-import { openTls, type Tls } from '../listeners/tls.ts'
-import { openDataDir } from './data-dir.ts'
+import { type HealthListener, openHealthListener } from '../listeners/health.ts'
+import { loadPublicTls, type PublicTlsSettings } from '../listeners/tls.ts'
+import { prepareDataDirAndLoadKey } from './data-dir.ts'
 import type { XdpSetup } from './xdp-engine.ts'
 
-export type RunOptions = {
-  readonly setup: LiveConfig
+export type ReplicaRunOptions = {
+  readonly overridableConfig: OverridableConfig
   readonly version: string
   readonly log: Logger
   /** Aborts a startup that is still waiting for other replicas. */
@@ -22,17 +22,17 @@ export type RunOptions = {
 }
 
 export type BaseServices = {
-  readonly networkKey: Awaited<ReturnType<typeof openDataDir>>
-  readonly tls: Tls | null
+  readonly networkKey: Awaited<ReturnType<typeof prepareDataDirAndLoadKey>>
+  readonly tls: PublicTlsSettings | null
   readonly controlListener: OpenControlListener
-  readonly health: OpenHealth
+  readonly healthListener: HealthListener
   close(): Promise<void>
 }
 
 /** Starts the base services. If one fails, stops those already started and rejects. */
-export async function openBaseServices(options: RunOptions): Promise<BaseServices> {
-  const { setup, version, log, signal } = options
-  const { config, sources } = setup
+export async function openBaseServices(options: ReplicaRunOptions): Promise<BaseServices> {
+  const { overridableConfig, version, log, signal } = options
+  const { config, sources } = overridableConfig
   const hosts = listenHostsOf(config, sources)
   const stops: (() => unknown)[] = []
   const close = async (): Promise<void> => {
@@ -40,26 +40,32 @@ export async function openBaseServices(options: RunOptions): Promise<BaseService
   }
   try {
     // The data directory comes first, because control API tokens are derived from the network key in it.
-    const networkKey = await openDataDir(config, log, signal)
+    const networkKey = await prepareDataDirAndLoadKey(config, log, signal)
     stops.push(networkKey.stop)
-    const tls = await openTls(config, log, signal)
+    const tls = await loadPublicTls(config, log, signal)
     stops.push(() => tls?.certificate.stop())
 
     // The control API starts early so that it can report what startup is waiting for. It closes late so that
     // it can still respond to the call that stops the replica.
-    const controlListener = await openControlListener(setup, version, networkKey.watchedKeys, tls, log)
+    const controlListener = await openControlListener(
+      overridableConfig,
+      version,
+      networkKey.watchedKeys,
+      tls,
+      log,
+    )
     stops.push(() => controlListener.close())
 
     // Health probes have their own port and thread, so work on this thread cannot delay them.
-    const health = await openHealth(config, sources, hosts, () => ({
+    const healthListener = await openHealthListener(config, sources, hosts, () => ({
       live: controlListener.live(),
       ready: controlListener.ready(),
     }))
-    stops.push(health.close)
+    stops.push(healthListener.close)
 
     const native = await import('../../native/release-memory.ts').catch(() => null)
     if (native !== null) stops.push(native.startMemoryTrimming())
-    return { networkKey, tls, controlListener, health, close }
+    return { networkKey, tls, controlListener, healthListener, close }
   } catch (error) {
     await close()
     throw error

@@ -4,13 +4,17 @@
 import type { Logger } from '@skep/cli/log.ts'
 import { prepareDataDir } from '../../admin/keys/data-dir.ts'
 import { keyWarnings } from '../../admin/keys/key-warnings.ts'
-import { type NetworkKey, openNetworkKey, WatchedKeys } from '../../admin/keys/network-key.ts'
+import {
+  type OpenedKeyFile,
+  readOrGenerateNetworkKey,
+  WatchedNetworkKeys,
+} from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 
-type OpenDataDir = NetworkKey & {
+type LoadedNetworkKey = OpenedKeyFile & {
   /** The active network keys. They stay valid if their file becomes unreadable. */
-  readonly watchedKeys: WatchedKeys
+  readonly watchedKeys: WatchedNetworkKeys
   readonly warnings: readonly string[]
   stop(): void
 }
@@ -19,16 +23,16 @@ type OpenDataDir = NetworkKey & {
  * Opens the data directory and the network key. Rejects with DataDirError or NetworkKeyError, or with
  * ReplicaFailed if `signal` aborts first.
  */
-export async function openDataDir(
+export async function prepareDataDirAndLoadKey(
   { dataDir, networkKeyFile }: TrackerConfig,
   log: Logger,
   signal: AbortSignal,
-): Promise<OpenDataDir> {
-  const fixedFiles = prepareDataDir(dataDir)
+): Promise<LoadedNetworkKey> {
+  const { restrictedPathCount: fixedFiles } = prepareDataDir(dataDir)
   if (fixedFiles > 0)
     log.info({ files: fixedFiles }, `${dataDir} was accessible to other users; restricted it to its owner`)
-  const key = await openNetworkKey(dataDir, networkKeyFile, signal)
+  const key = await readOrGenerateNetworkKey(dataDir, networkKeyFile, signal)
   if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped during startup')
-  const watchedKeys = new WatchedKeys(key)
+  const watchedKeys = new WatchedNetworkKeys(key)
   return { ...key, watchedKeys, warnings: keyWarnings(key), stop: () => watchedKeys.stop() }
 }

@@ -3,11 +3,16 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { Logger } from '@skep/cli/log.ts'
-import type { AccessFiles } from '../../admin/access/lists.ts'
+import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica/thread/handle.ts'
-import type { ProducerBuffers } from '../../threads/producer.ts'
-import { bootstrapSettingsOf, clusterOptionsOf, controlAddressOf, withStartupSignal } from '../components.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
+import {
+  advertisedControlAddressOf,
+  bootstrapSettingsOf,
+  clusterOptionsOf,
+  withStartupSignal,
+} from '../components.ts'
 import type { OpenControlListener } from '../listeners/control-listener.ts'
 import { openStartupServer } from '../listeners/startup-server.ts'
 import { openPeersFile } from './peers-file.ts'
@@ -20,51 +25,73 @@ export type MemberStartupOptions = {
   readonly log: Logger
   readonly signal: AbortSignal
   readonly controlListener: OpenControlListener
-  readonly control: SharedArrayBuffer
-  readonly producers: readonly ProducerBuffers[]
+  readonly servingStateBuffer: SharedArrayBuffer
+  readonly frontEndRingBuffers: readonly FrontEndRingBuffers[]
   /** Message port to the WebSocket front end. */
-  readonly relays: MessagePort
+  readonly webRtcSignalingPort: MessagePort
   /** Access lists, which are applied before any client is served. */
-  readonly lists: AccessFiles
+  readonly accessFiles: AccessFileWatchers
 }
 
 /**
  * Resolves once the replica is a member. `httpPort` is the port to listen on, which differs from the
  * configured one if that was 0. Rejects with ReplicaFailed or ListenError.
  */
-export async function openMember(
+export async function startReplicaUntilMember(
   options: MemberStartupOptions,
 ): Promise<{ readonly replica: ReplicaHandle; readonly httpPort: number }> {
-  const { config, hosts, version, log, controlListener, control, producers, relays } = options
-  const { keys } = controlListener
-  const seedAddresses = await openPeersFile(config.peersFile, options.signal)
-  if (seedAddresses !== null) controlListener.watch(seedAddresses)
-  const certificates = await openReplicaTls(config, options.signal)
-  if (certificates !== null) controlListener.watch(certificates)
-  controlListener.replicaTls = certificates
-  certificates?.subscribe(() => {
-    const until = new Date(certificates.expiresAt).toISOString()
-    log.info({ expiresAt: until, authorities: certificates.authorities }, 'replica TLS certificate reloaded')
+  const { config, hosts, version, log, controlListener } = options
+  const { servingStateBuffer: control, frontEndRingBuffers: producers, webRtcSignalingPort } = options
+  const { watchedNetworkKeys } = controlListener
+  const seedAddressUpdates = await openPeersFile(config.peersFile, options.signal)
+  if (seedAddressUpdates !== null) controlListener.registerWatchedFile(seedAddressUpdates)
+  const certificateUpdates = await openReplicaTls(config, options.signal)
+  if (certificateUpdates !== null) controlListener.registerWatchedFile(certificateUpdates)
+  controlListener.replicaTls = certificateUpdates
+  certificateUpdates?.subscribe(() => {
+    const until = new Date(certificateUpdates.expiresAt).toISOString()
+    log.info(
+      { expiresAt: until, authorities: certificateUpdates.trustedCaCount },
+      'replica TLS certificate reloaded',
+    )
   })
   const startupServer = openStartupServer({
     hosts,
     port: config.httpPort,
-    pendingReason: () => controlListener.pendingReason(),
-    opened: (http) =>
-      log.info({ http, control: controlListener.port }, `waiting: ${controlListener.pendingReason()}`),
+    pendingReason: () => controlListener.membershipPendingReason(),
+    onListening: (http) =>
+      log.info(
+        { http, control: controlListener.port },
+        `waiting: ${controlListener.membershipPendingReason()}`,
+      ),
   })
-  const onStatus = (reason: string): void => {
-    controlListener.setPendingReason(reason)
+  const onStatusMessage = (reason: string): void => {
+    controlListener.setMembershipPendingReason(reason)
     if (reason !== '') log.info(reason)
   }
-  const own = { version, controlAddress: controlAddressOf(config, controlListener.port), onStatus }
-  const watched = { keys, seedAddresses, certificates }
-  const cluster = clusterOptionsOf(config, keys.keys, seedAddresses?.value ?? null, certificates?.pem ?? null)
-  const bootstrap = { bootstrapSettings: bootstrapSettingsOf(config), control, producers, relays, cluster }
+  const own = {
+    version,
+    controlAddress: advertisedControlAddressOf(config, controlListener.port),
+    onStatusMessage,
+  }
+  const watched = { networkKeyUpdates: watchedNetworkKeys, seedAddressUpdates, certificateUpdates }
+  const cluster = clusterOptionsOf(
+    config,
+    watchedNetworkKeys.keys,
+    seedAddressUpdates?.value ?? null,
+    certificateUpdates?.pem ?? null,
+  )
+  const bootstrap = {
+    bootstrapSettings: bootstrapSettingsOf(config),
+    control,
+    producers,
+    webSocketRelayPort: webRtcSignalingPort,
+    cluster,
+  }
   const until = AbortSignal.any([options.signal, controlListener.stopSignal])
   const opening = withStartupSignal(until, (signal) =>
     openReplica({ ...config, ...bootstrap, ...own, ...watched, signal }),
-  ).then((opened) => withAccessLists(opened, options.lists, until))
+  ).then((opened) => applyAccessListsOrStop(opened, options.accessFiles, until))
   let boundPort = 0
   const replica = await Promise.race([opening, startupServer.failed]).finally(async () => {
     boundPort = await startupServer.close()
@@ -76,12 +103,12 @@ export async function openMember(
  * Returns the replica once the access lists are applied. Stops it and rejects if that fails or `signal`
  * aborts.
  */
-async function withAccessLists(
+async function applyAccessListsOrStop(
   replica: ReplicaHandle,
-  lists: AccessFiles,
+  lists: AccessFileWatchers,
   signal: AbortSignal,
 ): Promise<ReplicaHandle> {
-  const failed = replica.failed.then((error) => {
+  const failed = replica.whenFailed.then((error) => {
     throw error
   })
   try {
@@ -98,5 +125,5 @@ async function withAccessLists(
  * Returns this replica's member number, the short cluster-wide ID shown to users, or 0 if it is not known
  * yet.
  */
-export const ownMemberNumber = async ({ status }: Pick<ReplicaHandle, 'status'>): Promise<number> =>
-  (await status()).members.find((m) => m.self)?.number ?? 0
+export const ownShortId = async ({ status }: Pick<ReplicaHandle, 'status'>): Promise<number> =>
+  (await status()).members.find((m) => m.isLocalReplica)?.shortMemberId ?? 0

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parsePeers } from './peers-file.ts'
+import { parsePeersFile } from './peers-file.ts'
 
 test('parses addresses with and without names', () => {
   const text =
     '["10.0.0.1:5560", {"name": "r1", "address": "[fd00::1]:5560"}, {"address": "r2.example:5560"}]'
-  assert.deepEqual(parsePeers(text, 'p'), ['10.0.0.1:5560', '[fd00::1]:5560', 'r2.example:5560'])
+  assert.deepEqual(parsePeersFile(text, 'p'), ['10.0.0.1:5560', '[fd00::1]:5560', 'r2.example:5560'])
 })
 
 for (const [text, expectedError] of [
@@ -26,5 +26,5 @@ for (const [text, expectedError] of [
   [JSON.stringify(Array.from({ length: 65 }, (_, i) => `h${i}:1`)), /65 entries, but the limit is 64/],
 ] as const)
   test(`rejects a peers file that contains ${text.slice(0, 40)}`, () => {
-    assert.throws(() => parsePeers(text, 'p'), expectedError)
+    assert.throws(() => parsePeersFile(text, 'p'), expectedError)
   })

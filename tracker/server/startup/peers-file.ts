@@ -9,10 +9,10 @@ import { ReplicaFailed } from '../../replica/thread/handle.ts'
 
 /** Maximum number of addresses in the file. */
 const MAX_REPLICA_ADDRESSES = 64
-const MAX_FILE_BYTES = 64 * 1024
+const MAX_PEERS_FILE_BYTES = 64 * 1024
 
 /** Returns the `host:port` addresses in the file. Throws an error that names the problem and its position. */
-export function parsePeers(text: string, path: string): readonly string[] {
+export function parsePeersFile(text: string, path: string): readonly string[] {
   const fail = (problem: string): never => {
     throw new Error(`peers file ${path}: ${problem}`)
   }
@@ -61,16 +61,16 @@ export async function openPeersFile(
   signal: AbortSignal,
 ): Promise<WatchedFile<readonly string[]> | null> {
   if (path === null) return null
-  const found = await new SettledFile(path, MAX_FILE_BYTES).readNow(signal)
+  const found = await new SettledFile(path, MAX_PEERS_FILE_BYTES).readNow(signal)
   if (found.kind === 'error') throw new ReplicaFailed('refused', `peers file ${path}: ${found.error}`)
   if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped during startup')
-  const parse = (text: string): readonly string[] => parsePeers(text, path)
+  const parse = (text: string): readonly string[] => parsePeersFile(text, path)
   try {
     const value = parse(found.text)
     return new WatchedFile({
       label: 'peers file',
       paths: [path],
-      maxBytes: MAX_FILE_BYTES,
+      maxBytes: MAX_PEERS_FILE_BYTES,
       parse,
       value,
       stamps: [found.stamp],

@@ -5,27 +5,27 @@
 import { X509Certificate } from 'node:crypto'
 import { CertificateError, openCertificate } from '@skep/cli/tls/certificates.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { replicaAddressOf } from '../../config/validation.ts'
+import { advertisedReplicaAddressOf } from '../../config/validation.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import {
+  type CertificatePems,
   certificatesIn,
   dnsNamesOf,
-  type MemberName,
+  type MemberNameAndHost,
   namesMatchMember,
-  type Pem,
 } from '../../replica/transport/auth/certificates.ts'
 
-export type OpenReplicaTls = {
+export type WatchedReplicaTls = {
   /** The active certificate, key and CAs. */
-  readonly pem: Pem
+  readonly pem: CertificatePems
   /** Expiry of the certificate, in Unix milliseconds. */
   readonly expiresAt: number
   /** Number of trusted CA certificates. */
-  readonly authorities: number
+  readonly trustedCaCount: number
   /** The reason why the current files could not be activated, or '' if they are active. */
   readonly error: string
   warnings(): string[]
-  subscribe(onChange: (pem: Pem) => void): void
+  subscribe(onChange: (pem: CertificatePems) => void): void
   stop(): void
 }
 
@@ -33,27 +33,27 @@ export type OpenReplicaTls = {
 export async function openReplicaTls(
   config: TrackerConfig,
   signal: AbortSignal,
-): Promise<OpenReplicaTls | null> {
-  const { name, replicaTlsCert: cert, replicaTlsKey: key, replicaTlsCa: ca } = config
+): Promise<WatchedReplicaTls | null> {
+  const { name, replicaTlsCertFile: cert, replicaTlsKeyFile: key, replicaTlsCaFile: ca } = config
   if (cert === null || key === null || ca === null) return null
-  const identity = { name, host: parseMemberAddress(replicaAddressOf(config) ?? '')?.host ?? '' }
+  const identity = { name, host: parseMemberAddress(advertisedReplicaAddressOf(config) ?? '')?.host ?? '' }
   const watched = await openCertificate({ cert, key, ca }, { signal })
-  const errorOf = (pem: Pem): string => {
+  const errorOf = (pem: CertificatePems): string => {
     const error = replicaCertificateError(pem, identity)
     return error === '' ? '' : `replica certificate ${cert}: ${error}`
   }
-  let pem = watched.pem as Pem
+  let pem = watched.pem as CertificatePems
   let error = errorOf(pem)
   if (error !== '') {
     watched.stop()
     throw new CertificateError(error)
   }
-  const listeners = new Set<(pem: Pem) => void>()
+  const listeners = new Set<(pem: CertificatePems) => void>()
   watched.subscribe(({ pem: next }) => {
-    error = errorOf(next as Pem)
+    error = errorOf(next as CertificatePems)
     const same = next.cert === pem.cert && next.key === pem.key && next.ca === pem.ca
     if (error !== '' || same) return
-    pem = next as Pem
+    pem = next as CertificatePems
     for (const onChange of listeners) onChange(pem)
   })
   return {
@@ -63,7 +63,7 @@ export async function openReplicaTls(
     get expiresAt() {
       return new X509Certificate(pem.cert).validToDate.getTime()
     },
-    get authorities() {
+    get trustedCaCount() {
       return certificatesIn(pem.ca).length
     },
     get error() {
@@ -79,13 +79,13 @@ export async function openReplicaTls(
 }
 
 /** Required extended key usages (RFC 5280, section 4.2.1.12). Every replica is both a client and a server. */
-const KEY_USAGE_OIDS = { serverAuth: '1.3.6.1.5.5.7.3.1', clientAuth: '1.3.6.1.5.5.7.3.2' }
+const REQUIRED_KEY_USAGE_OIDS = { serverAuth: '1.3.6.1.5.5.7.3.1', clientAuth: '1.3.6.1.5.5.7.3.2' }
 
 /**
  * Returns the reason why replicas that trust the same CAs would reject this certificate, or '' if they would
  * accept it.
  */
-export function replicaCertificateError(pem: Pem, identity: MemberName): string {
+export function replicaCertificateError(pem: CertificatePems, identity: MemberNameAndHost): string {
   const [leaf, ...intermediates] = certificatesIn(pem.cert)
   const names = dnsNamesOf(leaf!.subjectAltName)
   if (!namesMatchMember(names, identity))
@@ -94,14 +94,14 @@ export function replicaCertificateError(pem: Pem, identity: MemberName): string 
       `${identity.name} or start with "${identity.name}." (create one with skep ctl certs)`
     )
   const usages = leaf!.keyUsage as readonly string[] | undefined
-  for (const [usage, id] of Object.entries(KEY_USAGE_OIDS))
+  for (const [usage, id] of Object.entries(REQUIRED_KEY_USAGE_OIDS))
     if (usages !== undefined && !usages.includes(id)) return `its extended key usage lacks ${usage}`
-  return chainsTo(leaf!, intermediates, certificatesIn(pem.ca))
+  return chainsToTrustedCa(leaf!, intermediates, certificatesIn(pem.ca))
     ? ''
     : 'it was not issued by a CA in --replica-tls-ca, so the other replicas would reject it'
 }
 
-function chainsTo(
+function chainsToTrustedCa(
   leaf: X509Certificate,
   intermediates: readonly X509Certificate[],
   authorities: readonly X509Certificate[],
@@ -111,7 +111,7 @@ function chainsTo(
   const next = intermediates.find(by)
   return (
     next !== undefined &&
-    chainsTo(
+    chainsToTrustedCa(
       next,
       intermediates.filter((item) => item !== next),
       authorities,

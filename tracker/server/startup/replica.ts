@@ -2,29 +2,29 @@
 // order. If any part fails, the whole replica stops.
 
 import { openAccessFiles } from '../../admin/access/lists.ts'
-import { createChanges } from '../../admin/control/changes.ts'
-import type { LifecycleRequest } from '../../admin/control/cluster.ts'
-import { redirectToLeader } from '../../admin/control/membership-handlers.ts'
-import { topOf } from '../../admin/control/top.ts'
+import { createClusterStateEditor } from '../../admin/control/changes.ts'
+import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
+import { leaderRedirectMessage } from '../../admin/control/membership-handlers.ts'
+import { topTalkersReportOf } from '../../admin/control/top.ts'
 import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
-import { talkersBuffer } from '../../ratelimit/top-talkers.ts'
+import { createTopTalkersBuffer } from '../../ratelimit/top-talkers.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
 import { startPeriodicBackups } from '../backups/periodic.ts'
 import {
   allocateSharedMemory,
-  bootstrapWarnings,
+  clusterSettingWarnings,
   httpLimitsOf,
   listenHostsOf,
   udpOptionsOf,
   udpWarnings,
 } from '../components.ts'
 import { openHttp } from '../listeners/http.ts'
-import { type Report, startReport } from '../stats/report.ts'
-import { type BaseServices, openBaseServices, type RunOptions } from './base-services.ts'
-import { openMember, ownMemberNumber } from './member.ts'
+import { type StatusReporter, startStatusReporter } from '../stats/report.ts'
+import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './base-services.ts'
+import { ownShortId, startReplicaUntilMember } from './member.ts'
 import { enterStandby, type StandbyReplica } from './standby.ts'
 
 export type RunningReplica = {
@@ -36,18 +36,18 @@ export type RunningReplica = {
   }
   /** The addresses that were actually bound. */
   readonly hosts: readonly string[]
-  readonly networkKey: { readonly path: string; readonly created: boolean }
+  readonly networkKey: { readonly path: string; readonly wasGenerated: boolean }
   readonly warnings: readonly string[]
   /** Resolves with this replica's short ID (`--id`) as agreed by the cluster, or 0 if it is not known yet. */
-  memberNumber(): Promise<number>
+  shortId(): Promise<number>
   /** Returns the active cluster settings, which may differ from the options. */
   settings(): Settings
   /** Resolves once the replica serves announces. */
   readonly serving: Promise<void>
-  /** Resolves with a lifecycle request received through the control API. */
-  readonly lifecycleRequested: Promise<LifecycleRequest>
+  /** Resolves with a request to stop or start the replica, received through the control API. */
+  readonly stopOrStartRequested: Promise<StopOrStartRequest>
   /** Returns why this replica was removed from its cluster, or '' while it is a member. */
-  removed(): string
+  removalReason(): string
   /** Resolves with the error when any part fails. */
   readonly failed: Promise<Error>
   stop(options: { readonly purge: boolean }): Promise<void>
@@ -66,11 +66,11 @@ type StopCallbacks = ((purge: boolean) => unknown)[]
  * standby, `existingBase` holds the base services that are still running; they stay up on failure.
  */
 export async function runReplica(
-  options: RunOptions,
+  options: ReplicaRunOptions,
   existingBase: BaseServices | null = null,
 ): Promise<RunningReplica> {
   const base = existingBase ?? (await openBaseServices(options))
-  const { controlListener, health, networkKey } = base
+  const { controlListener, healthListener, networkKey } = base
   const stops: StopCallbacks = []
   const stop = async (purge: boolean): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each(purge)
@@ -81,16 +81,16 @@ export async function runReplica(
     const { report, warnings } = startReporting(options, base, core, stops)
     const http = await startApis(options, base, core, report, stops)
     return {
-      ports: { ...udp.ports, http: http.port, control: controlListener.port, health: health.port },
+      ports: { ...udp.ports, http: http.port, control: controlListener.port, health: healthListener.port },
       hosts: http.hosts,
       networkKey,
       warnings,
-      serving: replica.serving,
+      serving: replica.whenFirstServing,
       settings: () => store.settings,
-      memberNumber: () => ownMemberNumber(replica),
-      lifecycleRequested: controlListener.lifecycleRequested,
-      removed: replica.removed,
-      failed: Promise.race([replica.failed, udp.failed, http.failed, health.failed]),
+      shortId: () => ownShortId(replica),
+      stopOrStartRequested: controlListener.stopOrStartRequested,
+      removalReason: replica.removalReason,
+      failed: Promise.race([replica.whenFailed, udp.failed, http.listenerFailure, healthListener.failed]),
       stop: ({ purge }) => stop(purge).then(base.close),
       enterStandby: async () => {
         const lastRun = {
@@ -114,15 +114,15 @@ type ReplicaThreadAndUdp = Awaited<ReturnType<typeof startReplicaThreadAndUdp>>
 
 /** Starts the replica thread and the UDP workers, and allocates the memory that they share. */
 async function startReplicaThreadAndUdp(
-  options: RunOptions,
+  options: ReplicaRunOptions,
   { controlListener }: BaseServices,
   stops: StopCallbacks,
 ) {
-  const { setup, version, log, signal } = options
-  const { config, sources } = setup
+  const { overridableConfig, version, log, signal } = options
+  const { config, sources } = overridableConfig
   const hosts = listenHostsOf(config, sources)
-  const lists = await openAccessFiles(config, log, signal)
-  stops.push(lists.stop)
+  const accessFiles = await openAccessFiles(config, log, signal)
+  stops.push(accessFiles.stop)
 
   // Memory shared by all threads: a buffer with the replica's serving state, and three ring buffers for each
   // front end.
@@ -138,59 +138,66 @@ async function startReplicaThreadAndUdp(
     log,
     signal,
     controlListener,
-    control: buffer,
-    producers,
-    relays,
-    lists,
+    servingStateBuffer: buffer,
+    frontEndRingBuffers: producers,
+    webRtcSignalingPort: relays,
+    accessFiles,
   }
-  const { replica, httpPort } = await openMember(opening)
+  const { replica, httpPort } = await startReplicaUntilMember(opening)
   stops.push((purge) => replica.stop({ purge }))
-  const store = new Store(replica.store)
-  const talkers = talkersBuffer()
-  const shared = { talkers, store: replica.store, buffers: replica.store, control: buffer, hosts, version }
+  const store = new Store(replica.swarmTableBuffers)
+  const topTalkers = createTopTalkersBuffer()
+  const shared = {
+    topTalkers,
+    store: replica.swarmTableBuffers,
+    storeBuffers: replica.swarmTableBuffers,
+    replicaStatus: buffer,
+    hosts,
+    version,
+  }
 
   // UDP workers respond from the shared swarm table. Requests that change it wait for their Raft commit.
   const xdp = options.xdp?.takeAttachment() ?? null
   const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers), useDgram, xdp })
   stops.push(() => udp.stop())
-  return { lists, control, main, replica, httpPort, store, shared, udp }
+  return { lists: accessFiles, control, main, replica, httpPort, store, shared, udp }
 }
 
 /**
  * Starts periodic backups, metrics, status, probes and the once-per-second tick. Collects startup warnings.
  */
 function startReporting(
-  options: RunOptions,
+  options: ReplicaRunOptions,
   base: BaseServices,
   core: ReplicaThreadAndUdp,
   stops: StopCallbacks,
 ) {
-  const { setup, version, log } = options
-  const { config, sources } = setup
-  const { controlListener, health, networkKey } = base
-  const { lists, control, replica, store, udp } = core
+  const { overridableConfig, version, log } = options
+  const { config, sources } = overridableConfig
+  const { controlListener, healthListener, networkKey } = base
+  const { lists, control: sharedServingState, replica, store, udp } = core
   const warnings = [
-    ...[networkKey, health].flatMap((part) => part.warnings),
-    ...udpWarnings(config, udp, options.xdp?.error),
-    ...bootstrapWarnings(config, sources, store),
+    ...[networkKey, healthListener].flatMap((part) => part.warnings),
+    ...udpWarnings(config, udp, options.xdp?.unavailableReason),
+    ...clusterSettingWarnings(config, sources, store),
   ]
-  const backups = startPeriodicBackups(config, replica, () => control.state === SERVING, log)
+  const backups = startPeriodicBackups(config, replica, () => sharedServingState.state === SERVING, log)
   stops.push(backups.stop)
-  const report = startReport({
+  const report = startStatusReporter({
     config,
     version,
     store,
-    control,
+    sharedServingState,
     replica,
     backups,
-    udp: udp.counters,
+    udpCounters: udp.counters,
     floodWarnings: udp.floodWarnings,
-    controlApi: () => controlListener.counts(),
+    controlApiCounters: () => controlListener.serverCounters(),
     log,
     startupWarnings: warnings,
     certificates: () => controlListener.certificates(),
     isDraining: () => controlListener.draining,
-    listErrors: lists.errors,
+    accessListErrors: lists.errorsByList,
   })
   stops.push(report.stop)
   return { report, warnings }
@@ -198,17 +205,17 @@ function startReporting(
 
 /** Opens the HTTP port and enables the full control API. Returns the HTTP front end. */
 async function startApis(
-  { setup: { config }, log }: RunOptions,
+  { overridableConfig: { config }, log }: ReplicaRunOptions,
   { controlListener, tls }: BaseServices,
   { main, replica, httpPort, store, shared, udp }: ReplicaThreadAndUdp,
-  report: Report,
+  report: StatusReporter,
   stops: StopCallbacks,
 ) {
-  const named = new NamedPeers()
+  const namedPeers = new NamedPeers()
   // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
   const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
   const http = await openHttp(
-    { ...config, ...shared, ...report.handlers, ...limits, named },
+    { ...config, ...shared, ...report.httpStatusHandlers, ...limits, namedPeers },
     controlListener,
     replica,
   )
@@ -216,17 +223,17 @@ async function startApis(
   stops.push(() => http.stop())
 
   // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
-  const changes = createChanges(store, replica.propose, () => redirectToLeader(replica))
-  const top = () => topOf([...udp.talkers, shared.talkers], named, monotonicMs())
-  const { snapshot, backup } = replica
-  const reporting = { status: report.status, ...report.handlers, live: report.live, top }
+  const stateEditor = createClusterStateEditor(store, replica.propose, () => leaderRedirectMessage(replica))
+  const top = () => topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
+  const { takeSnapshot, startBackup } = replica
+  const reporting = { status: report.status, ...report.httpStatusHandlers, live: report.live, top }
   controlListener.attachMember({
     ...reporting,
-    changes,
+    stateEditor,
     members: replica,
     replica,
-    snapshot,
-    streamBackup: backup,
+    takeSnapshot,
+    streamBackup: startBackup,
   })
   return http
 }

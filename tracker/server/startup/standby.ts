@@ -2,25 +2,25 @@
 // relayed control API calls and health probes, and responds to announces with an error. The swarm table is
 // replaced by an empty placeholder.
 
-import type { LifecycleRequest } from '../../admin/control/cluster.ts'
-import { errorCallResponse } from '../../frontend/http/common/messages.ts'
+import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
+import { connectErrorResponse } from '../../frontend/http/common/messages.ts'
 import { type HttpFrontEnd, startHttp } from '../../frontend/http/server.ts'
-import { trackerRpc } from '../../frontend/rpc/tracker-service.ts'
-import { allocate, limitsFor } from '../../swarm/table/layout.ts'
-import { producerBuffers } from '../../threads/producer.ts'
-import { Control, controlBuffer, STOPPING } from '../../threads/state.ts'
+import { trackerRpcHandlerFactory } from '../../frontend/rpc/tracker-service.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
+import { allocateFrontEndRings } from '../../threads/producer.ts'
+import { allocateSharedStateBuffer, SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import { httpLimitsOf } from '../components.ts'
 import { createControlRelay, type Member } from '../listeners/http.ts'
 import { webUiFile } from '../listeners/web-ui.ts'
-import type { BaseServices, RunOptions } from './base-services.ts'
+import type { BaseServices, ReplicaRunOptions } from './base-services.ts'
 
 /** Size of the empty swarm table that the HTTP server requires in standby, when it serves no announces. */
 const PLACEHOLDER_TABLE_BYTES = 1024 * 1024
 /** Capacity of the ring buffers that the HTTP server requires in standby. They stay empty. */
-const PLACEHOLDER_RING_CAPACITY = 64
+const PLACEHOLDER_RING_BUFFER_SLOTS = 64
 
 /** The replica's state at the time it stopped. */
-type LastRunState = {
+type StateBeforeStandby = {
   readonly members: readonly Member[]
   /** The bound UDP and HTTP ports. A port that was configured as 0 keeps its number across the restart. */
   readonly udpPort: number
@@ -33,7 +33,7 @@ type LastRunState = {
 
 /** A replica in standby. `T` is the type of a running replica. */
 export type StandbyReplica<T> = {
-  readonly lifecycleRequested: Promise<LifecycleRequest>
+  readonly stopOrStartRequested: Promise<StopOrStartRequest>
   /** Resolves if the standby HTTP server or the health listener fails. */
   readonly failed: Promise<Error>
   /** Starts the replica with the current configuration. On failure, rejects and stays in standby. */
@@ -43,23 +43,23 @@ export type StandbyReplica<T> = {
 
 export async function enterStandby<T>(
   baseServices: BaseServices,
-  options: RunOptions,
-  lastRun: LastRunState,
+  options: ReplicaRunOptions,
+  lastRun: StateBeforeStandby,
   start: () => Promise<T>,
 ): Promise<StandbyReplica<T>> {
-  const { controlListener, health } = baseServices
+  const { controlListener, healthListener } = baseServices
   controlListener.enterStandby('')
   let standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
   return {
-    get lifecycleRequested() {
-      return controlListener.lifecycleRequested
+    get stopOrStartRequested() {
+      return controlListener.stopOrStartRequested
     },
     get failed() {
-      return Promise.race([standbyHttp.failed, health.failed])
+      return Promise.race([standbyHttp.listenerFailure, healthListener.failed])
     },
     async start() {
       await standbyHttp.stop()
-      options.setup.pinPorts(lastRun)
+      options.overridableConfig.keepBoundPorts(lastRun)
       try {
         return await start()
       } catch (error) {
@@ -78,12 +78,12 @@ export async function enterStandby<T>(
 /** Starts the standby HTTP server. Rejects with ListenError. */
 async function openStandbyHttp(
   { controlListener, tls }: BaseServices,
-  { setup, version, log }: RunOptions,
-  { members, httpPort: port, hosts }: LastRunState,
-): Promise<Pick<HttpFrontEnd, 'failed' | 'stop'>> {
-  const { config } = setup
-  const control = controlBuffer()
-  new Control(control).setState(STOPPING)
+  { overridableConfig, version, log }: ReplicaRunOptions,
+  { members, httpPort: port, hosts }: StateBeforeStandby,
+): Promise<Pick<HttpFrontEnd, 'listenerFailure' | 'stop'>> {
+  const { config } = overridableConfig
+  const replicaStatus = allocateSharedStateBuffer()
+  new SharedReplicaState(replicaStatus).setState(STOPPING)
   const { relay, permissionOf } = createControlRelay({ ...config, tls }, controlListener, async () => members)
   const http = await startHttp({
     ...config,
@@ -93,16 +93,17 @@ async function openStandbyHttp(
     udpPort: 0,
     version,
     tls,
-    control,
-    store: allocate(limitsFor(PLACEHOLDER_TABLE_BYTES, false), true),
-    producer: producerBuffers(PLACEHOLDER_RING_CAPACITY, PLACEHOLDER_RING_CAPACITY),
-    rpc: trackerRpc({
+    replicaStatus,
+    store: allocateTableBuffers(tableLimitsForMemory(PLACEHOLDER_TABLE_BYTES, false), true),
+    changeRingBuffers: producerBuffers(PLACEHOLDER_RING_BUFFER_SLOTS, PLACEHOLDER_RING_BUFFER_SLOTS),
+    rpc: trackerRpcHandlerFactory({
       publish: async () => 'refused',
-      list: async () => errorCallResponse(503, 'unavailable', controlListener.pendingReason()),
-      controlApi: (request) => relay.call(request),
+      serveSwarmListing: async () =>
+        connectErrorResponse(503, 'unavailable', controlListener.membershipPendingReason()),
+      serveControlApi: (request) => relay.relayCall(request),
       permissionOf,
     }),
-    app: webUiFile,
+    webUiFile,
     stats: () => ({}),
     metricsText: async () => '',
     ready: () => controlListener.ready(),
@@ -113,5 +114,5 @@ async function openStandbyHttp(
     await http.stop()
     relay.stop()
   }
-  return { failed: http.failed, stop }
+  return { listenerFailure: http.listenerFailure, stop }
 }

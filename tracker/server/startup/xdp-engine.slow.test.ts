@@ -8,16 +8,20 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
-import { openNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { LOCAL_JSON_FLAGS, spawnSkep, tempDir } from '../launcher/process.case.ts'
+import {
+  createNetworkNamespaces,
+  SERVER_INTERFACE,
+  TEST_ADDRESSES,
+} from '../../frontend/udp/xdp/namespaces.case.ts'
+import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from '../launcher/process.case.ts'
 
 const UNPRIVILEGED_UID = 65534
-const PORT = 6969
-const CAPABILITIES = ['net_admin', 'net_raw', 'bpf']
+const UDP_PORT = 6969
+const GRANTED_CAPABILITIES = ['net_admin', 'net_raw', 'bpf']
 /** Bit mask of CAP_NET_ADMIN, CAP_NET_RAW, CAP_PERFMON and CAP_BPF. */
-const CAPABILITY_BITS = (1n << 12n) | (1n << 13n) | (1n << 38n) | (1n << 39n)
+const XDP_CAPABILITY_MASK = (1n << 12n) | (1n << 13n) | (1n << 38n) | (1n << 39n)
 
-const { reason, atServer, server, close } = await openNamespaces()
+const { skipReason: reason, inServerNamespace: atServer, server, close } = await createNetworkNamespaces()
 after(() => close?.())
 
 const isXdpAttached = (): boolean =>
@@ -30,7 +34,7 @@ const kernelDatagramCount = (): Promise<string> =>
   atServer!(async () => /^Udp: (\d+)/m.exec(readFileSync('/proc/thread-self/net/snmp', 'utf8'))![1]!)
 
 /** True if the user can run Skep. A checkout in a home directory may be unreadable for others. */
-const mayRun = (uid: number): boolean =>
+const canUserRunSkep = (uid: number): boolean =>
   uid === 0 ||
   spawnSync('setpriv', [`--reuid=${uid}`, '--clear-groups', process.execPath, SKEP, '--version']).status === 0
 
@@ -39,20 +43,23 @@ for (const [description, uid] of [
   ['root', 0],
 ] as const)
   test(`AF_XDP as ${description}: no thread keeps the capabilities, and kill -9 detaches the program`, {
-    skip: atServer === undefined ? reason : !mayRun(uid) && 'readable-checkout: other users may not read it',
+    skip:
+      atServer === undefined
+        ? reason
+        : !canUserRunSkep(uid) && 'readable-checkout: other users may not read it',
   }, async (t) => {
-    const dataDir = tempDir(t)
+    const dataDir = createTempDir(t)
     chownSync(dataDir, uid, uid)
     const networks = join(dataDir, 'networks')
-    writeFileSync(networks, `${TEST_ADDRESSES.othersNetwork}\n`)
+    writeFileSync(networks, `${TEST_ADDRESSES.secondClientNetwork}\n`)
     chownSync(networks, uid, uid)
-    const caps = `-all,${CAPABILITIES.map((capability) => `+${capability}`).join()}`
+    const caps = `-all,${GRANTED_CAPABILITIES.map((capability) => `+${capability}`).join()}`
     const words = [
       ...[
         'tracker',
-        ...LOCAL_JSON_FLAGS.slice(1),
+        ...LOCAL_FLAGS_WITH_JSON_LOGS.slice(1),
         '--host=0.0.0.0',
-        `--udp-port=${PORT}`,
+        `--udp-port=${UDP_PORT}`,
         '--allow-private-ips=on',
       ],
       ...[`--data-dir=${join(dataDir, 'data')}`, '--udp-engine=xdp', `--udp-interface=${SERVER_INTERFACE}`],
@@ -87,10 +94,10 @@ for (const [description, uid] of [
       const sets = [...status.matchAll(/^Cap(Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]
       assert.equal(sets.length, 4)
       for (const [line, , set] of sets)
-        assert.equal(BigInt(`0x${set}`) & CAPABILITY_BITS, 0n, `thread ${task}: ${line}`)
+        assert.equal(BigInt(`0x${set}`) & XDP_CAPABILITY_MASK, 0n, `thread ${task}: ${line}`)
     }
 
-    const client = await UdpClient.open(TEST_ADDRESSES.server, PORT)
+    const client = await UdpClient.open(TEST_ADDRESSES.server, UDP_PORT)
     t.after(() => client.close())
     const before = Number(await kernelDatagramCount())
     await client.connect()
@@ -104,7 +111,7 @@ for (const [description, uid] of [
 
     // The tracker passes the denied networks to the XDP program without needing capabilities. Once it has,
     // the kernel sees the allowed client's connect request but not the denied client's datagram.
-    const denied = await UdpClient.open(TEST_ADDRESSES.server, PORT, TEST_ADDRESSES.other)
+    const denied = await UdpClient.open(TEST_ADDRESSES.server, UDP_PORT, TEST_ADDRESSES.secondClient)
     t.after(() => denied.close())
     for (let seen = 2; seen > 1; ) {
       const earlier = Number(await kernelDatagramCount())

@@ -9,12 +9,12 @@ import type { XdpAttachment } from '../../frontend/udp/xdp/attach.ts'
 /** The result of setting up AF_XDP: an attachment for one start of the UDP workers, or an error. */
 export class XdpSetup {
   /** Why AF_XDP is unavailable. */
-  error: string
+  unavailableReason: string
   private attachment: XdpAttachment | null
 
   constructor(attachment: XdpAttachment | null, error: string) {
     this.attachment = attachment
-    this.error = error
+    this.unavailableReason = error
   }
 
   /**
@@ -26,7 +26,7 @@ export class XdpSetup {
     const { attachment } = this
     this.attachment = null
     if (attachment !== null)
-      this.error =
+      this.unavailableReason =
         'the replica was restarted from standby, and only a new process has the required capabilities'
     return attachment
   }

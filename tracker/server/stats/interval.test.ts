@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { type IntervalState, nextInterval, startInterval } from './interval.ts'
+import { type AdaptiveIntervalState, initialIntervalState, nextIntervalState } from './interval.ts'
 
 const limits = { intervalSeconds: 1800, intervalMaxSeconds: 3600, targetResponseRate: 100 }
 
@@ -11,55 +11,65 @@ const limits = { intervalSeconds: 1800, intervalMaxSeconds: 3600, targetResponse
  * Simulates `peers` peers that reannounce after the interval they were given. Returns the final state and the
  * mean rate of the last ten hours.
  */
-function simulate(peers: number, hours: number): { state: IntervalState; rate: number } {
-  let state = startInterval(limits)
+function simulateAnnounces(
+  peers: number,
+  hours: number,
+): { state: AdaptiveIntervalState; responsesPerSecond: number } {
+  let state = initialIntervalState(limits)
   const due = new Map<number, number>()
   for (let i = 0; i < 1800; i++) due.set(i, peers / 1800)
   const rates: number[] = []
   for (let t = 0; t < hours * 3600; t++) {
     const announcing = due.get(t) ?? 0
     due.delete(t)
-    // Apply the front ends' jitter, a factor from 0.9 to 1.
+    // The tracker multiplies each announce interval by a random factor from 0.9 to 1. Simulate that jitter.
     for (let part = 0; part < 10; part++) {
-      const back = t + Math.round(state.seconds * (0.905 + part / 100))
+      const back = t + Math.round(state.intervalSeconds * (0.905 + part / 100))
       due.set(back, (due.get(back) ?? 0) + announcing / 10)
     }
-    state = nextInterval(state, announcing, 1, limits)
+    state = nextIntervalState(state, announcing, 1, limits)
     rates.push(announcing)
   }
   const last = rates.slice(-36_000)
-  return { state, rate: last.reduce((sum, n) => sum + n, 0) / last.length }
+  return { state, responsesPerSecond: last.reduce((sum, n) => sum + n, 0) / last.length }
 }
 
 test('the announce interval is unchanged while the response rate is below its target', () => {
-  assert.equal(simulate(150_000, 10).state.seconds, 1800)
+  assert.equal(simulateAnnounces(150_000, 10).state.intervalSeconds, 1800)
 })
 
 test('the announce interval grows until the response rate falls to its target', () => {
-  const { state, rate } = simulate(270_000, 40)
-  assert.ok(Math.abs(state.seconds - 2700) < 200, `interval ${state.seconds}`)
-  assert.ok(Math.abs(rate - 100) < 10, `rate ${rate}`)
+  const { state, responsesPerSecond } = simulateAnnounces(270_000, 40)
+  assert.ok(Math.abs(state.intervalSeconds - 2700) < 200, `interval ${state.intervalSeconds}`)
+  assert.ok(Math.abs(responsesPerSecond - 100) < 10, `rate ${responsesPerSecond}`)
 })
 
 test('the announce interval never exceeds --interval-max', () => {
-  assert.equal(simulate(100_000_000, 10).state.seconds, 3600)
+  assert.equal(simulateAnnounces(100_000_000, 10).state.intervalSeconds, 3600)
 })
 
 test('the announce interval stays within its limits and changes gradually', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(1_000_000), fc.nat(20)), { maxLength: 200 }), (steps) => {
-      let state = startInterval(limits)
+      let state = initialIntervalState(limits)
       for (const [responses, elapsed] of steps) {
         const before = state
-        state = nextInterval(state, responses, elapsed, limits)
-        assert.ok(state.seconds >= 1800 && state.seconds <= 3600 && Number.isFinite(state.rate))
-        assert.ok(Math.abs(state.seconds - before.seconds) <= before.seconds * 0.002 * elapsed + 1e-6)
+        state = nextIntervalState(state, responses, elapsed, limits)
+        assert.ok(
+          state.intervalSeconds >= 1800 &&
+            state.intervalSeconds <= 3600 &&
+            Number.isFinite(state.responsesPerSecond),
+        )
+        assert.ok(
+          Math.abs(state.intervalSeconds - before.intervalSeconds) <=
+            before.intervalSeconds * 0.002 * elapsed + 1e-6,
+        )
       }
     }),
   )
 })
 
 test('a higher configured announce interval takes effect immediately', () => {
-  const state = nextInterval(startInterval(limits), 0, 1, { ...limits, intervalSeconds: 2400 })
-  assert.equal(state.seconds, 2400)
+  const state = nextIntervalState(initialIntervalState(limits), 0, 1, { ...limits, intervalSeconds: 2400 })
+  assert.equal(state.intervalSeconds, 2400)
 })

@@ -5,63 +5,69 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { PASSKEY_METRICS } from '../../admin/control/passkey-metrics.ts'
-import { CONTROL_COUNTERS, controlCounts } from '../../admin/control/server.ts'
-import { HTTP_COUNTERS, httpCounts } from '../../frontend/http/common/counters.ts'
+import { CONTROL_COUNTER_HELP, createControlCounters } from '../../admin/control/server.ts'
+import { createHttpCounters, HTTP_COUNTER_HELP } from '../../frontend/http/common/counters.ts'
 import { sumCounters, UDP_COUNTER_HELP } from '../../frontend/udp/socket/counters.ts'
-import { WEB_COUNTERS, webCounts } from '../../frontend/ws/connection/counters.ts'
-import { COUNTER_HELP, COUNTERS } from '../../swarm/table/layout.ts'
+import { createWebCounts, WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
+import { COUNTER_HELP, COUNTER_NAMES } from '../../swarm/table/layout.ts'
 import {
   createMetrics,
-  EVENTS,
+  EVENT_LABELS_BY_METRIC,
   METRICS,
   type MetricSources,
   type ReplicaStats,
   snakeCase,
 } from './metrics.ts'
 
-const REPLICA: ReplicaStats = {
+const SAMPLE_REPLICA_STATS: ReplicaStats = {
   role: 'leader',
   term: 3,
-  members: 5,
-  number: 1,
-  commit: 1000,
-  applied: 999,
+  memberCount: 5,
+  shortId: 1,
+  commitIndex: 1000,
+  appliedIndex: 999,
   lastIndex: 1001,
   snapshotIndex: 500,
   logBytes: 4096,
-  linkBytes: { sent: 700, received: 300 },
-  busyIterations: 12,
-  syncs: 10,
-  rejectedIncarnations: 4,
+  memberTrafficBytes: { sent: 700, received: 300 },
+  busyLoopIterationCount: 12,
+  logSyncCount: 10,
+  rejectedMemberCopyCount: 4,
   syncSeconds: 0.25,
   diskFull: false,
   serving: true,
 }
 
-const sources = (replica: () => Promise<ReplicaStats>): MetricSources => ({
+const fakeMetricSources = (replicaStats: () => Promise<ReplicaStats>): MetricSources => ({
   version: '1.2.3',
-  intervalSeconds: () => 1800,
-  table: () => ({
-    torrents: 2,
+  announceIntervalSeconds: () => 1800,
+  tableStats: () => ({
+    torrentCount: 2,
     unseededTorrents: 1,
     torrentsCapacity: 100,
-    peers4: 30,
-    peers4Capacity: 200,
-    peers6: 4,
-    peers6Capacity: 50,
-    peersWeb: 3,
-    bytes: 65536,
-    events: Object.fromEntries(COUNTERS.map((name) => [name, 1])),
+    ipv4PeerCount: 30,
+    ipv4PeerCapacity: 200,
+    ipv6PeerCount: 4,
+    ipv6PeerCapacity: 50,
+    webTorrentPeerCount: 3,
+    bytesInUse: 65536,
+    eventCountsByName: Object.fromEntries(COUNTER_NAMES.map((name) => [name, 1])),
   }),
-  udp: () => ({ ...sumCounters([]), badConnectionId: 5, pendingNow: 6 }),
-  http: () => ({ ...httpCounts(), announces: 7, connectionsNow: 8, pendingNow: 0, waitingNow: 9 }),
-  web: () => ({ ...webCounts(), offers: 13, socketsNow: 14 }),
-  controlApi: () => ({ ...controlCounts(), wrongTokens: 2 }),
+  udpCounters: () => ({ ...sumCounters([]), badConnectionId: 5, pendingNow: 6 }),
+  httpCounters: () => ({
+    ...createHttpCounters(),
+    announces: 7,
+    connectionsNow: 8,
+    pendingNow: 0,
+    waitingNow: 9,
+  }),
+  webSocketCounters: () => ({ ...createWebCounts(), offers: 13, socketsNow: 14 }),
+  controlApiCounters: () => ({ ...createControlCounters(), wrongTokens: 2 }),
   certificates: () => ({ public: { expiresAt: 1_800_000_000_000, error: 'truncated file' } }),
-  lostLines: () => 11,
-  listErrors: () => ({ allow: '', deny: 'no such file' }),
-  backups: () => ({ ageSeconds: 90, bytes: 4096, failures: 2 }),
-  replica,
+  droppedLogLineCount: () => 11,
+  accessListErrors: () => ({ allow: '', deny: 'no such file' }),
+  backupStats: () => ({ ageSeconds: 90, sizeBytes: 4096, failureCount: 2 }),
+  replicaStats,
 })
 
 /** Parses the text format into a map from name and labels to value. */
@@ -77,7 +83,7 @@ function parseSamples(text: string): Map<string, number> {
 }
 
 test('every metric is exported under its name, also on a second scrape', async () => {
-  const metrics = createMetrics(sources(async () => REPLICA))
+  const metrics = createMetrics(fakeMetricSources(async () => SAMPLE_REPLICA_STATS))
   try {
     await metrics.text()
     const found = parseSamples(await metrics.text())
@@ -110,11 +116,11 @@ test('every metric is exported under its name, also on a second scrape', async (
   }
 })
 
-test('event labels match the documented ones', async () => {
-  const metrics = createMetrics(sources(async () => REPLICA))
+test('each event counter metric exports exactly its declared values of the `event` label', async () => {
+  const metrics = createMetrics(fakeMetricSources(async () => SAMPLE_REPLICA_STATS))
   try {
     const found = [...parseSamples(await metrics.text()).keys()]
-    for (const [name, events] of Object.entries(EVENTS)) {
+    for (const [name, events] of Object.entries(EVENT_LABELS_BY_METRIC)) {
       const labels = found.filter((sample) => sample.startsWith(`${name}{`)).map((s) => /"(.*)"/.exec(s)![1]!)
       assert.deepEqual(labels.sort(), [...events].sort())
     }
@@ -123,8 +129,8 @@ test('event labels match the documented ones', async () => {
   }
 })
 
-test('an unresponsive replica thread omits only its own metrics', async () => {
-  const metrics = createMetrics(sources(() => Promise.reject(new Error('silent'))))
+test('if the replica thread does not respond, its Raft metrics are omitted and the others are still exported', async () => {
+  const metrics = createMetrics(fakeMetricSources(() => Promise.reject(new Error('silent'))))
   try {
     const found = parseSamples(await metrics.text())
     assert.equal(found.get('skep_torrents'), 2)
@@ -136,18 +142,24 @@ test('an unresponsive replica thread omits only its own metrics', async () => {
 })
 
 const METRICS_DOC_URL = new URL('../../../docs/reference/metrics.md', import.meta.url)
-const BEGIN_MARKER = '<!-- list: written by REWRITE=1 node --test tracker/server/stats/metrics.test.ts -->'
+const GENERATED_LIST_MARKER =
+  '<!-- list: written by REWRITE=1 node --test tracker/server/stats/metrics.test.ts -->'
 
 function formatMetricList(): string {
   const rows = METRICS.map(
-    ({ name, kind, label, help }) => `| \`${name}\` | ${kind} | ${label ? `\`${label}\`` : ''} | ${help} |`,
+    ({ name, kind, labelName, help }) =>
+      `| \`${name}\` | ${kind} | ${labelName ? `\`${labelName}\`` : ''} | ${help} |`,
   )
   const passkeys = PASSKEY_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`)
-  const events = (title: string, metric: keyof typeof EVENTS, help: Record<string, string>): string[] => [
+  const events = (
+    title: string,
+    metric: keyof typeof EVENT_LABELS_BY_METRIC,
+    help: Record<string, string>,
+  ): string[] => [
     `\n### ${title} events\n\nValues of the \`event\` label of \`${metric}\`.\n`,
     '| event | meaning |\n| --- | --- |',
     ...Object.entries(help)
-      .filter(([name]) => (EVENTS[metric] as readonly string[]).includes(snakeCase(name)))
+      .filter(([name]) => (EVENT_LABELS_BY_METRIC[metric] as readonly string[]).includes(snakeCase(name)))
       .map(([name, text]) => `| \`${snakeCase(name)}\` | ${text} |`),
   ]
   return [
@@ -157,9 +169,9 @@ function formatMetricList(): string {
     '| metric | kind | meaning |\n| --- | --- | --- |',
     ...passkeys,
     ...events('UDP', 'skep_udp_events_total', UDP_COUNTER_HELP),
-    ...events('HTTP', 'skep_http_events_total', HTTP_COUNTERS),
+    ...events('HTTP', 'skep_http_events_total', HTTP_COUNTER_HELP),
     ...events('WebSocket', 'skep_websocket_events_total', WEB_COUNTERS),
-    ...events('Control API', 'skep_control_events_total', CONTROL_COUNTERS),
+    ...events('Control API', 'skep_control_events_total', CONTROL_COUNTER_HELP),
     ...events('Swarm table', 'skep_table_events_total', COUNTER_HELP),
     '',
   ].join('\n')
@@ -167,9 +179,9 @@ function formatMetricList(): string {
 
 test('docs/reference/metrics.md lists exactly what is exported', () => {
   const doc = readFileSync(METRICS_DOC_URL, 'utf8')
-  const at = doc.indexOf(BEGIN_MARKER)
+  const at = doc.indexOf(GENERATED_LIST_MARKER)
   assert(at >= 0, 'the marker is missing')
-  const wanted = `${doc.slice(0, at)}${BEGIN_MARKER}\n\n${formatMetricList()}`
+  const wanted = `${doc.slice(0, at)}${GENERATED_LIST_MARKER}\n\n${formatMetricList()}`
   if (process.env.REWRITE === '1') writeFileSync(METRICS_DOC_URL, wanted)
   else assert.equal(doc, wanted)
 })

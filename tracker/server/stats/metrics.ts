@@ -5,52 +5,52 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { PROCESS_METRICS } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
-import { CONTROL_COUNTERS } from '../../admin/control/server.ts'
-import { HTTP_COUNTERS } from '../../frontend/http/common/counters.ts'
-import { UDP_COUNTERS } from '../../frontend/udp/socket/counters.ts'
+import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
+import { HTTP_COUNTER_HELP } from '../../frontend/http/common/counters.ts'
+import { UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
 import { WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
-import { COUNTERS } from '../../swarm/table/layout.ts'
+import { COUNTER_NAMES } from '../../swarm/table/layout.ts'
 import type { BackupStats } from '../backups/periodic.ts'
 
 /** The replica's state, as last reported by its thread. */
 export type ReplicaStats = {
   readonly role: string
   readonly term: number
-  readonly members: number
+  readonly memberCount: number
   /** The replica's short ID (`--id`). */
-  readonly number: number
-  readonly commit: number
-  readonly applied: number
+  readonly shortId: number
+  readonly commitIndex: number
+  readonly appliedIndex: number
   readonly lastIndex: number
   readonly snapshotIndex: number
   readonly logBytes: number
   /** Bytes exchanged with other members since startup, excluding TLS overhead. */
-  readonly linkBytes: { readonly sent: number; readonly received: number }
+  readonly memberTrafficBytes: { readonly sent: number; readonly received: number }
   /** Number of replica loop iterations that wrote something, since startup. */
-  readonly busyIterations: number
-  /** Number of synced writes since startup. `syncSeconds` is the time spent in them. */
-  readonly syncs: number
-  readonly rejectedIncarnations: number
+  readonly busyLoopIterationCount: number
+  /** Number of synced writes to the Raft log since startup. */
+  readonly logSyncCount: number
+  readonly rejectedMemberCopyCount: number
   readonly syncSeconds: number
   readonly diskFull: boolean
-  /** True while the replica holds a lease and serves announces. */
+  /** True while the replica holds a read lease, which shows that it is up to date, and serves announces. */
   readonly serving: boolean
 }
 
 export type TableStats = {
-  readonly torrents: number
+  readonly torrentCount: number
   /** Number of torrents that had leechers but no seeder in the last table scan. */
   readonly unseededTorrents: number
   readonly torrentsCapacity: number
-  readonly peers4: number
-  readonly peers4Capacity: number
-  readonly peers6: number
-  readonly peers6Capacity: number
+  readonly ipv4PeerCount: number
+  readonly ipv4PeerCapacity: number
+  readonly ipv6PeerCount: number
+  readonly ipv6PeerCapacity: number
   /** Number of WebTorrent peers. They use the IPv6 peer capacity. */
-  readonly peersWeb: number
-  readonly bytes: number
-  /** How often each swarm table event has occurred, keyed by the event names in `COUNTERS`. */
-  readonly events: Record<string, number>
+  readonly webTorrentPeerCount: number
+  readonly bytesInUse: number
+  /** How often each swarm table event has occurred, keyed by the event names in `COUNTER_NAMES`. */
+  readonly eventCountsByName: Record<string, number>
 }
 
 /**
@@ -61,46 +61,46 @@ export type CertificateState = { readonly expiresAt: number; readonly error: str
 
 export type MetricSources = {
   readonly version: string
-  readonly intervalSeconds: () => number
-  readonly table: () => TableStats
-  readonly udp: () => Record<string, number>
-  readonly http: () => Record<string, number>
-  readonly web: () => Record<string, number>
-  readonly controlApi: () => Record<string, number>
+  readonly announceIntervalSeconds: () => number
+  readonly tableStats: () => TableStats
+  readonly udpCounters: () => Record<string, number>
+  readonly httpCounters: () => Record<string, number>
+  readonly webSocketCounters: () => Record<string, number>
+  readonly controlApiCounters: () => Record<string, number>
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   /** Returns the number of log lines that could not be written since startup. */
-  readonly lostLines: () => number
+  readonly droppedLogLineCount: () => number
   /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
-  readonly listErrors: () => Readonly<Record<string, string>>
+  readonly accessListErrors: () => Readonly<Record<string, string>>
   /** Returns statistics of the periodic backups (`--backup-dir`), or null if they are disabled. */
-  readonly backups: () => BackupStats | null
+  readonly backupStats: () => BackupStats | null
   /**
    * Returns the replica thread's statistics. Rejects if the thread does not respond; its metrics are then
    * omitted.
    */
-  readonly replica: () => Promise<ReplicaStats>
+  readonly replicaStats: () => Promise<ReplicaStats>
 }
 
 type MetricValues = {
   readonly version: string
-  readonly intervalSeconds: number
+  readonly announceIntervalSeconds: number
   readonly uptimeSeconds: number
-  readonly table: TableStats
-  readonly udp: Record<string, number>
-  readonly http: Record<string, number>
-  readonly web: Record<string, number>
-  readonly controlApi: Record<string, number>
+  readonly tableStats: TableStats
+  readonly udpCounters: Record<string, number>
+  readonly httpCounters: Record<string, number>
+  readonly webSocketCounters: Record<string, number>
+  readonly controlApiCounters: Record<string, number>
   readonly certificates: Readonly<Record<string, CertificateState>>
-  readonly lostLines: number
-  readonly listErrors: Readonly<Record<string, string>>
-  readonly backups: BackupStats | null
-  readonly replica: ReplicaStats | null
+  readonly droppedLogLineCount: number
+  readonly accessListErrors: Readonly<Record<string, string>>
+  readonly backupStats: BackupStats | null
+  readonly replicaStats: ReplicaStats | null
   readonly memory: NodeJS.MemoryUsage
   /**
    * The main thread's event loop delay since the last scrape, in seconds: median, 99th percentile and
    * maximum.
    */
-  readonly delay: { readonly p50: number; readonly p99: number; readonly max: number }
+  readonly eventLoopDelaySeconds: { readonly p50: number; readonly p99: number; readonly max: number }
 }
 
 export type MetricKind = 'counter' | 'gauge'
@@ -110,12 +110,12 @@ export type Metric = {
   readonly kind: MetricKind
   readonly help: string
   /** Name of the metric's only label, if it has one. */
-  readonly label?: string
+  readonly labelName?: string
   /** Returns the value, or the values by label. Null omits the metric. */
   readonly read: (values: MetricValues) => number | Readonly<Record<string, number>> | null
 }
 
-const ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
+const RAFT_ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
 
 export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (c) => `_${c.toLowerCase()}`)
 
@@ -123,12 +123,12 @@ export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (c) =>
 const isEventCounter = (name: string) => !name.endsWith('Now')
 
 /** Values of the `event` label, by metric. */
-export const EVENTS = {
-  skep_table_events_total: [...COUNTERS],
-  skep_udp_events_total: UDP_COUNTERS.filter(isEventCounter).map(snakeCase),
-  skep_http_events_total: Object.keys(HTTP_COUNTERS).map(snakeCase),
+export const EVENT_LABELS_BY_METRIC = {
+  skep_table_events_total: [...COUNTER_NAMES],
+  skep_udp_events_total: UDP_COUNTER_NAMES.filter(isEventCounter).map(snakeCase),
+  skep_http_events_total: Object.keys(HTTP_COUNTER_HELP).map(snakeCase),
   skep_websocket_events_total: Object.keys(WEB_COUNTERS).map(snakeCase),
-  skep_control_events_total: Object.keys(CONTROL_COUNTERS).map(snakeCase),
+  skep_control_events_total: Object.keys(CONTROL_COUNTER_HELP).map(snakeCase),
 } as const
 
 const eventCountsOf = (counts: Record<string, number>): Record<string, number> =>
@@ -138,227 +138,269 @@ const eventCountsOf = (counts: Record<string, number>): Record<string, number> =
       .map(([name, value]) => [snakeCase(name), value]),
   )
 
-const byProtocol = ({ udp, http, web }: MetricValues, counterName: string): Record<string, number> => ({
-  udp: udp[counterName] ?? 0,
-  http: http[counterName] ?? 0,
-  websocket: web[counterName] ?? 0,
+const counterValuesByProtocol = (
+  { udpCounters, httpCounters, webSocketCounters }: MetricValues,
+  counterName: string,
+): Record<string, number> => ({
+  udp: udpCounters[counterName] ?? 0,
+  http: httpCounters[counterName] ?? 0,
+  websocket: webSocketCounters[counterName] ?? 0,
 })
 
-const gauge = (name: string, help: string, read: Metric['read'], label?: string): Metric =>
-  label === undefined ? { name, kind: 'gauge', help, read } : { name, kind: 'gauge', help, read, label }
-const counter = (name: string, help: string, read: Metric['read'], label?: string): Metric => ({
-  ...gauge(name, help, read, label),
+const defineGauge = (name: string, help: string, read: Metric['read'], labelName?: string): Metric =>
+  labelName === undefined
+    ? { name, kind: 'gauge', help, read }
+    : { name, kind: 'gauge', help, read, labelName }
+const defineCounter = (name: string, help: string, read: Metric['read'], label?: string): Metric => ({
+  ...defineGauge(name, help, read, label),
   kind: 'counter',
 })
-const fromReplicaStats =
+const replicaStatsReader =
   (read: (replica: ReplicaStats) => number): Metric['read'] =>
-  ({ replica }) =>
-    replica === null ? null : read(replica)
+  ({ replicaStats }) =>
+    replicaStats === null ? null : read(replicaStats)
 
-const perCertificate =
+const readerPerCertificate =
   (read: (certificate: CertificateState) => number): Metric['read'] =>
   ({ certificates }) =>
     Object.fromEntries(Object.entries(certificates).map(([use, certificate]) => [use, read(certificate)]))
 
 export const METRICS: readonly Metric[] = [
-  gauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
-  gauge('skep_uptime_seconds', 'Seconds since the process started', (f) => f.uptimeSeconds),
-  gauge(
+  defineGauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
+  defineGauge('skep_uptime_seconds', 'Seconds since the process started', (f) => f.uptimeSeconds),
+  defineGauge(
     'skep_announce_interval_seconds',
     'Current announce interval, before jitter',
-    (f) => f.intervalSeconds,
+    (f) => f.announceIntervalSeconds,
   ),
-  gauge('skep_torrents', 'Torrents in the swarm table', (f) => f.table.torrents),
-  gauge(
+  defineGauge('skep_torrents', 'Torrents in the swarm table', (f) => f.tableStats.torrentCount),
+  defineGauge(
     'skep_torrents_unseeded',
     'Torrents that have leechers but no seeder',
-    (f) => f.table.unseededTorrents,
+    (f) => f.tableStats.unseededTorrents,
   ),
-  gauge(
+  defineGauge(
     'skep_torrents_capacity',
     'Maximum number of torrents in the swarm table',
-    (f) => f.table.torrentsCapacity,
+    (f) => f.tableStats.torrentsCapacity,
   ),
-  gauge(
+  defineGauge(
     'skep_peers',
     'Peers in the swarm table; a dual-stack client counts in both families, and webrtc peers use IPv6 capacity',
-    (f) => ({ ipv4: f.table.peers4, ipv6: f.table.peers6, webrtc: f.table.peersWeb }),
+    (f) => ({
+      ipv4: f.tableStats.ipv4PeerCount,
+      ipv6: f.tableStats.ipv6PeerCount,
+      webrtc: f.tableStats.webTorrentPeerCount,
+    }),
     'family',
   ),
-  gauge(
+  defineGauge(
     'skep_peers_capacity',
     'Maximum number of peers in the swarm table',
-    (f) => ({ ipv4: f.table.peers4Capacity, ipv6: f.table.peers6Capacity }),
+    (f) => ({ ipv4: f.tableStats.ipv4PeerCapacity, ipv6: f.tableStats.ipv6PeerCapacity }),
     'family',
   ),
-  gauge('skep_table_bytes', 'Bytes of the swarm table in use', (f) => f.table.bytes),
-  counter(
+  defineGauge('skep_table_bytes', 'Bytes of the swarm table in use', (f) => f.tableStats.bytesInUse),
+  defineCounter(
     'skep_table_events_total',
     'Swarm table events since bootstrap; identical on every member',
-    (f) => f.table.events,
+    (f) => f.tableStats.eventCountsByName,
     'event',
   ),
-  counter(
+  defineCounter(
     'skep_refused_copies_total',
     'Connections rejected because they came from a stale or duplicate copy of a data directory',
-    fromReplicaStats((r) => r.rejectedIncarnations),
+    replicaStatsReader((r) => r.rejectedIncarnations),
   ),
-  counter('skep_udp_events_total', 'UDP front end events', (f) => eventCountsOf(f.udp), 'event'),
-  counter('skep_http_events_total', 'HTTP front end events', (f) => eventCountsOf(f.http), 'event'),
-  counter('skep_websocket_events_total', 'WebSocket front end events', (f) => eventCountsOf(f.web), 'event'),
-  counter(
-    'skep_control_events_total',
-    'Control API listener events',
-    (f) => eventCountsOf(f.controlApi),
+  defineCounter(
+    'skep_udp_events_total',
+    'UDP front end events',
+    (f) => eventCountsOf(f.udpCounters),
     'event',
   ),
-  gauge(
+  defineCounter(
+    'skep_http_events_total',
+    'HTTP front end events',
+    (f) => eventCountsOf(f.httpCounters),
+    'event',
+  ),
+  defineCounter(
+    'skep_websocket_events_total',
+    'WebSocket front end events',
+    (f) => eventCountsOf(f.webSocketCounters),
+    'event',
+  ),
+  defineCounter(
+    'skep_control_events_total',
+    'Control API listener events',
+    (f) => eventCountsOf(f.controlApiCounters),
+    'event',
+  ),
+  defineGauge(
     'skep_tls_certificate_expiry_seconds',
     'Unix time at which the active certificate expires; use is public (HTTP and control API) or replica',
-    perCertificate(({ expiresAt }) => expiresAt / 1000),
+    readerPerCertificate(({ expiresAt }) => expiresAt / 1000),
     'use',
   ),
-  gauge(
+  defineGauge(
     'skep_tls_certificate_error',
     '1 while the certificate files are unusable and the previous certificate stays active',
-    perCertificate(({ error }) => (error === '' ? 0 : 1)),
+    readerPerCertificate(({ error }) => (error === '' ? 0 : 1)),
     'use',
   ),
-  gauge(
+  defineGauge(
     'skep_pending_requests',
     'Announces whose change waits to be committed',
-    (f) => byProtocol(f, 'pendingNow'),
+    (f) => counterValuesByProtocol(f, 'pendingNow'),
     'protocol',
   ),
-  gauge(
+  defineGauge(
     'skep_waiting_requests',
     'Requests that wait for a leader',
-    (f) => byProtocol(f, 'waitingNow'),
+    (f) => counterValuesByProtocol(f, 'waitingNow'),
     'protocol',
   ),
-  gauge(
+  defineGauge(
     'skep_udp_xdp_queues',
     'Interface queues served by AF_XDP; 0 when ordinary sockets are used',
-    (f) => f.udp.xdpQueuesNow ?? 0,
+    (f) => f.udpCounters.xdpQueuesNow ?? 0,
   ),
-  gauge(
+  defineGauge(
     'skep_http_connections',
     'Open HTTP connections, including WebSockets',
-    (f) => f.http.connectionsNow ?? 0,
+    (f) => f.httpCounters.connectionsNow ?? 0,
   ),
-  gauge('skep_websockets', 'Open WebSockets of browsers', (f) => f.web.socketsNow ?? 0),
-  gauge('skep_relayed_agents', 'Agents that use this replica as a relay', (f) => f.web.agentsNow ?? 0),
-  gauge(
+  defineGauge('skep_websockets', 'Open WebSockets of browsers', (f) => f.webSocketCounters.socketsNow ?? 0),
+  defineGauge(
+    'skep_relayed_agents',
+    'Agents that use this replica as a relay',
+    (f) => f.webSocketCounters.agentsNow ?? 0,
+  ),
+  defineGauge(
     'skep_relayed_web_uis',
     'Web UIs connected to an agent through this replica',
-    (f) => f.web.agentPagesNow ?? 0,
+    (f) => f.webSocketCounters.agentPagesNow ?? 0,
   ),
-  gauge(
+  defineGauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
-    fromReplicaStats((r) => Number(r.serving)),
+    replicaStatsReader((r) => Number(r.serving)),
   ),
-  gauge(
+  defineGauge(
     'skep_replica_id',
     'Short ID of this replica (--id); the highest is preferred as leader',
-    fromReplicaStats((r) => r.number),
+    replicaStatsReader((r) => r.shortId),
   ),
-  gauge(
+  defineGauge(
     'skep_role',
     '1 for the role this replica has in Raft, 0 for the others',
-    ({ replica }) =>
-      replica === null
+    ({ replicaStats }) =>
+      replicaStats === null
         ? null
-        : Object.fromEntries(ROLES.map((role) => [role, Number(role === replica.role)])),
+        : Object.fromEntries(RAFT_ROLES.map((role) => [role, Number(role === replicaStats.role)])),
     'role',
   ),
-  gauge(
+  defineGauge(
     'skep_raft_members',
     'Members of the Raft group',
-    fromReplicaStats((r) => r.members),
+    replicaStatsReader((r) => r.memberCount),
   ),
-  gauge(
+  defineGauge(
     'skep_raft_term',
     'Raft term',
-    fromReplicaStats((r) => r.term),
+    replicaStatsReader((r) => r.term),
   ),
-  gauge(
+  defineGauge(
     'skep_raft_commit_index',
     'Highest log index known to be committed',
-    fromReplicaStats((r) => r.commit),
+    replicaStatsReader((r) => r.commit),
   ),
-  gauge(
+  defineGauge(
     'skep_raft_applied_index',
     'Highest log index applied to the swarm table',
-    fromReplicaStats((r) => r.applied),
+    replicaStatsReader((r) => r.applied),
   ),
-  gauge(
+  defineGauge(
     'skep_log_last_index',
     'Highest index in the log on disk',
-    fromReplicaStats((r) => r.lastIndex),
+    replicaStatsReader((r) => r.lastIndex),
   ),
-  gauge(
+  defineGauge(
     'skep_log_snapshot_index',
     'Index of the newest snapshot on disk',
-    fromReplicaStats((r) => r.snapshotIndex),
+    replicaStatsReader((r) => r.snapshotIndex),
   ),
-  gauge(
+  defineGauge(
     'skep_log_bytes',
     'Bytes of entries in the log on disk',
-    fromReplicaStats((r) => r.logBytes),
+    replicaStatsReader((r) => r.logBytes),
   ),
-  counter(
+  defineCounter(
     'skep_link_bytes_total',
     'Bytes exchanged with other members, before encryption',
-    ({ replica }) => replica && { ...replica.linkBytes },
+    ({ replicaStats }) => replicaStats && { ...replicaStats.memberTrafficBytes },
     'direction',
   ),
-  counter(
+  defineCounter(
     'skep_replica_loop_iterations_total',
     'Iterations of the replica loop that did work',
-    fromReplicaStats((r) => r.busyIterations),
+    replicaStatsReader((r) => r.busyIterations),
   ),
-  counter(
+  defineCounter(
     'skep_log_syncs_total',
     'Synced writes of the log',
-    fromReplicaStats((r) => r.syncs),
+    replicaStatsReader((r) => r.syncs),
   ),
-  counter(
+  defineCounter(
     'skep_log_sync_seconds_total',
     'Seconds spent in synced writes of the log',
-    fromReplicaStats((r) => r.syncSeconds),
+    replicaStatsReader((r) => r.syncSeconds),
   ),
-  gauge(
+  defineGauge(
     'skep_disk_full',
     '1 while the log cannot be written and changes are rejected',
-    fromReplicaStats((r) => Number(r.diskFull)),
+    replicaStatsReader((r) => Number(r.diskFull)),
   ),
-  gauge(
+  defineGauge(
     'skep_access_list_error',
     '1 while a list file is unusable and the previous list stays active',
     (f) =>
-      Object.fromEntries(Object.entries(f.listErrors).map(([list, error]) => [list, Number(error !== '')])),
+      Object.fromEntries(
+        Object.entries(f.accessListErrors).map(([list, error]) => [list, Number(error !== '')]),
+      ),
     'list',
   ),
-  gauge(
+  defineGauge(
     'skep_backup_age_seconds',
     'Age of the newest backup in --backup-dir; absent if there is none',
-    (f) => f.backups?.ageSeconds ?? null,
+    (f) => f.backupStats?.ageSeconds ?? null,
   ),
-  gauge('skep_backup_bytes', 'Size of the newest backup', (f) => f.backups?.bytes ?? null),
-  counter('skep_backup_failures_total', 'Periodic backups that failed', (f) => f.backups?.failures ?? null),
-  counter(
+  defineGauge('skep_backup_bytes', 'Size of the newest backup', (f) => f.backupStats?.sizeBytes ?? null),
+  defineCounter(
+    'skep_backup_failures_total',
+    'Periodic backups that failed',
+    (f) => f.backupStats?.failureCount ?? null,
+  ),
+  defineCounter(
     'skep_lost_log_lines_total',
     'Log lines dropped because the reader was gone or slow, or the disk was full',
-    (f) => f.lostLines,
+    (f) => f.droppedLogLineCount,
   ),
-  gauge(
+  defineGauge(
     'skep_event_loop_delay_seconds',
     'Event loop delay of the main thread since the last scrape',
-    (f) => ({ '0.5': f.delay.p50, '0.99': f.delay.p99, '1': f.delay.max }),
+    (f) => ({
+      '0.5': f.eventLoopDelaySeconds.p50,
+      '0.99': f.eventLoopDelaySeconds.p99,
+      '1': f.eventLoopDelaySeconds.max,
+    }),
     'quantile',
   ),
-  gauge('nodejs_heap_size_used_bytes', 'JavaScript heap in use by the main thread', (f) => f.memory.heapUsed),
+  defineGauge(
+    'nodejs_heap_size_used_bytes',
+    'JavaScript heap in use by the main thread',
+    (f) => f.memory.heapUsed,
+  ),
   ...PROCESS_METRICS,
 ]
 
@@ -371,7 +413,7 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
     const configuration = {
       name: metric.name,
       help: metric.help,
-      labelNames: metric.label === undefined ? [] : [metric.label],
+      labelNames: metric.labelName === undefined ? [] : [metric.labelName],
       registers: [registry],
     }
     return {
@@ -381,26 +423,26 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
   })
   return {
     async text() {
-      const replica = await sources.replica().catch(() => null)
+      const replicaStats = await sources.replicaStats().catch(() => null)
       const values: MetricValues = {
         version: sources.version,
-        intervalSeconds: sources.intervalSeconds(),
+        announceIntervalSeconds: sources.announceIntervalSeconds(),
         uptimeSeconds: Math.round(process.uptime()),
-        table: sources.table(),
-        udp: sources.udp(),
-        http: sources.http(),
-        web: sources.web(),
-        controlApi: sources.controlApi(),
+        tableStats: sources.tableStats(),
+        udpCounters: sources.udpCounters(),
+        httpCounters: sources.httpCounters(),
+        webSocketCounters: sources.webSocketCounters(),
+        controlApiCounters: sources.controlApiCounters(),
         certificates: sources.certificates(),
-        lostLines: sources.lostLines(),
-        listErrors: sources.listErrors(),
-        backups: sources.backups(),
-        replica,
+        droppedLogLineCount: sources.droppedLogLineCount(),
+        accessListErrors: sources.accessListErrors(),
+        backupStats: sources.backupStats(),
+        replicaStats,
         memory: process.memoryUsage(),
-        delay: {
-          p50: nanosecondsToSeconds(delay.percentile(50)),
-          p99: nanosecondsToSeconds(delay.percentile(99)),
-          max: nanosecondsToSeconds(delay.max),
+        eventLoopDelaySeconds: {
+          p50: delaySampleToSeconds(delay.percentile(50)),
+          p99: delaySampleToSeconds(delay.percentile(99)),
+          max: delaySampleToSeconds(delay.max),
         },
       }
       delay.reset()
@@ -414,16 +456,16 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
 }
 
 /** Converts a delay sample from nanoseconds to seconds and subtracts the 20 ms sampling interval. */
-const nanosecondsToSeconds = (nanoseconds: number): number =>
+const delaySampleToSeconds = (nanoseconds: number): number =>
   Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
 
 function updateInstrument(metric: Metric, instrument: Counter | Gauge, values: MetricValues): void {
   const value = metric.read(values)
   instrument.reset()
   if (value === null) {
-    if (metric.label === undefined) instrument.remove()
+    if (metric.labelName === undefined) instrument.remove()
     return
   }
   if (typeof value === 'number') instrument.inc(value)
-  else for (const [label, n] of Object.entries(value)) instrument.inc({ [metric.label!]: label }, n)
+  else for (const [label, n] of Object.entries(value)) instrument.inc({ [metric.labelName!]: label }, n)
 }

@@ -8,16 +8,19 @@ import { monotonicMs } from '../../threads/state.ts'
 /** How long a rejected connection is reported in warnings. */
 const WARNING_TTL_MS = 60_000
 /** Minimum interval between log lines about rejected replicas. */
-const LOG_INTERVAL_MS = 60_000
+const MIN_LOG_INTERVAL_MS = 60_000
 
 /** Returns a warning for each recently rejected connection. */
-export const rejectedConnectionWarnings = ({ rejectedConnections, networkKey }: ReplicaStatus): string[] =>
+export const rejectedConnectionWarnings = ({
+  rejectedConnections,
+  networkKeyFingerprint,
+}: ReplicaStatus): string[] =>
   rejectedConnections
     .filter(({ atMs }) => monotonicMs() - atMs < WARNING_TTL_MS)
-    .map((dial) => describeRejection(dial, networkKey))
+    .map((rejection) => describeRejection(rejection, networkKeyFingerprint))
 
-const describeRejection = (dial: RejectedConnectionRecord, ownKeyName: string): string => {
-  const { from, name, message, wrongKey, outgoing } = dial
+const describeRejection = (rejection: RejectedConnectionRecord, ownKeyName: string): string => {
+  const { from, name, message, wrongKey, outgoing } = rejection
   const description = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
   if (!wrongKey)
     return outgoing
@@ -25,9 +28,10 @@ const describeRejection = (dial: RejectedConnectionRecord, ownKeyName: string): 
       : `rejected a connection from ${from}: ${message}`
   if (outgoing)
     return `${description} has a different network key than this replica (${ownKeyName}); give both the same --network-key-file`
-  const keyNames = dial.key === '' || dial.key === ownKeyName ? '' : ` (${dial.key}, expected ${ownKeyName})`
+  const keyNames =
+    rejection.key === '' || rejection.key === ownKeyName ? '' : ` (${rejection.key}, expected ${ownKeyName})`
   return (
-    `rejected a connection from ${description}: wrong network key${keyNames}, ${formatAttempts(dial)}. If it belongs to this cluster, give it ` +
+    `rejected a connection from ${description}: wrong network key${keyNames}, ${formatAttempts(rejection)}. If it belongs to this cluster, give it ` +
     "the same --network-key-file; otherwise remove this replica's address from its options"
   )
 }
@@ -42,22 +46,22 @@ const formatAttempts = ({ count, sinceMs }: RejectedConnectionRecord): string =>
  * Returns a function that logs each replica with a wrong network key or an invalid certificate once, with
  * rate limiting.
  */
-export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
+export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
   const logged = new Set<string>()
   let loggedMs = Number.NEGATIVE_INFINITY
-  return ({ rejectedConnections, networkKey }) => {
+  return ({ rejectedConnections, networkKeyFingerprint }) => {
     const rejected = rejectedConnections
-      .filter((dial) => dial.wrongKey || dial.certificate)
-      .map((dial) => ({ dial, who: connectionKeyOf(dial) }))
+      .filter((rejection) => rejection.wrongKey || rejection.certificate)
+      .map((rejection) => ({ dial: rejection, who: rejectionDeduplicationKey(rejection) }))
     // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
     for (const key of logged) if (!rejected.some((k) => k.who === key)) logged.delete(key)
     const next = rejected.find(({ who: key }) => !logged.has(key))
-    if (next === undefined || monotonicMs() < loggedMs + LOG_INTERVAL_MS) return
+    if (next === undefined || monotonicMs() < loggedMs + MIN_LOG_INTERVAL_MS) return
     loggedMs = monotonicMs()
     logged.add(next.who)
-    log.warn(describeRejection(next.dial, networkKey))
+    log.warn(describeRejection(next.dial, networkKeyFingerprint))
   }
 }
 
-const connectionKeyOf = ({ from, name, key, outgoing }: RejectedConnectionRecord): string =>
+const rejectionDeduplicationKey = ({ from, name, key, outgoing }: RejectedConnectionRecord): string =>
   `${from} ${name} ${key} ${outgoing}`

@@ -4,46 +4,50 @@
 import type { Logger } from '@skep/cli/log.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import type { Probe } from '../../frontend/http/health/health.ts'
+import type { ProbeResult } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { Control } from '../../threads/state.ts'
+import type { SharedReplicaState } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
 import { type CertificateState, createMetrics } from './metrics.ts'
 import {
+  addressRejectionCountOf,
   metricSourcesOf,
-  rejectionCountOf,
   responseCountOf,
   type StatsSources,
-  statsOf,
+  statsJsonOf,
   statusMessageOf,
 } from './stats.ts'
-import { createPeerTotals } from './table-scan.ts'
+import { createPeerTotalsScanner } from './table-scan.ts'
 import { startTicker } from './tick.ts'
 
 /** The ports and addresses on which announces are accepted. */
-type Ports = { readonly udpPort: number; readonly httpPort: number; readonly hosts: string[] }
+type AnnounceListenAddresses = {
+  readonly udpPort: number
+  readonly httpPort: number
+  readonly hosts: string[]
+}
 type HttpFrontEndStats = {
   counters(): Record<string, number>
   /** Returns warnings about clients that flood the HTTP front end. */
   warnings(): readonly string[]
   readonly port: number
-  webCounters(): Readonly<Record<string, number>>
+  webSocketCounters(): Readonly<Record<string, number>>
   readonly hosts: readonly string[]
 }
-type Counts = () => Readonly<Record<string, number>>
+type CountersGetter = () => Readonly<Record<string, number>>
 
-export type ReportOptions = {
+export type StatusReporterOptions = {
   readonly config: TrackerConfig
   readonly version: string
   readonly store: Store
-  readonly control: Control
+  readonly sharedServingState: SharedReplicaState
   readonly replica: ReplicaHandle
-  readonly udp: Counts
+  readonly udpCounters: CountersGetter
   /** Returns warnings about flooding networks. They are shown only in the authenticated status. */
   readonly floodWarnings: () => string[]
   /** Returns the control API server's counters. */
-  readonly controlApi: Counts
+  readonly controlApiCounters: CountersGetter
   /** Returns the active TLS certificates, keyed by purpose: `public` or `replica`. */
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   readonly log: Logger
@@ -52,39 +56,39 @@ export type ReportOptions = {
   /** True if the replica is preparing to shut down: it fails readiness but keeps serving. */
   readonly isDraining: () => boolean
   /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
-  readonly listErrors: () => Readonly<Record<string, string>>
-  readonly backups: Pick<PeriodicBackups, 'stats' | 'error'>
+  readonly accessListErrors: () => Readonly<Record<string, string>>
+  readonly backups: Pick<PeriodicBackups, 'stats' | 'lastFailureMessage'>
 }
 
-export type Report = {
+export type StatusReporter = {
   /** Handlers for the HTTP front end's status endpoints. */
-  readonly handlers: {
+  readonly httpStatusHandlers: {
     readonly stats: () => Promise<object>
     readonly metricsText: () => Promise<string>
-    readonly ready: () => Probe
-    readonly live: () => Probe
+    readonly ready: () => ProbeResult
+    readonly live: () => ProbeResult
     readonly onError: (error: unknown) => void
   }
   readonly status: () => Promise<StatusMessage>
-  readonly live: () => Probe
-  /** Registers the HTTP front end, which starts after the report is created. */
+  readonly live: () => ProbeResult
+  /** Registers the HTTP front end, which starts later than the status reporter. */
   attachHttp(http: HttpFrontEndStats, udpPort: number): void
   stop(): void
 }
 
-export function startReport(options: ReportOptions): Report {
-  const { config, store, log, udp } = options
-  let httpCounts: Counts = () => ({})
-  let webCounts: Counts = () => ({})
+export function startStatusReporter(options: StatusReporterOptions): StatusReporter {
+  const { config, store, log, udpCounters } = options
+  let httpCounts: CountersGetter = () => ({})
+  let webCounts: CountersGetter = () => ({})
   let httpWarnings = (): readonly string[] => []
-  let ports: Ports = { udpPort: 0, httpPort: 0, hosts: [] }
-  const counts = { udp, http: () => httpCounts(), web: () => webCounts() }
-  const peerTotals = createPeerTotals(store)
+  let ports: AnnounceListenAddresses = { udpPort: 0, httpPort: 0, hosts: [] }
+  const counts = { udpCounters, httpCounters: () => httpCounts(), webSocketCounters: () => webCounts() }
+  const peerTotals = createPeerTotalsScanner(store)
   const ticker = startTicker({
     ...config,
     ...options,
     peerTotals,
-    rejectionCount: () => rejectionCountOf(counts),
+    addressRejectionCount: () => addressRejectionCountOf(counts),
     responseCount: () => responseCountOf(counts),
   })
   const { status } = options.replica
@@ -95,14 +99,14 @@ export function startReport(options: ReportOptions): Report {
     peerTotals,
     floodWarnings: () => [...options.floodWarnings(), ...httpWarnings()],
     status,
-    rate: ticker.rate,
+    responsesPerSecond: ticker.responsesPerSecond,
     ready: ticker.ready,
   }
   const metrics = createMetrics(metricSourcesOf(sources))
   const httpsOnly = config.tls === 'required' && 'public' in options.certificates()
   return {
-    handlers: {
-      stats: () => statsOf(sources),
+    httpStatusHandlers: {
+      stats: () => statsJsonOf(sources),
       metricsText: metrics.text,
       ready: ticker.ready,
       live: ticker.live,
@@ -112,7 +116,7 @@ export function startReport(options: ReportOptions): Report {
     live: ticker.live,
     attachHttp(http, udpPort) {
       httpCounts = () => http.counters()
-      webCounts = () => http.webCounters()
+      webCounts = () => http.webSocketCounters()
       httpWarnings = () => http.warnings()
       ports = { udpPort, httpPort: http.port, hosts: [...http.hosts] }
     },

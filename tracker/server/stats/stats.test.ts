@@ -6,20 +6,20 @@ import { mergeLayers, type Source } from '@skep/cli/options/layers.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
-import { batchEntry, bootstrapEntry, idKeyEntry } from '../../swarm/entries/entry.ts'
+import { batchEntry, bootstrapEntry, connectionIdKeyEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier, MAX_CLOCK_STEP_MS } from '../../swarm/machine/apply.ts'
-import { PUT, SEEDER } from '../../swarm/table/change.ts'
-import { allocate, limitsFor } from '../../swarm/table/layout.ts'
+import { KIND_PUT_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { bootstrapWarnings, udpWarnings } from '../components.ts'
-import { createPeerTotals } from './table-scan.ts'
-import { ID_KEY_MAX_AGE_MS, isIdKeyExpired, readyGraceMsOf } from './tick.ts'
+import { clusterSettingWarnings, udpWarnings } from '../components.ts'
+import { createPeerTotalsScanner } from './table-scan.ts'
+import { CONNECTION_ID_KEY_MAX_AGE_MS, isConnectionIdKeyExpired, readinessGraceMsOf } from './tick.ts'
 
-function setUp() {
-  const limits = limitsFor(16 * 1024 * 1024, false)
-  const store = new Store(allocate(limits, true))
-  const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
+function createBootstrappedStore() {
+  const limits = tableLimitsForMemory(16 * 1024 * 1024, false)
+  const store = new Store(allocateTableBuffers(limits, true))
+  const log = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
   const bootstrap = {
     clusterId: 'c'.repeat(32),
     hashSeed: 5,
@@ -32,7 +32,7 @@ function setUp() {
   return { store, log }
 }
 
-const config = (
+const configFromEnvironment = (
   environment: Record<string, string> = {},
 ): { config: TrackerConfig; sources: ReadonlyMap<ConfigKey, Source> } => {
   const layered = mergeLayers(OPTION_TABLE, { flags: new Map(), environment, file: null })
@@ -40,43 +40,44 @@ const config = (
   return layered
 }
 
-test('a replica stays ready through an election, but becomes unready sooner when partitioned', () => {
+test('a replica stays ready through an election, but becomes unready sooner if it has no contact with any other member', () => {
   const self = { self: true, msSinceContact: null }
   const membersSeen = (...ago: (number | null)[]) => [
     self,
     ...ago.map((msSinceContact) => ({ self: false, msSinceContact })),
   ]
-  assert.equal(readyGraceMsOf(membersSeen(9000, 400), 1000), 10_000)
-  assert.equal(readyGraceMsOf(membersSeen(4000, null), 1000), 3000)
+  assert.equal(readinessGraceMsOf(membersSeen(9000, 400), 1000), 10_000)
+  assert.equal(readinessGraceMsOf(membersSeen(4000, null), 1000), 3000)
   assert.equal(
-    readyGraceMsOf(membersSeen(4000, 4000), 2000),
+    readinessGraceMsOf(membersSeen(4000, 4000), 2000),
     10_000,
     'a longer heartbeat interval tolerates longer silence',
   )
-  assert.equal(readyGraceMsOf([self], 1000), 10_000, 'a single replica is never partitioned')
+  assert.equal(readinessGraceMsOf([self], 1000), 10_000, 'a single replica is never partitioned')
 })
 
 test('the table scan counts seeders, leechers and torrents without a seeder', () => {
-  const { store, log } = setUp()
+  const { store, log } = createBootstrappedStore()
   for (let torrent = 0; torrent < 300; torrent++)
     for (let peer = 0; peer < 3; peer++) {
       const words = new Int32Array(24)
-      words[0] = PUT | (peer === 0 && torrent >= 10 ? SEEDER : 0) | (((1000 + peer) << 16) >> 0)
+      words[0] =
+        KIND_PUT_PEER | (peer === 0 && torrent >= 10 ? SEEDER_FLAG : 0) | (((1000 + peer) << 16) >> 0)
       words.fill(torrent + 1, 2, 7)
       words[1] = 0x04030201 + (peer << 24)
-      log.table.put(words, 0)
+      log.tableWriter.applyPutRecord(words, 0)
     }
   assert.equal(store.torrentCount, 300)
-  const peerTotals = createPeerTotals(store)
-  peerTotals.step()
+  const peerTotals = createPeerTotalsScanner(store)
+  peerTotals.scanNextSlice()
   assert.deepEqual([peerTotals.seeders, peerTotals.leechers, peerTotals.unseededTorrents], [290, 610, 10])
 })
 
 test('warns when a replicated setting overrides an explicit option, but not when it overrides a default', () => {
-  const { store } = setUp()
+  const { store } = createBootstrappedStore()
   const warningsFor = (environment: Record<string, string>) => {
-    const parsed = config(environment)
-    return bootstrapWarnings(parsed.config, parsed.sources, store)
+    const parsed = configFromEnvironment(environment)
+    return clusterSettingWarnings(parsed.config, parsed.sources, store)
   }
   assert.deepEqual(warningsFor({}), [])
   assert.match(warningsFor({ SKEP_INTERVAL: '20m' })[0]!, /--interval is 1200, but the cluster setting 1800/)
@@ -84,7 +85,7 @@ test('warns when a replicated setting overrides an explicit option, but not when
 })
 
 test('a UDP receive buffer that is smaller than requested produces a warning with a suggested fix', () => {
-  const { config: defaults } = config()
+  const { config: defaults } = configFromEnvironment()
   const udp = {
     xdp: { queues: 0, errors: [] },
     receiveBufferBytes: [defaults.udpReceiveBufferBytes],
@@ -102,11 +103,11 @@ test('a UDP receive buffer that is smaller than requested produces a warning wit
   assert.equal(OPTIONS.udpReceiveBufferBytes.default, defaults.udpReceiveBufferBytes)
 })
 
-test('the connection ID key expires after a day of cluster time, and renewal resets its age', () => {
-  const { store, log } = setUp()
-  assert.equal(isIdKeyExpired(store), false)
-  for (let ms = 0; ms <= ID_KEY_MAX_AGE_MS; ms += MAX_CLOCK_STEP_MS) log.apply(batchEntry(ms, []))
-  assert.equal(isIdKeyExpired(store), true)
-  log.apply(idKeyEntry([3, 4]))
-  assert.equal(isIdKeyExpired(store), false)
+test('the key that signs UDP connection IDs expires after a day on the replicated clock, and rotation resets its age', () => {
+  const { store, log } = createBootstrappedStore()
+  assert.equal(isConnectionIdKeyExpired(store), false)
+  for (let ms = 0; ms <= CONNECTION_ID_KEY_MAX_AGE_MS; ms += MAX_CLOCK_STEP_MS) log.apply(batchEntry(ms, []))
+  assert.equal(isConnectionIdKeyExpired(store), true)
+  log.apply(connectionIdKeyEntry([3, 4]))
+  assert.equal(isConnectionIdKeyExpired(store), false)
 })

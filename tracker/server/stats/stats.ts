@@ -12,120 +12,124 @@ import {
   type TransferSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
-import { settingsMessage } from '../../admin/control/settings.ts'
+import { toSettingsMessage } from '../../admin/control/settings.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
-import { type Control, monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
+import { monotonicMs, SERVING, type SharedReplicaState, STARTING, STOPPING } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
 import type { CertificateState, MetricSources, ReplicaStats, TableStats } from './metrics.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
-import type { PeerTotals } from './table-scan.ts'
+import type { PeerTotalsScanner } from './table-scan.ts'
 
 export type StatsSources = {
   readonly name: string
   readonly version: string
   readonly dataDir: string
   readonly store: Store
-  readonly control: Control
-  readonly peerTotals: PeerTotals
+  readonly sharedServingState: SharedReplicaState
+  readonly peerTotals: PeerTotalsScanner
   readonly status: () => Promise<ReplicaStatus>
-  readonly udp: () => Readonly<Record<string, number>>
-  readonly http: () => Readonly<Record<string, number>>
+  readonly udpCounters: () => Readonly<Record<string, number>>
+  readonly httpCounters: () => Readonly<Record<string, number>>
   /** Returns the WebSocket front end's counters. */
-  readonly web: () => Readonly<Record<string, number>>
-  readonly controlApi: () => Readonly<Record<string, number>>
+  readonly webSocketCounters: () => Readonly<Record<string, number>>
+  readonly controlApiCounters: () => Readonly<Record<string, number>>
   /** Returns the active TLS certificates, keyed by purpose: `public` or `replica`. */
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   /** Returns the result of the readiness probe. */
   readonly ready: () => { readonly ok: boolean; readonly reason: string }
   /** Returns smoothed responses per second. */
-  readonly rate: () => number
+  readonly responsesPerSecond: () => number
   /** Warnings about the configuration and the host, collected once at startup. */
   readonly startupWarnings: readonly string[]
   /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
-  readonly listErrors: () => Readonly<Record<string, string>>
+  readonly accessListErrors: () => Readonly<Record<string, string>>
   /** State of the periodic backups (`--backup-dir`). */
-  readonly backups: Pick<PeriodicBackups, 'stats' | 'error'>
+  readonly backups: Pick<PeriodicBackups, 'stats' | 'lastFailureMessage'>
   /** Returns warnings about flooding networks. They appear only in Status, which requires a token. */
   readonly floodWarnings: () => string[]
 }
 
 /** Returns the number of responses since startup, across all front ends. */
 export const responseCountOf = (sources: CounterSources): number =>
-  (sources.udp().responses ?? 0) + (sources.http().responses ?? 0) + (sources.web().responses ?? 0)
+  (sources.udpCounters().responses ?? 0) +
+  (sources.httpCounters().responses ?? 0) +
+  (sources.webSocketCounters().responses ?? 0)
 
-type CounterSources = Pick<StatsSources, 'udp' | 'http' | 'web'>
+type CounterSources = Pick<StatsSources, 'udpCounters' | 'httpCounters' | 'webSocketCounters'>
 
 const announceCountOf = (sources: CounterSources): number =>
-  (sources.udp().announces ?? 0) + (sources.http().announces ?? 0) + (sources.web().announces ?? 0)
+  (sources.udpCounters().announces ?? 0) +
+  (sources.httpCounters().announces ?? 0) +
+  (sources.webSocketCounters().announces ?? 0)
 
 /** Returns the number of announces from non-public addresses: private, loopback, link-local or unroutable. */
-const privateAnnounceCountOf = (sources: CounterSources): number =>
-  (sources.udp().privateAnnounces ?? 0) + (sources.http().privateAnnounces ?? 0)
+const privateIpAnnounceCountOf = (sources: CounterSources): number =>
+  (sources.udpCounters().privateAnnounces ?? 0) + (sources.httpCounters().privateAnnounces ?? 0)
 
 /** Returns the number of announces rejected for their source address. */
-export const rejectionCountOf = (sources: CounterSources): number =>
-  (sources.udp().refusedAddress ?? 0) + (sources.http().refusedAddress ?? 0)
+export const addressRejectionCountOf = (sources: CounterSources): number =>
+  (sources.udpCounters().refusedAddress ?? 0) + (sources.httpCounters().refusedAddress ?? 0)
 
 /** Returns the JSON body of /stats. */
-export async function statsOf(sources: StatsSources): Promise<object> {
-  const { store, control, peerTotals } = sources
+export async function statsJsonOf(sources: StatsSources): Promise<object> {
+  const { store, sharedServingState, peerTotals } = sources
   const status = await sources.status()
   const table = tableStatsOf(sources)
   return {
     name: sources.name,
-    id: memberNumberOf(status, status.id),
+    id: shortIdOfMember(status, status.id),
     version: sources.version,
     uptimeSeconds: Math.round(process.uptime()),
     clusterId: status.clusterId,
     role: status.role,
     term: status.term,
     members: status.members.length,
-    leader: memberLabel(status, status.leader),
+    leader: memberLabel(status, status.leaderId),
     serving: status.serving,
-    torrents: table.torrents,
-    peers: table.peers4 + table.peers6 + table.peersWeb,
-    browsers: table.peersWeb,
+    torrents: table.torrentCount,
+    peers: table.ipv4PeerCount + table.ipv6PeerCount + table.webTorrentPeerCount,
+    browsers: table.webTorrentPeerCount,
     seeders: peerTotals.seeders,
     leechers: peerTotals.leechers,
     responses: responseCountOf(sources),
-    responsesPerSecond: Math.round(sources.rate() * 10) / 10,
-    intervalSeconds: control.intervalSeconds,
+    responsesPerSecond: Math.round(sources.responsesPerSecond() * 10) / 10,
+    intervalSeconds: sharedServingState.intervalSeconds,
     passkeys: store.settings.passkeys,
     capacity: {
       torrents: table.torrentsCapacity,
-      peers4: table.peers4Capacity,
-      peers6: table.peers6Capacity,
+      peers4: table.ipv4PeerCapacity,
+      peers6: table.ipv6PeerCapacity,
     },
-    bytesInUse: table.bytes,
+    bytesInUse: table.bytesInUse,
     log: {
       bytes: status.logBytes,
-      applied: status.applied,
-      commit: status.commit,
+      applied: status.appliedIndex,
+      commit: status.commitIndex,
       snapshot: status.snapshotIndex,
     },
     diskFull: status.diskFull,
     warnings: warningsOf(sources, status),
-    events: store.counters(),
-    udp: sources.udp(),
-    http: sources.http(),
-    webSocket: sources.web(),
+    events: store.readAllCounters(),
+    udp: sources.udpCounters(),
+    http: sources.httpCounters(),
+    webSocket: sources.webSocketCounters(),
   }
 }
 
-const memberNumberOf = ({ members }: ReplicaStatus, id: number): number =>
-  members.find((m) => m.id === id)?.number ?? 0
+const shortIdOfMember = ({ members }: ReplicaStatus, id: number): number =>
+  members.find((m) => m.id === id)?.shortMemberId ?? 0
 
 /** Formats a member as `r1 (ID 2)`, or returns '' if there is no such member. */
 const memberLabel = ({ members }: ReplicaStatus, id: number): string =>
   members
     .filter((m) => m.id === id)
-    .map((m) => `${m.name} (ID ${m.number})`)
+    .map((m) => `${m.name} (ID ${m.shortMemberId})`)
     .join()
 
-const ROLES = {
+const PROTO_ROLE_BY_NAME = {
   follower: Role.FOLLOWER,
   'pre-candidate': Role.PRE_CANDIDATE,
   candidate: Role.CANDIDATE,
@@ -134,33 +138,33 @@ const ROLES = {
 
 /** Returns the control API's Status response. */
 export async function statusMessageOf(sources: StatsSources): Promise<StatusMessage> {
-  const { store, control } = sources
+  const { store, sharedServingState } = sources
   const status = await sources.status()
   const table = tableStatsOf(sources)
   const disk = await statfs(sources.dataDir).catch(() => null)
   const ready = sources.ready()
-  const leader = status.members.find((m) => m.id === status.leader)
+  const leader = status.members.find((m) => m.id === status.leaderId)
   return {
     name: sources.name,
     version: sources.version,
     uptimeSeconds: process.uptime(),
-    state: stateOf(control.state),
+    state: protoStateOf(sharedServingState.state),
     lsd: store.settings.lsd,
-    passkeys: settingsMessage(store.settings).passkeys,
+    passkeys: toSettingsMessage(store.settings).passkeys,
     raft: {
       clusterId: status.clusterId,
       memberId: BigInt(status.id),
-      role: ROLES[status.role],
+      role: PROTO_ROLE_BY_NAME[status.role],
       term: BigInt(status.term),
-      leaderId: BigInt(status.leader),
-      commitIndex: BigInt(status.commit),
-      appliedIndex: BigInt(status.applied),
+      leaderId: BigInt(status.leaderId),
+      commitIndex: BigInt(status.commitIndex),
+      appliedIndex: BigInt(status.appliedIndex),
       lastIndex: BigInt(status.lastIndex),
       members: status.members.map(memberMessageOf),
-      joint: status.joint,
-      pendingReason: status.pendingReason,
-      removed: status.removed,
-      transfers: status.transfers.map(transferMessageOf),
+      joint: status.isJointConfiguration,
+      pendingReason: status.membershipPendingReason,
+      removed: status.removalReason,
+      transfers: status.snapshotTransfers.map(snapshotTransferMessageOf),
       rejectedConnections: status.rejectedConnections.map(({ count, message, sinceMs, atMs, ...dial }) => ({
         ...dial,
         reason: message,
@@ -169,19 +173,20 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
         lastMsAgo: monotonicMs() - atMs,
       })),
       relaxed: status.consistency === 'relaxed',
-      changing: status.isChanging,
+      changing: status.isMembershipChanging,
       leaderName: leader?.name ?? '',
       clusterVersion: status.clusterVersion,
-      clusterVersionPendingReason: status.role === 'leader' ? status.versionUpgrade.pendingReason : '',
+      clusterVersionPendingReason:
+        status.role === 'leader' ? status.nextClusterVersionUpgrade.pendingReason : '',
       leaderControlAddress: leader?.controlAddress ?? '',
     },
     table: {
-      torrents: BigInt(table.torrents),
+      torrents: BigInt(table.torrentCount),
       torrentsCapacity: BigInt(table.torrentsCapacity),
-      peers: BigInt(table.peers4 + table.peers6 + table.peersWeb),
-      peersIpv4Capacity: BigInt(table.peers4Capacity),
-      peersIpv6Capacity: BigInt(table.peers6Capacity),
-      bytesInUse: BigInt(table.bytes),
+      peers: BigInt(table.ipv4PeerCount + table.ipv6PeerCount + table.webTorrentPeerCount),
+      peersIpv4Capacity: BigInt(table.ipv4PeerCapacity),
+      peersIpv6Capacity: BigInt(table.ipv6PeerCapacity),
+      bytesInUse: BigInt(table.bytesInUse),
       peerDetails: store.buffers.limits.details,
       capacityBytes: BigInt(BUFFER_NAMES.reduce((sum, name) => sum + store.buffers[name].byteLength, 0)),
     },
@@ -193,10 +198,10 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
     },
     load: {
       responses: BigInt(responseCountOf(sources)),
-      responsesPerSecond: sources.rate(),
-      intervalSeconds: control.intervalSeconds,
+      responsesPerSecond: sources.responsesPerSecond(),
+      intervalSeconds: sharedServingState.intervalSeconds,
       announces: BigInt(announceCountOf(sources)),
-      announcesPrivate: BigInt(privateAnnounceCountOf(sources)),
+      announcesPrivate: BigInt(privateIpAnnounceCountOf(sources)),
       ...commitStatsOf(status),
     },
     ready: ready.ok,
@@ -205,37 +210,37 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
   }
 }
 
-const commitStatsOf = ({ committedBatches, commitLatencySumMs }: ReplicaStatus) => ({
-  committedBatches: BigInt(committedBatches),
+const commitStatsOf = ({ committedBatchCount, commitLatencySumMs }: ReplicaStatus) => ({
+  committedBatches: BigInt(committedBatchCount),
   commitWaitSeconds: commitLatencySumMs / 1000,
 })
 
 const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSchema> => ({
   id: BigInt(member.id),
   name: member.name,
-  number: member.number,
-  voter: member.voter,
+  number: member.shortMemberId,
+  voter: member.isVoter,
   address: member.address,
-  self: member.self,
+  self: member.isLocalReplica,
   connection: member.connectionState,
   connectionDetail: member.connectionDetail,
   diskFailing: member.diskFailing,
-  version: member.version,
+  version: member.softwareVersion,
   controlAddress: member.controlAddress,
-  replaces: BigInt(member.replaces),
+  replaces: BigInt(member.replacedVoterId),
   draining: member.draining,
-  ...(member.applied !== null && { appliedIndex: BigInt(member.applied) }),
-  ...(member.diskBytes !== null && { diskBytes: BigInt(member.diskBytes) }),
-  ...(member.match !== null && { matchIndex: BigInt(member.match) }),
-  ...(member.lag !== null && { lag: BigInt(member.lag) }),
+  ...(member.appliedIndex !== null && { appliedIndex: BigInt(member.appliedIndex) }),
+  ...(member.diskUsageBytes !== null && { diskBytes: BigInt(member.diskUsageBytes) }),
+  ...(member.matchIndex !== null && { matchIndex: BigInt(member.matchIndex) }),
+  ...(member.lagInLogEntries !== null && { lag: BigInt(member.lagInLogEntries) }),
   ...(member.msSinceContact !== null && { lastContactMsAgo: member.msSinceContact }),
   ...(member.rttMs !== null && { roundTripMs: member.rttMs }),
 })
 
-const transferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferSchema> => ({
-  memberId: BigInt(t.member),
+const snapshotTransferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferSchema> => ({
+  memberId: BigInt(t.otherMemberId),
   outgoing: t.direction === 'to',
-  snapshotIndex: BigInt(t.index),
+  snapshotIndex: BigInt(t.snapshotIndex),
   state: t.state,
   bytes: BigInt(t.bytes),
   totalBytes: BigInt(t.totalBytes),
@@ -246,74 +251,76 @@ const transferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferS
 function tableStatsOf({ store, peerTotals }: StatsSources): TableStats {
   const { limits } = store.buffers
   return {
-    torrents: store.torrentCount,
+    torrentCount: store.torrentCount,
     unseededTorrents: peerTotals.unseededTorrents,
     torrentsCapacity: limits.torrents,
-    peers4: store.peers4.inUse,
-    peers4Capacity: limits.pages4 * UNITS_PER_PAGE,
-    peers6: store.peers6.inUse - store.webPeerCount,
-    peers6Capacity: limits.pages6 * UNITS_PER_PAGE,
-    peersWeb: store.webPeerCount,
-    bytes: store.bytesInUse,
-    events: store.counters(),
+    ipv4PeerCount: store.peers4.storedCount,
+    ipv4PeerCapacity: limits.pages4 * UNITS_PER_PAGE,
+    ipv6PeerCount: store.peers6.storedCount - store.webPeerCount,
+    ipv6PeerCapacity: limits.pages6 * UNITS_PER_PAGE,
+    webTorrentPeerCount: store.webPeerCount,
+    bytesInUse: store.bytesInUse,
+    eventCountsByName: store.readAllCounters(),
   }
 }
 
 export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   version: sources.version,
-  intervalSeconds: () => sources.control.intervalSeconds,
-  table: () => tableStatsOf(sources),
-  udp: sources.udp,
-  http: sources.http,
-  web: sources.web,
-  controlApi: sources.controlApi,
+  announceIntervalSeconds: () => sources.sharedServingState.intervalSeconds,
+  tableStats: () => tableStatsOf(sources),
+  udpCounters: sources.udpCounters,
+  httpCounters: sources.httpCounters,
+  webSocketCounters: sources.webSocketCounters,
+  controlApiCounters: sources.controlApiCounters,
   certificates: sources.certificates,
-  lostLines: () => STANDARD_OUTPUT.droppedLines,
-  listErrors: sources.listErrors,
-  backups: sources.backups.stats,
-  replica: async () => replicaStatsOf(await sources.status()),
+  droppedLogLineCount: () => STANDARD_OUTPUT.droppedLines,
+  accessListErrors: sources.accessListErrors,
+  backupStats: sources.backups.stats,
+  replicaStats: async () => replicaStatsOf(await sources.status()),
 })
 
 const replicaStatsOf = (status: ReplicaStatus): ReplicaStats => ({
   ...status,
-  members: status.members.length,
-  number: memberNumberOf(status, status.id),
-  linkBytes: {
+  memberCount: status.members.length,
+  shortId: shortIdOfMember(status, status.id),
+  memberTrafficBytes: {
     sent: status.members.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
     received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
   },
-  syncSeconds: status.syncMs.sumMs / 1000,
+  syncSeconds: status.logSyncDurationsMs.sumMs / 1000,
 })
 
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   const warnings = [
     ...sources.startupWarnings,
-    ...[...Object.values(sources.listErrors()), sources.backups.error()].filter((error) => error !== ''),
+    ...[...Object.values(sources.accessListErrors()), sources.backups.lastFailureMessage()].filter(
+      (error) => error !== '',
+    ),
   ]
   const table = tableStatsOf(sources)
   if (status.diskFull) warnings.push('the disk is full: changes are rejected until space is freed')
   if (status.diskError !== '') warnings.push(`disk writes are failing: ${status.diskError}`)
-  if (status.removed !== '') warnings.push(status.removed)
+  if (status.removalReason !== '') warnings.push(status.removalReason)
   warnings.push(...rejectedConnectionWarnings(status))
-  if (status.numberConflict !== '') warnings.push(status.numberConflict)
-  for (const { name, address } of status.moved)
+  if (status.shortIdConflictMessage !== '') warnings.push(status.shortIdConflictMessage)
+  for (const { name, address } of status.membersWithNewAddress)
     warnings.push(`${name} has moved to ${address}; the leader will update its address automatically`)
   for (const member of status.members) {
     const { name, connectionState, connectionDetail } = member
     if (connectionState === 'refused')
       warnings.push(`${name} rejects connections from this replica: ${connectionDetail}`)
-    if (member.diskFailing && !member.self) warnings.push(`disk writes are failing on ${name}`)
+    if (member.diskFailing && !member.isLocalReplica) warnings.push(`disk writes are failing on ${name}`)
   }
-  if (status.rejectingChanges)
+  if (status.isRejectingWrites)
     warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
-  if (status.uncleanShutdown)
+  if (status.hadUncleanShutdown)
     warnings.push('unclean shutdown with --fsync interval: the latest changes may be missing')
   for (const [label, used, capacity] of [
-    ['torrents', table.torrents, table.torrentsCapacity],
-    ['IPv4 peers', table.peers4, table.peers4Capacity],
-    ['IPv6 and WebTorrent peers', table.peers6 + table.peersWeb, table.peers6Capacity],
+    ['torrents', table.torrentCount, table.torrentsCapacity],
+    ['IPv4 peers', table.ipv4PeerCount, table.ipv4PeerCapacity],
+    ['IPv6 and WebTorrent peers', table.ipv6PeerCount + table.webTorrentPeerCount, table.ipv6PeerCapacity],
   ] as const)
     if (used > capacity * 0.95)
       warnings.push(
@@ -322,7 +329,7 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   return warnings
 }
 
-function stateOf(state: number): State {
+function protoStateOf(state: number): State {
   if (state === SERVING) return State.SERVING
   if (state === STARTING) return State.STARTING
   return state === STOPPING ? State.STOPPING : State.WAITING

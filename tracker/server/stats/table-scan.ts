@@ -1,22 +1,26 @@
 // Counts the seeders and leechers of all torrents. The table is scanned in small slices, one per second, so
 // that the scan never blocks requests. The totals are approximate while the table changes.
 
-import { C_TORRENT_TOP, T_STATE, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
+import {
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  TORRENT_IN_USE_OFFSET,
+  TORRENT_RECORD_WORDS,
+} from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Number of torrent records scanned per step, which takes about a millisecond. */
-const TORRENTS_PER_STEP = 65_536
+const TORRENTS_PER_SCAN_SLICE = 65_536
 
-export type PeerTotals = {
+export type PeerTotalsScanner = {
   readonly seeders: number
   readonly leechers: number
   /** Number of torrents that have leechers but no seeder. */
   readonly unseededTorrents: number
   /** Scans the next slice of the torrent table. The totals are updated when a full scan completes. */
-  step(): void
+  scanNextSlice(): void
 }
 
-export function createPeerTotals(store: Store): PeerTotals {
+export function createPeerTotalsScanner(store: Store): PeerTotalsScanner {
   let at = 0
   let seeders = 0
   let leechers = 0
@@ -25,14 +29,17 @@ export function createPeerTotals(store: Store): PeerTotals {
     seeders: 0,
     leechers: 0,
     unseededTorrents: 0,
-    step() {
-      const top = store.control[C_TORRENT_TOP]!
-      const end = Math.min(top, at + TORRENTS_PER_STEP)
+    scanNextSlice() {
+      const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
+      const end = Math.min(top, at + TORRENTS_PER_SCAN_SLICE)
       for (; at < end; at++) {
-        if (store.torrents[at * TORRENT_RECORD_WORDS + T_STATE] !== 1) continue
-        seeders += store.seeders(at * TORRENT_RECORD_WORDS)
-        leechers += store.leechers(at * TORRENT_RECORD_WORDS)
-        if (store.seeders(at * TORRENT_RECORD_WORDS) === 0 && store.leechers(at * TORRENT_RECORD_WORDS) > 0)
+        if (store.torrentRecords[at * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] !== 1) continue
+        seeders += store.seederCountOf(at * TORRENT_RECORD_WORDS)
+        leechers += store.leecherCountOf(at * TORRENT_RECORD_WORDS)
+        if (
+          store.seederCountOf(at * TORRENT_RECORD_WORDS) === 0 &&
+          store.leecherCountOf(at * TORRENT_RECORD_WORDS) > 0
+        )
           unseeded++
       }
       if (at < top) return

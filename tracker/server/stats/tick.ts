@@ -4,49 +4,52 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Logger } from '@skep/cli/log.ts'
-import type { Probe } from '../../frontend/http/health/health.ts'
+import type { ProbeResult } from '../../frontend/http/health/health.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
-import { WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
-import { clusterVersionEntry, type HashKey, idKeyEntry } from '../../swarm/entries/entry.ts'
-import { C_ID_KEYS } from '../../swarm/table/layout.ts'
+import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
+import { clusterVersionEntry, connectionIdKeyEntry, type HashKey } from '../../swarm/entries/entry.ts'
+import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { type Control, monotonicMs } from '../../threads/state.ts'
-import { type IntervalLimits, nextInterval, startInterval } from './interval.ts'
-import { rejectedReplicaWarner } from './rejected-connections.ts'
-import type { PeerTotals } from './table-scan.ts'
+import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
+import { type AnnounceIntervalLimits, initialIntervalState, nextIntervalState } from './interval.ts'
+import { createRejectedReplicaWarner } from './rejected-connections.ts'
+import type { PeerTotalsScanner } from './table-scan.ts'
 
 const SECOND_MS = 1000
 /**
  * A replica stays ready this long after it last held a lease to serve announces, so that an election does not
  * remove it from load balancers.
  */
-const READY_GRACE_MS = 10_000
+const READINESS_GRACE_MS = 10_000
 /**
  * A replica that has heard from no other member for this many heartbeats, and at least this long, is
  * considered partitioned and becomes unready sooner.
  */
-const PARTITION_HEARTBEATS = 3
-const MIN_PARTITION_MS = 3000
+const PARTITION_MISSED_HEARTBEATS = 3
+const MIN_PARTITION_SILENCE_MS = 3000
 /** Liveness fails if the replica thread has not responded for this long. */
 const LIVENESS_TIMEOUT_MS = 30_000
-/** Age, in cluster time, at which the leader rotates the connection ID key. */
-export const ID_KEY_MAX_AGE_MS = 86_400_000
+/** Age, on the replicated clock, at which the leader rotates the key that signs UDP connection IDs. */
+export const CONNECTION_ID_KEY_MAX_AGE_MS = 86_400_000
 /** Interval between checks of the connection ID key's age, and thus between retries of a failed rotation. */
-const ID_KEY_CHECK_INTERVAL_SECONDS = 60
+const CONNECTION_ID_KEY_CHECK_SECONDS = 60
 
-/** Minimum interval between warnings about a copied data directory. */
+/** Minimum interval between warnings that a copy of a member's data directory tried to connect. */
 const DUPLICATE_MEMBER_WARNING_INTERVAL_MS = 60_000
 
-/** Returns how long a replica stays ready after its last lease, in milliseconds. */
-export function readyGraceMsOf(
-  members: readonly Pick<MemberStatus, 'self' | 'msSinceContact'>[],
+/**
+ * Returns how long the readiness probe keeps passing after the replica last could serve announces, in
+ * milliseconds.
+ */
+export function readinessGraceMsOf(
+  members: readonly Pick<MemberStatus, 'isLocalReplica' | 'msSinceContact'>[],
   keepaliveMs: number,
 ): number {
-  const silentMs = Math.max(MIN_PARTITION_MS, PARTITION_HEARTBEATS * keepaliveMs)
-  const others = members.filter(({ self }) => !self)
+  const silentMs = Math.max(MIN_PARTITION_SILENCE_MS, PARTITION_MISSED_HEARTBEATS * keepaliveMs)
+  const others = members.filter(({ isLocalReplica }) => !isLocalReplica)
   const hasContact = others.some(({ msSinceContact }) => msSinceContact !== null && msSinceContact < silentMs)
-  return others.length === 0 || hasContact ? READY_GRACE_MS : Math.min(silentMs, READY_GRACE_MS)
+  return others.length === 0 || hasContact ? READINESS_GRACE_MS : Math.min(silentMs, READINESS_GRACE_MS)
 }
 
 export type TickerOptions = {
@@ -54,41 +57,44 @@ export type TickerOptions = {
   readonly targetResponseRate: number
   readonly log: Logger
   readonly store: Store
-  readonly control: Control
-  readonly peerTotals: PeerTotals
-  readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removed' | 'incarnationRejected'>
+  readonly sharedServingState: SharedReplicaState
+  readonly peerTotals: PeerTotalsScanner
+  readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removalReason' | 'copyRejectionReason'>
   /** Returns the number of responses since startup, across all front ends. */
   readonly responseCount: () => number
   readonly isDraining: () => boolean
   /** Returns the number of announces rejected for their source address since startup. */
-  readonly rejectionCount: () => number
-  readonly listErrors: () => Readonly<Record<string, string>>
+  readonly addressRejectionCount: () => number
+  readonly accessListErrors: () => Readonly<Record<string, string>>
 }
 
 export type Ticker = {
   /** Returns responses per second, smoothed over a few seconds for display. */
-  rate(): number
-  /** Ready if the replica held a lease recently and is neither draining nor removed. */
-  ready(): Probe
-  live(): Probe
+  responsesPerSecond(): number
+  /**
+   * The readiness probe. It passes if the replica could serve announces recently and is neither draining nor
+   * removed.
+   */
+  ready(): ProbeResult
+  live(): ProbeResult
   stop(): void
 }
 
-/** Minimum interval between warnings about rejected addresses. */
-const REJECTION_WARNING_INTERVAL_MS = 60_000
+/** Minimum interval between warnings that announces were rejected because of their source address. */
+const ADDRESS_REJECTION_WARNING_GAP_MS = 60_000
 
 /**
  * Returns a function that periodically warns while announces are rejected for their address. The affected
  * clients have no way to tell the operator.
  */
-function createRejectionWarner({
-  rejectionCount,
+function createAddressRejectionWarner({
+  addressRejectionCount,
   log,
-}: Pick<TickerOptions, 'rejectionCount' | 'log'>): (nowMs: number) => void {
+}: Pick<TickerOptions, 'addressRejectionCount' | 'log'>): (nowMs: number) => void {
   let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
   return (nowMs) => {
-    const refused = rejectionCount()
-    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < REJECTION_WARNING_INTERVAL_MS) return
+    const refused = addressRejectionCount()
+    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < ADDRESS_REJECTION_WARNING_GAP_MS) return
     log.warn(
       { refused: refused - lastWarning.refused },
       'announces were rejected because of their source address; see the allow-private-ips setting (skep ctl settings)',
@@ -97,25 +103,28 @@ function createRejectionWarner({
   }
 }
 
-const notReadyReason = (servedMs: number): string =>
-  servedMs === Number.NEGATIVE_INFINITY
+const notReadyReason = (lastServingAtMs: number): string =>
+  lastServingAtMs === Number.NEGATIVE_INFINITY
     ? 'starting: reading the Raft log'
     : 'no lease: announces are waiting for a leader'
 
 export function startTicker(options: TickerOptions): Ticker {
-  const { control, store, replica } = options
-  const limits = (): IntervalLimits => ({ ...store.settings, targetResponseRate: options.targetResponseRate })
-  let interval = startInterval({ ...limits(), intervalSeconds: control.intervalSeconds })
+  const { sharedServingState, store, replica } = options
+  const limits = (): AnnounceIntervalLimits => ({
+    ...store.settings,
+    targetResponseRate: options.targetResponseRate,
+  })
+  let interval = initialIntervalState({ ...limits(), intervalSeconds: sharedServingState.intervalSeconds })
   let previous = { responseCount: 0, atMs: monotonicMs() }
   let rate = 0
-  let servedMs = Number.NEGATIVE_INFINITY
+  let lastServingAtMs = Number.NEGATIVE_INFINITY
   let lastResponseMs = monotonicMs()
   let statusPending = false
-  let readyGraceMs = READY_GRACE_MS
+  let readyGraceMs = READINESS_GRACE_MS
   const warnOfCopies = createDuplicateMemberWarner(options.log)
-  const warnOfRejectedPeers = rejectedReplicaWarner(options.log)
+  const warnOfRejectedPeers = createRejectedReplicaWarner(options.log)
   let ticks = 0
-  const warnOfRejections = createRejectionWarner(options)
+  const warnOfRejections = createAddressRejectionWarner(options)
 
   const tick = (): void => {
     const now = monotonicMs()
@@ -123,13 +132,13 @@ export function startTicker(options: TickerOptions): Ticker {
     const responses = options.responseCount() - previous.responseCount
     previous = { responseCount: previous.responseCount + responses, atMs: now }
     rate += (responses / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
-    if (control.canServeReads(now)) {
-      servedMs = now
-      // Settings come from the log, so they are valid only once it has been replayed.
-      interval = nextInterval(interval, responses, elapsed, limits())
-      control.setIntervalSeconds(Math.round(interval.seconds))
+    if (sharedServingState.canServeReads(now)) {
+      lastServingAtMs = now
+      // The interval settings come from the Raft log, so they are valid only after the log has been replayed.
+      interval = nextIntervalState(interval, responses, elapsed, limits())
+      sharedServingState.setAnnounceIntervalSeconds(Math.round(interval.intervalSeconds))
     }
-    options.peerTotals.step()
+    options.peerTotals.scanNextSlice()
     warnOfRejections(now)
     if (!statusPending) {
       statusPending = true
@@ -137,33 +146,38 @@ export function startTicker(options: TickerOptions): Ticker {
         (status) => {
           statusPending = false
           lastResponseMs = monotonicMs()
-          readyGraceMs = readyGraceMsOf(status.members, options.keepaliveMs)
+          readyGraceMs = readinessGraceMsOf(status.members, options.keepaliveMs)
           warnOfCopies(status)
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
-          if (ticks++ % ID_KEY_CHECK_INTERVAL_SECONDS === 0) void rotateIdKey(options)
-          if (status.versionUpgrade.to > 0)
-            void raiseClusterVersion(options, status.clusterVersion, status.versionUpgrade.to)
+          if (ticks++ % CONNECTION_ID_KEY_CHECK_SECONDS === 0) void rotateConnectionIdKeyIfExpired(options)
+          if (status.nextClusterVersionUpgrade.targetVersion > 0)
+            void raiseClusterVersion(
+              options,
+              status.clusterVersion,
+              status.nextClusterVersionUpgrade.targetVersion,
+            )
         },
-        () => {}, // The thread has exited; `failed` reports why.
+        () => {}, // The replica thread has exited. Its `failed` promise reports why.
       )
     }
   }
 
   const timer = setInterval(tick, SECOND_MS)
   const notes = (): string =>
-    [...Object.values(options.listErrors()).filter((error) => error !== ''), ...tableFullNotes(store)].join(
-      '; ',
-    )
+    [
+      ...Object.values(options.accessListErrors()).filter((error) => error !== ''),
+      ...tableFullNotes(store),
+    ].join('; ')
   return {
-    rate: () => rate,
+    responsesPerSecond: () => rate,
     ready() {
       const now = monotonicMs()
-      if (control.canServeReads(now)) servedMs = now
+      if (sharedServingState.canServeReads(now)) lastServingAtMs = now
       if (options.isDraining()) return { ok: false, reason: 'draining: still serving, but about to stop' }
-      if (replica.removed() !== '') return { ok: false, reason: replica.removed() }
-      if (now - servedMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
-      return { ok: false, reason: replica.incarnationRejected() || notReadyReason(servedMs) }
+      if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
+      if (now - lastServingAtMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
+      return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
     },
     live() {
       const silentMs = monotonicMs() - lastResponseMs
@@ -179,29 +193,33 @@ export function startTicker(options: TickerOptions): Ticker {
 function createDuplicateMemberWarner(log: Logger): (status: ReplicaStatus) => void {
   let copies = 0
   let lastWarningMs = Number.NEGATIVE_INFINITY
-  return ({ rejectedIncarnations, lastIncarnationRejection }) => {
-    if (rejectedIncarnations <= copies) return
-    copies = rejectedIncarnations
+  return ({ rejectedMemberCopyCount, lastCopyRejectionReason }) => {
+    if (rejectedMemberCopyCount <= copies) return
+    copies = rejectedMemberCopyCount
     if (monotonicMs() < lastWarningMs + DUPLICATE_MEMBER_WARNING_INTERVAL_MS) return
     lastWarningMs = monotonicMs()
-    log.warn(`connection rejected: ${lastIncarnationRejection}`)
+    log.warn(`connection rejected: ${lastCopyRejectionReason}`)
   }
 }
 
-/** True if the current connection ID key has been in use for a day of cluster time. */
-export const isIdKeyExpired = (store: Store): boolean =>
-  store.timeMs - store.control[C_ID_KEYS + 4]! * WINDOW_MS >= ID_KEY_MAX_AGE_MS
+/** True if the current connection ID key has been in use for a day on the replicated clock. */
+export const isConnectionIdKeyExpired = (store: Store): boolean =>
+  store.timeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
+  CONNECTION_ID_KEY_MAX_AGE_MS
 
 type ProposalDependencies = Pick<TickerOptions, 'store' | 'replica' | 'log'>
 
-async function rotateIdKey({ store, replica, log }: ProposalDependencies): Promise<void> {
-  if (!isIdKeyExpired(store)) return
+async function rotateConnectionIdKeyIfExpired({ store, replica, log }: ProposalDependencies): Promise<void> {
+  if (!isConnectionIdKeyExpired(store)) return
   const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
-  const outcome = await replica.propose(idKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
+  const outcome = await replica.propose(connectionIdKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
   if (outcome === 'committed') log.info('connection ID key rotated')
 }
 
-/** Proposes the next cluster version. It is retried on each tick while the upgrade is due. */
+/**
+ * Proposes raising the cluster version, which enables newer log formats. Called every second until it
+ * commits.
+ */
 async function raiseClusterVersion(
   { replica, log }: ProposalDependencies,
   from: number,

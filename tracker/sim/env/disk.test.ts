@@ -6,8 +6,8 @@ import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { type Crash, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import {
+  DEFAULT_LOG_OPTIONS,
   makeEntries,
-  OPTIONS,
   registerLogTests,
   SINGLE_VOTER_CONF_STATE,
 } from '../../replica/log/log.case.ts'
@@ -19,7 +19,7 @@ const DISK_LATENCY = { syncMs: 5, syncJitterMs: 5 }
 
 registerLogTests('simulated', async () => {
   const disk = simulatedLogDisk(new VirtualDisk(null, new Random(1), DISK_LATENCY), 'simulated')
-  return { disk: () => disk, remove: async () => {} }
+  return { openDisk: () => disk, remove: async () => {} }
 })
 
 /** Runs all pending work that takes no virtual time. */
@@ -29,7 +29,7 @@ const flushMicrotasks = (): Promise<void> => new Promise((resolve) => setImmedia
  * Appends and snapshots for a random number of steps. Returns the last synced index (`promised`) and the last
  * index whose write has started (`written`).
  */
-const runWorkload = async (log: LogStore, clock: VirtualClock, random: Random) => {
+const runRandomLogWrites = async (log: LogStore, clock: VirtualClock, random: Random) => {
   let promised = log.lastIndex
   let written = promised
   const work = async (): Promise<void> => {
@@ -37,7 +37,11 @@ const runWorkload = async (log: LogStore, clock: VirtualClock, random: Random) =
       const from = written + 1
       written += random.below(4)
       const hardState = { term: Math.max(term, log.hardState?.term ?? 0), vote: 1, commit: promised }
-      await log.append({ hardState, entries: makeEntries(from, written, 1, random.below(2000)), sync: true })
+      await log.append({
+        hardState,
+        entries: makeEntries(from, written, 1, random.below(2000)),
+        mustSync: true,
+      })
       promised = written
       if (!random.chance(0.2) || promised <= (log.snapshot?.index ?? 0)) continue
       const writer = await log.createSnapshot(
@@ -67,18 +71,18 @@ test('after a crash at any point, the log opens with all synced entries', async 
     let written = 0
     let how: Crash = 'process'
     for (let startCount = 1; startCount <= 4; startCount++) {
-      const opening = openLog(simulatedLogDisk(disk, 'm1'), OPTIONS)
+      const opening = openLog(simulatedLogDisk(disk, 'm1'), DEFAULT_LOG_OPTIONS)
       let log: LogStore | null = null
       opening.then((l) => (log = l)).catch(() => {})
       while (clock.runNextEvent()) await flushMicrotasks()
       log = await Promise.race([opening, flushMicrotasks().then(() => null)])
-      assert.ok(log !== null, `seed ${seed} life ${startCount}: the log does not open`)
-      assert.ok(log.lastIndex >= promised && log.lastIndex <= written, `seed ${seed} life ${startCount}`)
+      assert.ok(log !== null, `seed ${seed} start ${startCount}: the log does not open`)
+      assert.ok(log.lastIndex >= promised && log.lastIndex <= written, `seed ${seed} start ${startCount}`)
       if (log.lastIndex < written) lost[how]++
       const all = log.readEntries(log.firstIndex, log.lastIndex + 1, 1e9) ?? []
       assert.equal(all.length, log.lastIndex - log.firstIndex + 1)
       if (log.snapshot !== null) for await (const chunk of log.readSnapshot(log.snapshot)) void chunk
-      ;({ promised, written } = await runWorkload(log, clock, random))
+      ;({ promised, written } = await runRandomLogWrites(log, clock, random))
       how = random.pick(['process', 'power'])
       disk = disk.crash(how)
     }
@@ -87,29 +91,31 @@ test('after a crash at any point, the log opens with all synced entries', async 
   assert.ok(lost.power > 10, `${lost.power}`)
 })
 
-test('a format file written by a killed process is synced by the next one', async () => {
+test("the log's format file, left unsynced by a killed process, is synced by the next process", async () => {
   const random = new Random(3)
   const clock = new VirtualClock()
   const first = new VirtualDisk(clock, random, DISK_LATENCY)
-  void openLog(simulatedLogDisk(first, 'm1'), OPTIONS).catch(() => {})
+  void openLog(simulatedLogDisk(first, 'm1'), DEFAULT_LOG_OPTIONS).catch(() => {})
   await flushMicrotasks()
   // The process is killed before the format file is synced. The next one still sees it in the page cache.
   const second = first.crash('process')
-  const opening = openLog(simulatedLogDisk(second, 'm1'), OPTIONS)
+  const opening = openLog(simulatedLogDisk(second, 'm1'), DEFAULT_LOG_OPTIONS)
   while (clock.runNextEvent()) await flushMicrotasks()
   const log = await opening
   const appending = log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
     entries: makeEntries(1, 2, 1, 10),
-    sync: true,
+    mustSync: true,
   })
   while (clock.runNextEvent()) await flushMicrotasks()
   await appending
   let openError: unknown = null
-  const opened = openLog(simulatedLogDisk(second.crash('power'), 'm1'), OPTIONS).catch((error: unknown) => {
-    openError = error
-    return null
-  })
+  const opened = openLog(simulatedLogDisk(second.crash('power'), 'm1'), DEFAULT_LOG_OPTIONS).catch(
+    (error: unknown) => {
+      openError = error
+      return null
+    },
+  )
   while (clock.runNextEvent()) await flushMicrotasks()
   assert.equal((await opened)?.lastIndex, 2, String(openError))
 })

@@ -4,57 +4,61 @@
 
 import { crc32 } from 'node:zlib'
 import { diskError, type VirtualDisk } from '@skep/testing/sim/disk.ts'
-import type { BlobWriter, KeyValue, LogDisk, Pair } from '../../replica/log/disk.ts'
-import { MARK_SLOT_BYTES } from '../../replica/log/disk.ts'
+import type { KeyValuePair, KeyValueStore, LogDisk, SnapshotFileWriter } from '../../replica/log/disk.ts'
+import { CHECKPOINT_SLOT_BYTES } from '../../replica/log/disk.ts'
 import { LogLocked } from '../../replica/log/log.ts'
 
-const FORMAT_FILE = 'format'
-const MARK_FILE = 'mark'
+const FORMAT_VERSION_FILE_NAME = 'format'
+const CHECKPOINT_FILE_NAME = 'mark'
 const JOURNAL_FILE = 'journal'
 const BLOB_DIRECTORY = 'blobs/'
 /** The journal file is compacted when it is opened if it is this many bytes larger than its live data. */
-const JOURNAL_WASTE_BYTES = 256 * 1024
-const READ_PIECE_BYTES = 4096
+const MAX_JOURNAL_GARBAGE_BYTES = 256 * 1024
+const BLOB_READ_CHUNK_BYTES = 4096
 
 /** Creates the LogDisk of one process. After a crash, create a new one. */
 export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk => {
   let open = false
   return {
     location,
-    prepareDirectory: async () => {
-      const fresh = !disk.exists(FORMAT_FILE) || disk.size(FORMAT_FILE) === 0
-      if (fresh) disk.write(FORMAT_FILE, 0, Buffer.from('simulated'))
+    initDirectoryIfEmpty: async () => {
+      const fresh = !disk.exists(FORMAT_VERSION_FILE_NAME) || disk.size(FORMAT_VERSION_FILE_NAME) === 0
+      if (fresh) disk.write(FORMAT_VERSION_FILE_NAME, 0, Buffer.from('simulated'))
       // Always sync the format file, as log/files.ts does: the process that wrote it may have died before
       // syncing.
-      await disk.sync(FORMAT_FILE)
+      await disk.sync(FORMAT_VERSION_FILE_NAME)
       return fresh
     },
     openStore: async () => {
       if (open) throw new LogLocked(location, 'this process')
       if (disk.fault === 'full') throw diskError('ENOSPC', 'no space left on device')
-      const store = await Journal.open(disk, () => {
+      const store = await JournalKeyValueStore.open(disk, () => {
         open = false
       })
       open = true
       return store
     },
-    readMark: () => (disk.exists(MARK_FILE) ? padBytes(disk.read(MARK_FILE)) : null),
-    writeMark: (slot, bytes) => disk.write(MARK_FILE, slot * MARK_SLOT_BYTES, bytes),
-    syncMark: () => disk.sync(MARK_FILE),
-    createBlob: async (name) => blobWriter(disk, BLOB_DIRECTORY + name),
-    readBlob: async (name) =>
-      disk.exists(BLOB_DIRECTORY + name) ? pieces(disk.read(BLOB_DIRECTORY + name).slice()) : null,
-    listBlobs: async () =>
+    readCheckpointFile: () =>
+      disk.exists(CHECKPOINT_FILE_NAME) ? padCheckpointFile(disk.read(CHECKPOINT_FILE_NAME)) : null,
+    writeCheckpointSlot: (slot, bytes) =>
+      disk.write(CHECKPOINT_FILE_NAME, slot * CHECKPOINT_SLOT_BYTES, bytes),
+    syncCheckpointFile: () => disk.sync(CHECKPOINT_FILE_NAME),
+    createSnapshotFile: async (name) => blobWriter(disk, BLOB_DIRECTORY + name),
+    readSnapshotFile: async (name) =>
+      disk.exists(BLOB_DIRECTORY + name)
+        ? splitIntoReadChunks(disk.read(BLOB_DIRECTORY + name).slice())
+        : null,
+    listSnapshotFiles: async () =>
       disk
         .fileNames()
         .filter((name) => name.startsWith(BLOB_DIRECTORY))
         .map((name) => name.slice(BLOB_DIRECTORY.length)),
-    removeBlob: async (name) => disk.remove(BLOB_DIRECTORY + name),
-    bootNumber: () => disk.boot,
-    release: async () => {
+    removeSnapshotFile: async (name) => disk.remove(BLOB_DIRECTORY + name),
+    machineBootId: () => disk.boot,
+    releaseDirectory: async () => {
       open = false
     },
-    destroy: async () => {
+    deleteAllData: async () => {
       for (const name of disk.fileNames()) disk.remove(name)
     },
   }
@@ -64,17 +68,18 @@ export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk =
  * Pads the contents of the log's mark file to its full size of two slots, because a torn first write can
  * leave it shorter.
  */
-const padBytes = (bytes: Uint8Array): Uint8Array => {
-  const out = new Uint8Array(2 * MARK_SLOT_BYTES)
+const padCheckpointFile = (bytes: Uint8Array): Uint8Array => {
+  const out = new Uint8Array(2 * CHECKPOINT_SLOT_BYTES)
   out.set(bytes.subarray(0, out.length))
   return out
 }
 
-async function* pieces(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
-  for (let at = 0; at < bytes.length; at += READ_PIECE_BYTES) yield bytes.subarray(at, at + READ_PIECE_BYTES)
+async function* splitIntoReadChunks(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += BLOB_READ_CHUNK_BYTES)
+    yield bytes.subarray(at, at + BLOB_READ_CHUNK_BYTES)
 }
 
-const blobWriter = (disk: VirtualDisk, name: string): BlobWriter => {
+const blobWriter = (disk: VirtualDisk, name: string): SnapshotFileWriter => {
   const part = `${name}.part`
   disk.remove(part)
   disk.write(part, 0, new Uint8Array(0))
@@ -94,28 +99,28 @@ const blobWriter = (disk: VirtualDisk, name: string): BlobWriter => {
  * Journal-based store. A record is [payload length 4, CRC-32 4], followed by puts and deletes of the form
  * [kind 1, key length 1, value length 4, key, value].
  */
-class Journal implements KeyValue {
+class JournalKeyValueStore implements KeyValueStore {
   private readonly disk: VirtualDisk
   private readonly onClosed: () => void
-  private readonly values = new Map<string, Uint8Array>()
+  private readonly valuesByKey = new Map<string, Uint8Array>()
 
   private constructor(disk: VirtualDisk, closed: () => void) {
     this.disk = disk
     this.onClosed = closed
   }
 
-  static async open(disk: VirtualDisk, closed: () => void): Promise<Journal> {
-    const journal = new Journal(disk, closed)
+  static async open(disk: VirtualDisk, closed: () => void): Promise<JournalKeyValueStore> {
+    const journal = new JournalKeyValueStore(disk, closed)
     if (!disk.exists(JOURNAL_FILE)) return journal
-    const end = journal.replay(disk.read(JOURNAL_FILE))
+    const end = journal.replayCompleteRecords(disk.read(JOURNAL_FILE))
     if (end < disk.size(JOURNAL_FILE)) disk.truncate(JOURNAL_FILE, end)
     let alive = 0
-    for (const [key, value] of journal.values) alive += key.length + value.length
-    if (end > alive + JOURNAL_WASTE_BYTES) await journal.rewrite()
+    for (const [key, value] of journal.valuesByKey) alive += key.length + value.length
+    if (end > alive + MAX_JOURNAL_GARBAGE_BYTES) await journal.compactJournal()
     return journal
   }
 
-  async write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
+  async write(puts: readonly KeyValuePair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
     const record = encodeJournalRecord(puts, deletes)
     this.disk.append(JOURNAL_FILE, record)
     this.applyRecord(record, 8)
@@ -123,24 +128,24 @@ class Journal implements KeyValue {
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
-    return this.values.get(keyToString(key))
+    return this.valuesByKey.get(keyToString(key))
   }
 
-  async *range(from: Uint8Array, to: Uint8Array): AsyncGenerator<Pair> {
+  async *range(from: Uint8Array, to: Uint8Array): AsyncGenerator<KeyValuePair> {
     const [first, end] = [keyToString(from), keyToString(to)]
-    const keys = [...this.values.keys()].filter((k) => k >= first && k < end).sort()
-    for (const key of keys) yield { key: Buffer.from(key, 'latin1'), value: this.values.get(key)! }
+    const keys = [...this.valuesByKey.keys()].filter((k) => k >= first && k < end).sort()
+    for (const key of keys) yield { key: Buffer.from(key, 'latin1'), value: this.valuesByKey.get(key)! }
   }
 
   /** No-op: deleted keys are dropped when the journal is rewritten. */
-  async reclaim(): Promise<void> {}
+  async reclaimDeletedSpace(): Promise<void> {}
 
   async close(): Promise<void> {
     this.onClosed()
   }
 
   /** Applies all complete records and returns the offset at which they end. */
-  private replay(bytes: Uint8Array): number {
+  private replayCompleteRecords(bytes: Uint8Array): number {
     const b = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     let at = 0
     while (at + 8 <= b.length) {
@@ -158,14 +163,14 @@ class Journal implements KeyValue {
       const keyEnd = at + 6 + record[at + 1]!
       const valueEnd = keyEnd + record.readUInt32LE(at + 2)
       const key = record.toString('latin1', at + 6, keyEnd)
-      if (record[at] === 1) this.values.set(key, Uint8Array.from(record.subarray(keyEnd, valueEnd)))
-      else this.values.delete(key)
+      if (record[at] === 1) this.valuesByKey.set(key, Uint8Array.from(record.subarray(keyEnd, valueEnd)))
+      else this.valuesByKey.delete(key)
       at = valueEnd
     }
   }
 
-  private async rewrite(): Promise<void> {
-    const puts = [...this.values].map(([key, value]) => ({ key: Buffer.from(key, 'latin1'), value }))
+  private async compactJournal(): Promise<void> {
+    const puts = [...this.valuesByKey].map(([key, value]) => ({ key: Buffer.from(key, 'latin1'), value }))
     const next = `${JOURNAL_FILE}.new`
     this.disk.remove(next)
     this.disk.append(next, encodeJournalRecord(puts, []))
@@ -177,7 +182,7 @@ class Journal implements KeyValue {
 const keyToString = (key: Uint8Array): string =>
   Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
 
-const encodeJournalRecord = (puts: readonly Pair[], deletes: readonly Uint8Array[]): Buffer => {
+const encodeJournalRecord = (puts: readonly KeyValuePair[], deletes: readonly Uint8Array[]): Buffer => {
   let bytes = 8
   for (const { key, value } of puts) bytes += 6 + key.length + value.length
   for (const key of deletes) bytes += 6 + key.length
@@ -191,11 +196,11 @@ const encodeJournalRecord = (puts: readonly Pair[], deletes: readonly Uint8Array
     out.set(value, at + 6 + key.length)
     at += 6 + key.length + value.length
   }
-  for (const key of deletes) item(2, key, EMPTY)
+  for (const key of deletes) item(2, key, EMPTY_BYTES)
   for (const { key, value } of puts) item(1, key, value)
   out.writeUInt32LE(bytes - 8, 0)
   out.writeUInt32LE(crc32(out.subarray(8)), 4)
   return out
 }
 
-const EMPTY = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)

@@ -4,11 +4,11 @@
 import { MESSAGE_TYPES } from '@skep/raft/message.ts'
 
 /**
- * Formatters by event kind. A message event's numbers are the other node, type, term, index and entry count.
+ * Functions that format a trace event's numeric arguments as text, by event kind.
  */
 const EVENT_FORMATTERS = {
   start: (startCount: number) => `starts (start ${startCount})`,
-  restored: (index: number, inc: number) => `opened the log, table at index ${index}, incarnation ${inc}`,
+  restored: (index: number, inc: number) => `opened the log, snapshot at index ${index}, start count ${inc}`,
   installed: (index: number) => `installed a received snapshot at index ${index}`,
   crash: (power: number) => (power === 1 ? 'POWER CUT' : 'KILLED'),
   exit: () => 'exits because its disk writes fail',
@@ -32,19 +32,20 @@ const EVENT_FORMATTERS = {
   repeated: (to: number, type: number, ...of: number[]) =>
     `duplicates ${describeMessage(type, of)} to ${memberLabel(to)}`,
   role: (role: number, term: number, leader: number) =>
-    `is ${ROLES[role]} of term ${term}, leader ${leader === 0 ? 'unknown' : memberLabel(leader)}`,
+    `is ${RAFT_ROLE_NAMES[role]} of term ${term}, leader ${leader === 0 ? 'unknown' : memberLabel(leader)}`,
   elected: (term: number) => `becomes LEADER of term ${term}`,
   steppedDown: (term: number) => `steps down in term ${term}`,
-  write: (entries: number, last: number) => `writes ${entries} entries, up to ${last}`,
-  written: (last: number) => `has written up to ${last}`,
-  apply: (index: number, term: number, crc: number) => `applies ${index}/${term} (${formatHex32(crc)})`,
+  write: (entries: number, last: number) => `writes ${entries} log entries, up to index ${last}`,
+  written: (last: number) => `has written the log up to index ${last}`,
+  apply: (index: number, term: number, crc: number) =>
+    `applies entry ${index} of term ${term} (CRC ${formatHex32(crc)})`,
   digest: (index: number, digest: number) => `table digest at index ${index}: ${formatHex32(digest)}`,
   snapshot: (index: number) => `took a snapshot at index ${index}`,
   request: (client: number, action: number, transaction: number) =>
     `request from client ${client}: ${UDP_ACTION_NAMES[action]} #${transaction}`,
   answer: (client: number, action: number, transaction: number, applied: number) =>
     `response to client ${client}: ${UDP_ACTION_NAMES[action]} #${transaction} at index ${applied}`,
-  diskFault: (fault: number) => `disk: ${DISK_FAULTS[fault]}`,
+  diskFault: (fault: number) => `disk: ${DISK_FAULT_NAMES[fault]}`,
   diskPace: (syncMs: number) => `disk: a sync takes ${syncMs} ms`,
   jumpClock: (ms: number) => `clock jumps ${ms} ms`,
   rate: (ppm: number) => `clock drifts by ${ppm} ppm`,
@@ -70,31 +71,34 @@ const EVENT_KIND_CODES = Object.fromEntries(EVENT_KINDS.map((kind, i) => [kind, 
   EventKind,
   number
 >
-export const ROLES = ['follower', 'candidate', 'leader', 'pre-candidate'] as const
-export const DISK_FAULTS = ['none', 'full', 'fails', 'fails-but-lands'] as const
+export const RAFT_ROLE_NAMES = ['follower', 'candidate', 'leader', 'pre-candidate'] as const
+export const DISK_FAULT_NAMES = ['none', 'full', 'fails', 'fails-but-lands'] as const
 const MEMBERSHIP_CHANGE_NAMES = ['add', 'promote', 'demote', 'remove', 'transfer leadership among'] as const
 const UDP_ACTION_NAMES = ['connect', 'announce', 'scrape', 'error'] as const
 /** In the trace, messages other than Raft's have type numbers starting at this one. */
-export const FIRST_NON_RAFT_TYPE = 100
-const NON_RAFT_NAMES = [
+export const FIRST_NON_RAFT_MESSAGE_TYPE = 100
+const NON_RAFT_MESSAGE_NAMES = [
   'Batch',
   'Notice',
   'Keepalive',
   'Stream',
-  'Question',
-  'Answer',
-  'Refusal',
+  'Query',
+  'QueryResponse',
+  'Rejection',
   'StreamAck',
   'Ping',
 ] as const
 /** Number of events kept per member. */
-const EVENTS_PER_MEMBER = 60
-const MAX_EVENT_NUMBERS = 6
+const RECENT_EVENTS_PER_MEMBER = 60
+const MAX_ARGUMENTS_PER_EVENT = 6
 
 const memberLabel = (member: number): string => `m${member}`
 const formatHex32 = (n: number): string => (n >>> 0).toString(16).padStart(8, '0')
 const describeMessage = (type: number, [term, index, entries]: number[]): string => {
-  const name = type >= FIRST_NON_RAFT_TYPE ? NON_RAFT_NAMES[type - FIRST_NON_RAFT_TYPE] : MESSAGE_TYPES[type]
+  const name =
+    type >= FIRST_NON_RAFT_MESSAGE_TYPE
+      ? NON_RAFT_MESSAGE_NAMES[type - FIRST_NON_RAFT_MESSAGE_TYPE]
+      : MESSAGE_TYPES[type]
   return `${name} term=${term} at=${index}${entries! > 0 ? ` entries=${entries}` : ''}`
 }
 
@@ -102,43 +106,43 @@ type TraceEvent = readonly [time: number, member: number, kind: EventKind, numbe
 
 export class Trace {
   /** Hash of all events so far. */
-  hash = 0x811c9dc5 | 0
-  events = 0
-  readonly counts = new Map<EventKind, number>()
+  traceHash = 0x811c9dc5 | 0
+  eventCount = 0
+  readonly eventCountsByKind = new Map<EventKind, number>()
   private readonly now: () => number
-  private readonly print: ((line: string) => void) | null
-  private readonly recentEvents: TraceEvent[][] = []
+  private readonly printTraceLine: ((line: string) => void) | null
+  private readonly recentEventsByNode: TraceEvent[][] = []
 
   constructor(now: () => number, print: ((line: string) => void) | null) {
     this.now = now
-    this.print = print
+    this.printTraceLine = print
   }
 
   /** Records an event. Member 0 is the simulator itself. */
-  note(member: number, kind: EventKind, ...numbers: number[]): void {
+  recordEvent(member: number, kind: EventKind, ...numbers: number[]): void {
     const time = this.now()
-    let h = this.hash
+    let h = this.traceHash
     h = Math.imul(h ^ Math.floor(time * 1024), 0x01000193)
     h = Math.imul(h ^ (member * 64 + EVENT_KIND_CODES[kind]), 0x01000193)
     for (const n of numbers) h = Math.imul(h ^ (n | 0), 0x01000193)
-    this.hash = h ^ (h >>> 15)
-    this.events++
-    this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1)
-    const of = (this.recentEvents[member] ??= [])
+    this.traceHash = h ^ (h >>> 15)
+    this.eventCount++
+    this.eventCountsByKind.set(kind, (this.eventCountsByKind.get(kind) ?? 0) + 1)
+    const of = (this.recentEventsByNode[member] ??= [])
     const note: TraceEvent = [
       time,
       member,
       kind,
-      numbers.length > MAX_EVENT_NUMBERS ? numbers.slice(0, 6) : numbers,
+      numbers.length > MAX_ARGUMENTS_PER_EVENT ? numbers.slice(0, 6) : numbers,
     ]
     of.push(note)
-    if (of.length > 2 * EVENTS_PER_MEMBER) of.splice(0, EVENTS_PER_MEMBER)
-    this.print?.(formatTraceLine(note))
+    if (of.length > 2 * RECENT_EVENTS_PER_MEMBER) of.splice(0, RECENT_EVENTS_PER_MEMBER)
+    this.printTraceLine?.(formatTraceLine(note))
   }
 
   /** Returns the latest events of all members and the simulator, in time order. */
-  recentLines(): string[] {
-    const notes = this.recentEvents.flatMap((of) => of.slice(-EVENTS_PER_MEMBER))
+  formatRecentEvents(): string[] {
+    const notes = this.recentEventsByNode.flatMap((of) => of.slice(-RECENT_EVENTS_PER_MEMBER))
     return notes.sort((a, b) => a[0] - b[0]).map(formatTraceLine)
   }
 }

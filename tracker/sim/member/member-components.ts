@@ -7,14 +7,14 @@ import type { Member } from '../../replica/member.ts'
 import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
 import { type ClusterView, viewFromMember } from '../../replica/membership/view.ts'
 import { type PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
-import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../../replica/thread/common/status-report.ts'
-import { desiredNumbersOf } from '../../replica/thread/view.ts'
+import { MAX_ADDRESSES_PER_REPORT, MemberReports } from '../../replica/thread/common/status-report.ts'
+import { requestedShortIdsOf } from '../../replica/thread/view.ts'
 import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../../swarm/machine/machine.ts'
-import { KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
+import { KEEPALIVE_INTERVAL_MS, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
 import type { SimulatedNetwork } from './member-network.ts'
 
-export const createFeed = (
+export const createSimulatedChangeFeed = (
   environment: NodeEnvironment,
   swarm: SwarmMachine,
   identity: Identity,
@@ -25,19 +25,18 @@ export const createFeed = (
     member: identity.memberId,
     incarnation,
     producers: environment.producers,
-    relaxed: environment.canary === 'acks-before-commit',
+    acknowledgesBeforeCommit: environment.injectedBug === 'acks-before-commit',
     now: () => swarm.timeMs,
     timeMs: () => swarm.timeMs,
     lastBatch: (member) => swarm.lastBatch(member),
-    pendingBootstrapEntry: () =>
+    unappliedBootstrapEntry: () =>
       isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })
 
 /**
- * The member numbers (`--id`) to request, by member name: one that two members compete for, and one that is
- * already taken.
+ * The `--id` that a simulated member requests, by member name. The values are chosen to conflict.
  */
-const DESIRED_NUMBERS: Readonly<Record<string, number>> = { m2: 18, m4: 18, m5: 2 }
+const REQUESTED_SHORT_ID_BY_NAME: Readonly<Record<string, number>> = { m2: 18, m4: 18, m5: 2 }
 
 export const createMemberReports = (
   identity: Identity,
@@ -47,23 +46,23 @@ export const createMemberReports = (
   network: SimulatedNetwork,
 ): MemberReports =>
   new MemberReports({
-    self: identity.memberId,
-    others: () => member.others,
-    send: (to, body) => network.keepalive(0, to, body),
-    onObservedAddress: (met) => network.record(met),
+    localMemberId: identity.memberId,
+    otherMemberIds: () => member.otherMemberIds,
+    send: (to, body) => network.sendKeepalive(0, to, body),
+    onObservedAddress: (met) => network.recordAdvertisedAddress(met),
     ownReport: () => ({
       version: '',
-      applied: member.replica.applied,
+      applied: member.replica.appliedIndex,
       diskBytes: 0,
       control: '',
       agrees: 0,
-      number: DESIRED_NUMBERS[identity.name] ?? 0,
-      met: network.changedMemberAddresses().slice(0, MAX_OBSERVED_ADDRESSES),
-      lives: incarnations.incarnationsToReport(log.syncedBatch),
+      number: REQUESTED_SHORT_ID_BY_NAME[identity.name] ?? 0,
+      met: network.changedMemberAddresses().slice(0, MAX_ADDRESSES_PER_REPORT),
+      lives: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
     }),
   })
 
-export const viewOf = (
+export const buildSimulatedClusterView = (
   environment: NodeEnvironment,
   identity: Identity,
   member: Member<PendingRingBatch>,
@@ -73,12 +72,12 @@ export const viewOf = (
 ): ClusterView => {
   const nowMs = environment.clock.now()
   return {
-    self: identity.memberId,
+    selfId: identity.memberId,
     ...viewFromMember(member, directory, nowMs),
-    deadAfterMs: KEEPALIVE_MS * MAX_MISSED_KEEPALIVES,
+    deadAfterSilenceMs: KEEPALIVE_INTERVAL_MS * MAX_MISSED_KEEPALIVES,
     maxVoters: environment.maxVoters,
-    autoPromote: true,
+    autoPromoteLearners: true,
     changedMemberAddresses: member.canServeReads(nowMs) ? network.changedMemberAddresses() : [],
-    ...desiredNumbersOf(environment.store.clusterVersion, directory, reports),
+    ...requestedShortIdsOf(environment.store.clusterVersion, directory, reports),
   }
 }

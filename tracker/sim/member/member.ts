@@ -3,11 +3,11 @@
 // replica/thread/main-loop.ts) with one in virtual time.
 
 import type { ConfState, Entry } from '@skep/raft'
-import { checkAdmission, memberIdsOf } from '../../replica/directory/directory.ts'
+import { memberIdsOf, rejectionIfNotMember } from '../../replica/directory/directory.ts'
 import {
-  admitIncarnation,
   IncarnationRegistry,
   IncarnationRejected,
+  rejectionIfCopiedMember,
 } from '../../replica/directory/incarnations.ts'
 import { MembersMachine } from '../../replica/directory/members-machine.ts'
 import { newEventLoopStats, runEventLoop } from '../../replica/event-loop.ts'
@@ -17,170 +17,178 @@ import { openLog } from '../../replica/log/store.ts'
 import { Member as ReplicaMember } from '../../replica/member.ts'
 import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
 import { type Bootstrap, initialDirectory } from '../../replica/membership/bootstrap/flow.ts'
-import { admitClusterVersion } from '../../replica/membership/cluster-version.ts'
+import { recordVersionAndRejectIfOld } from '../../replica/membership/cluster-version.ts'
 import { MembershipController } from '../../replica/membership/controller.ts'
 import type { MembershipRequest } from '../../replica/membership/requests.ts'
 import { restoreSnapshot } from '../../replica/ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../../replica/snapshot/streams.ts'
 import type { PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
-import { Roster } from '../../replica/thread/common/roster.ts'
+import { MemberRoster } from '../../replica/thread/common/roster.ts'
 import type { MemberReports } from '../../replica/thread/common/status-report.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { SERVING, STARTING, STOPPING, WAITING } from '../../threads/state.ts'
 import { simulatedBootstrap } from '../bootstrap.ts'
-import { canaryIncarnation, canaryLog, canaryRejection } from '../canaries.ts'
+import { dropCopyRejectionIfBug, falseRemovalRejectionIfBug, logWithInjectedBug } from '../canaries.ts'
 import {
   type Frame,
-  KEEPALIVE_MS,
+  KEEPALIVE_INTERVAL_MS,
   MAX_MISSED_KEEPALIVES,
-  type Member,
   type NodeEnvironment,
-  numberOfAddress,
+  nodeNumberOfAddress,
+  type SimulatedMemberProcess,
 } from '../host.ts'
 import { runLeaderTasks } from '../restores.ts'
-import { createFeed, createMemberReports, viewOf } from './member-components.ts'
+import {
+  buildSimulatedClusterView,
+  createMemberReports,
+  createSimulatedChangeFeed,
+} from './member-components.ts'
 import { SimulatedNetwork } from './member-network.ts'
-import { observedMachine } from './observed-machine.ts'
+import { stateMachineWithObserver } from './observed-machine.ts'
 
 const COMMIT_TIMEOUT_MS = 3500
-const LINGER_MS = 2
+const BATCH_LINGER_MS = 2
 /** How long a graceful stop waits for work in progress. */
-const STOP_WAIT_MS = 3000
-const HOUSEKEEPING_INTERVAL_MS = 100
-const HOUSEKEEPING_ROUNDS_PER_LOG_FLUSH = 10
+const GRACEFUL_STOP_TIMEOUT_MS = 3000
+const COMMIT_TIMEOUT_CHECK_MS = 100
+const TIMEOUT_CHECKS_PER_LOG_FLUSH = 10
 /** Interval between rounds of membership maintenance. */
-const MAINTENANCE_INTERVAL_MS = 1000
+const MEMBERSHIP_UPKEEP_INTERVAL_MS = 1000
 /** Size of a snapshot part. It is small, so that a transfer has many. */
-const PART_BYTES = 2048
+const SNAPSHOT_PART_BYTES = 2048
 /** Delay between two parts of an outgoing snapshot. */
-const PART_DELAY_MS = 0.1
+const SNAPSHOT_PART_DELAY_MS = 0.1
 
-export const startMember = (environment: NodeEnvironment): Member => new SimulatedMember(environment)
+export const startMember = (environment: NodeEnvironment): SimulatedMemberProcess =>
+  new SimulatedMember(environment)
 
-class SimulatedMember implements Member {
+class SimulatedMember implements SimulatedMemberProcess {
   private readonly environment: NodeEnvironment
   private readonly network: SimulatedNetwork
-  private readonly swarm: SwarmMachine
+  private readonly swarmStateMachine: SwarmMachine
   private identity: Identity | null = null
-  private members: MembersMachine | null = null
-  private controller: MembershipController | null = null
-  private transfers: SnapshotTransfers | null = null
-  private member: ReplicaMember<PendingRingBatch> | null = null
-  private feed: RingFeed | null = null
+  private directoryStateMachine: MembersMachine | null = null
+  private membershipController: MembershipController | null = null
+  private snapshotTransfers: SnapshotTransfers | null = null
+  private raftMember: ReplicaMember<PendingRingBatch> | null = null
+  private changeFeed: RingFeed | null = null
   private incarnations: IncarnationRegistry | null = null
-  private reports: MemberReports | null = null
+  private statusReports: MemberReports | null = null
   private log: LogStore | null = null
-  private coreHandle = 0
-  private stopped = false
+  private raftGroupHandle = 0
+  private isKilled = false
   /** Set once a graceful stop has been requested. */
-  private stopping: { readonly deadlineMs: number; moved: boolean } | null = null
+  private gracefulStopState: { readonly deadlineMs: number; hasStartedLeadershipTransfer: boolean } | null =
+    null
   private diskFailing = false
   /** Index of the configuration change being applied. */
-  private configurationIndex = 0
-  private nextMaintenanceMs = Number.NEGATIVE_INFINITY
-  private wakeUp: (() => void) | null = null
-  private role = ''
+  private currentConfChangeIndex = 0
+  private nextMembershipUpkeepAtMs = Number.NEGATIVE_INFINITY
+  private endCurrentSleep: (() => void) | null = null
+  private lastReportedRoleKey = ''
   private bootstrapped = false
   private bootstrap: Bootstrap | null = null
-  private roster: Roster | null = null
+  private roster: MemberRoster | null = null
 
   constructor(environment: NodeEnvironment) {
     this.environment = environment
     this.network = new SimulatedNetwork(environment, async (bytes) => {
-      if (this.bootstrap === null) throw new Error('not yet')
+      if (this.bootstrap === null) throw new Error('cannot answer a query before bootstrap has started')
       return this.bootstrap.handleQuery(bytes)
     })
-    this.swarm = new SwarmMachine(
+    this.swarmStateMachine = new SwarmMachine(
       environment.store,
       {
-        onPart: (member, incarnation, producer, first, count) =>
-          this.feed!.onPartApplied(member, incarnation, producer, first, count),
+        onChangesApplied: (member, incarnation, producer, first, count) =>
+          this.changeFeed!.onPartApplied(member, incarnation, producer, first, count),
         onBatch: (member, incarnation, number, taken) => {
-          if (taken) this.feed!.onBatchApplied(member, incarnation)
-          this.member!.forwarder.onBatchApplied(member, incarnation, number)
+          if (taken) this.changeFeed!.onBatchApplied(member, incarnation)
+          this.raftMember!.forwarder.onBatchApplied(member, incarnation, number)
         },
       },
       () => {
-        this.feed!.publishOutcomes()
+        this.changeFeed!.publishOutcomes()
         environment.wakeFrontEnd()
       },
       (index) => this.log?.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
     )
     void this.run().catch((error: unknown) => {
-      if (this.stopped) return
+      if (this.isKilled) return
       const disk =
         error instanceof LogWriteFailed || /^E[A-Z]+$/.test(String((error as { code?: unknown }).code))
-      environment.ended(error, !disk)
+      environment.onProcessFailed(error, !disk)
     })
   }
 
   get isLeader(): boolean {
-    return this.member?.replica.isLeader ?? false
+    return this.raftMember?.replica.isLeader ?? false
   }
   get term(): number {
-    return this.member?.replica.status.term ?? 0
+    return this.raftMember?.replica.status.term ?? 0
   }
   get applied(): number {
-    return this.member?.replica.applied ?? 0
+    return this.raftMember?.replica.appliedIndex ?? 0
   }
-  get isFullyApplied(): boolean {
-    const { replica } = this.member ?? {}
-    return replica !== undefined && replica.status.lastIndex === replica.applied
+  get hasAppliedWholeLog(): boolean {
+    const { replica } = this.raftMember ?? {}
+    return replica !== undefined && replica.status.lastIndex === replica.appliedIndex
   }
-  get syncedBatch(): number {
-    return this.log?.syncedBatch ?? 0
+  get syncedLogBatchCount(): number {
+    return this.log?.lastSyncedWriteBatch ?? 0
   }
-  recordedBatchOf(of: Member): number {
+  recordedSyncedBatchCountOf(of: SimulatedMemberProcess): number {
     const known =
       (of as SimulatedMember).identity === null
         ? null
         : this.incarnations?.knownIncarnationOf((of as SimulatedMember).identity!.memberId)
-    return known?.nonce === of.nonce ? known.batch : -1
+    return known?.nonce === of.processStartNonce ? known.batch : -1
   }
-  get nonce(): string {
+  get processStartNonce(): string {
     return this.incarnations?.ownIncarnation.nonce ?? ''
   }
-  get serving(): boolean {
-    return this.member !== null
+  get acceptsMemberConnections(): boolean {
+    return this.raftMember !== null
   }
   /** Node numbers of the members, as known to this one. */
-  get others(): readonly number[] {
-    if (this.member === null) return []
-    const ids = new Set(memberIdsOf(this.member.replica.confState))
-    return this.members!.directory.members.filter((m) => ids.has(m.id)).map((m) => numberOfAddress(m.address))
+  get memberNodeNumbers(): readonly number[] {
+    if (this.raftMember === null) return []
+    const ids = new Set(memberIdsOf(this.raftMember.replica.confState))
+    return this.directoryStateMachine!.directory.members.filter((m) => ids.has(m.id)).map((m) =>
+      nodeNumberOfAddress(m.address),
+    )
   }
 
   /** Node numbers of the voters, with one list per half of a joint configuration. */
-  get voterSets(): readonly (readonly number[])[] {
-    if (this.member === null) return []
-    const { voters, votersOutgoing } = this.member.replica.confState
+  get voterNodeNumberSets(): readonly (readonly number[])[] {
+    if (this.raftMember === null) return []
+    const { voters, votersOutgoing } = this.raftMember.replica.confState
     return [voters, votersOutgoing]
-      .map((ids) => ids.map((id) => this.network.numberOf(id)))
+      .map((ids) => ids.map((id) => this.network.nodeNumberOfMember(id)))
       .filter((s) => s.length > 0)
   }
 
-  get elected(): boolean {
-    return this.member?.replica.status.role === 'leader'
+  get hasWonElection(): boolean {
+    return this.raftMember?.replica.status.role === 'leader'
   }
-  get joint(): boolean {
-    return (this.member?.replica.confState.votersOutgoing.length ?? 0) > 0
+  get isInJointConfiguration(): boolean {
+    return (this.raftMember?.replica.confState.votersOutgoing.length ?? 0) > 0
   }
 
-  wake(): void {
-    this.wakeUp?.()
+  wakeEventLoop(): void {
+    this.endCurrentSleep?.()
   }
-  stop(): void {
-    this.stopped = true
-    this.wakeUp = null
-    if (this.coreHandle > 0) this.environment.core.destroy(this.coreHandle)
+  killProcess(): void {
+    this.isKilled = true
+    this.endCurrentSleep = null
+    if (this.raftGroupHandle > 0) this.environment.raftCore.destroy(this.raftGroupHandle)
   }
 
   private async run(): Promise<void> {
-    const { environment, network, swarm } = this
+    const { environment, network, swarmStateMachine } = this
     environment.control.setState(STARTING)
-    const log = canaryLog(
-      environment.canary,
+    const log = logWithInjectedBug(
+      environment.injectedBug,
       await openLog(environment.disk, { group: 0, allowUnsyncedWrites: false }),
     )
     this.log = log
@@ -188,49 +196,53 @@ class SimulatedMember implements Member {
       environment,
       log,
       (address, query) => network.query(address, query),
-      (ms) => this.pause(ms),
+      (ms) => this.waitVirtualMs(ms),
     )
     const identity = await this.bootstrap.run()
     this.identity = identity
-    environment.onIdentified(identity.memberId)
+    environment.onRaftIdAssigned(identity.memberId)
     const members = new MembersMachine(
-      observedMachine(environment, swarm, () => this.member),
+      stateMachineWithObserver(environment, swarmStateMachine, () => this.raftMember),
       initialDirectory(identity),
       (id) => this.forgetMember(id),
     )
-    this.members = members
+    this.directoryStateMachine = members
     await restoreSnapshot(log, members)
-    const incarnation = await log.nextIncarnation()
-    environment.observer.incarnation(incarnation)
-    environment.note('restored', log.snapshot?.index ?? 0, incarnation)
-    environment.observer.restored(log.snapshot?.index ?? 0)
+    const incarnation = await log.incrementStartCount()
+    environment.invariantObserver.onProcessStarted(incarnation)
+    environment.recordTraceEvent('restored', log.snapshot?.index ?? 0, incarnation)
+    environment.invariantObserver.onSnapshotRestored(log.snapshot?.index ?? 0)
     const nonce = environment.random.nextUint32().toString(16)
-    const incarnationInfo = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
-    this.incarnations = new IncarnationRegistry(identity.memberId, incarnationInfo, log.incarnations)
-    this.feed = createFeed(environment, swarm, identity, incarnation, () => this.isBootstrapped())
-    const draining = (): boolean => false
-    this.roster = new Roster({
+    const incarnationInfo = { nonce, incarnation, began: log.writeBatchCountAtOpen, lastIndex: log.lastIndex }
+    this.incarnations = new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
+    this.changeFeed = createSimulatedChangeFeed(environment, swarmStateMachine, identity, incarnation, () =>
+      this.isBootstrapped(),
+    )
+    const isMemberDraining = (): boolean => false
+    this.roster = new MemberRoster({
       members,
-      draining,
+      isMemberDraining,
       clusterVersion: () => environment.store.clusterVersion,
-      standaloneNumber: 0,
+      standaloneShortId: 0,
     })
     const member = this.makeMember(identity, incarnation, log, members)
-    this.member = member
-    this.controller = new MembershipController({
+    this.raftMember = member
+    this.membershipController = new MembershipController({
       identity,
-      view: () => viewOf(environment, identity, member, members, network, this.reports!),
+      clusterView: () =>
+        buildSimulatedClusterView(environment, identity, member, members, network, this.statusReports!),
       clusterVersion: () => environment.store.clusterVersion,
-      propose: (change) => member.proposeConfChange(change),
-      transfer: (to) => member.transfer(to, environment.clock.now()),
-      onChanged: () => environment.note('members', ...new Set(this.voterSets.flat())),
+      proposeConfChange: (change) => member.proposeConfChange(change),
+      transferLeadership: (to) => member.transferLeadership(to, environment.clock.now()),
+      onMembershipChanged: () =>
+        environment.recordTraceEvent('members', ...new Set(this.voterNodeNumberSets.flat())),
     })
-    this.reports = createMemberReports(identity, log, member, this.incarnations, network)
+    this.statusReports = createMemberReports(identity, log, member, this.incarnations, network)
     this.attachNetwork(identity, log, member)
     network.setDirectory(members.directory, identity.memberId)
     this.abandonTimedOut(0)
     await runEventLoop(this.eventLoopOptions(log, member), newEventLoopStats()).catch((error: unknown) =>
-      this.onRejected(error, log),
+      this.persistCopyRejectionAndThrow(error, log),
     )
     await this.finishShutdown(log, member)
   }
@@ -239,9 +251,9 @@ class SimulatedMember implements Member {
    * If the cluster has rejected this process for running from a copied disk, persists that. Always rethrows
    * the error, as replica/thread/main-loop.ts does.
    */
-  private async onRejected(error: unknown, log: LogStore): Promise<never> {
+  private async persistCopyRejectionAndThrow(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
-      this.incarnations!.markRejected(error.message)
+      this.incarnations!.markDataDirectoryRejected(error.message)
       await this.incarnations!.save(log)
     }
     throw error
@@ -249,29 +261,33 @@ class SimulatedMember implements Member {
 
   /** Returns true if a graceful stop can finish, as in replica/thread/shutdown.ts. */
   private canFinishShutdown(): boolean {
-    const { stopping, environment } = this
-    const member = this.member!
-    if (stopping === null) return false
+    const { gracefulStopState, environment } = this
+    const member = this.raftMember!
+    if (gracefulStopState === null) return false
     const nowMs = environment.clock.now()
-    if (nowMs >= stopping.deadlineMs || this.log!.failed !== null) return true
-    if (!stopping.moved && member.replica.isLeader && !member.replica.isSoleVoter) {
-      stopping.moved = true
-      void member.transfer(0, nowMs)
+    if (nowMs >= gracefulStopState.deadlineMs || this.log!.writeFailure !== null) return true
+    if (
+      !gracefulStopState.hasStartedLeadershipTransfer &&
+      member.replica.isLeader &&
+      !member.replica.isSoleVoter
+    ) {
+      gracefulStopState.hasStartedLeadershipTransfer = true
+      void member.transferLeadership(0, nowMs)
     }
-    return !member.isTransferring && (this.feed!.idle || member.removed)
+    return !member.isTransferringLeadership && (this.changeFeed!.idle || member.isRemovedFromCluster)
   }
 
   private async finishShutdown(log: LogStore, member: ReplicaMember<PendingRingBatch>): Promise<void> {
-    const { environment, feed, transfers } = this
+    const { environment, changeFeed, snapshotTransfers } = this
     environment.control.setState(STOPPING)
-    member.replica.proposals.abandon()
-    feed!.rejectWaiting()
-    feed!.publishOutcomes()
+    member.replica.proposals.resolveAllAsUnknown()
+    changeFeed!.rejectUnbatchedChanges()
+    changeFeed!.publishOutcomes()
     environment.wakeFrontEnd()
-    await transfers!.stop()
-    await member.replica.snapshots.running
+    await snapshotTransfers!.stop()
+    await member.replica.snapshots.snapshotInProgress
     await log.close()
-    if (!this.stopped) environment.stopped()
+    if (!this.isKilled) environment.onGracefulStopDone()
   }
 
   private makeMember(
@@ -285,36 +301,36 @@ class SimulatedMember implements Member {
       {
         // Capture the Raft group's handle, so that the group can be destroyed when the process ends.
         core: {
-          ...environment.core,
-          create: (options) => (this.coreHandle = environment.core.create(options)),
+          ...environment.raftCore,
+          create: (options) => (this.raftGroupHandle = environment.raftCore.create(options)),
         },
         group: 0,
         id: identity.memberId,
         incarnation,
         log,
         machine,
-        feed: this.feed!,
+        feed: this.changeFeed!,
         transport: network,
-        snapshots: {
-          offer: (to, message) => {
-            if (environment.canary !== 'sends-no-snapshots') this.transfers!.offer(to, message)
+        snapshotTransport: {
+          sendSnapshot: (to, message) => {
+            if (environment.injectedBug !== 'sends-no-snapshots') this.snapshotTransfers!.offer(to, message)
           },
-          onSnapshotMessage: (from, message) => this.transfers!.onSnapshotMessage(from, message),
+          onSnapshotMessage: (from, message) => this.snapshotTransfers!.onSnapshotMessage(from, message),
         },
-        keepaliveMs: KEEPALIVE_MS,
+        keepaliveMs: KEEPALIVE_INTERVAL_MS,
         maxMissedKeepalives: MAX_MISSED_KEEPALIVES,
-        lingerMs: LINGER_MS,
+        lingerMs: BATCH_LINGER_MS,
         requestTimeoutMs: COMMIT_TIMEOUT_MS,
         allowUnsyncedWrites: false,
         snapshotLogBytes: environment.snapshotLogBytes,
         preferHighest: environment.preferHighest,
-        isFirstStart: incarnation === 1 || environment.canary === 'votes-after-restart',
+        isFirstStart: incarnation === 1 || environment.injectedBug === 'votes-after-restart',
         clusterVersion: () => environment.store.clusterVersion,
-        preference: (id) => this.roster!.preference(id),
+        preference: (id) => this.roster!.leadershipPreferenceOf(id),
         onLeading: (leads) => {
-          environment.note(leads ? 'elected' : 'steppedDown', this.term)
+          environment.recordTraceEvent(leads ? 'elected' : 'steppedDown', this.term)
           this.incarnations!.onLeadershipChange(leads, (id, nonce) => this.network.isConnected(id, nonce))
-          if (!leads) this.transfers?.retainOnly(null)
+          if (!leads) this.snapshotTransfers?.cancelTransfersExceptTo(null)
         },
         onConfState: (confState, entry) => this.onConfigurationChange(confState, entry),
       },
@@ -326,72 +342,83 @@ class SimulatedMember implements Member {
     const { environment, network } = this
     const { clock } = environment
     const { replica } = member
-    this.transfers = new SnapshotTransfers({
-      group: 0,
+    this.snapshotTransfers = new SnapshotTransfers({
+      raftGroupId: 0,
       log,
       transport: network,
       now: () => clock.now(),
-      yieldToEventLoop: () => this.pause(PART_DELAY_MS),
-      report: (to, ok) => this.wakeAfter(() => member.reportSnapshot(to, ok)),
-      pin: (index) => replica.snapshots.pin(index),
-      retakeSnapshot: () => void replica.snapshots.take(replica.applied, replica.confState).catch(() => {}),
+      yieldToEventLoop: () => this.waitVirtualMs(SNAPSHOT_PART_DELAY_MS),
+      reportResultToRaft: (to, ok) => this.runAndWakeLoop(() => member.reportSnapshotResult(to, ok)),
+      retainLogEntriesAfter: (index) => replica.snapshots.pinAgainstCompaction(index),
+      retakeSnapshot: () =>
+        void replica.snapshots.takeSnapshot(replica.appliedIndex, replica.confState).catch(() => {}),
       term: () => replica.status.term,
-      commit: () => replica.status.commit,
-      install: (message, record) => this.wakeAfter(() => member.stepSnapshot(message, record, clock.now())),
-      partBytes: PART_BYTES,
+      commitIndex: () => replica.status.commit,
+      installSnapshot: (message, record) =>
+        this.runAndWakeLoop(() => member.stepSnapshot(message, record, clock.now())),
+      partBytes: SNAPSHOT_PART_BYTES,
     })
-    const { incarnations, reports } = this
+    const { incarnations, statusReports } = this
     network.attach(identity.clusterId, identity.memberId, incarnations!.ownIncarnation, {
       frame: (frame) => {
-        const report = reports!.receive(frame)
+        const report = statusReports!.storeReportFromFrame(frame)
         const { leader, term } = replica.status
         const by = frame.from === leader && frame.term === term ? { id: leader, term } : null
         if (report !== null)
-          for (const id of incarnations!.mergeReport(report.lives, by)) network.disconnectIncoming(id)
-        member.receive(frame, clock.now())
+          for (const id of incarnations!.mergeStatusReport(report.lives, by)) network.disconnectIncoming(id)
+        member.receiveFrame(frame, clock.now())
       },
-      received: () => this.wakeAfter(() => this.publishServingState()),
-      stamp: (to, stamp) => member.stamp(to, stamp),
+      received: () => this.runAndWakeLoop(() => this.publishServingState()),
+      stamp: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
       admit: (hello, rival) =>
-        canaryRejection(environment.canary, environment.random) ??
-        checkAdmission(this.members!.directory, replica.confState, replica.applied, hello) ??
-        canaryIncarnation(environment.canary, admitIncarnation(incarnations!, replica, hello, rival)) ??
-        admitClusterVersion(member.peers, environment.store.clusterVersion, hello),
-      connected: (id) => this.wakeAfter(() => member.connected(id)),
-      started: (id) => member.peerStarted(id),
-      refused: (_id, rejection) => {
-        if (rejection.final === true) this.wakeAfter(() => member.rejectIncarnation(rejection.message))
+        falseRemovalRejectionIfBug(environment.injectedBug, environment.random) ??
+        rejectionIfNotMember(
+          this.directoryStateMachine!.directory,
+          replica.confState,
+          replica.appliedIndex,
+          hello,
+        ) ??
+        dropCopyRejectionIfBug(
+          environment.injectedBug,
+          rejectionIfCopiedMember(incarnations!, replica, hello, rival),
+        ) ??
+        recordVersionAndRejectIfOld(member.peers, environment.store.clusterVersion, hello),
+      onMemberConnected: (id) => this.runAndWakeLoop(() => member.onMemberConnected(id)),
+      started: (id) => member.onMemberRestarted(id),
+      onRejectedByMember: (_id, rejection) => {
+        if (rejection.final === true)
+          this.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))
         if (rejection.code !== 'removed member') return
-        environment.observer.onRemovalNotice()
-        member.leave(clock.now())
+        environment.invariantObserver.onRemovalNotice()
+        member.markRemovedFromCluster(clock.now())
       },
-      stream: (begin) => this.transfers!.stream(begin),
+      stream: (begin) => this.snapshotTransfers!.stream(begin),
       incarnationState: (advertised) => incarnations!.incarnationState(advertised),
-      leader: () => replica.status.leader,
-      onQuery: (query) => this.controller!.handleQuery(query),
+      currentLeaderId: () => replica.status.leader,
+      onQuery: (query) => this.membershipController!.handleQuery(query),
     })
   }
 
-  private wakeAfter(what: () => void): void {
+  private runAndWakeLoop(what: () => void): void {
     // Ignore callbacks that arrive after the process has ended.
-    if (this.stopped) return
+    if (this.isKilled) return
     what()
-    this.wakeUp?.()
+    this.endCurrentSleep?.()
   }
 
   private onConfigurationChange(confState: ConfState, entry: Entry | null): void {
-    const { members, network, identity } = this
-    this.configurationIndex = entry?.index ?? 0
-    members!.onConfigurationChange(confState, entry)
-    this.roster!.refresh()
-    this.transfers?.retainOnly(new Set(memberIdsOf(confState)))
-    network.setDirectory(members!.directory, identity!.memberId)
+    const { directoryStateMachine, network, identity } = this
+    this.currentConfChangeIndex = entry?.index ?? 0
+    directoryStateMachine!.onConfigurationChange(confState, entry)
+    this.roster!.recomputeFromDirectory()
+    this.snapshotTransfers?.cancelTransfersExceptTo(new Set(memberIdsOf(confState)))
+    network.setDirectory(directoryStateMachine!.directory, identity!.memberId)
   }
 
   private forgetMember(id: number): void {
-    this.swarm.forgetMember(id)
-    this.incarnations!.forget(id)
-    this.environment.observer.onMemberRemoved(id, this.configurationIndex)
+    this.swarmStateMachine.forgetMember(id)
+    this.incarnations!.forgetRemovedMember(id)
+    this.environment.invariantObserver.onMemberRemoved(id, this.currentConfChangeIndex)
   }
 
   private eventLoopOptions(
@@ -404,9 +431,9 @@ class SimulatedMember implements Member {
       log,
       now: () => clock.now(),
       beforeIteration: (nowMs) => this.beforeIteration(nowMs),
-      publishState: () => this.publishServingState(),
-      sleep: () => this.sleep(),
-      pause: (ms) => this.pause(ms),
+      publishMemberState: () => this.publishServingState(),
+      waitForWork: () => this.sleep(),
+      pause: (ms) => this.waitVirtualMs(ms),
       onWriteError: (error) => {
         this.diskFailing = error !== null
       },
@@ -416,21 +443,23 @@ class SimulatedMember implements Member {
 
   /** Publishes the member's current state to the front end and the checkers. */
   private publishServingState(): void {
-    const { environment, member } = this
+    const { environment, raftMember } = this
     const { control, clock } = environment
-    const { role, term, leader } = member!.replica.status
+    const { role, term, leader } = raftMember!.replica.status
     const now = `${role} ${term} ${leader}`
-    if (now !== this.role) {
-      this.role = now
-      environment.observer.role(role, term, this.network.numberOf(leader))
+    if (now !== this.lastReportedRoleKey) {
+      this.lastReportedRoleKey = now
+      environment.invariantObserver.onRoleChanged(role, term, this.network.nodeNumberOfMember(leader))
     }
-    const leaseCanary = member!.replica.isLeader ? 'lease-not-checked' : 'follower-needs-no-lease'
-    const unchecked = environment.canary === leaseCanary
-    control.setLeaseUntil(unchecked ? Number.POSITIVE_INFINITY : member!.leaseUntilMs)
-    const full = member!.rejectingChanges || this.diskFailing
+    const leaseCanary = raftMember!.replica.isLeader ? 'lease-not-checked' : 'follower-needs-no-lease'
+    const unchecked = environment.injectedBug === leaseCanary
+    control.setLeaseUntil(unchecked ? Number.POSITIVE_INFINITY : raftMember!.leaseUntilMs)
+    const full = raftMember!.rejectingChanges || this.diskFailing
     if (control.diskFull !== full) control.setDiskFull(full)
     const serving =
-      this.isBootstrapped() && this.stopping === null && (unchecked || member!.canServeReads(clock.now()))
+      this.isBootstrapped() &&
+      this.gracefulStopState === null &&
+      (unchecked || raftMember!.canServeReads(clock.now()))
     if (!serving) {
       if (control.state === SERVING) control.setState(WAITING)
       return
@@ -445,54 +474,60 @@ class SimulatedMember implements Member {
     return this.bootstrapped
   }
 
-  /** Runs work outside Raft between loop iterations. */
+  /** Advances snapshot transfers, status reports and the leader's periodic tasks between loop iterations. */
   private beforeIteration(nowMs: number): void {
-    const { transfers, controller, member } = this
-    if (transfers!.nextDueMs() <= nowMs) transfers!.runOnce(nowMs)
-    if (nowMs < this.nextMaintenanceMs) return
-    this.nextMaintenanceMs = nowMs + MAINTENANCE_INTERVAL_MS
-    this.reports!.send(nowMs)
+    const { snapshotTransfers, membershipController, raftMember } = this
+    if (snapshotTransfers!.nextDueMs() <= nowMs) snapshotTransfers!.startAndExpireTransfers(nowMs)
+    if (nowMs < this.nextMembershipUpkeepAtMs) return
+    this.nextMembershipUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
+    this.statusReports!.send(nowMs)
     void this.incarnations!.save(this.log!)
-    if (!member!.replica.isLeader) return
-    if (controller!.nextDueMs <= nowMs) void controller!.runOnce(nowMs).catch(() => {})
-    runLeaderTasks(this.environment, member!, this.members!.directory, KEEPALIVE_MS * MAX_MISSED_KEEPALIVES)
+    if (!raftMember!.replica.isLeader) return
+    if (membershipController!.nextDueMs <= nowMs)
+      void membershipController!.reconcileIfDue(nowMs).catch(() => {})
+    runLeaderTasks(
+      this.environment,
+      raftMember!,
+      this.directoryStateMachine!.directory,
+      KEEPALIVE_INTERVAL_MS * MAX_MISSED_KEEPALIVES,
+    )
   }
 
   private async sleep(): Promise<void> {
-    const { clock, signalPendingWork } = this.environment
+    const { clock, signalPendingAsyncWork } = this.environment
     const nowMs = clock.now()
-    const dueMs = this.member!.nextDueMs(nowMs)
+    const dueMs = this.raftMember!.nextDueMs(nowMs)
     if (dueMs <= nowMs) return
-    const deadlineMs = this.stopping?.deadlineMs ?? dueMs
-    const untilMs = Math.max(nowMs, Math.min(dueMs, this.transfers!.nextDueMs(), deadlineMs))
+    const deadlineMs = this.gracefulStopState?.deadlineMs ?? dueMs
+    const untilMs = Math.max(nowMs, Math.min(dueMs, this.snapshotTransfers!.nextDueMs(), deadlineMs))
     return new Promise((resolve) => {
       const wake = (): void => {
         clock.cancel(timer)
-        this.wakeUp = null
-        signalPendingWork()
+        this.endCurrentSleep = null
+        signalPendingAsyncWork()
         resolve()
       }
       const timer = clock.after(untilMs - nowMs, wake)
-      this.wakeUp = wake
+      this.endCurrentSleep = wake
     })
   }
 
-  private pause(ms: number): Promise<void> {
-    const { clock, signalPendingWork } = this.environment
+  private waitVirtualMs(ms: number): Promise<void> {
+    const { clock, signalPendingAsyncWork } = this.environment
     return new Promise((resolve) => {
       clock.after(ms, () => {
-        signalPendingWork()
+        signalPendingAsyncWork()
         resolve()
       })
     })
   }
 
   private abandonTimedOut(turn: number): void {
-    const { clock, signalPendingWork } = this.environment
-    clock.after(HOUSEKEEPING_INTERVAL_MS, () => {
-      this.member!.abandonTimedOut(clock.now())
-      if (turn % HOUSEKEEPING_ROUNDS_PER_LOG_FLUSH === 0 && this.log!.failed === null) {
-        signalPendingWork()
+    const { clock, signalPendingAsyncWork } = this.environment
+    clock.after(COMMIT_TIMEOUT_CHECK_MS, () => {
+      this.raftMember!.timeOutWaitingChanges(clock.now())
+      if (turn % TIMEOUT_CHECKS_PER_LOG_FLUSH === 0 && this.log!.writeFailure === null) {
+        signalPendingAsyncWork()
         void this.log!.flush().catch(() => {})
       }
       this.abandonTimedOut(turn + 1)
@@ -500,35 +535,38 @@ class SimulatedMember implements Member {
   }
 
   receive(from: number, frame: Frame): void {
-    if (this.stopped) return
+    if (this.isKilled) return
     this.network.receive(from, frame)
-    this.wakeUp?.()
+    this.endCurrentSleep?.()
   }
 
-  broken(member: number, channel: number): void {
-    if (!this.stopped) this.network.broken(member, channel)
+  onConnectionBroken(member: number, channel: number): void {
+    if (!this.isKilled) this.network.onConnectionBroken(member, channel)
   }
 
-  connected(member: number, channel: number): void {
-    if (!this.stopped) this.network.connected(member, channel)
+  onReconnected(member: number, channel: number): void {
+    if (!this.isKilled) this.network.connected(member, channel)
   }
 
-  onProcessExit(member: number): void {
-    if (!this.stopped) this.network.onProcessExit(member)
+  onOtherProcessExit(member: number): void {
+    if (!this.isKilled) this.network.onProcessExit(member)
   }
 
   stopGracefully(): void {
     const { environment } = this
-    if (this.member === null) environment.stopped()
-    this.stopping ??= { deadlineMs: environment.clock.now() + STOP_WAIT_MS, moved: false }
-    this.wakeUp?.()
+    if (this.raftMember === null) environment.onGracefulStopDone()
+    this.gracefulStopState ??= {
+      deadlineMs: environment.clock.now() + GRACEFUL_STOP_TIMEOUT_MS,
+      hasStartedLeadershipTransfer: false,
+    }
+    this.endCurrentSleep?.()
   }
 
-  change(request: MembershipRequest): void {
-    if (this.controller === null || !this.isLeader) return
-    this.environment.note('change', MEMBERSHIP_CHANGE_KINDS.indexOf(request.kind))
-    void this.controller.request(request)
-    this.wakeUp?.()
+  requestMembershipChange(request: MembershipRequest): void {
+    if (this.membershipController === null || !this.isLeader) return
+    this.environment.recordTraceEvent('change', MEMBERSHIP_CHANGE_KINDS.indexOf(request.kind))
+    void this.membershipController.handleRequest(request)
+    this.endCurrentSleep?.()
   }
 }
 

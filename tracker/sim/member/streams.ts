@@ -5,93 +5,96 @@ import type { FrameWriter } from '../../replica/transport/frame-writer.ts'
 import {
   type Frame,
   MAX_FRAME_BYTES,
-  STREAM_ACK,
-  STREAM_BEGIN,
-  STREAM_CHUNK,
-  STREAM_END,
+  STREAM_ACK_FRAME,
+  STREAM_BEGIN_FRAME,
+  STREAM_CHUNK_FRAME,
+  STREAM_END_FRAME,
 } from '../../replica/transport/frames/frame.ts'
 import type { Rejection } from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
-import type { StreamBegin, StreamOut, StreamSink } from '../../replica/transport/frames/types.ts'
+import type { OutgoingStream, StreamBegin, StreamSink } from '../../replica/transport/frames/types.ts'
 import { IncomingStreams, OutgoingStreams, type StreamConnection } from '../../replica/transport/stream.ts'
 
 /** The incoming streams from one member over one connection. */
 type IncomingConnection = {
   readonly streams: IncomingStreams
   readonly decoder: FrameDecoder
-  tail: Promise<void>
-  finished: boolean
+  frameQueueTail: Promise<void>
+  isClosed: boolean
 }
 
-export type StreamsOptions = {
+export type SnapshotStreamsOptions = {
   readonly writer: FrameWriter
   /** Returns the bulk connection to a member ID, or null if there is none. */
-  readonly wire: (to: number) => StreamConnection | null
+  readonly bulkConnectionTo: (to: number) => StreamConnection | null
   /** Called when an acknowledgement cannot be sent to a member. */
   readonly onAckFailed: (member: number) => void
   /** Called for an incoming stream. Returns its sink or a rejection. */
-  readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
+  readonly onIncomingStream: (begin: StreamBegin) => StreamSink | Rejection
 }
 
 export const isStreamFrameKind = (kind: number): boolean =>
-  kind === STREAM_BEGIN || kind === STREAM_CHUNK || kind === STREAM_END || kind === STREAM_ACK
+  kind === STREAM_BEGIN_FRAME ||
+  kind === STREAM_CHUNK_FRAME ||
+  kind === STREAM_END_FRAME ||
+  kind === STREAM_ACK_FRAME
 
 /** Incoming and outgoing streams by member ID. */
-export class Streams {
-  private readonly options: StreamsOptions
-  private readonly outgoing = new Map<number, OutgoingStreams>()
-  private readonly incoming = new Map<number, IncomingConnection>()
+export class SimulatedSnapshotStreams {
+  private readonly options: SnapshotStreamsOptions
+  private readonly outgoingByMemberId = new Map<number, OutgoingStreams>()
+  private readonly incomingByMemberId = new Map<number, IncomingConnection>()
 
-  constructor(options: StreamsOptions) {
+  constructor(options: SnapshotStreamsOptions) {
     this.options = options
   }
 
-  open(to: number, group: number, head: Uint8Array, totalBytes: number): StreamOut {
-    let streams = this.outgoing.get(to)
+  open(to: number, group: number, head: Uint8Array, totalBytes: number): OutgoingStream {
+    let streams = this.outgoingByMemberId.get(to)
     if (streams === undefined) {
-      streams = new OutgoingStreams(this.options.writer, to, () => this.options.wire(to))
-      this.outgoing.set(to, streams)
+      streams = new OutgoingStreams(this.options.writer, to, () => this.options.bulkConnectionTo(to))
+      this.outgoingByMemberId.set(to, streams)
     }
     return streams.open(group, head, totalBytes)
   }
 
   /** Handles a stream frame or acknowledgement. `bytes` is the whole encoded frame. */
   receive(frame: Frame, bytes: Uint8Array): void {
-    if (frame.kind === STREAM_ACK) this.outgoing.get(frame.from)?.handleAck(frame)
-    else this.enqueue(this.incomingFrom(frame.from), bytes)
+    if (frame.kind === STREAM_ACK_FRAME) this.outgoingByMemberId.get(frame.from)?.handleAck(frame)
+    else this.enqueueIncomingFrame(this.incomingFrom(frame.from), bytes)
   }
 
   private incomingFrom(member: number): IncomingConnection {
-    const { writer, wire, onBegin, onAckFailed } = this.options
-    let incoming = this.incoming.get(member)
+    const { writer, bulkConnectionTo, onIncomingStream, onAckFailed } = this.options
+    let incoming = this.incomingByMemberId.get(member)
     if (incoming === undefined) {
       // Acknowledgements use the stream's own connection, so a failure to send one means that it has broken.
       const ackSink = (): StreamConnection => ({
-        push: (...frame) => {
-          const sent = wire(member)?.push(...frame) ?? false
+        queueFrame: (...frame) => {
+          const sent = bulkConnectionTo(member)?.queueFrame(...frame) ?? false
           if (!sent) onAckFailed(member)
           return sent
         },
         flush: () => {},
-        waitUntilBelow: () => Promise.resolve(),
+        waitUntilQueueBelow: () => Promise.resolve(),
       })
       incoming = {
-        streams: new IncomingStreams(writer, ackSink, member, onBegin),
+        streams: new IncomingStreams(writer, ackSink, member, onIncomingStream),
         decoder: new FrameDecoder(MAX_FRAME_BYTES),
-        tail: Promise.resolve(),
-        finished: false,
+        frameQueueTail: Promise.resolve(),
+        isClosed: false,
       }
-      this.incoming.set(member, incoming)
+      this.incomingByMemberId.set(member, incoming)
     }
     return incoming
   }
 
   /** Queues a frame behind the earlier ones. */
-  private enqueue(incoming: IncomingConnection, bytes: Uint8Array): void {
-    incoming.tail = incoming.tail.then(() => {
-      if (incoming.finished) return
+  private enqueueIncomingFrame(incoming: IncomingConnection, bytes: Uint8Array): void {
+    incoming.frameQueueTail = incoming.frameQueueTail.then(() => {
+      if (incoming.isClosed) return
       incoming.decoder.push(bytes)
-      const frame = incoming.decoder.next()
+      const frame = incoming.decoder.nextFrame()
       if (frame === null) throw new Error('received a malformed stream frame')
       return incoming.streams.receive(frame)
     })
@@ -100,18 +103,18 @@ export class Streams {
   /**
    * Called when `member` rejects this member. If it was sending a stream here, its connection is broken too.
    */
-  onRejected(member: number): void {
-    if (this.incoming.has(member)) this.options.onAckFailed(member)
-    this.broken(member)
+  onRejectedByMember(member: number): void {
+    if (this.incomingByMemberId.has(member)) this.options.onAckFailed(member)
+    this.onConnectionBroken(member)
   }
 
   /** Called when the connection with a member breaks, in either direction. */
-  broken(member: number): void {
-    this.outgoing.get(member)?.onConnectionLost('the connection broke')
-    const incoming = this.incoming.get(member)
+  onConnectionBroken(member: number): void {
+    this.outgoingByMemberId.get(member)?.onConnectionLost('the connection broke')
+    const incoming = this.incomingByMemberId.get(member)
     if (incoming === undefined) return
-    this.incoming.delete(member)
-    incoming.finished = true
+    this.incomingByMemberId.delete(member)
+    incoming.isClosed = true
     incoming.streams.onConnectionLost('the connection broke')
   }
 }

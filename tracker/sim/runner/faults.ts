@@ -7,7 +7,7 @@ import type { Cluster } from '../cluster.ts'
 import { DiskCopyFaults } from './copies.ts'
 
 /** The kinds of fault, with their relative weights. */
-const FAULTS = {
+const FAULT_WEIGHTS = {
   kill: 3,
   restart: 3,
   powerCut: 3,
@@ -36,60 +36,60 @@ const FAULTS = {
   rollBack: 2,
   duplicate: 2,
 } as const
-export type Fault = keyof typeof FAULTS
-export const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
+export type Fault = keyof typeof FAULT_WEIGHTS
+export const FAULT_KINDS = Object.keys(FAULT_WEIGHTS) as Fault[]
 
 export type FaultPlan = {
-  readonly kinds: readonly Fault[]
+  readonly enabledFaultKinds: readonly Fault[]
   /** Mean interval between the starts of two faults. */
-  readonly intervalMs: number
+  readonly meanFaultIntervalMs: number
   /** Mean fault durations in milliseconds. Each fault picks one at random. */
-  readonly durationsMs: readonly number[]
+  readonly meanDurationChoicesMs: readonly number[]
   /** Maximum number of concurrent faults. */
-  readonly maxConcurrent: number
+  readonly maxConcurrentFaults: number
   readonly networkConditions: { loss: number; repeat: number; reorder: number; jitterMs: number }
 }
 
 /**
- * Maximum forward clock jump. It is less than a tick, because a larger one could let a member vote before
+ * Maximum forward clock jump. It is less than a Raft tick: a larger jump could let a member vote before
  * another's lease ends.
  */
 const MAX_CLOCK_JUMP_MS = 90
 
-/** Polling interval and maximum number of polls when waiting for a trigger condition. */
-const POLL_MS = 0.2
-const MAX_POLLS = 5000
+/** Interval at which a fault that waits for a certain cluster state checks for that state. */
+const TRIGGER_POLL_INTERVAL_MS = 0.2
+const MAX_TRIGGER_POLLS = 5000
 
 /** Time for which a lost member may go unnoticed, on any member's clock. */
-const LOSS_DETECTION_MS = 4000
+const MAX_MEMBER_LOSS_DETECTION_MS = 4000
 /**
  * Minimum time for which a leader is isolated so that it gets replaced. It is longer than an election
  * timeout.
  */
-const LEADER_REPLACEMENT_MS = 2400
+const ISOLATION_TO_REPLACE_LEADER_MS = 2400
 /**
  * Duration of the `doubleElection` fault: long enough for two elections, and for the wait between them during
  * which restarted members do not vote.
  */
-const DOUBLE_ELECTION_MS = 6500
+const DOUBLE_ELECTION_FAULT_MS = 6500
 
 /**
  * Minimum delay between the two phases of the `earlyVote` fault. It lies between half an election timeout and
  * a whole one.
  */
-const EARLY_VOTE_MS = 1000
+const EARLY_VOTE_FAULT_PHASE_MS = 1000
 
 /**
  * Draws a run's fault plan. It enables a random subset of faults, because mixing all of them hides some bugs.
  * `only`, if set, fixes the subset.
  */
-export const drawPlan = (random: Random, only: readonly Fault[] | null): FaultPlan => {
+export const randomFaultPlan = (random: Random, only: readonly Fault[] | null): FaultPlan => {
   const drawn = FAULT_KINDS.filter(() => random.chance(0.4))
   return {
-    kinds: only ?? (drawn.length === 0 ? [random.pick(FAULT_KINDS)] : drawn),
-    intervalMs: random.pick([500, 1000, 2500]),
-    durationsMs: random.pick([[300], [1500], [4000], [300, 4000]]),
-    maxConcurrent: random.pick([1, 2, 2, 3]),
+    enabledFaultKinds: only ?? (drawn.length === 0 ? [random.pick(FAULT_KINDS)] : drawn),
+    meanFaultIntervalMs: random.pick([500, 1000, 2500]),
+    meanDurationChoicesMs: random.pick([[300], [1500], [4000], [300, 4000]]),
+    maxConcurrentFaults: random.pick([1, 2, 2, 3]),
     networkConditions: {
       loss: random.pick([0, 0, 0.01, 0.05, 0.2]),
       repeat: random.pick([0, 0.02, 0.2]),
@@ -100,78 +100,80 @@ export const drawPlan = (random: Random, only: readonly Fault[] | null): FaultPl
 }
 
 export const describePlan = (plan: FaultPlan): string =>
-  `faults: ${plan.kinds.join(' ')}; one every ${plan.intervalMs} ms for ${plan.durationsMs.join(' or ')} ms, ${plan.maxConcurrent} at once`
+  `faults: ${plan.enabledFaultKinds.join(' ')}; one every ${plan.meanFaultIntervalMs} ms for ${plan.meanDurationChoicesMs.join(' or ')} ms, ${plan.maxConcurrentFaults} at once`
 
 /** Starts and ends faults according to a plan, until `stop` is called. */
-export class Faults {
+export class FaultInjector {
   private readonly cluster: Cluster
   private readonly plan: FaultPlan
   private readonly random: Random
   private readonly weightedFaultKinds: readonly Fault[]
   private activeFaultCount = 0
   private stopped = false
-  private readonly copies: DiskCopyFaults | null
+  private readonly diskCopyFaults: DiskCopyFaults | null
   /** True while a copied-disk fault is running, during which no other fault may start. */
-  private exclusiveFaultActive = false
+  private isDiskCopyFaultActive = false
   /** Time at which the last disk was lost. */
   private lastDiskLossAtMs = Number.NEGATIVE_INFINITY
   /** Number of faults started. */
-  startedCount = 0
+  startedFaultCount = 0
 
   constructor(cluster: Cluster, plan: FaultPlan, random: Random) {
     this.cluster = cluster
     this.plan = plan
     this.random = random
-    this.weightedFaultKinds = plan.kinds.flatMap((kind) => new Array<Fault>(FAULTS[kind]).fill(kind))
-    this.copies = plan.kinds.some((k) => k === 'rollBack' || k === 'duplicate')
+    this.weightedFaultKinds = plan.enabledFaultKinds.flatMap((kind) =>
+      new Array<Fault>(FAULT_WEIGHTS[kind]).fill(kind),
+    )
+    this.diskCopyFaults = plan.enabledFaultKinds.some((k) => k === 'rollBack' || k === 'duplicate')
       ? new DiskCopyFaults({
           cluster,
           random,
           isFaultFree: () => this.activeFaultCount === 0,
-          stopped: () => this.stopped,
-          canLose: (number) => this.canLoseDisk(number),
+          isFaultInjectionStopped: () => this.stopped,
+          canAffordToLoseNode: (number) => this.canLoseDisk(number),
         })
       : null
     this.setNetworkConditions(plan.networkConditions)
     this.scheduleNextFault()
   }
 
-  /** Stops injecting faults. Active ones remain until the caller calls `Cluster.heal`. */
+  /** Stops injecting faults. Active ones remain until the caller calls `Cluster.clearAllFaults`. */
   stop(): void {
     this.stopped = true
   }
 
   private scheduleNextFault(): void {
-    this.cluster.clock.after(this.random.exponential(this.plan.intervalMs), () => {
+    this.cluster.clock.after(this.random.exponential(this.plan.meanFaultIntervalMs), () => {
       if (this.stopped) return
-      if (this.activeFaultCount < this.plan.maxConcurrent && !this.exclusiveFaultActive)
-        this.begin(this.random.pick(this.weightedFaultKinds))
+      if (this.activeFaultCount < this.plan.maxConcurrentFaults && !this.isDiskCopyFaultActive)
+        this.startFaultAndScheduleEnd(this.random.pick(this.weightedFaultKinds))
       this.scheduleNextFault()
     })
   }
 
-  private begin(kind: Fault): void {
-    if (kind === 'restore') this.cluster.restores.request()
+  private startFaultAndScheduleEnd(kind: Fault): void {
+    if (kind === 'restore') this.cluster.backupRestores.requestRestore()
     const end =
       kind === 'restore'
         ? null
         : kind === 'rollBack' || kind === 'duplicate'
           ? this.startDiskCopyFault(kind)
           : this.startFault(kind)
-    this.startedCount++
+    this.startedFaultCount++
     if (end === null) return
     this.activeFaultCount++
     // Isolate the leader long enough for another to be elected while it still considers itself the leader.
     const leaderReplaced = kind === 'isolateLeader' && this.random.chance(0.5)
     const durationMs = leaderReplaced
-      ? LEADER_REPLACEMENT_MS + this.random.below(LEADER_REPLACEMENT_MS)
-      : this.drawDuration()
-    // Two-phase faults must last long enough for their second phase to be undone too.
+      ? ISOLATION_TO_REPLACE_LEADER_MS + this.random.below(ISOLATION_TO_REPLACE_LEADER_MS)
+      : this.randomFaultDurationMs()
+    // The `doubleElection` and `earlyVote` faults have two phases, so they must last until the second.
     const ms =
       kind === 'doubleElection'
-        ? DOUBLE_ELECTION_MS
+        ? DOUBLE_ELECTION_FAULT_MS
         : kind === 'earlyVote'
-          ? 2 * EARLY_VOTE_MS + durationMs
+          ? 2 * EARLY_VOTE_FAULT_PHASE_MS + durationMs
           : durationMs
     this.cluster.clock.after(ms, () => {
       this.activeFaultCount--
@@ -179,52 +181,52 @@ export class Faults {
     })
   }
 
-  private drawDuration(): number {
-    return this.random.exponential(this.random.pick(this.plan.durationsMs))
+  private randomFaultDurationMs(): number {
+    return this.random.exponential(this.random.pick(this.plan.meanDurationChoicesMs))
   }
 
   /** Starts a fault. Returns the function that ends it, or null if none is needed. */
   private startFault(kind: Exclude<Fault, 'rollBack' | 'duplicate' | 'restore'>): (() => void) | null {
     const { cluster, random } = this
-    const living = cluster.nodesWithDisk()
+    const living = cluster.nodeNumbersWithOwnDisk()
     const one = random.pick(living)
-    const leader = cluster.leader() === 0 ? one : cluster.leader()
+    const leader = cluster.leaderNodeNumber() === 0 ? one : cluster.leaderNodeNumber()
     switch (kind) {
       case 'kill':
-        return this.crash([one], 'process')
+        return this.crashNodes([one], 'process')
       case 'restart':
         cluster.stopGracefully(random.chance(0.5) ? leader : one)
         return null
       case 'powerCut':
-        return this.crash([one], 'power')
+        return this.crashNodes([one], 'power')
       case 'killLeader':
-        return this.crash([leader], random.pick(['process', 'power']))
+        return this.crashNodes([leader], random.pick(['process', 'power']))
       case 'powerCutAll':
-        return this.crash(living, 'power')
+        return this.crashNodes(living, 'power')
       case 'pause':
-        cluster.pause(one)
-        return () => cluster.resume(one)
+        cluster.pauseNode(one)
+        return () => cluster.resumeNode(one)
       case 'isolate':
-        return this.partitionOff([one])
+        return this.isolateNodes([one])
       case 'isolateLeader':
-        return this.partitionOff([leader])
+        return this.isolateNodes([leader])
       case 'partition':
-        return this.partitionOff(random.shuffle([...living]).slice(0, 1 + random.below(living.length - 1)))
+        return this.isolateNodes(random.shuffle([...living]).slice(0, 1 + random.below(living.length - 1)))
       case 'oneWay':
-        return this.cutOneWay(random.chance(0.5) ? leader : one)
+        return this.cutLinksInOneDirection(random.chance(0.5) ? leader : one)
       case 'stallLink':
         return this.stallLink(one)
       case 'storm':
-        return this.startNetworkStorm()
+        return this.startHeavyPacketLoss()
       case 'slowDisk':
-        cluster.setDiskSpeed(one, random.pick([10, 50, 200]))
-        return () => cluster.setDiskSpeed(one, 1)
+        cluster.setDiskSlowdown(one, random.pick([10, 50, 200]))
+        return () => cluster.setDiskSlowdown(one, 1)
       case 'fullDisk':
-        return this.breakDisk(one, 'full')
+        return this.injectDiskFault(one, 'full')
       case 'failingDisk':
-        return this.breakDisk(one, 'fails')
+        return this.injectDiskFault(one, 'fails')
       case 'failingDiskWithWrite':
-        return this.breakDisk(one, 'fails-but-lands')
+        return this.injectDiskFault(one, 'fails-but-lands')
       case 'jumpClock':
         cluster.jumpClock(one, random.below(MAX_CLOCK_JUMP_MS))
         return null
@@ -234,43 +236,47 @@ export class Faults {
         cluster.requestMembershipChange({ kind: 'transfer', to: '' })
         return null
       case 'members':
-        this.changeMembers()
+        this.requestRandomMembershipChange()
         return null
       case 'earlyVote':
-        return this.provokeEarlyVote(leader)
+        return this.provokeVoteAfterRestart(leader)
       case 'doubleElection':
         return this.provokeDoubleElection(leader)
       case 'interrupt':
-        return this.pollUntil(
-          () => cluster.pendingCommits() > 0,
+        return this.startFaultWhen(
+          () => cluster.countPendingCommits() > 0,
           () => this.forceLeaderChange(),
         )
       case 'midChange':
-        this.changeMembers()
-        return this.pollUntil(
-          () => cluster.leader() !== 0 && cluster.node(cluster.leader()).member!.joint,
+        this.requestRandomMembershipChange()
+        return this.startFaultWhen(
           () =>
-            random.chance(0.3) ? this.crash(cluster.nodesWithDisk(), 'power') : this.forceLeaderChange(),
+            cluster.leaderNodeNumber() !== 0 &&
+            cluster.node(cluster.leaderNodeNumber()).member!.isInJointConfiguration,
+          () =>
+            random.chance(0.3)
+              ? this.crashNodes(cluster.nodeNumbersWithOwnDisk(), 'power')
+              : this.forceLeaderChange(),
         )
     }
   }
 
   private startDiskCopyFault(kind: 'rollBack' | 'duplicate'): null {
-    const { cluster, copies, random } = this
-    const leader = cluster.leader()
-    const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.nodesWithDisk())
+    const { cluster, diskCopyFaults, random } = this
+    const leader = cluster.leaderNodeNumber()
+    const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.nodeNumbersWithOwnDisk())
     const { name } = cluster.node(one)
-    this.exclusiveFaultActive = true
+    this.isDiskCopyFaultActive = true
     cluster.postponeUpgrades = true
     const over = (): void => {
-      this.exclusiveFaultActive = false
+      this.isDiskCopyFaultActive = false
       cluster.postponeUpgrades = false
     }
-    if (kind === 'duplicate') copies!.duplicate(one, over)
+    if (kind === 'duplicate') diskCopyFaults!.startDuplicateOfMember(one, over)
     else
-      copies!.rollBack(one, () => {
+      diskCopyFaults!.restartFromOlderDiskCopy(one, () => {
         over()
-        if (!cluster.node(one).lost) return
+        if (!cluster.node(one).isPermanentlyGone) return
         this.lastDiskLossAtMs = cluster.clock.now()
         if (random.chance(0.8)) this.replaceMember(name)
       })
@@ -281,7 +287,7 @@ export class Faults {
   private replaceMember(name: string): void {
     const { cluster, random } = this
     cluster.clock.after(500 + random.below(4000), () => {
-      if (!this.stopped) cluster.join(name)
+      if (!this.stopped) cluster.startJoiningReplica(name)
     })
   }
 
@@ -291,24 +297,26 @@ export class Faults {
    */
   private provokeDoubleElection(leader: number): () => void {
     const { cluster } = this
-    const heal = this.partitionOff([leader])
+    const heal = this.isolateNodes([leader])
     let healed = false
-    const end = this.pollUntil(
-      () => cluster.nodes.some((s) => s.number !== leader && s.member?.elected === true),
+    const end = this.startFaultWhen(
+      () => cluster.nodes.some((s) => s.nodeNumber !== leader && s.member?.hasWonElection === true),
       () => {
-        const next = cluster.nodes.find((s) => s.number !== leader && s.member?.elected === true)!.number
-        const healNext = this.partitionOff([next])
+        const next = cluster.nodes.find(
+          (s) => s.nodeNumber !== leader && s.member?.hasWonElection === true,
+        )!.nodeNumber
+        const healNext = this.isolateNodes([next])
         heal()
         healed = true
-        for (const number of cluster.nodesWithDisk().filter((n) => n !== leader && n !== next)) {
-          cluster.crash(number, 'process')
-          cluster.start(number)
+        for (const number of cluster.nodeNumbersWithOwnDisk().filter((n) => n !== leader && n !== next)) {
+          cluster.crashNode(number, 'process')
+          cluster.startNode(number)
         }
         cluster.cutLink(leader, next)
         cluster.cutLink(next, leader)
         return healNext
       },
-      10 * MAX_POLLS,
+      10 * MAX_TRIGGER_POLLS,
     )
     return () => {
       if (!healed) heal()
@@ -319,16 +327,16 @@ export class Faults {
   /** Forces a leader change, by a transfer, a partition or a crash. */
   private forceLeaderChange(): () => void {
     const { cluster, random } = this
-    const leader = cluster.leader()
+    const leader = cluster.leaderNodeNumber()
     if (leader === 0) return () => {}
     switch (random.below(4)) {
       case 0:
         cluster.requestMembershipChange({ kind: 'transfer', to: '' })
         return () => {}
       case 1:
-        return this.partitionOff([leader])
+        return this.isolateNodes([leader])
       default:
-        return this.crash([leader], random.pick(['process', 'power']))
+        return this.crashNodes([leader], random.pick(['process', 'power']))
     }
   }
 
@@ -336,13 +344,17 @@ export class Faults {
    * Polls until the condition holds, then calls `act`. Returns a function that cancels the polling and undoes
    * `act`.
    */
-  private pollUntil(condition: () => boolean, act: () => () => void, polls = MAX_POLLS): () => void {
+  private startFaultWhen(
+    condition: () => boolean,
+    act: () => () => void,
+    polls = MAX_TRIGGER_POLLS,
+  ): () => void {
     let end = (): void => {}
     let over = false
     const poll = (left: number): void => {
       if (this.stopped || over) return
       if (condition()) end = act()
-      else if (left > 0) this.cluster.clock.after(POLL_MS, () => poll(left - 1))
+      else if (left > 0) this.cluster.clock.after(TRIGGER_POLL_INTERVAL_MS, () => poll(left - 1))
     }
     poll(polls)
     return () => {
@@ -351,17 +363,17 @@ export class Faults {
     }
   }
 
-  private crash(members: readonly number[], how: 'process' | 'power'): () => void {
-    for (const number of members) this.cluster.crash(number, how)
+  private crashNodes(members: readonly number[], how: 'process' | 'power'): () => void {
+    for (const number of members) this.cluster.crashNode(number, how)
     return () => {
-      for (const number of members) this.cluster.start(number)
+      for (const number of members) this.cluster.startNode(number)
     }
   }
 
   /** Partitions `some` from all other nodes, in both directions. */
-  private partitionOff(some: readonly number[]): () => void {
+  private isolateNodes(some: readonly number[]): () => void {
     const { cluster } = this
-    const rest = cluster.nodes.map((s) => s.number).filter((n) => !some.includes(n))
+    const rest = cluster.nodes.map((s) => s.nodeNumber).filter((n) => !some.includes(n))
     const links = some.flatMap((a) =>
       rest.flatMap((b) => [
         [a, b],
@@ -375,9 +387,9 @@ export class Faults {
   }
 
   /** Cuts a node's links in one direction, to or from either all other nodes or a single one. */
-  private cutOneWay(one: number): () => void {
+  private cutLinksInOneDirection(one: number): () => void {
     const { cluster, random } = this
-    const others = cluster.nodes.map((s) => s.number).filter((n) => n !== one)
+    const others = cluster.nodes.map((s) => s.nodeNumber).filter((n) => n !== one)
     const targets = random.chance(0.5) ? others : [random.pick(others)]
     const links = (random.chance(0.5) ? targets.map((n) => [one, n]) : targets.map((n) => [n, one])) as [
       number,
@@ -394,18 +406,18 @@ export class Faults {
    * that they become candidates. It then cuts off and restarts the others while the leader still holds its
    * lease.
    */
-  private provokeEarlyVote(leader: number): () => void {
+  private provokeVoteAfterRestart(leader: number): () => void {
     const { cluster, random } = this
-    const others = random.shuffle(cluster.nodesWithDisk().filter((n) => n !== leader))
+    const others = random.shuffle(cluster.nodeNumbersWithOwnDisk().filter((n) => n !== leader))
     const voters = others.slice(0, Math.floor(cluster.nodes.length / 2))
     const candidates = others.slice(voters.length)
-    const ends = [this.separateFrom(leader, candidates)]
-    cluster.clock.after(EARLY_VOTE_MS + random.below(EARLY_VOTE_MS), () => {
+    const ends = [this.cutLinksBetween(leader, candidates)]
+    cluster.clock.after(EARLY_VOTE_FAULT_PHASE_MS + random.below(EARLY_VOTE_FAULT_PHASE_MS), () => {
       if (this.stopped) return
-      ends.push(this.separateFrom(leader, voters))
+      ends.push(this.cutLinksBetween(leader, voters))
       for (const number of voters) {
-        cluster.crash(number, 'process')
-        cluster.start(number)
+        cluster.crashNode(number, 'process')
+        cluster.startNode(number)
       }
     })
     return () => {
@@ -413,7 +425,7 @@ export class Faults {
     }
   }
 
-  private separateFrom(one: number, others: readonly number[]): () => void {
+  private cutLinksBetween(one: number, others: readonly number[]): () => void {
     const { cluster } = this
     for (const n of others) {
       cluster.cutLink(one, n)
@@ -429,11 +441,11 @@ export class Faults {
 
   private stallLink(one: number): null {
     const { cluster, random } = this
-    for (const { number } of cluster.nodes)
-      if (number !== one && random.chance(0.7)) {
-        const ms = Math.ceil(this.drawDuration())
-        if (random.chance(0.5)) cluster.stallLink(one, number, ms)
-        else cluster.stallLink(number, one, ms)
+    for (const { nodeNumber } of cluster.nodes)
+      if (nodeNumber !== one && random.chance(0.7)) {
+        const ms = Math.ceil(this.randomFaultDurationMs())
+        if (random.chance(0.5)) cluster.stallLink(one, nodeNumber, ms)
+        else cluster.stallLink(nodeNumber, one, ms)
         // Count the stalled link as an active fault until the stall ends on its own.
         this.activeFaultCount++
         cluster.clock.after(ms, () => this.activeFaultCount--)
@@ -441,7 +453,7 @@ export class Faults {
     return null
   }
 
-  private startNetworkStorm(): () => void {
+  private startHeavyPacketLoss(): () => void {
     const { random } = this
     this.setNetworkConditions({
       loss: random.pick([0.1, 0.3, 0.6]),
@@ -455,11 +467,11 @@ export class Faults {
   private setNetworkConditions({ loss, repeat, reorder, jitterMs }: FaultPlan['networkConditions']): void {
     const { cluster } = this
     cluster.connections.network.conditions = { delayMs: 0.2, jitterMs, loss, repeat, reorder }
-    cluster.trace.note(0, 'networkConditions', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
+    cluster.trace.recordEvent(0, 'networkConditions', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
   }
 
-  private breakDisk(one: number, fault: 'full' | 'fails' | 'fails-but-lands'): (() => void) | null {
-    if (this.cluster.leader() === 0) return null
+  private injectDiskFault(one: number, fault: 'full' | 'fails' | 'fails-but-lands'): (() => void) | null {
+    if (this.cluster.leaderNodeNumber() === 0) return null
     this.cluster.setDiskFault(one, fault)
     return () => this.cluster.setDiskFault(one, 'none')
   }
@@ -481,24 +493,30 @@ export class Faults {
   /** Returns true if the cluster keeps a majority without this node. */
   private canLoseDisk(one: number): boolean {
     const { cluster } = this
-    const leader = cluster.leader()
+    const leader = cluster.leaderNodeNumber()
     if (leader === 0) return false
-    const { voterSets, others, isFullyApplied } = cluster.node(leader).member!
-    // An unapplied entry may be removing a member, which would leave fewer.
-    if (!isFullyApplied) return false
-    const isLeft = (n: number): boolean => n !== one && !cluster.node(n).lost
-    return ![...voterSets, others].some((all) => 2 * all.filter(isLeft).length <= all.length)
+    const { voterNodeNumberSets, memberNodeNumbers, hasAppliedWholeLog } = cluster.node(leader).member!
+    // Do not lose a disk while the leader has unapplied entries: one of them may remove another member.
+    if (!hasAppliedWholeLog) return false
+    const isLeft = (n: number): boolean => n !== one && !cluster.node(n).isPermanentlyGone
+    return ![...voterNodeNumberSets, memberNodeNumbers].some(
+      (all) => 2 * all.filter(isLeft).length <= all.length,
+    )
   }
 
   /**
    * Requests a random membership change. Demotions and removals wait until a disk loss has been noticed,
    * because too few voters might remain.
    */
-  private changeMembers(): void {
+  private requestRandomMembershipChange(): void {
     const { cluster, random } = this
     const names = random.shuffle(cluster.memberNodeNumbers().map((n) => cluster.node(n).name))
     const what = random.below(4)
-    if ((what === 0 || what === 2) && cluster.clock.now() < this.lastDiskLossAtMs + LOSS_DETECTION_MS) return
+    if (
+      (what === 0 || what === 2) &&
+      cluster.clock.now() < this.lastDiskLossAtMs + MAX_MEMBER_LOSS_DETECTION_MS
+    )
+      return
     switch (what) {
       case 0:
         cluster.requestMembershipChange({ kind: 'demote', target: names.slice(0, 2) })
@@ -510,7 +528,7 @@ export class Faults {
         cluster.requestMembershipChange({ kind: 'remove', target: names[0]! })
         break
       default:
-        cluster.join(`x${cluster.nodes.length}`)
+        cluster.startJoiningReplica(`x${cluster.nodes.length}`)
     }
   }
 }

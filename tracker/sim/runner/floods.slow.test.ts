@@ -4,15 +4,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FLOOD_SOURCES, simulateFlood } from './floods.ts'
+import { FLOOD_ADDRESS_GENERATORS, simulateFlood } from './floods.ts'
 
-for (const source of Object.keys(FLOOD_SOURCES) as (keyof typeof FLOOD_SOURCES)[])
+for (const source of Object.keys(FLOOD_ADDRESS_GENERATORS) as (keyof typeof FLOOD_ADDRESS_GENERATORS)[])
   test(`during a flood from ${source}, all other clients are stored on every replica`, async () => {
-    const { violation, neighbors, flood: flooded } = await simulateFlood(1, source)
-    assert.equal(violation, null)
-    assert.equal(neighbors.responded, neighbors.requests)
+    const { firstViolation, legitimatePeerStats, floodStats: flooded } = await simulateFlood(1, source)
+    assert.equal(firstViolation, null)
+    assert.equal(legitimatePeerStats.responseCount, legitimatePeerStats.requestCount)
     assert.ok(
-      flooded.rateLimited > flooded.responded / 4,
-      `${flooded.rateLimited} of ${flooded.responded} announces were rate-limited`,
+      flooded.rateLimitedCount > flooded.responseCount / 4,
+      `${flooded.rateLimitedCount} of ${flooded.responseCount} announces were rate-limited`,
     )
   })

@@ -15,13 +15,18 @@ import {
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { Cluster } from '../cluster.ts'
 import type { Endpoint } from '../front-end.ts'
-import { peerName } from '../history.ts'
+import { peerAddressKeyOf } from '../history.ts'
 import { startMember } from '../member/member.ts'
-import { firstWord, type SimulatedClient, transactionOf, type WorkloadWorld } from '../workload.ts'
-import { coreFor, healAndAwaitRecovery, runUntil } from './run.ts'
+import {
+  type ClientEnvironment,
+  firstInt32OfInfoHash,
+  makeTransactionId,
+  type SimulatedClient,
+} from '../workload.ts'
+import { healAndAwaitRecovery, runUntil, sharedRaftCoreWithRandom } from './run.ts'
 
-/** Flood sources. Each returns the n-th IPv4 address as a raw 32-bit word. */
-export const FLOOD_SOURCES = {
+/** For each kind of flood, a function that returns the n-th announce's IPv4 source as a 32-bit word. */
+export const FLOOD_ADDRESS_GENERATORS = {
   'one address': () => 0x01010128,
   'one network': (n: number) => 0x00010129 | ((1 + (n % 254)) << 24),
   'everywhere, at one torrent': (n: number) => 0x2a | (n << 8),
@@ -36,10 +41,10 @@ const PEERS_BEHIND_ONE_ADDRESS = 500
 const PEER_ARRIVAL_PERIOD_MS = 10_000
 const IDLE_BEFORE_FLOOD_MS = 30_000
 /** Interval between announces from the legitimate peers behind one shared address during the flood. */
-const NEIGHBOR_ANNOUNCE_INTERVAL_MS = 50
-const ANNOUNCES_PER_STATE_CHANGE = 16
+const LEGITIMATE_ANNOUNCE_INTERVAL_MS = 50
+const ANNOUNCES_PER_COMPLETED_EVENT = 16
 /** Delay before an unanswered request is retried. */
-const RETRY_MS = 1500
+const REQUEST_RETRY_DELAY_MS = 1500
 
 type AnnounceFields = {
   readonly address: number
@@ -51,28 +56,34 @@ type AnnounceFields = {
 }
 
 /** One client that sends announces on behalf of many peers. */
-class FloodClient implements SimulatedClient {
-  requests = 0
-  responded = 0
-  private readonly world: WorkloadWorld
-  private readonly number: number
+class MultiPeerClient implements SimulatedClient {
+  requestCount = 0
+  responseCount = 0
+  private readonly clientEnvironment: ClientEnvironment
+  private readonly clientNumber: number
   private readonly isFlood: boolean
-  private readonly connectionIds = new Map<number, bigint>()
+  private readonly connectionIdByAddress = new Map<number, bigint>()
   private readonly pendingRequests = new Map<number, { from: Endpoint; request: Request }>()
 
   constructor(cluster: Cluster, number: number, floods: boolean) {
-    this.world = cluster.world
-    this.number = number
+    this.clientEnvironment = cluster.clientEnvironment
+    this.clientNumber = number
     this.isFlood = floods
     cluster.floodClients.set(number, this)
   }
 
   announce(member: number, { address, port, infoHash, peerId, event, left }: AnnounceFields): void {
-    const transactionId = transactionOf(this.number, ++this.requests)
-    const peer = peerName(false, [address], 0, port)
-    const of = { swarms: [firstWord(infoHash)], peer, v6: false, leave: false, seeder: left === 0n }
-    this.world.checkers.registerRequest({
-      transaction: transactionId,
+    const transactionId = makeTransactionId(this.clientNumber, ++this.requestCount)
+    const peerAddressKey = peerAddressKeyOf(false, [address], 0, port)
+    const of = {
+      infoHashWords: [firstInt32OfInfoHash(infoHash)],
+      peerAddressKey,
+      isIpv6: false,
+      isStoppedEvent: false,
+      seeder: left === 0n,
+    }
+    this.clientEnvironment.checkers.registerRequest({
+      transactionId,
       kind: 'announce',
       ...of,
       isFlood: this.isFlood,
@@ -92,7 +103,7 @@ class FloodClient implements SimulatedClient {
       numWant: 200,
       // Key 0 skips the lookup for a moved peer, which makes the flood faster to simulate.
       key: this.isFlood ? 0 : address ^ port,
-      // Swap the bytes, because the checkers read ports in memory order.
+      // Swap the port's bytes, because the checkers read the big-endian field as a little-endian number.
       port: ((port & 0xff) << 8) | (port >>> 8),
       urlData: new Uint8Array(0),
     }
@@ -101,31 +112,32 @@ class FloodClient implements SimulatedClient {
   }
 
   private send(member: number, transactionId: number): void {
-    const { world, number, connectionIds } = this
+    const { clientEnvironment, clientNumber, connectionIdByAddress } = this
     const waiting = this.pendingRequests.get(transactionId)
     if (waiting === undefined) return
     const { from, request } = waiting
-    const connectionId = connectionIds.get(from.address[0]!)
+    const connectionId = connectionIdByAddress.get(from.address[0]!)
     const bytes =
       connectionId === undefined
         ? encodeRequest({ kind: 'connect', transactionId })
         : encodeRequest({ ...request, connectionId } as Request)
-    world.send(number, member, from, bytes)
-    const others = world.members()
+    clientEnvironment.send(clientNumber, member, from, bytes)
+    const others = clientEnvironment.memberNodeNumbers()
     const next = others[(others.indexOf(member) + 1) % others.length]!
-    if (!this.isFlood) world.clock.after(RETRY_MS, () => this.send(next, transactionId))
+    if (!this.isFlood)
+      clientEnvironment.clock.after(REQUEST_RETRY_DELAY_MS, () => this.send(next, transactionId))
   }
 
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
     const response = decodeUdpResponse(bytes, to.family)
     if (response.kind === 'refused' || !this.pendingRequests.has(response.transactionId)) return
     if (response.kind === 'connect') {
-      this.connectionIds.set(to.address[0]!, response.connectionId)
+      this.connectionIdByAddress.set(to.address[0]!, response.connectionId)
       this.send(member, response.transactionId)
       return
     }
     this.pendingRequests.delete(response.transactionId)
-    if (response.kind === 'announce') this.responded++
+    if (response.kind === 'announce') this.responseCount++
   }
 }
 
@@ -145,45 +157,45 @@ const repeatEvery = (clock: VirtualClock, ms: number, turn: (n: number) => void)
 
 export type FloodOutcome = {
   /** The first violated invariant, or null. */
-  readonly violation: string | null
-  readonly neighbors: { readonly requests: number; readonly responded: number }
+  readonly firstViolation: string | null
+  readonly legitimatePeerStats: { readonly requestCount: number; readonly responseCount: number }
   /** Number of flood announces that got a response, and how many of those were not stored. */
-  readonly flood: { readonly responded: number; readonly rateLimited: number }
+  readonly floodStats: { readonly responseCount: number; readonly rateLimitedCount: number }
 }
 
 export const simulateFlood = async (
   seed: number,
-  source: keyof typeof FLOOD_SOURCES,
+  source: keyof typeof FLOOD_ADDRESS_GENERATORS,
 ): Promise<FloodOutcome> => {
   const random = new Random(seed)
   const cluster = new Cluster({
     seed: random.nextUint32(),
-    members: 3,
+    memberCount: 3,
     maxVoters: 3,
-    clients: 10,
-    swarms: 4,
-    pauseMs: 2000,
-    expires: false,
-    upgrades: false,
+    clientCount: 10,
+    swarmCount: 4,
+    meanClientPauseMs: 2000,
+    silentPeersExpire: false,
+    performsRollingUpgrade: false,
     preferHighest: false,
-    canary: null,
-    print: null,
+    injectedBug: null,
+    printTraceLine: null,
     snapshotLogBytes: 64 * 1024,
-    diskSpeed: { syncMs: 1, syncJitterMs: 0.1 },
-    drift: 0.005,
-    changesPerSecond: RATE_LIMIT_CHANGES_PER_SECOND,
-    start: startMember,
-    core: await coreFor(random.fork()),
+    diskLatency: { syncMs: 1, syncJitterMs: 0.1 },
+    maxClockDriftFraction: 0.005,
+    rateLimitChangesPerSecond: RATE_LIMIT_CHANGES_PER_SECOND,
+    startMemberProcess: startMember,
+    raftCore: await sharedRaftCoreWithRandom(random.fork()),
   })
   const { clock, checkers, infoHashes } = cluster
   const pass = (ms: number): Promise<void> => {
     const ends = clock.now() + ms
     return runUntil(cluster, () => clock.nextDueMs() > ends)
   }
-  cluster.begin()
-  await runUntil(cluster, () => cluster.leader() !== 0)
+  cluster.startNodesAndClients()
+  await runUntil(cluster, () => cluster.leaderNodeNumber() !== 0)
 
-  const neighbors = new FloodClient(cluster, 1001, false)
+  const neighbors = new MultiPeerClient(cluster, 1001, false)
   const peers = Array.from({ length: PEERS_BEHIND_ONE_ADDRESS }, (_, i) => ({
     address: 0x01010132,
     port: 1000 + i,
@@ -197,32 +209,39 @@ export const simulateFlood = async (
   await pass(PEER_ARRIVAL_PERIOD_MS + IDLE_BEFORE_FLOOD_MS)
   coming()
 
-  const flooding = new FloodClient(cluster, 1002, true)
+  const flooding = new MultiPeerClient(cluster, 1002, true)
   const torrent = random.bytes(20)
-  const target = random.pick(cluster.memberNodeNumbers().filter((n) => n !== cluster.leader()))
+  const target = random.pick(cluster.memberNodeNumbers().filter((n) => n !== cluster.leaderNodeNumber()))
   const ends = [
-    repeatEvery(clock, NEIGHBOR_ANNOUNCE_INTERVAL_MS, (n) => {
+    repeatEvery(clock, LEGITIMATE_ANNOUNCE_INTERVAL_MS, (n) => {
       const one = peers[n % PEERS_BEHIND_ONE_ADDRESS]!
-      if (n % ANNOUNCES_PER_STATE_CHANGE === 0) one.left = 0n
+      if (n % ANNOUNCES_PER_COMPLETED_EVENT === 0) one.left = 0n
       neighbors.announce(target, {
         ...one,
-        event: n % ANNOUNCES_PER_STATE_CHANGE === 0 ? EVENT_COMPLETED : EVENT_NONE,
+        event: n % ANNOUNCES_PER_COMPLETED_EVENT === 0 ? EVENT_COMPLETED : EVENT_NONE,
       })
     }),
     repeatEvery(clock, 1000 / FLOOD_ANNOUNCES_PER_SECOND, (n) => {
-      const of = { address: FLOOD_SOURCES[source](n), port: 1000 + (n % 60_000), peerId: random.bytes(20) }
+      const of = {
+        address: FLOOD_ADDRESS_GENERATORS[source](n),
+        port: 1000 + (n % 60_000),
+        peerId: random.bytes(20),
+      }
       flooding.announce(target, { ...of, infoHash: torrent, event: EVENT_STARTED, left: 1000n })
     }),
   ]
   await pass(FLOOD_DURATION_MS / 2)
-  cluster.crash(cluster.leader(), 'process')
+  cluster.crashNode(cluster.leaderNodeNumber(), 'process')
   await pass(FLOOD_DURATION_MS / 2)
   for (const end of ends) end()
-  if (checkers.violation === null) await healAndAwaitRecovery(cluster)
-  cluster.end()
+  if (checkers.firstViolation === null) await healAndAwaitRecovery(cluster)
+  cluster.stopAllMembers()
   return {
-    violation: checkers.violation,
-    neighbors: { requests: neighbors.requests, responded: neighbors.responded },
-    flood: { responded: flooding.responded, rateLimited: checkers.rateLimited },
+    firstViolation: checkers.firstViolation,
+    legitimatePeerStats: { requestCount: neighbors.requestCount, responseCount: neighbors.responseCount },
+    floodStats: {
+      responseCount: flooding.responseCount,
+      rateLimitedCount: checkers.rateLimitedAnnounceCount,
+    },
   }
 }

@@ -2,45 +2,46 @@
 // worker crashes, its current seed is reported as failed.
 
 import { type ChildProcess, fork } from 'node:child_process'
-import type { Outcome, RunOptions } from './run.ts'
-import { runSeed } from './run.ts'
+import type { RunOptions, SimulationResult } from './run.ts'
+import { runSimulation } from './run.ts'
 
-export type Job = {
+export type SimulationRunQueue = {
   /** Returns the options of the next simulation run, or null if there are no more. */
-  readonly next: () => RunOptions | null
-  readonly done: (run: RunOptions, outcome: Outcome) => void
+  readonly nextRunOptions: () => RunOptions | null
+  readonly onRunFinished: (run: RunOptions, outcome: SimulationResult) => void
 }
 
 /** V8 semi-space size of a worker. Most of a run's allocations are short-lived. */
-const YOUNG_GENERATION_MB = 32
+const V8_SEMI_SPACE_MB = 32
 
-/** Executes all runs from `next` with `jobs` workers. With one job, runs them in this process. */
-export const runJobs = async (jobs: number, job: Job): Promise<void> => {
+/** Executes all simulation runs in the queue on `jobs` worker processes, or in this process if that is 1. */
+export const runSimulationsInParallel = async (jobs: number, job: SimulationRunQueue): Promise<void> => {
   if (jobs === 1) {
-    for (let run = job.next(); run !== null; run = job.next()) job.done(run, await runSeed(run))
+    for (let run = job.nextRunOptions(); run !== null; run = job.nextRunOptions())
+      job.onRunFinished(run, await runSimulation(run))
     return
   }
-  await Promise.all(Array.from({ length: jobs }, () => runInChildProcess(job)))
+  await Promise.all(Array.from({ length: jobs }, () => runQueueInChildProcess(job)))
 }
 
 /** Feeds runs to one worker process, and starts a new one if it crashes. */
-const runInChildProcess = async (job: Job): Promise<void> => {
+const runQueueInChildProcess = async (job: SimulationRunQueue): Promise<void> => {
   let child: ChildProcess | null = null
-  for (let run = job.next(); run !== null; run = job.next()) {
+  for (let run = job.nextRunOptions(); run !== null; run = job.nextRunOptions()) {
     child ??= fork(import.meta.filename, [], {
       serialization: 'advanced',
-      execArgv: [`--max-semi-space-size=${YOUNG_GENERATION_MB}`],
+      execArgv: [`--max-semi-space-size=${V8_SEMI_SPACE_MB}`],
     })
-    const outcome = await runInChild(child, run)
-    job.done(run, outcome)
+    const outcome = await runOneSeedInChild(child, run)
+    job.onRunFinished(run, outcome)
     if (!child.connected) child = null
   }
   child?.disconnect()
 }
 
-const runInChild = (child: ChildProcess, run: RunOptions): Promise<Outcome> =>
+const runOneSeedInChild = (child: ChildProcess, run: RunOptions): Promise<SimulationResult> =>
   new Promise((resolve) => {
-    const onOutcome = (outcome: Outcome): void => {
+    const onOutcome = (outcome: SimulationResult): void => {
       child.off('exit', ended)
       resolve(outcome)
     }
@@ -54,17 +55,17 @@ const runInChild = (child: ChildProcess, run: RunOptions): Promise<Outcome> =>
     child.send(run)
   })
 
-const crashedOutcome = (violation: string): Outcome => ({
-  violation,
-  plan: 'the fault plan is unknown',
+const crashedOutcome = (firstViolation: string): SimulationResult => ({
+  firstViolation,
+  faultPlanDescription: 'the fault plan is unknown',
   trace: [],
-  hash: 0,
-  events: 0,
-  responses: 0,
-  changes: 0,
-  faults: 0,
-  counts: new Map(),
-  ms: 0,
+  traceHash: 0,
+  eventCount: 0,
+  responseCount: 0,
+  committedChangeCount: 0,
+  faultCount: 0,
+  eventCountsByKind: new Map(),
+  simulatedMs: 0,
   recoveryMs: 0,
 })
 
@@ -74,5 +75,8 @@ if (import.meta.main) {
   process.on('SIGINT', () => {})
   // Exit when the parent is gone.
   process.on('disconnect', () => process.exit())
-  process.on('message', (run: RunOptions) => void runSeed(run).then((outcome) => process.send!(outcome)))
+  process.on(
+    'message',
+    (run: RunOptions) => void runSimulation(run).then((outcome) => process.send!(outcome)),
+  )
 }

@@ -3,11 +3,11 @@
 import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
 import type { EventKind } from '../env/trace.ts'
-import { CANARIES, type Canary } from '../host.ts'
+import { INJECTED_BUG_DESCRIPTIONS, type InjectedBug } from '../host.ts'
 import { FAULT_KINDS, type Fault } from './faults.ts'
-import type { Outcome, RunOptions } from './run.ts'
+import type { RunOptions, SimulationResult } from './run.ts'
 
-const wrapNames = (names: readonly string[]): string =>
+const wrapNamesForHelp = (names: readonly string[]): string =>
   [names.slice(0, 11), names.slice(11)].map((some) => `\n                   ${some.join(' ')}`).join('')
 
 export const USAGE = `Usage: npm run sim -- tracker [options]
@@ -22,32 +22,32 @@ Runs tracker clusters in a deterministic simulation with injected faults. The se
   --jobs N       Number of worker processes (default: one per core).
   --hours H      Run for this many hours, starting from a seed based on the current time. Overrides --seeds.
   --canary NAME  Inject a known bug, which the checks must detect:
-${Object.entries(CANARIES)
+${Object.entries(INJECTED_BUG_DESCRIPTIONS)
   .map(([name, what]) => `                   ${name.padEnd(24)} ${what}`)
   .join('\n')}
-  --faults A,B   Inject only the listed faults. Available faults:${wrapNames(FAULT_KINDS)}
+  --faults A,B   Inject only the listed faults. Available faults:${wrapNamesForHelp(FAULT_KINDS)}
   --trace        Print every event. Implies --jobs 1.
 
 Exit codes: 0 if all seeds passed, 1 if any seed failed, 2 for invalid options.
 `
 
 export type SimOptions = {
-  readonly from: number
-  readonly seeds: number
+  readonly firstSeed: number
+  readonly seedCount: number
   readonly members: 3 | 5 | 'mixed'
   readonly ticks: number
-  readonly jobs: number
-  readonly hours: number
-  readonly canary: Canary | null
+  readonly workerCount: number
+  readonly soakHours: number
+  readonly injectedBug: InjectedBug | null
   readonly faults: readonly Fault[] | null
-  readonly trace: boolean
+  readonly printsEveryEvent: boolean
 }
 
 /**
  * Parses the arguments. Returns null for `--help`. `nowSeconds` is the wall-clock time, from which a soak run
  * derives its first seed. Throws RangeError or TypeError for invalid options.
  */
-export const readOptions = (args: readonly string[], nowSeconds: number): SimOptions | null => {
+export const parseSimulatorArguments = (args: readonly string[], nowSeconds: number): SimOptions | null => {
   const { values } = parseArgs({
     args: [...args],
     options: {
@@ -68,18 +68,18 @@ export const readOptions = (args: readonly string[], nowSeconds: number): SimOpt
   const hours = parseNumberOption('hours', values.hours)
   const first = hours > 0 ? String(Math.floor(nowSeconds) * 1000) : '1'
   return {
-    from: parseIntegerOption('from', values.seed ?? values.from ?? first, 0),
-    seeds: values.seed !== undefined ? 1 : parseIntegerOption('seeds', values.seeds ?? '200', 1),
+    firstSeed: parseIntegerOption('from', values.seed ?? values.from ?? first, 0),
+    seedCount: values.seed !== undefined ? 1 : parseIntegerOption('seeds', values.seeds ?? '200', 1),
     members: parseMembersOption(values.members),
     ticks: parseIntegerOption('ticks', values.ticks, 1),
-    jobs:
+    workerCount:
       values.trace || values.seed !== undefined
         ? 1
         : parseIntegerOption('jobs', values.jobs ?? defaultJobCount(), 1),
-    hours,
-    canary: parseCanaryOption(values.canary),
+    soakHours: hours,
+    injectedBug: parseCanaryOption(values['canary' as 'canary']),
     faults: parseFaultsOption(values.faults),
-    trace: values.trace,
+    printsEveryEvent: values.trace,
   }
 }
 
@@ -105,10 +105,10 @@ const parseMembersOption = (text: string): 3 | 5 | 'mixed' => {
   throw new RangeError(`--members must be 3, 5 or mixed, got "${text}"`)
 }
 
-const parseCanaryOption = (name: string | undefined): Canary | null => {
+const parseCanaryOption = (name: string | undefined): InjectedBug | null => {
   if (name === undefined) return null
-  if (!(name in CANARIES)) throw new RangeError(`unknown canary ${name}: see --help`)
-  return name as Canary
+  if (!(name in INJECTED_BUG_DESCRIPTIONS)) throw new RangeError(`unknown canary ${name}: see --help`)
+  return name as InjectedBug
 }
 
 /**
@@ -126,42 +126,42 @@ export const parseFaultsOption = (names: string | undefined): readonly Fault[] |
 
 /** Returns the run options for a seed. With `mixed`, every third seed has five members. */
 export const runOptionsForSeed = (
-  o: Pick<SimOptions, 'members' | 'ticks' | 'canary' | 'faults'>,
+  o: Pick<SimOptions, 'members' | 'ticks' | 'injectedBug' | 'faults'>,
   seed: number,
 ): RunOptions => ({
   seed,
   members: o.members === 'mixed' ? (seed % 3 === 0 ? 5 : 3) : o.members,
   ticks: o.ticks,
-  canary: o.canary,
+  injectedBug: o.injectedBug,
   faults: o.faults,
-  print: null,
+  printTraceLine: null,
 })
 
-type Run = Omit<RunOptions, 'print'>
+type ReplayableRunOptions = Omit<RunOptions, 'printTraceLine'>
 
 /** Returns the command that replays a run. */
-export const formatReplayCommand = (run: Run): string =>
+export const formatReplayCommand = (run: ReplayableRunOptions): string =>
   `npm run sim -- tracker --seed ${run.seed} --members ${run.members} --ticks ${run.ticks}` +
-  `${run.canary === null ? '' : ` --canary ${run.canary}`}` +
+  `${run.injectedBug === null ? '' : ` --canary ${run.injectedBug}`}` +
   `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
 
 /** Number of trace lines shown for a failure. */
-const TRACE_LINES = 120
+const TRACE_LINES_PER_FAILURE = 120
 
-export const describeFailure = (run: Run, outcome: Outcome): string =>
+export const describeFailure = (run: ReplayableRunOptions, outcome: SimulationResult): string =>
   [
     '',
-    `FAILED  seed ${run.seed}: ${outcome.violation}`,
-    `  ${outcome.plan}`,
-    `  after ${(outcome.ms / 1000).toFixed(3)} s: ${outcome.faults} faults, ${outcome.responses} responses`,
+    `FAILED  seed ${run.seed}: ${outcome.firstViolation}`,
+    `  ${outcome.faultPlanDescription}`,
+    `  after ${(outcome.simulatedMs / 1000).toFixed(3)} s: ${outcome.faultCount} faults, ${outcome.responseCount} responses`,
     '  the last events of each member:',
-    ...outcome.trace.slice(-TRACE_LINES).map((line) => `  ${line}`),
+    ...outcome.trace.slice(-TRACE_LINES_PER_FAILURE).map((line) => `  ${line}`),
     `  to reproduce: ${formatReplayCommand(run)}`,
     '',
   ].join('\n')
 
 /** Events counted in the summary, which shows whether the runs exercised them. */
-const SUMMARY_EVENTS: readonly (readonly [EventKind, string])[] = [
+const SUMMARY_LABEL_BY_EVENT: readonly (readonly [EventKind, string])[] = [
   ['elected', 'elections'],
   ['restored', 'starts'],
   ['crash', 'crashes'],
@@ -172,7 +172,7 @@ const SUMMARY_EVENTS: readonly (readonly [EventKind, string])[] = [
   ['refused', 'rejected copies'],
   ['exit', 'exits after disk failures'],
   ['snapshot', 'snapshots'],
-  ['installed', 'installed'],
+  ['installed', 'installed snapshots'],
   ['members', 'observed membership changes'],
   ['raise', 'cluster version upgrades'],
   ['broken', 'broken connections'],
@@ -181,50 +181,51 @@ const SUMMARY_EVENTS: readonly (readonly [EventKind, string])[] = [
 
 /** Totals over many runs. */
 export class RunTotals {
-  passed = 0
-  readonly failed: { readonly run: Run; readonly message: string }[] = []
+  passedRunCount = 0
+  readonly failedRuns: { readonly run: ReplayableRunOptions; readonly message: string }[] = []
   private responseCount = 0
   private changeCount = 0
   private faultCount = 0
   private simulatedMs = 0
   private slowestRecovery = { recoveryMs: 0, seed: 0 }
-  private readonly counts = new Map<EventKind, number>()
+  private readonly eventCountsByKind = new Map<EventKind, number>()
 
   get runCount(): number {
-    return this.passed + this.failed.length
+    return this.passedRunCount + this.failedRuns.length
   }
 
-  add(run: Run, outcome: Outcome): void {
-    this.responseCount += outcome.responses
-    this.changeCount += outcome.changes
-    this.faultCount += outcome.faults
-    this.simulatedMs += outcome.ms
-    for (const [kind, n] of outcome.counts) this.counts.set(kind, (this.counts.get(kind) ?? 0) + n)
+  add(run: ReplayableRunOptions, outcome: SimulationResult): void {
+    this.responseCount += outcome.responseCount
+    this.changeCount += outcome.committedChangeCount
+    this.faultCount += outcome.faultCount
+    this.simulatedMs += outcome.simulatedMs
+    for (const [kind, n] of outcome.eventCountsByKind)
+      this.eventCountsByKind.set(kind, (this.eventCountsByKind.get(kind) ?? 0) + n)
     if (outcome.recoveryMs > this.slowestRecovery.recoveryMs)
       this.slowestRecovery = { recoveryMs: outcome.recoveryMs, seed: run.seed }
-    if (outcome.violation === null) this.passed++
-    else this.failed.push({ run, message: outcome.violation.split('\n')[0]! })
+    if (outcome.firstViolation === null) this.passedRunCount++
+    else this.failedRuns.push({ run, message: outcome.firstViolation.split('\n')[0]! })
   }
 
   /** Returns a one-line progress report. */
   formatProgress(seconds: number): string {
-    return `${this.runCount} seeds, ${this.failed.length} failed, ${(this.runCount / seconds).toFixed(1)} per second`
+    return `${this.runCount} seeds, ${this.failedRuns.length} failed, ${(this.runCount / seconds).toFixed(1)} per second`
   }
 
   formatSummary(o: SimOptions, seconds: number): string[] {
-    const { runCount, counts, slowestRecovery, failed } = this
+    const { runCount, eventCountsByKind, slowestRecovery, failedRuns } = this
     const members = o.members === 'mixed' ? '3 and 5' : o.members
     return [
-      ...(failed.length > 0 ? ['failed seeds:'] : []),
-      ...failed
+      ...(failedRuns.length > 0 ? ['failed seeds:'] : []),
+      ...failedRuns
         .toSorted((a, b) => a.run.seed - b.run.seed)
         .map(({ run, message }) => `  ${run.seed}  ${message}\n    ${formatReplayCommand(run)}`),
-      `${runCount} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.jobs} in parallel: ` +
+      `${runCount} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.workerCount} in parallel: ` +
         `${(runCount / seconds).toFixed(1)} schedules/s; ${(this.simulatedMs / 3_600_000).toFixed(2)} hours simulated, ` +
         `${this.faultCount} faults, ${this.changeCount} changes, ${this.responseCount} responses; ` +
         `slowest recovery: ${(slowestRecovery.recoveryMs / 1000).toFixed(1)} s (seed ${slowestRecovery.seed})`,
-      SUMMARY_EVENTS.map(([kind, name]) => `${counts.get(kind) ?? 0} ${name}`).join(', '),
-      `sim: ${this.passed} passed, ${failed.length} failed`,
+      SUMMARY_LABEL_BY_EVENT.map(([kind, name]) => `${eventCountsByKind.get(kind) ?? 0} ${name}`).join(', '),
+      `sim: ${this.passedRunCount} passed, ${failedRuns.length} failed`,
     ]
   }
 }

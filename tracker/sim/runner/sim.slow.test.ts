@@ -6,12 +6,12 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import type { Fault } from './faults.ts'
 import { describeFailure, parseFaultsOption } from './options.ts'
-import { runSeed } from './run.ts'
+import { runSimulation } from './run.ts'
 
 const runOneSeed = async (seed: number, members: number, ticks: number, faults: readonly Fault[] | null) => {
-  const options = { seed, members, ticks, canary: null, faults }
-  const outcome = await runSeed({ ...options, print: null })
-  assert.equal(outcome.violation, null, describeFailure(options, outcome))
+  const options = { seed, members, ticks, injectedBug: null, faults }
+  const outcome = await runSimulation({ ...options, printTraceLine: null })
+  assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }
 
 const runSeedRange = async (first: number, last: number, members: number, ticks: number): Promise<void> => {

@@ -4,12 +4,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { describeFailure } from './options.ts'
-import { runSeed } from './run.ts'
+import { runSimulation } from './run.ts'
 
 const runOneSeed = async (seed: number, members: number, ticks: number) => {
-  const options = { seed, members, ticks, canary: null, faults: null }
-  const outcome = await runSeed({ ...options, print: null })
-  assert.equal(outcome.violation, null, describeFailure(options, outcome))
+  const options = { seed, members, ticks, injectedBug: null, faults: null }
+  const outcome = await runSimulation({ ...options, printTraceLine: null })
+  assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }
 
 const runSeedRange = async (first: number, count: number, members: number, ticks: number): Promise<void> => {
@@ -23,7 +23,16 @@ test('five members keep all invariants under faults and recover afterwards', () 
 
 test('a seed always produces the same trace, and another seed a different one', async () => {
   const hash = async (seed: number): Promise<number> =>
-    (await runSeed({ seed, members: 3, ticks: 40, canary: null, faults: null, print: null })).hash
+    (
+      await runSimulation({
+        seed,
+        members: 3,
+        ticks: 40,
+        injectedBug: null,
+        faults: null,
+        printTraceLine: null,
+      })
+    ).traceHash
   const [first, other, again] = [await hash(7), await hash(8), await hash(7)]
   assert.equal(first, again)
   assert.notEqual(first, other)

@@ -3,8 +3,8 @@
 // (accounting.ts). Any thread can use this class to check whether an announce reports anything new. A read
 // that races with the writer may wrongly say yes, which only costs one extra commit.
 //
-// The `accounts` array has three parts. First come the hash chain heads, keyed by passkey, torrent and
-// client, or only by passkey and torrent if the passkey has a peer limit. Then comes the table of recent
+// The `trafficAccounts` buffer has three parts. First come the hash chain heads, keyed by passkey, torrent
+// and client, or only by passkey and torrent if the passkey has a peer limit. Then comes the table of recent
 // reports (accounting.ts). The accounts follow, with 16 words each:
 //   0      next account in the chain or the free list (index + 1)
 //   1      passkey number, 0 if the account is free
@@ -20,112 +20,115 @@
 // Offsets into a change record are relative to its info_hash, because from there on the ring and log formats
 // are the same.
 
-import { DETAILS, HAS_PASSKEY, peerTag } from '../table/change.ts'
+import { HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, hashPeerIdentity } from '../table/change.ts'
 import {
   ACCOUNT_WORDS,
-  accountChainCount,
-  BUCKET_MS,
-  C_BUCKET,
-  C_SETTINGS,
+  CTRL_SETTINGS_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
   firstAccountOffset,
+  maxTrafficAccounts,
+  TIME_BUCKET_MS,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
-import { credentialOffsetOf, R_MAX_PEERS } from './credentials.ts'
+import { CREDENTIAL_MAX_PEERS_OFFSET, credentialOffsetOf } from './credentials.ts'
 
 /** Word offsets of the fields of an announce's change record, relative to its info_hash. */
-export const PEER_ID = 6
-const DOWNLOADED = 12
-const LEFT = 14
-const UPLOADED = 16
-export const PASSKEY_NUMBER = 18
+export const ANNOUNCE_PEER_ID_OFFSET = 6
+const ANNOUNCE_DOWNLOADED_OFFSET = 12
+const ANNOUNCE_LEFT_OFFSET = 14
+const ANNOUNCE_UPLOADED_OFFSET = 16
+export const ANNOUNCE_PASSKEY_OFFSET = 18
 
-export const A_PASSKEY = 1
-export const A_HASH = 2
-export const A_CLIENT = 7
-export const A_DOWN = 8
-export const A_UP = 10
-export const A_REPORT_HASH = 12
-export const A_STAMP = 13
-export const A_CHAINED = 14
-export const A_ENDPOINT = 15
+export const ACCOUNT_PASSKEY_OFFSET = 1
+export const ACCOUNT_INFO_HASH_OFFSET = 2
+export const ACCOUNT_PEER_ID_HASH_OFFSET = 7
+export const ACCOUNT_DOWNLOADED_OFFSET = 8
+export const ACCOUNT_UPLOADED_OFFSET = 10
+export const ACCOUNT_TOTALS_HASH_OFFSET = 12
+export const ACCOUNT_TIMESTAMP_OFFSET = 13
+export const ACCOUNT_CHAIN_KEY_OFFSET = 14
+export const ACCOUNT_ENDPOINT_HASH_OFFSET = 15
 
 /**
  * Maximum number of accounts that a lookup visits in one hash chain. Only a read that races with the writer
  * can reach it.
  */
-const MAX_CHAIN_LENGTH = 4096
+const MAX_HASH_CHAIN_STEPS = 4096
 
 export class Accounts {
   protected readonly store: Store
-  protected readonly words: Int32Array<SharedArrayBuffer>
-  protected readonly byteAmounts: Float64Array<SharedArrayBuffer>
-  protected readonly chainHeadCount: number
-  private readonly hashInput = new Int32Array(7)
+  protected readonly accountWords: Int32Array<SharedArrayBuffer>
+  protected readonly accountsAsFloat64: Float64Array<SharedArrayBuffer>
+  protected readonly hashChainCount: number
+  private readonly hashInputScratch = new Int32Array(7)
 
   constructor(store: Store) {
     this.store = store
-    this.words = new Int32Array(store.buffers.accounts)
-    this.byteAmounts = new Float64Array(store.buffers.accounts)
-    this.chainHeadCount = accountChainCount(store.buffers.limits)
+    this.accountWords = new Int32Array(store.buffers.trafficAccounts)
+    this.accountsAsFloat64 = new Float64Array(store.buffers.trafficAccounts)
+    this.hashChainCount = maxTrafficAccounts(store.buffers.limits)
   }
 
   /**
    * True if the announce must be committed for accounting: it has no account, its totals differ from the last
    * report, or its account is about to expire.
    */
-  needsCommit(words: Int32Array, hash: number): boolean {
-    const a = this.findAccount(words, hash, clientHashOf(words, hash + PEER_ID))
+  announceNeedsAccounting(words: Int32Array, hash: number): boolean {
+    const a = this.findAccount(words, hash, hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET))
     if (a < 0) return true
-    const { control } = this.store
-    const age = (control[C_BUCKET]! - this.words[a + A_STAMP]!) & 0xffff
+    const { controlWords } = this.store
+    const age =
+      (controlWords[CTRL_TIME_BUCKET_OFFSET]! - this.accountWords[a + ACCOUNT_TIMESTAMP_OFFSET]!) & 0xffff
     return (
-      this.words[a + A_REPORT_HASH] !== reportHashOf(words, hash) ||
-      age * BUCKET_MS > control[C_SETTINGS + 1]! * 1500
+      this.accountWords[a + ACCOUNT_TOTALS_HASH_OFFSET] !== hashAnnouncedTotals(words, hash) ||
+      age * TIME_BUCKET_MS > controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1500
     )
   }
 
   /**
-   * Returns the word offset of the account for `client` and for the torrent and passkey of the record at
-   * words[hash], or -1 if there is none.
+   * Returns the word offset of a client's traffic account, or -1 if there is none. `client` is the hash of
+   * its peer_id. The torrent and passkey come from the announce whose info_hash is at words[hash].
    */
   protected findAccount(words: Int32Array, hash: number, client: number): number {
-    const A = this.words
-    const passkey = words[hash + PASSKEY_NUMBER]!
-    let a = this.linkedOffset(this.chainHeadOf(words, hash, passkey, this.chainKeyOf(passkey, client)))
-    for (let i = 0; a >= 0 && i < MAX_CHAIN_LENGTH; i++, a = this.linkedOffset(a)) {
-      if (A[a + A_CLIENT] !== client || A[a + A_PASSKEY] !== passkey) continue
+    const A = this.accountWords
+    const passkey = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
+    let a = this.nextAccountOffset(
+      this.hashChainHeadOffset(words, hash, passkey, this.hashChainKeyOf(passkey, client)),
+    )
+    for (let i = 0; a >= 0 && i < MAX_HASH_CHAIN_STEPS; i++, a = this.nextAccountOffset(a)) {
+      if (A[a + ACCOUNT_PEER_ID_HASH_OFFSET] !== client || A[a + ACCOUNT_PASSKEY_OFFSET] !== passkey) continue
       let j = 0
-      while (j < 5 && A[a + A_HASH + j] === words[hash + j]) j++
+      while (j < 5 && A[a + ACCOUNT_INFO_HASH_OFFSET + j] === words[hash + j]) j++
       if (j === 5) return a
     }
     return -1
   }
 
   /** Returns the offset of the account that a chain head or another account links to, or -1 at the end. */
-  protected linkedOffset(at: number): number {
-    return this.words[at] === 0 ? -1 : this.offsetOf(this.words[at]!)
+  protected nextAccountOffset(at: number): number {
+    return this.accountWords[at] === 0 ? -1 : this.accountOffsetOf(this.accountWords[at]!)
   }
 
   /** Returns the word offset of an account by its 1-based number. */
-  protected offsetOf(number: number): number {
-    return firstAccountOffset(this.chainHeadCount) + (number - 1) * ACCOUNT_WORDS
+  protected accountOffsetOf(number: number): number {
+    return firstAccountOffset(this.hashChainCount) + (number - 1) * ACCOUNT_WORDS
   }
 
   /**
    * Returns the client's part of the key that selects an account's hash chain. It is 0 for a passkey with a
    * peer limit, so that all its clients in a torrent share a chain and can be counted.
    */
-  protected chainKeyOf(passkey: number, client: number): number {
+  protected hashChainKeyOf(passkey: number, client: number): number {
     const r = credentialOffsetOf(this.store, passkey)
-    return r >= 0 && this.store.credentials[r + R_MAX_PEERS] !== 0 ? 0 : client
+    return r >= 0 && this.store.credentialRecords[r + CREDENTIAL_MAX_PEERS_OFFSET] !== 0 ? 0 : client
   }
 
-  protected chainHeadOf(words: Int32Array, hash: number, passkey: number, chained: number): number {
-    const { hashInput } = this
-    for (let i = 0; i < 5; i++) hashInput[i] = words[hash + i]!
-    hashInput[5] = passkey
-    hashInput[6] = chained
-    return this.store.hashing.words(hashInput, 0, 7) & (this.chainHeadCount - 1)
+  protected hashChainHeadOffset(words: Int32Array, hash: number, passkey: number, chained: number): number {
+    const { hashInputScratch } = this
+    for (let i = 0; i < 5; i++) hashInputScratch[i] = words[hash + i]!
+    hashInputScratch[5] = passkey
+    hashInputScratch[6] = chained
+    return this.store.hashing.hashWords(hashInputScratch, 0, 7) & (this.hashChainCount - 1)
   }
 }
 
@@ -133,38 +136,44 @@ export class Accounts {
  * Returns a nonzero hash of the peer_id. The announce's `key` parameter is left out, because some clients
  * change it with every announce.
  */
-export const clientHashOf = (words: Int32Array, at: number): number =>
-  peerTag(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
+export const hashPeerId = (words: Int32Array, at: number): number =>
+  hashPeerIdentity(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
 
 /**
  * Returns the tag that identifies a client across addresses, for the change record at words[at]. With a
  * passkey, the tag is derived from the passkey instead of the announce's `key` parameter. That lets a
  * revocation find the peer, and no other user can produce the same tag.
  */
-export const peerTagIn = (words: Int32Array, at: number, hash: number): number =>
-  (words[at]! & (HAS_PASSKEY | DETAILS)) === (HAS_PASSKEY | DETAILS)
-    ? passkeyTag(clientHashOf(words, hash + PEER_ID), words[hash + PASSKEY_NUMBER]!)
+export const identityTagOfRecord = (words: Int32Array, at: number, hash: number): number =>
+  (words[at]! & (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)) === (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)
+    ? identityTagForPasskey(
+        hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET),
+        words[hash + ANNOUNCE_PASSKEY_OFFSET]!,
+      )
     : words[hash + 5]!
 
-export const passkeyTag = (client: number, passkey: number): number => peerTag(client, passkey, 0, 0, 0, 1)
+export const identityTagForPasskey = (client: number, passkey: number): number =>
+  hashPeerIdentity(client, passkey, 0, 0, 0, 1)
 
-export const downloadedIn = (words: Int32Array, hash: number): number => amountAt(words, hash + DOWNLOADED)
-export const uploadedIn = (words: Int32Array, hash: number): number => amountAt(words, hash + UPLOADED)
+export const readDownloadedBytes = (words: Int32Array, hash: number): number =>
+  readUint64BigEndian(words, hash + ANNOUNCE_DOWNLOADED_OFFSET)
+export const readUploadedBytes = (words: Int32Array, hash: number): number =>
+  readUint64BigEndian(words, hash + ANNOUNCE_UPLOADED_OFFSET)
 
 /** Reads a 64-bit number in network order. Values above 2^53 lose precision. */
-const amountAt = (words: Int32Array, at: number): number =>
+const readUint64BigEndian = (words: Int32Array, at: number): number =>
   toHostByteOrder(words[at]!) * 2 ** 32 + toHostByteOrder(words[at + 1]!)
 
 const toHostByteOrder = (w: number): number =>
   ((w << 24) | ((w & 0xff00) << 8) | ((w >>> 8) & 0xff00) | (w >>> 24)) >>> 0
 
 /** Returns a hash of an announce's `downloaded`, `uploaded` and `left` byte totals. */
-export const reportHashOf = (words: Int32Array, hash: number): number =>
-  peerTag(
-    words[hash + DOWNLOADED]!,
-    words[hash + DOWNLOADED + 1]!,
-    words[hash + UPLOADED]!,
-    words[hash + UPLOADED + 1]!,
-    words[hash + LEFT]!,
-    words[hash + LEFT + 1]! ^ 0x5bd1e995 || 1,
+export const hashAnnouncedTotals = (words: Int32Array, hash: number): number =>
+  hashPeerIdentity(
+    words[hash + ANNOUNCE_DOWNLOADED_OFFSET]!,
+    words[hash + ANNOUNCE_DOWNLOADED_OFFSET + 1]!,
+    words[hash + ANNOUNCE_UPLOADED_OFFSET]!,
+    words[hash + ANNOUNCE_UPLOADED_OFFSET + 1]!,
+    words[hash + ANNOUNCE_LEFT_OFFSET]!,
+    words[hash + ANNOUNCE_LEFT_OFFSET + 1]! ^ 0x5bd1e995 || 1,
   )

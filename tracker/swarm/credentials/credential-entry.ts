@@ -2,14 +2,14 @@
 // JSON. The proposer generates the secrets, so that every member applies the same ones. Rejects names that
 // are empty, too long or not printable.
 
-import { CREDENTIAL, jsonEntry } from '../entries/entry.ts'
+import { CREDENTIAL_ENTRY_KIND, jsonEntry } from '../entries/entry.ts'
 import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from './credentials.ts'
 
 /**
  * Upper bound on a passkey's peer limit. Admitting a new peer scans all of the passkey's peers in the
  * torrent.
  */
-const MAX_PEER_LIMIT = 1000
+const MAX_PASSKEY_PEER_LIMIT = 1000
 
 /** The log stores the kind of a passkey as `ticket`, which every release reads. */
 type StoredKind = 'ticket' | 'key' | 'token'
@@ -28,8 +28,11 @@ export type CredentialChange =
       readonly tokenHash: string
       readonly expirySeconds: number
       readonly peersMost: number
+      /** Creation time in Unix seconds. */
       readonly madeSeconds: number
+      /** The random number that identifies the proposal (`NewCredential.proposalId`). */
       readonly mark: number
+      /** Random bytes that become the cluster's signing keys if it has none yet. */
       readonly spare: string
     }
   | { readonly do: 'revoke'; readonly kind: StoredKind; readonly name: string }
@@ -47,18 +50,21 @@ export type NewCredential = {
   readonly expirySeconds?: number
   /** Maximum number of concurrent clients per torrent, or 0 for no limit. */
   readonly maxPeers?: number
-  readonly madeSeconds: number
-  /** A random 32-bit number by which the proposer recognizes its own credential. */
-  readonly mark: number
+  readonly createdAtSeconds: number
+  /**
+   * A random 32-bit number that is stored with the credential. The proposing replica reads it back to tell
+   * its own proposal from a concurrent one with the same name.
+   */
+  readonly proposalId: number
   /** 64 random bytes, which become the cluster's signing keys if it has none yet. */
-  readonly spare: Uint8Array
+  readonly initialSigningKeyBytes: Uint8Array
 }
 
 const toHex = (bytes: Uint8Array | null | undefined): string => Buffer.from(bytes ?? []).toString('hex')
 
 /** Validates a new credential. Returns an error message, or null if it is valid. */
 export function validateCredential(
-  credential: Omit<NewCredential, 'madeSeconds' | 'mark' | 'spare'>,
+  credential: Omit<NewCredential, 'createdAtSeconds' | 'proposalId' | 'initialSigningKeyBytes'>,
 ): string | null {
   const { name, kind } = credential
   const bytes = new TextEncoder().encode(name).length
@@ -73,8 +79,8 @@ export function validateCredential(
     return 'only a passkey can be restricted to a torrent, and the info_hash must have 20 bytes'
   if (!isUint32(credential.expirySeconds ?? 0))
     return `the expiry time of a ${kind} must be before 2106-02-07; omit it for a ${kind} that never expires`
-  if (!isUint32(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PEER_LIMIT)
-    return `invalid peer limit ${credential.maxPeers}: use at most ${MAX_PEER_LIMIT}, or 0 for no limit`
+  if (!isUint32(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PASSKEY_PEER_LIMIT)
+    return `invalid peer limit ${credential.maxPeers}: use at most ${MAX_PASSKEY_PEER_LIMIT}, or 0 for no limit`
   return null
 }
 
@@ -84,7 +90,15 @@ const isUint32 = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0
 export function addCredentialEntry(credential: NewCredential): Uint8Array {
   const error = validateCredential(credential)
   if (error !== null) throw new RangeError(error)
-  const { kind, name, role = '' as const, expirySeconds = 0, maxPeers = 0, madeSeconds, mark } = credential
+  const {
+    kind,
+    name,
+    role = '' as const,
+    expirySeconds = 0,
+    maxPeers = 0,
+    createdAtSeconds,
+    proposalId,
+  } = credential
   return encodeCredentialEntry({
     do: 'add',
     kind: toStoredKind(kind),
@@ -94,9 +108,9 @@ export function addCredentialEntry(credential: NewCredential): Uint8Array {
     tokenHash: toHex(credential.tokenHash),
     expirySeconds,
     peersMost: maxPeers,
-    madeSeconds,
-    mark,
-    spare: toHex(credential.spare),
+    madeSeconds: createdAtSeconds,
+    mark: proposalId,
+    spare: toHex(credential.initialSigningKeyBytes),
   })
 }
 
@@ -107,7 +121,8 @@ export const revokeCredentialEntry = (credential: { kind: CredentialKind; name: 
  * Returns the entry that rotates the passkey signing key to `key` (32 random bytes). Passkeys signed with the
  * previous key stay valid until the next rotation.
  */
-export const rotateKeyEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
+export const rotateSigningKeyEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
   encodeCredentialEntry({ do: 'rotate', key: toHex(key) })
 
-const encodeCredentialEntry = (change: CredentialChange): Uint8Array => jsonEntry(CREDENTIAL, 0, change)
+const encodeCredentialEntry = (change: CredentialChange): Uint8Array =>
+  jsonEntry(CREDENTIAL_ENTRY_KIND, 0, change)

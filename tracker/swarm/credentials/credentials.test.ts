@@ -5,45 +5,45 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrapEntry, clusterVersionEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { rehashSnapshot, withoutKeys } from '../machine/backup-conversion.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { allocate, limitsFor } from '../table/layout.ts'
+import { chunkWithoutSecrets, rehashSnapshot } from '../machine/backup-conversion.ts'
+import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 import {
   addCredentialEntry,
   type NewCredential,
   revokeCredentialEntry,
-  rotateKeyEntry,
+  rotateSigningKeyEntry,
   validateCredential,
 } from './credential-entry.ts'
 import {
+  CREDENTIAL_NUMBER_OFFSET,
   CredentialLookup,
-  credentialKeys,
   credentialsRevision,
   findCredentialByName,
   findCredentialByNumber,
   listCredentials,
   passkeyMode,
-  R_NUMBER,
+  readSigningKeys,
 } from './credentials.ts'
 
-const LIMITS = limitsFor(32 << 20, false)
-const NO_EVENTS = { onPart() {}, onBatch() {} }
+const LIMITS = tableLimitsForMemory(32 << 20, false)
+const NOOP_APPLIER_CALLBACKS = { onChangesApplied() {}, onBatch() {} }
 const filledBytes = (length: number, byte: number): Uint8Array => new Uint8Array(length).fill(byte)
 
 function setUp(level = 4) {
-  const store = new Store(allocate(LIMITS, true))
-  const apply = new EntryApplier(store, NO_EVENTS)
+  const store = new Store(allocateTableBuffers(LIMITS, true))
+  const apply = new EntryApplier(store, NOOP_APPLIER_CALLBACKS)
   const own = { clusterId: 'ab'.repeat(16), hashSeed: 5, hashKey: [1, 2, 3, 4] as const, level }
   apply.apply(bootstrapEntry({ ...own, idKey: [11, 22], limits: LIMITS, settings: DEFAULT_SETTINGS }))
   const add = (fields: Partial<NewCredential> & { name: string }): void =>
     apply.apply(
       addCredentialEntry({
         kind: 'passkey',
-        madeSeconds: 1_700_000_000,
-        mark: 7,
-        spare: filledBytes(64, 9),
+        createdAtSeconds: 1_700_000_000,
+        proposalId: 7,
+        initialSigningKeyBytes: filledBytes(64, 9),
         ...fields,
       }),
     )
@@ -56,7 +56,14 @@ test('finds a passkey by number and by name, with all its fields', () => {
   add({ name: 'Ümit' })
   const anna = findCredentialByName(store, 'passkey', 'Anna')!
   assert.deepEqual(
-    [anna.number, anna.expirySeconds, anna.maxPeers, anna.madeSeconds, anna.mark, anna.seenSecondsAgo],
+    [
+      anna.number,
+      anna.expirySeconds,
+      anna.maxPeers,
+      anna.createdAtSeconds,
+      anna.proposalId,
+      anna.seenSecondsAgo,
+    ],
     [0x10000, 4_000_000_000, 3, 1_700_000_000, 7, null],
   )
   assert.deepEqual(anna.infoHash, filledBytes(20, 3))
@@ -69,10 +76,13 @@ test('finds a passkey by number and by name, with all its fields', () => {
     ],
   )
   const lookup = new CredentialLookup(store)
-  assert.equal(lookup.find(anna.number), true)
-  assert.deepEqual([lookup.expirySeconds, lookup.maxPeers, lookup.allTorrents], [4_000_000_000, 3, false])
-  assert.equal(lookup.find(0x10001) && lookup.allTorrents, true)
-  assert.equal(lookup.find(0) || lookup.find(0x20000) || lookup.find(0x1ffff), false)
+  assert.equal(lookup.loadByNumber(anna.number), true)
+  assert.deepEqual(
+    [lookup.expirySeconds, lookup.maxPeers, lookup.isValidForAllTorrents],
+    [4_000_000_000, 3, false],
+  )
+  assert.equal(lookup.loadByNumber(0x10001) && lookup.isValidForAllTorrents, true)
+  assert.equal(lookup.loadByNumber(0) || lookup.loadByNumber(0x20000) || lookup.loadByNumber(0x1ffff), false)
 })
 
 test('a revoked passkey stays invalid when its slot is reused', () => {
@@ -82,16 +92,16 @@ test('a revoked passkey stays invalid when its slot is reused', () => {
   const revision = credentialsRevision(store)
   apply.apply(revokeCredentialEntry({ kind: 'passkey', name: 'old' }))
   assert.notEqual(credentialsRevision(store), revision)
-  assert.equal(new CredentialLookup(store).find(number), false)
+  assert.equal(new CredentialLookup(store).loadByNumber(number), false)
   add({ name: 'new' })
   assert.equal(findCredentialByName(store, 'passkey', 'new')!.number, number + 0x10000)
-  assert.equal(new CredentialLookup(store).find(number), false)
+  assert.equal(new CredentialLookup(store).loadByNumber(number), false)
 })
 
 test('retires a slot that has used all generations, so that old passkeys cannot become valid again', () => {
   const { store, apply, add } = setUp()
   add({ name: 'last' })
-  store.credentials[R_NUMBER] = 0xffff0000
+  store.credentialRecords[CREDENTIAL_NUMBER_OFFSET] = 0xffff0000
   assert.equal(findCredentialByName(store, 'passkey', 'last')!.number, 0xffff0000)
   apply.apply(revokeCredentialEntry({ kind: 'passkey', name: 'last' }))
   for (const name of ['new', 'newer']) add({ name })
@@ -101,15 +111,15 @@ test('retires a slot that has used all generations, so that old passkeys cannot 
   )
 })
 
-test('names are unique per kind, and invalid operations are counted and ignored', () => {
+test('ignores and counts a duplicate name within a credential kind and the revocation of an unknown name', () => {
   const { store, apply, add } = setUp()
   add({ name: 'a' })
-  add({ name: 'a', mark: 8 })
+  add({ name: 'a', proposalId: 8 })
   add({ name: 'a', kind: 'key' })
   apply.apply(revokeCredentialEntry({ kind: 'token', name: 'a' }))
-  assert.equal(findCredentialByName(store, 'passkey', 'a')!.mark, 7)
+  assert.equal(findCredentialByName(store, 'passkey', 'a')!.proposalId, 7)
   assert.equal(listCredentials(store, 'key').length, 1)
-  assert.equal(store.counter('credentials_refused'), 2)
+  assert.equal(store.readCounter('credentials_refused'), 2)
 })
 
 test("stores a token's role and SHA-256", () => {
@@ -122,44 +132,44 @@ test("stores a token's role and SHA-256", () => {
 
 test('the first credential sets the signing keys, and a rotation keeps the previous key', () => {
   const { store, apply, add } = setUp()
-  assert.deepEqual(credentialKeys(store).passkeyKey, null)
-  add({ name: 'a', spare: Uint8Array.from({ length: 64 }, (_, i) => (i < 32 ? 1 : 2)) })
-  add({ name: 'b', spare: filledBytes(64, 3) })
-  const first = credentialKeys(store)
+  assert.deepEqual(readSigningKeys(store).signingKey, null)
+  add({ name: 'a', initialSigningKeyBytes: Uint8Array.from({ length: 64 }, (_, i) => (i < 32 ? 1 : 2)) })
+  add({ name: 'b', initialSigningKeyBytes: filledBytes(64, 3) })
+  const first = readSigningKeys(store)
   assert.deepEqual(first, {
     generation: 1,
-    passkeyKey: filledBytes(32, 1),
-    previousPasskeyKey: null,
-    clientSecret: filledBytes(32, 2),
+    signingKey: filledBytes(32, 1),
+    previousSigningKey: null,
+    clientKeySecret: filledBytes(32, 2),
   })
-  apply.apply(rotateKeyEntry({ key: filledBytes(32, 4) }))
-  const { generation, passkeyKey, previousPasskeyKey, clientSecret } = credentialKeys(store)
-  assert.deepEqual([generation, passkeyKey, previousPasskeyKey], [2, filledBytes(32, 4), filledBytes(32, 1)])
-  assert.deepEqual(clientSecret, filledBytes(32, 2))
+  apply.apply(rotateSigningKeyEntry({ key: filledBytes(32, 4) }))
+  const { generation, signingKey, previousSigningKey, clientKeySecret } = readSigningKeys(store)
+  assert.deepEqual([generation, signingKey, previousSigningKey], [2, filledBytes(32, 4), filledBytes(32, 1)])
+  assert.deepEqual(clientKeySecret, filledBytes(32, 2))
 })
 
 test('ignores credentials and the passkey setting below cluster version 4', () => {
   const { store, apply, add } = setUp(3)
-  const before = digest(store)
+  const before = tableChecksum(store)
   add({ name: 'a' })
   apply.apply(settingsEntry({ passkeys: 'required' }))
   assert.equal(passkeyMode(store), 0)
-  assert.equal(digest(store), before)
+  assert.equal(tableChecksum(store), before)
 })
 
 test('accepts credentials once a restored older cluster is raised to version 4', () => {
   const { store } = setUp(3)
-  const copy = new Store(allocate(LIMITS, true))
-  const restorer = new Restorer(copy)
-  for (const chunk of takeSnapshot(store).chunks()) restorer.add(chunk)
+  const copy = new Store(allocateTableBuffers(LIMITS, true))
+  const restorer = new SnapshotRestorer(copy)
+  for (const chunk of takeSnapshot(store).chunks()) restorer.addChunk(chunk)
   restorer.finish()
-  const apply = new EntryApplier(copy, NO_EVENTS)
+  const apply = new EntryApplier(copy, NOOP_APPLIER_CALLBACKS)
   const add = addCredentialEntry({
     kind: 'passkey',
     name: 'a',
-    madeSeconds: 0,
-    mark: 0,
-    spare: filledBytes(64, 1),
+    createdAtSeconds: 0,
+    proposalId: 0,
+    initialSigningKeyBytes: filledBytes(64, 1),
   })
   apply.apply(add)
   assert.equal(findCredentialByName(copy, 'passkey', 'a'), null)
@@ -170,30 +180,31 @@ test('accepts credentials once a restored older cluster is raised to version 4',
   assert.equal(passkeyMode(copy), 2)
 })
 
-test('a snapshot keeps all credentials, and a backup drops keys and tokens but keeps passkey numbers', async () => {
+test('a snapshot keeps all credentials, and a backup keeps passkeys but drops signing keys and API tokens', async () => {
   const { store, add } = setUp()
   add({ name: 'gone', kind: 'token', role: 'admin', tokenHash: filledBytes(32, 0x5c) })
-  add({ name: 'stays', spare: filledBytes(64, 0xc5) })
-  const copy = new Store(allocate(LIMITS, true))
-  const restorer = new Restorer(copy)
+  add({ name: 'stays', initialSigningKeyBytes: filledBytes(64, 0xc5) })
+  const copy = new Store(allocateTableBuffers(LIMITS, true))
+  const restorer = new SnapshotRestorer(copy)
   const chunks = Array.from(takeSnapshot(store).chunks(), (chunk) => chunk.slice())
-  for (const chunk of chunks) restorer.add(chunk)
+  for (const chunk of chunks) restorer.addChunk(chunk)
   restorer.finish()
-  assert.equal(digest(copy), digest(store))
+  assert.equal(tableChecksum(copy), tableChecksum(store))
 
-  const left = Buffer.concat(chunks.map(withoutKeys))
+  const left = Buffer.concat(chunks.map(chunkWithoutSecrets))
   for (const keys of [filledBytes(8, 0x5c), filledBytes(8, 9)]) assert.equal(left.includes(keys), false)
 
   async function* all(): AsyncGenerator<Uint8Array> {
     yield* chunks
   }
-  const restored = new Store(allocate(LIMITS, true))
-  const again = new Restorer(restored)
-  for await (const chunk of rehashSnapshot(all(), { level: 4, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
+  const restored = new Store(allocateTableBuffers(LIMITS, true))
+  const again = new SnapshotRestorer(restored)
+  for await (const chunk of rehashSnapshot(all(), { clusterVersion: 4, seed: 5, key: [1, 2, 3, 4] }))
+    again.addChunk(chunk)
   again.finish()
   assert.deepEqual(listCredentials(restored, 'token'), [])
   assert.deepEqual(listCredentials(restored, 'passkey'), listCredentials(store, 'passkey'))
-  assert.deepEqual([credentialKeys(restored).passkeyKey, credentialKeys(restored).generation], [null, 1])
+  assert.deepEqual([readSigningKeys(restored).signingKey, readSigningKeys(restored).generation], [null, 1])
 })
 
 test('rejects invalid names and a token without a role before proposing', () => {

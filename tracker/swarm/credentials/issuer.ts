@@ -4,52 +4,56 @@
 // local clock.
 
 import {
-  C_ACCOUNTS,
-  C_CREDENTIAL_KEYS,
-  C_CREDENTIALS,
-  C_PASSKEY_GENERATION,
-  C_REVOKED,
   CREDENTIAL_WORDS,
+  CTRL_ACCOUNTS_OFFSET,
+  CTRL_CREDENTIALS_OFFSET,
+  CTRL_PASSKEY_GENERATION_OFFSET,
+  CTRL_REVOCATION_BACKLOG_OFFSET,
+  CTRL_SIGNING_KEYS_OFFSET,
   MAX_CREDENTIALS,
 } from '../table/layout.ts'
-import { bufferNumber, type Store } from '../table/store.ts'
+import { bufferIndexOf, type Store } from '../table/store.ts'
 import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
 import {
+  CREDENTIAL_CREATED_AT_OFFSET,
+  CREDENTIAL_EXPIRY_OFFSET,
+  CREDENTIAL_HASH_OFFSET,
+  CREDENTIAL_KIND_OFFSET,
   CREDENTIAL_KINDS,
+  CREDENTIAL_MAX_PEERS_OFFSET,
+  CREDENTIAL_NAME_OFFSET,
+  CREDENTIAL_NEXT_FREE_OFFSET,
+  CREDENTIAL_NUMBER_OFFSET,
+  CREDENTIAL_PROPOSAL_ID_OFFSET,
   CREDENTIALS_MIN_VERSION,
   credentialsRevision,
   encodeName,
-  KIND_TOKEN,
-  R_CREATED,
-  R_EXPIRY,
-  R_FREE,
-  R_HASH,
-  R_KIND,
-  R_MARK,
-  R_MAX_PEERS,
-  R_NAME,
-  R_NUMBER,
+  KIND_API_TOKEN,
   ROLES,
 } from './credentials.ts'
 
-const CREDENTIAL_TOP_WORD = C_CREDENTIALS + 1
-const FREE_LIST_WORD = C_CREDENTIALS + 2
-const IN_USE_COUNT_WORD = C_CREDENTIALS + 3
+const CREDENTIAL_HIGH_WATER_OFFSET = CTRL_CREDENTIALS_OFFSET + 1
+const FREE_LIST_HEAD_OFFSET = CTRL_CREDENTIALS_OFFSET + 2
+const IN_USE_COUNT_OFFSET = CTRL_CREDENTIALS_OFFSET + 3
 /**
- * Size of each key in `control`: the passkey signing key, its predecessor, and the secret for client keys.
+ * Size of each key in the control block: the passkey signing key, its predecessor, and the secret for client
+ * keys.
  */
 const KEY_WORDS = 8
-const PREVIOUS_KEY_OFFSET = C_CREDENTIAL_KEYS + KEY_WORDS
-const CLIENT_SECRET_OFFSET = C_CREDENTIAL_KEYS + 2 * KEY_WORDS
+const PREVIOUS_SIGNING_KEY_OFFSET = CTRL_SIGNING_KEYS_OFFSET + KEY_WORDS
+const CLIENT_KEY_SECRET_OFFSET = CTRL_SIGNING_KEYS_OFFSET + 2 * KEY_WORDS
 /** Number of times that a slot of the credential table can be used before it is retired. */
 const MAX_SLOT_GENERATIONS = 0xffff
-const CREDENTIALS_BUFFER = bufferNumber('credentials')
+const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentials')
 
 export class CredentialIssuer {
   private readonly store: Store
-  /** Index from kind and name to record offset, valid for the table at `revision`. */
-  private readonly offsetsByName = new Map<string, number>()
-  private revision = -1
+  /**
+   * The record offset of each credential by kind and name. It is rebuilt when the table's revision differs
+   * from `nameIndexRevision`.
+   */
+  private readonly recordOffsetsByKindAndName = new Map<string, number>()
+  private nameIndexRevision = -1
 
   constructor(store: Store) {
     this.store = store
@@ -58,100 +62,108 @@ export class CredentialIssuer {
   applyChange(change: CredentialChange): void {
     const { store } = this
     if (store.clusterVersion < CREDENTIALS_MIN_VERSION) return
-    if (this.revision !== credentialsRevision(store)) this.rebuildNameIndex()
-    Atomics.add(store.control, C_CREDENTIALS, 1)
+    if (this.nameIndexRevision !== credentialsRevision(store)) this.rebuildNameIndex()
+    Atomics.add(store.controlWords, CTRL_CREDENTIALS_OFFSET, 1)
     if (change.do === 'add') this.add(change)
     else if (change.do === 'revoke')
       this.revoke(
         nameIndexKey(CREDENTIAL_KINDS.indexOf(fromStoredKind(change.kind)), encodeName(change.name)),
       )
     else if (change.do === 'rotate') this.rotateKey(wordsOfHex(change.key, KEY_WORDS))
-    Atomics.add(store.control, C_CREDENTIALS, 1)
-    this.revision = credentialsRevision(store)
+    Atomics.add(store.controlWords, CTRL_CREDENTIALS_OFFSET, 1)
+    this.nameIndexRevision = credentialsRevision(store)
   }
 
   private add(request: CredentialChange & { do: 'add' }): void {
     const { store } = this
-    const c = store.control
+    const c = store.controlWords
     const kind = CREDENTIAL_KINDS.indexOf(fromStoredKind(request.kind))
     const name = encodeName(request.name)
     const key = nameIndexKey(kind, name)
-    const k = kind <= 0 || name[0] === 0 || this.offsetsByName.has(key) ? -1 : this.allocateSlot()
+    const k =
+      kind <= 0 || name[0] === 0 || this.recordOffsetsByKindAndName.has(key) ? -1 : this.allocateSlot()
     if (k < 0) {
-      store.count('credentials_refused')
+      store.incrementCounter('credentials_refused')
       return
     }
     const words = new Int32Array(CREDENTIAL_WORDS)
-    words[R_KIND] = kind | (Math.max(0, ROLES.indexOf(request.role)) << 8)
-    const generation = store.credentials[k + R_NUMBER]! >>> 16
-    words[R_NUMBER] = (k / CREDENTIAL_WORDS) | ((generation + 1) << 16)
-    words[R_EXPIRY] = request.expirySeconds
-    words[R_CREATED] = request.madeSeconds
-    words[R_MAX_PEERS] = request.peersMost
-    words[R_MARK] = request.mark
+    words[CREDENTIAL_KIND_OFFSET] = kind | (Math.max(0, ROLES.indexOf(request.role)) << 8)
+    const generation = store.credentialRecords[k + CREDENTIAL_NUMBER_OFFSET]! >>> 16
+    words[CREDENTIAL_NUMBER_OFFSET] = (k / CREDENTIAL_WORDS) | ((generation + 1) << 16)
+    words[CREDENTIAL_EXPIRY_OFFSET] = request.expirySeconds
+    words[CREDENTIAL_CREATED_AT_OFFSET] = request.madeSeconds
+    words[CREDENTIAL_MAX_PEERS_OFFSET] = request.peersMost
+    words[CREDENTIAL_PROPOSAL_ID_OFFSET] = request.mark
     words.set(
       request.kind === 'token' ? wordsOfHex(request.tokenHash, 8) : wordsOfHex(request.infoHash, 5),
-      R_HASH,
+      CREDENTIAL_HASH_OFFSET,
     )
-    words.set(name, R_NAME)
+    words.set(name, CREDENTIAL_NAME_OFFSET)
     this.writeRecord(k, words)
-    this.offsetsByName.set(key, k)
-    c[IN_USE_COUNT_WORD]!++
+    this.recordOffsetsByKindAndName.set(key, k)
+    c[IN_USE_COUNT_OFFSET]!++
     const spare = wordsOfHex(request.spare, 2 * KEY_WORDS)
-    if (isKeyUnset(c, C_CREDENTIAL_KEYS)) this.rotateKey(spare.subarray(0, KEY_WORDS))
-    if (isKeyUnset(c, CLIENT_SECRET_OFFSET)) c.set(spare.subarray(KEY_WORDS), CLIENT_SECRET_OFFSET)
+    if (isKeyUnset(c, CTRL_SIGNING_KEYS_OFFSET)) this.rotateKey(spare.subarray(0, KEY_WORDS))
+    if (isKeyUnset(c, CLIENT_KEY_SECRET_OFFSET)) c.set(spare.subarray(KEY_WORDS), CLIENT_KEY_SECRET_OFFSET)
   }
 
   /** Allocates a record and returns its word offset, or -1 if the table is full. */
   private allocateSlot(): number {
-    const c = this.store.control
-    const free = c[FREE_LIST_WORD]! - 1
+    const c = this.store.controlWords
+    const free = c[FREE_LIST_HEAD_OFFSET]! - 1
     if (free >= 0) {
-      c[FREE_LIST_WORD] = this.store.credentials[free * CREDENTIAL_WORDS + R_FREE]!
+      c[FREE_LIST_HEAD_OFFSET] =
+        this.store.credentialRecords[free * CREDENTIAL_WORDS + CREDENTIAL_NEXT_FREE_OFFSET]!
       return free * CREDENTIAL_WORDS
     }
-    if (c[CREDENTIAL_TOP_WORD]! >= MAX_CREDENTIALS) return -1
-    return c[CREDENTIAL_TOP_WORD]!++ * CREDENTIAL_WORDS
+    if (c[CREDENTIAL_HIGH_WATER_OFFSET]! >= MAX_CREDENTIALS) return -1
+    return c[CREDENTIAL_HIGH_WATER_OFFSET]!++ * CREDENTIAL_WORDS
   }
 
   private revoke(key: string): void {
     const { store } = this
-    const c = store.control
-    const k = this.offsetsByName.get(key)
+    const c = store.controlWords
+    const k = this.recordOffsetsByKindAndName.get(key)
     if (k === undefined) {
-      store.count('credentials_refused')
+      store.incrementCounter('credentials_refused')
       return
     }
-    this.writeRecord(k, releaseCredentialSlot(store.credentials[k + R_NUMBER]!, c))
-    c[IN_USE_COUNT_WORD]!--
-    c[C_REVOKED] = c[C_ACCOUNTS]!
-    this.offsetsByName.delete(key)
+    this.writeRecord(k, releaseCredentialSlot(store.credentialRecords[k + CREDENTIAL_NUMBER_OFFSET]!, c))
+    c[IN_USE_COUNT_OFFSET]!--
+    c[CTRL_REVOCATION_BACKLOG_OFFSET] = c[CTRL_ACCOUNTS_OFFSET]!
+    this.recordOffsetsByKindAndName.delete(key)
   }
 
   private rotateKey(key: Int32Array): void {
-    const c = this.store.control
-    c.copyWithin(PREVIOUS_KEY_OFFSET, C_CREDENTIAL_KEYS, PREVIOUS_KEY_OFFSET)
-    c.set(key, C_CREDENTIAL_KEYS)
-    c[C_PASSKEY_GENERATION]!++
+    const c = this.store.controlWords
+    c.copyWithin(PREVIOUS_SIGNING_KEY_OFFSET, CTRL_SIGNING_KEYS_OFFSET, PREVIOUS_SIGNING_KEY_OFFSET)
+    c.set(key, CTRL_SIGNING_KEYS_OFFSET)
+    c[CTRL_PASSKEY_GENERATION_OFFSET]!++
   }
 
   /** Overwrites a record under its seqlock. */
   private writeRecord(k: number, words: Int32Array): void {
-    const { credentials, cow } = this.store
-    if (cow.active) cow.beforeWrite(CREDENTIALS_BUFFER, k * 4, (k + CREDENTIAL_WORDS) * 4)
-    Atomics.add(credentials, k, 1)
-    credentials.set(words.subarray(1), k + 1)
-    Atomics.add(credentials, k, 1)
+    const { credentialRecords, cow } = this.store
+    if (cow.isSnapshotActive) cow.copyBeforeWrite(CREDENTIALS_BUFFER_INDEX, k * 4, (k + CREDENTIAL_WORDS) * 4)
+    Atomics.add(credentialRecords, k, 1)
+    credentialRecords.set(words.subarray(1), k + 1)
+    Atomics.add(credentialRecords, k, 1)
   }
 
   private rebuildNameIndex(): void {
-    const { credentials, control } = this.store
-    this.offsetsByName.clear()
-    for (let slot = 0; slot < control[CREDENTIAL_TOP_WORD]!; slot++) {
+    const { credentialRecords, controlWords } = this.store
+    this.recordOffsetsByKindAndName.clear()
+    for (let slot = 0; slot < controlWords[CREDENTIAL_HIGH_WATER_OFFSET]!; slot++) {
       const k = slot * CREDENTIAL_WORDS
-      const kind = credentials[k + R_KIND]! & 0xff
+      const kind = credentialRecords[k + CREDENTIAL_KIND_OFFSET]! & 0xff
       if (kind === 0) continue
-      this.offsetsByName.set(nameIndexKey(kind, credentials.subarray(k + R_NAME, k + R_NAME + KEY_WORDS)), k)
+      this.recordOffsetsByKindAndName.set(
+        nameIndexKey(
+          kind,
+          credentialRecords.subarray(k + CREDENTIAL_NAME_OFFSET, k + CREDENTIAL_NAME_OFFSET + KEY_WORDS),
+        ),
+        k,
+      )
     }
   }
 }
@@ -162,40 +174,48 @@ export class CredentialIssuer {
  * that a backup cannot grant control of a cluster.
  */
 export function copyCredentials(from: Store, to: Store): void {
-  const [a, b] = [from.control, to.control]
-  b[C_PASSKEY_GENERATION] = a[C_PASSKEY_GENERATION]!
-  for (const word of [C_CREDENTIALS, CREDENTIAL_TOP_WORD, FREE_LIST_WORD, IN_USE_COUNT_WORD])
+  const [a, b] = [from.controlWords, to.controlWords]
+  b[CTRL_PASSKEY_GENERATION_OFFSET] = a[CTRL_PASSKEY_GENERATION_OFFSET]!
+  for (const word of [
+    CTRL_CREDENTIALS_OFFSET,
+    CREDENTIAL_HIGH_WATER_OFFSET,
+    FREE_LIST_HEAD_OFFSET,
+    IN_USE_COUNT_OFFSET,
+  ])
     b[word] = a[word]!
-  to.credentials.set(from.credentials.subarray(0, a[CREDENTIAL_TOP_WORD]! * CREDENTIAL_WORDS))
-  for (let slot = 0; slot < a[CREDENTIAL_TOP_WORD]!; slot++) {
+  to.credentialRecords.set(
+    from.credentialRecords.subarray(0, a[CREDENTIAL_HIGH_WATER_OFFSET]! * CREDENTIAL_WORDS),
+  )
+  for (let slot = 0; slot < a[CREDENTIAL_HIGH_WATER_OFFSET]!; slot++) {
     const k = slot * CREDENTIAL_WORDS
-    if ((to.credentials[k + R_KIND]! & 0xff) !== KIND_TOKEN) continue
-    to.credentials.set(releaseCredentialSlot(to.credentials[k + R_NUMBER]!, b), k)
-    b[IN_USE_COUNT_WORD]!--
+    if ((to.credentialRecords[k + CREDENTIAL_KIND_OFFSET]! & 0xff) !== KIND_API_TOKEN) continue
+    to.credentialRecords.set(releaseCredentialSlot(to.credentialRecords[k + CREDENTIAL_NUMBER_OFFSET]!, b), k)
+    b[IN_USE_COUNT_OFFSET]!--
   }
 }
 
 /**
- * Returns an empty record for a removed credential and pushes its slot onto the free list in `control`. A
- * slot that has used all generations is retired instead, because reusing a number would make its first
- * passkey valid again.
+ * Returns an empty record for a removed credential and pushes its slot onto the free list in the control
+ * block. A slot that has used all generations is retired instead, because reusing a number would make its
+ * first passkey valid again.
  */
 function releaseCredentialSlot(number: number, control: Int32Array): Int32Array {
   const words = new Int32Array(CREDENTIAL_WORDS)
-  words[R_NUMBER] = number
+  words[CREDENTIAL_NUMBER_OFFSET] = number
   if (number >>> 16 < MAX_SLOT_GENERATIONS) {
-    words[R_FREE] = control[FREE_LIST_WORD]!
-    control[FREE_LIST_WORD] = (number & 0xffff) + 1
+    words[CREDENTIAL_NEXT_FREE_OFFSET] = control[FREE_LIST_HEAD_OFFSET]!
+    control[FREE_LIST_HEAD_OFFSET] = (number & 0xffff) + 1
   }
   return words
 }
 
 /** Returns a copy of credential records with the hashes of API tokens zeroed. */
-export function withoutTokens(records: Uint8Array): Uint8Array {
+export function withTokenHashesZeroed(records: Uint8Array): Uint8Array {
   const copy = Uint8Array.from(records)
   const words = new Int32Array(copy.buffer)
   for (let k = 0; k < words.length; k += CREDENTIAL_WORDS)
-    if ((words[k + R_KIND]! & 0xff) === KIND_TOKEN) words.fill(0, k + R_HASH, k + R_NAME)
+    if ((words[k + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_API_TOKEN)
+      words.fill(0, k + CREDENTIAL_HASH_OFFSET, k + CREDENTIAL_NAME_OFFSET)
   return copy
 }
 

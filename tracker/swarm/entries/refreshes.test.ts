@@ -3,10 +3,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { areValidRefreshes, MAX_REFRESH_BYTES, packRefreshes, unpackRefreshes } from './refreshes.ts'
+import {
+  areValidPackedRefreshes,
+  MAX_BYTES_PER_PACKED_REFRESH,
+  packRefreshes,
+  unpackRefreshes,
+} from './refreshes.ts'
 
 const pack = (words: readonly number[]): Uint8Array => {
-  const bytes = new Uint8Array(words.length * MAX_REFRESH_BYTES)
+  const bytes = new Uint8Array(words.length * MAX_BYTES_PER_PACKED_REFRESH)
   return bytes.subarray(
     0,
     packRefreshes(Int32Array.from(words), words.length, new Uint32Array(words.length), bytes, 0),
@@ -24,9 +29,11 @@ test('arbitrary peer refreshes survive packing and unpacking', () => {
     fc.property(fc.array(fc.integer()), (words) => {
       const bytes = pack(words)
       assert.deepEqual(sortAscending(unpack(bytes, words.length)), sortAscending(words))
-      assert.ok(areValidRefreshes(bytes, words.length))
-      assert.ok(!areValidRefreshes(bytes, words.length + 1))
-      assert.ok(words.length === 0 || !areValidRefreshes(bytes.subarray(0, bytes.length - 1), words.length))
+      assert.ok(areValidPackedRefreshes(bytes, words.length))
+      assert.ok(!areValidPackedRefreshes(bytes, words.length + 1))
+      assert.ok(
+        words.length === 0 || !areValidPackedRefreshes(bytes.subarray(0, bytes.length - 1), words.length),
+      )
     }),
   )
 })
@@ -43,7 +50,7 @@ test('packed refreshes are sorted by table position, IPv4 first', () => {
   assert.deepEqual(unpack(pack(words), 4), [words[2], words[1], words[3], words[0]])
 })
 
-test('a refresh takes at most 3 bytes if 1,000 of 1,000,000 peers refresh, and 2 if 20,000 of 60,000 do', () => {
+test('a packed refresh averages at most 3 bytes if 1,000 of 1,000,000 peers refresh, and 2 for 20,000 of 60,000', () => {
   const spread = (count: number, of: number): number =>
     pack(Array.from({ length: count }, (_, i) => Math.floor((i * of) / count) | ((i % 64) << 26))).length /
     count
@@ -51,12 +58,12 @@ test('a refresh takes at most 3 bytes if 1,000 of 1,000,000 peers refresh, and 2
   assert.ok(spread(20_000, 60_000) <= 2)
 })
 
-test('validates arbitrary bytes and rejects malformed encodings', () => {
+test('random bytes that pass validation unpack to the stated number of refreshes, and malformed ones fail', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 40 }), fc.integer({ min: -5, max: 60 }), (bytes, count) => {
-      if (areValidRefreshes(bytes, count)) assert.equal(unpack(bytes, count).length, count)
+      if (areValidPackedRefreshes(bytes, count)) assert.equal(unpack(bytes, count).length, count)
     }),
   )
-  assert.ok(!areValidRefreshes(Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0), 1))
-  assert.ok(!areValidRefreshes(new Uint8Array(8), 1))
+  assert.ok(!areValidPackedRefreshes(Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0), 1))
+  assert.ok(!areValidPackedRefreshes(new Uint8Array(8), 1))
 })

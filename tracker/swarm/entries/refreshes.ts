@@ -2,32 +2,32 @@
 // section 7.6). That takes two or three bytes per refresh instead of four, and lets the state machine walk
 // the table in one direction. tracker/swarm/peers/table.ts applies them.
 
-import type { Family } from '../table/family.ts'
+import type { PeerSetPool } from '../table/family.ts'
 
-export const REFRESH_IPV6 = 1 << 25
+export const REFRESH_IPV6_FLAG = 1 << 25
 
 /**
  * Encodes the refresh of a stored peer as one word: its position `unit` in the table (bits 0-24), its address
  * family (bit 25), and a 6-bit hash of its endpoint that detects when another peer has taken the position.
  * With more than 2^25 positions, the lowest of those six bits hold the rest of the position.
  */
-export function refreshWordOf(family: Family, unit: number): number {
-  const u = family.units
-  const q = unit * family.stride
-  const n = family.keyLength
+export function encodePeerRefresh(family: PeerSetPool, unit: number): number {
+  const u = family.unitUint16s
+  const q = unit * family.uint16sPerUnit
+  const n = family.uint16sPerKey
   const check = Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26
-  const high = (check & ~family.highUnits) | (unit >>> 25)
-  return (unit & (REFRESH_IPV6 - 1)) | (n === 3 ? 0 : REFRESH_IPV6) | (high << 26)
+  const high = (check & ~family.unitNumberHighBitsMask) | (unit >>> 25)
+  return (unit & (REFRESH_IPV6_FLAG - 1)) | (n === 3 ? 0 : REFRESH_IPV6_FLAG) | (high << 26)
 }
 
-export const refreshedUnit = (family: Family, word: number): number =>
-  (word & (REFRESH_IPV6 - 1)) | (((word >>> 26) & family.highUnits) << 25)
+export const peerSlotOfRefresh = (family: PeerSetPool, word: number): number =>
+  (word & (REFRESH_IPV6_FLAG - 1)) | (((word >>> 26) & family.unitNumberHighBitsMask) << 25)
 
 /**
  * Maximum size of one delta-encoded peer refresh in bytes. In a batch with thousands of them, the average is
  * at most 3.
  */
-export const MAX_REFRESH_BYTES = 5
+export const MAX_BYTES_PER_PACKED_REFRESH = 5
 
 const VARINT_CONTINUATION_BIT = 0x80
 /**
@@ -40,12 +40,12 @@ export const PADDING_BYTE = VARINT_CONTINUATION_BIT
  * Rotates an encoded peer refresh so that the address family and the table position are the high bits.
  * Neighbors in the table then sort next to each other.
  */
-const toSortKey = (word: number): number => (word << 6) | (word >>> 26)
-const fromSortKey = (key: number): number => (key >>> 6) | (key << 26)
+const refreshToSortKey = (word: number): number => (word << 6) | (word >>> 26)
+const sortKeyToRefresh = (key: number): number => (key >>> 6) | (key << 26)
 
 /**
- * Packs words[0..count) into `bytes` at `at` and returns the end offset. `bytes` needs MAX_REFRESH_BYTES per
- * word, and `keys` is scratch space for `count` numbers.
+ * Packs words[0..count) into `bytes` at `at` and returns the end offset. `bytes` needs
+ * MAX_BYTES_PER_PACKED_REFRESH per word, and `keys` is scratch space for `count` numbers.
  */
 export function packRefreshes(
   words: Int32Array,
@@ -55,7 +55,7 @@ export function packRefreshes(
   at: number,
 ): number {
   const sorted = keys.subarray(0, count)
-  for (let i = 0; i < count; i++) sorted[i] = toSortKey(words[i]!)
+  for (let i = 0; i < count; i++) sorted[i] = refreshToSortKey(words[i]!)
   sorted.sort()
   let to = at
   let last = 0
@@ -91,7 +91,7 @@ export function unpackRefreshes(
       distance |= (byte & 0x7f) << shift
     }
     key = (key + distance) | 0
-    decodedRefreshWords[n++] = fromSortKey(key)
+    decodedRefreshWords[n++] = sortKeyToRefresh(key)
     if (n < decodedRefreshWords.length) continue
     take(decodedRefreshWords, n)
     n = 0
@@ -100,13 +100,13 @@ export function unpackRefreshes(
 }
 
 /** True if `bytes` holds exactly `count` packed refreshes, followed only by padding. */
-export function areValidRefreshes(bytes: Uint8Array, count: number): boolean {
+export function areValidPackedRefreshes(bytes: Uint8Array, count: number): boolean {
   let at = 0
   for (let i = 0; i < count; i++) {
     const from = at
     while (at < bytes.length && bytes[at]! >= VARINT_CONTINUATION_BIT) at++
     at++
-    if (at > bytes.length || at - from > MAX_REFRESH_BYTES) return false
+    if (at > bytes.length || at - from > MAX_BYTES_PER_PACKED_REFRESH) return false
   }
   if (count < 0 || bytes.length - at >= 4) return false
   return bytes.subarray(at).every((byte) => byte === PADDING_BYTE)

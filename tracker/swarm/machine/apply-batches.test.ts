@@ -4,19 +4,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
-import { allocate, C_BATCHES, limitsFor } from '../table/layout.ts'
+import { allocateTableBuffers, CTRL_LAST_BATCHES_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 import { EntryApplier } from './apply.ts'
 
 const MEMBER_ID = 2 ** 40 + 5
 
-test('applies the next batch and ignores duplicates and gaps across number wraparound', () => {
-  const limits = limitsFor(16 * 1024 * 1024, false)
-  const store = new Store(allocate(limits, true))
+test("applies a member's batches only in sequence, also when the 32-bit batch number wraps around", () => {
+  const limits = tableLimitsForMemory(16 * 1024 * 1024, false)
+  const store = new Store(allocateTableBuffers(limits, true))
   const taken: number[] = []
   const log = new EntryApplier(store, {
-    onPart() {},
+    onChangesApplied() {},
     onBatch: (_member, _incarnation, number, yes) => yes && taken.push(number),
   })
   const clusterId = 'c'.repeat(32)
@@ -25,12 +25,12 @@ test('applies the next batch and ignores duplicates and gaps across number wrapa
   )
   const writer = new BatchWriter(1024)
   const apply = (number: number): void => {
-    writer.begin(MEMBER_ID, 1, number)
+    writer.beginBatch(MEMBER_ID, 1, number)
     log.apply(batchEntry(0, [writer.bytes()]))
   }
   apply(1)
   for (const last of [2 ** 31 - 2, -2]) {
-    store.control[C_BATCHES + 3] = last
+    store.controlWords[CTRL_LAST_BATCHES_OFFSET + 3] = last
     for (const step of [1, 1, 0, 2, 3, 2]) apply((last + step) | 0)
   }
   const round = [2 ** 31 - 1, -(2 ** 31), -(2 ** 31) + 1, -1, 0, 1]

@@ -2,63 +2,69 @@
 // it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
 // based on the time in the entries.
 
-import { WINDOW_MS } from '../credentials/connection-id.ts'
+import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
 import { CredentialIssuer } from '../credentials/issuer.ts'
 import {
-  ACCESS,
+  ACCESS_LIST_ENTRY_KIND,
   ACCESS_OPERATIONS,
-  AUDIT_EVENT,
+  AUDIT_EVENT_ENTRY_KIND,
   type AuditEvent,
-  BATCH,
-  BOOTSTRAP,
+  BATCH_ENTRY_KIND,
+  BATCH_PART_HEADER_WORDS,
+  BOOTSTRAP_ENTRY_KIND,
   type BootstrapRecord,
-  CLUSTER_VERSION,
-  CREDENTIAL,
+  CLUSTER_VERSION_ENTRY_KIND,
+  CONNECTION_ID_KEY_ENTRY_KIND,
+  CREDENTIAL_ENTRY_KIND,
+  DENIED_NETWORKS_ENTRY_KIND,
   decodeBootstrapEntry,
   decodeJsonEntry,
   decodeSettingsEntry,
-  ENTRY_WORDS,
   type HashKey,
-  ID_KEY,
-  NETWORKS,
-  PART_CHANGES,
-  PART_PUBLICATIONS,
-  PART_WORDS,
-  REPLACE,
-  RESTORE_CHUNK,
-  SECTION_WORDS,
-  SETTINGS,
+  LOG_ENTRY_HEADER_WORDS,
+  MEMBER_BATCH_HEADER_WORDS,
+  PART_TYPE_PEER_CHANGES,
+  PART_TYPE_PUBLICATIONS,
+  REPLACE_SWARMS_ENTRY_KIND,
+  RESTORE_CHUNK_ENTRY_KIND,
+  SETTINGS_ENTRY_KIND,
 } from '../entries/entry.ts'
 import { unpackRefreshes } from '../entries/refreshes.ts'
-import { sweep } from '../peers/expiry.ts'
-import { closeSocketOwner, removeSocketOwners, renewSocketOwner } from '../peers/socket-owners.ts'
-import { Table } from '../peers/table.ts'
-import { INITIAL_INDEX_LEVEL } from '../peers/torrent-index.ts'
-import { rehash } from '../snapshot/rehash.ts'
+import { sweepExpiredPeers } from '../peers/expiry.ts'
+import { endSocketOwnership, removeSocketOwners, renewSocketOwner } from '../peers/socket-owners.ts'
+import { TableWriter } from '../peers/table.ts'
+import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
+import { rehashWithKeyedHash } from '../snapshot/rehash.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
-import { Staging } from '../snapshot/staging.ts'
-import { type AccessList, changeAccess } from '../table/access.ts'
-import { CLOSE_ALL_SOCKETS, IPV6, KIND_MASK, LEAVE, loggedWords } from '../table/change.ts'
+import { RestoreStaging } from '../snapshot/staging.ts'
+import { type AccessList, changeAccessList } from '../table/access.ts'
+import {
+  CHANGE_KIND_MASK,
+  IPV6_FLAG,
+  KIND_REMOVE_MEMBER_WEB_PEERS,
+  KIND_REMOVE_PEER,
+  loggedRecordWordCount,
+} from '../table/change.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { KEYED_HASH_MIN_VERSION } from '../table/hashing.ts'
 import {
-  BATCH_MEMBERS,
-  BUCKET_MS,
-  C_BATCHES,
-  C_BOOTSTRAP,
-  C_BUCKET,
-  C_CLUSTER_VERSION,
-  C_HASH_KEY,
-  C_ID_KEYS,
-  C_INDEX_LEVEL,
-  C_MAGIC,
-  C_RESTORED,
-  C_TIME,
-  MAGIC,
+  CTRL_BOOTSTRAP_OFFSET,
+  CTRL_CLUSTER_TIME_OFFSET,
+  CTRL_CLUSTER_VERSION_OFFSET,
+  CTRL_CONNECTION_ID_KEYS_OFFSET,
+  CTRL_HASH_KEY_OFFSET,
+  CTRL_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_LAST_BATCHES_OFFSET,
+  CTRL_LAST_RESTORE_ID_OFFSET,
+  CTRL_MAGIC_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
+  MAX_BATCH_TRACKED_MEMBERS,
+  TABLE_MAGIC,
+  TIME_BUCKET_MS,
 } from '../table/layout.ts'
-import { changeNetworks } from '../table/networks.ts'
-import { publicationWords } from '../table/publications.ts'
+import { changeDeniedNetworks } from '../table/networks.ts'
+import { publicationRecordWordCount } from '../table/publications.ts'
 import {
   DEFAULT_SETTINGS,
   readSettings,
@@ -75,10 +81,11 @@ export const MAX_CLOCK_STEP_MS = 2000
 
 export type ApplierEvents = {
   /**
-   * Called after `count` changes from one front end (`producer`) of a member were applied. Their sequence
-   * numbers start at `first`. `incarnation` identifies the run of the member's process.
+   * Called after `count` peer changes or publications were applied. They came from the front-end thread
+   * `producer` of `member`, and their sequence numbers start at `first`. `incarnation` identifies the run of
+   * the member's process.
    */
-  onPart(member: number, incarnation: number, producer: number, first: number, count: number): void
+  onChangesApplied(member: number, incarnation: number, producer: number, first: number, count: number): void
   /**
    * Called for each batch of changes. `accepted` is false if it was ignored as a duplicate or out of order.
    */
@@ -88,28 +95,28 @@ export type ApplierEvents = {
 }
 
 export class EntryApplier {
-  readonly table: Table
+  readonly tableWriter: TableWriter
   private readonly store: Store
   private readonly events: ApplierEvents
-  private readonly staging: Staging
-  private readonly issuer: CredentialIssuer
+  private readonly restoreStaging: RestoreStaging
+  private readonly credentialIssuer: CredentialIssuer
   private readonly prefetcher: Prefetcher
-  private words = new Int32Array(1 << 18)
-  /** A byte view of `words`. */
-  private bytes = new Uint8Array(this.words.buffer)
+  private currentEntryWords = new Int32Array(1 << 18)
+  /** A byte view of the log entry that is being applied. */
+  private currentEntryBytes = new Uint8Array(this.currentEntryWords.buffer)
 
   /**
    * `staging` collects the chunks of a backup restore from the Raft log. Without it, restore entries cannot
    * be applied.
    */
-  constructor(store: Store, events: ApplierEvents, staging = new Staging(() => null)) {
+  constructor(store: Store, events: ApplierEvents, staging = new RestoreStaging(() => null)) {
     this.store = store
-    this.staging = staging
-    this.table = new Table(store)
-    this.issuer = new CredentialIssuer(store)
+    this.restoreStaging = staging
+    this.tableWriter = new TableWriter(store)
+    this.credentialIssuer = new CredentialIssuer(store)
     this.prefetcher = new Prefetcher(store)
     this.events = events
-    if (store.control[C_MAGIC] === 0) initializeTable(store)
+    if (store.controlWords[CTRL_MAGIC_OFFSET] === 0) initializeTable(store)
   }
 
   /**
@@ -117,55 +124,55 @@ export class EntryApplier {
    * entry's index in this member's log.
    */
   apply(data: Uint8Array, index = 0): void {
-    if (data.length < ENTRY_WORDS * 4) return // a new leader's empty entry
+    if (data.length < LOG_ENTRY_HEADER_WORDS * 4) return // a new leader's empty entry
     const n = data.length >>> 2
-    if (n > this.words.length) {
-      this.words = new Int32Array(2 ** Math.ceil(Math.log2(n)))
-      this.bytes = new Uint8Array(this.words.buffer)
+    if (n > this.currentEntryWords.length) {
+      this.currentEntryWords = new Int32Array(2 ** Math.ceil(Math.log2(n)))
+      this.currentEntryBytes = new Uint8Array(this.currentEntryWords.buffer)
     }
-    this.bytes.set(data)
-    const w = this.words
+    this.currentEntryBytes.set(data)
+    const w = this.currentEntryWords
     this.advanceClusterTime((w[1]! >>> 0) + w[2]! * 2 ** 32)
     switch (w[0]! & 0xff) {
-      case BATCH:
+      case BATCH_ENTRY_KIND:
         this.applyBatch(w)
         break
-      case SETTINGS:
+      case SETTINGS_ENTRY_KIND:
         this.applySettings(decodeSettingsEntry(w))
         break
-      case ACCESS:
-        changeAccess(
+      case ACCESS_LIST_ENTRY_KIND:
+        changeAccessList(
           this.store,
           (w[3]! & 0xff) as AccessList,
           ACCESS_OPERATIONS[w[3]! >>> 8]!,
           w[4]! >>> 0,
-          w.slice(ENTRY_WORDS + 1, n),
+          w.slice(LOG_ENTRY_HEADER_WORDS + 1, n),
         )
         break
-      case NETWORKS: {
-        const networks = this.bytes.slice((ENTRY_WORDS + 1) * 4, n * 4)
-        changeNetworks(this.store, ACCESS_OPERATIONS[w[3]!]!, w[4]! >>> 0, networks)
+      case DENIED_NETWORKS_ENTRY_KIND: {
+        const networks = this.currentEntryBytes.slice((LOG_ENTRY_HEADER_WORDS + 1) * 4, n * 4)
+        changeDeniedNetworks(this.store, ACCESS_OPERATIONS[w[3]!]!, w[4]! >>> 0, networks)
         break
       }
-      case BOOTSTRAP:
+      case BOOTSTRAP_ENTRY_KIND:
         this.applyBootstrap(decodeBootstrapEntry(w))
         break
-      case CLUSTER_VERSION:
+      case CLUSTER_VERSION_ENTRY_KIND:
         this.raiseClusterVersion(decodeJsonEntry(w) as { level: number; hashKey?: HashKey })
         break
-      case ID_KEY:
+      case CONNECTION_ID_KEY_ENTRY_KIND:
         this.applyConnectionIdKey((decodeJsonEntry(w) as { key: [number, number] }).key)
         break
-      case CREDENTIAL:
-        this.issuer.applyChange(decodeJsonEntry(w) as CredentialChange)
+      case CREDENTIAL_ENTRY_KIND:
+        this.credentialIssuer.applyChange(decodeJsonEntry(w) as CredentialChange)
         break
-      case AUDIT_EVENT:
+      case AUDIT_EVENT_ENTRY_KIND:
         this.events.onAuditEvent?.(decodeJsonEntry(w) as AuditEvent)
         break
-      case RESTORE_CHUNK:
-        this.staging.add(index, w, n, this.store.timeMs)
+      case RESTORE_CHUNK_ENTRY_KIND:
+        this.restoreStaging.stageChunk(index, w, n, this.store.timeMs)
         break
-      case REPLACE:
+      case REPLACE_SWARMS_ENTRY_KIND:
         this.applyRestore(w[3]!, w[4]!, w[5]!, w[6] === 1)
     }
   }
@@ -175,91 +182,106 @@ export class EntryApplier {
    * expires inactive peers.
    */
   private advanceClusterTime(timeMs: number): void {
-    const times = this.store.times
-    const was = times[C_TIME / 2]!
+    const times = this.store.controlAsFloat64
+    const was = times[CTRL_CLUSTER_TIME_OFFSET / 2]!
     if (timeMs <= was) return
     const now = Math.min(timeMs, was + MAX_CLOCK_STEP_MS)
-    times[C_TIME / 2] = now
-    Atomics.store(this.store.control, C_BUCKET, Math.floor(now / BUCKET_MS) & 0xffff)
-    this.staging.expire(now)
+    times[CTRL_CLUSTER_TIME_OFFSET / 2] = now
+    Atomics.store(this.store.controlWords, CTRL_TIME_BUCKET_OFFSET, Math.floor(now / TIME_BUCKET_MS) & 0xffff)
+    this.restoreStaging.clearIfTimedOut(now)
     const seconds = Math.floor(now / 1000) - Math.floor(was / 1000)
-    if (seconds > 0) sweep(this.table, seconds * 1000)
+    if (seconds > 0) sweepExpiredPeers(this.tableWriter, seconds * 1000)
   }
 
   private applyBatch(w: Int32Array): void {
-    let at = ENTRY_WORDS
+    let at = LOG_ENTRY_HEADER_WORDS
     for (let section = 0; section < w[3]!; section++) {
       const member = (w[at]! >>> 0) + w[at + 1]! * 2 ** 32
       const incarnation = w[at + 2]!
       const number = w[at + 3]!
-      const accepted = this.acceptIfNext(member, incarnation, number)
+      const accepted = this.acceptBatchIfInSequence(member, incarnation, number)
       if (accepted) renewSocketOwner(this.store, member, incarnation)
-      if (accepted) this.applyParts(w, at + SECTION_WORDS, w[at + 5]!, member, incarnation)
-      else this.store.count('duplicate_batches')
+      if (accepted)
+        this.applyMemberBatchParts(w, at + MEMBER_BATCH_HEADER_WORDS, w[at + 5]!, member, incarnation)
+      else this.store.incrementCounter('duplicate_batches')
       this.events.onBatch(member, incarnation, number, accepted)
       at += w[at + 4]!
     }
   }
 
-  private applyParts(w: Int32Array, from: number, parts: number, member: number, incarnation: number): void {
-    const table = this.table
-    table.member = member
-    table.incarnation = incarnation
+  private applyMemberBatchParts(
+    w: Int32Array,
+    from: number,
+    parts: number,
+    member: number,
+    incarnation: number,
+  ): void {
+    const table = this.tableWriter
+    table.batchMemberId = member
+    table.batchMemberIncarnation = incarnation
     let at = from
     for (let part = 0; part < parts; part++) {
       const count = w[at + 2]!
-      const end = at + PART_WORDS + w[at + 3]!
-      if (w[at]! >>> 16 === PART_CHANGES) {
-        for (let o = at + PART_WORDS, i = 0; i < count; i += MAX_PREFETCH_BATCH)
-          o = this.applyChanges(w, o, Math.min(count - i, MAX_PREFETCH_BATCH))
-        this.events.onPart(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
-      } else if (w[at]! >>> 16 === PART_PUBLICATIONS) {
-        for (let o = at + PART_WORDS, i = 0; i < count; i++) {
-          table.publish(w, o)
-          o += publicationWords(w[o]!)
+      const end = at + BATCH_PART_HEADER_WORDS + w[at + 3]!
+      if (w[at]! >>> 16 === PART_TYPE_PEER_CHANGES) {
+        for (let o = at + BATCH_PART_HEADER_WORDS, i = 0; i < count; i += MAX_PREFETCH_BATCH)
+          o = this.applyPeerChanges(w, o, Math.min(count - i, MAX_PREFETCH_BATCH))
+        this.events.onChangesApplied(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
+      } else if (w[at]! >>> 16 === PART_TYPE_PUBLICATIONS) {
+        for (let o = at + BATCH_PART_HEADER_WORDS, i = 0; i < count; i++) {
+          table.applyPublication(w, o)
+          o += publicationRecordWordCount(w[o]!)
         }
-        this.events.onPart(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
-      } else unpackRefreshes(this.bytes, (at + PART_WORDS) * 4, end * 4, count, this.applyRefreshes)
+        this.events.onChangesApplied(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
+      } else
+        unpackRefreshes(
+          this.currentEntryBytes,
+          (at + BATCH_PART_HEADER_WORDS) * 4,
+          end * 4,
+          count,
+          this.applyPeerRefreshes,
+        )
       at = end
     }
   }
 
-  private readonly applyRefreshes = (words: Int32Array, count: number): void => {
+  private readonly applyPeerRefreshes = (words: Int32Array, count: number): void => {
     this.prefetcher.prefetchForRefreshes(words, count)
-    for (let i = 0; i < count; i++) this.table.refresh(words[i]!)
+    for (let i = 0; i < count; i++) this.tableWriter.refreshPeerTimestamp(words[i]!)
   }
 
   /** Applies `count` logged records starting at w[from]. Returns the offset after them. */
-  private applyChanges(w: Int32Array, from: number, count: number): number {
-    const { table, prefetcher } = this
+  private applyPeerChanges(w: Int32Array, from: number, count: number): number {
+    const { tableWriter, prefetcher } = this
     let o = from
-    for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
-      const v6 = (w[o]! & IPV6) !== 0
+    for (let i = 0; i < count; i++, o += loggedRecordWordCount(w[o]!)) {
+      const v6 = (w[o]! & IPV6_FLAG) !== 0
       const infoHash = o + (v6 ? 5 : 2)
-      prefetcher.register(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
+      prefetcher.registerLookup(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
     }
     prefetcher.prefetchForChanges()
     o = from
-    for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
-      const kind = w[o]! & KIND_MASK
-      if (kind === LEAVE) table.leave(w, o)
-      else if (kind === CLOSE_ALL_SOCKETS) closeSocketOwner(this.store, table.member, table.incarnation)
-      else table.put(w, o, prefetcher.torrentHints[i]!)
+    for (let i = 0; i < count; i++, o += loggedRecordWordCount(w[o]!)) {
+      const kind = w[o]! & CHANGE_KIND_MASK
+      if (kind === KIND_REMOVE_PEER) tableWriter.applyLeaveRecord(w, o)
+      else if (kind === KIND_REMOVE_MEMBER_WEB_PEERS)
+        endSocketOwnership(this.store, tableWriter.batchMemberId, tableWriter.batchMemberIncarnation)
+      else tableWriter.applyPutRecord(w, o, prefetcher.likelyTorrentOffsets[i]!)
     }
     return o
   }
 
   /**
-   * True if this is the member's next batch, which is then recorded. Strict ordering keeps a duplicate join
-   * from undoing a later leave. Batch numbers wrap around.
+   * True if this batch of changes has the member's next batch number, which is then recorded. Strict ordering
+   * keeps a duplicated peer join from undoing a later leave. Batch numbers wrap around.
    */
-  private acceptIfNext(member: number, incarnation: number, number: number): boolean {
-    const c = this.store.control
+  private acceptBatchIfInSequence(member: number, incarnation: number, number: number): boolean {
+    const c = this.store.controlWords
     const low = member | 0
     const high = Math.floor(member / 2 ** 32)
     let slot = -1
-    for (let i = 0; i < BATCH_MEMBERS && slot < 0; i++) {
-      const at = C_BATCHES + i * 4
+    for (let i = 0; i < MAX_BATCH_TRACKED_MEMBERS && slot < 0; i++) {
+      const at = CTRL_LAST_BATCHES_OFFSET + i * 4
       if (c[at] === low && c[at + 1] === high) slot = at
       else if (c[at] === 0 && c[at + 1] === 0) slot = at
     }
@@ -267,8 +289,8 @@ export class EntryApplier {
     const fresh = incarnation > c[slot + 2]!
     if (fresh ? number !== 1 : incarnation !== c[slot + 2] || number !== ((c[slot + 3]! + 1) | 0))
       return false
-    // Claim the member's slot only after the check, so that a late batch from a removed member does not take
-    // one.
+    // Record the member in the table of batch numbers only after its batch is accepted, so that a late batch
+    // from a removed member does not occupy a slot.
     c[slot] = low
     c[slot + 1] = high
     c[slot + 2] = incarnation
@@ -278,54 +300,60 @@ export class EntryApplier {
 
   /** Returns the last applied batch of a member. */
   lastBatch(member: number): { incarnation: number; number: number } {
-    const c = this.store.control
-    for (let at = C_BATCHES; at < C_BATCHES + BATCH_MEMBERS * 4; at += 4)
+    const c = this.store.controlWords
+    for (
+      let at = CTRL_LAST_BATCHES_OFFSET;
+      at < CTRL_LAST_BATCHES_OFFSET + MAX_BATCH_TRACKED_MEMBERS * 4;
+      at += 4
+    )
       if (c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32))
         return { incarnation: c[at + 2]!, number: c[at + 3]! }
     return { incarnation: 0, number: 0 }
   }
 
-  /** Frees the batch table slot and the WebSocket ownership of a permanently removed member. */
+  /**
+   * Forgets the last batch number of a permanently removed member, and marks its WebSocket peers for removal.
+   */
   forgetMember(member: number): void {
-    const c = this.store.control
+    const c = this.store.controlWords
     removeSocketOwners(this.store, member)
-    const from = C_BATCHES
-    for (let i = 0; i < BATCH_MEMBERS; i++) {
+    const from = CTRL_LAST_BATCHES_OFFSET
+    for (let i = 0; i < MAX_BATCH_TRACKED_MEMBERS; i++) {
       const at = from + i * 4
       if (c[at] !== (member | 0) || c[at + 1] !== Math.floor(member / 2 ** 32)) continue
-      c.copyWithin(at, at + 4, from + BATCH_MEMBERS * 4)
-      c.fill(0, from + (BATCH_MEMBERS - 1) * 4, from + BATCH_MEMBERS * 4)
+      c.copyWithin(at, at + 4, from + MAX_BATCH_TRACKED_MEMBERS * 4)
+      c.fill(0, from + (MAX_BATCH_TRACKED_MEMBERS - 1) * 4, from + MAX_BATCH_TRACKED_MEMBERS * 4)
       return
     }
   }
 
   private applySettings(change: Partial<Settings>): void {
     const next = settingsForClusterVersion(this.store.clusterVersion, {
-      ...readSettings(this.store.control),
+      ...readSettings(this.store.controlWords),
       ...change,
     })
-    if (validateSettings(next) === null) writeSettings(this.store.control, next)
+    if (validateSettings(next) === null) writeSettings(this.store.controlWords, next)
   }
 
   private applyBootstrap(bootstrap: BootstrapRecord): void {
-    const c = this.store.control
-    if (c[C_BOOTSTRAP + 6] !== 0) return
+    const c = this.store.controlWords
+    if (c[CTRL_BOOTSTRAP_OFFSET + 6] !== 0) return
     for (let i = 0; i < 4; i++)
-      c[C_BOOTSTRAP + i] = Number.parseInt(bootstrap.clusterId.slice(i * 8, i * 8 + 8), 16)
-    c[C_BOOTSTRAP + 5] = bootstrap.hashSeed
-    c[C_BOOTSTRAP + 6] = 1
+      c[CTRL_BOOTSTRAP_OFFSET + i] = Number.parseInt(bootstrap.clusterId.slice(i * 8, i * 8 + 8), 16)
+    c[CTRL_BOOTSTRAP_OFFSET + 5] = bootstrap.hashSeed
+    c[CTRL_BOOTSTRAP_OFFSET + 6] = 1
     if (bootstrap.level > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(bootstrap.level)
     // Write the hash key first, because readers use it as soon as they see the cluster version.
-    if (bootstrap.hashKey !== undefined) c.set(bootstrap.hashKey, C_HASH_KEY)
-    Atomics.store(c, C_CLUSTER_VERSION, bootstrap.level)
-    c[C_ID_KEYS] = bootstrap.idKey[0]
-    c[C_ID_KEYS + 1] = bootstrap.idKey[1]
+    if (bootstrap.hashKey !== undefined) c.set(bootstrap.hashKey, CTRL_HASH_KEY_OFFSET)
+    Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, bootstrap.level)
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET] = bootstrap.idKey[0]
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1] = bootstrap.idKey[1]
     // A bootstrap entry from an older release lacks newer settings.
     writeSettings(
       c,
       settingsForClusterVersion(bootstrap.level, { ...DEFAULT_SETTINGS, ...bootstrap.settings }),
     )
-    this.store.hashing.refresh()
+    this.store.hashing.reloadHashKey()
   }
 
   /** Raises the cluster version. Later entries are interpreted by the new version's rules. */
@@ -336,45 +364,50 @@ export class EntryApplier {
     level: number
     hashKey?: HashKey
   }): void {
-    const c = this.store.control
-    if (clusterVersion <= c[C_CLUSTER_VERSION]!) return
+    const c = this.store.controlWords
+    if (clusterVersion <= c[CTRL_CLUSTER_VERSION_OFFSET]!) return
     if (clusterVersion > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(clusterVersion)
-    if (c[C_CLUSTER_VERSION]! >= KEYED_HASH_MIN_VERSION) Atomics.store(c, C_CLUSTER_VERSION, clusterVersion)
-    else rehash(this.table, clusterVersion, hashKey ?? [0, 0, 0, 0])
+    if (c[CTRL_CLUSTER_VERSION_OFFSET]! >= KEYED_HASH_MIN_VERSION)
+      Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
+    else rehashWithKeyedHash(this.tableWriter, clusterVersion, hashKey ?? [0, 0, 0, 0])
   }
 
-  /** Replaces the swarms with the staged restore chunks, if they match the given ID and count. */
+  /**
+   * Replaces all swarms with the previously committed chunks of a backup, if their restore ID and count
+   * match. With `onlyEmpty`, it does so only if the table has no torrents.
+   */
   private applyRestore(chunks: number, low: number, high: number, onlyEmpty: boolean): void {
-    const { staging, store } = this
-    if (!staging.has(low, high, chunks)) return
+    const { restoreStaging, store } = this
+    if (!restoreStaging.hasStagedChunkCount(low, high, chunks)) return
     if (!onlyEmpty || store.torrentCount === 0) {
-      replaceSwarms(this.table, () => staging.read())
-      store.control[C_RESTORED] = low
-      store.control[C_RESTORED + 1] = high
+      replaceSwarms(this.tableWriter, () => restoreStaging.readStagedChunks())
+      store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET] = low
+      store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET + 1] = high
     }
-    staging.clear()
+    restoreStaging.clear()
   }
 
   private applyConnectionIdKey(key: readonly [number, number]): void {
-    const c = this.store.control
-    c[C_ID_KEYS + 2] = c[C_ID_KEYS]!
-    c[C_ID_KEYS + 3] = c[C_ID_KEYS + 1]!
-    c[C_ID_KEYS] = key[0]
-    c[C_ID_KEYS + 1] = key[1]
-    c[C_ID_KEYS + 4] = Math.floor(this.store.timeMs / WINDOW_MS) + 1
+    const c = this.store.controlWords
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET + 2] = c[CTRL_CONNECTION_ID_KEYS_OFFSET]!
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET + 3] = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1]!
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET] = key[0]
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1] = key[1]
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET + 4] = Math.floor(this.store.timeMs / CONNECTION_ID_WINDOW_MS) + 1
   }
 }
 
 /** Initializes the control words of an empty table. */
 export function initializeTable(store: Store): void {
-  store.control[C_MAGIC] = MAGIC
-  store.control[C_INDEX_LEVEL] = INITIAL_INDEX_LEVEL
+  store.controlWords[CTRL_MAGIC_OFFSET] = TABLE_MAGIC
+  store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET] = INITIAL_INDEX_LOG2_SIZE
 }
 
 /** Returns the cluster ID as 32 hex digits, or '' before bootstrap. */
 export function clusterIdOf(store: Store): string {
-  if (store.control[C_BOOTSTRAP + 6] === 0) return ''
+  if (store.controlWords[CTRL_BOOTSTRAP_OFFSET + 6] === 0) return ''
   let id = ''
-  for (let i = 0; i < 4; i++) id += (store.control[C_BOOTSTRAP + i]! >>> 0).toString(16).padStart(8, '0')
+  for (let i = 0; i < 4; i++)
+    id += (store.controlWords[CTRL_BOOTSTRAP_OFFSET + i]! >>> 0).toString(16).padStart(8, '0')
   return id
 }

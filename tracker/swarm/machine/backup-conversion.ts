@@ -2,33 +2,33 @@
 // rebuilt so that the layout does not reveal the hash key. A cluster bootstrapped from a backup gets a new
 // ID, new keys and empty batch numbers.
 
-import { ID_KEY_WORDS } from '../credentials/connection-id.ts'
-import { withoutTokens } from '../credentials/issuer.ts'
+import { CONNECTION_ID_KEY_STATE_WORDS } from '../credentials/connection-id.ts'
+import { withTokenHashesZeroed } from '../credentials/issuer.ts'
 import type { BootstrapRecord } from '../entries/entry.ts'
 import {
-  openChunk,
-  Restorer,
+  encodeChunk,
   SnapshotDamaged,
-  sealChunk,
+  SnapshotRestorer,
   snapshotLimits,
   takeSnapshot,
+  verifyAndDecodeChunk,
 } from '../snapshot/snapshot.ts'
 import {
-  allocate,
-  BATCH_MEMBERS,
-  C_BATCHES,
-  C_BOOTSTRAP,
-  C_CREDENTIAL_KEYS,
-  C_HASH_KEY,
-  C_ID_KEYS,
-  CREDENTIAL_KEY_WORDS,
+  ALL_SIGNING_KEYS_WORDS,
+  allocateTableBuffers,
+  CTRL_BOOTSTRAP_OFFSET,
+  CTRL_CONNECTION_ID_KEYS_OFFSET,
+  CTRL_HASH_KEY_OFFSET,
+  CTRL_LAST_BATCHES_OFFSET,
+  CTRL_SIGNING_KEYS_OFFSET,
+  MAX_BATCH_TRACKED_MEMBERS,
 } from '../table/layout.ts'
-import { bufferNumber, Store } from '../table/store.ts'
+import { bufferIndexOf, Store } from '../table/store.ts'
 import { initializeTable } from './apply.ts'
 import { copyTable, type HashParameters } from './copy.ts'
 
-const CONTROL_BUFFER = 0
-const CREDENTIALS_BUFFER = bufferNumber('credentials')
+const CONTROL_BUFFER_INDEX = 0
+const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentials')
 const CLUSTER_ID_WORDS = 4
 const HASH_KEY_WORDS = 4
 
@@ -36,13 +36,17 @@ const HASH_KEY_WORDS = 4
  * Returns the chunk with keys and token hashes zeroed, or the same chunk if it contains none. Throws
  * SnapshotDamaged.
  */
-export function withoutKeys(chunk: Uint8Array): Uint8Array {
-  const { buffer, block, data } = openChunk(chunk)
-  if (buffer === CREDENTIALS_BUFFER) return sealChunk(buffer, block, withoutTokens(data))
+export function chunkWithoutSecrets(chunk: Uint8Array): Uint8Array {
+  const { buffer, block, data } = verifyAndDecodeChunk(chunk)
+  if (buffer === CREDENTIALS_BUFFER_INDEX) return encodeChunk(buffer, block, withTokenHashesZeroed(data))
   return editControlChunk(chunk, (words) => {
-    words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
-    words.fill(0, C_HASH_KEY, C_HASH_KEY + HASH_KEY_WORDS)
-    words.fill(0, C_CREDENTIAL_KEYS, C_CREDENTIAL_KEYS + CREDENTIAL_KEY_WORDS)
+    words.fill(
+      0,
+      CTRL_CONNECTION_ID_KEYS_OFFSET,
+      CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
+    )
+    words.fill(0, CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + HASH_KEY_WORDS)
+    words.fill(0, CTRL_SIGNING_KEYS_OFFSET, CTRL_SIGNING_KEYS_OFFSET + ALL_SIGNING_KEYS_WORDS)
   })
 }
 
@@ -56,43 +60,48 @@ function withClusterIdentity(
   idKey: readonly [number, number],
 ): Uint8Array {
   return editControlChunk(chunk, (words) => {
-    words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
-    words.set(idKey, C_ID_KEYS)
-    words.fill(0, C_BATCHES, C_BATCHES + BATCH_MEMBERS * 4)
+    words.fill(
+      0,
+      CTRL_CONNECTION_ID_KEYS_OFFSET,
+      CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
+    )
+    words.set(idKey, CTRL_CONNECTION_ID_KEYS_OFFSET)
+    words.fill(0, CTRL_LAST_BATCHES_OFFSET, CTRL_LAST_BATCHES_OFFSET + MAX_BATCH_TRACKED_MEMBERS * 4)
     for (let i = 0; i < CLUSTER_ID_WORDS; i++)
-      words[C_BOOTSTRAP + i] = Number.parseInt(clusterId.slice(i * 8, i * 8 + 8), 16)
+      words[CTRL_BOOTSTRAP_OFFSET + i] = Number.parseInt(clusterId.slice(i * 8, i * 8 + 8), 16)
   })
 }
 
 function editControlChunk(chunk: Uint8Array, change: (words: Int32Array) => void): Uint8Array {
-  const { buffer, block, data } = openChunk(chunk)
-  if (buffer !== CONTROL_BUFFER || block !== 0) return chunk
+  const { buffer, block, data } = verifyAndDecodeChunk(chunk)
+  if (buffer !== CONTROL_BUFFER_INDEX || block !== 0) return chunk
   const copy = Uint8Array.from(data)
   change(new Int32Array(copy.buffer))
-  return sealChunk(buffer, block, copy)
+  return encodeChunk(buffer, block, copy)
 }
 
 /**
  * Yields the chunks of the table rebuilt with the unkeyed hash of cluster version 1 under `seed`, which need
  * not be secret.
  */
-export async function* anonymizeSnapshot(
+export async function* rehashSnapshotWithoutKey(
   chunks: AsyncIterable<Uint8Array>,
   seed: number,
 ): AsyncGenerator<Uint8Array> {
-  yield* rehashSnapshot(chunks, { level: 1, seed, key: [0, 0, 0, 0] })
+  yield* rehashSnapshot(chunks, { clusterVersion: 1, seed, key: [0, 0, 0, 0] })
 }
 
 /**
- * Builds a table from snapshot chunks. If they lack the hash key, the table can be scanned but not searched.
+ * Builds a swarm table from snapshot chunks. If the hash key was removed from them, the table can be
+ * iterated, but lookups by key do not work.
  */
 export async function loadTableFromChunks(chunks: AsyncIterable<Uint8Array>): Promise<Store> {
   let store: Store | null = null
-  let restorer: Restorer | null = null
+  let restorer: SnapshotRestorer | null = null
   for await (const chunk of chunks) {
-    store ??= new Store(allocate(snapshotLimits(chunk), true))
-    restorer ??= new Restorer(store)
-    restorer.add(chunk)
+    store ??= new Store(allocateTableBuffers(snapshotLimits(chunk), true))
+    restorer ??= new SnapshotRestorer(store)
+    restorer.addChunk(chunk)
   }
   if (store === null || restorer === null)
     throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
@@ -110,13 +119,13 @@ export async function* rehashSnapshot(
 
 /** Returns a copy of the table, rebuilt with other hash parameters. */
 export function rehashTable(from: Store, parameters: HashParameters): Store {
-  const to = new Store(allocate(from.buffers.limits, true))
+  const to = new Store(allocateTableBuffers(from.buffers.limits, true))
   initializeTable(to)
   copyTable(from, to, parameters)
   return to
 }
 
-export type RestoredIdentity = {
+export type RestoredClusterIdentity = {
   readonly clusterId: string
   /** Derives the new cluster's bootstrap record from the one in the backup. */
   readonly convertBootstrapRecord: (original: unknown) => BootstrapRecord
@@ -127,7 +136,10 @@ export type RestoredIdentity = {
  * Returns the identity of a new cluster that is bootstrapped from a backup at cluster version `level`.
  * `words` must be eleven random words.
  */
-export function newRestoredIdentity(words: Int32Array, level: number): RestoredIdentity {
+export function newRestoredClusterIdentity(
+  words: Int32Array,
+  clusterVersion: number,
+): RestoredClusterIdentity {
   const hex = (word: number): string => (word >>> 0).toString(16).padStart(8, '0')
   const clusterId = [...words.subarray(0, 4)].map(hex).join('')
   const idKey = [words[4]!, words[5]!] as const
@@ -141,15 +153,19 @@ export function newRestoredIdentity(words: Int32Array, level: number): RestoredI
       idKey,
       hashSeed,
       hashKey,
-      level,
+      level: clusterVersion,
     }),
     convertChunks: (chunks) =>
-      reidentifySnapshot(rehashSnapshot(chunks, { level, seed: hashSeed, key: hashKey }), clusterId, idKey),
+      snapshotWithNewClusterId(
+        rehashSnapshot(chunks, { clusterVersion, seed: hashSeed, key: hashKey }),
+        clusterId,
+        idKey,
+      ),
   }
 }
 
 /** Yields the chunks with the ID and connection ID key of a new cluster. */
-export async function* reidentifySnapshot(
+export async function* snapshotWithNewClusterId(
   chunks: AsyncIterable<Uint8Array>,
   clusterId: string,
   idKey: readonly [number, number],

@@ -5,141 +5,177 @@
 
 import { Accounting } from '../credentials/accounting.ts'
 import { copyCredentials } from '../credentials/issuer.ts'
-import { countDualStackPairs, indexTags } from '../peers/dual-stack.ts'
-import { insertIndex } from '../peers/torrent-index.ts'
-import { ALLOW, accessEntries, accessState, changeAccess, DENY } from '../table/access.ts'
-import type { Family } from '../table/family.ts'
+import { rebuildTagIndex, recountDualStackClients } from '../peers/dual-stack.ts'
+import { addTorrentToIndex } from '../peers/torrent-index.ts'
 import {
-  C_ACCESS,
-  C_BATCHES,
-  C_BOOTSTRAP,
-  C_BUCKET,
-  C_CLUSTER_VERSION,
-  C_COUNTERS,
-  C_DIRECTORY_FREE,
-  C_FURTHER_COUNTERS,
-  C_HASH_KEY,
-  C_SETTINGS,
-  C_TIME,
-  C_TORRENT_TOP,
-  C_TORRENTS,
-  CONTROL_WORDS,
-  E_DUAL_STACK_LEECHERS,
-  E_DUAL_STACK_SEEDERS,
-  E_SEEDERS,
-  HAS_TAG_INDEX,
-  T_COMPLETED,
-  T_EMPTY_SINCE,
-  T_EXTENSION,
-  T_FLAGS,
-  T_LEECHERS,
-  T_SEEDERS,
-  T_STATE,
+  ALLOW_LIST,
+  accessListStatus,
+  changeAccessList,
+  DENY_LIST,
+  listedInfoHashes,
+} from '../table/access.ts'
+import type { PeerSetPool } from '../table/family.ts'
+import {
+  CONTROL_BLOCK_WORDS,
+  CTRL_ACCESS_LISTS_OFFSET,
+  CTRL_BOOTSTRAP_OFFSET,
+  CTRL_CLUSTER_TIME_OFFSET,
+  CTRL_CLUSTER_VERSION_OFFSET,
+  CTRL_COUNTERS_OFFSET,
+  CTRL_DIRECTORY_FREE_LISTS_OFFSET,
+  CTRL_EXTRA_COUNTERS_OFFSET,
+  CTRL_HASH_KEY_OFFSET,
+  CTRL_LAST_BATCHES_OFFSET,
+  CTRL_SETTINGS_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
+  CTRL_TORRENT_COUNT_OFFSET,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  EXT_DUAL_STACK_LEECHERS_OFFSET,
+  EXT_DUAL_STACK_SEEDERS_OFFSET,
+  EXT_IPV6_SEEDER_SET_OFFSET,
+  HAS_TAG_INDEX_FLAG,
+  IPV4_LEECHER_SET_OFFSET,
+  IPV4_SEEDER_SET_OFFSET,
+  TORRENT_DOWNLOAD_COUNT_OFFSET,
+  TORRENT_EMPTY_SINCE_OFFSET,
+  TORRENT_EXTENSION_LINK_OFFSET,
+  TORRENT_FLAGS_OFFSET,
+  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
-import { changeNetworks, deniedNetworks, networksState } from '../table/networks.ts'
+import { changeDeniedNetworks, deniedNetworks, deniedNetworksStatus } from '../table/networks.ts'
 import { copyPublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
 
-/** The cluster version, hash seed and hash key of the copy. */
+/** The cluster version, hash seed and hash key under which a table is rebuilt. */
 export type HashParameters = {
-  readonly level: number
+  readonly clusterVersion: number
   readonly seed: number
   readonly key: readonly number[]
 }
 
 /** Copies `from` into `to`, which must have the same capacity and be initialized but otherwise empty. */
 export function copyTable(from: Store, to: Store, parameters: HashParameters): void {
-  const a = from.control
-  const b = to.control
+  const a = from.controlWords
+  const b = to.controlWords
   const copy = (at: number, end: number): void => b.set(a.subarray(at, end), at)
-  copy(C_TIME, C_BUCKET + 1)
-  copy(C_SETTINGS, C_ACCESS)
-  copy(C_COUNTERS, C_DIRECTORY_FREE)
-  copy(C_FURTHER_COUNTERS, CONTROL_WORDS)
-  copy(C_BATCHES, C_HASH_KEY)
-  b[C_BOOTSTRAP + 5] = parameters.seed
-  b.set(parameters.key, C_HASH_KEY)
-  b[C_CLUSTER_VERSION] = parameters.level
-  to.hashing.refresh()
+  copy(CTRL_CLUSTER_TIME_OFFSET, CTRL_TIME_BUCKET_OFFSET + 1)
+  copy(CTRL_SETTINGS_OFFSET, CTRL_ACCESS_LISTS_OFFSET)
+  copy(CTRL_COUNTERS_OFFSET, CTRL_DIRECTORY_FREE_LISTS_OFFSET)
+  copy(CTRL_EXTRA_COUNTERS_OFFSET, CONTROL_BLOCK_WORDS)
+  copy(CTRL_LAST_BATCHES_OFFSET, CTRL_HASH_KEY_OFFSET)
+  b[CTRL_BOOTSTRAP_OFFSET + 5] = parameters.seed
+  b.set(parameters.key, CTRL_HASH_KEY_OFFSET)
+  b[CTRL_CLUSTER_VERSION_OFFSET] = parameters.clusterVersion
+  to.hashing.reloadHashKey()
   copyCredentials(from, to)
-  new Accounting(to).copyFrom(from)
-  for (let number = 0; number < a[C_TORRENT_TOP]!; number++)
-    if (from.torrents[number * TORRENT_RECORD_WORDS + T_STATE] === 1)
+  new Accounting(to).copyAccountsFrom(from)
+  for (let number = 0; number < a[CTRL_TORRENT_HIGH_WATER_OFFSET]!; number++)
+    if (from.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] === 1)
       copySwarm(from, to, number * TORRENT_RECORD_WORDS)
-  for (const list of [ALLOW, DENY] as const) copyList(from, to, list)
-  const { active, revision } = networksState(from)
+  for (const list of [ALLOW_LIST, DENY_LIST] as const) copyAccessList(from, to, list)
+  const { active, revision } = deniedNetworksStatus(from)
   if (revision > 0)
-    changeNetworks(to, active ? 'replace' : 'off', revision, Buffer.concat(deniedNetworks(from)))
+    changeDeniedNetworks(to, active ? 'replace' : 'off', revision, Buffer.concat(deniedNetworks(from)))
 }
 
 function copySwarm(from: Store, to: Store, k: number): void {
-  const number = to.control[C_TORRENT_TOP]!++
-  to.control[C_TORRENTS]!++
+  const number = to.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!++
+  to.controlWords[CTRL_TORRENT_COUNT_OFFSET]!++
   const at = number * TORRENT_RECORD_WORDS
-  const T = to.torrents
-  T.set(from.torrents.subarray(k, k + 5), at)
-  for (const word of [T_COMPLETED, T_FLAGS, T_STATE, T_EMPTY_SINCE]) T[at + word] = from.torrents[k + word]!
-  T[at + T_FLAGS]! &= ~HAS_TAG_INDEX
-  insertIndex(to, number + 1)
+  const T = to.torrentRecords
+  T.set(from.torrentRecords.subarray(k, k + 5), at)
+  for (const word of [
+    TORRENT_DOWNLOAD_COUNT_OFFSET,
+    TORRENT_FLAGS_OFFSET,
+    TORRENT_IN_USE_OFFSET,
+    TORRENT_EMPTY_SINCE_OFFSET,
+  ])
+    T[at + word] = from.torrentRecords[k + word]!
+  T[at + TORRENT_FLAGS_OFFSET]! &= ~HAS_TAG_INDEX_FLAG
+  addTorrentToIndex(to, number + 1)
   copyPublication(from, k, to, at)
-  let lost = copySet(from.peers4, from.torrents, k + T_LEECHERS, to.peers4, T, at + T_LEECHERS)
-  lost += copySet(from.peers4, from.torrents, k + T_SEEDERS, to.peers4, T, at + T_SEEDERS)
-  if (from.torrents[k + T_EXTENSION] !== 0) {
+  let lost = copyPeerSet(
+    from.peers4,
+    from.torrentRecords,
+    k + IPV4_LEECHER_SET_OFFSET,
+    to.peers4,
+    T,
+    at + IPV4_LEECHER_SET_OFFSET,
+  )
+  lost += copyPeerSet(
+    from.peers4,
+    from.torrentRecords,
+    k + IPV4_SEEDER_SET_OFFSET,
+    to.peers4,
+    T,
+    at + IPV4_SEEDER_SET_OFFSET,
+  )
+  if (from.torrentRecords[k + TORRENT_EXTENSION_LINK_OFFSET] !== 0) {
     const e = from.extensionOffsetOf(k)
-    const own = to.ensureExtension(at)
-    const E = to.extensions
-    lost += copySet(from.peers6, from.extensions, e, to.peers6, E, own)
-    lost += copySet(from.peers6, from.extensions, e + E_SEEDERS, to.peers6, E, own + E_SEEDERS)
-    for (const word of [E_DUAL_STACK_LEECHERS, E_DUAL_STACK_SEEDERS])
-      E[own + word] = from.extensions[e + word]!
-    if ((from.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) !== 0) indexTags(to, at)
+    const own = to.ensureExtensionRecord(at)
+    const E = to.extensionRecords
+    lost += copyPeerSet(from.peers6, from.extensionRecords, e, to.peers6, E, own)
+    lost += copyPeerSet(
+      from.peers6,
+      from.extensionRecords,
+      e + EXT_IPV6_SEEDER_SET_OFFSET,
+      to.peers6,
+      E,
+      own + EXT_IPV6_SEEDER_SET_OFFSET,
+    )
+    for (const word of [EXT_DUAL_STACK_LEECHERS_OFFSET, EXT_DUAL_STACK_SEEDERS_OFFSET])
+      E[own + word] = from.extensionRecords[e + word]!
+    if ((from.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) !== 0) rebuildTagIndex(to, at)
   }
-  if (lost > 0) countDualStackPairs(to, at)
-  const onlyBrowsers = T[at + T_EMPTY_SINCE] === 0 && to.seeders(at) + to.leechers(at) === 0
-  if (onlyBrowsers) T[at + T_EMPTY_SINCE] = to.control[C_BUCKET]! | 0x10000
+  if (lost > 0) recountDualStackClients(to, at)
+  const onlyBrowsers =
+    T[at + TORRENT_EMPTY_SINCE_OFFSET] === 0 && to.seederCountOf(at) + to.leecherCountOf(at) === 0
+  if (onlyBrowsers) T[at + TORRENT_EMPTY_SINCE_OFFSET] = to.controlWords[CTRL_TIME_BUCKET_OFFSET]! | 0x10000
 }
 
 /**
  * Copies one peer set in sorted order. Returns the number of peers that did not fit, since another hash key
  * may need more pages.
  */
-function copySet(
-  family: Family,
+function copyPeerSet(
+  family: PeerSetPool,
   set: Int32Array,
   at: number,
-  toFamily: Family,
+  toFamily: PeerSetPool,
   toSet: Int32Array,
   toAt: number,
 ): number {
   const found: number[] = []
-  family.each(set, at, (unit) => void found.push(unit))
-  const { stride, keyLength, units } = family
+  family.forEachUnit(set, at, (unit) => void found.push(unit))
+  const { uint16sPerUnit, uint16sPerKey, unitUint16s } = family
   found.sort((x, y) => {
-    for (let i = 0; i < keyLength; i++) {
-      const less = units[x * stride + i]! - units[y * stride + i]!
+    for (let i = 0; i < uint16sPerKey; i++) {
+      const less = unitUint16s[x * uint16sPerUnit + i]! - unitUint16s[y * uint16sPerUnit + i]!
       if (less !== 0) return less
     }
     return 0
   })
   let lost = 0
   for (const unit of found) {
-    for (let i = 0; i < keyLength; i++) toFamily.key[i] = units[unit * stride + i]!
-    const own = toFamily.insert(toSet, toAt)
+    for (let i = 0; i < uint16sPerKey; i++) toFamily.lookupKey[i] = unitUint16s[unit * uint16sPerUnit + i]!
+    const own = toFamily.insertLookupKey(toSet, toAt)
     if (own < 0) lost++
-    else toFamily.fill(own, family, unit)
+    else toFamily.copyPeerFrom(own, family, unit)
   }
   return lost
 }
 
-function copyList(from: Store, to: Store, list: typeof ALLOW | typeof DENY): void {
-  const { active, revision } = accessState(from, list)
-  to.control[C_ACCESS + 3 + list] = from.control[C_ACCESS + 3 + list]!
+function copyAccessList(from: Store, to: Store, list: typeof ALLOW_LIST | typeof DENY_LIST): void {
+  const { active, revision } = accessListStatus(from, list)
+  to.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list] =
+    from.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list]!
   if (!active) return
-  const hashes = accessEntries(from, list).map((hash) => Buffer.from(hash))
+  const hashes = listedInfoHashes(from, list).map((hash) => Buffer.from(hash))
   hashes.sort(Buffer.compare)
   const bytes = new Uint8Array(Buffer.concat(hashes))
-  to.control[C_ACCESS + 3 + list] = 0
-  changeAccess(to, list, 'replace', revision, new Int32Array(bytes.buffer))
-  to.control[C_ACCESS + 3 + list] = from.control[C_ACCESS + 3 + list]!
+  to.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list] = 0
+  changeAccessList(to, list, 'replace', revision, new Int32Array(bytes.buffer))
+  to.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list] =
+    from.controlWords[CTRL_ACCESS_LISTS_OFFSET + 3 + list]!
 }

@@ -1,15 +1,15 @@
 // Exposes the swarm table as a Raft state machine with apply, snapshot and restore. It matches the interface
 // that replica/ expects structurally, so neither imports the other.
 
-import { isStaged, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { type ReadLog, Staging } from '../snapshot/staging.ts'
+import { isPendingRestoreChunk, SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { type ReadLog, RestoreStaging } from '../snapshot/staging.ts'
 import type { Store } from '../table/store.ts'
 import { type ApplierEvents, EntryApplier } from './apply.ts'
 
 export class SwarmMachine {
   private readonly store: Store
   private readonly applier: EntryApplier
-  private readonly staging: Staging
+  private readonly restoreStaging: RestoreStaging
   private readonly onApplied: (index: number) => void
 
   /**
@@ -18,8 +18,8 @@ export class SwarmMachine {
    */
   constructor(store: Store, events: ApplierEvents, onApplied: (index: number) => void, readLog: ReadLog) {
     this.store = store
-    this.staging = new Staging(readLog)
-    this.applier = new EntryApplier(store, events, this.staging)
+    this.restoreStaging = new RestoreStaging(readLog)
+    this.applier = new EntryApplier(store, events, this.restoreStaging)
     this.onApplied = onApplied
   }
 
@@ -29,19 +29,19 @@ export class SwarmMachine {
 
   /** The first log index that must not be compacted, or Infinity if there is no restriction. */
   get oldestNeededIndex(): number {
-    return this.staging.oldestNeededIndex
+    return this.restoreStaging.oldestNeededIndex
   }
 
-  applied(index: number): void {
-    this.staging.dropMemoryCopies()
+  onEntriesApplied(index: number): void {
+    this.restoreStaging.dropMemoryCopies()
     this.onApplied(index)
   }
 
-  snapshot(): { bytes: number; chunks(): AsyncIterable<Uint8Array>; release(): void } {
+  snapshot(): { estimatedBytes: number; chunks(): AsyncIterable<Uint8Array>; release(): void } {
     const taken = takeSnapshot(this.store)
-    const staged = this.staging.chunks()
+    const staged = this.restoreStaging.toSnapshotChunks()
     return {
-      bytes: taken.bytes,
+      estimatedBytes: taken.bytes,
       release: taken.release,
       async *chunks() {
         yield* taken.chunks()
@@ -51,11 +51,11 @@ export class SwarmMachine {
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    const restorer = new Restorer(this.store)
-    this.staging.clear()
+    const restorer = new SnapshotRestorer(this.store)
+    this.restoreStaging.clear()
     for await (const chunk of chunks)
-      if (isStaged(chunk)) this.staging.restore(chunk)
-      else restorer.add(chunk)
+      if (isPendingRestoreChunk(chunk)) this.restoreStaging.stageFromSnapshotChunk(chunk)
+      else restorer.addChunk(chunk)
     restorer.finish()
   }
 

@@ -4,18 +4,30 @@
 // Mowry, ICDE 2004). It never writes to the table. The table may change meanwhile, and a wrong guess costs
 // only time.
 
-import { REFRESH_IPV6, refreshedUnit } from '../entries/refreshes.ts'
+import { peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
 import * as change from '../table/change.ts'
 import * as sets from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import * as pages from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
 
-const { IPV6, SEEDER } = change
-const { formOf, sizeOf, slotOf } = sets
-const { C_INDEX_LEVEL, C_INDEX_OLD, E_TAGS, UNITS_PER_PAGE, TORRENT_RECORD_WORDS, HAS_TAG_INDEX } = layout
-const { T_EXTENSION, T_FLAGS, T_LEECHERS, T_SEEDERS } = layout
-const { WHOLE_PAGE_KIND } = pages
+const { IPV6_FLAG, SEEDER_FLAG } = change
+const { setLayoutOf, setSizeOf, directorySlotOf } = sets
+const {
+  CTRL_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
+  EXT_TAG_INDEX_OFFSET,
+  UNITS_PER_PAGE,
+  TORRENT_RECORD_WORDS,
+  HAS_TAG_INDEX_FLAG,
+} = layout
+const {
+  TORRENT_EXTENSION_LINK_OFFSET,
+  TORRENT_FLAGS_OFFSET,
+  IPV4_LEECHER_SET_OFFSET,
+  IPV4_SEEDER_SET_OFFSET,
+} = layout
+const { WHOLE_PAGE_SIZE_CLASS } = pages
 
 /**
  * Maximum number of announces per prefetch batch, a power of two. The data for a larger batch would not stay
@@ -26,45 +38,48 @@ export const MAX_PREFETCH_BATCH = BATCH_SIZE
 /** Maximum number of index slots probed per torrent. */
 const MAX_INDEX_PROBES = 8
 /** Maximum number of pages prefetched from one large set of seeders or leechers. */
-const MAX_LEAVES = 8
+const MAX_PREFETCHED_PAGES_PER_SET = 8
 const CACHE_LINE_WORDS = 16
 
 // These arrays hold state for one batch only. As module constants, they exist once per thread and V8 inlines
 // their addresses.
 /**
- * Indexed by batch position: the first word of the info_hash, its hash, and the other arguments of
- * `register`.
+ * The first word of each registered info_hash, by position in the prefetch batch. The four arrays below hold
+ * the other data of each lookup in the same way.
  */
 const infoHashFirstWords = new Int32Array(BATCH_SIZE)
 const torrentHashes = new Int32Array(BATCH_SIZE)
-const addresses = new Int32Array(BATCH_SIZE)
-const kinds = new Int32Array(BATCH_SIZE)
-const marks = new Int32Array(BATCH_SIZE)
+const announcedIpv4Addresses = new Int32Array(BATCH_SIZE)
+const changeHeaderWords = new Int32Array(BATCH_SIZE)
+const tagsOrSelectionRandoms = new Int32Array(BATCH_SIZE)
 /**
- * `registeredPositions`: the positions in this batch. `unresolvedPositions`: those whose torrent has not been
- * found yet. `nextIndexSlots`: the index slot that each probes next. `candidateRecords`: the record that the
- * slot points to.
+ * The batch positions of the registered lookups. The three arrays below track the lookups whose torrent has
+ * not been found yet: their position, the index slot to probe next, and the torrent record that the slot
+ * points to.
  */
-const registeredPositions = new Int32Array(BATCH_SIZE)
-const unresolvedPositions = new Int32Array(BATCH_SIZE)
+const registeredBatchIndexes = new Int32Array(BATCH_SIZE)
+const unresolvedBatchIndexes = new Int32Array(BATCH_SIZE)
 const nextIndexSlots = new Int32Array(BATCH_SIZE)
-const candidateRecords = new Int32Array(BATCH_SIZE)
+const candidateTorrentOffsets = new Int32Array(BATCH_SIZE)
 /**
- * `leaves` lists the pages of peers to prefetch, first as directory offsets and then as page numbers.
- * `leafUnitCounts` holds the number of entries in each of those pages.
+ * The hash pages of peers to prefetch, first as directory offsets and then as page numbers.
+ * `entryCountsByPage` holds the number of entries in each page.
  */
-const leaves = new Int32Array(BATCH_SIZE * 2 * MAX_LEAVES)
-const leafUnitCounts = new Int32Array(leaves.length)
-/** One word offset per cache line to load. A page has 12 lines, and `listRun` writes a few extra entries. */
-const cacheLineOffsets = new Int32Array(leaves.length * 13 + 4)
+const pagesToPrefetch = new Int32Array(BATCH_SIZE * 2 * MAX_PREFETCHED_PAGES_PER_SET)
+const entryCountsByPage = new Int32Array(pagesToPrefetch.length)
+/**
+ * The word offset of each cache line to prefetch. A page of peers spans up to 13 lines, and
+ * `appendCacheLinesOfRange` writes a few extra entries.
+ */
+const cacheLineOffsets = new Int32Array(pagesToPrefetch.length * 13 + 4)
 
 export class Prefetcher {
   declare private readonly store: Store
   /** For each batch position, the likely record offset of its torrent, or -1 if none was found. */
-  readonly torrentHints = new Int32Array(BATCH_SIZE).fill(-1)
-  private registeredCount = 0
+  readonly likelyTorrentOffsets = new Int32Array(BATCH_SIZE).fill(-1)
+  private registeredLookupCount = 0
   /** Receives the prefetched values, so that the compiler cannot eliminate the loads. */
-  loadSink = 0
+  prefetchedValueSink = 0
 
   constructor(store: Store) {
     this.store = store
@@ -76,7 +91,7 @@ export class Prefetcher {
    * tracker/swarm/table/change.ts. Finish the batch with `prefetchForResponses` or `prefetchForChanges`
    * before another instance on this thread registers anything.
    */
-  register(
+  registerLookup(
     position: number,
     words: Int32Array,
     at: number,
@@ -84,52 +99,52 @@ export class Prefetcher {
     word0: number,
     mark: number,
   ): void {
-    const n = this.registeredCount++
-    registeredPositions[n] = unresolvedPositions[n] = position
+    const n = this.registeredLookupCount++
+    registeredBatchIndexes[n] = unresolvedBatchIndexes[n] = position
     infoHashFirstWords[position] = words[at]!
-    addresses[position] = address | 0
-    kinds[position] = word0 | 0
-    marks[position] = mark | 0
-    nextIndexSlots[n] = torrentHashes[position] = this.store.hashOf(words, at)
+    announcedIpv4Addresses[position] = address | 0
+    changeHeaderWords[position] = word0 | 0
+    tagsOrSelectionRandoms[position] = mark | 0
+    nextIndexSlots[n] = torrentHashes[position] = this.store.hashInfoHash(words, at)
   }
 
   /**
    * Prefetches the peers that the responses to the registered announces will contain. The `mark` passed to
-   * `register` must be the random number that selects them (`PeerSelector.nextRandom`).
+   * `registerLookup` must be the random number that selects them (`PeerSelector.predrawnRandom`).
    */
   prefetchForResponses(): void {
     this.prefetchPeers(this.prefetchTorrents(), false)
   }
 
   /**
-   * Prefetches the memory needed to apply the registered changes. The `mark` passed to `register` must be the
-   * peer's identity tag.
+   * Prefetches the memory needed to apply the registered changes. The `mark` passed to `registerLookup` must
+   * be the peer's identity tag (a hash of peer_id and key).
    */
   prefetchForChanges(): void {
     const n = this.prefetchTorrents()
     this.prefetchPeers(n, true)
-    this.prefetchTags(n)
+    this.prefetchTagIndexPages(n)
   }
 
-  /** Fills in `torrentHints` and returns the number of registered lookups. */
+  /** Fills in `likelyTorrentOffsets` and returns the number of registered lookups. */
   private prefetchTorrents(): number {
-    const { registeredCount } = this
-    this.registeredCount = 0
-    const { control } = this.store
-    this.searchIndex(registeredCount, control[C_INDEX_LEVEL]!)
+    const { registeredLookupCount } = this
+    this.registeredLookupCount = 0
+    const { controlWords } = this.store
+    this.searchIndex(registeredLookupCount, controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
     // A resize of the torrent index advances only as torrents are added, so the old index may stay in use
     // indefinitely.
-    const old = control[C_INDEX_OLD]!
-    if (old === 0) return registeredCount
+    const old = controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
+    if (old === 0) return registeredLookupCount
     let missed = 0
-    for (let j = 0; j < registeredCount; j++) {
-      const position = registeredPositions[j]!
-      unresolvedPositions[missed] = position
+    for (let j = 0; j < registeredLookupCount; j++) {
+      const position = registeredBatchIndexes[j]!
+      unresolvedBatchIndexes[missed] = position
       nextIndexSlots[missed] = torrentHashes[position]!
-      missed += this.torrentHints[position]! >>> 31
+      missed += this.likelyTorrentOffsets[position]! >>> 31
     }
     this.searchIndex(missed, old)
-    return registeredCount
+    return registeredLookupCount
   }
 
   private searchIndex(count: number, level: number): void {
@@ -138,30 +153,31 @@ export class Prefetcher {
   }
 
   /**
-   * Probes one slot for each of `n` unresolved lookups and returns how many remain. It is branchless, so that
-   * no branch waits for a load.
+   * Probes one torrent index slot for each of `n` lookups and returns how many have not found their torrent
+   * yet. It is branchless, so that no branch waits for a memory load.
    */
   private probeIndex(n: number, base: number): number {
-    const { torrentHints } = this
-    const { index, torrents: T } = this.store
+    const { likelyTorrentOffsets } = this
+    const { torrentIndex, torrentRecords: T } = this.store
     for (let j = 0; j < n; j++)
-      candidateRecords[j] = (index[base | (nextIndexSlots[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
+      candidateTorrentOffsets[j] =
+        (torrentIndex[base | (nextIndexSlots[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
     let sum = 0
     for (let j = 0; j < n; j++) {
       // malloc starts a large buffer 16 bytes into a cache line, so each record spans two lines.
-      const k = Math.max(candidateRecords[j]!, 0)
-      sum ^= T[k]! ^ T[k | T_EXTENSION]!
+      const k = Math.max(candidateTorrentOffsets[j]!, 0)
+      sum ^= T[k]! ^ T[k | TORRENT_EXTENSION_LINK_OFFSET]!
     }
-    this.loadSink = sum
+    this.prefetchedValueSink = sum
     let left = 0
     for (let j = 0; j < n; j++) {
-      const position = unresolvedPositions[j]!
-      const k = candidateRecords[j]!
+      const position = unresolvedBatchIndexes[j]!
+      const k = candidateTorrentOffsets[j]!
       const empty = k >> 31
       const differs = T[k & ~empty]! ^ infoHashFirstWords[position]!
       const other = (differs | (0 - differs)) >> 31
-      torrentHints[position] = k | other | empty
-      unresolvedPositions[left] = position
+      likelyTorrentOffsets[position] = k | other | empty
+      unresolvedBatchIndexes[left] = position
       nextIndexSlots[left] = nextIndexSlots[j]! + 1
       left += other & ~empty & 1
     }
@@ -176,70 +192,92 @@ export class Prefetcher {
     const { peers4 } = this.store
     for (let i = 0; i < count; i++) {
       const word = words[i]!
-      cacheLineOffsets[i] = (word & REFRESH_IPV6) === 0 ? refreshedUnit(peers4, word) * 3 + 1 : 0
+      cacheLineOffsets[i] = (word & REFRESH_IPV6_FLAG) === 0 ? peerSlotOfRefresh(peers4, word) * 3 + 1 : 0
     }
-    this.loadSink = loadCacheLines(peers4.words, count)
+    this.prefetchedValueSink = loadCacheLines(peers4.unitInt32s, count)
   }
 
   private prefetchPeers(n: number, changes: boolean): void {
-    const { torrents: T, peers4, hashing } = this.store
+    const { torrentRecords: T, peers4, hashing } = this.store
     let count = 0
     let listed = 0
     for (let j = 0; j < n; j++) {
-      const position = registeredPositions[j]!
-      const k = this.torrentHints[position]!
-      const word0 = kinds[position]!
-      if (k < 0 || (word0 & IPV6) !== 0) continue
-      const seeder = (word0 & SEEDER) !== 0
-      const own = k + (seeder ? T_SEEDERS : T_LEECHERS)
-      const leechersSuffice = seeder && sizeOf(T[k + T_LEECHERS + 1]!) >= UNITS_PER_PAGE
-      for (let at = k + T_LEECHERS; at <= k + T_SEEDERS; at += 2) {
+      const position = registeredBatchIndexes[j]!
+      const k = this.likelyTorrentOffsets[position]!
+      const word0 = changeHeaderWords[position]!
+      if (k < 0 || (word0 & IPV6_FLAG) !== 0) continue
+      const seeder = (word0 & SEEDER_FLAG) !== 0
+      const own = k + (seeder ? IPV4_SEEDER_SET_OFFSET : IPV4_LEECHER_SET_OFFSET)
+      const leechersSuffice = seeder && setSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) >= UNITS_PER_PAGE
+      for (let at = k + IPV4_LEECHER_SET_OFFSET; at <= k + IPV4_SEEDER_SET_OFFSET; at += 2) {
         const root = T[at]!
         const word = T[at + 1]!
-        const depth = formOf(word) - 32
-        if (formOf(word) <= WHOLE_PAGE_KIND) listed = listRun(listed, root * 3, sizeOf(word), 3)
-        else if (changes && (T[k + T_FLAGS]! & HAS_TAG_INDEX) === 0)
+        const depth = setLayoutOf(word) - 32
+        if (setLayoutOf(word) <= WHOLE_PAGE_SIZE_CLASS)
+          listed = appendCacheLinesOfRange(listed, root * 3, setSizeOf(word), 3)
+        else if (changes && (T[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0)
           // Without a tag index, the search for the client's identity tag scans all pages of the swarm.
-          for (let slot = Math.min(1 << depth, MAX_LEAVES) - 1; slot >= 0; slot--)
-            leaves[count++] = root + slot
+          for (let slot = Math.min(1 << depth, MAX_PREFETCHED_PAGES_PER_SET) - 1; slot >= 0; slot--)
+            pagesToPrefetch[count++] = root + slot
         else {
           if (changes || at === own)
-            leaves[count++] = root + slotOf(hashing.peer4(addresses[position]!, word0 >>> 16), depth)
+            pagesToPrefetch[count++] =
+              root +
+              directorySlotOf(hashing.hashIpv4Peer(announcedIpv4Addresses[position]!, word0 >>> 16), depth)
           if (!changes && !(at === own && leechersSuffice))
-            leaves[count++] = root + slotOf(marks[position]!, depth)
+            pagesToPrefetch[count++] = root + directorySlotOf(tagsOrSelectionRandoms[position]!, depth)
         }
       }
     }
-    this.loadSink = loadCacheLines(peers4.words, listLeaves(listed, peers4, count))
+    this.prefetchedValueSink = loadCacheLines(
+      peers4.unitInt32s,
+      appendCacheLinesOfPages(listed, peers4, count),
+    )
   }
 
-  private prefetchTags(n: number): void {
+  private prefetchTagIndexPages(n: number): void {
     const { store } = this
     let count = 0
     for (let j = 0; j < n; j++) {
-      const k = this.torrentHints[registeredPositions[j]!]!
-      if (k < 0 || (store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0) continue
-      const at = store.extensionOffsetOf(k) + E_TAGS
-      const depth = formOf(store.extensions[at + 1]!) - 32
+      const k = this.likelyTorrentOffsets[registeredBatchIndexes[j]!]!
+      if (k < 0 || (store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0) continue
+      const at = store.extensionOffsetOf(k) + EXT_TAG_INDEX_OFFSET
+      const depth = setLayoutOf(store.extensionRecords[at + 1]!) - 32
       if (depth >= 0)
-        leaves[count++] =
-          store.extensions[at]! + slotOf(store.hashing.words(marks, registeredPositions[j]!, 1), depth)
+        pagesToPrefetch[count++] =
+          store.extensionRecords[at]! +
+          directorySlotOf(
+            store.hashing.hashWords(tagsOrSelectionRandoms, registeredBatchIndexes[j]!, 1),
+            depth,
+          )
     }
-    this.loadSink = loadCacheLines(store.tags.words, listLeaves(0, store.tags, count))
+    this.prefetchedValueSink = loadCacheLines(
+      store.identityTags.unitInt32s,
+      appendCacheLinesOfPages(0, store.identityTags, count),
+    )
   }
 }
 
 /**
- * Appends the cache lines of the first `count` pages in `leaves` to `cacheLineOffsets`. `listed` is the
- * current length of that list. Returns its new length.
+ * Appends the cache lines of the first `count` pages in `pagesToPrefetch` to `cacheLineOffsets`. `listed` is
+ * the current length of that list. Returns its new length.
  */
-function listLeaves(listed: number, { directory, pages, stride }: sets.Family, count: number): number {
-  const unitWords = stride >> 1
-  for (let i = 0; i < count; i++) leaves[i] = directory.words[leaves[i]!]!
-  for (let i = 0; i < count; i++) leafUnitCounts[i] = pages.count(leaves[i]!)
+function appendCacheLinesOfPages(
+  listed: number,
+  { directory, pageAllocator, uint16sPerUnit }: sets.PeerSetPool,
+  count: number,
+): number {
+  const unitWords = uint16sPerUnit >> 1
+  for (let i = 0; i < count; i++) pagesToPrefetch[i] = directory.directoryWords[pagesToPrefetch[i]!]!
+  for (let i = 0; i < count; i++) entryCountsByPage[i] = pageAllocator.unitCountOf(pagesToPrefetch[i]!)
   let n = listed
   for (let i = 0; i < count; i++)
-    n = listRun(n, Math.imul(leaves[i]!, UNITS_PER_PAGE * unitWords), leafUnitCounts[i]!, unitWords)
+    n = appendCacheLinesOfRange(
+      n,
+      Math.imul(pagesToPrefetch[i]!, UNITS_PER_PAGE * unitWords),
+      entryCountsByPage[i]!,
+      unitWords,
+    )
   return n
 }
 
@@ -248,7 +286,7 @@ function listLeaves(listed: number, { directory, pages, stride }: sets.Family, c
  * writes four at a time, so that most calls need one iteration. It includes the word after the entries, where
  * the next peer would be inserted.
  */
-function listRun(listed: number, from: number, units: number, unitWords: number): number {
+function appendCacheLinesOfRange(listed: number, from: number, units: number, unitWords: number): number {
   const length = Math.min(units, UNITS_PER_PAGE) * unitWords
   const end = listed + ((length + CACHE_LINE_WORDS - 1) >> 4)
   let n = listed

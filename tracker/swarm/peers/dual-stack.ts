@@ -4,39 +4,39 @@
 // torrent with a larger set keeps a tag index of (tag, endpoint hash) units. Tag 0 means no tag and never
 // matches.
 
-import { type Family, formOf, sizeOf } from '../table/family.ts'
+import { type PeerSetPool, setLayoutOf, setSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import { WHOLE_PAGE_KIND } from '../table/pages.ts'
+import { WHOLE_PAGE_SIZE_CLASS } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
 
 const {
-  E_TAGS,
-  E_DUAL_STACK_LEECHERS: E_TWIN_LEECHERS,
-  E_DUAL_STACK_SEEDERS: E_TWIN_SEEDERS,
+  EXT_TAG_INDEX_OFFSET,
+  EXT_DUAL_STACK_LEECHERS_OFFSET,
+  EXT_DUAL_STACK_SEEDERS_OFFSET,
   UNITS_PER_PAGE,
-  T_FLAGS,
-  T_LEECHERS,
-  T_SEEDERS,
-  HAS_TAG_INDEX,
+  TORRENT_FLAGS_OFFSET,
+  IPV4_LEECHER_SET_OFFSET,
+  IPV4_SEEDER_SET_OFFSET,
+  HAS_TAG_INDEX_FLAG,
 } = layout
 
 /**
  * A torrent gets an index of its peers by identity tag when one of its seeder or leecher sets reaches this
  * size. For smaller sets, a scan is cheap enough.
  */
-const TAG_INDEX_MIN_PEERS = 256
+const BUILD_TAG_INDEX_AT_PEERS = 256
 /**
- * A torrent's tag index is dropped when all its peer sets are smaller than this. The gap to
- * TAG_INDEX_MIN_PEERS prevents flapping.
+ * A torrent's index of peers by identity tag is dropped when all its seeder and leecher sets are smaller than
+ * this. The gap to BUILD_TAG_INDEX_AT_PEERS prevents flapping.
  */
-const TAG_INDEX_DROP_PEERS = 128
+const DROP_TAG_INDEX_BELOW_PEERS = 128
 
-export const tagOf = (family: Family, unit: number): number => {
-  const q = unit * family.stride + family.keyLength + 1
-  return family.units[q]! | (family.units[q + 1]! << 16)
+export const identityTagOf = (family: PeerSetPool, unit: number): number => {
+  const q = unit * family.uint16sPerUnit + family.uint16sPerKey + 1
+  return family.unitUint16s[q]! | (family.unitUint16s[q + 1]! << 16)
 }
 
-export type FoundPeer = { readonly unit: number; readonly seeder: boolean }
+export type FoundPeer = { readonly peerSlot: number; readonly seeder: boolean }
 
 /**
  * Returns the peer with this identity tag (a hash of peer_id and key) in one address family of a swarm, or
@@ -46,36 +46,36 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
   const base = v6 ? store.extensionOffsetOf(k) : k
   if (base < 0) return null
   const family = v6 ? store.peers6 : store.peers4
-  const set = v6 ? store.extensions : store.torrents
-  const first = v6 ? base : base + T_LEECHERS
+  const set = v6 ? store.extensionRecords : store.torrentRecords
+  const first = v6 ? base : base + IPV4_LEECHER_SET_OFFSET
   for (let i = 0; i < 2; i++) {
     const at = first + 2 * i
-    const form = formOf(set[at + 1]!)
-    const unit =
+    const form = setLayoutOf(set[at + 1]!)
+    const peerSlot =
       form === 0
         ? -1
-        : form <= WHOLE_PAGE_KIND
-          ? scanTags(family, set[at]!, sizeOf(set[at + 1]!), tag)
-          : (store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0
-            ? scanLeaves(family, set, at, tag)
-            : findInLeaves(store, k, family, set, at, tag)
-    if (unit >= 0) return { unit, seeder: i === 1 }
+        : form <= WHOLE_PAGE_SIZE_CLASS
+          ? scanPeersForTag(family, set[at]!, setSizeOf(set[at + 1]!), tag)
+          : (store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0
+            ? scanPagesForTag(family, set, at, tag)
+            : findPeerViaTagIndex(store, k, family, set, at, tag)
+    if (peerSlot >= 0) return { peerSlot, seeder: i === 1 }
   }
   return null
 }
 
 /** Scans `count` consecutive stored peers for an identity tag. Returns the position of the match, or -1. */
-const scanTags = (family: Family, first: number, count: number, tag: number): number =>
-  family.seek(first, first + count, family.stride - 2, tag)
+const scanPeersForTag = (family: PeerSetPool, first: number, count: number, tag: number): number =>
+  family.findUnitWithWord(first, first + count, family.uint16sPerUnit - 2, tag)
 
-function scanLeaves(family: Family, set: Int32Array, at: number, tag: number): number {
-  const { directory, pages } = family
-  const depth = formOf(set[at + 1]!) - 32
+function scanPagesForTag(family: PeerSetPool, set: Int32Array, at: number, tag: number): number {
+  const { directory, pageAllocator } = family
+  const depth = setLayoutOf(set[at + 1]!) - 32
   for (let slot = 0; slot < 1 << depth; ) {
-    const page = directory.words[set[at]! + slot]!
-    const unit = scanTags(family, page * UNITS_PER_PAGE, pages.count(page), tag)
+    const page = directory.directoryWords[set[at]! + slot]!
+    const unit = scanPeersForTag(family, page * UNITS_PER_PAGE, pageAllocator.unitCountOf(page), tag)
     if (unit >= 0) return unit
-    slot += 1 << Math.max(0, depth - pages.depth(page))
+    slot += 1 << Math.max(0, depth - pageAllocator.localHashDepthOf(page))
   }
   return -1
 }
@@ -84,54 +84,58 @@ function scanLeaves(family: Family, set: Int32Array, at: number, tag: number): n
  * Finds the peer with an identity tag in a large set. The tag index gives the hashes of the tag's endpoints,
  * and each hash selects one page of peers to search.
  */
-function findInLeaves(
+function findPeerViaTagIndex(
   store: Store,
   k: number,
-  family: Family,
+  family: PeerSetPool,
   set: Int32Array,
   at: number,
   tag: number,
 ): number {
   const e = store.extensionOffsetOf(k)
   if (e < 0) return -1
-  const { tags, extensions } = store
-  let first = extensions[e + E_TAGS]!
-  let count = sizeOf(extensions[e + E_TAGS + 1]!)
-  if (formOf(extensions[e + E_TAGS + 1]!) > WHOLE_PAGE_KIND) {
+  const { identityTags, extensionRecords } = store
+  let first = extensionRecords[e + EXT_TAG_INDEX_OFFSET]!
+  let count = setSizeOf(extensionRecords[e + EXT_TAG_INDEX_OFFSET + 1]!)
+  if (setLayoutOf(extensionRecords[e + EXT_TAG_INDEX_OFFSET + 1]!) > WHOLE_PAGE_SIZE_CLASS) {
     // All index entries of a tag are in one page, because only the tag is hashed.
-    setTagKey(tags, tag, 0)
-    const leaf = tags.leafOf(extensions, e + E_TAGS, tags.hashKey())
+    setTagIndexLookupKey(identityTags, tag, 0)
+    const leaf = identityTags.leafPageForHash(
+      extensionRecords,
+      e + EXT_TAG_INDEX_OFFSET,
+      identityTags.hashLookupKey(),
+    )
     first = leaf * UNITS_PER_PAGE
-    count = tags.pages.count(leaf)
+    count = identityTags.pageAllocator.unitCountOf(leaf)
   }
-  const { words } = tags
+  const { unitInt32s } = identityTags
   for (let q = first * 2, end = q + count * 2; q < end; q += 2) {
-    if (words[q] !== tag) continue
-    const hash = words[q + 1]! >>> 0
-    const page = family.leafOf(set, at, hash)
+    if (unitInt32s[q] !== tag) continue
+    const hash = unitInt32s[q + 1]! >>> 0
+    const page = family.leafPageForHash(set, at, hash)
     for (
-      let unit = page * UNITS_PER_PAGE + family.pages.count(page) - 1;
+      let unit = page * UNITS_PER_PAGE + family.pageAllocator.unitCountOf(page) - 1;
       unit >= page * UNITS_PER_PAGE;
       unit--
     )
-      if (tagOf(family, unit) === tag && family.hashOf(unit) === hash) return unit
+      if (identityTagOf(family, unit) === tag && family.hashStoredKey(unit) === hash) return unit
   }
   return -1
 }
 
-function setTagKey(tags: Family, tag: number, hash: number): void {
-  tags.key[0] = tag
-  tags.key[1] = tag >>> 16
-  tags.key[2] = hash
-  tags.key[3] = hash >>> 16
+function setTagIndexLookupKey(tags: PeerSetPool, tag: number, hash: number): void {
+  tags.lookupKey[0] = tag
+  tags.lookupKey[1] = tag >>> 16
+  tags.lookupKey[2] = hash
+  tags.lookupKey[3] = hash >>> 16
 }
 
 /**
- * Records the tag of a newly stored peer and updates the dual-stack counts. With tag 0, it only builds the
- * index if one is due. Returns true if the client's entry in the other family is a seeder, which means that
- * its download was already counted.
+ * Adds a newly stored peer's identity tag (a hash of peer_id and key, or 0 for none) to the torrent's tag
+ * index and dual-stack counts. Builds the index if the swarm has become large. Returns true if the same
+ * client is already a seeder in the other address family.
  */
-export function rememberTag(
+export function registerIdentityTag(
   store: Store,
   k: number,
   v6: boolean,
@@ -139,14 +143,14 @@ export function rememberTag(
   seeder: boolean,
   hash: number,
 ): boolean {
-  if ((store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0) {
-    if (hasPeerSetOfSize(store, k, TAG_INDEX_MIN_PEERS)) buildTagIndex(store, k)
-  } else if (tag !== 0) addTag(store, k, tag, hash)
+  if ((store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0) {
+    if (hasPeerSetOfAtLeast(store, k, BUILD_TAG_INDEX_AT_PEERS)) buildTagIndex(store, k)
+  } else if (tag !== 0) addToTagIndex(store, k, tag, hash)
   if (tag === 0) return false
   const counterpart = findPeerByTag(store, k, !v6, tag)
   if (counterpart !== null) {
-    countDualStackPair(store, k, seeder, counterpart.seeder, 1)
-    store.count('dual_stack_peers')
+    adjustDualStackCount(store, k, seeder, counterpart.seeder, 1)
+    store.incrementCounter('dual_stack_peers')
   }
   return counterpart?.seeder === true
 }
@@ -155,7 +159,7 @@ export function rememberTag(
  * Removes a peer's identity tag from the tag index and the dual-stack counts. Call before the peer is removed
  * or changes its tag or seeder state.
  */
-export function forgetTag(
+export function unregisterIdentityTag(
   store: Store,
   k: number,
   v6: boolean,
@@ -165,62 +169,69 @@ export function forgetTag(
 ): void {
   if (tag === 0) return
   const counterpart = findPeerByTag(store, k, !v6, tag)
-  if (counterpart !== null) countDualStackPair(store, k, seeder, counterpart.seeder, -1)
-  if ((store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0) return
+  if (counterpart !== null) adjustDualStackCount(store, k, seeder, counterpart.seeder, -1)
+  if ((store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0) return
   const e = store.extensionOffsetOf(k)
-  setTagKey(store.tags, tag, hash)
-  const unit = store.tags.find(store.extensions, e + E_TAGS)
-  if (unit >= 0) store.tags.remove(store.extensions, e + E_TAGS, unit)
-  if (!hasPeerSetOfSize(store, k, TAG_INDEX_DROP_PEERS)) {
-    store.tags.clear(store.extensions, e + E_TAGS)
-    store.torrents[k + T_FLAGS]! &= ~HAS_TAG_INDEX
+  setTagIndexLookupKey(store.identityTags, tag, hash)
+  const unit = store.identityTags.findByLookupKey(store.extensionRecords, e + EXT_TAG_INDEX_OFFSET)
+  if (unit >= 0) store.identityTags.removeUnit(store.extensionRecords, e + EXT_TAG_INDEX_OFFSET, unit)
+  if (!hasPeerSetOfAtLeast(store, k, DROP_TAG_INDEX_BELOW_PEERS)) {
+    store.identityTags.clearSet(store.extensionRecords, e + EXT_TAG_INDEX_OFFSET)
+    store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! &= ~HAS_TAG_INDEX_FLAG
   }
 }
 
-function countDualStackPair(store: Store, k: number, a: boolean, b: boolean, by: number): void {
+function adjustDualStackCount(store: Store, k: number, a: boolean, b: boolean, by: number): void {
   const e = store.extensionOffsetOf(k)
-  store.extensions[e + (a && b ? E_TWIN_SEEDERS : E_TWIN_LEECHERS)]! += by
+  store.extensionRecords[e + (a && b ? EXT_DUAL_STACK_SEEDERS_OFFSET : EXT_DUAL_STACK_LEECHERS_OFFSET)]! += by
 }
 
-function addTag(store: Store, k: number, tag: number, hash: number): void {
-  setTagKey(store.tags, tag, hash)
+function addToTagIndex(store: Store, k: number, tag: number, hash: number): void {
+  setTagIndexLookupKey(store.identityTags, tag, hash)
   const e = store.extensionOffsetOf(k)
   if (
-    store.tags.find(store.extensions, e + E_TAGS) < 0 &&
-    store.tags.insert(store.extensions, e + E_TAGS) < 0
+    store.identityTags.findByLookupKey(store.extensionRecords, e + EXT_TAG_INDEX_OFFSET) < 0 &&
+    store.identityTags.insertLookupKey(store.extensionRecords, e + EXT_TAG_INDEX_OFFSET) < 0
   )
-    store.count('tag_index_full')
+    store.incrementCounter('tag_index_full')
 }
 
-function hasPeerSetOfSize(store: Store, k: number, size: number): boolean {
-  const T = store.torrents
-  if (sizeOf(T[k + T_LEECHERS + 1]!) >= size || sizeOf(T[k + T_SEEDERS + 1]!) >= size) return true
+function hasPeerSetOfAtLeast(store: Store, k: number, size: number): boolean {
+  const T = store.torrentRecords
+  if (
+    setSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) >= size ||
+    setSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!) >= size
+  )
+    return true
   const e = store.extensionOffsetOf(k)
-  return e >= 0 && (sizeOf(store.extensions[e + 1]!) >= size || sizeOf(store.extensions[e + 3]!) >= size)
+  return (
+    e >= 0 &&
+    (setSizeOf(store.extensionRecords[e + 1]!) >= size || setSizeOf(store.extensionRecords[e + 3]!) >= size)
+  )
 }
 
 /** Builds a large torrent's index of peers by identity tag. */
 function buildTagIndex(store: Store, k: number): void {
-  const e = store.ensureExtension(k)
+  const e = store.ensureExtensionRecord(k)
   if (e < 0) {
-    store.count('tag_index_full')
+    store.incrementCounter('tag_index_full')
     return
   }
-  store.torrents[k + T_FLAGS]! |= HAS_TAG_INDEX
-  const add = (family: Family, set: Int32Array, at: number) =>
-    family.each(set, at, (unit) => {
-      const tag = tagOf(family, unit)
-      if (tag !== 0) addTag(store, k, tag, family.hashOf(unit))
+  store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! |= HAS_TAG_INDEX_FLAG
+  const add = (family: PeerSetPool, set: Int32Array, at: number) =>
+    family.forEachUnit(set, at, (unit) => {
+      const tag = identityTagOf(family, unit)
+      if (tag !== 0) addToTagIndex(store, k, tag, family.hashStoredKey(unit))
     })
   for (let i = 0; i < 2; i++) {
-    add(store.peers4, store.torrents, k + T_LEECHERS + 2 * i)
-    add(store.peers6, store.extensions, e + 2 * i)
+    add(store.peers4, store.torrentRecords, k + IPV4_LEECHER_SET_OFFSET + 2 * i)
+    add(store.peers6, store.extensionRecords, e + 2 * i)
   }
 }
 
 /** Rebuilds the tag index after the hash function has changed. */
-export function indexTags(store: Store, k: number): void {
-  store.tags.clear(store.extensions, store.extensionOffsetOf(k) + E_TAGS)
+export function rebuildTagIndex(store: Store, k: number): void {
+  store.identityTags.clearSet(store.extensionRecords, store.extensionOffsetOf(k) + EXT_TAG_INDEX_OFFSET)
   buildTagIndex(store, k)
 }
 
@@ -228,16 +239,16 @@ export function indexTags(store: Store, k: number): void {
  * Recounts the clients that are in a swarm with both IPv4 and IPv6, after peers were added or removed without
  * updating that count.
  */
-export function countDualStackPairs(store: Store, k: number): void {
+export function recountDualStackClients(store: Store, k: number): void {
   const e = store.extensionOffsetOf(k)
   if (e < 0) return
-  store.extensions[e + E_TWIN_LEECHERS] = 0
-  store.extensions[e + E_TWIN_SEEDERS] = 0
+  store.extensionRecords[e + EXT_DUAL_STACK_LEECHERS_OFFSET] = 0
+  store.extensionRecords[e + EXT_DUAL_STACK_SEEDERS_OFFSET] = 0
   for (const seeder of [false, true])
-    store.peers6.each(store.extensions, e + (seeder ? 2 : 0), (unit) => {
-      const tag = tagOf(store.peers6, unit)
+    store.peers6.forEachUnit(store.extensionRecords, e + (seeder ? 2 : 0), (unit) => {
+      const tag = identityTagOf(store.peers6, unit)
       const counterpart = tag === 0 ? null : findPeerByTag(store, k, false, tag)
-      if (counterpart !== null) countDualStackPair(store, k, seeder, counterpart.seeder, 1)
+      if (counterpart !== null) adjustDualStackCount(store, k, seeder, counterpart.seeder, 1)
     })
 }
 
@@ -245,7 +256,7 @@ export function countDualStackPairs(store: Store, k: number): void {
  * Builds a swarm's tag index if it needs one and recounts its dual-stack clients, after its peers were loaded
  * from a backup.
  */
-export function rebuildTagState(store: Store, k: number): void {
-  if (hasPeerSetOfSize(store, k, TAG_INDEX_MIN_PEERS)) buildTagIndex(store, k)
-  countDualStackPairs(store, k)
+export function rebuildDualStackState(store: Store, k: number): void {
+  if (hasPeerSetOfAtLeast(store, k, BUILD_TAG_INDEX_AT_PEERS)) buildTagIndex(store, k)
+  recountDualStackClients(store, k)
 }

@@ -2,90 +2,99 @@
 // torrents, so every member removes the same peers at the same log entry.
 
 import { isTorrentAllowed } from '../table/access.ts'
-import { type Family, formOf, sizeOf } from '../table/family.ts'
+import { type PeerSetPool, setLayoutOf, setSizeOf } from '../table/family.ts'
 import {
-  BUCKET_MS,
-  C_BUCKET,
-  C_SETTINGS,
-  C_SWEEP,
-  C_TORRENT_TOP,
-  T_STATE,
+  CTRL_EXPIRY_CURSOR_OFFSET,
+  CTRL_SETTINGS_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  TIME_BUCKET_MS,
+  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
   UNITS_PER_PAGE,
 } from '../table/layout.ts'
-import { WHOLE_PAGE_KIND } from '../table/pages.ts'
+import { WHOLE_PAGE_SIZE_CLASS } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
-import { expireSocketOwners, onSweepRoundFinished } from './socket-owners.ts'
-import type { Table } from './table.ts'
-import { hasWebPeers, isOrphaned, removeWebUnit, webPeerSetOffset } from './web-peers.ts'
+import { expireSocketOwners, reclaimEndedOwnerSlots } from './socket-owners.ts'
+import type { TableWriter } from './table.ts'
+import { hasNoLiveOwnerReplica, hasWebPeers, removeStoredWebPeer, webPeerSetOffset } from './web-peers.ts'
 
 /** A sweep stops once it has removed this many peers, and the next one continues from there. */
-const MAX_SWEEP_PEERS = 8192
-const MIN_SWEEP_TORRENTS = 4096
+const MAX_PEERS_REMOVED_PER_SWEEP = 8192
+const MIN_TORRENTS_CHECKED_PER_SWEEP = 4096
 /** Approximate duration of a full pass over the table, in milliseconds of cluster time. */
-const SWEEP_ROUND_MS = 60_000
+const FULL_SWEEP_DURATION_MS = 60_000
 /**
- * Fraction of the normal lifetime for a torrent's only peer when the table is nearly full. That still
- * tolerates an announce that is late by a quarter of the maximum interval. Applies from cluster version
- * SOLE_PEER_MIN_VERSION.
+ * When the table is nearly full, a torrent's only peer expires after this fraction of the normal peer
+ * lifetime (twice the maximum announce interval). Applies from cluster version 2.
  */
 const SOLE_PEER_LIFETIME_FRACTION = 0.625
-const SOLE_PEER_MIN_VERSION = 2
+const SOLE_PEER_EXPIRY_MIN_VERSION = 2
 
 /**
  * Removes peers that have not announced for twice the maximum interval, and WebSocket peers whose replica is
  * gone. `stepMs` is the cluster time since the last sweep.
  */
-export function sweep(table: Table, stepMs: number): void {
+export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const { store } = table
-  const c = store.control
-  const top = c[C_TORRENT_TOP]!
+  const c = store.controlWords
+  const top = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
   expireSocketOwners(store)
-  table.accounting.sweep(stepMs, lifetimeBucketsOf(store), (hash, tag) => table.evictByTag(hash, tag))
+  table.accounting.closeStaleAccounts(stepMs, peerLifetimeInTimeBuckets(store), (hash, tag) =>
+    table.evictPeersByIdentityTag(hash, tag),
+  )
   if (top === 0) return
-  const share = Math.ceil((top * stepMs) / SWEEP_ROUND_MS)
-  const life = lifetimeBucketsOf(store)
+  const share = Math.ceil((top * stepMs) / FULL_SWEEP_DURATION_MS)
+  const life = peerLifetimeInTimeBuckets(store)
   const soleLifetime =
-    store.clusterVersion >= SOLE_PEER_MIN_VERSION && store.isNearlyFull
+    store.clusterVersion >= SOLE_PEER_EXPIRY_MIN_VERSION && store.isNearlyFull
       ? Math.ceil(life * SOLE_PEER_LIFETIME_FRACTION)
       : life
-  let remaining = Math.min(top, Math.max(MIN_SWEEP_TORRENTS, share))
-  let removalsLeft = MAX_SWEEP_PEERS
-  let at = c[C_SWEEP]! % top
+  let remaining = Math.min(top, Math.max(MIN_TORRENTS_CHECKED_PER_SWEEP, share))
+  let removalsLeft = MAX_PEERS_REMOVED_PER_SWEEP
+  let at = c[CTRL_EXPIRY_CURSOR_OFFSET]! % top
   for (; remaining > 0 && removalsLeft > 0; remaining--) {
-    if (store.torrents[at * TORRENT_RECORD_WORDS + T_STATE] === 1)
-      removalsLeft -= sweepTorrent(table, at * TORRENT_RECORD_WORDS, life, soleLifetime)
+    if (store.torrentRecords[at * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] === 1)
+      removalsLeft -= expirePeersOfTorrent(table, at * TORRENT_RECORD_WORDS, life, soleLifetime)
     at++
     if (at < top) continue
     at = 0
-    onSweepRoundFinished(store)
+    reclaimEndedOwnerSlots(store)
   }
-  c[C_SWEEP] = at
+  c[CTRL_EXPIRY_CURSOR_OFFSET] = at
 }
 
 /** Returns how long a peer stays without announcing, in 16-second time buckets. */
-export const lifetimeBucketsOf = ({ control }: Store): number =>
-  Math.ceil((2 * control[C_SETTINGS + 1]! * 1000) / BUCKET_MS)
+export const peerLifetimeInTimeBuckets = ({ controlWords }: Store): number =>
+  Math.ceil((2 * controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1000) / TIME_BUCKET_MS)
 
 /**
  * Sweeps one torrent and returns the number of removed peers. `soleLifetime` is the lifetime of a swarm's
  * only peer, which can be shorter because no other peer needs it.
  */
-function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifetime: number): number {
+function expirePeersOfTorrent(
+  table: TableWriter,
+  k: number,
+  normalLifetime: number,
+  soleLifetime: number,
+): number {
   const s = table.store
   const life =
-    soleLifetime < normalLifetime && s.seeders(k) + s.leechers(k) === 1 ? soleLifetime : normalLifetime
-  const now = s.control[C_BUCKET]!
-  const denied = s.accessActive && !isTorrentAllowed(s, s.torrents, k)
-  const isExpired = (family: Family, unit: number): boolean =>
-    denied || ((now - family.units[unit * family.stride + family.keyLength]!) & 0xffff) > life
+    soleLifetime < normalLifetime && s.seederCountOf(k) + s.leecherCountOf(k) === 1
+      ? soleLifetime
+      : normalLifetime
+  const now = s.controlWords[CTRL_TIME_BUCKET_OFFSET]!
+  const denied = s.hasActiveAccessList && !isTorrentAllowed(s, s.torrentRecords, k)
+  const isExpired = (family: PeerSetPool, unit: number): boolean =>
+    denied ||
+    ((now - family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey]!) & 0xffff) > life
   let gone = 0
   const e = s.extensionOffsetOf(k)
   for (let i = 0; i < 4; i++) {
     const v6 = i > 1
     if (v6 && e < 0) break
     const family = v6 ? s.peers6 : s.peers4
-    const set = v6 ? s.extensions : s.torrents
+    const set = v6 ? s.extensionRecords : s.torrentRecords
     const seeder = (i & 1) === 1
     const at = table.peerSetOffset(v6 ? e : k, v6, seeder)
     if (!denied && maxPeerAgeInSet(family, set, at, now) <= life) continue
@@ -99,16 +108,16 @@ function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifet
         table,
         k,
         s.peers6,
-        s.extensions,
+        s.extensionRecords,
         webPeerSetOffset(e, seeder),
-        (family, unit) => isOrphaned(s, unit) || isExpired(family, unit),
+        (family, unit) => hasNoLiveOwnerReplica(s, unit) || isExpired(family, unit),
         (unit) => {
-          removeWebUnit(s, e, seeder, unit)
-          if (table.isSwarmEmpty(k)) table.markEmpty(k)
+          removeStoredWebPeer(s, e, seeder, unit)
+          if (table.isSwarmEmpty(k)) table.recordSwarmEmptySince(k)
         },
       )
-  if (gone > 0) s.count('expired', gone)
-  if (table.isSwarmEmpty(k)) table.dropIfUnused(k)
+  if (gone > 0) s.incrementCounter('expired', gone)
+  if (table.isSwarmEmpty(k)) table.dropTorrentIfUnused(k)
   return gone
 }
 
@@ -116,25 +125,32 @@ function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifet
  * Returns the age of the least recently seen peer of a set, in 16-second time buckets. This fast scan lets
  * the sweep skip the slower removal for most sets.
  */
-function maxPeerAgeInSet(family: Family, set: Int32Array, at: number, now: number): number {
-  if (formOf(set[at + 1]!) <= WHOLE_PAGE_KIND)
-    return maxPeerAgeInUnits(family, set[at]!, sizeOf(set[at + 1]!), now)
+function maxPeerAgeInSet(family: PeerSetPool, set: Int32Array, at: number, now: number): number {
+  if (setLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS)
+    return maxPeerAgeInRange(family, set[at]!, setSizeOf(set[at + 1]!), now)
   let oldest = 0
-  family.eachLeaf(set, at, (page) => {
-    oldest = Math.max(oldest, maxPeerAgeInUnits(family, page * UNITS_PER_PAGE, family.pages.count(page), now))
+  family.forEachLeafPage(set, at, (page) => {
+    oldest = Math.max(
+      oldest,
+      maxPeerAgeInRange(family, page * UNITS_PER_PAGE, family.pageAllocator.unitCountOf(page), now),
+    )
   })
   return oldest
 }
 
-function maxPeerAgeInUnits(
-  { units, stride, keyLength }: Family,
+function maxPeerAgeInRange(
+  { unitUint16s, uint16sPerUnit, uint16sPerKey }: PeerSetPool,
   first: number,
   count: number,
   now: number,
 ): number {
   let oldest = 0
-  for (let q = first * stride + keyLength, end = q + count * stride; q < end; q += stride) {
-    const age = (now - units[q]!) & 0xffff
+  for (
+    let q = first * uint16sPerUnit + uint16sPerKey, end = q + count * uint16sPerUnit;
+    q < end;
+    q += uint16sPerUnit
+  ) {
+    const age = (now - unitUint16s[q]!) & 0xffff
     if (age > oldest) oldest = age
   }
   return oldest
@@ -142,25 +158,26 @@ function maxPeerAgeInUnits(
 
 /** Removes the peers of a set for which `isGone` is true, and returns their number. */
 function removeMatchingPeers(
-  table: Table,
+  table: TableWriter,
   k: number,
-  family: Family,
+  family: PeerSetPool,
   set: Int32Array,
   at: number,
-  isGone: (family: Family, unit: number) => boolean,
+  isGone: (family: PeerSetPool, unit: number) => boolean,
   remove: (unit: number) => void,
 ): number {
-  if (sizeOf(set[at + 1]!) === 0) return 0
-  const { keyLength, stride, units } = family
+  if (setSizeOf(set[at + 1]!) === 0) return 0
+  const { uint16sPerKey, uint16sPerUnit, unitUint16s } = family
   const keys: number[] = []
-  family.each(set, at, (unit) => {
-    if (isGone(family, unit)) for (let j = 0; j < keyLength; j++) keys.push(units[unit * stride + j]!)
+  family.forEachUnit(set, at, (unit) => {
+    if (isGone(family, unit))
+      for (let j = 0; j < uint16sPerKey; j++) keys.push(unitUint16s[unit * uint16sPerUnit + j]!)
   })
-  for (let i = 0; i < keys.length; i += keyLength) {
-    for (let j = 0; j < keyLength; j++) family.key[j] = keys[i + j]!
-    table.beginWrite(k)
-    remove(family.find(set, at))
-    table.endWrite(k)
+  for (let i = 0; i < keys.length; i += uint16sPerKey) {
+    for (let j = 0; j < uint16sPerKey; j++) family.lookupKey[j] = keys[i + j]!
+    table.beginSwarmWrite(k)
+    remove(family.findByLookupKey(set, at))
+    table.endSwarmWrite(k)
   }
-  return keys.length / keyLength
+  return keys.length / uint16sPerKey
 }

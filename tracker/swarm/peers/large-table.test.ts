@@ -4,35 +4,48 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedTable } from '../bootstrap.case.ts'
-import { Announcer, NONE, REFRESH } from '../queries/announce.ts'
-import { compactRecord, PUT } from '../table/change.ts'
-import { C_BUCKET, C_FAMILIES, F_TOP, limitsFor, UNITS_PER_PAGE } from '../table/layout.ts'
+import { ANNOUNCE_NEEDS_REFRESH, ANNOUNCE_NO_UPDATE, Announcer } from '../queries/announce.ts'
+import { copyRecordToLogFormat, KIND_PUT_PEER } from '../table/change.ts'
+import {
+  ALLOCATOR_HIGH_WATER_OFFSET,
+  CTRL_PEER_ALLOCATORS_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
+  tableLimitsForMemory,
+  UNITS_PER_PAGE,
+} from '../table/layout.ts'
 
-/** Stores a peer in the given unit and refreshes it one time bucket later. Returns the refresh word. */
-function refreshAt(unit: number, units: number): number {
-  const { store, apply } = bootstrappedTable({ ...limitsFor(1 << 20, false), pages4: units / UNITS_PER_PAGE })
-  store.control[C_FAMILIES + F_TOP] = unit / UNITS_PER_PAGE
-  const record = Int32Array.of(PUT | (6881 << 16), 0x04030201, 0, 0, 0, 1, 2, 3, 4, 5, 77)
+/**
+ * Stores a peer at position `unit` of a table for `units` peers, and checks that its timestamp can be
+ * refreshed. Returns the encoded refresh.
+ */
+function assertRefreshWorksAtSlot(unit: number, units: number): number {
+  const { store, apply } = bootstrappedTable({
+    ...tableLimitsForMemory(1 << 20, false),
+    pages4: units / UNITS_PER_PAGE,
+  })
+  store.controlWords[CTRL_PEER_ALLOCATORS_OFFSET + ALLOCATOR_HIGH_WATER_OFFSET] = unit / UNITS_PER_PAGE
+  const record = Int32Array.of(KIND_PUT_PEER | (6881 << 16), 0x04030201, 0, 0, 0, 1, 2, 3, 4, 5, 77)
   const logged = new Int32Array(8)
-  compactRecord(record, 0, logged, 0)
-  apply.table.put(logged, 0)
-  store.control[C_BUCKET]!++
+  copyRecordToLogFormat(record, 0, logged, 0)
+  apply.tableWriter.applyPutRecord(logged, 0)
+  store.controlWords[CTRL_TIME_BUCKET_OFFSET]!++
   const announcer = new Announcer(store, 1)
   const announce = (): number => announcer.announce(record, 0, 0, 1, new Uint16Array(0), 0)
-  assert.equal(announce(), REFRESH)
-  apply.table.refresh(announcer.refreshWord ^ (1 << 31))
-  assert.equal(announce(), REFRESH, 'the refresh word of another peer is ignored')
-  apply.table.refresh(announcer.refreshWord)
-  assert.equal(announce(), NONE, `unit ${unit} of ${units}`)
-  return announcer.refreshWord
+  assert.equal(announce(), ANNOUNCE_NEEDS_REFRESH)
+  apply.tableWriter.refreshPeerTimestamp(announcer.encodedRefresh ^ (1 << 31))
+  assert.equal(announce(), ANNOUNCE_NEEDS_REFRESH, 'the refresh word of another peer is ignored')
+  apply.tableWriter.refreshPeerTimestamp(announcer.encodedRefresh)
+  assert.equal(announce(), ANNOUNCE_NO_UPDATE, `unit ${unit} of ${units}`)
+  return announcer.encodedRefresh
 }
 
-test('a refresh reaches its peer in every quarter of the largest table', () => {
-  const units = limitsFor(2 ** 40, false).pages4 * UNITS_PER_PAGE
-  for (const unit of [0, 2 ** 25, 2 ** 26 + UNITS_PER_PAGE, units - UNITS_PER_PAGE]) refreshAt(unit, units)
-  refreshAt(2 ** 25, 2 ** 25 + UNITS_PER_PAGE)
+test('a timestamp refresh finds its peer at positions across the largest table, including those above 2^25', () => {
+  const units = tableLimitsForMemory(2 ** 40, false).pages4 * UNITS_PER_PAGE
+  for (const unit of [0, 2 ** 25, 2 ** 26 + UNITS_PER_PAGE, units - UNITS_PER_PAGE])
+    assertRefreshWorksAtSlot(unit, units)
+  assertRefreshWorksAtSlot(2 ** 25, 2 ** 25 + UNITS_PER_PAGE)
 })
 
 test('in tables for up to 2^25 peers, a refresh is encoded as in release 0.4.0', () => {
-  assert.equal(refreshAt(2 ** 25 - UNITS_PER_PAGE, 2 ** 25), 1442840512)
+  assert.equal(assertRefreshWorksAtSlot(2 ** 25 - UNITS_PER_PAGE, 2 ** 25), 1442840512)
 })

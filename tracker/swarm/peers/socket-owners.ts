@@ -10,12 +10,12 @@
 // the slot can be reused.
 
 import {
-  BUCKET_MS,
-  C_BUCKET,
-  C_ENDED_OWNERS,
-  C_LIVE_OWNERS,
-  C_SOCKET_OWNERS,
-  MAX_SOCKET_OWNERS,
+  CTRL_ENDED_OWNER_MASK_OFFSET,
+  CTRL_LIVE_OWNER_MASK_OFFSET,
+  CTRL_SOCKET_OWNERS_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
+  MAX_WEBSOCKET_OWNER_REPLICAS,
+  TIME_BUCKET_MS,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
@@ -30,8 +30,8 @@ const OWNER_TIMEOUT_MS = 48_000
 const OWNER_LIVE_FLAG = 1 << 16
 const OWNER_ENDED_FLAG = 1 << 17
 /**
- * Number of expiry sweep rounds before the slot of an ended owner is reused: the one in progress and one full
- * round.
+ * After a replica stops owning WebSocket peers, its owner slot is reused only after this many passes of the
+ * expiry sweep: the pass in progress and one full pass.
  */
 const SWEEP_ROUNDS_BEFORE_REUSE = 2
 
@@ -40,24 +40,30 @@ const SWEEP_ROUNDS_BEFORE_REUSE = 2
  * has none.
  */
 export function socketOwnerBit(store: Store, member: number, incarnation: number): number {
-  const c = store.control
-  if (c[C_LIVE_OWNERS] === 0) return 0
-  for (let i = 0; i < MAX_SOCKET_OWNERS; i++) if (isOwner(c, i, member, incarnation)) return 1 << i
+  const c = store.controlWords
+  if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return 0
+  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++)
+    if (isLiveOwnerSlotOf(c, i, member, incarnation)) return 1 << i
   return 0
 }
 
-function isOwner(c: Int32Array, i: number, member: number, incarnation: number): boolean {
-  const at = C_SOCKET_OWNERS + i * 4
-  return (c[at + 3]! & OWNER_LIVE_FLAG) !== 0 && slotBelongsTo(c, at, member) && c[at + 2] === incarnation
+function isLiveOwnerSlotOf(c: Int32Array, i: number, member: number, incarnation: number): boolean {
+  const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
+  return (
+    (c[at + 3]! & OWNER_LIVE_FLAG) !== 0 && ownerSlotBelongsTo(c, at, member) && c[at + 2] === incarnation
+  )
 }
 
-const slotBelongsTo = (c: Int32Array, at: number, member: number): boolean =>
+const ownerSlotBelongsTo = (c: Int32Array, at: number, member: number): boolean =>
   c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32)
 
-/** Returns the ID of the member whose WebSocket peers are marked with `bit`, or 0 if that owner has ended. */
+/**
+ * Returns the ID of the member whose WebSocket peers are marked with `bit`, or 0 if that member no longer
+ * holds their connections.
+ */
 export function memberOfOwnerBit(store: Store, bit: number): number {
-  const c = store.control
-  const at = C_SOCKET_OWNERS + (31 - Math.clz32(bit)) * 4
+  const c = store.controlWords
+  const at = CTRL_SOCKET_OWNERS_OFFSET + (31 - Math.clz32(bit)) * 4
   return (c[at + 3]! & OWNER_LIVE_FLAG) === 0 ? 0 : (c[at]! >>> 0) + c[at + 1]! * 2 ** 32
 }
 
@@ -65,21 +71,21 @@ export function memberOfOwnerBit(store: Store, bit: number): number {
  * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, and
  * allocates one if needed. Returns 0 if all are taken. Only the state machine may call this.
  */
-export function openSocketOwner(store: Store, member: number, incarnation: number): number {
+export function allocateSocketOwnerBit(store: Store, member: number, incarnation: number): number {
   const known = socketOwnerBit(store, member, incarnation)
   if (known !== 0) return known
-  const c = store.control
-  for (let i = 0; i < MAX_SOCKET_OWNERS; i++) {
-    const at = C_SOCKET_OWNERS + i * 4
+  const c = store.controlWords
+  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
+    const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
     if (c[at + 3] !== 0) continue
     c[at] = member
     c[at + 1] = Math.floor(member / 2 ** 32)
     c[at + 2] = incarnation
-    c[at + 3] = c[C_BUCKET]! | OWNER_LIVE_FLAG
-    Atomics.store(c, C_LIVE_OWNERS, c[C_LIVE_OWNERS]! | (1 << i))
+    c[at + 3] = c[CTRL_TIME_BUCKET_OFFSET]! | OWNER_LIVE_FLAG
+    Atomics.store(c, CTRL_LIVE_OWNER_MASK_OFFSET, c[CTRL_LIVE_OWNER_MASK_OFFSET]! | (1 << i))
     return 1 << i
   }
-  store.count('websocket_owners_refused_full')
+  store.incrementCounter('websocket_owners_refused_full')
   return 0
 }
 
@@ -88,13 +94,13 @@ export function openSocketOwner(store: Store, member: number, incarnation: numbe
  * other runs. The state machine calls this for each batch.
  */
 export function renewSocketOwner(store: Store, member: number, incarnation: number): void {
-  const c = store.control
-  if (c[C_LIVE_OWNERS] === 0) return
-  for (let i = 0; i < MAX_SOCKET_OWNERS; i++) {
-    const at = C_SOCKET_OWNERS + i * 4
-    if ((c[at + 3]! & OWNER_LIVE_FLAG) === 0 || !slotBelongsTo(c, at, member)) continue
-    if (c[at + 2] === incarnation) c[at + 3] = c[C_BUCKET]! | OWNER_LIVE_FLAG
-    else endOwner(store, i)
+  const c = store.controlWords
+  if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return
+  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
+    const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
+    if ((c[at + 3]! & OWNER_LIVE_FLAG) === 0 || !ownerSlotBelongsTo(c, at, member)) continue
+    if (c[at + 2] === incarnation) c[at + 3] = c[CTRL_TIME_BUCKET_OFFSET]! | OWNER_LIVE_FLAG
+    else markOwnerSlotEnded(store, i)
   }
 }
 
@@ -102,20 +108,20 @@ export function renewSocketOwner(store: Store, member: number, incarnation: numb
  * Ends the WebSocket ownership of a member's process that has no such peers any more. Only the state machine
  * may call this.
  */
-export function closeSocketOwner(store: Store, member: number, incarnation: number): void {
+export function endSocketOwnership(store: Store, member: number, incarnation: number): void {
   const bitMask = socketOwnerBit(store, member, incarnation)
-  if (bitMask !== 0) endOwner(store, 31 - Math.clz32(bitMask))
+  if (bitMask !== 0) markOwnerSlotEnded(store, 31 - Math.clz32(bitMask))
 }
 
 /** Ends a permanently removed member's ownership of WebSocket peers. Only the state machine may call this. */
 export function removeSocketOwners(store: Store, member: number): void {
-  const c = store.control
-  for (let i = 0; i < MAX_SOCKET_OWNERS; i++)
+  const c = store.controlWords
+  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++)
     if (
-      (c[C_SOCKET_OWNERS + i * 4 + 3]! & OWNER_LIVE_FLAG) !== 0 &&
-      slotBelongsTo(c, C_SOCKET_OWNERS + i * 4, member)
+      (c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3]! & OWNER_LIVE_FLAG) !== 0 &&
+      ownerSlotBelongsTo(c, CTRL_SOCKET_OWNERS_OFFSET + i * 4, member)
     )
-      endOwner(store, i)
+      markOwnerSlotEnded(store, i)
 }
 
 /**
@@ -123,34 +129,35 @@ export function removeSocketOwners(store: Store, member: number): void {
  * calls this once per second.
  */
 export function expireSocketOwners(store: Store): void {
-  const c = store.control
-  if (c[C_LIVE_OWNERS] === 0) return
-  for (let i = 0; i < MAX_SOCKET_OWNERS; i++) {
-    const word = c[C_SOCKET_OWNERS + i * 4 + 3]!
+  const c = store.controlWords
+  if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return
+  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
+    const word = c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3]!
     if ((word & OWNER_LIVE_FLAG) === 0) continue
-    if (((c[C_BUCKET]! - word) & 0xffff) * BUCKET_MS > OWNER_TIMEOUT_MS) endOwner(store, i)
+    if (((c[CTRL_TIME_BUCKET_OFFSET]! - word) & 0xffff) * TIME_BUCKET_MS > OWNER_TIMEOUT_MS)
+      markOwnerSlotEnded(store, i)
   }
 }
 
-function endOwner(store: Store, i: number): void {
-  const c = store.control
-  c[C_SOCKET_OWNERS + i * 4 + 3] = OWNER_ENDED_FLAG | SWEEP_ROUNDS_BEFORE_REUSE
-  Atomics.store(c, C_LIVE_OWNERS, c[C_LIVE_OWNERS]! & ~(1 << i))
-  c[C_ENDED_OWNERS]! |= 1 << i
-  store.count('websocket_owners_ended')
+function markOwnerSlotEnded(store: Store, i: number): void {
+  const c = store.controlWords
+  c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3] = OWNER_ENDED_FLAG | SWEEP_ROUNDS_BEFORE_REUSE
+  Atomics.store(c, CTRL_LIVE_OWNER_MASK_OFFSET, c[CTRL_LIVE_OWNER_MASK_OFFSET]! & ~(1 << i))
+  c[CTRL_ENDED_OWNER_MASK_OFFSET]! |= 1 << i
+  store.incrementCounter('websocket_owners_ended')
 }
 
 /**
- * Frees the slots of owners that ended two expiry sweep rounds ago, since no WebSocket peer refers to them
- * any more. The state machine calls this after each round.
+ * Frees the slots of replicas that stopped owning WebSocket peers two expiry passes ago, because no peer
+ * refers to them any more. The state machine calls this after each pass over the table.
  */
-export function onSweepRoundFinished(store: Store): void {
-  const c = store.control
-  if (c[C_ENDED_OWNERS] === 0) return
-  for (let i = 0; i < MAX_SOCKET_OWNERS; i++) {
-    const at = C_SOCKET_OWNERS + i * 4
+export function reclaimEndedOwnerSlots(store: Store): void {
+  const c = store.controlWords
+  if (c[CTRL_ENDED_OWNER_MASK_OFFSET] === 0) return
+  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
+    const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
     if ((c[at + 3]! & OWNER_ENDED_FLAG) === 0 || (--c[at + 3]! & 0xffff) !== 0) continue
     c.fill(0, at, at + 4)
-    c[C_ENDED_OWNERS]! &= ~(1 << i)
+    c[CTRL_ENDED_OWNER_MASK_OFFSET]! &= ~(1 << i)
   }
 }

@@ -8,17 +8,28 @@ import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { Announcer } from '../queries/announce.ts'
 import { Model } from '../reference-model.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { COMPLETED, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
-import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
+import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import {
+  COMPLETED_EVENT_FLAG,
+  IPV6_FLAG,
+  KIND_PUT_PEER,
+  KIND_REMOVE_PEER,
+  SEEDER_FLAG,
+} from '../table/change.ts'
+import {
+  allocateTableBuffers,
+  type TableLimits,
+  TIME_BUCKET_MS,
+  tableLimitsForMemory,
+} from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 
-const LIMITS: Limits = limitsFor(64 << 20, false)
+const LIMITS: TableLimits = tableLimitsForMemory(64 << 20, false)
 
-function setUp(limits: Limits = LIMITS, ordered = true, level = 1) {
-  const store = new Store(allocate(limits, ordered))
-  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
+function createBootstrappedTable(limits: TableLimits = LIMITS, ordered = true, level = 1) {
+  const store = new Store(allocateTableBuffers(limits, ordered))
+  const apply = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   apply.apply(
     bootstrapEntry({
       clusterId: '0123456789abcdef0123456789abcdef',
@@ -32,57 +43,76 @@ function setUp(limits: Limits = LIMITS, ordered = true, level = 1) {
   return { store, apply, announcer: new Announcer(store, 7) }
 }
 
-type Change = { kind: number; flags: number; port: number; address: number[]; hash: number; tag: number }
+type PeerChange = {
+  kind: number
+  flags: number
+  port: number
+  address: number[]
+  torrentNumber: number
+  identityTag: number
+}
 
 const RECORD_WORDS = 24
-function writeChangeRecord(c: Change, words: Int32Array, at: number): void {
+function writeChangeRecord(c: PeerChange, words: Int32Array, at: number): void {
   words.fill(0, at, at + RECORD_WORDS)
   words[at] = c.kind | c.flags | (c.port << 16)
   for (let i = 0; i < c.address.length; i++) words[at + 1 + i] = c.address[i]!
-  for (let i = 0; i < 5; i++) words[at + 5 + i] = Math.imul(c.hash + 1, 0x9e3779b1 + i)
-  words[at + 10] = c.tag
+  for (let i = 0; i < 5; i++) words[at + 5 + i] = Math.imul(c.torrentNumber + 1, 0x9e3779b1 + i)
+  words[at + 10] = c.identityTag
 }
 
 class EntryBuilder {
   readonly writer = new BatchWriter(1 << 20)
-  readonly words = new Int32Array(RECORD_WORDS * 4096)
-  number = 0
+  readonly changeRecordWords = new Int32Array(RECORD_WORDS * 4096)
+  lastBatchNumber = 0
   timeMs = 0
-  encodeBatchEntry(changes: readonly Change[], refreshes: readonly number[] = []): Uint8Array {
+  encodeBatchEntry(changes: readonly PeerChange[], refreshes: readonly number[] = []): Uint8Array {
     changes.forEach((c, i) => {
-      writeChangeRecord(c, this.words, i * RECORD_WORDS)
+      writeChangeRecord(c, this.changeRecordWords, i * RECORD_WORDS)
     })
-    this.writer.begin(2 ** 40 + 5, 1, ++this.number)
-    const ring = { words: this.words, at: (n: number) => n * RECORD_WORDS }
+    this.writer.beginBatch(2 ** 40 + 5, 1, ++this.lastBatchNumber)
+    const ring = { words: this.changeRecordWords, at: (n: number) => n * RECORD_WORDS }
     assert.equal(this.writer.addChanges(0, ring, 0, changes.length), changes.length)
     if (refreshes.length > 0) this.writer.addRefreshes(0, Int32Array.from(refreshes), refreshes.length)
     return batchEntry(this.timeMs, [this.writer.bytes()])
   }
 }
 
-const endpointNameOf = (c: Change): string => `${c.flags & IPV6 ? 6 : 4}:${c.address.join('.')}:${c.port}`
+const endpointNameOf = (c: PeerChange): string =>
+  `${c.flags & IPV6_FLAG ? 6 : 4}:${c.address.join('.')}:${c.port}`
 
 /**
  * Returns a random change. Most addresses use one fixed port, and the occasional other port simulates a port
  * change.
  */
-function randomChange(r: Random, o: { hashes: number; addresses: number; tags: number; v6: number }): Change {
+function randomChange(
+  r: Random,
+  o: { hashes: number; addresses: number; tags: number; v6: number },
+): PeerChange {
   const v6 = r.chance(o.v6)
   const n = 1 + r.below(o.addresses)
   return {
-    kind: r.chance(0.25) ? LEAVE : PUT,
-    flags: (r.chance(0.6) ? SEEDER : 0) | (r.chance(0.2) ? COMPLETED : 0) | (v6 ? IPV6 : 0),
+    kind: r.chance(0.25) ? KIND_REMOVE_PEER : KIND_PUT_PEER,
+    flags:
+      (r.chance(0.6) ? SEEDER_FLAG : 0) | (r.chance(0.2) ? COMPLETED_EVENT_FLAG : 0) | (v6 ? IPV6_FLAG : 0),
     port: 1 + (r.chance(0.85) ? n % 7 : r.below(7)),
     address: v6 ? [0x20, n, 0, 9] : [0x0100_0004 + (n << 8)],
-    hash: r.below(o.hashes),
-    tag: r.chance(0.4) ? 0 : 1 + r.below(o.tags),
+    torrentNumber: r.below(o.hashes),
+    identityTag: r.chance(0.4) ? 0 : 1 + r.below(o.tags),
   }
 }
 
-function readSwarm(w: ReturnType<typeof setUp>, hash: number, seeder: boolean) {
+function readSwarm(w: ReturnType<typeof createBootstrappedTable>, torrentNumber: number, seeder: boolean) {
   const words = new Int32Array(RECORD_WORDS)
   writeChangeRecord(
-    { kind: PUT, flags: seeder ? SEEDER : 0, port: 9999, address: [0x09090909], hash, tag: 0 },
+    {
+      kind: KIND_PUT_PEER,
+      flags: seeder ? SEEDER_FLAG : 0,
+      port: 9999,
+      address: [0x09090909],
+      torrentNumber,
+      identityTag: 0,
+    },
     words,
     0,
   )
@@ -91,29 +121,35 @@ function readSwarm(w: ReturnType<typeof setUp>, hash: number, seeder: boolean) {
   const peers = new Set<string>()
   const a = w.announcer
   let d = 0
-  for (let i = 0; i < a.count4; i++, d += 3) peers.add(`4:${out[d]! | (out[d + 1]! << 16)}:${out[d + 2]}`)
-  for (let i = 0; i < a.count6; i++, d += 9) {
+  for (let i = 0; i < a.ipv4PeersWritten; i++, d += 3)
+    peers.add(`4:${out[d]! | (out[d + 1]! << 16)}:${out[d + 2]}`)
+  for (let i = 0; i < a.ipv6PeersWritten; i++, d += 9) {
     const p: number[] = []
     for (let j = 0; j < 8; j += 2) p.push(out[d + j]! | (out[d + j + 1]! << 16))
     peers.add(`6:${p.join('.')}:${out[d + 8]}`)
   }
   return {
     peers,
-    count: a.count4 + a.count6,
+    count: a.ipv4PeersWritten + a.ipv6PeersWritten,
     seeders: a.seeders,
     leechers: a.leechers,
     completed: a.completed,
   }
 }
 
-function assertMatchesModel(w: ReturnType<typeof setUp>, model: Model, hashes: number, seed: number): void {
+function assertMatchesModel(
+  w: ReturnType<typeof createBootstrappedTable>,
+  model: Model,
+  hashes: number,
+  seed: number,
+): void {
   for (let hash = 0; hash < hashes; hash++) {
     const real = readSwarm(w, hash, false)
     const swarm = model.swarms.get(String(hash))
     const expected = new Set(swarm?.peers.keys() ?? [])
     assert.deepEqual(real.peers, expected, `seed ${seed} hash ${hash}`)
     assert.equal(real.count, expected.size, `seed ${seed}: no peer is listed twice`)
-    const counts = model.counts(String(hash))
+    const counts = model.swarmCounts(String(hash))
     assert.deepEqual(
       { seeders: real.seeders, leechers: real.leechers },
       { seeders: counts.seeders, leechers: counts.leechers },
@@ -132,27 +168,27 @@ function runRandomChurn(
   o: { hashes: number; addresses: number; tags: number; v6: number; rounds: number },
 ) {
   const r = new Random(seed)
-  const w = setUp(LIMITS, true, level)
+  const w = createBootstrappedTable(LIMITS, true, level)
   const model = new Model()
   model.clusterVersion = level
   const driver = new EntryBuilder()
   for (let round = 0; round < o.rounds; round++) {
     const changes = Array.from({ length: 200 }, () => randomChange(r, o))
     const shrink = round > o.rounds * 0.7
-    if (shrink) for (const c of changes) if (r.chance(0.8)) c.kind = LEAVE
+    if (shrink) for (const c of changes) if (r.chance(0.8)) c.kind = KIND_REMOVE_PEER
     w.apply.apply(driver.encodeBatchEntry(changes))
     for (const c of changes) {
-      const hash = String(c.hash)
-      const key = c.flags & IPV6 ? `6:${c.address.join('.')}:${c.port}` : endpointNameOf(c)
-      if (c.kind === LEAVE) model.leave(hash, key, (c.flags & IPV6) !== 0, c.tag)
+      const hash = String(c.torrentNumber)
+      const key = c.flags & IPV6_FLAG ? `6:${c.address.join('.')}:${c.port}` : endpointNameOf(c)
+      if (c.kind === KIND_REMOVE_PEER) model.removePeer(hash, key, (c.flags & IPV6_FLAG) !== 0, c.identityTag)
       else
-        model.put(
+        model.putPeer(
           hash,
           key,
-          (c.flags & IPV6) !== 0,
-          (c.flags & SEEDER) !== 0,
-          c.tag,
-          (c.flags & COMPLETED) !== 0,
+          (c.flags & IPV6_FLAG) !== 0,
+          (c.flags & SEEDER_FLAG) !== 0,
+          c.identityTag,
+          (c.flags & COMPLETED_EVENT_FLAG) !== 0,
         )
       const swarm = model.swarms.get(hash)
       if (swarm !== undefined && swarm.peers.size === 0 && swarm.completed === 0) model.swarms.delete(hash)
@@ -172,39 +208,39 @@ test('swarms grow to many pages and shrink back, and count dual-stack and moved 
     runRandomChurn(seed, 1 + (seed % 2), { hashes: 2, addresses: 3000, tags: 1500, v6: 0.4, rounds: 60 })
 })
 
-test('frees all pages when all peers have left', () => {
-  const w = setUp()
+test('the table is empty after all peers have left, and new peers reuse the freed memory pages', () => {
+  const w = createBootstrappedTable()
   const driver = new EntryBuilder()
   const joins = Array.from({ length: 4000 }, (_, i) => ({
-    kind: PUT,
-    flags: i % 3 === 0 ? SEEDER : 0,
+    kind: KIND_PUT_PEER,
+    flags: i % 3 === 0 ? SEEDER_FLAG : 0,
     port: 5,
     address: [0x01000000 + i * 256 + 7],
-    hash: i % 3,
-    tag: i + 1,
+    torrentNumber: i % 3,
+    identityTag: i + 1,
   }))
   w.apply.apply(driver.encodeBatchEntry(joins))
   assert.equal(w.store.peerCount, 4000)
   assert.equal(w.store.torrentCount, 3)
-  w.apply.apply(driver.encodeBatchEntry(joins.map((c) => ({ ...c, kind: LEAVE }))))
+  w.apply.apply(driver.encodeBatchEntry(joins.map((c) => ({ ...c, kind: KIND_REMOVE_PEER }))))
   assert.equal(w.store.peerCount, 0)
   assert.equal(w.store.torrentCount, 0)
-  assert.equal(w.store.tags.inUse, 0)
-  const before = w.store.peers4.pages.highWaterMark
+  assert.equal(w.store.identityTags.storedCount, 0)
+  const before = w.store.peers4.pageAllocator.pageHighWaterMark
   w.apply.apply(driver.encodeBatchEntry(joins))
-  assert.equal(w.store.peers4.pages.highWaterMark, before, 'freed pages are reused')
+  assert.equal(w.store.peers4.pageAllocator.pageHighWaterMark, before, 'freed pages are reused')
 })
 
 test('expires a peer after twice the maximum interval unless it refreshes', () => {
-  const w = setUp()
+  const w = createBootstrappedTable()
   const driver = new EntryBuilder()
-  const join = (n: number): Change => ({
-    kind: PUT,
+  const join = (n: number): PeerChange => ({
+    kind: KIND_PUT_PEER,
     flags: 0,
     port: n,
     address: [0x0200000a],
-    hash: 1,
-    tag: 0,
+    torrentNumber: 1,
+    identityTag: 0,
   })
   w.apply.apply(driver.encodeBatchEntry([join(1), join(2)]))
   const words = new Int32Array(RECORD_WORDS)
@@ -215,15 +251,15 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
     const out = new Uint16Array(600)
     const refreshes: number[] = []
     if (w.announcer.announce(words, 0, 50, 1, out, 0) === 1) {
-      refreshes.push(w.announcer.refreshWord)
+      refreshes.push(w.announcer.encodedRefresh)
       refreshed++
     }
     w.apply.apply(driver.encodeBatchEntry([], refreshes))
   }
-  assert.ok(refreshed > 200, `refreshed once per bucket of ${BUCKET_MS} ms: ${refreshed}`)
+  assert.ok(refreshed > 200, `refreshed once per bucket of ${TIME_BUCKET_MS} ms: ${refreshed}`)
   assert.equal(w.store.peerCount, 1)
-  assert.equal(w.store.counter('expired'), 1)
-  assert.equal(w.store.counter('stale_refreshes'), 0)
+  assert.equal(w.store.readCounter('expired'), 1)
+  assert.equal(w.store.readCounter('stale_refreshes'), 0)
 })
 
 test('a snapshot taken during concurrent changes restores the state at its start', () => {
@@ -233,7 +269,7 @@ test('a snapshot taken during concurrent changes restores the state at its start
     [101, 300, 5],
   ] as const) {
     const r = new Random(seed)
-    const w = setUp()
+    const w = createBootstrappedTable()
     const driver = new EntryBuilder()
     const o = { hashes, addresses, tags: 800, v6: 0.3 }
     for (let turn = 0; turn < 6; turn++) {
@@ -241,25 +277,25 @@ test('a snapshot taken during concurrent changes restores the state at its start
         driver.timeMs += 900
         w.apply.apply(driver.encodeBatchEntry(Array.from({ length: 300 }, () => randomChange(r, o))))
       }
-      const then = digest(w.store)
+      const then = tableChecksum(w.store)
       const chunks: Uint8Array[] = []
       for (const c of takeSnapshot(w.store).chunks()) {
         chunks.push(c.slice())
         driver.timeMs += 900
         w.apply.apply(driver.encodeBatchEntry(Array.from({ length: 100 }, () => randomChange(r, o))))
       }
-      assert.notEqual(digest(w.store), then)
-      const other = setUp()
-      const restorer = new Restorer(other.store)
-      for (const c of chunks) restorer.add(c)
+      assert.notEqual(tableChecksum(w.store), then)
+      const other = createBootstrappedTable()
+      const restorer = new SnapshotRestorer(other.store)
+      for (const c of chunks) restorer.addChunk(c)
       restorer.finish()
-      assert.equal(digest(other.store), then, `seed ${seed} turn ${turn}`)
+      assert.equal(tableChecksum(other.store), then, `seed ${seed} turn ${turn}`)
     }
   }
 })
 
 test('rejects a snapshot with corrupted or missing chunks', () => {
-  const w = setUp()
+  const w = createBootstrappedTable()
   const driver = new EntryBuilder()
   const r = new Random(3)
   w.apply.apply(
@@ -269,8 +305,8 @@ test('rejects a snapshot with corrupted or missing chunks', () => {
   )
   const chunks = Array.from(takeSnapshot(w.store).chunks(), (c) => c.slice())
   const restore = (list: Uint8Array[]) => {
-    const restorer = new Restorer(setUp().store)
-    for (const c of list) restorer.add(c)
+    const restorer = new SnapshotRestorer(createBootstrappedTable().store)
+    for (const c of list) restorer.addChunk(c)
     restorer.finish()
   }
   restore(chunks)
@@ -286,10 +322,10 @@ test('rejects a snapshot with corrupted or missing chunks', () => {
   assert.throws(() => restore([...chunks.slice(0, 2), ...chunks.slice(3)]), /instead of/)
 })
 
-test('replaying the same entries gives the same bytes, also when readers lock', () => {
+test('applying the same log entries gives identical tables, whether readers use the seqlock or take a lock', () => {
   const make = (ordered: boolean) => {
     const r = new Random(5)
-    const w = setUp(LIMITS, ordered)
+    const w = createBootstrappedTable(LIMITS, ordered)
     const driver = new EntryBuilder()
     for (let i = 0; i < 20; i++)
       w.apply.apply(
@@ -300,61 +336,65 @@ test('replaying the same entries gives the same bytes, also when readers lock', 
         ),
       )
     readSwarm(w, 1, true)
-    return digest(w.store)
+    return tableChecksum(w.store)
   }
   assert.equal(make(true), make(true))
   assert.equal(make(true), make(false))
 })
 
 test('a full table keeps and serves known peers and does not store new ones', () => {
-  const w = setUp({ ...LIMITS, pages4: 3 })
+  const w = createBootstrappedTable({ ...LIMITS, pages4: 3 })
   const driver = new EntryBuilder()
   const joins = Array.from({ length: 400 }, (_, i) => ({
-    kind: PUT,
+    kind: KIND_PUT_PEER,
     flags: 0,
     port: 5,
     address: [0x01000000 + i * 256 + 7],
-    hash: 0,
-    tag: 0,
+    torrentNumber: 0,
+    identityTag: 0,
   }))
   w.apply.apply(driver.encodeBatchEntry(joins))
   const stored = w.store.peerCount
   assert.ok(stored >= 64 && stored < 400, `${stored}`)
-  assert.equal(w.store.counter('peers_refused_full'), 400 - stored)
+  assert.equal(w.store.readCounter('peers_refused_full'), 400 - stored)
   const first = readSwarm(w, 0, false)
   assert.equal(first.count, stored)
-  w.apply.apply(driver.encodeBatchEntry(joins.slice(0, 10).map((c) => ({ ...c, flags: SEEDER | COMPLETED }))))
-  assert.equal(w.store.peerCount, stored, 'no peer is lost by a state change at capacity')
-  const few = setUp({ ...LIMITS, torrents: 4 })
-  few.apply.apply(
-    new EntryBuilder().encodeBatchEntry(
-      Array.from({ length: 10 }, (_, i) => ({ ...joins[0]!, hash: i + 1 })),
+  w.apply.apply(
+    driver.encodeBatchEntry(
+      joins.slice(0, 10).map((c) => ({ ...c, flags: SEEDER_FLAG | COMPLETED_EVENT_FLAG })),
     ),
   )
-  assert.equal(few.store.counter('torrents_refused_full'), 6)
+  assert.equal(w.store.peerCount, stored, 'no peer is lost by a state change at capacity')
+  const few = createBootstrappedTable({ ...LIMITS, torrents: 4 })
+  few.apply.apply(
+    new EntryBuilder().encodeBatchEntry(
+      Array.from({ length: 10 }, (_, i) => ({ ...joins[0]!, torrentNumber: i + 1 })),
+    ),
+  )
+  assert.equal(few.store.readCounter('torrents_refused_full'), 6)
   assert.equal(few.store.torrentCount, 4)
 })
 
 test('a seeder gets leechers first, a leecher gets both, and no peer gets itself', () => {
-  const w = setUp()
+  const w = createBootstrappedTable()
   const driver = new EntryBuilder()
   const joins = Array.from({ length: 300 }, (_, i) => ({
-    kind: PUT,
-    flags: i < 240 ? SEEDER : 0,
+    kind: KIND_PUT_PEER,
+    flags: i < 240 ? SEEDER_FLAG : 0,
     port: i < 240 ? 1 : 2,
     address: [0x01000000 + i * 256 + 7],
-    hash: 0,
-    tag: 0,
+    torrentNumber: 0,
+    identityTag: 0,
   }))
   w.apply.apply(driver.encodeBatchEntry(joins))
   const words = new Int32Array(RECORD_WORDS)
   const out = new Uint16Array(4000)
-  const announce = (c: Change, want: number) => {
+  const announce = (c: PeerChange, want: number) => {
     writeChangeRecord(c, words, 0)
     const what = w.announcer.announce(words, 0, want, 1, out, 0)
-    const ports = Array.from({ length: w.announcer.count4 }, (_, i) => out[i * 3 + 2]!)
+    const ports = Array.from({ length: w.announcer.ipv4PeersWritten }, (_, i) => out[i * 3 + 2]!)
     const self = Array.from(
-      { length: w.announcer.count4 },
+      { length: w.announcer.ipv4PeersWritten },
       (_, i) => out[i * 3]! | (out[i * 3 + 1]! << 16),
     ).includes(c.address[0]!)
     return { what, ports, self }

@@ -4,66 +4,90 @@
 // requests before they are logged.
 
 import { Accounting } from '../credentials/accounting.ts'
-import { peerTagIn } from '../credentials/accounts.ts'
+import { identityTagOfRecord } from '../credentials/accounts.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
-import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from '../entries/refreshes.ts'
+import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
-import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
+import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { type Family, sizeOf } from '../table/family.ts'
+import { type PeerSetPool, setSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import { freePublication, isByToken, mayPublish, writePublication } from '../table/publications.ts'
-import { bufferNumber, lock, type Store } from '../table/store.ts'
-import { type FoundPeer, findPeerByTag, forgetTag, rememberTag, tagOf } from './dual-stack.ts'
-import { openSocketOwner, socketOwnerBit } from './socket-owners.ts'
-import { insertIndex, removeIndex } from './torrent-index.ts'
-import { clearWebPeers, hasWebPeers, putWebPeer, releaseOwner, removeWebUnit } from './web-peers.ts'
+import {
+  freePublication,
+  mayPublish,
+  wasPublishedWithToken,
+  writePublication,
+} from '../table/publications.ts'
+import { acquireSpinLock, bufferIndexOf, type Store } from '../table/store.ts'
+import {
+  type FoundPeer,
+  findPeerByTag,
+  identityTagOf,
+  registerIdentityTag,
+  unregisterIdentityTag,
+} from './dual-stack.ts'
+import { allocateSocketOwnerBit, socketOwnerBit } from './socket-owners.ts'
+import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
+import {
+  clearWebPeers,
+  hasWebPeers,
+  putWebPeer,
+  removeOwnerReplicaFromPeer,
+  removeStoredWebPeer,
+} from './web-peers.ts'
 
-const { COMPLETED, DETAIL_WORDS, DETAILS, IPV6, SEEDER, WEB } = change
 const {
-  BUCKET_MS,
-  C_BUCKET,
-  C_EXTENSION_FREE,
-  C_TORRENT_FREE,
-  C_TORRENT_TOP,
-  C_TORRENTS,
-  E_FREE,
-  E_LEECHERS,
-  E_SEEDERS,
-  E_TAGS,
-  HAS_PRIVATE,
+  COMPLETED_EVENT_FLAG,
+  PEER_DETAIL_WORDS,
+  HAS_PEER_DETAILS_FLAG,
+  IPV6_FLAG,
+  SEEDER_FLAG,
+  WEBSOCKET_PEER_FLAG,
+} = change
+const {
+  TIME_BUCKET_MS,
+  CTRL_TIME_BUCKET_OFFSET,
+  CTRL_EXTENSION_FREE_LIST_OFFSET,
+  CTRL_TORRENT_FREE_LIST_OFFSET,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  CTRL_TORRENT_COUNT_OFFSET,
+  EXT_NEXT_FREE_OFFSET,
+  EXT_IPV6_LEECHER_SET_OFFSET,
+  EXT_IPV6_SEEDER_SET_OFFSET,
+  EXT_TAG_INDEX_OFFSET,
+  HAS_PRIVATE_IP_FLAG,
   TORRENT_RECORD_WORDS,
-  T_COMPLETED,
-  T_EMPTY_SINCE,
-  T_FLAGS,
-  T_FREE,
-  T_LEECHERS,
-  T_PUBLICATION,
-  T_SEEDERS,
-  T_SEQUENCE,
-  T_STATE,
+  TORRENT_DOWNLOAD_COUNT_OFFSET,
+  TORRENT_EMPTY_SINCE_OFFSET,
+  TORRENT_FLAGS_OFFSET,
+  TORRENT_NEXT_FREE_OFFSET,
+  IPV4_LEECHER_SET_OFFSET,
+  TORRENT_METADATA_LINK_OFFSET,
+  IPV4_SEEDER_SET_OFFSET,
+  TORRENT_SEQLOCK_OFFSET,
+  TORRENT_IN_USE_OFFSET,
 } = layout
 
 /** How long an empty torrent is kept if it is published or has completed downloads, in milliseconds. */
 const EMPTY_TORRENT_TTL_MS = 86_400_000
 
 /**
- * From this cluster version on, a client that keeps its address and changes its port counts as moved, like
- * one that keeps its port and changes its address. A `stopped` from a moved client's new endpoint then
- * removes it.
+ * From this cluster version on, a client that keeps its address and changes its port is recognized as the
+ * same peer, like one that keeps its port and changes its address. An `event=stopped` from the new address or
+ * port also removes the old entry.
  */
-const PORT_MOVE_MIN_VERSION = 2
+const PORT_CHANGE_MIN_CLUSTER_VERSION = 2
 
-const TORRENTS_BUFFER = bufferNumber('torrents')
+const TORRENTS_BUFFER_INDEX = bufferIndexOf('torrentRecords')
 
-export class Table {
+export class TableWriter {
   declare readonly store: Store
   /**
    * The member, and the run of its process, whose batch is being applied. It owns the batch's WebSocket
    * peers.
    */
-  member = 0
-  incarnation = 0
+  batchMemberId = 0
+  batchMemberIncarnation = 0
   declare readonly accounting: Accounting
 
   constructor(store: Store) {
@@ -72,96 +96,110 @@ export class Table {
   }
 
   /**
-   * Stores or updates the peer of the logged record at words[at..] (tracker/swarm/table/change.ts). Does
-   * nothing if it may not be stored. `guess` is a hint for `Store.torrent`.
+   * Stores or updates the peer of the change record at words[at..] (tracker/swarm/table/change.ts). Does
+   * nothing if the access lists, the passkey rules or the capacity forbid it. `guess` is the likely offset of
+   * the torrent's record.
    */
-  put(words: Int32Array, at: number, guess = -1): void {
+  applyPutRecord(words: Int32Array, at: number, guess = -1): void {
     const s = this.store
     const word0 = words[at]!
-    const hash = at + ((word0 & IPV6) !== 0 ? 5 : 2)
-    if (s.accessActive && !isTorrentAllowed(s, words, hash)) {
-      this.store.count('changes_denied')
+    const hash = at + ((word0 & IPV6_FLAG) !== 0 ? 5 : 2)
+    if (s.hasActiveAccessList && !isTorrentAllowed(s, words, hash)) {
+      this.store.incrementCounter('changes_denied')
       return
     }
-    let k = s.torrent(words, hash, guess)
+    let k = s.findTorrentOffset(words, hash, guess)
     const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
-    if (passkeysEnabled && !this.accounting.isAdmitted(words, at, hash)) {
-      s.count('peers_refused_by_passkey')
+    if (passkeysEnabled && !this.accounting.doesPasskeyAdmitPeer(words, at, hash)) {
+      s.incrementCounter('peers_refused_by_passkey')
       return
     }
     if (k < 0) k = this.createTorrent(words, hash)
     if (k < 0) {
-      this.store.count('torrents_refused_full')
+      this.store.incrementCounter('torrents_refused_full')
       return
     }
-    this.beginWrite(k)
+    this.beginSwarmWrite(k)
     if (!this.putPeer(k, words, at, hash)) {
-      this.store.count('peers_refused_full')
-      if (this.isSwarmEmpty(k)) this.markEmpty(k)
+      this.store.incrementCounter('peers_refused_full')
+      if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
     } else if (passkeysEnabled) this.accounting.recordAnnounce(words, at, hash, false)
-    this.endWrite(k)
-    this.dropIfUnused(k)
+    this.endSwarmWrite(k)
+    this.dropTorrentIfUnused(k)
   }
 
   /**
    * Applies the publication record at words[at..] (tracker/swarm/table/publications.ts). An existing
    * publication is replaced only by a token holder.
    */
-  publish(words: Int32Array, at: number): void {
+  applyPublication(words: Int32Array, at: number): void {
     const s = this.store
-    if (!mayPublish(s, isByToken(words, at)) || (s.accessActive && !isTorrentAllowed(s, words, at + 1))) {
-      s.count('changes_denied')
+    if (
+      !mayPublish(s, wasPublishedWithToken(words, at)) ||
+      (s.hasActiveAccessList && !isTorrentAllowed(s, words, at + 1))
+    ) {
+      s.incrementCounter('changes_denied')
       return
     }
-    let k = s.torrent(words, at + 1)
-    if (k >= 0 && s.torrents[k + T_PUBLICATION] !== 0 && !isByToken(words, at)) {
-      s.count('duplicate_publications')
+    let k = s.findTorrentOffset(words, at + 1)
+    if (
+      k >= 0 &&
+      s.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET] !== 0 &&
+      !wasPublishedWithToken(words, at)
+    ) {
+      s.incrementCounter('duplicate_publications')
       return
     }
     if (k < 0) k = this.createTorrent(words, at + 1)
     if (k < 0) {
-      s.count('torrents_refused_full')
+      s.incrementCounter('torrents_refused_full')
       return
     }
-    this.beginWrite(k)
-    s.count(writePublication(s, k, words, at) ? 'publications' : 'publications_refused_full')
-    if (this.isSwarmEmpty(k)) this.markEmpty(k)
-    this.endWrite(k)
-    this.dropIfUnused(k)
+    this.beginSwarmWrite(k)
+    s.incrementCounter(writePublication(s, k, words, at) ? 'publications' : 'publications_refused_full')
+    if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
+    this.endSwarmWrite(k)
+    this.dropTorrentIfUnused(k)
   }
 
   private putPeer(k: number, words: Int32Array, at: number, hash: number): boolean {
     const s = this.store
-    if ((words[at]! & WEB) !== 0) {
-      this.readKey(words, at)
-      return putWebPeer(s, k, words, at, openSocketOwner(s, this.member, this.incarnation))
+    if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
+      this.loadEndpointAsLookupKey(words, at)
+      return putWebPeer(
+        s,
+        k,
+        words,
+        at,
+        allocateSocketOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation),
+      )
     }
-    const v6 = (words[at]! & IPV6) !== 0
-    const base = v6 ? s.ensureExtension(k) : k
+    const v6 = (words[at]! & IPV6_FLAG) !== 0
+    const base = v6 ? s.ensureExtensionRecord(k) : k
     if (base < 0) return false
-    const family = this.readKey(words, at)
-    const set = v6 ? s.extensions : s.torrents
-    const seeder = (words[at]! & SEEDER) !== 0
-    let tag = peerTagIn(words, at, hash)
+    const family = this.loadEndpointAsLookupKey(words, at)
+    const set = v6 ? s.extensionRecords : s.torrentRecords
+    const seeder = (words[at]! & SEEDER_FLAG) !== 0
+    let tag = identityTagOfRecord(words, at, hash)
     const target = this.peerSetOffset(base, v6, seeder)
     const other = this.peerSetOffset(base, v6, !seeder)
-    let unit = family.find(set, target)
+    let unit = family.findByLookupKey(set, target)
     const here = unit >= 0
-    const old = here ? unit : family.find(set, other)
-    const oldTag = old >= 0 ? tagOf(family, old) : 0
+    const old = here ? unit : family.findByLookupKey(set, other)
+    const oldTag = old >= 0 ? identityTagOf(family, old) : 0
     if (here && oldTag === tag) {
-      this.writeUnit(family, unit, tag, words, at, hash)
+      this.writePeerFields(family, unit, tag, words, at, hash)
       return true
     }
     let known = old >= 0
     let wasSeeder = known && here === seeder
-    if (known) forgetTag(this.store, k, v6, oldTag, wasSeeder, family.hashOf(old))
+    if (known) unregisterIdentityTag(this.store, k, v6, oldTag, wasSeeder, family.hashStoredKey(old))
     if (tag !== 0 && oldTag !== tag) {
       const sameTag = findPeerByTag(s, k, v6, tag)
-      if (sameTag !== null && !this.hasMoved(family, sameTag.unit)) {
+      if (sameTag !== null && !this.isOldEndpointOfClient(family, sameTag.peerSlot)) {
         // Two clients have the same identity tag by chance. Keep both, and store the new one without a tag.
         tag = 0
-        this.store.count('tag_collisions')
+        this.store.incrementCounter('tag_collisions')
       } else if (sameTag !== null) {
         this.removeMovedEntry(k, v6, family, tag, sameTag)
         if (!known) wasSeeder = sameTag.seeder
@@ -169,21 +207,29 @@ export class Table {
       }
     }
     if (here)
-      unit = family.find(set, target) // removing the moved peer may have shifted it
+      unit = family.findByLookupKey(set, target) // removing the moved peer may have shifted it
     else {
-      unit = family.insert(set, target)
+      unit = family.insertLookupKey(set, target)
       if (unit < 0) {
-        if (old >= 0 && oldTag !== 0) rememberTag(this.store, k, v6, oldTag, !seeder, family.hashKey())
+        if (old >= 0 && oldTag !== 0)
+          registerIdentityTag(this.store, k, v6, oldTag, !seeder, family.hashLookupKey())
         return false
       }
-      if (old >= 0) family.remove(set, other, family.find(set, other))
-      this.markPrivate(k, words, at)
+      if (old >= 0) family.removeUnit(set, other, family.findByLookupKey(set, other))
+      this.flagSwarmIfPrivateAddress(k, words, at)
     }
-    this.writeUnit(family, unit, tag, words, at, hash)
-    const otherFamilySeeds = rememberTag(this.store, k, v6, tag, seeder, family.hashOf(unit))
-    this.countDownload(k, seeder, wasSeeder, known, (words[at]! & COMPLETED) !== 0, otherFamilySeeds)
-    if (!known) this.store.count('joins')
-    s.torrents[k + T_EMPTY_SINCE] = 0
+    this.writePeerFields(family, unit, tag, words, at, hash)
+    const otherFamilySeeds = registerIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))
+    this.countDownloadIfCompleted(
+      k,
+      seeder,
+      wasSeeder,
+      known,
+      (words[at]! & COMPLETED_EVENT_FLAG) !== 0,
+      otherFamilySeeds,
+    )
+    if (!known) this.store.incrementCounter('joins')
+    s.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
     return true
   }
 
@@ -191,7 +237,7 @@ export class Table {
    * Updates the `downloaded` count (BEP 48) when a stored leecher becomes a seeder, or an unknown seeder
    * announces `completed`.
    */
-  private countDownload(
+  private countDownloadIfCompleted(
     k: number,
     seeder: boolean,
     wasSeeder: boolean,
@@ -200,116 +246,124 @@ export class Table {
     otherFamilySeeds: boolean,
   ): void {
     if (!seeder || wasSeeder || otherFamilySeeds || (!known && !event)) return
-    this.store.torrents[k + T_COMPLETED]!++
-    this.store.count('completions')
+    this.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!++
+    this.store.incrementCounter('completions')
   }
 
   /**
    * True if the stored peer `unit`, which has the announcing client's identity tag, is that client at its old
-   * endpoint. It must have the same port as `family.key` or, from cluster version 2 on, the same address.
+   * endpoint. It must have the same port as `family.lookupKey` or, from cluster version 2 on, the same
+   * address.
    */
-  private hasMoved(family: Family, unit: number): boolean {
+  private isOldEndpointOfClient(family: PeerSetPool, unit: number): boolean {
     return (
       hasSamePort(family, unit) ||
-      (this.store.clusterVersion >= PORT_MOVE_MIN_VERSION && hasSameAddress(family, unit))
+      (this.store.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION && hasSameAddress(family, unit))
     )
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.key`. */
-  private removeMovedEntry(k: number, v6: boolean, family: Family, tag: number, from: FoundPeer): void {
-    forgetTag(this.store, k, v6, tag, from.seeder, family.hashOf(from.unit))
-    const set = v6 ? this.store.extensions : this.store.torrents
+  private removeMovedEntry(k: number, v6: boolean, family: PeerSetPool, tag: number, from: FoundPeer): void {
+    unregisterIdentityTag(this.store, k, v6, tag, from.seeder, family.hashStoredKey(from.peerSlot))
+    const set = v6 ? this.store.extensionRecords : this.store.torrentRecords
     const base = v6 ? this.store.extensionOffsetOf(k) : k
-    family.remove(set, this.peerSetOffset(base, v6, from.seeder), from.unit)
-    this.store.count('moves')
+    family.removeUnit(set, this.peerSetOffset(base, v6, from.seeder), from.peerSlot)
+    this.store.incrementCounter('moves')
   }
 
-  private writeUnit(
-    family: Family,
+  private writePeerFields(
+    family: PeerSetPool,
     unit: number,
     tag: number,
     words: Int32Array,
     at: number,
     hash: number,
   ): void {
-    family.guardWords(unit, 1)
-    const u = family.units
-    const q = unit * family.stride + family.keyLength
-    u[q] = this.store.control[C_BUCKET]!
+    family.copyBeforeWrite(unit, 1)
+    const u = family.unitUint16s
+    const q = unit * family.uint16sPerUnit + family.uint16sPerKey
+    u[q] = this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
     u[q + 1] = tag
     u[q + 2] = tag >>> 16
-    if (family.details.length === 0) return
-    const has = (words[at]! & DETAILS) !== 0
-    for (let i = 0; i < DETAIL_WORDS; i++) family.details[unit * 12 + i] = has ? words[hash + 6 + i]! : 0
+    if (family.peerDetailWords.length === 0) return
+    const has = (words[at]! & HAS_PEER_DETAILS_FLAG) !== 0
+    for (let i = 0; i < PEER_DETAIL_WORDS; i++)
+      family.peerDetailWords[unit * 12 + i] = has ? words[hash + 6 + i]! : 0
   }
 
   /** Removes the peer of a record with event `stopped`. */
-  leave(words: Int32Array, at: number): void {
+  applyLeaveRecord(words: Int32Array, at: number): void {
     const s = this.store
-    const v6 = (words[at]! & IPV6) !== 0
+    const v6 = (words[at]! & IPV6_FLAG) !== 0
     const hash = at + (v6 ? 5 : 2)
     if (passkeyMode(s) !== PASSKEYS_OFF) this.accounting.recordAnnounce(words, at, hash, true)
-    const k = s.torrent(words, hash)
+    const k = s.findTorrentOffset(words, hash)
     if (k < 0) return
     const base = v6 ? s.extensionOffsetOf(k) : k
     if (base < 0) return
-    const family = this.readKey(words, at)
-    if ((words[at]! & WEB) !== 0) {
+    const family = this.loadEndpointAsLookupKey(words, at)
+    if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
       this.removeWebPeer(k, base, words, at)
       return
     }
-    const set = v6 ? s.extensions : s.torrents
+    const set = v6 ? s.extensionRecords : s.torrentRecords
     let known = false
     for (const seeder of [true, false]) {
       const setAt = this.peerSetOffset(base, v6, seeder)
-      const unit = family.find(set, setAt)
+      const unit = family.findByLookupKey(set, setAt)
       if (unit < 0) continue
       known = true
-      this.removeFromSet(k, v6, seeder, unit)
+      this.removeLeavingPeer(k, v6, seeder, unit)
     }
-    if (!known && s.clusterVersion >= PORT_MOVE_MIN_VERSION)
-      this.removeMovedPeer(k, v6, family, peerTagIn(words, at, hash))
-    this.dropIfUnused(k)
+    if (!known && s.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION)
+      this.removeMovedPeer(k, v6, family, identityTagOfRecord(words, at, hash))
+    this.dropTorrentIfUnused(k)
   }
 
   private removeWebPeer(k: number, e: number, words: Int32Array, at: number): void {
     const s = this.store
-    const gone = releaseOwner(s, e, words, at, socketOwnerBit(s, this.member, this.incarnation))
+    const gone = removeOwnerReplicaFromPeer(
+      s,
+      e,
+      words,
+      at,
+      socketOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation),
+    )
     if (gone === null) return
-    this.beginWrite(k)
-    removeWebUnit(s, e, gone.seeder, gone.unit)
-    if (this.isSwarmEmpty(k)) this.markEmpty(k)
-    this.endWrite(k)
-    s.count('leaves')
-    this.dropIfUnused(k)
+    this.beginSwarmWrite(k)
+    removeStoredWebPeer(s, e, gone.seeder, gone.unit)
+    if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
+    this.endSwarmWrite(k)
+    s.incrementCounter('leaves')
+    this.dropTorrentIfUnused(k)
   }
 
-  private removeFromSet(k: number, v6: boolean, seeder: boolean, unit: number): void {
-    this.beginWrite(k)
+  private removeLeavingPeer(k: number, v6: boolean, seeder: boolean, unit: number): void {
+    this.beginSwarmWrite(k)
     this.removePeer(k, v6, seeder, unit)
-    this.endWrite(k)
-    this.store.count('leaves')
+    this.endSwarmWrite(k)
+    this.store.incrementCounter('leaves')
   }
 
   /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
-  private removeMovedPeer(k: number, v6: boolean, family: Family, tag: number): void {
+  private removeMovedPeer(k: number, v6: boolean, family: PeerSetPool, tag: number): void {
     const sameTag = tag === 0 ? null : findPeerByTag(this.store, k, v6, tag)
-    if (sameTag !== null && this.hasMoved(family, sameTag.unit))
-      this.removeFromSet(k, v6, sameTag.seeder, sameTag.unit)
+    if (sameTag !== null && this.isOldEndpointOfClient(family, sameTag.peerSlot))
+      this.removeLeavingPeer(k, v6, sameTag.seeder, sameTag.peerSlot)
   }
 
   /**
-   * Evicts the IPv4 and IPv6 peers with this tag from the torrent. WebSocket peers are removed when their
-   * sockets close.
+   * Evicts the IPv4 and IPv6 peers with this identity tag from the torrent, after their passkey was revoked.
+   * WebSocket peers are removed by the replica that holds their connection.
    */
-  evictByTag(infoHash: Int32Array, tag: number): void {
-    const k = this.store.torrent(infoHash, 0)
+  evictPeersByIdentityTag(infoHash: Int32Array, tag: number): void {
+    const k = this.store.findTorrentOffset(infoHash, 0)
     if (k < 0) return
     for (const v6 of [false, true]) {
       const found = findPeerByTag(this.store, k, v6, tag)
-      if (found !== null) this.removeFromSet(k, v6, found.seeder, found.unit)
+      if (found !== null) this.removeLeavingPeer(k, v6, found.seeder, found.peerSlot)
     }
-    this.dropIfUnused(k)
+    this.dropTorrentIfUnused(k)
   }
 
   /**
@@ -317,159 +371,175 @@ export class Table {
    * The refresh is dropped if the peer is no longer at that table position. Its next announce makes up for
    * that, because a peer lives for at least two intervals.
    */
-  refresh(word: number): void {
-    const family = (word & REFRESH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
-    const unit = refreshedUnit(family, word)
-    if (unit >= family.pages.highWaterMark * 64 || refreshWordOf(family, unit) !== word) {
-      this.store.count('stale_refreshes')
+  refreshPeerTimestamp(word: number): void {
+    const family = (word & REFRESH_IPV6_FLAG) !== 0 ? this.store.peers6 : this.store.peers4
+    const unit = peerSlotOfRefresh(family, word)
+    if (unit >= family.pageAllocator.pageHighWaterMark * 64 || encodePeerRefresh(family, unit) !== word) {
+      this.store.incrementCounter('stale_refreshes')
       return
     }
-    family.guardWords(unit, 1)
-    family.units[unit * family.stride + family.keyLength] = this.store.control[C_BUCKET]!
-    this.store.count('refreshes')
+    family.copyBeforeWrite(unit, 1)
+    family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey] =
+      this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
+    this.store.incrementCounter('refreshes')
   }
 
   /** Removes a peer. The caller must hold the swarm's seqlock. */
   removePeer(k: number, v6: boolean, seeder: boolean, unit: number): void {
     const family = v6 ? this.store.peers6 : this.store.peers4
-    const tag = tagOf(family, unit)
-    if (tag !== 0) forgetTag(this.store, k, v6, tag, seeder, family.hashOf(unit))
-    const set = v6 ? this.store.extensions : this.store.torrents
-    family.remove(set, this.peerSetOffset(v6 ? this.store.extensionOffsetOf(k) : k, v6, seeder), unit)
-    if (this.isSwarmEmpty(k)) this.markEmpty(k)
+    const tag = identityTagOf(family, unit)
+    if (tag !== 0) unregisterIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))
+    const set = v6 ? this.store.extensionRecords : this.store.torrentRecords
+    family.removeUnit(set, this.peerSetOffset(v6 ? this.store.extensionOffsetOf(k) : k, v6, seeder), unit)
+    if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
   }
 
   peerSetOffset(base: number, v6: boolean, seeder: boolean): number {
-    if (v6) return base + (seeder ? E_SEEDERS : E_LEECHERS)
-    return base + (seeder ? T_SEEDERS : T_LEECHERS)
+    if (v6) return base + (seeder ? EXT_IPV6_SEEDER_SET_OFFSET : EXT_IPV6_LEECHER_SET_OFFSET)
+    return base + (seeder ? IPV4_SEEDER_SET_OFFSET : IPV4_LEECHER_SET_OFFSET)
   }
 
-  /** Copies a logged record's address and port into its family's `key` and returns that family. */
-  private readKey(words: Int32Array, at: number): Family {
-    const v6 = (words[at]! & IPV6) !== 0
+  /**
+   * Copies a change record's address and port into the `lookupKey` of the IPv4 or IPv6 peer pool, and returns
+   * that pool.
+   */
+  private loadEndpointAsLookupKey(words: Int32Array, at: number): PeerSetPool {
+    const v6 = (words[at]! & IPV6_FLAG) !== 0
     const family = v6 ? this.store.peers6 : this.store.peers4
     const n = v6 ? 4 : 1
     for (let i = 0; i < n; i++) {
-      family.key[2 * i] = words[at + 1 + i]!
-      family.key[2 * i + 1] = words[at + 1 + i]! >>> 16
+      family.lookupKey[2 * i] = words[at + 1 + i]!
+      family.lookupKey[2 * i + 1] = words[at + 1 + i]! >>> 16
     }
-    family.key[2 * n] = words[at]! >>> 16
+    family.lookupKey[2 * n] = words[at]! >>> 16
     return family
   }
 
   /** Creates an empty torrent and returns its offset, or -1 if the table is full. */
   createTorrent(words: Int32Array, hash: number): number {
     const s = this.store
-    const c = s.control
-    let number = c[C_TORRENT_FREE]! - 1
-    if (number >= 0) c[C_TORRENT_FREE] = s.torrents[number * TORRENT_RECORD_WORDS + T_FREE]!
+    const c = s.controlWords
+    let number = c[CTRL_TORRENT_FREE_LIST_OFFSET]! - 1
+    if (number >= 0)
+      c[CTRL_TORRENT_FREE_LIST_OFFSET] =
+        s.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_NEXT_FREE_OFFSET]!
     else {
-      number = c[C_TORRENT_TOP]!
+      number = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
       if (number >= s.buffers.limits.torrents) return -1
-      c[C_TORRENT_TOP] = number + 1
+      c[CTRL_TORRENT_HIGH_WATER_OFFSET] = number + 1
     }
     const k = number * TORRENT_RECORD_WORDS
-    this.beginWrite(k)
-    for (let i = 0; i < 5; i++) s.torrents[k + i] = words[hash + i]!
-    for (let i = T_COMPLETED; i < TORRENT_RECORD_WORDS; i++) s.torrents[k + i] = 0
-    s.torrents[k + T_STATE] = 1
-    c[C_TORRENTS]!++
-    this.endWrite(k)
-    insertIndex(s, number + 1)
+    this.beginSwarmWrite(k)
+    for (let i = 0; i < 5; i++) s.torrentRecords[k + i] = words[hash + i]!
+    for (let i = TORRENT_DOWNLOAD_COUNT_OFFSET; i < TORRENT_RECORD_WORDS; i++) s.torrentRecords[k + i] = 0
+    s.torrentRecords[k + TORRENT_IN_USE_OFFSET] = 1
+    c[CTRL_TORRENT_COUNT_OFFSET]!++
+    this.endSwarmWrite(k)
+    addTorrentToIndex(s, number + 1)
     return k
   }
 
   isSwarmEmpty(k: number): boolean {
-    const T = this.store.torrents
+    const T = this.store.torrentRecords
     const e = this.store.extensionOffsetOf(k)
-    const v4 = sizeOf(T[k + T_LEECHERS + 1]!) + sizeOf(T[k + T_SEEDERS + 1]!)
+    const v4 = setSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) + setSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!)
     if (v4 > 0 || e < 0) return v4 === 0
-    const E = this.store.extensions
-    return sizeOf(E[e + E_LEECHERS + 1]!) + sizeOf(E[e + E_SEEDERS + 1]!) === 0 && !hasWebPeers(this.store, e)
+    const E = this.store.extensionRecords
+    return (
+      setSizeOf(E[e + EXT_IPV6_LEECHER_SET_OFFSET + 1]!) +
+        setSizeOf(E[e + EXT_IPV6_SEEDER_SET_OFFSET + 1]!) ===
+        0 && !hasWebPeers(this.store, e)
+    )
   }
 
-  markEmpty(k: number): void {
-    this.store.torrents[k + T_EMPTY_SINCE] = this.store.control[C_BUCKET]! | 0x10000
+  recordSwarmEmptySince(k: number): void {
+    this.store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] =
+      this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]! | 0x10000
   }
 
   /**
    * Drops an empty torrent. One that is published or has completed downloads is kept for
    * EMPTY_TORRENT_TTL_MS.
    */
-  dropIfUnused(k: number): void {
+  dropTorrentIfUnused(k: number): void {
     const s = this.store
-    const since = s.torrents[k + T_EMPTY_SINCE]!
+    const since = s.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET]!
     if (since === 0) return
-    const age = (s.control[C_BUCKET]! - since) & 0xffff
-    const kept = s.torrents[k + T_COMPLETED]! > 0 || s.torrents[k + T_PUBLICATION] !== 0
-    if (kept && age * BUCKET_MS < EMPTY_TORRENT_TTL_MS && !this.isDenied(k)) return
+    const age = (s.controlWords[CTRL_TIME_BUCKET_OFFSET]! - since) & 0xffff
+    const kept =
+      s.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]! > 0 ||
+      s.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET] !== 0
+    if (kept && age * TIME_BUCKET_MS < EMPTY_TORRENT_TTL_MS && !this.isTorrentDenied(k)) return
     this.dropTorrent(k)
   }
 
   /** Removes a torrent and frees everything that it holds. */
   dropTorrent(k: number): void {
     const s = this.store
-    this.beginWrite(k)
-    removeIndex(s, k / TORRENT_RECORD_WORDS + 1)
+    this.beginSwarmWrite(k)
+    removeTorrentFromIndex(s, k / TORRENT_RECORD_WORDS + 1)
     const e = s.extensionOffsetOf(k)
-    for (const at of [T_LEECHERS, T_SEEDERS]) s.peers4.clear(s.torrents, k + at)
+    for (const at of [IPV4_LEECHER_SET_OFFSET, IPV4_SEEDER_SET_OFFSET])
+      s.peers4.clearSet(s.torrentRecords, k + at)
     if (e >= 0) {
-      for (const at of [E_LEECHERS, E_SEEDERS]) s.peers6.clear(s.extensions, e + at)
+      for (const at of [EXT_IPV6_LEECHER_SET_OFFSET, EXT_IPV6_SEEDER_SET_OFFSET])
+        s.peers6.clearSet(s.extensionRecords, e + at)
       clearWebPeers(s, e)
-      s.tags.clear(s.extensions, e + E_TAGS)
-      s.extensions[e + E_FREE] = s.control[C_EXTENSION_FREE]!
-      s.control[C_EXTENSION_FREE] = e / TORRENT_RECORD_WORDS + 1
+      s.identityTags.clearSet(s.extensionRecords, e + EXT_TAG_INDEX_OFFSET)
+      s.extensionRecords[e + EXT_NEXT_FREE_OFFSET] = s.controlWords[CTRL_EXTENSION_FREE_LIST_OFFSET]!
+      s.controlWords[CTRL_EXTENSION_FREE_LIST_OFFSET] = e / TORRENT_RECORD_WORDS + 1
     }
     freePublication(s, k)
-    s.torrents.fill(0, k, k + T_SEQUENCE)
-    s.torrents.fill(0, k + T_COMPLETED, k + TORRENT_RECORD_WORDS)
-    s.torrents[k + T_FREE] = s.control[C_TORRENT_FREE]!
-    s.control[C_TORRENT_FREE] = k / TORRENT_RECORD_WORDS + 1
-    s.control[C_TORRENTS]!--
-    this.endWrite(k)
+    s.torrentRecords.fill(0, k, k + TORRENT_SEQLOCK_OFFSET)
+    s.torrentRecords.fill(0, k + TORRENT_DOWNLOAD_COUNT_OFFSET, k + TORRENT_RECORD_WORDS)
+    s.torrentRecords[k + TORRENT_NEXT_FREE_OFFSET] = s.controlWords[CTRL_TORRENT_FREE_LIST_OFFSET]!
+    s.controlWords[CTRL_TORRENT_FREE_LIST_OFFSET] = k / TORRENT_RECORD_WORDS + 1
+    s.controlWords[CTRL_TORRENT_COUNT_OFFSET]!--
+    this.endSwarmWrite(k)
   }
 
-  private isDenied(k: number): boolean {
-    return this.store.accessActive && !isTorrentAllowed(this.store, this.store.torrents, k)
+  private isTorrentDenied(k: number): boolean {
+    return this.store.hasActiveAccessList && !isTorrentAllowed(this.store, this.store.torrentRecords, k)
   }
 
   /** Flags a swarm that has a non-public address, so that responses to public clients filter its peers. */
-  private markPrivate(k: number, words: Int32Array, at: number): void {
-    const v6 = (words[at]! & IPV6) !== 0
+  private flagSwarmIfPrivateAddress(k: number, words: Int32Array, at: number): void {
+    const v6 = (words[at]! & IPV6_FLAG) !== 0
     const kind = v6
-      ? addressClass6(words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!)
-      : addressClass4(words[at + 1]!)
-    if (kind !== PUBLIC) this.store.torrents[k + T_FLAGS]! |= HAS_PRIVATE
+      ? classifyIpv6Address(words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!)
+      : classifyIpv4Address(words[at + 1]!)
+    if (kind !== PUBLIC_ADDRESS) this.store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! |= HAS_PRIVATE_IP_FLAG
   }
 
-  /** Takes the swarm's seqlock for writing. Readers discard what they read until `endWrite`. */
-  beginWrite(k: number): void {
+  /** Takes the swarm's seqlock for writing. Readers discard what they read until `endSwarmWrite`. */
+  beginSwarmWrite(k: number): void {
     const s = this.store
-    if (s.cow.active) {
-      s.cow.beforeWrite(TORRENTS_BUFFER, k * 4, (k + TORRENT_RECORD_WORDS) * 4)
+    if (s.cow.isSnapshotActive) {
+      s.cow.copyBeforeWrite(TORRENTS_BUFFER_INDEX, k * 4, (k + TORRENT_RECORD_WORDS) * 4)
       const e = s.extensionOffsetOf(k)
-      if (e >= 0) s.guardExtension(e)
+      if (e >= 0) s.copyExtensionBeforeWrite(e)
     }
-    s.savePreviousCounts(k)
-    if (s.buffers.ordered) Atomics.add(s.torrents, k + T_SEQUENCE, 1)
-    else lock(s.torrents, k + T_SEQUENCE)
+    s.saveSwarmCountsBeforeWrite(k)
+    if (s.buffers.hasStrongMemoryOrder) Atomics.add(s.torrentRecords, k + TORRENT_SEQLOCK_OFFSET, 1)
+    else acquireSpinLock(s.torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
   }
 
-  endWrite(k: number): void {
-    const T = this.store.torrents
-    Atomics.store(T, k + T_SEQUENCE, (T[k + T_SEQUENCE]! + 1) & 0x3fffffff)
+  endSwarmWrite(k: number): void {
+    const T = this.store.torrentRecords
+    Atomics.store(T, k + TORRENT_SEQLOCK_OFFSET, (T[k + TORRENT_SEQLOCK_OFFSET]! + 1) & 0x3fffffff)
   }
 }
 
 /** True if the stored peer `unit` has the same port as `family.key`. */
-const hasSamePort = (family: Family, unit: number): boolean => {
-  const last = family.keyLength - 1
-  return family.units[unit * family.stride + last] === family.key[last]
+const hasSamePort = (family: PeerSetPool, unit: number): boolean => {
+  const last = family.uint16sPerKey - 1
+  return family.unitUint16s[unit * family.uint16sPerUnit + last] === family.lookupKey[last]
 }
 
 /** True if the stored peer `unit` has the same address as `family.key`. */
-const hasSameAddress = (family: Family, unit: number): boolean => {
-  const q = unit * family.stride
-  for (let i = family.keyLength - 2; i >= 0; i--) if (family.units[q + i] !== family.key[i]) return false
+const hasSameAddress = (family: PeerSetPool, unit: number): boolean => {
+  const q = unit * family.uint16sPerUnit
+  for (let i = family.uint16sPerKey - 2; i >= 0; i--)
+    if (family.unitUint16s[q + i] !== family.lookupKey[i]) return false
   return true
 }

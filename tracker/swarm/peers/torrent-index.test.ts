@@ -1,30 +1,31 @@
-// The outgrown part of the index is released to the OS, so tests check that nothing is stored there.
+// The memory of earlier, smaller torrent indexes is released to the OS. These tests check that nothing writes
+// to it.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedTable } from '../bootstrap.case.ts'
-import { Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { C_INDEX_LEVEL, limitsFor } from '../table/layout.ts'
-import { outgrownIndex } from './torrent-index.ts'
+import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { CTRL_INDEX_LOG2_SIZE_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
+import { memoryOfEarlierIndexes } from './torrent-index.ts'
 
 test('the memory of earlier, smaller torrent indexes stays zero, also during a resize', () => {
-  const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
+  const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
   for (let n = 1; n <= 2500; n++) {
-    const k = apply.table.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)
-    if (n % 7 === 0) apply.table.dropTorrent(k)
-    assert.ok(outgrownIndex(store).every((entry) => entry === 0))
+    const k = apply.tableWriter.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)
+    if (n % 7 === 0) apply.tableWriter.dropTorrent(k)
+    assert.ok(memoryOfEarlierIndexes(store).every((entry) => entry === 0))
   }
-  assert.equal(outgrownIndex(store).length, 2 ** store.control[C_INDEX_LEVEL]!)
+  assert.equal(memoryOfEarlierIndexes(store).length, 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
 })
 
 test('restoring a snapshot does not write to the memory of earlier, smaller torrent indexes', () => {
-  const [from, to] = [0, 1].map(() => bootstrappedTable(limitsFor(64 << 20, false)))
+  const [from, to] = [0, 1].map(() => bootstrappedTable(tableLimitsForMemory(64 << 20, false)))
   for (const { apply } of [from!, to!])
-    for (let n = 1; n <= 14_000; n++) apply.table.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)
-  to!.store.index[0] = 7
-  const restorer = new Restorer(to!.store)
-  for (const chunk of takeSnapshot(from!.store).chunks()) restorer.add(chunk)
+    for (let n = 1; n <= 14_000; n++) apply.tableWriter.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)
+  to!.store.torrentIndex[0] = 7
+  const restorer = new SnapshotRestorer(to!.store)
+  for (const chunk of takeSnapshot(from!.store).chunks()) restorer.addChunk(chunk)
   restorer.finish()
-  assert.equal(to!.store.index[0], 7)
-  assert.deepEqual(to!.store.index.subarray(1), from!.store.index.subarray(1))
+  assert.equal(to!.store.torrentIndex[0], 7)
+  assert.deepEqual(to!.store.torrentIndex.subarray(1), from!.store.torrentIndex.subarray(1))
 })

@@ -3,52 +3,55 @@
 // lookups try the new table and then the old one (tracker/swarm/table/store.ts).
 
 import {
-  C_INDEX_CURSOR,
-  C_INDEX_LEVEL,
-  C_INDEX_OLD,
-  C_INDEX_SEQUENCE,
-  C_TORRENT_TOP,
-  C_TORRENTS,
-  T_STATE,
+  CTRL_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_INDEX_RESIZE_CURSOR_OFFSET,
+  CTRL_INDEX_SEQLOCK_OFFSET,
+  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_TORRENT_COUNT_OFFSET,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
-import { bufferNumber, type Store } from '../table/store.ts'
+import { bufferIndexOf, type Store } from '../table/store.ts'
 
 /** Number of old slots migrated per insert. The migration finishes long before the new table is full. */
-const SLOTS_MOVED_PER_INSERT = 16
+const SLOTS_MIGRATED_PER_INSERT = 16
 /** Initial size of the index, as a power of two. */
-export const INITIAL_INDEX_LEVEL = 8
+export const INITIAL_INDEX_LOG2_SIZE = 8
 
-const INDEX_BUFFER = bufferNumber('index')
+const INDEX_BUFFER_NUMBER = bufferIndexOf('torrentIndex')
 
 function writeIndexSlot(store: Store, slot: number, value: number): void {
-  if (store.cow.active) store.cow.beforeWrite(INDEX_BUFFER, slot * 4, slot * 4 + 4)
-  Atomics.store(store.index, slot, value)
+  if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(INDEX_BUFFER_NUMBER, slot * 4, slot * 4 + 4)
+  Atomics.store(store.torrentIndex, slot, value)
 }
 
 /**
  * Adds a torrent to the index. `entry` is its record number + 1, and the record must already hold its
  * info_hash.
  */
-export function insertIndex(store: Store, entry: number): void {
-  const c = store.control
-  if (c[C_INDEX_OLD] === 0 && c[C_TORRENTS]! > 2 ** c[C_INDEX_LEVEL]! * 0.7) {
-    Atomics.add(c, C_INDEX_SEQUENCE, 1)
-    c[C_INDEX_OLD] = c[C_INDEX_LEVEL]!
-    c[C_INDEX_LEVEL] = c[C_INDEX_LEVEL]! + 1
-    c[C_INDEX_CURSOR] = 0
-    Atomics.add(c, C_INDEX_SEQUENCE, 1)
+export function addTorrentToIndex(store: Store, entry: number): void {
+  const c = store.controlWords
+  if (
+    c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] === 0 &&
+    c[CTRL_TORRENT_COUNT_OFFSET]! > 2 ** c[CTRL_INDEX_LOG2_SIZE_OFFSET]! * 0.7
+  ) {
+    Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
+    c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] = c[CTRL_INDEX_LOG2_SIZE_OFFSET]!
+    c[CTRL_INDEX_LOG2_SIZE_OFFSET] = c[CTRL_INDEX_LOG2_SIZE_OFFSET]! + 1
+    c[CTRL_INDEX_RESIZE_CURSOR_OFFSET] = 0
+    Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
   }
-  if (c[C_INDEX_OLD] !== 0) migrateSlots(store)
+  if (c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] !== 0) migrateSlotsToNewIndex(store)
   insertEntry(store, entry)
 }
 
 function insertEntry(store: Store, entry: number): void {
-  const level = store.control[C_INDEX_LEVEL]!
+  const level = store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!
   const base = 2 ** level
   const mask = base - 1
-  let slot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & mask
-  while (store.index[base + slot] !== 0) slot = (slot + 1) & mask
+  let slot = store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT_RECORD_WORDS) & mask
+  while (store.torrentIndex[base + slot] !== 0) slot = (slot + 1) & mask
   writeIndexSlot(store, base + slot, entry)
 }
 
@@ -56,52 +59,55 @@ function insertEntry(store: Store, entry: number): void {
  * Advances an index resize by copying a few entries to the new table. The old table keeps them until the
  * resize is complete.
  */
-function migrateSlots(store: Store): void {
-  const c = store.control
-  const base = 2 ** c[C_INDEX_OLD]!
-  let cursor = c[C_INDEX_CURSOR]!
-  for (let n = 0; n < SLOTS_MOVED_PER_INSERT && cursor < base; n++, cursor++) {
-    const entry = store.index[base + cursor]!
+function migrateSlotsToNewIndex(store: Store): void {
+  const c = store.controlWords
+  const base = 2 ** c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
+  let cursor = c[CTRL_INDEX_RESIZE_CURSOR_OFFSET]!
+  for (let n = 0; n < SLOTS_MIGRATED_PER_INSERT && cursor < base; n++, cursor++) {
+    const entry = store.torrentIndex[base + cursor]!
     if (entry > 0) insertEntry(store, entry)
   }
-  c[C_INDEX_CURSOR] = cursor
+  c[CTRL_INDEX_RESIZE_CURSOR_OFFSET] = cursor
   if (cursor < base) return
-  Atomics.add(c, C_INDEX_SEQUENCE, 1)
-  if (store.cow.active) store.cow.beforeWrite(INDEX_BUFFER, base * 4, base * 8)
-  store.index.fill(0, base, base * 2)
-  c[C_INDEX_OLD] = 0
-  Atomics.add(c, C_INDEX_SEQUENCE, 1)
+  Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
+  if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(INDEX_BUFFER_NUMBER, base * 4, base * 8)
+  store.torrentIndex.fill(0, base, base * 2)
+  c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] = 0
+  Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
 }
 
 /**
  * Returns the part of the buffer that smaller, earlier tables used. It is all zeros and is never written
  * again.
  */
-export function outgrownIndex({ control, index }: Store): Int32Array {
-  return index.subarray(0, 2 ** (control[C_INDEX_OLD] || control[C_INDEX_LEVEL]!))
+export function memoryOfEarlierIndexes({ controlWords, torrentIndex }: Store): Int32Array {
+  return torrentIndex.subarray(
+    0,
+    2 ** (controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] || controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!),
+  )
 }
 
 /** Removes a torrent from the index, including the old table during a resize. */
-export function removeIndex(store: Store, entry: number): void {
-  const c = store.control
-  Atomics.add(c, C_INDEX_SEQUENCE, 1)
-  if (c[C_INDEX_OLD] !== 0) {
-    const base = 2 ** c[C_INDEX_OLD]!
-    const slot = slotOf(store, entry, c[C_INDEX_OLD]!)
+export function removeTorrentFromIndex(store: Store, entry: number): void {
+  const c = store.controlWords
+  Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
+  if (c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] !== 0) {
+    const base = 2 ** c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
+    const slot = findIndexSlot(store, entry, c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!)
     // An empty slot would end probe sequences early. The old table is temporary, so use a tombstone.
     if (slot >= 0) writeIndexSlot(store, base + slot, -1)
   }
-  const slot = slotOf(store, entry, c[C_INDEX_LEVEL]!)
-  if (slot >= 0) closeGap(store, slot)
-  Atomics.add(c, C_INDEX_SEQUENCE, 1)
+  const slot = findIndexSlot(store, entry, c[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
+  if (slot >= 0) deleteWithBackwardShift(store, slot)
+  Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
 }
 
-function slotOf(store: Store, entry: number, level: number): number {
+function findIndexSlot(store: Store, entry: number, level: number): number {
   const base = 2 ** level
   const mask = base - 1
-  let slot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & mask
+  let slot = store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT_RECORD_WORDS) & mask
   for (;;) {
-    const found = store.index[base + slot]!
+    const found = store.torrentIndex[base + slot]!
     if (found === entry) return slot
     if (found === 0) return -1
     slot = (slot + 1) & mask
@@ -111,16 +117,16 @@ function slotOf(store: Store, entry: number, level: number): number {
 /**
  * Backward-shift deletion (Knuth, TAOCP 6.4, algorithm R), which keeps the current table free of tombstones.
  */
-function closeGap(store: Store, gap: number): void {
-  const base = 2 ** store.control[C_INDEX_LEVEL]!
+function deleteWithBackwardShift(store: Store, gap: number): void {
+  const base = 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!
   const mask = base - 1
   let hole = gap
   let slot = gap
   for (;;) {
     slot = (slot + 1) & mask
-    const entry = store.index[base + slot]!
+    const entry = store.torrentIndex[base + slot]!
     if (entry === 0) break
-    const homeSlot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & mask
+    const homeSlot = store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT_RECORD_WORDS) & mask
     if (((slot - homeSlot) & mask) >= ((slot - hole) & mask)) {
       writeIndexSlot(store, base + hole, entry)
       hole = slot
@@ -133,26 +139,26 @@ function closeGap(store: Store, gap: number): void {
  * Builds a new index after the hash function has changed. Returns a function that installs it and runs
  * `whileLocked`, both under the index seqlock.
  */
-export function rehashIndex(store: Store): (whileLocked: () => void) => void {
-  const c = store.control
-  const base = 2 ** c[C_INDEX_LEVEL]!
+export function prepareRehashedIndex(store: Store): (whileLocked: () => void) => void {
+  const c = store.controlWords
+  const base = 2 ** c[CTRL_INDEX_LOG2_SIZE_OFFSET]!
   const fresh = new Int32Array(base)
-  for (let number = 0; number < c[C_TORRENT_TOP]!; number++) {
-    if (store.torrents[number * TORRENT_RECORD_WORDS + T_STATE] !== 1) continue
-    let slot = store.hashOf(store.torrents, number * TORRENT_RECORD_WORDS) & (base - 1)
+  for (let number = 0; number < c[CTRL_TORRENT_HIGH_WATER_OFFSET]!; number++) {
+    if (store.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] !== 1) continue
+    let slot = store.hashInfoHash(store.torrentRecords, number * TORRENT_RECORD_WORDS) & (base - 1)
     while (fresh[slot] !== 0) slot = (slot + 1) & (base - 1)
     fresh[slot] = number + 1
   }
   return (whileLocked) => {
-    Atomics.add(c, C_INDEX_SEQUENCE, 1)
+    Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
     // If a resize was in progress, clear the old table too.
-    const from = c[C_INDEX_OLD] === 0 ? base : 2 ** c[C_INDEX_OLD]!
-    if (store.cow.active) store.cow.beforeWrite(INDEX_BUFFER, from * 4, base * 8)
-    store.index.fill(0, from, base)
-    store.index.set(fresh, base)
-    c[C_INDEX_OLD] = 0
-    c[C_INDEX_CURSOR] = 0
+    const from = c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] === 0 ? base : 2 ** c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
+    if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(INDEX_BUFFER_NUMBER, from * 4, base * 8)
+    store.torrentIndex.fill(0, from, base)
+    store.torrentIndex.set(fresh, base)
+    c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] = 0
+    c[CTRL_INDEX_RESIZE_CURSOR_OFFSET] = 0
     whileLocked()
-    Atomics.add(c, C_INDEX_SEQUENCE, 1)
+    Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
   }
 }

@@ -3,83 +3,94 @@
 // several replicas. It has one owner bit per replica (socket-owners.ts) and is removed with the last one. UDP
 // and HTTP responses never contain these peers, but include them in the counts.
 
-import { COMPLETED, DETAIL_WORDS, DETAILS, SEEDER } from '../table/change.ts'
-import { type Family, sizeOf } from '../table/family.ts'
 import {
-  C_BUCKET,
-  C_LIVE_OWNERS,
-  C_WEB_PEERS,
-  E_WEB_LEECHERS,
-  E_WEB_SEEDERS,
-  T_COMPLETED,
-  T_EMPTY_SINCE,
+  COMPLETED_EVENT_FLAG,
+  HAS_PEER_DETAILS_FLAG,
+  PEER_DETAIL_WORDS,
+  SEEDER_FLAG,
+} from '../table/change.ts'
+import { type PeerSetPool, setSizeOf } from '../table/family.ts'
+import {
+  CTRL_LIVE_OWNER_MASK_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
+  CTRL_WEB_PEER_COUNT_OFFSET,
+  EXT_WEB_LEECHER_SET_OFFSET,
+  EXT_WEB_SEEDER_SET_OFFSET,
+  TORRENT_DOWNLOAD_COUNT_OFFSET,
+  TORRENT_EMPTY_SINCE_OFFSET,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
-/**
- * Offsets, in 16-bit elements, of the two fields that follow the key and the timestamp in a stored WebSocket
- * peer.
- */
+/** Offset of the first two bytes of the peer_id in a stored WebSocket peer, in 16-bit elements. */
 const PEER_ID_PREFIX_OFFSET = 10
-const OWNER_BITS_OFFSET = 11
+const OWNER_REPLICA_MASK_OFFSET = 11
 
 export const webPeerSetOffset = (e: number, seeder: boolean): number =>
-  e + (seeder ? E_WEB_SEEDERS : E_WEB_LEECHERS)
+  e + (seeder ? EXT_WEB_SEEDER_SET_OFFSET : EXT_WEB_LEECHER_SET_OFFSET)
 
 /** Returns the bit mask of the replicas that hold a socket of a WebSocket peer. */
-export const ownersOf = (family: Family, unit: number): number =>
-  family.units[unit * family.stride + OWNER_BITS_OFFSET]!
+export const ownerReplicaMaskOf = (family: PeerSetPool, unit: number): number =>
+  family.unitUint16s[unit * family.uint16sPerUnit + OWNER_REPLICA_MASK_OFFSET]!
 
 /**
  * Returns the first two bytes of a stored WebSocket peer's peer_id. The other 18 are its key in the table.
  */
-export const peerIdPrefixOf = (family: Family, unit: number): number =>
-  family.units[unit * family.stride + PEER_ID_PREFIX_OFFSET]!
+export const peerIdPrefixOf = (family: PeerSetPool, unit: number): number =>
+  family.unitUint16s[unit * family.uint16sPerUnit + PEER_ID_PREFIX_OFFSET]!
 
 /**
  * True if the stored peer `unit`, found by the last 18 bytes of the peer_id in the record at words[at],
  * differs in the first two bytes. In practice only an impersonation attempt causes this.
  */
-export const isOtherPeer = (family: Family, unit: number, words: Int32Array, at: number): boolean =>
-  unit >= 0 && peerIdPrefixOf(family, unit) !== (words[at + 10]! & 0xffff)
+export const hasDifferentPeerIdPrefix = (
+  family: PeerSetPool,
+  unit: number,
+  words: Int32Array,
+  at: number,
+): boolean => unit >= 0 && peerIdPrefixOf(family, unit) !== (words[at + 10]! & 0xffff)
 
 /**
- * Stores the peer in `peers6.key`, from the record at words[at], with owner bit `owner`. Returns false if
- * there is no space. The caller must hold the swarm's seqlock.
+ * Stores the WebSocket peer of the change record at words[at], whose key must be in `peers6.lookupKey`.
+ * `owner` is the bit of the replica that holds its connection. Returns false if there is no space. The caller
+ * must hold the swarm's seqlock.
  */
 export function putWebPeer(store: Store, k: number, words: Int32Array, at: number, owner: number): boolean {
-  const e = owner === 0 ? -1 : store.ensureExtension(k)
+  const e = owner === 0 ? -1 : store.ensureExtensionRecord(k)
   if (e < 0) return false
   const family = store.peers6
-  const set = store.extensions
-  const seeder = (words[at]! & SEEDER) !== 0
-  const other = family.find(set, webPeerSetOffset(e, !seeder))
-  let unit = family.find(set, webPeerSetOffset(e, seeder))
-  if (isOtherPeer(family, Math.max(unit, other), words, at)) {
-    store.count('tag_collisions')
+  const set = store.extensionRecords
+  const seeder = (words[at]! & SEEDER_FLAG) !== 0
+  const other = family.findByLookupKey(set, webPeerSetOffset(e, !seeder))
+  let unit = family.findByLookupKey(set, webPeerSetOffset(e, seeder))
+  if (hasDifferentPeerIdPrefix(family, Math.max(unit, other), words, at)) {
+    store.incrementCounter('tag_collisions')
     return true
   }
   const known = unit >= 0 || other >= 0
-  const owners = known ? ownersOf(family, unit >= 0 ? unit : other) : 0
+  const owners = known ? ownerReplicaMaskOf(family, unit >= 0 ? unit : other) : 0
   if (unit < 0) {
-    unit = family.insert(set, webPeerSetOffset(e, seeder))
+    unit = family.insertLookupKey(set, webPeerSetOffset(e, seeder))
     if (unit < 0) return false
     if (other >= 0)
-      family.remove(set, webPeerSetOffset(e, !seeder), family.find(set, webPeerSetOffset(e, !seeder)))
-    else store.control[C_WEB_PEERS]!++
-    const completed = seeder && (other >= 0 || (words[at]! & COMPLETED) !== 0)
-    if (completed) store.torrents[k + T_COMPLETED]!++
-    if (completed) store.count('completions')
+      family.removeUnit(
+        set,
+        webPeerSetOffset(e, !seeder),
+        family.findByLookupKey(set, webPeerSetOffset(e, !seeder)),
+      )
+    else store.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]!++
+    const completed = seeder && (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0)
+    if (completed) store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!++
+    if (completed) store.incrementCounter('completions')
   }
-  const u = family.units
-  const q = unit * family.stride
-  family.guardWords(unit, 1)
-  u[q + family.keyLength] = store.control[C_BUCKET]!
+  const u = family.unitUint16s
+  const q = unit * family.uint16sPerUnit
+  family.copyBeforeWrite(unit, 1)
+  u[q + family.uint16sPerKey] = store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
   u[q + PEER_ID_PREFIX_OFFSET] = words[at + 10]!
-  u[q + OWNER_BITS_OFFSET] = (owners & store.control[C_LIVE_OWNERS]!) | owner
-  writeDetails(family, unit, words, at)
-  if (!known) store.count('joins')
-  store.torrents[k + T_EMPTY_SINCE] = 0
+  u[q + OWNER_REPLICA_MASK_OFFSET] = (owners & store.controlWords[CTRL_LIVE_OWNER_MASK_OFFSET]!) | owner
+  writePeerDetails(family, unit, words, at)
+  if (!known) store.incrementCounter('joins')
+  store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
   return true
 }
 
@@ -87,18 +98,19 @@ export function putWebPeer(store: Store, k: number, words: Int32Array, at: numbe
  * Copies the peer_id, key and transfer totals (words 11 to 22 of the change record) into the table, if it
  * stores them.
  */
-function writeDetails(family: Family, unit: number, words: Int32Array, at: number): void {
-  if (family.details.length === 0) return
-  const has = (words[at]! & DETAILS) !== 0
-  for (let i = 0; i < DETAIL_WORDS; i++)
-    family.details[unit * DETAIL_WORDS + i] = has ? words[at + 11 + i]! : 0
+function writePeerDetails(family: PeerSetPool, unit: number, words: Int32Array, at: number): void {
+  if (family.peerDetailWords.length === 0) return
+  const has = (words[at]! & HAS_PEER_DETAILS_FLAG) !== 0
+  for (let i = 0; i < PEER_DETAIL_WORDS; i++)
+    family.peerDetailWords[unit * PEER_DETAIL_WORDS + i] = has ? words[at + 11 + i]! : 0
 }
 
 /**
- * Removes `owner` from the peer in `peers6.key`. If no live owner remains, returns the peer, which the caller
- * must remove with `removeWebUnit` under the seqlock. Otherwise returns null.
+ * Records that the replica with the bit `owner` no longer has a connection to the WebSocket peer in
+ * `peers6.lookupKey`. If no live replica has one, returns the peer, which the caller must remove with
+ * `removeStoredWebPeer` under the seqlock. Otherwise returns null.
  */
-export function releaseOwner(
+export function removeOwnerReplicaFromPeer(
   store: Store,
   e: number,
   words: Int32Array,
@@ -107,43 +119,45 @@ export function releaseOwner(
 ): { unit: number; seeder: boolean } | null {
   const family = store.peers6
   for (const seeder of [true, false]) {
-    const unit = family.find(store.extensions, webPeerSetOffset(e, seeder))
-    if (unit < 0 || isOtherPeer(family, unit, words, at)) continue
-    const left = ownersOf(family, unit) & store.control[C_LIVE_OWNERS]! & ~owner
+    const unit = family.findByLookupKey(store.extensionRecords, webPeerSetOffset(e, seeder))
+    if (unit < 0 || hasDifferentPeerIdPrefix(family, unit, words, at)) continue
+    const left = ownerReplicaMaskOf(family, unit) & store.controlWords[CTRL_LIVE_OWNER_MASK_OFFSET]! & ~owner
     if (left === 0) return { unit, seeder }
-    setOwners(family, unit, left)
+    setOwnerReplicaMask(family, unit, left)
   }
   return null
 }
 
-function setOwners(family: Family, unit: number, owners: number): void {
-  family.guardWords(unit, 1)
-  family.units[unit * family.stride + OWNER_BITS_OFFSET] = owners
+function setOwnerReplicaMask(family: PeerSetPool, unit: number, owners: number): void {
+  family.copyBeforeWrite(unit, 1)
+  family.unitUint16s[unit * family.uint16sPerUnit + OWNER_REPLICA_MASK_OFFSET] = owners
 }
 
-export function removeWebUnit(store: Store, e: number, seeder: boolean, unit: number): void {
-  store.peers6.remove(store.extensions, webPeerSetOffset(e, seeder), unit)
-  store.control[C_WEB_PEERS]!--
+export function removeStoredWebPeer(store: Store, e: number, seeder: boolean, unit: number): void {
+  store.peers6.removeUnit(store.extensionRecords, webPeerSetOffset(e, seeder), unit)
+  store.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]!--
 }
 
 /** Removes all WebSocket peers of a torrent that is being dropped. */
 export function clearWebPeers(store: Store, e: number): void {
-  for (const at of [E_WEB_LEECHERS, E_WEB_SEEDERS]) {
-    store.control[C_WEB_PEERS]! -= sizeOf(store.extensions[e + at + 1]!)
-    store.peers6.clear(store.extensions, e + at)
+  for (const at of [EXT_WEB_LEECHER_SET_OFFSET, EXT_WEB_SEEDER_SET_OFFSET]) {
+    store.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]! -= setSizeOf(store.extensionRecords[e + at + 1]!)
+    store.peers6.clearSet(store.extensionRecords, e + at)
   }
 }
 
 export const hasWebPeers = (store: Store, e: number): boolean =>
-  sizeOf(store.extensions[e + E_WEB_LEECHERS + 1]!) + sizeOf(store.extensions[e + E_WEB_SEEDERS + 1]!) > 0
+  setSizeOf(store.extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!) +
+    setSizeOf(store.extensionRecords[e + EXT_WEB_SEEDER_SET_OFFSET + 1]!) >
+  0
 
 /**
  * True if no live replica holds a socket of this WebSocket peer. Otherwise clears the peer's bits for the
  * replicas that are gone.
  */
-export function isOrphaned(store: Store, unit: number): boolean {
-  const owners = ownersOf(store.peers6, unit)
-  const left = owners & store.control[C_LIVE_OWNERS]!
-  if (left !== 0 && left !== owners) setOwners(store.peers6, unit, left)
+export function hasNoLiveOwnerReplica(store: Store, unit: number): boolean {
+  const owners = ownerReplicaMaskOf(store.peers6, unit)
+  const left = owners & store.controlWords[CTRL_LIVE_OWNER_MASK_OFFSET]!
+  if (left !== 0 && left !== owners) setOwnerReplicaMask(store.peers6, unit, left)
   return left === 0
 }

@@ -9,46 +9,48 @@ import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { Model } from '../reference-model.ts'
 import {
-  COMPLETED,
-  DETAILS,
-  IPV6,
-  LEAVE,
-  PUT,
-  SEEDER,
-  STARTED,
-  WORD_DETAILS,
-  WORD_TAG,
+  CHANGE_IDENTITY_TAG_OFFSET,
+  CHANGE_PEER_DETAILS_OFFSET,
+  COMPLETED_EVENT_FLAG,
+  HAS_PEER_DETAILS_FLAG,
+  IPV6_FLAG,
+  KIND_PUT_PEER,
+  KIND_REMOVE_PEER,
+  SEEDER_FLAG,
+  STARTED_EVENT_FLAG,
 } from '../table/change.ts'
-import { allocate, BUCKET_MS, limitsFor } from '../table/layout.ts'
+import { allocateTableBuffers, TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
-import { Announcer, CHANGE, NONE, REFRESH } from './announce.ts'
+import { ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NEEDS_REFRESH, ANNOUNCE_NO_UPDATE, Announcer } from './announce.ts'
 
 const RECORD_WORDS = 24
 const INTERVAL_SECONDS = 120
 const SWARM_NAME = 'a'
-const EVENTS = [0, 0, 0, 0, STARTED, COMPLETED, LEAVE]
+const WEIGHTED_ANNOUNCE_EVENTS = [0, 0, 0, 0, STARTED_EVENT_FLAG, COMPLETED_EVENT_FLAG, KIND_REMOVE_PEER]
 
 class AnnounceHarness {
   readonly model = new Model()
   private readonly store: Store
-  private readonly apply: EntryApplier
+  private readonly applier: EntryApplier
   private readonly announcer: Announcer
   private readonly writer = new BatchWriter(1 << 16)
-  private readonly words = new Int32Array(RECORD_WORDS)
-  private readonly out = new Uint16Array(4000)
+  private readonly changeRecord = new Int32Array(RECORD_WORDS)
+  private readonly responsePeers = new Uint16Array(4000)
   private batchCount = 0
   private timeMs = 0
 
   constructor(level: number, details: boolean) {
-    const limits = limitsFor(8 << 20, details)
-    this.store = new Store(allocate(limits, true))
-    this.apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
+    const limits = tableLimitsForMemory(8 << 20, details)
+    this.store = new Store(allocateTableBuffers(limits, true))
+    this.applier = new EntryApplier(this.store, { onChangesApplied: () => {}, onBatch: () => {} })
     this.announcer = new Announcer(this.store, 1)
     const interval = { intervalSeconds: INTERVAL_SECONDS, intervalMaxSeconds: INTERVAL_SECONDS }
     const bootstrap = { clusterId: '0'.repeat(32), hashSeed: 9, idKey: [1, 2], limits, level } as const
     const key = level < 2 ? {} : { hashKey: [1, 2, 3, 4] as const }
-    this.apply.apply(bootstrapEntry({ ...bootstrap, ...key, settings: { ...DEFAULT_SETTINGS, ...interval } }))
+    this.applier.apply(
+      bootstrapEntry({ ...bootstrap, ...key, settings: { ...DEFAULT_SETTINGS, ...interval } }),
+    )
     this.model.clusterVersion = level
   }
 
@@ -57,56 +59,62 @@ class AnnounceHarness {
     for (const until = this.timeMs + ms; this.timeMs < until; ) {
       this.timeMs += 2000
       this.applyBatchEntry(() => {})
-      this.model.bucket = Math.floor(this.timeMs / BUCKET_MS)
-      this.model.expire(Math.ceil((2 * INTERVAL_SECONDS * 1000) / BUCKET_MS))
+      this.model.timeBucket = Math.floor(this.timeMs / TIME_BUCKET_MS)
+      this.model.expirePeers(Math.ceil((2 * INTERVAL_SECONDS * 1000) / TIME_BUCKET_MS))
       if (
         this.model.swarms.get(SWARM_NAME)?.peers.size === 0 &&
-        this.model.counts(SWARM_NAME).completed === 0
+        this.model.swarmCounts(SWARM_NAME).completed === 0
       )
         this.model.swarms.delete(SWARM_NAME)
     }
   }
 
   private applyBatchEntry(fill: (writer: BatchWriter) => void): void {
-    this.writer.begin(7, 1, ++this.batchCount)
+    this.writer.beginBatch(7, 1, ++this.batchCount)
     fill(this.writer)
-    this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
+    this.applier.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
 
   /**
    * Announces and applies the result. Returns the table's decision and whether the model expects a change.
    */
   announce(c: Client, event: number, details: boolean): readonly [number, boolean] {
-    const { words, announcer, model } = this
-    words.fill(0)
-    const kind = event === LEAVE ? LEAVE : PUT | event
-    words[0] = kind | (c.seeder ? SEEDER : 0) | (c.v6 ? IPV6 : 0) | (details ? DETAILS : 0) | (c.port << 16)
-    words.set(c.v6 ? [0x20, c.host, 0, 9] : [0x01000004 + (c.host << 8)], 1)
-    words.fill(0x61616161, 5, 10)
-    words[WORD_TAG] = c.tag
-    if (details) words.fill(c.peerId, WORD_DETAILS, WORD_DETAILS + 5)
-    const name = `${c.v6 ? 6 : 4}:${c.host}:${c.port}`
-    const peerId = details ? String(c.peerId) : ''
-    const expectsChange = model.isChange(
+    const { changeRecord, announcer, model } = this
+    changeRecord.fill(0)
+    const kind = event === KIND_REMOVE_PEER ? KIND_REMOVE_PEER : KIND_PUT_PEER | event
+    changeRecord[0] =
+      kind |
+      (c.seeder ? SEEDER_FLAG : 0) |
+      (c.v6 ? IPV6_FLAG : 0) |
+      (details ? HAS_PEER_DETAILS_FLAG : 0) |
+      (c.port << 16)
+    changeRecord.set(c.v6 ? [0x20, c.hostNumber, 0, 9] : [0x01000004 + (c.hostNumber << 8)], 1)
+    changeRecord.fill(0x61616161, 5, 10)
+    changeRecord[CHANGE_IDENTITY_TAG_OFFSET] = c.identityTag
+    if (details) changeRecord.fill(c.peerIdNumber, CHANGE_PEER_DETAILS_OFFSET, CHANGE_PEER_DETAILS_OFFSET + 5)
+    const name = `${c.v6 ? 6 : 4}:${c.hostNumber}:${c.port}`
+    const peerId = details ? String(c.peerIdNumber) : ''
+    const expectsChange = model.announceNeedsCommit(
       SWARM_NAME,
       name,
       c.seeder,
-      c.tag,
+      c.identityTag,
       event !== 0,
       peerId,
       INTERVAL_SECONDS,
     )
-    const what = announcer.announce(words, 0, 50, 3, this.out, 0)
-    if (what === REFRESH) {
-      this.applyBatchEntry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.refreshWord), 1))
-      model.refreshWord(SWARM_NAME, name)
-    } else if (what === CHANGE) {
-      this.applyBatchEntry((writer) => writer.addChanges(0, { words, at: () => 0 }, 0, 1))
-      if (event === LEAVE) model.leave(SWARM_NAME, name, c.v6, c.tag)
-      else model.put(SWARM_NAME, name, c.v6, c.seeder, c.tag, event === COMPLETED, peerId)
+    const what = announcer.announce(changeRecord, 0, 50, 3, this.responsePeers, 0)
+    if (what === ANNOUNCE_NEEDS_REFRESH) {
+      this.applyBatchEntry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.encodedRefresh), 1))
+      model.refreshPeer(SWARM_NAME, name)
+    } else if (what === ANNOUNCE_NEEDS_COMMIT) {
+      this.applyBatchEntry((writer) => writer.addChanges(0, { words: changeRecord, at: () => 0 }, 0, 1))
+      if (event === KIND_REMOVE_PEER) model.removePeer(SWARM_NAME, name, c.v6, c.identityTag)
+      else
+        model.putPeer(SWARM_NAME, name, c.v6, c.seeder, c.identityTag, event === COMPLETED_EVENT_FLAG, peerId)
       const swarm = model.swarms.get(SWARM_NAME)
       if (swarm?.peers.size === 0 && swarm.completed === 0) model.swarms.delete(SWARM_NAME)
-    } else assert.equal(what, NONE)
+    } else assert.equal(what, ANNOUNCE_NO_UPDATE)
     return [what, expectsChange]
   }
 
@@ -117,33 +125,37 @@ class AnnounceHarness {
   }
 
   modelCounts() {
-    const { seeders, leechers } = this.model.counts(SWARM_NAME)
+    const { seeders, leechers } = this.model.swarmCounts(SWARM_NAME)
     return { peers: this.model.swarms.get(SWARM_NAME)?.peers.size ?? 0, seeders, leechers }
   }
 }
 
 type Client = {
   v6: boolean
-  host: number
+  hostNumber: number
   port: number
-  tag: number
-  peerId: number
+  identityTag: number
+  peerIdNumber: number
   seeder: boolean
   /** If true, the client sends a new key with every announce. */
-  rotatesKey: boolean
+  changesKeyEachAnnounce: boolean
 }
 
 /** Picks from few addresses and ports, so that clients collide, succeed one another and return. */
-const randomEndpoint = (r: Random) => ({ v6: r.chance(0.3), host: 1 + r.below(4), port: 1 + r.below(3) })
+const randomEndpoint = (r: Random) => ({
+  v6: r.chance(0.3),
+  hostNumber: 1 + r.below(4),
+  port: 1 + r.below(3),
+})
 const randomClient = (r: Random): Client => ({
   ...randomEndpoint(r),
-  tag: r.chance(0.2) ? 0 : 1 + r.below(12),
-  peerId: 1 + r.below(6),
+  identityTag: r.chance(0.2) ? 0 : 1 + r.below(12),
+  peerIdNumber: 1 + r.below(6),
   seeder: r.chance(0.3),
-  rotatesKey: r.chance(0.3),
+  changesKeyEachAnnounce: r.chance(0.3),
 })
 
-test('a known endpoint is only refreshed, even with a new key; events and other announces need a commit', () => {
+test('random announces need a Raft commit exactly when the reference model says so, and the counts match', () => {
   const seen = { changes: 0, refreshes: 0, none: 0 }
   for (let seed = 1; seed <= 12; seed++) {
     const r = new Random(seed)
@@ -152,18 +164,18 @@ test('a known endpoint is only refreshed, even with a new key; events and other 
     const clients = Array.from({ length: 14 }, () => randomClient(r))
     for (let step = 0; step < 600; step++) {
       const c = r.pick(clients)
-      if (c.rotatesKey) c.tag = 100 + r.below(1000)
+      if (c.changesKeyEachAnnounce) c.identityTag = 100 + r.below(1000)
       if (r.chance(0.05)) Object.assign(c, randomEndpoint(r))
       if (r.chance(0.05)) Object.assign(c, randomClient(r))
       if (r.chance(0.1)) c.seeder = !c.seeder
       if (r.chance(0.15)) world.advanceTime(2000 * r.below(30))
-      const event = r.pick(EVENTS)
+      const event = r.pick(WEIGHTED_ANNOUNCE_EVENTS)
       const [what, expectsChange] = world.announce(c, event, details)
       const where = `seed ${seed} step ${step}`
-      assert.equal(what === CHANGE, expectsChange, where)
+      assert.equal(what === ANNOUNCE_NEEDS_COMMIT, expectsChange, where)
       assert.deepEqual(world.readSwarmCounts(), world.modelCounts(), where)
-      if (what === CHANGE) seen.changes++
-      else if (what === REFRESH) seen.refreshes++
+      if (what === ANNOUNCE_NEEDS_COMMIT) seen.changes++
+      else if (what === ANNOUNCE_NEEDS_REFRESH) seen.refreshes++
       else seen.none++
     }
   }

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { LEAVE, PUT, SEEDER } from '../table/change.ts'
-import { allocate, limitsFor, type StoreBuffers } from '../table/layout.ts'
+import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../table/change.ts'
+import { allocateTableBuffers, type StoreBuffers, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 
@@ -30,7 +30,7 @@ while (Atomics.load(stop, 0) === 0) {
     if (!announcer.buildResponse(words, 0, 300, 1, out, 0)) { busy++; continue }
     answers++
     const seen = new Set()
-    for (let i = 0; i < announcer.count4; i++) {
+    for (let i = 0; i < announcer.ipv4PeersWritten; i++) {
       const address = out[i * 3] | (out[i * 3 + 1] << 16), port = out[i * 3 + 2]
       if (((address >>> 8) & 0xffff) !== port || (address & 0xff) !== 1) torn++
       if (seen.has(port)) doubles++
@@ -43,10 +43,10 @@ parentPort.postMessage({ answers, torn, doubles, wrongCounts, busy })
 `
 
 async function raceReaderAgainstWriter(ordered: boolean): Promise<void> {
-  const limits = limitsFor(32 << 20, false)
-  const buffers: StoreBuffers = allocate(limits, ordered)
+  const limits = tableLimitsForMemory(32 << 20, false)
+  const buffers: StoreBuffers = allocateTableBuffers(limits, ordered)
   const store = new Store(buffers)
-  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
+  const apply = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   const idKey = [1, 2] as const
   apply.apply(
     bootstrapEntry({
@@ -74,11 +74,14 @@ async function raceReaderAgainstWriter(ordered: boolean): Promise<void> {
       x = (Math.imul(x, 1103515245) + 12345) & 0x7fffffff
       const n = 1 + ((x >>> 8) % 400)
       const at = i * 24
-      words[at] = (((x >>> 4) & 3) === 0 ? LEAVE : PUT) | ((x & 4096) !== 0 ? SEEDER : 0) | (n << 16)
+      words[at] =
+        (((x >>> 4) & 3) === 0 ? KIND_REMOVE_PEER : KIND_PUT_PEER) |
+        ((x & 4096) !== 0 ? SEEDER_FLAG : 0) |
+        (n << 16)
       words[at + 1] = 1 | (n << 8)
       for (let j = 0; j < 5; j++) words[at + 5 + j] = 1 + ((x >>> 20) % 3)
     }
-    writer.begin(9, 1, entry)
+    writer.beginBatch(9, 1, entry)
     writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 64)
     apply.apply(batchEntry(entry, [writer.bytes()]))
   }

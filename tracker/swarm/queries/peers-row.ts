@@ -2,103 +2,113 @@
 // and its details if the cluster stores them. Peers beyond a limit are only counted.
 
 import { peerIdPrefixOf } from '../peers/web-peers.ts'
-import { DETAIL_WORDS } from '../table/change.ts'
-import { type Family, sizeOf } from '../table/family.ts'
-import { E_WEB_LEECHERS, T_LEECHERS } from '../table/layout.ts'
+import { PEER_DETAIL_WORDS } from '../table/change.ts'
+import { type PeerSetPool, setSizeOf } from '../table/family.ts'
+import { EXT_WEB_LEECHER_SET_OFFSET, IPV4_LEECHER_SET_OFFSET } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { PeerSelector } from './peer-selection.ts'
-import { SwarmRow } from './row.ts'
+import { SwarmRowReader } from './row.ts'
 
 /** Maximum number of peers read from a swarm. */
-const MAX_PEERS = 1000
+const MAX_PEERS_READ_PER_SWARM = 1000
 /** Size of an IPv6 address and port, in 16-bit elements. */
-const IPV6_KEY_LENGTH = 9
+const IPV6_ENDPOINT_UINT16S = 9
 
 export type SwarmPeer = {
   readonly kind: 'v4' | 'v6' | 'web'
   /** Address (4 or 16 bytes) and port in network order, or the peer_id of a WebSocket peer. */
-  readonly bytes: Uint8Array<ArrayBuffer>
+  readonly endpointOrPeerId: Uint8Array<ArrayBuffer>
   readonly seeder: boolean
   /**
-   * The twelve detail words of a change record (tracker/swarm/table/change.ts). Null if the cluster stores no
-   * details.
+   * The peer's peer_id, key and transfer totals, as the twelve words of a change record
+   * (tracker/swarm/table/change.ts). Null if the cluster does not store peer details.
    */
-  readonly details: Int32Array<ArrayBuffer> | null
+  readonly peerIdKeyAndTotals: Int32Array<ArrayBuffer> | null
 }
 
-export class PeersRow extends SwarmRow {
-  /** Number of peers that were left out because the swarm has more than MAX_PEERS. */
-  omittedCount = 0
-  /** Cumulative numbers of peers read: IPv4 only, IPv4 and IPv6, and all including WebSocket peers. */
+export class SwarmPeersReader extends SwarmRowReader {
+  /** Number of peers that were left out because the swarm has more than MAX_PEERS_READ_PER_SWARM. */
+  omittedPeerCount = 0
+  /**
+   * Number of IPv4 peers read. The next two counts also include the IPv6 peers, and then the WebSocket peers.
+   */
   private ipv4PeerCount = 0
-  private ipv6PeerCount = 0
+  private ipv4AndIpv6PeerCount = 0
   private copiedPeerCount = 0
   private readonly selector = new PeerSelector(1)
-  private readonly selectorOutput = new Uint16Array(MAX_PEERS * IPV6_KEY_LENGTH)
-  private readonly units = new Int32Array(MAX_PEERS)
-  private readonly keys = new Uint16Array(MAX_PEERS * IPV6_KEY_LENGTH)
+  private readonly selectorOutput = new Uint16Array(MAX_PEERS_READ_PER_SWARM * IPV6_ENDPOINT_UINT16S)
+  private readonly selectedPeerSlots = new Int32Array(MAX_PEERS_READ_PER_SWARM)
+  private readonly copiedEndpoints = new Uint16Array(MAX_PEERS_READ_PER_SWARM * IPV6_ENDPOINT_UINT16S)
   /** The first two bytes of each WebSocket peer's ID. The other 18 are its key. */
-  private readonly idPrefixes = new Uint16Array(MAX_PEERS)
-  private readonly seederFlags = new Uint8Array(MAX_PEERS)
-  private readonly details = new Int32Array(MAX_PEERS * DETAIL_WORDS)
+  private readonly webPeerIdPrefixes = new Uint16Array(MAX_PEERS_READ_PER_SWARM)
+  private readonly seederFlags = new Uint8Array(MAX_PEERS_READ_PER_SWARM)
+  private readonly peerIdKeyAndTotals = new Int32Array(MAX_PEERS_READ_PER_SWARM * PEER_DETAIL_WORDS)
 
   constructor(store: Store) {
     super(store)
     // Read as a seeder would, which puts leechers first.
-    this.selector.seeder = true
-    this.selector.handles = this.units
+    this.selector.isClientSeeder = true
+    this.selector.selectedPeerSlots = this.selectedPeerSlots
   }
 
-  protected override copy(k: number): boolean {
+  protected override copyTorrentFields(k: number): boolean {
     const { store } = this
     this.copiedPeerCount = 0
-    this.omittedCount = 0
-    if (!super.copy(k)) return false
-    this.copyPeersFromSets(store.peers4, store.torrents, k + T_LEECHERS)
+    this.omittedPeerCount = 0
+    if (!super.copyTorrentFields(k)) return false
+    this.copyPeersFromSets(store.peers4, store.torrentRecords, k + IPV4_LEECHER_SET_OFFSET)
     this.ipv4PeerCount = this.copiedPeerCount
     const e = store.extensionOffsetOf(k)
-    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensions, e)
-    this.ipv6PeerCount = this.copiedPeerCount
-    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensions, e + E_WEB_LEECHERS)
+    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensionRecords, e)
+    this.ipv4AndIpv6PeerCount = this.copiedPeerCount
+    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensionRecords, e + EXT_WEB_LEECHER_SET_OFFSET)
     return true
   }
 
-  private copyPeersFromSets(family: Family, set: Int32Array, at: number): void {
-    const leechers = sizeOf(set[at + 1]!)
-    const all = leechers + sizeOf(set[at + 3]!)
-    const want = Math.min(all, MAX_PEERS - this.copiedPeerCount)
-    this.omittedCount += all - want
-    this.selector.handle = 0
-    const { selectorOutput, units } = this
-    const size = family.keyLength
-    const written = want === 0 ? 0 : this.selector.write(family, set, at, want, selectorOutput, 0) / size
+  private copyPeersFromSets(family: PeerSetPool, set: Int32Array, at: number): void {
+    const leechers = setSizeOf(set[at + 1]!)
+    const all = leechers + setSizeOf(set[at + 3]!)
+    const want = Math.min(all, MAX_PEERS_READ_PER_SWARM - this.copiedPeerCount)
+    this.omittedPeerCount += all - want
+    this.selector.selectedSlotCount = 0
+    const { selectorOutput, selectedPeerSlots } = this
+    const size = family.uint16sPerKey
+    const written =
+      want === 0 ? 0 : this.selector.writeRandomPeers(family, set, at, want, selectorOutput, 0) / size
     for (let i = 0; i < written; i++, this.copiedPeerCount++) {
       for (let j = 0; j < size; j++)
-        this.keys[this.copiedPeerCount * IPV6_KEY_LENGTH + j] = selectorOutput[i * size + j]!
+        this.copiedEndpoints[this.copiedPeerCount * IPV6_ENDPOINT_UINT16S + j] = selectorOutput[i * size + j]!
       this.seederFlags[this.copiedPeerCount] = i < leechers ? 0 : 1
-      const unit = units[i]! & 0x7fffffff
-      if (size === IPV6_KEY_LENGTH) this.idPrefixes[this.copiedPeerCount] = peerIdPrefixOf(family, unit)
-      const from = unit * DETAIL_WORDS
-      if (family.details.length === 0) continue
-      for (let j = 0; j < DETAIL_WORDS; j++)
-        this.details[this.copiedPeerCount * DETAIL_WORDS + j] = family.details[from + j]!
+      const unit = selectedPeerSlots[i]! & 0x7fffffff
+      if (size === IPV6_ENDPOINT_UINT16S)
+        this.webPeerIdPrefixes[this.copiedPeerCount] = peerIdPrefixOf(family, unit)
+      const from = unit * PEER_DETAIL_WORDS
+      if (family.peerDetailWords.length === 0) continue
+      for (let j = 0; j < PEER_DETAIL_WORDS; j++)
+        this.peerIdKeyAndTotals[this.copiedPeerCount * PEER_DETAIL_WORDS + j] =
+          family.peerDetailWords[from + j]!
     }
   }
 
-  /** Returns the peers from the last `read`. */
+  /** Returns the peers that the last `tryReadTorrent` copied. */
   peers(): SwarmPeer[] {
     const hasDetails = this.store.buffers.limits.details
     return Array.from({ length: this.copiedPeerCount }, (_, i) => {
-      const kind = i < this.ipv4PeerCount ? 'v4' : i < this.ipv6PeerCount ? 'v6' : 'web'
+      const kind = i < this.ipv4PeerCount ? 'v4' : i < this.ipv4AndIpv6PeerCount ? 'v6' : 'web'
       const key = new Uint8Array(
-        this.keys.buffer.slice(i * IPV6_KEY_LENGTH * 2, i * IPV6_KEY_LENGTH * 2 + (kind === 'v4' ? 6 : 18)),
+        this.copiedEndpoints.buffer.slice(
+          i * IPV6_ENDPOINT_UINT16S * 2,
+          i * IPV6_ENDPOINT_UINT16S * 2 + (kind === 'v4' ? 6 : 18),
+        ),
       )
-      const first = this.idPrefixes[i]!
+      const first = this.webPeerIdPrefixes[i]!
       return {
         kind,
-        bytes: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,
+        endpointOrPeerId: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,
         seeder: this.seederFlags[i] === 1,
-        details: hasDetails ? this.details.slice(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS) : null,
+        peerIdKeyAndTotals: hasDetails
+          ? this.peerIdKeyAndTotals.slice(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS)
+          : null,
       }
     })
   }

@@ -1,25 +1,33 @@
 // Reads a torrent's counts and publication for listings, concurrently with the writer. A read is either
 // consistent or fails, and allocates nothing inside the seqlock.
 
-import { T_COMPLETED, T_SEQUENCE, T_STATE, TORRENT_RECORD_WORDS } from '../table/layout.ts'
+import {
+  TORRENT_DOWNLOAD_COUNT_OFFSET,
+  TORRENT_IN_USE_OFFSET,
+  TORRENT_RECORD_WORDS,
+  TORRENT_SEQLOCK_OFFSET,
+} from '../table/layout.ts'
 import { MAX_PUBLICATION_WORDS, readPublicationWords } from '../table/publications.ts'
-import { lock, type Store } from '../table/store.ts'
+import { acquireSpinLock, type Store } from '../table/store.ts'
 
 /** Maximum number of read attempts on a swarm that keeps changing. */
 const MAX_READ_ATTEMPTS = 64
 
-export class SwarmRow {
-  readonly hash = new Int32Array(5)
+export class SwarmRowReader {
+  readonly infoHash = new Int32Array(5)
   seeders = 0
   leechers = 0
   completed = 0
-  published = false
-  /** The publication in the format of `readPublicationWords`. Valid if `published` is true. */
-  readonly publication = new Int32Array(MAX_PUBLICATION_WORDS)
+  isPublished = false
+  /**
+   * The torrent's published metadata, in the format of `readPublicationWords`. Valid if `isPublished` is
+   * true.
+   */
+  readonly publishedMetadataWords = new Int32Array(MAX_PUBLICATION_WORDS)
   /** The swarm's sequence number at the read. The swarm is unchanged as long as it still has this number. */
-  sequence = 0
+  seqlockValueAtRead = 0
   /** True if the last read failed because the swarm kept changing. */
-  busy = false
+  lastReadConflicted = false
   protected readonly store: Store
 
   constructor(store: Store) {
@@ -27,47 +35,51 @@ export class SwarmRow {
   }
 
   /** Returns the word offset of the torrent with the info_hash at words[at], or -1 if there is none. */
-  find(words: Int32Array, at: number): number {
+  findTorrentOffset(words: Int32Array, at: number): number {
     const { store } = this
     for (let attempts = 0; ; attempts++) {
-      const before = store.indexSequence
-      const k = store.torrent(words, at)
-      if (k >= 0 || attempts === MAX_READ_ATTEMPTS || ((before & 1) === 0 && store.indexSequence === before))
+      const before = store.indexSeqlockValue
+      const k = store.findTorrentOffset(words, at)
+      if (
+        k >= 0 ||
+        attempts === MAX_READ_ATTEMPTS ||
+        ((before & 1) === 0 && store.indexSeqlockValue === before)
+      )
         return k
     }
   }
 
   /** Reads the torrent at word offset `k`. Returns false if there is none or it kept changing. */
-  read(k: number): boolean {
-    const { torrents, buffers } = this.store
-    this.busy = false
-    if (k < 0 || k + TORRENT_RECORD_WORDS > torrents.length) return false
+  tryReadTorrent(k: number): boolean {
+    const { torrentRecords, buffers } = this.store
+    this.lastReadConflicted = false
+    if (k < 0 || k + TORRENT_RECORD_WORDS > torrentRecords.length) return false
     for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
-      if (!buffers.ordered) {
-        lock(torrents, k + T_SEQUENCE)
-        this.sequence = Atomics.load(torrents, k + T_SEQUENCE) - 1
-        const exists = this.copy(k)
-        Atomics.store(torrents, k + T_SEQUENCE, this.sequence)
+      if (!buffers.hasStrongMemoryOrder) {
+        acquireSpinLock(torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
+        this.seqlockValueAtRead = Atomics.load(torrentRecords, k + TORRENT_SEQLOCK_OFFSET) - 1
+        const exists = this.copyTorrentFields(k)
+        Atomics.store(torrentRecords, k + TORRENT_SEQLOCK_OFFSET, this.seqlockValueAtRead)
         return exists
       }
-      this.sequence = Atomics.load(torrents, k + T_SEQUENCE)
-      if ((this.sequence & 1) !== 0) continue
-      const exists = this.copy(k)
-      if (Atomics.load(torrents, k + T_SEQUENCE) === this.sequence) return exists
+      this.seqlockValueAtRead = Atomics.load(torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
+      if ((this.seqlockValueAtRead & 1) !== 0) continue
+      const exists = this.copyTorrentFields(k)
+      if (Atomics.load(torrentRecords, k + TORRENT_SEQLOCK_OFFSET) === this.seqlockValueAtRead) return exists
     }
-    this.busy = true
+    this.lastReadConflicted = true
     return false
   }
 
-  protected copy(k: number): boolean {
-    const { store, hash } = this
-    const T = store.torrents
-    if (T[k + T_STATE] !== 1) return false
-    for (let i = 0; i < 5; i++) hash[i] = T[k + i]!
-    this.seeders = store.seeders(k)
-    this.leechers = store.leechers(k)
-    this.completed = T[k + T_COMPLETED]! >>> 0
-    this.published = readPublicationWords(store, k, this.publication)
+  protected copyTorrentFields(k: number): boolean {
+    const { store, infoHash } = this
+    const T = store.torrentRecords
+    if (T[k + TORRENT_IN_USE_OFFSET] !== 1) return false
+    for (let i = 0; i < 5; i++) infoHash[i] = T[k + i]!
+    this.seeders = store.seederCountOf(k)
+    this.leechers = store.leecherCountOf(k)
+    this.completed = T[k + TORRENT_DOWNLOAD_COUNT_OFFSET]! >>> 0
+    this.isPublished = readPublicationWords(store, k, this.publishedMetadataWords)
     return true
   }
 }

@@ -1,130 +1,169 @@
 // Read side of a WebSocket (WebTorrent) announce: decides whether it needs a change, and returns the counts
-// and the peers that can receive its offers. Its records are change records with the WEB flag. An announce
-// never refreshes such a peer. The peer lives as long as its socket, and the owning replica refreshes it
-// periodically (`refreshWordOf`).
+// and the peers that can receive its offers. Its records are change records with the WEBSOCKET_PEER_FLAG
+// flag. An announce never refreshes such a peer. The peer lives as long as its socket, and the owning replica
+// refreshes it periodically (`refreshWordOf`).
 
-import { refreshWordOf } from '../entries/refreshes.ts'
+import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { socketOwnerBit } from '../peers/socket-owners.ts'
-import { isOtherPeer, ownersOf, peerIdPrefixOf, webPeerSetOffset } from '../peers/web-peers.ts'
-import { IPV6, KIND_MASK, LEAVE, type PUT, SEEDER, WEB, WORD_HASH, WORD_TAG } from '../table/change.ts'
-import { sizeOf } from '../table/family.ts'
-import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from '../table/layout.ts'
+import {
+  hasDifferentPeerIdPrefix,
+  ownerReplicaMaskOf,
+  peerIdPrefixOf,
+  webPeerSetOffset,
+} from '../peers/web-peers.ts'
+import {
+  CHANGE_IDENTITY_TAG_OFFSET,
+  CHANGE_INFO_HASH_OFFSET,
+  CHANGE_KIND_MASK,
+  IPV6_FLAG,
+  type KIND_PUT_PEER,
+  KIND_REMOVE_PEER,
+  SEEDER_FLAG,
+  WEBSOCKET_PEER_FLAG,
+} from '../table/change.ts'
+import { setSizeOf } from '../table/family.ts'
+import { CTRL_TIME_BUCKET_OFFSET, EXT_WEB_LEECHER_SET_OFFSET, TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
-import { Announcer, CHANGE, NONE } from './announce.ts'
+import { ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from './announce.ts'
 
-/** Maximum number of peers in one result. */
-export const MAX_OFFER_PEERS = 32
+/** Maximum number of peers that are selected to receive the WebRTC offers of one announce. */
+export const MAX_OFFER_RECIPIENTS = 32
 
 /** Writes the change record of a WebSocket peer. `peerId` and `infoHash` have 20 bytes each. */
 export function writeWebChangeRecord(
   words: Int32Array,
-  kind: typeof PUT | typeof LEAVE,
+  kind: typeof KIND_PUT_PEER | typeof KIND_REMOVE_PEER,
   flags: number,
   peerId: Uint8Array,
   infoHash: Uint8Array,
 ): void {
   const bytes = new Uint8Array(words.buffer, words.byteOffset)
-  words[0] = kind | flags | WEB | IPV6 | ((peerId[18]! | (peerId[19]! << 8)) << 16)
+  words[0] = kind | flags | WEBSOCKET_PEER_FLAG | IPV6_FLAG | ((peerId[18]! | (peerId[19]! << 8)) << 16)
   bytes.set(peerId.subarray(2, 18), 4)
-  bytes.set(infoHash, WORD_HASH * 4)
-  words[WORD_TAG] = peerId[0]! | (peerId[1]! << 8)
+  bytes.set(infoHash, CHANGE_INFO_HASH_OFFSET * 4)
+  words[CHANGE_IDENTITY_TAG_OFFSET] = peerId[0]! | (peerId[1]! << 8)
 }
 
 export class WebAnnouncer extends Announcer {
-  /** Number of peers in the last result. */
-  peerCount = 0
+  /** Number of peers that the last announce selected to receive WebRTC offers. */
+  selectedPeerCount = 0
   /** The peer_ids of the peers selected by the last announce, 20 bytes each. */
-  readonly peerIds = new Uint8Array(MAX_OFFER_PEERS * 20)
+  readonly selectedPeerIds = new Uint8Array(MAX_OFFER_RECIPIENTS * 20)
   /**
    * For each peer, the bit mask of the replicas that own a socket of it
    * (tracker/swarm/peers/socket-owners.ts).
    */
-  readonly owners = new Uint16Array(MAX_OFFER_PEERS)
-  private readonly handles = new Int32Array(MAX_OFFER_PEERS)
-  private readonly keys = new Uint16Array(MAX_OFFER_PEERS * 9)
-  private readonly keyBytes = new Uint8Array(this.keys.buffer)
-  private readonly self: { readonly id: number; readonly incarnation: number }
+  readonly ownerReplicaMasks = new Uint16Array(MAX_OFFER_RECIPIENTS)
+  private readonly selectedPeerSlots = new Int32Array(MAX_OFFER_RECIPIENTS)
+  private readonly peerIdSuffixes = new Uint16Array(MAX_OFFER_RECIPIENTS * 9)
+  private readonly peerIdSuffixBytes = new Uint8Array(this.peerIdSuffixes.buffer)
+  private readonly localMember: { readonly id: number; readonly incarnation: number }
 
   /** `self` identifies the member, and the run of its process, that holds the sockets. */
   constructor(store: Store, seed: number, self: { readonly id: number; readonly incarnation: number }) {
     super(store, seed)
-    this.self = self
+    this.localMember = self
   }
 
   /** The bit that marks WebSocket peers connected to this replica, or 0 if it has none. */
-  get ownerBit(): number {
-    return socketOwnerBit(this.store, this.self.id, this.self.incarnation)
+  get localReplicaOwnerBit(): number {
+    return socketOwnerBit(this.store, this.localMember.id, this.localMember.incarnation)
   }
 
-  /** `announce` for WebSocket peers. Returns NONE, CHANGE, DENIED or BUSY. */
+  /** `announce` for WebSocket peers. Returns ANNOUNCE_NO_UPDATE, ANNOUNCE_NEEDS_COMMIT, DENIED or BUSY. */
   announceWeb(words: Int32Array, want: number): number {
-    return this.announce(words, 0, Math.min(want, MAX_OFFER_PEERS), 0, this.keys, 0, this.handles)
+    return this.announce(
+      words,
+      0,
+      Math.min(want, MAX_OFFER_RECIPIENTS),
+      0,
+      this.peerIdSuffixes,
+      0,
+      this.selectedPeerSlots,
+    )
   }
 
   /** `buildResponse` for WebSocket peers. */
   buildWebResponse(words: Int32Array, at: number, want: number): boolean {
-    this.peerCount = 0
-    return this.buildResponse(words, at, Math.min(want, MAX_OFFER_PEERS), 0, this.keys, 0, this.handles)
+    this.selectedPeerCount = 0
+    return this.buildResponse(
+      words,
+      at,
+      Math.min(want, MAX_OFFER_RECIPIENTS),
+      0,
+      this.peerIdSuffixes,
+      0,
+      this.selectedPeerSlots,
+    )
   }
 
   /**
-   * Returns the refresh word for this record's peer if it was last refreshed at least `afterMs` ago, and 0 if
-   * no refresh is due. Returns null if the table does not have the peer in this state at this replica.
+   * Returns an encoded timestamp refresh for the WebSocket peer in `words` if its last refresh was at least
+   * `afterMs` ago, and 0 if none is due. Returns null if the table does not list the peer at this replica
+   * with the same seeder state.
    */
-  refreshWordOf(words: Int32Array, afterMs: number): number | null {
-    const k = this.store.torrent(words, WORD_HASH)
+  encodeRefreshIfDue(words: Int32Array, afterMs: number): number | null {
+    const k = this.store.findTorrentOffset(words, CHANGE_INFO_HASH_OFFSET)
     if (k < 0) return null
-    this.locateOwnEntry(k, words, 0)
+    this.locateClientInSwarm(k, words, 0)
     const family = this.store.peers6
-    const unit = this.ownSlot
-    if (unit < 0 || this.ownSlotInOtherSet || (ownersOf(family, unit) & this.ownerBit) === 0) return null
-    const age = (this.control[C_BUCKET]! - family.units[unit * family.stride + family.keyLength]!) & 0xffff
-    return age * BUCKET_MS < afterMs ? 0 : refreshWordOf(family, unit)
+    const unit = this.clientPeerSlot
+    if (
+      unit < 0 ||
+      this.hasSeederStateChanged ||
+      (ownerReplicaMaskOf(family, unit) & this.localReplicaOwnerBit) === 0
+    )
+      return null
+    const age =
+      (this.controlWords[CTRL_TIME_BUCKET_OFFSET]! -
+        family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey]!) &
+      0xffff
+    return age * TIME_BUCKET_MS < afterMs ? 0 : encodePeerRefresh(family, unit)
   }
 
   /**
    * Returns the bit mask of the replicas that hold a socket of the peer in `words`, or 0 if the peer is not
    * stored.
    */
-  ownersOf(words: Int32Array): number {
-    const k = this.store.torrent(words, WORD_HASH)
+  ownerReplicaMaskOf(words: Int32Array): number {
+    const k = this.store.findTorrentOffset(words, CHANGE_INFO_HASH_OFFSET)
     if (k < 0) return 0
-    this.locateOwnEntry(k, words, 0)
-    return this.ownSlot < 0 ? 0 : ownersOf(this.store.peers6, this.ownSlot)
+    this.locateClientInSwarm(k, words, 0)
+    return this.clientPeerSlot < 0 ? 0 : ownerReplicaMaskOf(this.store.peers6, this.clientPeerSlot)
   }
 
-  protected override locateOwnEntry(k: number, words: Int32Array, at: number): void {
-    this.ownSlot = -1
-    this.ownSlotInOtherSet = false
+  protected override locateClientInSwarm(k: number, words: Int32Array, at: number): void {
+    this.clientPeerSlot = -1
+    this.hasSeederStateChanged = false
     const e = this.store.extensionOffsetOf(k)
     if (e < 0) return
-    const { peers6, extensions } = this.store
-    const seeder = (words[at]! & SEEDER) !== 0
+    const { peers6, extensionRecords } = this.store
+    const seeder = (words[at]! & SEEDER_FLAG) !== 0
     for (let i = 0; i < 4; i++) {
-      peers6.key[2 * i] = words[at + 1 + i]!
-      peers6.key[2 * i + 1] = words[at + 1 + i]! >>> 16
+      peers6.lookupKey[2 * i] = words[at + 1 + i]!
+      peers6.lookupKey[2 * i + 1] = words[at + 1 + i]! >>> 16
     }
-    peers6.key[8] = words[at]! >>> 16
-    this.ownSlot = peers6.find(extensions, webPeerSetOffset(e, seeder))
-    if (this.ownSlot < 0) {
-      this.ownSlot = peers6.find(extensions, webPeerSetOffset(e, !seeder))
-      this.ownSlotInOtherSet = this.ownSlot >= 0
+    peers6.lookupKey[8] = words[at]! >>> 16
+    this.clientPeerSlot = peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder))
+    if (this.clientPeerSlot < 0) {
+      this.clientPeerSlot = peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, !seeder))
+      this.hasSeederStateChanged = this.clientPeerSlot >= 0
     }
-    if (!isOtherPeer(peers6, this.ownSlot, words, at)) return
-    this.ownSlot = -1
-    this.ownSlotInOtherSet = false
+    if (!hasDifferentPeerIdPrefix(peers6, this.clientPeerSlot, words, at)) return
+    this.clientPeerSlot = -1
+    this.hasSeederStateChanged = false
   }
 
   protected override classifyAnnounce(k: number, words: Int32Array, at: number, want: number): number {
-    this.locateOwnEntry(k, words, at)
+    this.locateClientInSwarm(k, words, at)
     if (
-      this.ownSlot < 0 ||
-      this.ownSlotInOtherSet ||
-      (ownersOf(this.store.peers6, this.ownSlot) & this.ownerBit) === 0
+      this.clientPeerSlot < 0 ||
+      this.hasSeederStateChanged ||
+      (ownerReplicaMaskOf(this.store.peers6, this.clientPeerSlot) & this.localReplicaOwnerBit) === 0
     )
-      return CHANGE
+      return ANNOUNCE_NEEDS_COMMIT
     this.fillResponse(k, words, at, want)
-    return NONE
+    return ANNOUNCE_NO_UPDATE
   }
 
   /**
@@ -133,29 +172,36 @@ export class WebAnnouncer extends Announcer {
    */
   protected override fillResponse(k: number, words: Int32Array, at: number, want: number): void {
     this.readSwarmCounts(k)
-    this.peerCount = 0
+    this.selectedPeerCount = 0
     const e = this.store.extensionOffsetOf(k)
-    if (want <= 0 || e < 0 || (words[at]! & KIND_MASK) === LEAVE) return
-    const { peers6, extensions } = this.store
+    if (want <= 0 || e < 0 || (words[at]! & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return
+    const { peers6, extensionRecords } = this.store
     const w = this.selector
-    w.seeder = (words[at]! & SEEDER) !== 0
-    w.hidePrivate = false
-    w.tag = 0
-    w.ownSlot = this.ownSlot
-    w.ownSlotInOtherSet = this.ownSlotInOtherSet
-    w.handle = 0
-    const leechers = sizeOf(extensions[e + E_WEB_LEECHERS + 1]!)
-    const limit = w.seeder ? Math.min(want, leechers) : want
+    w.isClientSeeder = (words[at]! & SEEDER_FLAG) !== 0
+    w.hidesPrivateIps = false
+    w.excludedIdentityTag = 0
+    w.clientPeerSlot = this.clientPeerSlot
+    w.hasSeederStateChanged = this.hasSeederStateChanged
+    w.selectedSlotCount = 0
+    const leechers = setSizeOf(extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!)
+    const limit = w.isClientSeeder ? Math.min(want, leechers) : want
     if (limit === 0) return
-    const end = w.write(peers6, extensions, e + E_WEB_LEECHERS, limit, this.keys, 0)
-    this.peerCount = Math.floor(end / 9)
-    for (let i = 0; i < this.peerCount; i++) {
-      const unit = this.handles[i]! & 0x7fffffff
+    const end = w.writeRandomPeers(
+      peers6,
+      extensionRecords,
+      e + EXT_WEB_LEECHER_SET_OFFSET,
+      limit,
+      this.peerIdSuffixes,
+      0,
+    )
+    this.selectedPeerCount = Math.floor(end / 9)
+    for (let i = 0; i < this.selectedPeerCount; i++) {
+      const unit = this.selectedPeerSlots[i]! & 0x7fffffff
       const first = peerIdPrefixOf(peers6, unit)
-      this.peerIds[i * 20] = first
-      this.peerIds[i * 20 + 1] = first >>> 8
-      this.peerIds.set(this.keyBytes.subarray(i * 18, i * 18 + 18), i * 20 + 2)
-      this.owners[i] = ownersOf(peers6, unit)
+      this.selectedPeerIds[i * 20] = first
+      this.selectedPeerIds[i * 20 + 1] = first >>> 8
+      this.selectedPeerIds.set(this.peerIdSuffixBytes.subarray(i * 18, i * 18 + 18), i * 20 + 2)
+      this.ownerReplicaMasks[i] = ownerReplicaMaskOf(peers6, unit)
     }
   }
 }

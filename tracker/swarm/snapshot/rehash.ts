@@ -4,56 +4,65 @@
 // million peers take about half a second (docs/decisions/0010-keyed-tables.md).
 
 import type { HashKey } from '../entries/entry.ts'
-import { countDualStackPairs, indexTags } from '../peers/dual-stack.ts'
-import type { Table } from '../peers/table.ts'
-import { rehashIndex } from '../peers/torrent-index.ts'
+import { rebuildTagIndex, recountDualStackClients } from '../peers/dual-stack.ts'
+import type { TableWriter } from '../peers/table.ts'
+import { prepareRehashedIndex } from '../peers/torrent-index.ts'
 import { rehashAccessTable } from '../table/access.ts'
-import { formOf } from '../table/family.ts'
+import { setLayoutOf } from '../table/family.ts'
 import {
-  C_CLUSTER_VERSION,
-  C_HASH_KEY,
-  C_TORRENT_TOP,
-  E_LEECHERS,
-  E_SEEDERS,
-  HAS_TAG_INDEX,
-  T_FLAGS,
-  T_LEECHERS,
-  T_SEEDERS,
-  T_STATE,
+  CTRL_CLUSTER_VERSION_OFFSET,
+  CTRL_HASH_KEY_OFFSET,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  EXT_IPV6_LEECHER_SET_OFFSET,
+  EXT_IPV6_SEEDER_SET_OFFSET,
+  HAS_TAG_INDEX_FLAG,
+  IPV4_LEECHER_SET_OFFSET,
+  IPV4_SEEDER_SET_OFFSET,
+  TORRENT_FLAGS_OFFSET,
+  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
-import { WHOLE_PAGE_KIND } from '../table/pages.ts'
+import { WHOLE_PAGE_SIZE_CLASS } from '../table/pages.ts'
 
-export function rehash(table: Table, level: number, key: HashKey): void {
+export function rehashWithKeyedHash(table: TableWriter, level: number, key: HashKey): void {
   const { store } = table
-  const c = store.control
-  c.set(key, C_HASH_KEY)
-  store.hashing.begin()
-  for (let number = 0; number < c[C_TORRENT_TOP]!; number++)
-    if (store.torrents[number * TORRENT_RECORD_WORDS + T_STATE] === 1)
+  const c = store.controlWords
+  c.set(key, CTRL_HASH_KEY_OFFSET)
+  store.hashing.switchToKeyedHash()
+  for (let number = 0; number < c[CTRL_TORRENT_HIGH_WATER_OFFSET]!; number++)
+    if (store.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] === 1)
       rehashSwarm(table, number * TORRENT_RECORD_WORDS)
-  const activateIndex = rehashIndex(store)
-  rehashAccessTable(store, () => activateIndex(() => Atomics.store(c, C_CLUSTER_VERSION, level)))
-  store.hashing.refresh()
+  const activateIndex = prepareRehashedIndex(store)
+  rehashAccessTable(store, () => activateIndex(() => Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, level)))
+  store.hashing.reloadHashKey()
 }
 
-function rehashSwarm(table: Table, k: number): void {
+function rehashSwarm(table: TableWriter, k: number): void {
   const { store } = table
-  const { torrents, extensions, peers4, peers6 } = store
+  const { torrentRecords, extensionRecords, peers4, peers6 } = store
   const e = store.extensionOffsetOf(k)
-  const tagged = (torrents[k + T_FLAGS]! & HAS_TAG_INDEX) !== 0
-  const big = (set: Int32Array, at: number): boolean => formOf(set[at + 1]!) > WHOLE_PAGE_KIND
-  const big4 = big(torrents, k + T_LEECHERS) || big(torrents, k + T_SEEDERS)
-  const big6 = e >= 0 && (big(extensions, e + E_LEECHERS) || big(extensions, e + E_SEEDERS))
+  const tagged = (torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) !== 0
+  const big = (set: Int32Array, at: number): boolean => setLayoutOf(set[at + 1]!) > WHOLE_PAGE_SIZE_CLASS
+  const big4 =
+    big(torrentRecords, k + IPV4_LEECHER_SET_OFFSET) || big(torrentRecords, k + IPV4_SEEDER_SET_OFFSET)
+  const big6 =
+    e >= 0 &&
+    (big(extensionRecords, e + EXT_IPV6_LEECHER_SET_OFFSET) ||
+      big(extensionRecords, e + EXT_IPV6_SEEDER_SET_OFFSET))
   if (!big4 && !big6 && !tagged) return
-  table.beginWrite(k)
-  let lost = peers4.rehash(torrents, k + T_LEECHERS) + peers4.rehash(torrents, k + T_SEEDERS)
-  if (e >= 0) lost += peers6.rehash(extensions, e + E_LEECHERS) + peers6.rehash(extensions, e + E_SEEDERS)
-  if (tagged) indexTags(store, k)
+  table.beginSwarmWrite(k)
+  let lost =
+    peers4.rehashSet(torrentRecords, k + IPV4_LEECHER_SET_OFFSET) +
+    peers4.rehashSet(torrentRecords, k + IPV4_SEEDER_SET_OFFSET)
+  if (e >= 0)
+    lost +=
+      peers6.rehashSet(extensionRecords, e + EXT_IPV6_LEECHER_SET_OFFSET) +
+      peers6.rehashSet(extensionRecords, e + EXT_IPV6_SEEDER_SET_OFFSET)
+  if (tagged) rebuildTagIndex(store, k)
   // Peers can be lost under the new hash only if the table has no free page.
   if (lost > 0) {
-    store.count('expired', lost)
-    countDualStackPairs(store, k)
+    store.incrementCounter('expired', lost)
+    recountDualStackClients(store, k)
   }
-  table.endWrite(k)
+  table.endSwarmWrite(k)
 }

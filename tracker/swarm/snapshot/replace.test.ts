@@ -6,27 +6,39 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import {
-  accessEntry,
+  accessListChangeEntry,
   BatchWriter,
   batchEntry,
   bootstrapEntry,
-  replaceEntry,
+  replaceSwarmsEntry,
   restoreChunkEntry,
   settingsEntry,
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { SwarmMachine } from '../machine/machine.ts'
-import { accessEntries, DENY } from '../table/access.ts'
-import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
-import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
-import { publicationRecord } from '../table/publications.ts'
+import { DENY_LIST, listedInfoHashes } from '../table/access.ts'
+import {
+  COMPLETED_EVENT_FLAG,
+  HAS_PEER_DETAILS_FLAG,
+  IPV6_FLAG,
+  KIND_PUT_PEER,
+  KIND_REMOVE_PEER,
+  SEEDER_FLAG,
+} from '../table/change.ts'
+import {
+  allocateTableBuffers,
+  type TableLimits,
+  TIME_BUCKET_MS,
+  tableLimitsForMemory,
+} from '../table/layout.ts'
+import { encodePublicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
-import { RestoreChunkValidator, restoreChunksOf, torrentsOf } from './restore-chunks.ts'
-import { digest } from './snapshot.ts'
+import { RestoreChunkValidator, restoreChunksOf, sortedTorrentOffsets } from './restore-chunks.ts'
+import { tableChecksum } from './snapshot.ts'
 
-const LIMITS = limitsFor(24 << 20, false)
-const LIMITS_WITH_DETAILS = limitsFor(24 << 20, true)
+const LIMITS = tableLimitsForMemory(24 << 20, false)
+const LIMITS_WITH_DETAILS = tableLimitsForMemory(24 << 20, true)
 const RECORD_WORDS = 24
 const RESTORE_ID = [7, 8] as const
 
@@ -34,31 +46,31 @@ const RESTORE_ID = [7, 8] as const
 class Member {
   readonly store: Store
   readonly machine: SwarmMachine
-  readonly log = new Map<number, Uint8Array>()
+  readonly logEntriesByIndex = new Map<number, Uint8Array>()
 
-  constructor(limits: Limits) {
-    this.store = new Store(allocate(limits, true))
-    const events = { onPart: () => {}, onBatch: () => {} }
+  constructor(limits: TableLimits) {
+    this.store = new Store(allocateTableBuffers(limits, true))
+    const events = { onChangesApplied: () => {}, onBatch: () => {} }
     this.machine = new SwarmMachine(
       this.store,
       events,
       () => {},
-      (index) => this.log.get(index) ?? null,
+      (index) => this.logEntriesByIndex.get(index) ?? null,
     )
   }
 
   applyEntry(index: number, entry: Uint8Array): void {
     this.machine.apply(index, 1, entry)
-    this.machine.applied(index)
+    this.machine.onEntriesApplied(index)
     // Store the entry only after applying it, because an applied entry may not be on disk yet.
-    this.log.set(index, entry)
+    this.logEntriesByIndex.set(index, entry)
   }
 }
 
 class RestoreHarness {
   readonly members: Member[]
   readonly random: Random
-  private index = 0
+  private lastLogIndex = 0
   private batchCount = 0
   timeMs: number
 
@@ -78,20 +90,20 @@ class RestoreHarness {
   }
 
   applyEntry(entry: Uint8Array): void {
-    this.index++
-    for (const member of this.members) member.applyEntry(this.index, entry)
+    this.lastLogIndex++
+    for (const member of this.members) member.applyEntry(this.lastLogIndex, entry)
   }
 
   applyBatch(fill: (writer: BatchWriter) => void): void {
     const writer = new BatchWriter(1 << 17)
-    writer.begin(9, 1, ++this.batchCount)
+    writer.beginBatch(9, 1, ++this.batchCount)
     fill(writer)
     this.timeMs += 1500
     this.applyEntry(batchEntry(this.timeMs, [writer.bytes()]))
   }
 
-  advanceBuckets(buckets: number): void {
-    for (const end = this.timeMs + buckets * BUCKET_MS; this.timeMs < end; ) this.applyBatch(() => {})
+  advanceTimeBuckets(buckets: number): void {
+    for (const end = this.timeMs + buckets * TIME_BUCKET_MS; this.timeMs < end; ) this.applyBatch(() => {})
   }
 
   /**
@@ -104,22 +116,23 @@ class RestoreHarness {
       for (let i = 0; i < 500; i++) {
         const at = i * RECORD_WORDS
         const v6 = random.chance(0.3)
-        words[at] = (random.chance(0.05) ? LEAVE : PUT) | ((1 + random.below(4)) << 16)
+        words[at] = (random.chance(0.05) ? KIND_REMOVE_PEER : KIND_PUT_PEER) | ((1 + random.below(4)) << 16)
         words[at]! |=
-          (random.chance(0.3) ? SEEDER | (random.chance(0.3) ? COMPLETED : 0) : 0) | (v6 ? IPV6 : 0)
+          (random.chance(0.3) ? SEEDER_FLAG | (random.chance(0.3) ? COMPLETED_EVENT_FLAG : 0) : 0) |
+          (v6 ? IPV6_FLAG : 0)
         words[at + 1] = 0x01010101 + random.below(3000)
         // Most changes go to one swarm, to make it large.
         words.fill(random.chance(0.6) ? 0 : random.below(swarms), at + 5, at + 10)
         words[at + 10] = random.chance(0.5) ? 0 : 1 + random.below(2000)
         if (!detailed) continue
-        words[at]! |= DETAILS
+        words[at]! |= HAS_PEER_DETAILS_FLAG
         for (let j = 11; j < 23; j++) words[at + j] = random.nextUint32()
       }
       this.applyBatch((writer) => writer.addChanges(0, { words, at: (n) => n * RECORD_WORDS }, 0, 500))
     }
   }
 
-  publish(n: number, name: string): void {
+  publishTorrent(n: number, name: string): void {
     const hash = new Uint8Array(new Int32Array(5).fill(n).buffer)
     const metadata = {
       name,
@@ -127,55 +140,70 @@ class RestoreHarness {
       pieceLengthBytes: 0,
       filesCount: 1,
       private: false,
-      byToken: true,
+      hadWriteToken: true,
     }
-    this.applyBatch((writer) => writer.addPublications(0, [publicationRecord(hash, metadata)], 0))
+    this.applyBatch((writer) => writer.addPublications(0, [encodePublicationRecord(hash, metadata)], 0))
   }
 
   restore(restoreChunks: readonly Int32Array[], onlyEmpty = false): void {
-    this.stage(restoreChunks)
-    this.applyEntry(replaceEntry(RESTORE_ID, restoreChunks.length, onlyEmpty))
+    this.stageRestoreChunks(restoreChunks)
+    this.applyEntry(replaceSwarmsEntry(RESTORE_ID, restoreChunks.length, onlyEmpty))
   }
 
-  /** Stages restore chunks, numbered from `first`. */
-  stage(restoreChunks: readonly Int32Array[], first = 0): void {
+  /** Commits the chunks of a backup, numbered from `first`, without the entry that completes the restore. */
+  stageRestoreChunks(restoreChunks: readonly Int32Array[], first = 0): void {
     for (const [i, restoreChunk] of restoreChunks.entries())
       this.applyEntry(restoreChunkEntry(RESTORE_ID, first + i, restoreChunk))
   }
 
   /** Asserts that all members have identical tables. */
   assertTablesEqual(): void {
-    const [first, ...others] = this.members.map(({ store }) => digest(store))
+    const [first, ...others] = this.members.map(({ store }) => tableChecksum(store))
     for (const other of others) assert.equal(other, first)
   }
 }
 
-const wordsOf = (restoreChunks: Iterable<Int32Array>): number[][] =>
+const chunksAsArrays = (restoreChunks: Iterable<Int32Array>): number[][] =>
   [...restoreChunks].map((restoreChunk) => [...restoreChunk])
-const countsOf = (store: Store): number[][] =>
-  torrentsOf(store).map((k) => [store.seeders(k), store.leechers(k), store.completed(k)])
+const swarmCountsOf = (store: Store): number[][] =>
+  sortedTorrentOffsets(store).map((k) => [
+    store.seederCountOf(k),
+    store.leecherCountOf(k),
+    store.downloadCountOf(k),
+  ])
 
-for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: LIMITS_WITH_DETAILS }))
-  test(`${name}: replaces the swarms on every member and keeps all other state`, () => {
+for (const [name, limits] of Object.entries({
+  'no peer details': LIMITS,
+  'peer details': LIMITS_WITH_DETAILS,
+}))
+  test(`a restore replaces all swarms on every member and keeps the clock and join counter (${name})`, () => {
     for (let seed = 1; seed <= 2; seed++) {
       const from = new RestoreHarness(seed, limits, 1)
       const to = new RestoreHarness(seed + 100, limits)
       from.applyRandomChanges(6000, 40, limits.details)
-      from.publish(3, 'three')
-      from.publish(300, 'the swarm is empty')
-      to.publish(3, 'other')
+      from.publishTorrent(3, 'three')
+      from.publishTorrent(300, 'the swarm is empty')
+      to.publishTorrent(3, 'other')
       to.applyRandomChanges(seed * 1000, 60, limits.details)
-      to.advanceBuckets(20)
+      to.advanceTimeBuckets(20)
       const wanted = [...restoreChunksOf(from.store)]
       const reader = new RestoreChunkValidator()
       for (const restoreChunk of wanted) assert.equal(reader.validate(restoreChunk), null)
       assert.equal(reader.peerCount, from.store.peerCount)
-      const before = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.clusterVersion }
+      const before = {
+        time: to.store.timeMs,
+        joins: to.store.readCounter('joins'),
+        id: to.store.clusterVersion,
+      }
       to.restore(wanted)
       to.assertTablesEqual()
-      assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(wanted))
-      assert.deepEqual(countsOf(to.store), countsOf(from.store))
-      const after = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.clusterVersion }
+      assert.deepEqual(chunksAsArrays(restoreChunksOf(to.store)), chunksAsArrays(wanted))
+      assert.deepEqual(swarmCountsOf(to.store), swarmCountsOf(from.store))
+      const after = {
+        time: to.store.timeMs,
+        joins: to.store.readCounter('joins'),
+        id: to.store.clusterVersion,
+      }
       assert.deepEqual(after, before)
       // The restored table accepts further changes and can be emptied.
       to.applyRandomChanges(2000, 50, limits.details)
@@ -185,14 +213,14 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: LIMITS_WI
     }
   })
 
-test('a member started from a snapshot taken during a restore converges and can pass the snapshot on', async () => {
+test('a member that joins from a snapshot taken during a backup restore ends up with the same table', async () => {
   const from = new RestoreHarness(3, LIMITS, 1)
   from.applyRandomChanges(30_000, 300)
   const restoreChunks = [...restoreChunksOf(from.store)]
   assert.ok(restoreChunks.length > 2)
   const to = new RestoreHarness(4, LIMITS, 1)
   to.applyRandomChanges(1000, 10)
-  to.stage(restoreChunks.slice(0, 2))
+  to.stageRestoreChunks(restoreChunks.slice(0, 2))
   let last = to.members[0]!
   for (let generation = 0; generation < 2; generation++) {
     const joiner = new Member(LIMITS)
@@ -206,58 +234,58 @@ test('a member started from a snapshot taken during a restore converges and can 
     }
     last = generation === 0 ? to.members[0]! : joiner
   }
-  to.stage(restoreChunks.slice(2), 2)
+  to.stageRestoreChunks(restoreChunks.slice(2), 2)
   assert.ok(to.members[0]!.machine.oldestNeededIndex < 10)
-  to.applyEntry(replaceEntry(RESTORE_ID, restoreChunks.length, false))
+  to.applyEntry(replaceSwarmsEntry(RESTORE_ID, restoreChunks.length, false))
   to.assertTablesEqual()
-  assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
+  assert.deepEqual(chunksAsArrays(restoreChunksOf(to.store)), chunksAsArrays(restoreChunks))
   assert.equal(to.members[0]!.machine.oldestNeededIndex, Number.POSITIVE_INFINITY)
 })
 
-test('ignores a restore that is incomplete, has another ID, has expired or requires an empty table', () => {
+test('ignores a restore with missing chunks, a wrong ID or a timeout, or one that needs an empty table', () => {
   const from = new RestoreHarness(5, LIMITS, 1)
   from.applyRandomChanges(30_000, 300)
   const restoreChunks = [...restoreChunksOf(from.store)]
   const to = new RestoreHarness(6)
   to.applyRandomChanges(1000, 10)
-  const before = wordsOf(restoreChunksOf(to.store))
-  const same = (): void => assert.deepEqual(wordsOf(restoreChunksOf(to.store)), before)
+  const before = chunksAsArrays(restoreChunksOf(to.store))
+  const same = (): void => assert.deepEqual(chunksAsArrays(restoreChunksOf(to.store)), before)
   to.applyEntry(restoreChunkEntry(RESTORE_ID, 0, restoreChunks[0]!))
   to.applyEntry(restoreChunkEntry(RESTORE_ID, 2, restoreChunks[2]!))
-  to.applyEntry(replaceEntry(RESTORE_ID, 2, false))
+  to.applyEntry(replaceSwarmsEntry(RESTORE_ID, 2, false))
   same()
   to.applyEntry(restoreChunkEntry(RESTORE_ID, 1, restoreChunks[1]!))
-  to.applyEntry(replaceEntry([7, 9], 2, false))
+  to.applyEntry(replaceSwarmsEntry([7, 9], 2, false))
   same()
   to.restore(restoreChunks, true)
   same()
-  to.stage(restoreChunks)
+  to.stageRestoreChunks(restoreChunks)
   assert.ok(to.members[0]!.machine.oldestNeededIndex < Number.POSITIVE_INFINITY)
-  to.advanceBuckets(5)
+  to.advanceTimeBuckets(5)
   assert.equal(to.members[0]!.machine.oldestNeededIndex, Number.POSITIVE_INFINITY)
-  to.applyEntry(replaceEntry(RESTORE_ID, restoreChunks.length, false))
-  assert.equal(to.store.torrentCount, before.length === 0 ? 0 : torrentsOf(to.store).length)
-  assert.equal(to.store.counter('restores'), 0)
+  to.applyEntry(replaceSwarmsEntry(RESTORE_ID, restoreChunks.length, false))
+  assert.equal(to.store.torrentCount, before.length === 0 ? 0 : sortedTorrentOffsets(to.store).length)
+  assert.equal(to.store.readCounter('restores'), 0)
   to.assertTablesEqual()
 })
 
 test('skips peers that have expired under the local settings and torrents that the access lists deny', () => {
   const from = new RestoreHarness(8, LIMITS, 1)
   from.applyRandomChanges(1000, 5)
-  from.advanceBuckets(90)
+  from.advanceTimeBuckets(90)
   from.applyRandomChanges(500, 5)
   const to = new RestoreHarness(9)
   const denied = new Uint8Array(new Int32Array(5).fill(2).buffer)
-  to.applyEntry(accessEntry(DENY, 'replace', 1, denied))
+  to.applyEntry(accessListChangeEntry(DENY_LIST, 'replace', 1, denied))
   to.applyEntry(settingsEntry({ intervalSeconds: 300, intervalMaxSeconds: 600 }))
   to.restore([...restoreChunksOf(from.store)])
   to.assertTablesEqual()
   assert.ok(to.store.peerCount > 0 && to.store.peerCount < from.store.peerCount)
-  assert.equal(to.store.torrent(new Int32Array(5).fill(2), 0), -1)
-  assert.equal(accessEntries(to.store, DENY).length, 1)
+  assert.equal(to.store.findTorrentOffset(new Int32Array(5).fill(2), 0), -1)
+  assert.equal(listedInfoHashes(to.store, DENY_LIST).length, 1)
   // No expired peers were restored, so the sweep removes nothing.
   const { peerCount } = to.store
-  to.advanceBuckets(3)
+  to.advanceTimeBuckets(3)
   assert.equal(to.store.peerCount, peerCount)
 })
 
@@ -270,13 +298,13 @@ test('restores a nearly full table into a nearly full table', () => {
   const restoreChunks = [...restoreChunksOf(from.store)]
   to.restore(restoreChunks)
   to.assertTablesEqual()
-  assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
+  assert.deepEqual(chunksAsArrays(restoreChunksOf(to.store)), chunksAsArrays(restoreChunks))
 })
 
 test('the validator never throws on corrupted chunks, and the chunks that it accepts can be applied', () => {
   const from = new RestoreHarness(12, LIMITS, 1)
   from.applyRandomChanges(2000, 30)
-  from.publish(3, 'three')
+  from.publishTorrent(3, 'three')
   const [restoreChunk] = [...restoreChunksOf(from.store)]
   const { random } = from
   let errors = 0
@@ -293,9 +321,12 @@ test('the validator never throws on corrupted chunks, and the chunks that it acc
     if (error !== null) errors++
     // Apply a sample of the accepted chunks.
     if (error !== null || i % 50 !== 0) continue
-    const to = new EntryApplier(new Store(allocate(LIMITS, true)), { onPart: () => {}, onBatch: () => {} })
+    const to = new EntryApplier(new Store(allocateTableBuffers(LIMITS, true)), {
+      onChangesApplied: () => {},
+      onBatch: () => {},
+    })
     to.apply(restoreChunkEntry(RESTORE_ID, 0, altered), 1)
-    to.apply(replaceEntry(RESTORE_ID, 1, false), 2)
+    to.apply(replaceSwarmsEntry(RESTORE_ID, 1, false), 2)
   }
   assert.ok(errors > 1000)
 })

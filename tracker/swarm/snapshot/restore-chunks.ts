@@ -5,7 +5,7 @@
 // chunks before they are proposed.
 //
 // A chunk is a sequence of records. Each starts with these words:
-//   0     flags: CONTINUATION_FLAG (continues the previous torrent), HAS_DETAILS_FLAG (12 more words per peer)
+//   0     flags: CONTINUES_TORRENT_FLAG (continues the previous torrent), HAS_DETAILS_FLAG (12 more words per peer)
 //   1-5   info_hash
 //   6     completed downloads
 //   7     time buckets since the last peer left + 1, 0 if there are peers
@@ -14,25 +14,29 @@
 //   10    size of the publication in words (tracker/swarm/table/publications.ts), 0 for none
 //   11    age of the publication in seconds
 //
-// The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), `port <<
-// 16 | SEEDER_MASK | age in buckets`, its tag, and its details (0 or 12 words).
+// The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), one word
+// with its port, seeder bit and age in time buckets, its identity tag, and its details (0 or 12 words).
 
-import { tagOf } from '../peers/dual-stack.ts'
-import { DETAIL_WORDS } from '../table/change.ts'
-import type { Family } from '../table/family.ts'
+import { identityTagOf } from '../peers/dual-stack.ts'
+import { PEER_DETAIL_WORDS } from '../table/change.ts'
+import type { PeerSetPool } from '../table/family.ts'
 import {
-  C_BUCKET,
-  C_TORRENT_TOP,
-  E_LEECHERS,
-  E_SEEDERS,
-  T_COMPLETED,
-  T_EMPTY_SINCE,
-  T_LEECHERS,
-  T_SEEDERS,
-  T_STATE,
+  CTRL_TIME_BUCKET_OFFSET,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  EXT_IPV6_LEECHER_SET_OFFSET,
+  EXT_IPV6_SEEDER_SET_OFFSET,
+  IPV4_LEECHER_SET_OFFSET,
+  IPV4_SEEDER_SET_OFFSET,
+  TORRENT_DOWNLOAD_COUNT_OFFSET,
+  TORRENT_EMPTY_SINCE_OFFSET,
+  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
-import { publicationRecord, publicationWords, readPublication } from '../table/publications.ts'
+import {
+  encodePublicationRecord,
+  publicationRecordWordCount,
+  readPublication,
+} from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
 
 /**
@@ -41,32 +45,32 @@ import type { Store } from '../table/store.ts'
 const MAX_CHUNK_WORDS = 32 * 1024
 
 export const RECORD_HEADER_WORDS = 12
-export const CONTINUATION_FLAG = 1
+export const CONTINUES_TORRENT_FLAG = 1
 export const HAS_DETAILS_FLAG = 2
-/** SEEDER_MASK and AGE_MASK are masks for the word after a peer's address. */
+/** The bit that marks a seeder in the word after a peer's address. The bits below it hold the peer's age. */
 export const SEEDER_MASK = 0x8000
-export const AGE_MASK = 0x7fff
+export const PEER_AGE_MASK = 0x7fff
 /** Age in 16-second time buckets (48 hours) beyond which a peer has expired under any settings. */
-const MAX_AGE_BUCKETS = 10_800
+const MAX_PEER_AGE_TIME_BUCKETS = 10_800
 
 /** Returns the size of one peer in a restore chunk, in 32-bit words. */
 export const wordsPerPeer = (v6: boolean, detailed: boolean): number =>
-  (v6 ? 4 : 1) + 2 + (detailed ? DETAIL_WORDS : 0)
+  (v6 ? 4 : 1) + 2 + (detailed ? PEER_DETAIL_WORDS : 0)
 
 /** Yields the restore chunks of a table, which must not change meanwhile. Each chunk is a new array. */
 export function* restoreChunksOf(store: Store): Generator<Int32Array<ArrayBuffer>> {
   const writer = new RestoreChunkWriter(store)
-  for (const k of torrentsOf(store)) yield* writer.torrent(k)
-  yield* writer.end()
+  for (const k of sortedTorrentOffsets(store)) yield* writer.writeTorrent(k)
+  yield* writer.flushChunk()
 }
 
 /** Returns the word offsets of all torrents, sorted by info_hash. */
-export function torrentsOf(store: Store): number[] {
+export function sortedTorrentOffsets(store: Store): number[] {
   const found: number[] = []
-  for (let number = 0; number < store.control[C_TORRENT_TOP]!; number++)
-    if (store.torrents[number * TORRENT_RECORD_WORDS + T_STATE] === 1)
+  for (let number = 0; number < store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!; number++)
+    if (store.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] === 1)
       found.push(number * TORRENT_RECORD_WORDS)
-  return found.sort((a, b) => compareHashes(store.torrents, a, store.torrents, b))
+  return found.sort((a, b) => compareHashes(store.torrentRecords, a, store.torrentRecords, b))
 }
 
 /** Compares two info_hashes in byte order. */
@@ -84,23 +88,35 @@ const toBigEndian = (word: number): number =>
 
 class RestoreChunkWriter {
   private readonly store: Store
-  private readonly detailed: boolean
+  private readonly hasPeerDetails: boolean
   private chunk = new Int32Array(MAX_CHUNK_WORDS)
   private writeOffset = 0
 
   constructor(store: Store) {
     this.store = store
-    this.detailed = store.buffers.limits.details
+    this.hasPeerDetails = store.buffers.limits.details
   }
 
-  *torrent(k: number): Generator<Int32Array<ArrayBuffer>> {
-    const { store, detailed } = this
+  *writeTorrent(k: number): Generator<Int32Array<ArrayBuffer>> {
+    const { store, hasPeerDetails } = this
     const e = store.extensionOffsetOf(k)
-    const peers4 = this.listLivePeers(store.peers4, store.torrents, k + T_LEECHERS, k + T_SEEDERS)
+    const peers4 = this.listLivePeers(
+      store.peers4,
+      store.torrentRecords,
+      k + IPV4_LEECHER_SET_OFFSET,
+      k + IPV4_SEEDER_SET_OFFSET,
+    )
     const peers6 =
-      e < 0 ? [] : this.listLivePeers(store.peers6, store.extensions, e + E_LEECHERS, e + E_SEEDERS)
+      e < 0
+        ? []
+        : this.listLivePeers(
+            store.peers6,
+            store.extensionRecords,
+            e + EXT_IPV6_LEECHER_SET_OFFSET,
+            e + EXT_IPV6_SEEDER_SET_OFFSET,
+          )
     const published = readPublication(store, k)
-    const publication = published === null ? null : publicationRecord(new Uint8Array(20), published)
+    const publication = published === null ? null : encodePublicationRecord(new Uint8Array(20), published)
     const ageSeconds =
       published === null ? 0 : Math.max(0, Math.floor(store.timeMs / 1000) - published.publishedSeconds)
     let next4 = 0
@@ -109,11 +125,14 @@ class RestoreChunkWriter {
     for (
       let more = 0;
       more === 0 || next4 < peers4.length || next6 < peers6.length;
-      more = CONTINUATION_FLAG
+      more = CONTINUES_TORRENT_FLAG
     ) {
-      if (this.writeOffset + RECORD_HEADER_WORDS + words + wordsPerPeer(true, detailed) > MAX_CHUNK_WORDS)
-        yield* this.end()
-      const head = this.head(k, more, words, ageSeconds)
+      if (
+        this.writeOffset + RECORD_HEADER_WORDS + words + wordsPerPeer(true, hasPeerDetails) >
+        MAX_CHUNK_WORDS
+      )
+        yield* this.flushChunk()
+      const head = this.writeRecordHeader(k, more, words, ageSeconds)
       if (words > 0) this.chunk.set(publication!, this.writeOffset)
       this.writeOffset += words
       words = 0
@@ -126,13 +145,14 @@ class RestoreChunkWriter {
     }
   }
 
-  private head(k: number, more: number, words: number, ageSeconds: number): number {
+  private writeRecordHeader(k: number, more: number, words: number, ageSeconds: number): number {
     const { chunk, writeOffset, store } = this
-    const since = store.torrents[k + T_EMPTY_SINCE]!
-    chunk[writeOffset] = more | (this.detailed ? HAS_DETAILS_FLAG : 0)
-    chunk.set(store.torrents.subarray(k, k + 5), writeOffset + 1)
-    chunk[writeOffset + 6] = store.torrents[k + T_COMPLETED]!
-    chunk[writeOffset + 7] = since === 0 ? 0 : ((store.control[C_BUCKET]! - since) & 0xffff) + 1
+    const since = store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET]!
+    chunk[writeOffset] = more | (this.hasPeerDetails ? HAS_DETAILS_FLAG : 0)
+    chunk.set(store.torrentRecords.subarray(k, k + 5), writeOffset + 1)
+    chunk[writeOffset + 6] = store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!
+    chunk[writeOffset + 7] =
+      since === 0 ? 0 : ((store.controlWords[CTRL_TIME_BUCKET_OFFSET]! - since) & 0xffff) + 1
     chunk[writeOffset + 10] = words
     chunk[writeOffset + 11] = ageSeconds
     this.writeOffset += RECORD_HEADER_WORDS
@@ -140,50 +160,54 @@ class RestoreChunkWriter {
   }
 
   /** Returns the unexpired leechers and seeders, sorted by address, each encoded as `unit * 2 + isSeeder`. */
-  private listLivePeers(family: Family, set: Int32Array, leechers: number, seeders: number): number[] {
+  private listLivePeers(family: PeerSetPool, set: Int32Array, leechers: number, seeders: number): number[] {
     const found: number[] = []
-    const now = this.store.control[C_BUCKET]!
+    const now = this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
     const take =
       (seeds: 0 | 1) =>
       (unit: number): void => {
-        const age = (now - family.units[unit * family.stride + family.keyLength]!) & 0xffff
-        if (age <= MAX_AGE_BUCKETS) found.push(unit * 2 + seeds)
+        const age = (now - family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey]!) & 0xffff
+        if (age <= MAX_PEER_AGE_TIME_BUCKETS) found.push(unit * 2 + seeds)
       }
-    family.each(set, leechers, take(0))
-    family.each(set, seeders, take(1))
-    const { stride, keyLength, units } = family
+    family.forEachUnit(set, leechers, take(0))
+    family.forEachUnit(set, seeders, take(1))
+    const { uint16sPerUnit, uint16sPerKey, unitUint16s } = family
     return found.sort((a, b) => {
-      const x = (a >>> 1) * stride
-      const y = (b >>> 1) * stride
-      for (let i = 0; i < keyLength; i++)
-        if (units[x + i] !== units[y + i]) return units[x + i]! - units[y + i]!
+      const x = (a >>> 1) * uint16sPerUnit
+      const y = (b >>> 1) * uint16sPerUnit
+      for (let i = 0; i < uint16sPerKey; i++)
+        if (unitUint16s[x + i] !== unitUint16s[y + i]) return unitUint16s[x + i]! - unitUint16s[y + i]!
       return 0
     })
   }
 
   /** Writes as many peers as fit into the current chunk and returns their number. */
-  private writePeers(family: Family, found: readonly number[], from: number): number {
-    const { chunk, detailed } = this
-    const { units, stride, keyLength, details } = family
-    const now = this.store.control[C_BUCKET]!
-    const words = wordsPerPeer(keyLength > 3, detailed)
+  private writePeers(family: PeerSetPool, found: readonly number[], from: number): number {
+    const { chunk, hasPeerDetails } = this
+    const { unitUint16s, uint16sPerUnit, uint16sPerKey, peerDetailWords } = family
+    const now = this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
+    const words = wordsPerPeer(uint16sPerKey > 3, hasPeerDetails)
     const count = Math.min(found.length - from, Math.floor((MAX_CHUNK_WORDS - this.writeOffset) / words))
     for (let i = from; i < from + count; i++) {
       const unit = found[i]! >>> 1
-      const q = unit * stride
-      for (let j = 0; j < keyLength - 1; j += 2)
-        chunk[this.writeOffset++] = units[q + j]! | (units[q + j + 1]! << 16)
-      const age = (now - units[q + keyLength]!) & 0xffff
-      chunk[this.writeOffset++] = (units[q + keyLength - 1]! << 16) | ((found[i]! & 1) * SEEDER_MASK) | age
-      chunk[this.writeOffset++] = tagOf(family, unit)
-      if (!detailed) continue
-      chunk.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), this.writeOffset)
-      this.writeOffset += DETAIL_WORDS
+      const q = unit * uint16sPerUnit
+      for (let j = 0; j < uint16sPerKey - 1; j += 2)
+        chunk[this.writeOffset++] = unitUint16s[q + j]! | (unitUint16s[q + j + 1]! << 16)
+      const age = (now - unitUint16s[q + uint16sPerKey]!) & 0xffff
+      chunk[this.writeOffset++] =
+        (unitUint16s[q + uint16sPerKey - 1]! << 16) | ((found[i]! & 1) * SEEDER_MASK) | age
+      chunk[this.writeOffset++] = identityTagOf(family, unit)
+      if (!hasPeerDetails) continue
+      chunk.set(
+        peerDetailWords.subarray(unit * PEER_DETAIL_WORDS, (unit + 1) * PEER_DETAIL_WORDS),
+        this.writeOffset,
+      )
+      this.writeOffset += PEER_DETAIL_WORDS
     }
     return count
   }
 
-  *end(): Generator<Int32Array<ArrayBuffer>> {
+  *flushChunk(): Generator<Int32Array<ArrayBuffer>> {
     if (this.writeOffset === 0) return
     yield this.chunk.slice(0, this.writeOffset)
     this.chunk.fill(0)
@@ -196,15 +220,15 @@ class RestoreChunkWriter {
  * Torrents and peers must be sorted and unique, and records must fit into their chunk.
  */
 export class RestoreChunkValidator {
-  torrents = 0
+  torrentCount = 0
   peerCount = 0
-  private readonly hash = new Int32Array(5)
+  private readonly previousInfoHash = new Int32Array(5)
   /**
-   * Address and port of the previous peer. `family` is its address family, or 0 if the torrent has had no
-   * peer yet.
+   * Address and port of the previous peer, to check the sort order. `previousAddressFamily` is 1 for IPv4, 2
+   * for IPv6, or 0 before a torrent's first peer.
    */
-  private readonly key = new Uint16Array(9)
-  private family = 0
+  private readonly previousPeerEndpoint = new Uint16Array(9)
+  private previousAddressFamily = 0
 
   /**
    * Validates the next chunk. Returns an error message, or null if it is valid. After an error the validator
@@ -215,9 +239,9 @@ export class RestoreChunkValidator {
       return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
     for (let at = 0; at < chunk.length; ) {
       if (at + RECORD_HEADER_WORDS > chunk.length) return 'a torrent record is truncated'
-      const error = this.head(chunk, at)
+      const error = this.validateRecordHeader(chunk, at)
       if (error !== null) return error
-      const end = at + recordWords(chunk, at)
+      const end = at + torrentRecordWordCount(chunk, at)
       if (!(end <= chunk.length)) return 'a torrent record extends beyond its restore chunk'
       const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
       let peer = at + RECORD_HEADER_WORDS + chunk[at + 10]!
@@ -230,12 +254,12 @@ export class RestoreChunkValidator {
     return null
   }
 
-  private head(chunk: Int32Array, at: number): string | null {
-    const order = this.torrents === 0 ? 1 : compareHashes(chunk, at + 1, this.hash, 0)
-    const more = (chunk[at]! & CONTINUATION_FLAG) !== 0
-    if ((chunk[at]! & ~(CONTINUATION_FLAG | HAS_DETAILS_FLAG)) !== 0)
+  private validateRecordHeader(chunk: Int32Array, at: number): string | null {
+    const order = this.torrentCount === 0 ? 1 : compareHashes(chunk, at + 1, this.previousInfoHash, 0)
+    const more = (chunk[at]! & CONTINUES_TORRENT_FLAG) !== 0
+    if ((chunk[at]! & ~(CONTINUES_TORRENT_FLAG | HAS_DETAILS_FLAG)) !== 0)
       return 'a torrent record has unknown flags'
-    if (more ? this.torrents === 0 || order !== 0 : order <= 0)
+    if (more ? this.torrentCount === 0 || order !== 0 : order <= 0)
       return 'the torrent records are not sorted by info_hash'
     const publication = chunk[at + 10]!
     if (chunk[at + 8]! < 0 || chunk[at + 9]! < 0 || publication < 0)
@@ -245,36 +269,39 @@ export class RestoreChunkValidator {
     if (publication > 0 && (more || at + RECORD_HEADER_WORDS >= chunk.length))
       return 'a publication is not in the first record of its torrent'
     const first = chunk[at + RECORD_HEADER_WORDS]!
-    if (publication > 0 && ((first & 0xff) === 0 || publicationWords(first) !== publication))
+    if (publication > 0 && ((first & 0xff) === 0 || publicationRecordWordCount(first) !== publication))
       return 'a publication has the wrong length'
     if (more) return null
-    this.hash.set(chunk.subarray(at + 1, at + 6))
-    this.family = 0
-    this.torrents++
+    this.previousInfoHash.set(chunk.subarray(at + 1, at + 6))
+    this.previousAddressFamily = 0
+    this.torrentCount++
     return null
   }
 
-  /** Returns false if a peer in a restore chunk is out of address order or older than MAX_AGE_BUCKETS. */
+  /**
+   * Returns false if a peer in a restore chunk is out of address order or older than
+   * MAX_PEER_AGE_TIME_BUCKETS.
+   */
   private validatePeer(chunk: Int32Array, at: number, v6: boolean): boolean {
-    const { key } = this
+    const { previousPeerEndpoint } = this
     const family = v6 ? 2 : 1
     const words = v6 ? 4 : 1
-    let order = family - this.family
+    let order = family - this.previousAddressFamily
     this.peerCount++
-    if (order < 0 || (chunk[at + words]! & AGE_MASK) > MAX_AGE_BUCKETS) return false
+    if (order < 0 || (chunk[at + words]! & PEER_AGE_MASK) > MAX_PEER_AGE_TIME_BUCKETS) return false
     for (let i = 0; i <= 2 * words; i++) {
       const half =
         (i < 2 * words ? chunk[at + (i >> 1)]! >>> (16 * (i & 1)) : chunk[at + words]! >>> 16) & 0xffff
-      if (order === 0) order = half - key[i]!
-      key[i] = half
+      if (order === 0) order = half - previousPeerEndpoint[i]!
+      previousPeerEndpoint[i] = half
     }
-    this.family = family
+    this.previousAddressFamily = family
     return order > 0
   }
 }
 
 /** Returns the size in words of the record at chunk[at..]. */
-export function recordWords(chunk: Int32Array, at: number): number {
+export function torrentRecordWordCount(chunk: Int32Array, at: number): number {
   const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
   const peers = chunk[at + 8]! * wordsPerPeer(false, detailed) + chunk[at + 9]! * wordsPerPeer(true, detailed)
   return RECORD_HEADER_WORDS + chunk[at + 10]! + peers

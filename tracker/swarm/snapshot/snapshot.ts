@@ -7,25 +7,25 @@
 // FIRST_CHUNK_MARKER chunk holds a JSON manifest with the limits and the used bytes per buffer. The
 // LAST_CHUNK_MARKER chunk holds the number of chunks.
 
-import { outgrownIndex } from '../peers/torrent-index.ts'
+import { memoryOfEarlierIndexes } from '../peers/torrent-index.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { BLOCK } from '../table/cow.ts'
+import { COW_BLOCK_BYTES } from '../table/cow.ts'
 import {
   ACCOUNT_WORDS,
-  accountChainCount,
-  C_ACCOUNTS,
-  C_CLUSTER_VERSION,
-  C_CREDENTIALS,
-  C_DIRECTORY_TOP,
-  C_EXTENSION_TOP,
-  C_INDEX_LEVEL,
-  C_NETWORKS,
-  C_PUBLICATION_TOP,
-  C_TORRENT_TOP,
   CREDENTIAL_WORDS,
+  CTRL_ACCOUNTS_OFFSET,
+  CTRL_CLUSTER_VERSION_OFFSET,
+  CTRL_CREDENTIALS_OFFSET,
+  CTRL_DENIED_NETWORKS_OFFSET,
+  CTRL_DIRECTORY_HIGH_WATER_OFFSET,
+  CTRL_EXTENSION_HIGH_WATER_OFFSET,
+  CTRL_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_METADATA_HIGH_WATER_OFFSET,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
+  DENIED_NETWORK_WORDS,
   firstAccountOffset,
-  type Limits,
-  NETWORK_WORDS,
+  maxTrafficAccounts,
+  type TableLimits,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../table/store.ts'
@@ -37,14 +37,14 @@ const LAST_CHUNK_MARKER = 0xf2
  * Marks a snapshot chunk that holds part of a backup restore that is committed but not yet applied
  * (staging.ts). Such chunks follow LAST_CHUNK_MARKER and are not part of the table.
  */
-export const STAGED_CHUNK_MARKER = 0xf3
+export const PENDING_RESTORE_CHUNK_MARKER = 0xf3
 const CHUNK_HEADER_BYTES = 20
 
 export class SnapshotDamaged extends Error {
   override name = 'SnapshotDamaged'
 }
 
-type Manifest = { readonly version: 1; readonly limits: Limits; readonly used: readonly number[] }
+type Manifest = { readonly version: 1; readonly limits: TableLimits; readonly used: readonly number[] }
 
 /** Returns a non-cryptographic checksum that detects flipped, missing or swapped words. */
 function checksum(bytes: Uint8Array): number {
@@ -61,7 +61,7 @@ function checksum(bytes: Uint8Array): number {
 }
 
 /** Encodes a chunk with its header and checksum. `into` is an optional buffer to reuse. */
-export function sealChunk(
+export function encodeChunk(
   buffer: number,
   block: number,
   data: Uint8Array,
@@ -79,35 +79,35 @@ export function sealChunk(
   return out
 }
 
-function accountBytes({ control, buffers }: Store): number {
-  const top = control[C_ACCOUNTS]!
-  return top === 0 ? 0 : (firstAccountOffset(accountChainCount(buffers.limits)) + top * ACCOUNT_WORDS) * 4
+function usedAccountBufferBytes({ controlWords, buffers }: Store): number {
+  const top = controlWords[CTRL_ACCOUNTS_OFFSET]!
+  return top === 0 ? 0 : (firstAccountOffset(maxTrafficAccounts(buffers.limits)) + top * ACCOUNT_WORDS) * 4
 }
 
 /** Returns the used bytes of each buffer, in the order of BUFFER_NAMES. */
-export function usedBytes(store: Store): number[] {
-  const c = store.control
-  const pages = (f: { pages: { highWaterMark: number } }) => f.pages.highWaterMark
+export function usedBytesPerBuffer(store: Store): number[] {
+  const c = store.controlWords
+  const pages = (f: { pageAllocator: { pageHighWaterMark: number } }) => f.pageAllocator.pageHighWaterMark
   const details = store.buffers.limits.details
   const used: { readonly [name in (typeof BUFFER_NAMES)[number]]: number } = {
-    control: store.buffers.control.byteLength,
-    index: 2 ** (c[C_INDEX_LEVEL]! + 1) * 4,
-    torrents: c[C_TORRENT_TOP]! * TORRENT_RECORD_WORDS * 4,
-    extensions: c[C_EXTENSION_TOP]! * TORRENT_RECORD_WORDS * 4,
-    directory: c[C_DIRECTORY_TOP]! * 4,
-    access: store.buffers.access.byteLength,
-    peers4: pages(store.peers4) * 64 * 12,
-    pages4: pages(store.peers4) * 32,
-    details4: details ? pages(store.peers4) * 64 * 48 : 0,
-    peers6: pages(store.peers6) * 64 * 24,
-    pages6: pages(store.peers6) * 32,
-    details6: details ? pages(store.peers6) * 64 * 48 : 0,
-    tags: pages(store.tags) * 64 * 8,
-    pagesTags: pages(store.tags) * 32,
-    publications: c[C_PUBLICATION_TOP]! * TORRENT_RECORD_WORDS * 4,
-    credentials: c[C_CREDENTIALS + 1]! * CREDENTIAL_WORDS * 4,
-    accounts: accountBytes(store),
-    networks: c[C_NETWORKS + 1]! * NETWORK_WORDS * 4,
+    controlBlock: store.buffers.controlWords.byteLength,
+    torrentIndex: 2 ** (c[CTRL_INDEX_LOG2_SIZE_OFFSET]! + 1) * 4,
+    torrentRecords: c[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
+    extensionRecords: c[CTRL_EXTENSION_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
+    hashDirectories: c[CTRL_DIRECTORY_HIGH_WATER_OFFSET]! * 4,
+    accessLists: store.buffers.accessListSlots.byteLength,
+    ipv4Peers: pages(store.peers4) * 64 * 12,
+    ipv4PageMetadata: pages(store.peers4) * 32,
+    ipv4PeerDetails: details ? pages(store.peers4) * 64 * 48 : 0,
+    ipv6Peers: pages(store.peers6) * 64 * 24,
+    ipv6PageMetadata: pages(store.peers6) * 32,
+    ipv6PeerDetails: details ? pages(store.peers6) * 64 * 48 : 0,
+    identityTagIndex: pages(store.identityTags) * 64 * 8,
+    tagPageMetadata: pages(store.identityTags) * 32,
+    publishedMetadata: c[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
+    credentials: c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4,
+    trafficAccounts: usedAccountBufferBytes(store),
+    deniedNetworks: c[CTRL_DENIED_NETWORKS_OFFSET + 1]! * DENIED_NETWORK_WORDS * 4,
   }
   return BUFFER_NAMES.map((name) => used[name])
 }
@@ -116,16 +116,18 @@ export function usedBytes(store: Store): number[] {
  * Buffers of the table in which only scattered slots are written, so that most of their pages are not
  * resident.
  */
-const SPARSE_BUFFERS = new Set(['access', 'accounts'])
+const SPARSELY_WRITTEN_BUFFERS = new Set(['accessLists', 'trafficAccounts'])
 
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
-export function filledParts(store: Store): Uint8Array[] {
-  const used = usedBytes(store)
+export function residentMemoryRanges(store: Store): Uint8Array[] {
+  const used = usedBytesPerBuffer(store)
   return BUFFER_NAMES.flatMap((name, i) => {
-    // The current torrent index takes the second half of the used range. The memory of the smaller, earlier
-    // indexes before it has been released.
-    const from = name === 'index' ? used[i]! / 2 : 0
-    return SPARSE_BUFFERS.has(name) ? [] : new Uint8Array(store.buffers[name]).subarray(from, used[i])
+    // Skip the first half of the `torrentIndex` buffer's used range. It held earlier, smaller torrent
+    // indexes, and its memory has been released.
+    const from = name === 'torrentIndex' ? used[i]! / 2 : 0
+    return SPARSELY_WRITTEN_BUFFERS.has(name)
+      ? []
+      : new Uint8Array(store.buffers[name]).subarray(from, used[i])
   })
 }
 
@@ -138,32 +140,32 @@ export function takeSnapshot(store: Store): {
   chunks(): Generator<Uint8Array>
   release(): void
 } {
-  const used = usedBytes(store)
-  const control = new Uint8Array(store.buffers.control).slice()
-  store.cow.begin()
+  const used = usedBytesPerBuffer(store)
+  const control = new Uint8Array(store.buffers.controlWords).slice()
+  store.cow.beginSnapshot()
   const manifest: Manifest = { version: 1, limits: store.buffers.limits, used }
-  const chunkBuffer = new Uint8Array(CHUNK_HEADER_BYTES + BLOCK)
+  const chunkBuffer = new Uint8Array(CHUNK_HEADER_BYTES + COW_BLOCK_BYTES)
   return {
     bytes: used.reduce((a, b) => a + b, 0),
-    release: () => store.cow.end(),
+    release: () => store.cow.endSnapshot(),
     *chunks() {
       let count = 1
       try {
-        yield sealChunk(FIRST_CHUNK_MARKER, 0, new TextEncoder().encode(JSON.stringify(manifest)))
+        yield encodeChunk(FIRST_CHUNK_MARKER, 0, new TextEncoder().encode(JSON.stringify(manifest)))
         for (let buffer = 0; buffer < used.length; buffer++)
-          for (let block = 0; block * BLOCK < used[buffer]!; block++) {
+          for (let block = 0; block * COW_BLOCK_BYTES < used[buffer]!; block++) {
             const whole =
               buffer === 0
-                ? control.subarray(block * BLOCK, (block + 1) * BLOCK)
-                : store.cow.read(buffer, block)
-            const data = whole.subarray(0, Math.min(BLOCK, used[buffer]! - block * BLOCK))
+                ? control.subarray(block * COW_BLOCK_BYTES, (block + 1) * COW_BLOCK_BYTES)
+                : store.cow.readSnapshotBlock(buffer, block)
+            const data = whole.subarray(0, Math.min(COW_BLOCK_BYTES, used[buffer]! - block * COW_BLOCK_BYTES))
             if (isAllZero(data)) continue
             count++
-            yield sealChunk(buffer, block, data, chunkBuffer)
+            yield encodeChunk(buffer, block, data, chunkBuffer)
           }
-        yield sealChunk(LAST_CHUNK_MARKER, count, new Uint8Array(0))
+        yield encodeChunk(LAST_CHUNK_MARKER, count, new Uint8Array(0))
       } finally {
-        store.cow.end()
+        store.cow.endSnapshot()
       }
     },
   }
@@ -177,7 +179,7 @@ function isAllZero(bytes: Uint8Array): boolean {
 }
 
 /** Verifies and decodes a chunk. Throws SnapshotDamaged. */
-export function openChunk(bytes: Uint8Array): { buffer: number; block: number; data: Uint8Array } {
+export function verifyAndDecodeChunk(bytes: Uint8Array): { buffer: number; block: number; data: Uint8Array } {
   const aligned = (bytes.byteOffset & 3) === 0 ? bytes : Uint8Array.from(bytes)
   if (aligned.length < CHUNK_HEADER_BYTES)
     throw new SnapshotDamaged(`snapshot chunk of ${bytes.length} bytes is too short`)
@@ -202,47 +204,48 @@ export function openChunk(bytes: Uint8Array): { buffer: number; block: number; d
 }
 
 /** True if a snapshot chunk holds part of a pending backup restore (staging.ts) instead of table data. */
-export const isStaged = (chunk: Uint8Array): boolean => chunk[4] === STAGED_CHUNK_MARKER && chunk[5] === 0
+export const isPendingRestoreChunk = (chunk: Uint8Array): boolean =>
+  chunk[4] === PENDING_RESTORE_CHUNK_MARKER && chunk[5] === 0
 
 /** Returns the table limits from a snapshot's first chunk. */
-export function snapshotLimits(first: Uint8Array): Limits {
-  const { buffer, data } = openChunk(first)
+export function snapshotLimits(first: Uint8Array): TableLimits {
+  const { buffer, data } = verifyAndDecodeChunk(first)
   if (buffer !== FIRST_CHUNK_MARKER)
     throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
   return (JSON.parse(new TextDecoder().decode(data)) as Manifest).limits
 }
 
 /** Replaces the whole table with snapshot chunks, which must be added in order. */
-export class Restorer {
+export class SnapshotRestorer {
   private readonly store: Store
   private chunkCount = 0
   private manifest: Manifest | null = null
-  private done = false
-  private readonly views: Uint8Array[]
+  private hasSeenLastChunk = false
+  private readonly tableBufferViews: Uint8Array[]
 
   constructor(store: Store) {
     this.store = store
-    this.views = BUFFER_NAMES.map((name) => new Uint8Array(store.buffers[name]))
+    this.tableBufferViews = BUFFER_NAMES.map((name) => new Uint8Array(store.buffers[name]))
   }
 
-  add(bytes: Uint8Array): void {
-    if (isStaged(bytes)) return
-    const { buffer, block, data } = openChunk(bytes)
+  addChunk(bytes: Uint8Array): void {
+    if (isPendingRestoreChunk(bytes)) return
+    const { buffer, block, data } = verifyAndDecodeChunk(bytes)
     if (this.manifest === null) {
       if (buffer !== FIRST_CHUNK_MARKER)
         throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
-      this.begin(JSON.parse(new TextDecoder().decode(data)) as Manifest)
+      this.checkManifestAndClearTable(JSON.parse(new TextDecoder().decode(data)) as Manifest)
     } else if (buffer === LAST_CHUNK_MARKER) {
       if (block !== this.chunkCount)
         throw new SnapshotDamaged(`snapshot has ${this.chunkCount} chunks instead of ${block}`)
-      this.done = true
+      this.hasSeenLastChunk = true
       return
     } else {
-      const view = this.views[buffer]
-      if (view === undefined || block * BLOCK + data.length > view.length)
+      const view = this.tableBufferViews[buffer]
+      if (view === undefined || block * COW_BLOCK_BYTES + data.length > view.length)
         throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} lies outside its buffer`)
-      if (buffer === 0 && block === 0) this.restoreControl(data)
-      else view.set(data, block * BLOCK)
+      if (buffer === 0 && block === 0) this.restoreControlBlock(data)
+      else view.set(data, block * COW_BLOCK_BYTES)
     }
     this.chunkCount++
   }
@@ -251,29 +254,29 @@ export class Restorer {
    * Restores the table's control words. It writes the cluster version last, because readers load the hash key
    * as soon as they see that version (tracker/swarm/table/hashing.ts).
    */
-  private restoreControl(data: Uint8Array): void {
+  private restoreControlBlock(data: Uint8Array): void {
     const words = new Int32Array(Uint8Array.from(data).buffer)
-    const level = words[C_CLUSTER_VERSION]!
-    words[C_CLUSTER_VERSION] = 0
-    this.store.control.set(words)
-    Atomics.store(this.store.control, C_CLUSTER_VERSION, level)
+    const level = words[CTRL_CLUSTER_VERSION_OFFSET]!
+    words[CTRL_CLUSTER_VERSION_OFFSET] = 0
+    this.store.controlWords.set(words)
+    Atomics.store(this.store.controlWords, CTRL_CLUSTER_VERSION_OFFSET, level)
   }
 
-  private begin(manifest: Manifest): void {
+  private checkManifestAndClearTable(manifest: Manifest): void {
     const localLimits = this.store.buffers.limits
     for (const [name, value] of Object.entries(manifest.limits))
-      if (localLimits[name as keyof Limits] !== value)
+      if (localLimits[name as keyof TableLimits] !== value)
         throw new SnapshotDamaged(
-          `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof Limits]}`,
+          `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof TableLimits]}`,
         )
-    // The space of the smaller, earlier torrent indexes is already zero. Writing it would make it resident
-    // again.
-    const outgrown = outgrownIndex(this.store).byteLength
-    usedBytes(this.store).forEach((used, i) => {
-      this.views[i]!.fill(
+    // Do not clear the memory of earlier, smaller torrent indexes. It is already zero, and writing it would
+    // make it resident again.
+    const outgrown = memoryOfEarlierIndexes(this.store).byteLength
+    usedBytesPerBuffer(this.store).forEach((used, i) => {
+      this.tableBufferViews[i]!.fill(
         0,
-        BUFFER_NAMES[i] === 'index' ? outgrown : 0,
-        Math.min(used, this.views[i]!.length),
+        BUFFER_NAMES[i] === 'torrentIndex' ? outgrown : 0,
+        Math.min(used, this.tableBufferViews[i]!.length),
       )
     })
     this.manifest = manifest
@@ -281,17 +284,18 @@ export class Restorer {
 
   /** Completes the restore. Throws if the last chunk is missing or the cluster version is unsupported. */
   finish(): void {
-    if (!this.done) throw new SnapshotDamaged(`the snapshot is truncated after ${this.chunkCount} chunks`)
+    if (!this.hasSeenLastChunk)
+      throw new SnapshotDamaged(`the snapshot is truncated after ${this.chunkCount} chunks`)
     if (this.store.clusterVersion > MAX_CLUSTER_VERSION)
       throw new ClusterVersionUnsupported(this.store.clusterVersion)
-    this.store.hashing.refresh()
+    this.store.hashing.reloadHashKey()
   }
 }
 
 /** Returns a hash of the whole table. It is equal on members that have applied the same entries. */
-export function digest(store: Store): number {
+export function tableChecksum(store: Store): number {
   let h = 0
-  usedBytes(store).forEach((used, i) => {
+  usedBytesPerBuffer(store).forEach((used, i) => {
     h = Math.imul(h ^ checksum(new Uint8Array(store.buffers[BUFFER_NAMES[i]!]).subarray(0, used)), 0x85ebca6b)
     h ^= h >>> 15
   })

@@ -3,15 +3,17 @@
 // not be on disk yet. Snapshots include staged chunks, and a member restored from one keeps them in memory.
 // Out-of-order chunks are ignored, and an abandoned restore is dropped after a timeout in cluster time.
 
-import { ENTRY_WORDS } from '../entries/entry.ts'
-import { openChunk, STAGED_CHUNK_MARKER, sealChunk } from './snapshot.ts'
+import { LOG_ENTRY_HEADER_WORDS } from '../entries/entry.ts'
+import { encodeChunk, PENDING_RESTORE_CHUNK_MARKER, verifyAndDecodeChunk } from './snapshot.ts'
 
-/** A restore is abandoned this long after its last chunk, in milliseconds of cluster time. */
+/**
+ * An unfinished backup restore is abandoned this long after its last chunk, in milliseconds of cluster time.
+ */
 const RESTORE_TIMEOUT_MS = 60_000
 /**
  * Number of words before the data in the log entry of a restore chunk: the entry header and the restore ID.
  */
-const ENTRY_HEADER_WORDS = ENTRY_WORDS + 2
+const ENTRY_HEADER_WORDS = LOG_ENTRY_HEADER_WORDS + 2
 /**
  * Number of words before the data of a restore chunk in a snapshot: the restore ID and the cluster time of
  * the last chunk.
@@ -24,9 +26,9 @@ const SNAPSHOT_HEADER_WORDS = 4
  */
 export type ReadLog = (index: number) => Uint8Array | null
 
-type StagedChunk = { readonly index: number; words: Int32Array | null }
+type StagedChunk = { readonly logIndex: number; words: Int32Array | null }
 
-export class Staging {
+export class RestoreStaging {
   private readonly readLog: ReadLog
   private stagedChunks: StagedChunk[] = []
   private restoreIdLow = 0
@@ -38,18 +40,19 @@ export class Staging {
   }
 
   /** Stages the chunk in log entry `index`, whose words are w[0..n). */
-  add(index: number, w: Int32Array, n: number, nowMs: number): void {
-    const number = w[ENTRY_WORDS - 1]!
+  stageChunk(logIndex: number, w: Int32Array, n: number, nowMs: number): void {
+    const number = w[LOG_ENTRY_HEADER_WORDS - 1]!
     if (number === 0) this.clear()
-    else if (!this.has(w[ENTRY_WORDS]!, w[ENTRY_WORDS + 1]!, number)) return
-    this.restoreIdLow = w[ENTRY_WORDS]!
-    this.restoreIdHigh = w[ENTRY_WORDS + 1]!
+    else if (!this.hasStagedChunkCount(w[LOG_ENTRY_HEADER_WORDS]!, w[LOG_ENTRY_HEADER_WORDS + 1]!, number))
+      return
+    this.restoreIdLow = w[LOG_ENTRY_HEADER_WORDS]!
+    this.restoreIdHigh = w[LOG_ENTRY_HEADER_WORDS + 1]!
     this.lastChunkAtMs = nowMs
-    this.stagedChunks.push({ index, words: w.slice(ENTRY_HEADER_WORDS, n) })
+    this.stagedChunks.push({ logIndex, words: w.slice(ENTRY_HEADER_WORDS, n) })
   }
 
   /** True if exactly `count` chunks of the given restore are staged. */
-  has(low: number, high: number, count: number): boolean {
+  hasStagedChunkCount(low: number, high: number, count: number): boolean {
     return count === this.stagedChunks.length && low === this.restoreIdLow && high === this.restoreIdHigh
   }
 
@@ -57,7 +60,7 @@ export class Staging {
     this.stagedChunks = []
   }
 
-  expire(nowMs: number): void {
+  clearIfTimedOut(nowMs: number): void {
     if (this.stagedChunks.length > 0 && nowMs - this.lastChunkAtMs > RESTORE_TIMEOUT_MS) this.clear()
   }
 
@@ -68,7 +71,7 @@ export class Staging {
   dropMemoryCopies(): void {
     for (let i = this.stagedChunks.length - 1; i >= 0; i--) {
       const item = this.stagedChunks[i]!
-      if (item.words === null || item.index === 0) return
+      if (item.words === null || item.logIndex === 0) return
       item.words = null
     }
   }
@@ -78,54 +81,60 @@ export class Staging {
    * there is none.
    */
   get oldestNeededIndex(): number {
-    return this.stagedChunks.find(({ index }) => index > 0)?.index ?? Number.POSITIVE_INFINITY
+    return this.stagedChunks.find(({ logIndex }) => logIndex > 0)?.logIndex ?? Number.POSITIVE_INFINITY
   }
 
   /** Yields the staged chunks. Each is valid until the next is requested. */
-  *read(staged: readonly StagedChunk[] = this.stagedChunks): Generator<Int32Array> {
-    for (const { index, words } of staged) {
+  *readStagedChunks(staged: readonly StagedChunk[] = this.stagedChunks): Generator<Int32Array> {
+    for (const { logIndex, words } of staged) {
       if (words !== null) {
         yield words
         continue
       }
-      const entry = this.readLog(index)
-      if (entry === null) throw new Error(`log entry ${index} was compacted, but a restore still needs it`)
+      const entry = this.readLog(logIndex)
+      if (entry === null) throw new Error(`log entry ${logIndex} was compacted, but a restore still needs it`)
       const copy = Uint8Array.from(entry)
       yield new Int32Array(copy.buffer, ENTRY_HEADER_WORDS * 4, (copy.length >>> 2) - ENTRY_HEADER_WORDS)
     }
   }
 
   /** Yields the currently staged chunks as snapshot chunks. More may be staged while they are read. */
-  chunks(): Generator<Uint8Array> {
+  toSnapshotChunks(): Generator<Uint8Array> {
     const head = [
       this.restoreIdLow,
       this.restoreIdHigh,
       this.lastChunkAtMs,
       Math.floor(this.lastChunkAtMs / 2 ** 32),
     ]
-    return this.sealStagedChunks(
+    return this.encodeStagedChunks(
       head,
       this.stagedChunks.map((item) => ({ ...item })),
     )
   }
 
-  private *sealStagedChunks(head: readonly number[], staged: readonly StagedChunk[]): Generator<Uint8Array> {
+  private *encodeStagedChunks(
+    head: readonly number[],
+    staged: readonly StagedChunk[],
+  ): Generator<Uint8Array> {
     let number = 0
-    for (const item of this.read(staged)) {
+    for (const item of this.readStagedChunks(staged)) {
       const words = new Int32Array(SNAPSHOT_HEADER_WORDS + item.length)
       words.set(head)
       words.set(item, SNAPSHOT_HEADER_WORDS)
-      yield sealChunk(STAGED_CHUNK_MARKER, number++, new Uint8Array(words.buffer))
+      yield encodeChunk(PENDING_RESTORE_CHUNK_MARKER, number++, new Uint8Array(words.buffer))
     }
   }
 
-  /** Stages a restore chunk that was received in a snapshot. This is the inverse of `chunks`. */
-  restore(chunk: Uint8Array): void {
-    const { data } = openChunk(chunk)
+  /**
+   * Stages a chunk of a pending backup restore that was received in a Raft snapshot. This is the inverse of
+   * `toSnapshotChunks`.
+   */
+  stageFromSnapshotChunk(chunk: Uint8Array): void {
+    const { data } = verifyAndDecodeChunk(chunk)
     const words = new Int32Array(Uint8Array.from(data).buffer)
     this.restoreIdLow = words[0]!
     this.restoreIdHigh = words[1]!
     this.lastChunkAtMs = (words[2]! >>> 0) + words[3]! * 2 ** 32
-    this.stagedChunks.push({ index: 0, words: words.subarray(SNAPSHOT_HEADER_WORDS) })
+    this.stagedChunks.push({ logIndex: 0, words: words.subarray(SNAPSHOT_HEADER_WORDS) })
   }
 }

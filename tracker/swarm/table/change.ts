@@ -8,102 +8,114 @@
 //   word 1-4    address: IPv4 in word 1, IPv6 in words 1-4
 //   word 5-9    info_hash
 //   word 10     tag: 32-bit hash of (peer_id, key), 0 if there is no key
-//   word 11-15  peer_id                           (only with DETAILS)
-//   word 16     key                               (only with DETAILS)
-//   word 17-18  downloaded, 64 bits, big-endian   (only with DETAILS)
-//   word 19-20  left, 64 bits, big-endian         (only with DETAILS)
-//   word 21-22  uploaded, 64 bits, big-endian     (only with DETAILS)
-//   word 23     number of the passkey or client key (only with HAS_PASSKEY)
+//   word 11-15  peer_id                           (only with HAS_PEER_DETAILS_FLAG)
+//   word 16     key                               (only with HAS_PEER_DETAILS_FLAG)
+//   word 17-18  downloaded, 64 bits, big-endian   (only with HAS_PEER_DETAILS_FLAG)
+//   word 19-20  left, 64 bits, big-endian         (only with HAS_PEER_DETAILS_FLAG)
+//   word 21-22  uploaded, 64 bits, big-endian     (only with HAS_PEER_DETAILS_FLAG)
+//   word 23     number of the passkey or client key (only with HAS_PASSKEY_FLAG)
 //
-// STARTED is logged only together with HAS_PASSKEY. A record with WEB also has IPV6. Its address and port are
-// then the last 18 bytes of the peer_id, and its tag is the first two.
+// STARTED_EVENT_FLAG is logged only together with HAS_PASSKEY_FLAG. A record with WEBSOCKET_PEER_FLAG also
+// has IPV6_FLAG. Its address and port are then the last 18 bytes of the peer_id, and its tag is the first
+// two.
 
 /**
  * Change record kind that stores or updates a peer. It is used when a peer joins, completes, changes its
  * address or identity, or is close to expiry.
  */
-export const PUT = 1
+export const KIND_PUT_PEER = 1
 /** Change record kind that removes a peer that announced `event=stopped`. */
-export const LEAVE = 2
+export const KIND_REMOVE_PEER = 2
 /**
  * Change record kind that removes all WebSocket peers of the member that proposed the batch. Only word 0 of
  * the record is used. Requires cluster version 3.
  */
-export const CLOSE_ALL_SOCKETS = 3
+export const KIND_REMOVE_MEMBER_WEB_PEERS = 3
 
-export const KIND_MASK = 7
+export const CHANGE_KIND_MASK = 7
 /** Flag in word 0 of a change record: the peer is a seeder. The constants below are also flags of word 0. */
-export const SEEDER = 8
-/** The announce has event `completed` (BEP 3). */
-export const COMPLETED = 16
-export const IPV6 = 32
+export const SEEDER_FLAG = 8
+/** Change record flag: the announce has `event=completed` (BEP 3). */
+export const COMPLETED_EVENT_FLAG = 16
+export const IPV6_FLAG = 32
 /** Flag: the change record includes the peer_id, key and transfer totals (words 11-22). */
-export const DETAILS = 64
+export const HAS_PEER_DETAILS_FLAG = 64
 /**
- * The announce has event `started`. Used by front ends (`hasEvent`) and by passkey accounting
+ * The announce has event `started`. Used by front ends (`hasAnnounceEvent`) and by passkey accounting
  * (tracker/swarm/credentials/accounts.ts).
  */
-export const STARTED = 128
+export const STARTED_EVENT_FLAG = 128
 /**
- * The peer is a WebSocket client. It has no address and is connected to the member that proposed the batch.
- * Requires cluster version 3.
+ * Change record flag: the peer is a WebSocket client. It has no address and is connected to the cluster
+ * member that proposed the change. Requires cluster version 3.
  */
-export const WEB = 256
+export const WEBSOCKET_PEER_FLAG = 256
 /**
- * The announce has a passkey, to which its traffic is accounted. Implies DETAILS. Requires cluster version 4.
+ * Change record flag: the announce has a passkey, to which its traffic is accounted. Such a record also has
+ * the peer details. Requires cluster version 4.
  */
-export const HAS_PASSKEY = 512
+export const HAS_PASSKEY_FLAG = 512
 
-export const WORD_ADDRESS = 1
-export const WORD_HASH = 5
-export const WORD_TAG = 10
-export const WORD_DETAILS = 11
-export const DETAIL_WORDS = 12
-export const WORD_PASSKEY = 23
+export const CHANGE_ADDRESS_OFFSET = 1
+export const CHANGE_INFO_HASH_OFFSET = 5
+export const CHANGE_IDENTITY_TAG_OFFSET = 10
+export const CHANGE_PEER_DETAILS_OFFSET = 11
+export const PEER_DETAIL_WORDS = 12
+export const CHANGE_PASSKEY_OFFSET = 23
 
 /**
- * True if the announce has an event. It must then be committed whatever the local table says, because that
- * table may lag behind a response that another replica has just sent to this client.
+ * True if the announce has the event `started`, `completed` or `stopped`. Such an announce is always
+ * committed through Raft, because this replica's table may be behind the replica that served the client's
+ * previous announce.
  */
-export const hasEvent = (word0: number): boolean =>
-  (word0 & (COMPLETED | STARTED)) !== 0 || (word0 & KIND_MASK) === LEAVE
+export const hasAnnounceEvent = (word0: number): boolean =>
+  (word0 & (COMPLETED_EVENT_FLAG | STARTED_EVENT_FLAG)) !== 0 ||
+  (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
 
 /**
  * Returns the size of a change record in the Raft log, in 32-bit words: word 0, address (1 or 4), info_hash
  * (5), identity tag (1), peer details (0 or 12) and passkey number (0 or 1).
  */
-export const loggedWords = (word0: number): number =>
+export const loggedRecordWordCount = (word0: number): number =>
   7 +
-  ((word0 & IPV6) !== 0 ? 4 : 1) +
-  ((word0 & DETAILS) !== 0 ? DETAIL_WORDS : 0) +
-  ((word0 & HAS_PASSKEY) !== 0 ? 1 : 0)
+  ((word0 & IPV6_FLAG) !== 0 ? 4 : 1) +
+  ((word0 & HAS_PEER_DETAILS_FLAG) !== 0 ? PEER_DETAIL_WORDS : 0) +
+  ((word0 & HAS_PASSKEY_FLAG) !== 0 ? 1 : 0)
 
 /**
  * Copies a change record from its ring buffer format into the compact Raft log format. Returns the number of
  * words written.
  */
-export function compactRecord(from: Int32Array, at: number, to: Int32Array, out: number): number {
+export function copyRecordToLogFormat(from: Int32Array, at: number, to: Int32Array, out: number): number {
   const word0 = from[at]!
   let o = out
-  to[o++] = (word0 & HAS_PASSKEY) !== 0 ? word0 : word0 & ~STARTED
+  to[o++] = (word0 & HAS_PASSKEY_FLAG) !== 0 ? word0 : word0 & ~STARTED_EVENT_FLAG
   to[o++] = from[at + 1]!
-  if ((word0 & IPV6) !== 0) {
+  if ((word0 & IPV6_FLAG) !== 0) {
     to[o++] = from[at + 2]!
     to[o++] = from[at + 3]!
     to[o++] = from[at + 4]!
   }
-  for (let i = WORD_HASH; i <= WORD_TAG; i++) to[o++] = from[at + i]!
-  if ((word0 & DETAILS) !== 0) for (let i = 0; i < DETAIL_WORDS; i++) to[o++] = from[at + WORD_DETAILS + i]!
-  if ((word0 & HAS_PASSKEY) !== 0) to[o++] = from[at + WORD_PASSKEY]!
+  for (let i = CHANGE_INFO_HASH_OFFSET; i <= CHANGE_IDENTITY_TAG_OFFSET; i++) to[o++] = from[at + i]!
+  if ((word0 & HAS_PEER_DETAILS_FLAG) !== 0)
+    for (let i = 0; i < PEER_DETAIL_WORDS; i++) to[o++] = from[at + CHANGE_PEER_DETAILS_OFFSET + i]!
+  if ((word0 & HAS_PASSKEY_FLAG) !== 0) to[o++] = from[at + CHANGE_PASSKEY_OFFSET]!
   return o - out
 }
 
 /**
- * Returns a peer's identity tag: a 32-bit hash of its peer_id (five words) and key. It is 0 exactly if the
- * key is 0. Two addresses with the same tag are one dual-stack client (IPv4 and IPv6), or one client that has
- * moved (same family and port).
+ * Returns a peer's identity tag: a 32-bit hash of its peer_id (five words) and announce `key`, or 0 if the
+ * key is 0. Two addresses with the same tag are treated as one client that is dual-stack or has changed its
+ * address or port.
  */
-export function peerTag(p0: number, p1: number, p2: number, p3: number, p4: number, key: number): number {
+export function hashPeerIdentity(
+  p0: number,
+  p1: number,
+  p2: number,
+  p3: number,
+  p4: number,
+  key: number,
+): number {
   if (key === 0) return 0
   let h = Math.imul(key ^ 0x9e3779b1, 0x85ebca6b)
   h = Math.imul((h ^ (h >>> 15)) + p0, 0xc2b2ae35)

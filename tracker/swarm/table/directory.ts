@@ -1,15 +1,15 @@
-// Allocator for the page directories of large swarms. It hands out runs of 2^n words from one array and keeps
-// a free list per size.
+// Allocator for the directories of the extendible hash tables that hold the peers of large swarms. It hands
+// out ranges of 2^n words from one array and keeps a free list per size.
 
 import type { CopyOnWrite } from './cow.ts'
-import { C_DIRECTORY_FREE, C_DIRECTORY_TOP } from './layout.ts'
+import { CTRL_DIRECTORY_FREE_LISTS_OFFSET, CTRL_DIRECTORY_HIGH_WATER_OFFSET } from './layout.ts'
 
-export class Directory {
-  readonly words: Int32Array<SharedArrayBuffer>
-  private readonly control: Int32Array<SharedArrayBuffer>
+export class DirectoryAllocator {
+  readonly directoryWords: Int32Array<SharedArrayBuffer>
+  private readonly controlWords: Int32Array<SharedArrayBuffer>
   private readonly capacityWords: number
   private readonly cow: CopyOnWrite
-  private readonly bufferNumber: number
+  private readonly cowBufferIndex: number
 
   constructor(
     words: SharedArrayBuffer,
@@ -18,35 +18,36 @@ export class Directory {
     cow: CopyOnWrite,
     buffer: number,
   ) {
-    this.words = new Int32Array(words)
-    this.control = control
+    this.directoryWords = new Int32Array(words)
+    this.controlWords = control
     this.capacityWords = limit
     this.cow = cow
-    this.bufferNumber = buffer
+    this.cowBufferIndex = buffer
   }
 
   /** Allocates 2^bits uninitialized words and returns their offset, or -1 if the array is full. */
   allocate(bits: number): number {
-    const head = C_DIRECTORY_FREE + bits
-    const free = this.control[head]! - 1
+    const head = CTRL_DIRECTORY_FREE_LISTS_OFFSET + bits
+    const free = this.controlWords[head]! - 1
     if (free >= 0) {
-      this.control[head] = this.words[free]!
+      this.controlWords[head] = this.directoryWords[free]!
       return free
     }
-    const top = this.control[C_DIRECTORY_TOP]!
+    const top = this.controlWords[CTRL_DIRECTORY_HIGH_WATER_OFFSET]!
     if (top + 2 ** bits > this.capacityWords) return -1
-    this.control[C_DIRECTORY_TOP] = top + 2 ** bits
+    this.controlWords[CTRL_DIRECTORY_HIGH_WATER_OFFSET] = top + 2 ** bits
     return top
   }
 
   free(offset: number, bits: number): void {
-    this.guardWords(offset, 1)
-    const head = C_DIRECTORY_FREE + bits
-    this.words[offset] = this.control[head]!
-    this.control[head] = offset + 1
+    this.copyBeforeWrite(offset, 1)
+    const head = CTRL_DIRECTORY_FREE_LISTS_OFFSET + bits
+    this.directoryWords[offset] = this.controlWords[head]!
+    this.controlWords[head] = offset + 1
   }
 
-  guardWords(offset: number, count: number): void {
-    if (this.cow.active) this.cow.beforeWrite(this.bufferNumber, offset * 4, (offset + count) * 4)
+  copyBeforeWrite(offset: number, count: number): void {
+    if (this.cow.isSnapshotActive)
+      this.cow.copyBeforeWrite(this.cowBufferIndex, offset * 4, (offset + count) * 4)
   }
 }

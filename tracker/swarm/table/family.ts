@@ -5,205 +5,229 @@
 //
 // Values of `form`:
 //   0           empty
-//   1-12        a block of CAPACITY_BY_KIND[form] units at `root`
+//   1-12        a block of CAPACITY_BY_SIZE_CLASS[form] units at `root`
 //   32 + depth  a directory at `root`, indexed by the top `depth` bits of the unit's hash
 
-import { DETAIL_WORDS } from './change.ts'
+import { PEER_DETAIL_WORDS } from './change.ts'
 import type { CopyOnWrite } from './cow.ts'
-import type { Directory } from './directory.ts'
+import type { DirectoryAllocator } from './directory.ts'
 import type { Hashing } from './hashing.ts'
 import * as layout from './layout.ts'
-import { CAPACITY_BY_KIND, type Pages, WHOLE_PAGE_KIND } from './pages.ts'
+import { CAPACITY_BY_SIZE_CLASS, type PageAllocator, WHOLE_PAGE_SIZE_CLASS } from './pages.ts'
 
-const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, UNITS_PER_PAGE } = layout
+const {
+  CTRL_PEER_ALLOCATORS_OFFSET,
+  PEER_DETAIL_BYTES,
+  ALLOCATOR_USED_UNITS_OFFSET,
+  ALLOCATOR_STATE_WORDS,
+  UNITS_PER_PAGE,
+} = layout
 
-const SIZE_MASK = (1 << 26) - 1
-const MAX_DEPTH = 24
+const SET_SIZE_MASK = (1 << 26) - 1
+const MAX_HASH_DIRECTORY_DEPTH = 24
 /**
  * Two sibling hash pages are merged, or a hashed set shrinks back to one block, when at most this many units
  * (peers or tags) remain.
  */
-const MERGE_THRESHOLD = 32
+const MAX_UNITS_FOR_PAGE_MERGE = 32
 
-export const sizeOf = (word: number): number => word & SIZE_MASK
-export const formOf = (word: number): number => word >>> 26
+export const setSizeOf = (word: number): number => word & SET_SIZE_MASK
+export const setLayoutOf = (word: number): number => word >>> 26
 /** Returns the directory slot for a hash: its top `depth` bits. Also works for depth 0. */
-export const slotOf = (hash: number, depth: number): number => (hash >>> 1) >> (31 - depth)
+export const directorySlotOf = (hash: number, depth: number): number => (hash >>> 1) >> (31 - depth)
 
-export class Family {
+export class PeerSetPool {
   /**
-   * Size of a unit (one stored peer or tag) in 16-bit elements. `keyLength` is the size of its key, which is
-   * the address and port of a peer, or the whole unit for a tag.
+   * Size of a unit (one stored peer or tag) in 16-bit elements. `uint16sPerKey` is the size of its key, which
+   * is the address and port of a peer, or the whole unit for a tag.
    */
-  declare readonly stride: number
-  declare readonly keyLength: number
+  declare readonly uint16sPerUnit: number
+  declare readonly uint16sPerKey: number
   /**
    * Number of leading 16-bit elements of the key that are hashed: all of them for a peer, and only the
    * identity tag for a tag index entry.
    */
-  declare readonly hashLength: number
-  declare readonly units: Uint16Array<SharedArrayBuffer>
-  /** `units` viewed as 32-bit words. */
-  declare readonly words: Int32Array<SharedArrayBuffer>
-  declare readonly view: DataView
-  declare readonly details: Int32Array<SharedArrayBuffer>
-  declare readonly pages: Pages
+  declare readonly hashedKeyUint16s: number
+  declare readonly unitUint16s: Uint16Array<SharedArrayBuffer>
+  /** The memory of the stored peers or tags, viewed as 32-bit words. */
+  declare readonly unitInt32s: Int32Array<SharedArrayBuffer>
+  declare readonly unitDataView: DataView
+  declare readonly peerDetailWords: Int32Array<SharedArrayBuffer>
+  declare readonly pageAllocator: PageAllocator
   /**
-   * Mask for `unit >>> 25`, the high bits of a unit number. It is 0 unless there is room for more than 2^25
-   * units.
+   * Mask for the bits above bit 24 of a unit number (a peer's position in this pool). It is 0 unless the pool
+   * has room for more than 2^25 peers.
    */
-  declare readonly highUnits: number
-  declare readonly directory: Directory
-  /** The key that `find` and `insert` operate on. Callers fill it in before the call. */
-  readonly key = new Uint16Array(16)
+  declare readonly unitNumberHighBitsMask: number
+  declare readonly directory: DirectoryAllocator
+  /**
+   * The key (a peer's address and port, or a tag index entry) that `findByLookupKey` and `insertLookupKey`
+   * operate on. Callers fill it in before the call.
+   */
+  readonly lookupKey = new Uint16Array(16)
   declare private readonly hashing: Hashing
-  declare private readonly control: Int32Array<SharedArrayBuffer>
-  declare private readonly unitCountWord: number
+  declare private readonly controlWords: Int32Array<SharedArrayBuffer>
+  declare private readonly unitCountOffset: number
   declare private readonly cow: CopyOnWrite
-  declare private readonly unitBuffer: number
-  declare private readonly detailBuffer: number
+  declare private readonly unitBufferIndex: number
+  declare private readonly detailBufferIndex: number
 
   constructor(options: {
-    stride: number
-    keyLength: number
-    hashLength: number
-    family: number
-    units: SharedArrayBuffer
-    details: SharedArrayBuffer | null
-    pages: Pages
-    directory: Directory
-    control: Int32Array<SharedArrayBuffer>
+    uint16sPerUnit: number
+    uint16sPerKey: number
+    hashedKeyUint16s: number
+    allocatorIndex: number
+    unitMemory: SharedArrayBuffer
+    peerDetailMemory: SharedArrayBuffer | null
+    pageAllocator: PageAllocator
+    directory: DirectoryAllocator
+    controlWords: Int32Array<SharedArrayBuffer>
     hashing: Hashing
     cow: CopyOnWrite
-    unitBuffer: number
-    detailBuffer: number
+    unitBufferIndex: number
+    detailBufferIndex: number
   }) {
-    this.stride = options.stride
-    this.keyLength = options.keyLength
-    this.hashLength = options.hashLength
-    this.units = new Uint16Array(options.units)
-    this.words = new Int32Array(options.units)
-    this.view = new DataView(options.units)
-    this.details = new Int32Array(options.details ?? new SharedArrayBuffer(0))
-    this.pages = options.pages
-    this.highUnits = (1 << (32 - Math.clz32((options.pages.limit * UNITS_PER_PAGE - 1) >>> 25))) - 1
+    this.uint16sPerUnit = options.uint16sPerUnit
+    this.uint16sPerKey = options.uint16sPerKey
+    this.hashedKeyUint16s = options.hashedKeyUint16s
+    this.unitUint16s = new Uint16Array(options.unitMemory)
+    this.unitInt32s = new Int32Array(options.unitMemory)
+    this.unitDataView = new DataView(options.unitMemory)
+    this.peerDetailWords = new Int32Array(options.peerDetailMemory ?? new SharedArrayBuffer(0))
+    this.pageAllocator = options.pageAllocator
+    this.unitNumberHighBitsMask =
+      (1 << (32 - Math.clz32((options.pageAllocator.maxPages * UNITS_PER_PAGE - 1) >>> 25))) - 1
     this.directory = options.directory
-    this.control = options.control
+    this.controlWords = options.controlWords
     this.hashing = options.hashing
-    this.unitCountWord = C_FAMILIES + options.family * FAMILY_WORDS + F_UNITS
+    this.unitCountOffset =
+      CTRL_PEER_ALLOCATORS_OFFSET +
+      options.allocatorIndex * ALLOCATOR_STATE_WORDS +
+      ALLOCATOR_USED_UNITS_OFFSET
     this.cow = options.cow
-    this.unitBuffer = options.unitBuffer
-    this.detailBuffer = options.detailBuffer
+    this.unitBufferIndex = options.unitBufferIndex
+    this.detailBufferIndex = options.detailBufferIndex
   }
 
   /** Number of units (peers or tags) stored in all sets of this family. */
-  get inUse(): number {
-    return this.control[this.unitCountWord]!
+  get storedCount(): number {
+    return this.controlWords[this.unitCountOffset]!
   }
 
-  /** Returns the hash of `key`. */
-  hashKey(): number {
-    return this.hashing.hashUint16s(this.key, 0, this.hashLength)
+  /** Returns the hash of `lookupKey`. */
+  hashLookupKey(): number {
+    return this.hashing.hashUint16s(this.lookupKey, 0, this.hashedKeyUint16s)
   }
 
-  hashOf(unit: number): number {
-    return this.hashing.hashUint16s(this.units, unit * this.stride, this.hashLength)
+  hashStoredKey(unit: number): number {
+    return this.hashing.hashUint16s(this.unitUint16s, unit * this.uint16sPerUnit, this.hashedKeyUint16s)
   }
 
   /**
-   * Returns the number of the unit (peer or tag) in the set whose key equals `this.key`, or -1. During a
+   * Returns the number of the unit (peer or tag) in the set whose key equals `lookupKey`, or -1. During a
    * concurrent write the search terminates and stays in bounds, but its result is arbitrary.
    */
-  find(set: Int32Array, at: number): number {
+  findByLookupKey(set: Int32Array, at: number): number {
     const root = set[at]!
     const word = set[at + 1]!
-    const form = formOf(word)
+    const form = setLayoutOf(word)
     if (form === 0) return -1
-    if (form <= WHOLE_PAGE_KIND) return this.scanForKey(root, Math.min(sizeOf(word), UNITS_PER_PAGE))
-    const page = this.leafOf(set, at, this.hashKey())
-    return this.scanForKey(page * UNITS_PER_PAGE, Math.min(this.pages.count(page), UNITS_PER_PAGE))
+    if (form <= WHOLE_PAGE_SIZE_CLASS) return this.scanForKey(root, Math.min(setSizeOf(word), UNITS_PER_PAGE))
+    const page = this.leafPageForHash(set, at, this.hashLookupKey())
+    return this.scanForKey(
+      page * UNITS_PER_PAGE,
+      Math.min(this.pageAllocator.unitCountOf(page), UNITS_PER_PAGE),
+    )
   }
 
   /**
-   * Searches `count` consecutive units for `this.key`. It compares the end of the key first, because peers
-   * from one network share an address prefix.
+   * Searches `count` consecutive units (stored peers or tags) for `lookupKey`. It compares the end of the key
+   * first, because peers from one network share an address prefix.
    */
   private scanForKey(first: number, count: number): number {
-    const { units, key, keyLength, stride } = this
-    const at = keyLength - 2
-    const tail = key[at]! | (key[at + 1]! << 16)
+    const { unitUint16s, lookupKey, uint16sPerKey, uint16sPerUnit } = this
+    const at = uint16sPerKey - 2
+    const tail = lookupKey[at]! | (lookupKey[at + 1]! << 16)
     const end = first + count
-    for (let unit = this.seek(first, end, at, tail); unit >= 0; unit = this.seek(unit + 1, end, at, tail)) {
+    for (
+      let unit = this.findUnitWithWord(first, end, at, tail);
+      unit >= 0;
+      unit = this.findUnitWithWord(unit + 1, end, at, tail)
+    ) {
       let j = 0
-      while (j < at && units[unit * stride + j] === key[j]) j++
+      while (j < at && unitUint16s[unit * uint16sPerUnit + j] === lookupKey[j]) j++
       if (j === at) return unit
     }
     return -1
   }
 
   /**
-   * Returns the first unit in [from, end) that has the 32-bit `word` at element offset `at`, or -1. An
-   * out-of-bounds range is safe.
+   * Returns the first unit (stored peer or tag) in [from, end) that contains the 32-bit `word` at the 16-bit
+   * offset `at`, or -1. Also returns -1 if the range is out of bounds.
    */
-  seek(from: number, end: number, at: number, word: number): number {
-    const { view, stride } = this
-    if (!(from >= 0 && end * stride <= this.units.length)) return -1
-    const step = stride << 1
-    for (let unit = from | 0, q = (from * stride + at) * 2; unit < end; unit++, q += step)
-      if (view.getInt32(q, true) === word) return unit
+  findUnitWithWord(from: number, end: number, at: number, word: number): number {
+    const { unitDataView, uint16sPerUnit } = this
+    if (!(from >= 0 && end * uint16sPerUnit <= this.unitUint16s.length)) return -1
+    const step = uint16sPerUnit << 1
+    for (let unit = from | 0, q = (from * uint16sPerUnit + at) * 2; unit < end; unit++, q += step)
+      if (unitDataView.getInt32(q, true) === word) return unit
     return -1
   }
 
   /**
    * Finds an IPv4 peer in a set by address and port, and returns its unit number or -1. This is a faster
-   * `find` for the hot path of announces, with one word comparison per peer.
+   * `findByLookupKey` for the hot path of announces, with one word comparison per peer.
    */
-  find4(set: Int32Array, at: number, address: number, port: number): number {
+  findIpv4Peer(set: Int32Array, at: number, address: number, port: number): number {
     const word = set[at + 1]!
     const form = word >>> 26
     if (form === 0) return -1
-    const w = this.words
+    const w = this.unitInt32s
     let first = set[at]!
-    let n = word & SIZE_MASK
-    if (form > WHOLE_PAGE_KIND) {
-      const hash = this.hashing.peer4(address, port)
-      const page = this.directory.words[first + slotOf(hash, form - 32)]!
+    let n = word & SET_SIZE_MASK
+    if (form > WHOLE_PAGE_SIZE_CLASS) {
+      const hash = this.hashing.hashIpv4Peer(address, port)
+      const page = this.directory.directoryWords[first + directorySlotOf(hash, form - 32)]!
       first = page * UNITS_PER_PAGE
-      n = this.pages.count(page)
+      n = this.pageAllocator.unitCountOf(page)
     }
     if (n > UNITS_PER_PAGE) n = UNITS_PER_PAGE
     const end = first + n
     const tail = (address >>> 16) | (port << 16)
-    for (let unit = this.seek(first, end, 1, tail); unit >= 0; unit = this.seek(unit + 1, end, 1, tail))
+    for (
+      let unit = this.findUnitWithWord(first, end, 1, tail);
+      unit >= 0;
+      unit = this.findUnitWithWord(unit + 1, end, 1, tail)
+    )
       if (w[unit * 3] === address) return unit
     return -1
   }
 
   /**
-   * Inserts a unit with `key`, which must not be in the set, and leaves its other fields uninitialized.
-   * Returns -1 without changing the set if there is no space.
+   * Inserts a unit (peer or tag) with `lookupKey`, which must not be in the set, and returns its number. Its
+   * other fields are uninitialized. Returns -1 without changing the set if there is no space.
    */
-  insert(set: Int32Array, at: number): number {
+  insertLookupKey(set: Int32Array, at: number): number {
     let word = set[at + 1]!
-    let form = formOf(word)
-    const size = sizeOf(word)
-    if (size === SIZE_MASK) return -1
+    let form = setLayoutOf(word)
+    const size = setSizeOf(word)
+    if (size === SET_SIZE_MASK) return -1
     let unit: number
-    if (form <= WHOLE_PAGE_KIND) {
-      if (size === CAPACITY_BY_KIND[form]! && !this.growBlock(set, at)) return -1
+    if (form <= WHOLE_PAGE_SIZE_CLASS) {
+      if (size === CAPACITY_BY_SIZE_CLASS[form]! && !this.growBlock(set, at)) return -1
       word = set[at + 1]!
-      form = formOf(word)
+      form = setLayoutOf(word)
     }
-    if (form <= WHOLE_PAGE_KIND) unit = set[at]! + size
+    if (form <= WHOLE_PAGE_SIZE_CLASS) unit = set[at]! + size
     else {
-      unit = this.insertLeaf(set, at)
+      unit = this.reserveUnitInLeafPage(set, at)
       if (unit < 0) return -1
     }
-    set[at + 1] = (set[at + 1]! & ~SIZE_MASK) | (size + 1)
-    this.guardWords(unit, 1)
-    const q = unit * this.stride
-    for (let i = 0; i < this.keyLength; i++) this.units[q + i] = this.key[i]!
-    this.control[this.unitCountWord]!++
+    set[at + 1] = (set[at + 1]! & ~SET_SIZE_MASK) | (size + 1)
+    this.copyBeforeWrite(unit, 1)
+    const q = unit * this.uint16sPerUnit
+    for (let i = 0; i < this.uint16sPerKey; i++) this.unitUint16s[q + i] = this.lookupKey[i]!
+    this.controlWords[this.unitCountOffset]!++
     return unit
   }
 
@@ -211,46 +235,52 @@ export class Family {
    * Copies one stored peer and its details (peer_id, key, transfer totals) from the same family of another
    * table.
    */
-  fill(unit: number, from: Family, source: number): void {
-    const { stride } = this
-    this.guardWords(unit, 1)
-    this.units.set(from.units.subarray(source * stride, (source + 1) * stride), unit * stride)
-    if (this.details.length === 0) return
-    const at = source * DETAIL_WORDS
-    this.details.set(from.details.subarray(at, at + DETAIL_WORDS), unit * DETAIL_WORDS)
+  copyPeerFrom(unit: number, from: PeerSetPool, source: number): void {
+    const { uint16sPerUnit } = this
+    this.copyBeforeWrite(unit, 1)
+    this.unitUint16s.set(
+      from.unitUint16s.subarray(source * uint16sPerUnit, (source + 1) * uint16sPerUnit),
+      unit * uint16sPerUnit,
+    )
+    if (this.peerDetailWords.length === 0) return
+    const at = source * PEER_DETAIL_WORDS
+    this.peerDetailWords.set(
+      from.peerDetailWords.subarray(at, at + PEER_DETAIL_WORDS),
+      unit * PEER_DETAIL_WORDS,
+    )
   }
 
   /** Removes a unit (peer or tag) from a set. The last unit of the same block or page moves into the gap. */
-  remove(set: Int32Array, at: number, unit: number): void {
+  removeUnit(set: Int32Array, at: number, unit: number): void {
     const word = set[at + 1]!
-    const form = formOf(word)
-    const size = sizeOf(word) - 1
-    this.control[this.unitCountWord]!--
-    if (form <= WHOLE_PAGE_KIND) {
+    const form = setLayoutOf(word)
+    const size = setSizeOf(word) - 1
+    this.controlWords[this.unitCountOffset]!--
+    if (form <= WHOLE_PAGE_SIZE_CLASS) {
       this.moveUnits(set[at]! + size, unit, 1)
-      set[at + 1] = (word & ~SIZE_MASK) | size
+      set[at + 1] = (word & ~SET_SIZE_MASK) | size
       this.shrinkBlock(set, at)
       return
     }
-    const hash = this.hashOf(unit)
+    const hash = this.hashStoredKey(unit)
     const page = Math.floor(unit / UNITS_PER_PAGE)
-    const count = this.pages.count(page) - 1
+    const count = this.pageAllocator.unitCountOf(page) - 1
     this.moveUnits(page * UNITS_PER_PAGE + count, unit, 1)
-    this.pages.setLeaf(page, count, this.pages.depth(page))
-    set[at + 1] = (word & ~SIZE_MASK) | size
-    if (size <= MERGE_THRESHOLD) this.collapseToBlock(set, at)
+    this.pageAllocator.setLeafMetadata(page, count, this.pageAllocator.localHashDepthOf(page))
+    set[at + 1] = (word & ~SET_SIZE_MASK) | size
+    if (size <= MAX_UNITS_FOR_PAGE_MERGE) this.collapseToLinearBlock(set, at)
     else this.mergeLeaf(set, at, hash)
   }
 
-  /** Frees all memory of a set. */
-  clear(set: Int32Array, at: number): void {
+  /** Empties one set of peers or tags and frees its memory. */
+  clearSet(set: Int32Array, at: number): void {
     const word = set[at + 1]!
-    const form = formOf(word)
-    this.control[this.unitCountWord]! -= sizeOf(word)
-    if (form > WHOLE_PAGE_KIND) {
-      this.eachLeaf(set, at, (page) => this.pages.freeLeaf(page))
+    const form = setLayoutOf(word)
+    this.controlWords[this.unitCountOffset]! -= setSizeOf(word)
+    if (form > WHOLE_PAGE_SIZE_CLASS) {
+      this.forEachLeafPage(set, at, (page) => this.pageAllocator.freeLeaf(page))
       this.directory.free(set[at]!, form - 32)
-    } else if (form > 0) this.pages.free(set[at]!, form)
+    } else if (form > 0) this.pageAllocator.freeBlock(set[at]!, form)
     set[at] = 0
     set[at + 1] = 0
   }
@@ -260,190 +290,204 @@ export class Family {
    * so concurrent readers always see the right size. Returns the number of units (peers or tags) that did not
    * fit.
    */
-  rehash(set: Int32Array, at: number): number {
-    const size = sizeOf(set[at + 1]!)
-    if (formOf(set[at + 1]!) <= WHOLE_PAGE_KIND) return 0
-    const { units, details, stride } = this
-    const kept = new Uint16Array(size * stride)
-    const savedDetails = new Int32Array(details.length > 0 ? size * DETAIL_WORDS : 0)
+  rehashSet(set: Int32Array, at: number): number {
+    const size = setSizeOf(set[at + 1]!)
+    if (setLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS) return 0
+    const { unitUint16s, peerDetailWords, uint16sPerUnit } = this
+    const kept = new Uint16Array(size * uint16sPerUnit)
+    const savedDetails = new Int32Array(peerDetailWords.length > 0 ? size * PEER_DETAIL_WORDS : 0)
     let n = 0
-    this.each(set, at, (unit) => {
-      kept.set(units.subarray(unit * stride, (unit + 1) * stride), n * stride)
-      if (details.length > 0)
-        savedDetails.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), n * DETAIL_WORDS)
+    this.forEachUnit(set, at, (unit) => {
+      kept.set(unitUint16s.subarray(unit * uint16sPerUnit, (unit + 1) * uint16sPerUnit), n * uint16sPerUnit)
+      if (peerDetailWords.length > 0)
+        savedDetails.set(
+          peerDetailWords.subarray(unit * PEER_DETAIL_WORDS, (unit + 1) * PEER_DETAIL_WORDS),
+          n * PEER_DETAIL_WORDS,
+        )
       n++
     })
     const now = Int32Array.of(set[at]!, set[at + 1]!)
-    this.clear(now, 0)
+    this.clearSet(now, 0)
     let lost = 0
     for (let i = 0; i < n; i++) {
-      for (let j = 0; j < this.keyLength; j++) this.key[j] = kept[i * stride + j]!
-      const unit = this.insert(now, 0)
+      for (let j = 0; j < this.uint16sPerKey; j++) this.lookupKey[j] = kept[i * uint16sPerUnit + j]!
+      const unit = this.insertLookupKey(now, 0)
       if (unit < 0) {
         lost++
         continue
       }
-      units.set(kept.subarray(i * stride, (i + 1) * stride), unit * stride)
-      if (details.length > 0)
-        details.set(savedDetails.subarray(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS), unit * DETAIL_WORDS)
+      unitUint16s.set(kept.subarray(i * uint16sPerUnit, (i + 1) * uint16sPerUnit), unit * uint16sPerUnit)
+      if (peerDetailWords.length > 0)
+        peerDetailWords.set(
+          savedDetails.subarray(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS),
+          unit * PEER_DETAIL_WORDS,
+        )
     }
     set[at] = now[0]!
     set[at + 1] = now[1]!
     return lost
   }
 
-  /** Visits every unit of a set in a deterministic order. The set must not change meanwhile. */
-  each(set: Int32Array, at: number, visit: (unit: number) => void): void {
-    const form = formOf(set[at + 1]!)
+  /** Visits every unit (peer or tag) of a set in a deterministic order. The set must not change meanwhile. */
+  forEachUnit(set: Int32Array, at: number, visit: (unit: number) => void): void {
+    const form = setLayoutOf(set[at + 1]!)
     if (form === 0) return
-    if (form <= WHOLE_PAGE_KIND) {
-      const n = sizeOf(set[at + 1]!)
+    if (form <= WHOLE_PAGE_SIZE_CLASS) {
+      const n = setSizeOf(set[at + 1]!)
       for (let i = 0; i < n; i++) visit(set[at]! + i)
     } else
-      this.eachLeaf(set, at, (page) => {
-        for (let i = 0, n = this.pages.count(page); i < n; i++) visit(page * UNITS_PER_PAGE + i)
+      this.forEachLeafPage(set, at, (page) => {
+        for (let i = 0, n = this.pageAllocator.unitCountOf(page); i < n; i++) visit(page * UNITS_PER_PAGE + i)
       })
   }
 
-  /** Returns the page for a hash, in a set that has a directory. */
-  leafOf(set: Int32Array, at: number, hash: number): number {
-    return this.directory.words[set[at]! + slotOf(hash, formOf(set[at + 1]!) - 32)]!
+  /** Returns the leaf page that holds the keys with this hash, in a set that uses extendible hashing. */
+  leafPageForHash(set: Int32Array, at: number, hash: number): number {
+    return this.directory.directoryWords[set[at]! + directorySlotOf(hash, setLayoutOf(set[at + 1]!) - 32)]!
   }
 
-  eachLeaf(set: Int32Array, at: number, visit: (page: number) => void): void {
+  forEachLeafPage(set: Int32Array, at: number, visit: (page: number) => void): void {
     const root = set[at]!
-    const depth = formOf(set[at + 1]!) - 32
+    const depth = setLayoutOf(set[at + 1]!) - 32
     for (let slot = 0; slot < 1 << depth; ) {
-      const page = this.directory.words[root + slot]!
-      const span = 1 << Math.max(0, depth - this.pages.depth(page))
+      const page = this.directory.directoryWords[root + slot]!
+      const span = 1 << Math.max(0, depth - this.pageAllocator.localHashDepthOf(page))
       visit(page)
       slot += span
     }
   }
 
-  guardWords(unit: number, count: number): void {
-    if (!this.cow.active) return
-    this.cow.beforeWrite(this.unitBuffer, unit * this.stride * 2, (unit + count) * this.stride * 2)
-    if (this.details.length > 0)
-      this.cow.beforeWrite(this.detailBuffer, unit * DETAIL_BYTES, (unit + count) * DETAIL_BYTES)
+  copyBeforeWrite(unit: number, count: number): void {
+    if (!this.cow.isSnapshotActive) return
+    this.cow.copyBeforeWrite(
+      this.unitBufferIndex,
+      unit * this.uint16sPerUnit * 2,
+      (unit + count) * this.uint16sPerUnit * 2,
+    )
+    if (this.peerDetailWords.length > 0)
+      this.cow.copyBeforeWrite(
+        this.detailBufferIndex,
+        unit * PEER_DETAIL_BYTES,
+        (unit + count) * PEER_DETAIL_BYTES,
+      )
   }
 
   private moveUnits(from: number, to: number, count: number): void {
     if (from === to || count === 0) return
-    this.guardWords(to, count)
-    copyUnits(this.words, this.stride >> 1, from, to, count)
-    if (this.details.length > 0) copyUnits(this.details, DETAIL_WORDS, from, to, count)
+    this.copyBeforeWrite(to, count)
+    copyUnits(this.unitInt32s, this.uint16sPerUnit >> 1, from, to, count)
+    if (this.peerDetailWords.length > 0) copyUnits(this.peerDetailWords, PEER_DETAIL_WORDS, from, to, count)
   }
 
   private growBlock(set: Int32Array, at: number): boolean {
-    const form = formOf(set[at + 1]!)
-    const size = sizeOf(set[at + 1]!)
-    if (form === WHOLE_PAGE_KIND) return this.convertToDirectory(set, at)
-    const unit = this.pages.allocate(form + 1)
+    const form = setLayoutOf(set[at + 1]!)
+    const size = setSizeOf(set[at + 1]!)
+    if (form === WHOLE_PAGE_SIZE_CLASS) return this.convertToExtendibleHash(set, at)
+    const unit = this.pageAllocator.allocateBlock(form + 1)
     if (unit < 0) return false
     this.moveUnits(set[at]!, unit, size)
-    if (form > 0) this.pages.free(set[at]!, form)
+    if (form > 0) this.pageAllocator.freeBlock(set[at]!, form)
     set[at] = unit
     set[at + 1] = size | ((form + 1) << 26)
     return true
   }
 
   private shrinkBlock(set: Int32Array, at: number): void {
-    const form = formOf(set[at + 1]!)
-    const size = sizeOf(set[at + 1]!)
+    const form = setLayoutOf(set[at + 1]!)
+    const size = setSizeOf(set[at + 1]!)
     if (size === 0) {
-      this.pages.free(set[at]!, form)
+      this.pageAllocator.freeBlock(set[at]!, form)
       set[at] = 0
       set[at + 1] = 0
       return
     }
-    if (form < 3 || size > CAPACITY_BY_KIND[form - 2]!) return
-    const unit = this.pages.allocate(form - 1)
+    if (form < 3 || size > CAPACITY_BY_SIZE_CLASS[form - 2]!) return
+    const unit = this.pageAllocator.allocateBlock(form - 1)
     if (unit < 0) return
     this.moveUnits(set[at]!, unit, size)
-    this.pages.free(set[at]!, form)
+    this.pageAllocator.freeBlock(set[at]!, form)
     set[at] = unit
     set[at + 1] = size | ((form - 1) << 26)
   }
 
   /**
-   * Converts a set that fills a 64-unit block to extendible hashing, with one leaf page that `insertLeaf`
-   * then splits.
+   * Converts a full, linearly scanned set of 64 peers or tags to an extendible hash table with a single leaf
+   * page. Returns false if there is no space.
    */
-  private convertToDirectory(set: Int32Array, at: number): boolean {
+  private convertToExtendibleHash(set: Int32Array, at: number): boolean {
     const offset = this.directory.allocate(0)
     if (offset < 0) return false
-    const page = this.pages.allocateLeaf(0)
+    const page = this.pageAllocator.allocateLeaf(0)
     if (page < 0) {
       this.directory.free(offset, 0)
       return false
     }
-    const size = sizeOf(set[at + 1]!)
+    const size = setSizeOf(set[at + 1]!)
     this.moveUnits(set[at]!, page * UNITS_PER_PAGE, size)
-    this.pages.setLeaf(page, size, 0)
-    this.pages.free(set[at]!, WHOLE_PAGE_KIND)
-    this.directory.guardWords(offset, 1)
-    this.directory.words[offset] = page
+    this.pageAllocator.setLeafMetadata(page, size, 0)
+    this.pageAllocator.freeBlock(set[at]!, WHOLE_PAGE_SIZE_CLASS)
+    this.directory.copyBeforeWrite(offset, 1)
+    this.directory.directoryWords[offset] = page
     set[at] = offset
     set[at + 1] = size | (32 << 26)
     return true
   }
 
-  private insertLeaf(set: Int32Array, at: number): number {
-    const hash = this.hashKey()
+  private reserveUnitInLeafPage(set: Int32Array, at: number): number {
+    const hash = this.hashLookupKey()
     for (;;) {
-      const depth = formOf(set[at + 1]!) - 32
-      const page = this.directory.words[set[at]! + slotOf(hash, depth)]!
-      const count = this.pages.count(page)
+      const depth = setLayoutOf(set[at + 1]!) - 32
+      const page = this.directory.directoryWords[set[at]! + directorySlotOf(hash, depth)]!
+      const count = this.pageAllocator.unitCountOf(page)
       if (count < UNITS_PER_PAGE) {
-        this.pages.setLeaf(page, count + 1, this.pages.depth(page))
+        this.pageAllocator.setLeafMetadata(page, count + 1, this.pageAllocator.localHashDepthOf(page))
         return page * UNITS_PER_PAGE + count
       }
-      if (this.pages.depth(page) === depth && !this.doubleDirectory(set, at)) return -1
+      if (this.pageAllocator.localHashDepthOf(page) === depth && !this.doubleDirectory(set, at)) return -1
       if (!this.splitLeaf(set, at, page, hash)) return -1
     }
   }
 
   private doubleDirectory(set: Int32Array, at: number): boolean {
-    const form = formOf(set[at + 1]!)
+    const form = setLayoutOf(set[at + 1]!)
     const depth = form - 32
-    if (depth >= MAX_DEPTH) return false
+    if (depth >= MAX_HASH_DIRECTORY_DEPTH) return false
     const offset = this.directory.allocate(depth + 1)
     if (offset < 0) return false
-    const d = this.directory.words
+    const d = this.directory.directoryWords
     const from = set[at]!
-    this.directory.guardWords(offset, 2 ** (depth + 1))
+    this.directory.copyBeforeWrite(offset, 2 ** (depth + 1))
     for (let i = 0; i < 2 ** depth; i++) {
       d[offset + 2 * i] = d[from + i]!
       d[offset + 2 * i + 1] = d[from + i]!
     }
     this.directory.free(from, depth)
     set[at] = offset
-    set[at + 1] = sizeOf(set[at + 1]!) | ((form + 1) << 26)
+    set[at + 1] = setSizeOf(set[at + 1]!) | ((form + 1) << 26)
     return true
   }
 
   /** Splits a full leaf page of the extendible hash table in two, by the next bit of each unit's hash. */
   private splitLeaf(set: Int32Array, at: number, page: number, hash: number): boolean {
-    const depth = formOf(set[at + 1]!) - 32
-    const local = this.pages.depth(page)
-    const sibling = this.pages.allocateLeaf(local + 1)
+    const depth = setLayoutOf(set[at + 1]!) - 32
+    const local = this.pageAllocator.localHashDepthOf(page)
+    const sibling = this.pageAllocator.allocateLeaf(local + 1)
     if (sibling < 0) return false
     let stay = 0
     let gone = 0
     for (let i = 0; i < UNITS_PER_PAGE; i++) {
       const unit = page * UNITS_PER_PAGE + i
-      if (((this.hashOf(unit) >>> (31 - local)) & 1) === 1)
+      if (((this.hashStoredKey(unit) >>> (31 - local)) & 1) === 1)
         this.moveUnits(unit, sibling * UNITS_PER_PAGE + gone++, 1)
       else this.moveUnits(unit, page * UNITS_PER_PAGE + stay++, 1)
     }
-    this.pages.setLeaf(page, stay, local + 1)
-    this.pages.setLeaf(sibling, gone, local + 1)
+    this.pageAllocator.setLeafMetadata(page, stay, local + 1)
+    this.pageAllocator.setLeafMetadata(sibling, gone, local + 1)
     const span = 2 ** (depth - local)
-    const first = Math.floor(slotOf(hash, depth) / span) * span + span / 2
+    const first = Math.floor(directorySlotOf(hash, depth) / span) * span + span / 2
     const root = set[at]!
-    this.directory.guardWords(root + first, span / 2)
-    this.directory.words.fill(sibling, root + first, root + first + span / 2)
+    this.directory.copyBeforeWrite(root + first, span / 2)
+    this.directory.directoryWords.fill(sibling, root + first, root + first + span / 2)
     return true
   }
 
@@ -452,52 +496,52 @@ export class Family {
    * empty.
    */
   private mergeLeaf(set: Int32Array, at: number, hash: number): void {
-    const depth = formOf(set[at + 1]!) - 32
+    const depth = setLayoutOf(set[at + 1]!) - 32
     const root = set[at]!
-    const slot = slotOf(hash, depth)
-    const page = this.directory.words[root + slot]!
-    const local = this.pages.depth(page)
+    const slot = directorySlotOf(hash, depth)
+    const page = this.directory.directoryWords[root + slot]!
+    const local = this.pageAllocator.localHashDepthOf(page)
     if (local === 0) return
     const span = 2 ** (depth - local)
     const mine = Math.floor(slot / span)
-    const buddy = this.directory.words[root + (mine ^ 1) * span]!
-    const a = this.pages.count(page)
-    const b = this.pages.count(buddy)
-    if (this.pages.depth(buddy) !== local || a + b > MERGE_THRESHOLD) return
+    const buddy = this.directory.directoryWords[root + (mine ^ 1) * span]!
+    const a = this.pageAllocator.unitCountOf(page)
+    const b = this.pageAllocator.unitCountOf(buddy)
+    if (this.pageAllocator.localHashDepthOf(buddy) !== local || a + b > MAX_UNITS_FOR_PAGE_MERGE) return
     this.moveUnits(buddy * UNITS_PER_PAGE, page * UNITS_PER_PAGE + a, b)
-    this.pages.setLeaf(page, a + b, local - 1)
-    this.pages.freeLeaf(buddy)
+    this.pageAllocator.setLeafMetadata(page, a + b, local - 1)
+    this.pageAllocator.freeLeaf(buddy)
     const first = (mine & ~1) * span
-    this.directory.guardWords(root + first, span * 2)
-    this.directory.words.fill(page, root + first, root + first + span * 2)
+    this.directory.copyBeforeWrite(root + first, span * 2)
+    this.directory.directoryWords.fill(page, root + first, root + first + span * 2)
   }
 
   /**
    * Converts a set with few remaining units from extendible hashing back to a single, linearly scanned block.
    */
-  private collapseToBlock(set: Int32Array, at: number): void {
+  private collapseToLinearBlock(set: Int32Array, at: number): void {
     const word = set[at + 1]!
-    const size = sizeOf(word)
+    const size = setSizeOf(word)
     let kind = 1
-    while (CAPACITY_BY_KIND[kind]! < size + 1) kind++
-    const unit = this.pages.allocate(kind)
+    while (CAPACITY_BY_SIZE_CLASS[kind]! < size + 1) kind++
+    const unit = this.pageAllocator.allocateBlock(kind)
     if (unit < 0) return
     let filled = 0
-    this.eachLeaf(set, at, (page) => {
-      const n = this.pages.count(page)
+    this.forEachLeafPage(set, at, (page) => {
+      const n = this.pageAllocator.unitCountOf(page)
       this.moveUnits(page * UNITS_PER_PAGE, unit + filled, n)
       filled += n
     })
-    this.eachLeaf(set, at, (page) => this.pages.freeLeaf(page))
-    this.directory.free(set[at]!, formOf(word) - 32)
+    this.forEachLeafPage(set, at, (page) => this.pageAllocator.freeLeaf(page))
+    this.directory.free(set[at]!, setLayoutOf(word) - 32)
     set[at] = unit
     set[at + 1] = size | (kind << 26)
   }
 }
 
 /**
- * Copies units between non-overlapping ranges. On shared memory `copyWithin` is slower, because it calls out
- * of compiled code.
+ * Copies `count` units (peers or tags) between non-overlapping ranges. On shared memory, a loop is faster
+ * than `copyWithin`, which calls out of compiled code.
  */
 function copyUnits(words: Int32Array, unitWords: number, from: number, to: number, count: number): void {
   const distance = (to - from) * unitWords

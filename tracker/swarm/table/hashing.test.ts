@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import {
-  accessEntry,
+  accessListChangeEntry,
   BatchWriter,
   batchEntry,
   bootstrapEntry,
@@ -13,52 +13,52 @@ import {
   type HashKey,
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { anonymizeSnapshot, rehashSnapshot } from '../machine/backup-conversion.ts'
+import { rehashSnapshot, rehashSnapshotWithoutKey } from '../machine/backup-conversion.ts'
 import { Announcer } from '../queries/announce.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { DENY, isTorrentAllowed } from './access.ts'
-import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
-import { formOf, sizeOf } from './family.ts'
-import { mixInto } from './hashing.ts'
+import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { DENY_LIST, isTorrentAllowed } from './access.ts'
+import { IPV6_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
+import { setLayoutOf, setSizeOf } from './family.ts'
+import { mixWordIntoHash } from './hashing.ts'
 import {
-  allocate,
-  C_INDEX_LEVEL,
-  C_INDEX_OLD,
-  limitsFor,
-  T_LEECHERS,
-  T_STATE,
+  allocateTableBuffers,
+  CTRL_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
+  IPV4_LEECHER_SET_OFFSET,
+  TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
+  tableLimitsForMemory,
 } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 
-const SEED = 0x5eed
+const HASH_SEED = 0x5eed
 const HASH_KEY = [0x12345678, 0x9abcdef0 | 0, 0x0fedcba9, 0x87654321 | 0] as const
-const LIMITS = limitsFor(64 << 20, false)
+const LIMITS = tableLimitsForMemory(64 << 20, false)
 const RECORD_WORDS = 24
 
 type Peer = {
-  hash: readonly number[]
-  address: readonly number[]
+  infoHashWords: readonly number[]
+  addressWords: readonly number[]
   port: number
   seeder?: boolean
-  tag?: number
+  identityTag?: number
 }
 
 class HashingHarness {
-  readonly store = new Store(allocate(LIMITS, true))
-  readonly apply = new EntryApplier(this.store, { onPart() {}, onBatch() {} })
+  readonly store = new Store(allocateTableBuffers(LIMITS, true))
+  readonly applier = new EntryApplier(this.store, { onChangesApplied() {}, onBatch() {} })
   readonly announcer = new Announcer(this.store, 5)
-  batches = 0
+  lastBatchNumber = 0
 
   constructor(level: number, key: HashKey = HASH_KEY) {
     const { store: _, ...bootstrap } = {
       store: 0,
       clusterId: 'c'.repeat(32),
-      hashSeed: SEED,
+      hashSeed: HASH_SEED,
       idKey: [1, 2] as const,
     }
-    this.apply.apply(
+    this.applier.apply(
       bootstrapEntry({
         ...bootstrap,
         limits: LIMITS,
@@ -69,16 +69,20 @@ class HashingHarness {
     )
   }
 
-  buildChangeRecord(kind: number, { hash, address, port, seeder, tag }: Peer): Int32Array {
+  buildChangeRecord(
+    kind: number,
+    { infoHashWords, addressWords, port, seeder, identityTag }: Peer,
+  ): Int32Array {
     const words = new Int32Array(RECORD_WORDS)
-    words[0] = kind | (port << 16) | (address.length > 1 ? IPV6 : 0) | (seeder === true ? SEEDER : 0)
-    words.set(address, 1)
-    words.set(hash, 5)
-    words[10] = tag ?? 0
+    words[0] =
+      kind | (port << 16) | (addressWords.length > 1 ? IPV6_FLAG : 0) | (seeder === true ? SEEDER_FLAG : 0)
+    words.set(addressWords, 1)
+    words.set(infoHashWords, 5)
+    words[10] = identityTag ?? 0
     return words
   }
 
-  applyChanges(peers: readonly Peer[], kind = PUT): void {
+  applyChanges(peers: readonly Peer[], kind = KIND_PUT_PEER): void {
     const writer = new BatchWriter(1 << 20)
     for (let from = 0; from < peers.length; from += 500) {
       const some = peers.slice(from, from + 500)
@@ -86,23 +90,24 @@ class HashingHarness {
       some.forEach((peer, i) => {
         words.set(this.buildChangeRecord(kind, peer), i * RECORD_WORDS)
       })
-      writer.begin(7, 1, ++this.batches)
+      writer.beginBatch(7, 1, ++this.lastBatchNumber)
       writer.addChanges(0, { words, at: (n) => n * RECORD_WORDS }, 0, some.length)
-      this.apply.apply(batchEntry(0, [writer.bytes()]))
+      this.applier.apply(batchEntry(0, [writer.bytes()]))
     }
   }
 
   /** Returns the maximum and mean number of index probes needed to find each torrent. */
   indexProbeStats(): { max: number; mean: number } {
     const { store } = this
-    const base = 2 ** store.control[C_INDEX_LEVEL]!
+    const base = 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!
     let max = 0
     let sum = 0
     let count = 0
     for (let slot = 0; slot < base; slot++) {
-      const entry = store.index[base + slot]!
+      const entry = store.torrentIndex[base + slot]!
       if (entry <= 0) continue
-      const homeSlot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & (base - 1)
+      const homeSlot =
+        store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT_RECORD_WORDS) & (base - 1)
       const probes = ((slot - homeSlot) & (base - 1)) + 1
       max = Math.max(max, probes)
       sum += probes
@@ -112,40 +117,49 @@ class HashingHarness {
   }
 
   /** Returns the directory depth of a swarm's leecher set. */
-  directoryDepth(hash: readonly number[]): number {
-    const k = this.store.torrent(Int32Array.from(hash), 0)
-    return Math.max(0, formOf(this.store.torrents[k + T_LEECHERS + 1]!) - 32)
+  leecherDirectoryDepth(hash: readonly number[]): number {
+    const k = this.store.findTorrentOffset(Int32Array.from(hash), 0)
+    return Math.max(0, setLayoutOf(this.store.torrentRecords[k + IPV4_LEECHER_SET_OFFSET + 1]!) - 32)
   }
 
-  swarmSize(hash: readonly number[]): number {
-    return sizeOf(this.store.torrents[this.store.torrent(Int32Array.from(hash), 0) + T_LEECHERS + 1]!)
+  ipv4LeecherCount(hash: readonly number[]): number {
+    return setSizeOf(
+      this.store.torrentRecords[
+        this.store.findTorrentOffset(Int32Array.from(hash), 0) + IPV4_LEECHER_SET_OFFSET + 1
+      ]!,
+    )
   }
 
   /** Returns the counts and all peers of a swarm, as a client would receive them. */
-  announceResponse(hash: readonly number[]): string {
+  announceResponse(infoHashWords: readonly number[]): string {
     const out = new Uint16Array(60_000)
-    const words = this.buildChangeRecord(PUT, { hash, address: [0x01010101], port: 9 })
+    const words = this.buildChangeRecord(KIND_PUT_PEER, {
+      infoHashWords,
+      addressWords: [0x01010101],
+      port: 9,
+    })
     assert.ok(this.announcer.buildResponse(words, 0, 6000, 3, out, 0))
-    const { seeders, leechers, completed, count4, count6 } = this.announcer
+    const { seeders, leechers, completed, ipv4PeersWritten, ipv6PeersWritten } = this.announcer
     const peers: string[] = []
-    for (let i = 0; i < count4; i++) peers.push(out.subarray(i * 3, i * 3 + 3).join())
-    for (let i = 0; i < count6; i++)
-      peers.push(out.subarray(count4 * 3 + i * 9, count4 * 3 + i * 9 + 9).join())
+    for (let i = 0; i < ipv4PeersWritten; i++) peers.push(out.subarray(i * 3, i * 3 + 3).join())
+    for (let i = 0; i < ipv6PeersWritten; i++)
+      peers.push(out.subarray(ipv4PeersWritten * 3 + i * 9, ipv4PeersWritten * 3 + i * 9 + 9).join())
     return `${seeders} ${leechers} ${completed} ${peers.sort().join(' ')}`
   }
 }
 
 /**
- * Yields words whose version 1 hashes collide in the low bits, by brute force, as an attacker who knows the
- * seed would.
+ * Yields 32-bit words whose hashes collide in the low bits under the weak hash of cluster version 1. It uses
+ * brute force, as an attacker who knows the seed would.
  */
-function* collidingWords(bits: number): Generator<number> {
-  for (let word = 0; ; word++) if ((mixInto(mixInto(SEED, 7), word) & (2 ** bits - 1)) === 0) yield word
+function* wordsCollidingInLegacyHash(bits: number): Generator<number> {
+  for (let word = 0; ; word++)
+    if ((mixWordIntoHash(mixWordIntoHash(HASH_SEED, 7), word) & (2 ** bits - 1)) === 0) yield word
 }
 
-const KEY_COUNT = 4000
+const KEYS_PER_PATTERN = 4000
 const random = new Random(7)
-const KEY_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
+const INFO_HASH_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
   'a common prefix of 16 bytes': (i) => [1, 2, 3, 4, i],
   'a common suffix of 16 bytes': (i) => [i, 2, 3, 4, 5],
   'differences in the top bit and a counter': (i) => [i << 20, (i & 1) << 31, 0, 0, i],
@@ -156,21 +170,25 @@ const KEY_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
     return [...new Int32Array(bytes.buffer)]
   },
   'counters in the third word': (i) => [0, 0, i, 0, 0],
-  chance: () => Array.from({ length: 5 }, () => random.nextUint32() | 0),
+  'random bytes': () => Array.from({ length: 5 }, () => random.nextUint32() | 0),
 }
-const OLD_COLLISIONS = (() => {
-  const words = collidingWords(12)
+const nextLegacyCollidingInfoHash = (() => {
+  const words = wordsCollidingInLegacyHash(12)
   return (): number[] => [7, words.next().value as number, 0, 0, 0]
 })()
 
 test('finds info_hashes of any pattern within a few probes', () => {
   for (const [name, family] of [
-    ...Object.entries(KEY_PATTERNS),
-    ['keys that collide under the old hash', OLD_COLLISIONS] as const,
+    ...Object.entries(INFO_HASH_PATTERNS),
+    ['keys that collide under the old hash', nextLegacyCollidingInfoHash] as const,
   ]) {
     const world = new HashingHarness(2)
     world.applyChanges(
-      Array.from({ length: KEY_COUNT }, (_, i) => ({ hash: family(i), address: [0x05060708], port: 1 })),
+      Array.from({ length: KEYS_PER_PATTERN }, (_, i) => ({
+        infoHashWords: family(i),
+        addressWords: [0x05060708],
+        port: 1,
+      })),
     )
     const { max, mean } = world.indexProbeStats()
     assert.ok(max <= 64 && mean < 3, `${name}: at most ${max} probes, ${mean.toFixed(2)} on average`)
@@ -178,45 +196,52 @@ test('finds info_hashes of any pattern within a few probes', () => {
 })
 
 test("spreads peers evenly over a swarm's hash buckets for any pattern of addresses and ports", () => {
-  const hash = [9, 9, 9, 9, 9]
+  const infoHashWords = [9, 9, 9, 9, 9]
   const words = (function* () {
     for (let port = 1; port < 65536; port++)
       for (let net = 0; net < 64; net++) {
-        const h = mixInto(mixInto(SEED, 0x05000005 | (net << 16)), port)
-        if ((h ^ (h >>> 16)) >>> 26 === 0) yield { address: [0x05000005 | (net << 16)], port }
+        const h = mixWordIntoHash(mixWordIntoHash(HASH_SEED, 0x05000005 | (net << 16)), port)
+        if ((h ^ (h >>> 16)) >>> 26 === 0) yield { addressWords: [0x05000005 | (net << 16)], port }
       }
   })()
-  const families: Readonly<Record<string, (i: number) => { address: number[]; port: number }>> = {
-    'ports of one address': (i) => ({ address: [0x05060708], port: i + 1 }),
-    'consecutive addresses': (i) => ({ address: [0x00000005 | (i << 8)], port: 6881 }),
-    'one /64': (i) => ({ address: [0x00000120, 0, i, i << 16], port: 6881 }),
-    'keys that collide under the old hash': () => words.next().value as { address: number[]; port: number },
+  const families: Readonly<Record<string, (i: number) => { addressWords: number[]; port: number }>> = {
+    'ports of one address': (i) => ({ addressWords: [0x05060708], port: i + 1 }),
+    'consecutive addresses': (i) => ({ addressWords: [0x00000005 | (i << 8)], port: 6881 }),
+    'one /64': (i) => ({ addressWords: [0x00000120, 0, i, i << 16], port: 6881 }),
+    'keys that collide under the old hash': () =>
+      words.next().value as { addressWords: number[]; port: number },
   }
   for (const [name, family] of Object.entries(families)) {
     const world = new HashingHarness(2)
-    world.applyChanges(Array.from({ length: KEY_COUNT }, (_, i) => ({ hash, ...family(i) })))
+    world.applyChanges(Array.from({ length: KEYS_PER_PATTERN }, (_, i) => ({ infoHashWords, ...family(i) })))
     // At 64 peers per leaf, 4,000 random keys need a depth of 7 or 8, occasionally one more.
-    const depth = name === 'one /64' ? 0 : world.directoryDepth(hash)
+    const depth = name === 'one /64' ? 0 : world.leecherDirectoryDepth(infoHashWords)
     assert.ok(depth <= 10, `${name}: ${depth} bits`)
-    assert.equal(world.store.peerCount, KEY_COUNT, name)
+    assert.equal(world.store.peerCount, KEYS_PER_PATTERN, name)
   }
 })
 
 test('finds access list entries of any pattern within a few probes', () => {
-  for (const [name, family] of Object.entries(KEY_PATTERNS)) {
+  for (const [name, family] of Object.entries(INFO_HASH_PATTERNS)) {
     const world = new HashingHarness(2)
-    const hashes = Array.from({ length: KEY_COUNT }, (_, i) => family(i))
-    world.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(hashes.flat()).buffer)))
+    const hashes = Array.from({ length: KEYS_PER_PATTERN }, (_, i) => family(i))
+    world.applier.apply(
+      accessListChangeEntry(DENY_LIST, 'replace', 1, new Uint8Array(Int32Array.from(hashes.flat()).buffer)),
+    )
     let probeCount = 0
     const { store } = world
-    const slots = store.access.length / 6
+    const slots = store.accessListSlots.length / 6
     for (const hash of hashes) {
-      let slot = store.hashOf(Int32Array.from(hash), 0) & (store.access.length / 6 - 1)
-      for (probeCount++; hash.some((w, j) => store.access[slot * 6 + j] !== w); slot = (slot + 1) % slots)
+      let slot = store.hashInfoHash(Int32Array.from(hash), 0) & (store.accessListSlots.length / 6 - 1)
+      for (
+        probeCount++;
+        hash.some((w, j) => store.accessListSlots[slot * 6 + j] !== w);
+        slot = (slot + 1) % slots
+      )
         probeCount++
       assert.ok(!isTorrentAllowed(store, Int32Array.from(hash), 0))
     }
-    assert.ok(probeCount / KEY_COUNT < 2, `${name}: ${probeCount / KEY_COUNT}`)
+    assert.ok(probeCount / KEYS_PER_PATTERN < 2, `${name}: ${probeCount / KEYS_PER_PATTERN}`)
   }
 })
 
@@ -228,35 +253,38 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
   for (let i = 0; i < 6000; i++) {
     const v6 = rng.chance(0.2)
     peers.push({
-      hash: hashes[rng.chance(0.7) ? i % 3 : rng.below(40)]!,
-      address: v6 ? [0x00000120, 0, 0, i] : [0x00000005 | (i << 8)],
+      infoHashWords: hashes[rng.chance(0.7) ? i % 3 : rng.below(40)]!,
+      addressWords: v6 ? [0x00000120, 0, 0, i] : [0x00000005 | (i << 8)],
       port: 1 + rng.below(60_000),
       seeder: rng.chance(0.3),
-      tag: rng.chance(0.5) ? 1 + rng.below(3000) : 0,
+      identityTag: rng.chance(0.5) ? 1 + rng.below(3000) : 0,
     })
   }
   const forbidden = [77, 1, 2, 3, 4]
   for (const w of worlds) {
     w.applyChanges(peers)
-    w.applyChanges(peers.slice(0, 500), LEAVE)
-    w.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(forbidden).buffer)))
+    w.applyChanges(peers.slice(0, 500), KIND_REMOVE_PEER)
+    w.applier.apply(
+      accessListChangeEntry(DENY_LIST, 'replace', 1, new Uint8Array(Int32Array.from(forbidden).buffer)),
+    )
   }
   const before = hashes.map((hash) => worlds[0]!.announceResponse(hash))
   const [one, two] = worlds as [HashingHarness, HashingHarness]
-  // Raise one member's version while a snapshot is being read and while an older reader view exists.
+  // Raise the cluster version while a snapshot of the first table is being read, and while a second `Store`
+  // that was opened earlier reads the same memory.
   const reader = new HashingHarness(1)
   const view = new Store(one.store.buffers)
-  assert.ok(view.torrent(Int32Array.from(hashes[0]!), 0) >= 0)
-  const was = digest(one.store)
+  assert.ok(view.findTorrentOffset(Int32Array.from(hashes[0]!), 0) >= 0)
+  const was = tableChecksum(one.store)
   const taken = takeSnapshot(one.store)
-  for (const w of worlds) w.apply.apply(clusterVersionEntry(2, HASH_KEY))
-  const restorer = new Restorer(reader.store)
-  for (const chunk of taken.chunks()) restorer.add(Uint8Array.from(chunk))
+  for (const w of worlds) w.applier.apply(clusterVersionEntry(2, HASH_KEY))
+  const restorer = new SnapshotRestorer(reader.store)
+  for (const chunk of taken.chunks()) restorer.addChunk(Uint8Array.from(chunk))
   restorer.finish()
-  assert.equal(digest(reader.store), was, 'a snapshot reflects the state at its start')
-  assert.equal(digest(one.store), digest(two.store))
+  assert.equal(tableChecksum(reader.store), was, 'a snapshot reflects the state at its start')
+  assert.equal(tableChecksum(one.store), tableChecksum(two.store))
   assert.equal(one.store.clusterVersion, 2)
-  assert.equal(one.store.control[C_INDEX_OLD], 0)
+  assert.equal(one.store.controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET], 0)
   assert.deepEqual(
     hashes.map((hash) => one.announceResponse(hash)),
     before,
@@ -266,35 +294,42 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
     before,
   )
   for (const hash of hashes)
-    assert.equal(view.torrent(Int32Array.from(hash), 0), one.store.torrent(Int32Array.from(hash), 0))
+    assert.equal(
+      view.findTorrentOffset(Int32Array.from(hash), 0),
+      one.store.findTorrentOffset(Int32Array.from(hash), 0),
+    )
   assert.ok(!isTorrentAllowed(view, Int32Array.from(forbidden), 0))
   assert.ok(isTorrentAllowed(view, Int32Array.from(hashes[0]!), 0))
-  // Raise the restored snapshot too. All three must then handle moves, dual-stack peers and leaves
-  // identically.
-  reader.batches = one.batches
-  reader.apply.apply(clusterVersionEntry(2, HASH_KEY))
+  // Also raise the cluster version of the table that was restored from the snapshot. All three tables must
+  // then apply further peer changes identically.
+  reader.lastBatchNumber = one.lastBatchNumber
+  reader.applier.apply(clusterVersionEntry(2, HASH_KEY))
   for (const w of [one, two, reader]) {
     w.applyChanges(peers.slice(400, 3000).map((p) => ({ ...p, seeder: !(p.seeder ?? false) })))
-    w.applyChanges(peers.slice(1000), LEAVE)
+    w.applyChanges(peers.slice(1000), KIND_REMOVE_PEER)
   }
-  assert.equal(digest(one.store), digest(two.store))
-  assert.equal(digest(one.store), digest(reader.store))
+  assert.equal(tableChecksum(one.store), tableChecksum(two.store))
+  assert.equal(tableChecksum(one.store), tableChecksum(reader.store))
   const left = one.store
-  for (let k = 0; k < left.torrents.length && left.torrents[k + T_STATE] === 1; k += TORRENT_RECORD_WORDS)
-    assert.ok(left.seeders(k) >= 0 && left.leechers(k) >= 0)
-  one.applyChanges(peers, LEAVE)
+  for (
+    let k = 0;
+    k < left.torrentRecords.length && left.torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1;
+    k += TORRENT_RECORD_WORDS
+  )
+    assert.ok(left.seederCountOf(k) >= 0 && left.leecherCountOf(k) >= 0)
+  one.applyChanges(peers, KIND_REMOVE_PEER)
   assert.equal(one.store.peerCount, 0)
-  assert.equal(one.store.tags.inUse, 0)
+  assert.equal(one.store.identityTags.storedCount, 0)
 })
 
-test('a backup is independent of the hash key', async () => {
+test('two tables with the same contents and different hash keys produce identical backups', async () => {
   const rng = new Random(3)
   const peers: Peer[] = Array.from({ length: 5000 }, (_, i) => ({
-    hash: [1, 2, 3, 4, i < 3000 ? 0 : i % 300],
-    address: rng.chance(0.2) ? [0x00000120, 0, 0, i] : [0x00000005 | (i << 8)],
+    infoHashWords: [1, 2, 3, 4, i < 3000 ? 0 : i % 300],
+    addressWords: rng.chance(0.2) ? [0x00000120, 0, 0, i] : [0x00000005 | (i << 8)],
     port: 1 + rng.below(60_000),
     seeder: rng.chance(0.3),
-    tag: rng.chance(0.5) ? 1 + rng.below(2000) : 0,
+    identityTag: rng.chance(0.5) ? 1 + rng.below(2000) : 0,
   }))
   const list = new Uint8Array(
     Int32Array.from(Array.from({ length: 500 }, (_, i) => [9, 9, 9, 9, i]).flat()).buffer,
@@ -303,27 +338,32 @@ test('a backup is independent of the hash key', async () => {
   for (const key of [HASH_KEY, [5, 6, 7, 8] as const]) {
     const world = new HashingHarness(2, key)
     world.applyChanges(peers)
-    world.applyChanges(peers.slice(2900, 3100), LEAVE)
-    world.apply.apply(accessEntry(DENY, 'replace', 1, list))
+    world.applyChanges(peers.slice(2900, 3100), KIND_REMOVE_PEER)
+    world.applier.apply(accessListChangeEntry(DENY_LIST, 'replace', 1, list))
     const chunks: Uint8Array[] = []
-    for await (const chunk of anonymizeSnapshot(each(takeSnapshot(world.store).chunks()), 77))
+    for await (const chunk of rehashSnapshotWithoutKey(toAsyncChunks(takeSnapshot(world.store).chunks()), 77))
       chunks.push(Uint8Array.from(chunk))
     files.push(Buffer.concat(chunks))
     // A table restored from the backup has all the data.
     const again = new HashingHarness(1)
-    const restorer = new Restorer(again.store)
-    for await (const chunk of rehashSnapshot(each(chunks), { level: 2, seed: 1, key: [4, 3, 2, 1] }))
-      restorer.add(Uint8Array.from(chunk))
+    const restorer = new SnapshotRestorer(again.store)
+    for await (const chunk of rehashSnapshot(toAsyncChunks(chunks), {
+      clusterVersion: 2,
+      seed: 1,
+      key: [4, 3, 2, 1],
+    }))
+      restorer.addChunk(Uint8Array.from(chunk))
     restorer.finish()
-    for (const { hash } of peers)
-      if (rng.chance(0.05)) assert.equal(again.announceResponse(hash), world.announceResponse(hash))
+    for (const { infoHashWords } of peers)
+      if (rng.chance(0.05))
+        assert.equal(again.announceResponse(infoHashWords), world.announceResponse(infoHashWords))
     assert.ok(!isTorrentAllowed(again.store, Int32Array.of(9, 9, 9, 9, 100), 0))
     assert.ok(isTorrentAllowed(again.store, Int32Array.of(9, 9, 9, 9, 500), 0))
-    assert.deepEqual(again.store.counters(), world.store.counters())
+    assert.deepEqual(again.store.readAllCounters(), world.store.readAllCounters())
   }
   assert.ok(files[0]!.equals(files[1]!))
 })
 
-async function* each(chunks: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* toAsyncChunks(chunks: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   for (const chunk of chunks) yield Uint8Array.from(chunk)
 }

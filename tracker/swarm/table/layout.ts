@@ -2,7 +2,7 @@
 // allocators', is in these buffers. Replicas with equal buffers are therefore equal, and a snapshot is a copy
 // of the used parts.
 //
-// Torrent record (16 words, one cache line), in `torrents`:
+// Torrent record (16 words, one cache line), in `torrentRecords`:
 //   0-4    info_hash
 //   5      seqlock sequence (odd while being written)
 //   6      completed downloads
@@ -14,7 +14,7 @@
 //   14     time bucket in which the last peer left
 //   15     free list link, or publication + 1 (tracker/swarm/table/publications.ts), 0 for none
 //
-// Extension record (16 words), in `extensions`, only for torrents that need one:
+// Extension record (16 words), in `extensionRecords`, only for torrents that need one:
 //   0-1    set of IPv6 leechers
 //   2-3    set of IPv6 seeders
 //   4-5    tag index (large swarms)
@@ -24,16 +24,16 @@
 //   9-10   set of WebSocket leechers
 //   11-12  set of WebSocket seeders
 //
-// Peer unit, in 16-bit elements, in `peers4` (12 bytes) and `peers6` (24 bytes): address (2 or 8), port (1),
-// time bucket of the last announce (1), tag (2).
+// Peer unit, in 16-bit elements, in `ipv4Peers` (12 bytes) and `ipv6Peers` (24 bytes): address (2 or 8), port
+// (1), time bucket of the last announce (1), tag (2).
 //
 // A WebSocket (WebRTC) peer uses an IPv6 unit (tracker/swarm/peers/web-peers.ts). The last 18 bytes of its
 // peer_id replace address and port. The first two bytes and one bit per owning replica
 // (tracker/swarm/peers/socket-owners.ts) replace the tag.
 //
-// Tag unit (8 bytes), in `tags`: tag (2 elements), hash of the peer's address (2).
+// Tag unit (8 bytes), in `identityTagIndex`: tag (2 elements), hash of the peer's address (2).
 //
-// Publication block (16 words), in `publications`: word 0 is the next block + 1. The first block has the
+// Publication block (16 words), in `publishedMetadata`: word 0 is the next block + 1. The first block has the
 // metadata in words 1-6 and then the name. Further blocks continue the name.
 //
 // For credential records (32 words) see tracker/swarm/credentials/credentials.ts, and for accounts (16 words)
@@ -41,32 +41,38 @@
 // it.
 
 export const TORRENT_RECORD_WORDS = 16
-export const T_SEQUENCE = 5
-export const T_COMPLETED = 6
-export const T_FLAGS = 7
-export const T_LEECHERS = 8
-export const T_SEEDERS = 10
-export const T_EXTENSION = 12
-export const T_STATE = 13
-export const T_EMPTY_SINCE = 14
-export const T_FREE = 15
+export const TORRENT_SEQLOCK_OFFSET = 5
+export const TORRENT_DOWNLOAD_COUNT_OFFSET = 6
+export const TORRENT_FLAGS_OFFSET = 7
+export const IPV4_LEECHER_SET_OFFSET = 8
+export const IPV4_SEEDER_SET_OFFSET = 10
+export const TORRENT_EXTENSION_LINK_OFFSET = 12
+export const TORRENT_IN_USE_OFFSET = 13
+export const TORRENT_EMPTY_SINCE_OFFSET = 14
+export const TORRENT_NEXT_FREE_OFFSET = 15
 /**
- * Word of a torrent record that points to its published metadata. A free record uses the same word as T_FREE.
+ * Offset of the word in a torrent record that points to its published metadata. An unused record stores its
+ * free list link in the same word.
  */
-export const T_PUBLICATION = 15
-/** Flag in T_FLAGS: a peer with a private address has been stored since the torrent was created. */
-export const HAS_PRIVATE = 1
-/** Flag in T_FLAGS: the torrent has an index of its peers by identity tag (a hash of peer_id and key). */
-export const HAS_TAG_INDEX = 2
+export const TORRENT_METADATA_LINK_OFFSET = 15
+/**
+ * Flag in TORRENT_FLAGS_OFFSET: a peer with a private address has been stored since the torrent was created.
+ */
+export const HAS_PRIVATE_IP_FLAG = 1
+/**
+ * Flag in TORRENT_FLAGS_OFFSET: the torrent has an index of its peers by identity tag (a hash of peer_id and
+ * key).
+ */
+export const HAS_TAG_INDEX_FLAG = 2
 
-export const E_LEECHERS = 0
-export const E_SEEDERS = 2
-export const E_TAGS = 4
-export const E_DUAL_STACK_LEECHERS = 6
-export const E_DUAL_STACK_SEEDERS = 7
-export const E_FREE = 8
-export const E_WEB_LEECHERS = 9
-export const E_WEB_SEEDERS = 11
+export const EXT_IPV6_LEECHER_SET_OFFSET = 0
+export const EXT_IPV6_SEEDER_SET_OFFSET = 2
+export const EXT_TAG_INDEX_OFFSET = 4
+export const EXT_DUAL_STACK_LEECHERS_OFFSET = 6
+export const EXT_DUAL_STACK_SEEDERS_OFFSET = 7
+export const EXT_NEXT_FREE_OFFSET = 8
+export const EXT_WEB_LEECHER_SET_OFFSET = 9
+export const EXT_WEB_SEEDER_SET_OFFSET = 11
 
 /** Number of units (stored peers or tags) per allocator page. Large swarms consist of whole pages. */
 export const UNITS_PER_PAGE = 64
@@ -74,35 +80,41 @@ export const UNITS_PER_PAGE = 64
  * Words of metadata per allocator page: 0 kind, count and depth; 1-2 free block mask; 3 next page; 4 previous
  * page.
  */
-export const PAGE_WORDS = 8
+export const PAGE_METADATA_WORDS = 8
 
-/** The C_ constants are word offsets in `control`, all of which is included in snapshots. */
-export const C_MAGIC = 0
-export const C_TORRENT_TOP = 1
-export const C_TORRENT_FREE = 2
-export const C_TORRENTS = 3
-export const C_INDEX_LEVEL = 4
-export const C_INDEX_OLD = 5
-export const C_INDEX_CURSOR = 6
-export const C_INDEX_SEQUENCE = 7
-export const C_TIME = 8 // float64, milliseconds: words 8-9
-export const C_BUCKET = 10
-export const C_EXTENSION_TOP = 11
-export const C_EXTENSION_FREE = 12
-export const C_SWEEP = 13
-export const C_DIRECTORY_TOP = 14
-export const C_CLUSTER_VERSION = 15
-/** Settings that front ends read (settings.ts). */
-export const C_SETTINGS = 16
 /**
- * Connection ID keys: the current key (2 words), the previous key (2 words), and the first window of the
- * current key.
+ * The CTRL_ constants are word offsets in the control block (the `controlBlock` buffer), which holds the
+ * table's global state and is included in snapshots.
  */
-export const C_ID_KEYS = 48
-/** Access list state: sequence, active lists, entry counts and revisions (access.ts). */
-export const C_ACCESS = 64
-/** Event counters. The state machine updates them, so they are equal on all members. */
-export const C_COUNTERS = 80
+export const CTRL_MAGIC_OFFSET = 0
+export const CTRL_TORRENT_HIGH_WATER_OFFSET = 1
+export const CTRL_TORRENT_FREE_LIST_OFFSET = 2
+export const CTRL_TORRENT_COUNT_OFFSET = 3
+export const CTRL_INDEX_LOG2_SIZE_OFFSET = 4
+export const CTRL_OLD_INDEX_LOG2_SIZE_OFFSET = 5
+export const CTRL_INDEX_RESIZE_CURSOR_OFFSET = 6
+export const CTRL_INDEX_SEQLOCK_OFFSET = 7
+export const CTRL_CLUSTER_TIME_OFFSET = 8 // float64, milliseconds: words 8-9
+export const CTRL_TIME_BUCKET_OFFSET = 10
+export const CTRL_EXTENSION_HIGH_WATER_OFFSET = 11
+export const CTRL_EXTENSION_FREE_LIST_OFFSET = 12
+export const CTRL_EXPIRY_CURSOR_OFFSET = 13
+export const CTRL_DIRECTORY_HIGH_WATER_OFFSET = 14
+export const CTRL_CLUSTER_VERSION_OFFSET = 15
+/** Offset of the replicated cluster settings (settings.ts) in the control block. */
+export const CTRL_SETTINGS_OFFSET = 16
+/**
+ * Offset of the keys for UDP connection IDs (BEP 15): the current key (2 words), the previous key (2 words),
+ * and the first time window in which the current key is used.
+ */
+export const CTRL_CONNECTION_ID_KEYS_OFFSET = 48
+/**
+ * Offset of the state of the allow and deny lists: seqlock sequence, active lists, entry counts and revisions
+ * (access.ts).
+ */
+export const CTRL_ACCESS_LISTS_OFFSET = 64
+/** Offset of the event counters. The Raft state machine updates them, so they are equal on all members. */
+export const CTRL_COUNTERS_OFFSET = 80
 /**
  * Help text of each event counter. The order determines where a counter is stored, so add new ones only at
  * the end.
@@ -134,90 +146,98 @@ export const COUNTER_HELP = {
   accounts_refused_full: 'Announces whose bytes were not counted because the accounting table was full',
   implausible_byte_counts: 'Reported byte counts ignored because they grew impossibly fast',
 } as const
-export const COUNTERS = Object.keys(COUNTER_HELP) as readonly Counter[]
-/** Number of counters that fit before C_DIRECTORY_FREE. Newer ones are at C_FURTHER_COUNTERS. */
-const FIRST_COUNTER_AREA_SIZE = 20
-export const counterWord = (i: number): number =>
-  i < FIRST_COUNTER_AREA_SIZE ? C_COUNTERS + i : C_FURTHER_COUNTERS + i - FIRST_COUNTER_AREA_SIZE
+export const COUNTER_NAMES = Object.keys(COUNTER_HELP) as readonly Counter[]
+/**
+ * Number of counters that fit before CTRL_DIRECTORY_FREE_LISTS_OFFSET. Newer ones are at
+ * CTRL_EXTRA_COUNTERS_OFFSET.
+ */
+const COUNTERS_IN_FIRST_AREA = 20
+export const counterOffsetOf = (i: number): number =>
+  i < COUNTERS_IN_FIRST_AREA
+    ? CTRL_COUNTERS_OFFSET + i
+    : CTRL_EXTRA_COUNTERS_OFFSET + i - COUNTERS_IN_FIRST_AREA
 export type Counter = keyof typeof COUNTER_HELP
 /**
  * Heads of the free lists for the page directories of large swarms, one per power-of-two size: words 100-131.
  */
-export const C_DIRECTORY_FREE = 100
+export const CTRL_DIRECTORY_FREE_LISTS_OFFSET = 100
 /**
  * Allocator state for published torrent metadata: high-water mark of blocks, free list, and number of
  * published torrents.
  */
-export const C_PUBLICATION_TOP = 132
-export const C_PUBLICATION_FREE = 133
-export const C_PUBLICATIONS = 134
+export const CTRL_METADATA_HIGH_WATER_OFFSET = 132
+export const CTRL_METADATA_FREE_LIST_OFFSET = 133
+export const CTRL_PUBLISHED_COUNT_OFFSET = 134
 /** Offset of the two-word ID of the last restore from a backup that was applied. */
-export const C_RESTORED = 135
+export const CTRL_LAST_RESTORE_ID_OFFSET = 135
 /**
  * Offset of the allocator state for IPv4 peers, IPv6 peers and tags. Each has 32 words: page high-water mark,
  * free pages, units in use, and 12 lists of partly used pages.
  */
-export const C_FAMILIES = 144
-export const FAMILY_WORDS = 32
-export const F_TOP = 0
-export const F_FREE = 1
-export const F_UNITS = 2
-export const F_PARTIAL = 4
+export const CTRL_PEER_ALLOCATORS_OFFSET = 144
+export const ALLOCATOR_STATE_WORDS = 32
+export const ALLOCATOR_HIGH_WATER_OFFSET = 0
+export const ALLOCATOR_FREE_PAGES_OFFSET = 1
+export const ALLOCATOR_USED_UNITS_OFFSET = 2
+export const ALLOCATOR_PARTIAL_PAGES_OFFSET = 4
 /**
  * Offset of the last applied batch of changes for each of up to 64 members. Each has 4 words: member ID (low,
  * high), incarnation (which increases with each restart) and batch number.
  */
-export const C_BATCHES = 256
-export const BATCH_MEMBERS = 64
+export const CTRL_LAST_BATCHES_OFFSET = 256
+export const MAX_BATCH_TRACKED_MEMBERS = 64
 /**
  * Bootstrap data: the cluster ID in words 0-3, the hash seed in word 5, and a bootstrapped flag in word 6.
  */
-export const C_BOOTSTRAP = 512
+export const CTRL_BOOTSTRAP_OFFSET = 512
 /** The secret hash key, from cluster version 2 on: 4 words. */
-export const C_HASH_KEY = 520
+export const CTRL_HASH_KEY_OFFSET = 520
 /**
- * Offset of the table of replicas that hold sockets of WebSocket peers
- * (tracker/swarm/peers/socket-owners.ts), 4 words each. Bit masks of the live and the ended replicas follow
- * it.
+ * Offset of the table of replicas that hold the connections of WebSocket peers
+ * (tracker/swarm/peers/socket-owners.ts), with 4 words per replica. Two bit masks follow it, which mark the
+ * live and the ended entries.
  */
-export const C_SOCKET_OWNERS = 576
-export const MAX_SOCKET_OWNERS = 16
-export const C_LIVE_OWNERS = 640
-export const C_ENDED_OWNERS = 641
-/** Number of stored WebSocket peers. */
-export const C_WEB_PEERS = 642
+export const CTRL_SOCKET_OWNERS_OFFSET = 576
+export const MAX_WEBSOCKET_OWNER_REPLICAS = 16
+export const CTRL_LIVE_OWNER_MASK_OFFSET = 640
+export const CTRL_ENDED_OWNER_MASK_OFFSET = 641
+/** Offset of the number of stored WebSocket peers. */
+export const CTRL_WEB_PEER_COUNT_OFFSET = 642
 /**
  * Credential table state (tracker/swarm/credentials/credentials.ts): revision, high-water mark, free list,
  * records in use.
  */
-export const C_CREDENTIALS = 656
+export const CTRL_CREDENTIALS_OFFSET = 656
 /**
- * Generation of the passkey signing key. C_CREDENTIAL_KEYS holds that key, its predecessor and the secret for
- * client keys, 8 words each.
+ * Offset of the generation of the passkey signing key. The next constant locates that key, its predecessor
+ * and the secret for client keys, with 8 words each.
  */
-export const C_PASSKEY_GENERATION = 660
-export const C_CREDENTIAL_KEYS = 664
-export const CREDENTIAL_KEY_WORDS = 24
+export const CTRL_PASSKEY_GENERATION_OFFSET = 660
+export const CTRL_SIGNING_KEYS_OFFSET = 664
+export const ALL_SIGNING_KEYS_WORDS = 24
 /**
  * Passkey account state (tracker/swarm/credentials/accounts.ts): high-water mark, free list, accounts in use,
  * sweep cursor.
  */
-export const C_ACCOUNTS = 688
+export const CTRL_ACCOUNTS_OFFSET = 688
 /** Offset of the four state words of the list of denied networks (networks.ts). */
-export const C_NETWORKS = 692
-/** Number of accounts still to be checked after a passkey was revoked. */
-export const C_REVOKED = 696
-/** Offset of the 21st and later event counters, which do not fit at C_COUNTERS. */
-export const C_FURTHER_COUNTERS = 704
-export const CONTROL_WORDS = 1024
+export const CTRL_DENIED_NETWORKS_OFFSET = 692
+/**
+ * Offset of the number of passkey traffic accounts that the sweep still has to check after a passkey was
+ * revoked.
+ */
+export const CTRL_REVOCATION_BACKLOG_OFFSET = 696
+/** Offset of the 21st and later event counters, which do not fit at CTRL_COUNTERS_OFFSET. */
+export const CTRL_EXTRA_COUNTERS_OFFSET = 704
+export const CONTROL_BLOCK_WORDS = 1024
 
-export const MAGIC = 0x534b4531 // "SKE1"
+export const TABLE_MAGIC = 0x534b4531 // "SKE1"
 
 /** Length of a time bucket in milliseconds. Timestamps in the table are bucket numbers modulo 2^16. */
-export const BUCKET_MS = 16_000
+export const TIME_BUCKET_MS = 16_000
 
 /** Table capacities as counts (not bytes), fixed at bootstrap. */
-export type Limits = {
+export type TableLimits = {
   readonly torrents: number
   readonly extensions: number
   readonly pages4: number
@@ -227,8 +247,8 @@ export type Limits = {
   /** Maximum number of entries in both access lists together. */
   readonly access: number
   /**
-   * Number of 64-byte blocks for publications. Absent in clusters bootstrapped before publications existed;
-   * see `publicationBlocks`.
+   * Number of 64-byte blocks for published torrent metadata. Absent in clusters that were bootstrapped before
+   * that feature existed; see `publicationBlockCapacity`.
    */
   readonly publications?: number
   /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
@@ -239,44 +259,47 @@ export type Limits = {
  * Maximum number of stored IPv4 peers, IPv6 peers or tags. Clusters bootstrapped by release 0.4.0 or older
  * have at most 2^25 of each.
  */
-const MAX_UNITS = 1 << 27
+const MAX_PEERS_OR_TAGS_PER_POOL = 1 << 27
 
 export type StoreBuffers = {
-  readonly limits: Limits
+  readonly limits: TableLimits
   /**
    * False on weakly ordered CPUs (not x64), where plain reads can be reordered around atomic ones. Readers
    * then lock the swarm.
    */
-  readonly ordered: boolean
-  readonly control: SharedArrayBuffer
-  readonly index: SharedArrayBuffer
-  readonly torrents: SharedArrayBuffer
-  readonly extensions: SharedArrayBuffer
-  readonly directory: SharedArrayBuffer
-  readonly access: SharedArrayBuffer
-  readonly peers4: SharedArrayBuffer
-  readonly pages4: SharedArrayBuffer
-  readonly details4: SharedArrayBuffer
-  readonly peers6: SharedArrayBuffer
-  readonly pages6: SharedArrayBuffer
-  readonly details6: SharedArrayBuffer
-  readonly tags: SharedArrayBuffer
-  readonly pagesTags: SharedArrayBuffer
-  readonly publications: SharedArrayBuffer
-  readonly credentials: SharedArrayBuffer
-  readonly accounts: SharedArrayBuffer
-  readonly networks: SharedArrayBuffer
+  readonly hasStrongMemoryOrder: boolean
+  readonly controlWords: SharedArrayBuffer
+  readonly torrentIndex: SharedArrayBuffer
+  readonly torrentRecords: SharedArrayBuffer
+  readonly extensionRecords: SharedArrayBuffer
+  readonly hashDirectories: SharedArrayBuffer
+  readonly accessListSlots: SharedArrayBuffer
+  readonly ipv4Peers: SharedArrayBuffer
+  readonly ipv4PageMetadata: SharedArrayBuffer
+  readonly ipv4PeerDetails: SharedArrayBuffer
+  readonly ipv6Peers: SharedArrayBuffer
+  readonly ipv6PageMetadata: SharedArrayBuffer
+  readonly ipv6PeerDetails: SharedArrayBuffer
+  readonly identityTags: SharedArrayBuffer
+  readonly tagPageMetadata: SharedArrayBuffer
+  readonly publicationBlocks: SharedArrayBuffer
+  readonly credentialRecords: SharedArrayBuffer
+  readonly trafficAccounts: SharedArrayBuffer
+  readonly deniedNetworks: SharedArrayBuffer
   /**
    * The seeder, leecher and download counts of the swarm that is being modified, from before the write.
    * Concurrent scrapes read them. They are not replicated or included in snapshots.
    */
-  readonly previousCounts: SharedArrayBuffer
+  readonly countsBeforeWrite: SharedArrayBuffer
 }
 
-/** Word offsets in `previousCounts`. */
-export const B_SEEDERS = 0
-export const B_LEECHERS = 1
-export const B_COMPLETED = 2
+/**
+ * Word offsets in `countsBeforeWrite`, which holds a swarm's counts from before the write that is in
+ * progress.
+ */
+export const PREVIOUS_SEEDERS_OFFSET = 0
+export const PREVIOUS_LEECHERS_OFFSET = 1
+export const PREVIOUS_COMPLETED_OFFSET = 2
 
 /** Maximum number of passkeys, client keys and tokens together. */
 export const MAX_CREDENTIALS = 65_536
@@ -286,20 +309,20 @@ export const ACCOUNT_WORDS = 16
  * Number of slots that remember recently announced byte totals, so that a hybrid torrent (BEP 52) is not
  * accounted twice. Each slot holds a hash of the totals, the torrent and the time.
  */
-export const RECENT_REPORT_SLOTS = 4096
-export const RECENT_REPORT_WORDS = 4
+export const RECENT_TRAFFIC_REPORT_SLOTS = 4096
+export const RECENT_TRAFFIC_REPORT_WORDS = 4
 /** Maximum number of denied networks. */
 export const MAX_DENIED_NETWORKS = 16_384
-export const NETWORK_WORDS = 5
+export const DENIED_NETWORK_WORDS = 5
 
 /** Bytes per unit for IPv4 peers, IPv6 peers and tags. */
-const UNIT_BYTES = [12, 24, 8] as const
-export const DETAIL_BYTES = 48
+const IPV4_IPV6_TAG_UNIT_BYTES = [12, 24, 8] as const
+export const PEER_DETAIL_BYTES = 48
 
 /**
  * Returns the log2 size of the torrent index that holds `torrents` entries at a load factor of at most 3/4.
  */
-const indexLevels = (torrents: number): number => {
+const indexLog2SizeFor = (torrents: number): number => {
   let level = 8
   while (2 ** level * 0.75 < torrents) level++
   return level
@@ -313,25 +336,28 @@ export const accessSlotCount = (entries: number): number => {
 }
 
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
-const MEMORY_SHARES = [0.27, 0.43, 0.15, 0.05] as const
+const MEMORY_FRACTIONS_BY_AREA = [0.27, 0.43, 0.15, 0.05] as const
 /**
  * The memory fractions for torrents, IPv4 peers, IPv6 peers and publications in clusters bootstrapped by
  * release 0.1 or 0.2, which had no publications.
  */
-const LEGACY_MEMORY_SHARES = [0.3, 0.45, 0.15, 0] as const
+const LEGACY_MEMORY_FRACTIONS = [0.3, 0.45, 0.15, 0] as const
 
 /**
  * Divides `bytes` of memory into capacities: 27 % for torrents, 43 % for IPv4 peers, 15 % for IPv6 peers, 5 %
  * for publications, and the rest for extensions, directories and tags. Untouched pages cost nothing, so the
  * split only decides what fills up first. Pass `publications` = false for the split of older clusters.
  */
-export function limitsFor(bytes: number, details: boolean, publications = true): Limits {
-  const extra = details ? DETAIL_BYTES : 0
-  const [torrents, four, six, names] = publications ? MEMORY_SHARES : LEGACY_MEMORY_SHARES
+export function tableLimitsForMemory(bytes: number, details: boolean, publications = true): TableLimits {
+  const extra = details ? PEER_DETAIL_BYTES : 0
+  const [torrents, four, six, names] = publications ? MEMORY_FRACTIONS_BY_AREA : LEGACY_MEMORY_FRACTIONS
   const pages = (share: number, unit: number) =>
     Math.max(
       64,
-      Math.min(MAX_UNITS / UNITS_PER_PAGE, Math.floor((bytes * share) / (UNITS_PER_PAGE * (unit + 0.5)))),
+      Math.min(
+        MAX_PEERS_OR_TAGS_PER_POOL / UNITS_PER_PAGE,
+        Math.floor((bytes * share) / (UNITS_PER_PAGE * (unit + 0.5))),
+      ),
     )
   return {
     torrents: Math.max(1024, Math.min(1 << 26, Math.floor((bytes * torrents) / 80))),
@@ -350,7 +376,7 @@ export function limitsFor(bytes: number, details: boolean, publications = true):
  * Returns the number of 64-byte blocks for published torrent metadata. A cluster bootstrapped before
  * publications existed gets one per eight torrents, about 3 % on top of its memory limit.
  */
-export const publicationBlocks = ({ publications, torrents }: Limits): number =>
+export const publicationBlockCapacity = ({ publications, torrents }: TableLimits): number =>
   publications ?? Math.max(1024, torrents >>> 3)
 
 /**
@@ -358,43 +384,44 @@ export const publicationBlocks = ({ publications, torrents }: Limits): number =>
  * is a quarter to a half of the IPv4 peer capacity. If all are used, a full table exceeds its memory limit by
  * up to a fifth.
  */
-export const accountChainCount = ({ pages4 }: Limits): number =>
+export const maxTrafficAccounts = ({ pages4 }: TableLimits): number =>
   2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
 
 /**
- * Returns the word offset of the first passkey traffic account in `accounts`, given the number of hash
+ * Returns the word offset of the first passkey traffic account in `trafficAccounts`, given the number of hash
  * chains.
  */
-export const firstAccountOffset = (heads: number): number => heads + RECENT_REPORT_SLOTS * RECENT_REPORT_WORDS
+export const firstAccountOffset = (heads: number): number =>
+  heads + RECENT_TRAFFIC_REPORT_SLOTS * RECENT_TRAFFIC_REPORT_WORDS
 
 /** Allocates all buffers. The OS commits their pages only when they are first written. */
-export function allocate(limits: Limits, ordered: boolean): StoreBuffers {
+export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: boolean): StoreBuffers {
   const shared = (bytes: number) => new SharedArrayBuffer(Math.ceil(bytes / 65536) * 65536)
   const units4 = limits.pages4 * UNITS_PER_PAGE
   const units6 = limits.pages6 * UNITS_PER_PAGE
   return {
     limits,
-    ordered,
-    control: shared(CONTROL_WORDS * 4),
-    index: shared(2 ** (indexLevels(limits.torrents) + 1) * 4),
-    torrents: shared(limits.torrents * TORRENT_RECORD_WORDS * 4),
-    extensions: shared(limits.extensions * TORRENT_RECORD_WORDS * 4),
-    directory: shared(limits.directoryWords * 4),
-    access: shared(accessSlotCount(limits.access) * 24),
-    peers4: shared(units4 * UNIT_BYTES[0]),
-    pages4: shared(limits.pages4 * PAGE_WORDS * 4),
-    details4: shared(limits.details ? units4 * DETAIL_BYTES : 0),
-    peers6: shared(units6 * UNIT_BYTES[1]),
-    pages6: shared(limits.pages6 * PAGE_WORDS * 4),
-    details6: shared(limits.details ? units6 * DETAIL_BYTES : 0),
-    tags: shared(limits.pagesTags * UNITS_PER_PAGE * UNIT_BYTES[2]),
-    pagesTags: shared(limits.pagesTags * PAGE_WORDS * 4),
-    publications: shared(publicationBlocks(limits) * TORRENT_RECORD_WORDS * 4),
-    credentials: shared(MAX_CREDENTIALS * CREDENTIAL_WORDS * 4),
-    accounts: shared(
-      (firstAccountOffset(accountChainCount(limits)) + accountChainCount(limits) * ACCOUNT_WORDS) * 4,
+    hasStrongMemoryOrder,
+    controlWords: shared(CONTROL_BLOCK_WORDS * 4),
+    torrentIndex: shared(2 ** (indexLog2SizeFor(limits.torrents) + 1) * 4),
+    torrentRecords: shared(limits.torrents * TORRENT_RECORD_WORDS * 4),
+    extensionRecords: shared(limits.extensions * TORRENT_RECORD_WORDS * 4),
+    hashDirectories: shared(limits.directoryWords * 4),
+    accessListSlots: shared(accessSlotCount(limits.access) * 24),
+    ipv4Peers: shared(units4 * IPV4_IPV6_TAG_UNIT_BYTES[0]),
+    ipv4PageMetadata: shared(limits.pages4 * PAGE_METADATA_WORDS * 4),
+    ipv4PeerDetails: shared(limits.details ? units4 * PEER_DETAIL_BYTES : 0),
+    ipv6Peers: shared(units6 * IPV4_IPV6_TAG_UNIT_BYTES[1]),
+    ipv6PageMetadata: shared(limits.pages6 * PAGE_METADATA_WORDS * 4),
+    ipv6PeerDetails: shared(limits.details ? units6 * PEER_DETAIL_BYTES : 0),
+    identityTags: shared(limits.pagesTags * UNITS_PER_PAGE * IPV4_IPV6_TAG_UNIT_BYTES[2]),
+    tagPageMetadata: shared(limits.pagesTags * PAGE_METADATA_WORDS * 4),
+    publicationBlocks: shared(publicationBlockCapacity(limits) * TORRENT_RECORD_WORDS * 4),
+    credentialRecords: shared(MAX_CREDENTIALS * CREDENTIAL_WORDS * 4),
+    trafficAccounts: shared(
+      (firstAccountOffset(maxTrafficAccounts(limits)) + maxTrafficAccounts(limits) * ACCOUNT_WORDS) * 4,
     ),
-    networks: shared(MAX_DENIED_NETWORKS * NETWORK_WORDS * 4),
-    previousCounts: shared(3 * 4),
+    deniedNetworks: shared(MAX_DENIED_NETWORKS * DENIED_NETWORK_WORDS * 4),
+    countsBeforeWrite: shared(3 * 4),
   }
 }

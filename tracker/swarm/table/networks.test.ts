@@ -4,20 +4,20 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
-import { networksEntry } from '../entries/entry.ts'
+import { deniedNetworksChangeEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { allocate, limitsFor } from './layout.ts'
-import { DeniedNetworks, deniedNetworks, networksState } from './networks.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
+import { DeniedNetworks, deniedNetworks, deniedNetworksStatus } from './networks.ts'
 import { Store } from './store.ts'
 
 const setUp = () => {
-  const store = new Store(allocate(limitsFor(1 << 20, false), true))
-  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
+  const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))
+  const apply = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   let revision = 0
   return {
     store,
     change: (operation: 'replace' | 'add' | 'remove' | 'off', ...networks: Uint8Array[]) =>
-      apply.apply(networksEntry(operation, ++revision, Buffer.concat(networks))),
+      apply.apply(deniedNetworksChangeEntry(operation, ++revision, Buffer.concat(networks))),
   }
 }
 
@@ -27,8 +27,8 @@ test('the list of denied networks can be replaced, added to, removed from and tu
   const { store, change } = setUp()
   const denied = new DeniedNetworks(store)
   const denies = (text: string): boolean => {
-    denied.refresh()
-    return denied.denies4(ipv4WordOf(text))
+    denied.reloadIfChanged()
+    return denied.deniesIpv4(ipv4WordOf(text))
   }
   const [near, far] = ['192.0.2.0/24', '198.51.100.0/24'].map((text) => parseNetwork(text)!)
   assert.equal(denied.hasEntries, false)
@@ -42,7 +42,7 @@ test('the list of denied networks can be replaced, added to, removed from and tu
   assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [true, false])
   change('off')
   assert.deepEqual([denies('192.0.2.9'), denied.hasEntries], [false, false])
-  assert.deepEqual(networksState(store), { active: false, entries: 0, revision: 5 })
+  assert.deepEqual(deniedNetworksStatus(store), { active: false, entries: 0, revision: 5 })
 })
 
 for (const seed of [1, 2, 3])
@@ -78,7 +78,7 @@ for (const seed of [1, 2, 3])
       // An IPv6 network never covers an IPv4 client, even if it contains the IPv4-mapped range.
       const candidates = rows.filter((row) => n % 2 !== 0 || row[3]! > 96)
       const expected = candidates.some((row) => covers(row, address))
-      const actual = n % 2 === 0 ? denied.denies4(a3!) : denied.denies6(a0!, a1!, a2!, a3!)
+      const actual = n % 2 === 0 ? denied.deniesIpv4(a3!) : denied.deniesIpv6(a0!, a1!, a2!, a3!)
       assert.equal(actual, expected, text)
       found[expected ? 'yes' : 'no']++
     }

@@ -3,42 +3,43 @@
 // its own merged ranges from it, for a fast lookup per datagram.
 
 import type { AccessList, AccessOperation } from './access.ts'
-import { C_NETWORKS, MAX_DENIED_NETWORKS, NETWORK_WORDS } from './layout.ts'
-import { bufferNumber, type Store } from './store.ts'
+import { CTRL_DENIED_NETWORKS_OFFSET, DENIED_NETWORK_WORDS, MAX_DENIED_NETWORKS } from './layout.ts'
+import { bufferIndexOf, type Store } from './store.ts'
 
 /**
- * Control words at C_NETWORKS: seqlock sequence (odd while being written), number of rows, active flag,
- * revision.
+ * Control words at CTRL_DENIED_NETWORKS_OFFSET: seqlock sequence (odd while being written), number of rows,
+ * active flag, revision.
  */
-const SEQUENCE_WORD = C_NETWORKS
-const ROW_COUNT_WORD = C_NETWORKS + 1
-const ACTIVE_WORD = C_NETWORKS + 2
-const REVISION_WORD = C_NETWORKS + 3
-/** The list number of the denied networks, alongside ALLOW and DENY. */
-export const DENIED_NETWORKS = 3
-export type AnyList = AccessList | typeof DENIED_NETWORKS
+const SEQLOCK_OFFSET = CTRL_DENIED_NETWORKS_OFFSET
+const NETWORK_COUNT_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 1
+const LIST_ACTIVE_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 2
+const LIST_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
+/** Identifies the list of denied networks, as ALLOW and DENY identify the info_hash lists. */
+export const DENIED_NETWORKS_LIST = 3
+export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
 /** First cluster version that supports the list of denied networks. */
 export const DENIED_NETWORKS_MIN_VERSION = 4
 
-export const networksState = ({ control }: Store) => ({
-  active: control[ACTIVE_WORD] === 1,
-  entries: control[ROW_COUNT_WORD]!,
-  revision: control[REVISION_WORD]! >>> 0,
+export const deniedNetworksStatus = ({ controlWords }: Store) => ({
+  active: controlWords[LIST_ACTIVE_OFFSET] === 1,
+  entries: controlWords[NETWORK_COUNT_OFFSET]!,
+  revision: controlWords[LIST_REVISION_OFFSET]! >>> 0,
 })
 
 /** Returns a number that changes with every modification of the list and is odd during one. */
-export const networksSequence = ({ control }: Store): number => Atomics.load(control, SEQUENCE_WORD)
+export const deniedNetworksSeqlockValue = ({ controlWords }: Store): number =>
+  Atomics.load(controlWords, SEQLOCK_OFFSET)
 
 /** Returns the denied networks, sorted, with 20 bytes each. */
 export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {
-    const sequence = Atomics.load(store.control, SEQUENCE_WORD)
+    const sequence = Atomics.load(store.controlWords, SEQLOCK_OFFSET)
     if ((sequence & 1) === 1) continue
-    const rows = new Uint8Array(store.buffers.networks).slice(
+    const rows = new Uint8Array(store.buffers.deniedNetworks).slice(
       0,
-      store.control[ROW_COUNT_WORD]! * NETWORK_WORDS * 4,
+      store.controlWords[NETWORK_COUNT_OFFSET]! * DENIED_NETWORK_WORDS * 4,
     )
-    if (Atomics.load(store.control, SEQUENCE_WORD) !== sequence) continue
+    if (Atomics.load(store.controlWords, SEQLOCK_OFFSET) !== sequence) continue
     return Array.from({ length: rows.length / 20 }, (_, i) => rows.subarray(i * 20, i * 20 + 20))
   }
 }
@@ -47,14 +48,14 @@ export function deniedNetworks(store: Store): Uint8Array[] {
  * Changes the list. Call on the replica thread. Revision 0 means the next revision. Returns false without a
  * change if `revision` is not newer than the list's, or if the list would be too long.
  */
-export function changeNetworks(
+export function changeDeniedNetworks(
   store: Store,
   operation: AccessOperation,
   revision: number,
   networks: Uint8Array,
 ): boolean {
-  const { control } = store
-  const now = control[REVISION_WORD]! >>> 0
+  const { controlWords } = store
+  const now = controlWords[LIST_REVISION_OFFSET]! >>> 0
   if (revision !== 0 && revision <= now) return false
   const rows = new Map<string, Uint8Array>()
   const keep = operation === 'add' || operation === 'remove'
@@ -66,24 +67,25 @@ export function changeNetworks(
   }
   if (rows.size > MAX_DENIED_NETWORKS) return false
   const sorted = [...rows.values()].sort((a, b) => compareBytes(a, b, 0))
-  const bytes = new Uint8Array(store.buffers.networks)
-  const end = Math.max(sorted.length, control[ROW_COUNT_WORD]!) * 20
-  if (store.cow.active) store.cow.beforeWrite(bufferNumber('networks'), 0, end)
-  Atomics.add(control, SEQUENCE_WORD, 1)
+  const bytes = new Uint8Array(store.buffers.deniedNetworks)
+  const end = Math.max(sorted.length, controlWords[NETWORK_COUNT_OFFSET]!) * 20
+  if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(bufferIndexOf('deniedNetworks'), 0, end)
+  Atomics.add(controlWords, SEQLOCK_OFFSET, 1)
   bytes.fill(0, sorted.length * 20, end)
   sorted.forEach((row, i) => {
     bytes.set(row, i * 20)
   })
-  control[ROW_COUNT_WORD] = sorted.length
-  control[ACTIVE_WORD] = operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
-  control[REVISION_WORD] = revision === 0 ? now + 1 : revision
-  Atomics.add(control, SEQUENCE_WORD, 1)
+  controlWords[NETWORK_COUNT_OFFSET] = sorted.length
+  controlWords[LIST_ACTIVE_OFFSET] =
+    operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
+  controlWords[LIST_REVISION_OFFSET] = revision === 0 ? now + 1 : revision
+  Atomics.add(controlWords, SEQLOCK_OFFSET, 1)
   return true
 }
 
 /**
- * Compares two rows bytewise, starting at byte `first` and wrapping around. Starting at 4 sorts by address
- * and then by prefix length.
+ * Compares two 20-byte network entries bytewise, starting at byte `first` and wrapping around. Starting at 4
+ * sorts by address and then by prefix length.
  */
 function compareBytes(a: Uint8Array, b: Uint8Array, first: number): number {
   for (let i = first; i < first + 20; i++) {
@@ -96,35 +98,35 @@ function compareBytes(a: Uint8Array, b: Uint8Array, first: number): number {
 const swapByteOrder = (x: number): number =>
   (((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)) >>> 0
 
-/** One thread's lookup structure for denied addresses. Call `refresh` periodically. */
+/** One thread's lookup structure for denied addresses. Call `reloadIfChanged` periodically. */
 export class DeniedNetworks {
   /** False if the list is empty, which lets callers skip the lookup. */
   hasEntries = false
-  private sequence = 0
+  private loadedSeqlockValue = 0
   private readonly store: Store
   /** First and last address of each IPv4 range, as numbers. The ranges are sorted and disjoint. */
-  private ranges4 = new Uint32Array(0)
+  private deniedIpv4Ranges = new Uint32Array(0)
   /** Bitmap with one bit per IPv4 /16, set if any range intersects it. */
-  private readonly prefixBitmap = new Uint8Array(1 << 13)
+  private readonly ipv4Slash16Bitmap = new Uint8Array(1 << 13)
   /** First and last address of each IPv6 range, with four words each. */
-  private ranges6 = new Uint32Array(0)
+  private deniedIpv6Ranges = new Uint32Array(0)
 
   constructor(store: Store) {
     this.store = store
-    this.refresh()
+    this.reloadIfChanged()
   }
 
-  refresh(): void {
-    const sequence = Atomics.load(this.store.control, SEQUENCE_WORD)
-    if (sequence === this.sequence || (sequence & 1) === 1) return
+  reloadIfChanged(): void {
+    const sequence = Atomics.load(this.store.controlWords, SEQLOCK_OFFSET)
+    if (sequence === this.loadedSeqlockValue || (sequence & 1) === 1) return
     const ranges4: number[] = []
     const ranges6: number[] = []
-    this.prefixBitmap.fill(0)
+    this.ipv4Slash16Bitmap.fill(0)
     for (const row of deniedNetworks(this.store).sort((a, b) => compareBytes(a, b, 4))) {
       const words = new DataView(row.buffer, row.byteOffset, 20)
       const prefix = words.getUint32(0)
       const first = [4, 8, 12, 16].map((at) => words.getUint32(at))
-      // Networks that lie inside the previous range are skipped below.
+      // Compute the last address of the network by setting all its host bits.
       const last = first.map((word, i) => {
         const kept = Math.min(32, Math.max(0, prefix - i * 32))
         return kept === 32 ? word : (word | (0xffffffff >>> kept)) >>> 0
@@ -136,28 +138,29 @@ export class DeniedNetworks {
       } else if (ranges4.length === 0 || ranges4.at(-1)! < first[3]!) {
         ranges4.push(first[3]!, last[3]!)
         for (let high = first[3]! >>> 16; high <= last[3]! >>> 16; high++)
-          this.prefixBitmap[high >>> 3]! |= 1 << (high & 7)
+          this.ipv4Slash16Bitmap[high >>> 3]! |= 1 << (high & 7)
       }
     }
-    this.ranges4 = Uint32Array.from(ranges4)
-    this.ranges6 = Uint32Array.from(ranges6)
+    this.deniedIpv4Ranges = Uint32Array.from(ranges4)
+    this.deniedIpv6Ranges = Uint32Array.from(ranges6)
     this.hasEntries = ranges4.length + ranges6.length > 0
-    // The networks that were just read are at least as new as `sequence`, so no update can be missed.
-    this.sequence = sequence
+    // Remember the seqlock sequence from before the list was read, so that a concurrent update causes another
+    // reload.
+    this.loadedSeqlockValue = sequence
   }
 
   /** True if the address is denied. It is in change record format: IPv4 in word 0, IPv6 in four words. */
   denies(v6: boolean, words: Int32Array): boolean {
     if (!this.hasEntries) return false
-    return v6 ? this.denies6(words[0]!, words[1]!, words[2]!, words[3]!) : this.denies4(words[0]!)
+    return v6 ? this.deniesIpv6(words[0]!, words[1]!, words[2]!, words[3]!) : this.deniesIpv4(words[0]!)
   }
 
   /** True if the IPv4 address, a word in network order, is denied. */
-  denies4(word: number): boolean {
+  deniesIpv4(word: number): boolean {
     const address = swapByteOrder(word)
     const high = address >>> 16
-    if ((this.prefixBitmap[high >>> 3]! & (1 << (high & 7))) === 0) return false
-    const { ranges4: four } = this
+    if ((this.ipv4Slash16Bitmap[high >>> 3]! & (1 << (high & 7))) === 0) return false
+    const { deniedIpv4Ranges: four } = this
     let [low, end] = [0, four.length >> 1]
     while (low < end) {
       const middle = (low + end) >> 1
@@ -168,8 +171,8 @@ export class DeniedNetworks {
   }
 
   /** True if the IPv6 address, four words in network order, is denied. */
-  denies6(a0: number, a1: number, a2: number, a3: number): boolean {
-    const { ranges6: six } = this
+  deniesIpv6(a0: number, a1: number, a2: number, a3: number): boolean {
+    const { deniedIpv6Ranges: six } = this
     if (six.length === 0) return false
     const address = [swapByteOrder(a0), swapByteOrder(a1), swapByteOrder(a2), swapByteOrder(a3)]
     let [low, end] = [0, six.length >> 3]

@@ -11,26 +11,34 @@
 import type { CopyOnWrite } from './cow.ts'
 import * as layout from './layout.ts'
 
-const { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, UNITS_PER_PAGE, PAGE_WORDS } = layout
+const {
+  CTRL_PEER_ALLOCATORS_OFFSET,
+  ALLOCATOR_FREE_PAGES_OFFSET,
+  ALLOCATOR_PARTIAL_PAGES_OFFSET,
+  ALLOCATOR_HIGH_WATER_OFFSET,
+  ALLOCATOR_STATE_WORDS,
+  UNITS_PER_PAGE,
+  PAGE_METADATA_WORDS,
+} = layout
 
-/** BLOCK_CAPACITIES[k] is the number of units in a block of kind k + 1. */
+/** The number of units (peers or tags) that a block of each size class holds, starting with size class 1. */
 const BLOCK_CAPACITIES = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
-export const WHOLE_PAGE_KIND = BLOCK_CAPACITIES.length
-const LEAF_PAGE_KIND = 31
-/** BLOCK_CAPACITIES as a typed array, indexed by kind. */
-export const CAPACITY_BY_KIND = Uint8Array.from([0, ...BLOCK_CAPACITIES])
-const BLOCKS_PER_PAGE_BY_KIND = Uint8Array.from([
+export const WHOLE_PAGE_SIZE_CLASS = BLOCK_CAPACITIES.length
+const HASH_LEAF_PAGE_KIND = 31
+/** The number of units (peers or tags) per block, indexed by size class. Size class 0 is the empty set. */
+export const CAPACITY_BY_SIZE_CLASS = Uint8Array.from([0, ...BLOCK_CAPACITIES])
+const BLOCKS_PER_PAGE_BY_SIZE_CLASS = Uint8Array.from([
   0,
   ...BLOCK_CAPACITIES.map((c) => Math.floor(UNITS_PER_PAGE / c)),
 ])
 
-export class Pages {
-  declare readonly words: Int32Array<SharedArrayBuffer>
-  declare private readonly control: Int32Array<SharedArrayBuffer>
-  declare private readonly controlOffset: number
-  declare readonly limit: number
+export class PageAllocator {
+  declare readonly pageMetadata: Int32Array<SharedArrayBuffer>
+  declare private readonly controlWords: Int32Array<SharedArrayBuffer>
+  declare private readonly allocatorStateOffset: number
+  declare readonly maxPages: number
   declare private readonly cow: CopyOnWrite
-  declare private readonly buffer: number
+  declare private readonly cowBufferIndex: number
 
   /** `buffer` is the number that identifies the page metadata buffer for copy-on-write during snapshots. */
   constructor(
@@ -41,41 +49,41 @@ export class Pages {
     cow: CopyOnWrite,
     buffer: number,
   ) {
-    this.words = new Int32Array(words)
-    this.control = control
-    this.controlOffset = C_FAMILIES + family * FAMILY_WORDS
-    this.limit = limit
+    this.pageMetadata = new Int32Array(words)
+    this.controlWords = control
+    this.allocatorStateOffset = CTRL_PEER_ALLOCATORS_OFFSET + family * ALLOCATOR_STATE_WORDS
+    this.maxPages = limit
     this.cow = cow
-    this.buffer = buffer
+    this.cowBufferIndex = buffer
   }
 
   /** Returns the number of units (peers or tags) stored in one page of a large swarm's hash table. */
-  count(page: number): number {
-    return (this.words[page * PAGE_WORDS]! >>> 8) & 0xff
+  unitCountOf(page: number): number {
+    return (this.pageMetadata[page * PAGE_METADATA_WORDS]! >>> 8) & 0xff
   }
 
   /**
    * Returns a page's local depth in extendible hashing: the number of leading hash bits that all its units
    * share.
    */
-  depth(page: number): number {
-    return (this.words[page * PAGE_WORDS]! >>> 16) & 0xff
+  localHashDepthOf(page: number): number {
+    return (this.pageMetadata[page * PAGE_METADATA_WORDS]! >>> 16) & 0xff
   }
 
-  setLeaf(page: number, count: number, depth: number): void {
-    this.guardWords(page)
-    this.words[page * PAGE_WORDS] = LEAF_PAGE_KIND | (count << 8) | (depth << 16)
+  setLeafMetadata(page: number, count: number, depth: number): void {
+    this.copyBeforeWrite(page)
+    this.pageMetadata[page * PAGE_METADATA_WORDS] = HASH_LEAF_PAGE_KIND | (count << 8) | (depth << 16)
   }
 
   /** High-water mark. Pages from this number on have never been used. */
-  get highWaterMark(): number {
-    return this.control[this.controlOffset + F_TOP]!
+  get pageHighWaterMark(): number {
+    return this.controlWords[this.allocatorStateOffset + ALLOCATOR_HIGH_WATER_OFFSET]!
   }
 
   /** Allocates an empty page for a large swarm's hash table and returns its number, or -1 if none is free. */
   allocateLeaf(depth: number): number {
     const page = this.allocatePage()
-    if (page >= 0) this.setLeaf(page, 0, depth)
+    if (page >= 0) this.setLeafMetadata(page, 0, depth)
     return page
   }
 
@@ -87,103 +95,110 @@ export class Pages {
    * Allocates a block of the size class `kind` and returns the number of its first unit, or -1 if there is no
    * space.
    */
-  allocate(kind: number): number {
-    let page = this.control[this.controlOffset + F_PARTIAL + kind - 1]! - 1
+  allocateBlock(kind: number): number {
+    let page = this.controlWords[this.allocatorStateOffset + ALLOCATOR_PARTIAL_PAGES_OFFSET + kind - 1]! - 1
     if (page < 0) {
       page = this.allocatePage()
       if (page < 0) return -1
-      const w = page * PAGE_WORDS
-      const slots = BLOCKS_PER_PAGE_BY_KIND[kind]!
-      this.words[w] = kind
-      this.words[w + 1] = slots >= 32 ? -1 : (1 << slots) - 1
-      this.words[w + 2] = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
-      this.link(page, kind)
+      const w = page * PAGE_METADATA_WORDS
+      const slots = BLOCKS_PER_PAGE_BY_SIZE_CLASS[kind]!
+      this.pageMetadata[w] = kind
+      this.pageMetadata[w + 1] = slots >= 32 ? -1 : (1 << slots) - 1
+      this.pageMetadata[w + 2] = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
+      this.addToPartialPageList(page, kind)
     }
-    this.guardWords(page)
-    const w = page * PAGE_WORDS
-    const half = this.words[w + 1] !== 0 ? 1 : 2
-    const mask = this.words[w + half]!
+    this.copyBeforeWrite(page)
+    const w = page * PAGE_METADATA_WORDS
+    const half = this.pageMetadata[w + 1] !== 0 ? 1 : 2
+    const mask = this.pageMetadata[w + half]!
     const bit = 31 - Math.clz32(mask & -mask)
-    this.words[w + half] = mask & ~(1 << bit)
-    if (this.words[w + 1] === 0 && this.words[w + 2] === 0) this.unlink(page, kind)
-    return page * UNITS_PER_PAGE + (half === 1 ? bit : bit + 32) * CAPACITY_BY_KIND[kind]!
+    this.pageMetadata[w + half] = mask & ~(1 << bit)
+    if (this.pageMetadata[w + 1] === 0 && this.pageMetadata[w + 2] === 0)
+      this.removeFromPartialPageList(page, kind)
+    return page * UNITS_PER_PAGE + (half === 1 ? bit : bit + 32) * CAPACITY_BY_SIZE_CLASS[kind]!
   }
 
   /** Frees a block, and also its page if that becomes empty. */
-  free(unit: number, kind: number): void {
+  freeBlock(unit: number, kind: number): void {
     const page = Math.floor(unit / UNITS_PER_PAGE)
-    this.guardWords(page)
-    const w = page * PAGE_WORDS
-    const slot = (unit - page * UNITS_PER_PAGE) / CAPACITY_BY_KIND[kind]!
-    const wasFull = this.words[w + 1] === 0 && this.words[w + 2] === 0
-    if (slot < 32) this.words[w + 1]! |= 1 << slot
-    else this.words[w + 2]! |= 1 << (slot - 32)
-    if (wasFull) this.link(page, kind)
-    const slots = BLOCKS_PER_PAGE_BY_KIND[kind]!
+    this.copyBeforeWrite(page)
+    const w = page * PAGE_METADATA_WORDS
+    const slot = (unit - page * UNITS_PER_PAGE) / CAPACITY_BY_SIZE_CLASS[kind]!
+    const wasFull = this.pageMetadata[w + 1] === 0 && this.pageMetadata[w + 2] === 0
+    if (slot < 32) this.pageMetadata[w + 1]! |= 1 << slot
+    else this.pageMetadata[w + 2]! |= 1 << (slot - 32)
+    if (wasFull) this.addToPartialPageList(page, kind)
+    const slots = BLOCKS_PER_PAGE_BY_SIZE_CLASS[kind]!
     const allLow = slots >= 32 ? -1 : (1 << slots) - 1
     const allHigh = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
-    if (this.words[w + 1] === allLow && this.words[w + 2] === allHigh) {
-      this.unlink(page, kind)
+    if (this.pageMetadata[w + 1] === allLow && this.pageMetadata[w + 2] === allHigh) {
+      this.removeFromPartialPageList(page, kind)
       this.freePage(page)
     }
   }
 
   private allocatePage(): number {
-    const c = this.control
-    const free = c[this.controlOffset + F_FREE]! - 1
+    const c = this.controlWords
+    const free = c[this.allocatorStateOffset + ALLOCATOR_FREE_PAGES_OFFSET]! - 1
     if (free >= 0) {
-      this.guardWords(free)
-      c[this.controlOffset + F_FREE] = this.words[free * PAGE_WORDS + 3]!
-      this.words[free * PAGE_WORDS + 3] = 0
+      this.copyBeforeWrite(free)
+      c[this.allocatorStateOffset + ALLOCATOR_FREE_PAGES_OFFSET] =
+        this.pageMetadata[free * PAGE_METADATA_WORDS + 3]!
+      this.pageMetadata[free * PAGE_METADATA_WORDS + 3] = 0
       return free
     }
-    const top = c[this.controlOffset + F_TOP]!
-    if (top >= this.limit) return -1
-    c[this.controlOffset + F_TOP] = top + 1
-    this.guardWords(top)
+    const top = c[this.allocatorStateOffset + ALLOCATOR_HIGH_WATER_OFFSET]!
+    if (top >= this.maxPages) return -1
+    c[this.allocatorStateOffset + ALLOCATOR_HIGH_WATER_OFFSET] = top + 1
+    this.copyBeforeWrite(top)
     return top
   }
 
   private freePage(page: number): void {
-    this.guardWords(page)
-    const w = page * PAGE_WORDS
-    this.words[w] = 0
-    this.words[w + 1] = 0
-    this.words[w + 2] = 0
-    this.words[w + 3] = this.control[this.controlOffset + F_FREE]!
-    this.words[w + 4] = 0
-    this.control[this.controlOffset + F_FREE] = page + 1
+    this.copyBeforeWrite(page)
+    const w = page * PAGE_METADATA_WORDS
+    this.pageMetadata[w] = 0
+    this.pageMetadata[w + 1] = 0
+    this.pageMetadata[w + 2] = 0
+    this.pageMetadata[w + 3] = this.controlWords[this.allocatorStateOffset + ALLOCATOR_FREE_PAGES_OFFSET]!
+    this.pageMetadata[w + 4] = 0
+    this.controlWords[this.allocatorStateOffset + ALLOCATOR_FREE_PAGES_OFFSET] = page + 1
   }
 
-  private link(page: number, kind: number): void {
-    const head = this.controlOffset + F_PARTIAL + kind - 1
-    const next = this.control[head]!
-    this.words[page * PAGE_WORDS + 3] = next
-    this.words[page * PAGE_WORDS + 4] = 0
+  private addToPartialPageList(page: number, kind: number): void {
+    const head = this.allocatorStateOffset + ALLOCATOR_PARTIAL_PAGES_OFFSET + kind - 1
+    const next = this.controlWords[head]!
+    this.pageMetadata[page * PAGE_METADATA_WORDS + 3] = next
+    this.pageMetadata[page * PAGE_METADATA_WORDS + 4] = 0
     if (next > 0) {
-      this.guardWords(next - 1)
-      this.words[(next - 1) * PAGE_WORDS + 4] = page + 1
+      this.copyBeforeWrite(next - 1)
+      this.pageMetadata[(next - 1) * PAGE_METADATA_WORDS + 4] = page + 1
     }
-    this.control[head] = page + 1
+    this.controlWords[head] = page + 1
   }
 
-  private unlink(page: number, kind: number): void {
-    const w = page * PAGE_WORDS
-    const next = this.words[w + 3]!
-    const previous = this.words[w + 4]!
+  private removeFromPartialPageList(page: number, kind: number): void {
+    const w = page * PAGE_METADATA_WORDS
+    const next = this.pageMetadata[w + 3]!
+    const previous = this.pageMetadata[w + 4]!
     if (previous > 0) {
-      this.guardWords(previous - 1)
-      this.words[(previous - 1) * PAGE_WORDS + 3] = next
-    } else this.control[this.controlOffset + F_PARTIAL + kind - 1] = next
+      this.copyBeforeWrite(previous - 1)
+      this.pageMetadata[(previous - 1) * PAGE_METADATA_WORDS + 3] = next
+    } else this.controlWords[this.allocatorStateOffset + ALLOCATOR_PARTIAL_PAGES_OFFSET + kind - 1] = next
     if (next > 0) {
-      this.guardWords(next - 1)
-      this.words[(next - 1) * PAGE_WORDS + 4] = previous
+      this.copyBeforeWrite(next - 1)
+      this.pageMetadata[(next - 1) * PAGE_METADATA_WORDS + 4] = previous
     }
-    this.words[w + 3] = 0
-    this.words[w + 4] = 0
+    this.pageMetadata[w + 3] = 0
+    this.pageMetadata[w + 4] = 0
   }
 
-  private guardWords(page: number): void {
-    if (this.cow.active) this.cow.beforeWrite(this.buffer, page * PAGE_WORDS * 4, (page + 1) * PAGE_WORDS * 4)
+  private copyBeforeWrite(page: number): void {
+    if (this.cow.isSnapshotActive)
+      this.cow.copyBeforeWrite(
+        this.cowBufferIndex,
+        page * PAGE_METADATA_WORDS * 4,
+        (page + 1) * PAGE_METADATA_WORDS * 4,
+      )
   }
 }

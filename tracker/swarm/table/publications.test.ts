@@ -6,45 +6,45 @@ import fc from 'fast-check'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { rehashSnapshot } from '../machine/backup-conversion.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { LEAVE, PUT } from './change.ts'
+import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { KIND_PUT_PEER, KIND_REMOVE_PEER } from './change.ts'
 import {
-  allocate,
-  C_PUBLICATION_FREE,
-  C_PUBLICATION_TOP,
-  C_PUBLICATIONS,
-  type Limits,
-  limitsFor,
+  allocateTableBuffers,
+  CTRL_METADATA_FREE_LIST_OFFSET,
+  CTRL_METADATA_HIGH_WATER_OFFSET,
+  CTRL_PUBLISHED_COUNT_OFFSET,
+  type TableLimits,
   TORRENT_RECORD_WORDS,
+  tableLimitsForMemory,
 } from './layout.ts'
 import {
+  encodePublicationRecord,
   MAX_PUBLICATION_NAME_BYTES,
   type Publication,
-  publicationRecord,
-  publicationWords,
+  publicationRecordWordCount,
   readPublication,
 } from './publications.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 
-const LIMITS = { ...limitsFor(8 << 20, false), publications: 40 }
+const LIMITS = { ...tableLimitsForMemory(8 << 20, false), publications: 40 }
 
-function bootstrap(limits: Limits = LIMITS) {
-  const store = new Store(allocate(limits, true))
-  const apply = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
+function createBootstrappedTable(limits: TableLimits = LIMITS) {
+  const store = new Store(allocateTableBuffers(limits, true))
+  const applier = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   const settings = DEFAULT_SETTINGS
-  apply.apply(
+  applier.apply(
     bootstrapEntry({ clusterId: '1'.repeat(32), hashSeed: 1, idKey: [1, 2], limits, settings, level: 3 }),
   )
-  return { store, apply }
+  return { store, applier }
 }
 
 const infoHashOf = (n: number): Uint8Array => new Uint8Array(20).fill(n + 1)
 const findPublication = (store: Store, n: number): Publication | null => {
-  const k = store.torrent(new Int32Array(infoHashOf(n).buffer), 0)
+  const k = store.findTorrentOffset(new Int32Array(infoHashOf(n).buffer), 0)
   return k < 0 ? null : readPublication(store, k)
 }
-const withoutTime = (read: Publication | null) => read && { ...read, publishedSeconds: 0 }
+const withZeroPublishTime = (read: Publication | null) => read && { ...read, publishedSeconds: 0 }
 
 type Metadata = Omit<Publication, 'publishedSeconds'>
 const arbitraryMetadata: fc.Arbitrary<Metadata> = fc.record({
@@ -55,22 +55,22 @@ const arbitraryMetadata: fc.Arbitrary<Metadata> = fc.record({
   pieceLengthBytes: fc.integer({ min: 0, max: 2 ** 31 - 1 }),
   filesCount: fc.integer({ min: 0, max: 2 ** 31 - 1 }),
   private: fc.boolean(),
-  byToken: fc.boolean(),
+  hadWriteToken: fc.boolean(),
 })
 
 class PublicationHarness {
   store: Store
-  apply: EntryApplier
-  batches = 0
+  applier: EntryApplier
+  lastBatchNumber = 0
   constructor() {
-    ;({ store: this.store, apply: this.apply } = bootstrap())
+    ;({ store: this.store, applier: this.applier } = createBootstrappedTable())
   }
 
   applyBatch(fill: (writer: BatchWriter) => void): void {
     const writer = new BatchWriter(1 << 16)
-    writer.begin(7, 1, ++this.batches)
+    writer.beginBatch(7, 1, ++this.lastBatchNumber)
     fill(writer)
-    this.apply.apply(batchEntry(0, [writer.bytes()]))
+    this.applier.apply(batchEntry(0, [writer.bytes()]))
   }
 
   applyPeerChange(kind: number, n: number): void {
@@ -82,14 +82,18 @@ class PublicationHarness {
   }
 
   publish(n: number, what: Metadata): void {
-    this.applyBatch((writer) => writer.addPublications(0, [publicationRecord(infoHashOf(n), what)], 1))
+    this.applyBatch((writer) => writer.addPublications(0, [encodePublicationRecord(infoHashOf(n), what)], 1))
   }
 }
 
 const arbitraryStep = fc.oneof(
   {
     weight: 6,
-    arbitrary: fc.record({ kind: fc.constant('publish' as const), n: fc.nat(12), said: arbitraryMetadata }),
+    arbitrary: fc.record({
+      kind: fc.constant('publish' as const),
+      n: fc.nat(12),
+      metadata: arbitraryMetadata,
+    }),
   },
   {
     weight: 2,
@@ -97,46 +101,49 @@ const arbitraryStep = fc.oneof(
   },
 )
 
-test('the first publication wins, a token holder can replace it, and a full table keeps existing ones', () => {
+test('a torrent keeps its first metadata unless a token holder replaces it, and a full table loses none', () => {
   fc.assert(
     fc.property(fc.array(arbitraryStep, { maxLength: 60 }), (steps) => {
       const world = new PublicationHarness()
       const model = new Map<number, Metadata>()
       for (const each of steps) {
         if (each.kind !== 'publish') {
-          world.applyPeerChange(each.kind === 'join' ? PUT : LEAVE, each.n)
+          world.applyPeerChange(each.kind === 'join' ? KIND_PUT_PEER : KIND_REMOVE_PEER, each.n)
           continue
         }
-        const refused = world.store.counter('publications_refused_full')
-        world.publish(each.n, each.said)
-        const room = world.store.counter('publications_refused_full') === refused
-        if (room && (!model.has(each.n) || each.said.byToken)) model.set(each.n, each.said)
+        const refused = world.store.readCounter('publications_refused_full')
+        world.publish(each.n, each.metadata)
+        const room = world.store.readCounter('publications_refused_full') === refused
+        if (room && (!model.has(each.n) || each.metadata.hadWriteToken)) model.set(each.n, each.metadata)
       }
       for (let n = 0; n <= 12; n++)
         assert.deepEqual(
-          withoutTime(findPublication(world.store, n)),
+          withZeroPublishTime(findPublication(world.store, n)),
           model.has(n) ? { ...model.get(n)!, publishedSeconds: 0 } : null,
         )
-      assert.equal(world.store.control[C_PUBLICATIONS], model.size)
-      assert.equal(countBlocks(world.store), world.store.control[C_PUBLICATION_TOP])
+      assert.equal(world.store.controlWords[CTRL_PUBLISHED_COUNT_OFFSET], model.size)
+      assert.equal(
+        countUsedAndFreeBlocks(world.store),
+        world.store.controlWords[CTRL_METADATA_HIGH_WATER_OFFSET],
+      )
     }),
   )
 })
 
 /** Returns the number of used and free blocks, and asserts that none is on two lists. */
-function countBlocks(store: Store): number {
+function countUsedAndFreeBlocks(store: Store): number {
   const seen = new Set<number>()
   const walk = (first: number): void => {
-    for (let at = first; at > 0; at = store.publications[(at - 1) * TORRENT_RECORD_WORDS]!) {
+    for (let at = first; at > 0; at = store.publicationBlocks[(at - 1) * TORRENT_RECORD_WORDS]!) {
       assert.ok(!seen.has(at), `block ${at - 1} is allocated twice`)
       seen.add(at)
     }
   }
   for (let n = 0; n <= 12; n++) {
-    const k = store.torrent(new Int32Array(infoHashOf(n).buffer), 0)
-    if (k >= 0) walk(store.torrents[k + 15]!)
+    const k = store.findTorrentOffset(new Int32Array(infoHashOf(n).buffer), 0)
+    if (k >= 0) walk(store.torrentRecords[k + 15]!)
   }
-  walk(store.control[C_PUBLICATION_FREE]!)
+  walk(store.controlWords[CTRL_METADATA_FREE_LIST_OFFSET]!)
   return seen.size
 }
 
@@ -149,46 +156,47 @@ test('snapshots and backups contain the publications as of the start of the snap
   ]
   world.publish(1, first)
   world.publish(2, { ...second, name: 'é'.repeat(127) })
-  const before = digest(world.store)
+  const before = tableChecksum(world.store)
   const taken = takeSnapshot(world.store)
   const chunks: Uint8Array[] = []
   for (const chunk of taken.chunks()) {
-    if (chunks.length === 1) world.publish(1, { ...other, byToken: true })
+    if (chunks.length === 1) world.publish(1, { ...other, hadWriteToken: true })
     chunks.push(chunk.slice())
   }
-  const copy = new Store(allocate(LIMITS, true))
-  const restorer = new Restorer(copy)
-  for (const chunk of chunks) restorer.add(chunk)
+  const copy = new Store(allocateTableBuffers(LIMITS, true))
+  const restorer = new SnapshotRestorer(copy)
+  for (const chunk of chunks) restorer.addChunk(chunk)
   restorer.finish()
-  assert.equal(digest(copy), before)
-  assert.deepEqual(withoutTime(findPublication(copy, 1)), { ...first, publishedSeconds: 0 })
+  assert.equal(tableChecksum(copy), before)
+  assert.deepEqual(withZeroPublishTime(findPublication(copy, 1)), { ...first, publishedSeconds: 0 })
   async function* all() {
     yield* chunks
   }
-  const restored = new Store(allocate(LIMITS, true))
-  const again = new Restorer(restored)
-  for await (const chunk of rehashSnapshot(all(), { level: 3, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
+  const restored = new Store(allocateTableBuffers(LIMITS, true))
+  const again = new SnapshotRestorer(restored)
+  for await (const chunk of rehashSnapshot(all(), { clusterVersion: 3, seed: 5, key: [1, 2, 3, 4] }))
+    again.addChunk(chunk)
   again.finish()
   assert.deepEqual(findPublication(restored, 2), findPublication(copy, 2))
   assert.deepEqual(findPublication(restored, 1), findPublication(copy, 1))
 })
 
 test('a table with the limits of an older cluster has space for publications and restores its snapshots', () => {
-  const older = limitsFor(8 << 20, false, false)
+  const older = tableLimitsForMemory(8 << 20, false, false)
   assert.equal(older.publications, undefined)
-  const { store } = bootstrap(older)
-  assert.ok(store.publications.length > 0)
-  const copy = new Store(allocate(older, true))
-  const restorer = new Restorer(copy)
-  for (const chunk of takeSnapshot(store).chunks()) restorer.add(chunk)
+  const { store } = createBootstrappedTable(older)
+  assert.ok(store.publicationBlocks.length > 0)
+  const copy = new Store(allocateTableBuffers(older, true))
+  const restorer = new SnapshotRestorer(copy)
+  for (const chunk of takeSnapshot(store).chunks()) restorer.addChunk(chunk)
   restorer.finish()
-  assert.equal(digest(copy), digest(store))
+  assert.equal(tableChecksum(copy), tableChecksum(store))
 })
 
-test('rejects an empty name and a name of 256 bytes', () => {
+test('rejects publishing a torrent with an empty name or a name of 256 bytes', () => {
   const [any] = fc.sample(arbitraryMetadata, { numRuns: 1, seed: 2 }) as [Metadata]
   for (const name of ['', 'a'.repeat(256), 'é'.repeat(128)])
-    assert.throws(() => publicationRecord(infoHashOf(1), { ...any, name }), RangeError)
-  const longest = publicationRecord(infoHashOf(1), { ...any, name: 'a'.repeat(255) })
-  assert.equal(longest.length, publicationWords(longest[0]!))
+    assert.throws(() => encodePublicationRecord(infoHashOf(1), { ...any, name }), RangeError)
+  const longest = encodePublicationRecord(infoHashOf(1), { ...any, name: 'a'.repeat(255) })
+  assert.equal(longest.length, publicationRecordWordCount(longest[0]!))
 })

@@ -4,7 +4,7 @@
 // log.
 //
 // Publication record in the log, in words:
-//   0     name length in bytes (bits 0-7), PRIVATE_FLAG, BY_TOKEN_FLAG
+//   0     name length in bytes (bits 0-7), PRIVATE_TORRENT_FLAG, PUBLISHED_WITH_TOKEN_FLAG
 //   1-5   info_hash
 //   6-7   size in bytes (low, high)
 //   8     piece length in bytes, 0 if unknown
@@ -16,28 +16,28 @@
 // block holds 60 more bytes of the name.
 
 import {
-  C_PUBLICATION_FREE,
-  C_PUBLICATION_TOP,
-  C_PUBLICATIONS,
-  publicationBlocks,
-  T_PUBLICATION,
+  CTRL_METADATA_FREE_LIST_OFFSET,
+  CTRL_METADATA_HIGH_WATER_OFFSET,
+  CTRL_PUBLISHED_COUNT_OFFSET,
+  publicationBlockCapacity,
+  TORRENT_METADATA_LINK_OFFSET,
   TORRENT_RECORD_WORDS,
 } from './layout.ts'
-import { bufferNumber, type Store } from './store.ts'
+import { bufferIndexOf, type Store } from './store.ts'
 
 /** First cluster version that supports publications. */
 export const PUBLICATIONS_MIN_VERSION = 3
-/** Maximum length of a name in UTF-8 bytes. The minimum is 1. */
+/** Maximum length of a published torrent name in UTF-8 bytes. The minimum is 1. */
 export const MAX_PUBLICATION_NAME_BYTES = 255
 
 const NAME_LENGTH_MASK = 0xff
-const PRIVATE_FLAG = 0x100
-const BY_TOKEN_FLAG = 0x200
+const PRIVATE_TORRENT_FLAG = 0x100
+const PUBLISHED_WITH_TOKEN_FLAG = 0x200
 
-const HEAD_WORDS = 10
+const RECORD_HEADER_WORDS = 10
 const FIRST_BLOCK_NAME_OFFSET = 7
 const NEXT_BLOCK_NAME_OFFSET = 1
-const PUBLICATIONS_BUFFER = bufferNumber('publications')
+const PUBLICATIONS_BUFFER_INDEX = bufferIndexOf('publishedMetadata')
 
 export type Publication = {
   readonly name: string
@@ -47,18 +47,18 @@ export type Publication = {
   readonly filesCount: number
   /** The private flag (BEP 27), as stated by the publisher. */
   readonly private: boolean
-  /** Time of publication, in seconds of cluster time. */
+  /** When the torrent was published, in seconds of cluster time (the replicated clock). */
   readonly publishedSeconds: number
   /** True if the publisher presented a write token. */
-  readonly byToken: boolean
+  readonly hadWriteToken: boolean
 }
 
 /** Returns the size in 32-bit words of a publication record in the Raft log, given its first word. */
-export const publicationWords = (word0: number): number =>
-  HEAD_WORDS + (((word0 & NAME_LENGTH_MASK) + 3) >>> 2)
+export const publicationRecordWordCount = (word0: number): number =>
+  RECORD_HEADER_WORDS + (((word0 & NAME_LENGTH_MASK) + 3) >>> 2)
 
 /** Encodes a publication record for the log. Throws a RangeError if the name is empty or too long. */
-export function publicationRecord(
+export function encodePublicationRecord(
   infoHash: Uint8Array,
   metadata: Omit<Publication, 'publishedSeconds'>,
 ): Int32Array<ArrayBuffer> {
@@ -67,15 +67,18 @@ export function publicationRecord(
     throw new RangeError(
       `a torrent name must have 1 to ${MAX_PUBLICATION_NAME_BYTES} bytes, got ${name.length}`,
     )
-  const words = new Int32Array(publicationWords(name.length))
+  const words = new Int32Array(publicationRecordWordCount(name.length))
   const bytes = new Uint8Array(words.buffer)
-  words[0] = name.length | (metadata.private ? PRIVATE_FLAG : 0) | (metadata.byToken ? BY_TOKEN_FLAG : 0)
+  words[0] =
+    name.length |
+    (metadata.private ? PRIVATE_TORRENT_FLAG : 0) |
+    (metadata.hadWriteToken ? PUBLISHED_WITH_TOKEN_FLAG : 0)
   bytes.set(infoHash, 4)
   words[6] = Number(metadata.sizeBytes & 0xffffffffn)
   words[7] = Number((metadata.sizeBytes >> 32n) & 0xffffffffn)
   words[8] = metadata.pieceLengthBytes
   words[9] = metadata.filesCount
-  bytes.set(name, HEAD_WORDS * 4)
+  bytes.set(name, RECORD_HEADER_WORDS * 4)
   return words
 }
 
@@ -88,7 +91,8 @@ export function mayPublish(store: Store, byToken: boolean): boolean {
   return publish === 'anyone' || (publish === 'token' && byToken)
 }
 
-export const isByToken = (words: Int32Array, at: number): boolean => (words[at]! & BY_TOKEN_FLAG) !== 0
+export const wasPublishedWithToken = (words: Int32Array, at: number): boolean =>
+  (words[at]! & PUBLISHED_WITH_TOKEN_FLAG) !== 0
 
 /** Returns the number of blocks for a name. The first block holds 36 bytes of it and each further one 60. */
 const blockCountForName = (nameBytes: number): number =>
@@ -107,7 +111,7 @@ export function writePublication(store: Store, k: number, words: Int32Array, at:
   const blocks = allocateBlocks(store, blockCountForName(nameBytes))
   if (blocks === null) return false
   freePublication(store, k)
-  const P = store.publications
+  const P = store.publicationBlocks
   const nameWords = (nameBytes + 3) >>> 2
   let done = 0
   blocks.forEach((number, i) => {
@@ -123,31 +127,31 @@ export function writePublication(store: Store, k: number, words: Int32Array, at:
       to < TORRENT_RECORD_WORDS && done < nameWords;
       to++
     )
-      P[b + to] = words[at + HEAD_WORDS + done++]!
+      P[b + to] = words[at + RECORD_HEADER_WORDS + done++]!
   })
-  store.torrents[k + T_PUBLICATION] = blocks[0]! + 1
-  store.control[C_PUBLICATIONS]!++
+  store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET] = blocks[0]! + 1
+  store.controlWords[CTRL_PUBLISHED_COUNT_OFFSET]!++
   return true
 }
 
 /** Allocates `count` zeroed blocks, or none and returns null. */
 function allocateBlocks(store: Store, count: number): number[] | null {
-  const c = store.control
-  const P = store.publications
+  const c = store.controlWords
+  const P = store.publicationBlocks
   const taken: number[] = []
-  const maxBlocks = publicationBlocks(store.buffers.limits)
-  const [free, top] = [c[C_PUBLICATION_FREE]!, c[C_PUBLICATION_TOP]!]
+  const maxBlocks = publicationBlockCapacity(store.buffers.limits)
+  const [free, top] = [c[CTRL_METADATA_FREE_LIST_OFFSET]!, c[CTRL_METADATA_HIGH_WATER_OFFSET]!]
   while (taken.length < count) {
-    let number = c[C_PUBLICATION_FREE]! - 1
-    if (number >= 0) c[C_PUBLICATION_FREE] = P[number * TORRENT_RECORD_WORDS]!
+    let number = c[CTRL_METADATA_FREE_LIST_OFFSET]! - 1
+    if (number >= 0) c[CTRL_METADATA_FREE_LIST_OFFSET] = P[number * TORRENT_RECORD_WORDS]!
     else {
-      number = c[C_PUBLICATION_TOP]!
+      number = c[CTRL_METADATA_HIGH_WATER_OFFSET]!
       if (number >= maxBlocks) {
-        c[C_PUBLICATION_FREE] = free
-        c[C_PUBLICATION_TOP] = top
+        c[CTRL_METADATA_FREE_LIST_OFFSET] = free
+        c[CTRL_METADATA_HIGH_WATER_OFFSET] = top
         return null
       }
-      c[C_PUBLICATION_TOP] = number + 1
+      c[CTRL_METADATA_HIGH_WATER_OFFSET] = number + 1
     }
     taken.push(number)
   }
@@ -160,33 +164,33 @@ function allocateBlocks(store: Store, count: number): number[] | null {
 
 /** Removes a torrent's publication. The writer must hold the torrent's seqlock. */
 export function freePublication(store: Store, k: number): void {
-  let number = store.torrents[k + T_PUBLICATION]! - 1
+  let number = store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET]! - 1
   if (number < 0) return
-  const c = store.control
-  const P = store.publications
+  const c = store.controlWords
+  const P = store.publicationBlocks
   while (number >= 0) {
     const b = number * TORRENT_RECORD_WORDS
     const next = P[b]! - 1
     copyOnWrite(store, number)
     P.fill(0, b, b + TORRENT_RECORD_WORDS)
-    P[b] = c[C_PUBLICATION_FREE]!
-    c[C_PUBLICATION_FREE] = number + 1
+    P[b] = c[CTRL_METADATA_FREE_LIST_OFFSET]!
+    c[CTRL_METADATA_FREE_LIST_OFFSET] = number + 1
     number = next
   }
-  store.torrents[k + T_PUBLICATION] = 0
-  c[C_PUBLICATIONS]!--
+  store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET] = 0
+  c[CTRL_PUBLISHED_COUNT_OFFSET]!--
 }
 
 function copyOnWrite(store: Store, number: number): void {
-  if (store.cow.active)
-    store.cow.beforeWrite(
-      PUBLICATIONS_BUFFER,
+  if (store.cow.isSnapshotActive)
+    store.cow.copyBeforeWrite(
+      PUBLICATIONS_BUFFER_INDEX,
       number * TORRENT_RECORD_WORDS * 4,
       (number + 1) * TORRENT_RECORD_WORDS * 4,
     )
 }
 
-/** Publication states of a torrent. */
+/** Result of `publicationStatusOf`: no metadata has been published for the torrent. */
 export const UNPUBLISHED = 0
 export const PUBLISHED_PUBLIC = 1
 const PUBLISHED_PRIVATE = 2
@@ -195,18 +199,27 @@ const PUBLISHED_PRIVATE = 2
  * Returns whether torrent `k` is PUBLISHED_PUBLIC, PUBLISHED_PRIVATE (BEP 27) or UNPUBLISHED. The result is
  * valid only if the torrent's seqlock sequence did not change during the call.
  */
-export function publicationKind(store: Store, k: number): number {
-  const word = store.publications[(store.torrents[k + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS + 1]
-  return word === undefined ? UNPUBLISHED : (word & PRIVATE_FLAG) === 0 ? PUBLISHED_PUBLIC : PUBLISHED_PRIVATE
+export function publicationStatusOf(store: Store, k: number): number {
+  const word =
+    store.publicationBlocks[
+      (store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS + 1
+    ]
+  return word === undefined
+    ? UNPUBLISHED
+    : (word & PRIVATE_TORRENT_FLAG) === 0
+      ? PUBLISHED_PUBLIC
+      : PUBLISHED_PRIVATE
 }
 
 /** Copies a publication into a table that has no readers yet (tracker/swarm/machine/copy.ts). */
 export function copyPublication(from: Store, k: number, to: Store, at: number): void {
   const read = readPublication(from, k)
   if (read === null) return
-  const words = publicationRecord(new Uint8Array(20), read)
+  const words = encodePublicationRecord(new Uint8Array(20), read)
   if (!writePublication(to, at, words, 0)) return
-  to.publications[(to.torrents[at + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS + 6] = read.publishedSeconds
+  to.publicationBlocks[
+    (to.torrentRecords[at + TORRENT_METADATA_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS + 6
+  ] = read.publishedSeconds
 }
 
 /**
@@ -218,22 +231,25 @@ export function readPublication(store: Store, k: number): Publication | null {
   return readPublicationWords(store, k, words) ? decodePublication(words) : null
 }
 
-/** Size of the output of `readPublicationWords`: a log record whose word 1 holds the publication time. */
-export const MAX_PUBLICATION_WORDS = HEAD_WORDS + 64
+/**
+ * Maximum size in words of the metadata that `readPublicationWords` returns. It has the layout of a
+ * publication record in the Raft log, except that word 1 holds the publication time.
+ */
+export const MAX_PUBLICATION_WORDS = RECORD_HEADER_WORDS + 64
 
 /**
  * Like `readPublication`, but writes to `to` without allocating. Returns false if there is no publication.
  */
 export function readPublicationWords(store: Store, k: number, to: Int32Array): boolean {
-  const P = store.publications
-  const first = (store.torrents[k + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS
+  const P = store.publicationBlocks
+  const first = (store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS
   if (first < 0 || first + TORRENT_RECORD_WORDS > P.length) return false
   to[0] = P[first + 1]!
   to[1] = P[first + 6]!
   for (let j = 0; j < 4; j++) to[6 + j] = P[first + 2 + j]!
   const nameBytes = to[0]! & NAME_LENGTH_MASK
-  const end = HEAD_WORDS + ((nameBytes + 3) >>> 2)
-  let done = HEAD_WORDS
+  const end = RECORD_HEADER_WORDS + ((nameBytes + 3) >>> 2)
+  let done = RECORD_HEADER_WORDS
   let b = first
   for (let i = blockCountForName(nameBytes); i > 0 && b >= 0 && b + TORRENT_RECORD_WORDS <= P.length; i--) {
     for (
@@ -253,14 +269,14 @@ export const decodePublication = (words: Int32Array<ArrayBuffer>): Publication =
   sizeBytes: (BigInt(words[7]! >>> 0) << 32n) | BigInt(words[6]! >>> 0),
   pieceLengthBytes: words[8]! >>> 0,
   filesCount: words[9]! >>> 0,
-  private: (words[0]! & PRIVATE_FLAG) !== 0,
+  private: (words[0]! & PRIVATE_TORRENT_FLAG) !== 0,
   publishedSeconds: words[1]! >>> 0,
-  byToken: (words[0]! & BY_TOKEN_FLAG) !== 0,
+  hadWriteToken: (words[0]! & PUBLISHED_WITH_TOKEN_FLAG) !== 0,
 })
 
 export const decodeName = (words: Int32Array<ArrayBuffer>): string =>
   decoder.decode(
-    new Uint8Array(words.buffer, words.byteOffset + HEAD_WORDS * 4, words[0]! & NAME_LENGTH_MASK),
+    new Uint8Array(words.buffer, words.byteOffset + RECORD_HEADER_WORDS * 4, words[0]! & NAME_LENGTH_MASK),
   )
 
 const decoder = new TextDecoder()

@@ -3,35 +3,48 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { ConnectionIds, WINDOW_MS } from '../credentials/connection-id.ts'
+import { CONNECTION_ID_WINDOW_MS, ConnectionIds } from '../credentials/connection-id.ts'
 import {
-  accessEntry,
+  accessListChangeEntry,
   BatchWriter,
   batchEntry,
   bootstrapEntry,
   clusterVersionEntry,
-  idKeyEntry,
+  connectionIdKeyEntry,
   readBootstrapRecord,
   settingsEntry,
 } from '../entries/entry.ts'
 import { clusterIdOf, EntryApplier, MAX_CLOCK_STEP_MS } from '../machine/apply.ts'
-import { Announcer, CHANGE, DENIED, NONE } from '../queries/announce.ts'
-import { type AccessOperation, ALLOW, accessEntries, accessState, DENY, isTorrentAllowed } from './access.ts'
-import { addressClass4, addressClass6, BOGON, PRIVATE, PUBLIC } from './address.ts'
-import { LEAVE, PUT, SEEDER } from './change.ts'
-import { allocate, limitsFor } from './layout.ts'
+import { ANNOUNCE_DENIED, ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from '../queries/announce.ts'
+import {
+  type AccessOperation,
+  ALLOW_LIST,
+  accessListStatus,
+  DENY_LIST,
+  isTorrentAllowed,
+  listedInfoHashes,
+} from './access.ts'
+import {
+  BOGON_ADDRESS,
+  classifyIpv4Address,
+  classifyIpv6Address,
+  PRIVATE_ADDRESS,
+  PUBLIC_ADDRESS,
+} from './address.ts'
+import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
 import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
 import { Store } from './store.ts'
 
-const LIMITS = { ...limitsFor(32 << 20, false), access: 200 }
+const LIMITS = { ...tableLimitsForMemory(32 << 20, false), access: 200 }
 const MEMBER_ID = 2 ** 45 + 77
 
-function setUp() {
-  const store = new Store(allocate(LIMITS, true))
+function createBootstrappedTable() {
+  const store = new Store(allocateTableBuffers(LIMITS, true))
   const parts: number[][] = []
   const batches: string[] = []
   const apply = new EntryApplier(store, {
-    onPart: (_m, _i, producer, first, count) => parts.push([producer, first, count]),
+    onChangesApplied: (_m, _i, producer, first, count) => parts.push([producer, first, count]),
     onBatch: (_m, incarnation, number, taken) =>
       batches.push(`${incarnation}/${number} ${taken ? 'taken' : 'refused'}`),
   })
@@ -47,20 +60,20 @@ function setUp() {
   return { store, apply, parts, batches, bootstrapRecord }
 }
 
-const hashWords = (n: number): Int32Array => Int32Array.from([n, n + 1, n + 2, n + 3, n + 4])
-const hashBytes = (...ns: number[]): Uint8Array => {
+const testInfoHashWords = (n: number): Int32Array => Int32Array.from([n, n + 1, n + 2, n + 3, n + 4])
+const testInfoHashBytes = (...ns: number[]): Uint8Array => {
   const out = new Uint8Array(ns.length * 20)
   ns.forEach((n, i) => {
-    out.set(new Uint8Array(hashWords(n).buffer), i * 20)
+    out.set(new Uint8Array(testInfoHashWords(n).buffer), i * 20)
   })
   return out
 }
 
-function buildChangeRecord(hash: number, port: number, kind = PUT, flags = 0): Int32Array {
+function buildChangeRecord(hash: number, port: number, kind = KIND_PUT_PEER, flags = 0): Int32Array {
   const words = new Int32Array(24)
   words[0] = kind | flags | (port << 16)
   words[1] = 0x0a00000a
-  words.set(hashWords(hash), 5)
+  words.set(testInfoHashWords(hash), 5)
   return words
 }
 
@@ -70,13 +83,13 @@ function buildBatchEntry(number: number, changes: Int32Array[], timeMs = 0, inca
   changes.forEach((c, i) => {
     words.set(c, i * 24)
   })
-  writer.begin(MEMBER_ID, incarnation, number)
+  writer.beginBatch(MEMBER_ID, incarnation, number)
   writer.addChanges(3, { words, at: (n) => n * 24 }, 0, changes.length)
   return batchEntry(timeMs, [writer.bytes()])
 }
 
 test('applies only the first bootstrap record', () => {
-  const w = setUp()
+  const w = createBootstrappedTable()
   assert.equal(clusterIdOf(w.store), w.bootstrapRecord.clusterId)
   assert.deepEqual(readBootstrapRecord(bootstrapEntry(w.bootstrapRecord)), w.bootstrapRecord)
   assert.equal(readBootstrapRecord(buildBatchEntry(1, [])), null)
@@ -85,7 +98,7 @@ test('applies only the first bootstrap record', () => {
 })
 
 test('updates settings individually and ignores an invalid update', () => {
-  const w = setUp()
+  const w = createBootstrappedTable()
   w.apply.apply(settingsEntry({ intervalSeconds: 900 }))
   assert.deepEqual(w.store.settings, { ...DEFAULT_SETTINGS, intervalSeconds: 900 })
   w.apply.apply(settingsEntry({ intervalSeconds: 5000 }))
@@ -96,8 +109,8 @@ test('updates settings individually and ignores an invalid update', () => {
   assert.equal(validateSettings(DEFAULT_SETTINGS), null)
 })
 
-test('applies newer settings only from the cluster version that supports them', () => {
-  const w = setUp()
+test('ignores the `publish` and `lsd` settings until the cluster is raised to version 3', () => {
+  const w = createBootstrappedTable()
   const change = settingsEntry({ publish: 'token', lsd: true, intervalSeconds: 900 })
   w.apply.apply(change)
   assert.deepEqual(w.store.settings, { ...DEFAULT_SETTINGS, intervalSeconds: 900 })
@@ -111,7 +124,7 @@ test('applies newer settings only from the cluster version that supports them', 
 })
 
 test("applies only a member's next batch and ignores duplicates, gaps and batches from before a restart", () => {
-  const w = setUp()
+  const w = createBootstrappedTable()
   w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 10)]))
   w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 11)]))
   w.apply.apply(buildBatchEntry(3, [buildChangeRecord(1, 12)]))
@@ -140,7 +153,7 @@ test("applies only a member's next batch and ignores duplicates, gaps and batche
 })
 
 test('cluster time only moves forward, by a bounded step per entry', () => {
-  const w = setUp()
+  const w = createBootstrappedTable()
   w.apply.apply(buildBatchEntry(1, [], 1500))
   assert.equal(w.store.timeMs, 1500)
   w.apply.apply(buildBatchEntry(2, [], 900))
@@ -149,36 +162,36 @@ test('cluster time only moves forward, by a bounded step per entry', () => {
   assert.equal(w.store.timeMs, 1500 + MAX_CLOCK_STEP_MS)
 })
 
-test('applies allow and deny lists together by revision, and empties a denied swarm', () => {
-  const w = setUp()
+test('the deny list overrides the allow list, old list revisions are ignored, and a denied swarm is emptied', () => {
+  const w = createBootstrappedTable()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
   const classify = (hash: number) => announcer.announce(buildChangeRecord(hash, 5), 0, 50, 1, out, 0)
   w.apply.apply(
     buildBatchEntry(1, [buildChangeRecord(1, 1), buildChangeRecord(2, 1), buildChangeRecord(2, 2)], 1000),
   )
-  w.apply.apply(accessEntry(DENY, 'replace', 4, hashBytes(2, 9)))
-  assert.equal(classify(1), CHANGE)
-  assert.equal(classify(2), DENIED)
+  w.apply.apply(accessListChangeEntry(DENY_LIST, 'replace', 4, testInfoHashBytes(2, 9)))
+  assert.equal(classify(1), ANNOUNCE_NEEDS_COMMIT)
+  assert.equal(classify(2), ANNOUNCE_DENIED)
   w.apply.apply(buildBatchEntry(2, [buildChangeRecord(2, 3)], 2000))
-  assert.equal(w.store.counter('changes_denied'), 1)
+  assert.equal(w.store.readCounter('changes_denied'), 1)
   assert.equal(w.store.peerCount, 1, 'the sweep has emptied the denied swarm')
-  w.apply.apply(accessEntry(ALLOW, 'replace', 1, hashBytes(1, 2)))
-  assert.equal(classify(1), CHANGE)
-  assert.equal(classify(2), DENIED, 'deny wins')
-  assert.equal(classify(3), DENIED, 'not on the allow list')
-  w.apply.apply(accessEntry(DENY, 'remove', 0, hashBytes(2, 9)))
-  assert.equal(classify(2), CHANGE)
-  assert.deepEqual(accessState(w.store, DENY), { active: false, entries: 0, revision: 5 })
-  w.apply.apply(accessEntry(ALLOW, 'replace', 1, hashBytes(7)))
-  assert.equal(classify(7), DENIED, 'an old revision is ignored')
-  w.apply.apply(accessEntry(ALLOW, 'add', 2, hashBytes(7)))
-  assert.equal(classify(7), CHANGE)
-  assert.equal(accessEntries(w.store, ALLOW).length, 3)
-  w.apply.apply(accessEntry(ALLOW, 'replace', 3, hashBytes()))
-  assert.equal(classify(1), DENIED, 'an empty allow list allows nothing')
-  w.apply.apply(accessEntry(ALLOW, 'off', 4, hashBytes()))
-  assert.equal(classify(3), CHANGE)
+  w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 1, testInfoHashBytes(1, 2)))
+  assert.equal(classify(1), ANNOUNCE_NEEDS_COMMIT)
+  assert.equal(classify(2), ANNOUNCE_DENIED, 'deny wins')
+  assert.equal(classify(3), ANNOUNCE_DENIED, 'not on the allow list')
+  w.apply.apply(accessListChangeEntry(DENY_LIST, 'remove', 0, testInfoHashBytes(2, 9)))
+  assert.equal(classify(2), ANNOUNCE_NEEDS_COMMIT)
+  assert.deepEqual(accessListStatus(w.store, DENY_LIST), { active: false, entries: 0, revision: 5 })
+  w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 1, testInfoHashBytes(7)))
+  assert.equal(classify(7), ANNOUNCE_DENIED, 'an old revision is ignored')
+  w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'add', 2, testInfoHashBytes(7)))
+  assert.equal(classify(7), ANNOUNCE_NEEDS_COMMIT)
+  assert.equal(listedInfoHashes(w.store, ALLOW_LIST).length, 3)
+  w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 3, testInfoHashBytes()))
+  assert.equal(classify(1), ANNOUNCE_DENIED, 'an empty allow list allows nothing')
+  w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'off', 4, testInfoHashBytes()))
+  assert.equal(classify(3), ANNOUNCE_NEEDS_COMMIT)
 })
 
 test('access lists match a set model under random operations and never exceed their limit', () => {
@@ -186,30 +199,31 @@ test('access lists match a set model under random operations and never exceed th
     fc.property(
       fc.array(
         fc.record({
-          list: fc.constantFrom(ALLOW, DENY) as fc.Arbitrary<1 | 2>,
+          list: fc.constantFrom(ALLOW_LIST, DENY_LIST) as fc.Arbitrary<1 | 2>,
           operation: fc.constantFrom<AccessOperation>('replace', 'add', 'remove', 'off'),
           hashes: fc.uniqueArray(fc.integer({ min: 1, max: 90 }), { maxLength: 60 }),
         }),
         { maxLength: 20 },
       ),
       (steps) => {
-        const w = setUp()
+        const w = createBootstrappedTable()
         const sets = { 1: new Set<number>(), 2: new Set<number>() }
         const active = { 1: false, 2: false }
         for (const { list, operation, hashes } of steps) {
-          w.apply.apply(accessEntry(list, operation, 0, hashBytes(...hashes)))
+          w.apply.apply(accessListChangeEntry(list, operation, 0, testInfoHashBytes(...hashes)))
           const set = sets[list]
           if (operation === 'replace' || operation === 'off') set.clear()
           for (const h of hashes)
             if (operation === 'remove') set.delete(h)
             else if (operation !== 'off') set.add(h)
-          active[list] = operation !== 'off' && !(operation === 'remove' && list === DENY && set.size === 0)
+          active[list] =
+            operation !== 'off' && !(operation === 'remove' && list === DENY_LIST && set.size === 0)
         }
-        for (const list of [ALLOW, DENY] as const)
-          assert.equal(accessState(w.store, list).entries, sets[list].size)
+        for (const list of [ALLOW_LIST, DENY_LIST] as const)
+          assert.equal(accessListStatus(w.store, list).entries, sets[list].size)
         for (let h = 1; h <= 92; h++)
           assert.equal(
-            isTorrentAllowed(w.store, hashWords(h), 0),
+            isTorrentAllowed(w.store, testInfoHashWords(h), 0),
             !sets[2].has(h) && (!active[1] || sets[1].has(h)),
             `hash ${h}`,
           )
@@ -217,93 +231,104 @@ test('access lists match a set model under random operations and never exceed th
     ),
     { numRuns: 60 },
   )
-  const w = setUp()
-  w.apply.apply(accessEntry(DENY, 'replace', 0, hashBytes(...Array.from({ length: 201 }, (_, i) => i * 7))))
-  assert.equal(accessState(w.store, DENY).entries, 0, 'a list over the limit is rejected completely')
+  const w = createBootstrappedTable()
+  w.apply.apply(
+    accessListChangeEntry(
+      DENY_LIST,
+      'replace',
+      0,
+      testInfoHashBytes(...Array.from({ length: 201 }, (_, i) => i * 7)),
+    ),
+  )
+  assert.equal(
+    accessListStatus(w.store, DENY_LIST).entries,
+    0,
+    'a list over the limit is rejected completely',
+  )
 })
 
 test('a connection ID is valid on every member, only for its address, for two time windows plus a grace period', () => {
-  const a = setUp()
-  const b = setUp()
+  const a = createBootstrappedTable()
+  const b = createBootstrappedTable()
   const ids = new ConnectionIds(a.store)
   const others = new ConnectionIds(b.store)
   let number = 0
-  const at = (w: ReturnType<typeof setUp>, ms: number) => {
+  const at = (w: ReturnType<typeof createBootstrappedTable>, ms: number) => {
     for (let t = w.store.timeMs; t < ms; ) {
       t = Math.min(ms, t + MAX_CLOCK_STEP_MS)
       w.apply.apply(buildBatchEntry(++number, [], t, w === a ? 1 : 2))
     }
   }
-  at(a, WINDOW_MS * 3)
-  ids.refresh(0)
-  ids.generate(0x01020304, 0, 0, 0)
-  const { lo, hi } = ids
+  at(a, CONNECTION_ID_WINDOW_MS * 3)
+  ids.reloadKeysAndTime(0)
+  ids.generateForAddress(0x01020304, 0, 0, 0)
+  const { idLowWord, idHighWord } = ids
   const good = (c: ConnectionIds, grace: number) => {
-    c.refresh(grace)
-    return c.check(lo, hi, 0x01020304, 0, 0, 0)
+    c.reloadKeysAndTime(grace)
+    return c.isValidForAddress(idLowWord, idHighWord, 0x01020304, 0, 0, 0)
   }
   assert.equal(good(ids, 0), true)
-  assert.equal(ids.check(lo, hi, 0x01020305, 0, 0, 0), false, 'another address')
-  assert.equal(ids.check(lo ^ 1, hi, 0x01020304, 0, 0, 0), false)
-  assert.equal(ids.check(lo, hi ^ 1, 0x01020304, 0, 0, 0), false)
+  assert.equal(ids.isValidForAddress(idLowWord, idHighWord, 0x01020305, 0, 0, 0), false, 'another address')
+  assert.equal(ids.isValidForAddress(idLowWord ^ 1, idHighWord, 0x01020304, 0, 0, 0), false)
+  assert.equal(ids.isValidForAddress(idLowWord, idHighWord ^ 1, 0x01020304, 0, 0, 0), false)
   number = 0
-  at(b, WINDOW_MS * 2)
+  at(b, CONNECTION_ID_WINDOW_MS * 2)
   assert.equal(good(others, 0), true, 'a member that is a window behind')
-  at(b, WINDOW_MS * 4)
+  at(b, CONNECTION_ID_WINDOW_MS * 4)
   assert.equal(good(others, 0), true, 'the previous window')
-  b.apply.apply(idKeyEntry([33, 44]))
+  b.apply.apply(connectionIdKeyEntry([33, 44]))
   assert.equal(good(others, 0), true, 'a new key does not invalidate IDs from earlier windows')
-  at(b, WINDOW_MS * 5)
+  at(b, CONNECTION_ID_WINDOW_MS * 5)
   assert.equal(good(others, 0), false)
   assert.equal(good(others, 1), true, 'one window of grace')
-  others.generate(0x01020304, 0, 0, 0)
-  const fresh = { lo: others.lo, hi: others.hi }
-  assert.equal(others.check(fresh.lo, fresh.hi, 0x01020304, 0, 0, 0), true)
-  others.generate(1, 2, 3, 4)
-  assert.equal(others.check(others.lo, others.hi, 1, 2, 3, 4), true)
-  assert.equal(others.check(others.lo, others.hi, 1, 2, 3, 5), false)
+  others.generateForAddress(0x01020304, 0, 0, 0)
+  const fresh = { lo: others.idLowWord, hi: others.idHighWord }
+  assert.equal(others.isValidForAddress(fresh.lo, fresh.hi, 0x01020304, 0, 0, 0), true)
+  others.generateForAddress(1, 2, 3, 4)
+  assert.equal(others.isValidForAddress(others.idLowWord, others.idHighWord, 1, 2, 3, 4), true)
+  assert.equal(others.isValidForAddress(others.idLowWord, others.idHighWord, 1, 2, 3, 5), false)
 })
 
 test('classifies addresses according to RFC 6890', () => {
   const four = (text: string) => {
     const [a, b, c, d] = text.split('.').map(Number) as [number, number, number, number]
-    return addressClass4(a | (b << 8) | (c << 16) | (d << 24))
+    return classifyIpv4Address(a | (b << 8) | (c << 16) | (d << 24))
   }
   const cases: [string, number][] = [
-    ['8.8.8.8', PUBLIC],
-    ['100.63.0.1', PUBLIC],
-    ['172.32.0.1', PUBLIC],
-    ['192.169.0.1', PUBLIC],
-    ['10.1.2.3', PRIVATE],
-    ['100.64.0.1', PRIVATE],
-    ['127.0.0.1', PRIVATE],
-    ['169.254.9.9', PRIVATE],
-    ['172.31.255.1', PRIVATE],
-    ['192.168.0.1', PRIVATE],
-    ['0.0.0.0', BOGON],
-    ['192.0.2.1', BOGON],
-    ['198.18.0.1', BOGON],
-    ['198.51.100.7', BOGON],
-    ['203.0.113.9', BOGON],
-    ['224.0.0.1', BOGON],
-    ['255.255.255.255', BOGON],
+    ['8.8.8.8', PUBLIC_ADDRESS],
+    ['100.63.0.1', PUBLIC_ADDRESS],
+    ['172.32.0.1', PUBLIC_ADDRESS],
+    ['192.169.0.1', PUBLIC_ADDRESS],
+    ['10.1.2.3', PRIVATE_ADDRESS],
+    ['100.64.0.1', PRIVATE_ADDRESS],
+    ['127.0.0.1', PRIVATE_ADDRESS],
+    ['169.254.9.9', PRIVATE_ADDRESS],
+    ['172.31.255.1', PRIVATE_ADDRESS],
+    ['192.168.0.1', PRIVATE_ADDRESS],
+    ['0.0.0.0', BOGON_ADDRESS],
+    ['192.0.2.1', BOGON_ADDRESS],
+    ['198.18.0.1', BOGON_ADDRESS],
+    ['198.51.100.7', BOGON_ADDRESS],
+    ['203.0.113.9', BOGON_ADDRESS],
+    ['224.0.0.1', BOGON_ADDRESS],
+    ['255.255.255.255', BOGON_ADDRESS],
   ]
   for (const [text, kind] of cases) assert.equal(four(text), kind, text)
   const six = (...bytes: number[]) => {
     const view = new Int32Array(Uint8Array.from([...bytes, ...Array(16 - bytes.length).fill(0)]).buffer)
-    return addressClass6(view[0]!, view[1]!, view[2]!, view[3]!)
+    return classifyIpv6Address(view[0]!, view[1]!, view[2]!, view[3]!)
   }
-  assert.equal(six(0x26, 0x00, 1), PUBLIC)
-  assert.equal(six(0xfd, 1), PRIVATE)
-  assert.equal(six(0xfe, 0x80), PRIVATE)
-  assert.equal(six(...Array(15).fill(0), 1), PRIVATE)
-  assert.equal(six(), BOGON)
-  assert.equal(six(0xff, 2), BOGON)
-  assert.equal(six(0x20, 0x01, 0x0d, 0xb8), BOGON)
+  assert.equal(six(0x26, 0x00, 1), PUBLIC_ADDRESS)
+  assert.equal(six(0xfd, 1), PRIVATE_ADDRESS)
+  assert.equal(six(0xfe, 0x80), PRIVATE_ADDRESS)
+  assert.equal(six(...Array(15).fill(0), 1), PRIVATE_ADDRESS)
+  assert.equal(six(), BOGON_ADDRESS)
+  assert.equal(six(0xff, 2), BOGON_ADDRESS)
+  assert.equal(six(0x20, 0x01, 0x0d, 0xb8), BOGON_ADDRESS)
 })
 
-test('returns private peers only to private clients unless allowPrivate is on', () => {
-  const w = setUp()
+test('returns peers with private IP addresses only to clients with one, unless allowPrivate is on', () => {
+  const w = createBootstrappedTable()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
   const inside = buildChangeRecord(1, 1)
@@ -313,8 +338,8 @@ test('returns private peers only to private clients unless allowPrivate is on', 
   another[1] = 0x09080808
   w.apply.apply(buildBatchEntry(1, [inside, outside, another]))
   const seen = (client: Int32Array) => {
-    assert.equal(announcer.announce(client, 0, 50, 1, out, 0), NONE)
-    return Array.from({ length: announcer.count4 }, (_, i) => out[i * 3 + 2]).sort()
+    assert.equal(announcer.announce(client, 0, 50, 1, out, 0), ANNOUNCE_NO_UPDATE)
+    return Array.from({ length: announcer.ipv4PeersWritten }, (_, i) => out[i * 3 + 2]).sort()
   }
   assert.deepEqual(seen(inside), [2, 3])
   assert.deepEqual(seen(outside), [3])
@@ -322,20 +347,28 @@ test('returns private peers only to private clients unless allowPrivate is on', 
   assert.deepEqual(seen(outside), [1, 3])
 })
 
-test('ignores repeated leaves and leaves of unknown peers', () => {
-  const w = setUp()
+test('ignores `event=stopped` from a peer that is unknown or was already removed', () => {
+  const w = createBootstrappedTable()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
-  w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 1, PUT, SEEDER), buildChangeRecord(1, 2)]))
-  assert.equal(announcer.announce(buildChangeRecord(1, 9, LEAVE), 0, 50, 1, out, 0), CHANGE)
-  assert.equal(announcer.announce(buildChangeRecord(1, 2, LEAVE), 0, 50, 1, out, 0), CHANGE)
+  w.apply.apply(
+    buildBatchEntry(1, [buildChangeRecord(1, 1, KIND_PUT_PEER, SEEDER_FLAG), buildChangeRecord(1, 2)]),
+  )
+  assert.equal(
+    announcer.announce(buildChangeRecord(1, 9, KIND_REMOVE_PEER), 0, 50, 1, out, 0),
+    ANNOUNCE_NEEDS_COMMIT,
+  )
+  assert.equal(
+    announcer.announce(buildChangeRecord(1, 2, KIND_REMOVE_PEER), 0, 50, 1, out, 0),
+    ANNOUNCE_NEEDS_COMMIT,
+  )
   w.apply.apply(
     buildBatchEntry(2, [
-      buildChangeRecord(1, 2, LEAVE),
-      buildChangeRecord(1, 2, LEAVE),
-      buildChangeRecord(5, 2, LEAVE),
+      buildChangeRecord(1, 2, KIND_REMOVE_PEER),
+      buildChangeRecord(1, 2, KIND_REMOVE_PEER),
+      buildChangeRecord(5, 2, KIND_REMOVE_PEER),
     ]),
   )
-  announcer.scrape(hashWords(1), 0)
+  announcer.scrape(testInfoHashWords(1), 0)
   assert.deepEqual([announcer.seeders, announcer.leechers], [1, 0])
 })

@@ -2,10 +2,10 @@
 // initial values at bootstrap. Per-machine configuration, such as ports, threads and paths, is in
 // config/options.ts.
 
-import { C_SETTINGS } from './layout.ts'
+import { CTRL_SETTINGS_OFFSET } from './layout.ts'
 
 /** Control word of the passkey mode (the `passkeys` setting): 0 off, 1 optional, 2 required. */
-export const PASSKEY_MODE_WORD = C_SETTINGS + 7
+export const CTRL_PASSKEY_MODE_OFFSET = CTRL_SETTINGS_OFFSET + 7
 
 export type Settings = {
   /** Announce interval under normal load, in seconds. */
@@ -27,7 +27,10 @@ export type Settings = {
    * If true, peers found by Local Service Discovery (BEP 14) are added to swarms. Requires cluster version 3.
    */
   readonly lsd: boolean
-  /** The passkey mode: ignored, checked and accounted if present, or required. Requires cluster version 4. */
+  /**
+   * The passkey mode. `off` ignores passkeys, `optional` checks them and accounts their traffic if present,
+   * and `required` rejects clients without one. Requires cluster version 4.
+   */
   readonly passkeys: 'off' | 'optional' | 'required'
 }
 
@@ -50,7 +53,7 @@ const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number, numbe
   numwantMax: [1, 1000],
 }
 
-const ALLOW_PRIVATE_MODES = ['auto', 'on', 'off'] as const
+const ALLOW_PRIVATE_IP_MODES = ['auto', 'on', 'off'] as const
 const PUBLISH_MODES = ['anyone', 'token', 'nobody'] as const
 const PASSKEY_MODES = ['off', 'optional', 'required'] as const
 /**
@@ -62,7 +65,7 @@ const settingsToWords = (settings: Settings): number[] => [
   settings.intervalMaxSeconds,
   settings.numwantDefault,
   settings.numwantMax,
-  ALLOW_PRIVATE_MODES.indexOf(settings.allowPrivate),
+  ALLOW_PRIVATE_IP_MODES.indexOf(settings.allowPrivate),
   PUBLISH_MODES.indexOf(settings.publish),
   settings.lsd ? 1 : 0,
   PASSKEY_MODES.indexOf(settings.passkeys),
@@ -73,7 +76,7 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
   intervalMaxSeconds: words[at + 1]!,
   numwantDefault: words[at + 2]!,
   numwantMax: words[at + 3]!,
-  allowPrivate: ALLOW_PRIVATE_MODES[words[at + 4]!] ?? 'auto',
+  allowPrivate: ALLOW_PRIVATE_IP_MODES[words[at + 4]!] ?? 'auto',
   publish: PUBLISH_MODES[words[at + 5]!] ?? 'anyone',
   lsd: words[at + 6] === 1,
   passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
@@ -101,17 +104,18 @@ export function validateSettings(settings: Settings): string | null {
     return `intervalMaxSeconds (${settings.intervalMaxSeconds}) is below intervalSeconds (${settings.intervalSeconds})`
   if (settings.numwantDefault > settings.numwantMax)
     return `numwantDefault (${settings.numwantDefault}) is above numwantMax (${settings.numwantMax})`
-  if (!ALLOW_PRIVATE_MODES.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
+  if (!ALLOW_PRIVATE_IP_MODES.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
   if (!PUBLISH_MODES.includes(settings.publish)) return 'publish must be anyone, token or nobody'
   if (!PASSKEY_MODES.includes(settings.passkeys)) return 'passkeys must be off, optional or required'
   if (typeof settings.lsd !== 'boolean') return 'lsd must be true or false'
   return null
 }
 
-export const readSettings = (control: Int32Array): Settings => settingsFromWords(control, C_SETTINGS)
+export const readSettings = (control: Int32Array): Settings =>
+  settingsFromWords(control, CTRL_SETTINGS_OFFSET)
 
 export function writeSettings(control: Int32Array, settings: Settings): void {
   settingsToWords(settings).forEach((word, i) => {
-    Atomics.store(control, C_SETTINGS + i, word)
+    Atomics.store(control, CTRL_SETTINGS_OFFSET + i, word)
   })
 }

@@ -4,21 +4,21 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { allocate, limitsFor } from './layout.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 
 test('a `Store` created before bootstrap computes the same hashes as one created after it', () => {
-  const limits = limitsFor(16 * 1024 * 1024, false)
-  const buffers = allocate(limits, true)
+  const limits = tableLimitsForMemory(16 * 1024 * 1024, false)
+  const buffers = allocateTableBuffers(limits, true)
   const early = new Store(buffers)
-  const log = new EntryApplier(new Store(buffers), { onPart() {}, onBatch() {} })
+  const log = new EntryApplier(new Store(buffers), { onChangesApplied() {}, onBatch() {} })
   const clusterId = 'c'.repeat(32)
   log.apply(
     bootstrapEntry({ clusterId, hashSeed: 77, idKey: [1, 2], limits, settings: DEFAULT_SETTINGS, level: 1 }),
   )
   const late = new Store(buffers)
   const infoHash = Int32Array.of(1, 2, 3, 4, 5)
-  assert.equal(early.hashOf(infoHash, 0), late.hashOf(infoHash, 0))
-  assert.equal(early.peers4.hashKey(), late.peers4.hashKey())
+  assert.equal(early.hashInfoHash(infoHash, 0), late.hashInfoHash(infoHash, 0))
+  assert.equal(early.peers4.hashLookupKey(), late.peers4.hashLookupKey())
 })

@@ -2,179 +2,183 @@
 // methods that write (counters, extension records) may be called only on the replica thread.
 
 import { CopyOnWrite } from './cow.ts'
-import { Directory } from './directory.ts'
-import { Family } from './family.ts'
+import { DirectoryAllocator } from './directory.ts'
+import { PeerSetPool } from './family.ts'
 import { Hashing } from './hashing.ts'
 import type { Counter, StoreBuffers } from './layout.ts'
 import * as layout from './layout.ts'
-import { Pages } from './pages.ts'
+import { PageAllocator } from './pages.ts'
 import { readSettings, type Settings } from './settings.ts'
 
 const {
-  B_COMPLETED,
-  B_LEECHERS,
-  B_SEEDERS,
+  PREVIOUS_COMPLETED_OFFSET,
+  PREVIOUS_LEECHERS_OFFSET,
+  PREVIOUS_SEEDERS_OFFSET,
   ACCOUNT_WORDS,
-  C_ACCESS,
-  C_ACCOUNTS,
-  C_BUCKET,
-  C_CREDENTIALS,
-  C_EXTENSION_FREE,
-  C_EXTENSION_TOP,
-  C_INDEX_LEVEL,
-  C_INDEX_OLD,
-  C_INDEX_SEQUENCE,
-  C_CLUSTER_VERSION: C_LEVEL,
-  C_PUBLICATION_TOP,
-  C_TIME,
-  C_TORRENTS,
-  C_WEB_PEERS,
-  COUNTERS,
+  CTRL_ACCESS_LISTS_OFFSET,
+  CTRL_ACCOUNTS_OFFSET,
+  CTRL_TIME_BUCKET_OFFSET,
+  CTRL_CREDENTIALS_OFFSET,
+  CTRL_EXTENSION_FREE_LIST_OFFSET,
+  CTRL_EXTENSION_HIGH_WATER_OFFSET,
+  CTRL_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
+  CTRL_INDEX_SEQLOCK_OFFSET,
+  CTRL_CLUSTER_VERSION_OFFSET,
+  CTRL_METADATA_HIGH_WATER_OFFSET,
+  CTRL_CLUSTER_TIME_OFFSET,
+  CTRL_TORRENT_COUNT_OFFSET,
+  CTRL_WEB_PEER_COUNT_OFFSET,
+  COUNTER_NAMES,
   CREDENTIAL_WORDS,
-  counterWord,
-  E_FREE,
-  E_LEECHERS,
-  E_SEEDERS,
-  E_DUAL_STACK_LEECHERS: E_TWIN_LEECHERS,
-  E_DUAL_STACK_SEEDERS: E_TWIN_SEEDERS,
-  E_WEB_LEECHERS,
-  E_WEB_SEEDERS,
+  counterOffsetOf,
+  EXT_NEXT_FREE_OFFSET,
+  EXT_IPV6_LEECHER_SET_OFFSET,
+  EXT_IPV6_SEEDER_SET_OFFSET,
+  EXT_DUAL_STACK_LEECHERS_OFFSET,
+  EXT_DUAL_STACK_SEEDERS_OFFSET,
+  EXT_WEB_LEECHER_SET_OFFSET,
+  EXT_WEB_SEEDER_SET_OFFSET,
   UNITS_PER_PAGE,
   TORRENT_RECORD_WORDS,
-  T_COMPLETED,
-  T_EXTENSION,
-  T_LEECHERS,
-  T_SEEDERS,
-  T_SEQUENCE,
-  T_STATE,
+  TORRENT_DOWNLOAD_COUNT_OFFSET,
+  TORRENT_EXTENSION_LINK_OFFSET,
+  IPV4_LEECHER_SET_OFFSET,
+  IPV4_SEEDER_SET_OFFSET,
+  TORRENT_SEQLOCK_OFFSET,
+  TORRENT_IN_USE_OFFSET,
 } = layout
 
 /** Order of the buffers in snapshots and for copy-on-write. New names must be appended. */
 export const BUFFER_NAMES = [
-  'control',
-  'index',
-  'torrents',
-  'extensions',
-  'directory',
-  'access',
-  'peers4',
-  'pages4',
-  'details4',
-  'peers6',
-  'pages6',
-  'details6',
-  'tags',
-  'pagesTags',
-  'publications',
+  'controlBlock',
+  'torrentIndex',
+  'torrentRecords',
+  'extensionRecords',
+  'hashDirectories',
+  'accessLists',
+  'ipv4Peers',
+  'ipv4PageMetadata',
+  'ipv4PeerDetails',
+  'ipv6Peers',
+  'ipv6PageMetadata',
+  'ipv6PeerDetails',
+  'identityTagIndex',
+  'tagPageMetadata',
+  'publishedMetadata',
   'credentials',
-  'accounts',
-  'networks',
+  'trafficAccounts',
+  'deniedNetworks',
 ] as const
-export const bufferNumber = (name: (typeof BUFFER_NAMES)[number]): number => BUFFER_NAMES.indexOf(name)
+export const bufferIndexOf = (name: (typeof BUFFER_NAMES)[number]): number => BUFFER_NAMES.indexOf(name)
 
 /** Fraction of the capacity above which the table is nearly full. */
 const NEARLY_FULL_FRACTION = 0.95
-const EXTENSIONS_BUFFER = bufferNumber('extensions')
-const COUNTER_WORDS = Object.fromEntries(COUNTERS.map((name, i) => [name, counterWord(i)])) as {
+const EXTENSIONS_BUFFER_INDEX = bufferIndexOf('extensionRecords')
+const COUNTER_OFFSETS_BY_NAME = Object.fromEntries(
+  COUNTER_NAMES.map((name, i) => [name, counterOffsetOf(i)]),
+) as {
   readonly [name in Counter]: number
 }
 
 /**
- * Maximum number of index slots probed by a lookup. Giving up counts as a miss, which is safe because the
- * state machine looks again.
+ * Maximum number of index slots that a torrent lookup probes before it reports the torrent as missing. That
+ * is safe, because the state machine repeats the lookup when it applies the announce.
  */
-const MAX_PROBES = 1 << 16
+const MAX_TORRENT_INDEX_PROBES = 1 << 16
 
 export class Store {
   declare readonly buffers: StoreBuffers
-  declare readonly control: Int32Array<SharedArrayBuffer>
-  declare readonly times: Float64Array<SharedArrayBuffer>
-  declare readonly index: Int32Array<SharedArrayBuffer>
-  declare readonly torrents: Int32Array<SharedArrayBuffer>
-  declare readonly extensions: Int32Array<SharedArrayBuffer>
-  declare readonly access: Int32Array<SharedArrayBuffer>
-  declare readonly publications: Int32Array<SharedArrayBuffer>
-  declare readonly credentials: Int32Array<SharedArrayBuffer>
-  declare readonly previousCounts: Int32Array<SharedArrayBuffer>
+  declare readonly controlWords: Int32Array<SharedArrayBuffer>
+  declare readonly controlAsFloat64: Float64Array<SharedArrayBuffer>
+  declare readonly torrentIndex: Int32Array<SharedArrayBuffer>
+  declare readonly torrentRecords: Int32Array<SharedArrayBuffer>
+  declare readonly extensionRecords: Int32Array<SharedArrayBuffer>
+  declare readonly accessListSlots: Int32Array<SharedArrayBuffer>
+  declare readonly publicationBlocks: Int32Array<SharedArrayBuffer>
+  declare readonly credentialRecords: Int32Array<SharedArrayBuffer>
+  declare readonly countsBeforeWrite: Int32Array<SharedArrayBuffer>
   declare readonly cow: CopyOnWrite
   declare readonly hashing: Hashing
-  declare readonly peers4: Family
-  declare readonly peers6: Family
-  declare readonly tags: Family
+  declare readonly peers4: PeerSetPool
+  declare readonly peers6: PeerSetPool
+  declare readonly identityTags: PeerSetPool
   /**
-   * The seqlock sequence of the swarm that `torrent()` last found, loaded before its info_hash was compared.
+   * The seqlock sequence of the torrent that `findTorrentOffset` last found, loaded before its info_hash was
+   * compared. Readers compare it afterwards to detect a concurrent write.
    */
-  sequence = 0
+  lastLookupSeqlockValue = 0
 
   constructor(buffers: StoreBuffers) {
     this.buffers = buffers
-    this.control = new Int32Array(buffers.control)
-    this.times = new Float64Array(buffers.control)
-    this.index = new Int32Array(buffers.index)
-    this.torrents = new Int32Array(buffers.torrents)
-    this.extensions = new Int32Array(buffers.extensions)
-    this.access = new Int32Array(buffers.access)
-    this.publications = new Int32Array(buffers.publications)
-    this.credentials = new Int32Array(buffers.credentials)
-    this.previousCounts = new Int32Array(buffers.previousCounts)
+    this.controlWords = new Int32Array(buffers.controlWords)
+    this.controlAsFloat64 = new Float64Array(buffers.controlWords)
+    this.torrentIndex = new Int32Array(buffers.torrentIndex)
+    this.torrentRecords = new Int32Array(buffers.torrentRecords)
+    this.extensionRecords = new Int32Array(buffers.extensionRecords)
+    this.accessListSlots = new Int32Array(buffers.accessListSlots)
+    this.publicationBlocks = new Int32Array(buffers.publicationBlocks)
+    this.credentialRecords = new Int32Array(buffers.credentialRecords)
+    this.countsBeforeWrite = new Int32Array(buffers.countsBeforeWrite)
     this.cow = new CopyOnWrite(BUFFER_NAMES.map((name) => new Uint8Array(buffers[name])))
-    this.hashing = new Hashing(this.control)
+    this.hashing = new Hashing(this.controlWords)
     const { limits } = buffers
-    const directory = new Directory(
-      buffers.directory,
-      this.control,
+    const directory = new DirectoryAllocator(
+      buffers.hashDirectories,
+      this.controlWords,
       limits.directoryWords,
       this.cow,
-      bufferNumber('directory'),
+      bufferIndexOf('hashDirectories'),
     )
     const family = (
       number: number,
-      stride: number,
-      keyLength: number,
+      uint16sPerUnit: number,
+      uint16sPerKey: number,
       names: readonly [
         keyof StoreBuffers & string,
         keyof StoreBuffers & string,
-        'details4' | 'details6' | null,
+        'ipv4PeerDetails' | 'ipv6PeerDetails' | null,
       ],
       limit: number,
     ) =>
-      new Family({
-        stride,
-        keyLength,
-        hashLength: number === 2 ? 2 : keyLength,
-        family: number,
-        units: buffers[names[0]] as SharedArrayBuffer,
-        details: names[2] === null ? null : buffers[names[2]],
-        pages: new Pages(
+      new PeerSetPool({
+        uint16sPerUnit,
+        uint16sPerKey,
+        hashedKeyUint16s: number === 2 ? 2 : uint16sPerKey,
+        allocatorIndex: number,
+        unitMemory: buffers[names[0]] as SharedArrayBuffer,
+        peerDetailMemory: names[2] === null ? null : buffers[names[2]],
+        pageAllocator: new PageAllocator(
           buffers[names[1]] as SharedArrayBuffer,
-          this.control,
+          this.controlWords,
           number,
           limit,
           this.cow,
-          bufferNumber(names[1] as 'pages4'),
+          bufferIndexOf(names[1] as 'ipv4PageMetadata'),
         ),
         directory,
-        control: this.control,
+        controlWords: this.controlWords,
         hashing: this.hashing,
         cow: this.cow,
-        unitBuffer: bufferNumber(names[0] as 'peers4'),
-        detailBuffer: names[2] === null ? -1 : bufferNumber(names[2]),
+        unitBufferIndex: bufferIndexOf(names[0] as 'ipv4Peers'),
+        detailBufferIndex: names[2] === null ? -1 : bufferIndexOf(names[2]),
       })
-    this.peers4 = family(0, 6, 3, ['peers4', 'pages4', 'details4'], limits.pages4)
-    this.peers6 = family(1, 12, 9, ['peers6', 'pages6', 'details6'], limits.pages6)
-    this.tags = family(2, 4, 4, ['tags', 'pagesTags', null], limits.pagesTags)
+    this.peers4 = family(0, 6, 3, ['ipv4Peers', 'ipv4PageMetadata', 'ipv4PeerDetails'], limits.pages4)
+    this.peers6 = family(1, 12, 9, ['ipv6Peers', 'ipv6PageMetadata', 'ipv6PeerDetails'], limits.pages6)
+    this.identityTags = family(2, 4, 4, ['identityTagIndex', 'tagPageMetadata', null], limits.pagesTags)
   }
 
   /** Returns the hash of an info_hash, which selects its first index slot after masking. */
-  hashOf(words: Int32Array, at: number): number {
-    return this.hashing.infoHash(words, at)
+  hashInfoHash(words: Int32Array, at: number): number {
+    return this.hashing.hashInfoHash(words, at)
   }
 
   /**
-   * Returns the word offset of the torrent with the info_hash at words[at], or -1. Sets `sequence` if it is
-   * found. `guess` is a record to try first (tracker/swarm/machine/prefetch.ts).
+   * Returns the word offset of the torrent with the info_hash at words[at], or -1. Sets
+   * `lastLookupSeqlockValue` if it is found. `guess` is the offset of a record to try first
+   * (tracker/swarm/machine/prefetch.ts).
    */
-  torrent(words: Int32Array, at: number, guess = -1): number {
+  findTorrentOffset(words: Int32Array, at: number, guess = -1): number {
     return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
   }
 
@@ -183,28 +187,31 @@ export class Store {
    * sequence first, because the record may be reused for another torrent at any time.
    */
   private hasInfoHash(k: number, words: Int32Array, at: number): boolean {
-    const T = this.torrents
-    this.sequence = Atomics.load(T, k + T_SEQUENCE)
+    const T = this.torrentRecords
+    this.lastLookupSeqlockValue = Atomics.load(T, k + TORRENT_SEQLOCK_OFFSET)
     const head = (T[k]! ^ words[at]!) | (T[k + 1]! ^ words[at + 1]!) | (T[k + 2]! ^ words[at + 2]!)
-    return (head | (T[k + 3]! ^ words[at + 3]!) | (T[k + 4]! ^ words[at + 4]!)) === 0 && T[k + T_STATE] !== 0
+    return (
+      (head | (T[k + 3]! ^ words[at + 3]!) | (T[k + 4]! ^ words[at + 4]!)) === 0 &&
+      T[k + TORRENT_IN_USE_OFFSET] !== 0
+    )
   }
 
   private searchIndex(words: Int32Array, at: number): number {
-    const hash = this.hashOf(words, at)
-    const level = this.control[C_INDEX_LEVEL]!
+    const hash = this.hashInfoHash(words, at)
+    const level = this.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!
     const k = this.probeIndex(words, at, hash, level)
     if (k >= 0) return k
-    const old = this.control[C_INDEX_OLD]!
+    const old = this.controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
     return old === 0 ? -1 : this.probeIndex(words, at, hash, old)
   }
 
   private probeIndex(words: Int32Array, at: number, hash: number, level: number): number {
-    const T = this.torrents
-    const index = this.index
+    const T = this.torrentRecords
+    const index = this.torrentIndex
     const base = 1 << level
     const mask = base - 1
     let slot = hash & mask
-    for (let n = 0; n < MAX_PROBES; n++) {
+    for (let n = 0; n < MAX_TORRENT_INDEX_PROBES; n++) {
       const entry = index[base + slot]!
       if (entry === 0) return -1
       const k = (entry - 1) * TORRENT_RECORD_WORDS
@@ -215,8 +222,8 @@ export class Store {
   }
 
   /** Seqlock sequence of the index. A lookup miss is conclusive only if this was even and did not change. */
-  get indexSequence(): number {
-    return Atomics.load(this.control, C_INDEX_SEQUENCE)
+  get indexSeqlockValue(): number {
+    return Atomics.load(this.controlWords, CTRL_INDEX_SEQLOCK_OFFSET)
   }
 
   /**
@@ -224,29 +231,31 @@ export class Store {
    * has none.
    */
   extensionOffsetOf(k: number): number {
-    return this.torrents[k + T_EXTENSION]! === 0
+    return this.torrentRecords[k + TORRENT_EXTENSION_LINK_OFFSET]! === 0
       ? -1
-      : (this.torrents[k + T_EXTENSION]! - 1) * TORRENT_RECORD_WORDS
+      : (this.torrentRecords[k + TORRENT_EXTENSION_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS
   }
 
   /**
    * Returns a torrent's extension record and creates it if needed. Returns -1 if none is free. Replica thread
    * only.
    */
-  ensureExtension(k: number): number {
+  ensureExtensionRecord(k: number): number {
     const has = this.extensionOffsetOf(k)
     if (has >= 0) return has
-    const c = this.control
-    let number = c[C_EXTENSION_FREE]! - 1
-    if (number >= 0) c[C_EXTENSION_FREE] = this.extensions[number * TORRENT_RECORD_WORDS + E_FREE]!
+    const c = this.controlWords
+    let number = c[CTRL_EXTENSION_FREE_LIST_OFFSET]! - 1
+    if (number >= 0)
+      c[CTRL_EXTENSION_FREE_LIST_OFFSET] =
+        this.extensionRecords[number * TORRENT_RECORD_WORDS + EXT_NEXT_FREE_OFFSET]!
     else {
-      number = c[C_EXTENSION_TOP]!
+      number = c[CTRL_EXTENSION_HIGH_WATER_OFFSET]!
       if (number >= this.buffers.limits.extensions) return -1
-      c[C_EXTENSION_TOP] = number + 1
+      c[CTRL_EXTENSION_HIGH_WATER_OFFSET] = number + 1
     }
-    this.guardExtension(number * TORRENT_RECORD_WORDS)
-    this.extensions.fill(0, number * TORRENT_RECORD_WORDS, (number + 1) * TORRENT_RECORD_WORDS)
-    this.torrents[k + T_EXTENSION] = number + 1
+    this.copyExtensionBeforeWrite(number * TORRENT_RECORD_WORDS)
+    this.extensionRecords.fill(0, number * TORRENT_RECORD_WORDS, (number + 1) * TORRENT_RECORD_WORDS)
+    this.torrentRecords[k + TORRENT_EXTENSION_LINK_OFFSET] = number + 1
     return number * TORRENT_RECORD_WORDS
   }
 
@@ -254,117 +263,138 @@ export class Store {
    * Preserves a torrent's extension record for a running snapshot. Call it on the replica thread before
    * modifying the record.
    */
-  guardExtension(e: number): void {
-    if (this.cow.active) this.cow.beforeWrite(EXTENSIONS_BUFFER, e * 4, (e + TORRENT_RECORD_WORDS) * 4)
+  copyExtensionBeforeWrite(e: number): void {
+    if (this.cow.isSnapshotActive)
+      this.cow.copyBeforeWrite(EXTENSIONS_BUFFER_INDEX, e * 4, (e + TORRENT_RECORD_WORDS) * 4)
   }
 
   /** Increments a replicated event counter. Replica thread only. */
-  count(name: Counter, by = 1): void {
-    this.control[COUNTER_WORDS[name]]! += by
+  incrementCounter(name: Counter, by = 1): void {
+    this.controlWords[COUNTER_OFFSETS_BY_NAME[name]]! += by
   }
 
-  seeders(k: number): number {
+  seederCountOf(k: number): number {
     const e = this.extensionOffsetOf(k)
-    const n = this.torrents[k + T_SEEDERS + 1]! & 0x3ffffff
-    return e < 0 ? n : n + this.extensionCount(e, E_SEEDERS, E_WEB_SEEDERS, E_TWIN_SEEDERS)
+    const n = this.torrentRecords[k + IPV4_SEEDER_SET_OFFSET + 1]! & 0x3ffffff
+    return e < 0
+      ? n
+      : n +
+          this.ipv6AndWebPeerCount(
+            e,
+            EXT_IPV6_SEEDER_SET_OFFSET,
+            EXT_WEB_SEEDER_SET_OFFSET,
+            EXT_DUAL_STACK_SEEDERS_OFFSET,
+          )
   }
 
-  leechers(k: number): number {
+  leecherCountOf(k: number): number {
     const e = this.extensionOffsetOf(k)
-    const n = this.torrents[k + T_LEECHERS + 1]! & 0x3ffffff
-    return e < 0 ? n : n + this.extensionCount(e, E_LEECHERS, E_WEB_LEECHERS, E_TWIN_LEECHERS)
+    const n = this.torrentRecords[k + IPV4_LEECHER_SET_OFFSET + 1]! & 0x3ffffff
+    return e < 0
+      ? n
+      : n +
+          this.ipv6AndWebPeerCount(
+            e,
+            EXT_IPV6_LEECHER_SET_OFFSET,
+            EXT_WEB_LEECHER_SET_OFFSET,
+            EXT_DUAL_STACK_LEECHERS_OFFSET,
+          )
   }
 
   /**
    * Returns the number of IPv6 and WebSocket peers, minus dual-stack peers already counted under IPv4. It is
    * a separate method to keep the common IPv4-only path small.
    */
-  private extensionCount(e: number, six: number, web: number, dualStack: number): number {
-    const E = this.extensions
+  private ipv6AndWebPeerCount(e: number, six: number, web: number, dualStack: number): number {
+    const E = this.extensionRecords
     return (E[e + six + 1]! & 0x3ffffff) + (E[e + web + 1]! & 0x3ffffff) - E[e + dualStack]!
   }
 
-  completed(k: number): number {
-    return this.torrents[k + T_COMPLETED]!
+  downloadCountOf(k: number): number {
+    return this.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!
   }
 
   /**
    * Saves a swarm's counts for concurrent scrapes before it is modified. Only one swarm is modified at a
    * time. Replica thread only.
    */
-  savePreviousCounts(k: number): void {
-    const { previousCounts } = this
-    previousCounts[B_SEEDERS] = this.seeders(k)
-    previousCounts[B_LEECHERS] = this.leechers(k)
-    previousCounts[B_COMPLETED] = this.completed(k)
+  saveSwarmCountsBeforeWrite(k: number): void {
+    const { countsBeforeWrite } = this
+    countsBeforeWrite[PREVIOUS_SEEDERS_OFFSET] = this.seederCountOf(k)
+    countsBeforeWrite[PREVIOUS_LEECHERS_OFFSET] = this.leecherCountOf(k)
+    countsBeforeWrite[PREVIOUS_COMPLETED_OFFSET] = this.downloadCountOf(k)
   }
 
   get timeMs(): number {
-    return this.times[C_TIME / 2]!
+    return this.controlAsFloat64[CTRL_CLUSTER_TIME_OFFSET / 2]!
   }
 
-  get bucket(): number {
-    return this.control[C_BUCKET]!
+  get currentTimeBucket(): number {
+    return this.controlWords[CTRL_TIME_BUCKET_OFFSET]!
   }
 
   get settings(): Settings {
-    return readSettings(this.control)
+    return readSettings(this.controlWords)
   }
 
   get torrentCount(): number {
-    return this.control[C_TORRENTS]!
+    return this.controlWords[CTRL_TORRENT_COUNT_OFFSET]!
   }
 
   /** Number of stored peers, including WebSocket peers. A dual-stack client counts twice. */
   get peerCount(): number {
-    return this.peers4.inUse + this.peers6.inUse
+    return this.peers4.storedCount + this.peers6.storedCount
   }
 
   /** Number of stored WebSocket peers. */
   get webPeerCount(): number {
-    return this.control[C_WEB_PEERS]!
+    return this.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]!
   }
 
-  counter(name: Counter): number {
-    return this.control[COUNTER_WORDS[name]]! >>> 0
+  readCounter(name: Counter): number {
+    return this.controlWords[COUNTER_OFFSETS_BY_NAME[name]]! >>> 0
   }
 
   /** The cluster version (cluster-version.ts), or 0 before bootstrap. */
   get clusterVersion(): number {
-    return this.control[C_LEVEL]!
+    return this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]!
   }
 
   /** True if there is little or no space for more torrents or peers. */
   get isNearlyFull(): boolean {
     const { torrents, pages4, pages6 } = this.buffers.limits
     const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL_FRACTION
-    if (full(this.control[C_TORRENTS]!, torrents)) return true
+    if (full(this.controlWords[CTRL_TORRENT_COUNT_OFFSET]!, torrents)) return true
     return (
-      full(this.peers4.inUse, pages4 * UNITS_PER_PAGE) || full(this.peers6.inUse, pages6 * UNITS_PER_PAGE)
+      full(this.peers4.storedCount, pages4 * UNITS_PER_PAGE) ||
+      full(this.peers6.storedCount, pages6 * UNITS_PER_PAGE)
     )
   }
 
-  counters(): Record<Counter, number> {
-    return Object.fromEntries(COUNTERS.map((name) => [name, this.counter(name)])) as Record<Counter, number>
+  readAllCounters(): Record<Counter, number> {
+    return Object.fromEntries(COUNTER_NAMES.map((name) => [name, this.readCounter(name)])) as Record<
+      Counter,
+      number
+    >
   }
 
   /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
   get bytesInUse(): number {
     const unit = this.buffers.limits.details ? 48 : 0
     return (
-      this.control[C_TORRENTS]! * TORRENT_RECORD_WORDS * 4 +
-      2 ** this.control[C_INDEX_LEVEL]! * 4 +
-      this.peers4.pages.highWaterMark * 64 * (12 + unit) +
-      this.peers6.pages.highWaterMark * 64 * (24 + unit) +
-      this.tags.pages.highWaterMark * 64 * 8 +
-      this.control[C_PUBLICATION_TOP]! * TORRENT_RECORD_WORDS * 4 +
-      this.control[C_CREDENTIALS + 1]! * CREDENTIAL_WORDS * 4 +
-      this.control[C_ACCOUNTS]! * ACCOUNT_WORDS * 4
+      this.controlWords[CTRL_TORRENT_COUNT_OFFSET]! * TORRENT_RECORD_WORDS * 4 +
+      2 ** this.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]! * 4 +
+      this.peers4.pageAllocator.pageHighWaterMark * 64 * (12 + unit) +
+      this.peers6.pageAllocator.pageHighWaterMark * 64 * (24 + unit) +
+      this.identityTags.pageAllocator.pageHighWaterMark * 64 * 8 +
+      this.controlWords[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4 +
+      this.controlWords[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4 +
+      this.controlWords[CTRL_ACCOUNTS_OFFSET]! * ACCOUNT_WORDS * 4
     )
   }
 
-  get accessActive(): boolean {
-    return this.control[C_ACCESS + 1] !== 0
+  get hasActiveAccessList(): boolean {
+    return this.controlWords[CTRL_ACCESS_LISTS_OFFSET + 1] !== 0
   }
 }
 
@@ -372,7 +402,7 @@ export class Store {
  * Spins until it changes the sequence number from even to odd. On weakly ordered CPUs, readers and the writer
  * lock a swarm this way.
  */
-export function lock(words: Int32Array, at: number): void {
+export function acquireSpinLock(words: Int32Array, at: number): void {
   for (;;) {
     const s = Atomics.load(words, at)
     if ((s & 1) === 0 && Atomics.compareExchange(words, at, s, s + 1) === s) return

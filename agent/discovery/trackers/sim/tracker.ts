@@ -12,30 +12,30 @@ export type RecordedAnnounce = {
   readonly infoHash: string
   readonly event: string
   readonly port: number
-  readonly left: number
+  readonly bytesLeft: number
   readonly numwant: number
-  readonly key: string
+  readonly announceKeyHex: string
   /** Path and query, from the BEP 41 URL data or the HTTP request. */
   readonly url: string
-  readonly from: string
+  readonly clientAddress: string
 }
 
 export type FakeTracker = {
-  readonly udp: string
-  readonly http: string
+  readonly udpUrl: string
+  readonly httpUrl: string
   /** Announces received, oldest first. */
-  readonly announces: RecordedAnnounce[]
+  readonly receivedAnnounces: RecordedAnnounce[]
   /** Number of datagrams received, including dropped ones. */
-  datagrams: number
+  receivedDatagramCount: number
   /** Resolves to the first announce, past or future, that matches the predicate. */
   waitForAnnounce(predicate: (one: RecordedAnnounce) => boolean): Promise<RecordedAnnounce>
   /**
    * Intercepts a UDP request. Return undefined for the normal response, bytes to send instead, or null to
    * drop it.
    */
-  onUdp: (request: Uint8Array) => Uint8Array | null | undefined
+  interceptUdpRequest: (request: Uint8Array) => Uint8Array | null | undefined
   /** Intercepts an HTTP request. Return true if the hook handled it. */
-  onHttp: (url: string, response: ServerResponse) => boolean
+  interceptHttpRequest: (url: string, response: ServerResponse) => boolean
   close(): Promise<void>
 }
 
@@ -48,10 +48,10 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
   const announce = (one: RecordedAnnounce): { address: string; port: number }[] => {
     const swarm = swarms.get(one.infoHash) ?? new Map<string, { address: string; port: number }>()
     swarms.set(one.infoHash, swarm)
-    const name = `${one.from} ${one.port}`
+    const name = `${one.clientAddress} ${one.port}`
     if (one.event === 'stopped') swarm.delete(name)
-    else swarm.set(name, { address: one.from, port: one.port })
-    tracker.announces.push(one)
+    else swarm.set(name, { address: one.clientAddress, port: one.port })
+    tracker.receivedAnnounces.push(one)
     for (const check of waiting) check()
     return [...swarm].filter(([other]) => other !== name).map(([, peer]) => peer)
   }
@@ -59,13 +59,13 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
   socket.bind(udpPort, host)
   await once(socket, 'listening')
   socket.on('message', (bytes, { address, port }) => {
-    tracker.datagrams++
-    const hookResponse = tracker.onUdp(bytes)
+    tracker.receivedDatagramCount++
+    const hookResponse = tracker.interceptUdpRequest(bytes)
     const response = hookResponse === undefined ? buildUdpResponse(bytes, address, announce) : hookResponse
     if (response !== null) socket.send(response, port, address)
   })
   const server = createServer((request, response) => {
-    if (tracker.onHttp(request.url!, response)) return
+    if (tracker.interceptHttpRequest(request.url!, response)) return
     // The gRPC/Connect API is not implemented.
     if (request.method !== 'GET') {
       response.writeHead(404).end()
@@ -84,23 +84,23 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
       response.end(encodeScrapeReply({ kind: 'scrape', files }))
       return
     }
-    const peers = announce(fromHttpAnnounce(request.url!, request.socket.remoteAddress!))
+    const peers = announce(parseHttpAnnounceUrl(request.url!, request.socket.remoteAddress!))
     response.end(encodeAnnounceReply({ kind: 'announce', intervalSeconds: 1800, peers }))
   })
   server.listen(0, host)
   await once(server, 'listening')
   const urlHost = host.includes(':') ? `[${host}]` : host
   const tracker: FakeTracker = {
-    udp: `udp://${urlHost}:${socket.address().port}/announce`,
-    http: `http://${urlHost}:${(server.address() as AddressInfo).port}/announce`,
-    announces: [],
-    datagrams: 0,
-    onUdp: () => undefined,
-    onHttp: () => false,
+    udpUrl: `udp://${urlHost}:${socket.address().port}/announce`,
+    httpUrl: `http://${urlHost}:${(server.address() as AddressInfo).port}/announce`,
+    receivedAnnounces: [],
+    receivedDatagramCount: 0,
+    interceptUdpRequest: () => undefined,
+    interceptHttpRequest: () => false,
     waitForAnnounce: (predicate) =>
       new Promise((resolve) => {
         const check = (): void => {
-          const found = tracker.announces.find(predicate)
+          const found = tracker.receivedAnnounces.find(predicate)
           if (found === undefined) return
           waiting.delete(check)
           resolve(found)
@@ -138,22 +138,22 @@ function buildUdpResponse(
       { kind: 'scrape', transactionId, counts: request.infoHashes.map(() => SCRAPE_COUNTS) },
       family,
     )
-  const peers = announce(fromUdpAnnounce(request, from))
+  const peers = announce(toRecordedUdpAnnounce(request, from))
   return encodeUdpResponse(
     { kind: 'announce', transactionId, intervalSeconds: 1800, leechers: peers.length, seeders: 0, peers },
     family,
   )
 }
 
-const fromUdpAnnounce = (request: AnnounceRequest, from: string): RecordedAnnounce => ({
+const toRecordedUdpAnnounce = (request: AnnounceRequest, clientAddress: string): RecordedAnnounce => ({
   infoHash: toHex(request.infoHash),
   event: UDP_EVENT_NAMES[request.event] ?? '?',
   port: request.port,
-  from,
-  left: Number(request.left),
+  clientAddress,
+  bytesLeft: Number(request.left),
   numwant: request.numWant,
   url: new TextDecoder().decode(request.urlData),
-  key: request.key.toString(16).toUpperCase().padStart(8, '0'),
+  announceKeyHex: request.key.toString(16).toUpperCase().padStart(8, '0'),
 })
 
 /** Converts a percent-encoded info_hash to hex. */
@@ -162,7 +162,7 @@ const percentEncodedToHex = (text: string): string =>
     .replace(/%(..)|(.)/g, (_, code: string | undefined, plain: string) => code ?? toHex(Buffer.from(plain)))
     .toLowerCase()
 
-function fromHttpAnnounce(url: string, from: string): RecordedAnnounce {
+function parseHttpAnnounceUrl(url: string, clientAddress: string): RecordedAnnounce {
   const params = new Map(
     url
       .slice(url.indexOf('?') + 1)
@@ -173,10 +173,10 @@ function fromHttpAnnounce(url: string, from: string): RecordedAnnounce {
     infoHash: percentEncodedToHex(params.get('info_hash')!),
     event: params.get('event') ?? '',
     port: Number(params.get('port')),
-    left: Number(params.get('left')),
+    bytesLeft: Number(params.get('left')),
     numwant: Number(params.get('numwant')),
     url,
-    from,
-    key: params.get('key') ?? '',
+    clientAddress,
+    announceKeyHex: params.get('key') ?? '',
   }
 }

@@ -56,7 +56,7 @@ export function bearerInterceptor(tokens: readonly string[]): Interceptor {
     for (let tried = 1; ; tried++) {
       request.header.set('authorization', `Bearer ${tokens[activeIndex] ?? ''}`)
       try {
-        return await next(request.stream ? { ...request, message: replay(messages) } : request)
+        return await next(request.stream ? { ...request, message: toAsyncGenerator(messages) } : request)
       } catch (error) {
         const isTokenRejected = error instanceof ConnectError && error.code === Code.Unauthenticated
         if (!isTokenRejected || tried >= tokens.length) throw error
@@ -66,6 +66,6 @@ export function bearerInterceptor(tokens: readonly string[]): Interceptor {
   }
 }
 
-async function* replay<T>(messages: readonly T[]): AsyncGenerator<T> {
+async function* toAsyncGenerator<T>(messages: readonly T[]): AsyncGenerator<T> {
   yield* messages
 }

@@ -2,28 +2,37 @@
 
 import type { StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
-/** A replica's client ports. `secure` means that HTTP and WebSocket require TLS. */
-export type Ports = { readonly udp: number; readonly http: number; readonly secure?: boolean }
+/** A replica's announce ports. `requiresTls` means that HTTP and WebSocket require TLS. */
+export type AnnouncePorts = {
+  readonly udpPort: number
+  readonly httpPort: number
+  readonly requiresTls?: boolean
+}
 
-export type AnnounceEndpoint = Ports & { readonly host: string }
+export type AnnounceEndpoint = AnnouncePorts & { readonly host: string }
 
 type Member = { readonly id: bigint; readonly name: string; readonly address: string }
 
 /** The cluster membership as reported by one replica. */
 type Membership = { readonly members: readonly Member[]; readonly memberId: bigint }
 
-/** Returns the client ports from a replica's status. */
-export const portsOf = (status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'httpsOnly'>): Ports => ({
-  udp: status.udpPort,
-  http: status.httpPort,
-  secure: status.httpsOnly,
+/** Returns the announce ports from a replica's status. */
+export const announcePortsOf = (
+  status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'httpsOnly'>,
+): AnnouncePorts => ({
+  udpPort: status.udpPort,
+  httpPort: status.httpPort,
+  requiresTls: status.httpsOnly,
 })
 
 /**
  * Returns the client endpoints of all members. `ports` are those of the queried replica. Members on the same
  * host are assumed to have all ports shifted by the same offset, as with `skep start --replicas`.
  */
-export function memberEndpoints(raft: Membership | undefined, ports: Ports): AnnounceEndpoint[] {
+export function memberAnnounceEndpoints(
+  raft: Membership | undefined,
+  ports: AnnouncePorts,
+): AnnounceEndpoint[] {
   const { members, memberId } = raft ?? { members: [], memberId: 0n }
   const local = splitHostPort(members.find((m) => m.id === memberId)?.address ?? '')
   const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
@@ -31,7 +40,7 @@ export function memberEndpoints(raft: Membership | undefined, ports: Ports): Ann
     const at = splitHostPort(address)
     if (at === null) return []
     const offset = local !== null && local.host === at.host ? at.port - local.port : 0
-    return [{ ...ports, host: at.host, udp: ports.udp + offset, http: ports.http + offset }]
+    return [{ ...ports, host: at.host, udpPort: ports.udpPort + offset, httpPort: ports.httpPort + offset }]
   })
 }
 
@@ -40,15 +49,18 @@ const splitHostPort = (address: string): { host: string; port: number } | null =
   return m === null ? null : { host: m[1]!, port: Number(m[2]) }
 }
 
-export const PROTOCOLS = ['udp', 'http', 'ws'] as const
+export const ANNOUNCE_PROTOCOLS = ['udp', 'http', 'ws'] as const
 
-export type Protocol = (typeof PROTOCOLS)[number]
+export type AnnounceProtocol = (typeof ANNOUNCE_PROTOCOLS)[number]
 
-export const announceTiersOf = (endpoints: readonly AnnounceEndpoint[], only?: Protocol): string[][] =>
-  PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
-    endpoints.map(({ host, udp, http, secure }) => [
+export const announceTiersOf = (
+  endpoints: readonly AnnounceEndpoint[],
+  only?: AnnounceProtocol,
+): string[][] =>
+  ANNOUNCE_PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
+    endpoints.map(({ host, udpPort, httpPort, requiresTls }) => [
       protocol === 'udp'
-        ? `udp://${host}:${udp}/announce`
-        : `${protocol}${secure ? 's' : ''}://${host}:${http}/announce`,
+        ? `udp://${host}:${udpPort}/announce`
+        : `${protocol}${requiresTls ? 's' : ''}://${host}:${httpPort}/announce`,
     ]),
   )

@@ -20,7 +20,7 @@ import {
   StatusResponseSchema,
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { announceTiersOf, memberEndpoints, type Ports, portsOf } from './endpoints.ts'
+import { type AnnouncePorts, announcePortsOf, announceTiersOf, memberAnnounceEndpoints } from './endpoints.ts'
 
 const MESSAGE_SCHEMAS = {
   status: StatusResponseSchema,
@@ -33,7 +33,11 @@ const MESSAGE_SCHEMAS = {
 } as const
 
 /** Formats a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
-export function toJson(kind: keyof typeof MESSAGE_SCHEMAS, message: object, indented = true): string {
+export function formatProtoJson(
+  kind: keyof typeof MESSAGE_SCHEMAS,
+  message: object,
+  indented = true,
+): string {
   const value: JsonValue = messageToJson(MESSAGE_SCHEMAS[kind], message as never, {
     alwaysEmitImplicit: true,
   })
@@ -48,7 +52,7 @@ function formatKeyValueTable(rows: readonly (readonly [string, string])[]): stri
 
 const formatNumber = (n: bigint | number): string => n.toLocaleString('en')
 
-export function statusTable({
+export function formatStatusTable({
   name,
   version,
   uptimeSeconds,
@@ -70,7 +74,7 @@ export function statusTable({
   const rows: [string, string][] = [
     [
       'replica',
-      `${name}${shortId(raft?.members.find((m) => m.self))}, version ${version}, up ${formatMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
+      `${name}${formatMemberIdSuffix(raft?.members.find((m) => m.self))}, version ${version}, up ${formatMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
     ],
     ['state', `${State[state].toLowerCase()}${draining ? ', draining' : ''}`],
     ...(notReady === '' || draining ? [] : [['not ready', notReady] as [string, string]]),
@@ -106,9 +110,12 @@ export function statusTable({
     ],
     ...(raft?.members ?? []).map((member): [string, string] => [
       'member',
-      [`${member.name || '?'}${shortId(member)}`, ...describeMember(member, raft?.leaderId ?? 0n)].join(', '),
+      [
+        `${member.name || '?'}${formatMemberIdSuffix(member)}`,
+        ...memberRoleAndHealthPhrases(member, raft?.leaderId ?? 0n),
+      ].join(', '),
     ]),
-    ...announceTierRows(raft, portsOf({ udpPort, httpPort, httpsOnly })),
+    ...announceTierRows(raft, announcePortsOf({ udpPort, httpPort, httpsOnly })),
   )
   return formatKeyValueTable(rows)
 }
@@ -119,30 +126,30 @@ const PASSKEY_MODE_DESCRIPTIONS: Readonly<Record<number, string>> = {
   [PasskeyMode.REQUIRED]: 'required: only clients with a passkey or client key are served',
 }
 
-/** Formats a member's short ID (`--id`), or returns '' if it has none. */
-const shortId = (member: Member | undefined): string =>
+/** Formats a member's numeric ID (`--id`) as ` (ID 2)`, or returns '' if it has none. */
+const formatMemberIdSuffix = (member: Member | undefined): string =>
   member === undefined || member.number === 0 ? '' : ` (ID ${member.number})`
 
 /**
  * Returns a row for each announce URL tier, using the replicas' internal addresses. If there are none, points
  * to `announce-list`.
  */
-function announceTierRows(raft: StatusResponse['raft'], ports: Ports): [string, string][] {
+function announceTierRows(raft: StatusResponse['raft'], ports: AnnouncePorts): [string, string][] {
   // Older versions do not report their announce ports.
-  if (raft === undefined || ports.udp === 0) return []
-  const endpoints = memberEndpoints(raft, ports)
+  if (raft === undefined || ports.udpPort === 0) return []
+  const endpoints = memberAnnounceEndpoints(raft, ports)
   if (endpoints.length === 0)
     return [
       [
         'announce',
-        `UDP port ${ports.udp}, HTTP port ${ports.http}; for URLs, run skep ctl announce-list HOST`,
+        `UDP port ${ports.udpPort}, HTTP port ${ports.httpPort}; for URLs, run skep ctl announce-list HOST`,
       ],
     ]
   return announceTiersOf(endpoints).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
 }
 
 /** Returns phrases that describe a member's role and health. */
-const describeMember = (m: Member, leader: bigint): string[] => [
+const memberRoleAndHealthPhrases = (m: Member, leader: bigint): string[] => [
   m.voter ? 'voter' : 'learner',
   ...(m.id === leader ? ['leader'] : []),
   ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
@@ -150,13 +157,13 @@ const describeMember = (m: Member, leader: bigint): string[] => [
   ...(m.diskFailing ? ['disk writes failing'] : []),
 ]
 
-const MEMBER_COLUMNS = [
+const MEMBER_COLUMN_TITLES = [
   ...(['ID', 'name', 'role', 'address', 'lag', 'last contact', 'connection', 'disk', 'version'] as const),
   'member ID',
 ] as const
 
 /** Formats the members as seen by one replica. `-` marks values that only the leader knows. */
-export function membersTable({ raft, warnings }: StatusResponse): string {
+export function formatMembersTable({ raft, warnings }: StatusResponse): string {
   const { members = [], leaderId = 0n, transfers = [], pendingReason = '' } = raft ?? {}
   const isLeader = members.some((m) => m.self && m.id === leaderId)
   // A follower shows `-` instead of `never`, because followers have no direct contact with each other.
@@ -182,7 +189,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
     ])
   const name = (id: bigint): string => members.find((m) => m.id === id)?.name ?? String(id)
   const lines = [
-    formatColumns(MEMBER_COLUMNS, rows),
+    formatColumns(MEMBER_COLUMN_TITLES, rows),
     ...members
       .filter((m) => m.replaces !== 0n)
       .map((m) => `${m.name} (member ${m.id}) replaces member ${m.replaces} once it has caught up.`),
@@ -217,7 +224,7 @@ export function formatColumns(head: readonly string[], rows: readonly (readonly 
 const formatTransferProgress = (bytes: bigint, total: bigint): string =>
   total === 0n ? formatSize(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
 
-export function settingsTable(settings: Settings): string {
+export function formatSettingsTable(settings: Settings): string {
   return formatKeyValueTable([
     ['interval', formatMilliseconds(settings.intervalSeconds * 1000)],
     ['interval-max', formatMilliseconds(settings.intervalMaxSeconds * 1000)],

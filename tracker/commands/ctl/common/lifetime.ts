@@ -10,7 +10,7 @@ const DAY_MS = 86_400_000
 const MAX_LIFETIME_DAYS = 10_000
 
 /** Returns `--expires` in seconds, or 0 (no expiry) if it is absent. Throws `UsageError`. */
-export function parseLifetime(provided: unknown): bigint {
+export function parseLifetimeSeconds(provided: unknown): bigint {
   if (provided === undefined) return 0n
   const ms = parseMilliseconds(String(provided))
   if (ms === null || ms < 1000 || ms > MAX_LIFETIME_DAYS * DAY_MS)
@@ -34,7 +34,7 @@ const formatRoughDuration = (ms: number): string =>
     .join('')
 
 /** Formats Unix seconds as RFC 3339. Returns null for 0, which means never. */
-export const isoTime = (at: bigint): string | null =>
+export const unixSecondsToIsoTime = (at: bigint): string | null =>
   at === 0n ? null : new Date(Number(at) * 1000).toISOString()
 
 /** Formats the time of last use as `never` or, for example, `5m ago`. */

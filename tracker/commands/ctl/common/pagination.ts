@@ -4,14 +4,14 @@ import type { Key, Passkey } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_
 import type { ClusterClient } from './client.ts'
 
 /** Returns all passkeys, sorted by name. */
-export const allPasskeys = (client: ClusterClient): Promise<Passkey[]> =>
+export const fetchAllPasskeys = (client: ClusterClient): Promise<Passkey[]> =>
   fetchAllPages(async (pageToken) => {
     const { passkeys, nextPageToken } = await client.listPasskeys({ pageToken })
     return [passkeys, nextPageToken]
   })
 
 /** Returns all client keys, sorted by name. */
-export const allKeys = (client: ClusterClient): Promise<Key[]> =>
+export const fetchAllClientKeys = (client: ClusterClient): Promise<Key[]> =>
   fetchAllPages(async (pageToken) => {
     const { keys, nextPageToken } = await client.listKeys({ pageToken })
     return [keys, nextPageToken]

@@ -12,37 +12,37 @@ import {
   readNetworkKeys,
 } from '../../../admin/keys/network-key.ts'
 import { tokenSourceOf } from '../../../admin/keys/token-file.ts'
-import { type Configured, configOf } from '../../../config/table.ts'
+import { type ResolvedTrackerConfig, resolveTrackerConfig } from '../../../config/table.ts'
 import type { ConfigKey } from '../../../config/types.ts'
 import { type ClusterClient, clusterClient } from './client.ts'
-import { explainTlsError, secureOptions } from './tls-options.ts'
+import { explainTlsError, httpsOptionsForCa } from './tls-options.ts'
 
-/** Options shared by all subcommands that contact a running replica. */
-export const CONNECTION_KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
+/** The configuration keys that every subcommand needs to contact a running replica. */
+export const CONNECTION_CONFIG_KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
 
 /** What a `skep ctl` subcommand receives: the control API client, its options and the output functions. */
 export type CtlContext = {
   readonly client: ClusterClient
-  readonly configured: Configured
-  readonly json: boolean
+  readonly resolvedConfig: ResolvedTrackerConfig
+  readonly wantsJson: boolean
   readonly options: Readonly<Record<string, unknown>>
   readonly print: (text: string) => void
   /** Prints to standard error, so that standard output stays suitable for pasting. */
-  readonly note: (text: string) => void
+  readonly printToStderr: (text: string) => void
 }
 
-/** Declaration of a `skep ctl` subcommand. `positionals` use commander's syntax. */
+/** Declaration of a `skep ctl` subcommand. `positionalArgs` use commander's syntax. */
 export type CtlSubcommand = {
   readonly name: string
-  readonly summary: string
-  readonly positionals?: readonly (readonly [syntax: string, text: string, defaultValue?: string])[]
+  readonly helpSummary: string
+  readonly positionalArgs?: readonly (readonly [syntax: string, text: string, defaultValue?: string])[]
   readonly options?: readonly (readonly [flags: string, text: string])[]
   /** Examples for the help: a command line and what it does. */
   readonly examples?: readonly (readonly [line: string, text: string])[]
-  /** Tracker options that the subcommand reads. Defaults to `CONNECTION_KEYS`. */
-  readonly keys?: readonly ConfigKey[]
+  /** Tracker options that the subcommand reads. Defaults to `CONNECTION_CONFIG_KEYS`. */
+  readonly configKeys?: readonly ConfigKey[]
   /** Returns true if the subcommand can run without a network key. */
-  readonly offline?: (args: readonly string[]) => boolean
+  readonly runsWithoutNetworkKey?: (args: readonly string[]) => boolean
   /** Runs the subcommand and returns its exit code. Undefined means success. */
   run(context: CtlContext, ...args: string[]): Promise<number | undefined>
 }
@@ -50,8 +50,8 @@ export type CtlSubcommand = {
 /** A subcommand's environment and output streams. Tests replace them. */
 export type CtlIo = {
   readonly environment: NodeJS.ProcessEnv
-  readonly out: (text: string) => void
-  readonly err: (text: string) => void
+  readonly writeStdout: (text: string) => void
+  readonly writeStderr: (text: string) => void
 }
 
 /** Runs a subcommand. Prints connection and API errors with a suggested fix, and returns the exit code. */
@@ -61,27 +61,27 @@ export async function runSubcommand(
   args: string[],
   io: CtlIo,
 ): Promise<number | undefined> {
-  const configured = configOf(command, io.environment)
-  const { config } = configured
+  const resolvedConfig = resolveTrackerConfig(command, io.environment)
+  const { config } = resolvedConfig
   const options = command.opts()
-  const secure = secureOptions(options.ca as string | undefined)
+  const secure = httpsOptionsForCa(options.ca as string | undefined)
   const url = `http${secure === null ? '' : 's'}://${config.controlHost.includes(':') ? `[${config.controlHost}]` : config.controlHost}:${config.controlPort}`
   const keyPath = networkKeyPath(config.dataDir, config.networkKeyFile)
   const tokenSource = tokenSourceOf(options.tokenFile as string | undefined, io.environment)
-  const print = (text: string): void => io.out(text.endsWith('\n') ? text : `${text}\n`)
-  const note = (text: string): void => printErrorLines(text, io.err)
+  const print = (text: string): void => io.writeStdout(text.endsWith('\n') ? text : `${text}\n`)
+  const printToStderr = (text: string): void => printErrorLines(text, io.writeStderr)
   try {
     const tokens =
       tokenSource === null
-        ? await readControlTokens(keyPath, subcommand.offline?.(args) === true)
+        ? await readControlTokens(keyPath, subcommand.runsWithoutNetworkKey?.(args) === true)
         : [await tokenSource.read()]
     const client = clusterClient(url, tokens, secure)
     return await subcommand.run(
-      { client, configured, json: options.json === true, options, print, note },
+      { client, resolvedConfig, wantsJson: options.json === true, options, print, printToStderr },
       ...args,
     )
   } catch (error) {
-    return reportError(error, url, tokenSource === null ? keyPath : null, io)
+    return printErrorAndGetExitCode(error, url, tokenSource === null ? keyPath : null, io)
   }
 }
 
@@ -98,8 +98,8 @@ async function readControlTokens(path: string, optional: boolean): Promise<reado
  * Prints an error and returns the exit code. `keyPath` is the key that the token was derived from, or null if
  * the token was given directly.
  */
-function reportError(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
-  const printError = (text: string): void => printErrorLines(text, io.err)
+function printErrorAndGetExitCode(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
+  const printError = (text: string): void => printErrorLines(text, io.writeStderr)
   if (error instanceof NetworkKeyError) {
     printError(
       `${error.message}. Set --data-dir to the replica's data directory, or --network-key-file to its key.`,

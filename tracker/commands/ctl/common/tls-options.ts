@@ -20,7 +20,7 @@ export const CA_OPTION = [
  * itself in the file, host name verification is skipped, because a replica's certificate may list only its
  * public names. Throws `UsageError`.
  */
-export function secureOptions(ca: string | undefined): AgentOptions | null {
+export function httpsOptionsForCa(ca: string | undefined): AgentOptions | null {
   if (ca === undefined) return null
   if (ca === SYSTEM_CA_KEYWORD) return {}
   const known = readCertificates(ca)
@@ -41,7 +41,7 @@ function readCertificates(path: string): X509Certificate[] {
 }
 
 /** OpenSSL and Node error codes, each with a cause and a fix. */
-const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
+const TLS_ERROR_EXPLANATIONS: readonly (readonly [RegExp, string])[] = [
   [
     /SELF_SIGNED|UNABLE_TO_(VERIFY|GET)|CERT_UNTRUSTED|UNSUITABLE/,
     'presented a certificate from an untrusted CA. Select the right CA with --ca FILE',
@@ -62,7 +62,7 @@ const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
 export const explainTlsError = (cause: unknown): string | null => {
   const { code = '', message = '' } = (cause ?? {}) as { code?: string; message?: string }
   return (
-    TLS_ERRORS.find(([pattern]) =>
+    TLS_ERROR_EXPLANATIONS.find(([pattern]) =>
       pattern.test(`${code} ${message.toUpperCase().replaceAll(' ', '_')}`),
     )?.[1] ?? null
   )

@@ -3,18 +3,26 @@
 
 import { readFileSync } from 'node:fs'
 
-export type Finding = {
+export type DoctorFinding = {
   readonly verdict: 'good' | 'fair' | 'bad'
   readonly message: string
   /** The action that `skep ctl doctor` suggests to fix the problem, or '' if there is none. */
   readonly fix: string
 }
 
-export const goodFinding = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
-export const fairFinding = (message: string, fix: string): Finding => ({ verdict: 'fair', message, fix })
-export const badFinding = (message: string, fix: string): Finding => ({ verdict: 'bad', message, fix })
+export const goodFinding = (message: string): DoctorFinding => ({ verdict: 'good', message, fix: '' })
+export const warningFinding = (message: string, fix: string): DoctorFinding => ({
+  verdict: 'fair',
+  message,
+  fix,
+})
+export const failureFinding = (message: string, fix: string): DoctorFinding => ({
+  verdict: 'bad',
+  message,
+  fix,
+})
 
-export function readText(path: string): string | null {
+export function readFileOrNull(path: string): string | null {
   try {
     return readFileSync(path, 'utf8')
   } catch {
@@ -22,12 +30,12 @@ export function readText(path: string): string | null {
   }
 }
 
-export function readNumber(path: string): number | null {
-  const text = readText(path)
+export function readNumberFileOrNull(path: string): number | null {
+  const text = readFileOrNull(path)
   return text === null || text.trim() === '' || Number.isNaN(Number(text)) ? null : Number(text)
 }
 
-export const findingsTable = (findings: readonly Finding[]): string =>
+export const formatFindings = (findings: readonly DoctorFinding[]): string =>
   findings
     .map(
       ({ verdict, message, fix }) =>

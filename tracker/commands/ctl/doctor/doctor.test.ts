@@ -5,19 +5,24 @@ import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { checkClientAddresses, checkMembers, checkReplica, unreachableFinding } from './doctor.ts'
 import {
+  checkClientIpsPreserved,
+  checkMemberConnections,
+  checkReplica,
+  controlApiErrorFinding,
+} from './doctor.ts'
+import {
+  cgroupMemoryLimitBytes,
   clockFinding,
   conntrackFinding,
+  diskSyncFinding,
   memoryFinding,
-  memoryLimit,
   mtuFinding,
-  syncFinding,
 } from './host-checks.ts'
 
 const GIB = 1024 ** 3
 
-test('warns if a full table does not fit in the cgroup memory limit', () => {
+test('warns if a full swarm table does not fit in the cgroup memory limit', () => {
   assert.equal(memoryFinding(GIB, null, 8 * GIB).verdict, 'good')
   const tight = memoryFinding(GIB, GIB, 8 * GIB)
   assert.deepEqual(
@@ -27,28 +32,28 @@ test('warns if a full table does not fit in the cgroup memory limit', () => {
   assert.match(memoryFinding(null, null, GIB).message, /the machine has 1024 MiB/)
   const files = (found: Record<string, string>) => (path: string) => found[path] ?? null
   const nested = { '/proc/self/cgroup': '0::/pod/c1\n', '/sys/fs/cgroup/pod/c1/memory.max': '1073741824\n' }
-  assert.equal(memoryLimit(files(nested)), GIB)
-  assert.equal(memoryLimit(files({ '/sys/fs/cgroup/memory.max': 'max\n' })), null)
+  assert.equal(cgroupMemoryLimitBytes(files(nested)), GIB)
+  assert.equal(cgroupMemoryLimitBytes(files({ '/sys/fs/cgroup/memory.max': 'max\n' })), null)
   assert.equal(
-    memoryLimit(files({ '/sys/fs/cgroup/memory/memory.limit_in_bytes': '9223372036854771712\n' })),
+    cgroupMemoryLimitBytes(files({ '/sys/fs/cgroup/memory/memory.limit_in_bytes': '9223372036854771712\n' })),
     null,
   )
 })
 
 test('an authentication failure is reported as a key problem, not as an unreachable replica', () => {
   const at = { controlHost: '127.0.0.1', controlPort: 8169 }
-  const locked = unreachableFinding(
+  const locked = controlApiErrorFinding(
     at,
     new ConnectError('the control API requires a token', Code.Unauthenticated),
   )
   assert.match(locked.message, /127\.0\.0\.1 port 8169 rejected the token/)
   assert.match(locked.fix, /--network-key-file/)
-  const unreachable = unreachableFinding(at, new ConnectError('connection refused', Code.Unavailable))
+  const unreachable = controlApiErrorFinding(at, new ConnectError('connection refused', Code.Unavailable))
   assert.match(unreachable.message, /no response from the control API/)
   assert.match(unreachable.fix, /--control-port/)
 })
 
-test('checks connection tracking, MTU, clock source and disk sync time', () => {
+test('flags a nearly full conntrack table, a small MTU, a slow or unset clock and slow disk syncs', () => {
   assert.equal(conntrackFinding(null, null).verdict, 'good')
   assert.equal(conntrackFinding(0, 65536).verdict, 'good')
   assert.equal(conntrackFinding(500, 65536).verdict, 'fair')
@@ -65,7 +70,7 @@ test('checks connection tracking, MTU, clock source and disk sync time', () => {
   assert.equal(clockFinding('tsc\n', 2026).verdict, 'good')
   assert.equal(clockFinding('hpet\n', 2026).verdict, 'fair')
   assert.equal(clockFinding('tsc', 1970).verdict, 'fair')
-  assert.deepEqual([syncFinding('/d', 2).verdict, syncFinding('/d', 80).verdict], ['good', 'fair'])
+  assert.deepEqual([diskSyncFinding('/d', 2).verdict, diskSyncFinding('/d', 80).verdict], ['good', 'fair'])
 })
 
 test('reports an unready replica, hidden client IPs, disconnected members and unresolvable names', async () => {
@@ -76,7 +81,7 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
   })
   assert.match(checkReplica(waiting)[0]!.message, /not serving announces \(no response from r1\)/)
   const counted = (all: bigint, privateCount: bigint) =>
-    checkClientAddresses(
+    checkClientIpsPreserved(
       create(StatusResponseSchema, { load: { announces: all, announcesPrivate: privateCount } }),
     )
   assert.deepEqual(counted(0n, 0n), [])
@@ -96,7 +101,7 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
     },
   })
   const lookups: string[] = []
-  const found = await checkMembers(status, async (host) => {
+  const found = await checkMemberConnections(status, async (host) => {
     lookups.push(host)
     throw Object.assign(new Error(), { code: 'ENOTFOUND' })
   })

@@ -14,13 +14,13 @@ import { parseMemberAddress } from '../../../replica/directory/directory.ts'
 import type { ClusterClient } from '../common/client.ts'
 import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
 import {
-  badFinding,
-  type Finding,
-  fairFinding,
-  findingsTable,
+  type DoctorFinding,
+  failureFinding,
+  formatFindings,
   goodFinding,
-  readNumber,
-  readText,
+  readFileOrNull,
+  readNumberFileOrNull,
+  warningFinding,
 } from './check-result.ts'
 import {
   checkClock,
@@ -34,8 +34,8 @@ import {
 export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'doctor',
-    summary: 'Check this machine and the replica for problems.',
-    offline: () => true,
+    helpSummary: 'Check this machine and the replica for problems.',
+    runsWithoutNetworkKey: () => true,
     run: runDoctor,
   },
 ]
@@ -45,86 +45,88 @@ const MIN_FREE_DISK_BYTES = 1024 ** 3
 /**
  * The doctor warns if resolving a member's host name takes longer, since that delays every new connection.
  */
-const MAX_DNS_LOOKUP_MS = 1000
+const DNS_LOOKUP_WARNING_MS = 1000
 /**
  * If more than this fraction of announces comes from private addresses, a proxy or NAT is probably hiding the
  * clients.
  */
 const MAX_PRIVATE_ANNOUNCE_FRACTION = 0.5
 
-async function runDoctor({ client, configured, json, print }: CtlContext): Promise<number> {
-  const findings = await runChecks(configured.config, client)
-  print(json ? JSON.stringify(findings, null, 2) : findingsTable(findings))
+async function runDoctor({ client, resolvedConfig, wantsJson, print }: CtlContext): Promise<number> {
+  const findings = await runChecks(resolvedConfig.config, client)
+  print(wantsJson ? JSON.stringify(findings, null, 2) : formatFindings(findings))
   return findings.some(({ verdict }) => verdict === 'bad') ? FAILURE : OK
 }
 
 /** Hint for authentication problems. The token is derived from the network key. */
-const KEY_HINT = "set --network-key-file to the replica's key, or --data-dir to its data directory"
+const NETWORK_KEY_HINT = "set --network-key-file to the replica's key, or --data-dir to its data directory"
 
-async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<Finding[]> {
+async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<DoctorFinding[]> {
   const status = await client.status({}, { timeoutMs: 5000 }).catch((error: unknown) => error as Error)
   const report = status instanceof Error ? null : status
   return [
     checkNodeVersion(),
-    ...(status instanceof Error ? [unreachableFinding(config, status)] : checkReplica(status)),
-    ...(report === null ? [] : [...checkClientAddresses(report), ...(await checkMembers(report))]),
-    receiveBufferFinding(readNumber('/proc/sys/net/core/rmem_max')),
+    ...(status instanceof Error ? [controlApiErrorFinding(config, status)] : checkReplica(status)),
+    ...(report === null
+      ? []
+      : [...checkClientIpsPreserved(report), ...(await checkMemberConnections(report))]),
+    receiveBufferFinding(readNumberFileOrNull('/proc/sys/net/core/rmem_max')),
     checkConntrack(),
     mtuFinding(readInterfaceMtus()),
     await checkNetworkKey(config),
-    await checkDisk(config),
+    await checkFreeDiskSpace(config),
     await checkDiskSync(config.dataDir),
     checkClock(),
-    checkOpenFiles(),
+    checkOpenFileLimit(),
     checkMemory(report?.table === undefined ? null : Number(report.table.capacityBytes)),
   ]
 }
 
-function checkNodeVersion(): Finding {
+function checkNodeVersion(): DoctorFinding {
   const major = Number(process.versions.node.split('.')[0])
   return major >= 26
     ? goodFinding(`Node ${process.versions.node}`)
-    : badFinding(`Node ${process.versions.node}`, 'Skep requires Node 26; run npm ci to install it')
+    : failureFinding(`Node ${process.versions.node}`, 'Skep requires Node 26; run npm ci to install it')
 }
 
-export function unreachableFinding(
+export function controlApiErrorFinding(
   config: Pick<TrackerConfig, 'controlHost' | 'controlPort'>,
   error: Error,
-): Finding {
+): DoctorFinding {
   const reason = error instanceof ConnectError ? error.rawMessage : String(error)
   const where = `the control API at ${config.controlHost} port ${config.controlPort}`
   if (error instanceof ConnectError && error.code === Code.Unauthenticated)
-    return badFinding(`${where} rejected the token: ${reason}`, KEY_HINT)
-  return badFinding(
+    return failureFinding(`${where} rejected the token: ${reason}`, NETWORK_KEY_HINT)
+  return failureFinding(
     `no response from ${where}: ${reason}`,
     'start the replica, or set --control-host, --control-port and --data-dir',
   )
 }
 
-export function checkReplica({ name, state, warnings, disk, notReady }: StatusResponse): Finding[] {
+export function checkReplica({ name, state, warnings, disk, notReady }: StatusResponse): DoctorFinding[] {
   const reason = notReady === '' ? '' : ` (${notReady})`
   const serving =
     state === State.SERVING
       ? goodFinding(`replica ${name} is serving announces`)
-      : badFinding(
+      : failureFinding(
           `replica ${name} is ${State[state].toLowerCase()} and not serving announces${reason}`,
           "check the replica's log and skep ctl status",
         )
   const full = disk?.full
-    ? [badFinding("the replica's disk is full", 'free some space; the replica resumes automatically')]
+    ? [failureFinding("the replica's disk is full", 'free some space; the replica resumes automatically')]
     : []
-  return [serving, ...full, ...warnings.map((warning) => fairFinding(warning, ''))]
+  return [serving, ...full, ...warnings.map((warning) => warningFinding(warning, ''))]
 }
 
 /** Checks whether client IP addresses are preserved. */
-export function checkClientAddresses({ load }: Pick<StatusResponse, 'load'>): Finding[] {
+export function checkClientIpsPreserved({ load }: Pick<StatusResponse, 'load'>): DoctorFinding[] {
   const [all, privateCount] = [Number(load?.announces ?? 0n), Number(load?.announcesPrivate ?? 0n)]
   if (all === 0) return []
   const message = `${privateCount} of ${all} announces came from private addresses`
   return privateCount <= all * MAX_PRIVATE_ANNOUNCE_FRACTION
     ? [goodFinding(message)]
     : [
-        fairFinding(
+        warningFinding(
           `${message}: unless the clients are on the local network, a proxy or NAT hides their addresses and peers cannot reach each other`,
           'preserve client addresses with host networking, externalTrafficPolicy: Local, or --trusted-proxies for HTTP',
         ),
@@ -132,15 +134,15 @@ export function checkClientAddresses({ load }: Pick<StatusResponse, 'load'>): Fi
 }
 
 /** Checks the connections to the other members and the resolution of their host names. */
-export async function checkMembers(
+export async function checkMemberConnections(
   { raft }: Pick<StatusResponse, 'raft'>,
   find: (host: string) => Promise<unknown> = (host) => lookup(host),
-): Promise<Finding[]> {
+): Promise<DoctorFinding[]> {
   const others = (raft?.members ?? []).filter((m) => !m.self)
   if (others.length === 0) return []
   const disconnected = others.filter((m) => m.connection !== 'connected')
   const connectionFindings = disconnected.map((m) =>
-    badFinding(
+    failureFinding(
       `${m.name || m.id} (${m.address}) is not connected${m.connection === '' ? '' : ` (${m.connection})`}: ${m.connectionDetail}`,
       'check that it is running, is reachable at that address and has the same network key',
     ),
@@ -156,7 +158,7 @@ export async function checkMembers(
 function checkMemberHostname(
   { address }: Member,
   find: (host: string) => Promise<unknown>,
-): Promise<Finding[]>[] {
+): Promise<DoctorFinding[]>[] {
   const host = parseMemberAddress(address)?.host ?? ''
   if (host === '' || isIP(host) !== 0) return []
   const sinceMs = performance.now()
@@ -164,12 +166,12 @@ function checkMemberHostname(
     find(host).then(
       () => {
         const ms = performance.now() - sinceMs
-        return ms <= MAX_DNS_LOOKUP_MS
+        return ms <= DNS_LOOKUP_WARNING_MS
           ? []
-          : [fairFinding(`resolving ${host} takes ${(ms / 1000).toFixed(1)} s`, 'check the DNS server')]
+          : [warningFinding(`resolving ${host} takes ${(ms / 1000).toFixed(1)} s`, 'check the DNS server')]
       },
       (error: NodeJS.ErrnoException) => [
-        badFinding(
+        failureFinding(
           `cannot resolve the member host name ${host} (${error.code ?? error.message})`,
           "check its DNS record, or that replica's --replica-address",
         ),
@@ -181,9 +183,11 @@ function checkMemberHostname(
 function readInterfaceMtus(): [string, number][] {
   try {
     return readdirSync('/sys/class/net')
-      .filter((name) => name !== 'lo' && readText(`/sys/class/net/${name}/operstate`)?.trim() !== 'down')
+      .filter(
+        (name) => name !== 'lo' && readFileOrNull(`/sys/class/net/${name}/operstate`)?.trim() !== 'down',
+      )
       .flatMap((name): [string, number][] => {
-        const mtu = readNumber(`/sys/class/net/${name}/mtu`)
+        const mtu = readNumberFileOrNull(`/sys/class/net/${name}/mtu`)
         return mtu === null ? [] : [[name, mtu]]
       })
   } catch {
@@ -191,47 +195,50 @@ function readInterfaceMtus(): [string, number][] {
   }
 }
 
-async function checkNetworkKey(config: TrackerConfig): Promise<Finding> {
+async function checkNetworkKey(config: TrackerConfig): Promise<DoctorFinding> {
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   try {
-    const { keys, stats } = await readNetworkKeys(path)
+    const { keys, modeAndOwner } = await readNetworkKeys(path)
     // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
-    if ((stats.mode & 0o027) !== 0)
-      return fairFinding(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
+    if ((modeAndOwner.mode & 0o027) !== 0)
+      return warningFinding(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
     return goodFinding(
       `network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`,
     )
   } catch (error) {
     const missing = (error as NodeJS.ErrnoException).code === 'ENOENT'
-    return fairFinding(missing ? `network key ${path} does not exist` : (error as Error).message, KEY_HINT)
+    return warningFinding(
+      missing ? `network key ${path} does not exist` : (error as Error).message,
+      NETWORK_KEY_HINT,
+    )
   }
 }
 
-async function checkDisk(config: TrackerConfig): Promise<Finding> {
+async function checkFreeDiskSpace(config: TrackerConfig): Promise<DoctorFinding> {
   try {
     const { bavail, bsize } = await statfs(config.dataDir)
     const free = bavail * bsize
     const message = `${Math.floor(free / 1024 ** 2)} MiB free under ${config.dataDir}`
     return free >= MIN_FREE_DISK_BYTES
       ? goodFinding(message)
-      : fairFinding(
+      : warningFinding(
           message,
           'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free',
         )
   } catch {
-    return fairFinding(
+    return warningFinding(
       `data directory ${config.dataDir} does not exist`,
       "set --data-dir to the replica's data directory",
     )
   }
 }
 
-function checkOpenFiles(): Finding {
-  const limits = readText('/proc/self/limits')
+function checkOpenFileLimit(): DoctorFinding {
+  const limits = readFileOrNull('/proc/self/limits')
   const limit = Number(/^Max open files\s+(\d+)/m.exec(limits ?? '')?.[1] ?? Number.NaN)
-  if (Number.isNaN(limit)) return fairFinding('the open file limit is unknown on this system', '')
+  if (Number.isNaN(limit)) return warningFinding('the open file limit is unknown on this system', '')
   if (limit >= 10_000) return goodFinding(`the open file limit is ${limit}`)
-  return fairFinding(
+  return warningFinding(
     `the open file limit is only ${limit}, which allows fewer HTTP connections than --max-http-connections`,
     'raise it with ulimit -n 65536, or with LimitNOFILE= in the systemd unit',
   )

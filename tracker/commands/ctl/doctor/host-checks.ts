@@ -6,39 +6,46 @@ import { open, rm } from 'node:fs/promises'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { formatBytes } from '@skep/cli/options/values.ts'
-import { badFinding, type Finding, fairFinding, goodFinding, readNumber, readText } from './check-result.ts'
+import {
+  type DoctorFinding,
+  failureFinding,
+  goodFinding,
+  readFileOrNull,
+  readNumberFileOrNull,
+  warningFinding,
+} from './check-result.ts'
 
 /** Memory that a replica needs in addition to the swarm table. */
-const PROCESS_OVERHEAD_BYTES = 256 * 1024 ** 2
+const PROCESS_MEMORY_OVERHEAD_BYTES = 256 * 1024 ** 2
 /**
  * Minimum conntrack table size. It covers a busy tracker's clients during the lifetime of a UDP entry (30 s,
  * or 120 s after a reply).
  */
-const MIN_CONNTRACK_ENTRIES = 1_000_000
+const MIN_CONNTRACK_TABLE_SIZE = 1_000_000
 /** The minimum IPv6 MTU. Responses of the default size fit without fragmentation. */
 const MIN_MTU = 1280
 /** The doctor warns if a synced disk write takes longer, since each peer's first announce waits for one. */
-const MAX_SYNC_MS = 20
-const SYNC_SAMPLE_COUNT = 5
-const SYNC_BYTES = 4096
+const DISK_SYNC_WARNING_MS = 20
+const DISK_SYNC_SAMPLE_COUNT = 5
+const DISK_SYNC_TEST_BYTES = 4096
 
 /**
- * Checks that a full table fits in memory. `capacityBytes` is the table's size, or null if unknown.
+ * Checks that a full swarm table fits in memory. `capacityBytes` is the table's size, or null if unknown.
  * `limitBytes` is the cgroup limit, or null if there is none.
  */
 export function memoryFinding(
   capacityBytes: number | null,
   limitBytes: number | null,
   totalBytes: number,
-): Finding {
+): DoctorFinding {
   const available = Math.min(limitBytes ?? Number.POSITIVE_INFINITY, totalBytes)
   const limitSource = limitBytes !== null && limitBytes < totalBytes ? 'the cgroup allows' : 'the machine has'
   const availableText = `${limitSource} ${formatMebibytes(available)}`
   if (capacityBytes === null) return goodFinding(`${availableText} of memory`)
-  const requiredBytes = capacityBytes + PROCESS_OVERHEAD_BYTES
+  const requiredBytes = capacityBytes + PROCESS_MEMORY_OVERHEAD_BYTES
   const message = `a full table and the process need ${formatMebibytes(requiredBytes)}; ${availableText}`
   if (available >= requiredBytes) return goodFinding(message)
-  return fairFinding(
+  return warningFinding(
     `${message}: the process would be killed before the table is full`,
     'raise the memory limit (resources.limits.memory of a pod), or bootstrap a cluster with less --memory',
   )
@@ -47,7 +54,9 @@ export function memoryFinding(
 const formatMebibytes = (bytes: number): string => `${Math.floor(bytes / 1024 ** 2)} MiB`
 
 /** Returns this process's cgroup (v2 or v1) memory limit in bytes, or null if there is none. */
-export function memoryLimit(read: (path: string) => string | null = readText): number | null {
+export function cgroupMemoryLimitBytes(
+  read: (path: string) => string | null = readFileOrNull,
+): number | null {
   const cgroup = /^0::(\/.*)$/m.exec(read('/proc/self/cgroup') ?? '')?.[1] ?? '/'
   const paths = [
     join('/sys/fs/cgroup', cgroup, 'memory.max'),
@@ -62,44 +71,44 @@ export function memoryLimit(read: (path: string) => string | null = readText): n
   return null
 }
 
-export const checkMemory = (capacityBytes: number | null): Finding =>
-  memoryFinding(capacityBytes, memoryLimit(), totalmem())
+export const checkMemory = (capacityBytes: number | null): DoctorFinding =>
+  memoryFinding(capacityBytes, cgroupMemoryLimitBytes(), totalmem())
 
 /** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
-export function conntrackFinding(count: number | null, limit: number | null): Finding {
+export function conntrackFinding(count: number | null, limit: number | null): DoctorFinding {
   if (limit === null || count === null) return goodFinding('connection tracking is not loaded')
   const message = `connection tracking: ${count} of ${limit} entries`
   const fix =
     'exempt the tracker port (nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
   if (count > limit * 0.8)
-    return badFinding(`${message}: the kernel will soon drop packets from new clients`, fix)
-  if (count > 0 && limit < MIN_CONNTRACK_ENTRIES)
-    return fairFinding(`${message}: each client uses an entry for up to two minutes`, fix)
+    return failureFinding(`${message}: the kernel will soon drop packets from new clients`, fix)
+  if (count > 0 && limit < MIN_CONNTRACK_TABLE_SIZE)
+    return warningFinding(`${message}: each client uses an entry for up to two minutes`, fix)
   return goodFinding(message)
 }
 
-export const checkConntrack = (): Finding =>
+export const checkConntrack = (): DoctorFinding =>
   conntrackFinding(
-    readNumber('/proc/sys/net/netfilter/nf_conntrack_count'),
-    readNumber('/proc/sys/net/netfilter/nf_conntrack_max'),
+    readNumberFileOrNull('/proc/sys/net/netfilter/nf_conntrack_count'),
+    readNumberFileOrNull('/proc/sys/net/netfilter/nf_conntrack_max'),
   )
 
 /** Checks the MTUs of the given non-loopback interfaces. */
-export function mtuFinding(interfaces: readonly (readonly [string, number])[]): Finding {
+export function mtuFinding(interfaces: readonly (readonly [string, number])[]): DoctorFinding {
   const small = interfaces.filter(([, mtu]) => mtu < MIN_MTU)
-  if (interfaces.length === 0) return fairFinding('the interface MTUs are unknown on this system', '')
+  if (interfaces.length === 0) return warningFinding('the interface MTUs are unknown on this system', '')
   const all = (some: typeof interfaces): string => some.map(([name, mtu]) => `${name} ${mtu}`).join(', ')
   if (small.length === 0) return goodFinding(`interface MTUs: ${all(interfaces)}`)
-  return fairFinding(
+  return warningFinding(
     `small MTU: ${all(small)}: responses of --udp-max-response-size (1200 by default) are fragmented`,
     `set --udp-max-response-size ${Math.max(512, Math.min(...small.map(([, mtu]) => mtu)) - 48)}, or raise the MTU`,
   )
 }
 
 /** Checks that the date is plausible and that the kernel's clock source is fast. */
-export function clockFinding(source: string | null, year: number): Finding {
+export function clockFinding(source: string | null, year: number): DoctorFinding {
   if (year < 2025)
-    return fairFinding(
+    return warningFinding(
       `the system clock shows the year ${year}`,
       'set the clock, because logs and certificates depend on it',
     )
@@ -108,48 +117,48 @@ export function clockFinding(source: string | null, year: number): Finding {
     return goodFinding(
       `system time is ${new Date().toISOString()}${name === '' ? '' : `, clock source ${name}`}`,
     )
-  return fairFinding(
+  return warningFinding(
     `the kernel's clock source is ${name}, which is slow and delays every response`,
     'find out why the kernel does not use tsc (dmesg | grep -i clocksource)',
   )
 }
 
-export const checkClock = (): Finding =>
+export const checkClock = (): DoctorFinding =>
   clockFinding(
-    readText('/sys/devices/system/clocksource/clocksource0/current_clocksource'),
+    readFileOrNull('/sys/devices/system/clocksource/clocksource0/current_clocksource'),
     new Date().getFullYear(),
   )
 
 /** Checks the median duration of a synced write, in milliseconds. */
-export function syncFinding(directory: string, ms: number): Finding {
+export function diskSyncFinding(directory: string, ms: number): DoctorFinding {
   const message = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
-  return ms <= MAX_SYNC_MS
+  return ms <= DISK_SYNC_WARNING_MS
     ? goodFinding(message)
-    : fairFinding(
+    : warningFinding(
         `${message}: the first announce of each peer waits that long`,
         'use a faster disk, or one that other programs do not use',
       )
 }
 
-export async function checkDiskSync(dataDir: string): Promise<Finding> {
+export async function checkDiskSync(dataDir: string): Promise<DoctorFinding> {
   const path = join(dataDir, `doctor-${process.pid}.tmp`)
   try {
     const file = await open(path, 'wx', 0o600)
     try {
       const durationsMs: number[] = []
-      for (let i = 0; i < SYNC_SAMPLE_COUNT; i++) {
+      for (let i = 0; i < DISK_SYNC_SAMPLE_COUNT; i++) {
         const sinceMs = performance.now()
-        await file.write(Buffer.alloc(SYNC_BYTES, i))
+        await file.write(Buffer.alloc(DISK_SYNC_TEST_BYTES, i))
         await file.datasync()
         durationsMs.push(performance.now() - sinceMs)
       }
-      return syncFinding(dataDir, durationsMs.sort((a, b) => a - b)[SYNC_SAMPLE_COUNT >> 1]!)
+      return diskSyncFinding(dataDir, durationsMs.sort((a, b) => a - b)[DISK_SYNC_SAMPLE_COUNT >> 1]!)
     } finally {
       await file.close()
       await rm(path, { force: true })
     }
   } catch (error) {
-    return fairFinding(
+    return warningFinding(
       `cannot measure the sync latency of ${dataDir}: ${(error as NodeJS.ErrnoException).code}`,
       '',
     )
@@ -157,10 +166,11 @@ export async function checkDiskSync(dataDir: string): Promise<Finding> {
 }
 
 /** Checks the maximum UDP receive buffer size (net.core.rmem_max), in bytes. */
-export function receiveBufferFinding(limit: number | null): Finding {
-  if (limit === null) return fairFinding('the maximum UDP receive buffer size is unknown on this system', '')
+export function receiveBufferFinding(limit: number | null): DoctorFinding {
+  if (limit === null)
+    return warningFinding('the maximum UDP receive buffer size is unknown on this system', '')
   if (limit >= 4 * 1024 ** 2) return goodFinding(`UDP receive buffers up to ${formatBytes(limit)}`)
-  return fairFinding(
+  return warningFinding(
     `UDP receive buffers are limited to ${formatBytes(limit)}: a busy tracker will drop datagrams during bursts`,
     'run sysctl -w net.core.rmem_max=16777216 (not needed if the replica has CAP_NET_ADMIN)',
   )

@@ -5,7 +5,7 @@
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import type { ClientAddress } from '../common/address.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'
-import type { Counts, Intervals } from './responses.ts'
+import type { AnnounceIntervals, SwarmCounts } from './responses.ts'
 
 /**
  * Why a request failed. `noClientAddress`: a trusted proxy did not report the client's address.
@@ -22,23 +22,23 @@ export type FailureKind =
 
 export interface RequestCodec {
   /** Copies the fields of the codec's announce request into `query`. */
-  readAnnounce(query: AnnounceQuery): void
-  readScrape(query: ScrapeQuery): void
+  copyAnnounceInto(query: AnnounceQuery): void
+  copyScrapeInto(query: ScrapeQuery): void
   /** Writes the request's credential, if any, into `credential`. Called only when passkeys are enabled. */
-  readCredential(credential: PresentedCredential): void
+  copyCredentialInto(credential: PresentedCredential): void
   /**
    * Delivers a successful announce. `peers` holds `count4` 6-byte entries followed by `count6` 18-byte
    * entries, and is valid only during the call.
    */
   onAnnounced(
-    counts: Counts,
-    intervals: Intervals,
+    counts: SwarmCounts,
+    intervals: AnnounceIntervals,
     client: ClientAddress,
     peers: Uint8Array,
     count4: number,
     count6: number,
   ): void
   /** Delivers scrape results, in the order of the request. */
-  onScraped(counts: readonly Counts[]): void
+  onScraped(counts: readonly SwarmCounts[]): void
   onFailed(cause: FailureKind, reason: string): void
 }

@@ -7,20 +7,20 @@ import type { RequestCodec } from './codec.ts'
 
 /**
  * The recipient of a deferred response: a connection or an RPC. `respond` is called once, unless the client
- * has disconnected (`disconnected`).
+ * has disconnected first.
  */
-export interface Responder {
+export interface ResponseRecipient {
   readonly disconnected: boolean
   /** The request's codec. Null means a BEP 3 query with a bencoded response. */
   readonly codec: RequestCodec | null
   respond(status: number, body: string): void
 }
 
-export type PendingHttpChange = PendingCommit & {
-  readonly responder: Responder
+export type AnnounceAwaitingCommit = PendingCommit & {
+  readonly responder: ResponseRecipient
   readonly client: ClientAddress
   readonly numwant: number
-  readonly compact: boolean
-  readonly peerIds: boolean
-  attempts: number
+  readonly wantsCompactPeers: boolean
+  readonly wantsPeerIds: boolean
+  responseBuildAttempts: number
 }

@@ -4,16 +4,22 @@
 // are parameters that claim a client address.
 
 import { SIGNATURE_LENGTH } from '@skep/wire/crypto/signing.ts'
-import { COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../../swarm/table/change.ts'
+import {
+  COMPLETED_EVENT_FLAG,
+  KIND_PUT_PEER,
+  KIND_REMOVE_PEER,
+  SEEDER_FLAG,
+  STARTED_EVENT_FLAG,
+} from '../../../swarm/table/change.ts'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
 
 /** Maximum length of a request target (path and query), in bytes. */
-export const MAX_TARGET_BYTES = 8192
+export const MAX_REQUEST_TARGET_BYTES = 8192
 /**
  * Maximum number of info_hash parameters that fit into a target. Each needs `info_hash=`, 20 bytes and a
  * separator.
  */
-export const MAX_SCRAPE_HASHES = Math.floor(MAX_TARGET_BYTES / 31)
+export const MAX_SCRAPE_HASHES = Math.floor(MAX_REQUEST_TARGET_BYTES / 31)
 
 /** A query parse error. The client gets `message` as `failure reason`. */
 export type QueryError = { readonly name: string; readonly message: string }
@@ -23,14 +29,17 @@ export const NO_INFO_HASH = queryError('no_info_hash', 'info_hash is missing')
 export const BAD_INFO_HASH = queryError('bad_info_hash', 'info_hash must be 20 bytes, percent-encoded')
 export const BAD_PEER_ID = queryError('bad_peer_id', 'peer_id must be 20 bytes, percent-encoded')
 export const BAD_PORT = queryError('bad_port', 'port must be a number from 0 to 65535')
-export const NO_FULL_SCRAPE = queryError('no_full_scrape', 'full scrape is disabled: specify each info_hash')
+export const FULL_SCRAPE_DISABLED = queryError(
+  'no_full_scrape',
+  'full scrape is disabled: specify each info_hash',
+)
 
 const PERCENT = 0x25
 const AMPERSAND = 0x26
 const MINUS = 0x2d
 const PLUS = 0x2b
 const SPACE = 0x20
-const ZERO = 0x30
+const DIGIT_ZERO_CODE = 0x30
 
 /** Value of each hex digit by character code, and -1 for other characters. */
 const HEX_DIGIT_VALUES = new Int8Array(256).fill(-1)
@@ -40,7 +49,7 @@ for (let i = 0; i < 16; i++) {
 }
 
 /** Swaps the bytes of a 32-bit number, converting between host and network order. */
-export const swap32 = (n: number): number =>
+export const swapBytes32 = (n: number): number =>
   (n << 24) | ((n & 0xff00) << 8) | ((n >>> 8) & 0xff00) | ((n >>> 24) & 0xff)
 
 /** The parameter name that precedes the signature at the end of a signed query. */
@@ -49,11 +58,11 @@ const SIGNATURE_PREFIX = '&mac='
 /** A parsed announce. The object is reused for each request. */
 export class AnnounceQuery {
   /**
-   * PUT or LEAVE, combined with the SEEDER, COMPLETED and STARTED flags. These are the low bits of word 0 of
-   * a change record.
+   * What the announce does to the swarm: KIND_PUT_PEER (add or update the peer) or KIND_REMOVE_PEER, combined
+   * with the SEEDER_FLAG, COMPLETED_EVENT_FLAG and STARTED_EVENT_FLAG flags (swarm/table/change.ts).
    */
-  kind = PUT
-  readonly hash = new Int32Array(5)
+  changeKindAndFlags = KIND_PUT_PEER
+  readonly infoHashWords = new Int32Array(5)
   readonly peerId = new Int32Array(5)
   /** The port in host order. 0 means that the client accepts no connections and only wants peers. */
   port = 0
@@ -64,17 +73,17 @@ export class AnnounceQuery {
   compact = true
   noPeerId = false
   /** The byte counts `downloaded`, `left` and `uploaded`, each as a big-endian 64-bit number (BEP 15). */
-  readonly amounts = new Int32Array(6)
+  readonly transferByteCounts = new Int32Array(6)
   /** The request's passkey or signature. */
   readonly credential = new PresentedCredential()
 
-  private readonly hashBytes = new Uint8Array(this.hash.buffer)
+  private readonly infoHashBytes = new Uint8Array(this.infoHashWords.buffer)
   private readonly peerIdBytes = new Uint8Array(this.peerId.buffer)
 
   private hashes = 0
-  private peerIdCount = 0
+  private peerIdParameterCount = 0
   /** 0 if the client is a seeder. 1 if it is not, or if `left` is missing or not a number. */
-  private leftIsNonzero = 1
+  private leecherFlag = 1
   private isCompletedEvent = false
   private isStartedEvent = false
   private isStoppedEvent = false
@@ -83,7 +92,7 @@ export class AnnounceQuery {
    * Sets the fields from an already decoded request. The IDs have 20 bytes each, and null means that a value
    * was not specified.
    */
-  fill(
+  setFromDecoded(
     infoHash: Uint8Array,
     peerId: Uint8Array,
     fields: {
@@ -98,22 +107,22 @@ export class AnnounceQuery {
   ): void {
     const { port, key, numwant, left, downloaded, uploaded, event } = fields
     this.credential.clear()
-    this.hashBytes.set(infoHash)
+    this.infoHashBytes.set(infoHash)
     this.peerIdBytes.set(peerId)
     this.port = port
-    this.key = swap32(key)
+    this.key = swapBytes32(key)
     this.numwant = numwant ?? -1
     this.compact = true
     this.noPeerId = true
     for (const [i, amount] of [downloaded, left ?? 0n, uploaded].entries()) {
-      this.amounts[i * 2] = swap32(Number(amount >> 32n))
-      this.amounts[i * 2 + 1] = swap32(Number(amount & 0xffffffffn))
+      this.transferByteCounts[i * 2] = swapBytes32(Number(amount >> 32n))
+      this.transferByteCounts[i * 2 + 1] = swapBytes32(Number(amount & 0xffffffffn))
     }
-    this.kind =
-      (event === 'stopped' ? LEAVE : PUT) |
-      (left === 0n ? SEEDER : 0) |
-      (event === 'completed' ? COMPLETED : 0) |
-      (event === 'started' ? STARTED : 0)
+    this.changeKindAndFlags =
+      (event === 'stopped' ? KIND_REMOVE_PEER : KIND_PUT_PEER) |
+      (left === 0n ? SEEDER_FLAG : 0) |
+      (event === 'completed' ? COMPLETED_EVENT_FLAG : 0) |
+      (event === 'started' ? STARTED_EVENT_FLAG : 0)
   }
 
   /**
@@ -126,35 +135,35 @@ export class AnnounceQuery {
     this.numwant = -1
     this.compact = true
     this.noPeerId = false
-    this.amounts.fill(0)
+    this.transferByteCounts.fill(0)
     this.hashes = 0
-    this.peerIdCount = 0
-    this.leftIsNonzero = 1
+    this.peerIdParameterCount = 0
+    this.leecherFlag = 1
     this.isCompletedEvent = false
     this.isStartedEvent = false
     this.isStoppedEvent = false
     this.credential.clear()
-    if (isSigned(text, end)) this.credential.parseSignedQuery('/announce', text, from, end)
+    if (queryEndsInSignature(text, end)) this.credential.parseSignedQuery('/announce', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
       let error: QueryError | null
-      if (!sawPercent || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
+      if (!lastParameterHadPercent || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
         error = this.parseParameter(text, at, next)
       else {
-        const decoded = decodeParameter(text.slice(at, next))
+        const decoded = percentDecodeParameter(text.slice(at, next))
         error = this.parseParameter(decoded, 0, decoded.length)
       }
       if (error !== null) return error
       at = next + 1
     }
     if (this.hashes === 0) return NO_INFO_HASH
-    if (this.peerIdCount === 0) return BAD_PEER_ID
+    if (this.peerIdParameterCount === 0) return BAD_PEER_ID
     if (this.port < 0 || this.port > 65535) return BAD_PORT
-    this.kind =
-      (this.isStoppedEvent ? LEAVE : PUT) |
-      (this.leftIsNonzero === 0 ? SEEDER : 0) |
-      (this.isCompletedEvent ? COMPLETED : 0) |
-      (this.isStartedEvent ? STARTED : 0)
+    this.changeKindAndFlags =
+      (this.isStoppedEvent ? KIND_REMOVE_PEER : KIND_PUT_PEER) |
+      (this.leecherFlag === 0 ? SEEDER_FLAG : 0) |
+      (this.isCompletedEvent ? COMPLETED_EVENT_FLAG : 0) |
+      (this.isStartedEvent ? STARTED_EVENT_FLAG : 0)
     return null
   }
 
@@ -163,29 +172,30 @@ export class AnnounceQuery {
     switch (text.charCodeAt(at)) {
       case 0x69: // i
         if (text.startsWith('info_hash=', at)) {
-          if (decodeBytes(text, at + 10, next, this.hashBytes, 0) !== 20) return BAD_INFO_HASH
+          if (percentDecodeId(text, at + 10, next, this.infoHashBytes, 0) !== 20) return BAD_INFO_HASH
           this.hashes++
         }
         break
       case 0x70: // p
-        if (text.startsWith('port=', at)) this.port = parseCount(text, at + 5, next, 65536)
+        if (text.startsWith('port=', at)) this.port = parseClampedDecimal(text, at + 5, next, 65536)
         else if (text.startsWith('peer_id=', at)) {
-          if (decodeBytes(text, at + 8, next, this.peerIdBytes, 0) !== 20) return BAD_PEER_ID
-          this.peerIdCount++
+          if (percentDecodeId(text, at + 8, next, this.peerIdBytes, 0) !== 20) return BAD_PEER_ID
+          this.peerIdParameterCount++
         }
         break
       case 0x6c: // l
         if (text.startsWith('left=', at)) {
-          const left = parseAmount(text, at + 5, next, this.amounts, 2)
+          const left = parseByteCount64(text, at + 5, next, this.transferByteCounts, 2)
           // Treat an empty or non-numeric `left` parameter as absent.
-          if (left >= 0) this.leftIsNonzero = left
+          if (left >= 0) this.leecherFlag = left
         }
         break
       case 0x64: // d
-        if (text.startsWith('downloaded=', at)) parseAmount(text, at + 11, next, this.amounts, 0)
+        if (text.startsWith('downloaded=', at))
+          parseByteCount64(text, at + 11, next, this.transferByteCounts, 0)
         break
       case 0x75: // u
-        if (text.startsWith('uploaded=', at)) parseAmount(text, at + 9, next, this.amounts, 4)
+        if (text.startsWith('uploaded=', at)) parseByteCount64(text, at + 9, next, this.transferByteCounts, 4)
         break
       case 0x65: // e
         if (text.startsWith('event=stopped', at)) this.isStoppedEvent = next === at + 13
@@ -193,14 +203,15 @@ export class AnnounceQuery {
         else if (text.startsWith('event=started', at)) this.isStartedEvent = next === at + 13
         break
       case 0x6e: // n
-        if (text.startsWith('numwant=', at)) this.numwant = parseCount(text, at + 8, next, 65536)
-        else if (text.startsWith('no_peer_id=', at)) this.noPeerId = text.charCodeAt(at + 11) !== ZERO
+        if (text.startsWith('numwant=', at)) this.numwant = parseClampedDecimal(text, at + 8, next, 65536)
+        else if (text.startsWith('no_peer_id=', at))
+          this.noPeerId = text.charCodeAt(at + 11) !== DIGIT_ZERO_CODE
         break
       case 0x63: // c
-        if (text.startsWith('compact=', at)) this.compact = text.charCodeAt(at + 8) !== ZERO
+        if (text.startsWith('compact=', at)) this.compact = text.charCodeAt(at + 8) !== DIGIT_ZERO_CODE
         break
       case 0x6b: // k
-        if (text.startsWith('key=', at)) this.key = parseKey(text, at + 4, next)
+        if (text.startsWith('key=', at)) this.key = parseKeyParameter(text, at + 4, next)
         break
       case 0x74: // t
         if (text.startsWith('t=', at)) this.credential.parsePasskeyText(text, at + 2, next)
@@ -213,27 +224,27 @@ export class AnnounceQuery {
 /** A parsed scrape. The object is reused for each request. */
 export class ScrapeQuery {
   readonly hashes = new Int32Array(MAX_SCRAPE_HASHES * 5)
-  readonly bytes = new Uint8Array(this.hashes.buffer)
+  readonly infoHashBytes = new Uint8Array(this.hashes.buffer)
   /** Number of info_hashes in `hashes`, at five words each. */
-  count = 0
+  infoHashCount = 0
   /** The request's passkey or signature. */
   readonly credential = new PresentedCredential()
 
   /** Sets the fields from already decoded info_hashes, of which there may be at most MAX_SCRAPE_HASHES. */
-  fill(infoHashes: readonly Uint8Array[]): void {
+  setFromDecoded(infoHashes: readonly Uint8Array[]): void {
     this.credential.clear()
-    this.count = infoHashes.length
-    for (const [i, hash] of infoHashes.entries()) this.bytes.set(hash, i * 20)
+    this.infoHashCount = infoHashes.length
+    for (const [i, hash] of infoHashes.entries()) this.infoHashBytes.set(hash, i * 20)
   }
 
   /**
    * Parses the scrape query in text[from..end). Returns null on success or the error. A query without
-   * info_hash requests a full scrape and returns `NO_FULL_SCRAPE`.
+   * info_hash requests a full scrape and returns `FULL_SCRAPE_DISABLED`.
    */
   parse(text: string, from: number, end: number): QueryError | null {
-    this.count = 0
+    this.infoHashCount = 0
     this.credential.clear()
-    if (isSigned(text, end)) this.credential.parseSignedQuery('/scrape', text, from, end)
+    if (queryEndsInSignature(text, end)) this.credential.parseSignedQuery('/scrape', text, from, end)
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
       if (text.startsWith('t=', at)) this.credential.parsePasskeyText(text, at + 2, next)
@@ -242,45 +253,45 @@ export class ScrapeQuery {
       let last = next
       if (!text.startsWith('info_hash=', at)) {
         value = -1
-        if (sawPercent) {
-          decoded = decodeParameter(text.slice(at, next))
+        if (lastParameterHadPercent) {
+          decoded = percentDecodeParameter(text.slice(at, next))
           if (decoded.startsWith('info_hash=')) value = 10
           last = decoded.length
         }
       }
       if (value >= 0) {
-        if (this.count === MAX_SCRAPE_HASHES) return BAD_INFO_HASH
-        if (decodeBytes(decoded, value, last, this.bytes, this.count * 20) !== 20) return BAD_INFO_HASH
-        this.count++
+        if (this.infoHashCount === MAX_SCRAPE_HASHES) return BAD_INFO_HASH
+        if (percentDecodeId(decoded, value, last, this.infoHashBytes, this.infoHashCount * 20) !== 20)
+          return BAD_INFO_HASH
+        this.infoHashCount++
       }
       at = next + 1
     }
-    return this.count === 0 ? NO_FULL_SCRAPE : null
+    return this.infoHashCount === 0 ? FULL_SCRAPE_DISABLED : null
   }
 }
 
-const isSigned = (text: string, end: number): boolean =>
+const queryEndsInSignature = (text: string, end: number): boolean =>
   text.startsWith(SIGNATURE_PREFIX, end - SIGNATURE_LENGTH - SIGNATURE_PREFIX.length)
 
 /** True if the query parameter that `endOfParameter` last scanned contains a percent sign. */
-let sawPercent = false
+let lastParameterHadPercent = false
 
 function endOfParameter(text: string, from: number, end: number): number {
-  sawPercent = false
+  lastParameterHadPercent = false
   for (let at = from; at < end; at++) {
     const code = text.charCodeAt(at)
     if (code === AMPERSAND) return at
-    if (code === PERCENT) sawPercent = true
+    if (code === PERCENT) lastParameterHadPercent = true
   }
   return end
 }
 
 /**
- * Decodes unnecessary percent-encoding in a parameter, such as `event=%73topped` (RFC 3986, section 6.2.2.2).
- * The values of info_hash and peer_id stay encoded. This is rare, because clients normally encode only those
- * two.
+ * Decodes unnecessary percent-encoding in a query parameter, such as `event=%73topped` (RFC 3986, section
+ * 6.2.2.2). The values of info_hash and peer_id stay encoded. Clients rarely encode any other parameter.
  */
-function decodeParameter(parameter: string): string {
+function percentDecodeParameter(parameter: string): string {
   const equals = parameter.indexOf('=')
   const name = percentDecode(equals < 0 ? parameter : parameter.slice(0, equals))
   if (equals < 0) return name
@@ -295,7 +306,7 @@ const percentDecode = (text: string): string =>
  * Percent-decodes up to 20 bytes into `out`. Returns the byte count, or -1 if the input is malformed or
  * longer. A plus means a space, because the query encoders of Python, Java and PHP write it that way.
  */
-function decodeBytes(text: string, from: number, end: number, out: Uint8Array, o: number): number {
+function percentDecodeId(text: string, from: number, end: number, out: Uint8Array, o: number): number {
   let n = 0
   for (let at = from; at < end; at++) {
     let byte = text.charCodeAt(at)
@@ -314,11 +325,11 @@ function decodeBytes(text: string, from: number, end: number, out: Uint8Array, o
 }
 
 /** Parses a decimal number and clamps it to `limit`. Returns -1 if the text is not a number. */
-function parseCount(text: string, from: number, end: number, limit: number): number {
+function parseClampedDecimal(text: string, from: number, end: number, limit: number): number {
   if (from === end) return -1
   let n = 0
   for (let at = from; at < end; at++) {
-    const digit = text.charCodeAt(at) - ZERO
+    const digit = text.charCodeAt(at) - DIGIT_ZERO_CODE
     if (digit < 0 || digit > 9) return -1
     n = Math.min(limit, n * 10 + digit)
   }
@@ -330,13 +341,13 @@ function parseCount(text: string, from: number, end: number, limit: number): num
  * number and -1 for invalid text. A negative number means "unknown" and is stored as all ones: some clients
  * send left=-1 before they have the metainfo.
  */
-function parseAmount(text: string, from: number, end: number, out: Int32Array, o: number): number {
+function parseByteCount64(text: string, from: number, end: number, out: Int32Array, o: number): number {
   const unknown = text.charCodeAt(from) === MINUS && end > from
   let high = 0
   let low = 0
   if (from === end) return -1
   for (let at = unknown ? from + 1 : from; at < end; at++) {
-    const digit = text.charCodeAt(at) - ZERO
+    const digit = text.charCodeAt(at) - DIGIT_ZERO_CODE
     if (digit < 0 || digit > 9) return -1
     low = low * 10 + digit
     high = high * 10 + Math.floor(low / 4294967296)
@@ -344,8 +355,8 @@ function parseAmount(text: string, from: number, end: number, out: Int32Array, o
     if (high > 4294967295) high = low = 4294967295
   }
   if (unknown) high = low = 4294967295
-  out[o] = swap32(high | 0)
-  out[o + 1] = swap32(low | 0)
+  out[o] = swapBytes32(high | 0)
+  out[o + 1] = swapBytes32(low | 0)
   return high === 0 && low === 0 ? 0 : 1
 }
 
@@ -353,7 +364,7 @@ function parseAmount(text: string, from: number, end: number, out: Int32Array, o
  * Parses the `key` parameter. Up to 8 hex digits give the same word as the 32-bit key of BEP 15. Any other
  * text is hashed with FNV-1a.
  */
-function parseKey(text: string, from: number, end: number): number {
+function parseKeyParameter(text: string, from: number, end: number): number {
   let value = 0
   let hex = end - from <= 8
   let hash = 0x811c9dc5
@@ -365,5 +376,5 @@ function parseKey(text: string, from: number, end: number): number {
     hash = Math.imul(hash ^ code, 0x01000193)
   }
   if (from === end) return 0
-  return hex ? swap32(value) : hash
+  return hex ? swapBytes32(value) : hash
 }

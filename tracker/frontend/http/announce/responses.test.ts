@@ -15,10 +15,10 @@ import {
 } from '@skep/wire/tracker/http-tracker.ts'
 import fc from 'fast-check'
 import {
-  compactResponse,
-  dictionaryResponse,
-  failureResponse,
+  bencodedFailureResponse,
+  compactAnnounceResponse,
   httpResponse,
+  nonCompactAnnounceResponse,
   scrapeResponse,
 } from './responses.ts'
 
@@ -35,11 +35,11 @@ test('compact and dictionary announce responses match the encoder in wire/', () 
       fc.array(fc.tuple(peer4, peerId), { maxLength: 8 }),
       fc.array(fc.tuple(peer6, peerId), { maxLength: 8 }),
       fc.nat({ max: 100_000 }),
-      (c, four, six, interval) => {
-        const intervals = { interval, min: 60 }
+      (c, four, six, intervalSeconds) => {
+        const intervals = { intervalSeconds, minIntervalSeconds: 60 }
         const reply = (peers: readonly HttpPeer[]): AnnounceReply => ({
           kind: 'announce',
-          intervalSeconds: interval,
+          intervalSeconds,
           minIntervalSeconds: 60,
           complete: c.seeders,
           incomplete: c.leechers,
@@ -55,12 +55,18 @@ test('compact and dictionary announce responses match the encoder in wire/', () 
           six.map(([peer]) => peer),
           6,
         )
-        const compact = compactResponse(c, '4:\x01\x02\x03\x04', intervals, latin1(bytes4), latin1(bytes6))
+        const compact = compactAnnounceResponse(
+          c,
+          '4:\x01\x02\x03\x04',
+          intervals,
+          latin1(bytes4),
+          latin1(bytes6),
+        )
         const plainPeers = [...four, ...six].map(([peer]) => peer)
         assert.equal(compact, latin1(encodeAnnounceReply(reply(plainPeers))))
         const all = Buffer.concat([bytes4, bytes6])
         const ids = [...four, ...six].map(([, bytes]) => (bytes === null ? null : latin1(bytes)))
-        const dictionary = dictionaryResponse(
+        const dictionary = nonCompactAnnounceResponse(
           c,
           '4:\x01\x02\x03\x04',
           intervals,
@@ -81,7 +87,7 @@ test('compact and dictionary announce responses match the encoder in wire/', () 
 
 test('failure responses match the encoder in wire/', () => {
   assert.equal(
-    failureResponse('info_hash not allowed', 1800, 60),
+    bencodedFailureResponse('info_hash not allowed', 1800, 60),
     latin1(
       encodeFailureReply({
         kind: 'failure',
@@ -92,7 +98,7 @@ test('failure responses match the encoder in wire/', () => {
     ),
   )
   assert.equal(
-    failureResponse('no', 60, 0),
+    bencodedFailureResponse('no', 60, 0),
     latin1(encodeFailureReply({ kind: 'failure', reason: 'no', intervalSeconds: 60 })),
   )
 })
@@ -116,7 +122,7 @@ test('scrape responses are sorted by info_hash and match the encoder in wire/', 
   )
 })
 
-test('an HTTP response has Content-Length, and Retry-After and Connection where needed', () => {
+test('an HTTP response has Content-Length, plus Retry-After for a 503 and Connection: close when closing', () => {
   assert.match(
     httpResponse(200, 'd1:xi1ee', false),
     /^HTTP\/1\.1 200 OK\r\n(.*\r\n)*Content-Length: 8\r\n\r\nd1:xi1ee$/,

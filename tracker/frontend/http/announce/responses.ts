@@ -8,33 +8,37 @@ import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
  * HTTP statuses of tracker responses. Failures that the user should see are sent with 200, because most
  * clients discard the body of other statuses.
  */
-export const OK = 200
-export const UNAVAILABLE = 503
+export const HTTP_OK = 200
+export const HTTP_UNAVAILABLE = 503
 /** Value of the Retry-After header in a 503 response, in seconds. */
 export const RETRY_AFTER_SECONDS = 5
 
-export type Counts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
+export type SwarmCounts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
 
 /**
  * The announce interval and the minimum interval, in seconds. The minimum limits manual re-announces, and 0
  * omits it.
  */
-export type Intervals = { interval: number; min: number }
+export type AnnounceIntervals = { intervalSeconds: number; minIntervalSeconds: number }
 
 /** Returns the part of an announce response before the peer list, with sorted keys. */
-const announceResponsePrefix = (counts: Counts, externalIp: string, { interval, min }: Intervals): string =>
+const announceResponsePrefix = (
+  counts: SwarmCounts,
+  externalIp: string,
+  { intervalSeconds, minIntervalSeconds }: AnnounceIntervals,
+): string =>
   `d8:completei${counts.seeders}e10:downloadedi${counts.completed}e11:external ip${externalIp}` +
-  `10:incompletei${counts.leechers}e8:intervali${interval}e` +
-  `${min === 0 ? '' : `12:min intervali${min}e`}5:peers`
+  `10:incompletei${counts.leechers}e8:intervali${intervalSeconds}e` +
+  `${minIntervalSeconds === 0 ? '' : `12:min intervali${minIntervalSeconds}e`}5:peers`
 
 /**
  * Returns a compact announce response (BEP 23). `peers4` has 6 bytes per peer and `peers6` (BEP 7) has 18. An
  * empty `peers6` is omitted.
  */
-export const compactResponse = (
-  counts: Counts,
+export const compactAnnounceResponse = (
+  counts: SwarmCounts,
   externalIp: string,
-  intervals: Intervals,
+  intervals: AnnounceIntervals,
   peers4: string,
   peers6: string,
 ): string =>
@@ -46,10 +50,10 @@ export const compactResponse = (
  * followed by `count6` 18-byte peers. `peerIds` holds their 20-byte IDs in the same order. It is null if the
  * tracker stores no IDs or the client wants none.
  */
-export function dictionaryResponse(
-  counts: Counts,
+export function nonCompactAnnounceResponse(
+  counts: SwarmCounts,
   externalIp: string,
-  intervals: Intervals,
+  intervals: AnnounceIntervals,
   bytes: Uint8Array,
   at: number,
   count4: number,
@@ -70,7 +74,11 @@ export function dictionaryResponse(
 }
 
 /** Returns a failure response (BEP 3). `retryMinutes` sets `retry in` (BEP 31), and 0 omits that key. */
-export function failureResponse(reason: string, intervalSeconds: number, retryMinutes: number): string {
+export function bencodedFailureResponse(
+  reason: string,
+  intervalSeconds: number,
+  retryMinutes: number,
+): string {
   const retry = retryMinutes === 0 ? '' : `8:retry ini${retryMinutes}e`
   return `d14:failure reason${reason.length}:${reason}8:intervali${intervalSeconds}e${retry}e`
 }
@@ -79,7 +87,7 @@ export function failureResponse(reason: string, intervalSeconds: number, retryMi
  * Returns a scrape response (BEP 48). The keys of `entries` are 20-byte info_hashes. A `minRequestInterval`
  * of 0 is omitted.
  */
-export function scrapeResponse(entries: Map<string, Counts>, minRequestInterval: number): string {
+export function scrapeResponse(entries: Map<string, SwarmCounts>, minRequestInterval: number): string {
   let files = ''
   for (const hash of [...entries.keys()].sort()) {
     const counts = entries.get(hash)!
@@ -92,7 +100,7 @@ export function scrapeResponse(entries: Map<string, Counts>, minRequestInterval:
 /** Returns a complete HTTP/1.1 response with a plain text body. */
 export function httpResponse(status: number, body: string, close: boolean): string {
   const extra =
-    (status === UNAVAILABLE ? `Retry-After: ${RETRY_AFTER_SECONDS}\r\n` : '') +
+    (status === HTTP_UNAVAILABLE ? `Retry-After: ${RETRY_AFTER_SECONDS}\r\n` : '') +
     (close ? 'Connection: close\r\n' : '')
   return `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nContent-Type: text/plain\r\nContent-Length: ${body.length}\r\n${extra}\r\n${body}`
 }

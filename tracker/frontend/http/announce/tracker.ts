@@ -1,46 +1,62 @@
-// Announce and scrape logic of the HTTP front end, from query to response body. A request that changes
-// nothing gets an immediate response. A change waits until the replica thread reports whether it was
-// committed. While this replica has no read lease, all requests wait in a bounded queue. This module has no
-// sockets or timers; the server calls `drain` and `sweep`.
+// Announce and scrape logic of the HTTP front end, from query to response body. An announce that changes its
+// swarm waits for the Raft commit; all other requests get an immediate response. While this replica has no
+// read lease, all requests wait in a bounded queue. This module has no sockets or timers; server.ts drives
+// it.
 
 import {
   createRateLimiter,
-  RATE_LIMITED_INTERVAL_SECONDS,
+  RATE_LIMITED_REANNOUNCE_SECONDS,
   type RateLimiter,
 } from '../../../ratelimit/rate-limiter.ts'
-import { DENIED as DENIED_NETWORK, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top-talkers.ts'
+import {
+  ACTION_RATE_LIMITED,
+  ACTION_SERVED,
+  ACTION_DENIED as DENIED_NETWORK,
+  TopTalkersSampler,
+} from '../../../ratelimit/top-talkers.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
 import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
-import { Announcer, BUSY, CHANGE, DENIED, REFRESH } from '../../../swarm/queries/announce.ts'
-import { addressRejectionMessage, BOGON, PRIVATE, PUBLIC } from '../../../swarm/table/address.ts'
+import {
+  ANNOUNCE_DENIED,
+  ANNOUNCE_NEEDS_COMMIT,
+  ANNOUNCE_NEEDS_REFRESH,
+  ANNOUNCE_READ_CONFLICT,
+  Announcer,
+} from '../../../swarm/queries/announce.ts'
+import {
+  addressRejectionMessage,
+  BOGON_ADDRESS,
+  PRIVATE_ADDRESS,
+  PUBLIC_ADDRESS,
+} from '../../../swarm/table/address.ts'
 import type { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
 import { PendingChanges } from '../../../threads/pending.ts'
-import type { ProducerBuffers } from '../../../threads/producer.ts'
-import { RECORD_WORDS, WordRing } from '../../../threads/ring.ts'
-import { type Control, STOPPING } from '../../../threads/state.ts'
+import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
+import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
+import { type SharedReplicaState, STOPPING } from '../../../threads/state.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import { addressClassOf, type ClientAddress } from '../common/address.ts'
 import type { HttpCounts } from '../common/counters.ts'
-import { writeRecord } from './change-record.ts'
+import { writeAnnounceChangeRecord } from './change-record.ts'
 import type { FailureKind, RequestCodec } from './codec.ts'
 import { IntervalJitter } from './interval-jitter.ts'
-import type { PendingHttpChange, Responder } from './pending-request.ts'
-import { AnnounceQuery, NO_FULL_SCRAPE, type QueryError, ScrapeQuery } from './query.ts'
+import type { AnnounceAwaitingCommit, ResponseRecipient } from './pending-request.ts'
+import { AnnounceQuery, FULL_SCRAPE_DISABLED, type QueryError, ScrapeQuery } from './query.ts'
 import {
-  type Counts,
-  compactResponse,
-  dictionaryResponse,
-  failureResponse,
-  OK,
+  bencodedFailureResponse,
+  compactAnnounceResponse,
+  HTTP_OK,
+  HTTP_UNAVAILABLE,
+  nonCompactAnnounceResponse,
+  type SwarmCounts,
   scrapeResponse,
-  UNAVAILABLE,
 } from './responses.ts'
-import { countsOf, scrapeAllTorrents, scrapeRequestedTorrents } from './scrape.ts'
+import { scrapeAllTorrents, scrapeRequestedTorrents, swarmCountsInRequestOrder } from './scrape.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
 const PERMANENT_FAILURE_INTERVAL_SECONDS = 1800
@@ -52,259 +68,308 @@ const AUTH_FAILURE_INTERVAL_SECONDS = 300
 /** The `interval` in a temporary failure response, in seconds. */
 const UNAVAILABLE_INTERVAL_SECONDS = 60
 /** Failure message for a request from a trusted proxy that does not report the client's address. */
-const NO_FORWARDED_ADDRESS =
+const NO_FORWARDED_ADDRESS_MESSAGE =
   'the proxy in front of this tracker did not send the client address (X-Forwarded-For)'
 
-export const ANNOUNCE = 0
-export const SCRAPE = 1
+export const ANNOUNCE_REQUEST = 0
+export const SCRAPE_REQUEST = 1
 
 /**
  * Hard limit on peers per response, regardless of numwant and settings. It keeps a compact response under 20
  * KiB.
  */
-const MAX_PEERS = 1000
-const PEER_BUFFER_BYTES = MAX_PEERS * 18
-const IPV4_AND_IPV6 = 3
+const MAX_PEERS_PER_RESPONSE = 1000
+const PEER_BUFFER_BYTES = MAX_PEERS_PER_RESPONSE * 18
+const BOTH_ADDRESS_FAMILIES_MASK = 3
 /**
  * Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing.
  * There is one attempt per event loop iteration.
  */
-const MAX_RESPONSE_ATTEMPTS = 16
+const MAX_RESPONSE_BUILD_ATTEMPTS = 16
 
 export type HttpTrackerOptions = {
   readonly store: Store
-  readonly control: Control
-  readonly producer: ProducerBuffers
-  readonly counts: HttpCounts
+  readonly replicaStatus: SharedReplicaState
+  readonly changeRingBuffers: FrontEndRingBuffers
+  readonly httpCounters: HttpCounts
   /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
   readonly requestTimeoutMs: number
   /** Maximum number of requests that wait for a leader. */
-  readonly maxWaiting: number
+  readonly maxAwaitingLeader: number
   /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
   readonly minIntervalSeconds: number
   /** If true, a scrape without info_hash returns all torrents. */
   readonly fullScrape: boolean
   readonly floodThreshold?: number
-  readonly talkers?: SharedArrayBuffer
-  readonly denied: DeniedNetworks
-  readonly seed: number
+  readonly topTalkers?: SharedArrayBuffer
+  readonly deniedNetworks: DeniedNetworks
+  readonly randomSeed: number
 }
 
-type WaitingRequest = {
-  readonly kind: number
-  readonly query: string
+type RequestAwaitingLeader = {
+  readonly announceOrScrape: number
+  readonly announceQuery: string
   readonly client: ClientAddress | null
-  readonly responder: Responder
-  readonly sinceMs: number
+  readonly responder: ResponseRecipient
+  readonly queuedAtMs: number
 }
 
 export class HttpTracker {
-  /** `status` and `body` hold the response after `request` has returned true. */
-  status = OK
-  body = ''
+  /** HTTP status and bencoded body of the response that was built last. */
+  lastResponseStatus = HTTP_OK
+  lastResponseBody = ''
 
   private readonly options: HttpTrackerOptions
   private readonly announcer: Announcer
   private readonly authenticator: Authenticator
-  private readonly refreshRing: WordRing
+  private readonly peerExpiryRefreshRing: WordRing
   private readonly rateLimiter: RateLimiter | null
-  private readonly talkers: TopTalkers | null
-  readonly pending: PendingChanges<PendingHttpChange>
-  private readonly query = new AnnounceQuery()
-  private readonly scrape = new ScrapeQuery()
-  /** Change record of the current request. It is sent to the replica thread only if it changes the swarm. */
-  private readonly changeRecord = new Int32Array(new SharedArrayBuffer(RECORD_WORDS * 4))
-  private readonly peers16 = new Uint16Array(PEER_BUFFER_BYTES / 2)
-  private readonly peers = Buffer.from(this.peers16.buffer)
-  private readonly selectedPeerHandles = new Int32Array(MAX_PEERS)
+  private readonly topTalkers: TopTalkersSampler | null
+  readonly announcesAwaitingCommit: PendingChanges<AnnounceAwaitingCommit>
+  private readonly announceQuery = new AnnounceQuery()
+  private readonly scrapeQuery = new ScrapeQuery()
+  /**
+   * The current announce, encoded for the Raft log. It is sent to the replica thread only if it changes the
+   * swarm.
+   */
+  private readonly currentSwarmChangeRecord = new Int32Array(
+    new SharedArrayBuffer(WORDS_PER_CHANGE_RECORD * 4),
+  )
+  private readonly selectedPeersUint16 = new Uint16Array(PEER_BUFFER_BYTES / 2)
+  private readonly selectedPeerBytes = Buffer.from(this.selectedPeersUint16.buffer)
+  private readonly selectedPeerHandles = new Int32Array(MAX_PEERS_PER_RESPONSE)
   private readonly peerIdWords = new Int32Array(5)
   private readonly peerIdBytes = Buffer.from(this.peerIdWords.buffer)
   private settings: Settings
   /** Codec of the current request, or null for a BEP 3 query. */
-  private codec: RequestCodec | null = null
+  private currentRequestCodec: RequestCodec | null = null
   private stopping = false
-  private requestsAwaitingLeader: WaitingRequest[] = []
-  private sequencesToRetry: number[] = []
-  private readonly jitter: IntervalJitter
-  private readonly denied: DeniedNetworks
+  private requestsAwaitingLeader: RequestAwaitingLeader[] = []
+  private commitsAwaitingResponse: number[] = []
+  private readonly intervalJitter: IntervalJitter
+  private readonly deniedNetworks: DeniedNetworks
 
   constructor(options: HttpTrackerOptions) {
     this.options = options
-    this.announcer = new Announcer(options.store, options.seed)
+    this.announcer = new Announcer(options.store, options.randomSeed)
     this.authenticator = new Authenticator(options.store)
-    this.refreshRing = new WordRing(options.producer.refreshes)
-    this.pending = new PendingChanges<PendingHttpChange>(options.producer)
-    this.jitter = new IntervalJitter(options.seed)
-    this.denied = options.denied
-    this.talkers = options.talkers === undefined ? null : new TopTalkers(options.talkers)
-    this.rateLimiter = createRateLimiter(options.floodThreshold ?? 0, options.seed)
+    this.peerExpiryRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
+    this.announcesAwaitingCommit = new PendingChanges<AnnounceAwaitingCommit>(options.changeRingBuffers)
+    this.intervalJitter = new IntervalJitter(options.randomSeed)
+    this.deniedNetworks = options.deniedNetworks
+    this.topTalkers = options.topTalkers === undefined ? null : new TopTalkersSampler(options.topTalkers)
+    this.rateLimiter = createRateLimiter(options.floodThreshold ?? 0, options.randomSeed)
     this.settings = options.store.settings
   }
 
   /** Number of requests that wait for a leader. */
-  get waitingRequestCount(): number {
+  get awaitingLeaderCount(): number {
     return this.requestsAwaitingLeader.length
   }
 
   /**
-   * Handles one request, whose query is text[from..end). Returns true if the response is ready in `status`
-   * and `body`, and false if `responder` will get it later. The client address is null if a trusted proxy did
-   * not report it.
+   * Handles one request, whose query is text[from..end). Returns true if the response is ready in
+   * `lastResponseStatus` and `lastResponseBody`, and false if `responder` will get it later. The client
+   * address is null if a trusted proxy did not report it.
    */
-  request(
-    kind: number,
+  tryRespondNow(
+    announceOrScrape: number,
     text: string,
     from: number,
     end: number,
     client: ClientAddress | null,
-    responder: Responder,
+    responder: ResponseRecipient,
     nowMs: number,
   ): boolean {
-    const { control, counts } = this.options
-    this.codec = responder.codec
-    if (kind === ANNOUNCE) counts.announces++
-    else counts.scrapes++
-    if (this.stopping || control.state === STOPPING) return this.respondUnavailable('tracker is stopping')
-    if (control.canServeReads(nowMs))
-      return kind === ANNOUNCE
-        ? this.announce(text, from, end, client, responder, nowMs)
+    const { replicaStatus, httpCounters } = this.options
+    this.currentRequestCodec = responder.codec
+    if (announceOrScrape === ANNOUNCE_REQUEST) httpCounters.announces++
+    else httpCounters.scrapes++
+    if (this.stopping || replicaStatus.state === STOPPING)
+      return this.respondUnavailable('tracker is stopping')
+    if (replicaStatus.canServeReads(nowMs))
+      return announceOrScrape === ANNOUNCE_REQUEST
+        ? this.tryRespondToAnnounce(text, from, end, client, responder, nowMs)
         : this.respondToScrape(text, from, end)
-    if (this.requestsAwaitingLeader.length >= this.options.maxWaiting) {
-      counts.waitingFull++
+    if (this.requestsAwaitingLeader.length >= this.options.maxAwaitingLeader) {
+      httpCounters.waitingFull++
       return this.respondUnavailable('tracker has no leader now')
     }
-    counts.waited++
+    httpCounters.waited++
     this.requestsAwaitingLeader.push({
-      kind,
-      query: text.slice(from, end),
+      announceOrScrape,
+      announceQuery: text.slice(from, end),
       client,
       responder,
-      sinceMs: nowMs,
+      queuedAtMs: nowMs,
     })
     return false
   }
 
-  private announce(
+  private tryRespondToAnnounce(
     text: string,
     from: number,
     end: number,
     peer: ClientAddress | null,
-    responder: Responder,
+    responder: ResponseRecipient,
     nowMs: number,
   ): boolean {
-    const { query, changeRecord, announcer, options } = this
-    const queryError = this.codec === null ? query.parse(text, from, end) : this.codec.readAnnounce(query)
-    if (queryError) return this.failInvalidQuery(queryError)
-    if (this.authenticator.mode !== PASSKEYS_OFF && this.rejectsCredential(query.credential, query.hash, 1))
+    const { announceQuery, currentSwarmChangeRecord, announcer, options } = this
+    const queryError =
+      this.currentRequestCodec === null
+        ? announceQuery.parse(text, from, end)
+        : this.currentRequestCodec.copyAnnounceInto(announceQuery)
+    if (queryError) return this.respondToInvalidQuery(queryError)
+    if (
+      this.authenticator.passkeyMode !== PASSKEYS_OFF &&
+      this.rejectsCredential(announceQuery.credential, announceQuery.infoHashWords, 1)
+    )
       return true
     if (peer === null) {
-      options.counts.refusedForwarded++
-      return this.respondWithFailure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
+      options.httpCounters.refusedForwarded++
+      return this.respondWithFailure(NO_FORWARDED_ADDRESS_MESSAGE, 60, 'noClientAddress')
     }
-    const denied = this.denied.denies(peer.v6, peer.words)
-    this.talkers?.recordAnnounce(peer.v6, peer.words, query.hash, this.talkerActionOf(peer, denied))
+    const denied = this.deniedNetworks.denies(peer.v6, peer.words)
+    this.topTalkers?.recordAnnounce(
+      peer.v6,
+      peer.words,
+      announceQuery.infoHashWords,
+      this.topTalkerVerdictOf(peer, denied),
+    )
     if (denied) {
-      options.counts.deniedNetwork++
+      options.httpCounters.deniedNetwork++
       return this.respondWithFailure('your network is denied here', 60, 'forbidden')
     }
-    // All settings are zero until the bootstrap record is applied. After that, `sweep` refreshes them every
-    // 50 ms.
+    // Reload the cluster settings while they are still zero, as they are until the cluster is bootstrapped.
+    // Afterwards a timer reloads them every 50 ms.
     if (this.settings.numwantMax === 0) this.settings = options.store.settings
     const settings = this.settings
     const kind = addressClassOf(peer)
-    if (kind !== PUBLIC) options.counts.privateAnnounces++
-    if (kind === BOGON || (kind === PRIVATE && settings.allowPrivate === 'off')) {
-      options.counts.refusedAddress++
+    if (kind !== PUBLIC_ADDRESS) options.httpCounters.privateAnnounces++
+    if (kind === BOGON_ADDRESS || (kind === PRIVATE_ADDRESS && settings.allowPrivate === 'off')) {
+      options.httpCounters.refusedAddress++
       return this.respondWithFailure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
     }
-    const passkeyNumber = this.authenticator.mode === PASSKEYS_OFF ? 0 : this.authenticator.credentialNumber
-    writeRecord(changeRecord, query, peer, passkeyNumber, options.store.buffers.limits.details)
-    const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
-    const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS)
-    const handles = query.compact ? null : this.selectedPeerHandles
-    const decision = announcer.announce(changeRecord, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
-    if (decision === DENIED) {
-      options.counts.refusedAccess++
+    const passkeyNumber =
+      this.authenticator.passkeyMode === PASSKEYS_OFF ? 0 : this.authenticator.lastAdmittedCredentialId
+    writeAnnounceChangeRecord(
+      currentSwarmChangeRecord,
+      announceQuery,
+      peer,
+      passkeyNumber,
+      options.store.buffers.limits.details,
+    )
+    const requested = announceQuery.numwant < 0 ? settings.numwantDefault : announceQuery.numwant
+    const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS_PER_RESPONSE)
+    const handles = announceQuery.compact ? null : this.selectedPeerHandles
+    const decision = announcer.announce(
+      currentSwarmChangeRecord,
+      0,
+      numwant,
+      BOTH_ADDRESS_FAMILIES_MASK,
+      this.selectedPeersUint16,
+      0,
+      handles,
+    )
+    if (decision === ANNOUNCE_DENIED) {
+      options.httpCounters.refusedAccess++
       return this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
     }
-    if (decision === CHANGE || decision === BUSY) {
+    if (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
-      if (query.port === 0) options.counts.portZero++
+      if (announceQuery.port === 0) options.httpCounters.portZero++
       else if (this.rateLimitAllowsChange(peer, nowMs))
-        return this.awaitCommit(peer, responder, numwant, nowMs)
-      if (!announcer.buildResponse(changeRecord, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles))
+        return this.queueAnnounceForCommit(peer, responder, numwant, nowMs)
+      if (
+        !announcer.buildResponse(
+          currentSwarmChangeRecord,
+          0,
+          numwant,
+          BOTH_ADDRESS_FAMILIES_MASK,
+          this.selectedPeersUint16,
+          0,
+          handles,
+        )
+      )
         return this.respondUnavailable('tracker is busy')
     }
-    if (decision === REFRESH) this.queueRefresh(announcer.refreshWord)
+    if (decision === ANNOUNCE_NEEDS_REFRESH) this.queuePeerExpiryRefresh(announcer.encodedRefresh)
     // A rate-limited client gets a short interval, so that it retries soon.
-    const rateLimited = (decision === CHANGE || decision === BUSY) && query.port !== 0
+    const rateLimited =
+      (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) && announceQuery.port !== 0
     this.respondToAnnounce(
       peer,
-      query.compact,
-      !query.noPeerId,
-      rateLimited ? RATE_LIMITED_INTERVAL_SECONDS : undefined,
+      announceQuery.compact,
+      !announceQuery.noPeerId,
+      rateLimited ? RATE_LIMITED_REANNOUNCE_SECONDS : undefined,
     )
     return true
   }
 
-  private talkerActionOf({ v6, words }: ClientAddress, denied: boolean): number {
+  private topTalkerVerdictOf({ v6, words }: ClientAddress, denied: boolean): number {
     return denied
       ? DENIED_NETWORK
-      : this.rateLimiter?.isLimited(words[0]!, words[1]!, v6) === true
-        ? RATE_LIMITED
-        : SERVED
+      : this.rateLimiter?.isAddressLimited(words[0]!, words[1]!, v6) === true
+        ? ACTION_RATE_LIMITED
+        : ACTION_SERVED
   }
 
   private rateLimitAllowsChange({ v6, words }: ClientAddress, nowMs: number): boolean {
-    this.rateLimiter?.update(nowMs, this.pending.size)
-    if (this.rateLimiter?.admit(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
-    this.options.counts.notStored++
+    this.rateLimiter?.recalculateLimitIfDue(nowMs, this.announcesAwaitingCommit.usedSlotCount)
+    if (this.rateLimiter?.admit(words[0]!, words[1]!, v6, this.announceQuery.infoHashWords[1]!, 1) !== false)
+      return true
+    this.options.httpCounters.notStored++
     return false
   }
 
   /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
   private rejectsCredential(credential: PresentedCredential, hashes: Int32Array, count: number): boolean {
-    this.codec?.readCredential(credential)
+    this.currentRequestCodec?.copyCredentialInto(credential)
     return this.rejectIfUnauthorized(this.authenticator.authenticate(credential, hashes, 0, count))
   }
 
   private rejectIfUnauthorized(verdict: number): boolean {
     if (verdict === ADMITTED) return false
-    this.options.counts.refusedPasskey++
+    this.options.httpCounters.refusedPasskey++
     return this.respondWithFailure(AUTH_FAILURE_MESSAGES[verdict]!, 60, 'unauthenticated')
   }
 
-  private awaitCommit(client: ClientAddress, responder: Responder, numwant: number, nowMs: number): boolean {
-    const { options, query } = this
-    if (options.control.diskFull) {
-      options.counts.refusedFullDisk++
+  private queueAnnounceForCommit(
+    client: ClientAddress,
+    responder: ResponseRecipient,
+    numwant: number,
+    nowMs: number,
+  ): boolean {
+    const { options, announceQuery } = this
+    if (options.replicaStatus.diskFull) {
+      options.httpCounters.refusedFullDisk++
       return this.respondUnavailable('tracker cannot store this now, try again')
     }
-    const change: PendingHttpChange = {
+    const change: AnnounceAwaitingCommit = {
       responder,
       client,
       numwant,
-      compact: query.compact,
-      peerIds: !query.noPeerId,
-      sinceMs: nowMs,
+      wantsCompactPeers: announceQuery.compact,
+      wantsPeerIds: !announceQuery.noPeerId,
+      submittedAtMs: nowMs,
       timedOut: false,
-      attempts: 0,
+      responseBuildAttempts: 0,
     }
-    if (!this.pending.add(this.changeRecord, change)) {
-      options.counts.pendingFull++
+    if (!this.announcesAwaitingCommit.tryAddChange(this.currentSwarmChangeRecord, change)) {
+      options.httpCounters.pendingFull++
       return this.respondUnavailable('tracker is busy')
     }
-    options.counts.pending++
+    options.httpCounters.pending++
     return false
   }
 
-  private queueRefresh(word: number): void {
-    if (this.refreshRing.freeWords(1) < 1) {
-      this.options.counts.refreshesDropped++
+  private queuePeerExpiryRefresh(word: number): void {
+    if (this.peerExpiryRefreshRing.freeWordCount(1) < 1) {
+      this.options.httpCounters.refreshesDropped++
       return
     }
-    this.refreshRing.push(word)
-    this.refreshRing.publish()
+    this.peerExpiryRefreshRing.push(word)
+    this.peerExpiryRefreshRing.publishToConsumer()
   }
 
   private respondToAnnounce(
@@ -313,44 +378,64 @@ export class HttpTracker {
     peerIds: boolean,
     maxIntervalSeconds = Infinity,
   ): void {
-    const { announcer, peers, options } = this
-    const { count4, count6 } = announcer
-    const intervals = this.jitter.next(
-      options.control.intervalSeconds,
+    const { announcer, selectedPeerBytes, options } = this
+    const { ipv4PeersWritten, ipv6PeersWritten } = announcer
+    const intervals = this.intervalJitter.nextJitteredIntervals(
+      options.replicaStatus.intervalSeconds,
       maxIntervalSeconds,
       options.minIntervalSeconds,
     )
-    options.counts.responses++
-    this.status = OK
-    if (this.codec !== null) {
-      this.codec.onAnnounced(announcer, intervals, client, peers, count4, count6)
+    options.httpCounters.responses++
+    this.lastResponseStatus = HTTP_OK
+    if (this.currentRequestCodec !== null) {
+      this.currentRequestCodec.onAnnounced(
+        announcer,
+        intervals,
+        client,
+        selectedPeerBytes,
+        ipv4PeersWritten,
+        ipv6PeersWritten,
+      )
       return
     }
     if (compact) {
-      const end4 = count4 * 6
-      const peers6 = count6 === 0 ? '' : peers.toString('latin1', end4, end4 + count6 * 18)
-      this.body = compactResponse(
+      const end4 = ipv4PeersWritten * 6
+      const peers6 =
+        ipv6PeersWritten === 0 ? '' : selectedPeerBytes.toString('latin1', end4, end4 + ipv6PeersWritten * 18)
+      this.lastResponseBody = compactAnnounceResponse(
         announcer,
-        client.externalIp,
+        client.bencodedExternalIp,
         intervals,
-        peers.toString('latin1', 0, end4),
+        selectedPeerBytes.toString('latin1', 0, end4),
         peers6,
       )
       return
     }
-    const ids = peerIds && options.store.buffers.limits.details ? this.peerIds(count4 + count6) : null
-    this.body = dictionaryResponse(announcer, client.externalIp, intervals, peers, 0, count4, count6, ids)
+    const ids =
+      peerIds && options.store.buffers.limits.details
+        ? this.selectedPeerIds(ipv4PeersWritten + ipv6PeersWritten)
+        : null
+    this.lastResponseBody = nonCompactAnnounceResponse(
+      announcer,
+      client.bencodedExternalIp,
+      intervals,
+      selectedPeerBytes,
+      0,
+      ipv4PeersWritten,
+      ipv6PeersWritten,
+      ids,
+    )
   }
 
   /**
    * Returns the IDs of the peers selected for the current response. If a peer has just left, its slot may
    * give the ID of the peer that replaced it, and the client then drops that peer.
    */
-  private peerIds(count: number): (string | null)[] {
+  private selectedPeerIds(count: number): (string | null)[] {
     const ids: (string | null)[] = []
     for (let i = 0; i < count; i++)
       ids.push(
-        this.announcer.peerId(this.selectedPeerHandles[i]!, this.peerIdWords)
+        this.announcer.copyPeerId(this.selectedPeerHandles[i]!, this.peerIdWords)
           ? this.peerIdBytes.toString('latin1', 0, 20)
           : null,
       )
@@ -358,24 +443,27 @@ export class HttpTracker {
   }
 
   private respondToScrape(text: string, from: number, end: number): boolean {
-    const { scrape, options } = this
-    const queryError = this.codec === null ? scrape.parse(text, from, end) : this.codec.readScrape(scrape)
-    const all = queryError === NO_FULL_SCRAPE && options.fullScrape
-    if (queryError && !all) return this.failInvalidQuery(queryError)
+    const { scrapeQuery, options } = this
+    const queryError =
+      this.currentRequestCodec === null
+        ? scrapeQuery.parse(text, from, end)
+        : this.currentRequestCodec.copyScrapeInto(scrapeQuery)
+    const all = queryError === FULL_SCRAPE_DISABLED && options.fullScrape
+    if (queryError && !all) return this.respondToInvalidQuery(queryError)
     if (
-      this.authenticator.mode !== PASSKEYS_OFF &&
-      this.rejectsCredential(scrape.credential, scrape.hashes, scrape.count)
+      this.authenticator.passkeyMode !== PASSKEYS_OFF &&
+      this.rejectsCredential(scrapeQuery.credential, scrapeQuery.hashes, scrapeQuery.infoHashCount)
     )
       return true
-    if (this.codec !== null) {
-      options.counts.responses++
-      this.codec.onScraped(countsOf(this.announcer, scrape))
+    if (this.currentRequestCodec !== null) {
+      options.httpCounters.responses++
+      this.currentRequestCodec.onScraped(swarmCountsInRequestOrder(this.announcer, scrapeQuery))
       return true
     }
-    if (!all) return this.respondWithCounts(scrapeRequestedTorrents(this.announcer, scrape))
+    if (!all) return this.respondWithScrapeCounts(scrapeRequestedTorrents(this.announcer, scrapeQuery))
     const files = scrapeAllTorrents(this.announcer, options.store)
-    if (files !== null) return this.respondWithCounts(files)
-    options.counts.refusedQuery++
+    if (files !== null) return this.respondWithScrapeCounts(files)
+    options.httpCounters.refusedQuery++
     return this.respondWithFailure(
       'too many torrents for a full scrape: specify each info_hash',
       0,
@@ -383,134 +471,157 @@ export class HttpTracker {
     )
   }
 
-  private respondWithCounts(files: Map<string, Counts>): boolean {
-    this.options.counts.responses++
-    this.status = OK
-    this.body = scrapeResponse(files, this.options.minIntervalSeconds)
+  private respondWithScrapeCounts(files: Map<string, SwarmCounts>): boolean {
+    this.options.httpCounters.responses++
+    this.lastResponseStatus = HTTP_OK
+    this.lastResponseBody = scrapeResponse(files, this.options.minIntervalSeconds)
     return true
   }
 
-  /** Rejects new requests from now on. Pending changes still get their responses. */
-  stop(): void {
+  /**
+   * Rejects new requests from now on. Announces that wait for their Raft commit still get their responses.
+   */
+  rejectNewRequests(): void {
     this.stopping = true
   }
 
   /** Responds to every waiting announce for which the replica thread has reported a commit or a failure. */
-  drain(): void {
-    const retries = this.sequencesToRetry
-    this.sequencesToRetry = []
+  respondToCommitResults(): void {
+    const retries = this.commitsAwaitingResponse
+    this.commitsAwaitingResponse = []
     for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
-    this.pending.drain(this.onCommitResult)
+    this.announcesAwaitingCommit.handleCommitResults(this.onCommitResult)
   }
 
   private readonly onCommitResult = (sequence: number, outcome: number): void => {
-    const { pending, options } = this
-    const change = pending.get(sequence)
+    const { announcesAwaitingCommit, options } = this
+    const change = announcesAwaitingCommit.pendingChangeAt(sequence)
     if (change === null) return
     if (change.timedOut || change.responder.disconnected) {
-      if (!change.timedOut) options.counts.clientDisconnected++
-      pending.release(sequence)
+      if (!change.timedOut) options.httpCounters.clientDisconnected++
+      announcesAwaitingCommit.releaseSlot(sequence)
       return
     }
-    this.codec = change.responder.codec
+    this.currentRequestCodec = change.responder.codec
     if (outcome === APPLIED) {
-      if (!this.respondAfterCommit(sequence, change)) return
+      if (!this.tryRespondAfterCommit(sequence, change)) return
     } else if (outcome === REFUSED) {
-      options.counts.refusedFullDisk++
+      options.httpCounters.refusedFullDisk++
       this.respondUnavailable('tracker cannot store this now, try again')
     } else {
-      options.counts.pendingUnknown++
+      options.httpCounters.pendingUnknown++
       this.respondUnavailable('tracker could not store this in time', 'unknown')
     }
-    pending.release(sequence)
-    change.responder.respond(this.status, this.body)
+    announcesAwaitingCommit.releaseSlot(sequence)
+    change.responder.respond(this.lastResponseStatus, this.lastResponseBody)
   }
 
   /**
-   * Builds the response for a committed change. Returns false if the swarm kept changing during the read; the
-   * next iteration then retries.
+   * Builds the response to a committed announce. Returns false if the replica thread kept modifying the swarm
+   * during the read; the next event loop iteration then retries.
    */
-  private respondAfterCommit(sequence: number, change: PendingHttpChange): boolean {
-    const { changes } = this.pending
-    const handles = change.compact ? null : this.selectedPeerHandles
-    const at = changes.at(sequence)
-    if (this.announcer.isDenied(changes.words, at)) {
-      this.options.counts.refusedAccess++
+  private tryRespondAfterCommit(sequence: number, change: AnnounceAwaitingCommit): boolean {
+    const { changeRing } = this.announcesAwaitingCommit
+    const handles = change.wantsCompactPeers ? null : this.selectedPeerHandles
+    const at = changeRing.at(sequence)
+    if (this.announcer.isTorrentDenied(changeRing.words, at)) {
+      this.options.httpCounters.refusedAccess++
       this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
     } else if (
-      this.announcer.buildResponse(changes.words, at, change.numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
+      this.announcer.buildResponse(
+        changeRing.words,
+        at,
+        change.numwant,
+        BOTH_ADDRESS_FAMILIES_MASK,
+        this.selectedPeersUint16,
+        0,
+        handles,
+      )
     ) {
       const verdict =
-        this.authenticator.mode === PASSKEYS_OFF
+        this.authenticator.passkeyMode === PASSKEYS_OFF
           ? ADMITTED
-          : this.authenticator.checkAfterCommit(changes.words, at, this.announcer.isKnown)
+          : this.authenticator.passkeyResultAfterCommit(changeRing.words, at, this.announcer.isClientInSwarm)
       if (!this.rejectIfUnauthorized(verdict))
-        this.respondToAnnounce(change.client, change.compact, change.peerIds)
-    } else if (++change.attempts < MAX_RESPONSE_ATTEMPTS) {
-      this.sequencesToRetry.push(sequence)
+        this.respondToAnnounce(change.client, change.wantsCompactPeers, change.wantsPeerIds)
+    } else if (++change.responseBuildAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
+      this.commitsAwaitingResponse.push(sequence)
       return false
     } else this.respondUnavailable('tracker is busy')
     return true
   }
 
-  /** True if a swarm changed while a response was built from it, so that `drain` must be called again. */
-  get hasRetries(): boolean {
-    return this.sequencesToRetry.length > 0
+  /**
+   * True if some committed announces still need a response, because their swarm was modified while it was
+   * read.
+   */
+  get hasResponsesToRetry(): boolean {
+    return this.commitsAwaitingResponse.length > 0
   }
 
   /**
    * Processes waiting requests once this replica has a read lease again, and times out requests that waited
    * too long. Call several times per second.
    */
-  sweep(nowMs: number): void {
-    const { control, counts, requestTimeoutMs } = this.options
+  serveOrExpireWaitingRequests(nowMs: number): void {
+    const { replicaStatus, httpCounters, requestTimeoutMs } = this.options
     this.settings = this.options.store.settings
-    this.authenticator.refresh()
-    this.talkers?.update(nowMs)
+    this.authenticator.refreshClock()
+    this.topTalkers?.halveCountsIfDue(nowMs)
     if (this.rateLimiter !== null)
-      this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.options.store)
+      this.rateLimiter.maxPeerChangesPerAddress = maxPeersPerAddress(this.options.store)
     if (
       this.requestsAwaitingLeader.length > 0 &&
-      (this.stopping || control.state === STOPPING || control.canServeReads(nowMs))
+      (this.stopping || replicaStatus.state === STOPPING || replicaStatus.canServeReads(nowMs))
     ) {
       const waiting = this.requestsAwaitingLeader
       this.requestsAwaitingLeader = []
-      for (const { kind, query, client, responder } of waiting) {
-        if (responder.disconnected) counts.clientDisconnected++
+      for (const { announceOrScrape, announceQuery, client, responder } of waiting) {
+        if (responder.disconnected) httpCounters.clientDisconnected++
         else {
-          if (kind === ANNOUNCE) counts.announces--
-          else counts.scrapes--
-          if (this.request(kind, query, 0, query.length, client, responder, nowMs))
-            responder.respond(this.status, this.body)
+          if (announceOrScrape === ANNOUNCE_REQUEST) httpCounters.announces--
+          else httpCounters.scrapes--
+          if (
+            this.tryRespondNow(
+              announceOrScrape,
+              announceQuery,
+              0,
+              announceQuery.length,
+              client,
+              responder,
+              nowMs,
+            )
+          )
+            responder.respond(this.lastResponseStatus, this.lastResponseBody)
         }
       }
     }
     let expired = 0
     while (
       expired < this.requestsAwaitingLeader.length &&
-      nowMs - this.requestsAwaitingLeader[expired]!.sinceMs > requestTimeoutMs
+      nowMs - this.requestsAwaitingLeader[expired]!.queuedAtMs > requestTimeoutMs
     )
       expired++
     for (const { responder } of this.requestsAwaitingLeader.splice(0, expired)) {
-      counts.waitingTimedOut++
+      httpCounters.waitingTimedOut++
       if (responder.disconnected) continue
-      this.codec = responder.codec
+      this.currentRequestCodec = responder.codec
       this.respondUnavailable('tracker has no leader now')
-      responder.respond(this.status, this.body)
+      responder.respond(this.lastResponseStatus, this.lastResponseBody)
     }
-    this.pending.abandonTimedOut(nowMs, requestTimeoutMs, ({ responder }) => {
-      counts.pendingTimedOut++
+    this.announcesAwaitingCommit.abandonTimedOut(nowMs, requestTimeoutMs, ({ responder }) => {
+      httpCounters.pendingTimedOut++
       if (responder.disconnected) return
-      this.codec = responder.codec
+      this.currentRequestCodec = responder.codec
       this.respondUnavailable('tracker could not store this in time', 'unknown')
-      responder.respond(this.status, this.body)
+      responder.respond(this.lastResponseStatus, this.lastResponseBody)
     })
   }
 
   /** Sets the failure response for a tracker request that was sent to the wrong path. */
-  failWrongPath(): void {
-    this.codec = null
-    this.options.counts.refusedQuery++
+  setWrongPathResponse(): void {
+    this.currentRequestCodec = null
+    this.options.httpCounters.refusedQuery++
     this.respondWithFailure(
       'there is no tracker at this path: the announce URL ends in /announce',
       0,
@@ -519,43 +630,44 @@ export class HttpTracker {
   }
 
   /** Sets the failure response for a WebSocket whose client address the trusted proxy did not report. */
-  failNoClientAddress(): void {
-    this.codec = null
-    this.options.counts.refusedForwarded++
-    this.respondWithFailure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
+  setNoClientAddressResponse(): void {
+    this.currentRequestCodec = null
+    this.options.httpCounters.refusedForwarded++
+    this.respondWithFailure(NO_FORWARDED_ADDRESS_MESSAGE, 60, 'noClientAddress')
   }
 
   /** Sets the failure response for an address that is over its connection limit. */
-  failOverIpLimit(): void {
-    this.codec = null
+  setConnectionLimitResponse(): void {
+    this.currentRequestCodec = null
     this.respondUnavailable('too many connections from your address')
   }
 
-  private failInvalidQuery({ message }: QueryError): boolean {
-    this.options.counts.refusedQuery++
+  private respondToInvalidQuery({ message }: QueryError): boolean {
+    this.options.httpCounters.refusedQuery++
     return this.respondWithFailure(message, 0, 'invalid')
   }
 
   /** Sets a permanent failure response. Its long interval keeps well-behaved clients from retrying soon. */
   private respondWithFailure(reason: string, retryMinutes: number, cause: FailureKind): boolean {
-    this.codec?.onFailed(cause, reason)
+    this.currentRequestCodec?.onFailed(cause, reason)
     const permanentSeconds = Math.max(
-      this.options.control.intervalSeconds,
+      this.options.replicaStatus.intervalSeconds,
       PERMANENT_FAILURE_INTERVAL_SECONDS,
     )
     const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_INTERVAL_SECONDS : permanentSeconds
-    this.status = OK
-    this.body = failureResponse(reason, seconds, retryMinutes)
+    this.lastResponseStatus = HTTP_OK
+    this.lastResponseBody = bencodedFailureResponse(reason, seconds, retryMinutes)
     return true
   }
 
   /**
-   * Sets a temporary failure response. Clients retry soonest after an HTTP error (docs/reference/http.md).
+   * Sets a temporary failure response with status 503, because BitTorrent clients retry soonest after an HTTP
+   * error (docs/reference/http.md).
    */
   private respondUnavailable(reason: string, cause: FailureKind = 'unavailable'): boolean {
-    this.codec?.onFailed(cause, reason)
-    this.status = UNAVAILABLE
-    this.body = failureResponse(reason, UNAVAILABLE_INTERVAL_SECONDS, 1)
+    this.currentRequestCodec?.onFailed(cause, reason)
+    this.lastResponseStatus = HTTP_UNAVAILABLE
+    this.lastResponseBody = bencodedFailureResponse(reason, UNAVAILABLE_INTERVAL_SECONDS, 1)
     return true
   }
 }

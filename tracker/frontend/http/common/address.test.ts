@@ -28,11 +28,11 @@ for (const [text, expected] of addressCases)
   })
 
 test('encodes the external IP as a bencoded string', () => {
-  assert.equal(parseAddress('65.66.67.68')!.externalIp, '4:ABCD')
-  assert.equal(parseAddress('::ffff:65.66.67.68')!.externalIp, '4:ABCD')
+  assert.equal(parseAddress('65.66.67.68')!.bencodedExternalIp, '4:ABCD')
+  assert.equal(parseAddress('::ffff:65.66.67.68')!.bencodedExternalIp, '4:ABCD')
 })
 
-test('throws a RangeError that names the invalid network', () => {
+test('an invalid CIDR block among the trusted proxies throws a RangeError that quotes it', () => {
   for (const bad of ['10.0.0.0/33', '10.0.0/8', 'proxy.example', '::/129', '1.2.3.4/', '1.2.3.4/x'])
     assert.throws(() => new TrustedNetworks([bad]), {
       name: 'RangeError',
@@ -66,6 +66,6 @@ const forwardedForCases: readonly (readonly [string, string, string | null])[] =
   ['nothing', '', null],
 ]
 for (const [name, header, expected] of forwardedForCases)
-  test(`X-Forwarded-For: ${name}`, () => {
-    assert.equal(hex(networks.client(header)), expected)
+  test(`finds the client address in X-Forwarded-For, or none if it is malformed: ${name}`, () => {
+    assert.equal(hex(networks.clientFromForwardedFor(header)), expected)
   })

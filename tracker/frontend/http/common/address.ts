@@ -4,7 +4,7 @@
 
 import { BlockList, isIP } from 'node:net'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { addressClass4, addressClass6 } from '../../../swarm/table/address.ts'
+import { classifyIpv4Address, classifyIpv6Address } from '../../../swarm/table/address.ts'
 
 /**
  * A client's address in network byte order: IPv4 in word 0, IPv6 in words 0-3. IPv4-mapped IPv6 addresses are
@@ -14,7 +14,7 @@ export type ClientAddress = {
   readonly v6: boolean
   readonly words: Int32Array
   /** The address as a bencoded string (BEP 24), with one character per byte. */
-  readonly externalIp: string
+  readonly bencodedExternalIp: string
 }
 
 /**
@@ -46,18 +46,18 @@ function buildClientAddress(bytes: Uint8Array): ClientAddress {
   return {
     v6: bytes.length === 16,
     words: new Int32Array(padded.buffer),
-    externalIp: `${bytes.length}:${String.fromCharCode(...bytes)}`,
+    bencodedExternalIp: `${bytes.length}:${String.fromCharCode(...bytes)}`,
   }
 }
 
 /** The networks that are trusted to report a client's address, given as addresses or CIDR blocks. */
 export class TrustedNetworks {
   private readonly subnets = new BlockList()
-  readonly any: boolean
+  readonly hasEntries: boolean
 
   /** Throws a RangeError that names the first entry that is not a valid network. */
   constructor(entries: readonly string[]) {
-    this.any = entries.length > 0
+    this.hasEntries = entries.length > 0
     for (const entry of entries) {
       const [address, bits] = entry.split('/') as [string, string | undefined]
       const family = isIP(address)
@@ -72,7 +72,7 @@ export class TrustedNetworks {
   }
 
   has(text: string): boolean {
-    if (!this.any) return false
+    if (!this.hasEntries) return false
     const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(text)
     const address = mapped ? mapped[1]! : text
     const family = isIP(address)
@@ -84,10 +84,10 @@ export class TrustedNetworks {
    * the rightmost untrusted hop, or the leftmost hop if all are trusted. Returns null if the header is
    * malformed, in which case the client is unknown.
    */
-  client(forwardedFor: string): ClientAddress | null {
+  clientFromForwardedFor(forwardedFor: string): ClientAddress | null {
     const hops = forwardedFor.split(',')
     for (let i = hops.length - 1; i >= 0; i--) {
-      const hop = bareAddress(hops[i]!.trim())
+      const hop = stripPortAndBrackets(hops[i]!.trim())
       if (isIP(hop) === 0) return null
       if (i === 0 || !this.has(hop)) return parseAddress(hop)
     }
@@ -99,7 +99,7 @@ export class TrustedNetworks {
  * Strips the port that some proxies append, as in `1.2.3.4:567` or `[::1]:567`. Other text is returned
  * unchanged, except that IPv4 in brackets gives ''.
  */
-function bareAddress(hop: string): string {
+function stripPortAndBrackets(hop: string): string {
   const [, v6, v4] = /^(?:\[([0-9a-f:.]+)\](?::\d+)?|([\d.]+):\d+)$/i.exec(hop) ?? []
   if (v6 !== undefined) return v6.includes(':') ? v6 : ''
   return v4 ?? hop
@@ -107,4 +107,4 @@ function bareAddress(hop: string): string {
 
 /** Classifies a client's IP address as PUBLIC, PRIVATE or BOGON (not usable as a peer address). */
 export const addressClassOf = ({ v6, words }: ClientAddress): number =>
-  v6 ? addressClass6(words[0]!, words[1]!, words[2]!, words[3]!) : addressClass4(words[0]!)
+  v6 ? classifyIpv6Address(words[0]!, words[1]!, words[2]!, words[3]!) : classifyIpv4Address(words[0]!)

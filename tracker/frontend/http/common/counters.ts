@@ -1,7 +1,7 @@
 // Counters of the HTTP front end, with their help text. Every limit has a counter. None is broken down by
 // client or torrent.
 
-export const HTTP_COUNTERS = {
+export const HTTP_COUNTER_HELP = {
   connections: 'Connections accepted',
   connectionsRefused: 'Times that accepting stopped at --max-http-connections',
   connectionsOverIpLimit: 'Connections rejected with 503 because their IP address had too many open',
@@ -50,8 +50,8 @@ export const HTTP_COUNTERS = {
   refreshesDropped: 'Refreshes dropped because the ring buffer was full; the next announce makes up for them',
 } as const
 
-export type HttpCounter = keyof typeof HTTP_COUNTERS
+export type HttpCounter = keyof typeof HTTP_COUNTER_HELP
 export type HttpCounts = { [K in HttpCounter]: number }
 
-export const httpCounts = (): HttpCounts =>
-  Object.fromEntries(Object.keys(HTTP_COUNTERS).map((name) => [name, 0])) as HttpCounts
+export const createHttpCounters = (): HttpCounts =>
+  Object.fromEntries(Object.keys(HTTP_COUNTER_HELP).map((name) => [name, 0])) as HttpCounts

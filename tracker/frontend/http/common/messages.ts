@@ -3,7 +3,7 @@
 import type { ClientAddress } from './address.ts'
 
 /** Maximum size of an RPC request body, in bytes. A scrape of 256 hex info_hashes takes 11 KiB of JSON. */
-export const MAX_CALL_BYTES = 16 * 1024
+export const MAX_RPC_BODY_BYTES = 16 * 1024
 
 /** Request header fields in order, with lowercase names. */
 export type HeaderFields = readonly (readonly [string, string])[]
@@ -18,7 +18,7 @@ export type RequestHead = {
   readonly query: string
   /** The authority of an absolute target or of HTTP/2, otherwise the Host header. */
   readonly host: string
-  readonly fields: HeaderFields
+  readonly headerFields: HeaderFields
 }
 
 /** Returns all values of a header field joined by commas, or '' if there are none. */
@@ -38,20 +38,20 @@ export type HttpResponse = {
   /** The gRPC trailers, which are complete once the body has ended. */
   readonly trailer?: Headers | null
   /** If true, an HTTP/1.1 connection closes after this response. */
-  readonly close?: true
+  readonly closeConnection?: true
 }
 
-export type CallRequest = {
+export type RpcRequest = {
   readonly httpVersion: string
   readonly method: string
   /** The URL path of the RPC, without the query. */
   readonly path: string
-  readonly fields: HeaderFields
+  readonly headerFields: HeaderFields
   readonly body: Bytes
   /** The client's address. Null if a trusted proxy did not report it. */
   readonly client: ClientAddress | null
   /** True if the request used TLS, directly or according to a trusted proxy. */
-  readonly secure?: boolean
+  readonly usesTls?: boolean
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal
 }
@@ -63,17 +63,17 @@ type RpcResponse<Body> = {
   /** The trailers, which are complete once the body has ended. Null for every protocol except gRPC. */
   readonly trailer: Headers | null
 }
-/** A streaming response. Each chunk is produced on demand. */
+/** A streaming RPC response. Each chunk of its body is produced on demand. */
 export type StreamCallResponse = RpcResponse<AsyncIterable<Bytes>>
 export type CallResponse = RpcResponse<Bytes> | StreamCallResponse
 
-export const isStream = (response: CallResponse): response is StreamCallResponse =>
+export const isStreamingResponse = (response: CallResponse): response is StreamCallResponse =>
   !(response.body instanceof Uint8Array)
 
 /**
  * Returns an error response in Connect's JSON format, for errors that occur before a protocol is selected.
  */
-export const errorCallResponse = (status: number, code: string, message: string): RpcResponse<Bytes> => ({
+export const connectErrorResponse = (status: number, code: string, message: string): RpcResponse<Bytes> => ({
   status,
   header: new Headers({ 'content-type': 'application/json' }),
   body: Buffer.from(JSON.stringify({ code, message })),
@@ -90,10 +90,10 @@ export const toHttpResponse = ({ status, header, body, trailer }: CallResponse):
 /** The gRPC/Connect API, as the HTTP server sees it. ../../rpc/ implements it. */
 export type RpcHandler = {
   /** Number of calls in progress. */
-  readonly inFlight: number
+  readonly callsInFlight: number
   /** True if `path` belongs to the API. */
-  matches(path: string): boolean
-  handle(request: CallRequest): Promise<CallResponse>
+  handlesPath(path: string): boolean
+  handle(request: RpcRequest): Promise<CallResponse>
   /**
    * Runs slow first-use initialization, so that no client has to wait for it. Called once, before the server
    * listens.

@@ -9,18 +9,15 @@ const WORK_UNITS_PER_ITERATION = 1024
 /** Work budget of one client address per event loop iteration. An announce costs 1 unit. */
 const WORK_UNITS_PER_ADDRESS = 256
 /** Work budget of one connection per event loop iteration. An announce costs 1 unit. */
-export const CONNECTION_WORK_UNITS = 64
+export const WORK_UNITS_PER_CONNECTION = 64
 /** Scheduling cost of rendering a page, where an announce costs 1. */
-export const PAGE_WORK_UNITS = 16
+export const PAGE_COST_UNITS = 16
 /** Scheduling cost of a request that does not take the fast path, where a fast-path announce costs 1. */
-export const SLOW_PATH_WORK_UNITS = 8
+export const SLOW_PATH_COST_UNITS = 8
 /** Scheduling cost of a WebSocket message, where an HTTP announce costs 1. */
-export const MESSAGE_WORK_UNITS = 4
+export const WEBSOCKET_MESSAGE_COST_UNITS = 4
 
-/**
- * Returns the scheduling cost of a request and its response from their sizes, so that a large scrape costs
- * more than one announce.
- */
+/** Returns the scheduling cost of a request: 1, plus 1 per 512 request bytes and per 1,024 response bytes. */
 export const workUnitsOf = (requestBytes: number, responseBytes: number): number =>
   1 + (requestBytes >>> 9) + (responseBytes >>> 10)
 
@@ -31,8 +28,8 @@ export class AddressQuota {
   /** Maximum number of open connections from this client address. */
   readonly maxConnections: number
   private readonly workUnitsPerIteration: number
-  private usedUnits = 0
-  private iteration = -1
+  private usedWorkUnits = 0
+  private eventLoopIteration = -1
 
   constructor(maxConnections: number, units: number) {
     this.maxConnections = maxConnections
@@ -40,63 +37,68 @@ export class AddressQuota {
   }
 
   /** Returns the work units that this address has left in the given event loop iteration. */
-  unitsLeft(iteration: number): number {
-    if (this.iteration !== iteration) {
-      this.iteration = iteration
-      this.usedUnits = 0
+  workUnitsLeft(iteration: number): number {
+    if (this.eventLoopIteration !== iteration) {
+      this.eventLoopIteration = iteration
+      this.usedWorkUnits = 0
     }
-    return this.workUnitsPerIteration - this.usedUnits
+    return this.workUnitsPerIteration - this.usedWorkUnits
   }
 
-  charge(units: number): void {
-    this.usedUnits += units
+  chargeWorkUnits(units: number): void {
+    this.usedWorkUnits += units
   }
 }
 
-/** The remote side of a connection, as used for limits and responses. */
+/**
+ * Where a connection comes from: the client's address and quota, and whether it is a trusted proxy or uses
+ * TLS.
+ */
 export type ConnectionSource = {
   readonly client: ClientAddress
   /** True for a trusted proxy, whose X-Forwarded-For header is used. */
-  readonly trusted: boolean
+  readonly isTrustedProxy: boolean
   readonly quota: AddressQuota
   /** True if the connection uses TLS. */
-  readonly secure: boolean
+  readonly usesTls: boolean
 }
 
-/** Something that can be scheduled for the next event loop iteration. */
+/**
+ * A connection or task that has used up its work budget and can be resumed in a later event loop iteration.
+ */
 export type Schedulable = { runTimeSlice(): void }
 
-export class IterationBudget {
-  private iteration = 0
-  private usedUnits = 0
+export class EventLoopWorkBudget {
+  private eventLoopIteration = 0
+  private usedWorkUnits = 0
 
   /** Resets the work budget for a new event loop iteration. */
-  next(): void {
-    this.iteration = (this.iteration + 1) | 0
-    this.usedUnits = 0
+  startNextIteration(): void {
+    this.eventLoopIteration = (this.eventLoopIteration + 1) | 0
+    this.usedWorkUnits = 0
   }
 
   /** True if this event loop iteration's total work budget is not used up. */
-  get hasRoom(): boolean {
-    return this.usedUnits < WORK_UNITS_PER_ITERATION
+  get hasBudgetLeft(): boolean {
+    return this.usedWorkUnits < WORK_UNITS_PER_ITERATION
   }
 
   /** True if both the server and the client address have work budget left in this event loop iteration. */
-  hasRoomFor(quota: AddressQuota): boolean {
-    return this.usedUnits < WORK_UNITS_PER_ITERATION && quota.unitsLeft(this.iteration) > 0
+  hasBudgetLeftFor(quota: AddressQuota): boolean {
+    return this.usedWorkUnits < WORK_UNITS_PER_ITERATION && quota.workUnitsLeft(this.eventLoopIteration) > 0
   }
 
-  charge(quota: AddressQuota, units: number): void {
-    this.usedUnits += units
-    quota.charge(units)
+  chargeWorkUnits(quota: AddressQuota, units: number): void {
+    this.usedWorkUnits += units
+    quota.chargeWorkUnits(units)
   }
 }
 
 export class AddressQuotas {
-  private readonly quotas = new Map<string, AddressQuota>()
+  private readonly quotasByAddress = new Map<string, AddressQuota>()
   private readonly maxConnections: number
   /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
-  private readonly proxyQuota = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
+  private readonly unlimitedProxyQuota = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
 
   /** `maxConnections` is the connection limit of one client address. */
   constructor(maxConnections: number) {
@@ -108,19 +110,21 @@ export class AddressQuotas {
    * open connections.
    */
   get(client: ClientAddress, trusted: boolean): AddressQuota {
-    if (trusted) return this.proxyQuota
+    if (trusted) return this.unlimitedProxyQuota
     return (
-      this.quotas.get(addressKeyOf(client)) ?? new AddressQuota(this.maxConnections, WORK_UNITS_PER_ADDRESS)
+      this.quotasByAddress.get(addressKeyOf(client)) ??
+      new AddressQuota(this.maxConnections, WORK_UNITS_PER_ADDRESS)
     )
   }
 
-  acquire(quota: AddressQuota, client: ClientAddress): void {
-    if (quota.openConnections++ === 0 && quota !== this.proxyQuota)
-      this.quotas.set(addressKeyOf(client), quota)
+  countOpenedConnection(quota: AddressQuota, client: ClientAddress): void {
+    if (quota.openConnections++ === 0 && quota !== this.unlimitedProxyQuota)
+      this.quotasByAddress.set(addressKeyOf(client), quota)
   }
 
-  release(quota: AddressQuota, client: ClientAddress): void {
-    if (--quota.openConnections === 0 && quota !== this.proxyQuota) this.quotas.delete(addressKeyOf(client))
+  countClosedConnection(quota: AddressQuota, client: ClientAddress): void {
+    if (--quota.openConnections === 0 && quota !== this.unlimitedProxyQuota)
+      this.quotasByAddress.delete(addressKeyOf(client))
   }
 }
 

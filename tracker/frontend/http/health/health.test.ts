@@ -7,20 +7,20 @@ import { connect, createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { get } from '../client.case.ts'
-import { type Probe, startHealth } from './health.ts'
+import { type ProbeResult, startHealthServer } from './health.ts'
 
 const probes = {
-  live: { ok: true, reason: 'alive' } as Probe,
-  ready: { ok: true, reason: 'serving' } as Probe,
+  live: { ok: true, reason: 'alive' } as ProbeResult,
+  ready: { ok: true, reason: 'serving' } as ProbeResult,
 }
 
 async function startTestHealthServer(t: TestContext): Promise<number> {
-  const started = await startHealth({ hosts: ['127.0.0.1'], port: 0 }, () => probes)
+  const started = await startHealthServer({ hosts: ['127.0.0.1'], port: 0 }, () => probes)
   t.after(() => started.close())
   return started.port
 }
 
-test('reports the current status, with the reason for a failure', async (t) => {
+test('/livez and /readyz return 200 when healthy, and 503 with the reason otherwise', async (t) => {
   const port = await startTestHealthServer(t)
   const text = async (path: string, method = 'GET') => {
     const { status, body } = await get(port, path, { method })
@@ -37,7 +37,7 @@ test('reports the current status, with the reason for a failure', async (t) => {
   assert.match(await text('/announce'), /^404 /)
 })
 
-test('responds to a probe that has closed its sending side', async (t) => {
+test('responds to a health probe whose client has half-closed the TCP connection', async (t) => {
   const socket = connect({ port: await startTestHealthServer(t), host: '127.0.0.1', allowHalfOpen: true })
   socket.end('GET /livez HTTP/1.0\r\n\r\n')
   const [response] = (await once(socket, 'data')) as [Buffer]
@@ -82,7 +82,7 @@ test('the error for a port in use names the port and --health-port', async (t) =
   t.after(() => other.close())
   const { port } = other.address() as { port: number }
   await assert.rejects(
-    startHealth({ hosts: ['127.0.0.1'], port }, () => probes),
+    startHealthServer({ hosts: ['127.0.0.1'], port }, () => probes),
     { name: 'ListenError', code: 'EADDRINUSE', message: new RegExp(`health port ${port}.*--health-port`) },
   )
 })

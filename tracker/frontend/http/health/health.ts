@@ -4,8 +4,8 @@ import { Worker } from 'node:worker_threads'
 import { ListenError } from '../common/listen-error.ts'
 
 /** The result of a probe. `note` describes a problem that does not fail the probe. */
-export type Probe = { readonly ok: boolean; readonly reason: string; readonly note?: string }
-export type Probes = { readonly live: Probe; readonly ready: Probe }
+export type ProbeResult = { readonly ok: boolean; readonly reason: string; readonly note?: string }
+export type LivenessAndReadiness = { readonly live: ProbeResult; readonly ready: ProbeResult }
 
 export type HealthOptions = {
   /** Addresses to listen on. */
@@ -14,12 +14,12 @@ export type HealthOptions = {
   readonly port: number
 }
 
-export type HealthMessage =
+export type HealthThreadMessage =
   | { readonly kind: 'open'; readonly port: number }
   | { readonly kind: 'error'; readonly code: string; readonly host: string; readonly port: number }
   | { readonly kind: 'statusRequest' }
 
-export type Health = {
+export type HealthServer = {
   readonly port: number
   /** Resolves with the error if the health thread ends unexpectedly. */
   readonly failed: Promise<Error>
@@ -36,7 +36,10 @@ const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb
  * Starts the health thread. `probes` is called for each probe and once per second. Rejects with a
  * ListenError if the port cannot be opened.
  */
-export async function startHealth(options: HealthOptions, probes: () => Probes): Promise<Health> {
+export async function startHealthServer(
+  options: HealthOptions,
+  probes: () => LivenessAndReadiness,
+): Promise<HealthServer> {
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
     workerData: options,
     name: 'health',
@@ -52,7 +55,7 @@ export async function startHealth(options: HealthOptions, probes: () => Probes):
     await worker.terminate()
   }
   const opened = new Promise<number>((resolve, reject) => {
-    worker.on('message', (message: HealthMessage) => {
+    worker.on('message', (message: HealthThreadMessage) => {
       if (message.kind === 'statusRequest') worker.postMessage(probes())
       else if (message.kind === 'open') resolve(message.port)
       else reject(new ListenError(message.code, message.host, message.port, 'health-port'))

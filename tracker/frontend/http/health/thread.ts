@@ -7,67 +7,72 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo, Socket } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { monotonicMs } from '../../../threads/state.ts'
-import type { HealthMessage, HealthOptions, Probe, Probes } from './health.ts'
+import type { HealthOptions, HealthThreadMessage, LivenessAndReadiness, ProbeResult } from './health.ts'
 
 /**
  * How long a probe waits for the main thread, in milliseconds. The default probe timeout in Kubernetes is one
  * second.
  */
-const STATUS_WAIT_MS = 300
+const MAIN_THREAD_REPLY_TIMEOUT_MS = 300
 /** Interval at which the main thread is polled even without probes, in milliseconds. */
-const POLL_INTERVAL_MS = 1000
+const STATUS_POLL_INTERVAL_MS = 1000
 /**
  * Readiness fails if the main thread has not replied for this long, because it cannot be serving HTTP. In
  * milliseconds.
  */
-const NOT_READY_AFTER_MS = 10_000
+const SILENCE_UNTIL_UNREADY_MS = 10_000
 /** Liveness fails if the main thread has not replied for this long, in milliseconds. */
-const NOT_LIVE_AFTER_MS = 30_000
+const SILENCE_UNTIL_NOT_LIVE_MS = 30_000
 /** Timeout for idle connections and for receiving a request, in milliseconds. */
 const CONNECTION_TIMEOUT_MS = 2000
 const MAX_CONNECTIONS = 256
 
 const { hosts, port } = workerData as HealthOptions
-let lastStatus: Probes = { live: { ok: true, reason: 'alive' }, ready: { ok: false, reason: 'starting' } }
-/** Time at which the outstanding status request was sent, or 0 if there is none. */
+let lastProbeResults: LivenessAndReadiness = {
+  live: { ok: true, reason: 'alive' },
+  ready: { ok: false, reason: 'starting' },
+}
+/**
+ * Time at which the main thread was asked for its health and has not replied since, or 0 if it has replied.
+ */
 let statusRequestedAtMs = 0
 let statusWaiters: (() => void)[] = []
 
-function requestStatus(): void {
+function requestStatusFromMainThread(): void {
   if (statusRequestedAtMs !== 0) return
   statusRequestedAtMs = monotonicMs()
   postToMainThread({ kind: 'statusRequest' })
 }
 
-function postToMainThread(message: HealthMessage): void {
+function postToMainThread(message: HealthThreadMessage): void {
   parentPort!.postMessage(message)
 }
 
-parentPort!.on('message', (probes: Probes) => {
-  lastStatus = probes
+parentPort!.on('message', (probes: LivenessAndReadiness) => {
+  lastProbeResults = probes
   statusRequestedAtMs = 0
   for (const callback of statusWaiters.splice(0)) callback()
 })
 
-/** Requests the status and resolves when the main thread replies or the wait times out. */
+/** Asks the main thread for its liveness and readiness. Resolves when it replies or the wait times out. */
 const refreshStatus = (): Promise<void> =>
   new Promise((resolve) => {
     const timer = setTimeout(() => {
       statusWaiters = statusWaiters.filter((callback) => callback !== done)
       resolve()
-    }, STATUS_WAIT_MS)
+    }, MAIN_THREAD_REPLY_TIMEOUT_MS)
     const done = (): void => {
       clearTimeout(timer)
       resolve()
     }
     statusWaiters.push(done)
-    requestStatus()
+    requestStatusFromMainThread()
   })
 
-function probeResult(path: string): Probe {
+function probeResult(path: string): ProbeResult {
   const unresponsiveMs = statusRequestedAtMs === 0 ? 0 : monotonicMs() - statusRequestedAtMs
-  if (unresponsiveMs < (path === '/livez' ? NOT_LIVE_AFTER_MS : NOT_READY_AFTER_MS))
-    return path === '/livez' ? lastStatus.live : lastStatus.ready
+  if (unresponsiveMs < (path === '/livez' ? SILENCE_UNTIL_NOT_LIVE_MS : SILENCE_UNTIL_UNREADY_MS))
+    return path === '/livez' ? lastProbeResults.live : lastProbeResults.ready
   return { ok: false, reason: `the main thread has not responded for ${Math.round(unresponsiveMs / 1000)} s` }
 }
 
@@ -79,7 +84,7 @@ async function handleRequest(request: IncomingMessage, response: ServerResponse)
     ok,
     reason,
     note = '',
-  }: Probe = known
+  }: ProbeResult = known
     ? probeResult(path)
     : { ok: false, reason: 'Not found. The health port serves only /livez and /readyz' }
   response.writeHead(ok ? 200 : known ? 503 : 404, {
@@ -132,7 +137,7 @@ async function listen(): Promise<void> {
     servers.push(server)
     bound = (server.address() as AddressInfo).port
   }
-  setInterval(requestStatus, POLL_INTERVAL_MS)
+  setInterval(requestStatusFromMainThread, STATUS_POLL_INTERVAL_MS)
   postToMainThread({ kind: 'open', port: bound })
 }
 

@@ -4,7 +4,7 @@
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import type { Probe } from '../health/health.ts'
+import type { ProbeResult } from '../health/health.ts'
 
 /** The JSON value of /stats: named values, some of them in groups. */
 export type Stats = { readonly [name: string]: unknown }
@@ -46,15 +46,16 @@ tbody th code { background: none; padding: 0; margin: 0; font-size: .75rem; opac
   td.completed::before { content: 'completed ' / '' } td:empty { display: none }
 }
 `
-const SCRIPT = readFileSync(new URL('start-page.js', import.meta.url), 'utf8')
-const sha256 = (text: string): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`
+const START_PAGE_SCRIPT = readFileSync(new URL('start-page.js', import.meta.url), 'utf8')
+const cspHashSource = (text: string): string =>
+  `'sha256-${createHash('sha256').update(text).digest('base64')}'`
 
 /**
  * Content-Security-Policy of the pages. It allows only the inline style, the inline script and same-origin
  * requests.
  */
 export const CONTENT_SECURITY_POLICY = [
-  `default-src 'none'; style-src ${sha256(STYLE)}; script-src ${sha256(SCRIPT)}; connect-src 'self'`,
+  `default-src 'none'; style-src ${cspHashSource(STYLE)}; script-src ${cspHashSource(START_PAGE_SCRIPT)}; connect-src 'self'`,
   "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
 ].join('; ')
 
@@ -73,7 +74,7 @@ ${body}
 `
 
 /** Renders the readiness banner. */
-const readinessHtml = ({ ok, reason, note = '' }: Probe): string =>
+const readinessHtml = ({ ok, reason, note = '' }: ProbeResult): string =>
   `<p class="state${ok ? '' : ' bad'}"><b>${ok ? 'Ready' : 'Not ready'}</b>` +
   `<span>${escapeHtml(ok ? note : reason)}</span></p>`
 
@@ -89,7 +90,7 @@ export function announceUrls(host: string, udpPort: number, secure: boolean): re
   return [...udp, `http${s}://${safe}/announce`, `ws${s}://${safe}/announce`]
 }
 
-const SORT_OPTIONS = [
+const SWARM_SORT_OPTIONS = [
   ['ORDER_UNSPECIFIED', 'Largest'],
   ['seeders', 'Most seeders'],
   ['seeders reverse', 'Fewest seeders'],
@@ -114,7 +115,7 @@ const SWARMS_SECTION_HTML = `<section id="swarms" aria-labelledby="swarms-title"
 <div id="list" hidden>
 <div class="bar" role="search">
 <label>Name or info-hash <input id="filter" type="search" maxlength="60" autocomplete="off" spellcheck="false"></label>
-<label>Order <select id="order">${SORT_OPTIONS.map(([value, name]) => `<option value="${value}">${name}</option>`).join('')}</select></label>
+<label>Order <select id="order">${SWARM_SORT_OPTIONS.map(([value, name]) => `<option value="${value}">${name}</option>`).join('')}</select></label>
 <button id="forget" type="button">Forget token</button>
 </div>
 <p id="status" role="status" tabindex="-1"></p>
@@ -128,15 +129,22 @@ const SWARMS_SECTION_HTML = `<section id="swarms" aria-labelledby="swarms-title"
 stored only until you close this tab.</small></p>
 </section>`
 
-const publicUrlsHtml = (urls: readonly string[]): string =>
+const announceUrlsHtml = (urls: readonly string[]): string =>
   `<p>Add each URL to your torrent as a separate tier. The last one is for WebTorrent clients.</p>
 ${urls.map((url) => `<p class="url"><code>${escapeHtml(url)}</code></p>`).join('\n')}`
 
-/** Shown when passkeys are required, because the public URLs would not work. */
+/**
+ * Notice that replaces the announce URLs when passkeys are required, because URLs without one would not work.
+ */
 const PRIVATE_TRACKER_NOTICE = `<p>This tracker is private: each user has personal announce URLs. Contact its administrator to get yours.</p>`
 
 /** Renders the start page. Statistics that are missing from `stats` are left out. */
-export function startPage(urls: readonly string[], version: string, ready: Probe, stats: Stats): string {
+export function startPage(
+  urls: readonly string[],
+  version: string,
+  ready: ProbeResult,
+  stats: Stats,
+): string {
   const statKeys = [
     'name',
     'id',
@@ -156,15 +164,15 @@ export function startPage(urls: readonly string[], version: string, ready: Probe
 <p>This is a BitTorrent tracker. It helps peers find each other and hosts no files.</p>
 ${readinessHtml(ready)}
 <h2>Announce URLs</h2>
-${stats.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
-${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${listHtml(rows.map((key) => [key, stats[key]]))}`}
+${stats.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : announceUrlsHtml(urls)}
+${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${statisticsListHtml(rows.map((key) => [key, stats[key]]))}`}
 ${SWARMS_SECTION_HTML}
 ${footerHtml(version)}
-<script>${SCRIPT}</script>`,
+<script>${START_PAGE_SCRIPT}</script>`,
   )
 }
 
-const GROUP_TITLES: { readonly [group: string]: string } = {
+const STATS_GROUP_TITLES: { readonly [group: string]: string } = {
   capacity: 'Swarm table capacity',
   log: 'Log',
   events: 'Swarm table events since bootstrap',
@@ -174,7 +182,7 @@ const GROUP_TITLES: { readonly [group: string]: string } = {
 }
 
 /** Renders the statistics page. It lists every value in `stats`, so a new statistic needs no change here. */
-export function statsPage(version: string, ready: Probe, stats: Stats): string {
+export function statsPage(version: string, ready: ProbeResult, stats: Stats): string {
   const plain: [string, unknown][] = []
   const groups: string[] = []
   for (const [key, value] of Object.entries(stats)) {
@@ -182,7 +190,7 @@ export function statsPage(version: string, ready: Probe, stats: Stats): string {
     if (typeof value !== 'object' || value === null) plain.push([key, value])
     else
       groups.push(
-        `<h2>${escapeHtml(GROUP_TITLES[key] ?? humanizeKey(key))}</h2>\n${listHtml(Object.entries(value))}`,
+        `<h2>${escapeHtml(STATS_GROUP_TITLES[key] ?? humanizeKey(key))}</h2>\n${statisticsListHtml(Object.entries(value))}`,
       )
   }
   const { warnings } = stats
@@ -193,7 +201,7 @@ export function statsPage(version: string, ready: Probe, stats: Stats): string {
 ${readinessHtml(ready)}
 ${warningList.length === 0 ? '' : `<h2>Warnings</h2>\n<ul>${warningList.map((w) => `<li>${escapeHtml(String(w))}</li>`).join('')}</ul>`}
 <h2>Replica</h2>
-${listHtml(plain)}
+${statisticsListHtml(plain)}
 ${groups.join('\n')}
 ${footerHtml(version)}`,
   )
@@ -203,7 +211,7 @@ const footerHtml = (version: string): string =>
   `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
 <p><small>Skep ${escapeHtml(version)}. /stats is also available as JSON.</small></p>`
 
-const listHtml = (rows: readonly (readonly [string, unknown])[]): string =>
+const statisticsListHtml = (rows: readonly (readonly [string, unknown])[]): string =>
   `<dl>\n${rows.map(([key, value]) => `<div><dt>${escapeHtml(statLabel(key))}</dt><dd>${formatValue(key, value)}</dd></div>`).join('\n')}\n</dl>`
 
 /** Converts a key to words, for example `responsesPerSecond` to "responses per second". */

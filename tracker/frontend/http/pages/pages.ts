@@ -1,34 +1,34 @@
 // Routes the non-tracker pages: the start page, statistics, metrics, probes and the web UI. Their data comes
-// from `PageSources`.
+// from `PageDataSources`.
 
 import { headerValue, type RequestHead } from '../common/messages.ts'
-import type { Probe } from '../health/health.ts'
+import type { ProbeResult } from '../health/health.ts'
 import { announceUrls, CONTENT_SECURITY_POLICY, type Stats, startPage, statsPage } from './html.ts'
 
-export type PageSources = {
+export type PageDataSources = {
   readonly version: string
   /** The UDP tracker port, or 0 if UDP is disabled. */
   readonly udpPort: number
   /** Returns a file of the web UI, or null if there is none at `path`. */
-  readonly app: (path: string, encodings: string) => Page | null
-  /** Returns the JSON value for /stats. */
+  readonly webUiFile: (path: string, encodings: string) => Page | null
+  /** Returns the tracker's statistics, which /stats serves as JSON or HTML. */
   readonly stats: () => object | Promise<object>
   /** Returns the text for /metrics. */
   readonly metricsText: () => Promise<string>
   /** Readiness: the replica has caught up at least once and held a read lease within the last few seconds. */
-  readonly ready: () => Probe
+  readonly ready: () => ProbeResult
   /** Liveness: all threads are running. */
-  readonly live: () => Probe
+  readonly live: () => ProbeResult
 }
 
 export type Page = {
   readonly status: number
-  readonly type: string
+  readonly contentType: string
   readonly body: string | Buffer
   /** Header fields in addition to the defaults for pages. */
-  readonly fields?: { readonly [name: string]: string }
+  readonly extraHeaders?: { readonly [name: string]: string }
   /** If true, the response omits the default header fields (PAGE_HEADERS). */
-  readonly omitDefaultFields?: true
+  readonly omitDefaultHeaders?: true
 }
 
 /** Default header fields of every page. */
@@ -43,23 +43,32 @@ export const PAGE_HEADERS: { readonly [name: string]: string } = {
 const TEXT_CONTENT_TYPE = 'text/plain; charset=utf-8'
 export const textPage = (status: number, body: string): Page => ({
   status,
-  type: TEXT_CONTENT_TYPE,
+  contentType: TEXT_CONTENT_TYPE,
   body: `${body}\n`,
 })
-const probePage = ({ ok, reason, note = '' }: Probe): Page =>
+const probePage = ({ ok, reason, note = '' }: ProbeResult): Page =>
   textPage(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
-const htmlPage = (body: string): Page => ({ status: 200, type: 'text/html; charset=utf-8', body })
+const htmlPage = (body: string): Page => ({ status: 200, contentType: 'text/html; charset=utf-8', body })
 /** True if the Accept header lists text/html explicitly, as browsers do and API clients do not. */
 const acceptsHtml = (accept: string): boolean =>
   /(^|[\s,])text\/html\s*(,|;(?!\s*q=0(\.0*)?\s*(,|$))|$)/i.test(accept)
 
-const PATHS = ['/', '/announce', '/scrape', '/app', '/stats', '/metrics', '/livez', '/readyz'] as const
+const PATHS_LISTED_IN_404 = [
+  '/',
+  '/announce',
+  '/scrape',
+  '/app',
+  '/stats',
+  '/metrics',
+  '/livez',
+  '/readyz',
+] as const
 
 /** Renders the resource at `path`, adapted to the request's Host and Accept headers. */
 export async function renderPage(
-  { path, host, fields }: RequestHead,
+  { path, host, headerFields }: RequestHead,
   secure: boolean,
-  sources: PageSources,
+  sources: PageDataSources,
 ): Promise<Page> {
   const { version, udpPort, ready } = sources
   switch (path) {
@@ -70,19 +79,19 @@ export async function renderPage(
     }
     case '/stats': {
       const stats = await sources.stats()
-      if (acceptsHtml(headerValue(fields, 'accept')))
+      if (acceptsHtml(headerValue(headerFields, 'accept')))
         return htmlPage(statsPage(version, ready(), stats as Stats))
       const announce = announceUrls(host, udpPort, secure)
       return {
         status: 200,
-        type: 'application/json',
+        contentType: 'application/json',
         body: `${JSON.stringify({ ...stats, announce }, null, 2)}\n`,
       }
     }
     case '/metrics':
       return {
         status: 200,
-        type: 'text/plain; version=0.0.4; charset=utf-8',
+        contentType: 'text/plain; version=0.0.4; charset=utf-8',
         body: await sources.metricsText(),
       }
     case '/livez':
@@ -92,9 +101,9 @@ export async function renderPage(
     case '/robots.txt':
       return textPage(200, 'User-agent: *\nDisallow: /')
     default: {
-      const file = sources.app(path, headerValue(fields, 'accept-encoding'))
+      const file = sources.webUiFile(path, headerValue(headerFields, 'accept-encoding'))
       if (file !== null) return file
-      return textPage(404, `Not found. This BitTorrent tracker serves ${PATHS.join(' ')}`)
+      return textPage(404, `Not found. This BitTorrent tracker serves ${PATHS_LISTED_IN_404.join(' ')}`)
     }
   }
 }

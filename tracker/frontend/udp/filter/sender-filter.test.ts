@@ -3,43 +3,44 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
-import { talkersBuffer } from '../../../ratelimit/top-talkers.ts'
-import { allocate, limitsFor } from '../../../swarm/table/layout.ts'
-import { changeNetworks } from '../../../swarm/table/networks.ts'
+import { createTopTalkersBuffer } from '../../../ratelimit/top-talkers.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from '../../../swarm/table/layout.ts'
+import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
 import { Store } from '../../../swarm/table/store.ts'
-import { ANNOUNCE, EVENT_STOPPED } from '../protocol/constants.ts'
+import { ACTION_ANNOUNCE, EVENT_STOPPED } from '../protocol/constants.ts'
 import {
-  BACKLOG_DROPPED,
-  counterBuffer,
-  countsOf,
+  counterArrayOver,
+  createCounterBuffer,
   DENIED_NETWORK,
-  DEPRIORITIZED,
+  HEAVY_SENDER_DEFERRED,
+  HEAVY_SENDER_DROPPED,
 } from '../socket/counters.ts'
-import { ADDRESS_WORDS, Inbox, ROUTE_WORDS } from '../socket/slots.ts'
-import { Backlog } from './backlog.ts'
+import { Inbox, PROXY_ROUTE_WORDS, SOCKADDR_WORDS } from '../socket/slots.ts'
+import { HeavySenderBacklog } from './backlog.ts'
 import { SenderFilter } from './sender-filter.ts'
 
 const BATCH_SIZE = 128
-const times = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i))
+const arrayOfLength = <T>(length: number, item: (i: number) => T): T[] =>
+  Array.from({ length }, (_, i) => item(i))
 
 function setUp(family: 4 | 6, changesPerSecond = 1000) {
-  const store = new Store(allocate(limitsFor(1 << 20, false), true))
-  const counts = countsOf(counterBuffer())
+  const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))
+  const counts = counterArrayOver(createCounterBuffer())
   const senderFilter = new SenderFilter(counts, store, {
     changesPerSecond,
     seed: 7,
-    talkers: talkersBuffer(),
+    topTalkers: createTopTalkersBuffer(),
   })
-  const [inbox, backlog] = [new Inbox(family, BATCH_SIZE), new Backlog()]
-  const from = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset)
+  const [inbox, backlog] = [new Inbox(family, BATCH_SIZE), new HeavySenderBacklog()]
+  const from = new Uint8Array(inbox.senders.buffer, inbox.senders.byteOffset)
   const sent: string[] = []
   /** Sends one announce from each address and returns the addresses that are served in this iteration. */
   const iterate = (addresses: readonly string[], nowMs = 0, event = 0): string[] => {
     addresses.forEach((text, i) => {
       const raw = parseNetwork(text)!.subarray(family === 4 ? 16 : 4)
-      from.set(raw, i * ADDRESS_WORDS * 4 + (family === 4 ? 4 : 8))
+      from.set(raw, i * SOCKADDR_WORDS * 4 + (family === 4 ? 4 : 8))
       inbox.lengths[i * 16 + 14] = 98
-      inbox.words[i * inbox.strideWords + 2] = ANNOUNCE
+      inbox.words[i * inbox.strideWords + 2] = ACTION_ANNOUNCE
       inbox.words[i * inbox.strideWords + 20] = event
       inbox.words[i * inbox.strideWords] = sent.push(text) - 1
     })
@@ -50,28 +51,28 @@ function setUp(family: 4 | 6, changesPerSecond = 1000) {
       backlog,
       nowMs,
     )
-    const served = times(n, (i) => i).filter((i) => inbox.lengths[i * 16 + 14]! >= 0)
+    const served = arrayOfLength(n, (i) => i).filter((i) => inbox.lengths[i * 16 + 14]! >= 0)
     return served.map((i) => sent[inbox.words[i * inbox.strideWords]!]!)
   }
   const drainBacklog = (): string[] => {
     const served: string[] = []
-    while (backlog.count > 0) served.push(...iterate([]))
+    while (backlog.datagramCount > 0) served.push(...iterate([]))
     return served
   }
-  const dropDenied = (...networks: string[]): void => {
-    changeNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
-    senderFilter.refresh(0)
+  const dropDeniedNetworks = (...networks: string[]): void => {
+    changeDeniedNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
+    senderFilter.reloadDenyListAndDecay(0)
   }
-  return { counts, turn: iterate, rest: drainBacklog, dropDenied }
+  return { counts, iterate, drainBacklog, dropDeniedNetworks }
 }
 
 test('drops datagrams from denied networks, including IPv4 clients on a dual-stack socket', () => {
   const four = setUp(4)
-  four.dropDenied('192.0.2.0/24')
-  assert.deepEqual(four.turn(['192.0.2.7', '192.0.3.7', '10.0.0.1']), ['192.0.3.7', '10.0.0.1'])
+  four.dropDeniedNetworks('192.0.2.0/24')
+  assert.deepEqual(four.iterate(['192.0.2.7', '192.0.3.7', '10.0.0.1']), ['192.0.3.7', '10.0.0.1'])
   const both = setUp(6)
-  both.dropDenied('192.0.2.0/24', '2001:db8::/32')
-  const served = both.turn(['192.0.2.7', '2001:db8::7', '2001:db9::7', '10.0.0.1'])
+  both.dropDeniedNetworks('192.0.2.0/24', '2001:db8::/32')
+  const served = both.iterate(['192.0.2.7', '2001:db8::7', '2001:db9::7', '10.0.0.1'])
   assert.deepEqual(served, ['2001:db9::7', '10.0.0.1'])
   assert.equal(both.counts[DENIED_NETWORK], 2)
 })
@@ -81,17 +82,17 @@ for (const family of [4, 6] as const) {
     family === 4 ? `${a}.${network >> 8}.${network & 255}.${host}` : `20${a}:1:${network}:${host}::1`
 
   for (const [label, flood] of [
-    ['a few addresses', times(100, (i) => address(20, i % 10))],
-    ['one network', times(100, (i) => address(20, 0, i))],
+    ['a few addresses', arrayOfLength(100, (i) => address(20, i % 10))],
+    ['one network', arrayOfLength(100, (i) => address(20, 0, i))],
   ] as const)
     test(`defers a flood from ${label} behind other clients and drops nothing while the backlog has room (IPv${family})`, () => {
-      const { turn: iterate, rest: drainBacklog, counts } = setUp(family)
+      const { iterate, drainBacklog, counts } = setUp(family)
       const served = iterate(flood)
-      const honest = times(28, (i) => address(10, i))
+      const honest = arrayOfLength(28, (i) => address(10, i))
       const now = iterate([...flood, ...honest])
       assert.deepEqual(now.slice(4), honest)
       assert.deepEqual([...served, ...now.slice(0, 4), ...drainBacklog()], [...flood, ...flood])
-      assert.ok(counts[DEPRIORITIZED]! > 100)
+      assert.ok(counts[HEAVY_SENDER_DEFERRED]! > 100)
       assert.deepEqual(
         iterate([...flood.slice(0, 10), ...honest], 10_000).length,
         38,
@@ -99,35 +100,38 @@ for (const family of [4, 6] as const) {
       )
     })
 
-  test(`drops only the heaviest senders' datagrams and none from a busy shared address (IPv${family})`, () => {
-    const { turn: iterate, rest: drainBacklog, counts } = setUp(family)
+  test(`during a flood, drops only the heaviest senders' datagrams and none from a moderately busy address (IPv${family})`, () => {
+    const { iterate, drainBacklog, counts } = setUp(family)
     const shared = address(30, 1)
-    const batch = [...times(BATCH_SIZE - 1, (i) => address(20, i % 8)), shared]
-    const served = [...times(300, (ms) => iterate(batch, ms)).flat(), ...drainBacklog()]
+    const batch = [...arrayOfLength(BATCH_SIZE - 1, (i) => address(20, i % 8)), shared]
+    const served = [...arrayOfLength(300, (ms) => iterate(batch, ms)).flat(), ...drainBacklog()]
     assert.equal(served.filter((text) => text === shared).length, 300)
-    assert.ok(counts[BACKLOG_DROPPED]! > 10_000)
-    assert.equal(served.length + counts[BACKLOG_DROPPED]!, 300 * BATCH_SIZE)
+    assert.ok(counts[HEAVY_SENDER_DROPPED]! > 10_000)
+    assert.equal(served.length + counts[HEAVY_SENDER_DROPPED]!, 300 * BATCH_SIZE)
   })
 }
 
-test("a stopped announce does not overtake the sender's deferred ones, and stale datagrams are dropped", () => {
-  const { turn: iterate, counts } = setUp(4)
+test("a stopped announce queues behind its sender's deferred announces, and datagrams deferred too long are dropped", () => {
+  const { iterate, counts } = setUp(4)
   const client = '198.51.100.1'
-  iterate([...times(BATCH_SIZE - 4, () => '192.0.2.7'), ...times(4, () => client)])
+  iterate([...arrayOfLength(BATCH_SIZE - 4, () => '192.0.2.7'), ...arrayOfLength(4, () => client)])
   assert.ok(!iterate([client], 600, EVENT_STOPPED).includes(client))
   assert.deepEqual(iterate([], 5000), [])
-  assert.ok(counts[BACKLOG_DROPPED]! > 0)
+  assert.ok(counts[HEAVY_SENDER_DROPPED]! > 0)
 })
 
-test('defers nothing when rate limiting is disabled', () => {
-  assert.equal(setUp(4, 0).turn(times(BATCH_SIZE, () => '192.0.2.7')).length, BATCH_SIZE)
+test('serves a whole batch from one flooding sender at once when rate limiting is disabled', () => {
+  assert.equal(setUp(4, 0).iterate(arrayOfLength(BATCH_SIZE, () => '192.0.2.7')).length, BATCH_SIZE)
 })
 
 test('the backlog preserves each datagram and its routing data across wraparound and when full', () => {
-  const [inbox, backlog] = [new Inbox(6, 2, undefined, { routeWords: ROUTE_WORDS }), new Backlog()]
+  const [inbox, backlog] = [
+    new Inbox(6, 2, undefined, { proxyRouteWords: PROXY_ROUTE_WORDS }),
+    new HeavySenderBacklog(),
+  ]
   const slot = (i: number) => [
     inbox.bytes.subarray(i * inbox.strideWords * 4).subarray(0, inbox.lengths[i * 16 + 14]),
-    ...[inbox.from, inbox.control, inbox.routes].map((all) =>
+    ...[inbox.senders, inbox.pktinfo, inbox.proxyRoutes].map((all) =>
       all.subarray((i * all.length) / 2, ((i + 1) * all.length) / 2),
     ),
   ]
@@ -138,9 +142,9 @@ test('the backlog preserves each datagram and its routing data across wraparound
   let [pushed, shifted] = [0, 0]
   while (shifted < 10_000) {
     write(pushed)
-    if (backlog.push(inbox, 0, 1, 2 ** 32 - 3)) pushed++
+    if (backlog.tryPush(inbox, 0, 1, 2 ** 32 - 3)) pushed++
     else {
-      assert.equal(backlog.shift(inbox, 1, 2 ** 32 + 4), 7)
+      assert.equal(backlog.moveOldestToInbox(inbox, 1, 2 ** 32 + 4), 7)
       write(shifted++)
       assert.deepEqual(slot(1), slot(0))
     }

@@ -5,80 +5,99 @@
 
 import { createRateLimiter, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import { SenderCounters } from '../../../ratelimit/senders.ts'
-import { DENIED, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top-talkers.ts'
+import {
+  ACTION_DENIED,
+  ACTION_RATE_LIMITED,
+  ACTION_SERVED,
+  TopTalkersSampler,
+} from '../../../ratelimit/top-talkers.ts'
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { ANNOUNCE, isNonStartEventAnnounce } from '../protocol/constants.ts'
-import { BACKLOG_DROPPED, type Counts, DENIED_NETWORK, DEPRIORITIZED } from '../socket/counters.ts'
-import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
-import type { Backlog } from './backlog.ts'
+import { ACTION_ANNOUNCE, isNonStartEventAnnounce } from '../protocol/constants.ts'
+import {
+  DENIED_NETWORK,
+  HEAVY_SENDER_DEFERRED,
+  HEAVY_SENDER_DROPPED,
+  type UdpCounterArray,
+} from '../socket/counters.ts'
+import { type Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import type { HeavySenderBacklog } from './backlog.ts'
 
 /**
- * A batch of at least QUEUEING_BATCH_SIZE datagrams indicates queueing. Requests are then counted per sender
- * for TRACK_SENDERS_MS milliseconds.
+ * A receive call that returns at least this many datagrams shows that requests are queueing up. Requests are
+ * then counted per sender for a while.
  */
-const QUEUEING_BATCH_SIZE = 16
-const TRACK_SENDERS_MS = 20_000
-/** Interval at which each sender's request count (its score) is halved, in milliseconds. */
-const SCORE_HALF_LIFE_MS = 500
+const MIN_BATCH_INDICATING_OVERLOAD = 16
+const TRACK_AFTER_OVERLOAD_MS = 20_000
+/** Interval at which each sender's recent request count is halved, in milliseconds. */
+const REQUEST_COUNT_HALF_LIFE_MS = 500
 /**
  * Senders with a recent request count up to this are never deferred. A datagram counts 1, plus 1 per 256
  * bytes.
  */
-const MAX_UNDEFERRED_SCORE = 3
+const MAX_LIGHT_SENDER_REQUESTS = 3
 /**
- * Number of small datagrams from heavy senders that are served per iteration: HEAVY_QUOTA if the socket is
- * drained, HEAVY_QUOTA_UNDER_LOAD if more are queued in it.
+ * Number of small datagrams from heavy senders that are served per worker loop iteration while the socket has
+ * no more queued.
  */
-const HEAVY_QUOTA = 32
-const HEAVY_QUOTA_UNDER_LOAD = 4
+const HEAVY_DATAGRAMS_WHEN_IDLE = 32
+/** Number of small datagrams from heavy senders served per iteration while the socket has more queued. */
+const HEAVY_DATAGRAMS_UNDER_LOAD = 4
 /**
  * A deferred datagram is dropped after this many milliseconds. That is before its sender's request count can
  * decay to 0.
  */
-const MAX_BACKLOG_WAIT_MS = 2 * SCORE_HALF_LIFE_MS
+const MAX_BACKLOG_WAIT_MS = 2 * REQUEST_COUNT_HALF_LIFE_MS
 /**
  * Negative datagram lengths that mark an inbox slot as dropped or deferred. The packet handler skips such
  * slots.
  */
-const DROPPED = -1
-const DEFERRED = -2
+const DROPPED_SLOT_LENGTH = -1
+const DEFERRED_SLOT_LENGTH = -2
 /** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
-const IPV4_MAPPED_WORD = -65536
+const IPV4_MAPPED_MARKER_WORD = -65536
 
 const datagramCostOf = (bytes: number): number => 1 + (bytes >> 8)
 
 export type SenderFilterOptions = {
-  /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
+  /**
+   * Swarm-changing announces per second above which the busiest senders are rate-limited. 0 disables that.
+   */
   readonly changesPerSecond: number
   readonly seed: number
-  readonly talkers: SharedArrayBuffer
+  readonly topTalkers: SharedArrayBuffer
 }
 
 export class SenderFilter {
-  /** The rate limiter for changes. Null disables both rate limiting and deferral. */
+  /**
+   * Limits announces that change a swarm. Null disables both that limit and the deferral of heavy senders.
+   */
   readonly rateLimiter: RateLimiter | null
-  private readonly talkers: TopTalkers
+  private readonly topTalkers: TopTalkersSampler
   private readonly requestCountsBySender: SenderCounters
-  private readonly denied: DeniedNetworks
-  private readonly counts: Counts
-  private lastQueueingMs = Number.NEGATIVE_INFINITY
-  private addressWord0 = 0
-  private addressWord1 = 0
-  private sampleIndex = 0
+  private readonly deniedNetworks: DeniedNetworks
+  private readonly counts: UdpCounterArray
+  private lastLargeBatchAtMs = Number.NEGATIVE_INFINITY
+  private senderAddressWord0 = 0
+  private senderAddressWord1 = 0
+  private nextTopTalkerSample = 0
 
-  constructor(counts: Counts, store: Store, { changesPerSecond, seed, talkers }: SenderFilterOptions) {
+  constructor(
+    counts: UdpCounterArray,
+    store: Store,
+    { changesPerSecond, seed, topTalkers }: SenderFilterOptions,
+  ) {
     this.counts = counts
-    this.denied = new DeniedNetworks(store)
+    this.deniedNetworks = new DeniedNetworks(store)
     this.rateLimiter = createRateLimiter(changesPerSecond, seed | 1)
-    this.requestCountsBySender = new SenderCounters(~seed | 1, SCORE_HALF_LIFE_MS)
-    this.talkers = new TopTalkers(talkers)
+    this.requestCountsBySender = new SenderCounters(~seed | 1, REQUEST_COUNT_HALF_LIFE_MS)
+    this.topTalkers = new TopTalkersSampler(topTalkers)
   }
 
   /** Reloads the denied networks and decays the statistics on the busiest senders. Call periodically. */
-  refresh(nowMs: number): void {
-    this.talkers.update(nowMs)
-    this.denied.refresh()
+  reloadDenyListAndDecay(nowMs: number): void {
+    this.topTalkers.halveCountsIfDue(nowMs)
+    this.deniedNetworks.reloadIfChanged()
   }
 
   /**
@@ -86,106 +105,123 @@ export class SenderFilter {
    * the backlog. `more` is true if further datagrams are queued in the socket. Returns the number of slots to
    * process.
    */
-  filterBatch(inbox: Inbox, n: number, more: boolean, backlog: Backlog, nowMs: number): number {
-    if (this.denied.hasEntries) this.dropDenied(inbox, n)
-    if (n >= QUEUEING_BATCH_SIZE && this.rateLimiter !== null) this.lastQueueingMs = nowMs
-    let quota = more ? HEAVY_QUOTA_UNDER_LOAD : HEAVY_QUOTA
-    if (nowMs - this.lastQueueingMs < TRACK_SENDERS_MS) {
+  filterBatch(inbox: Inbox, n: number, more: boolean, backlog: HeavySenderBacklog, nowMs: number): number {
+    if (this.deniedNetworks.hasEntries) this.dropDeniedNetworks(inbox, n)
+    if (n >= MIN_BATCH_INDICATING_OVERLOAD && this.rateLimiter !== null) this.lastLargeBatchAtMs = nowMs
+    let quota = more ? HEAVY_DATAGRAMS_UNDER_LOAD : HEAVY_DATAGRAMS_WHEN_IDLE
+    if (nowMs - this.lastLargeBatchAtMs < TRACK_AFTER_OVERLOAD_MS) {
       this.requestCountsBySender.setTime(nowMs)
       quota = this.deferHeavySenders(inbox, n, backlog, quota, nowMs)
     }
     if (n > 0) this.sampleForTopTalkers(inbox, n)
-    const { lengths, slots } = inbox
+    const { lengths, slotCount } = inbox
     let i = 0
-    for (; quota > 0 && backlog.count > 0 && i < slots; i++) {
+    for (; quota > 0 && backlog.datagramCount > 0 && i < slotCount; i++) {
       if (i < n && lengths[i * 16 + 14]! >= 0) continue
-      if (backlog.shift(inbox, i, nowMs) <= MAX_BACKLOG_WAIT_MS)
+      if (backlog.moveOldestToInbox(inbox, i, nowMs) <= MAX_BACKLOG_WAIT_MS)
         quota -= datagramCostOf(lengths[i * 16 + 14]!)
       else {
-        lengths[i * 16 + 14] = DROPPED
-        this.counts[BACKLOG_DROPPED]!++
+        lengths[i * 16 + 14] = DROPPED_SLOT_LENGTH
+        this.counts[HEAVY_SENDER_DROPPED]!++
       }
     }
     return Math.max(i, n)
   }
 
-  private dropDenied(inbox: Inbox, n: number): void {
+  private dropDeniedNetworks(inbox: Inbox, n: number): void {
     for (let i = 0; i < n; i++) {
-      if (!this.isDenied(inbox, i, this.readAddress(inbox, i))) continue
-      inbox.lengths[i * 16 + 14] = DROPPED
+      if (!this.isDenied(inbox, i, this.loadSenderIsIpv6(inbox, i))) continue
+      inbox.lengths[i * 16 + 14] = DROPPED_SLOT_LENGTH
       this.counts[DENIED_NETWORK]!++
     }
   }
 
   /**
-   * Defers heavy senders' datagrams. Those within `quota` stay in place if the backlog is empty. Returns the
-   * unused quota.
+   * Moves the datagrams of heavy senders to the backlog. While the backlog is empty, up to `quota` of them
+   * are served at once instead. Returns the unused quota.
    */
-  private deferHeavySenders(inbox: Inbox, n: number, backlog: Backlog, quota: number, nowMs: number): number {
+  private deferHeavySenders(
+    inbox: Inbox,
+    n: number,
+    backlog: HeavySenderBacklog,
+    quota: number,
+    nowMs: number,
+  ): number {
     const { lengths } = inbox
     let left = quota
     for (let i = 0; i < n; i++) {
       if (lengths[i * 16 + 14]! < 0) continue
       const cost = datagramCostOf(lengths[i * 16 + 14]!)
-      const v6 = this.readAddress(inbox, i)
-      const score = this.requestCountsBySender.charge(this.addressWord0, this.addressWord1, v6, cost)
+      const v6 = this.loadSenderIsIpv6(inbox, i)
+      const score = this.requestCountsBySender.addToSenderCount(
+        this.senderAddressWord0,
+        this.senderAddressWord1,
+        v6,
+        cost,
+      )
       // Defer a `stopped` or `completed` announce if its sender may have an older deferred announce, which
       // would otherwise be served later and undo it.
-      const overtakes = score > cost && backlog.count > 0 && isNonStartEventAnnounce(inbox, i)
-      if (score <= MAX_UNDEFERRED_SCORE && !overtakes) continue
-      if (left > 0 && backlog.count === 0) {
+      const overtakes = score > cost && backlog.datagramCount > 0 && isNonStartEventAnnounce(inbox, i)
+      if (score <= MAX_LIGHT_SENDER_REQUESTS && !overtakes) continue
+      if (left > 0 && backlog.datagramCount === 0) {
         left -= cost
         continue
       }
-      const queued = backlog.push(inbox, i, score, nowMs)
-      lengths[i * 16 + 14] = queued ? DEFERRED : DROPPED
-      this.counts[queued ? DEPRIORITIZED : BACKLOG_DROPPED]!++
+      const queued = backlog.tryPush(inbox, i, score, nowMs)
+      lengths[i * 16 + 14] = queued ? DEFERRED_SLOT_LENGTH : DROPPED_SLOT_LENGTH
+      this.counts[queued ? HEAVY_SENDER_DEFERRED : HEAVY_SENDER_DROPPED]!++
     }
     return left
   }
 
   /** Samples one datagram of the batch for the statistics on the busiest senders and torrents. */
   private sampleForTopTalkers(inbox: Inbox, n: number): void {
-    const weight = this.talkers.sampleWeight(n)
+    const weight = this.topTalkers.countAndGetSampleWeight(n)
     if (weight === 0) return
-    const i = this.sampleIndex++ % n
-    const v6 = this.readAddress(inbox, i)
-    const { addressWord0, addressWord1 } = this
-    const dropped = inbox.lengths[i * 16 + 14] === DROPPED
+    const i = this.nextTopTalkerSample++ % n
+    const v6 = this.loadSenderIsIpv6(inbox, i)
+    const { senderAddressWord0, senderAddressWord1 } = this
+    const dropped = inbox.lengths[i * 16 + 14] === DROPPED_SLOT_LENGTH
     const action =
       dropped && this.isDenied(inbox, i, v6)
-        ? DENIED
-        : dropped || this.rateLimiter?.isLimited(addressWord0, addressWord1, v6) === true
-          ? RATE_LIMITED
-          : SERVED
-    this.talkers.recordNetwork(addressWord0, addressWord1, v6, weight, action)
+        ? ACTION_DENIED
+        : dropped || this.rateLimiter?.isAddressLimited(senderAddressWord0, senderAddressWord1, v6) === true
+          ? ACTION_RATE_LIMITED
+          : ACTION_SERVED
+    this.topTalkers.recordNetwork(senderAddressWord0, senderAddressWord1, v6, weight, action)
     const w = i * inbox.strideWords
-    if (!dropped && inbox.words[w + 2] === ANNOUNCE) this.talkers.recordTorrent(inbox.words, w + 4, weight)
+    if (!dropped && inbox.words[w + 2] === ACTION_ANNOUNCE)
+      this.topTalkers.recordTorrent(inbox.words, w + 4, weight)
   }
 
   /**
-   * Loads the start of the sender's address into `addressWord0` and `addressWord1` (only the first for IPv4).
-   * Returns true for IPv6.
+   * Loads the sender's IPv4 address, or the first 64 bits of its IPv6 address, into `senderAddressWord0` and
+   * `senderAddressWord1`. Returns true for IPv6.
    */
-  private readAddress({ family, from }: Inbox, i: number): boolean {
-    const f = i * ADDRESS_WORDS
-    this.addressWord1 = 0
-    if (family === 4) this.addressWord0 = from[f + 1]!
+  private loadSenderIsIpv6({ family, senders }: Inbox, i: number): boolean {
+    const f = i * SOCKADDR_WORDS
+    this.senderAddressWord1 = 0
+    if (family === 4) this.senderAddressWord0 = senders[f + 1]!
     // ::ffff:0:0/96 is an IPv4 client on a dual-stack socket.
-    else if ((from[f + 2]! | from[f + 3]!) === 0 && from[f + 4] === IPV4_MAPPED_WORD)
-      this.addressWord0 = from[f + 5]!
+    else if ((senders[f + 2]! | senders[f + 3]!) === 0 && senders[f + 4] === IPV4_MAPPED_MARKER_WORD)
+      this.senderAddressWord0 = senders[f + 5]!
     else {
-      this.addressWord0 = from[f + 2]!
-      this.addressWord1 = from[f + 3]!
+      this.senderAddressWord0 = senders[f + 2]!
+      this.senderAddressWord1 = senders[f + 3]!
       return true
     }
     return false
   }
 
-  private isDenied({ from }: Inbox, i: number, v6: boolean): boolean {
-    const f = i * ADDRESS_WORDS
+  private isDenied({ senders }: Inbox, i: number, v6: boolean): boolean {
+    const f = i * SOCKADDR_WORDS
     return v6
-      ? this.denied.denies6(this.addressWord0, this.addressWord1, from[f + 4]!, from[f + 5]!)
-      : this.denied.denies4(this.addressWord0)
+      ? this.deniedNetworks.deniesIpv6(
+          this.senderAddressWord0,
+          this.senderAddressWord1,
+          senders[f + 4]!,
+          senders[f + 5]!,
+        )
+      : this.deniedNetworks.deniesIpv4(this.senderAddressWord0)
   }
 }

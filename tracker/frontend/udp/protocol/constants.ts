@@ -4,16 +4,19 @@
 import { ANNOUNCE_BYTES, CONNECT_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Inbox } from '../socket/slots.ts'
 
-export const CONNECT = 0
-export const ANNOUNCE = 0x01000000
-export const SCRAPE = 0x02000000
-export const ERROR = 0x03000000
+export const ACTION_CONNECT = 0
+export const ACTION_ANNOUNCE = 0x01000000
+export const ACTION_SCRAPE = 0x02000000
+export const ACTION_ERROR = 0x03000000
 export const EVENT_COMPLETED = 0x01000000
 export const EVENT_STARTED = 0x02000000
 export const EVENT_STOPPED = 0x03000000
-/** BEP 15's protocol_id, 0x41727101980. */
-export const MAGIC_LO = 0x17040000
-export const MAGIC_HI = 0x80191027 | 0
+/**
+ * BEP 15's 64-bit protocol_id, 0x41727101980, as the two words that a little-endian machine reads from a
+ * packet.
+ */
+export const PROTOCOL_ID_WORD0 = 0x17040000
+export const PROTOCOL_ID_WORD1 = 0x80191027 | 0
 
 /** True if datagram `i` has the length, action and protocol_id of a connect request. */
 export function looksLikeConnect(inbox: Inbox, i: number): boolean {
@@ -21,16 +24,16 @@ export function looksLikeConnect(inbox: Inbox, i: number): boolean {
   const { words } = inbox
   return (
     inbox.lengths[i * 16 + 14]! >= CONNECT_BYTES &&
-    words[w + 2] === CONNECT &&
-    words[w] === MAGIC_LO &&
-    words[w + 1] === MAGIC_HI
+    words[w + 2] === ACTION_CONNECT &&
+    words[w] === PROTOCOL_ID_WORD0 &&
+    words[w + 1] === PROTOCOL_ID_WORD1
   )
 }
 
 /** True if datagram `i` is an announce with an event. */
 export const isEventAnnounce = (inbox: Inbox, i: number): boolean =>
   inbox.lengths[i * 16 + 14]! >= ANNOUNCE_BYTES &&
-  inbox.words[i * inbox.strideWords + 2] === ANNOUNCE &&
+  inbox.words[i * inbox.strideWords + 2] === ACTION_ANNOUNCE &&
   inbox.words[i * inbox.strideWords + 20] !== 0
 
 /**

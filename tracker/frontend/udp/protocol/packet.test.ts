@@ -12,14 +12,19 @@ import {
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
-import { accessEntry } from '../../../swarm/entries/entry.ts'
-import { DENY } from '../../../swarm/table/access.ts'
+import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
+import { DENY_LIST } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
-import { producerBuffers } from '../../../threads/producer.ts'
+import { allocateFrontEndRings } from '../../../threads/producer.ts'
 import { LocalReplica } from '../local-replica.case.ts'
-import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../packet-bench.case.ts'
-import { UDP_COUNTERS, type UdpCounter } from '../socket/counters.ts'
+import {
+  createFuzzFixture,
+  createPacketFixture,
+  fuzzDatagram,
+  type PacketHandlerFixture,
+} from '../packet-bench.case.ts'
+import { UDP_COUNTER_NAMES, type UdpCounter } from '../socket/counters.ts'
 
 const addressBytes = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
 
@@ -29,14 +34,18 @@ function setUpTracker(
   options: {
     maxResponseBytes?: number
     pendingCount?: number
-    recordsDetails?: boolean
+    storesPeerDetails?: boolean
     rateLimiter?: RateLimiter
   } = {},
 ) {
-  const replica = new LocalReplica(16 << 20, settings, options.recordsDetails)
-  const producer = producerBuffers(options.pendingCount ?? 256, 256)
-  replica.serve(producer)
-  const bench = packetBench(replica.buffers, { producer, requestTimeoutMs: 3500, ...options })
+  const replica = new LocalReplica(16 << 20, settings, options.storesPeerDetails)
+  const changeRingBuffers = allocateFrontEndRings(options.pendingCount ?? 256, 256)
+  replica.attachWorkerRings(changeRingBuffers)
+  const bench = createPacketFixture(replica.storeBuffers, {
+    changeRingBuffers,
+    requestTimeoutMs: 3500,
+    ...options,
+  })
   const connect = (from: string): Uint8Array => {
     const response = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), addressBytes(from), 1)
     return response!.slice(8, 16)
@@ -63,15 +72,15 @@ function setUpTracker(
   const decode = (from: string, response: Uint8Array | null): UdpResponse | null =>
     response === null ? null : (decodeUdpResponse(response, family(from)) as UdpResponse)
   const commit = () => {
-    bench.ring.publish()
-    bench.refreshes.publish()
-    replica.step()
+    bench.changeRing.publishToConsumer()
+    bench.peerRefreshRing.publishToConsumer()
+    replica.applyQueuedChanges()
   }
   const exchange = (from: string, fields: Partial<AnnounceRequest> = {}): UdpResponse | null => {
     const now = decode(from, bench.handle(bytes(from, fields), addressBytes(from), 1))
     if (now !== null) return now
     commit()
-    return decode(from, bench.resolve(APPLIED))
+    return decode(from, bench.completeOldestPending(APPLIED))
   }
   const peers = (from: string, fields: Partial<AnnounceRequest> = {}): string[] => {
     const response = exchange(from, fields)
@@ -81,12 +90,12 @@ function setUpTracker(
   return { replica, bench, bytes, exchange, peers, decode, commit }
 }
 
-const counterValue = (bench: PacketBench, name: UdpCounter): number =>
-  bench.counts[UDP_COUNTERS.indexOf(name)]!
+const counterValue = (bench: PacketHandlerFixture, name: UdpCounter): number =>
+  bench.counts[UDP_COUNTER_NAMES.indexOf(name)]!
 const errorMessageOf = (response: UdpResponse | null): string =>
   response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
 
-test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte peers', () => {
+test('treats an IPv4-mapped client as the same IPv4 peer and sends it peers in the 6-byte IPv4 format', () => {
   const { peers } = setUpTracker()
   peers('5.6.7.8', { port: 1 })
   assert.deepEqual(peers('::ffff:5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
@@ -122,13 +131,13 @@ test('treats unknown events and `paused` as regular announces', () => {
   assert.equal(counterValue(bench, 'errors'), 0)
 })
 
-test('responds to an unchanged re-announce without a commit, and renews the peer once per expiry time bucket', () => {
+test('responds to an unchanged re-announce without a commit, and queues at most one expiry refresh per 16 s', () => {
   const { peers, bench, replica, commit } = setUpTracker()
   peers('5.6.7.8')
-  replica.advance(1000)
+  replica.advanceClusterTime(1000)
   assert.equal(counterValue(bench, 'pending'), 1)
   for (let bucket = 0; bucket < 3; bucket++) {
-    for (let step = 0; step < 16; step++) replica.advance(1000)
+    for (let step = 0; step < 16; step++) replica.advanceClusterTime(1000)
     peers('5.6.7.8', { event: 0 })
     commit()
     peers('5.6.7.8', { event: 0 })
@@ -149,8 +158,8 @@ test('sends every announce with an event through the Raft log, because the local
   const again = exchange('5.6.7.8', { event: 1, left: 0n })
   assert.ok(again?.kind === 'announce' && again.seeders === 1)
   assert.equal(counterValue(bench, 'pending'), 5)
-  assert.equal(replica.store.counter('joins'), 1)
-  assert.equal(replica.store.counter('completions'), 1)
+  assert.equal(replica.store.readCounter('joins'), 1)
+  assert.equal(replica.store.readCounter('completions'), 1)
 })
 
 test('a client that sends a new key with every announce, like aria2, re-announces without needing a commit', () => {
@@ -159,28 +168,28 @@ test('a client that sends a new key with every announce, like aria2, re-announce
     const response = exchange('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
     assert.ok(response?.kind === 'announce' && response.leechers === 1, 'the peer is counted once')
     commit()
-    for (let step = 0; step < 16; step++) replica.advance(1000)
+    for (let step = 0; step < 16; step++) replica.advanceClusterTime(1000)
   }
   assert.equal(counterValue(bench, 'pending'), 1)
   assert.equal(counterValue(bench, 'refreshes'), 49)
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:6881'])
 })
 
-test('rejects a pending announce whose torrent gets denied, but still removes a stopping peer', () => {
+test('after a torrent is put on the deny list, rejects an announce that awaited commit, but still removes a stopping peer', () => {
   const { exchange, bench, bytes, replica, decode, commit } = setUpTracker()
   exchange('5.6.7.8')
   assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), addressBytes('5.6.7.9'), 1), null)
-  replica.propose(accessEntry(DENY, 'add', 0, hashFromNumber(1)))
+  replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, hashFromNumber(1)))
   commit()
-  assert.match(errorMessageOf(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
+  assert.match(errorMessageOf(decode('5.6.7.9', bench.completeOldestPending(APPLIED))), /not allowed/)
   assert.match(errorMessageOf(exchange('5.6.7.9', { port: 2 })), /not allowed/)
   assert.equal(counterValue(bench, 'pending'), 2)
   assert.match(errorMessageOf(exchange('5.6.7.8', { event: 3 })), /not allowed/)
   assert.equal(counterValue(bench, 'pending'), 3)
-  assert.equal(replica.store.counter('leaves'), 1)
+  assert.equal(replica.store.readCounter('leaves'), 1)
 })
 
-test('numwant is the default if negative, and is capped by the response size in both families', () => {
+test('numwant is the default if negative, and is capped by the maximum response size for IPv4 and IPv6', () => {
   const { peers } = setUpTracker({ numwantMax: 1000, numwantDefault: 7 }, { maxResponseBytes: 576 })
   for (let i = 0; i < 120; i++) {
     peers(`5.6.8.${i}`, { port: 1 })
@@ -220,7 +229,7 @@ test('rejects and counts bogon addresses, and private addresses where they are d
 
 test('returns a random announce interval between 90 and 100 % of the configured one', () => {
   const { bench, exchange } = setUpTracker()
-  bench.begin(0, 1000)
+  bench.beginBatch(0, 1000)
   const seen = new Set<number>()
   for (let i = 0; i < 500; i++) {
     const response = exchange('5.6.7.8', { event: 0 })
@@ -253,15 +262,15 @@ test('sends an error if a commit is rejected and nothing if its result is unknow
   const sendChange = (port: number) => bench.handle(bytes(from, { port }), addressBytes(from), 1)
   for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
   assert.equal(counterValue(bench, 'pendingFull'), 2)
-  assert.match(errorMessageOf(decode(from, bench.resolve(REFUSED))), /try again/)
-  assert.equal(bench.resolve(UNKNOWN), null)
-  bench.begin(3501, 1800)
-  assert.equal(bench.resolve(APPLIED), null)
+  assert.match(errorMessageOf(decode(from, bench.completeOldestPending(REFUSED))), /try again/)
+  assert.equal(bench.completeOldestPending(UNKNOWN), null)
+  bench.beginBatch(3501, 1800)
+  assert.equal(bench.completeOldestPending(APPLIED), null)
   assert.equal(counterValue(bench, 'pendingTimedOut'), 1)
   assert.equal(bench.pendingCount, 0)
   for (let port = 1; port <= 3; port++) sendChange(port)
   assert.equal(bench.pendingCount, 3)
-  bench.begin(3501, 1800, true)
+  bench.beginBatch(3501, 1800, true)
   assert.match(
     errorMessageOf(decode(from, bench.handle(bytes(from, { port: 9 }), addressBytes(from), 1))),
     /try again/,
@@ -290,16 +299,16 @@ test('responds to a scrape in order, with as many torrents as BEP 15 and the res
   )
 })
 
-test('copies peer details into the change record when the table stores them', () => {
-  const { exchange, replica, bench } = setUpTracker({}, { recordsDetails: true })
+test('writes the peer_id into the record for the Raft log when the tracker stores peer details', () => {
+  const { exchange, replica, bench } = setUpTracker({}, { storesPeerDetails: true })
   exchange('5.6.7.8', { peerId: hashFromNumber(5), key: 1, port: 77 })
-  const words = new Uint8Array(bench.ring.words.buffer, bench.ring.words.byteOffset)
+  const words = new Uint8Array(bench.changeRing.words.buffer, bench.changeRing.words.byteOffset)
   assert.deepEqual([...words.subarray(44, 64)], [...hashFromNumber(5)])
   assert.equal(replica.store.peerCount, 1)
 })
 
 test('random datagrams cause no exception, oversized response or leaked pending slot', () => {
-  const bench = fuzzBench()
+  const bench = createFuzzFixture()
   const random = new Random(20260101)
   const bytes = new Uint8Array(1600)
   for (let n = 0; n < 60_000; n++) {
@@ -311,8 +320,8 @@ test('random datagrams cause no exception, oversized response or leaked pending 
     fuzzDatagram(bench, bytes.subarray(0, length))
   }
   while (bench.bench.pendingCount > 0) {
-    bench.replica.step()
-    bench.bench.resolve(APPLIED)
+    bench.replica.applyQueuedChanges()
+    bench.bench.completeOldestPending(APPLIED)
   }
   assert.ok(counterValue(bench.bench, 'committed') > 1000)
   assert.ok(counterValue(bench.bench, 'connects') + counterValue(bench.bench, 'badMagic') > 1000)

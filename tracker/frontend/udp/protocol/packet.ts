@@ -4,64 +4,78 @@
 // enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
-import { RATE_LIMITED_INTERVAL_SECONDS, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
+import { RATE_LIMITED_REANNOUNCE_SECONDS, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
 import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'
 import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
-import { type Announcer, BUSY, DENIED, NONE, REFRESH } from '../../../swarm/queries/announce.ts'
 import {
-  addressClass4,
-  addressClass6,
+  ANNOUNCE_DENIED,
+  ANNOUNCE_NEEDS_REFRESH,
+  ANNOUNCE_NO_UPDATE,
+  ANNOUNCE_READ_CONFLICT,
+  type Announcer,
+} from '../../../swarm/queries/announce.ts'
+import {
   addressRejectionMessage,
-  BOGON,
-  PRIVATE,
-  PUBLIC,
+  BOGON_ADDRESS,
+  classifyIpv4Address,
+  classifyIpv6Address,
+  PRIVATE_ADDRESS,
+  PUBLIC_ADDRESS,
 } from '../../../swarm/table/address.ts'
 import * as change from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../../threads/ring.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
-import { ADMITTED, MISSING_OVER_UDP } from '../../auth/rejections.ts'
+import { ADMITTED, PASSKEY_MISSING_OVER_UDP } from '../../auth/rejections.ts'
 import {
   ANNOUNCES,
+  ANNOUNCES_COMMITTED,
   BAD_ACTION,
   BAD_CONNECTION_ID,
-  BAD_MAGIC,
-  BUSY_SWARMS,
+  BAD_PROTOCOL_ID,
   COMMIT_TIMEOUTS,
   COMMITS_AWAITED,
-  COMMITTED,
   CONNECTS,
-  type Counts,
-  DENIALS,
+  DATAGRAMS_TOO_SHORT,
+  DENIED_TORRENT_ANNOUNCES,
+  DROPPED_COMMIT_QUEUE_FULL,
   ERRORS,
-  MALFORMED,
-  NOT_STORED,
-  PENDING_FULL,
-  PRIVATE_ANNOUNCES,
-  REFRESHES_DROPPED,
-  REFRESHES_QUEUED,
+  PEER_REFRESHES_DROPPED,
+  PEER_REFRESHES_QUEUED,
+  PRIVATE_IP_ANNOUNCES,
+  RATE_LIMITED_NOT_STORED,
   REJECTED_ADDRESS,
   REJECTED_CHANGES,
   REJECTED_PASSKEY,
   SCRAPES,
-  TOO_SHORT,
-  UNKNOWN_OUTCOMES,
+  SWARM_READ_CONFLICTS,
+  TRUNCATED_REQUESTS,
+  type UdpCounterArray,
+  UNKNOWN_COMMIT_RESULTS,
 } from '../socket/counters.ts'
-import { ADDRESS_WORDS, type Inbox, type Outbox } from '../socket/slots.ts'
+import { type Inbox, type Outbox, SOCKADDR_WORDS } from '../socket/slots.ts'
 import * as bep15 from './constants.ts'
-import { AUTH_ERRORS, UdpPasskeys } from './passkeys.ts'
+import { ENCODED_AUTH_FAILURE_MESSAGES, UdpPasskeyChecker } from './passkeys.ts'
 import type { PendingCommits } from './pending.ts'
 import { UdpPrefetcher } from './prefetch.ts'
 
-const { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } = change
-const { ANNOUNCE, CONNECT, ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
-const { looksLikeConnect, MAGIC_HI, MAGIC_LO, SCRAPE, swapBytes32 } = bep15
+const {
+  COMPLETED_EVENT_FLAG,
+  IPV6_FLAG,
+  KIND_REMOVE_PEER,
+  KIND_PUT_PEER,
+  peerTag,
+  SEEDER_FLAG,
+  STARTED_EVENT_FLAG,
+} = change
+const { ACTION_ANNOUNCE, ACTION_CONNECT, ACTION_ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
+const { looksLikeConnect, PROTOCOL_ID_WORD1, PROTOCOL_ID_WORD0, ACTION_SCRAPE, swapBytes32 } = bep15
 
 /** Bit masks that tell the Announcer which address family of peers to return. */
-const IPV4_ONLY = 1
-const IPV6_ONLY = 2
+const IPV4_PEERS_MASK = 1
+const IPV6_PEERS_MASK = 2
 
 const encodeMessage = (text: string): Uint8Array => new TextEncoder().encode(text)
 const TRUNCATED_MESSAGE = encodeMessage('truncated announce or scrape request')
@@ -72,45 +86,45 @@ const TRY_AGAIN_MESSAGE = encodeMessage('tracker cannot store this now, try agai
 export type PacketHandlerOptions = {
   readonly store: Store
   readonly announcer: Announcer
-  readonly ids: ConnectionIds
-  readonly ring: ChangeRing
-  readonly refreshes: WordRing
-  readonly pending: PendingCommits
-  readonly counts: Counts
-  /** Seed for the interval jitter. Any number works. */
+  readonly connectionIds: ConnectionIds
+  readonly changeRing: ChangeRing
+  readonly peerRefreshRing: WordRing
+  readonly pendingCommits: PendingCommits
+  readonly counts: UdpCounterArray
+  /** Seed for the random jitter of announce intervals. Any number works. */
   readonly seed: number
   /** Maximum response size in bytes. Must be even. */
   readonly maxResponseBytes: number
   /** A request that waits for its commit gets no response after this many milliseconds. */
   readonly requestTimeoutMs: number
-  /** The rate limiter for changes. Null disables rate limiting. */
+  /** Limits the announces that change a swarm. Null disables rate limiting. */
   readonly rateLimiter: RateLimiter | null
 }
 
 export class PacketHandler {
   declare private readonly store: Store
   declare private readonly announcer: Announcer
-  declare private readonly ids: ConnectionIds
-  declare private readonly ring: ChangeRing
-  declare private readonly refreshes: WordRing
-  declare private readonly pending: PendingCommits
-  declare private readonly counts: Counts
+  declare private readonly connectionIds: ConnectionIds
+  declare private readonly changeRing: ChangeRing
+  declare private readonly peerRefreshRing: WordRing
+  declare private readonly pendingCommits: PendingCommits
+  declare private readonly counts: UdpCounterArray
   declare private readonly requestTimeoutMs: number
   declare private readonly rateLimiter: RateLimiter | null
-  declare private readonly maxPeers4: number
-  declare private readonly maxPeers6: number
+  declare private readonly maxIpv4PeersPerResponse: number
+  declare private readonly maxIpv6PeersPerResponse: number
   declare private readonly maxScrapeHashes: number
   declare private readonly authenticator: Authenticator
-  declare private readonly passkeys: UdpPasskeys
-  /** The passkey mode (the `passkeys` setting). */
+  declare private readonly passkeys: UdpPasskeyChecker
+  /** Whether passkeys are off, optional or required (the `passkeys` setting). */
   private currentPasskeyMode = PASSKEYS_OFF
-  /** True if change records include peer_id, key and transfer totals. */
-  private recordsDetails = false
+  /** True if announces are written to the Raft log with their peer_id, key and byte counts. */
+  private storesPeerDetails = false
   /**
    * Set by `handle` if the replica thread was modifying the requested swarm. The caller should retry the
    * datagram shortly.
    */
-  postponed = false
+  lastDatagramNeedsRetry = false
   /** Set by the caller when it retries a postponed datagram, so that the metrics do not count it twice. */
   isRetry = false
   /**
@@ -121,76 +135,79 @@ export class PacketHandler {
   declare readonly prefetcher: UdpPrefetcher
   declare private jitterRandomState: number
   private nowMs = 0
-  private intervalSeconds = 1800
-  private storeFull = false
-  private rejectPrivate = false
+  private announceIntervalSeconds = 1800
+  private isDiskFull = false
+  private rejectPrivateIps = false
   private numwantDefault = 50
-  private numwantMax4 = 200
-  private numwantMax6 = 200
+  private maxNumwantIpv4 = 200
+  private maxNumwantIpv6 = 200
 
   constructor(options: PacketHandlerOptions) {
     this.store = options.store
     this.announcer = options.announcer
-    this.ids = options.ids
-    this.ring = options.ring
-    this.refreshes = options.refreshes
-    this.pending = options.pending
+    this.connectionIds = options.connectionIds
+    this.changeRing = options.changeRing
+    this.peerRefreshRing = options.peerRefreshRing
+    this.pendingCommits = options.pendingCommits
     this.counts = options.counts
     this.requestTimeoutMs = options.requestTimeoutMs
     this.rateLimiter = options.rateLimiter
-    this.maxPeers4 = Math.floor((options.maxResponseBytes - 20) / 6)
-    this.maxPeers6 = Math.floor((options.maxResponseBytes - 20) / 18)
+    this.maxIpv4PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 6)
+    this.maxIpv6PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 18)
     this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((options.maxResponseBytes - 8) / 12))
     this.prefetcher = new UdpPrefetcher(options)
     this.authenticator = new Authenticator(options.store)
-    this.passkeys = new UdpPasskeys(options.store, this.authenticator)
+    this.passkeys = new UdpPasskeyChecker(options.store, this.authenticator)
     this.jitterRandomState = options.seed | 0 || 88172645
-    this.readSettings()
+    this.reloadSettings()
   }
 
   /**
-   * Sets the current time and the announce interval. `storeFull` rejects all changes because nothing can be
-   * stored. Call once per batch.
+   * Sets the current time and the announce interval. While the disk is full, announces that would change a
+   * swarm are rejected. Call once per batch.
    */
-  begin(nowMs: number, intervalSeconds: number, graceWindows: number, storeFull: boolean): void {
+  beginBatch(nowMs: number, intervalSeconds: number, graceWindows: number, storeFull: boolean): void {
     this.nowMs = nowMs
-    this.intervalSeconds = intervalSeconds
-    this.storeFull = storeFull
+    this.announceIntervalSeconds = intervalSeconds
+    this.isDiskFull = storeFull
     // Workers start before the cluster is bootstrapped. Until then all settings are zero and no client would
     // get peers.
-    if (this.numwantMax4 === 0) this.readSettings()
-    this.ids.refresh(graceWindows, nowMs)
-    this.rateLimiter?.update(nowMs, this.pending.count)
+    if (this.maxNumwantIpv4 === 0) this.reloadSettings()
+    this.connectionIds.reloadKeysAndTime(graceWindows, nowMs)
+    this.rateLimiter?.recalculateLimitIfDue(nowMs, this.pendingCommits.slotsInUse)
   }
 
   /** Reloads the replicated settings. Call twice per second. */
-  readSettings(): void {
-    this.authenticator.refresh()
-    this.currentPasskeyMode = this.authenticator.mode
-    this.recordsDetails = this.currentPasskeyMode !== PASSKEYS_OFF || this.store.buffers.limits.details
+  reloadSettings(): void {
+    this.authenticator.refreshClock()
+    this.currentPasskeyMode = this.authenticator.passkeyMode
+    this.storesPeerDetails = this.currentPasskeyMode !== PASSKEYS_OFF || this.store.buffers.limits.details
     const { numwantDefault, numwantMax, allowPrivate } = this.store.settings
     this.numwantDefault = numwantDefault
-    this.numwantMax4 = Math.min(numwantMax, this.maxPeers4)
-    this.numwantMax6 = Math.min(numwantMax, this.maxPeers6)
-    this.rejectPrivate = allowPrivate === 'off'
-    if (this.rateLimiter !== null) this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.store)
+    this.maxNumwantIpv4 = Math.min(numwantMax, this.maxIpv4PeersPerResponse)
+    this.maxNumwantIpv6 = Math.min(numwantMax, this.maxIpv6PeersPerResponse)
+    this.rejectPrivateIps = allowPrivate === 'off'
+    if (this.rateLimiter !== null) this.rateLimiter.maxPeerChangesPerAddress = maxPeersPerAddress(this.store)
   }
 
   /**
    * True if datagram `i` is a connect request that can be served. That needs only the connection ID key, and
    * no leader or lease, because an ID reveals nothing about a swarm.
    */
-  isConnect(inbox: Inbox, i: number): boolean {
-    return this.ids.hasKey && looksLikeConnect(inbox, i)
+  isServableConnect(inbox: Inbox, i: number): boolean {
+    return this.connectionIds.hasKey && looksLikeConnect(inbox, i)
   }
 
-  get idsKnown(): boolean {
-    return this.ids.hasKey
+  get hasConnectionIdKey(): boolean {
+    return this.connectionIds.hasKey
   }
 
-  /** Records that connection IDs are being issued while this replica has no read lease. */
-  noteUnleasedConnects(): void {
-    this.ids.markProvisional()
+  /**
+   * Records that connection IDs are being issued without a read lease, so that they stay valid when this
+   * replica's cluster time catches up.
+   */
+  markConnectionIdsProvisional(): void {
+    this.connectionIds.markIssuedWithoutLease()
   }
 
   /**
@@ -203,22 +220,22 @@ export class PacketHandler {
     const words = inbox.words
     const w = i * inbox.strideWords
     if (length < CONNECT_BYTES) {
-      // A negative length means that tracker/frontend/udp/filter/sender-filter.ts has removed and counted the
-      // datagram.
-      if (length >= 0) this.counts[TOO_SHORT]!++
+      // A negative length marks a datagram that was already dropped or deferred (filter/sender-filter.ts), so
+      // it does not count as too short.
+      if (length >= 0) this.counts[DATAGRAMS_TOO_SHORT]!++
       return 0
     }
-    const f = i * ADDRESS_WORDS
-    let a0 = inbox.from[f + 1]!
+    const f = i * SOCKADDR_WORDS
+    let a0 = inbox.senders[f + 1]!
     let a1 = 0
     let a2 = 0
     let a3 = 0
     let v6 = false
     if (inbox.family === 6) {
-      a0 = inbox.from[f + 2]!
-      a1 = inbox.from[f + 3]!
-      a2 = inbox.from[f + 4]!
-      a3 = inbox.from[f + 5]!
+      a0 = inbox.senders[f + 2]!
+      a1 = inbox.senders[f + 3]!
+      a2 = inbox.senders[f + 4]!
+      a3 = inbox.senders[f + 5]!
       v6 = true
       if ((a0 | a1) === 0 && a2 === -65536) {
         // ::ffff:0:0/96 is an IPv4 client on a dual-stack socket. Treat it as the same IPv4 peer.
@@ -228,39 +245,40 @@ export class PacketHandler {
       }
     }
     const action = words[w + 2]!
-    if (action === CONNECT) {
-      if (words[w] !== MAGIC_LO || words[w + 1] !== MAGIC_HI) {
-        this.counts[BAD_MAGIC]!++
+    if (action === ACTION_CONNECT) {
+      if (words[w] !== PROTOCOL_ID_WORD0 || words[w + 1] !== PROTOCOL_ID_WORD1) {
+        this.counts[BAD_PROTOCOL_ID]!++
         return 0
       }
       this.counts[CONNECTS]!++
-      const ids = this.ids
-      ids.generate(a0, a1, a2, a3)
-      const o = outbox.count * outbox.strideWords
-      outbox.words[o] = CONNECT
+      const ids = this.connectionIds
+      ids.generateForAddress(a0, a1, a2, a3)
+      const o = outbox.queuedCount * outbox.strideWords
+      outbox.words[o] = ACTION_CONNECT
       outbox.words[o + 1] = words[w + 3]!
-      outbox.words[o + 2] = ids.lo
-      outbox.words[o + 3] = ids.hi
+      outbox.words[o + 2] = ids.idLowWord
+      outbox.words[o + 3] = ids.idHighWord
       return CONNECT_BYTES
     }
-    if (!this.ids.check(words[w]!, words[w + 1]!, a0, a1, a2, a3)) {
+    if (!this.connectionIds.isValidForAddress(words[w]!, words[w + 1]!, a0, a1, a2, a3)) {
       this.counts[BAD_CONNECTION_ID]!++
       return 0
     }
-    if (action === ANNOUNCE) {
-      this.prefetcher.applyHints(i)
-      if (length < ANNOUNCE_BYTES) return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, MALFORMED)
+    if (action === ACTION_ANNOUNCE) {
+      this.prefetcher.passPrefetchedToAnnouncer(i)
+      if (length < ANNOUNCE_BYTES)
+        return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, TRUNCATED_REQUESTS)
       if (this.currentPasskeyMode !== PASSKEYS_OFF) {
         const reason = this.passkeys.authenticate(inbox, i)
         if (reason !== ADMITTED) return this.writeAuthError(outbox, words[w + 3]!, reason)
       }
-      return this.announce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
+      return this.handleAnnounce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }
-    if (action === SCRAPE) return this.scrape(words, w, length, outbox)
+    if (action === ACTION_SCRAPE) return this.handleScrape(words, w, length, outbox)
     return this.writeError(outbox, words[w + 3]!, UNKNOWN_ACTION_MESSAGE, BAD_ACTION)
   }
 
-  private announce(
+  private handleAnnounce(
     inbox: Inbox,
     i: number,
     outbox: Outbox,
@@ -274,29 +292,29 @@ export class PacketHandler {
     const words = inbox.words
     const w = i * inbox.strideWords
     const transaction = words[w + 3]!
-    const port = inbox.halves[w * 2 + 48]!
-    const kind = v6 ? addressClass6(a0, a1, a2, a3) : addressClass4(a0)
+    const port = inbox.payloadUint16[w * 2 + 48]!
+    const kind = v6 ? classifyIpv6Address(a0, a1, a2, a3) : classifyIpv4Address(a0)
     if (!this.isRetry) this.countAnnounce(kind)
-    if (kind === BOGON || (kind === PRIVATE && this.rejectPrivate))
+    if (kind === BOGON_ADDRESS || (kind === PRIVATE_ADDRESS && this.rejectPrivateIps))
       return this.writeAddressError(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
 
-    const maxPeers = v6 ? this.numwantMax6 : this.numwantMax4
+    const maxPeers = v6 ? this.maxNumwantIpv6 : this.maxNumwantIpv4
     const numwant = swapBytes32(words[w + 23]!)
     let want = numwant < 0 ? this.numwantDefault : numwant
     if (want > maxPeers) want = maxPeers
     const event = words[w + 20]!
-    let word0 = (port << 16) | (event === EVENT_STOPPED ? LEAVE : PUT)
-    if ((words[w + 16]! | words[w + 17]!) === 0) word0 |= SEEDER
-    if (event === EVENT_COMPLETED) word0 |= COMPLETED
-    else if (event === EVENT_STARTED) word0 |= STARTED
-    if (v6) word0 |= IPV6
+    let word0 = (port << 16) | (event === EVENT_STOPPED ? KIND_REMOVE_PEER : KIND_PUT_PEER)
+    if ((words[w + 16]! | words[w + 17]!) === 0) word0 |= SEEDER_FLAG
+    if (event === EVENT_COMPLETED) word0 |= COMPLETED_EVENT_FLAG
+    else if (event === EVENT_STARTED) word0 |= STARTED_EVENT_FLAG
+    if (v6) word0 |= IPV6_FLAG
 
-    // Build the change record directly in the next slot of the ring to the replica thread. If the announce
-    // changes nothing, the next request overwrites it.
-    const ring = this.ring.words
-    const at = this.ring.at(this.ring.tail)
+    // Encode the announce for the Raft log directly in the next slot of the ring buffer to the replica
+    // thread. If the announce changes nothing, the next request overwrites that slot.
+    const ring = this.changeRing.words
+    const at = this.changeRing.at(this.changeRing.tail)
     ring[at + 1] = a0 | 0
-    if (v6) this.writeIpv6Tail(ring, at, a1, a2, a3)
+    if (v6) this.writeIpv6AddressWords1To3(ring, at, a1, a2, a3)
     ring[at + 5] = words[w + 4]!
     ring[at + 6] = words[w + 5]!
     ring[at + 7] = words[w + 6]!
@@ -311,21 +329,22 @@ export class PacketHandler {
       words[w + 13]!,
       key,
     )
-    if (this.recordsDetails) word0 |= this.passkeys.writeDetails(ring, at, words, w)
+    if (this.storesPeerDetails) word0 |= this.passkeys.copyPeerDetailsToRecord(ring, at, words, w)
     ring[at] = word0
 
-    const families = v6 ? IPV6_ONLY : IPV4_ONLY
-    const o = outbox.count * outbox.strideWords
-    const decision = this.announcer.announce(ring, at, want, families, outbox.halves, o * 2 + 10)
-    if (decision === REFRESH) this.queueRefresh()
-    else if (decision === DENIED) return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIALS)
-    else if (decision !== NONE) {
-      if (decision === BUSY && !this.isLastRetry) return this.postpone()
+    const families = v6 ? IPV6_PEERS_MASK : IPV4_PEERS_MASK
+    const o = outbox.queuedCount * outbox.strideWords
+    const decision = this.announcer.announce(ring, at, want, families, outbox.payloadUint16, o * 2 + 10)
+    if (decision === ANNOUNCE_NEEDS_REFRESH) this.queuePeerExpiryRefresh()
+    else if (decision === ANNOUNCE_DENIED)
+      return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIED_TORRENT_ANNOUNCES)
+    else if (decision !== ANNOUNCE_NO_UPDATE) {
+      if (decision === ANNOUNCE_READ_CONFLICT && !this.isLastRetry) return this.requestRetry()
       if (port !== 0 && this.rateLimitAllowsChange(a0, a1, v6, words[w + 5]!))
-        return this.awaitCommit(inbox, i, outbox, socket, transaction, want, families)
+        return this.queueAnnounceForCommit(inbox, i, outbox, socket, transaction, want, families)
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
-      if (!this.announcer.buildResponse(ring, at, want, families, outbox.halves, o * 2 + 10))
-        return this.isLastRetry ? 0 : this.postpone()
+      if (!this.announcer.buildResponse(ring, at, want, families, outbox.payloadUint16, o * 2 + 10))
+        return this.isLastRetry ? 0 : this.requestRetry()
       if (port !== 0) return this.respondRateLimited(outbox, o, transaction)
     }
     return this.writeAnnounceHeader(outbox, o, transaction)
@@ -333,12 +352,12 @@ export class PacketHandler {
 
   private countAnnounce(addressClass: number): void {
     this.counts[ANNOUNCES]!++
-    if (addressClass !== PUBLIC) this.counts[PRIVATE_ANNOUNCES]!++
+    if (addressClass !== PUBLIC_ADDRESS) this.counts[PRIVATE_IP_ANNOUNCES]!++
   }
 
-  private postpone(): number {
-    if (!this.isRetry) this.counts[BUSY_SWARMS]!++
-    this.postponed = true
+  private requestRetry(): number {
+    if (!this.isRetry) this.counts[SWARM_READ_CONFLICTS]!++
+    this.lastDatagramNeedsRetry = true
     return 0
   }
 
@@ -347,32 +366,30 @@ export class PacketHandler {
   }
 
   private respondRateLimited(outbox: Outbox, o: number, transaction: number): number {
-    this.counts[NOT_STORED]!++
+    this.counts[RATE_LIMITED_NOT_STORED]!++
     return this.writeAnnounceHeader(
       outbox,
       o,
       transaction,
-      Math.min(RATE_LIMITED_INTERVAL_SECONDS, this.intervalSeconds),
+      Math.min(RATE_LIMITED_REANNOUNCE_SECONDS, this.announceIntervalSeconds),
     )
   }
 
   /** Writes the last three words of an IPv6 address into a change record. For IPv4 they are never read. */
-  private writeIpv6Tail(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
+  private writeIpv6AddressWords1To3(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
     ring[at + 2] = a1
     ring[at + 3] = a2
     ring[at + 4] = a3
   }
 
-  private queueRefresh(): void {
-    this.counts[REFRESHES_QUEUED]!++
-    if (this.refreshes.freeWords(1) > 0) this.refreshes.push(this.announcer.refreshWord)
-    else this.counts[REFRESHES_DROPPED]!++
+  private queuePeerExpiryRefresh(): void {
+    this.counts[PEER_REFRESHES_QUEUED]!++
+    if (this.peerRefreshRing.freeWordCount(1) > 0) this.peerRefreshRing.push(this.announcer.encodedRefresh)
+    else this.counts[PEER_REFRESHES_DROPPED]!++
   }
 
-  /**
-   * Queues the announce's change record for the replica thread and defers the response until it is committed.
-   */
-  private awaitCommit(
+  /** Queues the announce for the Raft log and defers its response until it is committed. */
+  private queueAnnounceForCommit(
     inbox: Inbox,
     i: number,
     outbox: Outbox,
@@ -381,15 +398,15 @@ export class PacketHandler {
     want: number,
     families: number,
   ): number {
-    if (this.storeFull) return this.writeError(outbox, transaction, TRY_AGAIN_MESSAGE, REJECTED_CHANGES)
-    if (this.pending.full) {
-      this.counts[PENDING_FULL]!++
+    if (this.isDiskFull) return this.writeError(outbox, transaction, TRY_AGAIN_MESSAGE, REJECTED_CHANGES)
+    if (this.pendingCommits.isFull) {
+      this.counts[DROPPED_COMMIT_QUEUE_FULL]!++
       return 0
     }
     this.counts[COMMITS_AWAITED]!++
-    const sequence = this.ring.tail
-    this.pending.add(sequence, inbox, i, socket, transaction, want, families, this.nowMs)
-    this.ring.tail = (sequence + 1) | 0
+    const sequence = this.changeRing.tail
+    this.pendingCommits.add(sequence, inbox, i, socket, transaction, want, families, this.nowMs)
+    this.changeRing.tail = (sequence + 1) | 0
     return 0
   }
 
@@ -401,7 +418,7 @@ export class PacketHandler {
     outbox: Outbox,
     o: number,
     transaction: number,
-    baseInterval = this.intervalSeconds,
+    baseInterval = this.announceIntervalSeconds,
   ): number {
     const { announcer } = this
     let r = this.jitterRandomState
@@ -412,25 +429,25 @@ export class PacketHandler {
     // Use 90 to 100 % of the interval, so that clients that arrived together do not return together.
     const interval = baseInterval - (((r >>> 16) * ((baseInterval / 10) | 0)) >>> 16)
     const out = outbox.words
-    out[o] = ANNOUNCE
+    out[o] = ACTION_ANNOUNCE
     out[o + 1] = transaction | 0
     out[o + 2] = swapBytes32(interval)
     out[o + 3] = swapBytes32(announcer.leechers)
     out[o + 4] = swapBytes32(announcer.seeders)
-    return 20 + announcer.count4 * 6 + announcer.count6 * 18
+    return 20 + announcer.ipv4PeersWritten * 6 + announcer.ipv6PeersWritten * 18
   }
 
-  private scrape(words: Int32Array, w: number, length: number, outbox: Outbox): number {
+  private handleScrape(words: Int32Array, w: number, length: number, outbox: Outbox): number {
     let n = ((length - 16) / 20) | 0
-    if (n === 0) return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, MALFORMED)
+    if (n === 0) return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, TRUNCATED_REQUESTS)
     if (n > this.maxScrapeHashes) n = this.maxScrapeHashes
     this.counts[SCRAPES]!++
     if (this.currentPasskeyMode === PASSKEYS_REQUIRED)
-      return this.writeAuthError(outbox, words[w + 3]!, MISSING_OVER_UDP)
+      return this.writeAuthError(outbox, words[w + 3]!, PASSKEY_MISSING_OVER_UDP)
     const { announcer } = this
     const out = outbox.words
-    let o = outbox.count * outbox.strideWords
-    out[o++] = SCRAPE
+    let o = outbox.queuedCount * outbox.strideWords
+    out[o++] = ACTION_SCRAPE
     out[o++] = words[w + 3]!
     for (let j = 0; j < n; j++) {
       announcer.scrape(words, w + 4 + 5 * j)
@@ -450,14 +467,14 @@ export class PacketHandler {
   }
 
   private writeAuthError(outbox: Outbox, transaction: number, reason: number): number {
-    return this.writeError(outbox, transaction, AUTH_ERRORS[reason]!, REJECTED_PASSKEY)
+    return this.writeError(outbox, transaction, ENCODED_AUTH_FAILURE_MESSAGES[reason]!, REJECTED_PASSKEY)
   }
 
   private writeError(outbox: Outbox, transaction: number, text: Uint8Array, counter: number): number {
     this.counts[counter]!++
     this.counts[ERRORS]!++
-    const o = outbox.count * outbox.strideWords
-    outbox.words[o] = ERROR
+    const o = outbox.queuedCount * outbox.strideWords
+    outbox.words[o] = ACTION_ERROR
     outbox.words[o + 1] = transaction
     outbox.bytes.set(text, o * 4 + 8)
     return 8 + text.length
@@ -465,52 +482,61 @@ export class PacketHandler {
 
   /**
    * Completes a pending announce whose commit result has arrived. Writes its response to the outbox's next
-   * slot and returns the length, or 0 for no response. Frees the slot, unless the swarm could not be read; it
-   * is then queued in `pending.retrySlots` for a retry.
+   * slot and returns the length, or 0 for no response. Frees the announce's slot, unless its swarm was being
+   * modified; the slot is then queued for a retry.
    */
-  completePending(slot: number, outcome: number, outbox: Outbox): number {
-    const { pending, counts } = this
-    const transaction = pending.transactions[slot]!
+  respondToCommitResult(slot: number, outcome: number, outbox: Outbox): number {
+    const { pendingCommits, counts } = this
+    const transaction = pendingCommits.transactionIds[slot]!
     let length = 0
-    if (this.nowMs - pending.arrivedMs[slot]! > this.requestTimeoutMs) counts[COMMIT_TIMEOUTS]!++
+    if (this.nowMs - pendingCommits.arrivedMs[slot]! > this.requestTimeoutMs) counts[COMMIT_TIMEOUTS]!++
     else if (outcome === APPLIED) {
       length = this.respondAfterCommit(slot, transaction, outbox)
       if (length === 0) {
-        counts[BUSY_SWARMS]!++
-        pending.retrySlots[pending.retryCount++] = slot
+        counts[SWARM_READ_CONFLICTS]!++
+        pendingCommits.slotsToRetry[pendingCommits.slotsToRetryCount++] = slot
         return 0
       }
-      counts[COMMITTED]!++
+      counts[ANNOUNCES_COMMITTED]!++
     } else if (outcome === REFUSED)
       length = this.writeError(outbox, transaction, TRY_AGAIN_MESSAGE, REJECTED_CHANGES)
-    else counts[UNKNOWN_OUTCOMES]!++
-    if (length > 0) outbox.replyTo(pending.endpoints, slot * pending.endpointWords, length)
-    pending.free(slot)
+    else counts[UNKNOWN_COMMIT_RESULTS]!++
+    if (length > 0)
+      outbox.queueReplyToSaved(
+        pendingCommits.replyAddresses,
+        slot * pendingCommits.wordsPerReplyAddress,
+        length,
+      )
+    pendingCommits.freeSlot(slot)
     return length
   }
 
   /**
-   * Builds the response from the table after the change was applied. The record is still in the ring. Returns
-   * 0 if the replica thread was modifying the swarm.
+   * Builds the response to a committed announce from the swarm table and returns its length. Returns 0 if the
+   * replica thread was modifying the swarm.
    */
   private respondAfterCommit(slot: number, transaction: number, outbox: Outbox): number {
-    const { pending } = this
-    const o = outbox.count * outbox.strideWords
-    const at = this.ring.at(slot)
-    if (this.announcer.isDenied(this.ring.words, at))
-      return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIALS)
-    this.prefetcher.applyHints(slot)
+    const { pendingCommits } = this
+    const o = outbox.queuedCount * outbox.strideWords
+    const at = this.changeRing.at(slot)
+    if (this.announcer.isTorrentDenied(this.changeRing.words, at))
+      return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIED_TORRENT_ANNOUNCES)
+    this.prefetcher.passPrefetchedToAnnouncer(slot)
     const found = this.announcer.buildResponse(
-      this.ring.words,
+      this.changeRing.words,
       at,
-      pending.wants[slot]!,
-      pending.families[slot]!,
-      outbox.halves,
+      pendingCommits.numwants[slot]!,
+      pendingCommits.peerFamilyMasks[slot]!,
+      outbox.payloadUint16,
       o * 2 + 10,
     )
     if (!found) return 0
     if (this.currentPasskeyMode !== PASSKEYS_OFF) {
-      const reason = this.authenticator.checkAfterCommit(this.ring.words, at, this.announcer.isKnown)
+      const reason = this.authenticator.passkeyResultAfterCommit(
+        this.changeRing.words,
+        at,
+        this.announcer.isClientInSwarm,
+      )
       if (reason !== ADMITTED) return this.writeAuthError(outbox, transaction, reason)
     }
     return this.writeAnnounceHeader(outbox, o, transaction)

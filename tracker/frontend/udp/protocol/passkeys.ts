@@ -4,27 +4,31 @@
 
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
-import { DETAILS, HAS_PASSKEY, WORD_PASSKEY } from '../../../swarm/table/change.ts'
+import {
+  CHANGE_PASSKEY_OFFSET,
+  HAS_PASSKEY_FLAG,
+  HAS_PEER_DETAILS_FLAG,
+} from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { Authenticator } from '../../auth/authenticator.ts'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
-import { AUTH_FAILURE_MESSAGES, MISSING_CREDENTIAL, MISSING_OVER_UDP } from '../../auth/rejections.ts'
-import { type Inbox, RECEIVE_BYTES } from '../socket/slots.ts'
+import { AUTH_FAILURE_MESSAGES, MISSING_CREDENTIAL, PASSKEY_MISSING_OVER_UDP } from '../../auth/rejections.ts'
+import { type Inbox, MAX_DATAGRAM_BYTES } from '../socket/slots.ts'
 
 /** BEP 41 option types. */
 const OPTION_END = 0
 const OPTION_NOP = 1
 const OPTION_URL_DATA = 2
 
-/** Encoded error messages, indexed by rejection code. */
-export const AUTH_ERRORS: readonly Uint8Array[] = AUTH_FAILURE_MESSAGES.map((text) =>
+/** The authentication failure messages as UTF-8 bytes, indexed by rejection code. */
+export const ENCODED_AUTH_FAILURE_MESSAGES: readonly Uint8Array[] = AUTH_FAILURE_MESSAGES.map((text) =>
   new TextEncoder().encode(text),
 )
 
-export class UdpPasskeys {
+export class UdpPasskeyChecker {
   private readonly authenticator: Authenticator
   private readonly credential = new PresentedCredential()
-  private readonly url = new Uint8Array(RECEIVE_BYTES)
+  private readonly urlDataBuffer = new Uint8Array(MAX_DATAGRAM_BYTES)
   private readonly store: Store
 
   constructor(store: Store, authenticator: Authenticator) {
@@ -36,10 +40,10 @@ export class UdpPasskeys {
   authenticate(inbox: Inbox, i: number): number {
     const { bytes, words, strideWords, lengths } = inbox
     const from = i * strideWords * 4
-    const end = this.readUrl(bytes, from + ANNOUNCE_BYTES, from + lengths[i * 16 + 14]!)
-    this.credential.parseUrlData(this.url, end, bytes, from, ANNOUNCE_BYTES)
+    const end = this.collectUrlDataOptions(bytes, from + ANNOUNCE_BYTES, from + lengths[i * 16 + 14]!)
+    this.credential.parseBep41UrlData(this.urlDataBuffer, end, bytes, from, ANNOUNCE_BYTES)
     const reason = this.authenticator.authenticate(this.credential, words, i * strideWords + 4)
-    return reason === MISSING_CREDENTIAL && end === 0 ? MISSING_OVER_UDP : reason
+    return reason === MISSING_CREDENTIAL && end === 0 ? PASSKEY_MISSING_OVER_UDP : reason
   }
 
   /**
@@ -47,27 +51,30 @@ export class UdpPasskeys {
    * ring[at..], with the number of the last authenticated passkey. Returns the record flags that say which of
    * these fields are valid.
    */
-  writeDetails(ring: Int32Array, at: number, words: Int32Array, w: number): number {
+  copyPeerDetailsToRecord(ring: Int32Array, at: number, words: Int32Array, w: number): number {
     for (let j = 0; j < 5; j++) ring[at + 11 + j] = words[w + 9 + j]!
     ring[at + 16] = words[w + 22]!
     for (let j = 0; j < 6; j++) ring[at + 17 + j] = words[w + 14 + j]!
     const { authenticator } = this
-    const number = authenticator.mode === PASSKEYS_OFF ? 0 : authenticator.credentialNumber
-    ring[at + WORD_PASSKEY] = number
-    if (number !== 0) return DETAILS | HAS_PASSKEY
-    return this.store.buffers.limits.details ? DETAILS : 0
+    const number = authenticator.passkeyMode === PASSKEYS_OFF ? 0 : authenticator.lastAdmittedCredentialId
+    ring[at + CHANGE_PASSKEY_OFFSET] = number
+    if (number !== 0) return HAS_PEER_DETAILS_FLAG | HAS_PASSKEY_FLAG
+    return this.store.buffers.limits.details ? HAS_PEER_DETAILS_FLAG : 0
   }
 
-  /** Concatenates all URLData options into `url` and returns its length. A truncated option is ignored. */
-  private readUrl(bytes: Uint8Array, from: number, end: number): number {
-    const { url } = this
+  /**
+   * Concatenates all URLData options (BEP 41) into `urlDataBuffer` and returns their total length. A
+   * truncated option is ignored.
+   */
+  private collectUrlDataOptions(bytes: Uint8Array, from: number, end: number): number {
+    const { urlDataBuffer } = this
     let length = 0
     for (let at = from; at < end && bytes[at] !== OPTION_END; ) {
       const type = bytes[at++]!
       if (type === OPTION_NOP) continue
       const next = at + 1 + bytes[at]!
       if (at >= end || next > end) break
-      if (type === OPTION_URL_DATA) for (let b = at + 1; b < next; b++) url[length++] = bytes[b]!
+      if (type === OPTION_URL_DATA) for (let b = at + 1; b < next; b++) urlDataBuffer[length++] = bytes[b]!
       at = next
     }
     return length

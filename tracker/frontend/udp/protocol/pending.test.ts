@@ -18,22 +18,22 @@ test('finds each pending request by sequence number until it is completed, and n
       const model = new Map<number, number>()
       let next = first | 0
       for (const [add, pick] of list) {
-        if (add && !pending.full) {
+        if (add && !pending.isFull) {
           pending.add(next, inbox, 0, 0, next ^ 0x55, 1, 1, 0)
           model.set(next, next ^ 0x55)
           next = (next + 1) | 0
         } else if (!add && model.size > 0) {
           const sequence = [...model.keys()][pick % model.size]!
-          const slot = pending.slot(sequence)
-          assert.equal(pending.transactions[slot], model.get(sequence))
-          pending.free(slot)
+          const slot = pending.slotOfSequence(sequence)
+          assert.equal(pending.transactionIds[slot], model.get(sequence))
+          pending.freeSlot(slot)
           model.delete(sequence)
-          assert.equal(pending.slot(sequence), -1, 'a duplicate outcome finds no slot')
+          assert.equal(pending.slotOfSequence(sequence), -1, 'a duplicate outcome finds no slot')
         }
-        for (const sequence of model.keys()) assert.ok(pending.slot(sequence) >= 0)
-        assert.equal(pending.slot(next), -1, 'an unassigned sequence number has no slot')
-        assert.ok(pending.count >= model.size && pending.count <= 7)
-        if (model.size === 0) assert.equal(pending.count, 0)
+        for (const sequence of model.keys()) assert.ok(pending.slotOfSequence(sequence) >= 0)
+        assert.equal(pending.slotOfSequence(next), -1, 'an unassigned sequence number has no slot')
+        assert.ok(pending.slotsInUse >= model.size && pending.slotsInUse <= 7)
+        if (model.size === 0) assert.equal(pending.slotsInUse, 0)
       }
     }),
   )
@@ -45,21 +45,21 @@ test('the queue of requests that wait for a leader is bounded and preserves orde
   const put = (n: number) => {
     box.words[box.strideWords] = n
     box.lengths[16 + 14] = 20 + n
-    box.from[8 + 2] = n * 11
-    box.control[10 + 4] = n * 13
+    box.senders[8 + 2] = n * 11
+    box.pktinfo[10 + 4] = n * 13
     return waiting.push(box, 1, n)
   }
   assert.deepEqual([1, 2, 3, 4].map(put), [true, true, true, false])
-  waiting.shift(2)
+  waiting.removeOldest(2)
   assert.deepEqual([5, 6, 7].map(put), [true, true, false])
-  assert.equal(waiting.oldestMs, 3)
+  assert.equal(waiting.oldestArrivalMs, 3)
   for (const [n, expected] of [3, 5, 6].entries()) {
-    const slot = waiting.slot(n)
-    assert.equal(waiting.inbox.words[slot * waiting.inbox.strideWords], expected)
-    assert.equal(waiting.inbox.lengths[slot * 16 + 14], 20 + expected)
-    assert.equal(waiting.inbox.from[slot * 8 + 2], expected * 11)
-    assert.equal(waiting.inbox.control[slot * 10 + 4], expected * 13)
+    const slot = waiting.slotOfNthOldest(n)
+    assert.equal(waiting.storage.words[slot * waiting.storage.strideWords], expected)
+    assert.equal(waiting.storage.lengths[slot * 16 + 14], 20 + expected)
+    assert.equal(waiting.storage.senders[slot * 8 + 2], expected * 11)
+    assert.equal(waiting.storage.pktinfo[slot * 10 + 4], expected * 13)
   }
-  waiting.shift(3)
-  assert.equal(waiting.oldestMs, Infinity)
+  waiting.removeOldest(3)
+  assert.equal(waiting.oldestArrivalMs, Infinity)
 })

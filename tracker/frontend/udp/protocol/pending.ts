@@ -3,33 +3,33 @@
 // never time out; only the response is dropped if it is too late. Retransmissions are not deduplicated,
 // because clients retry after 15 seconds, which is longer than any wait, and changes are idempotent.
 
-import { ENDPOINT_WORDS, type Inbox, saveEndpoint } from '../socket/slots.ts'
+import { type Inbox, REPLY_ADDRESS_WORDS, saveReplyAddress } from '../socket/slots.ts'
 
 export class PendingCommits {
-  declare readonly endpoints: Int32Array
+  declare readonly replyAddresses: Int32Array
   /** 32-bit words saved per announce to address its response, including any route back through a proxy. */
-  declare readonly endpointWords: number
-  declare readonly transactions: Int32Array
-  /** Number of peers requested. */
-  declare readonly wants: Int16Array
-  /** Address families of the peers to return: 1 for IPv4, 2 for IPv6. */
-  declare readonly families: Uint8Array
-  /** Index of the worker's socket that received the request. */
-  declare readonly sockets: Uint8Array
+  declare readonly wordsPerReplyAddress: number
+  declare readonly transactionIds: Int32Array
+  /** For each pending announce, the number of peers that it requested. */
+  declare readonly numwants: Int16Array
+  /** For each pending announce, the address family of the peers to return: 1 for IPv4, 2 for IPv6. */
+  declare readonly peerFamilyMasks: Uint8Array
+  /** For each pending announce, the index of the worker's socket that received it. */
+  declare readonly socketIndexes: Uint8Array
   declare readonly arrivedMs: Float64Array
-  declare private readonly occupied: Uint8Array
+  declare private readonly slotInUseFlags: Uint8Array
   declare private readonly slotMask: number
   /**
-   * Maximum number of pending announces. It is one less than the size of the change ring, whose next slot is
-   * scratch space for the current request.
+   * Maximum number of announces that wait for a commit. It is one less than the size of the ring buffer to
+   * the replica thread, because one slot is scratch space for the current request.
    */
   declare readonly capacity: number
   /**
    * Slots of committed announces whose swarm was being modified. Their responses are built in the next
    * iteration.
    */
-  declare readonly retrySlots: Int32Array
-  retryCount = 0
+  declare readonly slotsToRetry: Int32Array
+  slotsToRetryCount = 0
   /**
    * `oldestSequence` is the sequence number of the oldest announce that is still pending, and `nextSequence`
    * is the next one to assign.
@@ -43,15 +43,15 @@ export class PendingCommits {
    * (tracker/frontend/udp/socket/slots.ts).
    */
   constructor(slots: number, first: number, routeWords = 0) {
-    this.endpointWords = ENDPOINT_WORDS + routeWords
-    this.endpoints = new Int32Array(slots * this.endpointWords)
-    this.transactions = new Int32Array(slots)
-    this.wants = new Int16Array(slots)
-    this.families = new Uint8Array(slots)
-    this.sockets = new Uint8Array(slots)
+    this.wordsPerReplyAddress = REPLY_ADDRESS_WORDS + routeWords
+    this.replyAddresses = new Int32Array(slots * this.wordsPerReplyAddress)
+    this.transactionIds = new Int32Array(slots)
+    this.numwants = new Int16Array(slots)
+    this.peerFamilyMasks = new Uint8Array(slots)
+    this.socketIndexes = new Uint8Array(slots)
     this.arrivedMs = new Float64Array(slots)
-    this.occupied = new Uint8Array(slots)
-    this.retrySlots = new Int32Array(slots)
+    this.slotInUseFlags = new Uint8Array(slots)
+    this.slotsToRetry = new Int32Array(slots)
     this.slotMask = slots - 1
     this.capacity = slots - 1
     this.oldestSequence = first
@@ -59,15 +59,18 @@ export class PendingCommits {
   }
 
   /** Number of slots in use, from the oldest announce that is still pending to the newest. */
-  get count(): number {
+  get slotsInUse(): number {
     return (this.nextSequence - this.oldestSequence) | 0
   }
 
-  get full(): boolean {
+  get isFull(): boolean {
     return ((this.nextSequence - this.oldestSequence) | 0) >= this.capacity
   }
 
-  /** Stores datagram `i` under `sequence`, which must be the ring's next sequence number. */
+  /**
+   * Remembers what is needed to respond to announce `i` of the inbox after its commit. `sequence` must be the
+   * next sequence number of the ring buffer to the replica thread.
+   */
   add(
     sequence: number,
     inbox: Inbox,
@@ -79,28 +82,30 @@ export class PendingCommits {
     nowMs: number,
   ): void {
     const slot = sequence & this.slotMask
-    saveEndpoint(inbox, i, this.endpoints, slot * this.endpointWords)
-    this.transactions[slot] = transaction
-    this.wants[slot] = want
-    this.families[slot] = families
-    this.sockets[slot] = socket
+    saveReplyAddress(inbox, i, this.replyAddresses, slot * this.wordsPerReplyAddress)
+    this.transactionIds[slot] = transaction
+    this.numwants[slot] = want
+    this.peerFamilyMasks[slot] = families
+    this.socketIndexes[slot] = socket
     this.arrivedMs[slot] = nowMs
-    this.occupied[slot] = 1
+    this.slotInUseFlags[slot] = 1
     this.nextSequence = (sequence + 1) | 0
   }
 
   /** Returns the slot of the announce with this sequence number, or -1 if it is not pending. */
-  slot(sequence: number): number {
+  slotOfSequence(sequence: number): number {
     const slot = sequence & this.slotMask
-    return (sequence - this.oldestSequence) >>> 0 < this.count && this.occupied[slot] === 1 ? slot : -1
+    return (sequence - this.oldestSequence) >>> 0 < this.slotsInUse && this.slotInUseFlags[slot] === 1
+      ? slot
+      : -1
   }
 
   /** Frees the slot of a completed announce. It can be reused once all older slots are free too. */
-  free(slot: number): void {
-    this.occupied[slot] = 0
+  freeSlot(slot: number): void {
+    this.slotInUseFlags[slot] = 0
     while (
       this.oldestSequence !== this.nextSequence &&
-      this.occupied[this.oldestSequence & this.slotMask] === 0
+      this.slotInUseFlags[this.oldestSequence & this.slotMask] === 0
     )
       this.oldestSequence = (this.oldestSequence + 1) | 0
   }

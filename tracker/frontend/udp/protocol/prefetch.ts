@@ -5,29 +5,34 @@
 import * as wire from '@skep/wire/tracker/udp-tracker.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from '../../../swarm/machine/prefetch.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
-import { IPV6, SEEDER, WORD_ADDRESS, WORD_HASH } from '../../../swarm/table/change.ts'
+import {
+  CHANGE_ADDRESS_OFFSET,
+  CHANGE_INFO_HASH_OFFSET,
+  IPV6_FLAG,
+  SEEDER_FLAG,
+} from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
-import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
-import { ANNOUNCE } from './constants.ts'
+import { type Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import { ACTION_ANNOUNCE } from './constants.ts'
 
 const { ANNOUNCE_BYTES } = wire
-/** Minimum batch size for which prefetching pays off. */
-const MIN_BATCH = 4
+/** Minimum number of announces in a batch for which prefetching their swarms into the CPU cache pays off. */
+const MIN_BATCH_TO_PREFETCH = 4
 const SLOT_MASK = MAX_PREFETCH_BATCH - 1
 
 export class UdpPrefetcher {
   declare private readonly announcer: Announcer
-  declare private readonly ring: ChangeRing
+  declare private readonly changeRing: ChangeRing
   declare private readonly cachePrefetcher: Prefetcher
   /**
    * For each announce in the batch, the random number that selects its peers, or 0 if it was not prefetched.
    */
-  private readonly randomDraws = new Int32Array(MAX_PREFETCH_BATCH)
+  private readonly peerSelectionRandoms = new Int32Array(MAX_PREFETCH_BATCH)
 
-  constructor(options: { store: Store; announcer: Announcer; ring: ChangeRing }) {
+  constructor(options: { store: Store; announcer: Announcer; changeRing: ChangeRing }) {
     this.announcer = options.announcer
-    this.ring = options.ring
+    this.changeRing = options.changeRing
     this.cachePrefetcher = new Prefetcher(options.store)
   }
 
@@ -35,20 +40,21 @@ export class UdpPrefetcher {
    * Loads the swarm data for `n` datagrams from slot `first` into the CPU cache. Skips announces with an
    * event, which go to the log without reading the table.
    */
-  prefetchDatagrams({ words, strideWords, lengths, from, family }: Inbox, first: number, n: number): void {
-    if (n < MIN_BATCH) return
+  prefetchDatagrams({ words, strideWords, lengths, senders, family }: Inbox, first: number, n: number): void {
+    if (n < MIN_BATCH_TO_PREFETCH) return
     for (let i = first, end = first + Math.min(n, MAX_PREFETCH_BATCH); i < end; i++) {
       const w = i * strideWords
-      if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ANNOUNCE || words[w + 20] !== 0) continue
-      const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER : 0
-      const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6
-      this.cachePrefetcher.register(
+      if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ACTION_ANNOUNCE || words[w + 20] !== 0)
+        continue
+      const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER_FLAG : 0
+      const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6_FLAG
+      this.cachePrefetcher.registerLookup(
         i & SLOT_MASK,
         words,
         w + 4,
-        from[i * ADDRESS_WORDS + 1]!,
+        senders[i * SOCKADDR_WORDS + 1]!,
         word0,
-        this.drawRandomForSlot(i),
+        this.drawPeerSelectionRandom(i),
       )
     }
     this.cachePrefetcher.prefetchForResponses()
@@ -57,27 +63,27 @@ export class UdpPrefetcher {
   /**
    * Loads the swarm data for up to `n` committed announces from sequence number `first` into the CPU cache.
    */
-  prefetchChanges(first: number, n: number): void {
-    if (n < MIN_BATCH) return
-    const { words } = this.ring
+  prefetchCommittedAnnounces(first: number, n: number): void {
+    if (n < MIN_BATCH_TO_PREFETCH) return
+    const { words } = this.changeRing
     for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
       const i = (first + j) | 0
-      const at = this.ring.at(i)
-      this.cachePrefetcher.register(
+      const at = this.changeRing.at(i)
+      this.cachePrefetcher.registerLookup(
         i & SLOT_MASK,
         words,
-        at + WORD_HASH,
-        words[at + WORD_ADDRESS]!,
+        at + CHANGE_INFO_HASH_OFFSET,
+        words[at + CHANGE_ADDRESS_OFFSET]!,
         words[at]!,
-        this.drawRandomForSlot(i),
+        this.drawPeerSelectionRandom(i),
       )
     }
     this.cachePrefetcher.prefetchForResponses()
   }
 
-  private drawRandomForSlot(slot: number): number {
+  private drawPeerSelectionRandom(slot: number): number {
     const randomDraw = this.announcer.selector.drawRandom()
-    this.randomDraws[slot & SLOT_MASK] = randomDraw
+    this.peerSelectionRandoms[slot & SLOT_MASK] = randomDraw
     return randomDraw
   }
 
@@ -85,11 +91,12 @@ export class UdpPrefetcher {
    * Gives the announcer the torrent and random number that were prefetched for the announce in `slot`. Call
    * right before processing that announce.
    */
-  applyHints(slot: number): void {
-    const { announcer, randomDraws } = this
-    const randomDraw = randomDraws[slot & SLOT_MASK]!
-    randomDraws[slot & SLOT_MASK] = 0
-    announcer.selector.nextRandom = randomDraw
-    announcer.torrentHint = randomDraw === 0 ? -1 : this.cachePrefetcher.torrentHints[slot & SLOT_MASK]!
+  passPrefetchedToAnnouncer(slot: number): void {
+    const { announcer, peerSelectionRandoms } = this
+    const randomDraw = peerSelectionRandoms[slot & SLOT_MASK]!
+    peerSelectionRandoms[slot & SLOT_MASK] = 0
+    announcer.selector.predrawnRandom = randomDraw
+    announcer.likelyTorrentOffset =
+      randomDraw === 0 ? -1 : this.cachePrefetcher.likelyTorrentOffsets[slot & SLOT_MASK]!
   }
 }

@@ -20,37 +20,45 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { producerBuffers } from '../../../threads/producer.ts'
+import { allocateFrontEndRings } from '../../../threads/producer.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { createEventFd, startUdpWorkers, UdpOpenError } from '../start.ts'
 
-const CLIENTS = ['5.6.7.8', '2a01::7'] as const
+const CLIENT_ADDRESSES = ['5.6.7.8', '2a01::7'] as const
 
-async function setUp(useDgram: boolean, listener: { host: string; port: number; optional: boolean }) {
+async function setUp(
+  useDgram: boolean,
+  listener: { host: string; port: number; skipIfUnavailable: boolean },
+) {
   const replica = new LocalReplica(16 << 20)
-  const producers = [
-    producerBuffers(64, 64, await createEventFd(useDgram)),
-    producerBuffers(64, 64, await createEventFd(useDgram)),
+  const ringBuffersByWorker = [
+    allocateFrontEndRings(64, 64, await createEventFd(useDgram)),
+    allocateFrontEndRings(64, 64, await createEventFd(useDgram)),
   ]
-  for (const producer of producers) replica.serve(producer)
+  for (const producer of ringBuffersByWorker) replica.attachWorkerRings(producer)
   replica.start()
-  const shared = { buffers: replica.buffers, control: replica.controlBuffer, producers, useDgram }
-  const proxied = { ...listener, trusted: [] }
+  const shared = {
+    storeBuffers: replica.storeBuffers,
+    replicaStatus: replica.controlBuffer,
+    ringBuffersByWorker,
+    useDgram,
+  }
+  const proxied = { ...listener, trustedNetworks: [] }
   const workers = await startUdpWorkers({ hosts: ['127.0.0.1'], port: 0, proxied, ...shared }).catch(
     async (error: unknown) => {
-      await replica.end()
+      await replica.stop()
       throw error
     },
   )
   const end = async (): Promise<void> => {
     await workers.stop()
-    await replica.end()
+    await replica.stop()
   }
   return { replica, workers, end }
 }
 
 /** Creates a test proxy in front of the given port. */
-async function proxy(host: string, port: number) {
+async function createTestProxy(host: string, port: number) {
   const socket = createSocket(host === '::1' ? 'udp6' : 'udp4')
   socket.bind(0, host)
   await once(socket, 'listening')
@@ -105,12 +113,12 @@ async function proxy(host: string, port: number) {
 }
 
 /** Registers the proxy port tests for one UDP socket implementation. */
-export function proxiedCases(name: string, useDgram: boolean): void {
+export function registerProxyPortTests(name: string, useDgram: boolean): void {
   for (const host of ['127.0.0.1', '::1'])
     test(`${name}: stores clients behind a proxy at ${host} with their own addresses, for both header formats`, async () => {
-      const w = await setUp(useDgram, { host, port: 0, optional: false })
-      const p = await proxy(host, w.workers.ports.proxiedUdp)
-      for (const [i, client] of CLIENTS.entries())
+      const w = await setUp(useDgram, { host, port: 0, skipIfUnavailable: false })
+      const p = await createTestProxy(host, w.workers.ports.proxiedUdp)
+      for (const [i, client] of CLIENT_ADDRESSES.entries())
         for (const withSpp of [false, true]) {
           const first = await p.announce(client, withSpp, 1001 + i)
           assert.ok(first.kind === 'announce')
@@ -136,8 +144,8 @@ export function proxiedCases(name: string, useDgram: boolean): void {
       await w.end()
     })
 
-  test(`${name}: a proxy port in use is an error that names it, or is skipped if optional`, async () => {
-    const listener = { host: '127.0.0.1', port: 0, optional: false }
+  test(`${name}: if the UDP proxy port is in use, startup fails with an error that names it, unless the port is optional`, async () => {
+    const listener = { host: '127.0.0.1', port: 0, skipIfUnavailable: false }
     const w = await setUp(useDgram, listener)
     const port = w.workers.ports.proxiedUdp
     await assert.rejects(setUp(useDgram, { ...listener, port }), (error) => {
@@ -145,7 +153,7 @@ export function proxiedCases(name: string, useDgram: boolean): void {
       assert.match(error.message, new RegExp(`${port}.*--proxied-udp-port`))
       return true
     })
-    const without = await setUp(useDgram, { ...listener, port, optional: true })
+    const without = await setUp(useDgram, { ...listener, port, skipIfUnavailable: true })
     assert.equal(without.workers.ports.proxiedUdp, 0)
     await without.end()
     await w.end()

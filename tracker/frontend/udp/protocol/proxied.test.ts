@@ -8,20 +8,20 @@ import { WAITING } from '../../../threads/state.ts'
 import {
   connectionIdOf,
   connectRequest,
-  createWorker,
+  createProxiedWorker,
   describeResponses,
   describeSppResponses,
-  GROUP,
+  MULTICAST_GROUP,
   multicastRequest,
   scrapeRequest,
   startedAnnounce,
-  withLocalHeader,
   withProxyV2Header,
+  withProxyV2LocalHeader,
   withSppHeader,
 } from '../proxied-worker.case.ts'
 
 test('treats a client behind a proxy like a direct client with its own address', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   const first = w.exchange(withProxyV2Header(connectRequest(1)))
   assert.deepEqual([describeResponses(first), first[0]!.to], [['connect 1'], '127.0.0.1:9'])
   assert.deepEqual(w.exchange(withProxyV2Header(startedAnnounce(connectionIdOf(first), 2))), [])
@@ -34,7 +34,7 @@ test('treats a client behind a proxy like a direct client with its own address',
 })
 
 test("binds a connection ID to the client's address, not the proxy's", () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   const id = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1))))
   assert.deepEqual(describeResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 2)))), ['scrape 2'])
   assert.deepEqual(w.exchange(withProxyV2Header(scrapeRequest(id, 3), { client: '5.6.7.8' })), [])
@@ -42,7 +42,7 @@ test("binds a connection ID to the client's address, not the proxy's", () => {
 })
 
 test('adds a Simple Proxy Protocol (SPP) header to immediate and deferred responses to SPP requests', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   const first = w.exchange(withSppHeader(connectRequest(1), { client: '2001:db8::7', to: '2001:db8::1' }))
   assert.deepEqual(describeSppResponses(first), ['v6:7000 via v6:5556: connect 1'])
   const id = connectionIdOf(w.exchange(withSppHeader(connectRequest(2))))
@@ -56,9 +56,9 @@ test('adds a Simple Proxy Protocol (SPP) header to immediate and deferred respon
 })
 
 test('treats a request with the PROXY v2 LOCAL command as coming from the proxy itself', () => {
-  const w = createWorker()
-  const id = connectionIdOf(w.exchange(withLocalHeader(connectRequest(1))))
-  assert.deepEqual(describeResponses(w.exchange(withLocalHeader(scrapeRequest(id, 2)))), ['scrape 2'])
+  const w = createProxiedWorker()
+  const id = connectionIdOf(w.exchange(withProxyV2LocalHeader(connectRequest(1))))
+  assert.deepEqual(describeResponses(w.exchange(withProxyV2LocalHeader(scrapeRequest(id, 2)))), ['scrape 2'])
   assert.deepEqual(
     describeResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 3), { client: '127.0.0.1' }))),
     ['scrape 3'],
@@ -66,7 +66,7 @@ test('treats a request with the PROXY v2 LOCAL command as coming from the proxy 
 })
 
 test('drops datagrams from untrusted senders and datagrams without a proxy header', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   assert.deepEqual(
     w.exchange(connectRequest(1), new Uint8Array(0), withSppHeader(connectRequest(1)).subarray(0, 37)),
     [],
@@ -76,7 +76,7 @@ test('drops datagrams from untrusted senders and datagrams without a proxy heade
   assert.deepEqual(w.exchange(), [])
   assert.equal(w.count('proxiedUntrusted'), 1)
 
-  const open = createWorker('0.0.0.0', ['10.0.0.0/8'])
+  const open = createProxiedWorker('0.0.0.0', ['10.0.0.0/8'])
   assert.deepEqual(
     open.exchange(withProxyV2Header(connectRequest(1))),
     [],
@@ -87,12 +87,12 @@ test('drops datagrams from untrusted senders and datagrams without a proxy heade
 })
 
 test('only the leader responds to a multicast request', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   const id = connectionIdOf(w.exchange(multicastRequest(connectRequest(1), 9999)))
   assert.deepEqual(describeSppResponses(w.exchange(multicastRequest(scrapeRequest(id, 2), 9999))), [
-    `5.6.7.7:7000 via ${GROUP}:5556: scrape 2`,
+    `5.6.7.7:7000 via ${MULTICAST_GROUP}:5556: scrape 2`,
   ])
-  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
+  w.control.setLeadershipPeriod(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(
     w.exchange(multicastRequest(connectRequest(3), 9999), multicastRequest(scrapeRequest(id, 4), 9999)),
     [],
@@ -105,11 +105,11 @@ test('only the leader responds to a multicast request', () => {
   )
 })
 
-test('drops a multicast request without an arrival time', () => {
-  const w = createWorker()
+test('drops a multicast request whose proxy header has no arrival timestamp', () => {
+  const w = createProxiedWorker()
   assert.deepEqual(
     w.exchange(
-      withProxyV2Header(connectRequest(1), { to: GROUP }),
+      withProxyV2Header(connectRequest(1), { to: MULTICAST_GROUP }),
       withSppHeader(connectRequest(2), { to: 'ff15::efc0:4545' }),
     ),
     [],
@@ -118,36 +118,38 @@ test('drops a multicast request without an arrival time', () => {
 })
 
 test('drops multicast requests that arrived before this replica became leader', () => {
-  const w = createWorker()
-  w.control.setTenure(9000, Number.POSITIVE_INFINITY)
+  const w = createProxiedWorker()
+  w.control.setLeadershipPeriod(9000, Number.POSITIVE_INFINITY)
   assert.deepEqual(
     describeSppResponses(
       w.exchange(multicastRequest(connectRequest(1), 8999.9), multicastRequest(connectRequest(2), 9000)),
     ),
-    [`5.6.7.7:7000 via ${GROUP}:5556: connect 2`],
+    [`5.6.7.7:7000 via ${MULTICAST_GROUP}:5556: connect 2`],
   )
   assert.equal(w.count('multicastStale'), 1)
 })
 
-test('without a leader, queues multicast requests including connects, and serves those that arrived within the next term', () => {
-  const w = createWorker()
+test('without a leader, queues multicast requests including connects, then serves only those that arrived after this replica became leader', () => {
+  const w = createProxiedWorker()
   w.control.setState(WAITING)
-  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
+  w.control.setLeadershipPeriod(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(
     w.exchange(multicastRequest(connectRequest(1), 9990), multicastRequest(connectRequest(2), 9995)),
     [],
   )
   assert.deepEqual(describeResponses(w.exchange(withProxyV2Header(connectRequest(3)))), ['connect 3'])
   w.control.setState(1)
-  w.control.setTenure(9992, Number.POSITIVE_INFINITY)
-  assert.deepEqual(describeSppResponses(w.exchange()), [`5.6.7.7:7000 via ${GROUP}:5556: connect 2`])
+  w.control.setLeadershipPeriod(9992, Number.POSITIVE_INFINITY)
+  assert.deepEqual(describeSppResponses(w.exchange()), [
+    `5.6.7.7:7000 via ${MULTICAST_GROUP}:5556: connect 2`,
+  ])
   assert.deepEqual([w.count('multicastStale'), w.count('waited')], [1, 2])
 })
 
 test('without a leader, queues multicast requests and drops them once another member leads', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   w.control.setLeaseUntil(0)
-  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
+  w.control.setLeadershipPeriod(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(
     w.exchange(multicastRequest(connectRequest(1), 9990), multicastRequest(connectRequest(2), 9995)),
     [],
@@ -158,7 +160,7 @@ test('without a leader, queues multicast requests and drops them once another me
 })
 
 test('drops multicast requests that are older than the request timeout', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   assert.deepEqual(w.exchange(multicastRequest(connectRequest(1), 10_000 - 3501)), [])
   assert.equal(w.count('waitingTimedOut'), 1)
   w.control.setLeaseUntil(0)
@@ -168,37 +170,37 @@ test('drops multicast requests that are older than the request timeout', () => {
   assert.deepEqual([w.count('waitingTimedOut'), w.count('waitingNow')], [2, 0])
 })
 
-test('drops a response if leadership ends before it is sent', () => {
-  const w = createWorker()
+test('drops the response to a multicast request if leadership ends before it is sent', () => {
+  const w = createProxiedWorker()
   const id = connectionIdOf(w.exchange(multicastRequest(connectRequest(1), 9999)))
-  w.control.setTenure(9000, 10_001)
+  w.control.setLeadershipPeriod(9000, 10_001)
   w.clock.splice(0, 1, 10_000, 10_002)
   assert.deepEqual(w.exchange(multicastRequest(scrapeRequest(id, 2), 9999)), [])
   assert.equal(w.count('leaseLost'), 1)
 })
 
 test('drops the response to a multicast announce that commits after leadership ended, even in a later term', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   const id = connectionIdOf(w.exchange(multicastRequest(connectRequest(1), 9999)))
-  w.control.setTenure(9000, Number.POSITIVE_INFINITY)
+  w.control.setLeadershipPeriod(9000, Number.POSITIVE_INFINITY)
   w.exchange(multicastRequest(startedAnnounce(id, 2), 9999))
-  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
+  w.control.setLeadershipPeriod(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.commit(), [])
-  w.control.setTenure(10_000, Number.POSITIVE_INFINITY)
+  w.control.setLeadershipPeriod(10_000, Number.POSITIVE_INFINITY)
   w.exchange(multicastRequest(startedAnnounce(id, 3), 10_000))
   w.clock[0] = 10_500
-  w.control.setTenure(Number.POSITIVE_INFINITY, 0)
-  w.control.setTenure(10_400, Number.POSITIVE_INFINITY)
+  w.control.setLeadershipPeriod(Number.POSITIVE_INFINITY, 0)
+  w.control.setLeadershipPeriod(10_400, Number.POSITIVE_INFINITY)
   assert.deepEqual(w.commit(), [])
   assert.equal(w.count('leaseLost'), 2)
   // The pending slots of the dropped responses were freed, so the next announce gets a response.
   w.exchange(multicastRequest(startedAnnounce(id, 4), 10_450))
-  assert.deepEqual(describeSppResponses(w.commit()), [`5.6.7.7:7000 via ${GROUP}:5556: announce 4`])
-  assert.equal(w.replica.changes, 3)
+  assert.deepEqual(describeSppResponses(w.commit()), [`5.6.7.7:7000 via ${MULTICAST_GROUP}:5556: announce 4`])
+  assert.equal(w.replica.processedChangeCount, 3)
 })
 
 test('rejects a bogon client address behind a proxy', () => {
-  const w = createWorker()
+  const w = createProxiedWorker()
   const id = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1), { client: '127.0.0.1' })))
   const [sent] = w.exchange(withProxyV2Header(startedAnnounce(id, 2), { client: '0.0.0.0' }))
   assert.equal(sent, undefined)

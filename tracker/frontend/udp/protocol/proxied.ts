@@ -4,39 +4,44 @@
 // leader may serve. Drops datagrams from untrusted addresses. Also drops multicast requests without an
 // arrival time, because another member may already have responded to them.
 //
-// The route saved with each datagram (`routes` in tracker/frontend/udp/socket/slots.ts), in words:
+// The route saved with each datagram (`proxyRoutes` in tracker/frontend/udp/socket/slots.ts), in words:
 //   0-11   the proxy's endpoint
 //   12-15  the address that the client sent to
 //   16     that port, and a flag for responding with an SPP header
 //   18-19  arrival time (float64)
 
 import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/net/proxy-header.ts'
-import { type Counts, PROXIED, PROXIED_MALFORMED, PROXIED_UNTRUSTED } from '../socket/counters.ts'
-import { type Networks, trustedProxiesFor } from '../socket/networks.ts'
-import type { ProxiedListener } from '../socket/open.ts'
 import {
-  ADDRESS_WORDS,
+  FROM_UNTRUSTED_PROXY,
+  MALFORMED_PROXY_HEADERS,
+  PROXIED_DATAGRAMS,
+  type UdpCounterArray,
+} from '../socket/counters.ts'
+import { type CidrSet, trustedProxiesFor } from '../socket/networks.ts'
+import type { ProxyPortOptions } from '../socket/open.ts'
+import {
   AF_INET6,
+  ARRIVAL_TIME_WORD_OFFSET,
   Inbox,
+  MAX_DATAGRAM_BYTES,
   Outbox,
-  RECEIVE_BYTES,
-  ROUTE_ARRIVED,
-  ROUTE_WORDS,
-  saveEndpoint,
+  PROXY_ROUTE_WORDS,
+  SOCKADDR_WORDS,
+  saveReplyAddress,
 } from '../socket/slots.ts'
 import type { UdpSocket } from '../socket/socket.ts'
 
-const ROUTE_DESTINATION_OFFSET = 12
-const ROUTE_PORT_OFFSET = 16
-const WITH_SPP_HEADER = 0x10000
+const ROUTE_DEST_IP_WORD_OFFSET = 12
+const ROUTE_DEST_PORT_WORD_OFFSET = 16
+const REPLY_WITH_PROXY_HEADER_FLAG = 0x10000
 /** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
-const IPV4_MAPPED_WORD = -65536
+const IPV4_MAPPED_MARKER_WORD = -65536
 
 export type ProxiedPortOptions = {
   /** The bound UDP socket that proxies send to. */
   readonly socket: UdpSocket
-  readonly listener: ProxiedListener
-  readonly counts: Counts
+  readonly listener: ProxyPortOptions
+  readonly counts: UdpCounterArray
   /** Maximum response size in bytes, excluding the proxy header. */
   readonly maxResponseBytes: number
   /** Returns monotonic time in milliseconds. */
@@ -54,12 +59,15 @@ class VirtualSocket implements UdpSocket {
   readonly isMulticast: boolean
   readonly inbox: Inbox
   readonly outbox: Outbox
-  /** Byte views of the outbox's addresses and routes. */
+  /**
+   * Byte views of the outbox's client addresses and of its data on the proxy that each response returns
+   * through.
+   */
   readonly to: Uint8Array
-  readonly routes: Uint8Array
-  sendErrors = 0
+  readonly outboxRouteBytes: Uint8Array
+  sendErrorCount = 0
   /** Number of datagrams in the inbox that `receive` has not returned yet. */
-  count = 0
+  unreadDatagramCount = 0
   private readonly owner: ProxiedPort
 
   constructor(owner: ProxiedPort, { socket, maxResponseBytes }: ProxiedPortOptions, toGroup: boolean) {
@@ -67,18 +75,18 @@ class VirtualSocket implements UdpSocket {
     this.isMulticast = toGroup
     this.port = socket.port
     this.receiveBufferBytes = socket.receiveBufferBytes
-    const { slots } = socket.inbox
-    this.inbox = new Inbox(6, slots, undefined, { routeWords: ROUTE_WORDS })
-    this.outbox = new Outbox(6, slots, maxResponseBytes, undefined, ROUTE_WORDS)
-    const { to, routes } = this.outbox
-    this.to = new Uint8Array(to.buffer, to.byteOffset, to.byteLength)
-    this.routes = new Uint8Array(routes.buffer, routes.byteOffset, routes.byteLength)
+    const { slotCount } = socket.inbox
+    this.inbox = new Inbox(6, slotCount, undefined, { proxyRouteWords: PROXY_ROUTE_WORDS })
+    this.outbox = new Outbox(6, slotCount, maxResponseBytes, undefined, PROXY_ROUTE_WORDS)
+    const { recipients, proxyRoutes } = this.outbox
+    this.to = new Uint8Array(recipients.buffer, recipients.byteOffset, recipients.byteLength)
+    this.outboxRouteBytes = new Uint8Array(proxyRoutes.buffer, proxyRoutes.byteOffset, proxyRoutes.byteLength)
   }
 
   receive(): number {
-    if (this.count === 0 && !this.isMulticast) this.owner.receive()
-    const n = this.count
-    this.count = 0
+    if (this.unreadDatagramCount === 0 && !this.isMulticast) this.owner.receive()
+    const n = this.unreadDatagramCount
+    this.unreadDatagramCount = 0
     return n
   }
 
@@ -86,8 +94,8 @@ class VirtualSocket implements UdpSocket {
     return this.owner.send(this)
   }
 
-  drops(): number {
-    return this.isMulticast ? 0 : this.owner.socket.drops()
+  receiveDropCount(): number {
+    return this.isMulticast ? 0 : this.owner.socket.receiveDropCount()
   }
 
   close(): void {
@@ -101,20 +109,20 @@ export class ProxiedPort {
    * The virtual socket for unicast requests. Receiving on it also fills the multicast socket, so it must be
    * polled first.
    */
-  readonly direct: UdpSocket
-  readonly group: UdpSocket
+  readonly unicastSocket: UdpSocket
+  readonly multicastSocket: UdpSocket
   private readonly virtualSockets: readonly [VirtualSocket, VirtualSocket]
   private readonly options: ProxiedPortOptions
-  private readonly proxies: Networks
-  private readonly header = new ProxyHeader()
+  private readonly trustedProxyNetworks: CidrSet
+  private readonly proxyHeaderParser = new ProxyHeader()
 
   constructor(options: ProxiedPortOptions) {
     this.options = options
-    this.proxies = trustedProxiesFor(options.listener.host, options.listener.trusted)
+    this.trustedProxyNetworks = trustedProxiesFor(options.listener.host, options.listener.trustedNetworks)
     this.socket = options.socket
     this.virtualSockets = [new VirtualSocket(this, options, false), new VirtualSocket(this, options, true)]
-    this.direct = this.virtualSockets[0]
-    this.group = this.virtualSockets[1]
+    this.unicastSocket = this.virtualSockets[0]
+    this.multicastSocket = this.virtualSockets[1]
   }
 
   /**
@@ -122,88 +130,92 @@ export class ProxiedPort {
    * content must have been consumed.
    */
   receive(): void {
-    // The multicast inbox still has unprocessed datagrams, so there may be no space for more.
-    if (this.virtualSockets[1].count > 0) return
+    // Receive nothing while the multicast inbox has unprocessed datagrams, because it may have no room for
+    // more.
+    if (this.virtualSockets[1].unreadDatagramCount > 0) return
     const n = this.socket.receive()
     if (n === 0) return
     const now = this.options.now()
-    for (let i = 0; i < n; i++) this.dispatch(i, now)
+    for (let i = 0; i < n; i++) this.routeToVirtualSocket(i, now)
   }
 
-  private dispatch(i: number, now: number): void {
+  private routeToVirtualSocket(i: number, now: number): void {
     const { counts } = this.options
-    const { header, proxies } = this
+    const { proxyHeaderParser, trustedProxyNetworks } = this
     const { inbox } = this.socket
-    const f = i * ADDRESS_WORDS
+    const f = i * SOCKADDR_WORDS
     const v4 = inbox.family === 4
-    const p0 = v4 ? 0 : inbox.from[f + 2]!
-    const p1 = v4 ? 0 : inbox.from[f + 3]!
-    const p2 = v4 ? IPV4_MAPPED_WORD : inbox.from[f + 4]!
-    const p3 = v4 ? inbox.from[f + 1]! : inbox.from[f + 5]!
-    if (!proxies.has(p0, p1, p2, p3)) {
-      counts[PROXIED_UNTRUSTED]!++
+    const p0 = v4 ? 0 : inbox.senders[f + 2]!
+    const p1 = v4 ? 0 : inbox.senders[f + 3]!
+    const p2 = v4 ? IPV4_MAPPED_MARKER_WORD : inbox.senders[f + 4]!
+    const p3 = v4 ? inbox.senders[f + 1]! : inbox.senders[f + 5]!
+    if (!trustedProxyNetworks.has(p0, p1, p2, p3)) {
+      counts[FROM_UNTRUSTED_PROXY]!++
       return
     }
     const from = i * inbox.strideWords * 4
     const length = inbox.lengths[i * 16 + 14]!
-    const head = header.read(inbox.bytes, from, length)
-    const { isToMulticast } = header
-    if (head === 0 || (isToMulticast && header.arrivedMs < 0)) {
-      counts[PROXIED_MALFORMED]!++
+    const head = proxyHeaderParser.read(inbox.bytes, from, length)
+    const { isToMulticast } = proxyHeaderParser
+    if (head === 0 || (isToMulticast && proxyHeaderParser.arrivedMs < 0)) {
+      counts[MALFORMED_PROXY_HEADERS]!++
       return
     }
-    counts[PROXIED]!++
+    counts[PROXIED_DATAGRAMS]!++
     const virtualSocket = this.virtualSockets[isToMulticast ? 1 : 0]
-    const j = virtualSocket.count++
+    const j = virtualSocket.unreadDatagramCount++
     const to = virtualSocket.inbox
-    const t = j * ADDRESS_WORDS
-    const local = header.kind === LOCAL
-    const { words, clientPort, destinationPort } = header
-    // Store the family and the network-order port as in a sockaddr.
-    to.from[t] = local
-      ? (inbox.from[f]! & 0xffff0000) | AF_INET6
+    const t = j * SOCKADDR_WORDS
+    const local = proxyHeaderParser.kind === LOCAL
+    const { words, clientPort, destinationPort } = proxyHeaderParser
+    // Write the first word of the client's sockaddr: the address family, and the port in network byte order.
+    to.senders[t] = local
+      ? (inbox.senders[f]! & 0xffff0000) | AF_INET6
       : AF_INET6 | ((clientPort >>> 8) << 16) | ((clientPort & 0xff) << 24)
-    to.from[t + 2] = local ? p0 : words[0]!
-    to.from[t + 3] = local ? p1 : words[1]!
-    to.from[t + 4] = local ? p2 : words[2]!
-    to.from[t + 5] = local ? p3 : words[3]!
-    const route = j * ROUTE_WORDS
-    saveEndpoint(inbox, i, to.routes, route)
-    for (let w = 0; w < 4; w++) to.routes[route + ROUTE_DESTINATION_OFFSET + w] = words[4 + w]!
-    const withHeader = !local && (header.kind === SPP || header.arrivedMs >= 0)
-    to.routes[route + ROUTE_PORT_OFFSET] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
-    const hasArrivalTime = header.arrivedMs >= 0 && header.arrivedMs < now
-    to.routeTimes[(route + ROUTE_ARRIVED) >> 1] = hasArrivalTime ? header.arrivedMs : now
+    to.senders[t + 2] = local ? p0 : words[0]!
+    to.senders[t + 3] = local ? p1 : words[1]!
+    to.senders[t + 4] = local ? p2 : words[2]!
+    to.senders[t + 5] = local ? p3 : words[3]!
+    const route = j * PROXY_ROUTE_WORDS
+    saveReplyAddress(inbox, i, to.proxyRoutes, route)
+    for (let w = 0; w < 4; w++) to.proxyRoutes[route + ROUTE_DEST_IP_WORD_OFFSET + w] = words[4 + w]!
+    const withHeader = !local && (proxyHeaderParser.kind === SPP || proxyHeaderParser.arrivedMs >= 0)
+    to.proxyRoutes[route + ROUTE_DEST_PORT_WORD_OFFSET] =
+      destinationPort | (withHeader ? REPLY_WITH_PROXY_HEADER_FLAG : 0)
+    const hasArrivalTime = proxyHeaderParser.arrivedMs >= 0 && proxyHeaderParser.arrivedMs < now
+    to.proxyRoutesFloat64[(route + ARRIVAL_TIME_WORD_OFFSET) >> 1] = hasArrivalTime
+      ? proxyHeaderParser.arrivedMs
+      : now
     copyBytes(
       inbox.bytes,
       from + head,
       to.bytes,
       j * to.strideWords * 4,
-      Math.min(length - head, RECEIVE_BYTES),
+      Math.min(length - head, MAX_DATAGRAM_BYTES),
     )
-    to.lengths[j * 16 + 14] = Math.min(length - head, RECEIVE_BYTES)
+    to.lengths[j * 16 + 14] = Math.min(length - head, MAX_DATAGRAM_BYTES)
   }
 
   /**
-   * Sends a virtual socket's responses, with headers where needed, to the proxies that forwarded the
-   * requests.
+   * Sends a virtual socket's responses to the proxies that forwarded the requests. Adds a Simple Proxy
+   * Protocol header for the proxies that expect one.
    */
   send(virtualSocket: VirtualSocket): number {
     const { socket } = this
-    const { outbox, to, routes } = virtualSocket
-    const errors = socket.sendErrors
-    const n = outbox.count
-    outbox.count = 0
+    const { outbox, to, outboxRouteBytes } = virtualSocket
+    const errors = socket.sendErrorCount
+    const n = outbox.queuedCount
+    outbox.queuedCount = 0
     let sent = 0
     for (let o = 0; o < n; o++) {
-      if (socket.outbox.count === socket.outbox.slots) sent += socket.send()
+      if (socket.outbox.queuedCount === socket.outbox.slotCount) sent += socket.send()
       const out = socket.outbox
-      const at = out.count * out.strideWords * 4
-      const route = o * ROUTE_WORDS
-      const portWord = outbox.routes[route + ROUTE_PORT_OFFSET]!
-      const a = o * ADDRESS_WORDS * 4
+      const at = out.queuedCount * out.strideWords * 4
+      const route = o * PROXY_ROUTE_WORDS
+      const portWord = outbox.proxyRoutes[route + ROUTE_DEST_PORT_WORD_OFFSET]!
+      const a = o * SOCKADDR_WORDS * 4
       const head =
-        (portWord & WITH_SPP_HEADER) === 0
+        (portWord & REPLY_WITH_PROXY_HEADER_FLAG) === 0
           ? 0
           : writeSpp(
               out.bytes,
@@ -211,29 +223,29 @@ export class ProxiedPort {
               to,
               a + 8,
               (to[a + 2]! << 8) | to[a + 3]!,
-              routes,
-              (route + ROUTE_DESTINATION_OFFSET) * 4,
+              outboxRouteBytes,
+              (route + ROUTE_DEST_IP_WORD_OFFSET) * 4,
               portWord & 0xffff,
             )
       const length = outbox.lengths[o * 4 + 2]!
       copyBytes(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
-      out.replyTo(outbox.routes, route, head + length)
+      out.queueReplyToSaved(outbox.proxyRoutes, route, head + length)
     }
     sent += socket.send()
-    virtualSocket.sendErrors += socket.sendErrors - errors
+    virtualSocket.sendErrorCount += socket.sendErrorCount - errors
     return sent
   }
 }
 
 /**
- * True if the client of datagram `i` sent it to this address (four words) and port. The inbox must have
- * routes.
+ * True if the proxy header of datagram `i` names this address (four 32-bit words) and port as its original
+ * destination. Works only on the proxy port's inboxes.
  */
 export function wasSentTo(inbox: Inbox, i: number, address: Int32Array, port: number): boolean {
-  const route = i * ROUTE_WORDS
-  if ((inbox.routes[route + ROUTE_PORT_OFFSET]! & 0xffff) !== port) return false
+  const route = i * PROXY_ROUTE_WORDS
+  if ((inbox.proxyRoutes[route + ROUTE_DEST_PORT_WORD_OFFSET]! & 0xffff) !== port) return false
   for (let w = 0; w < 4; w++)
-    if (inbox.routes[route + ROUTE_DESTINATION_OFFSET + w] !== address[w]) return false
+    if (inbox.proxyRoutes[route + ROUTE_DEST_IP_WORD_OFFSET + w] !== address[w]) return false
   return true
 }
 

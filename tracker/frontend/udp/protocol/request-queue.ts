@@ -3,66 +3,69 @@
 // here hides a leader change from it. Connects are queued only until the connection ID key is known. Callers
 // drop requests that have waited too long.
 
-import { ADDRESS_WORDS, copyDatagram, Inbox } from '../socket/slots.ts'
-import { ANNOUNCE, looksLikeConnect, SCRAPE } from './constants.ts'
+import { copyDatagram, Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
+import { ACTION_ANNOUNCE, ACTION_SCRAPE, looksLikeConnect } from './constants.ts'
 
 export class RequestQueue {
-  readonly inbox: Inbox
+  readonly storage: Inbox
   private readonly arrivedMs: Float64Array
-  private head = 0
+  private oldestSlot = 0
   count = 0
 
-  /** `slots` is the capacity. `routeWords` must match the inbox that the datagrams come from. */
-  constructor(family: 4 | 6, slots: number, routeWords = 0) {
-    this.inbox = new Inbox(family, slots, undefined, { routeWords })
+  /**
+   * `slots` is the maximum number of queued requests. The size of the proxy routing data per datagram must be
+   * the same as in the inbox that the requests come from.
+   */
+  constructor(family: 4 | 6, slots: number, proxyRouteWords = 0) {
+    this.storage = new Inbox(family, slots, undefined, { proxyRouteWords })
     this.arrivedMs = new Float64Array(slots)
   }
 
   /** Queues a copy of datagram `i` of `source`. Returns false if the queue is full. */
   push(source: Inbox, i: number, nowMs: number): boolean {
-    const { slots } = this.inbox
-    if (this.count === slots) return false
-    const slot = (this.head + this.count) % slots
-    copyDatagram(source, i, this.inbox, slot)
+    const { slotCount } = this.storage
+    if (this.count === slotCount) return false
+    const slot = (this.oldestSlot + this.count) % slotCount
+    copyDatagram(source, i, this.storage, slot)
     this.arrivedMs[slot] = nowMs
     this.count++
     return true
   }
 
   /** Returns the inbox slot of the n-th oldest queued request, counting from 0. */
-  slot(n: number): number {
-    return (this.head + n) % this.inbox.slots
+  slotOfNthOldest(n: number): number {
+    return (this.oldestSlot + n) % this.storage.slotCount
   }
 
   /** Arrival time of the oldest request, or Infinity if the queue is empty. */
-  get oldestMs(): number {
-    return this.count === 0 ? Infinity : this.arrivedMs[this.head]!
+  get oldestArrivalMs(): number {
+    return this.count === 0 ? Infinity : this.arrivedMs[this.oldestSlot]!
   }
 
   /**
    * Removes the `n` oldest requests, which must be contiguous, except those whose slots are in
    * retained[0..count), in order of arrival. Those stay at the front of the queue in the same order.
    */
-  shiftExcept(n: number, retained: ArrayLike<number>, count: number): void {
+  removeOldestExcept(n: number, retained: ArrayLike<number>, count: number): void {
     let to = n
     for (let k = count - 1; k >= 0; k--) {
-      const [from, slot] = [retained[k]!, this.slot(--to)]
+      const [from, slot] = [retained[k]!, this.slotOfNthOldest(--to)]
       if (from === slot) continue
-      copyDatagram(this.inbox, from, this.inbox, slot)
+      copyDatagram(this.storage, from, this.storage, slot)
       this.arrivedMs[slot] = this.arrivedMs[from]!
     }
-    this.shift(to)
+    this.removeOldest(to)
   }
 
   /** Removes the requests for which `shouldRemove` returns true. The others keep their order. */
   removeWhere(shouldRemove: (slot: number) => boolean): void {
     let retained = 0
     for (let n = 0; n < this.count; n++) {
-      const [from, to] = [this.slot(n), this.slot(retained)]
+      const [from, to] = [this.slotOfNthOldest(n), this.slotOfNthOldest(retained)]
       if (shouldRemove(from)) continue
       retained++
       if (from === to) continue
-      copyDatagram(this.inbox, from, this.inbox, to)
+      copyDatagram(this.storage, from, this.storage, to)
       this.arrivedMs[to] = this.arrivedMs[from]!
     }
     this.count = retained
@@ -70,19 +73,20 @@ export class RequestQueue {
 
   /** Marks all queued datagrams from the sender of datagram `i` of `source`, so that they are skipped. */
   discardFromSender(source: Inbox, i: number): void {
-    const { from, lengths } = this.inbox
-    const at = i * ADDRESS_WORDS
+    const { senders, lengths } = this.storage
+    const at = i * SOCKADDR_WORDS
     for (let n = 0; n < this.count; n++) {
-      const slot = this.slot(n)
+      const slot = this.slotOfNthOldest(n)
       let same = true
-      for (let w = 0; w < ADDRESS_WORDS; w++) same &&= from[slot * ADDRESS_WORDS + w] === source.from[at + w]
+      for (let w = 0; w < SOCKADDR_WORDS; w++)
+        same &&= senders[slot * SOCKADDR_WORDS + w] === source.senders[at + w]
       if (same) lengths[slot * 16 + 14] = -1
     }
   }
 
   /** Removes the `n` oldest requests. */
-  shift(n: number): void {
-    this.head = (this.head + n) % this.inbox.slots
+  removeOldest(n: number): void {
+    this.oldestSlot = (this.oldestSlot + n) % this.storage.slotCount
     this.count -= n
   }
 }
@@ -94,5 +98,5 @@ export class RequestQueue {
 export function looksLikeRequest(inbox: Inbox, i: number): boolean {
   const action = inbox.words[i * inbox.strideWords + 2]!
   if (inbox.lengths[i * 16 + 14]! < 16) return false
-  return action === ANNOUNCE || action === SCRAPE || looksLikeConnect(inbox, i)
+  return action === ACTION_ANNOUNCE || action === ACTION_SCRAPE || looksLikeConnect(inbox, i)
 }

@@ -2,7 +2,7 @@
 // /metrics.
 
 /**
- * The meaning of each counter, in buffer order. Names that end in `Now` are gauges, and the others only
+ * The meaning of each counter, in buffer order. Keys that end in `Now` are gauges, and the others only
  * increase.
  */
 export const UDP_COUNTER_HELP = {
@@ -59,73 +59,74 @@ export const UDP_COUNTER_HELP = {
   waitingNow: 'Requests currently waiting for a leader',
 } as const
 export type UdpCounter = keyof typeof UDP_COUNTER_HELP
-export const UDP_COUNTERS = Object.keys(UDP_COUNTER_HELP) as readonly UdpCounter[]
+export const UDP_COUNTER_NAMES = Object.keys(UDP_COUNTER_HELP) as readonly UdpCounter[]
 
-const COUNTER_INDEX = Object.fromEntries(UDP_COUNTERS.map((name, i) => [name, i])) as Record<
+const COUNTER_INDEX = Object.fromEntries(UDP_COUNTER_NAMES.map((name, i) => [name, i])) as Record<
   UdpCounter,
   number
 >
 
-export const RECEIVED = COUNTER_INDEX.received
+export const DATAGRAMS_RECEIVED = COUNTER_INDEX.received
 export const RESPONSES = COUNTER_INDEX.responses
 export const CONNECTS = COUNTER_INDEX.connects
 export const ANNOUNCES = COUNTER_INDEX.announces
 export const SCRAPES = COUNTER_INDEX.scrapes
 export const ERRORS = COUNTER_INDEX.errors
-export const TOO_SHORT = COUNTER_INDEX.tooShort
-export const BAD_MAGIC = COUNTER_INDEX.badMagic
+export const DATAGRAMS_TOO_SHORT = COUNTER_INDEX.tooShort
+export const BAD_PROTOCOL_ID = COUNTER_INDEX.badMagic
 export const BAD_CONNECTION_ID = COUNTER_INDEX.badConnectionId
-export const MALFORMED = COUNTER_INDEX.malformed
+export const TRUNCATED_REQUESTS = COUNTER_INDEX.malformed
 export const BAD_ACTION = COUNTER_INDEX.badAction
-export const DENIALS = COUNTER_INDEX.denied
+export const DENIED_TORRENT_ANNOUNCES = COUNTER_INDEX.denied
 export const REJECTED_PASSKEY = COUNTER_INDEX.refusedPasskey
 export const REJECTED_ADDRESS = COUNTER_INDEX.refusedAddress
-export const PRIVATE_ANNOUNCES = COUNTER_INDEX.privateAnnounces
-export const REFRESHES_QUEUED = COUNTER_INDEX.refreshes
-export const REFRESHES_DROPPED = COUNTER_INDEX.refreshesDropped
+export const PRIVATE_IP_ANNOUNCES = COUNTER_INDEX.privateAnnounces
+export const PEER_REFRESHES_QUEUED = COUNTER_INDEX.refreshes
+export const PEER_REFRESHES_DROPPED = COUNTER_INDEX.refreshesDropped
 export const COMMITS_AWAITED = COUNTER_INDEX.pending
-export const COMMITTED = COUNTER_INDEX.committed
+export const ANNOUNCES_COMMITTED = COUNTER_INDEX.committed
 export const REJECTED_CHANGES = COUNTER_INDEX.refused
-export const UNKNOWN_OUTCOMES = COUNTER_INDEX.unknown
+export const UNKNOWN_COMMIT_RESULTS = COUNTER_INDEX.unknown
 export const COMMIT_TIMEOUTS = COUNTER_INDEX.pendingTimedOut
-export const PENDING_FULL = COUNTER_INDEX.pendingFull
-export const WAITED = COUNTER_INDEX.waited
-export const WAITING_FULL = COUNTER_INDEX.waitingFull
-export const WAITING_TIMEOUTS = COUNTER_INDEX.waitingTimedOut
-export const LEASE_LOST = COUNTER_INDEX.leaseLost
-export const BUSY_SWARMS = COUNTER_INDEX.busySwarms
+export const DROPPED_COMMIT_QUEUE_FULL = COUNTER_INDEX.pendingFull
+export const WAITED_FOR_LEADER = COUNTER_INDEX.waited
+export const DROPPED_LEADER_QUEUE_FULL = COUNTER_INDEX.waitingFull
+export const LEADER_WAIT_TIMEOUTS = COUNTER_INDEX.waitingTimedOut
+export const RESPONSES_DROPPED_LEASE_LOST = COUNTER_INDEX.leaseLost
+export const SWARM_READ_CONFLICTS = COUNTER_INDEX.busySwarms
 export const SEND_ERRORS = COUNTER_INDEX.sendErrors
-export const SEND_DROPPED = COUNTER_INDEX.sendDropped
-export const SOCKET_DROPS = COUNTER_INDEX.socketDrops
-export const BATCHES = COUNTER_INDEX.batches
-export const SLEEPS = COUNTER_INDEX.sleeps
-export const PROXIED = COUNTER_INDEX.proxied
-export const PROXIED_UNTRUSTED = COUNTER_INDEX.proxiedUntrusted
-export const PROXIED_MALFORMED = COUNTER_INDEX.proxiedMalformed
-export const MULTICAST_NOT_LEADER = COUNTER_INDEX.multicastNotLeader
-export const MULTICAST_STALE = COUNTER_INDEX.multicastStale
-export const LSD_REFUSED = COUNTER_INDEX.lsdRefused
+export const DROPPED_SEND_BUFFER_FULL = COUNTER_INDEX.sendDropped
+export const RECEIVE_BUFFER_DROPS = COUNTER_INDEX.socketDrops
+export const RECEIVED_BATCHES = COUNTER_INDEX.batches
+export const WORKER_SLEEPS = COUNTER_INDEX.sleeps
+export const PROXIED_DATAGRAMS = COUNTER_INDEX.proxied
+export const FROM_UNTRUSTED_PROXY = COUNTER_INDEX.proxiedUntrusted
+export const MALFORMED_PROXY_HEADERS = COUNTER_INDEX.proxiedMalformed
+export const MULTICAST_DROPPED_BY_FOLLOWER = COUNTER_INDEX.multicastNotLeader
+export const MULTICAST_BEFORE_LEADERSHIP = COUNTER_INDEX.multicastStale
+export const LSD_PEERS_REJECTED = COUNTER_INDEX.lsdRefused
 export const DENIED_NETWORK = COUNTER_INDEX.deniedNetwork
-export const DEPRIORITIZED = COUNTER_INDEX.deprioritized
-export const BACKLOG_DROPPED = COUNTER_INDEX.backlogDropped
-export const NOT_STORED = COUNTER_INDEX.notStored
-export const XDP_QUEUES_NOW = COUNTER_INDEX.xdpQueuesNow
-export const PENDING_NOW = COUNTER_INDEX.pendingNow
-export const WAITING_NOW = COUNTER_INDEX.waitingNow
+export const HEAVY_SENDER_DEFERRED = COUNTER_INDEX.deprioritized
+export const HEAVY_SENDER_DROPPED = COUNTER_INDEX.backlogDropped
+export const RATE_LIMITED_NOT_STORED = COUNTER_INDEX.notStored
+export const XDP_QUEUES_GAUGE = COUNTER_INDEX.xdpQueuesNow
+export const AWAITING_COMMIT_GAUGE = COUNTER_INDEX.pendingNow
+export const AWAITING_LEADER_GAUGE = COUNTER_INDEX.waitingNow
 
 /**
  * One float64 per counter, exact up to 2^53. Each is aligned and has a single writer, so reads are never
  * torn.
  */
-export type Counts = Float64Array<SharedArrayBuffer>
+export type UdpCounterArray = Float64Array<SharedArrayBuffer>
 
-export const counterBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(UDP_COUNTERS.length * 8)
-export const countsOf = (buffer: SharedArrayBuffer): Counts => new Float64Array(buffer)
+export const createCounterBuffer = (): SharedArrayBuffer =>
+  new SharedArrayBuffer(UDP_COUNTER_NAMES.length * 8)
+export const counterArrayOver = (buffer: SharedArrayBuffer): UdpCounterArray => new Float64Array(buffer)
 
 /** Returns each counter summed over all workers. */
-export function sumCounters(all: readonly Counts[]): Record<UdpCounter, number> {
+export function sumCounters(all: readonly UdpCounterArray[]): Record<UdpCounter, number> {
   const sums = {} as Record<UdpCounter, number>
-  UDP_COUNTERS.forEach((name, i) => {
+  UDP_COUNTER_NAMES.forEach((name, i) => {
     sums[name] = all.reduce((sum, counts) => sum + counts[i]!, 0)
   })
   return sums

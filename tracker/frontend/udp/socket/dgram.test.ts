@@ -1,8 +1,8 @@
 // Runs the shared UDP socket tests on node:dgram. When bound to a wildcard address, it cannot respond from
 // the address that the request was sent to.
 
-import { proxiedCases } from '../protocol/proxied.case.ts'
-import { socketCases } from './socket.case.ts'
+import { registerProxyPortTests } from '../protocol/proxied.case.ts'
+import { registerSocketTests } from './socket.case.ts'
 
-socketCases('dgram', { useDgram: true, respondsFromRequestAddress: false })
-proxiedCases('dgram', true)
+registerSocketTests('dgram', { useDgram: true, respondsFromRequestAddress: false })
+registerProxyPortTests('dgram', true)

@@ -5,19 +5,19 @@
 
 import { createSocket, type Socket } from 'node:dgram'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { ADDRESS_WORDS, AF_INET, AF_INET6, Inbox, Outbox } from './slots.ts'
+import { AF_INET, AF_INET6, Inbox, Outbox, SOCKADDR_WORDS } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
-export type EventSocket = UdpSocket & {
+export type EventDrivenSocket = UdpSocket & {
   /**
    * Registers `onReadable`, which is called when datagrams are ready: once the inbox is full, or at the end
    * of the event loop iteration.
    */
-  listen(onReadable: () => void): void
+  setReadableCallback(onReadable: () => void): void
 }
 
 /** Opens and binds a socket. Rejects with a UdpOpenError. */
-export async function openDgram(options: UdpSocketOptions): Promise<EventSocket> {
+export async function openDgram(options: UdpSocketOptions): Promise<EventDrivenSocket> {
   const { host, port } = options
   const family = parseIPv4(host) !== null ? 4 : parseIPv6(host) !== null ? 6 : 0
   if (family === 0) throw new UdpOpenError('EINVAL', host, port, 'parsing the address')
@@ -49,18 +49,18 @@ export async function openDgram(options: UdpSocketOptions): Promise<EventSocket>
   return new DatagramSocket(socket, family, options)
 }
 
-class DatagramSocket implements EventSocket {
+class DatagramSocket implements EventDrivenSocket {
   readonly family: 4 | 6
   readonly port: number
   readonly receiveBufferBytes: number
   readonly inbox: Inbox
   readonly outbox: Outbox
-  sendErrors = 0
+  sendErrorCount = 0
   private readonly socket: Socket
   /** Zone names of link-local addresses. The address slot stores index + 1 as the scope ID. */
-  private readonly zones: string[] = []
+  private readonly ipv6ZoneNames: string[] = []
   private onReadable: () => void = () => {}
-  private queuedCount = 0
+  private unreadDatagramCount = 0
   private onReadableScheduled = false
   private sendsInFlight = 0
   private closing = false
@@ -70,19 +70,19 @@ class DatagramSocket implements EventSocket {
     this.family = family
     this.port = socket.address().port
     this.receiveBufferBytes = socket.getRecvBufferSize() >> (process.platform === 'linux' ? 1 : 0)
-    this.inbox = new Inbox(family, options.batch, undefined, options)
-    this.outbox = new Outbox(family, options.batch, options.maxResponseBytes)
+    this.inbox = new Inbox(family, options.maxBatchSize, undefined, options)
+    this.outbox = new Outbox(family, options.maxBatchSize, options.maxResponseBytes)
     // Errors on a bound socket usually concern single datagrams (ICMP, no route). A fatal one ends the worker
     // at its next use of the socket.
     socket.on('error', () => {
-      this.sendErrors++
+      this.sendErrorCount++
     })
     socket.on('message', (data, { address, port }) => this.onMessage(data, address, port))
   }
 
-  listen(onReadable: () => void): void {
+  setReadableCallback(onReadable: () => void): void {
     this.onReadable = onReadable
-    if (this.queuedCount > 0) this.scheduleOnReadable()
+    if (this.unreadDatagramCount > 0) this.scheduleOnReadable()
   }
 
   private scheduleOnReadable(): void {
@@ -96,15 +96,19 @@ class DatagramSocket implements EventSocket {
 
   private onMessage(data: Uint8Array, address: string, port: number): void {
     const { inbox } = this
-    if (this.queuedCount === inbox.slots) this.onReadable()
-    if (this.queuedCount === inbox.slots) return
-    const i = this.queuedCount++
-    const length = Math.min(data.length, inbox.receiveBytes)
+    if (this.unreadDatagramCount === inbox.slotCount) this.onReadable()
+    if (this.unreadDatagramCount === inbox.slotCount) return
+    const i = this.unreadDatagramCount++
+    const length = Math.min(data.length, inbox.maxDatagramBytes)
     inbox.bytes.set(length < data.length ? data.subarray(0, length) : data, i * inbox.strideWords * 4)
     inbox.lengths[i * 16 + 14] = length
-    const at = i * ADDRESS_WORDS
-    const raw = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset + at * 4, ADDRESS_WORDS * 4).fill(0)
-    inbox.from[at] = this.family === 4 ? AF_INET : AF_INET6
+    const at = i * SOCKADDR_WORDS
+    const raw = new Uint8Array(
+      inbox.senders.buffer,
+      inbox.senders.byteOffset + at * 4,
+      SOCKADDR_WORDS * 4,
+    ).fill(0)
+    inbox.senders[at] = this.family === 4 ? AF_INET : AF_INET6
     raw[2] = port >>> 8
     raw[3] = port & 0xff
     if (this.family === 4) {
@@ -112,45 +116,47 @@ class DatagramSocket implements EventSocket {
     } else {
       const percent = address.indexOf('%')
       raw.set(parseIPv6(percent < 0 ? address : address.slice(0, percent))!, 8)
-      inbox.from[at + 6] = percent < 0 ? 0 : this.zoneIndexOf(address.slice(percent))
+      inbox.senders[at + 6] = percent < 0 ? 0 : this.scopeIdOfIpv6Zone(address.slice(percent))
     }
     this.scheduleOnReadable()
   }
 
-  private zoneIndexOf(name: string): number {
-    const known = this.zones.indexOf(name)
-    return known < 0 ? this.zones.push(name) : known + 1
+  private scopeIdOfIpv6Zone(name: string): number {
+    const known = this.ipv6ZoneNames.indexOf(name)
+    return known < 0 ? this.ipv6ZoneNames.push(name) : known + 1
   }
 
   receive(): number {
-    const n = this.queuedCount
-    this.queuedCount = 0
+    const n = this.unreadDatagramCount
+    this.unreadDatagramCount = 0
     return n
   }
 
   send(): number {
     const { outbox } = this
-    const n = outbox.count
-    outbox.count = 0
+    const n = outbox.queuedCount
+    outbox.queuedCount = 0
     for (let o = 0; o < n; o++) {
       const from = o * outbox.strideWords * 4
-      const to = outbox.to
-      const raw = new Uint8Array(to.buffer, to.byteOffset + o * ADDRESS_WORDS * 4, ADDRESS_WORDS * 4)
-      const zone = this.family === 4 ? 0 : to[o * ADDRESS_WORDS + 6]!
+      const to = outbox.recipients
+      const raw = new Uint8Array(to.buffer, to.byteOffset + o * SOCKADDR_WORDS * 4, SOCKADDR_WORDS * 4)
+      const zone = this.family === 4 ? 0 : to[o * SOCKADDR_WORDS + 6]!
       const address =
-        this.family === 4 ? formatIPv4(raw, 4) : formatIPv6(raw, 8) + (zone === 0 ? '' : this.zones[zone - 1])
+        this.family === 4
+          ? formatIPv4(raw, 4)
+          : formatIPv6(raw, 8) + (zone === 0 ? '' : this.ipv6ZoneNames[zone - 1])
       // Copy the response, because the slot is reused before the socket sends it.
       const response = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
       this.sendsInFlight++
       this.socket.send(response, (raw[2]! << 8) | raw[3]!, address, (error) => {
-        if (error !== null) this.sendErrors++
+        if (error !== null) this.sendErrorCount++
         if (--this.sendsInFlight === 0 && this.closing) this.socket.close()
       })
     }
     return n
   }
 
-  drops(): number {
+  receiveDropCount(): number {
     return 0
   }
 

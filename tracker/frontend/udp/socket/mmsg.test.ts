@@ -2,25 +2,27 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { proxiedCases } from '../protocol/proxied.case.ts'
+import { registerProxyPortTests } from '../protocol/proxied.case.ts'
 import { hasNativeUdp } from '../start.ts'
-import { socketCases } from './socket.case.ts'
+import { registerSocketTests } from './socket.case.ts'
 
 const skip = (await hasNativeUdp()) ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 
 if (skip === false) {
-  socketCases('mmsg', { useDgram: false, respondsFromRequestAddress: true })
-  proxiedCases('mmsg', false)
+  registerSocketTests('mmsg', { useDgram: false, respondsFromRequestAddress: true })
+  registerProxyPortTests('mmsg', false)
 }
 
-test('throws a descriptive error for a non-local or non-numeric address', { skip }, async () => {
+test('opening a socket throws EADDRNOTAVAIL for a non-local address and EINVAL for a host name', {
+  skip,
+}, async () => {
   const { openUdp } = await import('./mmsg.ts')
   const options = {
     port: 0,
     reusePort: false,
     receiveBufferBytes: 65536,
     sendBufferBytes: 65536,
-    batch: 4,
+    maxBatchSize: 4,
     maxResponseBytes: 1200,
   }
   assert.throws(() => openUdp({ ...options, host: '192.0.2.1' }), {
@@ -41,7 +43,7 @@ test('counts receive buffer drops and keeps sending after one datagram fails', {
     reusePort: false,
     receiveBufferBytes: 4096,
     sendBufferBytes: 65536,
-    batch: 16,
+    maxBatchSize: 16,
     maxResponseBytes: 1200,
   }
   const server = openUdp(options)
@@ -49,8 +51,8 @@ test('counts receive buffer drops and keeps sending after one datagram fails', {
   assert.ok(server.receiveBufferBytes >= 1024)
   const fill = (o: number, address: number, port: number) => {
     const { outbox } = sender
-    outbox.to[o * 8] = AF_INET | (((port >>> 8) | ((port & 0xff) << 8)) << 16)
-    outbox.to[o * 8 + 1] = address
+    outbox.recipients[o * 8] = AF_INET | (((port >>> 8) | ((port & 0xff) << 8)) << 16)
+    outbox.recipients[o * 8 + 1] = address
     outbox.words[o * outbox.strideWords] = o
     outbox.lengths[o * 4 + 2] = 1000
   }
@@ -58,18 +60,21 @@ test('counts receive buffer drops and keeps sending after one datagram fails', {
   fill(0, loopback, server.port)
   fill(1, 0, 0) // the kernel rejects port 0
   fill(2, loopback, server.port)
-  sender.outbox.count = 3
+  sender.outbox.queuedCount = 3
   assert.equal(sender.send(), 2)
-  assert.equal(sender.sendErrors, 1)
+  assert.equal(sender.sendErrorCount, 1)
   assert.equal(server.receive(), 2)
   assert.equal(server.inbox.words[server.inbox.strideWords], 2)
   assert.equal(server.inbox.lengths[14], 1000)
   assert.equal(server.receive(), 0)
   for (let o = 0; o < 16; o++) fill(o, loopback, server.port)
-  sender.outbox.count = 16
+  sender.outbox.queuedCount = 16
   assert.equal(sender.send(), 16)
   const got = server.receive()
-  assert.ok(got < 16 && server.drops() === 16 - got, `${got} received, ${server.drops()} dropped`)
+  assert.ok(
+    got < 16 && server.receiveDropCount() === 16 - got,
+    `${got} received, ${server.receiveDropCount()} dropped`,
+  )
   server.close()
   sender.close()
 })

@@ -4,18 +4,17 @@
 import { getSystemErrorName } from 'node:util'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import {
-  addressOf,
   allocatePinned,
   bind,
-  cacheLinePadding,
+  bytesToNextCacheLine,
   close,
   errno,
-  errorName,
   eventfd,
   getsockname,
   getsockopt,
+  lastErrnoName,
+  pointerTo,
   poll,
-  putAddress,
   read,
   recvmmsg,
   sendmmsg,
@@ -23,12 +22,14 @@ import {
   socket,
   usleep,
   write,
+  writePointer,
 } from '../../../native/libc.ts'
 import { AF_INET, AF_INET6, Inbox, Outbox } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
-/** Size of struct mmsghdr in bytes, followed by the 32-bit word offsets of its fields. */
+/** Size of struct mmsghdr in bytes. */
 const MMSGHDR_BYTES = 64
+/** Offsets of the fields of struct mmsghdr, in 32-bit words. */
 const MSG_NAME_OFFSET = 0
 const MSG_NAMELEN_OFFSET = 2
 const MSG_IOV_OFFSET = 4
@@ -64,9 +65,9 @@ const EINTR = 4
 const ENOBUFS = 105
 
 /** Responses up to this many bytes fit the MTU of practically every path. */
-const SAFE_MTU_BYTES = 1200
+const MAX_UNFRAGMENTED_BYTES = 1200
 /** How long to wait for space in a full send buffer, in milliseconds. */
-const SEND_WAIT_MS = 5
+const SEND_BUFFER_WAIT_MS = 5
 
 const { words: scratch, address: scratchAddress } = allocatePinned()
 
@@ -78,7 +79,7 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
   const family = raw4 === null ? 6 : 4
   const fd = socket(family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0)
   const fail = (step: string): never => {
-    const error = new UdpOpenError(errorName(), options.host, options.port, step)
+    const error = new UdpOpenError(lastErrnoName(), options.host, options.port, step)
     if (fd >= 0) close(fd)
     throw error
   }
@@ -95,8 +96,9 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
   const wildcard = raw.every((byte) => byte === 0)
   if (wildcard && !(family === 4 ? set(IPPROTO_IP, IP_PKTINFO, 1) : set(IPPROTO_IPV6, IPV6_RECVPKTINFO, 1)))
     fail('PKTINFO')
-  // Datagrams that are never fragmented need no IP ID, which avoids a table shared by all cores.
-  if (family === 4 && options.maxResponseBytes <= SAFE_MTU_BYTES)
+  // Set Don't Fragment if all responses are small. The kernel then generates no IP ID, which avoids
+  // contention on a table shared by all cores.
+  if (family === 4 && options.maxResponseBytes <= MAX_UNFRAGMENTED_BYTES)
     set(IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
   if (!set(SOL_SOCKET, SO_RCVBUFFORCE, options.receiveBufferBytes))
     set(SOL_SOCKET, SO_RCVBUF, options.receiveBufferBytes)
@@ -111,13 +113,13 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
   scratch[16] = 28
   getsockname(fd, scratchAddress, scratchAddress + 64)
   const port = (name[2]! << 8) | name[3]!
-  return new BatchSocket(fd, family, port, wildcard ? WITH_CONTROL : WITHOUT_CONTROL, options)
+  return new BatchSocket(fd, family, port, wildcard ? WITH_PKTINFO : WITHOUT_PKTINFO, options)
 }
 
-/** Whether received and sent datagrams carry a control message (slots.ts). */
-export type ControlMessageFlags = { readonly received: boolean; readonly sent: boolean }
-const WITH_CONTROL: ControlMessageFlags = { received: true, sent: true }
-const WITHOUT_CONTROL: ControlMessageFlags = { received: false, sent: false }
+/** Whether received and sent datagrams carry a control message (ancillary data), such as IP_PKTINFO. */
+export type ControlMessageFlags = { readonly onReceivedDatagrams: boolean; readonly onSentDatagrams: boolean }
+const WITH_PKTINFO: ControlMessageFlags = { onReceivedDatagrams: true, onSentDatagrams: true }
+const WITHOUT_PKTINFO: ControlMessageFlags = { onReceivedDatagrams: false, onSentDatagrams: false }
 
 export class BatchSocket implements UdpSocket {
   readonly fd: number
@@ -126,11 +128,14 @@ export class BatchSocket implements UdpSocket {
   readonly receiveBufferBytes: number
   readonly inbox: Inbox
   readonly outbox: Outbox
-  sendErrors = 0
-  private readonly receiveHeadersAddress: number
-  private readonly sendHeadersAddress: number
-  /** Keeps the memory that the kernel's pointers refer to alive as long as the socket. */
-  readonly memory: readonly ArrayBufferView[]
+  sendErrorCount = 0
+  private readonly receiveMmsghdrPointer: number
+  private readonly sendMmsghdrPointer: number
+  /**
+   * References to buffers that are passed to the kernel by pointer, so that they are not garbage-collected
+   * while the socket exists.
+   */
+  readonly buffersKeptAlive: readonly ArrayBufferView[]
 
   /** Wraps a bound socket. All control messages that it receives must have the same size. */
   constructor(
@@ -138,18 +143,18 @@ export class BatchSocket implements UdpSocket {
     family: 4 | 6,
     port: number,
     controlled: ControlMessageFlags,
-    options: Pick<UdpSocketOptions, 'batch' | 'maxResponseBytes' | 'receiveBytes'>,
+    options: Pick<UdpSocketOptions, 'maxBatchSize' | 'maxResponseBytes' | 'maxDatagramBytes'>,
   ) {
     this.fd = fd
     this.family = family
     this.port = port
-    const { batch, maxResponseBytes } = options
-    this.inbox = new Inbox(family, batch, cacheLinePadding, options)
-    this.outbox = new Outbox(family, batch, maxResponseBytes, cacheLinePadding)
-    const iov = new Int32Array(new ArrayBuffer(batch * 16))
+    const { maxBatchSize, maxResponseBytes } = options
+    this.inbox = new Inbox(family, maxBatchSize, bytesToNextCacheLine, options)
+    this.outbox = new Outbox(family, maxBatchSize, maxResponseBytes, bytesToNextCacheLine)
+    const iov = new Int32Array(new ArrayBuffer(maxBatchSize * 16))
     const receiveHeads = this.inbox.lengths
-    const sendHeads = new Int32Array(new ArrayBuffer(batch * MMSGHDR_BYTES + 64))
-    this.memory = [iov, sendHeads]
+    const sendHeads = new Int32Array(new ArrayBuffer(maxBatchSize * MMSGHDR_BYTES + 64))
+    this.buffersKeptAlive = [iov, sendHeads]
     const { inbox, outbox } = this
     const head = (
       heads: Int32Array,
@@ -160,28 +165,35 @@ export class BatchSocket implements UdpSocket {
       control: boolean,
     ) => {
       const at = (i * MMSGHDR_BYTES) >> 2
-      putAddress(heads, at + MSG_NAME_OFFSET, addressOf(addresses) + i * 32)
+      writePointer(heads, at + MSG_NAME_OFFSET, pointerTo(addresses) + i * 32)
       heads[at + MSG_NAMELEN_OFFSET] = family === 4 ? 16 : 28
-      putAddress(heads, at + MSG_IOV_OFFSET, vector)
+      writePointer(heads, at + MSG_IOV_OFFSET, vector)
       heads[at + MSG_IOVLEN_OFFSET] = 1
       if (!control) return
-      putAddress(heads, at + MSG_CONTROL_OFFSET, addressOf(box.control) + i * box.controlWords * 4)
-      heads[at + MSG_CONTROLLEN_OFFSET] = box.controlWords * 4
+      writePointer(heads, at + MSG_CONTROL_OFFSET, pointerTo(box.pktinfo) + i * box.pktinfoWords * 4)
+      heads[at + MSG_CONTROLLEN_OFFSET] = box.pktinfoWords * 4
     }
-    for (let i = 0; i < batch; i++) {
-      putAddress(iov, i * 4, addressOf(inbox.bytes) + i * inbox.strideWords * 4)
-      iov[i * 4 + 2] = inbox.receiveBytes
-      head(receiveHeads, i, inbox, inbox.from, addressOf(iov) + i * 16, controlled.received)
-      putAddress(outbox.lengths, i * 4, addressOf(outbox.bytes) + i * outbox.strideWords * 4)
-      head(sendHeads, i, outbox, outbox.to, addressOf(outbox.lengths) + i * 16, controlled.sent)
+    for (let i = 0; i < maxBatchSize; i++) {
+      writePointer(iov, i * 4, pointerTo(inbox.bytes) + i * inbox.strideWords * 4)
+      iov[i * 4 + 2] = inbox.maxDatagramBytes
+      head(receiveHeads, i, inbox, inbox.senders, pointerTo(iov) + i * 16, controlled.onReceivedDatagrams)
+      writePointer(outbox.lengths, i * 4, pointerTo(outbox.bytes) + i * outbox.strideWords * 4)
+      head(
+        sendHeads,
+        i,
+        outbox,
+        outbox.recipients,
+        pointerTo(outbox.lengths) + i * 16,
+        controlled.onSentDatagrams,
+      )
       // struct cmsghdr: length including the data (64 bits), level, type.
-      const at = i * outbox.controlWords
-      outbox.control[at] = family === 4 ? 28 : 36
-      outbox.control[at + 2] = family === 4 ? IPPROTO_IP : IPPROTO_IPV6
-      outbox.control[at + 3] = family === 4 ? IP_PKTINFO : IPV6_PKTINFO
+      const at = i * outbox.pktinfoWords
+      outbox.pktinfo[at] = family === 4 ? 28 : 36
+      outbox.pktinfo[at + 2] = family === 4 ? IPPROTO_IP : IPPROTO_IPV6
+      outbox.pktinfo[at + 3] = family === 4 ? IP_PKTINFO : IPV6_PKTINFO
     }
-    this.receiveHeadersAddress = addressOf(receiveHeads)
-    this.sendHeadersAddress = addressOf(sendHeads)
+    this.receiveMmsghdrPointer = pointerTo(receiveHeads)
+    this.sendMmsghdrPointer = pointerTo(sendHeads)
     scratch[1] = 4
     getsockopt(fd, SOL_SOCKET, SO_RCVBUF, scratchAddress, scratchAddress + 4)
     this.receiveBufferBytes = scratch[0]! >> 1 // Linux reports twice the buffer size that was set
@@ -190,7 +202,7 @@ export class BatchSocket implements UdpSocket {
   receive(): number {
     // Every datagram on a wildcard socket has a control message of the same size, so the lengths in the
     // mmsghdr structs need no reset between calls.
-    const n = recvmmsg(this.fd, this.receiveHeadersAddress, this.inbox.slots, MSG_DONTWAIT, 0) as number
+    const n = recvmmsg(this.fd, this.receiveMmsghdrPointer, this.inbox.slotCount, MSG_DONTWAIT, 0) as number
     if (n >= 0) return n
     const code = errno()
     if (code === EAGAIN || code === EINTR) return 0
@@ -198,14 +210,14 @@ export class BatchSocket implements UdpSocket {
   }
 
   send(): number {
-    const total = this.outbox.count
-    this.outbox.count = 0
+    const total = this.outbox.queuedCount
+    this.outbox.queuedCount = 0
     let sent = 0
     let accepted = 0
     while (sent < total) {
       const n = sendmmsg(
         this.fd,
-        this.sendHeadersAddress + sent * MMSGHDR_BYTES,
+        this.sendMmsghdrPointer + sent * MMSGHDR_BYTES,
         total - sent,
         MSG_DONTWAIT,
       ) as number
@@ -220,8 +232,9 @@ export class BatchSocket implements UdpSocket {
         if (this.waitUntilWritable()) continue
         break
       }
-      // Any other error concerns only the first unsent datagram, so count it and skip that datagram.
-      this.sendErrors++
+      // An error other than EINTR or a full buffer concerns only the first unsent datagram, so count and skip
+      // it.
+      this.sendErrorCount++
       sent++
     }
     return accepted
@@ -231,10 +244,10 @@ export class BatchSocket implements UdpSocket {
   private waitUntilWritable(): boolean {
     scratch[0] = this.fd
     scratch[1] = POLLOUT
-    return (poll(scratchAddress, 1, SEND_WAIT_MS) as number) === 1
+    return (poll(scratchAddress, 1, SEND_BUFFER_WAIT_MS) as number) === 1
   }
 
-  drops(): number {
+  receiveDropCount(): number {
     scratch[16] = 64
     if (getsockopt(this.fd, SOL_SOCKET, SO_MEMINFO, scratchAddress, scratchAddress + 64) !== 0) return 0
     return scratch[SK_MEMINFO_DROPS]! >>> 0
@@ -251,44 +264,45 @@ export class BatchSocket implements UdpSocket {
  */
 export function createEventFd(): number {
   const fd = eventfd(0, EFD_FLAGS) as number
-  if (fd < 0) throw new Error(`eventfd failed with ${errorName()}`)
+  if (fd < 0) throw new Error(`eventfd failed with ${lastErrnoName()}`)
   return fd
 }
 
 /**
- * Words 0-1 hold the value that `signalEventFd` writes. Words 16-17 receive the value read from an eventfd.
+ * Buffer for eventfd I/O. Words 0-1 hold the 64-bit value 1, which is written to wake a thread. Words 16-17
+ * receive the value that is read.
  */
-const eventFdValue = allocatePinned()
-eventFdValue.words[0] = 1
+const eventFdIoBuffer = allocatePinned()
+eventFdIoBuffer.words[0] = 1
 
 /** Wakes the thread that waits on the eventfd. */
 export function signalEventFd(fd: number): void {
-  write(fd, eventFdValue.address, 8)
+  write(fd, eventFdIoBuffer.address, 8)
 }
 
 /** Waits until a socket is readable or the eventfd is signaled. */
 export class Poller {
-  private readonly fds: Int32Array
+  private readonly pollFdArray: Int32Array
   private readonly address: number
-  private readonly count: number
+  private readonly pollFdCount: number
   private readonly eventFd: number
 
   constructor(sockets: readonly { readonly fd: number }[], eventFd: number) {
     const all = sockets.map(({ fd }) => fd)
     if (eventFd >= 0) all.push(eventFd)
     this.eventFd = eventFd
-    this.count = all.length
-    this.fds = new Int32Array(new ArrayBuffer(4096))
+    this.pollFdCount = all.length
+    this.pollFdArray = new Int32Array(new ArrayBuffer(4096))
     all.forEach((fd, i) => {
-      this.fds[i * 2] = fd
-      this.fds[i * 2 + 1] = POLLIN
+      this.pollFdArray[i * 2] = fd
+      this.pollFdArray[i * 2 + 1] = POLLIN
     })
-    this.address = addressOf(this.fds)
+    this.address = pointerTo(this.pollFdArray)
   }
 
   /** Blocks for at most `timeoutMs` milliseconds, or not at all if something is ready. Resets the eventfd. */
   wait(timeoutMs: number): void {
-    if ((poll(this.address, this.count, timeoutMs) as number) > 0) this.resetEventFd()
+    if ((poll(this.address, this.pollFdCount, timeoutMs) as number) > 0) this.resetEventFd()
   }
 
   /**
@@ -297,7 +311,7 @@ export class Poller {
    */
   waitAsync(timeoutMs: number): Promise<void> {
     return new Promise((resolve, reject) =>
-      poll.async(this.address, this.count, timeoutMs, (error: Error | null, ready: number) => {
+      poll.async(this.address, this.pollFdCount, timeoutMs, (error: Error | null, ready: number) => {
         if (error !== null) reject(error)
         else {
           if (ready > 0) this.resetEventFd()
@@ -308,8 +322,8 @@ export class Poller {
   }
 
   private resetEventFd(): void {
-    if (this.eventFd >= 0 && this.fds[this.count * 2 - 1]! >>> 16 !== 0)
-      read(this.eventFd, eventFdValue.address + 64, 8)
+    if (this.eventFd >= 0 && this.pollFdArray[this.pollFdCount * 2 - 1]! >>> 16 !== 0)
+      read(this.eventFd, eventFdIoBuffer.address + 64, 8)
   }
 }
 

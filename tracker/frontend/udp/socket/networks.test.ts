@@ -5,9 +5,9 @@ import { BlockList } from 'node:net'
 import { test } from 'node:test'
 import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import fc from 'fast-check'
-import { Networks, trustedProxiesFor } from './networks.ts'
+import { CidrSet, trustedProxiesFor } from './networks.ts'
 
-const has = (networks: Networks, address: string): boolean => {
+const has = (networks: CidrSet, address: string): boolean => {
   const [a, b, c, d] = new Int32Array(Uint8Array.from(mappedAddress(address)!).buffer)
   return networks.has(a!, b!, c!, d!)
 }
@@ -26,7 +26,7 @@ test("an address is in a network exactly if it has the network's prefix", () => 
         fc.pre(mappedAddress(address) !== null && mappedAddress(network) !== null)
         const list = new BlockList()
         list.addSubnet(network, bits, family)
-        const networks = new Networks([`${network}/${bits}`])
+        const networks = new CidrSet([`${network}/${bits}`])
         assert.equal(has(networks, address), list.check(address, family))
         assert.ok(has(networks, network))
       }),
@@ -45,5 +45,5 @@ test('trusts proxies on loopback only if the port is bound to loopback, and othe
 
 test('throws for an entry that is not a valid network', () => {
   for (const entry of ['10.0.0.0/33', '10.0.0.0/', 'x', '::/129', '10.0.0.0/1.5'])
-    assert.throws(() => new Networks([entry]), /is not a valid network/)
+    assert.throws(() => new CidrSet([entry]), /is not a valid network/)
 })

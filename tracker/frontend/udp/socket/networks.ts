@@ -6,8 +6,8 @@ const LOOPBACK = ['127.0.0.0/8', '::1/128']
 /** Words per network: four for the address and four for the mask. */
 const WORDS_PER_NETWORK = 8
 
-export class Networks {
-  private readonly words: Int32Array
+export class CidrSet {
+  private readonly addressAndMaskWords: Int32Array
 
   /** Takes addresses or CIDR blocks. Throws a RangeError that names the first invalid entry. */
   constructor(entries: readonly string[]) {
@@ -29,18 +29,18 @@ export class Networks {
       for (let b = 0; b < 128; b++) if (b < all) bytes[at + 16 + (b >> 3)]! |= 0x80 >> (b & 7)
       for (let b = 0; b < 16; b++) bytes[at + b]! &= bytes[at + 16 + b]!
     })
-    this.words = new Int32Array(bytes.buffer)
+    this.addressAndMaskWords = new Int32Array(bytes.buffer)
   }
 
   /** True if the set contains the address, given as the four words of an IPv6 or IPv4-mapped address. */
   has(a0: number, a1: number, a2: number, a3: number): boolean {
-    const { words } = this
-    for (let n = 0; n < words.length; n += WORDS_PER_NETWORK)
+    const { addressAndMaskWords } = this
+    for (let n = 0; n < addressAndMaskWords.length; n += WORDS_PER_NETWORK)
       if (
-        (a0 & words[n + 4]!) === words[n] &&
-        (a1 & words[n + 5]!) === words[n + 1] &&
-        (a2 & words[n + 6]!) === words[n + 2] &&
-        (a3 & words[n + 7]!) === words[n + 3]
+        (a0 & addressAndMaskWords[n + 4]!) === addressAndMaskWords[n] &&
+        (a1 & addressAndMaskWords[n + 5]!) === addressAndMaskWords[n + 1] &&
+        (a2 & addressAndMaskWords[n + 6]!) === addressAndMaskWords[n + 2] &&
+        (a3 & addressAndMaskWords[n + 7]!) === addressAndMaskWords[n + 3]
       )
         return true
     return false
@@ -51,7 +51,7 @@ export class Networks {
  * Returns the networks whose proxy headers are trusted on a port bound to `host`. These are the configured
  * ones, plus loopback if `host` is a loopback address, which only local processes can reach.
  */
-export function trustedProxiesFor(host: string, trusted: readonly string[]): Networks {
+export function trustedProxiesFor(host: string, trusted: readonly string[]): CidrSet {
   const loopback = host === '::1' || host.startsWith('127.')
-  return new Networks(loopback ? [...LOOPBACK, ...trusted] : trusted)
+  return new CidrSet(loopback ? [...LOOPBACK, ...trusted] : trusted)
 }

@@ -19,34 +19,37 @@
 export const AF_INET = 2
 export const AF_INET6 = 10
 
-export const ADDRESS_WORDS = 8
-const CONTROL4_WORDS = 8
-const CONTROL6_WORDS = 10
+export const SOCKADDR_WORDS = 8
+const IPV4_PKTINFO_WORDS = 8
+const IPV6_PKTINFO_WORDS = 10
 
 /** Size of a receive slot in bytes. The largest request, a scrape of 74 info_hashes, has 1,496. */
-export const RECEIVE_BYTES = 1500
-
-/** Words of an endpoint as `saveEndpoint` stores it: remote address, local address and interface. */
-export const ENDPOINT_WORDS = 12
+export const MAX_DATAGRAM_BYTES = 1500
 
 /**
- * Words of a route (`routes`): extra data per datagram in an IPv6 inbox or outbox, for datagrams that came
- * through a proxy (tracker/frontend/udp/protocol/proxied.ts). A saved endpoint is followed by its route.
+ * 32-bit words saved to address a deferred response: the client's sockaddr, the local address and the
+ * interface.
  */
-export const ROUTE_WORDS = 20
+export const REPLY_ADDRESS_WORDS = 12
+
+/**
+ * 32-bit words saved per datagram that came through a proxy: the proxy's address, the original destination
+ * and the arrival time (tracker/frontend/udp/protocol/proxied.ts).
+ */
+export const PROXY_ROUTE_WORDS = 20
 
 export type InboxOptions = {
   /** Maximum datagram size. Longer datagrams are truncated. */
-  readonly receiveBytes?: number
-  /** 32-bit words of proxy routing data per datagram: ROUTE_WORDS on the proxy port, otherwise 0. */
-  readonly routeWords?: number
+  readonly maxDatagramBytes?: number
+  /** 32-bit words of proxy routing data per datagram: PROXY_ROUTE_WORDS on the proxy port, otherwise 0. */
+  readonly proxyRouteWords?: number
 }
 
 /**
  * Returns the distance between slots in bytes. It is an odd number of cache lines, so that slots map to
  * different cache sets.
  */
-function slotStride(bytes: number): number {
+function slotStrideBytes(bytes: number): number {
   const lines = Math.ceil(bytes / 64)
   return 64 * (lines | 1)
 }
@@ -65,31 +68,34 @@ const int32View = (bytes: Uint8Array): Int32Array =>
 const uint16View = (bytes: Uint8Array): Uint16Array =>
   new Uint16Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 1)
 
-/** Word offset, within a datagram's route data, of its arrival time (a float64, in milliseconds). */
-export const ROUTE_ARRIVED = 18
+/**
+ * Offset in 32-bit words, within a proxied datagram's routing data, of its arrival time (a float64, in
+ * milliseconds).
+ */
+export const ARRIVAL_TIME_WORD_OFFSET = 18
 
 /** The received datagrams of one socket. */
 export class Inbox {
   declare readonly family: 4 | 6
-  declare readonly slots: number
+  declare readonly slotCount: number
   declare readonly strideWords: number
   declare readonly bytes: Uint8Array
   declare readonly words: Int32Array
-  declare readonly halves: Uint16Array
+  declare readonly payloadUint16: Uint16Array
   /** The sender of each datagram, as one sockaddr per slot. */
-  declare readonly from: Int32Array
+  declare readonly senders: Int32Array
   /**
    * One PKTINFO control message per datagram, with the local address that it was sent to. Zeros if unknown.
    */
-  declare readonly control: Int32Array
-  declare readonly controlWords: number
+  declare readonly pktinfo: Int32Array
+  declare readonly pktinfoWords: number
   /** An array of struct mmsghdr. The length of datagram i is at index i * 16 + 14. */
   declare readonly lengths: Int32Array
-  declare readonly receiveBytes: number
-  declare readonly routeWords: number
-  declare readonly routes: Int32Array
-  /** The proxy routing data (`routes`) viewed as float64 values, for reading and writing arrival times. */
-  declare readonly routeTimes: Float64Array
+  declare readonly maxDatagramBytes: number
+  declare readonly proxyRouteWords: number
+  declare readonly proxyRoutes: Int32Array
+  /** The proxy routing data viewed as float64 values, for reading and writing arrival times. */
+  declare readonly proxyRoutesFloat64: Float64Array
 
   constructor(
     family: 4 | 6,
@@ -98,47 +104,47 @@ export class Inbox {
     options: InboxOptions = {},
   ) {
     this.family = family
-    this.slots = slots
-    this.receiveBytes = options.receiveBytes ?? RECEIVE_BYTES
-    this.routeWords = options.routeWords ?? 0
-    this.routes = new Int32Array(slots * this.routeWords)
-    this.routeTimes = new Float64Array(this.routes.buffer)
-    const stride = slotStride(this.receiveBytes)
+    this.slotCount = slots
+    this.maxDatagramBytes = options.maxDatagramBytes ?? MAX_DATAGRAM_BYTES
+    this.proxyRouteWords = options.proxyRouteWords ?? 0
+    this.proxyRoutes = new Int32Array(slots * this.proxyRouteWords)
+    this.proxyRoutesFloat64 = new Float64Array(this.proxyRoutes.buffer)
+    const stride = slotStrideBytes(this.maxDatagramBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
     this.words = int32View(this.bytes)
-    this.halves = uint16View(this.bytes)
-    this.from = int32View(alignedBytes(slots * ADDRESS_WORDS * 4, align))
-    this.controlWords = family === 4 ? CONTROL4_WORDS : CONTROL6_WORDS
-    this.control = int32View(alignedBytes(slots * this.controlWords * 4, align))
+    this.payloadUint16 = uint16View(this.bytes)
+    this.senders = int32View(alignedBytes(slots * SOCKADDR_WORDS * 4, align))
+    this.pktinfoWords = family === 4 ? IPV4_PKTINFO_WORDS : IPV6_PKTINFO_WORDS
+    this.pktinfo = int32View(alignedBytes(slots * this.pktinfoWords * 4, align))
     this.lengths = int32View(alignedBytes(slots * 64, align))
   }
 
   /** Returns the time at which proxied datagram `i` arrived, in monotonic milliseconds. */
   arrivedMs(i: number): number {
-    return this.routeTimes[(i * ROUTE_WORDS + ROUTE_ARRIVED) >> 1]!
+    return this.proxyRoutesFloat64[(i * PROXY_ROUTE_WORDS + ARRIVAL_TIME_WORD_OFFSET) >> 1]!
   }
 }
 
 /** The responses of one socket, which are sent as a batch. */
 export class Outbox {
   declare readonly family: 4 | 6
-  declare readonly slots: number
+  declare readonly slotCount: number
   declare readonly strideWords: number
   declare readonly bytes: Uint8Array
   declare readonly words: Int32Array
-  declare readonly halves: Uint16Array
+  declare readonly payloadUint16: Uint16Array
   /** The recipient of each response, as one sockaddr per slot. */
-  declare readonly to: Int32Array
+  declare readonly recipients: Int32Array
   /** One PKTINFO control message per response, which sets its source address. */
-  declare readonly control: Int32Array
-  declare readonly controlWords: number
+  declare readonly pktinfo: Int32Array
+  declare readonly pktinfoWords: number
   /** An array of struct iovec. The length of response o is at index o * 4 + 2. */
   declare readonly lengths: Int32Array
-  declare readonly routeWords: number
-  declare readonly routes: Int32Array
+  declare readonly proxyRouteWords: number
+  declare readonly proxyRoutes: Int32Array
   /** Number of queued responses. */
-  count = 0
+  queuedCount = 0
 
   constructor(
     family: 4 | 6,
@@ -148,32 +154,35 @@ export class Outbox {
     routeWords = 0,
   ) {
     this.family = family
-    this.slots = slots
-    this.routeWords = routeWords
-    this.routes = new Int32Array(slots * routeWords)
-    const stride = slotStride(maxResponseBytes)
+    this.slotCount = slots
+    this.proxyRouteWords = routeWords
+    this.proxyRoutes = new Int32Array(slots * routeWords)
+    const stride = slotStrideBytes(maxResponseBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
     this.words = int32View(this.bytes)
-    this.halves = uint16View(this.bytes)
-    this.to = int32View(alignedBytes(slots * ADDRESS_WORDS * 4, align))
-    this.controlWords = family === 4 ? CONTROL4_WORDS : CONTROL6_WORDS
-    this.control = int32View(alignedBytes(slots * this.controlWords * 4, align))
+    this.payloadUint16 = uint16View(this.bytes)
+    this.recipients = int32View(alignedBytes(slots * SOCKADDR_WORDS * 4, align))
+    this.pktinfoWords = family === 4 ? IPV4_PKTINFO_WORDS : IPV6_PKTINFO_WORDS
+    this.pktinfo = int32View(alignedBytes(slots * this.pktinfoWords * 4, align))
     this.lengths = int32View(alignedBytes(slots * 16, align))
   }
 
-  /** Queues the response in the next slot, of `length` bytes, to the sender of datagram `i`. */
-  reply(inbox: Inbox, i: number, length: number): void {
-    const o = this.count++
-    const to = this.to
-    const from = inbox.from
-    let t = o * ADDRESS_WORDS
-    let f = i * ADDRESS_WORDS
+  /**
+   * Queues the response of `length` bytes, already written to the next outbox slot, for the sender of
+   * datagram `i`.
+   */
+  queueReplyToSender(inbox: Inbox, i: number, length: number): void {
+    const o = this.queuedCount++
+    const to = this.recipients
+    const from = inbox.senders
+    let t = o * SOCKADDR_WORDS
+    let f = i * SOCKADDR_WORDS
     this.lengths[o * 4 + 2] = length
     to[t] = from[f]!
     to[t + 1] = from[f + 1]!
     if (this.family === 4) {
-      this.control[o * CONTROL4_WORDS + 5] = inbox.control[i * CONTROL4_WORDS + 5]!
+      this.pktinfo[o * IPV4_PKTINFO_WORDS + 5] = inbox.pktinfo[i * IPV4_PKTINFO_WORDS + 5]!
       return
     }
     to[t + 2] = from[f + 2]!
@@ -181,19 +190,19 @@ export class Outbox {
     to[t + 4] = from[f + 4]!
     to[t + 5] = from[f + 5]!
     to[t + 6] = from[f + 6]!
-    t = o * CONTROL6_WORDS + 4
-    f = i * CONTROL6_WORDS + 4
-    this.setSource6(t, inbox.control, f, inbox.control[f + 4]!)
-    const n = this.routeWords
-    for (let j = 0; j < n; j++) this.routes[o * n + j] = inbox.routes[i * n + j]!
+    t = o * IPV6_PKTINFO_WORDS + 4
+    f = i * IPV6_PKTINFO_WORDS + 4
+    this.setIpv6SourceAddress(t, inbox.pktinfo, f, inbox.pktinfo[f + 4]!)
+    const n = this.proxyRouteWords
+    for (let j = 0; j < n; j++) this.proxyRoutes[o * n + j] = inbox.proxyRoutes[i * n + j]!
   }
 
   /**
    * Sets the source of an IPv6 response to the address that the request was sent to. The interface is set
    * only for a link-local address.
    */
-  private setSource6(t: number, source: Int32Array, f: number, from: number): void {
-    const control = this.control
+  private setIpv6SourceAddress(t: number, source: Int32Array, f: number, from: number): void {
+    const control = this.pktinfo
     const first = source[f]!
     if ((first & 0xff) === 0xff) {
       // A multicast address cannot be a source, so let the kernel choose.
@@ -209,40 +218,43 @@ export class Outbox {
     control[t + 4] = (first & 0xc0ff) === 0x80fe ? from : 0
   }
 
-  /** Queues the response in the next slot, addressed to the client that `saveEndpoint` stored at `at`. */
-  replyTo(endpoints: Int32Array, at: number, length: number): void {
-    const o = this.count++
+  /**
+   * Queues the response that is already written to the next outbox slot, for the client whose address
+   * `saveReplyAddress` stored at endpoints[at].
+   */
+  queueReplyToSaved(endpoints: Int32Array, at: number, length: number): void {
+    const o = this.queuedCount++
     this.lengths[o * 4 + 2] = length
-    const t = o * ADDRESS_WORDS
+    const t = o * SOCKADDR_WORDS
     const n = this.family === 4 ? 2 : 7
-    for (let j = 0; j < n; j++) this.to[t + j] = endpoints[at + j]!
+    for (let j = 0; j < n; j++) this.recipients[t + j] = endpoints[at + j]!
     if (this.family === 4) {
-      this.control[o * CONTROL4_WORDS + 5] = endpoints[at + 7]!
+      this.pktinfo[o * IPV4_PKTINFO_WORDS + 5] = endpoints[at + 7]!
       return
     }
-    this.setSource6(o * CONTROL6_WORDS + 4, endpoints, at + 7, endpoints[at + 11]!)
-    const m = this.routeWords
-    for (let j = 0; j < m; j++) this.routes[o * m + j] = endpoints[at + ENDPOINT_WORDS + j]!
+    this.setIpv6SourceAddress(o * IPV6_PKTINFO_WORDS + 4, endpoints, at + 7, endpoints[at + 11]!)
+    const m = this.proxyRouteWords
+    for (let j = 0; j < m; j++) this.proxyRoutes[o * m + j] = endpoints[at + REPLY_ADDRESS_WORDS + j]!
   }
 }
 
 /**
- * Saves the sender and the local address of datagram `i` in ENDPOINT_WORDS words at endpoints[at], followed
- * by its route if it has one.
+ * Saves the sender and the local address of datagram `i` at endpoints[at], so that it can get a response
+ * later. Any proxy routing data is saved after them.
  */
-export function saveEndpoint(inbox: Inbox, i: number, endpoints: Int32Array, at: number): void {
-  const f = i * ADDRESS_WORDS
+export function saveReplyAddress(inbox: Inbox, i: number, endpoints: Int32Array, at: number): void {
+  const f = i * SOCKADDR_WORDS
   if (inbox.family === 4) {
-    endpoints[at] = inbox.from[f]!
-    endpoints[at + 1] = inbox.from[f + 1]!
-    endpoints[at + 7] = inbox.control[i * CONTROL4_WORDS + 5]!
+    endpoints[at] = inbox.senders[f]!
+    endpoints[at + 1] = inbox.senders[f + 1]!
+    endpoints[at + 7] = inbox.pktinfo[i * IPV4_PKTINFO_WORDS + 5]!
     return
   }
-  for (let j = 0; j < 7; j++) endpoints[at + j] = inbox.from[f + j]!
-  const c = i * CONTROL6_WORDS + 4
-  for (let j = 0; j < 5; j++) endpoints[at + 7 + j] = inbox.control[c + j]!
-  const n = inbox.routeWords
-  for (let j = 0; j < n; j++) endpoints[at + ENDPOINT_WORDS + j] = inbox.routes[i * n + j]!
+  for (let j = 0; j < 7; j++) endpoints[at + j] = inbox.senders[f + j]!
+  const c = i * IPV6_PKTINFO_WORDS + 4
+  for (let j = 0; j < 5; j++) endpoints[at + 7 + j] = inbox.pktinfo[c + j]!
+  const n = inbox.proxyRouteWords
+  for (let j = 0; j < n; j++) endpoints[at + REPLY_ADDRESS_WORDS + j] = inbox.proxyRoutes[i * n + j]!
 }
 
 /** Copies datagram `i` of one inbox to slot `j` of another with the same family. */
@@ -251,9 +263,12 @@ export function copyDatagram(source: Inbox, i: number, target: Inbox, j: number)
   const from = i * source.strideWords * 4
   target.bytes.set(source.bytes.subarray(from, from + length), j * target.strideWords * 4)
   target.lengths[j * 16 + 14] = length
-  const n = source.controlWords
-  target.from.set(source.from.subarray(i * ADDRESS_WORDS, (i + 1) * ADDRESS_WORDS), j * ADDRESS_WORDS)
-  target.control.set(source.control.subarray(i * n, (i + 1) * n), j * n)
-  const m = source.routeWords
-  if (m > 0) target.routes.set(source.routes.subarray(i * m, (i + 1) * m), j * m)
+  const n = source.pktinfoWords
+  target.senders.set(
+    source.senders.subarray(i * SOCKADDR_WORDS, (i + 1) * SOCKADDR_WORDS),
+    j * SOCKADDR_WORDS,
+  )
+  target.pktinfo.set(source.pktinfo.subarray(i * n, (i + 1) * n), j * n)
+  const m = source.proxyRouteWords
+  if (m > 0) target.proxyRoutes.set(source.proxyRoutes.subarray(i * m, (i + 1) * m), j * m)
 }

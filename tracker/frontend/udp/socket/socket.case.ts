@@ -13,9 +13,9 @@ import {
   type UdpResponse,
   type UdpScrapeResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { changeNetworks } from '../../../swarm/table/networks.ts'
+import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
 import { REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
-import { producerBuffers } from '../../../threads/producer.ts'
+import { allocateFrontEndRings } from '../../../threads/producer.ts'
 import { SERVING, WAITING } from '../../../threads/state.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { createEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from '../start.ts'
@@ -26,33 +26,33 @@ import type { UdpCounter } from './counters.ts'
 export type TestAddresses = {
   readonly server: string
   readonly client: string
-  /** The address of a second client. `othersNetwork` contains it but not the first client. */
-  readonly other: string
-  readonly othersNetwork: string
-  readonly server6: string
-  readonly client6: string
+  /** The address of a second client. `secondClientNetwork` contains it but not the first client. */
+  readonly secondClient: string
+  readonly secondClientNetwork: string
+  readonly serverIpv6: string
+  readonly clientIpv6: string
   /** Additional addresses of the server. */
-  readonly more: readonly [string, string]
+  readonly extraServerAddresses: readonly [string, string]
 }
 
 const LOOPBACK: TestAddresses = {
   server: '127.0.0.1',
   client: '127.0.0.1',
-  other: '127.0.0.9',
-  othersNetwork: '127.0.0.8/30',
-  server6: '::1',
-  client6: '::1',
-  more: ['127.0.0.77', '127.1.2.3'],
+  secondClient: '127.0.0.9',
+  secondClientNetwork: '127.0.0.8/30',
+  serverIpv6: '::1',
+  clientIpv6: '::1',
+  extraServerAddresses: ['127.0.0.77', '127.1.2.3'],
 }
 
-export type SocketTraits = {
+export type SocketUnderTest = {
   readonly useDgram: boolean
   /** True if a wildcard socket responds from the address that the request was sent to. */
   readonly respondsFromRequestAddress: boolean
   /** The server and client addresses to test with. Defaults to loopback addresses. */
   readonly addresses?: TestAddresses
   /** The function that starts the workers under test. Defaults to `startUdpWorkers`. */
-  readonly start?: typeof startUdpWorkers
+  readonly startWorkers?: typeof startUdpWorkers
 }
 
 type Fixture = {
@@ -62,10 +62,10 @@ type Fixture = {
   readonly addresses: TestAddresses
 }
 
-const fixtures: Fixture[] = []
+const openFixtures: Fixture[] = []
 
 async function setUp(
-  traits: SocketTraits,
+  traits: SocketUnderTest,
   hosts: readonly string[],
   options: {
     workers?: number
@@ -75,24 +75,28 @@ async function setUp(
   } = {},
 ): Promise<Fixture> {
   const replica = new LocalReplica(16 << 20, {}, options.details)
-  const producers = []
+  const ringBuffersByWorker = []
   for (let i = 0; i < (options.workers ?? 1); i++) {
-    const producer = producerBuffers(options.pendingCount ?? 1024, 1024, await createEventFd(traits.useDgram))
-    producers.push(producer)
-    replica.serve(producer)
+    const producer = allocateFrontEndRings(
+      options.pendingCount ?? 1024,
+      1024,
+      await createEventFd(traits.useDgram),
+    )
+    ringBuffersByWorker.push(producer)
+    replica.attachWorkerRings(producer)
   }
   replica.start()
-  const workers = await (traits.start ?? startUdpWorkers)({
+  const workers = await (traits.startWorkers ?? startUdpWorkers)({
     hosts,
     port: 0,
-    buffers: replica.buffers,
-    control: replica.controlBuffer,
-    producers,
+    storeBuffers: replica.storeBuffers,
+    replicaStatus: replica.controlBuffer,
+    ringBuffersByWorker,
     useDgram: traits.useDgram,
     limits: { ...options.limits },
   })
   const created = { replica, workers, clients: [], addresses: traits.addresses ?? LOOPBACK }
-  fixtures.push(created)
+  openFixtures.push(created)
   return created
 }
 
@@ -103,12 +107,12 @@ async function openClient(w: Fixture, host = w.addresses.server, from?: string):
 }
 
 async function tearDown(w: Fixture): Promise<void> {
-  fixtures.splice(fixtures.indexOf(w), 1)
+  openFixtures.splice(openFixtures.indexOf(w), 1)
   for (const c of w.clients) c.close()
-  w.replica.paused = false
+  w.replica.commitsPaused = false
   w.replica.control.setState(SERVING)
   await w.workers.stop()
-  await w.replica.end()
+  await w.replica.stop()
 }
 
 /**
@@ -129,21 +133,21 @@ function peersOf(response: UdpResponse): string[] {
   return (response as UdpAnnounceResponse).peers.map(({ address, port }) => `${address}:${port}`).sort()
 }
 
-const countsOf = (response: UdpResponse) => (response as UdpScrapeResponse).counts
+const scrapeCountsOf = (response: UdpResponse) => (response as UdpScrapeResponse).counts
 
 /** Registers the shared end-to-end tests for one UDP socket implementation. */
-export function socketCases(name: string, traits: SocketTraits): void {
+export function registerSocketTests(name: string, traits: SocketUnderTest): void {
   const {
     server,
     client: clientAddress,
-    other: second,
-    othersNetwork,
-    server6,
-    client6,
-    more,
+    secondClient: second,
+    secondClientNetwork,
+    serverIpv6,
+    clientIpv6,
+    extraServerAddresses,
   } = traits.addresses ?? LOOPBACK
   after(async () => {
-    for (const w of [...fixtures]) await tearDown(w)
+    for (const w of [...openFixtures]) await tearDown(w)
   })
 
   test(`${name}: serves IPv4 announces and scrapes as peers start, complete and stop`, async () => {
@@ -157,27 +161,29 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.ok(first.intervalSeconds >= 1620 && first.intervalSeconds <= 1800, `${first.intervalSeconds}`)
     assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n })), [`${clientAddress}:1001`])
     assert.deepEqual(peersOf(await a.announce({ infoHash, port: 1001, event: 0 })), [`${clientAddress}:1002`])
-    assert.deepEqual(countsOf(await a.scrape([infoHash, hashFromNumber(2)])), [
+    assert.deepEqual(scrapeCountsOf(await a.scrape([infoHash, hashFromNumber(2)])), [
       { seeders: 1, completed: 0, leechers: 1 },
       { seeders: 0, completed: 0, leechers: 0 },
     ])
     await a.announce({ infoHash, port: 1001, left: 0n, event: EVENT_COMPLETED })
-    assert.deepEqual(countsOf(await a.scrape([infoHash])), [{ seeders: 2, completed: 1, leechers: 0 }])
+    assert.deepEqual(scrapeCountsOf(await a.scrape([infoHash])), [{ seeders: 2, completed: 1, leechers: 0 }])
     assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n, event: EVENT_STOPPED })), [])
-    assert.deepEqual(countsOf(await a.scrape([infoHash])), [{ seeders: 1, completed: 1, leechers: 0 }])
+    assert.deepEqual(scrapeCountsOf(await a.scrape([infoHash])), [{ seeders: 1, completed: 1, leechers: 0 }])
     await tearDown(w)
   })
 
-  test(`${name}: serves IPv6 with 18-byte peers alongside IPv4 in one worker`, async () => {
-    const w = await setUp(traits, [server, server6])
+  test(`${name}: one worker serves IPv4 and IPv6 clients, and returns only IPv6 peers to an IPv6 client`, async () => {
+    const w = await setUp(traits, [server, serverIpv6])
     const infoHash = hashFromNumber(3)
-    const a = await openClient(w, server6)
-    const b = await openClient(w, server6)
+    const a = await openClient(w, serverIpv6)
+    const b = await openClient(w, serverIpv6)
     const four = await openClient(w)
     await a.announce({ infoHash, port: 1001 })
     await four.announce({ infoHash, port: 1003 })
-    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002 })), [`${client6}:1001`])
-    assert.deepEqual(countsOf(await four.scrape([infoHash])), [{ seeders: 0, completed: 0, leechers: 3 }])
+    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002 })), [`${clientIpv6}:1001`])
+    assert.deepEqual(scrapeCountsOf(await four.scrape([infoHash])), [
+      { seeders: 0, completed: 0, leechers: 3 },
+    ])
     await tearDown(w)
   })
 
@@ -196,7 +202,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     )
     for (const response of responses) assert.equal(response.kind, 'announce')
     const scraped = await clients[0]!.scrape([infoHash])
-    assert.equal(countsOf(scraped)[0]!.leechers, 500)
+    assert.equal(scrapeCountsOf(scraped)[0]!.leechers, 500)
     assert.equal(w.workers.counters().announces, 1000)
     assert.equal(w.workers.counters().committed, 1000)
     const full = await clients[1]!.announce({ infoHash, port: 9, numWant: 10_000 })
@@ -246,7 +252,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const c = await openClient(w)
     const hashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(1000 + i))
     await c.announce({ infoHash: hashes[73]!, left: 0n })
-    const counts = countsOf(await c.scrape(hashes))
+    const counts = scrapeCountsOf(await c.scrape(hashes))
     assert.equal(counts.length, 74)
     assert.deepEqual(counts[73], { seeders: 1, completed: 0, leechers: 0 })
     assert.equal((await c.announce({ infoHash: hashes[0]!, urlData: new Uint8Array(1000) })).kind, 'announce')
@@ -255,7 +261,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
-    const w = await setUp(traits, [server], { limits: { waiting: 8, requestTimeoutMs: 60_000 } })
+    const w = await setUp(traits, [server], { limits: { maxAwaitingLeader: 8, requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
     const lateClient = await UdpClient.open(server, w.workers.ports.udp)
     w.clients.push(lateClient)
@@ -301,7 +307,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: drops datagrams from a denied network and serves other clients`, async () => {
     const w = await setUp(traits, [server])
     const [a, b] = [await openClient(w), await openClient(w, server, second)]
-    changeNetworks(w.replica.store, 'add', 0, parseNetwork(othersNetwork)!)
+    changeDeniedNetworks(w.replica.store, 'add', 0, parseNetwork(secondClientNetwork)!)
     while (w.workers.counters().deniedNetwork === 0) {
       b.sendRaw(b.announceBytes({ infoHash: hashFromNumber(15) }, 1))
       await new Promise((resolve) => setTimeout(resolve, 20))
@@ -313,15 +319,15 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: sends an error if a commit is rejected, and nothing if its result is unknown or the queue is full`, async () => {
     const w = await setUp(traits, [server], { pendingCount: 4, limits: { requestTimeoutMs: 300_000 } })
     const c = await openClient(w)
-    w.replica.outcome = REFUSED
+    w.replica.commitResultToReport = REFUSED
     const refused = await c.announce({ infoHash: hashFromNumber(9) })
     assert.match(refused.kind === 'error' ? refused.message : '', /try again/)
-    w.replica.outcome = UNKNOWN
+    w.replica.commitResultToReport = UNKNOWN
     c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9) }, 1))
     while (w.workers.counters().unknown < 1) await new Promise(setImmediate)
     assert.ok(await c.receivesNoResponse())
-    w.replica.outcome = 1
-    w.replica.paused = true
+    w.replica.commitResultToReport = 1
+    w.replica.commitsPaused = true
     for (let i = 0; i < 5; i++)
       c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9), port: 4000 + i }, 10 + i))
     assert.ok(await c.receivesNoResponse(), 'connect requests are served while commits are pending')
@@ -329,7 +335,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.equal(w.workers.counters().pendingFull, 2, 'the capacity is one less than the ring size')
     while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
     const responses = Promise.all([10, 11, 12].map((transaction) => c.waitForResponse(transaction)))
-    w.replica.paused = false
+    w.replica.commitsPaused = false
     await responses
     w.replica.control.setDiskFull(true)
     const full = await c.announce({ infoHash: hashFromNumber(10) })
@@ -340,16 +346,16 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: an announce that commits after the request timeout is stored but gets no response`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 1 } })
     const c = await openClient(w)
-    w.replica.paused = true
+    w.replica.commitsPaused = true
     c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(11) }, 1))
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     await new Promise((resolve) => setTimeout(resolve, 5))
-    w.replica.paused = false
+    w.replica.commitsPaused = false
     while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
     assert.ok(await c.receivesNoResponse())
     while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
     assert.equal(
-      countsOf(await c.scrape([hashFromNumber(11)]))[0]!.leechers,
+      scrapeCountsOf(await c.scrape([hashFromNumber(11)]))[0]!.leechers,
       1,
       'the change is applied despite the timeout',
     )
@@ -359,13 +365,13 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: responds to pending requests before it stops`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
-    w.replica.paused = true
+    w.replica.commitsPaused = true
     const response = c.announce({ infoHash: hashFromNumber(12) })
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     const stopped = w.workers.stop()
     const { sleeps } = w.workers.counters()
     while (w.workers.counters().sleeps < sleeps + 3) await new Promise(setImmediate)
-    w.replica.paused = false
+    w.replica.commitsPaused = false
     assert.equal((await response).kind, 'announce')
     await stopped
     await tearDown(w)
@@ -375,14 +381,14 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const w = await setUp(traits, [server], { workers: process.platform === 'linux' ? 2 : 1 })
     // Workers share a port through SO_REUSEPORT, but must not share it with another tracker.
     const producers = [1, 2].map(() =>
-      createEventFd(traits.useDgram).then((fd) => producerBuffers(16, 16, fd)),
+      createEventFd(traits.useDgram).then((fd) => allocateFrontEndRings(16, 16, fd)),
     )
-    const again = (traits.start ?? startUdpWorkers)({
+    const again = (traits.startWorkers ?? startUdpWorkers)({
       hosts: [server],
       port: w.workers.ports.udp,
-      buffers: w.replica.buffers,
-      control: w.replica.controlBuffer,
-      producers: await Promise.all(producers),
+      storeBuffers: w.replica.storeBuffers,
+      replicaStatus: w.replica.controlBuffer,
+      ringBuffersByWorker: await Promise.all(producers),
       useDgram: traits.useDgram,
     })
     await assert.rejects(again, (error) => {
@@ -398,13 +404,13 @@ export function socketCases(name: string, traits: SocketTraits): void {
   const skip = process.platform === 'linux' ? false : 'linux: needs all of 127.0.0.0/8 on loopback'
   test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
     const w = await setUp(traits, ['0.0.0.0', '::'])
-    const c = await openClient(w, more[0], clientAddress)
+    const c = await openClient(w, extraServerAddresses[0], clientAddress)
     assert.deepEqual(peersOf(await c.announce({ infoHash: hashFromNumber(13), port: 1001 })), [])
-    const other = await openClient(w, more[1], second)
+    const other = await openClient(w, extraServerAddresses[1], second)
     assert.deepEqual(peersOf(await other.announce({ infoHash: hashFromNumber(13), port: 1002 })), [
       `${clientAddress}:1001`,
     ])
-    const six = await openClient(w, server6)
+    const six = await openClient(w, serverIpv6)
     assert.deepEqual(peersOf(await six.announce({ infoHash: hashFromNumber(13), port: 1003 })), [])
     await tearDown(w)
   })

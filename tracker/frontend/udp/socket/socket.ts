@@ -22,14 +22,14 @@ export type UdpSocketOptions = {
   readonly receiveBufferBytes: number
   readonly sendBufferBytes: number
   /** Maximum number of datagrams per system call, in each direction. */
-  readonly batch: number
+  readonly maxBatchSize: number
   /** Maximum response size in bytes. */
   readonly maxResponseBytes: number
   /**
    * Size of the largest datagram that is received without truncation. Defaults to the size of the largest
    * request.
    */
-  readonly receiveBytes?: number
+  readonly maxDatagramBytes?: number
 }
 
 export type UdpSocket = {
@@ -59,12 +59,12 @@ export type UdpSocket = {
    */
   send(): number
   /** Returns the total number of datagrams dropped because the receive buffer was full. */
-  drops(): number
+  receiveDropCount(): number
   /**
    * Total number of datagrams that could not be sent because of an error specific to them, such as a missing
    * route.
    */
-  readonly sendErrors: number
+  readonly sendErrorCount: number
   close(): void
 }
 

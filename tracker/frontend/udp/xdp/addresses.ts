@@ -7,18 +7,18 @@ import { basename } from 'node:path'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { deleteEntry, setEntry } from '../../../native/bpf.ts'
 import type { XdpAttachment } from './attach.ts'
-import { ADDRESS_BYTES } from './program.ts'
+import { ADDRESS_KEY_BYTES } from './program.ts'
 
 export class XdpAddressMap {
   private readonly attachment: XdpAttachment
-  private readonly hosts: readonly string[]
-  private readonly names: readonly string[]
-  private readonly installed = new Map<string, Uint8Array>()
+  private readonly listenAddresses: readonly string[]
+  private readonly interfaceNames: readonly string[]
+  private readonly installedKeysByAddress = new Map<string, Uint8Array>()
 
   constructor(attachment: XdpAttachment, hosts: readonly string[]) {
     this.attachment = attachment
-    this.hosts = hosts
-    this.names = [attachment.interface, masterInterfaceOf(attachment.interface)]
+    this.listenAddresses = hosts
+    this.interfaceNames = [attachment.interface, bridgeOrBondOf(attachment.interface)]
   }
 
   /**
@@ -26,21 +26,21 @@ export class XdpAddressMap {
    * kernel rejects an update.
    */
   sync(): void {
-    const { installed, hosts } = this
+    const { installedKeysByAddress, listenAddresses } = this
     const all = networkInterfaces()
     const current = new Map<string, Uint8Array>()
-    for (const { address, family } of this.names.flatMap((name) => all[name] ?? []))
-      if (hosts.includes(family === 'IPv4' ? '0.0.0.0' : '::') || hosts.includes(address))
-        current.set(address, mapKeyOf(address))
-    for (const [address, key] of installed)
+    for (const { address, family } of this.interfaceNames.flatMap((name) => all[name] ?? []))
+      if (listenAddresses.includes(family === 'IPv4' ? '0.0.0.0' : '::') || listenAddresses.includes(address))
+        current.set(address, bpfMapKeyOf(address))
+    for (const [address, key] of installedKeysByAddress)
       if (!current.has(address)) {
         deleteEntry(this.attachment.addresses, key)
-        installed.delete(address)
+        installedKeysByAddress.delete(address)
       }
     for (const [address, key] of current)
-      if (!installed.has(address)) {
+      if (!installedKeysByAddress.has(address)) {
         setEntry(this.attachment.addresses, key, new Uint32Array([1]))
-        installed.set(address, key)
+        installedKeysByAddress.set(address, key)
       }
   }
 }
@@ -49,7 +49,7 @@ export class XdpAddressMap {
  * Returns the bridge or bond that the interface belongs to, which holds its addresses, or '' if there is
  * none.
  */
-function masterInterfaceOf(name: string): string {
+function bridgeOrBondOf(name: string): string {
   try {
     return basename(readlinkSync(`/sys/class/net/${name}/master`))
   } catch {
@@ -58,8 +58,8 @@ function masterInterfaceOf(name: string): string {
 }
 
 /** Returns the 16-byte map key of an address. IPv4 addresses are IPv4-mapped. */
-function mapKeyOf(address: string): Uint8Array {
-  const key = new Uint8Array(ADDRESS_BYTES)
+function bpfMapKeyOf(address: string): Uint8Array {
+  const key = new Uint8Array(ADDRESS_KEY_BYTES)
   const four = parseIPv4(address)
   if (four === null) key.set(parseIPv6(address.split('%')[0]!)!)
   else {

@@ -10,17 +10,17 @@ export type XdpAssignment = { readonly attachment: XdpAttachment; readonly queue
 type PolledSocket = UdpSocket & { readonly fd: number }
 export type OpenXdpQueues = {
   readonly sockets: readonly PolledSocket[]
-  /** The sockets to poll, one per queue. */
-  readonly polled: readonly PolledSocket[]
+  /** The sockets to pass to poll(2), one per AF_XDP queue. */
+  readonly socketsToPoll: readonly PolledSocket[]
   readonly queues: number
   /** The reason why some queues are not served, or '' if all are. */
   readonly error: string
 }
 
-export const NO_XDP: OpenXdpQueues = { sockets: [], polled: [], queues: 0, error: '' }
+export const NO_XDP_QUEUES: OpenXdpQueues = { sockets: [], socketsToPoll: [], queues: 0, error: '' }
 
 /** Assigns the queues to workers round-robin and returns those of `worker`. Returns null without AF_XDP. */
-export function assignmentOf(
+export function assignQueuesToWorker(
   attachment: XdpAttachment | null,
   worker: number,
   workers: number,

@@ -14,15 +14,15 @@ import {
   MAP_TYPE_HASH,
   XSKMAP,
 } from '../../../native/bpf.ts'
-import { close, errorName, interfaceIndex, socket } from '../../../native/libc.ts'
+import { close, interfaceIndex, lastErrnoName, socket } from '../../../native/libc.ts'
 import { MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
 import {
-  ADDRESS_BYTES,
+  ADDRESS_KEY_BYTES,
   type BpfMapDescriptors,
-  DROPS_BYTES,
+  buildRedirectProgram,
+  DROP_COUNTERS_BYTES,
   MAX_QUEUES,
   NETWORK_KEY_BYTES,
-  redirectProgram,
 } from './program.ts'
 
 const AF_XDP = 44
@@ -46,7 +46,8 @@ export type XdpAttachment = BpfMapDescriptors & {
   /** Unconfigured AF_XDP sockets, by queue. */
   readonly sockets: readonly number[]
   /**
-   * True for native (driver) mode. False for generic mode, which gives about three quarters of the speedup.
+   * True for native (driver) mode. False for generic XDP mode, which gives about three quarters of driver
+   * mode's speedup over regular sockets.
    */
   readonly driver: boolean
 }
@@ -75,12 +76,12 @@ export function attach(name: string, port: number): XdpAttachment {
     const sockets = Array.from({ length: count }, () => track(createXdpSocket()))
     const maps = {
       map: track(createMap(XSKMAP, 4, 4, count)),
-      addresses: track(createMap(MAP_TYPE_HASH, ADDRESS_BYTES, 4, MAX_ADDRESSES)),
+      addresses: track(createMap(MAP_TYPE_HASH, ADDRESS_KEY_BYTES, 4, MAX_ADDRESSES)),
       denied: track(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
-      drops: track(createMap(MAP_TYPE_ARRAY, 4, DROPS_BYTES, 1)),
+      drops: track(createMap(MAP_TYPE_ARRAY, 4, DROP_COUNTERS_BYTES, 1)),
     }
-    const program = track(loadProgram(redirectProgram(port, mac, maps)))
-    const { link, driver } = attachInBestMode(program, index, name)
+    const program = track(loadProgram(buildRedirectProgram(port, mac, maps)))
+    const { link, driver } = attachInDriverOrGenericMode(program, index, name)
     track(link)
     close(program)
     return { interface: name, index, port, ...maps, link, sockets, driver }
@@ -90,7 +91,7 @@ export function attach(name: string, port: number): XdpAttachment {
   }
 }
 
-const programDescriptors = ({ link, map, addresses, denied, drops }: XdpAttachment): number[] => [
+const linkAndMapDescriptors = ({ link, map, addresses, denied, drops }: XdpAttachment): number[] => [
   link,
   map,
   addresses,
@@ -98,19 +99,19 @@ const programDescriptors = ({ link, map, addresses, denied, drops }: XdpAttachme
   drops,
 ]
 
-export const descriptorsOf = (attachment: XdpAttachment): number[] => [
-  ...programDescriptors(attachment),
+export const allFileDescriptorsOf = (attachment: XdpAttachment): number[] => [
+  ...linkAndMapDescriptors(attachment),
   ...attachment.sockets,
 ]
 
 /** Detaches the XDP program and closes its maps. Workers close the sockets that they have taken over. */
 export function detach(attachment: XdpAttachment): void {
-  for (const fd of programDescriptors(attachment)) close(fd)
+  for (const fd of linkAndMapDescriptors(attachment)) close(fd)
 }
 
 /**
- * Returns the number of queues that can both receive and send. Queues without a socket go to the kernel, so 1
- * is a safe fallback.
+ * Returns the number of the interface's queues that can both receive and send, or 1 if sysfs cannot be read.
+ * That is safe, because traffic on the other queues reaches the regular sockets.
  */
 function queueCountOf(name: string): number {
   try {
@@ -126,11 +127,15 @@ function queueCountOf(name: string): number {
 
 function createXdpSocket(): number {
   const fd = socket(AF_XDP, SOCK_RAW | SOCK_CLOEXEC, 0) as number
-  if (fd < 0) throw new BpfError('creating an AF_XDP socket', errorName())
+  if (fd < 0) throw new BpfError('creating an AF_XDP socket', lastErrnoName())
   return fd
 }
 
-function attachInBestMode(program: number, index: number, name: string): { link: number; driver: boolean } {
+function attachInDriverOrGenericMode(
+  program: number,
+  index: number,
+  name: string,
+): { link: number; driver: boolean } {
   // Use generic mode on a bonded interface. In native mode the program would run on its member interfaces,
   // but the sockets are bound to the bond's own queues.
   if (existsSync(`/sys/class/net/${name}/bonding`))

@@ -4,22 +4,22 @@
 // the only way to drop them everywhere. A failure to attach does not abort startup.
 
 import { allocatePinned, close, fcntl, prctl, prlimit, syscall4 } from '../../../native/libc.ts'
-import { attach, descriptorsOf, type XdpAttachment } from './attach.ts'
+import { allFileDescriptorsOf, attach, type XdpAttachment } from './attach.ts'
 
 /**
  * Environment variable that passes the attached XDP program's file descriptors across execve. It has no SKEP_
  * prefix because it is not an option.
  */
-const ATTACHMENT_VARIABLE = 'XDP_PLACE'
+const XDP_FDS_ENV_VARIABLE = 'XDP_PLACE'
 const F_SETFD = 2
 const FD_CLOEXEC = 1
 const [PR_SET_KEEPCAPS, PR_SET_NO_NEW_PRIVS, PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE] = [8, 38, 47, 2]
 const CAP_IPC_LOCK = 14
 /**
- * Bit masks for the two words of a capability set: CAP_NET_ADMIN and CAP_NET_RAW, then CAP_PERFMON and
- * CAP_BPF.
+ * The Linux capabilities that AF_XDP needs, as bit masks: CAP_NET_ADMIN and CAP_NET_RAW in the low 32-bit
+ * word, CAP_PERFMON and CAP_BPF in the high one.
  */
-const XDP_CAPABILITIES = [(1 << 12) | (1 << 13), (1 << 6) | (1 << 7)] as const
+const XDP_CAPABILITY_MASKS = [(1 << 12) | (1 << 13), (1 << 6) | (1 << 7)] as const
 const [SYS_CAPGET, SYS_CAPSET] = process.arch === 'x64' ? [125, 126] : [90, 91]
 const CAPABILITY_VERSION = 0x20080522
 const RLIMIT_MEMLOCK = 8
@@ -30,7 +30,7 @@ const RLIMIT_MEMLOCK = 8
  * thread keeps the capabilities for attaching. It also passes CAP_IPC_LOCK across execve, because a pod
  * cannot raise its memlock limit. Throws rather than remain root.
  */
-export function switchUser(attaches: boolean): void {
+export function switchFromRootToXdpUser(attaches: boolean): void {
   const user = process.env.XDP_USER!
   if (process.getuid!() !== 0) return
   prctl(PR_SET_KEEPCAPS, attaches ? 1 : 0, 0, 0, 0)
@@ -45,7 +45,7 @@ export function switchUser(attaches: boolean): void {
   if (process.getuid!() === 0) throw new Error(`XDP_USER is ${user}, but must be a non-root user`)
   updateCapabilitySets((sets) => {
     const lock = sets[1]! & (1 << CAP_IPC_LOCK)
-    const [first, second] = [(sets[1]! & XDP_CAPABILITIES[0]) | lock, sets[4]! & XDP_CAPABILITIES[1]]
+    const [first, second] = [(sets[1]! & XDP_CAPABILITY_MASKS[0]) | lock, sets[4]! & XDP_CAPABILITY_MASKS[1]]
     sets.set([first, first, lock, second, second, 0])
   })
   prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, CAP_IPC_LOCK, 0, 0)
@@ -56,12 +56,12 @@ export function switchUser(attaches: boolean): void {
  * Throws the earlier error if attaching failed.
  */
 export function inheritedAttachment(environment: NodeJS.ProcessEnv): XdpAttachment | null {
-  const text = environment[ATTACHMENT_VARIABLE]
-  delete environment[ATTACHMENT_VARIABLE]
+  const text = environment[XDP_FDS_ENV_VARIABLE]
+  delete environment[XDP_FDS_ENV_VARIABLE]
   if (text === undefined) return null
   const attachment = JSON.parse(text) as XdpAttachment | string
   if (typeof attachment === 'string') throw new Error(attachment)
-  for (const fd of descriptorsOf(attachment)) fcntl(fd, F_SETFD, FD_CLOEXEC)
+  for (const fd of allFileDescriptorsOf(attachment)) fcntl(fd, F_SETFD, FD_CLOEXEC)
   return attachment
 }
 
@@ -70,14 +70,18 @@ export function inheritedAttachment(environment: NodeJS.ProcessEnv): XdpAttachme
  * the process. Returns only if `signal` was aborted meanwhile. If execve fails, detaches the program and
  * throws.
  */
-export async function attachAndReexec(name: string, port: number, signal: AbortSignal): Promise<void> {
+export async function attachDropCapsAndReexec(
+  name: string,
+  port: number,
+  signal: AbortSignal,
+): Promise<void> {
   let attachment: XdpAttachment | string
   try {
     attachment = attach(name, port)
   } catch (error) {
     attachment = (error as Error).message
   }
-  const descriptors = typeof attachment === 'string' ? [] : descriptorsOf(attachment)
+  const descriptors = typeof attachment === 'string' ? [] : allFileDescriptorsOf(attachment)
   try {
     // Let pending signal handlers run first, because execve would discard them.
     await new Promise(setImmediate)
@@ -85,7 +89,7 @@ export async function attachAndReexec(name: string, port: number, signal: AbortS
     for (const fd of descriptors) fcntl(fd, F_SETFD, 0)
     raiseMemlockLimit()
     dropCapabilities()
-    const environment = { ...process.env, [ATTACHMENT_VARIABLE]: JSON.stringify(attachment) }
+    const environment = { ...process.env, [XDP_FDS_ENV_VARIABLE]: JSON.stringify(attachment) }
     const [program, ...args] = process.argv as [string, ...string[]]
     process.execve!(process.execPath, [program, ...process.execArgv, ...args], environment)
   } finally {
@@ -112,7 +116,7 @@ function raiseMemlockLimit(): void {
  */
 function dropCapabilities(): void {
   updateCapabilitySets((sets) => {
-    for (let i = 0; i < 6; i++) sets[i]! &= ~XDP_CAPABILITIES[i < 3 ? 0 : 1]
+    for (let i = 0; i < 6; i++) sets[i]! &= ~XDP_CAPABILITY_MASKS[i < 3 ? 0 : 1]
   })
   prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 }

@@ -7,16 +7,20 @@ import { once } from 'node:events'
 import { after, type TestContext, test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { AccessOperation } from '../../../swarm/table/access.ts'
-import { allocate, limitsFor, MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
-import { changeNetworks } from '../../../swarm/table/networks.ts'
+import {
+  allocateTableBuffers,
+  MAX_DENIED_NETWORKS,
+  tableLimitsForMemory,
+} from '../../../swarm/table/layout.ts'
+import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
 import { Store } from '../../../swarm/table/store.ts'
-import { openNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from './namespaces.case.ts'
+import { createNetworkNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from './namespaces.case.ts'
 
 const [PORT, OTHER_PORT] = [6969, 6970]
 const [CONNECT, ANNOUNCE] = [new Uint8Array(16), new Uint8Array(98).fill(1)]
-const { client, other, client6 } = TEST_ADDRESSES
+const { client, secondClient: other, clientIpv6: client6 } = TEST_ADDRESSES
 
-const { reason, atServer, close } = await openNamespaces()
+const { skipReason: reason, inServerNamespace: atServer, close } = await createNetworkNamespaces()
 after(() => close?.())
 const skip = atServer === undefined && reason
 
@@ -24,7 +28,7 @@ async function setUp(t: TestContext) {
   const { attach } = await import('./attach.ts')
   const { startMapSync } = await import('./map-sync.ts')
   t.mock.timers.enable({ apis: ['setInterval'] })
-  const store = new Store(allocate(limitsFor(1 << 20, false), true))
+  const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))
   let received = 0
   const xdpHandle = await atServer!(async () => {
     for (const port of [PORT, OTHER_PORT]) {
@@ -40,37 +44,39 @@ async function setUp(t: TestContext) {
    * dropped.
    */
   const passes = async (from: string, bytes = ANNOUNCE, port = PORT): Promise<boolean> => {
-    const before = { received, all: received + xdpHandle.dropped() }
+    const before = { received, all: received + xdpHandle.droppedDatagramCount() }
     const socket = createSocket(from === client6 ? 'udp6' : 'udp4').bind(0, from)
-    socket.send(bytes, port, from === client6 ? TEST_ADDRESSES.server6 : TEST_ADDRESSES.server, () =>
+    socket.send(bytes, port, from === client6 ? TEST_ADDRESSES.serverIpv6 : TEST_ADDRESSES.server, () =>
       socket.close(),
     )
-    while (received + xdpHandle.dropped() === before.all) await new Promise(setImmediate)
-    assert.equal(received + xdpHandle.dropped(), before.all + 1)
+    while (received + xdpHandle.droppedDatagramCount() === before.all) await new Promise(setImmediate)
+    assert.equal(received + xdpHandle.droppedDatagramCount(), before.all + 1)
     return received > before.received
   }
   /** Changes the deny list, updates the XDP map and returns the senders that are then dropped. */
   const change = async (operation: AccessOperation, networks: readonly string[]): Promise<string[]> => {
-    assert.ok(changeNetworks(store, operation, 0, Buffer.concat(networks.map((text) => parseNetwork(text)!))))
+    assert.ok(
+      changeDeniedNetworks(store, operation, 0, Buffer.concat(networks.map((text) => parseNetwork(text)!))),
+    )
     await atServer!(async () => t.mock.timers.tick(1000))
     const dropped: string[] = []
     for (const from of [client, other, client6]) if (!(await passes(from))) dropped.push(from)
     return dropped
   }
-  return { held: xdpHandle, passes, change }
+  return { xdpHandle, passes, change }
 }
 
 test('the XDP program drops and counts datagrams from denied networks and follows list changes', {
   skip,
 }, async (t) => {
-  const { held: xdpHandle, change } = await setUp(t)
-  assert.deepEqual(await change('add', [TEST_ADDRESSES.othersNetwork]), [other])
+  const { xdpHandle, change } = await setUp(t)
+  assert.deepEqual(await change('add', [TEST_ADDRESSES.secondClientNetwork]), [other])
   assert.deepEqual(await change('add', ['fd99::/127']), [other, client6])
   assert.deepEqual(await change('add', ['10.0.0.0/8']), [client, other, client6])
   assert.deepEqual(await change('remove', ['10.0.0.0/8', 'fd99::/127']), [other])
   assert.deepEqual(await change('replace', [client, client6]), [client, client6])
   assert.deepEqual(
-    await change('replace', ['10.99.0.8', 'fd99::', TEST_ADDRESSES.server, TEST_ADDRESSES.server6]),
+    await change('replace', ['10.99.0.8', 'fd99::', TEST_ADDRESSES.server, TEST_ADDRESSES.serverIpv6]),
     [],
   )
   assert.deepEqual(
@@ -80,10 +86,12 @@ test('the XDP program drops and counts datagrams from denied networks and follow
   )
   assert.deepEqual(await change('off', []), [])
   xdpHandle.detach()
-  assert.equal(xdpHandle.dropped(), 10)
+  assert.equal(xdpHandle.droppedDatagramCount(), 10)
 })
 
-test('drops connects from denied networks too, but not traffic to other ports', { skip }, async (t) => {
+test('the XDP program drops BEP 15 connect requests from denied networks, but passes their traffic to other ports', {
+  skip,
+}, async (t) => {
   const { passes, change } = await setUp(t)
   await change('add', [other, client6])
   assert.equal(await passes(client, CONNECT), true)

@@ -2,10 +2,10 @@
 // counter. The workers check the same list for traffic that the program passes to the kernel.
 
 import { deleteEntry, readEntry, setEntry } from '../../../native/bpf.ts'
-import { deniedNetworks, networksSequence } from '../../../swarm/table/networks.ts'
+import { deniedNetworks, deniedNetworksSeqlockValue } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { XdpAttachment } from './attach.ts'
-import { DROPS_BYTES, NETWORK_KEY_BYTES } from './program.ts'
+import { DROP_COUNTERS_BYTES, NETWORK_KEY_BYTES } from './program.ts'
 
 /** The 96-bit prefix of IPv4-mapped addresses, in hex. */
 const IPV4_MAPPED_PREFIX_HEX = '00000000000000000000ffff'
@@ -15,8 +15,8 @@ export class XdpDenyList {
   private readonly store: Store
   /** The denied networks that are in the XDP program's map, each as prefix length and address in hex. */
   private installedNetworks = new Set<string>()
-  private syncedListSequence = 0
-  private readonly dropCounters = new BigUint64Array(DROPS_BYTES / 8)
+  private syncedDenyListVersion = 0
+  private readonly dropCounters = new BigUint64Array(DROP_COUNTERS_BYTES / 8)
 
   constructor(attachment: XdpAttachment, store: Store) {
     this.attachment = attachment
@@ -28,27 +28,27 @@ export class XdpDenyList {
    * update.
    */
   sync(): void {
-    const sequence = networksSequence(this.store)
-    if (sequence === this.syncedListSequence || (sequence & 1) === 1) return
+    const sequence = deniedNetworksSeqlockValue(this.store)
+    if (sequence === this.syncedDenyListVersion || (sequence & 1) === 1) return
     const current = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
     // Delete old networks before adding new ones, because the BPF map has room for only one full deny list.
     for (const row of this.installedNetworks)
-      if (!current.has(row)) deleteEntry(this.attachment.denied, mapKeyOf(row))
+      if (!current.has(row)) deleteEntry(this.attachment.denied, lpmTrieKeyOf(row))
     const value = new Uint32Array([1])
     for (const row of current)
-      if (!this.installedNetworks.has(row)) setEntry(this.attachment.denied, mapKeyOf(row), value)
+      if (!this.installedNetworks.has(row)) setEntry(this.attachment.denied, lpmTrieKeyOf(row), value)
     this.installedNetworks = current
-    this.syncedListSequence = sequence
+    this.syncedDenyListVersion = sequence
   }
 
   /** Returns the number of dropped datagrams over all queues. */
-  dropped(): number {
+  droppedDatagramCount(): number {
     readEntry(this.attachment.drops, new Uint32Array(1), this.dropCounters)
     return Number(this.dropCounters.reduce((sum, count) => sum + count))
   }
 }
 
-function mapKeyOf(row: string): Uint8Array {
+function lpmTrieKeyOf(row: string): Uint8Array {
   const [prefix, address] = [Number.parseInt(row.slice(0, 8), 16), row.slice(8)]
   const key = Buffer.allocUnsafe(NETWORK_KEY_BYTES)
   key.writeUInt32LE(32 + prefix, 0)

@@ -14,7 +14,7 @@ export type XdpHandle = {
   /**
    * Returns the number of datagrams from denied networks that the program dropped before any worker saw them.
    */
-  dropped(): number
+  droppedDatagramCount(): number
   /** Stops updating the BPF maps and detaches the XDP program. */
   detach(): void
 }
@@ -45,13 +45,13 @@ export function startMapSync(
     denied.sync()
   }
   const count = (): void => {
-    dropped = denied.dropped()
+    dropped = denied.droppedDatagramCount()
   }
   const timer = setInterval(() => attempt(sync), SYNC_INTERVAL_MS)
   timer.unref()
   attempt(sync)
   return {
-    dropped() {
+    droppedDatagramCount() {
       attempt(count)
       return dropped
     },

@@ -1,5 +1,5 @@
 // Test fixture: two network namespaces joined by a veth pair. The calling thread is in the client's
-// namespace, and in the server's during `atServer`. Requires Linux and root.
+// namespace, and in the server's during `inServerNamespace`. Requires Linux and root.
 
 import { spawnSync } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
@@ -15,23 +15,23 @@ export const SERVER_INTERFACE = 'vb'
 export const TEST_ADDRESSES: TestAddresses = {
   server: '10.99.0.100',
   client: '10.99.0.1',
-  other: '10.99.0.9',
-  othersNetwork: '10.99.0.8/30',
-  server6: 'fd99::100',
-  client6: 'fd99::1',
-  more: ['10.99.0.101', '10.99.0.102'],
+  secondClient: '10.99.0.9',
+  secondClientNetwork: '10.99.0.8/30',
+  serverIpv6: 'fd99::100',
+  clientIpv6: 'fd99::1',
+  extraServerAddresses: ['10.99.0.101', '10.99.0.102'],
 }
 
-const run = (line: string): void => {
+const runCommand = (line: string): void => {
   const [program, ...args] = line.split(' ') as [string, ...string[]]
   const { status, stderr, error } = spawnSync(program, args, { encoding: 'utf8' })
   if (status !== 0) throw new Error(`${line}: ${error?.message ?? stderr.trim()}`)
 }
 
-/** Creates the namespaces. If that is impossible, the result has only a `reason`. */
-export async function openNamespaces() {
+/** Creates the namespaces. If that is impossible, the result has only a `skipReason`. */
+export async function createNetworkNamespaces() {
   if (process.platform !== 'linux' || process.getuid?.() !== 0)
-    return { reason: 'root: network namespaces need Linux and root' }
+    return { skipReason: 'root: network namespaces need Linux and root' }
   const { syscall4 } = await import('../../../native/libc.ts')
   const names = ['a', 'b'].map((end) => `skep-${process.pid}-${end}`) as [string, string]
   const [a, b] = names
@@ -39,22 +39,22 @@ export async function openNamespaces() {
     for (const name of names) spawnSync('ip', ['netns', 'del', name])
   }
   try {
-    for (const name of names) run(`ip netns add ${name}`)
-    run(`ip -n ${a} link add va type veth peer name ${SERVER_INTERFACE} netns ${b}`)
-    for (const address of [TEST_ADDRESSES.client, TEST_ADDRESSES.other])
-      run(`ip -n ${a} addr add ${address}/24 dev va`)
-    for (const address of [TEST_ADDRESSES.server, ...TEST_ADDRESSES.more])
-      run(`ip -n ${b} addr add ${address}/24 dev ${SERVER_INTERFACE}`)
-    run(`ip -n ${a} addr add ${TEST_ADDRESSES.client6}/64 dev va nodad`)
-    run(`ip -n ${b} addr add ${TEST_ADDRESSES.server6}/64 dev ${SERVER_INTERFACE} nodad`)
+    for (const name of names) runCommand(`ip netns add ${name}`)
+    runCommand(`ip -n ${a} link add va type veth peer name ${SERVER_INTERFACE} netns ${b}`)
+    for (const address of [TEST_ADDRESSES.client, TEST_ADDRESSES.secondClient])
+      runCommand(`ip -n ${a} addr add ${address}/24 dev va`)
+    for (const address of [TEST_ADDRESSES.server, ...TEST_ADDRESSES.extraServerAddresses])
+      runCommand(`ip -n ${b} addr add ${address}/24 dev ${SERVER_INTERFACE}`)
+    runCommand(`ip -n ${a} addr add ${TEST_ADDRESSES.clientIpv6}/64 dev va nodad`)
+    runCommand(`ip -n ${b} addr add ${TEST_ADDRESSES.serverIpv6}/64 dev ${SERVER_INTERFACE} nodad`)
     for (const [name, device] of [
       [a, 'va'],
       [b, SERVER_INTERFACE],
     ])
-      for (const up of ['lo', device]) run(`ip -n ${name} link set ${up} up`)
+      for (const up of ['lo', device]) runCommand(`ip -n ${name} link set ${up} up`)
   } catch (error) {
     close()
-    return { reason: `namespaces: ${(error as Error).message}` }
+    return { skipReason: `namespaces: ${(error as Error).message}` }
   }
   const enter = (name: string): void => {
     const fd = openSync(`/run/netns/${name}`, 'r')
@@ -63,7 +63,7 @@ export async function openNamespaces() {
   }
   enter(a)
   /** Runs `call` in the server's namespace, to which the sockets and threads that it creates belong. */
-  const atServer = async <T>(call: () => Promise<T>): Promise<T> => {
+  const inServerNamespace = async <T>(call: () => Promise<T>): Promise<T> => {
     enter(b)
     try {
       return await call()
@@ -72,8 +72,8 @@ export async function openNamespaces() {
     }
   }
   // Wait until the kernel reports the link as up.
-  await atServer(async () => {
+  await inServerNamespace(async () => {
     while (networkInterfaces()[SERVER_INTERFACE] === undefined) await new Promise(setImmediate)
   })
-  return { reason: '', atServer, close, server: b, client: a }
+  return { skipReason: '', inServerNamespace, close, server: b, client: a }
 }

@@ -15,7 +15,7 @@ export function openQueues({ attachment, queues }: XdpAssignment, limits: XdpLim
     }
   return {
     sockets: opened.flatMap(({ virtualSockets }) => virtualSockets),
-    polled: opened.map(({ virtualSockets }) => virtualSockets[0]),
+    socketsToPoll: opened.map(({ virtualSockets }) => virtualSockets[0]),
     queues: opened.length,
     error: lastError,
   }

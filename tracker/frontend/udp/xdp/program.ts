@@ -12,17 +12,17 @@
 // Instructions use the BPF instruction set (RFC 9669): opcode, registers, offset and immediate.
 
 /** Size of a key in the map of local addresses: an IPv6 or IPv4-mapped address. */
-export const ADDRESS_BYTES = 16
+export const ADDRESS_KEY_BYTES = 16
 /**
  * Size of a key in the map of denied networks. It has one word with the prefix length of the rest, one word
  * with the IP version, and the address. The version keeps IPv6 networks from matching IPv4 addresses.
  */
-export const NETWORK_KEY_BYTES = 8 + ADDRESS_BYTES
+export const NETWORK_KEY_BYTES = 8 + ADDRESS_KEY_BYTES
 /** Maximum number of queues. Must be a power of two. */
 export const MAX_QUEUES = 64
-/** Each queue has a 64-bit drop counter on its own cache line. */
-const CACHE_LINE_BITS = 6
-export const DROPS_BYTES = MAX_QUEUES << CACHE_LINE_BITS
+/** log2 of the cache line size. Each queue has a 64-bit drop counter on its own cache line. */
+const CACHE_LINE_BYTES_LOG2 = 6
+export const DROP_COUNTERS_BYTES = MAX_QUEUES << CACHE_LINE_BYTES_LOG2
 
 /** File descriptors of the program's maps. */
 export type BpfMapDescriptors = {
@@ -37,9 +37,12 @@ export type BpfMapDescriptors = {
 }
 
 /** Offsets on the BPF stack of the lookup keys for the destination address and the sender's network. */
-const DESTINATION_KEY_OFFSET = -ADDRESS_BYTES
-const NETWORK_KEY_OFFSET = DESTINATION_KEY_OFFSET - NETWORK_KEY_BYTES
-const [VERSION_OFFSET, SOURCE_ADDRESS_OFFSET] = [NETWORK_KEY_OFFSET + 4, NETWORK_KEY_OFFSET + 8]
+const DEST_KEY_STACK_OFFSET = -ADDRESS_KEY_BYTES
+const NETWORK_KEY_STACK_OFFSET = DEST_KEY_STACK_OFFSET - NETWORK_KEY_BYTES
+const [IP_VERSION_STACK_OFFSET, SOURCE_IP_STACK_OFFSET] = [
+  NETWORK_KEY_STACK_OFFSET + 4,
+  NETWORK_KEY_STACK_OFFSET + 8,
+]
 
 /** Minimum frame size: Ethernet, IPv4 and UDP headers. */
 const MIN_FRAME_BYTES = 42
@@ -55,8 +58,8 @@ const IPV4_FRAGMENT_MASK = 0xff3f
 const [ACTION, ACTION_END, CONNECT] = [8, 12, 0]
 
 const [XDP_DROP, XDP_PASS] = [1, 2]
-const MAP_LOOKUP = 1
-const REDIRECT_MAP = 51
+const HELPER_MAP_LOOKUP = 1
+const HELPER_REDIRECT_MAP = 51
 
 /** Field offsets in struct xdp_md. */
 const XDP_MD_DATA = 0
@@ -70,18 +73,18 @@ const [BYTE, HALF, WORD, DOUBLE] = [0x10, 0x08, 0x00, 0x18]
  */
 const [R0, R1, R2, R3, R4, CONTEXT, PACKET, END, TYPE, STACK] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10]
 /** The BPF register for the BEP 15 action field. It reuses the one that held the EtherType. */
-const REQUEST_ACTION = TYPE
+const ACTION_REGISTER = TYPE
 const [AND, SHIFT_LEFT, ADD_REGISTER, ATOMIC_ADD] = [0x57, 0x67, 0x0f, 0xdb]
 /** BPF opcodes of the 32-bit conditional jumps. */
 const [EQUAL, UNEQUAL, ANY_BIT] = [0x16, 0x56, 0x46]
 /** BPF opcode of the 64-bit jump-if-equal, for testing the pointer from a map lookup. */
-const EQUAL_64 = 0x15
+const JUMP_IF_EQUAL_64 = 0x15
 
 /** A minimal BPF assembler with jumps to labels. */
 class Assembler {
   private readonly instructions: { code: number; registers: number; to: number | string; value: number }[] =
     []
-  private readonly labels = new Map<string, number>()
+  private readonly instructionIndexByLabel = new Map<string, number>()
 
   emit(code: number, target: number, source: number, to: number | string, value: number): this {
     this.instructions.push({ code, registers: target | (source << 4), to, value })
@@ -95,14 +98,14 @@ class Assembler {
   store(size: number, target: number, at: number, source: number): this {
     return this.emit(0x63 | size, target, source, at, 0)
   }
-  copy(target: number, source: number): this {
+  moveRegister(target: number, source: number): this {
     return this.emit(0xbf, target, source, 0, 0)
   }
   /** Emits an instruction that sets register `target` to a 32-bit value and clears its upper half. */
-  set(target: number, value: number): this {
+  moveImmediate(target: number, value: number): this {
     return this.emit(0xb4, target, 0, 0, value)
   }
-  add(target: number, value: number): this {
+  addImmediate(target: number, value: number): this {
     return this.emit(0x07, target, 0, 0, value)
   }
   jump(to: string): this {
@@ -113,7 +116,7 @@ class Assembler {
   }
   /** Jumps to `to` if `bytes` bytes from `register` extend past the end of the frame. */
   jumpIfPastEnd(register: number, bytes: number, to: string): this {
-    return this.copy(R3, register).add(R3, bytes).emit(0x2d, R3, END, to, 0)
+    return this.moveRegister(R3, register).addImmediate(R3, bytes).emit(0x2d, R3, END, to, 0)
   }
   loadMapFd(target: number, fd: number): this {
     return this.emit(0x18, target, 1, 0, fd).emit(0, 0, 0, 0, 0)
@@ -122,22 +125,26 @@ class Assembler {
   loadMapValueAddress(target: number, fd: number): this {
     return this.emit(0x18, target, 2, 0, fd).emit(0, 0, 0, 0, 0)
   }
-  call(helper: number): this {
+  callHelper(helper: number): this {
     return this.emit(0x85, 0, 0, 0, helper)
   }
-  end(): this {
+  exit(): this {
     return this.emit(0x95, 0, 0, 0, 0)
   }
   label(name: string): this {
-    this.labels.set(name, this.instructions.length)
+    this.instructionIndexByLabel.set(name, this.instructions.length)
     return this
   }
-  bytes(): Uint8Array {
+  assemble(): Uint8Array {
     const view = new DataView(new ArrayBuffer(this.instructions.length * 8))
     this.instructions.forEach(({ code, registers, to, value }, i) => {
       view.setUint8(i * 8, code)
       view.setUint8(i * 8 + 1, registers)
-      view.setInt16(i * 8 + 2, typeof to === 'number' ? to : this.labels.get(to)! - i - 1, true)
+      view.setInt16(
+        i * 8 + 2,
+        typeof to === 'number' ? to : this.instructionIndexByLabel.get(to)! - i - 1,
+        true,
+      )
       view.setInt32(i * 8 + 4, value, true)
     })
     return new Uint8Array(view.buffer)
@@ -145,7 +152,7 @@ class Assembler {
 }
 
 /** Returns the program's bytecode, with 8 bytes per instruction. */
-export function redirectProgram(
+export function buildRedirectProgram(
   port: number,
   mac: string,
   { map, addresses, denied, drops }: BpfMapDescriptors,
@@ -153,54 +160,59 @@ export function redirectProgram(
   const macBytes = new DataView(Uint8Array.from(mac.split(':'), (byte) => Number.parseInt(byte, 16)).buffer)
   const wanted = ((port & 0xff) << 8) | (port >>> 8)
   const a = new Assembler()
-  a.copy(CONTEXT, R1).load(WORD, R2, CONTEXT, XDP_MD_DATA).load(WORD, END, CONTEXT, XDP_MD_DATA_END)
+  a.moveRegister(CONTEXT, R1).load(WORD, R2, CONTEXT, XDP_MD_DATA).load(WORD, END, CONTEXT, XDP_MD_DATA_END)
   a.jumpIfPastEnd(R2, MIN_FRAME_BYTES, 'pass')
   a.load(WORD, R4, R2, 0).jumpIf(UNEQUAL, R4, macBytes.getInt32(0, true), 'pass')
   a.load(HALF, R4, R2, 4).jumpIf(UNEQUAL, R4, macBytes.getUint16(4, true), 'pass')
-  a.load(HALF, TYPE, R2, 12).copy(PACKET, R2).add(PACKET, 14)
+  a.load(HALF, TYPE, R2, 12).moveRegister(PACKET, R2).addImmediate(PACKET, 14)
   for (const tag of VLAN_ETHERTYPES) a.jumpIf(EQUAL, TYPE, tag, 'tagged')
-  a.jump('untagged').label('tagged').load(HALF, TYPE, R2, 16).add(PACKET, 4).label('untagged')
+  a.jump('untagged').label('tagged').load(HALF, TYPE, R2, 16).addImmediate(PACKET, 4).label('untagged')
   a.jumpIf(UNEQUAL, TYPE, ETHERTYPE_IPV4, 'six').jumpIfPastEnd(PACKET, 28 + ACTION_END, 'pass')
   a.load(BYTE, R4, PACKET, 0).jumpIf(UNEQUAL, R4, 0x45, 'pass')
   a.load(BYTE, R4, PACKET, 9).jumpIf(UNEQUAL, R4, IPPROTO_UDP, 'pass')
   a.load(HALF, R4, PACKET, 6).jumpIf(ANY_BIT, R4, IPV4_FRAGMENT_MASK, 'pass')
   a.load(HALF, R4, PACKET, 22).jumpIf(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, REQUEST_ACTION, PACKET, 28 + ACTION)
-  for (const key of [SOURCE_ADDRESS_OFFSET, DESTINATION_KEY_OFFSET]) {
-    a.set(R4, 0).store(DOUBLE, STACK, key, R4)
-    a.set(R4, -65536).store(WORD, STACK, key + 8, R4)
-    a.load(WORD, R4, PACKET, key === SOURCE_ADDRESS_OFFSET ? 12 : 16).store(WORD, STACK, key + 12, R4)
+  a.load(WORD, ACTION_REGISTER, PACKET, 28 + ACTION)
+  for (const key of [SOURCE_IP_STACK_OFFSET, DEST_KEY_STACK_OFFSET]) {
+    a.moveImmediate(R4, 0).store(DOUBLE, STACK, key, R4)
+    a.moveImmediate(R4, -65536).store(WORD, STACK, key + 8, R4)
+    a.load(WORD, R4, PACKET, key === SOURCE_IP_STACK_OFFSET ? 12 : 16).store(WORD, STACK, key + 12, R4)
   }
-  a.set(R4, 4).store(WORD, STACK, VERSION_OFFSET, R4).jump('ours')
+  a.moveImmediate(R4, 4).store(WORD, STACK, IP_VERSION_STACK_OFFSET, R4).jump('ours')
   a.label('six')
     .jumpIf(UNEQUAL, TYPE, ETHERTYPE_IPV6, 'pass')
     .jumpIfPastEnd(PACKET, 48 + ACTION_END, 'pass')
   a.load(BYTE, R4, PACKET, 6).jumpIf(UNEQUAL, R4, IPPROTO_UDP, 'pass')
   a.load(HALF, R4, PACKET, 42).jumpIf(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, REQUEST_ACTION, PACKET, 48 + ACTION)
-  // The two addresses are adjacent on the stack, in the same order as in the header.
-  for (let at = 0; at < 2 * ADDRESS_BYTES; at += 4)
-    a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, SOURCE_ADDRESS_OFFSET + at, R4)
-  a.set(R4, 6).store(WORD, STACK, VERSION_OFFSET, R4)
-  a.label('ours').loadMapFd(R1, addresses).copy(R2, STACK).add(R2, DESTINATION_KEY_OFFSET).call(MAP_LOOKUP)
-  a.jumpIf(EQUAL_64, R0, 0, 'pass')
-  a.set(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK_KEY_OFFSET, R4)
+  a.load(WORD, ACTION_REGISTER, PACKET, 48 + ACTION)
+  // Copy the IPv6 source and destination addresses to the BPF stack, where they are adjacent as in the
+  // header.
+  for (let at = 0; at < 2 * ADDRESS_KEY_BYTES; at += 4)
+    a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, SOURCE_IP_STACK_OFFSET + at, R4)
+  a.moveImmediate(R4, 6).store(WORD, STACK, IP_VERSION_STACK_OFFSET, R4)
+  a.label('ours')
+    .loadMapFd(R1, addresses)
+    .moveRegister(R2, STACK)
+    .addImmediate(R2, DEST_KEY_STACK_OFFSET)
+    .callHelper(HELPER_MAP_LOOKUP)
+  a.jumpIf(JUMP_IF_EQUAL_64, R0, 0, 'pass')
+  a.moveImmediate(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK_KEY_STACK_OFFSET, R4)
   a.loadMapFd(R1, denied)
-    .copy(R2, STACK)
-    .add(R2, NETWORK_KEY_OFFSET)
-    .call(MAP_LOOKUP)
-    .jumpIf(EQUAL_64, R0, 0, 'allowed')
+    .moveRegister(R2, STACK)
+    .addImmediate(R2, NETWORK_KEY_STACK_OFFSET)
+    .callHelper(HELPER_MAP_LOOKUP)
+    .jumpIf(JUMP_IF_EQUAL_64, R0, 0, 'allowed')
   a.load(WORD, R2, CONTEXT, XDP_MD_RX_QUEUE_INDEX).emit(AND, R2, 0, 0, MAX_QUEUES - 1)
-  a.emit(SHIFT_LEFT, R2, 0, 0, CACHE_LINE_BITS)
+  a.emit(SHIFT_LEFT, R2, 0, 0, CACHE_LINE_BYTES_LOG2)
     .loadMapValueAddress(R1, drops)
     .emit(ADD_REGISTER, R1, R2, 0, 0)
-  a.set(R2, 1).emit(ATOMIC_ADD, R1, R2, 0, 0).set(R0, XDP_DROP).end()
-  a.label('allowed').jumpIf(EQUAL, REQUEST_ACTION, CONNECT, 'pass')
+  a.moveImmediate(R2, 1).emit(ATOMIC_ADD, R1, R2, 0, 0).moveImmediate(R0, XDP_DROP).exit()
+  a.label('allowed').jumpIf(EQUAL, ACTION_REGISTER, CONNECT, 'pass')
   // If the queue has no socket, the frame passes to the kernel.
   a.loadMapFd(R1, map)
     .load(WORD, R2, CONTEXT, XDP_MD_RX_QUEUE_INDEX)
-    .set(R3, XDP_PASS)
-    .call(REDIRECT_MAP)
-    .end()
-  return a.label('pass').set(R0, XDP_PASS).end().bytes()
+    .moveImmediate(R3, XDP_PASS)
+    .callHelper(HELPER_REDIRECT_MAP)
+    .exit()
+  return a.label('pass').moveImmediate(R0, XDP_PASS).exit().assemble()
 }

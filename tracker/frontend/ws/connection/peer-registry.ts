@@ -5,29 +5,29 @@
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
-const MAX_PEERS = 262_144
+const MAX_PEERS_PER_REPLICA = 262_144
 /** Maximum number of torrents per connection. */
 const MAX_TORRENTS_PER_CLIENT = 1024
 /** Maximum number of connections per peer. */
-const MAX_CLIENTS_PER_PEER = 4
+const MAX_CONNECTIONS_PER_PEER = 4
 /** Maximum number of recent senders of WebRTC offers and answers that are remembered per peer. */
-const MAX_RECENT_PARTNERS = 32
+const MAX_RECENT_SIGNAL_SENDERS = 32
 /**
  * How long the sender of a WebRTC offer or answer is remembered, in milliseconds. Clients abandon an offer
  * after 50 s.
  */
-const PARTNER_TTL_MS = 50_000
+const SIGNAL_SENDER_TTL_MS = 50_000
 
 /** A client address as words in network order. IPv4 uses one word. */
-export type Origin = { readonly v6: boolean; readonly words: Int32Array }
+export type ClientIpAddress = { readonly v6: boolean; readonly words: Int32Array }
 
 /** One WebSocket connection. */
 export interface Client {
-  readonly from: Origin
+  readonly from: ClientIpAddress
   readonly isClosed: boolean
   /** The passkey from the connection's URL, if any. */
   readonly credential: PresentedCredential
-  readonly peers: Set<WebPeer>
+  readonly announcedPeers: Set<WebPeer>
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean
 }
@@ -41,34 +41,34 @@ export type AnnouncedState = {
 
 export type WebPeer = {
   /** The info_hash followed by the peer_id: 40 characters. */
-  readonly key: string
+  readonly infoHashAndPeerId: string
   /** The peer's connections, oldest first. */
-  clients: Client[]
+  connections: Client[]
   /** The peer's connection that announced most recently. WebRTC offers are sent to it. */
-  activeClient: Client
-  state: AnnouncedState
+  lastAnnouncingClient: Client
+  announcedState: AnnouncedState
   /** The peer_ids from which it recently received an offer or answer, newest last. */
-  recentSignals: { readonly from: string; readonly atMs: number }[]
+  recentSignalSenders: { readonly from: string; readonly atMs: number }[]
 }
 
 /** Records that the peer received an offer or answer from `from`. */
-export function noteSignalFrom(peer: WebPeer, from: string, nowMs: number): void {
-  peer.recentSignals = peer.recentSignals
-    .slice(1 - MAX_RECENT_PARTNERS)
-    .filter(({ atMs }) => nowMs - atMs < PARTNER_TTL_MS)
-  peer.recentSignals.push({ from, atMs: nowMs })
+export function recordWebRtcSignalFrom(peer: WebPeer, from: string, nowMs: number): void {
+  peer.recentSignalSenders = peer.recentSignalSenders
+    .slice(1 - MAX_RECENT_SIGNAL_SENDERS)
+    .filter(({ atMs }) => nowMs - atMs < SIGNAL_SENDER_TTL_MS)
+  peer.recentSignalSenders.push({ from, atMs: nowMs })
 }
 
 /**
- * True if the peer recently received signaling from `from`, so the two are about to connect. If offers
- * crossed, each client would discard a different connection as a duplicate and both would be lost.
+ * True if the peer recently received a WebRTC offer or answer from the peer_id `from`. It must then not send
+ * an offer back, because each side would discard a different one of the two connections as a duplicate.
  */
 export const hasRecentSignalFrom = (peer: WebPeer, from: string, nowMs: number): boolean =>
-  peer.recentSignals.some((item) => item.from === from && nowMs - item.atMs < PARTNER_TTL_MS)
+  peer.recentSignalSenders.some((item) => item.from === from && nowMs - item.atMs < SIGNAL_SENDER_TTL_MS)
 
 export class PeerRegistry {
   private readonly peersByKey = new Map<string, WebPeer>()
-  private refreshIterator: Iterator<WebPeer> = this.peersByKey.values()
+  private roundRobinIterator: Iterator<WebPeer> = this.peersByKey.values()
 
   get size(): number {
     return this.peersByKey.size
@@ -79,25 +79,36 @@ export class PeerRegistry {
   }
 
   /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
-  register(key: string, client: Client, { seeder, downloadedBytes, uploadedBytes }: AnnouncedState): boolean {
-    const state = { seeder, downloadedBytes, uploadedBytes }
-    let peer = this.peersByKey.get(key)
-    if (peer?.activeClient === client) {
-      peer.state = state
+  register(
+    infoHashAndPeerId: string,
+    client: Client,
+    { seeder, downloadedBytes, uploadedBytes }: AnnouncedState,
+  ): boolean {
+    const announcedState = { seeder, downloadedBytes, uploadedBytes }
+    let peer = this.peersByKey.get(infoHashAndPeerId)
+    if (peer?.lastAnnouncingClient === client) {
+      peer.announcedState = announcedState
       return true
     }
-    if (client.peers.size >= MAX_TORRENTS_PER_CLIENT) return false
+    if (client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT) return false
     if (peer === undefined) {
-      if (this.peersByKey.size >= MAX_PEERS) return false
-      peer = { key, clients: [], activeClient: client, state, recentSignals: [] }
-      this.peersByKey.set(key, peer)
+      if (this.peersByKey.size >= MAX_PEERS_PER_REPLICA) return false
+      peer = {
+        infoHashAndPeerId,
+        connections: [],
+        lastAnnouncingClient: client,
+        announcedState,
+        recentSignalSenders: [],
+      }
+      this.peersByKey.set(infoHashAndPeerId, peer)
     }
-    peer.state = state
-    peer.activeClient = client
-    if (client.peers.has(peer)) return true
-    peer.clients.push(client)
-    client.peers.add(peer)
-    if (peer.clients.length > MAX_CLIENTS_PER_PEER) peer.clients.splice(1, 1)[0]!.peers.delete(peer)
+    peer.announcedState = announcedState
+    peer.lastAnnouncingClient = client
+    if (client.announcedPeers.has(peer)) return true
+    peer.connections.push(client)
+    client.announcedPeers.add(peer)
+    if (peer.connections.length > MAX_CONNECTIONS_PER_PEER)
+      peer.connections.splice(1, 1)[0]!.announcedPeers.delete(peer)
     return true
   }
 
@@ -105,28 +116,28 @@ export class PeerRegistry {
    * Removes a connection from a peer. Returns true if it was the last one, in which case the peer is removed.
    */
   unregister(peer: WebPeer, client: Client): boolean {
-    client.peers.delete(peer)
-    peer.clients = peer.clients.filter((each) => each !== client)
-    const last = peer.clients.at(-1)
+    client.announcedPeers.delete(peer)
+    peer.connections = peer.connections.filter((each) => each !== client)
+    const last = peer.connections.at(-1)
     if (last !== undefined) {
-      if (peer.activeClient === client) peer.activeClient = last
+      if (peer.lastAnnouncingClient === client) peer.lastAnnouncingClient = last
       return false
     }
-    return this.peersByKey.delete(peer.key)
+    return this.peersByKey.delete(peer.infoHashAndPeerId)
   }
 
   /** Removes a peer with all its connections, for example when its torrent is denied. */
-  drop(peer: WebPeer): void {
-    for (const client of peer.clients) client.peers.delete(peer)
-    this.peersByKey.delete(peer.key)
+  removePeer(peer: WebPeer): void {
+    for (const client of peer.connections) client.announcedPeers.delete(peer)
+    this.peersByKey.delete(peer.infoHashAndPeerId)
   }
 
   /** Yields the next `count` peers in round-robin order, or fewer at the end of a round. */
-  *next(count: number): Generator<WebPeer> {
+  *nextPeersRoundRobin(count: number): Generator<WebPeer> {
     for (let i = 0; i < count; i++) {
-      const { value, done } = this.refreshIterator.next()
+      const { value, done } = this.roundRobinIterator.next()
       if (done === true) {
-        this.refreshIterator = this.peersByKey.values()
+        this.roundRobinIterator = this.peersByKey.values()
         return
       }
       yield value

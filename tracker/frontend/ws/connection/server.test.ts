@@ -6,41 +6,41 @@ import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { WebSocket } from 'ws'
-import { webCounts } from './counters.ts'
+import { createWebCounts } from './counters.ts'
 import type { Client } from './peer-registry.ts'
 import { WebSockets } from './server.ts'
 
-const EMPTY_STATE = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
+const ZERO_TRAFFIC_LEECHER_STATE = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
 
 class Fixture {
   nowMs = 0
-  readonly counts = webCounts()
-  readonly received: string[] = []
+  readonly counts = createWebCounts()
+  readonly receivedMessages: string[] = []
   readonly clients: Client[] = []
   closedCount = 0
   /** Number of messages that may still be processed in this iteration. */
-  left = Number.POSITIVE_INFINITY
-  private tasks: { runTimeSlice(): void }[] = []
+  remainingMessageBudget = Number.POSITIVE_INFINITY
+  private deferredTasks: { runTimeSlice(): void }[] = []
   readonly sockets = new WebSockets({
     counts: this.counts,
     maxMessageBytes: 1024,
     now: () => this.nowMs,
-    message: (client, text) => {
+    onMessage: (client, text) => {
       if (!this.clients.includes(client)) this.clients.push(client)
-      this.received.push(text)
+      this.receivedMessages.push(text)
     },
-    closed: () => this.closedCount++,
+    onClientClosed: () => this.closedCount++,
   })
   readonly server = createServer()
 
-  async open(t: TestContext): Promise<void> {
+  async listen(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
-      const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
-      this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, fields }, rest, {
-        from: { v6: false, words: new Int32Array(4) },
-        hasRoom: () => this.left > 0,
-        use: () => this.left--,
-        defer: (task) => this.tasks.push(task),
+      const headerFields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
+      this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, headerFields }, rest, {
+        clientAddress: { v6: false, words: new Int32Array(4) },
+        hasBudgetLeft: () => this.left > 0,
+        chargeForMessage: () => this.left--,
+        deferToNextIteration: (task) => this.deferredTasks.push(task),
       })
     })
     await once(this.server.listen(0, '127.0.0.1'), 'listening')
@@ -52,46 +52,46 @@ class Fixture {
   }
 
   /** Connects a client and waits until its first message has been processed. */
-  async client(options: object = {}): Promise<WebSocket> {
+  async connectClient(options: object = {}): Promise<WebSocket> {
     const { port } = this.server.address() as AddressInfo
     const socket = new WebSocket(`ws://127.0.0.1:${port}/announce`, options)
     await once(socket, 'open')
-    const before = this.received.length
+    const before = this.receivedMessages.length
     socket.send('hello')
-    await this.until(() => this.received.length > before)
+    await this.waitUntil(() => this.receivedMessages.length > before)
     return socket
   }
 
   /** Starts the next iteration with a budget of `left` messages. */
   runIteration(left: number): void {
-    this.left = left
-    for (const task of this.tasks.splice(0)) task.runTimeSlice()
+    this.remainingMessageBudget = left
+    for (const task of this.deferredTasks.splice(0)) task.runTimeSlice()
   }
 
-  /** Advances the clock, with one sweep per second. */
-  advance(seconds: number): void {
-    for (let i = 0; i < seconds; i++) this.sockets.sweep((this.nowMs += 1000))
+  /** Advances the clock and runs the server's ping and timeout checks once per simulated second. */
+  advanceSeconds(seconds: number): void {
+    for (let i = 0; i < seconds; i++) this.sockets.runPeriodicChecks((this.nowMs += 1000))
   }
 
-  async until(condition: () => boolean): Promise<void> {
+  async waitUntil(condition: () => boolean): Promise<void> {
     while (!condition()) await new Promise((done) => setImmediate(done))
   }
 }
 
 test('accepts text and binary messages, and closes with code 1009 (Message Too Big) on an oversized one', async (t) => {
   const w = new Fixture()
-  await w.open(t)
-  const socket = await w.client()
+  await w.listen(t)
+  const socket = await w.connectClient()
   socket.send(Buffer.from('é'))
   socket.send('x'.repeat(1025))
   const [code] = await once(socket, 'close')
-  await w.until(() => w.closedCount === 1)
-  assert.deepEqual([code, w.received, w.counts.closedProtocolError], [1009, ['hello', 'é'], 1])
+  await w.waitUntil(() => w.closedCount === 1)
+  assert.deepEqual([code, w.receivedMessages, w.counts.closedProtocolError], [1009, ['hello', 'é'], 1])
 })
 
 test('responds with 400 to a handshake without Sec-WebSocket-Key', async (t) => {
   const w = new Fixture()
-  await w.open(t)
+  await w.listen(t)
   const socket = connect((w.server.address() as AddressInfo).port, '127.0.0.1')
   socket.write('GET /announce HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n')
   assert.match(Buffer.concat(await socket.toArray()).toString(), /^HTTP\/1\.1 400 .*Sec-WebSocket-Key/s)
@@ -99,30 +99,36 @@ test('responds with 400 to a handshake without Sec-WebSocket-Key', async (t) => 
 
 test('keeps clients that respond to pings, and closes unresponsive ones and those without torrents', async (t) => {
   const w = new Fixture()
-  await w.open(t)
-  const [alive, dead] = [await w.client(), await w.client({ autoPong: false })]
+  await w.listen(t)
+  const [alive, dead] = [await w.connectClient(), await w.connectClient({ autoPong: false })]
   for (const client of w.clients)
-    client.peers.add({ key: '', clients: [], activeClient: client, state: EMPTY_STATE, recentSignals: [] })
+    client.announcedPeers.add({
+      infoHashAndPeerId: '',
+      connections: [],
+      lastAnnouncingClient: client,
+      announcedState: ZERO_TRAFFIC_LEECHER_STATE,
+      recentSignalSenders: [],
+    })
   const pinged = once(alive, 'ping')
-  w.advance(31)
+  w.advanceSeconds(31)
   await pinged
-  // The pong arrives before this message.
+  // Send a message after the automatic pong. Once the server has received it, it has also received the pong.
   alive.send('still here')
-  await w.until(() => w.received.includes('still here'))
-  w.advance(31)
-  await w.until(() => w.closedCount === 1)
+  await w.waitUntil(() => w.receivedMessages.includes('still here'))
+  w.advanceSeconds(31)
+  await w.waitUntil(() => w.closedCount === 1)
   assert.deepEqual([w.sockets.size, w.counts.closedIdle, alive.readyState], [1, 1, alive.OPEN])
-  w.clients[0]!.peers.clear()
-  w.advance(61)
-  await w.until(() => w.closedCount === 2)
+  w.clients[0]!.announcedPeers.clear()
+  w.advanceSeconds(61)
+  await w.waitUntil(() => w.closedCount === 2)
   assert.equal(w.counts.closedIdle, 2)
   dead.terminate()
 })
 
 test('stops sending to a client that does not read, and closes it after a timeout', async (t) => {
   const w = new Fixture()
-  await w.open(t)
-  const socket = await w.client()
+  await w.listen(t)
+  const socket = await w.connectClient()
   socket.pause()
   const client = w.clients[0]!
   let sent = 0
@@ -131,55 +137,55 @@ test('stops sending to a client that does not read, and closes it after a timeou
     if (++sent % 16 === 0) await new Promise((done) => setImmediate(done))
     assert(sent < 1000, 'send() must eventually report backpressure')
   }
-  w.advance(32)
-  await w.until(() => w.closedCount === 1)
+  w.advanceSeconds(32)
+  await w.waitUntil(() => w.closedCount === 1)
   assert.deepEqual([w.counts.closedSlowReader, client.isClosed, client.send('more')], [1, true, false])
   socket.terminate()
 })
 
 test('throttles a burst of messages without losing any', async (t) => {
   const w = new Fixture()
-  await w.open(t)
-  const socket = await w.client()
+  await w.listen(t)
+  const socket = await w.connectClient()
   for (let i = 0; i < 5000; i++) socket.send(`${i}`.padStart(200))
-  let [before, maxPerIteration] = [w.received.length, 0]
-  while (w.received.length < 5001) {
+  let [before, maxPerIteration] = [w.receivedMessages.length, 0]
+  while (w.receivedMessages.length < 5001) {
     const { paused } = w.counts
-    await w.until(() => {
-      maxPerIteration = Math.max(maxPerIteration, w.received.length - before)
-      before = w.received.length
+    await w.waitUntil(() => {
+      maxPerIteration = Math.max(maxPerIteration, w.receivedMessages.length - before)
+      before = w.receivedMessages.length
       return w.counts.paused > paused || before === 5001
     })
-    w.sockets.sweep(0)
+    w.sockets.runPeriodicChecks(0)
   }
   assert.equal(maxPerIteration, 1)
-  assert.equal(Number(w.received.at(-1)), 4999)
+  assert.equal(Number(w.receivedMessages.at(-1)), 4999)
   assert(w.counts.paused > 0)
   socket.terminate()
 })
 
-test("defers messages beyond the iteration's work budget and keeps their order", async (t) => {
+test('defers messages beyond the work budget of an event loop iteration and keeps their order', async (t) => {
   const w = new Fixture()
-  await w.open(t)
-  const socket = await w.client()
-  w.left = 2
+  await w.listen(t)
+  const socket = await w.connectClient()
+  w.remainingMessageBudget = 2
   for (let i = 0; i < 10; i++) socket.send(`${i}`)
-  await w.until(() => w.counts.paused > 0)
-  assert.deepEqual(w.received, ['hello', '0', '1'])
-  while (w.received.length < 11) {
-    const before = w.received.length
+  await w.waitUntil(() => w.counts.paused > 0)
+  assert.deepEqual(w.receivedMessages, ['hello', '0', '1'])
+  while (w.receivedMessages.length < 11) {
+    const before = w.receivedMessages.length
     w.runIteration(3)
-    assert(w.received.length <= before + 3)
+    assert(w.receivedMessages.length <= before + 3)
     await new Promise((done) => setImmediate(done))
   }
-  assert.deepEqual(w.received.slice(1).map(Number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
+  assert.deepEqual(w.receivedMessages.slice(1).map(Number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
   socket.terminate()
 })
 
 test('closes all clients with code 1001 (Going Away) and a reason on shutdown', async (t) => {
   const w = new Fixture()
-  await w.open(t)
-  const socket = await w.client()
+  await w.listen(t)
+  const socket = await w.connectClient()
   const closed = once(socket, 'close')
   await w.sockets.stop('shutting down')
   const [code, reason] = await closed

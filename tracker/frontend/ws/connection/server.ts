@@ -8,14 +8,17 @@ import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
 import type { WebCounts } from './counters.ts'
-import type { Client, Origin, WebPeer } from './peer-registry.ts'
+import type { Client, ClientIpAddress, WebPeer } from './peer-registry.ts'
 
-/** Maximum number of unread bytes per client. Further messages to it are dropped. */
-const MAX_UNREAD_BYTES = 128 * 1024
-/** Maximum number of unread bytes over all clients. */
-const MAX_TOTAL_UNREAD_BYTES = 64 * 1024 * 1024
+/**
+ * Maximum number of outgoing bytes that are buffered for a client that is not reading. Further messages to it
+ * are dropped.
+ */
+const MAX_UNSENT_BYTES_PER_CLIENT = 128 * 1024
+/** Maximum number of outgoing bytes that are buffered for all clients together. */
+const MAX_TOTAL_UNSENT_BYTES = 64 * 1024 * 1024
 /** A client that reads nothing for this long is disconnected, in milliseconds. */
-const UNREAD_TIMEOUT_MS = 30_000
+const SLOW_READER_TIMEOUT_MS = 30_000
 /**
  * Interval between pings, in milliseconds. A client that has not responded by the next one is disconnected.
  */
@@ -23,14 +26,14 @@ const PING_INTERVAL_MS = 30_000
 /** Idle timeout for a client without torrents, in milliseconds. */
 const IDLE_TIMEOUT_MS = 60_000
 /**
- * Maximum number of messages per client between two periodic `sweep` calls. Reading then pauses until the
- * next.
+ * Maximum number of messages that a client may send between two calls of `runPeriodicChecks`. At the limit,
+ * reading from it pauses until the next call.
  */
-const MAX_MESSAGES_PER_SWEEP = 64
+const MAX_CLIENT_MESSAGES_PER_TICK = 64
 /**
  * Maximum number of bytes of unprocessed messages over all clients. A client that exceeds it is disconnected.
  */
-const MAX_QUEUED_BYTES = 64 * 1024 * 1024
+const MAX_TOTAL_QUEUED_INPUT_BYTES = 64 * 1024 * 1024
 /** Estimated memory overhead per queued message, in bytes. */
 const MESSAGE_OVERHEAD_BYTES = 128
 /** How long clients have to close their side at shutdown, in milliseconds. */
@@ -45,18 +48,18 @@ export type Handshake = {
   /** The passkey from the URL, or null if there is none. */
   readonly passkey: string | null
   /** Header fields, with lowercase names. */
-  readonly fields: readonly (readonly [string, string])[]
+  readonly headerFields: readonly (readonly [string, string])[]
 }
 
-/** The work budget of a client address per event loop iteration. */
-export type ConnectionShare = {
-  readonly from: Origin
+/** Limits how much work the connections of one client IP address may cause per event loop iteration. */
+export type AddressWorkBudget = {
+  readonly clientAddress: Origin
   /** True if the client's address has work budget left in this event loop iteration. */
-  hasRoom(): boolean
+  hasBudgetLeft(): boolean
   /** Charges the address's work budget for the size of a message and of the responses to it. */
-  use(requestBytes: number, responseBytes: number): void
+  chargeForMessage(requestBytes: number, responseBytes: number): void
   /** Schedules a call of `runTimeSlice` in the next iteration. */
-  defer(task: { runTimeSlice(): void }): void
+  deferToNextIteration(task: { runTimeSlice(): void }): void
 }
 
 export type WebSocketsOptions = {
@@ -64,21 +67,18 @@ export type WebSocketsOptions = {
   /** Maximum message size in bytes. */
   readonly maxMessageBytes: number
   readonly now: () => number
-  readonly message: (client: Client, text: string, nowMs: number) => void
-  readonly closed: (client: Client) => void
+  readonly onMessage: (client: Client, text: string, nowMs: number) => void
+  readonly onClientClosed: (client: Client) => void
 }
 
-/**
- * Bytes buffered over all clients. `unread` is output that they have not read, and `unprocessed` is input
- * that has not been processed.
- */
-type BufferTotals = { unread: number; unprocessed: number }
+/** Bytes of output and of unprocessed input that are buffered for all WebSocket clients together. */
+type BufferTotals = { unsentOutputBytes: number; queuedInputBytes: number }
 
 export class WebSockets {
   private readonly options: WebSocketsOptions
   private readonly server: WebSocketServer
   private readonly clients = new Set<WebSocketClient>()
-  private readonly queued: BufferTotals = { unread: 0, unprocessed: 0 }
+  private readonly queued: BufferTotals = { unsentOutputBytes: 0, queuedInputBytes: 0 }
   private stopping = false
 
   constructor(options: WebSocketsOptions) {
@@ -100,12 +100,12 @@ export class WebSockets {
   /** Completes the WebSocket handshake. `rest` holds the bytes read after the request. */
   upgrade(
     socket: Duplex,
-    { method, path, passkey, fields }: Handshake,
+    { method, path, passkey, headerFields }: Handshake,
     rest: Buffer,
-    share: ConnectionShare,
+    share: AddressWorkBudget,
   ): void {
     const headers: Record<string, string> = {}
-    for (const [name, value] of fields)
+    for (const [name, value] of headerFields)
       headers[name] = headers[name] === undefined ? value : `${headers[name]}, ${value}`
     const request = { method, url: path, headers } as unknown as IncomingMessage
     if (this.stopping) socket.destroy()
@@ -113,7 +113,7 @@ export class WebSockets {
       this.server.handleUpgrade(request, socket, rest, (webSocket) => this.onOpen(webSocket, passkey, share))
   }
 
-  private onOpen(webSocket: WebSocket, passkey: string | null, share: ConnectionShare): void {
+  private onOpen(webSocket: WebSocket, passkey: string | null, share: AddressWorkBudget): void {
     const { counts, now } = this.options
     counts.sockets++
     const client = new WebSocketClient(webSocket, this.options, share, this.queued, now())
@@ -125,15 +125,15 @@ export class WebSockets {
     webSocket.once('close', () => {
       this.clients.delete(client)
       client.onClosed()
-      this.options.closed(client)
+      this.options.onClientClosed(client)
     })
     // The HTTP server paused the socket before handing it over, so resume reading.
     webSocket.resume()
   }
 
   /** Sends pings, enforces timeouts and resets the message rate limits. Call several times per second. */
-  sweep(nowMs: number): void {
-    for (const client of this.clients) client.sweep(nowMs)
+  runPeriodicChecks(nowMs: number): void {
+    for (const client of this.clients) client.runPeriodicChecks(nowMs)
   }
 
   /**
@@ -156,37 +156,37 @@ const NO_PASSKEY = new PresentedCredential()
 class WebSocketClient implements Client {
   isClosed = false
   credential = NO_PASSKEY
-  readonly peers = new Set<WebPeer>()
+  readonly announcedPeers = new Set<WebPeer>()
   private readonly webSocket: WebSocket
   private readonly options: WebSocketsOptions
-  readonly from: Origin
-  private readonly share: ConnectionShare
-  private readonly totals: BufferTotals
-  /** Messages that wait for the client's time slice. */
+  readonly from: ClientIpAddress
+  private readonly workBudget: AddressWorkBudget
+  private readonly allClientsBufferTotals: BufferTotals
+  /** Received messages that wait until the client's address has work budget again. */
   private queued: Buffer[] = []
-  /** Bytes that the client has not read yet, and the time of its last progress. */
-  private unreadBytes = 0
-  private unreadSinceMs = 0
+  /** Number of outgoing bytes that are still buffered for the client. */
+  private unsentBytes = 0
+  private lastSendProgressMs = 0
   private lastReceivedMs: number
   private lastPingMs: number
-  private messagesSinceSweep = 0
+  private messagesThisTick = 0
   /** Total number of bytes sent to the client. */
   private sentBytes = 0
-  private paused = false
-  private terminating = false
+  private isReadingPaused = false
+  private isTerminating = false
 
   constructor(
     webSocket: WebSocket,
     options: WebSocketsOptions,
-    share: ConnectionShare,
+    share: AddressWorkBudget,
     totals: BufferTotals,
     nowMs: number,
   ) {
     this.webSocket = webSocket
     this.options = options
-    this.from = share.from
-    this.share = share
-    this.totals = totals
+    this.from = share.clientAddress
+    this.workBudget = share
+    this.allClientsBufferTotals = totals
     this.lastReceivedMs = this.lastPingMs = nowMs
     webSocket.on('message', (data: RawData) => this.onMessage(data))
     webSocket.on('pong', () => {
@@ -198,13 +198,13 @@ class WebSocketClient implements Client {
   }
 
   private onMessage(data: RawData): void {
-    if (this.terminating) return
+    if (this.isTerminating) return
     this.lastReceivedMs = this.options.now()
-    this.messagesSinceSweep++
+    this.messagesThisTick++
     this.queued.push(data as Buffer)
-    this.totals.unprocessed += queuedMemoryOf(data as Buffer)
+    this.allClientsBufferTotals.queuedInputBytes += estimatedQueuedBytes(data as Buffer)
     if (this.queued.length === 1) this.runTimeSlice()
-    else if (this.totals.unprocessed > MAX_QUEUED_BYTES) {
+    else if (this.allClientsBufferTotals.queuedInputBytes > MAX_TOTAL_QUEUED_INPUT_BYTES) {
       this.options.counts.closedProtocolError++
       this.terminate()
     }
@@ -215,29 +215,29 @@ class WebSocketClient implements Client {
    * clients send text that way.
    */
   runTimeSlice(): void {
-    const { queued, share, options } = this
+    const { queued, workBudget, options } = this
     let processed = 0
-    while (processed < queued.length && !this.isClosed && share.hasRoom()) {
+    while (processed < queued.length && !this.isClosed && workBudget.hasBudgetLeft()) {
       const data = queued[processed++]!
-      this.totals.unprocessed -= queuedMemoryOf(data)
+      this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
       const text = data.toString('utf8')
       const before = this.sentBytes
-      options.message(this, text, options.now())
-      share.use(text.length, this.sentBytes - before)
+      options.onMessage(this, text, options.now())
+      workBudget.chargeForMessage(text.length, this.sentBytes - before)
     }
     this.queued = queued.slice(processed)
-    if (this.queued.length > 0) share.defer(this)
-    this.updateFlow()
+    if (this.queued.length > 0) workBudget.deferToNextIteration(this)
+    this.pauseOrResumeReading()
   }
 
   /**
    * Pauses reading while the client is over its message rate or has queued messages, and resumes it
    * otherwise.
    */
-  private updateFlow(): void {
-    const pause = this.messagesSinceSweep >= MAX_MESSAGES_PER_SWEEP || this.queued.length > 0
-    if (pause === this.paused) return
-    this.paused = pause
+  private pauseOrResumeReading(): void {
+    const pause = this.messagesThisTick >= MAX_CLIENT_MESSAGES_PER_TICK || this.queued.length > 0
+    if (pause === this.isReadingPaused) return
+    this.isReadingPaused = pause
     if (pause) {
       this.options.counts.paused++
       this.webSocket.pause()
@@ -245,32 +245,33 @@ class WebSocketClient implements Client {
   }
 
   send(text: string): boolean {
-    if (this.isClosed || this.terminating || this.unreadBytes > MAX_UNREAD_BYTES) return false
-    if (this.unreadBytes > 0 && this.totals.unread > MAX_TOTAL_UNREAD_BYTES) {
+    if (this.isClosed || this.isTerminating || this.unsentBytes > MAX_UNSENT_BYTES_PER_CLIENT) return false
+    if (this.unsentBytes > 0 && this.allClientsBufferTotals.unsentOutputBytes > MAX_TOTAL_UNSENT_BYTES) {
       this.closeSlowReader()
       return false
     }
     const bytes = text.length
-    if (this.unreadBytes === 0) this.unreadSinceMs = this.options.now()
-    this.unreadBytes += bytes
-    this.totals.unread += bytes
+    if (this.unsentBytes === 0) this.lastSendProgressMs = this.options.now()
+    this.unsentBytes += bytes
+    this.allClientsBufferTotals.unsentOutputBytes += bytes
     this.sentBytes += bytes
     this.webSocket.send(text, () => {
       if (this.isClosed) return
-      this.unreadBytes -= bytes
-      this.totals.unread -= bytes
-      this.unreadSinceMs = this.options.now()
+      this.unsentBytes -= bytes
+      this.allClientsBufferTotals.unsentOutputBytes -= bytes
+      this.lastSendProgressMs = this.options.now()
     })
     return true
   }
 
-  sweep(nowMs: number): void {
-    if (this.terminating) return
-    this.messagesSinceSweep = 0
-    this.updateFlow()
+  runPeriodicChecks(nowMs: number): void {
+    if (this.isTerminating) return
+    this.messagesThisTick = 0
+    this.pauseOrResumeReading()
     const { counts } = this.options
-    if (this.unreadBytes > 0 && nowMs - this.unreadSinceMs > UNREAD_TIMEOUT_MS) this.closeSlowReader()
-    else if (this.peers.size === 0 && nowMs - this.lastReceivedMs > IDLE_TIMEOUT_MS) {
+    if (this.unsentBytes > 0 && nowMs - this.lastSendProgressMs > SLOW_READER_TIMEOUT_MS)
+      this.closeSlowReader()
+    else if (this.announcedPeers.size === 0 && nowMs - this.lastReceivedMs > IDLE_TIMEOUT_MS) {
       counts.closedIdle++
       this.terminate()
     } else if (nowMs - this.lastPingMs > PING_INTERVAL_MS) {
@@ -292,9 +293,9 @@ class WebSocketClient implements Client {
   /** Releases the client's buffers after its socket has closed. */
   onClosed(): void {
     this.isClosed = true
-    this.totals.unread -= this.unreadBytes
-    this.unreadBytes = 0
-    for (const data of this.queued) this.totals.unprocessed -= queuedMemoryOf(data)
+    this.allClientsBufferTotals.unsentOutputBytes -= this.unsentBytes
+    this.unsentBytes = 0
+    for (const data of this.queued) this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
     this.queued = []
   }
 
@@ -303,9 +304,9 @@ class WebSocketClient implements Client {
   }
 
   terminate(): void {
-    this.terminating = true
+    this.isTerminating = true
     this.webSocket.terminate()
   }
 }
 
-const queuedMemoryOf = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES
+const estimatedQueuedBytes = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES

@@ -9,18 +9,18 @@ import { NO_CREDENTIAL, PresentedCredential } from '../../auth/presented-credent
 import { AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import type { Handshake } from '../connection/server.ts'
 
-export type RelayedAgents = 'nobody' | 'passkey' | 'anyone'
+export type AgentRelayPolicy = 'nobody' | 'passkey' | 'anyone'
 
 const SIGNED_QUERY_PATTERN = /(^|&)mac=/
 
 export class AgentAdmission {
   private readonly authenticator: Authenticator
-  private readonly policy: RelayedAgents
+  private readonly policy: AgentRelayPolicy
   private readonly store: Store
   /** Number of the most recently checked passkey or key, or 0 for none. */
   private lastCredentialNumber = 0
 
-  constructor(store: Store, policy: RelayedAgents) {
+  constructor(store: Store, policy: AgentRelayPolicy) {
     this.authenticator = new Authenticator(store)
     this.policy = policy
     this.store = store
@@ -29,7 +29,7 @@ export class AgentAdmission {
   /**
    * Returns a function that is true as long as the most recently admitted credential has not been revoked.
    */
-  captureValidityCheck(): () => boolean {
+  createNotRevokedCheck(): () => boolean {
     const { lastCredentialNumber, store } = this
     return () => lastCredentialNumber === 0 || credentialOffsetOf(store, lastCredentialNumber) >= 0
   }
@@ -43,8 +43,8 @@ export class AgentAdmission {
     else if (SIGNED_QUERY_PATTERN.test(query)) credential.parseSignedQuery(path, query, 0, query.length)
     if (credential.kind === NO_CREDENTIAL && this.policy === 'passkey')
       return 'this tracker relays only agents with a passkey: set --relay to a personal announce URL'
-    this.lastCredentialNumber = credential.kind === NO_CREDENTIAL ? 0 : credential.number
-    authenticator.refresh()
+    this.lastCredentialNumber = credential.kind === NO_CREDENTIAL ? 0 : credential.credentialNumber
+    authenticator.refreshClock()
     return AUTH_FAILURE_MESSAGES[authenticator.authenticate(credential, new Int32Array(0), 0, 0)]!
   }
 }

@@ -7,178 +7,200 @@
 // at the web UI's replica, and a body.
 
 import { decodeEndBody, encodeEndBody, RELAY_CLOSE } from '@skep/wire/agent/agent-relay.ts'
-import { type Callee, type Caller, type ConnectedAgents, parseCallTarget } from './connections.ts'
+import {
+  type AgentEndpoint,
+  type ConnectedAgents,
+  parseTargetAgent,
+  type WebUiEndpoint,
+} from './connections.ts'
 
 /**
  * Prefix that distinguishes these messages from WebTorrent relays, which start with an info_hash. It is part
  * of the protocol between replicas and must not change.
  */
 const RELAY_PREFIX = Buffer.from('skep: calls of pages', 'latin1')
-const HEAD_BYTES = RELAY_PREFIX.length + 5
+const MESSAGE_HEADER_BYTES = RELAY_PREFIX.length + 5
 /**
  * Message type that asks a replica to connect to an agent if it has it. The body is the agent's identifier
  * and the first message.
  */
-const LOOKUP = 1
+const MESSAGE_LOOKUP_AGENT = 1
 /** Message type that replies to a lookup if the agent is not connected to the replying replica. */
-const NOT_FOUND = 2
-const TO_UI = 3
-const TO_AGENT = 4
-const END_UI = 5
-const END_AGENT = 6
+const MESSAGE_AGENT_NOT_FOUND = 2
+const MESSAGE_DATA_TO_WEB_UI = 3
+const MESSAGE_DATA_TO_AGENT = 4
+const MESSAGE_CLOSE_WEB_UI_SIDE = 5
+const MESSAGE_CLOSE_AGENT_SIDE = 6
 /** How long to wait for another replica to report that it has the agent, in milliseconds. */
-const LOOKUP_TIMEOUT_MS = 3000
+const AGENT_LOOKUP_TIMEOUT_MS = 3000
 /** Maximum number of concurrent lookups and calls from this replica's web UI clients. */
-const MAX_CALLS = 1000
+const MAX_FORWARDED_UI_CONNECTIONS = 1000
 const SERVICE_RESTART = 1012
 
 export const isAgentRelayMessage = (body: Uint8Array): boolean =>
-  body.length >= HEAD_BYTES && RELAY_PREFIX.equals(body.subarray(0, RELAY_PREFIX.length))
+  body.length >= MESSAGE_HEADER_BYTES && RELAY_PREFIX.equals(body.subarray(0, RELAY_PREFIX.length))
 
-type OutgoingCall = {
-  readonly caller: Caller
+type OutgoingUiConnection = {
+  readonly webUi: WebUiEndpoint
   /** Cluster members that have not yet replied whether the agent is connected to them. */
-  readonly pendingMembers: Set<number>
+  readonly membersYetToReply: Set<number>
   readonly startedMs: number
   /** ID of the cluster member that the agent is connected to, or 0 if not known yet. */
-  agentMember: number
+  agentMemberId: number
 }
 
-export class AgentCalls {
+export class CrossReplicaAgentRelay {
   private readonly agents: ConnectedAgents
-  private readonly relay: (to: number, body: Uint8Array) => void
-  private reachable: ReadonlySet<number> = new Set()
-  /** Calls from local web UI clients, by channel. */
-  private readonly outgoing = new Map<number, OutgoingCall>()
-  /** Calls to local agents, keyed by the calling replica and its channel. */
-  private readonly incoming = new Map<string, { readonly from: number; readonly callee: Callee }>()
-  private lastChannel = 0
+  private readonly sendToReplica: (to: number, body: Uint8Array) => void
+  private reachableMembers: ReadonlySet<number> = new Set()
+  /** Connections from this replica's web UI clients to agents on other replicas, by channel number. */
+  private readonly outgoingByChannel = new Map<number, OutgoingUiConnection>()
+  /**
+   * Connections from web UI clients on other replicas to this replica's agents, by member ID and channel
+   * number.
+   */
+  private readonly incomingByMemberAndChannel = new Map<
+    string,
+    { readonly fromMember: number; readonly agent: AgentEndpoint }
+  >()
+  private lastChannelNumber = 0
 
   constructor(agents: ConnectedAgents, relay: (to: number, body: Uint8Array) => void) {
     this.agents = agents
-    this.relay = relay
+    this.sendToReplica = relay
   }
 
   /**
    * Asks all reachable replicas for the agent named in the web UI's first message. `caller` receives the
    * result later.
    */
-  call(message: Uint8Array, caller: Caller, nowMs: number): Callee {
+  connectToRemoteAgent(message: Uint8Array, webUi: WebUiEndpoint, nowMs: number): AgentEndpoint {
     const noAgent = { deliver() {}, close() {} }
-    if (this.reachable.size === 0 || this.outgoing.size >= MAX_CALLS) {
-      caller.close(RELAY_CLOSE.agentNotFound, 'this agent is not connected')
+    if (this.reachableMembers.size === 0 || this.outgoingByChannel.size >= MAX_FORWARDED_UI_CONNECTIONS) {
+      webUi.close(RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return noAgent
     }
-    const channel = ++this.lastChannel
-    const outgoing: OutgoingCall = {
-      caller,
-      pendingMembers: new Set(this.reachable),
+    const channel = ++this.lastChannelNumber
+    const outgoing: OutgoingUiConnection = {
+      webUi,
+      membersYetToReply: new Set(this.reachableMembers),
       startedMs: nowMs,
-      agentMember: 0,
+      agentMemberId: 0,
     }
-    this.outgoing.set(channel, outgoing)
-    for (const member of this.reachable) this.sendTo(member, LOOKUP, channel, message)
+    this.outgoingByChannel.set(channel, outgoing)
+    for (const member of this.reachableMembers) this.sendTo(member, MESSAGE_LOOKUP_AGENT, channel, message)
     return {
-      // Drop data sent before the agent's reply, because the encrypted channel does not exist yet.
+      // Drop data that the web UI sends before the agent has replied, because their encrypted channel does
+      // not exist yet.
       deliver: (bytes) => {
-        if (outgoing.agentMember !== 0) this.sendTo(outgoing.agentMember, TO_AGENT, channel, bytes)
+        if (outgoing.agentMemberId !== 0)
+          this.sendTo(outgoing.agentMemberId, MESSAGE_DATA_TO_AGENT, channel, bytes)
       },
       close: () => {
-        if (!this.outgoing.delete(channel)) return
-        for (const member of outgoing.agentMember === 0 ? this.reachable : [outgoing.agentMember])
-          this.sendTo(member, END_AGENT, channel)
+        if (!this.outgoingByChannel.delete(channel)) return
+        for (const member of outgoing.agentMemberId === 0 ? this.reachableMembers : [outgoing.agentMemberId])
+          this.sendTo(member, MESSAGE_CLOSE_AGENT_SIDE, channel)
       },
     }
   }
 
   private sendTo(to: number, kind: number, channel: number, body: Uint8Array = new Uint8Array(0)): void {
-    const bytes = new Uint8Array(HEAD_BYTES + body.length)
+    const bytes = new Uint8Array(MESSAGE_HEADER_BYTES + body.length)
     bytes.set(RELAY_PREFIX)
     bytes[RELAY_PREFIX.length] = kind
     new DataView(bytes.buffer).setUint32(RELAY_PREFIX.length + 1, channel)
-    bytes.set(body, HEAD_BYTES)
-    this.relay(to, bytes)
+    bytes.set(body, MESSAGE_HEADER_BYTES)
+    this.sendToReplica(to, bytes)
   }
 
-  handleRelayed(from: number, bytes: Uint8Array): void {
+  handleReplicaMessage(from: number, bytes: Uint8Array): void {
     const channel = new DataView(bytes.buffer, bytes.byteOffset).getUint32(RELAY_PREFIX.length + 1)
-    const body = bytes.subarray(HEAD_BYTES)
+    const body = bytes.subarray(MESSAGE_HEADER_BYTES)
     switch (bytes[RELAY_PREFIX.length]) {
-      case LOOKUP:
+      case MESSAGE_LOOKUP_AGENT:
         this.handleLookup(from, channel, body)
         return
-      case TO_AGENT:
-        this.incoming.get(`${from}/${channel}`)?.callee.deliver(body)
+      case MESSAGE_DATA_TO_AGENT:
+        this.incomingByMemberAndChannel.get(`${from}/${channel}`)?.agent.deliver(body)
         return
-      case END_AGENT:
-        this.removeIncomingCall(`${from}/${channel}`)
+      case MESSAGE_CLOSE_AGENT_SIDE:
+        this.closeIncomingConnection(`${from}/${channel}`)
         return
       default:
         this.handleReply(from, bytes[RELAY_PREFIX.length]!, channel, body)
     }
   }
 
-  private handleLookup(from: number, channel: number, message: Uint8Array): void {
-    const target = parseCallTarget(message)
-    const key = `${from}/${channel}`
-    const caller: Caller = {
-      deliver: (bytes) => this.sendTo(from, TO_UI, channel, bytes),
+  private handleLookup(fromMember: number, channel: number, message: Uint8Array): void {
+    const target = parseTargetAgent(message)
+    const key = `${fromMember}/${channel}`
+    const caller: WebUiEndpoint = {
+      deliver: (bytes) => this.sendTo(fromMember, MESSAGE_DATA_TO_WEB_UI, channel, bytes),
       close: (code, reason) => {
-        this.incoming.delete(key)
-        this.sendTo(from, END_UI, channel, encodeEndBody(code, reason))
+        this.incomingByMemberAndChannel.delete(key)
+        this.sendTo(fromMember, MESSAGE_CLOSE_WEB_UI_SIDE, channel, encodeEndBody(code, reason))
       },
     }
-    const callee = target === null ? null : this.agents.call(target.identifier, target.first, caller)
-    if (callee === null) this.sendTo(from, NOT_FOUND, channel)
-    else this.incoming.set(key, { from, callee })
+    const agent =
+      target === null ? null : this.agents.connectWebUi(target.agentIdentifier, target.firstPayload, caller)
+    if (agent === null) this.sendTo(fromMember, MESSAGE_AGENT_NOT_FOUND, channel)
+    else this.incomingByMemberAndChannel.set(key, { fromMember, agent })
   }
 
   private handleReply(from: number, kind: number, channel: number, body: Uint8Array): void {
-    const outgoing = this.outgoing.get(channel)
-    // Another replica replied first, or the web UI has disconnected. An agent connected to two replicas
-    // replies twice.
-    if (outgoing === undefined || (outgoing.agentMember !== 0 && outgoing.agentMember !== from)) {
-      if (kind === TO_UI) this.sendTo(from, END_AGENT, channel)
+    const outgoing = this.outgoingByChannel.get(channel)
+    // Ignore the reply if the web UI has disconnected or is already served by another replica, which happens
+    // when an agent is connected to two replicas.
+    if (outgoing === undefined || (outgoing.agentMemberId !== 0 && outgoing.agentMemberId !== from)) {
+      if (kind === MESSAGE_DATA_TO_WEB_UI) this.sendTo(from, MESSAGE_CLOSE_AGENT_SIDE, channel)
       return
     }
-    if (kind === NOT_FOUND) {
-      outgoing.pendingMembers.delete(from)
-      if (outgoing.pendingMembers.size === 0)
-        this.endOutgoingCall(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
+    if (kind === MESSAGE_AGENT_NOT_FOUND) {
+      outgoing.membersYetToReply.delete(from)
+      if (outgoing.membersYetToReply.size === 0)
+        this.closeOutgoingConnection(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return
     }
-    outgoing.agentMember = from
-    if (kind === TO_UI) outgoing.caller.deliver(body)
-    else if (kind === END_UI) {
+    outgoing.agentMemberId = from
+    if (kind === MESSAGE_DATA_TO_WEB_UI) outgoing.webUi.deliver(body)
+    else if (kind === MESSAGE_CLOSE_WEB_UI_SIDE) {
       const { code, reason } = decodeEndBody(body)
-      this.endOutgoingCall(channel, code, reason)
+      this.closeOutgoingConnection(channel, code, reason)
     }
   }
 
-  private endOutgoingCall(channel: number, code: number, reason: string): void {
-    const outgoing = this.outgoing.get(channel)
-    this.outgoing.delete(channel)
-    outgoing?.caller.close(code, reason)
+  private closeOutgoingConnection(channel: number, code: number, reason: string): void {
+    const outgoing = this.outgoingByChannel.get(channel)
+    this.outgoingByChannel.delete(channel)
+    outgoing?.webUi.close(code, reason)
   }
 
-  private removeIncomingCall(key: string): void {
-    const incoming = this.incoming.get(key)
-    this.incoming.delete(key)
-    incoming?.callee.close()
+  private closeIncomingConnection(key: string): void {
+    const incoming = this.incomingByMemberAndChannel.get(key)
+    this.incomingByMemberAndChannel.delete(key)
+    incoming?.agent.close()
   }
 
-  /** Sets the members that are currently reachable, and ends the calls through all others. */
-  setReachable(members: readonly number[]): void {
-    this.reachable = new Set(members)
-    for (const [channel, { agentMember: owner }] of this.outgoing)
-      if (owner !== 0 && !this.reachable.has(owner))
-        this.endOutgoingCall(channel, SERVICE_RESTART, 'the replica that relays this agent is unreachable')
-    for (const [key, { from }] of this.incoming) if (!this.reachable.has(from)) this.removeIncomingCall(key)
+  /**
+   * Sets the cluster members that are currently reachable, and closes the connections that are relayed
+   * through any other member.
+   */
+  setReachableMembers(members: readonly number[]): void {
+    this.reachableMembers = new Set(members)
+    for (const [channel, { agentMemberId: owner }] of this.outgoingByChannel)
+      if (owner !== 0 && !this.reachableMembers.has(owner))
+        this.closeOutgoingConnection(
+          channel,
+          SERVICE_RESTART,
+          'the replica that relays this agent is unreachable',
+        )
+    for (const [key, { fromMember }] of this.incomingByMemberAndChannel)
+      if (!this.reachableMembers.has(fromMember)) this.closeIncomingConnection(key)
   }
 
-  sweep(nowMs: number): void {
-    for (const [channel, { agentMember: owner, startedMs }] of this.outgoing)
-      if (owner === 0 && nowMs - startedMs > LOOKUP_TIMEOUT_MS)
-        this.endOutgoingCall(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
+  expireAgentLookups(nowMs: number): void {
+    for (const [channel, { agentMemberId: owner, startedMs }] of this.outgoingByChannel)
+      if (owner === 0 && nowMs - startedMs > AGENT_LOOKUP_TIMEOUT_MS)
+        this.closeOutgoingConnection(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
   }
 }

@@ -20,13 +20,13 @@ import {
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { newSecret, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { WebSocket } from 'ws'
-import { webCounts } from '../connection/counters.ts'
+import { createWebCounts } from '../connection/counters.ts'
 import { AgentSockets } from './sockets.ts'
 
 class Replica {
-  readonly counts = webCounts()
+  readonly counts = createWebCounts()
   readonly sockets: AgentSockets
-  rejectionReason = ''
+  agentRejectionReason = ''
   isCredentialValid = true
   nowMs = 0
   private readonly server = createServer()
@@ -35,22 +35,28 @@ class Replica {
     this.sockets = new AgentSockets({
       counts: this.counts,
       now: () => this.nowMs,
-      rejectionReason: () => this.rejectionReason,
-      captureValidityCheck: () => () => this.isCredentialValid,
-      relay: (to, body) => setImmediate(() => all.get(to)?.sockets.calls.handleRelayed(id, body)),
+      agentRejectionReason: () => this.agentRejectionReason,
+      createNotRevokedCheck: () => () => this.isCredentialValid,
+      sendToReplica: (to, body) =>
+        setImmediate(() => all.get(to)?.sockets.crossReplicaRelay.handleReplicaMessage(id, body)),
     })
   }
 
-  async open(t: TestContext): Promise<void> {
+  async listen(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
-      const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
+      const headerFields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
       const from = { v6: false, words: new Int32Array(4) }
-      const share = { from, hasRoom: () => true, use: () => {}, defer: () => {} }
-      this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, fields }, rest, share)
+      const share = {
+        clientAddress: from,
+        hasBudgetLeft: () => true,
+        chargeForMessage: () => {},
+        deferToNextIteration: () => {},
+      }
+      this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, headerFields }, rest, share)
     })
     await once(this.server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => {
-      this.sockets.end()
+      this.sockets.terminateAll()
       this.server.close()
     })
   }
@@ -61,7 +67,7 @@ class Replica {
   }
 
   /** Connects an echo agent that ends the call when it receives "end". */
-  async agent(secret: Uint8Array, key = publicKeyOf(secret)): Promise<WebSocket> {
+  async connectEchoAgent(secret: Uint8Array, key = publicKeyOf(secret)): Promise<WebSocket> {
     const socket = this.dial(AGENT_PROTOCOL)
     await once(socket, 'open')
     socket.send(key)
@@ -83,7 +89,7 @@ class Replica {
     return socket
   }
 
-  async acceptWebUi(identifier: Uint8Array, options: object = {}): Promise<WebSocket> {
+  async connectWebUi(identifier: Uint8Array, options: object = {}): Promise<WebSocket> {
     const socket = this.dial(WEB_UI_PROTOCOL, options)
     await once(socket, 'open')
     socket.send(Uint8Array.of(...identifier, 33))
@@ -91,13 +97,13 @@ class Replica {
   }
 }
 
-async function cluster(t: TestContext): Promise<readonly [Replica, Replica, Map<number, Replica>]> {
+async function startTwoReplicas(t: TestContext): Promise<readonly [Replica, Replica, Map<number, Replica>]> {
   const all = new Map<number, Replica>()
   const [first, other] = [new Replica(1, all), new Replica(2, all)]
   all.set(1, first).set(2, other)
-  for (const replica of [first, other]) await replica.open(t)
-  first.sockets.calls.setReachable([2])
-  other.sockets.calls.setReachable([1])
+  for (const replica of [first, other]) await replica.listen(t)
+  first.sockets.crossReplicaRelay.setReachableMembers([2])
+  other.sockets.crossReplicaRelay.setReachableMembers([1])
   return [first, other, all]
 }
 
@@ -108,9 +114,9 @@ const waitForClose = async (socket: WebSocket): Promise<unknown[]> => {
 }
 
 test('the web UI reaches an agent on the same or another replica, by key or by pairing code', async (t) => {
-  const [first, other] = await cluster(t)
+  const [first, other] = await startTwoReplicas(t)
   const secret = newSecret()
-  const agent = await first.agent(secret)
+  const agent = await first.connectEchoAgent(secret)
   agent.send(encodeFrame(FRAME_KIND.nameplate, 0, Buffer.from('K3')))
   const byKey = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
   for (const [replica, identifier, kind] of [
@@ -118,7 +124,7 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
     [other, byKey, TARGET_KIND.key],
     [other, Uint8Array.of(TARGET_KIND.nameplate, ...Buffer.from('K3')), TARGET_KIND.nameplate],
   ] as const) {
-    const webUi = await replica.acceptWebUi(identifier)
+    const webUi = await replica.connectWebUi(identifier)
     assert.equal(await nextMessage(webUi), String.fromCharCode(kind, 33))
     webUi.send(Buffer.from('hello'))
     assert.equal(await nextMessage(webUi), 'hello')
@@ -129,11 +135,11 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
 })
 
 test("sanitizes an agent's close code and truncates its reason for the web UI", async (t) => {
-  const [first, other] = await cluster(t)
+  const [first, other] = await startTwoReplicas(t)
   const secret = newSecret()
-  await first.agent(secret)
+  await first.connectEchoAgent(secret)
   for (const replica of [first, other]) {
-    const webUi = await replica.acceptWebUi(Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret)))
+    const webUi = await replica.connectWebUi(Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret)))
     await nextMessage(webUi)
     webUi.send(Buffer.from('long-reason'))
     assert.deepEqual(await waitForClose(webUi), [1011, 'é'.repeat(61)])
@@ -141,55 +147,55 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
 })
 
 test('disconnects an agent whose passkey or key is revoked', async (t) => {
-  const [first] = await cluster(t)
-  const agent = await first.agent(newSecret())
+  const [first] = await startTwoReplicas(t)
+  const agent = await first.connectEchoAgent(newSecret())
   first.isCredentialValid = false
   first.nowMs = 60_000
-  first.sockets.sweep(first.nowMs)
+  first.sockets.runPeriodicChecks(first.nowMs)
   assert.equal((await waitForClose(agent))[0], CLOSE.unauthorized)
 })
 
 test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
-  const [first, other] = await cluster(t)
+  const [first, other] = await startTwoReplicas(t)
   const secret = newSecret()
   const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
-  assert.equal((await waitForClose(await other.acceptWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
-  const agent = await first.agent(secret)
-  const webUi = await other.acceptWebUi(identifier)
+  assert.equal((await waitForClose(await other.connectWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
+  const agent = await first.connectEchoAgent(secret)
+  const webUi = await other.connectWebUi(identifier)
   await nextMessage(webUi)
   agent.terminate()
   assert.equal((await waitForClose(webUi))[0], 1012)
   // Now the agent's replica becomes unreachable.
-  await first.agent(secret)
-  const next = await other.acceptWebUi(identifier)
+  await first.connectEchoAgent(secret)
+  const next = await other.connectWebUi(identifier)
   await nextMessage(next)
-  other.sockets.calls.setReachable([])
+  other.sockets.crossReplicaRelay.setReachableMembers([])
   assert.equal((await waitForClose(next))[0], 1012)
 })
 
 test('rejects an agent that cannot prove its key or is not authorized', async (t) => {
-  const [first] = await cluster(t)
-  const impostor = await first.agent(newSecret(), publicKeyOf(newSecret()))
+  const [first] = await startTwoReplicas(t)
+  const impostor = await first.connectEchoAgent(newSecret(), publicKeyOf(newSecret()))
   assert.equal(impostor.readyState === impostor.OPEN, false)
   assert.equal(first.sockets.agentCount, 0)
-  first.rejectionReason = 'no passkey'
+  first.agentRejectionReason = 'no passkey'
   const refused = first.dial(AGENT_PROTOCOL)
   assert.deepEqual(await waitForClose(refused), [CLOSE.unauthorized, 'no passkey'])
   assert.equal(first.counts.agentsRefused, 1)
 })
 
 test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
-  const [first] = await cluster(t)
+  const [first] = await startTwoReplicas(t)
   const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(newSecret()))
   assert.equal(
-    (await waitForClose(await first.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0],
+    (await waitForClose(await first.connectWebUi(identifier, { origin: 'http://evil.example' })))[0],
     CLOSE.unauthorized,
   )
-  assert.equal((await waitForClose(await first.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
+  assert.equal((await waitForClose(await first.connectWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
   const silent = first.dial(WEB_UI_PROTOCOL)
   await once(silent, 'open')
   first.nowMs = 11_000
-  first.sockets.sweep(first.nowMs)
+  first.sockets.runPeriodicChecks(first.nowMs)
   await once(silent, 'close')
   assert.equal(first.counts.closedIdle, 1)
 })

@@ -19,19 +19,19 @@ import { CLOSE, encodeCloseReason } from '@skep/wire/agent/control-socket.ts'
 import { KEY_BYTES, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import type { WebCounts } from '../connection/counters.ts'
-import type { ConnectionShare, Handshake } from '../connection/server.ts'
-import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './connections.ts'
-import { AgentCalls } from './forwarding.ts'
+import type { AddressWorkBudget, Handshake } from '../connection/server.ts'
+import { type AgentEndpoint, type ConnectedAgent, ConnectedAgents, parseTargetAgent } from './connections.ts'
+import { CrossReplicaAgentRelay } from './forwarding.ts'
 
 /** Maximum numbers of agents and of web UI clients per replica. */
 const MAX_AGENTS = 1000
 const MAX_UI_CLIENTS = 1000
 /**
- * Maximum number of unread bytes per connection. End-to-end flow control normally stops both sides much
- * earlier (wire/crypto/secure-channel.ts).
+ * Maximum number of outgoing bytes that are buffered for a web UI before it is disconnected. End-to-end flow
+ * control normally stops the sender much earlier (wire/crypto/secure-channel.ts).
  */
-const MAX_UI_UNREAD_BYTES = 512 * 1024
-const MAX_AGENT_UNREAD_BYTES = 8 * 1024 * 1024
+const MAX_UNSENT_BYTES_PER_UI = 512 * 1024
+const MAX_UNSENT_BYTES_PER_AGENT = 8 * 1024 * 1024
 /** Time limit for an agent to identify itself, or for a web UI client to name an agent, in milliseconds. */
 const IDENTIFY_TIMEOUT_MS = 10_000
 /** WebSocket close codes for an internal error and for a service restart. */
@@ -43,20 +43,20 @@ export type AgentSocketsOptions = {
   readonly counts: WebCounts
   readonly now: () => number
   /** Returns the reason for rejecting an agent, or '' if it is admitted. */
-  readonly rejectionReason: (request: Handshake) => string
+  readonly agentRejectionReason: (request: Handshake) => string
   /** Returns a function that is true as long as the most recently admitted credential is valid. */
-  readonly captureValidityCheck: () => () => boolean
+  readonly createNotRevokedCheck: () => () => boolean
   /** Sends a message to another replica. */
-  readonly relay: (to: number, body: Uint8Array) => void
+  readonly sendToReplica: (to: number, body: Uint8Array) => void
 }
 
 type RelayClient = {
   readonly webSocket: WebSocket
-  readonly sinceMs: number
+  readonly connectedAtMs: number
   pongReceived: boolean
   isCredentialValid: () => boolean
   /** True once the agent has identified itself or the web UI client has named an agent. */
-  identified: boolean
+  hasIdentifiedAgent: boolean
 }
 
 export class AgentSockets {
@@ -70,14 +70,14 @@ export class AgentSockets {
     handleProtocols: (protocols) => (protocols.has(AGENT_PROTOCOL) ? AGENT_PROTOCOL : WEB_UI_PROTOCOL),
   })
   private readonly agents = new ConnectedAgents()
-  readonly calls: AgentCalls
+  readonly crossReplicaRelay: CrossReplicaAgentRelay
   private readonly clients = new Set<RelayClient>()
-  private webUiClients = 0
+  private webUiClientCount = 0
   private lastHeartbeatMs = 0
 
   constructor(options: AgentSocketsOptions) {
     this.options = options
-    this.calls = new AgentCalls(this.agents, options.relay)
+    this.crossReplicaRelay = new CrossReplicaAgentRelay(this.agents, options.sendToReplica)
   }
 
   get agentCount(): number {
@@ -90,18 +90,18 @@ export class AgentSockets {
   }
 
   get webUiCount(): number {
-    return this.webUiClients
+    return this.webUiClientCount
   }
 
-  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: ConnectionShare): void {
-    const headers = Object.fromEntries(handshake.fields)
+  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: AddressWorkBudget): void {
+    const headers = Object.fromEntries(handshake.headerFields)
     const request = { method: handshake.method, url: handshake.path, headers } as unknown as IncomingMessage
     this.server.handleUpgrade(request, socket, rest, (webSocket) => {
       const client = {
         webSocket,
-        sinceMs: this.options.now(),
+        connectedAtMs: this.options.now(),
         pongReceived: true,
-        identified: false,
+        hasIdentifiedAgent: false,
         isCredentialValid: () => true,
       }
       this.clients.add(client)
@@ -117,29 +117,29 @@ export class AgentSockets {
     })
   }
 
-  private acceptAgent(client: RelayClient, handshake: Handshake, share: ConnectionShare): void {
+  private acceptAgent(client: RelayClient, handshake: Handshake, share: AddressWorkBudget): void {
     const { counts } = this.options
     const { webSocket } = client
-    const rejection = this.options.rejectionReason(handshake)
+    const rejection = this.options.agentRejectionReason(handshake)
     if (rejection !== '' || this.agents.size >= MAX_AGENTS) {
       counts.agentsRefused++
       if (rejection === '')
         webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_AGENTS} relayed agents`)
-      else close(webSocket, CLOSE.unauthorized, rejection)
+      else closeWithSanitizedReason(webSocket, CLOSE.unauthorized, rejection)
       return
     }
-    client.isCredentialValid = this.options.captureValidityCheck()
-    const send = (frame: Uint8Array): void => this.send(webSocket, frame, MAX_AGENT_UNREAD_BYTES)
+    client.isCredentialValid = this.options.createNotRevokedCheck()
+    const send = (frame: Uint8Array): void => this.send(webSocket, frame, MAX_UNSENT_BYTES_PER_AGENT)
     let proof: { readonly key: Uint8Array; readonly finish: (answer: Uint8Array) => object | null } | null =
       null
     let connected: ConnectedAgent | null = null
-    this.listen(webSocket, share, (bytes) => {
+    this.receiveWithinBudget(webSocket, share, (bytes) => {
       const frame = connected === null ? null : decodeFrame(bytes)
       if (connected !== null) {
         if (frame === null || !connected.handleFrame(frame))
           webSocket.close(CLOSE.malformed, 'invalid relay frame')
       } else if (proof === null) {
-        const challenge = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
+        const challenge = bytes.length === KEY_BYTES ? createKeyChallenge(bytes) : null
         if (challenge === null) return webSocket.close(CLOSE.malformed, 'invalid public key')
         proof = { key: bytes, finish: challenge.finish }
         send(challenge.message)
@@ -147,7 +147,7 @@ export class AgentSockets {
         webSocket.close(CLOSE.malformed, 'proof of key ownership failed')
       else {
         counts.agents++
-        client.identified = true
+        client.hasIdentifiedAgent = true
         connected = this.agents.register(proof.key, send, () => webSocket.terminate())
         send(encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY))
       }
@@ -157,7 +157,7 @@ export class AgentSockets {
     })
   }
 
-  private acceptWebUi(client: RelayClient, headers: Record<string, string>, share: ConnectionShare): void {
+  private acceptWebUi(client: RelayClient, headers: Record<string, string>, share: AddressWorkBudget): void {
     const { webSocket } = client
     const { counts, now } = this.options
     const { origin, host } = headers
@@ -165,33 +165,34 @@ export class AgentSockets {
       webSocket.close(CLOSE.unauthorized, 'cross-origin connections are not allowed')
       return
     }
-    if (this.webUiClients >= MAX_UI_CLIENTS) {
+    if (this.webUiClientCount >= MAX_UI_CLIENTS) {
       webSocket.close(
         CLOSE.busy,
         `this replica has reached its limit of ${MAX_UI_CLIENTS} web UI connections`,
       )
       return
     }
-    this.webUiClients++
+    this.webUiClientCount++
     const caller = {
-      deliver: (bytes: Uint8Array) => this.send(webSocket, bytes, MAX_UI_UNREAD_BYTES),
+      deliver: (bytes: Uint8Array) => this.send(webSocket, bytes, MAX_UNSENT_BYTES_PER_UI),
       close: (code: number, reason: string) => {
         if (code === RELAY_CLOSE.agentNotFound) counts.agentNotConnected++
-        close(webSocket, code, reason)
+        closeWithSanitizedReason(webSocket, code, reason)
       },
     }
-    let callee: Callee | null = null
-    this.listen(webSocket, share, (bytes) => {
+    let callee: AgentEndpoint | null = null
+    this.receiveWithinBudget(webSocket, share, (bytes) => {
       if (callee !== null) return callee.deliver(bytes)
-      const target = parseCallTarget(bytes)
+      const target = parseTargetAgent(bytes)
       if (target === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
-      client.identified = true
+      client.hasIdentifiedAgent = true
       counts.webUiConnections++
       callee =
-        this.agents.call(target.identifier, target.first, caller) ?? this.calls.call(bytes, caller, now())
+        this.agents.connectWebUi(target.agentIdentifier, target.firstPayload, caller) ??
+        this.crossReplicaRelay.connectToRemoteAgent(bytes, caller, now())
     })
     webSocket.once('close', () => {
-      this.webUiClients--
+      this.webUiClientCount--
       callee?.close()
     })
   }
@@ -200,17 +201,21 @@ export class AgentSockets {
    * Passes messages to `onMessage`. Pauses the socket until the next iteration once its address has used up
    * its work budget.
    */
-  private listen(webSocket: WebSocket, share: ConnectionShare, onMessage: (bytes: Uint8Array) => void): void {
+  private receiveWithinBudget(
+    webSocket: WebSocket,
+    share: AddressWorkBudget,
+    onMessage: (bytes: Uint8Array) => void,
+  ): void {
     webSocket.on('message', (data: RawData, isBinary) => {
       if (webSocket.readyState !== webSocket.OPEN) return
       if (!isBinary) return webSocket.close(CLOSE.malformed, 'messages must be binary')
       const bytes = Uint8Array.from(data as Buffer)
       this.options.counts.agentBytes += bytes.length
       onMessage(bytes)
-      share.use(bytes.length, bytes.length)
-      if (share.hasRoom()) return
+      share.chargeForMessage(bytes.length, bytes.length)
+      if (share.hasBudgetLeft()) return
       webSocket.pause()
-      share.defer({ runTimeSlice: () => webSocket.resume() })
+      share.deferToNextIteration({ runTimeSlice: () => webSocket.resume() })
     })
   }
 
@@ -222,32 +227,36 @@ export class AgentSockets {
   }
 
   /** Sends heartbeats and enforces timeouts. Call several times per second. */
-  sweep(nowMs: number): void {
-    this.calls.sweep(nowMs)
+  runPeriodicChecks(nowMs: number): void {
+    this.crossReplicaRelay.expireAgentLookups(nowMs)
     if (nowMs - this.lastHeartbeatMs < RELAY_HEARTBEAT_MS) return
     this.lastHeartbeatMs = nowMs
     for (const client of this.clients) {
-      const { webSocket, identified, pongReceived, sinceMs } = client
-      if (!pongReceived || (!identified && nowMs - sinceMs > IDENTIFY_TIMEOUT_MS)) {
+      const { webSocket, hasIdentifiedAgent, pongReceived, connectedAtMs } = client
+      if (!pongReceived || (!hasIdentifiedAgent && nowMs - connectedAtMs > IDENTIFY_TIMEOUT_MS)) {
         this.options.counts.closedIdle++
         webSocket.terminate()
         continue
       }
       if (!client.isCredentialValid())
-        close(webSocket, CLOSE.unauthorized, "the agent's passkey or client key was revoked")
+        closeWithSanitizedReason(
+          webSocket,
+          CLOSE.unauthorized,
+          "the agent's passkey or client key was revoked",
+        )
       client.pongReceived = false
       webSocket.ping()
-      if (identified && webSocket.protocol === AGENT_PROTOCOL)
-        this.send(webSocket, encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY), MAX_AGENT_UNREAD_BYTES)
+      if (hasIdentifiedAgent && webSocket.protocol === AGENT_PROTOCOL)
+        this.send(webSocket, encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY), MAX_UNSENT_BYTES_PER_AGENT)
     }
   }
 
   /** Closes all connections with a code that makes clients reconnect to another replica at once. */
-  stop(reason: string): void {
-    for (const { webSocket } of this.clients) close(webSocket, CLOSE.stopping, reason)
+  closeAllGracefully(reason: string): void {
+    for (const { webSocket } of this.clients) closeWithSanitizedReason(webSocket, CLOSE.stopping, reason)
   }
 
-  end(): void {
+  terminateAll(): void {
     for (const { webSocket } of this.clients) webSocket.terminate()
   }
 }
@@ -256,7 +265,7 @@ export class AgentSockets {
  * Closes a socket with a code and reason from a remote party. They are sanitized first, because `ws` throws
  * on values that a close frame cannot carry.
  */
-function close(webSocket: WebSocket, code: number, reason: string): void {
+function closeWithSanitizedReason(webSocket: WebSocket, code: number, reason: string): void {
   const allowed =
     code === CLOSE.stopping ||
     code === INTERNAL_ERROR ||
@@ -268,7 +277,7 @@ function close(webSocket: WebSocket, code: number, reason: string): void {
 /**
  * Starts the Noise handshake that challenges an agent to prove its key. Returns null if the key is invalid.
  */
-function challengeKey(key: Uint8Array): ReturnType<typeof noiseInitiate> | null {
+function createKeyChallenge(key: Uint8Array): ReturnType<typeof noiseInitiate> | null {
   try {
     return noiseInitiate(key, REGISTER_PROLOGUE)
   } catch {

@@ -8,7 +8,7 @@ import {
   decodeIdentity,
   encodeIdentity,
   type Identity,
-  memberIdOf,
+  memberIdFromRandomWords,
   nextBootstrapStep,
   type ProbeResult,
 } from './decide.ts'
@@ -29,18 +29,18 @@ const decideStep = (
   name: string,
   probeResults: Record<string, ProbeResult>,
   initialMembers = ['r0', 'r1', 'r2'],
-  more: { identity?: Identity; joinOnly?: boolean } = {},
+  more: { identity?: Identity; neverCreatesCluster?: boolean } = {},
 ): string => {
   const s = nextBootstrapStep({
     identity: more.identity ?? null,
     name,
     initialMembers,
-    joinOnly: more.joinOnly ?? false,
+    neverCreatesCluster: more.neverCreatesCluster ?? false,
     level: 2,
     probeResults: new Map(Object.entries(probeResults)),
   })
   if (s.kind === 'create') return `create ${s.members.join(' ')}`
-  if (s.kind === 'join') return `join ${s.clusterId} through ${s.contact}`
+  if (s.kind === 'join') return `join ${s.clusterId} through ${s.memberToContact}`
   return 'reason' in s ? `${s.kind}: ${s.reason}` : `${s.kind} ${s.identity.clusterId}`
 }
 
@@ -73,13 +73,13 @@ test('an existing cluster is joined, even by the replica with the lowest name af
     'join c1 through r1',
   )
   assert.equal(
-    decideStep('r9', { r1: memberProbeResult('c1') }, [], { joinOnly: true }),
+    decideStep('r9', { r1: memberProbeResult('c1') }, [], { neverCreatesCluster: true }),
     'join c1 through r1',
   )
-  assert.match(decideStep('r9', { r1: EMPTY_PROBE_RESULT }, [], { joinOnly: true }), /^wait/)
+  assert.match(decideStep('r9', { r1: EMPTY_PROBE_RESULT }, [], { neverCreatesCluster: true }), /^wait/)
 })
 
-test('rejects two different clusters, and a member list without this replica', () => {
+test('bootstrap fails if the other replicas belong to two clusters or the member list lacks this replica', () => {
   assert.match(
     decideStep('r0', { r1: memberProbeResult('c1'), r2: memberProbeResult('c2') }),
     /^fail: .*c1.*c2/,
@@ -87,7 +87,7 @@ test('rejects two different clusters, and a member list without this replica', (
   assert.match(decideStep('r7', {}), /^fail: .*"r7"/)
 })
 
-test('names misconfigured replicas and says what to correct', () => {
+test('bootstrap waits and names a replica that has a different member list, name, key or a bad certificate', () => {
   const r2: ProbeResult = { kind: 'empty', name: 'r2', initialMembers: ['r1', 'r2'] }
   assert.match(
     decideStep('r0', { r1: EMPTY_PROBE_RESULT, r2 }),
@@ -116,7 +116,7 @@ test('the creator of a cluster distributes the bootstrap record and starts once 
       identity: { ...forming, name },
       name,
       initialMembers: ['r0', 'r1', 'r2'],
-      joinOnly: false,
+      neverCreatesCluster: false,
       level: 2,
       probeResults: new Map(Object.entries(probeResults)),
     })
@@ -133,8 +133,16 @@ test('the creator of a cluster distributes the bootstrap record and starts once 
 test('a bootstrap record is accepted only by a listed member that is empty or has one from the same creator', () => {
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
   const record = { clusterId: 'c1', initialMembers, birth: {} }
-  const take = (name: string, has: Identity | null, mine = ['r0', 'r1', 'r2'], joinOnly = false): string => {
-    const taken = acceptClusterProposal({ identity: has, name, initialMembers: mine, joinOnly }, record)
+  const take = (
+    name: string,
+    has: Identity | null,
+    mine = ['r0', 'r1', 'r2'],
+    neverCreatesCluster = false,
+  ): string => {
+    const taken = acceptClusterProposal(
+      { identity: has, name, initialMembers: mine, neverCreatesCluster },
+      record,
+    )
     return typeof taken === 'string' ? taken : `${taken.memberId} ${taken.phase}`
   }
   const mine = (clusterId: string, first: string, phase?: 'forming'): Identity => ({
@@ -176,9 +184,9 @@ test('identities round-trip; member IDs have 52 bits and are never 0', () => {
   )
   fc.assert(
     fc.property(fc.integer(), fc.integer(), (high, low) => {
-      const id = memberIdOf(high, low)
+      const id = memberIdFromRandomWords(high, low)
       assert.ok(Number.isSafeInteger(id) && id > 0 && id < 2 ** 52)
     }),
   )
-  assert.equal(memberIdOf(0, 0), 1)
+  assert.equal(memberIdFromRandomWords(0, 0), 1)
 })

@@ -44,7 +44,9 @@ export type Identity = {
    * - `restoring`: a backup is being restored.
    */
   readonly phase?: 'forming' | 'joining' | 'restoring'
-  /** The members reported to a joining replica, which it dials until it has the replicated directory. */
+  /**
+   * The cluster's members as of this replica's join. It dials them until it has the replicated member list.
+   */
   readonly known?: readonly Member[]
 }
 export type InitialMember = {
@@ -62,7 +64,7 @@ export type ProbeResult =
   | { readonly kind: 'wrong key' }
   /** The replica is reachable, but one side rejected the other's certificate. */
   | { readonly kind: 'certificate'; readonly reason: string }
-  /** `initialMembers` is the list that the replica was started with. */
+  /** The replica belongs to no cluster yet. `initialMembers` is the list that it was started with. */
   | {
       readonly kind: 'empty'
       readonly name?: string
@@ -83,7 +85,7 @@ export type BootstrapInput = {
   /** The names in `--initial-members`, including this replica's. Empty for a standalone replica. */
   readonly initialMembers: readonly string[]
   /** If true (`--join`), the replica never creates a cluster. */
-  readonly joinOnly: boolean
+  readonly neverCreatesCluster: boolean
   /** The highest cluster version that this replica supports. */
   readonly level: number
   /** The results of querying the other replicas, keyed by name, or by address with `--join`. */
@@ -92,16 +94,16 @@ export type BootstrapInput = {
 
 export type BootstrapStep =
   | { readonly kind: 'resume'; readonly identity: Identity }
-  /** `level` is the highest cluster version that all initial members support. */
+  /** Create a new cluster of `members`. `level` is the highest cluster version that all of them support. */
   | { readonly kind: 'create'; readonly members: readonly string[]; readonly level: number }
   /**
    * Send the new cluster's bootstrap record to the members in `to`. `reason` says what else bootstrap is
    * waiting for.
    */
   | { readonly kind: 'propose'; readonly to: readonly string[]; readonly reason: string }
-  /** All initial members have stored the bootstrap record, so the `forming` phase ends. */
+  /** All initial members have stored the bootstrap record, so this replica may start as a member. */
   | { readonly kind: 'start'; readonly identity: Identity }
-  | { readonly kind: 'join'; readonly clusterId: string; readonly contact: string }
+  | { readonly kind: 'join'; readonly clusterId: string; readonly memberToContact: string }
   /** This replica has persisted its identity and must now ask the cluster to add it. */
   | { readonly kind: 'request-join'; readonly identity: Identity }
   | { readonly kind: 'wait'; readonly reason: string }
@@ -110,7 +112,7 @@ export type BootstrapStep =
 /** Returns the next bootstrap step. After `wait`, query the other replicas again shortly. */
 export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
   const { identity, name, initialMembers, probeResults } = input
-  if (identity !== null) return stepWithIdentity(input, identity)
+  if (identity !== null) return nextStepForStoredIdentity(input, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
     return failStep(`--initial-members does not include this replica ("${name}")`)
   const clusters = [...probeResults].flatMap(([peerName, a]) =>
@@ -123,7 +125,7 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
       return failStep(
         `"${first.who}" belongs to cluster ${first.id}, but "${other.who}" belongs to cluster ${other.id}: list members of one cluster only`,
       )
-    return { kind: 'join', clusterId: first.id, contact: first.who }
+    return { kind: 'join', clusterId: first.id, memberToContact: first.who }
   }
   const wrongKey = [...probeResults]
     .filter(([, a]) => a.kind === 'wrong key')
@@ -136,7 +138,7 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
     a.kind === 'certificate' ? [`"${peerName}": ${a.reason}`] : [],
   )
   if (certificateErrors.length > 0) return waitStep(certificateErrors.join('; '))
-  if (input.joinOnly) return waitStep('no cluster member has responded yet')
+  if (input.neverCreatesCluster) return waitStep('no cluster member has responded yet')
   return decideClusterCreation(input)
 }
 
@@ -151,7 +153,7 @@ const decideClusterCreation = ({
   if (silent.length > 0)
     return waitStep(`a new cluster needs every initial member; no response from ${silent.join(', ')}`)
   const mismatch = others
-    .map((n) => findMismatch(n, initialMembers, probeResults.get(n)))
+    .map((n) => findNameOrMemberListMismatch(n, initialMembers, probeResults.get(n)))
     .find((f) => f !== null)
   if (mismatch !== undefined) return waitStep(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
@@ -164,7 +166,8 @@ const decideClusterCreation = ({
 }
 
 /**
- * Returns the highest cluster version that a replica supports. The first release reports none, which means 1.
+ * Returns the highest cluster version that a replica supports. Skep 0.1.0 reports none, which means version
+ * 1.
  */
 const maxClusterVersionOf = (a: ProbeResult | undefined): number => (a?.kind === 'empty' ? (a.level ?? 1) : 1)
 
@@ -172,7 +175,7 @@ const maxClusterVersionOf = (a: ProbeResult | undefined): number => (a?.kind ===
  * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
  * two clusters.
  */
-const findMismatch = (
+const findNameOrMemberListMismatch = (
   peerName: string,
   mine: readonly string[],
   a: ProbeResult | undefined,
@@ -189,7 +192,7 @@ const findMismatch = (
   )
 }
 
-const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapStep => {
+const nextStepForStoredIdentity = (input: BootstrapInput, identity: Identity): BootstrapStep => {
   const { name, probeResults } = input
   if (identity.name !== name)
     return failStep(
@@ -214,7 +217,7 @@ const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapS
         'delete this data directory and restart the replica to join the existing cluster',
     )
   if (started.length > 0) return startStep(identity)
-  const creator = creatorOf(identity)
+  const creator = clusterCreatorName(identity)
   if (creator !== name)
     return waitStep(
       `"${creator}" will start the cluster once every initial member has stored the bootstrap record`,
@@ -233,37 +236,38 @@ const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapS
 const startStep = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
 
 /** Returns the lowest name among the initial members. That member creates the cluster. */
-const creatorOf = (identity: Pick<Identity, 'initialMembers'>): string =>
+const clusterCreatorName = (identity: Pick<Identity, 'initialMembers'>): string =>
   identity.initialMembers.map((m) => m.name).sort()[0] ?? ''
 
 /** The record of a cluster that is being formed, as sent to an initial member. */
-export type ClusterProposal = Pick<Identity, 'clusterId' | 'initialMembers' | 'birth'> & {
-  /** Version of the new cluster. Absent from the first release, which means 1. */
+export type NewClusterProposal = Pick<Identity, 'clusterId' | 'initialMembers' | 'birth'> & {
+  /** Cluster version of the new cluster. Skep 0.1.0 omits it, which means version 1. */
   readonly level?: number
 }
 
 /**
- * Handles a received cluster record. Returns this member's new identity, or the reason for rejecting the
- * record.
+ * Handles the bootstrap record sent by the creator of a new cluster. Returns this replica's new identity, or
+ * the reason for rejecting the record.
  */
 export const acceptClusterProposal = (
   input: Omit<BootstrapInput, 'probeResults' | 'level'>,
-  p: ClusterProposal,
+  p: NewClusterProposal,
 ): Identity | string => {
-  const { identity, name, initialMembers, joinOnly } = input
+  const { identity, name, initialMembers, neverCreatesCluster } = input
   const me = p.initialMembers.find((m) => m.name === name)
   if (me === undefined)
-    return `"${name}" is not an initial member of the cluster that "${creatorOf(p)}" is bootstrapping`
+    return `"${name}" is not an initial member of the cluster that "${clusterCreatorName(p)}" is bootstrapping`
   if (identity !== null && identity.clusterId === p.clusterId) return identity
   if (identity !== null && identity.phase !== 'forming')
     return `"${name}" already belongs to cluster ${identity.clusterId}`
-  // Only the same creator may replace a record, because it may have lost its disk before any member started.
-  if (identity !== null && creatorOf(identity) !== creatorOf(p))
-    return `"${name}" already has the bootstrap record of another cluster, created by "${creatorOf(identity)}": all replicas need the same --initial-members`
-  if (joinOnly) return `"${name}" was started with --join, so it cannot bootstrap a new cluster`
+  // A stored bootstrap record may be replaced only by its creator, which may have lost its disk before any
+  // member started.
+  if (identity !== null && clusterCreatorName(identity) !== clusterCreatorName(p))
+    return `"${name}" already has the bootstrap record of another cluster, created by "${clusterCreatorName(identity)}": all replicas need the same --initial-members`
+  if (neverCreatesCluster) return `"${name}" was started with --join, so it cannot bootstrap a new cluster`
   const theirs = p.initialMembers.map((m) => m.name).sort()
   if (theirs.join() !== [...initialMembers].sort().join())
-    return `"${name}" was started with different --initial-members (${initialMembers.join(', ')}) than "${creatorOf(p)}" (${theirs.join(', ')})`
+    return `"${name}" was started with different --initial-members (${initialMembers.join(', ')}) than "${clusterCreatorName(p)}" (${theirs.join(', ')})`
   const { clusterId, birth } = p
   return {
     version: p.level ?? 1,
@@ -298,26 +302,26 @@ export const assignInitialMembers = (
 }
 
 /** Builds a member ID in [1, 2^52 - 1] from two random 32-bit words. */
-export const memberIdOf = (high: number, low: number): number => {
+export const memberIdFromRandomWords = (high: number, low: number): number => {
   const id = ((high >>> 0) % 2 ** 20) * 2 ** 32 + (low >>> 0)
   return id === 0 ? 1 : id
 }
 
 /** The data directory belongs to a cluster version that this program does not support. */
-export class IdentityTooNew extends Error {
-  override readonly name = 'IdentityTooNew'
+export class DataDirectoryTooNewError extends Error {
+  override readonly name = 'DataDirectoryTooNewError'
 }
 
 export const encodeIdentity = (identity: Identity): Uint8Array => Buffer.from(JSON.stringify(identity))
 
 /**
- * Decodes an identity. Throws IdentityTooNew if its version is above `clusterVersion`, the highest that this
- * program supports.
+ * Decodes an identity. Throws DataDirectoryTooNewError if its version is above `clusterVersion`, the highest
+ * that this program supports.
  */
 export const decodeIdentity = (bytes: Uint8Array, clusterVersion: number): Identity => {
   const identity = JSON.parse(Buffer.from(bytes).toString()) as Identity
   if (!(identity.version >= 1 && identity.version <= clusterVersion))
-    throw new IdentityTooNew(
+    throw new DataDirectoryTooNewError(
       `this data directory has cluster version ${identity.version}, but this release supports cluster versions up to ` +
         `${clusterVersion}: install a release at least as new as that of the other replicas`,
     )

@@ -13,7 +13,7 @@ import {
   decodeIdentity,
   encodeIdentity,
   type Identity,
-  memberIdOf,
+  memberIdFromRandomWords,
   nextBootstrapStep,
   type ProbeResult,
 } from './decide.ts'
@@ -27,35 +27,35 @@ import {
 } from './messages.ts'
 
 /** Interval at which a starting replica queries the others for their bootstrap state. */
-const ROUND_INTERVAL_MS = 500
+const PROBE_INTERVAL_MS = 500
 /** Maximum number of redirects to the leader. */
-const MAX_REDIRECTS = 4
+const MAX_REDIRECTS_TO_LEADER = 4
 
 export type BootstrapOptions = {
-  readonly log: Pick<LogStore, 'identity' | 'setIdentity' | 'snapshot' | 'createSnapshot' | 'append'>
+  readonly log: Pick<LogStore, 'encodedIdentity' | 'setIdentity' | 'snapshot' | 'createSnapshot' | 'append'>
   readonly name: string
   /** The advertised `host:port` of this replica, or '' for a standalone one. */
   readonly address: string
   /** `--initial-members`, including this replica. Empty for a standalone replica. */
   readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
   /** `--join`: addresses of members of a running cluster, or null if the option is not set. */
-  readonly join: readonly string[] | null
+  readonly joinAddresses: readonly string[] | null
   /**
    * Returns the current addresses from the peers file, or null if there is none. With a peers file and no
    * initial members, the replica only joins and never creates a cluster.
    */
   readonly seedAddresses?: () => readonly string[] | null
   /** If true, joins as a permanent learner. */
-  readonly learner: boolean
+  readonly joinsAsPermanentLearner: boolean
   /** The requested member number (`--id`). If absent, it is derived from the name. */
   readonly number?: number
   /**
    * Sends one request and returns the response (see probe.ts). Rejects if there is none. The error then has
    * `wrongKey` set if the network keys differ.
    */
-  readonly query: (address: string, query: Uint8Array) => Promise<Uint8Array>
+  readonly sendQuery: (address: string, query: Uint8Array) => Promise<Uint8Array>
   /** Returns 32 cryptographically secure random bits. */
-  readonly randomWord: () => number
+  readonly randomUint32: () => number
   /** The highest cluster version that this replica supports. */
   readonly maxClusterVersion: number
   /** Creates the state machine's bootstrap record for a new cluster at version `clusterVersion`. */
@@ -64,21 +64,21 @@ export type BootstrapOptions = {
    * Returns the reason why this replica cannot run a cluster with this bootstrap record, such as too little
    * memory, or null if it can.
    */
-  readonly checkCompatibility: (bootstrapRecord: unknown) => string | null
+  readonly findIncompatibility: (bootstrapRecord: unknown) => string | null
   /** `--restore-from`: bootstraps a single-member cluster from a backup, which the others then join. */
-  readonly restore?: RestoreStep | null
+  readonly restore?: BackupRestore | null
   readonly pause: (ms: number) => Promise<void>
   /** Reports what bootstrap is waiting for, whenever that changes. */
-  readonly onStatus: (message: string) => void
+  readonly onStatusMessage: (message: string) => void
 }
 
-export type RestoreStep = {
-  readonly file: string
+export type BackupRestore = {
+  readonly backupFilePath: string
   /**
    * Writes the cluster, the table and the identity to the log. Safe to repeat after a crash. Rejects if the
    * backup is unusable.
    */
-  readonly begin: () => Promise<Identity>
+  readonly restoreBackup: () => Promise<Identity>
 }
 
 /** The replica cannot start with its configuration. The message is meant for the administrator. */
@@ -94,10 +94,10 @@ export class BootstrapStopped extends Error {
 export class Bootstrap {
   private readonly options: BootstrapOptions
   private identity: Identity | null
-  private lastStatus = ''
-  private stopped = false
-  /** True if a crash interrupted `restore`, which must be repeated. */
-  private readonly restoreInterrupted: boolean
+  private lastStatusMessage = ''
+  private isStopped = false
+  /** True if a crash interrupted the restore from a backup, which must be repeated. */
+  private readonly wasRestoreInterrupted: boolean
   /**
    * Serializes identity writes, because another replica's record may arrive while this one creates its own.
    */
@@ -105,10 +105,10 @@ export class Bootstrap {
 
   constructor(options: BootstrapOptions) {
     this.options = options
-    const { identity } = options.log
-    const known = identity === null ? null : decodeIdentity(identity, options.maxClusterVersion)
-    this.restoreInterrupted = known?.phase === 'restoring' && (options.restore ?? null) !== null
-    this.identity = this.restoreInterrupted ? null : known
+    const { encodedIdentity } = options.log
+    const known = encodedIdentity === null ? null : decodeIdentity(encodedIdentity, options.maxClusterVersion)
+    this.wasRestoreInterrupted = known?.phase === 'restoring' && (options.restore ?? null) !== null
+    this.identity = this.wasRestoreInterrupted ? null : known
   }
 
   /**
@@ -118,12 +118,12 @@ export class Bootstrap {
   async run(): Promise<Identity> {
     const restore = this.options.restore ?? null
     if (restore !== null && this.identity !== null)
-      this.reportStatus(
-        `ignoring --restore-from ${restore.file}: this data directory already belongs to a cluster`,
+      this.reportStatusIfChanged(
+        `ignoring --restore-from ${restore.backupFilePath}: this data directory already belongs to a cluster`,
       )
     for (;;) {
-      if (this.stopped) throw new BootstrapStopped('the replica was stopped before it became a member')
-      const step = nextBootstrapStep(await this.gatherInput())
+      if (this.isStopped) throw new BootstrapStopped('the replica was stopped before it became a member')
+      const step = nextBootstrapStep(await this.probeOtherReplicas())
       if (step.kind === 'resume') return await this.initializeLog(step.identity)
       if (step.kind === 'fail') throw new BootstrapError(step.reason)
       if (step.kind === 'start') {
@@ -133,9 +133,9 @@ export class Bootstrap {
       if (step.kind === 'create' && restore !== null) {
         if (step.level < this.options.maxClusterVersion)
           throw new BootstrapError(
-            `--restore-from ${restore.file}: an initial member runs an older version, which cannot read the backup`,
+            `--restore-from ${restore.backupFilePath}: an initial member runs an older version, which cannot read the backup`,
           )
-        this.identity = await restore.begin()
+        this.identity = await restore.restoreBackup()
         continue
       }
       if (step.kind === 'create') {
@@ -143,11 +143,11 @@ export class Bootstrap {
         continue
       }
       if (step.kind === 'join' && restore !== null) this.skipRestore(restore)
-      if (step.kind === 'join' && (await this.prepareJoin(step.contact))) continue
+      if (step.kind === 'join' && (await this.fetchRecordAndStoreIdentity(step.memberToContact))) continue
       if (step.kind === 'request-join' && (await this.requestJoin(step.identity))) continue
-      if (step.kind === 'propose') await this.sendProposal(step.to, step.reason)
-      if (step.kind === 'wait') this.reportStatus(step.reason)
-      await this.options.pause(ROUND_INTERVAL_MS)
+      if (step.kind === 'propose') await this.sendBootstrapRecord(step.to, step.reason)
+      if (step.kind === 'wait') this.reportStatusIfChanged(step.reason)
+      await this.options.pause(PROBE_INTERVAL_MS)
     }
   }
 
@@ -155,22 +155,23 @@ export class Bootstrap {
    * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier restore
    * was interrupted.
    */
-  private skipRestore({ file }: RestoreStep): void {
-    if (this.restoreInterrupted)
+  private skipRestore({ backupFilePath }: BackupRestore): void {
+    if (this.wasRestoreInterrupted)
       throw new BootstrapError(
-        `--restore-from ${file} was interrupted, and a cluster now exists: delete this data directory and restart the replica to join it`,
+        `--restore-from ${backupFilePath} was interrupted, and a cluster now exists: delete this data directory and restart the replica to join it`,
       )
-    this.reportStatus(`ignoring --restore-from ${file}: this replica is joining an existing cluster`)
+    this.reportStatusIfChanged(
+      `ignoring --restore-from ${backupFilePath}: this replica is joining an existing cluster`,
+    )
   }
 
   /** Makes `run` reject before its next step. */
   stop(): void {
-    this.stopped = true
+    this.isStopped = true
   }
 
   /**
-   * Handles requests for `Receiver.onQuery` until `run` ends. The membership controller handles them
-   * afterwards.
+   * Handles requests from other replicas during bootstrap. The membership controller handles them afterwards.
    */
   async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
     const query = decodeMembershipQuery(bytes)
@@ -185,13 +186,13 @@ export class Bootstrap {
         final: true,
       }
     if (query.ask === 'pledge') {
-      const incompatibility = this.options.checkCompatibility(query.pledge.birth)
+      const incompatibility = this.options.findIncompatibility(query.pledge.birth)
       if (incompatibility !== null)
         return { is: 'refused', sentence: `"${this.options.name}": ${incompatibility}`, final: true }
       let rejection = ''
       // Acknowledge the bootstrap record only after it is on disk.
       await this.updateIdentity((now) => {
-        const taken = acceptClusterProposal(this.localInput(now), query.pledge)
+        const taken = acceptClusterProposal(this.localBootstrapInput(now), query.pledge)
         if (typeof taken === 'string') rejection = taken
         return typeof taken === 'string' ? now : taken
       })
@@ -224,26 +225,26 @@ export class Bootstrap {
     return this.options.initialMembers.map((m) => m.name)
   }
 
-  private localInput(identity: Identity | null): Omit<BootstrapInput, 'probeResults'> {
+  private localBootstrapInput(identity: Identity | null): Omit<BootstrapInput, 'probeResults'> {
     return {
       level: this.options.maxClusterVersion,
       identity,
       name: this.options.name,
       initialMembers: this.initialMemberNames(),
-      joinOnly:
-        this.options.join !== null ||
+      neverCreatesCluster:
+        this.options.joinAddresses !== null ||
         (this.options.initialMembers.length === 0 && this.seedAddresses() !== null),
     }
   }
 
-  private async gatherInput(): Promise<BootstrapInput> {
+  private async probeOtherReplicas(): Promise<BootstrapInput> {
     await this.pendingIdentityWrite
     const targets = new Map<string, string>()
     if (this.identity === null) {
       for (const m of this.options.initialMembers)
         if (m.name !== this.options.name) targets.set(m.name, m.address)
       const named = new Set(this.options.initialMembers.map((m) => m.address))
-      for (const address of [...(this.options.join ?? []), ...(this.seedAddresses() ?? [])])
+      for (const address of [...(this.options.joinAddresses ?? []), ...(this.seedAddresses() ?? [])])
         if (address !== this.options.address && !named.has(address)) targets.set(address, address)
     } else if (this.identity.phase === 'forming')
       for (const m of this.identity.initialMembers)
@@ -252,7 +253,7 @@ export class Bootstrap {
     await Promise.all(
       [...targets].map(async ([name, address]) => void responses.set(name, await this.probeAddress(address))),
     )
-    return { ...this.localInput(this.identity), probeResults: responses }
+    return { ...this.localBootstrapInput(this.identity), probeResults: responses }
   }
 
   private async probeAddress(address: string): Promise<ProbeResult> {
@@ -271,7 +272,7 @@ export class Bootstrap {
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
     try {
       const response = decodeMembershipResponse(
-        await this.options.query(address, encodeMembershipQuery(query)),
+        await this.options.sendQuery(address, encodeMembershipQuery(query)),
       )
       return response ?? { silent: { kind: 'silent', reason: 'malformed response' } }
     } catch (error) {
@@ -283,12 +284,12 @@ export class Bootstrap {
   }
 
   private randomMemberId(): number {
-    return memberIdOf(this.options.randomWord(), this.options.randomWord())
+    return memberIdFromRandomWords(this.options.randomUint32(), this.options.randomUint32())
   }
 
   private async createCluster(members: readonly string[], clusterVersion: number): Promise<void> {
     const { options } = this
-    const hex = (): string => (options.randomWord() >>> 0).toString(16).padStart(8, '0')
+    const hex = (): string => (options.randomUint32() >>> 0).toString(16).padStart(8, '0')
     const clusterId = hex() + hex() + hex() + hex()
     const address = (name: string): string | undefined =>
       name === options.name && options.address !== ''
@@ -309,7 +310,7 @@ export class Bootstrap {
     await this.updateIdentity((now) => now ?? identity)
   }
 
-  private async sendProposal(to: readonly string[], reason: string): Promise<void> {
+  private async sendBootstrapRecord(to: readonly string[], reason: string): Promise<void> {
     const identity = this.identity
     if (identity?.phase !== 'forming') return
     const { clusterId, initialMembers, birth: bootstrapRecord, version: clusterVersion } = identity
@@ -322,14 +323,14 @@ export class Bootstrap {
       }),
     )
     const message = [...rejections.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
-    if (message !== '') this.reportStatus(message)
+    if (message !== '') this.reportStatusIfChanged(message)
   }
 
   /**
    * Fetches the cluster's bootstrap record and persists this replica's future identity. Returns true to
    * continue without a pause.
    */
-  private async prepareJoin(contact: string): Promise<boolean> {
+  private async fetchRecordAndStoreIdentity(contact: string): Promise<boolean> {
     const { options } = this
     if (options.address === '')
       throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
@@ -338,10 +339,12 @@ export class Bootstrap {
     if (who.kind !== 'member') return false
     const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
     if ('silent' in response || response.is !== 'record') {
-      this.reportStatus('sentence' in response ? response.sentence : `"${contact}" stopped responding`)
+      this.reportStatusIfChanged(
+        'sentence' in response ? response.sentence : `"${contact}" stopped responding`,
+      )
       return false
     }
-    const incompatibility = options.checkCompatibility(response.birth)
+    const incompatibility = options.findIncompatibility(response.birth)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
     const { clusterId, birth: bootstrapRecord, members } = response
     const identity: Identity = {
@@ -362,7 +365,7 @@ export class Bootstrap {
   private async requestJoin(identity: Identity): Promise<boolean> {
     const { options } = this
     const { clusterId, memberId: id, name } = identity
-    const { address: own, learner, maxClusterVersion: clusterVersion } = options
+    const { address: own, joinsAsPermanentLearner, maxClusterVersion: clusterVersion } = options
     const numberField = options.number === undefined ? {} : { number: options.number }
     const query: MembershipQuery = {
       ask: 'join',
@@ -370,12 +373,12 @@ export class Bootstrap {
       id,
       name,
       address: own,
-      learner,
+      learner: joinsAsPermanentLearner,
       level: clusterVersion,
       ...numberField,
     }
     const addresses = [
-      ...(options.join ?? []),
+      ...(options.joinAddresses ?? []),
       ...(this.seedAddresses() ?? []),
       ...options.initialMembers.filter((m) => m.name !== name).map((m) => m.address),
       ...(identity.known ?? []).map((m) => m.address),
@@ -393,7 +396,7 @@ export class Bootstrap {
       })
       return true
     }
-    this.reportStatus(`${name} is waiting to join: ${message}`)
+    this.reportStatusIfChanged(`${name} is waiting to join: ${message}`)
     return false
   }
 
@@ -402,13 +405,13 @@ export class Bootstrap {
     query: MembershipQuery,
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
     let response = await this.request(address, query)
-    for (let hop = 0; hop < MAX_REDIRECTS && 'is' in response && response.is === 'elsewhere'; hop++)
+    for (let hop = 0; hop < MAX_REDIRECTS_TO_LEADER && 'is' in response && response.is === 'elsewhere'; hop++)
       response = await this.request(response.address, query)
     return response
   }
 
   private async initializeLog(identity: Identity): Promise<Identity> {
-    const incompatibility = this.options.checkCompatibility(identity.birth)
+    const incompatibility = this.options.findIncompatibility(identity.birth)
     if (incompatibility !== null) throw new BootstrapError(incompatibility)
     await initLogForIdentity(this.options.log, identity)
     return identity
@@ -425,9 +428,9 @@ export class Bootstrap {
     return done
   }
 
-  private reportStatus(message: string): void {
-    if (message !== this.lastStatus) this.options.onStatus(message)
-    this.lastStatus = message
+  private reportStatusIfChanged(message: string): void {
+    if (message !== this.lastStatusMessage) this.options.onStatusMessage(message)
+    this.lastStatusMessage = message
   }
 }
 
@@ -444,7 +447,7 @@ export const initLogForIdentity = async (
   if (identity.initialMembers.length > 0) await initializeLog(log, ids(false), ids(true))
 }
 
-/** Returns the initial directory for MembersMachine, before any snapshot or entry is applied. */
+/** Returns the member list with which a replica starts, before any snapshot or entry is applied. */
 export const initialDirectory = (identity: Identity): Directory =>
   directoryOf(
     identity.initialMembers.length > 0

@@ -3,7 +3,7 @@
 // input.
 
 import type { Member } from '../../directory/directory.ts'
-import type { ClusterProposal } from './decide.ts'
+import type { NewClusterProposal } from './decide.ts'
 
 /**
  * A membership request to another replica. `ask` is its type. The keys and types are part of the protocol
@@ -13,7 +13,7 @@ export type MembershipQuery =
   /** Asks for the replica's identity and bootstrap state. */
   | { readonly ask: 'who' }
   /** Delivers the bootstrap record of the cluster that is being formed. */
-  | { readonly ask: 'pledge'; readonly pledge: ClusterProposal }
+  | { readonly ask: 'pledge'; readonly pledge: NewClusterProposal }
   /** Asks for the cluster's bootstrap record. A joining replica sends this before it chooses an ID. */
   | { readonly ask: 'record'; readonly clusterId: string }
   /** Asks to add the sender as a member. Idempotent. */
@@ -24,14 +24,12 @@ export type MembershipQuery =
       readonly name: string
       readonly address: string
       readonly learner: boolean
-      /**
-       * The highest cluster version that the sender supports. Absent from the first release, which means 1.
-       */
+      /** The highest cluster version that the sender supports. Skep 0.1.0 omits it, which means 1. */
       readonly level?: number
       /** The requested member number (`--id`), if any. */
       readonly number?: number
     }
-  /** Asks to remove the sender permanently. Idempotent. */
+  /** Asks the cluster to remove the sender permanently. Idempotent. */
   | { readonly ask: 'leave'; readonly clusterId: string; readonly id: number }
 
 /** The response to a membership request. `is` is its type, and `sentence` is a human-readable message. */
@@ -40,9 +38,7 @@ export type MembershipResponse =
       readonly is: 'empty'
       readonly name: string
       readonly initialMembers: readonly string[]
-      /**
-       * The highest cluster version that the sender supports. Absent from the first release, which means 1.
-       */
+      /** The highest cluster version that the sender supports. Skep 0.1.0 omits it, which means 1. */
       readonly level?: number
     }
   | {
@@ -92,8 +88,9 @@ const FIELD_TYPES_BY_KIND: Record<string, Record<string, 'string' | 'number' | '
 
 export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null => {
   const value = parseJsonObject(bytes)
-  if (value === null || typeof value.ask !== 'string' || !hasFields(value, value.ask)) return null
-  if (!isCountOrAbsent(value.level) || !isCountOrAbsent(value.number)) return null
+  if (value === null || typeof value.ask !== 'string' || !hasRequiredFieldsOfKind(value, value.ask))
+    return null
+  if (!isPositiveIntegerOrAbsent(value.level) || !isPositiveIntegerOrAbsent(value.number)) return null
   if (value.ask === 'pledge' && !isClusterProposal(value.pledge)) return null
   return value as MembershipQuery
 }
@@ -101,25 +98,25 @@ export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null
 export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse | null => {
   const value = parseJsonObject(bytes)
   if (value === null || typeof value.is !== 'string') return null
-  if (!hasFields(value, value.is === 'record' ? 'is record' : value.is)) return null
-  if (!isCountOrAbsent(value.level)) return null
+  if (!hasRequiredFieldsOfKind(value, value.is === 'record' ? 'is record' : value.is)) return null
+  if (!isPositiveIntegerOrAbsent(value.level)) return null
   for (const key of ['members', 'initialMembers'])
     if (value[key] !== undefined && !Array.isArray(value[key])) return null
   return value as MembershipResponse
 }
 
-const hasFields = (value: Record<string, unknown>, kind: string): boolean => {
+const hasRequiredFieldsOfKind = (value: Record<string, unknown>, kind: string): boolean => {
   const fields = Object.hasOwn(FIELD_TYPES_BY_KIND, kind) ? FIELD_TYPES_BY_KIND[kind] : undefined
   if (fields === undefined) return false
   return Object.entries(fields).every(([key, type]) => typeof value[key] === type && value[key] !== null)
 }
 
-const isCountOrAbsent = (n: unknown): boolean =>
+const isPositiveIntegerOrAbsent = (n: unknown): boolean =>
   n === undefined || (Number.isSafeInteger(n) && (n as number) > 0)
 
 const isClusterProposal = (value: unknown): boolean => {
   const p = value as Record<string, unknown>
-  if (!isCountOrAbsent(p.level)) return false
+  if (!isPositiveIntegerOrAbsent(p.level)) return false
   if (typeof p.clusterId !== 'string' || !Array.isArray(p.initialMembers) || p.birth === undefined)
     return false
   return p.initialMembers.every(

@@ -2,7 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CLUSTER_ID, credentialsWithKeys, KEY, OTHER_KEY, withMembers } from '../../transport/tcp.case.ts'
+import {
+  CLUSTER_ID,
+  credentialsWithKeys,
+  NETWORK_KEY,
+  OTHER_NETWORK_KEY,
+  withMembers,
+} from '../../transport/tcp.case.ts'
 import { queryIdentity, queryReplica, ReplicaQueryFailed } from './probe.ts'
 
 const queryOptionsWithKeys = (...keys: string[]) => ({
@@ -10,36 +16,41 @@ const queryOptionsWithKeys = (...keys: string[]) => ({
   now: () => performance.now(),
 })
 
-test('distinguishes members, empty replicas, unreachable ones and those with another key', () =>
+test('the identity query tells apart members, replicas without a cluster, unreachable ones and wrong keys', () =>
   withMembers(
     [
       {},
-      { self: { clusterId: '', id: 0, name: 'r2', maxClusterVersion: 1, incarnation: 0 } },
-      { security: credentialsWithKeys(OTHER_KEY) },
+      { localIdentity: { clusterId: '', id: 0, name: 'r2', maxClusterVersion: 1, incarnation: 0 } },
+      { security: credentialsWithKeys(OTHER_NETWORK_KEY) },
     ],
     async (member, empty, otherKey) => {
-      assert.deepEqual(await queryIdentity(member!.address, queryOptionsWithKeys(KEY)), {
+      assert.deepEqual(await queryIdentity(member!.address, queryOptionsWithKeys(NETWORK_KEY)), {
         kind: 'member',
         clusterId: CLUSTER_ID,
         id: 1,
         name: 'r1',
       })
-      assert.deepEqual(await queryIdentity(empty!.address, queryOptionsWithKeys(KEY)), { kind: 'empty' })
-      assert.deepEqual(await queryIdentity(otherKey!.address, queryOptionsWithKeys(KEY)), {
+      assert.deepEqual(await queryIdentity(empty!.address, queryOptionsWithKeys(NETWORK_KEY)), {
+        kind: 'empty',
+      })
+      assert.deepEqual(await queryIdentity(otherKey!.address, queryOptionsWithKeys(NETWORK_KEY)), {
         kind: 'wrong key',
       })
       assert.equal(
-        (await queryIdentity(otherKey!.address, queryOptionsWithKeys(KEY, OTHER_KEY))).kind,
+        (await queryIdentity(otherKey!.address, queryOptionsWithKeys(NETWORK_KEY, OTHER_NETWORK_KEY))).kind,
         'member',
       )
-      const unreachable = await queryIdentity({ host: '127.0.0.1', port: 1 }, queryOptionsWithKeys(KEY))
+      const unreachable = await queryIdentity(
+        { host: '127.0.0.1', port: 1 },
+        queryOptionsWithKeys(NETWORK_KEY),
+      )
       assert.deepEqual(unreachable, { kind: 'silent', reason: 'connection refused by 127.0.0.1:1' })
       const nowhere = { host: 'nowhere.invalid', port: 1 }
       const notFound = Object.assign(new Error('not found'), { code: 'ENOTFOUND' })
       const lookup = (_n: string, _o: unknown, done: (e: Error, a: never) => void): void =>
         done(notFound, [] as never)
       assert.deepEqual(
-        await queryIdentity(nowhere, { ...queryOptionsWithKeys(KEY), lookup: lookup as never }),
+        await queryIdentity(nowhere, { ...queryOptionsWithKeys(NETWORK_KEY), lookup: lookup as never }),
         {
           kind: 'silent',
           reason: 'cannot resolve the host name nowhere.invalid',
@@ -49,20 +60,23 @@ test('distinguishes members, empty replicas, unreachable ones and those with ano
     true,
   ))
 
-test('other queries are passed to the receiver, with size limit and timeout', () =>
+test('a custom query reaches its handler, and fails if it is too large, the handler throws or it times out', () =>
   withMembers([{}], async (a) => {
-    a!.response = async (q) => Buffer.concat([Buffer.from('re: '), q])
+    a!.queryHandler = async (q) => Buffer.concat([Buffer.from('re: '), q])
     const large = new Uint8Array(60_000).fill(65)
-    assert.equal((await queryReplica(a!.address, large, queryOptionsWithKeys(KEY))).length, 60_004)
+    assert.equal((await queryReplica(a!.address, large, queryOptionsWithKeys(NETWORK_KEY))).length, 60_004)
     await assert.rejects(
-      queryReplica(a!.address, new Uint8Array(70_000), queryOptionsWithKeys(KEY)),
+      queryReplica(a!.address, new Uint8Array(70_000), queryOptionsWithKeys(NETWORK_KEY)),
       RangeError,
     )
-    a!.response = () => Promise.reject(new Error('no'))
-    await assert.rejects(queryReplica(a!.address, large, queryOptionsWithKeys(KEY)), ReplicaQueryFailed)
-    a!.response = () => new Promise(() => {})
+    a!.queryHandler = () => Promise.reject(new Error('no'))
     await assert.rejects(
-      queryReplica(a!.address, large, { ...queryOptionsWithKeys(KEY), timeoutMs: 20 }),
+      queryReplica(a!.address, large, queryOptionsWithKeys(NETWORK_KEY)),
+      ReplicaQueryFailed,
+    )
+    a!.queryHandler = () => new Promise(() => {})
+    await assert.rejects(
+      queryReplica(a!.address, large, { ...queryOptionsWithKeys(NETWORK_KEY), timeoutMs: 20 }),
       /no response within 20 ms/,
     )
   }))

@@ -6,16 +6,22 @@ import type { LookupFunction, Socket } from 'node:net'
 import {
   type DialFailure,
   type DialRoute,
+  dialRoutesTo,
   moreInformativeFailure,
-  nextRoute,
-  routesTo,
-  type Security,
+  nextRouteIndex,
+  type TransportSecurity,
 } from '../../transport/auth/security.ts'
-import { FramedConnection, MAX_HANDSHAKE_BODY_BYTES, newCounters } from '../../transport/connection.ts'
+import { FramedConnection, MAX_HANDSHAKE_BODY_BYTES, newTrafficCounters } from '../../transport/connection.ts'
 import { dial } from '../../transport/dial.ts'
 import { FrameWriter } from '../../transport/frame-writer.ts'
 import { WireClock } from '../../transport/frames/echo.ts'
-import { HEADER_BYTES, MAX_FRAME_BYTES, QUERY, REJECTED, RESPONSE } from '../../transport/frames/frame.ts'
+import {
+  HEADER_BYTES,
+  MAX_FRAME_BYTES,
+  QUERY_FRAME,
+  QUERY_RESPONSE_FRAME,
+  REJECTED_FRAME,
+} from '../../transport/frames/frame.ts'
 import { decodeRejection } from '../../transport/frames/frame-body.ts'
 import type { Address, LocalIdentity } from '../../transport/frames/types.ts'
 import { IDENTITY_QUERY } from '../../transport/identity.ts'
@@ -25,14 +31,14 @@ import type { ProbeResult } from './decide.ts'
 const QUERY_TIMEOUT_MS = 3000
 
 export type ReplicaQueryOptions = {
-  readonly security: Security
+  readonly security: TransportSecurity
   readonly now: () => number
   readonly timeoutMs?: number
   /** Name of the calling replica. */
   readonly name?: string
   readonly lookup?: LookupFunction
   /** Called if the remote replica has another network key or a certificate is rejected. */
-  readonly onUntrusted?: (failure: DialFailure, route: DialRoute) => void
+  readonly onAuthenticationFailure?: (failure: DialFailure, route: DialRoute) => void
 }
 
 /** A query to another replica got no response. The message gives the reason. */
@@ -66,7 +72,7 @@ export const queryReplica = async (
     throw new RangeError(
       `the query of ${query.length} bytes exceeds the maximum of ${MAX_HANDSHAKE_BODY_BYTES} bytes`,
     )
-  const routes = routesTo(o.security, address, 0)
+  const routes = dialRoutesTo(o.security, address, 0)
   if (routes.length === 0)
     throw new ReplicaQueryFailed({ message: 'no network key is configured', wrongKey: true })
   let bestFailure: DialFailure | null = null
@@ -75,17 +81,17 @@ export const queryReplica = async (
       return await queryOverRoute(routes[i]!, query, o)
     } catch (error) {
       if (!(error instanceof ReplicaQueryFailed)) throw error
-      const next = nextRoute(routes, i, error.failure)
+      const next = nextRouteIndex(routes, i, error.failure)
       bestFailure = moreInformativeFailure(bestFailure, error.failure)
       if (next < 0 && (bestFailure.wrongKey || bestFailure.certificate === true))
-        o.onUntrusted?.(bestFailure, routes[i]!)
+        o.onAuthenticationFailure?.(bestFailure, routes[i]!)
       if (next < 0) throw new ReplicaQueryFailed(bestFailure)
       i = next
     }
 }
 
 /** Placeholder identity for a caller that is not a member. */
-const ANONYMOUS_IDENTITY: LocalIdentity = {
+const NON_MEMBER_IDENTITY: LocalIdentity = {
   clusterId: '',
   id: 0,
   name: '',
@@ -102,12 +108,12 @@ const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOpti
     const wire: FramedConnection = new FramedConnection(
       socket,
       2 * MAX_HANDSHAKE_BODY_BYTES,
-      newCounters(),
+      newTrafficCounters(),
       now,
       {
-        frame: (frame) => {
-          if (frame.kind === RESPONSE) resolve(Uint8Array.from(frame.body))
-          if (frame.kind === REJECTED)
+        onFrame: (frame) => {
+          if (frame.kind === QUERY_RESPONSE_FRAME) resolve(Uint8Array.from(frame.body))
+          if (frame.kind === REJECTED_FRAME)
             failed({
               wrongKey: false,
               certificate: true,
@@ -116,12 +122,14 @@ const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOpti
           wire.close('answered')
           return undefined
         },
-        closed: (reason) => fail(`no response: ${reason}`),
+        onClosed: (reason) => fail(`no response: ${reason}`),
       },
     )
     wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
-    const writer = new FrameWriter(ANONYMOUS_IDENTITY, new WireClock(now(), 0), now, { stamp: () => {} })
-    writer.writeUnstamped(wire, QUERY, 0, query)
+    const writer = new FrameWriter(NON_MEMBER_IDENTITY, new WireClock(now(), 0), now, {
+      fillRaftHeaderFields: () => {},
+    })
+    writer.writeWithoutRaftState(wire, QUERY_FRAME, 0, query)
   }
   const socket = dial({ route, security, lookup, name }, opened, failed)
   const timer = setTimeout(() => fail(`no response within ${timeoutMs} ms`), timeoutMs)
@@ -132,14 +140,17 @@ const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOpti
 }
 
 /** A replica's identity, or the reason why it could not be obtained. */
-export type IdentityResult =
+export type IdentityQueryResult =
   | Exclude<ProbeResult, { kind: 'silent' } | { kind: 'member' }>
   | { readonly kind: 'member'; readonly clusterId: string; readonly id: number; readonly name: string }
   | { readonly kind: 'silent'; readonly reason: string }
   | { readonly kind: 'wrong key' }
 
 /** Asks the replica at `address` for its identity and cluster. Network failures are returned as results. */
-export const queryIdentity = async (address: Address, o: ReplicaQueryOptions): Promise<IdentityResult> => {
+export const queryIdentity = async (
+  address: Address,
+  o: ReplicaQueryOptions,
+): Promise<IdentityQueryResult> => {
   try {
     const response = JSON.parse(
       new TextDecoder().decode(await queryReplica(address, IDENTITY_QUERY, o)),

@@ -3,50 +3,51 @@
 // changes are validated later, deterministically, when they are applied.
 
 import {
-  PART_CHANGES,
-  PART_PUBLICATIONS,
-  PART_REFRESHES,
-  PART_WORDS,
-  SECTION_WORDS,
+  BATCH_PART_HEADER_WORDS,
+  MEMBER_BATCH_HEADER_WORDS,
+  PART_TYPE_PEER_CHANGES,
+  PART_TYPE_PEER_REFRESHES,
+  PART_TYPE_PUBLICATIONS,
 } from '../../../swarm/entries/entry.ts'
-import { areValidRefreshes } from '../../../swarm/entries/refreshes.ts'
-import { loggedWords } from '../../../swarm/table/change.ts'
-import { publicationWords } from '../../../swarm/table/publications.ts'
+import { areValidPackedRefreshes } from '../../../swarm/entries/refreshes.ts'
+import { loggedRecordWordCount } from '../../../swarm/table/change.ts'
+import { publicationRecordWordCount } from '../../../swarm/table/publications.ts'
 
 /**
- * Returns the reason why `section` is not a well-formed batch `number` of that member and incarnation, or
- * null if it is.
+ * Validates a member's encoded batch of changes (`section`), and that it has the given member ID, incarnation
+ * (process start count) and batch number. Returns the problem, or null if there is none.
  */
-export const validateSection = (
+export const findBatchFormatError = (
   section: Uint8Array,
   member: number,
   incarnation: number,
   number: number,
 ): string | null => {
   const words = section.length >>> 2
-  if (section.length % 4 !== 0 || words < SECTION_WORDS) return 'the section is too short'
+  if (section.length % 4 !== 0 || words < MEMBER_BATCH_HEADER_WORDS)
+    return 'the batch is shorter than its header'
   const view = new DataView(section.buffer, section.byteOffset, section.byteLength)
   const word = (at: number): number => view.getInt32(at * 4, true)
   if ((word(0) >>> 0) + word(1) * 2 ** 32 !== member) return 'wrong member ID'
   if (word(2) !== incarnation || word(3) !== (number | 0)) return 'wrong incarnation or batch number'
-  if (word(4) !== words) return 'wrong section length'
-  let at = SECTION_WORDS
+  if (word(4) !== words) return 'the batch length does not match its header'
+  let at = MEMBER_BATCH_HEADER_WORDS
   for (let part = word(5); part > 0; part--) {
-    if (at + PART_WORDS > words) return 'a part is missing'
-    const end = at + PART_WORDS + word(at + 3)
-    if (word(at + 3) < 0 || end > words) return 'a part is too long'
-    const error = validatePart(section, word, at, end)
+    if (at + BATCH_PART_HEADER_WORDS > words) return 'the batch has fewer parts than its header declares'
+    const end = at + BATCH_PART_HEADER_WORDS + word(at + 3)
+    if (word(at + 3) < 0 || end > words) return 'a part extends past the end of the batch'
+    const error = findBatchPartError(section, word, at, end)
     if (error !== null) return error
     at = end
   }
-  return at === words && word(5) >= 0 ? null : 'extra data after the last part'
+  return at === words && word(5) >= 0 ? null : 'the batch has extra data after its last part'
 }
 
 /**
- * Returns the reason why the part in words [part, end) is malformed, or null. A part's header counts its
- * records, which are peer refreshes, swarm table changes or publications.
+ * Validates one part of a batch, in the 32-bit words [part, end): a header, then peer refreshes, swarm table
+ * changes or torrent publications. Returns the problem, or null if there is none.
  */
-const validatePart = (
+const findBatchPartError = (
   section: Uint8Array,
   word: (at: number) => number,
   part: number,
@@ -54,16 +55,17 @@ const validatePart = (
 ): string | null => {
   const what = word(part) >>> 16
   const count = word(part + 2)
-  let at = part + PART_WORDS
-  if (what === PART_REFRESHES)
-    return areValidRefreshes(section.subarray(at * 4, end * 4), count)
+  let at = part + BATCH_PART_HEADER_WORDS
+  if (what === PART_TYPE_PEER_REFRESHES)
+    return areValidPackedRefreshes(section.subarray(at * 4, end * 4), count)
       ? null
-      : 'the refresh count does not match the data'
-  if (what !== PART_CHANGES && what !== PART_PUBLICATIONS) return 'unknown part type'
-  const wordsOf = what === PART_CHANGES ? loggedWords : publicationWords
+      : 'the declared number of peer refreshes does not match the data'
+  if (what !== PART_TYPE_PEER_CHANGES && what !== PART_TYPE_PUBLICATIONS)
+    return 'the batch has a part of an unknown type'
+  const wordsOf = what === PART_TYPE_PEER_CHANGES ? loggedRecordWordCount : publicationRecordWordCount
   for (let i = 0; i < count; i++) {
-    if (at >= end) return 'a change is missing'
+    if (at >= end) return 'a part of the batch has fewer changes than it declares'
     at += wordsOf(word(at))
   }
-  return at === end && count >= 0 ? null : 'the change count does not match the data'
+  return at === end && count >= 0 ? null : 'the declared number of changes does not match the data'
 }

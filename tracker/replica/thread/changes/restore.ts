@@ -5,13 +5,13 @@
 import { randomBytes } from 'node:crypto'
 import { describeFileError } from '@skep/cli/errors.ts'
 import type { BootstrapRecord } from '../../../swarm/entries/entry.ts'
-import { newRestoredIdentity } from '../../../swarm/machine/backup-conversion.ts'
+import { newRestoredClusterIdentity } from '../../../swarm/machine/backup-conversion.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
-import type { Limits } from '../../../swarm/table/layout.ts'
+import type { TableLimits } from '../../../swarm/table/layout.ts'
 import type { LogStore } from '../../log/log.ts'
-import { memberIdOf } from '../../membership/bootstrap/decide.ts'
-import { BootstrapError, type RestoreStep } from '../../membership/bootstrap/flow.ts'
-import { readFilePieces, restoreBackup, verifyBackupFile } from '../../snapshot/backup-file.ts'
+import { memberIdFromRandomWords } from '../../membership/bootstrap/decide.ts'
+import { type BackupRestore, BootstrapError } from '../../membership/bootstrap/flow.ts'
+import { readFileAsStream, restoreBackup, verifyBackupFile } from '../../snapshot/backup-file.ts'
 import type { ReplicaOptions } from '../common/messages.ts'
 
 /**
@@ -19,29 +19,29 @@ import type { ReplicaOptions } from '../common/messages.ts'
  * does not fit, or null if it fits.
  */
 export function createRestoreStep(
-  file: string,
+  backupFilePath: string,
   { name, cluster }: Pick<ReplicaOptions, 'name' | 'cluster'>,
   log: LogStore,
-  capacityError: (limits: Limits) => string | null,
-): RestoreStep {
-  const pieces = () => readFilePieces(file)
-  const begin: RestoreStep['begin'] = async () => {
-    const header = await verifyBackupFile(pieces()).catch((error: unknown) => {
-      throw new BootstrapError(`--restore-from ${file}: ${describeFileError(error)}`)
+  capacityError: (limits: TableLimits) => string | null,
+): BackupRestore {
+  const openBackupStream = () => readFileAsStream(backupFilePath)
+  const begin: BackupRestore['restoreBackup'] = async () => {
+    const header = await verifyBackupFile(openBackupStream()).catch((error: unknown) => {
+      throw new BootstrapError(`--restore-from ${backupFilePath}: ${describeFileError(error)}`)
     })
     const tooLarge = capacityError((header.birth as BootstrapRecord).limits)
-    if (tooLarge !== null) throw new BootstrapError(`--restore-from ${file}: ${tooLarge}`)
+    if (tooLarge !== null) throw new BootstrapError(`--restore-from ${backupFilePath}: ${tooLarge}`)
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
-    const memberId = memberIdOf(words[11]!, words[12]!)
+    const memberId = memberIdFromRandomWords(words[11]!, words[12]!)
     const own = {
       log,
       name,
       address: cluster?.address ?? '',
       memberId,
-      pieces,
+      openBackupStream,
       clusterVersion: MAX_CLUSTER_VERSION,
     }
-    return await restoreBackup({ ...newRestoredIdentity(words, MAX_CLUSTER_VERSION), ...own })
+    return await restoreBackup({ ...newRestoredClusterIdentity(words, MAX_CLUSTER_VERSION), ...own })
   }
-  return { file, begin }
+  return { backupFilePath, restoreBackup: begin }
 }

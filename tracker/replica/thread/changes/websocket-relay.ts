@@ -2,15 +2,15 @@
 // cannot be sent immediately are dropped.
 
 import type { MessagePort } from 'node:worker_threads'
-import type { OutgoingRelay, RelayEvent } from '../../../threads/relay.ts'
-import { type Frame, RELAY } from '../../transport/frames/frame.ts'
+import type { OutgoingRelayMessage, RelayEvent } from '../../../threads/relay.ts'
+import { type Frame, WEBSOCKET_RELAY_FRAME } from '../../transport/frames/frame.ts'
 import type { Network } from '../common/network.ts'
 
 export class WebSocketRelay {
-  private readonly port: MessagePort | undefined
+  private readonly frontEndMessagePort: MessagePort | undefined
   private readonly network: Network | null
   /** The reachable members at the last check, serialized to detect changes. */
-  private lastReachable = ''
+  private lastReachableMemberIds = ''
 
   /** `port` is undefined if there is no WebSocket front end. */
   constructor(
@@ -18,31 +18,35 @@ export class WebSocketRelay {
     network: Network | null,
     self: { readonly id: number; readonly incarnation: number },
   ) {
-    this.port = port
+    this.frontEndMessagePort = port
     this.network = network
-    this.post({ kind: 'self', ...self })
-    port?.on('message', ({ to, body }: OutgoingRelay) => network?.transport.relay(to, body))
-    // The port must not keep this thread alive.
+    this.postToFrontEnd({ kind: 'self', ...self })
+    port?.on('message', ({ to, body }: OutgoingRelayMessage) =>
+      network?.transport.sendWebSocketRelay(to, body),
+    )
+    // The message port to the WebSocket front end must not keep the replica thread alive.
     port?.unref()
   }
 
-  private post(message: RelayEvent): void {
-    this.port?.postMessage(message)
+  private postToFrontEnd(message: RelayEvent): void {
+    this.frontEndMessagePort?.postMessage(message)
   }
 
-  /** Passes a relay frame to the front end. Returns false for other kinds of frame. */
-  receive(frame: Frame): boolean {
-    if (frame.kind !== RELAY) return false
-    this.post({ kind: 'relay', from: frame.from, body: Uint8Array.from(frame.body) })
+  /**
+   * Passes a message relayed by another member to the WebSocket front end. Returns false for other frames.
+   */
+  tryDeliverRelayFrame(frame: Frame): boolean {
+    if (frame.kind !== WEBSOCKET_RELAY_FRAME) return false
+    this.postToFrontEnd({ kind: 'relay', from: frame.from, body: Uint8Array.from(frame.body) })
     return true
   }
 
   /** Notifies the front end if the set of reachable members has changed. Called several times per second. */
-  checkForChanges(): void {
-    const members = this.network?.transport.relayTargets() ?? []
-    const now = members.join()
-    if (now === this.lastReachable) return
-    this.lastReachable = now
-    this.post({ kind: 'reach', members })
+  reportReachableMembers(): void {
+    const reachableMemberIds = this.network?.transport.relayReachableMemberIds() ?? []
+    const now = reachableMemberIds.join()
+    if (now === this.lastReachableMemberIds) return
+    this.lastReachableMemberIds = now
+    this.postToFrontEnd({ kind: 'reach', reachableMemberIds })
   }
 }

@@ -4,16 +4,16 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { StoreBuffers } from '../../../swarm/table/layout.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
-import type { ProducerBuffers } from '../../../threads/producer.ts'
-import type { Outcome } from '../../batches/proposals.ts'
+import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
+import type { ProposalOutcome } from '../../batches/proposals.ts'
 import type { ClusterEvent } from '../../events.ts'
-import type { Histogram } from '../../histogram.ts'
+import type { DurationHistogram } from '../../histogram.ts'
 import type { VersionUpgrade } from '../../membership/cluster-version.ts'
 import type { MembershipReply } from '../../membership/controller.ts'
 import type { MembershipRequest } from '../../membership/requests.ts'
 import type { TransferStatus } from '../../snapshot/transfer.ts'
-import type { Pem } from '../../transport/auth/certificates.ts'
-import type { Fault, RejectedConnectionRecord } from '../../transport/frames/types.ts'
+import type { CertificatePems } from '../../transport/auth/certificates.ts'
+import type { InjectedNetworkFault, RejectedConnectionRecord } from '../../transport/frames/types.ts'
 import type { PublishOutcome } from './publication-queue.ts'
 
 export type ReplicaOptions = {
@@ -27,20 +27,20 @@ export type ReplicaOptions = {
    * less than its cluster had at bootstrap.
    */
   readonly memoryBytes: number
-  readonly peerDetails: boolean
+  readonly storesPeerDetails: boolean
   /** Backup file from which to bootstrap a new cluster. */
   readonly restoreFrom?: string | null
   /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
   readonly bootstrapSettings: Settings
   readonly control: SharedArrayBuffer
-  /** The front ends' ring buffers. A front end's array index identifies it in the log's batches. */
-  readonly producers: readonly ProducerBuffers[]
-  /** Port to the WebSocket front end (see threads/relay.ts). */
-  readonly relays?: MessagePort
-  /** How long a batch waits for more changes. */
-  readonly lingerMs: number
+  /** The front ends' ring buffers. The Raft log identifies a front end by its index in this array. */
+  readonly producers: readonly FrontEndRingBuffers[]
+  /** Message port to the WebSocket front end (see threads/relay.ts). */
+  readonly webSocketRelayPort?: MessagePort
+  /** How long the replica collects swarm changes before it proposes them to Raft as one batch. */
+  readonly batchLingerMs: number
   /** Log size at which a snapshot is taken and the log is compacted. */
-  readonly snapshotLogBytes: number
+  readonly snapshotThresholdLogBytes: number
   /** Uptime after which this replica agrees to raise the cluster version. All replicas must agree. */
   readonly raiseClusterVersionAfterMs?: number
   /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
@@ -50,41 +50,39 @@ export type ReplicaOptions = {
   /** Null or absent for a standalone replica, which others cannot join. */
   readonly cluster?: ClusterOptions | null
   /**
-   * The program version. It and `controlAddress` (host:port, or '' on loopback) are reported to the other
-   * members.
+   * The program version, which is reported to the other members.
    */
-  readonly version?: string
+  readonly softwareVersion?: string
   readonly controlAddress?: string
 }
 
-export type ReplicaTls = {
-  readonly pem: Pem
+export type ReplicaTlsOptions = {
+  readonly pem: CertificatePems
   /** The port that accepts only certificate authentication. */
   readonly port: number
   /** If true, replicas can no longer connect with the network key alone. */
-  readonly required: boolean
+  readonly isCertificateRequired: boolean
 }
 
 export type ClusterOptions = {
   /** The advertised `host:port` at which other replicas reach this one. */
   readonly address: string
-  /** Listen address for other replicas. A `replicaPort` of 0 picks a free port. */
-  readonly host: string
+  /** Address on which to listen for other replicas. */
+  readonly listenHost: string
   readonly replicaPort: number
   /** `--initial-members`, including this replica. */
   readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
   /** `--join`: addresses of members of a running cluster, or null to bootstrap a new one. */
-  readonly join: readonly string[] | null
-  /** Addresses from `--peers-file`, or null if there is none. Updates arrive as commands. */
+  readonly joinAddresses: readonly string[] | null
+  /** Initial replica addresses from `--peers-file`, or null if there is no such file. */
   readonly seedAddresses?: readonly string[] | null
   /** If true, joins as a permanent learner. */
-  readonly learner: boolean
+  readonly joinAsLearner: boolean
   /**
-   * The `--replica-tls-*` settings. Updates arrive as commands. If null or absent, only the network key is
-   * used.
+   * The `--replica-tls-*` settings. If null or absent, replicas authenticate with the network key alone.
    */
-  readonly certificates?: ReplicaTls | null
-  /** Network keys. The first is used for outgoing connections. Updates arrive as commands. */
+  readonly certificates?: ReplicaTlsOptions | null
+  /** Shared secrets with which replicas authenticate. The first is used for outgoing connections. */
   readonly networkKeys: readonly string[]
   readonly keepaliveMs: number
   /** Number of missed keepalives (heartbeats) after which the leader is considered dead. */
@@ -95,28 +93,27 @@ export type ClusterOptions = {
    */
   readonly maxVoters: number
   readonly autoPromote: boolean
-  /** If true, leadership moves to the caught-up member with the highest number (`--id`). */
-  readonly preferHighest: boolean
+  /** If true, leadership moves to the up-to-date member with the highest `--id`. */
+  readonly preferHighestIdAsLeader: boolean
   /** If true (`--allow-faults`), faults may be injected into this replica for testing. */
-  readonly allowFaults: boolean
+  readonly allowFaultInjection: boolean
 }
 
 export type MemberStatus = {
   readonly id: number
   readonly name: string
   /** The member number shown to users (`--id`), or 0 if it is not known yet. */
-  readonly number: number
+  readonly shortMemberId: number
   readonly address: string
-  readonly voter: boolean
-  readonly self: boolean
+  readonly isVoter: boolean
+  readonly isLocalReplica: boolean
   /**
-   * The member's match index. `lag` is the number of entries that it lacks. Both are null unless this replica
-   * is the leader.
+   * The member's Raft match index, or null if it is unknown, as it is on a follower for other members.
    */
-  readonly match: number | null
-  readonly lag: number | null
+  readonly matchIndex: number | null
+  readonly lagInLogEntries: number | null
   /** Raft progress state: probe, replicate or snapshot. '' unless this replica is the leader. */
-  readonly progress: string
+  readonly raftProgressState: string
   /** Time since the last frame from the member, or null if none has arrived. */
   readonly msSinceContact: number | null
   /** True if the member reports that its disk writes fail. */
@@ -128,32 +125,31 @@ export type MemberStatus = {
    */
   readonly incarnation: number
   /**
-   * The member's applied index. This and the next four fields come from its status report, which is about a
-   * second old. They are null, '' or false before the first report.
+   * The applied index in the member's last status report (about a second old), or null before its first.
    */
-  readonly applied: number | null
-  readonly version: string
-  readonly diskBytes: number | null
+  readonly appliedIndex: number | null
+  readonly softwareVersion: string
+  readonly diskUsageBytes: number | null
   readonly controlAddress: string
   readonly draining: boolean
   /** ID of the voter with the same name that this learner replaces, or 0 for none. */
-  readonly replaces: number
+  readonly replacedVoterId: number
   /** Connection state: connected, connecting, dialing, refused or cut. '' for this replica itself. */
   readonly connectionState: string
   readonly connectionDetail: string
-  readonly queuedBytes: number
+  readonly sendQueueBytes: number
   readonly rttMs: number | null
   readonly sentBytes: number
   readonly receivedBytes: number
   /** Number of writes to the member's sockets. */
-  readonly writes: number
+  readonly socketWriteCount: number
 }
 
 /** A cluster event with its wall-clock time and the name and number of the member that it concerns. */
-export type DisplayEvent = Omit<ClusterEvent, 'atMs'> & {
+export type ClusterEventForDisplay = Omit<ClusterEvent, 'atMs'> & {
   readonly at: string
   readonly name: string
-  /** Number of the member that the event concerns, as in MemberStatus. */
+  /** The `--id` of the member that the event concerns, or 0 for none. */
   readonly memberNumber: number
 }
 
@@ -164,109 +160,106 @@ export type ReplicaStatus = {
   readonly role: 'follower' | 'candidate' | 'leader' | 'pre-candidate'
   readonly term: number
   /** The leader's member ID, or 0 if it is unknown. */
-  readonly leader: number
+  readonly leaderId: number
   readonly members: readonly MemberStatus[]
   /**
-   * The cluster version (see swarm/table/cluster-version.ts). `versionUpgrade` is the version to upgrade to
-   * now, or 0 with an optional reason.
+   * The feature version that all members have agreed on (see swarm/table/cluster-version.ts).
    */
   readonly clusterVersion: number
-  readonly versionUpgrade: VersionUpgrade
+  readonly nextClusterVersionUpgrade: VersionUpgrade
   /** True while the cluster is in a joint configuration. */
-  readonly joint: boolean
+  readonly isJointConfiguration: boolean
   /** True while a membership change is in progress, either joint or requested on this replica. */
-  readonly isChanging: boolean
+  readonly isMembershipChanging: boolean
   readonly draining: boolean
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
-  readonly removed: string
-  readonly transfers: readonly TransferStatus[]
+  readonly removalReason: string
+  readonly snapshotTransfers: readonly TransferStatus[]
   readonly rejectedConnections: readonly RejectedConnectionRecord[]
-  /** Name of the active network key, or '' for a standalone replica. */
-  readonly networkKey: string
-  /** The reason why this replica's number differs from `--id`. '' if it matches or none was given. */
-  readonly numberConflict: string
-  /** Members that advertise an address other than the one in the directory. */
-  readonly moved: readonly { readonly name: string; readonly address: string }[]
+  /** A hash that identifies the active network key, or '' for a standalone replica. */
+  readonly networkKeyFingerprint: string
+  /** The reason why this replica did not get the ID requested with `--id`, or '' if there is no conflict. */
+  readonly shortIdConflictMessage: string
+  /** Members that advertise an address other than the one that the cluster has recorded. */
+  readonly membersWithNewAddress: readonly { readonly name: string; readonly address: string }[]
   /**
    * Number of connections rejected since startup because they came from a stale or duplicate copy of a
    * member.
    */
-  readonly rejectedIncarnations: number
+  readonly rejectedMemberCopyCount: number
   /** The reason why the last stale or duplicate copy of a member was rejected, or '' if there was none. */
-  readonly lastIncarnationRejection: string
+  readonly lastCopyRejectionReason: string
   /** What the next membership change is waiting for, or '' if nothing. */
-  readonly pendingReason: string
-  readonly commit: number
-  readonly applied: number
-  readonly firstIndex: number
+  readonly membershipPendingReason: string
+  readonly commitIndex: number
+  readonly appliedIndex: number
+  readonly firstLogIndex: number
   readonly lastIndex: number
   readonly logBytes: number
   readonly snapshotIndex: number
-  readonly snapshotRunning: boolean
+  readonly isTakingSnapshot: boolean
   readonly snapshotsTaken: number
   readonly diskFull: boolean
   /** The current write error or the error of the last snapshot, or '' if there is none. */
   readonly diskError: string
-  readonly failedWrites: number
+  readonly failedDiskWriteCount: number
   /** True while the replica holds a lease and serves announces. */
   readonly serving: boolean
   /** Time left on the lease unless it is renewed. Infinity for a single replica. */
-  readonly leaseMs: number
+  readonly leaseRemainingMs: number
   /** True if changes are rejected because no majority can write to disk. */
-  readonly rejectingChanges: boolean
+  readonly isRejectingWrites: boolean
   /** True if the machine crashed since the last clean stop while running with `--fsync interval`. */
-  readonly uncleanShutdown: boolean
+  readonly hadUncleanShutdown: boolean
   /**
-   * Number of loop iterations that did work. `syncs` counts log writes, and `syncMs` holds their durations.
+   * Number of iterations of the replica's main loop that did work.
    */
-  readonly busyIterations: number
-  readonly syncs: number
-  readonly syncMs: Histogram
+  readonly busyLoopIterationCount: number
+  readonly logSyncCount: number
+  readonly logSyncDurationsMs: DurationHistogram
   /**
    * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's
    * oldest change.
    */
-  readonly committedBatches: number
+  readonly committedBatchCount: number
   readonly commitLatencySumMs: number
-  readonly changes: number
-  readonly refreshes: number
-  readonly refused: number
-  readonly unknown: number
-  readonly appliedEntries: number
+  readonly batchedChangeCount: number
+  readonly batchedPeerRefreshCount: number
+  readonly rejectedChangeCount: number
+  readonly timedOutChangeCount: number
+  readonly appliedEntryCount: number
   readonly droppedProposals: number
   /**
-   * Number of batches that this replica forwarded to a leader. The next two fields count resent and rejected
-   * ones.
+   * Number of batches of changes that this replica forwarded to a leader.
    */
-  readonly forwardedBatches: number
-  readonly resentBatches: number
-  readonly rejectedBatches: number
+  readonly batchesForwardedToLeader: number
+  readonly batchesResentToLeader: number
+  readonly batchesRejectedByLeader: number
   /**
-   * Number of followers' batches that this replica proposed as leader. The next three fields count rejected,
-   * out-of-order and malformed batches.
+   * Number of batches of changes from followers that this replica proposed to Raft as the leader.
    */
-  readonly proposedSections: number
-  readonly rejectedSections: number
-  readonly earlySections: number
-  readonly malformedSections: number
-  readonly campaigns: number
+  readonly proposedFollowerBatchCount: number
+  readonly rejectedFollowerBatchCount: number
+  readonly outOfOrderFollowerBatchCount: number
+  readonly malformedFollowerBatchCount: number
+  readonly electionsStartedCount: number
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */
   readonly ignoredVoteRequests: number
-  readonly badMessages: number
+  readonly invalidMessageCount: number
   /** Number of commit notifications that were piggybacked on another frame. */
-  readonly mergedCommitNotifications: number
+  readonly piggybackedCommitNoticeCount: number
   readonly incarnation: number
-  /** Cluster time in milliseconds. */
-  readonly timeMs: number
+  /** The cluster's replicated clock in milliseconds, which log entries advance. */
+  readonly clusterTimeMs: number
   /** Size of the Raft core's WebAssembly memory. */
-  readonly coreBytes: number
+  readonly raftCoreMemoryBytes: number
   readonly fsync: string
   readonly consistency: 'committed' | 'relaxed'
 }
 
-export type FailureKind =
+export type ReplicaFailureKind =
   | 'damaged'
   | 'locked'
   | 'format'
@@ -281,46 +274,50 @@ export type FailureKind =
   | 'bug'
 
 /** A started backup, whose chunks are fetched by `id`. */
-export type StartedBackup = { readonly id: string; readonly index: number; readonly totalBytes: number }
+export type StartedBackup = {
+  readonly id: string
+  readonly snapshotIndex: number
+  readonly totalBytes: number
+}
 
-/** A fault to inject into this replica. It ends after `forMs`, or immediately if that is 0. */
-export type LocalFault =
+/** A fault to inject into this replica. A duration of 0 ends the fault immediately. */
+export type InjectedReplicaFault =
   /** Blocks the replica thread. */
-  | { readonly kind: 'pause'; readonly forMs: number }
+  | { readonly kind: 'pause'; readonly durationMs: number }
   /** Delays each log write by `delayMs`. */
-  | { readonly kind: 'slow disk'; readonly delayMs: number; readonly forMs: number }
+  | { readonly kind: 'slow disk'; readonly delayMs: number; readonly durationMs: number }
 
 /** A command for the replica thread. */
-export type ReplicaCommandBody =
+export type ReplicaCommandWithoutId =
   | { readonly kind: 'status' }
   | { readonly kind: 'snapshot' }
   | { readonly kind: 'propose'; readonly entry: Uint8Array }
   /** Publishes a torrent, given as an encoded record (see swarm/table/publications.ts). */
-  | { readonly kind: 'publish'; readonly record: Int32Array }
+  | { readonly kind: 'publish'; readonly publicationRecord: Int32Array }
   | { readonly kind: 'members'; readonly request: MembershipRequest }
-  | { readonly kind: 'events'; readonly since: number }
+  | { readonly kind: 'events'; readonly afterEventNumber: number }
   /** Adds an audit entry to the event log. */
-  | { readonly kind: 'note'; readonly detail: string; readonly replicate: boolean }
-  | { readonly kind: 'fault'; readonly member: number; readonly fault: Fault | null }
-  | { readonly kind: 'localFault'; readonly fault: LocalFault }
-  | { readonly kind: 'drain'; readonly on: boolean }
+  | { readonly kind: 'note'; readonly detail: string; readonly replicateToAllMembers: boolean }
+  | { readonly kind: 'fault'; readonly member: number; readonly fault: InjectedNetworkFault | null }
+  | { readonly kind: 'localFault'; readonly fault: InjectedReplicaFault }
+  | { readonly kind: 'drain'; readonly isDraining: boolean }
   | { readonly kind: 'backup' }
   | { readonly kind: 'backupChunk'; readonly id: string }
   | { readonly kind: 'endBackup'; readonly id: string }
   | { readonly kind: 'keys'; readonly keys: readonly string[] }
   | { readonly kind: 'seedAddresses'; readonly seedAddresses: readonly string[] }
-  | { readonly kind: 'certificates'; readonly pem: Pem }
+  | { readonly kind: 'certificates'; readonly pem: CertificatePems }
   | { readonly kind: 'stop'; readonly purge: boolean }
 
 /** The response type of each command. */
-export type ReplicaResponses = {
+export type ResponseByCommandKind = {
   readonly status: ReplicaStatus
   readonly snapshot: number
-  readonly propose: Outcome
+  readonly propose: ProposalOutcome
   /** 'early' means that the cluster version does not support publishing torrents yet. */
   readonly publish: PublishOutcome | 'early'
   readonly members: MembershipReply
-  readonly events: readonly DisplayEvent[]
+  readonly events: readonly ClusterEventForDisplay[]
   readonly note: undefined
   readonly fault: boolean
   readonly localFault: boolean
@@ -334,8 +331,8 @@ export type ReplicaResponses = {
   readonly stop: undefined
 }
 
-/** A command with its sequence number, which the response echoes. */
-export type ReplicaCommand = ReplicaCommandBody & { readonly number: number }
+/** A command with its ID, which the response echoes. */
+export type ReplicaCommand = ReplicaCommandWithoutId & { readonly commandId: number }
 /** An event or response from the replica thread. */
 export type ReplicaThreadEvent =
   | { readonly kind: 'open'; readonly store: StoreBuffers }
@@ -349,9 +346,9 @@ export type ReplicaThreadEvent =
   | { readonly kind: 'incarnationRejected'; readonly message: string }
   | {
       readonly kind: 'failed'
-      readonly failure: FailureKind
+      readonly failureKind: ReplicaFailureKind
       readonly message: string
       readonly stack?: string
     }
-  | { readonly kind: 'response'; readonly number: number; readonly value: unknown }
-  | { readonly kind: 'error'; readonly number: number; readonly message: string }
+  | { readonly kind: 'response'; readonly commandId: number; readonly value: unknown }
+  | { readonly kind: 'error'; readonly commandId: number; readonly message: string }

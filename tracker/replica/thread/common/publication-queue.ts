@@ -2,39 +2,41 @@
 // under a reserved producer number. Rejects publications when the queue is full.
 
 import type { BatchWriter } from '../../../swarm/entries/entry.ts'
-import { APPLIED, type Outcome, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import { APPLIED, type ChangeCommitResult, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 
 /**
  * The number that marks torrent publications in a batch, in place of a front end's index. It is higher than
  * any such index.
  */
-export const PUBLICATION_PRODUCER_NUMBER = 0xffff
+export const PUBLICATIONS_FRONT_END_INDEX = 0xffff
 /** Maximum number of torrent publications that are queued or in flight. */
 const MAX_PENDING_PUBLICATIONS = 1024
 
 export type PublishOutcome = 'applied' | 'refused' | 'unknown'
 type PendingPublication = {
-  readonly record: Int32Array
-  readonly sinceMs: number
-  readonly done: (result: PublishOutcome) => void
+  readonly encodedRecord: Int32Array
+  readonly queuedSinceMs: number
+  readonly resolveWithOutcome: (result: PublishOutcome) => void
 }
 
-const OUTCOME_NAMES = { [APPLIED]: 'applied', [REFUSED]: 'refused', [UNKNOWN]: 'unknown' } as const
+const COMMIT_RESULT_NAMES = { [APPLIED]: 'applied', [REFUSED]: 'refused', [UNKNOWN]: 'unknown' } as const
 
 export class PublicationQueue {
   private queuedPublications: PendingPublication[] = []
   /** Sequence number of the oldest queued publication. Wraps around as an int32. */
-  private oldestSequence = 0
-  private readonly sentPublications = new Map<number, PendingPublication>()
+  private oldestSequenceNumber = 0
+  private readonly inFlightBySequenceNumber = new Map<number, PendingPublication>()
 
   /**
    * Queues a publication and resolves with its outcome. Resolves with 'refused' immediately if the queue is
    * full.
    */
-  add(record: Int32Array, nowMs: number): Promise<PublishOutcome> {
-    if (this.queuedPublications.length + this.sentPublications.size >= MAX_PENDING_PUBLICATIONS)
+  enqueuePublication(encodedRecord: Int32Array, nowMs: number): Promise<PublishOutcome> {
+    if (this.queuedPublications.length + this.inFlightBySequenceNumber.size >= MAX_PENDING_PUBLICATIONS)
       return Promise.resolve('refused')
-    return new Promise((done) => this.queuedPublications.push({ record, sinceMs: nowMs, done }))
+    return new Promise((resolveWithOutcome) =>
+      this.queuedPublications.push({ encodedRecord, queuedSinceMs: nowMs, resolveWithOutcome }),
+    )
   }
 
   get count(): number {
@@ -42,44 +44,52 @@ export class PublicationQueue {
   }
 
   /** Arrival time of the oldest queued publication, or Infinity if there is none. */
-  get sinceMs(): number {
-    return this.queuedPublications[0]?.sinceMs ?? Number.POSITIVE_INFINITY
+  get queuedSinceMs(): number {
+    return this.queuedPublications[0]?.queuedSinceMs ?? Number.POSITIVE_INFINITY
   }
 
-  /** Moves as many queued publications as fit into the batch. */
-  addTo(writer: BatchWriter): { readonly producer: number; readonly first: number; readonly count: number } {
-    const { oldestSequence, queuedPublications } = this
-    const records = queuedPublications.map(({ record }) => record)
-    const count =
+  /** Moves as many queued torrent publications as fit into the batch that will be proposed to Raft. */
+  moveQueuedIntoBatch(writer: BatchWriter): {
+    readonly frontEndIndex: number
+    readonly firstSequenceNumber: number
+    readonly changeCount: number
+  } {
+    const { oldestSequenceNumber, queuedPublications } = this
+    const records = queuedPublications.map(({ encodedRecord }) => encodedRecord)
+    const changeCount =
       queuedPublications.length === 0
         ? 0
-        : writer.addPublications(PUBLICATION_PRODUCER_NUMBER, records, oldestSequence)
-    for (let n = 0; n < count; n++)
-      this.sentPublications.set((oldestSequence + n) | 0, queuedPublications[n]!)
-    this.drop(count)
-    return { producer: PUBLICATION_PRODUCER_NUMBER, first: oldestSequence, count }
+        : writer.addPublications(PUBLICATIONS_FRONT_END_INDEX, records, oldestSequenceNumber)
+    for (let n = 0; n < changeCount; n++)
+      this.inFlightBySequenceNumber.set((oldestSequenceNumber + n) | 0, queuedPublications[n]!)
+    this.removeOldestQueued(changeCount)
+    return {
+      frontEndIndex: PUBLICATIONS_FRONT_END_INDEX,
+      firstSequenceNumber: oldestSequenceNumber,
+      changeCount,
+    }
   }
 
   /**
    * Resolves the promises of `count` in-flight publications, from sequence number `first`, with `outcome`.
    */
-  resolve(first: number, count: number, outcome: Outcome): void {
+  resolveInFlight(first: number, count: number, outcome: ChangeCommitResult): void {
     for (let n = 0; n < count; n++) {
-      this.sentPublications.get((first + n) | 0)?.done(OUTCOME_NAMES[outcome])
-      this.sentPublications.delete((first + n) | 0)
+      this.inFlightBySequenceNumber.get((first + n) | 0)?.resolveWithOutcome(COMMIT_RESULT_NAMES[outcome])
+      this.inFlightBySequenceNumber.delete((first + n) | 0)
     }
   }
 
   /** Resolves and removes the queued publications that arrived before `beforeMs`. Returns their number. */
   resolveQueued(result: PublishOutcome, beforeMs = Number.POSITIVE_INFINITY): number {
-    const count = this.queuedPublications.filter(({ sinceMs }) => sinceMs < beforeMs).length
-    for (const { done } of this.queuedPublications.slice(0, count)) done(result)
-    this.drop(count)
+    const count = this.queuedPublications.filter(({ queuedSinceMs }) => queuedSinceMs < beforeMs).length
+    for (const { resolveWithOutcome } of this.queuedPublications.slice(0, count)) resolveWithOutcome(result)
+    this.removeOldestQueued(count)
     return count
   }
 
-  private drop(count: number): void {
+  private removeOldestQueued(count: number): void {
     this.queuedPublications = this.queuedPublications.slice(count)
-    this.oldestSequence = (this.oldestSequence + count) | 0
+    this.oldestSequenceNumber = (this.oldestSequenceNumber + count) | 0
   }
 }

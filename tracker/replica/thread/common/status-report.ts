@@ -5,20 +5,20 @@
 import type { AdvertisedAddress } from '../../directory/advertised-addresses.ts'
 import { type KnownIncarnation, parseIncarnations } from '../../directory/incarnations.ts'
 import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
-import { KEEPALIVE } from '../../transport/frames/frame.ts'
+import { KEEPALIVE_FRAME } from '../../transport/frames/frame.ts'
 
 /** Interval between status reports. */
 const REPORT_INTERVAL_MS = 1000
 /** Maximum size of a report. Larger ones are ignored. */
 const MAX_REPORT_BYTES = 8192
 /** Maximum number of changed member addresses in one status report. */
-export const MAX_OBSERVED_ADDRESSES = 4
+export const MAX_ADDRESSES_PER_REPORT = 4
 const MAX_ADDRESS_LENGTH = 260
 
 export type MemberReport = {
   readonly version: string
   readonly applied: number
-  /** Size of the log and the snapshots. */
+  /** Disk space used by the Raft log and the current snapshot. */
   readonly diskBytes: number
   /** host:port of the control API, or '' if it listens on loopback only. */
   readonly control: string
@@ -27,10 +27,10 @@ export type MemberReport = {
   readonly agrees: number
   /** The member number configured with `--id`, or 0 for none. */
   readonly number: number
-  /** Members that the sender has seen at an address other than the one in the directory. */
+  /** Members that the sender has seen at an address other than the one that the cluster has recorded. */
   readonly met: readonly AdvertisedAddress[]
   /**
-   * The term and target (`movedTo`) of the last requested leadership transfer. Both are 0 if there was none.
+   * The Raft term in which the sender last started a requested leadership transfer, or 0 if it never did.
    */
   readonly movedTerm: number
   readonly movedTo: number
@@ -40,19 +40,21 @@ export type MemberReport = {
 
 /** Encodes a report as the body of a KEEPALIVE frame. */
 const encodeReport = (report: MemberReport): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ v: 1, ...report, lives: report.lives.map(packIncarnation) }))
+  new TextEncoder().encode(
+    JSON.stringify({ v: 1, ...report, lives: report.lives.map(memberStartRecordToArray) }),
+  )
 
 /**
  * Encodes the record of a member's incarnation (one start of its replica). An array saves space, because
  * every report lists every member.
  */
-const packIncarnation = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
+const memberStartRecordToArray = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
   id,
   nonce,
   incarnation,
   batch,
 ]
-const unpackIncarnation = (value: unknown): unknown => {
+const memberStartRecordFromArray = (value: unknown): unknown => {
   const [id, nonce, incarnation, batch] = Array.isArray(value) ? value : []
   return { id, nonce, incarnation, batch }
 }
@@ -79,7 +81,7 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
       met: parseObservedAddresses(n.met),
       movedTerm: count('movedTerm'),
       movedTo: count('movedTo'),
-      lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(unpackIncarnation) : []),
+      lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(memberStartRecordFromArray) : []),
     }
   } catch {
     return null
@@ -87,7 +89,7 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
 }
 
 const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
-  (Array.isArray(value) ? value.slice(0, MAX_OBSERVED_ADDRESSES) : []).flatMap(
+  (Array.isArray(value) ? value.slice(0, MAX_ADDRESSES_PER_REPORT) : []).flatMap(
     (m: Partial<AdvertisedAddress> | null) => {
       const { id, address, incarnation, nonce } = m ?? {}
       const hasIntegers = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
@@ -98,8 +100,8 @@ const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
   )
 
 export type MemberReportsOptions = {
-  readonly self: number
-  readonly others: () => readonly number[]
+  readonly localMemberId: number
+  readonly otherMemberIds: () => readonly number[]
   readonly send: (to: number, body: Uint8Array) => void
   /** Called when another member reports having seen a member at a new address. */
   readonly onObservedAddress?: (observed: AdvertisedAddress) => void
@@ -112,7 +114,7 @@ export class MemberReports {
   private readonly options: MemberReportsOptions
   private readonly reportsByMember = new Map<number, MemberReport>()
   private lastSentMs = Number.NEGATIVE_INFINITY
-  private lastTransfer = { term: 0, to: 0 }
+  private lastLeadershipTransfer = { term: 0, to: 0 }
   draining = false
 
   constructor(options: MemberReportsOptions) {
@@ -123,53 +125,53 @@ export class MemberReports {
   send(nowMs: number, immediately = false): void {
     if (!immediately && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
     this.lastSentMs = nowMs
-    const others = this.options.others()
+    const others = this.options.otherMemberIds()
     if (others.length === 0) return
     const body = encodeReport(this.ownReport())
     for (const to of others) this.options.send(to, body)
   }
 
   /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
-  receive(frame: {
+  storeReportFromFrame(frame: {
     readonly kind: number
     readonly from: number
     readonly body: Uint8Array
   }): MemberReport | null {
-    if (frame.kind !== KEEPALIVE || frame.body.length === 0) return null
+    if (frame.kind !== KEEPALIVE_FRAME || frame.body.length === 0) return null
     const report = decodeReport(frame.body)
-    if (report === null || !this.options.others().includes(frame.from)) return null
+    if (report === null || !this.options.otherMemberIds().includes(frame.from)) return null
     this.reportsByMember.set(frame.from, report)
     for (const observed of report.met)
-      if (observed.id !== this.options.self) this.options.onObservedAddress?.(observed)
+      if (observed.id !== this.options.localMemberId) this.options.onObservedAddress?.(observed)
     return report
   }
 
   /** Announces a requested leadership transfer that is about to start. */
-  announceTransfer(term: number, to: number, nowMs: number): void {
-    this.lastTransfer = { term, to }
+  announceLeadershipTransfer(term: number, to: number, nowMs: number): void {
+    this.lastLeadershipTransfer = { term, to }
     this.send(nowMs, true)
   }
 
   /** Discards the report of a member that has restarted. */
-  forget(id: number): void {
+  discardReportOf(id: number): void {
     this.reportsByMember.delete(id)
   }
 
   /** Returns true if this member became leader in `term` through a requested transfer. */
-  wasTransferTarget(term: number): boolean {
-    const { self } = this.options
-    // Allow one extra term for a repeated election.
+  becameLeaderByTransfer(term: number): boolean {
+    const { localMemberId } = this.options
+    // Accept a leadership transfer from up to two terms ago, because its election may have been repeated.
     return [...this.reportsByMember.values()].some(
-      (n) => n.movedTo === self && n.movedTerm < term && n.movedTerm >= term - 2,
+      (n) => n.movedTo === localMemberId && n.movedTerm < term && n.movedTerm >= term - 2,
     )
   }
 
   reportOf(id: number): MemberReport | null {
-    return id === this.options.self ? this.ownReport() : (this.reportsByMember.get(id) ?? null)
+    return id === this.options.localMemberId ? this.ownReport() : (this.reportsByMember.get(id) ?? null)
   }
 
   private ownReport(): MemberReport {
-    const { term, to } = this.lastTransfer
+    const { term, to } = this.lastLeadershipTransfer
     return { ...this.options.ownReport(), draining: this.draining, movedTerm: term, movedTo: to }
   }
 }

@@ -1,10 +1,10 @@
 // Replica certificates for tests.
 
 import { type CertificateAuthority, createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
-import type { Pem } from './certificates.ts'
+import type { CertificatePems } from './certificates.ts'
 
 export const clusterCa = createCertificateAuthority('replicas', 30)
-export const foreignCa = createCertificateAuthority('others', 30)
+export const untrustedCa = createCertificateAuthority('others', 30)
 
 const CERTIFICATE_AGE_DAYS = 10
 
@@ -17,7 +17,7 @@ export const replicaPem = (
   by: CertificateAuthority = clusterCa,
   trusted: readonly CertificateAuthority[] = [by],
   days = 30,
-): Pem => ({
+): CertificatePems => ({
   ...by.issue({ names: [name], days, notBeforeMs: Date.now() - CERTIFICATE_AGE_DAYS * 86_400_000 }),
   ca: trusted.map((one) => one.pair.cert).join(''),
 })

@@ -9,27 +9,33 @@ import { MSG_APP } from '@skep/raft/message.ts'
 import {
   CLUSTER_ID,
   credentialsWithKeys,
-  KEY,
-  OTHER_KEY,
+  NETWORK_KEY,
+  OTHER_NETWORK_KEY,
   raftMessageOf,
   type TestMember,
   withMembers,
 } from '../tcp.case.ts'
-import { clusterCa, foreignCa, replicaPem } from './certificates.case.ts'
-import { certificateClientOptions, namesMatchMember, type Pem } from './certificates.ts'
-import { pskOf, pskServerOptions } from './psk.ts'
-import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, routesTo } from './security.ts'
+import { clusterCa, replicaPem, untrustedCa } from './certificates.case.ts'
+import { type CertificatePems, certificateClientOptions, namesMatchMember } from './certificates.ts'
+import { derivePsk, pskServerOptions } from './psk.ts'
+import {
+  CA_REMOVAL_GRACE_MS,
+  type CertificateConfig,
+  type Credentials,
+  dialRoutesTo,
+  nextRouteIndex,
+} from './security.ts'
 
 const certificateOptions = (
-  pem: Pem | (() => Pem),
-  required = false,
-  key = KEY,
+  pem: CertificatePems | (() => CertificatePems),
+  rejectsNetworkKey = false,
+  key = NETWORK_KEY,
 ): { security: Credentials } => {
-  const certificates: Certificates = {
-    pem: typeof pem === 'function' ? pem : () => pem,
-    port: 0,
-    portOffset: 0,
-    required,
+  const certificates: CertificateConfig = {
+    currentPems: typeof pem === 'function' ? pem : () => pem,
+    certificatePort: 0,
+    offsetFromReplicaPort: 0,
+    rejectsNetworkKey,
   }
   return { security: { ...credentialsWithKeys(key), certificates } }
 }
@@ -37,8 +43,8 @@ const certificateOptions = (
 const MEMBER_IDENTITY = { clusterId: CLUSTER_ID, maxClusterVersion: 1, incarnation: 1 }
 
 /** Returns the status text of the connection from `a` to `b`, which shows how it was authenticated. */
-const connectionDetail = (a: TestMember, b: TestMember): string => a.stateOf(b.id)?.detail ?? ''
-const BY_CERTIFICATE = 'connected by certificate'
+const connectionDetail = (a: TestMember, b: TestMember): string => a.peerStatusOf(b.id)?.detail ?? ''
+const CONNECTED_BY_CERTIFICATE = 'connected by certificate'
 
 const exchangeMessages = async (a: TestMember, b: TestMember): Promise<void> => {
   const { length } = b.receivedFrames
@@ -48,9 +54,12 @@ const exchangeMessages = async (a: TestMember, b: TestMember): Promise<void> => 
 
 test('members that require certificates connect on the replica port, even with different network keys', () =>
   withMembers(
-    [certificateOptions(replicaPem('r1'), true), certificateOptions(replicaPem('r2'), true, OTHER_KEY)],
+    [
+      certificateOptions(replicaPem('r1'), true),
+      certificateOptions(replicaPem('r2'), true, OTHER_NETWORK_KEY),
+    ],
     async (a, b) => {
-      assert.equal(connectionDetail(a!, b!), BY_CERTIFICATE)
+      assert.equal(connectionDetail(a!, b!), CONNECTED_BY_CERTIFICATE)
       await exchangeMessages(a!, b!)
       await exchangeMessages(b!, a!)
       assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
@@ -64,8 +73,8 @@ test('members that accept both keys and certificates connect by key and switch t
       { ...certificateOptions(replicaPem('r2')), keepaliveMs: 50 },
     ],
     async (a, b) => {
-      await a!.waitUntil(() => connectionDetail(a!, b!) === BY_CERTIFICATE)
-      await b!.waitUntil(() => connectionDetail(b!, a!) === BY_CERTIFICATE)
+      await a!.waitUntil(() => connectionDetail(a!, b!) === CONNECTED_BY_CERTIFICATE)
+      await b!.waitUntil(() => connectionDetail(b!, a!) === CONNECTED_BY_CERTIFICATE)
       await exchangeMessages(a!, b!)
       assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
     },
@@ -94,7 +103,7 @@ test('a member with only the key is told that the other requires certificates', 
     [{}, certificateOptions(replicaPem('r2'), true)],
     async (a, b) => {
       a!.transport.setPeers([b!.peer])
-      await a!.waitUntil(() => a!.stateOf(2)!.state === 'refused')
+      await a!.waitUntil(() => a!.peerStatusOf(2)!.state === 'refused')
       assert.match(
         connectionDetail(a!, b!),
         /accepts only certificates, not the network key: set --replica-tls-cert/,
@@ -103,10 +112,15 @@ test('a member with only the key is told that the other requires certificates', 
     true,
   ))
 
-const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, message: RegExp][] = [
+const invalidCertificates: readonly [
+  what: string,
+  mine: CertificatePems,
+  its: CertificatePems,
+  message: RegExp,
+][] = [
   [
     'another CA',
-    replicaPem('r1', foreignCa, [clusterCa]),
+    replicaPem('r1', untrustedCa, [clusterCa]),
     replicaPem('r2'),
     /the certificate for r1 is signed by a CA that is not in --replica-tls-ca/,
   ],
@@ -134,7 +148,7 @@ for (const [what, mine, its, pattern] of invalidCertificates)
         b!.transport.setPeers([a!.peer])
         await waitForRejection(b!, true)
         await waitForRejection(a!, false)
-        assert.deepEqual([a!.stateOf(2)!.connectCount, b!.stateOf(1)!.connectCount], [0, 0])
+        assert.deepEqual([a!.peerStatusOf(2)!.connectCount, b!.peerStatusOf(1)!.connectCount], [0, 0])
       },
       true,
     ))
@@ -142,7 +156,7 @@ for (const [what, mine, its, pattern] of invalidCertificates)
 test('with an invalid certificate, members stay connected by key if it is still accepted', () =>
   withMembers(
     [
-      { ...certificateOptions(replicaPem('r1', foreignCa)), keepaliveMs: 50 },
+      { ...certificateOptions(replicaPem('r1', untrustedCa)), keepaliveMs: 50 },
       certificateOptions(replicaPem('r2')),
     ],
     async (a, b) => {
@@ -156,17 +170,20 @@ test('with an invalid certificate, members stay connected by key if it is still 
 test("the certificate must match the member ID's known name, not the name in the hello", () =>
   withMembers(
     [
-      { ...certificateOptions(replicaPem('r3'), true), self: { ...MEMBER_IDENTITY, id: 1, name: 'r3' } },
+      {
+        ...certificateOptions(replicaPem('r3'), true),
+        localIdentity: { ...MEMBER_IDENTITY, id: 1, name: 'r3' },
+      },
       certificateOptions(replicaPem('r2'), true),
     ],
     async (a, b) => {
-      // r3 dials as member 1, which is known as r1.
+      // Replica r3 dials with member ID 1, which the other side knows under the name r1.
       b!.transport.setPeers([{ ...a!.peer, name: 'r1' }])
       a!.transport.setPeers([b!.peer])
       await b!.waitUntil(() =>
         b!.transport.rejectedConnections.some((r) => /r3 is not valid for "r1"/.test(r.message)),
       )
-      assert.equal(a!.stateOf(2)!.connectCount, 0)
+      assert.equal(a!.peerStatusOf(2)!.connectCount, 0)
     },
     true,
   ))
@@ -181,15 +198,15 @@ test('certificates and CAs rotate without dropping connections, and removing a C
   })
   const now = () => performance.now() + aheadMs
   await withMembers([{ ...one(0), now }, one(1)], async (a, b) => {
-    const connects = [a!.stateOf(2)!.connectCount, b!.stateOf(1)!.connectCount] as const
+    const connects = [a!.peerStatusOf(2)!.connectCount, b!.peerStatusOf(1)!.connectCount] as const
     // Standard rotation: trust both CAs everywhere, replace the certificates, then drop the old CA.
-    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, clusterCa, [clusterCa, foreignCa])
-    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa, [clusterCa, foreignCa])
+    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, clusterCa, [clusterCa, untrustedCa])
+    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, untrustedCa, [clusterCa, untrustedCa])
     await exchangeMessages(a!, b!)
-    assert.deepEqual([a!.stateOf(2)!.connectCount, b!.stateOf(1)!.connectCount], connects)
-    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa)
-    await a!.waitUntil(() => a!.stateOf(2)!.connectCount === connects[0] + 3)
-    await b!.waitUntil(() => b!.stateOf(1)!.connectCount === connects[1] + 3)
+    assert.deepEqual([a!.peerStatusOf(2)!.connectCount, b!.peerStatusOf(1)!.connectCount], connects)
+    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, untrustedCa)
+    await a!.waitUntil(() => a!.peerStatusOf(2)!.connectCount === connects[0] + 3)
+    await b!.waitUntil(() => b!.peerStatusOf(1)!.connectCount === connects[1] + 3)
     await exchangeMessages(a!, b!)
     assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
 
@@ -198,14 +215,14 @@ test('certificates and CAs rotate without dropping connections, and removing a C
     await b!.waitUntil(() => b!.transport.rejectedConnections.length > 0)
     await exchangeMessages(a!, b!)
     aheadMs = CA_REMOVAL_GRACE_MS
-    await a!.waitUntil(() => a!.stateOf(2)!.state !== 'connected')
-    assert.match(a!.stateOf(2)!.lastError, /CA of the peer certificate|signed by a CA/)
+    await a!.waitUntil(() => a!.peerStatusOf(2)!.state !== 'connected')
+    assert.match(a!.peerStatusOf(2)!.lastError, /CA of the peer certificate|signed by a CA/)
   })
 })
 
 test('the key port presents no certificate, because one would admit clients without the key', async () => {
   const both = createServer({
-    ...pskServerOptions(() => [pskOf(KEY)]),
+    ...pskServerOptions(() => [derivePsk(NETWORK_KEY)]),
     ...clusterCa.issue({ names: ['r1'], days: 1 }),
   })
   const came = once(both, 'secureConnection')
@@ -250,25 +267,30 @@ test("a certificate matches the member's name, its pod DNS name or a wildcard fo
 
 test('the ports and authentication methods to dial are ordered by the certificate settings', () => {
   const describeRoutes = (security: Credentials, waitForRejection: number): string =>
-    routesTo(security, { host: 'h', port: 5560 }, waitForRejection)
+    dialRoutesTo(security, { host: 'h', port: 5560 }, waitForRejection)
       .map(({ address, auth }) => `${typeof auth === 'string' ? auth : 'key'} ${address.port}`)
       .join(', ')
-  const { keys } = credentialsWithKeys(KEY)
-  const certificates = { pem: () => replicaPem('r1'), port: 5561, portOffset: 1, required: false }
+  const { keys } = credentialsWithKeys(NETWORK_KEY)
+  const certificates = {
+    currentPems: () => replicaPem('r1'),
+    certificatePort: 5561,
+    offsetFromReplicaPort: 1,
+    rejectsNetworkKey: false,
+  }
   assert.equal(describeRoutes({ keys }, 5561), 'key 5560')
   assert.equal(describeRoutes({ keys, certificates }, 0), 'key 5560, certificate 5560')
   assert.equal(describeRoutes({ keys, certificates }, 5561), 'certificate 5561, key 5560, certificate 5560')
-  const alone = { ...certificates, required: true }
+  const alone = { ...certificates, rejectsNetworkKey: true }
   assert.equal(describeRoutes({ keys, certificates: alone }, 0), 'certificate 5560, certificate 5561')
   assert.equal(describeRoutes({ keys, certificates: alone }, 7), 'certificate 7, certificate 5560')
 
-  const byCertificate = routesTo({ keys, certificates: alone }, { host: 'h', port: 1 }, 0)
+  const byCertificate = dialRoutesTo({ keys, certificates: alone }, { host: 'h', port: 1 }, 0)
   const refused = { wrongKey: false, certificate: true, message: 'too old' }
-  assert.equal(nextRoute(byCertificate, 0, refused), -1)
-  assert.equal(nextRoute(byCertificate, 0, { ...refused, otherPort: true }), 1)
-  const routes = routesTo({ keys, certificates }, { host: 'h', port: 1 }, 2)
-  assert.equal(nextRoute(routes, 0, { wrongKey: false, message: 'connection refused' }), 1)
-  assert.equal(nextRoute(routes, 1, { wrongKey: false, message: 'connection refused' }), -1)
-  assert.equal(nextRoute(routes, 1, { wrongKey: true, message: 'wrong key' }), -1)
-  assert.equal(nextRoute(routes, 1, { wrongKey: false, certificate: true, message: 'no keys here' }), 2)
+  assert.equal(nextRouteIndex(byCertificate, 0, refused), -1)
+  assert.equal(nextRouteIndex(byCertificate, 0, { ...refused, portRejectsCertificates: true }), 1)
+  const routes = dialRoutesTo({ keys, certificates }, { host: 'h', port: 1 }, 2)
+  assert.equal(nextRouteIndex(routes, 0, { wrongKey: false, message: 'connection refused' }), 1)
+  assert.equal(nextRouteIndex(routes, 1, { wrongKey: false, message: 'connection refused' }), -1)
+  assert.equal(nextRouteIndex(routes, 1, { wrongKey: true, message: 'wrong key' }), -1)
+  assert.equal(nextRouteIndex(routes, 1, { wrongKey: false, certificate: true, message: 'no keys here' }), 2)
 })

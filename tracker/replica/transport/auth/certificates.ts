@@ -13,7 +13,7 @@ import {
 } from 'node:tls'
 
 /** PEM contents: this replica's certificate chain and private key. */
-export type Pem = {
+export type CertificatePems = {
   readonly cert: string
   readonly key: string
   /** Trusted CA certificates. There are two during a CA rotation. */
@@ -27,7 +27,7 @@ const COMMON_TLS_OPTIONS = {
 } as const
 
 /** Returns options for `tls.createServer`, and for `setSecureContext` after a reload. */
-export const certificateServerOptions = ({ cert, key, ca }: Pem): TlsOptions => ({
+export const certificateServerOptions = ({ cert, key, ca }: CertificatePems): TlsOptions => ({
   ...COMMON_TLS_OPTIONS,
   cert,
   key,
@@ -39,15 +39,15 @@ export const certificateServerOptions = ({ cert, key, ca }: Pem): TlsOptions => 
 })
 
 /** Returns options for `tls.connect`. */
-export const certificateClientOptions = (pem: Pem): TlsConnectOptions => ({
+export const certificateClientOptions = (pem: CertificatePems): TlsConnectOptions => ({
   secureContext: secureContextOf(pem),
   rejectUnauthorized: false,
   checkServerIdentity: () => undefined,
 })
 
-const secureContextCache = new WeakMap<Pem, SecureContext>()
+const secureContextCache = new WeakMap<CertificatePems, SecureContext>()
 
-const secureContextOf = (pem: Pem): SecureContext => {
+const secureContextOf = (pem: CertificatePems): SecureContext => {
   const known = secureContextCache.get(pem)
   if (known !== undefined) return known
   const { cert, key, ca } = pem
@@ -62,19 +62,19 @@ export const certificatesIn = (text: string): X509Certificate[] =>
     (block) => new X509Certificate(block),
   )
 
-const rootCertificateCache = new WeakMap<Pem, ReadonlySet<string>>()
+const caFingerprintCache = new WeakMap<CertificatePems, ReadonlySet<string>>()
 
 /** Returns the fingerprints of the trusted CAs. */
-export const rootsOf = (pem: Pem): ReadonlySet<string> => {
-  const known = rootCertificateCache.get(pem)
+export const trustedCaFingerprints = (pem: CertificatePems): ReadonlySet<string> => {
+  const known = caFingerprintCache.get(pem)
   if (known !== undefined) return known
   const all = new Set(certificatesIn(pem.ca).map(({ fingerprint256 }) => fingerprint256))
-  rootCertificateCache.set(pem, all)
+  caFingerprintCache.set(pem, all)
   return all
 }
 
 /** Returns the fingerprint of the root of the peer's certificate chain, or '' if there is no certificate. */
-export const rootOf = (socket: TLSSocket): string => {
+export const peerRootCaFingerprint = (socket: TLSSocket): string => {
   let at = socket.getPeerCertificate(true)
   for (let n = 0; n < MAX_CHAIN_LENGTH && at?.issuerCertificate !== undefined; n++) {
     if (at.issuerCertificate.fingerprint256 === at.fingerprint256) return at.fingerprint256
@@ -92,17 +92,17 @@ export const peerCertificateNames = (socket: TLSSocket): readonly string[] =>
 
 /** Extracts the DNS names from a subjectAltName in Node's format: `DNS:r1, IP Address:10.0.0.1`. */
 export const dnsNamesOf = (text = ''): readonly string[] => {
-  // Node quotes names with special characters. They are not valid host names and could be mistaken for
-  // several names.
+  // Node quotes certificate names that contain special characters. Ignore such a list, because one quoted
+  // name could be mistaken for several.
   if (text.includes('"')) return []
   return [...text.matchAll(/(?:^|, )DNS:([^,\s]+)/g)].map((found) => found[1]!.toLowerCase())
 }
 
 /** A member's name and known host. */
-export type MemberName = { readonly name: string; readonly host: string }
+export type MemberNameAndHost = { readonly name: string; readonly host: string }
 
 /** Returns true if a certificate with these DNS names is valid for the member. */
-export const namesMatchMember = (names: readonly string[], { name, host }: MemberName): boolean => {
+export const namesMatchMember = (names: readonly string[], { name, host }: MemberNameAndHost): boolean => {
   const own = name.toLowerCase()
   const at = host.toLowerCase().replace(/\.$/, '')
   return names.some(
@@ -114,21 +114,21 @@ export const namesMatchMember = (names: readonly string[], { name, host }: Membe
  * Verifies the peer's certificate, and its name if the member is given. Returns an error message, or '' if it
  * is valid.
  */
-export const verifyPeerCertificate = (socket: TLSSocket, who: MemberName | null): string => {
+export const peerCertificateError = (socket: TLSSocket, who: MemberNameAndHost | null): string => {
   const names = peerCertificateNames(socket)
-  const description = `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || '(no DNS name)'}`
+  const description = `the certificate for ${names.slice(0, MAX_DNS_NAMES_IN_ERROR).join(', ') || '(no DNS name)'}`
   if (socket.isSessionReused()) return 'resumed TLS sessions are not accepted; a certificate is required'
   if (!socket.authorized) return authorizationErrorMessage(socket, description)
   return who === null || namesMatchMember(names, who) ? '' : nameMismatchMessage(names, who)
 }
 
 /** Returns the error message for a certificate whose names do not match the member. */
-export const nameMismatchMessage = (names: readonly string[], { name }: MemberName): string =>
-  `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || '(no DNS name)'} is not valid for "${name}": ` +
+export const nameMismatchMessage = (names: readonly string[], { name }: MemberNameAndHost): string =>
+  `the certificate for ${names.slice(0, MAX_DNS_NAMES_IN_ERROR).join(', ') || '(no DNS name)'} is not valid for "${name}": ` +
   `one of its DNS names must be ${name}, or begin with "${name}."`
 
 /** Maximum number of names listed in an error message. */
-const MAX_NAMES_SHOWN = 3
+const MAX_DNS_NAMES_IN_ERROR = 3
 
 const authorizationErrorMessage = (socket: TLSSocket, description: string): string => {
   const certificate = socket.getPeerCertificate()

@@ -18,12 +18,12 @@ export type Psk = {
 }
 
 /** Maximum number of keys that are valid at once. */
-export const MAX_KEYS = 8
+export const MAX_NETWORK_KEYS = 8
 /** TLS 1.3 uses SHA-256 for an external PSK that specifies no hash. */
 const CIPHERS = 'TLS_AES_128_GCM_SHA256'
 
 /** Derives the 32-byte PSK and its identity from a network key, with HKDF-SHA-256. */
-export const pskOf = (networkKey: string): Psk => ({
+export const derivePsk = (networkKey: string): Psk => ({
   identity: `skep-${Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key name v1', 12)).toString('hex')}`,
   key: Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key v1', 32)),
 })
@@ -33,20 +33,20 @@ export const parseKeyFile = (text: string): readonly Psk[] => {
   const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '')
   if (lines.length === 0)
     throw new Error('no network key found: replicas need a shared key to connect to each other')
-  if (lines.length > MAX_KEYS)
+  if (lines.length > MAX_NETWORK_KEYS)
     throw new Error(
-      `found ${lines.length} network keys, but the maximum is ${MAX_KEYS}; a key rotation needs only two`,
+      `found ${lines.length} network keys, but the maximum is ${MAX_NETWORK_KEYS}; a key rotation needs only two`,
     )
-  return lines.map((line) => pskOf(line.trim()))
+  return lines.map((line) => derivePsk(line.trim()))
 }
 
 const COMMON_TLS_OPTIONS = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: CIPHERS } as const
 
 /** The PSK identity that each incoming connection presented. */
-const presentedIdentities = new WeakMap<object, string>()
+const pskIdentityBySocket = new WeakMap<object, string>()
 
 /** Returns the PSK identity that a client presented, valid or not, or '' if it presented none. */
-export const presentedIdentity = (socket: object): string => presentedIdentities.get(socket) ?? ''
+export const presentedPskIdentity = (socket: object): string => pskIdentityBySocket.get(socket) ?? ''
 
 /**
  * Returns options for `tls.createServer`. `keys` is called for each handshake, so that key changes take
@@ -56,7 +56,7 @@ export const pskServerOptions = (keys: () => readonly Psk[]): TlsOptions => ({
   ...COMMON_TLS_OPTIONS,
   secureOptions: constants.SSL_OP_NO_TICKET,
   pskCallback: (socket: TLSSocket, identity: string) => {
-    presentedIdentities.set(socket, identity)
+    pskIdentityBySocket.set(socket, identity)
     return keys().find((k) => k.identity === identity)?.key ?? null
   },
 })
@@ -66,7 +66,7 @@ export const pskServerOptions = (keys: () => readonly Psk[]): TlsOptions => ({
  * handshake began.
  */
 export const presentedValidKey = (socket: object, keys: readonly Psk[]): boolean => {
-  const identity = presentedIdentities.get(socket)
+  const identity = pskIdentityBySocket.get(socket)
   return identity !== undefined && keys.some((k) => k.identity === identity)
 }
 

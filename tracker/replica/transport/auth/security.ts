@@ -6,41 +6,41 @@
 // change.
 
 import type { Address } from '../frames/types.ts'
-import { type Pem, rootsOf } from './certificates.ts'
+import { type CertificatePems, trustedCaFingerprints } from './certificates.ts'
 import type { Psk } from './psk.ts'
 
-export type Certificates = {
+export type CertificateConfig = {
   /** Returns the active certificate and trusted CAs. Called for each handshake. */
-  readonly pem: () => Pem
+  readonly currentPems: () => CertificatePems
   /** The certificate-only port. 0 picks a free port. */
-  readonly port: number
+  readonly certificatePort: number
   /**
    * Offset of the certificate-only port from the replica port. Other replicas are assumed to use the same
    * offset until they advertise their port.
    */
-  readonly portOffset: number
+  readonly offsetFromReplicaPort: number
   /** If true, the network key is no longer accepted. */
-  readonly required: boolean
+  readonly rejectsNetworkKey: boolean
 }
 
 export type Credentials = {
   /** Returns the active network keys, the primary one first. Called for each handshake. */
   readonly keys: () => readonly Psk[]
-  readonly certificates?: Certificates | null
+  readonly certificates?: CertificateConfig | null
 }
 
 /** 'plain' disables TLS and is only for benchmarks and tests. */
-export type Security = Credentials | 'plain'
+export type TransportSecurity = Credentials | 'plain'
 
 /** A route to dial: an address and an authentication method. */
 export type DialRoute = { readonly address: Address; readonly auth: Psk | 'certificate' | 'plain' }
 
 /**
- * Returns the routes to the replica at `address`, best first. `advertisedPort` is its advertised certificate
- * port, or 0 if there is none.
+ * Returns the ports and authentication methods with which to dial the replica at `address`, best first.
+ * `advertisedPort` is its advertised certificate port, or 0 if there is none.
  */
-export const routesTo = (
-  security: Security,
+export const dialRoutesTo = (
+  security: TransportSecurity,
   address: Address,
   advertisedPort: number,
 ): readonly DialRoute[] => {
@@ -55,8 +55,8 @@ export const routesTo = (
   const samePort = certificateRoute(address.port)
   const advertised =
     advertisedPort === 0 || advertisedPort === address.port ? [] : [certificateRoute(advertisedPort)]
-  if (!certificates.required) return [...advertised, ...byKey, samePort]
-  const guess = address.port + certificates.portOffset
+  if (!certificates.rejectsNetworkKey) return [...advertised, ...byKey, samePort]
+  const guess = address.port + certificates.offsetFromReplicaPort
   return advertised.length > 0 || guess === address.port || guess > 65_535
     ? [...advertised, samePort]
     : [samePort, certificateRoute(guess)]
@@ -70,7 +70,7 @@ export type DialFailure = {
   /** True if the peer is reachable but a certificate is invalid or missing. */
   readonly certificate?: boolean
   /** True if this port does not accept certificates, though another may. */
-  readonly otherPort?: boolean
+  readonly portRejectsCertificates?: boolean
 }
 
 /** Returns the more informative of two failures, preferring authentication errors to unreachability. */
@@ -78,12 +78,16 @@ export const moreInformativeFailure = (before: DialFailure | null, now: DialFail
   before === null || now.wrongKey || now.certificate === true ? now : before
 
 /** Returns the index of the next route to try after route `tried` has failed, or -1 if there is none. */
-export const nextRoute = (routes: readonly DialRoute[], tried: number, failure: DialFailure): number => {
+export const nextRouteIndex = (routes: readonly DialRoute[], tried: number, failure: DialFailure): number => {
   const by = routes[tried]?.auth
   return routes.findIndex((route, i) => {
     if (i <= tried) return false
     if (by === 'certificate')
-      return route.auth !== 'certificate' || failure.certificate !== true || failure.otherPort === true
+      return (
+        route.auth !== 'certificate' ||
+        failure.certificate !== true ||
+        failure.portRejectsCertificates === true
+      )
     return route.auth === 'certificate' ? failure.certificate === true : failure.wrongKey
   })
 }
@@ -95,7 +99,9 @@ export const CA_REMOVAL_GRACE_MS = 60_000
 export type CredentialId = string
 
 /** Returns true if the credential is still accepted. */
-export const isCredentialActive = (security: Security, credential: CredentialId): boolean =>
+export const isCredentialActive = (security: TransportSecurity, credential: CredentialId): boolean =>
   security === 'plain' ||
-  (security.certificates?.required !== true && security.keys().some((k) => k.identity === credential)) ||
-  (security.certificates != null && rootsOf(security.certificates.pem()).has(credential))
+  (security.certificates?.rejectsNetworkKey !== true &&
+    security.keys().some((k) => k.identity === credential)) ||
+  (security.certificates != null &&
+    trustedCaFingerprints(security.certificates.currentPems()).has(credential))

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { loadCore } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_VOTE, messageInfo } from '@skep/raft/message.ts'
-import { Echoes, raftType, WireClock } from './echo.ts'
-import { BATCH, type Frame, KEEPALIVE, newFrame, RAFT } from './frame.ts'
+import { raftMessageType, TimestampEchoes, WireClock } from './echo.ts'
+import { BATCH_FRAME, type Frame, KEEPALIVE_FRAME, newFrame, RAFT_MESSAGE_FRAME } from './frame.ts'
 
 /** Encodes a raftpb.Message from member 1 to member 2. Type and term must be below 128. */
 const raftMessageOf = (type: number, term: number): Uint8Array =>
@@ -13,75 +13,102 @@ const raftMessageOf = (type: number, term: number): Uint8Array =>
 
 const frameWith = (change: Partial<Frame>): Frame => ({
   ...newFrame(),
-  kind: RAFT,
+  kind: RAFT_MESSAGE_FRAME,
   from: 1,
   isLeader: true,
   ...change,
 })
 
-test('a follower echoes only frames that reset its election timer', () => {
+test('a follower echoes the timestamps only of frames that reset its election timer', () => {
   const cases: [Partial<Frame>, boolean][] = [
     [{ body: raftMessageOf(MSG_APP, 5) }, true],
     [{ body: raftMessageOf(MSG_HEARTBEAT, 5) }, true],
     [{ body: raftMessageOf(MSG_VOTE, 5) }, false],
     [{ body: raftMessageOf(MSG_HEARTBEAT_RESP, 5) }, false],
-    [{ kind: KEEPALIVE }, false],
-    [{ kind: BATCH, body: raftMessageOf(MSG_APP, 5) }, false],
-    // A message from an older term in a frame of the current one.
+    [{ kind: KEEPALIVE_FRAME }, false],
+    [{ kind: BATCH_FRAME, body: raftMessageOf(MSG_APP, 5) }, false],
+    // The Raft message has an older term than its frame header, so its timestamp is not echoed.
     [{ body: raftMessageOf(MSG_APP, 4) }, false],
     [{ body: raftMessageOf(MSG_APP, 5), isLeader: false }, false],
     [{ body: raftMessageOf(MSG_APP, 5), term: 4 }, false],
     [{ body: raftMessageOf(MSG_APP, 5).subarray(0, 7) }, false],
   ]
   for (const [change, counts] of cases) {
-    const echoes = new Echoes()
+    const echoes = new TimestampEchoes()
     echoes.setTerm(5)
-    echoes.recordFrame(frameWith({ term: 5, sentUs: 77, ...change }), false)
-    assert.equal(echoes.echoFor(1), counts ? 77 : -1, JSON.stringify(change))
+    echoes.recordFrameTimestamps(frameWith({ term: 5, senderTimestampUs: 77, ...change }), false)
+    assert.equal(echoes.timestampToEchoTo(1), counts ? 77 : -1, JSON.stringify(change))
   }
 })
 
 test('a leader echoes the newest timestamp of any frame in its term', () => {
-  const echoes = new Echoes()
+  const echoes = new TimestampEchoes()
   echoes.setTerm(5)
-  echoes.recordFrame(frameWith({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 20, echoMs: 3 }), true)
-  echoes.recordFrame(frameWith({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 10, echoMs: 2 }), true)
-  echoes.recordFrame(frameWith({ kind: KEEPALIVE, isLeader: false, term: 4, sentUs: 30, echoMs: 9 }), true)
-  assert.equal(echoes.echoFor(1), 20)
-  assert.equal(echoes.echoed.get(1), 3)
-  assert.equal(echoes.echoFor(2), -1)
+  echoes.recordFrameTimestamps(
+    frameWith({
+      kind: KEEPALIVE_FRAME,
+      isLeader: false,
+      term: 5,
+      senderTimestampUs: 20,
+      echoedLocalTimeMs: 3,
+    }),
+    true,
+  )
+  echoes.recordFrameTimestamps(
+    frameWith({
+      kind: KEEPALIVE_FRAME,
+      isLeader: false,
+      term: 5,
+      senderTimestampUs: 10,
+      echoedLocalTimeMs: 2,
+    }),
+    true,
+  )
+  echoes.recordFrameTimestamps(
+    frameWith({
+      kind: KEEPALIVE_FRAME,
+      isLeader: false,
+      term: 4,
+      senderTimestampUs: 30,
+      echoedLocalTimeMs: 9,
+    }),
+    true,
+  )
+  assert.equal(echoes.timestampToEchoTo(1), 20)
+  assert.equal(echoes.echoedTimeMsByMember.get(1), 3)
+  assert.equal(echoes.timestampToEchoTo(2), -1)
 })
 
 test('a new term or a restart of the member clears its timestamps', () => {
-  const echoes = new Echoes()
+  const echoes = new TimestampEchoes()
   echoes.setTerm(5)
-  echoes.recordFrame(frameWith({ term: 5, sentUs: 20, echoMs: 3 }), true)
+  echoes.recordFrameTimestamps(frameWith({ term: 5, senderTimestampUs: 20, echoedLocalTimeMs: 3 }), true)
   echoes.setTerm(5)
-  assert.equal(echoes.echoFor(1), 20)
-  echoes.forget(1)
-  assert.deepEqual([echoes.echoFor(1), echoes.echoed.get(1)], [-1, undefined])
-  echoes.recordFrame(frameWith({ term: 5, sentUs: 20, echoMs: 3 }), true)
+  assert.equal(echoes.timestampToEchoTo(1), 20)
+  echoes.forgetMemberTimestamps(1)
+  assert.deepEqual([echoes.timestampToEchoTo(1), echoes.echoedTimeMsByMember.get(1)], [-1, undefined])
+  echoes.recordFrameTimestamps(frameWith({ term: 5, senderTimestampUs: 20, echoedLocalTimeMs: 3 }), true)
   echoes.setTerm(6)
-  assert.deepEqual([echoes.echoFor(1), echoes.echoed.get(1)], [-1, undefined])
+  assert.deepEqual([echoes.timestampToEchoTo(1), echoes.echoedTimeMsByMember.get(1)], [-1, undefined])
 })
 
-test('a frame without an echo records nothing', () => {
-  const echoes = new Echoes()
+test('a frame without an echoed timestamp does not count as an echo from its sender', () => {
+  const echoes = new TimestampEchoes()
   echoes.setTerm(1)
-  echoes.recordFrame(frameWith({ term: 1, sentUs: 1 }), true)
-  assert.equal(echoes.echoed.has(1), false)
+  echoes.recordFrameTimestamps(frameWith({ term: 1, senderTimestampUs: 1 }), true)
+  assert.equal(echoes.echoedTimeMsByMember.has(1), false)
 })
 
 test('the wire clock accepts only timestamps from this process', () => {
   const clock = new WireClock(1000, 0.5)
-  const us = clock.toWire(1234.5678)
-  const back = clock.fromWire(us, 1300)
+  const us = clock.toWireTimestampUs(1234.5678)
+  const back = clock.toLocalTimeMs(us, 1300)
   assert.ok(back <= 1234.5678 && back > 1234.5667)
-  assert.equal(clock.fromWire(us, 1234), Number.NEGATIVE_INFINITY, 'a timestamp in the future')
+  assert.equal(clock.toLocalTimeMs(us, 1234), Number.NEGATIVE_INFINITY, 'a timestamp in the future')
   const earlierProcess = new WireClock(1000, 0.4999)
-  assert.equal(clock.fromWire(earlierProcess.toWire(1200), 1300), Number.NEGATIVE_INFINITY)
+  assert.equal(clock.toLocalTimeMs(earlierProcess.toWireTimestampUs(1200), 1300), Number.NEGATIVE_INFINITY)
   const otherProcess = new WireClock(1000, 0.5001)
-  assert.equal(clock.fromWire(otherProcess.toWire(1200), 1300), Number.NEGATIVE_INFINITY)
+  assert.equal(clock.toLocalTimeMs(otherProcess.toWireTimestampUs(1200), 1300), Number.NEGATIVE_INFINITY)
 })
 
 test('heartbeats and appends encoded by the core are recognized', async () => {
@@ -112,11 +139,11 @@ test('heartbeats and appends encoded by the core are recognized', async () => {
       core.advance(group)
       const { term } = core.status(group)
       for (const { to, data } of messages) {
-        assert.equal(raftType(data), messageInfo(data)!.type)
-        const echoes = new Echoes()
+        assert.equal(raftMessageType(data), messageInfo(data)!.type)
+        const echoes = new TimestampEchoes()
         echoes.setTerm(term)
-        echoes.recordFrame(frameWith({ term, from: id, sentUs: 1, body: data }), false)
-        if (echoes.echoFor(id) === 1) counted.push(raftType(data))
+        echoes.recordFrameTimestamps(frameWith({ term, from: id, senderTimestampUs: 1, body: data }), false)
+        if (echoes.timestampToEchoTo(id) === 1) counted.push(raftMessageType(data))
         core.step(groups.get(to)!, data)
       }
     }

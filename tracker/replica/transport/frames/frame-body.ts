@@ -1,27 +1,27 @@
 // Encodes and decodes frame bodies. Frequent ones are little-endian binary and rare ones are JSON. The
 // decoders return null for malformed input.
 //
-//   BATCH         u32 incarnation, u48 number, u16 0, opaque section
-//   NOTICE        u32 incarnation, u48 number, u16 verdict
-//   STREAM_BEGIN  u32 stream, u32 0, f64 estimated total bytes, opaque head
+//   BATCH         u32 incarnation, u48 number, u16 0, encoded batch
+//   BATCH_VERDICT u32 incarnation, u48 number, u16 verdict
+//   STREAM_BEGIN  u32 stream, u32 0, f64 estimated total bytes, opaque metadata
 //   STREAM_CHUNK  u32 stream, u32 chunk number, bytes
 //   STREAM_END    u32 stream, u32 number of chunks
 //   STREAM_ACK    u32 stream, u8 status (0 continue, 1 complete, 2 rejected), 3 zero bytes,
 //                 u32 next chunk, rejection reason
 
-import { HEADER_BYTES, newFrame, REJECTED, readUint48, writeHeader, writeUint48 } from './frame.ts'
+import { HEADER_BYTES, newFrame, REJECTED_FRAME, readUint48, writeHeader, writeUint48 } from './frame.ts'
 
 const BATCH_HEAD_BYTES = 12
-const NOTICE_BYTES = 12
+const BATCH_VERDICT_BODY_BYTES = 12
 
-/** Verdict in a NOTICE frame: the leader appended neither the named batch nor any later one. */
-export const NOTICE_REJECTED = 1
-/** Verdict in a NOTICE frame: the leader appended the batch, which may or may not commit. */
-export const NOTICE_ACCEPTED = 2
+/** Verdict on a forwarded batch: the leader appended neither the named batch nor any later one. */
+export const VERDICT_BATCH_REJECTED = 1
+/** Verdict on a forwarded batch: the leader appended the batch, which may or may not commit. */
+export const VERDICT_BATCH_ACCEPTED = 2
 
 export type BatchId = { readonly incarnation: number; readonly number: number }
 
-/** Encodes the head of a BATCH (`verdict` 0) or a whole NOTICE. */
+/** Encodes the 12-byte prefix of a batch frame's body (`verdict` 0), or the whole body of a verdict frame. */
 export const encodeBatchHead = (incarnation: number, number: number, verdict = 0): Uint8Array => {
   const bytes = new Uint8Array(BATCH_HEAD_BYTES)
   const view = new DataView(bytes.buffer)
@@ -31,34 +31,35 @@ export const encodeBatchHead = (incarnation: number, number: number, verdict = 0
   return bytes
 }
 
-const decodeBatchId = (body: Uint8Array): { name: BatchId; last: number } | null => {
+const decodeBatchId = (body: Uint8Array): { name: BatchId; verdict: number } | null => {
   if (body.length < BATCH_HEAD_BYTES) return null
   const view = dataViewOf(body)
   const name = { incarnation: view.getUint32(0, true), number: readUint48(view, 4) }
-  return { name, last: view.getUint16(10, true) }
+  return { name, verdict: view.getUint16(10, true) }
 }
 
-/** Decodes a BATCH body. `section` is the encoded batch of changes, as a view of `body`. */
-export const decodeBatch = (body: Uint8Array): (BatchId & { readonly section: Uint8Array }) | null => {
+/** Decodes the body of a batch frame. `encodedBatch` is a view of `body`. Returns null if it is malformed. */
+export const decodeBatch = (body: Uint8Array): (BatchId & { readonly encodedBatch: Uint8Array }) | null => {
   const head = decodeBatchId(body)
-  if (head === null || head.last !== 0) return null
-  return { ...head.name, section: body.subarray(BATCH_HEAD_BYTES) }
+  if (head === null || head.verdict !== 0) return null
+  return { ...head.name, encodedBatch: body.subarray(BATCH_HEAD_BYTES) }
 }
 
-export const decodeNotice = (
+export const decodeBatchVerdict = (
   body: Uint8Array,
-): (BatchId & { readonly verdict: typeof NOTICE_REJECTED | typeof NOTICE_ACCEPTED }) | null => {
-  const head = body.length === NOTICE_BYTES ? decodeBatchId(body) : null
-  if (head === null || (head.last !== NOTICE_REJECTED && head.last !== NOTICE_ACCEPTED)) return null
-  return { ...head.name, verdict: head.last }
+): (BatchId & { readonly verdict: typeof VERDICT_BATCH_REJECTED | typeof VERDICT_BATCH_ACCEPTED }) | null => {
+  const head = body.length === BATCH_VERDICT_BODY_BYTES ? decodeBatchId(body) : null
+  if (head === null || (head.verdict !== VERDICT_BATCH_REJECTED && head.verdict !== VERDICT_BATCH_ACCEPTED))
+    return null
+  return { ...head.name, verdict: head.verdict }
 }
 
-export const STREAM_CONTINUE = 0
-export const STREAM_COMPLETE = 1
-export const STREAM_REJECTED = 2
+export const STREAM_STATUS_CONTINUE = 0
+export const STREAM_STATUS_COMPLETE = 1
+export const STREAM_STATUS_REJECTED = 2
 
-/** Maximum size of the description that a STREAM_BEGIN frame carries. */
-export const MAX_STREAM_HEAD_BYTES = 60 * 1024
+/** Maximum size of the stream metadata that a STREAM_BEGIN frame carries. */
+export const MAX_STREAM_METADATA_BYTES = 60 * 1024
 
 export const encodeStreamBegin = (stream: number, totalBytes: number): Uint8Array => {
   const bytes = new Uint8Array(16)
@@ -70,12 +71,12 @@ export const encodeStreamBegin = (stream: number, totalBytes: number): Uint8Arra
 
 export const decodeStreamBegin = (
   body: Uint8Array,
-): { stream: number; totalBytes: number; head: Uint8Array } | null => {
-  if (body.length < 16 || body.length > 16 + MAX_STREAM_HEAD_BYTES) return null
+): { streamId: number; totalBytes: number; streamMetadata: Uint8Array } | null => {
+  if (body.length < 16 || body.length > 16 + MAX_STREAM_METADATA_BYTES) return null
   const view = dataViewOf(body)
   const totalBytes = view.getFloat64(8, true)
   if (!(totalBytes >= 0)) return null
-  return { stream: view.getUint32(0, true), totalBytes, head: body.subarray(16) }
+  return { streamId: view.getUint32(0, true), totalBytes, streamMetadata: body.subarray(16) }
 }
 
 /**
@@ -91,21 +92,21 @@ export const encodeStreamPart = (stream: number, number: number): Uint8Array => 
 
 export const decodeStreamPart = (
   body: Uint8Array,
-): { stream: number; number: number; bytes: Uint8Array } | null => {
+): { streamId: number; number: number; bytes: Uint8Array } | null => {
   if (body.length < 8) return null
   const view = dataViewOf(body)
-  return { stream: view.getUint32(0, true), number: view.getUint32(4, true), bytes: body.subarray(8) }
+  return { streamId: view.getUint32(0, true), number: view.getUint32(4, true), bytes: body.subarray(8) }
 }
 
-export type StreamAck = { stream: number; status: number; chunk: number; message: string }
+export type StreamAck = { streamId: number; status: number; nextChunkNumber: number; message: string }
 
 export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
-  const text = new TextEncoder().encode(ack.message.slice(0, MAX_MESSAGE_LENGTH))
+  const text = new TextEncoder().encode(ack.message.slice(0, MAX_REJECTION_MESSAGE_LENGTH))
   const bytes = new Uint8Array(12 + text.length)
   const view = new DataView(bytes.buffer)
-  view.setUint32(0, ack.stream, true)
+  view.setUint32(0, ack.streamId, true)
   view.setUint8(4, ack.status)
-  view.setUint32(8, ack.chunk, true)
+  view.setUint32(8, ack.nextChunkNumber, true)
   bytes.set(text, 12)
   return bytes
 }
@@ -114,9 +115,9 @@ export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
   if (body.length < 12) return null
   const view = dataViewOf(body)
   const status = view.getUint8(4)
-  if (status > STREAM_REJECTED) return null
+  if (status > STREAM_STATUS_REJECTED) return null
   const message = new TextDecoder().decode(body.subarray(12))
-  return { stream: view.getUint32(0, true), status, chunk: view.getUint32(8, true), message }
+  return { streamId: view.getUint32(0, true), status, nextChunkNumber: view.getUint32(8, true), message }
 }
 
 /** Describes one incarnation (process start) of a replica (see directory/incarnations.ts). */
@@ -134,12 +135,13 @@ export type IncarnationInfo = {
 /** Parses the details of the sender's start in a HELLO frame. Returns null if it is absent or malformed. */
 const parseIncarnationInfo = (value: unknown): IncarnationInfo | null => {
   const { nonce, incarnation, began, lastIndex } = (value ?? {}) as Record<string, unknown>
-  if (!isCount(incarnation) || !isCount(began) || !isCount(lastIndex)) return null
+  if (!isNonNegativeInteger(incarnation) || !isNonNegativeInteger(began) || !isNonNegativeInteger(lastIndex))
+    return null
   if (typeof nonce !== 'string' || nonce === '' || nonce.length > 64) return null
   return { nonce, incarnation, began, lastIndex }
 }
 
-export const isCount = (n: unknown): n is number => Number.isSafeInteger(n) && (n as number) >= 0
+export const isNonNegativeInteger = (n: unknown): n is number => Number.isSafeInteger(n) && (n as number) >= 0
 
 /** The first frame of a connection, which identifies both members and the channel. */
 export type Hello = {
@@ -156,8 +158,8 @@ export type Hello = {
   /** The highest cluster version that the sender supports. */
   readonly level: number
   /**
-   * Number of times that the sender has started. Together with `dial`, its number of dials since then, it
-   * identifies the newest connection.
+   * Number of times that the sender has started. Together with `dial`, the number of dials since the last
+   * start, it identifies the newest connection.
    */
   readonly incarnation: number
   readonly dial: number
@@ -174,9 +176,9 @@ export const decodeHello = (body: Uint8Array): Hello | null => {
   const h = parseJsonObject(body)
   if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
   if (h.address !== undefined && typeof h.address !== 'string') return null
-  if (h.tlsPort !== undefined && !(isCount(h.tlsPort) && h.tlsPort < 65_536)) return null
+  if (h.tlsPort !== undefined && !(isNonNegativeInteger(h.tlsPort) && h.tlsPort < 65_536)) return null
   for (const key of ['from', 'to', 'channel', 'level', 'incarnation', 'dial'])
-    if (!isCount(h[key])) return null
+    if (!isNonNegativeInteger(h[key])) return null
   const { life: raw, ...hello } = h
   const incarnationInfo = parseIncarnationInfo(raw)
   return (incarnationInfo === null ? hello : { ...hello, life: incarnationInfo }) as unknown as Hello
@@ -211,17 +213,17 @@ const REJECTION_CODES = [
   'certificate',
 ] as const
 
-const MAX_MESSAGE_LENGTH = 1000
+const MAX_REJECTION_MESSAGE_LENGTH = 1000
 
 /** Encodes a rejection as JSON. The message is sent under the key `sentence`, which older releases read. */
 export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
-  encodeJson({ ...rest, sentence: message.slice(0, MAX_MESSAGE_LENGTH) })
+  encodeJson({ ...rest, sentence: message.slice(0, MAX_REJECTION_MESSAGE_LENGTH) })
 
 /** Encodes a complete REJECTED frame, for a peer that is rejected before it has identified itself. */
-export const rejectionFrame = (rejection: Rejection): Uint8Array => {
+export const encodeRejectionFrame = (rejection: Rejection): Uint8Array => {
   const body = encodeRejection(rejection)
   const bytes = new Uint8Array(HEADER_BYTES + body.length)
-  const head = { ...newFrame(), kind: REJECTED }
+  const head = { ...newFrame(), kind: REJECTED_FRAME }
   writeHeader(new DataView(bytes.buffer), 0, head, head, body.length)
   bytes.set(body, HEADER_BYTES)
   return bytes

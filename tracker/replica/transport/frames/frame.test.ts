@@ -4,22 +4,22 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import {
-  BATCH,
+  BATCH_FRAME,
+  type BaseHeaderFields,
   checkHeader,
-  clusterDigest,
+  clusterIdPrefixWords,
   type Frame,
   HEADER_BYTES,
-  type Head,
   MAX_FRAME_BYTES,
-  RAFT,
-  RELAY,
-  type Stamp,
+  RAFT_MESSAGE_FRAME,
+  type RaftHeaderFields,
+  WEBSOCKET_RELAY_FRAME,
   writeHeader,
 } from './frame.ts'
 import {
   decodeBatch,
+  decodeBatchVerdict,
   decodeHello,
-  decodeNotice,
   decodeRejection,
   decodeStreamAck,
   decodeStreamBegin,
@@ -31,26 +31,26 @@ import {
   encodeStreamBegin,
   encodeStreamPart,
   type Hello,
-  NOTICE_REJECTED,
+  VERDICT_BATCH_REJECTED,
 } from './frame-body.ts'
 import { FrameDecoder } from './frame-decoder.ts'
 
-const RUNS = Number(process.env.FUZZ_RUNS ?? 300)
+const FUZZ_RUN_COUNT = Number(process.env.FUZZ_RUNS ?? 300)
 
 const arbitraryMemberId = fc.integer({ min: 0, max: 2 ** 52 - 1 })
 const arbitraryUint32 = fc.integer({ min: 0, max: 2 ** 32 - 1 })
 const arbitraryUint48 = fc.integer({ min: 0, max: 2 ** 48 - 1 })
-const arbitraryHead: fc.Arbitrary<Head> = fc.record({
+const arbitraryBaseHeaderFields: fc.Arbitrary<BaseHeaderFields> = fc.record({
   kind: fc.integer({ min: 1, max: 15 }),
   maxClusterVersion: fc.integer({ min: 0, max: 255 }),
-  clusterHigh: arbitraryUint32,
-  clusterLow: arbitraryUint32,
+  clusterIdHighWord: arbitraryUint32,
+  clusterIdLowWord: arbitraryUint32,
   from: arbitraryMemberId,
   to: arbitraryMemberId,
   group: arbitraryUint32,
-  sentUs: arbitraryUint48,
+  senderTimestampUs: arbitraryUint48,
 })
-const arbitraryStamp: fc.Arbitrary<Stamp> = fc.record({
+const arbitraryRaftHeaderFields: fc.Arbitrary<RaftHeaderFields> = fc.record({
   term: arbitraryUint48,
   isLeader: fc.boolean(),
   diskFailing: fc.boolean(),
@@ -59,13 +59,13 @@ const arbitraryStamp: fc.Arbitrary<Stamp> = fc.record({
     // Multiples of 1/8 ms are whole microseconds and exact in binary.
     fc.integer({ min: 0, max: 2 ** 25 }).map((n) => n / 8),
   ),
-  commit: arbitraryUint48,
-  echoUs: fc.oneof(fc.constant(-1), arbitraryUint48),
+  leaderCommitIndex: arbitraryUint48,
+  echoedTimestampUs: fc.oneof(fc.constant(-1), arbitraryUint48),
 })
-type FrameSample = { head: Head; stamp: Stamp; body: Uint8Array }
+type FrameSample = { head: BaseHeaderFields; stamp: RaftHeaderFields; body: Uint8Array }
 const arbitraryFrame: fc.Arbitrary<FrameSample> = fc.record({
-  head: arbitraryHead,
-  stamp: arbitraryStamp,
+  head: arbitraryBaseHeaderFields,
+  stamp: arbitraryRaftHeaderFields,
   body: fc.uint8Array({ maxLength: 5000 }),
 })
 
@@ -82,7 +82,7 @@ const decodeAll = (decoder: FrameDecoder, pieces: Iterable<Uint8Array>): Frame[]
   const out: Frame[] = []
   for (const piece of pieces) {
     decoder.push(piece)
-    for (let f = decoder.next(); f !== null; f = decoder.next()) out.push(copyFrame(f))
+    for (let f = decoder.nextFrame(); f !== null; f = decoder.nextFrame()) out.push(copyFrame(f))
   }
   return out
 }
@@ -115,14 +115,14 @@ test('frames round-trip however the stream is split', () => {
         const got = decodeAll(new FrameDecoder(MAX_FRAME_BYTES), pieces)
         assert.equal(got.length, samples.length)
         for (const [i, s] of samples.entries()) {
-          const { echoMs, body, ...rest } = got[i]!
+          const { echoedLocalTimeMs, body, ...rest } = got[i]!
           assert.deepEqual(rest, { ...s.head, ...s.stamp })
           assert.deepEqual(Buffer.from(body), Buffer.from(s.body))
-          assert.equal(echoMs, Number.NEGATIVE_INFINITY)
+          assert.equal(echoedLocalTimeMs, Number.NEGATIVE_INFINITY)
         }
       },
     ),
-    { numRuns: RUNS },
+    { numRuns: FUZZ_RUN_COUNT },
   )
 })
 
@@ -142,8 +142,8 @@ test('a large input buffer is freed once copied, but not if a frame or other inp
   const decoder = new FrameDecoder(MAX_FRAME_BYTES)
   const sevens = pieces.map((piece) => {
     decoder.push(piece)
-    const frame = decoder.next()
-    decoder.free()
+    const frame = decoder.nextFrame()
+    decoder.freeInputBufferIfUnused()
     return frame?.body.filter((byte) => byte === 7).length
   })
   assert.deepEqual(sevens, [undefined, undefined, 3 * RECORD - HEADER_BYTES, RECORD - HEADER_BYTES])
@@ -156,22 +156,22 @@ test('a large input buffer is freed once copied, but not if a frame or other inp
 test('the header has the documented layout', () => {
   const bytes = encodeSample({
     head: {
-      kind: BATCH,
+      kind: BATCH_FRAME,
       maxClusterVersion: 3,
-      clusterHigh: 0x01020304,
-      clusterLow: 0x05060708,
+      clusterIdHighWord: 0x01020304,
+      clusterIdLowWord: 0x05060708,
       from: 0x8090a0b0c0d0e,
       to: 2,
       group: 0x11121314,
-      sentUs: 0x212223242526,
+      senderTimestampUs: 0x212223242526,
     },
     stamp: {
       term: 0x313233343536,
       isLeader: true,
       diskFailing: true,
       leaseAgeMs: 1.0001,
-      commit: 7,
-      echoUs: 9,
+      leaderCommitIndex: 7,
+      echoedTimestampUs: 9,
     },
     body: Buffer.from('body'),
   })
@@ -184,13 +184,13 @@ test('the header has the documented layout', () => {
 
 test('an oversized, unknown or malformed frame stops decoding', () => {
   const valid = encodeSample({
-    head: sampleHead(RAFT),
-    stamp: emptyStamp(),
+    head: sampleBaseHeaderFields(RAFT_MESSAGE_FRAME),
+    stamp: sampleRaftHeaderFields(),
     body: new Uint8Array(10),
   })
   const faults: [string, (b: Buffer) => void][] = [
     ['too long', (b) => b.writeUInt32LE(11, 0)],
-    ['unknown kind', (b) => b.writeUInt8(RELAY + 1, 4)],
+    ['unknown kind', (b) => b.writeUInt8(WEBSOCKET_RELAY_FRAME + 1, 4)],
     ['unknown kind', (b) => b.writeUInt8(0, 4)],
     ['unknown flags', (b) => b.writeUInt8(8, 6)],
     ['not a frame', (b) => b.write('GET / HTTP/1.1')],
@@ -225,7 +225,7 @@ test('arbitrary input never makes a decoder throw or exceed the size limit', () 
           assert.ok(f.body.length <= 8000)
           for (const decode of [
             decodeBatch,
-            decodeNotice,
+            decodeBatchVerdict,
             decodeStreamBegin,
             decodeStreamPart,
             decodeStreamAck,
@@ -236,18 +236,24 @@ test('arbitrary input never makes a decoder throw or exceed the size limit', () 
         }
       },
     ),
-    { numRuns: RUNS },
+    { numRuns: FUZZ_RUN_COUNT },
   )
 })
 
 test('writeHeader throws RangeError for out-of-range values', () => {
   const view = new DataView(new ArrayBuffer(HEADER_BYTES))
-  const write = (head: Partial<Head>, stamp: Partial<Stamp>, body = 0): void =>
-    writeHeader(view, 0, { ...sampleHead(RAFT), ...head }, { ...emptyStamp(), ...stamp }, body)
+  const write = (head: Partial<BaseHeaderFields>, stamp: Partial<RaftHeaderFields>, body = 0): void =>
+    writeHeader(
+      view,
+      0,
+      { ...sampleBaseHeaderFields(RAFT_MESSAGE_FRAME), ...head },
+      { ...sampleRaftHeaderFields(), ...stamp },
+      body,
+    )
   for (const wrong of [
     () => write({ from: 2 ** 52 }, {}),
     () => write({ to: -1 }, {}),
-    () => write({ sentUs: 2 ** 48 }, {}),
+    () => write({ senderTimestampUs: 2 ** 48 }, {}),
     () => write({}, { term: Number.NaN }),
     () => write({}, {}, MAX_FRAME_BYTES - HEADER_BYTES + 1),
   ])
@@ -261,21 +267,21 @@ test('frame bodies round-trip', () => {
     fc.property(arbitraryUint32, arbitraryUint48, fc.uint8Array(), fc.string(), (a, n, bytes, text) => {
       const batch = decodeBatch(Buffer.concat([encodeBatchHead(a, n), bytes]))!
       assert.deepEqual([batch.incarnation, batch.number], [a, n])
-      assert.deepEqual(Buffer.from(batch.section), Buffer.from(bytes))
-      const notice = decodeNotice(encodeBatchHead(a, n, NOTICE_REJECTED))
-      assert.deepEqual(notice, { incarnation: a, number: n, verdict: NOTICE_REJECTED })
+      assert.deepEqual(Buffer.from(batch.encodedBatch), Buffer.from(bytes))
+      const notice = decodeBatchVerdict(encodeBatchHead(a, n, VERDICT_BATCH_REJECTED))
+      assert.deepEqual(notice, { incarnation: a, number: n, verdict: VERDICT_BATCH_REJECTED })
       const begin = decodeStreamBegin(Buffer.concat([encodeStreamBegin(a, n), bytes]))!
-      assert.deepEqual([begin.stream, begin.totalBytes], [a, n])
-      assert.deepEqual(Buffer.from(begin.head), Buffer.from(bytes))
+      assert.deepEqual([begin.streamId, begin.totalBytes], [a, n])
+      assert.deepEqual(Buffer.from(begin.streamMetadata), Buffer.from(bytes))
       const part = decodeStreamPart(Buffer.concat([encodeStreamPart(a, 5), bytes]))!
-      assert.deepEqual([part.stream, part.number, part.bytes.length], [a, 5, bytes.length])
+      assert.deepEqual([part.streamId, part.number, part.bytes.length], [a, 5, bytes.length])
       const message = text.toWellFormed()
-      const ack = { stream: a, status: 2, chunk: 7, message }
+      const ack = { streamId: a, status: 2, nextChunkNumber: 7, message }
       assert.deepEqual(decodeStreamAck(encodeStreamAck(ack)), ack)
       const rejection = { code: 'wrong cluster', message } as const
       assert.deepEqual(decodeRejection(encodeRejection(rejection)), rejection)
     }),
-    { numRuns: RUNS },
+    { numRuns: FUZZ_RUN_COUNT },
   )
 })
 
@@ -299,28 +305,28 @@ test('a hello with a missing or out-of-range field decodes to null', () => {
 })
 
 test('the digest of a cluster ID is its first 64 bits', () => {
-  const { high, low } = clusterDigest('0123456789abcdef0123456789abcdef')
+  const { high, low } = clusterIdPrefixWords('0123456789abcdef0123456789abcdef')
   assert.deepEqual([high, low], [0x01234567, 0x89abcdef])
-  assert.deepEqual(clusterDigest(''), { high: 0, low: 0 })
-  assert.throws(() => clusterDigest('0123'), RangeError)
+  assert.deepEqual(clusterIdPrefixWords(''), { high: 0, low: 0 })
+  assert.throws(() => clusterIdPrefixWords('0123'), RangeError)
 })
 
-const sampleHead = (kind: number): Head => ({
+const sampleBaseHeaderFields = (kind: number): BaseHeaderFields => ({
   kind,
   maxClusterVersion: 1,
-  clusterHigh: 1,
-  clusterLow: 2,
+  clusterIdHighWord: 1,
+  clusterIdLowWord: 2,
   from: 3,
   to: 4,
   group: 0,
-  sentUs: 5,
+  senderTimestampUs: 5,
 })
 
-const emptyStamp = (): Stamp => ({
+const sampleRaftHeaderFields = (): RaftHeaderFields => ({
   term: 1,
   isLeader: false,
   diskFailing: false,
   leaseAgeMs: Number.POSITIVE_INFINITY,
-  commit: 0,
-  echoUs: -1,
+  leaderCommitIndex: 0,
+  echoedTimestampUs: -1,
 })

@@ -25,50 +25,50 @@ export const MAX_FRAME_BYTES = 16 * 1024 * 1024
 const FRAME_FORMAT_VERSION = 1
 
 /** Frame kind whose body is an encoded raftpb.Message. */
-export const RAFT = 1
+export const RAFT_MESSAGE_FRAME = 1
 /** Frame kind that forwards a numbered batch of changes to the leader of the header's term. */
-export const BATCH = 2
+export const BATCH_FRAME = 2
 /** Frame kind with which the leader accepts or rejects a forwarded batch. */
-export const NOTICE = 3
+export const BATCH_VERDICT_FRAME = 3
 /**
  * Frame kind that carries timestamps, lease and commit index between heartbeats. The optional body is a
  * member status report.
  */
-export const KEEPALIVE = 4
-export const STREAM_BEGIN = 5
-export const STREAM_CHUNK = 6
-export const STREAM_END = 7
+export const KEEPALIVE_FRAME = 4
+export const STREAM_BEGIN_FRAME = 5
+export const STREAM_CHUNK_FRAME = 6
+export const STREAM_END_FRAME = 7
 /** Frame kind for a stream receiver's response: resume position, rejection or completion. */
-export const STREAM_ACK = 8
+export const STREAM_ACK_FRAME = 8
 /** Frame kind that opens a connection. The response is WELCOME or REJECTED. */
-export const HELLO = 9
-export const WELCOME = 10
-export const REJECTED = 11
+export const HELLO_FRAME = 9
+export const WELCOME_FRAME = 10
+export const REJECTED_FRAME = 11
 /** Frame kind for a liveness check. The PONG is sent on the same connection. */
-export const PING = 12
-export const PONG = 13
-/** Frame kind for a single query from a replica that need not be a member. The response is RESPONSE. */
-export const QUERY = 14
-export const RESPONSE = 15
+export const PING_FRAME = 12
+export const PONG_FRAME = 13
+/** Frame kind for a single query from a replica that need not be a member. It gets one response frame. */
+export const QUERY_FRAME = 14
+export const QUERY_RESPONSE_FRAME = 15
 /**
- * Frame kind for a message from one member's WebSocket front end to another's. Cluster versions below
- * RELAY_MIN_VERSION do not support it.
+ * Frame kind for a message from one member's WebSocket front end to another's. It needs
+ * RELAY_MIN_CLUSTER_VERSION.
  */
-export const RELAY = 16
-const LAST_KIND = RELAY
+export const WEBSOCKET_RELAY_FRAME = 16
+const MAX_FRAME_KIND = WEBSOCKET_RELAY_FRAME
 /** The cluster version that a member must support to be sent RELAY frames. */
-export const RELAY_MIN_VERSION = 3
+export const RELAY_MIN_CLUSTER_VERSION = 3
 
-const IS_LEADER = 1
-const DISK_FAILING = 2
-const ECHO = 4
-const ALL_FLAGS = IS_LEADER | DISK_FAILING | ECHO
-const NO_LEASE = 2 ** 32 - 1
-const TWO_32 = 2 ** 32
-const TWO_48 = 2 ** 48
+const FLAG_SENDER_IS_LEADER = 1
+const FLAG_DISK_FAILING = 2
+const FLAG_HAS_ECHOED_TIMESTAMP = 4
+const ALL_FLAGS = FLAG_SENDER_IS_LEADER | FLAG_DISK_FAILING | FLAG_HAS_ECHOED_TIMESTAMP
+const LEASE_AGE_IF_NO_LEASE = 2 ** 32 - 1
+const TWO_POW_32 = 2 ** 32
+const TWO_POW_48 = 2 ** 48
 
 /** The sender's Raft and lease state, which every frame carries as of the time it is written. */
-export type Stamp = {
+export type RaftHeaderFields = {
   term: number
   isLeader: boolean
   /** True if the sender's disk writes fail. If a majority reports this, the leader rejects changes. */
@@ -78,62 +78,69 @@ export type Stamp = {
    */
   leaseAgeMs: number
   /** The leader's commit index, not capped at the recipient's match index. Valid only if `isLeader`. */
-  commit: number
-  /** `sentUs` of the newest frame processed from the recipient in this term, or -1 if there is none. */
-  echoUs: number
+  leaderCommitIndex: number
+  /** The sender timestamp of the newest frame processed from the recipient in this term, or -1 for none. */
+  echoedTimestampUs: number
 }
 
 /** A decoded frame. The object is reused, so it is valid only until the next frame is read. */
-export type Frame = Stamp & {
+export type Frame = RaftHeaderFields & {
   kind: number
   maxClusterVersion: number
   /** High half of the cluster ID's first 64 bits. */
-  clusterHigh: number
-  clusterLow: number
+  clusterIdHighWord: number
+  clusterIdLowWord: number
   from: number
   to: number
   group: number
-  /** The sender's opaque timestamp. */
-  sentUs: number
+  /** The sender's timestamp in microseconds. The recipient only echoes it, so that leases can be computed. */
+  senderTimestampUs: number
   /**
    * The receiver's own timestamp that the frame echoes, in local milliseconds, or -Infinity if there is none.
    * Set by the transport.
    */
-  echoMs: number
+  echoedLocalTimeMs: number
   body: Uint8Array
 }
 
-export const newStamp = (): Stamp => ({
+export const newRaftHeaderFields = (): RaftHeaderFields => ({
   term: 0,
   isLeader: false,
   diskFailing: false,
   leaseAgeMs: Number.POSITIVE_INFINITY,
-  commit: 0,
-  echoUs: -1,
+  leaderCommitIndex: 0,
+  echoedTimestampUs: -1,
 })
 
 export const newFrame = (): Frame => ({
-  ...newStamp(),
+  ...newRaftHeaderFields(),
   kind: 0,
   maxClusterVersion: 0,
-  clusterHigh: 0,
-  clusterLow: 0,
+  clusterIdHighWord: 0,
+  clusterIdLowWord: 0,
   from: 0,
   to: 0,
   group: 0,
-  sentUs: 0,
-  echoMs: Number.NEGATIVE_INFINITY,
+  senderTimestampUs: 0,
+  echoedLocalTimeMs: Number.NEGATIVE_INFINITY,
   body: new Uint8Array(0),
 })
 
 /** The frame header's fields other than the Raft and lease state. */
-export type Head = Pick<
+export type BaseHeaderFields = Pick<
   Frame,
-  'kind' | 'maxClusterVersion' | 'clusterHigh' | 'clusterLow' | 'from' | 'to' | 'group' | 'sentUs'
+  | 'kind'
+  | 'maxClusterVersion'
+  | 'clusterIdHighWord'
+  | 'clusterIdLowWord'
+  | 'from'
+  | 'to'
+  | 'group'
+  | 'senderTimestampUs'
 >
 
 /** Returns the first 64 bits of a cluster ID (32 hexadecimal digits) as two halves, or zeros for ''. */
-export const clusterDigest = (clusterId: string): { high: number; low: number } => {
+export const clusterIdPrefixWords = (clusterId: string): { high: number; low: number } => {
   if (clusterId === '') return { high: 0, low: 0 }
   if (!/^[0-9a-f]{32}$/.test(clusterId))
     throw new RangeError(`invalid cluster ID "${clusterId}": expected 32 hexadecimal digits`)
@@ -147,34 +154,40 @@ export const clusterDigest = (clusterId: string): { high: number; low: number } 
 export const writeHeader = (
   view: DataView,
   at: number,
-  head: Head,
-  stamp: Stamp,
+  head: BaseHeaderFields,
+  stamp: RaftHeaderFields,
   bodyBytes: number,
 ): void => {
   if (bodyBytes > MAX_FRAME_BYTES - HEADER_BYTES)
     throw new RangeError(
       `a frame of ${bodyBytes + HEADER_BYTES} bytes exceeds the maximum of ${MAX_FRAME_BYTES} bytes`,
     )
-  const echo = stamp.echoUs >= 0
+  const echo = stamp.echoedTimestampUs >= 0
   const leaseUs = Math.ceil(stamp.leaseAgeMs * 1000)
   view.setUint32(at, bodyBytes, true)
   view.setUint8(at + 4, head.kind)
   view.setUint8(at + 5, head.maxClusterVersion)
   view.setUint8(
     at + 6,
-    (stamp.isLeader ? IS_LEADER : 0) | (stamp.diskFailing ? DISK_FAILING : 0) | (echo ? ECHO : 0),
+    (stamp.isLeader ? FLAG_SENDER_IS_LEADER : 0) |
+      (stamp.diskFailing ? FLAG_DISK_FAILING : 0) |
+      (echo ? FLAG_HAS_ECHOED_TIMESTAMP : 0),
   )
   view.setUint8(at + 7, FRAME_FORMAT_VERSION)
-  view.setUint32(at + 8, head.clusterHigh, false)
-  view.setUint32(at + 12, head.clusterLow, false)
+  view.setUint32(at + 8, head.clusterIdHighWord, false)
+  view.setUint32(at + 12, head.clusterIdLowWord, false)
   writeMemberId(view, at + 16, head.from)
   writeMemberId(view, at + 24, head.to)
   view.setUint32(at + 32, head.group, true)
-  view.setUint32(at + 36, leaseUs >= 0 && leaseUs < NO_LEASE ? leaseUs : NO_LEASE, true)
+  view.setUint32(
+    at + 36,
+    leaseUs >= 0 && leaseUs < LEASE_AGE_IF_NO_LEASE ? leaseUs : LEASE_AGE_IF_NO_LEASE,
+    true,
+  )
   writeUint48(view, at + 40, stamp.term)
-  writeUint48(view, at + 46, stamp.commit)
-  writeUint48(view, at + 52, head.sentUs)
-  writeUint48(view, at + 58, echo ? stamp.echoUs : 0)
+  writeUint48(view, at + 46, stamp.leaderCommitIndex)
+  writeUint48(view, at + 52, head.senderTimestampUs)
+  writeUint48(view, at + 58, echo ? stamp.echoedTimestampUs : 0)
 }
 
 /**
@@ -187,7 +200,7 @@ export type FrameError = 'not a frame' | 'unknown kind' | 'unknown flags' | 'too
 export const checkHeader = (view: DataView, at: number, maxBodyBytes: number): number | FrameError => {
   if (view.getUint8(at + 7) !== FRAME_FORMAT_VERSION) return 'not a frame'
   const kind = view.getUint8(at + 4)
-  if (kind === 0 || kind > LAST_KIND) return 'unknown kind'
+  if (kind === 0 || kind > MAX_FRAME_KIND) return 'unknown kind'
   if ((view.getUint8(at + 6) & ~ALL_FLAGS) !== 0) return 'unknown flags'
   if (view.getUint32(at + 20, true) >= 2 ** 20 || view.getUint32(at + 28, true) >= 2 ** 20)
     return 'bad member'
@@ -201,36 +214,36 @@ export const readHeader = (view: DataView, at: number, out: Frame): void => {
   const lease = view.getUint32(at + 36, true)
   out.kind = view.getUint8(at + 4)
   out.maxClusterVersion = view.getUint8(at + 5)
-  out.isLeader = (flags & IS_LEADER) !== 0
-  out.diskFailing = (flags & DISK_FAILING) !== 0
-  out.clusterHigh = view.getUint32(at + 8, false)
-  out.clusterLow = view.getUint32(at + 12, false)
+  out.isLeader = (flags & FLAG_SENDER_IS_LEADER) !== 0
+  out.diskFailing = (flags & FLAG_DISK_FAILING) !== 0
+  out.clusterIdHighWord = view.getUint32(at + 8, false)
+  out.clusterIdLowWord = view.getUint32(at + 12, false)
   out.from = readMemberId(view, at + 16)
   out.to = readMemberId(view, at + 24)
   out.group = view.getUint32(at + 32, true)
-  out.leaseAgeMs = lease === NO_LEASE ? Number.POSITIVE_INFINITY : lease / 1000
+  out.leaseAgeMs = lease === LEASE_AGE_IF_NO_LEASE ? Number.POSITIVE_INFINITY : lease / 1000
   out.term = readUint48(view, at + 40)
-  out.commit = readUint48(view, at + 46)
-  out.sentUs = readUint48(view, at + 52)
-  out.echoUs = (flags & ECHO) !== 0 ? readUint48(view, at + 58) : -1
-  out.echoMs = Number.NEGATIVE_INFINITY
+  out.leaderCommitIndex = readUint48(view, at + 46)
+  out.senderTimestampUs = readUint48(view, at + 52)
+  out.echoedTimestampUs = (flags & FLAG_HAS_ECHOED_TIMESTAMP) !== 0 ? readUint48(view, at + 58) : -1
+  out.echoedLocalTimeMs = Number.NEGATIVE_INFINITY
 }
 
 const writeMemberId = (view: DataView, at: number, id: number): void => {
   if (!(id >= 0 && id < 2 ** 52)) throw new RangeError(`invalid member ID ${id}: it must be below 2^52`)
   view.setUint32(at, id >>> 0, true)
-  view.setUint32(at + 4, Math.floor(id / TWO_32), true)
+  view.setUint32(at + 4, Math.floor(id / TWO_POW_32), true)
 }
 
 const readMemberId = (view: DataView, at: number): number =>
-  view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_32
+  view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_POW_32
 
 /** Writes a 48-bit integer, which is enough for 8.9 years of microseconds and for any log index. */
 export const writeUint48 = (view: DataView, at: number, n: number): void => {
-  if (!(n >= 0 && n < TWO_48)) throw new RangeError(`${n} does not fit in 48 bits`)
+  if (!(n >= 0 && n < TWO_POW_48)) throw new RangeError(`${n} does not fit in 48 bits`)
   view.setUint32(at, n >>> 0, true)
-  view.setUint16(at + 4, Math.floor(n / TWO_32), true)
+  view.setUint16(at + 4, Math.floor(n / TWO_POW_32), true)
 }
 
 export const readUint48 = (view: DataView, at: number): number =>
-  view.getUint32(at, true) + view.getUint16(at + 4, true) * TWO_32
+  view.getUint32(at, true) + view.getUint16(at + 4, true) * TWO_POW_32

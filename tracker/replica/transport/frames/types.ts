@@ -1,8 +1,8 @@
 // The transport interfaces between replicas, implemented by tracker/replica/transport/tcp.ts and by the
 // simulator. Raft messages may be lost, duplicated and reordered. Batches keep their order on a connection
-// and are never lost silently: either `sendBatch` returns false or `down` is called.
+// and are never lost silently: either `sendBatch` returns false or `onChannelDown` is called.
 
-import type { Frame, Stamp } from './frame.ts'
+import type { Frame, RaftHeaderFields } from './frame.ts'
 import type { Hello, IncarnationInfo, Rejection } from './frame-body.ts'
 
 /** The minimal transport that the Raft loop needs. */
@@ -15,12 +15,12 @@ export interface Transport {
 }
 
 /** Channel for heartbeats, votes and keepalives, which must not queue behind large frames. */
-export const CONTROL = 0
+export const CONTROL_CHANNEL = 0
 /** Channel for appends, batches and their responses. */
-export const APPENDS = 1
+export const APPENDS_CHANNEL = 1
 /** Channel for snapshots and relay frames. */
-export const BULK = 2
-export const CHANNELS = [CONTROL, APPENDS, BULK] as const
+export const BULK_CHANNEL = 2
+export const CHANNELS = [CONTROL_CHANNEL, APPENDS_CHANNEL, BULK_CHANNEL] as const
 export type Channel = (typeof CHANNELS)[number]
 export const CHANNEL_NAMES = ['control', 'appends', 'bulk'] as const
 
@@ -53,48 +53,51 @@ export type LocalIdentity = {
 
 /**
  * Another process that is already connected with the ID of a connecting member. `alive` is true if it has
- * responded since the new one connected.
+ * answered a ping since the new process first connected.
  */
-export type CompetingIncarnation = { readonly alive: boolean }
+export type ProcessWithSameMemberId = { readonly alive: boolean }
 
 /**
- * Callbacks from the transport to its owner. Except for `stamp`, they are never called from within the
- * owner's own calls.
+ * Callbacks from the transport to its owner. Except for `fillRaftHeaderFields`, they are never called from
+ * within the owner's own calls.
  */
-export interface Receiver {
+export interface TransportCallbacks {
   /**
-   * Delivers a member's frame, such as RAFT, BATCH, NOTICE or KEEPALIVE. It is valid only during the call.
+   * Delivers a member's frame, such as a Raft message, batch or keepalive. It is valid only during the call.
    */
-  frame(frame: Frame): void
+  onFrame(frame: Frame): void
   /** Called after all frames of one read are delivered, which is a good time to run the loop. */
-  received(): void
+  onReadFinished(): void
   /**
    * Fills in this replica's Raft state for an outgoing frame. Called synchronously from `send` and similar
    * methods.
    */
-  stamp(group: number, to: number, stamp: Stamp): void
+  fillRaftHeaderFields(group: number, to: number, stamp: RaftHeaderFields): void
   /**
    * Decides whether to admit a connecting member. Returns the rejection, or null to accept. Cluster ID and
    * recipient are already verified. `rival` is the process with the same member ID that it would displace, if
    * any.
    */
-  admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null
-  /** Called when a channel is connected. For APPENDS, the batches that are not applied yet must be resent. */
-  up(member: number, channel: Channel): void
+  rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null
+  /**
+   * Called when a channel is connected. On the appends channel, the batches that are not applied yet must be
+   * resent.
+   */
+  onChannelUp(member: number, channel: Channel): void
   /** Called when a channel is disconnected. Frames sent on it may have been lost. */
-  down(member: number, channel: Channel, reason: string): void
+  onChannelDown(member: number, channel: Channel, reason: string): void
   /**
    * Called on a member's first connection since it started. Its earlier timestamps must no longer be echoed.
    */
-  started(member: number, incarnation: number): void
+  onMemberStarted(member: number, incarnation: number): void
   /** Called each time a member rejects this replica's dial, for example because this replica was removed. */
   rejected(member: number, rejection: Rejection): void
   /** Called when the state of the connection to a member changes. See `status`. */
-  changed(member: number): void
+  onConnectionStateChanged(member: number): void
   /** Called when an incoming connection is rejected. */
   onIncomingRejected(from: string, message: string): void
   /** Called for an incoming snapshot stream. Returns its sink or a rejection. */
-  stream(begin: StreamBegin): StreamSink | Rejection
+  onStreamBegin(begin: StreamBegin): StreamSink | Rejection
   /** Handles a query from an authenticated client, which need not be a member. Resolves with the response. */
   onQuery(query: Uint8Array): Promise<Uint8Array>
 }
@@ -102,19 +105,19 @@ export interface Receiver {
 export type StreamBegin = {
   readonly group: number
   readonly from: number
-  /** A copy of the stream's description, which is opaque to the transport. */
-  readonly head: Uint8Array
+  /** A copy of the stream's metadata, which is opaque to the transport. */
+  readonly streamMetadata: Uint8Array
   /** Estimated total size of the stream's data. */
   readonly totalBytes: number
 }
 
 /**
- * The receiving end of a stream, provided by the owner. While one of its promises is pending, only `broken`
- * may be called.
+ * The receiving end of a stream, provided by the owner. While one of its promises is pending, only
+ * `onStreamBroken` may be called.
  */
 export interface StreamSink {
   /** Number of the first chunk needed. Earlier ones were received in a previous attempt. */
-  readonly first: number
+  readonly firstNeededChunk: number
   /**
    * Receives the next chunk, which is valid until the promise resolves. Reading pauses meanwhile. Rejecting
    * the promise rejects the stream.
@@ -125,13 +128,13 @@ export interface StreamSink {
    */
   end(): Promise<void>
   /** Called if the stream ends early. The sender may resume it. */
-  broken(reason: string): void
+  onStreamBroken(reason: string): void
 }
 
 /** The sending end of a stream. */
-export interface StreamOut {
+export interface OutgoingStream {
   /** Number of the first chunk that the receiver needs. Rejects with StreamFailed. */
-  readonly first: Promise<number>
+  readonly firstNeededChunk: Promise<number>
   /**
    * Sends the next chunk, which is copied before the promise resolves. Resolves when there is room for
    * another. Rejects with StreamFailed.
@@ -156,7 +159,7 @@ export class StreamFailed extends Error {
 }
 
 /** An injected network fault between this replica and one other. It expires on its own. */
-export type Fault = {
+export type InjectedNetworkFault = {
   /** Blocks outgoing connections, incoming connections, or both. */
   readonly cut?: 'out' | 'in' | 'both'
   /** Delays all outgoing frames, preserving their order. */
@@ -209,7 +212,7 @@ export type RejectedConnectionRecord = {
   /** True if a certificate was invalid or missing. */
   readonly certificate: boolean
   readonly message: string
-  /** Number of occurrences between `sinceMs` and the latest one at `atMs`. */
+  /** Number of times that this rejection occurred, first at `sinceMs` and last at `atMs`. */
   readonly count: number
   readonly sinceMs: number
   readonly atMs: number
@@ -219,20 +222,20 @@ export interface ClusterTransport extends Transport {
   /** Sends a numbered batch to the current leader. Returns false if it was not sent and must be retried. */
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean
   /**
-   * Sends the leader's verdict on a batch from `to` (NOTICE_REJECTED or NOTICE_ACCEPTED). It can be lost if
-   * the connection fails.
+   * Sends the leader's verdict on a batch from `to` (rejected or accepted). It can be lost if the connection
+   * fails.
    */
-  sendNotice(group: number, to: number, incarnation: number, number: number, verdict: number): void
+  sendBatchVerdict(group: number, to: number, incarnation: number, number: number, verdict: number): void
   /**
    * Sends a frame with only timestamps, lease and commit index, and an optional opaque `body`. It may be
    * dropped.
    */
-  keepalive(group: number, to: number, body?: Uint8Array): void
+  sendKeepalive(group: number, to: number, body?: Uint8Array): void
   /**
    * Sends all queued frames, with one write per channel. Without this call they are flushed in a microtask.
    */
   flush(): void
-  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut
+  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): OutgoingStream
   /** Sets the complete list of other members. Disconnects removed ones and dials new ones. */
   setPeers(peers: readonly Peer[]): void
   status(): readonly PeerStatus[]
