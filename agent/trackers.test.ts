@@ -182,7 +182,7 @@ test('does not announce `completed` after a restart or when existing files are s
 })
 
 /**
- * Starts a tracker and a seeder of two files. Returns the magnet link and a function that starts a leecher.
+ * Starts a tracker and a seeder of two files. Returns the magnet link and a way to start a leecher.
  */
 async function setUpSeederAndTracker(t: TestContext) {
   const tracker = await startFakeTracker()

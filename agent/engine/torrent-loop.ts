@@ -153,7 +153,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   /**
-   * Sets file priorities as in `TorrentRunOptions.filePriorities`. Rejects if the already downloaded bytes of
+   * Sets each file's priority, from 0 (skip) to 3 (high). Rejects if the already downloaded bytes of
    * a previously skipped file cannot be copied into that file.
    */
   async setFilePriorities(files: readonly number[] | null): Promise<void> {

@@ -15,7 +15,7 @@ export type SwarmOptions = {
   /** Number of agents that send corrupt blocks. */
   readonly corruptingAgentCount: number
   /**
-   * True if all agents download in piece order. The run should then fail, which shows that its checks work.
+   * True if all agents download in piece order. The run should then fail, which tests its checks.
    */
   readonly downloadsSequentially: boolean
   /** True if the seeder never leaves. */

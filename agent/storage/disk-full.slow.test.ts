@@ -44,7 +44,7 @@ test('pauses a download when the disk is full and resumes it automatically', asy
   const [reason] = await opened.events.waitForEvent('onDiskError')
   assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
-  await opened.events.waitForEvent('onDiskReady')
+  await opened.events.waitForEvent('onDiskRecovered')
   await rest
   assert.ok(readConcatenatedFiles(paths.downloadDir, TEST_TORRENT_METADATA).equals(TORRENT_DATA))
   await closeTestStore(opened)

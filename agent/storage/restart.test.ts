@@ -47,7 +47,7 @@ test('after a clean shutdown, rehashes nothing and keeps the blocks of partial p
       TORRENT_DATA.subarray(13 * PIECE_BYTES + begin, 13 * PIECE_BYTES + begin + BLOCK_BYTES),
     )
   second.store.verifyPiece(13)
-  assert.deepEqual(await second.events.waitForEvent('onVerified'), [13, true, null])
+  assert.deepEqual(await second.events.waitForEvent('onPieceHashChecked'), [13, true, null])
   await closeTestStore(second)
 })
 

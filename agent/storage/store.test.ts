@@ -41,7 +41,7 @@ for (const [name, lengths, pieceLength, memory] of [
       for (const begin of random.shuffle(begins))
         await deliverBlockToStore(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK_BYTES))
       store.verifyPiece(piece)
-      assert.deepEqual(await events.waitForEvent('onVerified'), [piece, true, null])
+      assert.deepEqual(await events.waitForEvent('onPieceHashChecked'), [piece, true, null])
     }
     assert.ok(readConcatenatedFiles(folder, contents).equals(bytes))
     for (let i = 0; i < 50; i++) {
@@ -71,7 +71,7 @@ test('does not write a corrupt piece, and its block hashes identify the bad bloc
       await deliverBlockToStore(disk, store, 0, begin, pieceData.subarray(begin, begin + BLOCK_BYTES))
     if (i === 1) assert.throws(() => statSync(join(folder, 'torrent/in/0')), /ENOENT/)
     store.verifyPiece(0, true)
-    const [piece, ok, failedHashes] = await events.waitForEvent('onVerified')
+    const [piece, ok, failedHashes] = await events.waitForEvent('onPieceHashChecked')
     assert.deepEqual([piece, ok], [0, i === 1])
     hashes.push(failedHashes!)
   }
@@ -109,7 +109,7 @@ for (const [name, length, memory] of [
     for (let begin = 0; begin < length; begin += 5 * BLOCK_BYTES)
       await deliverBlockToStore(disk, store, 0, begin, bytes.subarray(begin, begin + BLOCK_BYTES))
     store.verifyPiece(0)
-    assert.deepEqual(await events.waitForEvent('onVerified'), [0, true, null])
+    assert.deepEqual(await events.waitForEvent('onPieceHashChecked'), [0, true, null])
     assert.ok(readConcatenatedFiles(folder, contents).equals(bytes))
     await store.close()
     await disk.close()

@@ -77,7 +77,13 @@ test('when two peers have two connections to each other, both keep the same one'
 test('allows at most two connections with the same peer ID, and after a grace period keeps only the first', () => {
   const clock = { nowMs: 1000 }
   const end = newTestPeer(1, clock)
-  const same = { port: 6881, incoming: true, peerId: new Uint8Array(20).fill(2), fast: true, extended: true }
+  const same = {
+    port: 6881,
+    incoming: true,
+    peerId: new Uint8Array(20).fill(2),
+    supportsFastExtension: true,
+    supportsExtensionProtocol: true,
+  }
   for (let peer = 1; peer <= 9; peer++)
     end.handleEvent({ kind: 'connected', peer, address: `10.0.0.${peer}`, ...same })
   assert.equal(end.torrent.peers.size, 2)

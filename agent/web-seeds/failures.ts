@@ -55,7 +55,7 @@ export class WebSeedFileFailures {
   }
 
   /**
-   * Records that a file is unavailable from offset `fromBytes` on. A null `problem` means the server failed.
+   * Records that a file is unavailable from the given offset on. A null `problem` means the server failed.
    */
   recordFailedRequest(file: number, failedFromOffset: number, problem: string | null, nowMs: number): void {
     const { offsetBytes, lengthBytes } = this.contents.files[file]!

@@ -29,7 +29,7 @@ export const CLUSTER_FINALIZER = 'skep.dev/cluster'
  * the operator caches only objects with this label.
  */
 export const CLUSTER_NAME_LABEL = 'skep.dev/cluster'
-/** Label that names the component of a cluster that an object belongs to. `ClusterPart` lists the values. */
+/** Label that names the component of a cluster (a `ClusterComponent`) that an object belongs to. */
 export const COMPONENT_LABEL = 'skep.dev/part'
 /** Label that holds the name of the TrackerBackup that an object belongs to. */
 export const BACKUP_NAME_LABEL = 'skep.dev/backup'
@@ -51,14 +51,14 @@ export const REPLICA_COUNT_ANNOTATION = 'skep.dev/size'
 export const CONFIG_HASH_ANNOTATION = 'skep.dev/config'
 /**
  * Annotation on the network key Secret that holds the skep.dev/rotate-key value of its latest rotation.
- * `PHASE_ANNOTATION` holds the phase of that rotation.
+ * `KEY_ROTATION_PHASE_ANNOTATION` holds the phase of that rotation.
  */
 export const LAST_KEY_ROTATION_ANNOTATION = 'skep.dev/rotation'
 export const KEY_ROTATION_PHASE_ANNOTATION = 'skep.dev/rotation-phase'
 
 /**
  * Annotation on a generated certificate Secret that holds a hash of the certificate's host names.
- * `RENEW_ANNOTATION` holds the time at which the certificate is due for renewal.
+ * `CERT_RENEWAL_TIME_ANNOTATION` holds the time at which the certificate is due for renewal.
  */
 export const CERT_HOSTS_HASH_ANNOTATION = 'skep.dev/certificate-names'
 export const CERT_RENEWAL_TIME_ANNOTATION = 'skep.dev/renew-after'

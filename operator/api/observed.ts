@@ -46,7 +46,7 @@ export type OwnedObjectKind =
   | 'Service'
   | 'PodDisruptionBudget'
   | 'StatefulSet'
-/** An owned Kubernetes object that is missing (`absent`) or differs from its desired state. */
+/** An owned Kubernetes object that is missing or differs from its desired state. */
 export type DriftedObject = {
   readonly kind: OwnedObjectKind
   readonly name: string
@@ -273,7 +273,7 @@ export type LoadedCertificateStatus = {
   readonly error: string
 }
 
-/** A Raft member as seen by one replica. Only the leader knows `lagEntries` and `lastContactMsAgo`. */
+/** A Raft member as seen by one replica. Only the leader knows the lag and the last contact time. */
 export type RaftMember = {
   readonly id: string
   readonly name: string

@@ -33,7 +33,7 @@ export class StepFailedError extends Error {
 
 type StepOfKind<K extends ReconcileStep['kind']> = Extract<ReconcileStep, { kind: K }>
 
-/** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailed`. */
+/** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailedError`. */
 export const executeStep = async (
   context: ReconcileContext,
   observed: ObservedCluster,
@@ -353,9 +353,12 @@ const executeKeyRotationPhase = async (
       `the keys in Secret ${step.secretName} changed during the rotation step`,
     )
   const next = {
-    add: { keyLines: [...keysActiveFirst, context.generateNetworkKey()], phase: 'Adding' },
-    swap: { keyLines: [...keysActiveFirst.slice(-1), ...keysActiveFirst.slice(0, -1)], phase: 'Swapping' },
-    drop: { keyLines: keysActiveFirst.slice(0, 1), phase: 'Done' },
+    add: { keysActiveFirst: [...keysActiveFirst, context.generateNetworkKey()], phase: 'Adding' },
+    swap: {
+      keysActiveFirst: [...keysActiveFirst.slice(-1), ...keysActiveFirst.slice(0, -1)],
+      phase: 'Swapping',
+    },
+    drop: { keysActiveFirst: keysActiveFirst.slice(0, 1), phase: 'Done' },
   } as const
   const desired = withHashAnnotation(
     buildNetworkKeySecret(trackerCluster, {
@@ -366,7 +369,7 @@ const executeKeyRotationPhase = async (
   const { resourceVersion } = secret.metadata
   const pinned = { ...desired.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
   await writer.apply({ ...desired, metadata: pinned })
-  getOrCreateClusterState(context, trackerCluster).networkKeys = next[step.phase].keyLines
+  getOrCreateClusterState(context, trackerCluster).networkKeys = next[step.phase].keysActiveFirst
 }
 
 const createJobIfMissing = async (

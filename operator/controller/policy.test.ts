@@ -159,7 +159,7 @@ test('one invalid info hash invalidates the whole policy list, and the error nam
     buildDesiredAccessList({ ...spec, infoHashes: [INFO_HASH_B, magnet, INFO_HASH_A.toUpperCase()] }, {}),
     {
       kind: 'list',
-      hashes: [INFO_HASH_A, INFO_HASH_B],
+      infoHashes: [INFO_HASH_A, INFO_HASH_B],
     },
   )
 })

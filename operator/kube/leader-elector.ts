@@ -76,7 +76,7 @@ export const runLeaderElection = async (
 }
 
 /**
- * Timeout for Lease requests. It is shorter than `RENEW_DEADLINE_MS`, so that there is time to retry a
+ * Timeout for Lease requests. It is shorter than the renew deadline, so that there is time to retry a
  * request that hangs.
  */
 const LEASE_REQUEST_TIMEOUT_MS = 4000

@@ -83,7 +83,7 @@ export const planRollout = (v: PlannerView): PlannerDecision | null => {
   return replacePodDecision(old[0]!, 1, 'only voter: clients must wait until it restarts')
 }
 
-/** True if the pod is at least `STUCK_AFTER_MS` old and the operator has no recent status report from it. */
+/** True if the pod is at least a minute old and the operator has no recent status report from it. */
 const isPodPastResponseDeadline = (v: PlannerView, pod: ObservedPod): boolean =>
   v.nowMs - pod.createdAtMs >= FIRST_RESPONSE_DEADLINE_MS && !v.statusReportsByOrdinal.has(pod.ordinal)
 

@@ -46,8 +46,8 @@ const MOUNT_PATH_BY_PURPOSE = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-
 const CERTIFICATE_PURPOSES = ['tls', 'replica-tls'] as const
 
 /**
- * Returns the certificates that the spec requires, with their Secret names. `generated` is true if the
- * operator generates the Secret.
+ * Returns the certificates that the spec requires, with the name of each one's Secret and whether the
+ * operator generates it.
  */
 export const requiredCertificates = (
   cluster: string,

@@ -32,7 +32,7 @@ export type SimOptions = {
    * random.
    */
   readonly operatorCrashPointNumber?: number
-  /** Inject no faults other than the `crashAtPoint` crash. */
+  /** Inject no faults other than the operator crash at `operatorCrashPointNumber`. */
   readonly disableRandomFaults?: boolean
   /** Receives the trace output, line by line. */
   readonly onTraceLine?: (line: string) => void

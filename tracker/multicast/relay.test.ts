@@ -54,8 +54,8 @@ async function bindUdpSocket(address: string): Promise<Socket> {
 async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) => void) {
   const { Relay } = relayModuleOrError as typeof import('./relay.ts')
   const { RelayLoop } = await import('./event-loop.ts')
-  const { Presence } = await import('./common/presence.ts')
-  const { Clocks } = await import('./common/sockets.ts')
+  const { ClusterMessageBuilder } = await import('./common/presence.ts')
+  const { SystemClocks } = await import('./common/sockets.ts')
   const port = await bindUdpSocket('127.0.0.1')
   port.on('message', (bytes, from) => {
     const header = new ProxyHeader()
@@ -75,9 +75,9 @@ async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) 
   const group = { host: '239.192.69.69', port: free.address().port }
   free.close()
   const eventCounts = newSidecarEventCounts()
-  const systemClocks = new Clocks()
+  const systemClocks = new SystemClocks()
   const keys = [deriveSidecarEncryptionKey('k'.repeat(64))]
-  const clusterMessageBuilder = new Presence({
+  const clusterMessageBuilder = new ClusterMessageBuilder({
     networkInterface: LOOPBACK_INTERFACE,
     eventCounts,
     state: () => LEADER_REPLICA_STATE,

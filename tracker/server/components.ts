@@ -170,6 +170,9 @@ export const clusterOptionsOf = (
         address: advertisedReplicaAddressOf(config)!,
         listenHost: config.replicaHost,
         joinAddresses: config.join.length > 0 ? config.join : null,
+        joinAsLearner: config.learner,
+        preferHighestIdAsLeader: config.preferHighest,
+        allowFaultInjection: config.allowFaults,
         networkKeys,
         seedAddresses,
         certificates:

@@ -334,7 +334,7 @@ export class InvariantCheckers {
       scratchAnnounceRecord.set(swarm, 5)
       announcer.buildResponse(scratchAnnounceRecord, 0, MAX_PEERS_PER_LISTING, 3, scratchPeerListBuffer, 0)
       const listed = [
-        ...decodeIpv4PeerKeys(scratchPeerListBuffer, 0, announcer.count4),
+        ...decodeIpv4PeerKeys(scratchPeerListBuffer, 0, announcer.ipv4PeersWritten),
         ...decodeIpv6PeerKeys(scratchPeerListBuffer, announcer.ipv4PeersWritten * 3, announcer),
       ]
       const counts = { seeders: announcer.seeders, leechers: announcer.leechers }

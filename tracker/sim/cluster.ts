@@ -91,7 +91,10 @@ export class Cluster {
       minPeerLifetimeMs: 2 * this.bootstrapRecord.settings.intervalMaxSeconds * 1000,
       // A follower may be stale for one lease duration, as measured by the slowest simulated clock.
       maxFollowerStalenessMs:
-        leaseDurationMs(TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES, KEEPALIVE_MS / TICKS_PER_KEEPALIVE) *
+        leaseDurationMs(
+          TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES,
+          KEEPALIVE_INTERVAL_MS / TICKS_PER_KEEPALIVE,
+        ) *
         (1 + 1.1 * options.maxClockDriftFraction),
       now: () => clock.now(),
       trace: this.trace,

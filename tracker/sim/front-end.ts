@@ -118,7 +118,7 @@ export type FrontEndDependencies = {
 }
 
 export class FrontEnd {
-  readonly counts: UdpCounterArray = counterArrayOver(createCounterBuffer())
+  readonly udpEventCounts: UdpCounterArray = counterArrayOver(createCounterBuffer())
   private readonly dependencies: FrontEndDependencies
   private readonly sockets: readonly InMemoryUdpSocket[]
   private readonly changeRing: ChangeRing
@@ -140,7 +140,7 @@ export class FrontEnd {
     this.changeRing = new ChangeRing(ringBuffers.changeRingBuffer)
     const { changeRing, udpEventCounts } = this
     const peerRefreshRing = new WordRing(ringBuffers.peerRefreshRingBuffer)
-    const pendingCommits = new PendingCommits(changeRing.slots, changeRing.tail)
+    const pendingCommits = new PendingCommits(changeRing.slotCount, changeRing.tail)
     this.pendingCommitTable = pendingCommits
     const packetHandler = new PacketHandler({
       store,
@@ -166,7 +166,7 @@ export class FrontEnd {
       counts: udpEventCounts,
       coalescer: new WakeupCoalescer(0),
       requestTimeoutMs: COMMIT_TIMEOUT_MS,
-      maxAwaitingLeader: MAX_WAITING,
+      maxAwaitingLeader: MAX_REQUESTS_AWAITING_LEASE,
       now: () => clock.now(),
     })
   }
@@ -203,7 +203,7 @@ export class FrontEnd {
 
   private runWorkerLoopUntilIdle(): void {
     const { changeRing, udpWorkerLoop, dependencies } = this
-    loop.pollAllSocketsNext()
+    udpWorkerLoop.pollAllSocketsNext()
     for (;;) {
       const first = changeRing.tail
       const busy = udpWorkerLoop.runIteration()

@@ -163,7 +163,7 @@ test('keeps the files of a torrent with path traversal inside its directory', as
       bytes.subarray(piece * BLOCK_BYTES, (piece + 1) * BLOCK_BYTES),
     )
     store.verifyPiece(piece)
-    assert.equal((await events.waitForEvent('onVerified'))[1], true)
+    assert.equal((await events.waitForEvent('onPieceHashChecked'))[1], true)
   }
   await store.close()
   await disk.close()

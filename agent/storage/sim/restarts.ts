@@ -97,7 +97,7 @@ export async function downloadPieces(
     for (let begin = 0; begin < pieceData.length; begin += BLOCK_BYTES)
       await deliverBlockToStore(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK_BYTES))
     store.verifyPiece(piece)
-    assert.deepEqual(await events.waitForEvent('onVerified'), [piece, true, null])
+    assert.deepEqual(await events.waitForEvent('onPieceHashChecked'), [piece, true, null])
   }
 }
 

@@ -84,11 +84,11 @@ export function recordStoreEvents(): RecordedStoreEvents {
     return new Promise((resolve) => waiting.set(kind, [...(waiting.get(kind) ?? []), resolve]))
   }
   const kinds: (keyof StoreEvents)[] = [
-    'onVerified',
-    'onLoaded',
+    'onPieceHashChecked',
+    'onPieceLoaded',
     'onPieceLost',
     'onDiskError',
-    'onDiskReady',
+    'onDiskRecovered',
     'onFileChanged',
     'onCompleteFilesChecked',
     'setMaxPartialPieces',
@@ -132,7 +132,7 @@ export async function readBlock(
       return copy
     }
     store.loadBlockIntoCache(piece, begin, length)
-    await events.waitForEvent('onLoaded')
+    await events.waitForEvent('onPieceLoaded')
   }
 }
 

@@ -14,7 +14,7 @@ export type ListingCommand =
       readonly httpVersion: string
       readonly method: string
       readonly path: string
-      readonly fields: HeaderFields
+      readonly headerFields: HeaderFields
       readonly body: Uint8Array<ArrayBuffer>
       /** A key derived from the client's IP address, used to limit its streams. */
       readonly clientAddressKey: string

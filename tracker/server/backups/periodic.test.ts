@@ -27,7 +27,7 @@ function startFakeBackups(t: TestContext, backupDir: string, maxBackupFiles = 2)
   let count = 0
   const waiting = new Map<number, () => void>()
   const replica = {
-    backup: async () => {
+    startBackup: async () => {
       count++
       waiting.get(count)?.()
       const text = `save ${count}`

@@ -88,9 +88,14 @@ export async function startReplicaUntilMember(
     webSocketRelayPort: webRtcSignalingPort,
     cluster,
   }
+  const storage = {
+    storesPeerDetails: config.peerDetails,
+    batchLingerMs: config.lingerMs,
+    snapshotThresholdLogBytes: config.snapshotLogBytes,
+  }
   const until = AbortSignal.any([options.signal, controlListener.stopSignal])
   const opening = withStartupSignal(until, (signal) =>
-    openReplica({ ...config, ...bootstrap, ...own, ...watched, signal }),
+    openReplica({ ...config, ...storage, ...bootstrap, ...own, ...watched, signal }),
   ).then((opened) => applyAccessListsOrStop(opened, options.accessFiles, until))
   let boundPort = 0
   const replica = await Promise.race([opening, startupServer.failed]).finally(async () => {

@@ -95,7 +95,7 @@ async function openStandbyHttp(
     tls,
     replicaStatus,
     store: allocateTableBuffers(tableLimitsForMemory(PLACEHOLDER_TABLE_BYTES, false), true),
-    changeRingBuffers: producerBuffers(PLACEHOLDER_RING_BUFFER_SLOTS, PLACEHOLDER_RING_BUFFER_SLOTS),
+    changeRingBuffers: allocateFrontEndRings(PLACEHOLDER_RING_BUFFER_SLOTS, PLACEHOLDER_RING_BUFFER_SLOTS),
     rpc: trackerRpcHandlerFactory({
       publish: async () => 'refused',
       serveSwarmListing: async () =>

@@ -210,7 +210,7 @@ export const METRICS: readonly Metric[] = [
   defineCounter(
     'skep_refused_copies_total',
     'Connections rejected because they came from a stale or duplicate copy of a data directory',
-    replicaStatsReader((r) => r.rejectedIncarnations),
+    replicaStatsReader((r) => r.rejectedMemberCopyCount),
   ),
   defineCounter(
     'skep_udp_events_total',
@@ -313,12 +313,12 @@ export const METRICS: readonly Metric[] = [
   defineGauge(
     'skep_raft_commit_index',
     'Highest log index known to be committed',
-    replicaStatsReader((r) => r.commit),
+    replicaStatsReader((r) => r.commitIndex),
   ),
   defineGauge(
     'skep_raft_applied_index',
     'Highest log index applied to the swarm table',
-    replicaStatsReader((r) => r.applied),
+    replicaStatsReader((r) => r.appliedIndex),
   ),
   defineGauge(
     'skep_log_last_index',
@@ -344,12 +344,12 @@ export const METRICS: readonly Metric[] = [
   defineCounter(
     'skep_replica_loop_iterations_total',
     'Iterations of the replica loop that did work',
-    replicaStatsReader((r) => r.busyIterations),
+    replicaStatsReader((r) => r.busyLoopIterationCount),
   ),
   defineCounter(
     'skep_log_syncs_total',
     'Synced writes of the log',
-    replicaStatsReader((r) => r.syncs),
+    replicaStatsReader((r) => r.logSyncCount),
   ),
   defineCounter(
     'skep_log_sync_seconds_total',

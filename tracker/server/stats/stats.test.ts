@@ -41,10 +41,10 @@ const configFromEnvironment = (
 }
 
 test('a replica stays ready through an election, but becomes unready sooner if it has no contact with any other member', () => {
-  const self = { self: true, msSinceContact: null }
+  const self = { isLocalReplica: true, msSinceContact: null }
   const membersSeen = (...ago: (number | null)[]) => [
     self,
-    ...ago.map((msSinceContact) => ({ self: false, msSinceContact })),
+    ...ago.map((msSinceContact) => ({ isLocalReplica: false, msSinceContact })),
   ]
   assert.equal(readinessGraceMsOf(membersSeen(9000, 400), 1000), 10_000)
   assert.equal(readinessGraceMsOf(membersSeen(4000, null), 1000), 3000)

@@ -77,7 +77,7 @@ export const parseSimulatorArguments = (args: readonly string[], nowSeconds: num
         ? 1
         : parseIntegerOption('jobs', values.jobs ?? defaultJobCount(), 1),
     soakHours: hours,
-    injectedBug: parseCanaryOption(values['canary' as 'canary']),
+    injectedBug: parseCanaryOption(values.canary),
     faults: parseFaultsOption(values.faults),
     printsEveryEvent: values.trace,
   }

@@ -85,7 +85,7 @@ const REVOCATION_SWEEP_ACCOUNTS_PER_SECOND = 65_536
 /** Maximum number of peers of revoked passkeys that are evicted in one step. */
 const MAX_PEER_EVICTIONS_PER_SWEEP = 1024
 const ACCOUNTS_BUFFER_INDEX = bufferIndexOf('trafficAccounts')
-const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentials')
+const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
 /**
  * Maximum fraction of all accounts for one passkey, so that one user cannot stop accounting for the others.
  */

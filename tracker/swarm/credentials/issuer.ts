@@ -44,7 +44,7 @@ const PREVIOUS_SIGNING_KEY_OFFSET = CTRL_SIGNING_KEYS_OFFSET + KEY_WORDS
 const CLIENT_KEY_SECRET_OFFSET = CTRL_SIGNING_KEYS_OFFSET + 2 * KEY_WORDS
 /** Number of times that a slot of the credential table can be used before it is retired. */
 const MAX_SLOT_GENERATIONS = 0xffff
-const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentials')
+const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
 
 export class CredentialIssuer {
   private readonly store: Store

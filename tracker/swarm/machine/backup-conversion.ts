@@ -28,7 +28,7 @@ import { initializeTable } from './apply.ts'
 import { copyTable, type HashParameters } from './copy.ts'
 
 const CONTROL_BUFFER_INDEX = 0
-const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentials')
+const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
 const CLUSTER_ID_WORDS = 4
 const HASH_KEY_WORDS = 4
 

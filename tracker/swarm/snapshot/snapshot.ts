@@ -90,21 +90,21 @@ export function usedBytesPerBuffer(store: Store): number[] {
   const pages = (f: { pageAllocator: { pageHighWaterMark: number } }) => f.pageAllocator.pageHighWaterMark
   const details = store.buffers.limits.details
   const used: { readonly [name in (typeof BUFFER_NAMES)[number]]: number } = {
-    controlBlock: store.buffers.controlWords.byteLength,
+    controlWords: store.buffers.controlWords.byteLength,
     torrentIndex: 2 ** (c[CTRL_INDEX_LOG2_SIZE_OFFSET]! + 1) * 4,
     torrentRecords: c[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
     extensionRecords: c[CTRL_EXTENSION_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
     hashDirectories: c[CTRL_DIRECTORY_HIGH_WATER_OFFSET]! * 4,
-    accessLists: store.buffers.accessListSlots.byteLength,
+    accessListSlots: store.buffers.accessListSlots.byteLength,
     ipv4Peers: pages(store.peers4) * 64 * 12,
     ipv4PageMetadata: pages(store.peers4) * 32,
     ipv4PeerDetails: details ? pages(store.peers4) * 64 * 48 : 0,
     ipv6Peers: pages(store.peers6) * 64 * 24,
     ipv6PageMetadata: pages(store.peers6) * 32,
     ipv6PeerDetails: details ? pages(store.peers6) * 64 * 48 : 0,
-    identityTagIndex: pages(store.identityTags) * 64 * 8,
+    identityTags: pages(store.identityTags) * 64 * 8,
     tagPageMetadata: pages(store.identityTags) * 32,
-    publishedMetadata: c[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
+    publicationBlocks: c[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
     credentials: c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4,
     trafficAccounts: usedAccountBufferBytes(store),
     deniedNetworks: c[CTRL_DENIED_NETWORKS_OFFSET + 1]! * DENIED_NETWORK_WORDS * 4,
@@ -116,7 +116,7 @@ export function usedBytesPerBuffer(store: Store): number[] {
  * Buffers of the table in which only scattered slots are written, so that most of their pages are not
  * resident.
  */
-const SPARSELY_WRITTEN_BUFFERS = new Set(['accessLists', 'trafficAccounts'])
+const SPARSELY_WRITTEN_BUFFERS = new Set(['accessListSlots', 'trafficAccounts'])
 
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
 export function residentMemoryRanges(store: Store): Uint8Array[] {

@@ -195,5 +195,5 @@ function findSlot(store: Store, words: Int32Array, at: number): number {
 
 function copyOnWrite(store: Store, from: number, count: number): void {
   if (store.cow.isSnapshotActive)
-    store.cow.copyBeforeWrite(bufferIndexOf('accessLists'), from * 4, (from + count) * 4)
+    store.cow.copyBeforeWrite(bufferIndexOf('accessListSlots'), from * 4, (from + count) * 4)
 }

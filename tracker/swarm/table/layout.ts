@@ -31,9 +31,9 @@
 // peer_id replace address and port. The first two bytes and one bit per owning replica
 // (tracker/swarm/peers/socket-owners.ts) replace the tag.
 //
-// Tag unit (8 bytes), in `identityTagIndex`: tag (2 elements), hash of the peer's address (2).
+// Tag unit (8 bytes), in `identityTags`: tag (2 elements), hash of the peer's address (2).
 //
-// Publication block (16 words), in `publishedMetadata`: word 0 is the next block + 1. The first block has the
+// Publication block (16 words), in `publicationBlocks`: word 0 is the next block + 1. The first block has the
 // metadata in words 1-6 and then the name. Further blocks continue the name.
 //
 // For credential records (32 words) see tracker/swarm/credentials/credentials.ts, and for accounts (16 words)
@@ -83,7 +83,7 @@ export const UNITS_PER_PAGE = 64
 export const PAGE_METADATA_WORDS = 8
 
 /**
- * The CTRL_ constants are word offsets in the control block (the `controlBlock` buffer), which holds the
+ * The CTRL_ constants are word offsets in the control block (the `controlWords` buffer), which holds the
  * table's global state and is included in snapshots.
  */
 export const CTRL_MAGIC_OFFSET = 0

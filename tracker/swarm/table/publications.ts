@@ -37,7 +37,7 @@ const PUBLISHED_WITH_TOKEN_FLAG = 0x200
 const RECORD_HEADER_WORDS = 10
 const FIRST_BLOCK_NAME_OFFSET = 7
 const NEXT_BLOCK_NAME_OFFSET = 1
-const PUBLICATIONS_BUFFER_INDEX = bufferIndexOf('publishedMetadata')
+const PUBLICATIONS_BUFFER_INDEX = bufferIndexOf('publicationBlocks')
 
 export type Publication = {
   readonly name: string

@@ -51,22 +51,22 @@ const {
 
 /** Order of the buffers in snapshots and for copy-on-write. New names must be appended. */
 export const BUFFER_NAMES = [
-  'controlBlock',
+  'controlWords',
   'torrentIndex',
   'torrentRecords',
   'extensionRecords',
   'hashDirectories',
-  'accessLists',
+  'accessListSlots',
   'ipv4Peers',
   'ipv4PageMetadata',
   'ipv4PeerDetails',
   'ipv6Peers',
   'ipv6PageMetadata',
   'ipv6PeerDetails',
-  'identityTagIndex',
+  'identityTags',
   'tagPageMetadata',
-  'publishedMetadata',
-  'credentials',
+  'publicationBlocks',
+  'credentialRecords',
   'trafficAccounts',
   'deniedNetworks',
 ] as const
@@ -165,7 +165,7 @@ export class Store {
       })
     this.peers4 = family(0, 6, 3, ['ipv4Peers', 'ipv4PageMetadata', 'ipv4PeerDetails'], limits.pages4)
     this.peers6 = family(1, 12, 9, ['ipv6Peers', 'ipv6PageMetadata', 'ipv6PeerDetails'], limits.pages6)
-    this.identityTags = family(2, 4, 4, ['identityTagIndex', 'tagPageMetadata', null], limits.pagesTags)
+    this.identityTags = family(2, 4, 4, ['identityTags', 'tagPageMetadata', null], limits.pagesTags)
   }
 
   /** Returns the hash of an info_hash, which selects its first index slot after masking. */

@@ -66,7 +66,7 @@ const {
   IPV6_FLAG,
   KIND_REMOVE_PEER,
   KIND_PUT_PEER,
-  peerTag,
+  hashPeerIdentity,
   SEEDER_FLAG,
   STARTED_EVENT_FLAG,
 } = change
@@ -321,7 +321,7 @@ export class PacketHandler {
     ring[at + 8] = words[w + 7]!
     ring[at + 9] = words[w + 8]!
     const key = words[w + 22]!
-    ring[at + 10] = peerTag(
+    ring[at + 10] = hashPeerIdentity(
       words[w + 9]!,
       words[w + 10]!,
       words[w + 11]!,

@@ -53,7 +53,7 @@ export type Handshake = {
 
 /** Limits how much work the connections of one client IP address may cause per event loop iteration. */
 export type AddressWorkBudget = {
-  readonly clientAddress: Origin
+  readonly clientAddress: ClientIpAddress
   /** True if the client's address has work budget left in this event loop iteration. */
   hasBudgetLeft(): boolean
   /** Charges the address's work budget for the size of a message and of the responses to it. */

@@ -334,7 +334,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 }
 
-const COMMIT_RESULT_CODES = { applied: APPLIED, refused: REFUSED, timedOutChangeCount: UNKNOWN } as const
+const COMMIT_RESULT_CODES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
 /** Index of the shared 32-bit flag on which a front end sleeps while it waits for commit results. */
 const SLEEP_FLAG_WORD_INDEX = 32
 const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)
