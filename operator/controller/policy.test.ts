@@ -44,7 +44,7 @@ const fakeReplicatedAccessLists = (linked: () => readonly string[]) => {
     getSettings: async () => ({ allowPrivate: 'auto' }),
     setSettings: async () => {},
   }
-  return { lists, asked: requests, at }
+  return { lists, requests, at }
 }
 
 const createTorrentPolicy = (
@@ -69,7 +69,7 @@ const formatReadyCondition = (w: TestContext, name: string): string => {
 test('a TorrentPolicy writes its list to the leader, counts replicas that have it, and disables it on deletion', async () => {
   const w = createTestContext()
   let linked: string[] = ['demo-0']
-  const { lists, asked: requests } = fakeReplicatedAccessLists(() => linked)
+  const { lists, requests } = fakeReplicatedAccessLists(() => linked)
   createDemoCluster(w, {}, { leader: 'demo-1' })
   createRunningDemoPods(w, 3)
   createTorrentPolicy(w, 'p', { infoHashes: [INFO_HASH_A], infoHashesFrom: { configMapName: 'more' } })
@@ -105,7 +105,7 @@ test('a TorrentPolicy writes its list to the leader, counts replicas that have i
 
 test('the older of two TorrentPolicies for one list is applied, and the newer takes over when the older is deleted', async () => {
   const w = createTestContext()
-  const { lists, asked: requests } = fakeReplicatedAccessLists(() => [])
+  const { lists, requests } = fakeReplicatedAccessLists(() => [])
   createDemoCluster(w, {}, { leader: 'demo-0' })
   createRunningDemoPods(w, 1)
   createTorrentPolicy(w, 'old', { infoHashes: [INFO_HASH_A] })
@@ -129,7 +129,7 @@ test('the older of two TorrentPolicies for one list is applied, and the newer ta
 
 test('a policy reports a missing cluster or leader, and can be deleted after its cluster is gone', async () => {
   const w = createTestContext()
-  const { lists, asked: requests } = fakeReplicatedAccessLists(() => [])
+  const { lists, requests } = fakeReplicatedAccessLists(() => [])
   createTorrentPolicy(w, 'p', { infoHashes: [INFO_HASH_A] })
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.equal(formatReadyCondition(w, 'p'), 'False NoCluster: TrackerCluster demo not found')

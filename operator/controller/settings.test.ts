@@ -25,12 +25,12 @@ const fakeLeaderSettingsClient = () => {
       return revision + 1
     },
   }
-  return { lists, asked: requests }
+  return { lists, requests }
 }
 
 test('the passkey mode and denied networks are set from the spec, and not written again while they match', async () => {
   const w = createTestContext()
-  const { lists, asked: requests } = fakeLeaderSettingsClient()
+  const { lists, requests } = fakeLeaderSettingsClient()
   createDemoCluster(
     w,
     { passkeys: 'required', denyNetworks: ['2001:db8::/32', '192.0.2.0/24', '192.0.2.0/24'] },
@@ -48,7 +48,7 @@ test('the passkey mode and denied networks are set from the spec, and not writte
 
 test('settings that the spec omits keep their manually set values', async () => {
   const w = createTestContext()
-  const { lists, asked: requests } = fakeLeaderSettingsClient()
+  const { lists, requests } = fakeLeaderSettingsClient()
   createDemoCluster(w, {}, { leader: 'demo-0', term: 3 })
   createRunningDemoPods(w, 1)
   await syncClusterSettingsWithSpec(w, lists, 'ns', 'demo')

@@ -91,7 +91,7 @@ const startCacheWithFakeServer = () => {
   const ended = cache.runListAndWatchLoop(stop.signal)
   return {
     clock,
-    asked: requests,
+    requests,
     changes,
     errors,
     cache,

@@ -13,7 +13,8 @@ export type ModelPeer = {
   readonly peerId: string
 }
 /**
- * A WebSocket peer. `owners` holds the replica processes that have a socket of it, as `member/incarnation`.
+ * A WebSocket peer. `ownerReplicas` holds the replica processes that have a socket of it, as
+ * `member/incarnation`.
  */
 type ModelBrowser = { seeder: boolean; readonly ownerReplicas: Set<string> }
 export type ModelSwarm = {

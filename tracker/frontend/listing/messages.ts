@@ -6,7 +6,7 @@ type HeaderFields = readonly (readonly [string, string])[]
 
 export type ListingWorkerData = { readonly store: StoreBuffers }
 
-/** A command from the main thread. `id` identifies a call and is assigned by the main thread. */
+/** A command from the main thread. `callId` identifies a call and is assigned by the main thread. */
 export type ListingCommand =
   | {
       readonly kind: 'call'

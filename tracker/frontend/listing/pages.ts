@@ -72,7 +72,7 @@ export class Paginator {
     const { torrentSlots, alreadyShownCount: first } =
       cached === undefined
         ? sortSwarms(this.store, query, wasShown)
-        : { numbers: cached, offsetInList: cursor!.offsetInList }
+        : { torrentSlots: cached, alreadyShownCount: cursor!.offsetInList }
     const totalRows = torrentSlots.length
     const rows: T[] = []
     const filter = new SwarmFilter(query.filter)

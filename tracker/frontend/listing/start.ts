@@ -86,7 +86,7 @@ class ListingThread implements ListingThreadHandle {
   /** Sends a command and resolves with the thread's next event for that call. */
   private sendAndAwaitEvent(
     worker: Worker,
-    command: Extract<ListingCommand, { id: number }>,
+    command: Extract<ListingCommand, { callId: number }>,
   ): Promise<ListingEvent | null> {
     return new Promise((resolve) => {
       this.eventCallbacksByCallId.set(command.callId, resolve)

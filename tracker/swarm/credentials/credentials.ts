@@ -3,7 +3,7 @@
 // through this module. The table holds no secrets. Passkeys and client keys are derived from a record number
 // and the cluster's keys in the control block, and only the SHA-256 of a token is stored.
 //
-// Each record in the `credentials` array has 32 words (CREDENTIAL_WORDS):
+// Each record in the `credentialRecords` buffer has 32 words (CREDENTIAL_WORDS):
 //   0      seqlock sequence (odd while being written)
 //   1      kind | role << 8, 0 if the slot is free
 //   2      number: slot | generation << 16

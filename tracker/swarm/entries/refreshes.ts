@@ -69,7 +69,7 @@ export function packRefreshes(
   return to
 }
 
-/** Scratch buffer for one batch of decoded peer refreshes, one word each (see `refreshWordOf`). */
+/** Scratch buffer for one batch of decoded peer refreshes, one word each (see `encodePeerRefresh`). */
 const decodedRefreshWords = new Int32Array(256)
 
 /** Unpacks `count` refreshes from bytes[from..to) and passes them to `take` in batches, as words[0..n). */

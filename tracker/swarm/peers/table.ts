@@ -262,7 +262,7 @@ export class TableWriter {
     )
   }
 
-  /** Removes the old entry of a client that has moved to the endpoint in `family.key`. */
+  /** Removes the old entry of a client that has moved to the endpoint in `family.lookupKey`. */
   private removeMovedEntry(k: number, v6: boolean, family: PeerSetPool, tag: number, from: FoundPeer): void {
     unregisterIdentityTag(this.store, k, v6, tag, from.seeder, family.hashStoredKey(from.peerSlot))
     const set = v6 ? this.store.extensionRecords : this.store.torrentRecords
@@ -530,13 +530,13 @@ export class TableWriter {
   }
 }
 
-/** True if the stored peer `unit` has the same port as `family.key`. */
+/** True if the stored peer `unit` has the same port as `family.lookupKey`. */
 const hasSamePort = (family: PeerSetPool, unit: number): boolean => {
   const last = family.uint16sPerKey - 1
   return family.unitUint16s[unit * family.uint16sPerUnit + last] === family.lookupKey[last]
 }
 
-/** True if the stored peer `unit` has the same address as `family.key`. */
+/** True if the stored peer `unit` has the same address as `family.lookupKey`. */
 const hasSameAddress = (family: PeerSetPool, unit: number): boolean => {
   const q = unit * family.uint16sPerUnit
   for (let i = family.uint16sPerKey - 2; i >= 0; i--)

@@ -105,7 +105,7 @@ export function usedBytesPerBuffer(store: Store): number[] {
     identityTags: pages(store.identityTags) * 64 * 8,
     tagPageMetadata: pages(store.identityTags) * 32,
     publicationBlocks: c[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
-    credentials: c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4,
+    credentialRecords: c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4,
     trafficAccounts: usedAccountBufferBytes(store),
     deniedNetworks: c[CTRL_DENIED_NETWORKS_OFFSET + 1]! * DENIED_NETWORK_WORDS * 4,
   }

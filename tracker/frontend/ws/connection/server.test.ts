@@ -38,8 +38,8 @@ class Fixture {
       const headerFields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
       this.sockets.upgrade(socket, { method, path: url, query: '', passkey: null, headerFields }, rest, {
         clientAddress: { v6: false, words: new Int32Array(4) },
-        hasBudgetLeft: () => this.left > 0,
-        chargeForMessage: () => this.left--,
+        hasBudgetLeft: () => this.remainingMessageBudget > 0,
+        chargeForMessage: () => this.remainingMessageBudget--,
         deferToNextIteration: (task) => this.deferredTasks.push(task),
       })
     })
