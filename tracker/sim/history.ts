@@ -15,7 +15,7 @@ import {
   REPLACE_SWARMS_ENTRY_KIND,
   RESTORE_CHUNK_ENTRY_KIND,
 } from '../swarm/entries/entry.ts'
-import { Model, type ModelSwarm } from '../swarm/reference-model.ts'
+import { type ModelSwarm, SwarmReferenceModel } from '../swarm/reference-model.ts'
 import {
   CHANGE_KIND_MASK,
   COMPLETED_EVENT_FLAG,
@@ -173,7 +173,7 @@ const decodeReportedTotals = (words: Int32Array, hash: number, isStartedEvent: b
 
 /** Reference model of one member's table, fed with the same history. */
 export class ReferenceModel {
-  readonly swarmModel = new Model()
+  readonly swarmModel = new SwarmReferenceModel()
   readonly passkeyAccount = new PasskeyAccountModel()
   /** The last change by swarm and peer, with its entry index and cluster time. */
   readonly lastChangeBySwarmAndPeer = new Map<

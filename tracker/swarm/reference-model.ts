@@ -23,7 +23,7 @@ export type ModelSwarm = {
   completed: number
 }
 
-export class Model {
+export class SwarmReferenceModel {
   readonly swarms = new Map<string, ModelSwarm>()
   timeBucket = 0
   /**

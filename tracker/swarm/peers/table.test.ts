@@ -7,7 +7,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { Announcer } from '../queries/announce.ts'
-import { Model } from '../reference-model.ts'
+import { SwarmReferenceModel } from '../reference-model.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import {
   COMPLETED_EVENT_FLAG,
@@ -139,7 +139,7 @@ function readSwarm(w: ReturnType<typeof createBootstrappedTable>, torrentNumber:
 
 function assertMatchesModel(
   w: ReturnType<typeof createBootstrappedTable>,
-  model: Model,
+  model: SwarmReferenceModel,
   hashes: number,
   seed: number,
 ): void {
@@ -169,7 +169,7 @@ function runRandomChurn(
 ) {
   const r = new Random(seed)
   const w = createBootstrappedTable(LIMITS, true, level)
-  const model = new Model()
+  const model = new SwarmReferenceModel()
   model.clusterVersion = level
   const driver = new EntryBuilder()
   for (let round = 0; round < o.rounds; round++) {

@@ -7,7 +7,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { MAX_OFFER_RECIPIENTS, WebAnnouncer, writeWebChangeRecord } from '../queries/web-announce.ts'
-import { Model } from '../reference-model.ts'
+import { SwarmReferenceModel } from '../reference-model.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { COMPLETED_EVENT_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../table/change.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
@@ -25,7 +25,7 @@ const peerIdOf = (n: number): Uint8Array => Buffer.from(`-WW0210-${String(n).pad
 class WebPeerHarness {
   readonly store = new Store(allocateTableBuffers(LIMITS, true))
   readonly applier = new EntryApplier(this.store, { onChangesApplied: () => {}, onBatch: () => {} })
-  readonly model = new Model()
+  readonly model = new SwarmReferenceModel()
   readonly incarnationByMember = MEMBER_IDS.map(() => 1)
   private readonly lastBatchNumbers = MEMBER_IDS.map(() => 0)
   private readonly writer = new BatchWriter(1 << 20)

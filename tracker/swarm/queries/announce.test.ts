@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { Model } from '../reference-model.ts'
+import { SwarmReferenceModel } from '../reference-model.ts'
 import {
   CHANGE_IDENTITY_TAG_OFFSET,
   CHANGE_PEER_DETAILS_OFFSET,
@@ -30,7 +30,7 @@ const SWARM_NAME = 'a'
 const WEIGHTED_ANNOUNCE_EVENTS = [0, 0, 0, 0, STARTED_EVENT_FLAG, COMPLETED_EVENT_FLAG, KIND_REMOVE_PEER]
 
 class AnnounceHarness {
-  readonly model = new Model()
+  readonly model = new SwarmReferenceModel()
   private readonly store: Store
   private readonly applier: EntryApplier
   private readonly announcer: Announcer
