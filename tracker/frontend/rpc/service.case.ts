@@ -1,5 +1,5 @@
 // Test helpers that call the Tracker RPC service over each protocol, from chosen addresses and with chosen
-// tokens. Listing swarms works only if the test supplies a `list` handler.
+// tokens. Listing swarms works only if the test supplies a `serveSwarmListing` handler.
 
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'

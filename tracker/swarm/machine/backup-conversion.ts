@@ -133,7 +133,7 @@ export type RestoredClusterIdentity = {
 }
 
 /**
- * Returns the identity of a new cluster that is bootstrapped from a backup at cluster version `level`.
+ * Returns the identity of a new cluster that is bootstrapped from a backup at `clusterVersion`.
  * `words` must be eleven random words.
  */
 export function newRestoredClusterIdentity(
