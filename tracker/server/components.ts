@@ -62,13 +62,21 @@ export async function allocateSharedMemory(config: TrackerConfig) {
     workers.push(
       allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES, await createEventFd(useDgram)),
     )
-  const producer = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
+  const changeRingBuffers = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
   const web = allocateFrontEndRings(MAX_WEBSOCKET_PENDING_COMMITS, MAX_WEBSOCKET_PEER_REFRESHES)
   const { port1, port2 } = new MessageChannel()
   const close = (): void => {
     for (const { wakeupEventFd } of workers) if (wakeupEventFd >= 0) closeSync(wakeupEventFd)
   }
-  return { buffer, control, workers, main: { producer, web, relays: port1 }, relays: port2, useDgram, close }
+  return {
+    buffer,
+    control,
+    workers,
+    main: { changeRingBuffers, web, relays: port1 },
+    relays: port2,
+    useDgram,
+    close,
+  }
 }
 
 /** Returns the addresses to listen on. The default `::` is omitted if the machine has no IPv6 address. */

@@ -180,13 +180,8 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
           at += 2
           continue
         }
-        if (
-          this.slowPathExchange === null &&
-          at === 0 &&
-          !this.hasResponded &&
-          this.handOffIfTlsOrHttp2(text)
-        )
-          return
+        const isFirstInput = this.slowPathExchange === null && at === 0 && !this.hasResponded
+        if (isFirstInput && this.handOffIfTlsOrHttp2(text)) return
         // Write the responses to earlier pipelined requests first, because node:http may write `100 Continue`
         // for this request immediately.
         if (out !== '') this.write(out)

@@ -130,7 +130,7 @@ async function startReplicaThreadAndUdp(
   stops.push(close)
 
   // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
-  const producers = [...workers, main.producer, main.web]
+  const producers = [...workers, main.changeRingBuffers, main.web]
   const opening = {
     config,
     hosts,
@@ -226,7 +226,12 @@ async function startApis(
   const stateEditor = createClusterStateEditor(store, replica.propose, () => leaderRedirectMessage(replica))
   const top = () => topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
   const { takeSnapshot, startBackup } = replica
-  const reporting = { status: report.status, ...report.httpStatusHandlers, live: report.live, top }
+  const reporting = {
+    status: report.status,
+    ...report.httpStatusHandlers,
+    live: report.live,
+    topTalkers: top,
+  }
   controlListener.attachMember({
     ...reporting,
     stateEditor,

@@ -40,7 +40,9 @@ export async function setUpXdp(
 ): Promise<XdpSetup | null> {
   if (config.udpEngine !== 'xdp') return null
   try {
-    const { attachAndReexec, inheritedAttachment } = await import('../../frontend/udp/xdp/capabilities.ts')
+    const { attachDropCapsAndReexec, inheritedAttachment } = await import(
+      '../../frontend/udp/xdp/capabilities.ts'
+    )
     const attachment = inheritedAttachment(process.env)
     if (attachment !== null) return new XdpSetup(attachment, '')
     if (process.connected)
@@ -53,7 +55,7 @@ export async function setUpXdp(
       )
     // Restore the user's umask, which the re-executed process reads before it sets its own.
     const previousUmask = process.umask(originalUmask)
-    await attachAndReexec(config.udpInterface!, config.udpPort, signal).finally(() =>
+    await attachDropCapsAndReexec(config.udpInterface!, config.udpPort, signal).finally(() =>
       process.umask(previousUmask),
     )
     return null

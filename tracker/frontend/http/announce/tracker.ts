@@ -214,15 +214,16 @@ export class HttpTracker {
     responder: ResponseRecipient,
     nowMs: number,
   ): boolean {
-    const { announceQuery, currentSwarmChangeRecord, announcer, options } = this
+    const { announceQuery: query, currentSwarmChangeRecord: record, announcer, options } = this
+    const { selectedPeersUint16: peers } = this
     const queryError =
       this.currentRequestCodec === null
-        ? announceQuery.parse(text, from, end)
-        : this.currentRequestCodec.copyAnnounceInto(announceQuery)
+        ? query.parse(text, from, end)
+        : this.currentRequestCodec.copyAnnounceInto(query)
     if (queryError) return this.respondToInvalidQuery(queryError)
     if (
       this.authenticator.passkeyMode !== PASSKEYS_OFF &&
-      this.rejectsCredential(announceQuery.credential, announceQuery.infoHashWords, 1)
+      this.rejectsCredential(query.credential, query.infoHashWords, 1)
     )
       return true
     if (peer === null) {
@@ -233,7 +234,7 @@ export class HttpTracker {
     this.topTalkers?.recordAnnounce(
       peer.v6,
       peer.words,
-      announceQuery.infoHashWords,
+      query.infoHashWords,
       this.topTalkerVerdictOf(peer, denied),
     )
     if (denied) {
@@ -252,55 +253,31 @@ export class HttpTracker {
     }
     const passkeyNumber =
       this.authenticator.passkeyMode === PASSKEYS_OFF ? 0 : this.authenticator.lastAdmittedCredentialId
-    writeAnnounceChangeRecord(
-      currentSwarmChangeRecord,
-      announceQuery,
-      peer,
-      passkeyNumber,
-      options.store.buffers.limits.details,
-    )
-    const requested = announceQuery.numwant < 0 ? settings.numwantDefault : announceQuery.numwant
+    writeAnnounceChangeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
+    const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
     const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS_PER_RESPONSE)
-    const handles = announceQuery.compact ? null : this.selectedPeerHandles
-    const decision = announcer.announce(
-      currentSwarmChangeRecord,
-      0,
-      numwant,
-      BOTH_ADDRESS_FAMILIES_MASK,
-      this.selectedPeersUint16,
-      0,
-      handles,
-    )
+    const handles = query.compact ? null : this.selectedPeerHandles
+    const decision = announcer.announce(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles)
     if (decision === ANNOUNCE_DENIED) {
       options.httpCounters.refusedAccess++
       return this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
     }
     if (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
-      if (announceQuery.port === 0) options.httpCounters.portZero++
+      if (query.port === 0) options.httpCounters.portZero++
       else if (this.rateLimitAllowsChange(peer, nowMs))
         return this.queueAnnounceForCommit(peer, responder, numwant, nowMs)
-      if (
-        !announcer.buildResponse(
-          currentSwarmChangeRecord,
-          0,
-          numwant,
-          BOTH_ADDRESS_FAMILIES_MASK,
-          this.selectedPeersUint16,
-          0,
-          handles,
-        )
-      )
+      if (!announcer.buildResponse(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles))
         return this.respondUnavailable('tracker is busy')
     }
     if (decision === ANNOUNCE_NEEDS_REFRESH) this.queuePeerExpiryRefresh(announcer.encodedRefresh)
     // A rate-limited client gets a short interval, so that it retries soon.
     const rateLimited =
-      (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) && announceQuery.port !== 0
+      (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) && query.port !== 0
     this.respondToAnnounce(
       peer,
-      announceQuery.compact,
-      !announceQuery.noPeerId,
+      query.compact,
+      !query.noPeerId,
       rateLimited ? RATE_LIMITED_REANNOUNCE_SECONDS : undefined,
     )
     return true
