@@ -99,7 +99,7 @@ async function completions(args: string[]): Promise<number> {
   const { PUBLISH_SHELL_COMPLETIONS } = await import('./tracker/commands/publish.ts')
   const { startCommandExtraFlags } = await import('./tracker/server/launcher/flags.ts')
   const { SWARMS_SHELL_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
-  const { DISCOVER_COMPLETIONS, MULTICAST_COMPLETIONS } = await import(
+  const { DISCOVER_SHELL_COMPLETIONS, MULTICAST_SHELL_COMPLETIONS } = await import(
     './tracker/multicast/common/options.ts'
   )
   return await completionCommand(args, {
@@ -114,8 +114,8 @@ async function completions(args: string[]): Promise<number> {
       swarms: SWARMS_SHELL_COMPLETIONS,
 
       agent: [...AGENT_WORDS, ...AGENT_FLAG_NAMES],
-      multicast: MULTICAST_COMPLETIONS,
-      discover: DISCOVER_COMPLETIONS,
+      multicast: MULTICAST_SHELL_COMPLETIONS,
+      discover: DISCOVER_SHELL_COMPLETIONS,
     },
   })
 }

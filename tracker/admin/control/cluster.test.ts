@@ -71,15 +71,15 @@ async function startControlApi(t: TestContext) {
     detail: '',
   }
   const members = {
-    async members(request: unknown) {
+    async changeMembership(request: unknown) {
       recorded.requests.push(request)
       return { retryable: false, final: false, ...recorded.reply }
     },
-    events: async (since: number) =>
+    clusterEventsAfter: async (since: number) =>
       [1, 2]
         .filter((number) => number > since)
         .map((number) => ({ ...event, number, kind: 'leader' as const })),
-    async fault(...injected: unknown[]) {
+    async injectNetworkFault(...injected: unknown[]) {
       recorded.injectedFaults.push(injected)
       return true
     },
@@ -87,7 +87,7 @@ async function startControlApi(t: TestContext) {
       recorded.injectedFaults.push(injected)
       return true
     },
-    status: async () => ({ members: [{ id: 7, name: 'r1', self: false }] }) as never,
+    status: async () => ({ members: [{ id: 7, name: 'r1', isLocalReplica: false }] }) as never,
   }
   const streamBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
   const topTalkers = () => ({ networks: [], torrents: [], named: [] })

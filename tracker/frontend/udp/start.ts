@@ -99,7 +99,7 @@ export const hasNativeUdp = (): Promise<boolean> =>
   )
 
 /**
- * Creates the eventfd that wakes a UDP worker, for `producerBuffers`. Returns -1 if the worker uses the event
+ * Creates the eventfd that wakes a UDP worker, for its ring buffers. Returns -1 if the worker uses the event
  * loop instead.
  */
 export async function createEventFd(useDgram = false): Promise<number> {

@@ -55,7 +55,7 @@ export function openLanMulticastSocket(
       onDatagram(bytes, { address, port: from.port })
   })
   socket.bind({ fd: openMulticastSocketFd(link, group, hops) })
-  // Ignore socket errors. If the interface disappears, `watchLinks` reports it and the socket is closed.
+  // Ignore socket errors. If the interface disappears, the sidecar notices and closes the socket.
   socket.on('error', () => {})
   return socket
 }

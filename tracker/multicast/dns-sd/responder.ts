@@ -55,7 +55,7 @@ const LEGACY_UNICAST_TTL_SECONDS = 10
 /** Maximum number of unicast responses per second. */
 const MAX_UNICASTS_PER_SECOND = 50
 
-/** A scheduled response. `querier` is the querier's address, or '' if there were several. */
+/** A delayed multicast answer. `querierAddress` is '' if several hosts asked for it. */
 type ScheduledResponse = { readonly sendAtMs: number; readonly querierAddress: string }
 
 const EMPTY_MESSAGE = {

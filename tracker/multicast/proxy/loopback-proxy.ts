@@ -84,7 +84,7 @@ export class LoopbackProxy {
     return this.pendingByUpstreamTransactionId.size > 0 ? this.sendUpstreamConnect(nowMs) : []
   }
 
-  /** Handles a client's request. `client` is any string that identifies its address and port. */
+  /** Handles a local client's BEP 15 request, and returns the datagrams to send. */
   handleRequest(clientAddress: string, request: Uint8Array, nowMs: number): OutgoingDatagram[] {
     if (request.length < CONNECT_BYTES || request.length > MAX_REQUEST_BYTES) return []
     const view = dataViewOf(request)

@@ -84,7 +84,7 @@ const confStateAfter = (c: ConfState, change: ConfChange): ConfState => {
 const applyConfChange = (w: ClusterModel, change: ConfChange): void => {
   w.confState = confStateAfter(w.confState, change)
   const context = Buffer.from(change.context)
-  // Merge the member records from the change's context, as `applyConfiguration` does for a log entry.
+  // Merge the member records from the change's context, as `directoryAfterConfChange` does.
   const members =
     context.length === 0 ? [] : (JSON.parse(context.toString()) as { members: Member[] }).members
   const before: Directory = {

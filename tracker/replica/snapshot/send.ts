@@ -38,7 +38,7 @@ export type TransferSenderOptions = {
   readonly retakeSnapshot: (error: LogDamaged) => void
   /**
    * Size of the parts in which a snapshot is sent, which must be equal on all replicas. Defaults to
-   * PART_BYTES; tests use less.
+   * SNAPSHOT_PART_BYTES; tests use less.
    */
   readonly partBytes?: number
 }

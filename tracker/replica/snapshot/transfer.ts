@@ -22,7 +22,7 @@ export const SNAPSHOT_PART_BYTES = 256 * 1024
 const PART_HEADER_BYTES = 8
 /** Maximum number of concurrent outgoing transfers. */
 const MAX_CONCURRENT_SENDS = 2
-/** Initial delay before a failed snapshot transfer is retried. It doubles up to MAX_RETRY_MS. */
+/** Initial delay before a failed snapshot transfer is retried. It doubles up to MAX_RETRY_DELAY_MS. */
 const INITIAL_RETRY_DELAY_MS = 500
 const MAX_RETRY_DELAY_MS = 15_000
 /** Number of consecutive attempts without progress after which a failure is reported to Raft. */

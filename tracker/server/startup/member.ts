@@ -70,7 +70,7 @@ export async function startReplicaUntilMember(
     if (reason !== '') log.info(reason)
   }
   const own = {
-    version,
+    softwareVersion: version,
     controlAddress: advertisedControlAddressOf(config, controlListener.port),
     onStatusMessage,
   }

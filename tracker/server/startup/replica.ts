@@ -130,7 +130,7 @@ async function startReplicaThreadAndUdp(
   stops.push(close)
 
   // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
-  const producers = [...workers, main.changeRingBuffers, main.web]
+  const producers = [...workers, main.changeRingBuffers, main.webSocketRingBuffers]
   const opening = {
     config,
     hosts,

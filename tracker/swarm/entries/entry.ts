@@ -1,23 +1,23 @@
 // Encodes Raft log entries, which tracker/swarm/machine/apply.ts reads. An entry consists of 32-bit
 // little-endian words. Callers validate a change before they encode it.
 //
-//   all entries    word 0: kind | version << 8
-// words 1-2: cluster time in milliseconds (low, high), 0 for none
-//   BATCH_ENTRY_KIND          word 3: number of sections, then one section per member's batch
-//     section      member ID (low, high), incarnation, batch number, total words, number of parts
-//     part         producer | type << 16, first sequence, count, payload words, then the payload
-//     payload      type 0: change records (tracker/swarm/table/change.ts)
-// type 1: packed refreshes (refreshes.ts) type 2: publications (tracker/swarm/table/publications.ts), from
-// cluster version 3
-//   RESTORE_CHUNK_ENTRY_KIND  word 3: chunk number from 0; words 4-5: restore ID; then the chunk
-//   REPLACE_SWARMS_ENTRY_KIND        word 3: number of chunks; words 4-5: restore ID
-// word 6: 1 to replace only an empty table
-//   ACCESS_LIST_ENTRY_KIND         word 3: list | operation << 8; word 4: revision; then five words per info_hash
-//   DENIED_NETWORKS_ENTRY_KIND       word 3: operation; word 4: revision; then five words per network
-//   other kinds    word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
+// Every entry starts with word 0 (kind | version << 8) and words 1-2 (the cluster time in milliseconds, low
+// word first, or 0 for none). The rest depends on the kind:
 //
-// RESTORE_CHUNK_ENTRY_KIND and REPLACE_SWARMS_ENTRY_KIND require cluster version 3. Credential entries are
-// built in tracker/swarm/credentials/credential-entry.ts.
+//   batch            word 3: number of member batches, which follow
+//     member batch   member ID (low, high), incarnation, batch number, total words, number of parts
+//     part           producer | type << 16, first sequence, count, payload words, then the payload
+//     type 0         change records (tracker/swarm/table/change.ts)
+//     type 1         packed refreshes (refreshes.ts)
+//     type 2         publications (tracker/swarm/table/publications.ts), from cluster version 3
+//   restore chunk    word 3: chunk number from 0; words 4-5: restore ID; then the chunk
+//   replace swarms   word 3: number of chunks; words 4-5: restore ID; word 6: 1 if the table must be empty
+//   access list      word 3: list | operation << 8; word 4: revision; then five words per info_hash
+//   denied networks  word 3: operation; word 4: revision; then five words per network
+//   other kinds      word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
+//
+// The two kinds that restore a backup require cluster version 3. Credential entries are built in
+// tracker/swarm/credentials/credential-entry.ts.
 
 import type { AccessList, AccessOperation } from '../table/access.ts'
 import { copyRecordToLogFormat, loggedRecordWordCount } from '../table/change.ts'

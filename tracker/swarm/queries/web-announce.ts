@@ -70,7 +70,7 @@ export class WebAnnouncer extends Announcer {
     return socketOwnerBit(this.store, this.localMember.id, this.localMember.incarnation)
   }
 
-  /** `announce` for WebSocket peers. Returns ANNOUNCE_NO_UPDATE, ANNOUNCE_NEEDS_COMMIT, DENIED or BUSY. */
+  /** Like `announce`, but for WebSocket peers. It never returns ANNOUNCE_NEEDS_REFRESH. */
   announceWeb(words: Int32Array, want: number): number {
     return this.announce(
       words,

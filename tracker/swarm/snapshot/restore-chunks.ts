@@ -5,7 +5,7 @@
 // chunks before they are proposed.
 //
 // A chunk is a sequence of records. Each starts with these words:
-//   0     flags: CONTINUES_TORRENT_FLAG (continues the previous torrent), HAS_DETAILS_FLAG (12 more words per peer)
+//   0     flags: CONTINUES_TORRENT_FLAG, HAS_DETAILS_FLAG (12 more words per peer)
 //   1-5   info_hash
 //   6     completed downloads
 //   7     time buckets since the last peer left + 1, 0 if there are peers

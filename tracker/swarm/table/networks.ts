@@ -14,7 +14,7 @@ const SEQLOCK_OFFSET = CTRL_DENIED_NETWORKS_OFFSET
 const NETWORK_COUNT_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 1
 const LIST_ACTIVE_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 2
 const LIST_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
-/** Identifies the list of denied networks, as ALLOW and DENY identify the info_hash lists. */
+/** Identifies the list of denied networks, as ALLOW_LIST and DENY_LIST identify the info_hash lists. */
 export const DENIED_NETWORKS_LIST = 3
 export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
 /** First cluster version that supports the list of denied networks. */
