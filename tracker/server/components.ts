@@ -72,7 +72,7 @@ export async function allocateSharedMemory(config: TrackerConfig) {
     buffer,
     control,
     workers,
-    main: { changeRingBuffers, webSocketRingBuffers: web, relays: port1 },
+    main: { changeRingBuffers, webSocketRingBuffers: web, replicaRelayPort: port1 },
     relays: port2,
     useDgram,
     close,
