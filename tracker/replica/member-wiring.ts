@@ -101,19 +101,10 @@ export function createMemberComponents<T>(
     releaseLease,
   })
   const { forwarder, batcher } = createBatchingComponents(options, hooks, linger, () => replica)
-  const replica: Replica = new Replica(
-    {
-      ...options,
-      tickMs,
-      electionTicks,
-      heartbeatTicks: TICKS_PER_HEARTBEAT,
-      entrySource: createEntrySource(batcher, hooks),
-      transport: {
-        send: (_: number, to: number, m: Uint8Array) => outgoingMessages.send(to, m, hooks.now()),
-      },
-    },
-    nowMs,
-  )
+  const entrySource = createEntrySource(batcher, hooks)
+  const send = (_: number, to: number, message: Uint8Array) => outgoingMessages.send(to, message, hooks.now())
+  const timing = { tickMs, electionTicks, heartbeatTicks: TICKS_PER_HEARTBEAT }
+  const replica: Replica = new Replica({ ...options, ...timing, entrySource, transport: { send } }, nowMs)
   const canVoteRightAfterStart = options.isFirstStart || replica.isSoleVoter
   const candidacy = new Candidacy(
     { memberId, tickMs, electionTicks, leaderPriorityOf, canVoteRightAfterStart },

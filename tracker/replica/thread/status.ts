@@ -19,20 +19,11 @@ export type MainLoopState = {
 }
 
 export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLoopState): ReplicaStatus => {
-  const {
-    options,
-    log,
-    identity,
-    raftCore,
-    member,
-    changeFeed,
-    sharedReplicaState,
-    membershipController,
-    statusReports,
-  } = parts
+  const { options, log, identity, member, sharedReplicaState, membershipController } = parts
   const { diskError, removalReason, loopStats } = loopState
-  const { replica, batcher, forwarder } = member
+  const { replica } = member
   const nowMs = monotonicMs()
+  const isJointConfiguration = replica.confState.votersOutgoing.length > 0
   return {
     id: identity.memberId,
     name: identity.name,
@@ -43,10 +34,9 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     members: memberStatusesOf(parts, diskError, nowMs),
     clusterVersion: parts.swarmTable.clusterVersion,
     nextClusterVersionUpgrade: nextClusterVersionUpgrade(parts, nowMs),
-    isJointConfiguration: replica.confState.votersOutgoing.length > 0,
-    isMembershipChanging:
-      replica.confState.votersOutgoing.length > 0 || membershipController.isMembershipChanging,
-    draining: statusReports.draining,
+    isJointConfiguration,
+    isMembershipChanging: isJointConfiguration || membershipController.isMembershipChanging,
+    draining: parts.statusReports.draining,
     removalReason,
     snapshotTransfers: parts.snapshotTransfers?.status(nowMs) ?? [],
     membersWithNewAddress: (parts.network?.changedMemberAddresses() ?? []).map(({ id, address }) => ({
@@ -77,32 +67,37 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
     logSyncDurationsMs: loopStats.syncMs,
-    committedBatchCount: changeFeed.committedBatchCount,
-    commitLatencySumMs: changeFeed.commitLatencySumMs,
-    batchedChangeCount: changeFeed.batchedChangeCount,
-    batchedPeerRefreshCount: changeFeed.batchedPeerRefreshCount,
-    rejectedChangeCount: changeFeed.rejectedChangeCount,
-    timedOutChangeCount: changeFeed.timedOutChangeCount,
+    ...batchCountersOf(parts),
     appliedEntryCount: replica.appliedEntryCount,
     droppedProposals: replica.droppedProposalCount,
-    batchesForwardedToLeader: forwarder.forwardedBatchCount,
-    batchesResentToLeader: forwarder.resentBatchCount,
-    batchesRejectedByLeader: forwarder.rejectedBatchCount,
-    proposedFollowerBatchCount: batcher.proposedRemoteBatchCount,
-    rejectedFollowerBatchCount: batcher.rejectedBatchCount,
-    outOfOrderFollowerBatchCount: batcher.outOfOrderBatchCount,
-    malformedFollowerBatchCount: batcher.invalidBatchCount,
     electionsStartedCount: member.campaignCount,
     ignoredVoteRequests: member.ignoredVoteRequests,
     invalidMessageCount: member.invalidRaftMessageCount,
     piggybackedCommitNoticeCount: member.mergedCommitNotifications,
     incarnation: parts.incarnation,
     clusterTimeMs: parts.swarmStateMachine.timeMs,
-    raftCoreMemoryBytes: raftCore.size(),
+    raftCoreMemoryBytes: parts.raftCore.size(),
     fsync: options.fsync,
     consistency: options.consistency ?? 'committed',
   }
 }
+
+/** Returns the counters of peer changes, and of the batches that carry them to the leader. */
+const batchCountersOf = ({ changeFeed, member: { batcher, forwarder } }: ReplicaComponents) => ({
+  committedBatchCount: changeFeed.committedBatchCount,
+  commitLatencySumMs: changeFeed.commitLatencySumMs,
+  batchedChangeCount: changeFeed.batchedChangeCount,
+  batchedPeerRefreshCount: changeFeed.batchedPeerRefreshCount,
+  rejectedChangeCount: changeFeed.rejectedChangeCount,
+  timedOutChangeCount: changeFeed.timedOutChangeCount,
+  batchesForwardedToLeader: forwarder.forwardedBatchCount,
+  batchesResentToLeader: forwarder.resentBatchCount,
+  batchesRejectedByLeader: forwarder.rejectedBatchCount,
+  proposedFollowerBatchCount: batcher.proposedRemoteBatchCount,
+  rejectedFollowerBatchCount: batcher.rejectedBatchCount,
+  outOfOrderFollowerBatchCount: batcher.outOfOrderBatchCount,
+  malformedFollowerBatchCount: batcher.invalidBatchCount,
+})
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
 const describeShortIdConflict = ({

@@ -248,17 +248,23 @@ export class FaultInjector {
           () => this.forceLeaderChange(),
         )
       case 'midChange':
-        this.requestRandomMembershipChange()
-        return this.startFaultWhen(
-          () =>
-            cluster.leaderNodeNumber() !== 0 &&
-            cluster.node(cluster.leaderNodeNumber()).member!.isInJointConfiguration,
-          () =>
-            random.chance(0.3)
-              ? this.crashNodes(cluster.nodeNumbersWithOwnDisk(), 'power')
-              : this.forceLeaderChange(),
-        )
+        return this.disruptMembershipChange()
     }
+  }
+
+  /** Requests a membership change, and cuts the power or replaces the leader during joint consensus. */
+  private disruptMembershipChange(): (() => void) | null {
+    const { cluster, random } = this
+    this.requestRandomMembershipChange()
+    return this.startFaultWhen(
+      () =>
+        cluster.leaderNodeNumber() !== 0 &&
+        cluster.node(cluster.leaderNodeNumber()).member!.isInJointConfiguration,
+      () =>
+        random.chance(0.3)
+          ? this.crashNodes(cluster.nodeNumbersWithOwnDisk(), 'power')
+          : this.forceLeaderChange(),
+    )
   }
 
   private startDiskCopyFault(kind: 'rollBack' | 'duplicate'): null {
