@@ -42,13 +42,13 @@ export const createOperatorMetrics = (
   })
   const steps = new Counter({
     name: 'skep_operator_steps_total',
-    help: 'Steps attempted, by kind and result.',
+    help: 'Reconcile steps (changes that the operator makes to a cluster) attempted, by kind and result.',
     labelNames: ['cluster', 'step', 'result'],
     registers,
   })
   const repeatedSteps = new Counter({
     name: 'skep_operator_repeated_steps_total',
-    help: 'Steps repeated without any observable effect.',
+    help: 'Reconciles that chose the same action again because the last attempt had no visible effect.',
     labelNames: ['cluster'],
     registers,
   })

@@ -279,8 +279,8 @@ export class CommandHandler implements ControlledAgent {
       hashingStartedAtMs,
       publishDirOrigin,
     })
-    // `publish` returns the path of the stored .torrent file. Overwrite an older copy, which may contain
-    // passkeys.
+    // The user will share the stored .torrent file, whose path this command returns. If the torrent was added
+    // earlier, that file may contain passkeys, so overwrite it with the version made for sharing.
     if (known) await sessionContext.recordStore.saveTorrentFile(infoHash, bytes)
     // Wait until the torrent is seeding before its link is handed out.
     const entry = session.requireTorrents([infoHash])[0]!

@@ -40,8 +40,8 @@ export class DiskFailureHandler<T> {
   private membersNotifiedAtMs = Number.NEGATIVE_INFINITY
   /** Time of the first failed write, or null while the disk works. */
   failingSinceMs: number | null = null
-  /** True if changes are rejected because no majority can write to disk. */
-  rejectingChanges = false
+  /** True if no majority of the voters can write to disk. Changes are rejected while this is true. */
+  lacksWritableMajority = false
 
   constructor(options: DiskFailureHandlerOptions<T>) {
     this.options = options
@@ -51,15 +51,15 @@ export class DiskFailureHandler<T> {
     return this.failingSinceMs !== null
   }
 
-  /** Updates `rejectingChanges` according to whether a majority of the voters can write to disk. */
+  /** Starts or stops rejecting changes according to whether a majority of the voters can write to disk. */
   updateRejectingChanges(confState: ConfState, term: number, nowMs: number): void {
     const { memberId, diskHealth, events, batcher } = this.options
     diskHealth.recordDiskState(memberId, this.isDiskFailing, nowMs)
     const fails = diskHealth.isMajorityFailing(confState, nowMs)
-    if (fails !== this.rejectingChanges)
+    if (fails !== this.lacksWritableMajority)
       events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
-    if (fails || this.rejectingChanges) batcher.setRejectingChanges(fails)
-    this.rejectingChanges = fails
+    if (fails || this.lacksWritableMajority) batcher.setRejectingChanges(fails)
+    this.lacksWritableMajority = fails
   }
 
   /** Rejects waiting changes and notifies the other members. Called periodically until the log recovers. */
@@ -94,7 +94,7 @@ export class DiskFailureHandler<T> {
   private notifyMembers({ role, term }: Status): void {
     const { transport, group, memberId } = this.options
     const isLeader = role === 'leader'
-    const successor = isLeader && !this.rejectingChanges ? this.options.pickNextLeader() : 0
+    const successor = isLeader && !this.lacksWritableMajority ? this.options.pickNextLeader() : 0
     if (successor !== 0) {
       this.options.releaseLease(successor)
       transport.send(group, successor, encodeTimeoutNow(successor, memberId, term))

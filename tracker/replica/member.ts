@@ -127,7 +127,7 @@ export class Member<T> {
 
   /** True if changes are rejected because no majority can write to disk. */
   get rejectingChanges(): boolean {
-    return this.diskFailureHandler.rejectingChanges
+    return this.diskFailureHandler.lacksWritableMajority
   }
 
   /** True while a leadership transfer is in progress. */

@@ -77,11 +77,11 @@ class Fixture {
       ...more,
     }
     this.tracker.handleMessage(client, JSON.stringify(message), this.nowMs)
-    this.commitAndRespond()
+    this.commitPeerChangesAndRespondToClients()
     return client.takeReceived()
   }
 
-  commitAndRespond(): void {
+  commitPeerChangesAndRespondToClients(): void {
     this.tracker.pendingChanges.publishToReplicaThread(this.replica.control)
     this.replica.applyQueuedChanges()
     this.tracker.respondToFinishedCommits()
@@ -94,7 +94,7 @@ class Fixture {
       this.replica.advanceTime(1000)
       this.tracker.runPeriodicChecks(this.nowMs)
       this.tracker.refreshPeers(this.nowMs)
-      this.commitAndRespond()
+      this.commitPeerChangesAndRespondToClients()
     }
   }
 
@@ -314,7 +314,7 @@ test('removes thousands of disconnected peers gradually, and all peers with one 
   w.advanceSeconds(20)
   assert.deepEqual(w.swarmCounts, [1, 999])
   w.tracker.stop(w.nowMs)
-  w.commitAndRespond()
+  w.commitPeerChangesAndRespondToClients()
   w.replica.advanceTime(4000)
   assert.deepEqual([w.replica.store.webPeerCount, w.replica.store.peerCount], [0, 0])
 })
@@ -332,7 +332,7 @@ test('at the 32 MiB limit on buffered offers, drops further offers, or rejects t
   all()
   // 102 times 320 KiB is just below 32 MiB.
   assert.equal(w.counts.undelivered, 20)
-  w.commitAndRespond()
+  w.commitPeerChangesAndRespondToClients()
   assert(clients.every((client) => client.takeReceived()[0]!.action === 'announce'))
   w.replica.control.setState(WAITING)
   all()

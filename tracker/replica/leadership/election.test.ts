@@ -118,7 +118,7 @@ test('a leadership transfer waits for proposals to apply, is requested once, and
     'the transfer waits for unapplied entries',
   )
   assert.equal(h.nextStep({ ...input, appliedIndex: 10, progress: [progressOf(2, 9)] }).kind, 'wait')
-  assert.deepEqual(h.nextStep({ ...input, appliedIndex: 10, progress: both }), { kind: 'move', to: 2 })
+  assert.deepEqual(h.nextStep({ ...input, appliedIndex: 10, progress: both }), { kind: 'move', targetId: 2 })
   assert.equal(h.nextStep({ ...input, transferee: 2, progress: both }).kind, 'wait')
   assert.equal(h.nextStep({ ...input, isLeader: false, progress: [] }).kind, 'done')
   assert.equal(h.nextStep({ ...input, term: 4, progress: both }).kind, 'done')

@@ -146,7 +146,7 @@ const checkAgainstSyncCheckpoint = (
     )
   if (term < mark.term || commit < mark.commitIndex)
     throw damaged(
-      `term ${term} and commit index ${commit} are older than the synced term ${mark.term} and commit index ${mark.commitIndex}`,
+      `the hard state (term ${term}, commit index ${commit}) is older than the synced one (term ${mark.term}, commit index ${mark.commitIndex})`,
       'hard state',
     )
 }

@@ -100,7 +100,7 @@ export function startStatusReporter(options: StatusReporterOptions): StatusRepor
     floodWarnings: () => [...options.floodWarnings(), ...httpWarnings()],
     status,
     responsesPerSecond: ticker.responsesPerSecond,
-    ready: ticker.ready,
+    ready: ticker.checkReadiness,
   }
   const metrics = createMetrics(metricSourcesOf(sources))
   const httpsOnly = config.tls === 'required' && 'public' in options.certificates()
@@ -108,12 +108,12 @@ export function startStatusReporter(options: StatusReporterOptions): StatusRepor
     httpStatusHandlers: {
       stats: () => statsJsonOf(sources),
       metricsText: metrics.text,
-      ready: ticker.ready,
-      live: ticker.live,
+      ready: ticker.checkReadiness,
+      live: ticker.checkLiveness,
       onError: (err) => log.error({ err }, 'an HTTP request failed'),
     },
     status: async () => ({ ...(await statusMessageOf(sources)), ...ports, httpsOnly }),
-    live: ticker.live,
+    live: ticker.checkLiveness,
     attachHttp(http, udpPort) {
       httpCounts = () => http.counters()
       webCounts = () => http.webSocketCounters()

@@ -75,8 +75,9 @@ export type Ticker = {
    * The readiness probe. It passes if the replica could serve announces recently and is neither draining nor
    * removed.
    */
-  ready(): ProbeResult
-  live(): ProbeResult
+  checkReadiness(): ProbeResult
+  /** The liveness probe. It passes if the replica thread has responded recently. */
+  checkLiveness(): ProbeResult
   stop(): void
 }
 
@@ -171,7 +172,7 @@ export function startTicker(options: TickerOptions): Ticker {
     ].join('; ')
   return {
     responsesPerSecond: () => rate,
-    ready() {
+    checkReadiness() {
       const now = monotonicMs()
       if (sharedServingState.canServeReads(now)) lastServingAtMs = now
       if (options.isDraining()) return { ok: false, reason: 'draining: still serving, but about to stop' }
@@ -179,7 +180,7 @@ export function startTicker(options: TickerOptions): Ticker {
       if (now - lastServingAtMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
       return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
     },
-    live() {
+    checkLiveness() {
       const silentMs = monotonicMs() - lastResponseMs
       return silentMs < LIVENESS_TIMEOUT_MS
         ? { ok: true, reason: 'alive' }

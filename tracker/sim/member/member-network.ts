@@ -425,7 +425,7 @@ export class SimulatedNetwork {
    */
   private frameSinkToMember(toId: number, channel: number | null): StreamConnection | null {
     const { environment } = this
-    const to = this.findNodeNumber(toId)
+    const to = this.findSimulatedHostOfMember(toId)
     const down = (): boolean => channel !== null && environment.isConnectionDown(to!, channel)
     if (to === undefined || down()) return null
     return {
@@ -447,14 +447,17 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Returns a member's node number, trying its advertised address if the usual node is down. */
-  private findNodeNumber(id: number): number | undefined {
-    const usual = this.nodeNumbersById.get(id)
+  /**
+   * Returns the node number of the simulated host that runs a Raft member. Tries the member's advertised
+   * address if its usual host is down.
+   */
+  private findSimulatedHostOfMember(memberId: number): number | undefined {
+    const usual = this.nodeNumbersById.get(memberId)
     if (usual === undefined || !this.environment.isConnectionDown(usual, APPENDS_CHANNEL)) return usual
     const { directory, networkEventHandler } = this
     const advertised = this.advertisedAddresses
       .addressesToDial(directory!, networkEventHandler.currentLeaderId?.() ?? 0)
-      .findLast((m) => m.id === id)
+      .findLast((m) => m.id === memberId)
     const elsewhere = nodeNumberOfAddress(advertised?.address ?? '')
     return elsewhere === 0 || this.environment.isConnectionDown(elsewhere, APPENDS_CHANNEL)
       ? usual
