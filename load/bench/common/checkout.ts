@@ -2,10 +2,24 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { ALIASES, deprecatedName } from '@skep/cli/options/aliases.ts'
 
 /** Returns the configuration reference of the checkout at `root`, which lists the flags that it accepts. */
-export function readConfigurationReference(root: string): string {
+function readConfigurationReference(root: string): string {
   const path = join(root, 'docs/reference/configuration.md')
   // Releases up to 0.4.0 keep the page directly in docs/.
   return readFileSync(existsSync(path) ? path : join(root, 'docs/configuration.md'), 'utf8')
+}
+
+/**
+ * Returns tracker options as command-line arguments for the checkout at `root`. An option that the checkout
+ * knows under an older name gets that name. An option that it lacks is left out.
+ */
+export function trackerFlagsForCheckout(root: string, options: Readonly<Record<string, string>>): string[] {
+  const documentedFlags = new Set(readConfigurationReference(root).match(/--[a-z0-9-]+/g))
+  return Object.entries(options).flatMap(([name, value]) => {
+    const flags = [`--${name}`, `--${deprecatedName(ALIASES.tracker.options, name)}`]
+    const flag = flags.find((candidate) => documentedFlags.has(candidate))
+    return flag === undefined ? [] : [flag, value]
+  })
 }

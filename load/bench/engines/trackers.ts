@@ -9,7 +9,7 @@ import type { Program } from '@skep/testing/harness/processes.ts'
 import { Generator } from '../../generator/generator.ts'
 import type { PeerPopulation } from '../../generator/model.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
-import { readConfigurationReference } from '../common/checkout.ts'
+import { trackerFlagsForCheckout } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 import { baseWorkload } from '../rivals/setup.ts'
 import { KernelLoad, NUMWANT } from './kernel-load.ts'
@@ -19,18 +19,17 @@ const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 const SOURCE_SOCKET_COUNT = 8
 const READY_TIMEOUT_MS = 60_000
 const PRELOAD_TIMEOUT_MS = 120_000
-/** Each flag is passed only if the checkout's configuration reference lists it. */
-const TRACKER_FLAGS = {
-  '--udp-port': String(PORT),
-  '--http-port': '0',
-  '--control-port': '0',
-  '--replica-port': '0',
-  '--health-port': '0',
-  '--proxied-udp-port': '0',
-  '--udp-workers': '1',
-  '--peer-details': 'off',
-  '--allow-private-ips': 'on',
-  '--flood-threshold': '0',
+const TRACKER_OPTIONS = {
+  'udp-port': String(PORT),
+  'http-port': '0',
+  'control-port': '0',
+  'replica-port': '0',
+  'health-port': '0',
+  'proxied-udp-port': '0',
+  'udp-workers': '1',
+  'peer-details': 'off',
+  'allow-private-ips': 'on',
+  'flood-threshold': '0',
 }
 
 type Build = {
@@ -107,11 +106,10 @@ function trackerCommand(
   { server }: VethPair,
   folder: string,
 ): string[] {
-  const reference = readConfigurationReference(checkoutDir)
   return [
     ...['ip', 'netns', 'exec', server.namespace, nodeExecutable, join(checkoutDir, 'skep.ts'), 'tracker'],
     ...['--host', server.address, '--data-dir', join(folder, server.device)],
-    ...Object.entries(TRACKER_FLAGS).flatMap((flag) => (reference.includes(flag[0]) ? flag : [])),
+    ...trackerFlagsForCheckout(checkoutDir, TRACKER_OPTIONS),
     ...(usesXdp ? ['--udp-engine', 'xdp', '--udp-interface', server.device] : []),
   ]
 }

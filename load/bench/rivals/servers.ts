@@ -11,7 +11,7 @@ import { freePorts } from '@skep/testing/harness/ports.ts'
 import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { PeerPopulation } from '../../generator/model.ts'
-import { readConfigurationReference } from '../common/checkout.ts'
+import { trackerFlagsForCheckout } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 
 export const ECHO = 'echo'
@@ -84,14 +84,13 @@ const skepServerAt = (name: string, root: string, node: string): BenchServer => 
       ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
       ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workerCount)],
       ...['--peer-details', options.storePeerDetails ? 'on' : 'off', '--memory', options.skepMaxTableSize],
-      ...['--log-level', 'warn', '--allow-private-ips', 'auto'],
-      ...(options.floodProtection === true || !hasFloodProtection(root) ? [] : ['--flood-threshold', '0']),
+      ...trackerFlagsForCheckout(root, {
+        'log-level': 'warn',
+        'allow-private-ips': 'auto',
+        ...(options.floodProtection === true ? {} : { 'flood-threshold': '0' }),
+      }),
     ]),
 })
-
-/** Returns true if the checkout has `--flood-threshold`. Versions up to 0.3.0 do not. */
-const hasFloodProtection = (root: string): boolean =>
-  readConfigurationReference(root).includes('flood-threshold')
 
 const thisCheckoutServer = skepServerAt(
   SKEP,
