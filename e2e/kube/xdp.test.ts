@@ -7,9 +7,9 @@ import { parseXdpInactiveReason } from '../../operator/controller/members.ts'
 import type { TrackerConfig } from '../../tracker/config/types.ts'
 import { udpWarnings } from '../../tracker/server/components.ts'
 
-const parsedError = (udpEngine: string, queues: number, reason = ''): string | null => {
+const parsedError = (udpEngine: string, queueCount: number, reason = ''): string | null => {
   const config = { udpEngine, udpInterface: 'eth0', udpPort: 6969, udpWorkerCount: 2 } as TrackerConfig
-  const udp = { receiveBufferBytes: [], xdp: { queues, errors: [] }, ports: { proxiedUdp: 5557 } }
+  const udp = { receiveBufferBytes: [], xdp: { queueCount, errors: [] }, ports: { proxiedUdp: 5557 } }
   return parseXdpInactiveReason(udpWarnings(config, udp, reason))
 }
 

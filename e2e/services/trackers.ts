@@ -9,7 +9,7 @@ import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { listingToken } from '@skep/tracker/admin/keys/network-key.ts'
+import { deriveSwarmListingToken } from '@skep/tracker/admin/keys/network-key.ts'
 
 const READY_TIMEOUT_MS = 60_000
 
@@ -29,7 +29,7 @@ function startSkep(folder: string, ...args: readonly string[]): Program {
 }
 
 const readListingToken = (dataDir: string): string =>
-  listingToken(readFileSync(join(dataDir, 'network.key'), 'utf8').trim())
+  deriveSwarmListingToken(readFileSync(join(dataDir, 'network.key'), 'utf8').trim())
 
 export async function startSingleTracker(folder: string): Promise<RunningTracker> {
   const program = startSkep(folder, 'tracker', '--log-format=json', '--peer-details=on')

@@ -18,7 +18,7 @@ import { openLog } from '@skep/tracker/replica/log/store.ts'
 import { restoreSnapshot } from '@skep/tracker/replica/ready-loop/snapshots.ts'
 import { TransferReceiver } from '@skep/tracker/replica/snapshot/receive.ts'
 import { encodeStreamHeader, packChunksIntoParts } from '@skep/tracker/replica/snapshot/transfer.ts'
-import { parseKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
+import { parseNetworkKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
 import { BULK_CHANNEL, type TransportCallbacks } from '@skep/tracker/replica/transport/frames/types.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '@skep/tracker/swarm/entries/entry.ts'
@@ -32,7 +32,7 @@ import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
 import { Store } from '@skep/tracker/swarm/table/store.ts'
 
 const CLUSTER_ID = '00112233445566778899aabbccddeeff'
-const NETWORK_KEYS = parseKeyFile('a key for measuring only')
+const NETWORK_KEYS = parseNetworkKeyFile('a key for measuring only')
 const SENDER_ID = 1
 const RECEIVER_ID = 2
 const CONF_STATE = {
@@ -65,7 +65,7 @@ const createReceiver = (more: Partial<TransportCallbacks>): TransportCallbacks =
   onChannelUp: () => {},
   onChannelDown: () => {},
   onMemberStarted: () => {},
-  rejected: () => {},
+  onRejectedByMember: () => {},
   onConnectionStateChanged: () => {},
   onIncomingRejected: () => {},
   onStreamBegin: () => ({ code: 'malformed', message: 'not available' }),
@@ -106,7 +106,7 @@ const runReceiver = async (): Promise<void> => {
   })
   const { transport, port } = await openTransport(
     RECEIVER_ID,
-    createReceiver({ onStreamBegin: (begin) => receiver.stream(begin) }),
+    createReceiver({ onStreamBegin: (begin) => receiver.acceptSnapshotStream(begin) }),
   )
   transport.setPeers([{ id: SENDER_ID, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
   const sealed = tls.createServer(

@@ -6,7 +6,7 @@
 import { connect, createServer, type Socket } from 'node:net'
 import { loadCore } from '@skep/raft'
 import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
-import { parseKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
+import { parseNetworkKeyFile } from '@skep/tracker/replica/transport/auth/psk.ts'
 import type { TransportSecurity } from '@skep/tracker/replica/transport/auth/security.ts'
 import type { Address, TransportCallbacks } from '@skep/tracker/replica/transport/frames/types.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
@@ -50,7 +50,7 @@ const openEndpoint = async (
     },
     onChannelDown: () => {},
     onMemberStarted: () => {},
-    rejected: (member, refusal) => console.error(`rejected by ${member}: ${refusal.message}`),
+    onRejectedByMember: (member, refusal) => console.error(`rejected by ${member}: ${refusal.message}`),
     onConnectionStateChanged: () => {},
     onIncomingRejected: (from, reason) => console.error(`rejected a connection from ${from}: ${reason}`),
     onStreamBegin: () => ({ code: 'malformed', message: 'not supported by this benchmark' }),
@@ -245,7 +245,7 @@ const measureWireBytes = async (
 }
 
 const main = async (): Promise<void> => {
-  const keys = parseKeyFile('only for measuring, thirty-two characters')
+  const keys = parseNetworkKeyFile('only for measuring, thirty-two characters')
   const secured: TransportSecurity = { keys: () => keys }
   console.log(`CPU time of one round trip, both ends, median of ${ROUNDS} x ${MESSAGE_PAIRS}`)
   console.log('request / reply bytes    plain us   with key us   ratio')

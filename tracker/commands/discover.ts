@@ -13,8 +13,8 @@ import { DISCOVER_COMMAND_OPTION_KEYS, OPTION_TABLE } from '../multicast/common/
 import { discoverTrackers } from '../multicast/discovery/discover.ts'
 
 /** Default of `--timeout`. It outlasts a leader election, during which no multicast sidecar responds. */
-const DEFAULT_TIMEOUT = '5s'
-const MAX_TIMEOUT_MS = 600_000
+const DEFAULT_DISCOVERY_TIMEOUT = '5s'
+const MAX_DISCOVERY_TIMEOUT_MS = 600_000
 
 export async function discoverCommand(args: string[]): Promise<number> {
   const command = addFlags(
@@ -22,13 +22,13 @@ export async function discoverCommand(args: string[]): Promise<number> {
     OPTION_TABLE,
     DISCOVER_COMMAND_OPTION_KEYS,
   )
-    .option('--timeout <duration>', 'How long to wait for the first response.', DEFAULT_TIMEOUT)
+    .option('--timeout <duration>', 'How long to wait for the first response.', DEFAULT_DISCOVERY_TIMEOUT)
     .option('--json', 'Print JSON: an array of clusters.')
   await command.parseAsync(args, { from: 'user' })
   const { config } = resolveConfig(command, OPTION_TABLE, process.env)
   const { timeout, json } = command.opts<{ timeout: string; json?: true }>()
   const timeoutMs = parseMilliseconds(timeout)
-  if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_TIMEOUT_MS)
+  if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_DISCOVERY_TIMEOUT_MS)
     throw new UsageError(`--timeout is "${timeout}": it must be a duration such as 500ms or 5s, at most 10m`)
   const links = listMulticastInterfaces(config.interfaces)
   const names = links.map(({ name }) => name).join(', ')

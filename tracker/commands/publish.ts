@@ -23,7 +23,7 @@ import {
   connectionOptionsOf,
 } from './swarms/connection-options.ts'
 import { swarmJson } from './swarms/json.ts'
-import { formatPublishResult, matchesRegisteredMetadata, publishRequest } from './swarms/publication.ts'
+import { buildPublishRequest, formatPublishResult, matchesRegisteredMetadata } from './swarms/publication.ts'
 
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
@@ -74,7 +74,7 @@ export async function publishCommand(args: string[]): Promise<number> {
     throw new UsageError(`at most ${MAX_TORRENT_FILE_ARGS} files can be published at once`)
   const outcomes: PublishFileResult[] = []
   try {
-    const publisher = await openPublisher(connectionOptionsOf(command, process.env), options)
+    const publisher = await createTorrentPublisher(connectionOptionsOf(command, process.env), options)
     for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
     if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
   } catch (error) {
@@ -103,11 +103,14 @@ function warnIfOnlyLoopbackTrackers(urls: readonly string[]): void {
 
 /** Registers one info_hash with its name and size at the tracker. Rejects with `CallError`. */
 type PublishCall = (
-  request: ReturnType<typeof publishRequest> & { readonly passkey: string },
+  request: ReturnType<typeof buildPublishRequest> & { readonly passkey: string },
 ) => Promise<PublishResponse>
-type Publisher = { readonly publish: PublishCall; readonly announceUrls: readonly string[] }
+type TorrentPublisher = { readonly publish: PublishCall; readonly announceUrls: readonly string[] }
 
-async function openPublisher(connection: ConnectionOptions, { replace }: PublishFlags): Promise<Publisher> {
+async function createTorrentPublisher(
+  connection: ConnectionOptions,
+  { replace }: PublishFlags,
+): Promise<TorrentPublisher> {
   const urls = await fetchAnnounceUrls(connection.baseUrls)
   if (replace === true) {
     const service = await authenticatedClient(connection, 'control')
@@ -122,7 +125,7 @@ async function openPublisher(connection: ConnectionOptions, { replace }: Publish
         .catch((error: unknown) => {
           if (!(error instanceof CallError) || !CODES_TO_RETRY_WITH_TOKEN.includes(error.connectCode))
             throw error
-          return publishWithToken(connection, request, error)
+          return retryPublishWithToken(connection, request, error)
         }),
   }
 }
@@ -134,7 +137,7 @@ const CODES_TO_RETRY_WITH_TOKEN: readonly Code[] = [Code.Unauthenticated, Code.R
  * Publishes a torrent with the control token. An authenticated call overwrites an existing registration, so
  * this first rejects with `CallError` if the torrent is registered with different metadata.
  */
-async function publishWithToken(
+async function retryPublishWithToken(
   connection: ConnectionOptions,
   request: Parameters<PublishCall>[0],
   rejection: CallError,
@@ -157,7 +160,7 @@ async function publishWithToken(
 
 /** Publishes a .torrent file. A hybrid torrent has two swarms, and both are published. */
 async function publishFile(
-  { publish, announceUrls }: Publisher,
+  { publish, announceUrls }: TorrentPublisher,
   file: string,
   { port, passkey, json }: PublishFlags,
 ): Promise<PublishFileResult> {
@@ -168,7 +171,7 @@ async function publishFile(
     const { infoHashV1, infoHashV2, name, sizeBytes } = metainfo
     const magnet = magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: announceUrls })
     for (const infoHash of swarmHashes(metainfo)) {
-      const request = { ...publishRequest(metainfo, infoHash, port), passkey }
+      const request = { ...buildPublishRequest(metainfo, infoHash, port), passkey }
       const response = await publish(request)
       const matchesRequest = matchesRegisteredMetadata(request, response.publication!)
       results.push({

@@ -6,7 +6,7 @@ import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { OPTION_TABLE } from './table.ts'
 
 /** Returns the complete text of docs/reference/configuration.md. */
-export function configurationDocument(): string {
+export function renderConfigReferenceMarkdown(): string {
   const lines = [
     '# Configuration',
     '',
@@ -50,4 +50,7 @@ export function configurationDocument(): string {
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url))
-  writeFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), configurationDocument())
+  writeFileSync(
+    new URL('../../docs/reference/configuration.md', import.meta.url),
+    renderConfigReferenceMarkdown(),
+  )

@@ -15,7 +15,7 @@ const OVERRIDES_FILE_NAME = 'changed.json'
 const OVERRIDABLE_KEYS = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
 
 /** An option and its value in command-line form. */
-export type OptionValue = {
+export type OverridableOptionInfo = {
   /** Flag name without the leading hyphens. */
   readonly name: string
   /** The option's value as it is written on the command line, or '' if the option is unset. */
@@ -51,7 +51,7 @@ export class OverridableConfig {
     this.sources = configured.sources
   }
 
-  listOverridableOptions(): OptionValue[] {
+  listOverridableOptions(): OverridableOptionInfo[] {
     return OVERRIDABLE_KEYS.map((key) => {
       const value = formatOptionValue(OPTION_TABLE, this.config, key)
       return {
@@ -64,7 +64,7 @@ export class OverridableConfig {
   }
 
   /** Replaces each port that is configured as 0 with the port that was bound, so that a restart keeps it. */
-  keepBoundPorts(bound: { readonly udpPort: number; readonly httpPort: number }): void {
+  replaceZeroPortsWithBound(bound: { readonly udpPort: number; readonly httpPort: number }): void {
     const { udpPort, httpPort } = this.config
     this.config = { ...this.config, udpPort: udpPort || bound.udpPort, httpPort: httpPort || bound.httpPort }
   }

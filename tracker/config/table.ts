@@ -11,7 +11,7 @@ import type { ConfigKey, TrackerConfig } from './types.ts'
 import { optionConflictError } from './validation.ts'
 
 /** Allowance for an election in the default `--request-timeout`, so that requests survive a failover. */
-const ELECTION_ALLOWANCE_MS = 1500
+const EXTRA_TIMEOUT_FOR_ELECTION_MS = 1500
 
 export const OPTION_TABLE: OptionTable<TrackerConfig> = {
   options: OPTIONS,
@@ -45,7 +45,7 @@ export const OPTION_TABLE: OptionTable<TrackerConfig> = {
 }
 
 const defaultRequestTimeoutMs = ({ keepaliveMs, maxMissedKeepalives }: TrackerConfig): number =>
-  Math.min(60_000, keepaliveMs * maxMissedKeepalives + ELECTION_ALLOWANCE_MS)
+  Math.min(60_000, keepaliveMs * maxMissedKeepalives + EXTRA_TIMEOUT_FOR_ELECTION_MS)
 
 export const CONFIG_KEYS: readonly ConfigKey[] = optionKeys(OPTION_TABLE)
 

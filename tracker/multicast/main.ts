@@ -6,7 +6,7 @@ import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { openLogger } from '@skep/cli/log.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
-import { exitIfReadsHang } from '../server/startup/exit.ts'
+import { forceExitIfFileReadHangs } from '../server/startup/exit.ts'
 import { inheritReplicaEnvironment, OPTION_TABLE } from './common/options.ts'
 import { ProxyServer } from './proxy/main.ts'
 
@@ -31,11 +31,11 @@ export async function multicastCommand(args: string[]): Promise<number> {
     } catch (error) {
       log.fatal(`--listen: ${(error as Error).message}; if a replica uses this port, choose another one`)
       proxyServer.stop()
-      return await exitIfReadsHang(UNAVAILABLE)
+      return await forceExitIfFileReadHangs(UNAVAILABLE)
     }
     log.info({ reason: await signals.first }, 'stopped')
     proxyServer.stop()
-    return await exitIfReadsHang(OK)
+    return await forceExitIfFileReadHangs(OK)
   }
   const native = await import('./sidecar.ts').catch((error: Error) => error)
   if (native instanceof Error) {
@@ -50,10 +50,10 @@ export async function multicastCommand(args: string[]): Promise<number> {
       `cannot open port ${config.healthPort} on ${config.healthHost}: ${(error as Error).message}; change it with --health-port or --health-host`,
     )
     await sidecar.stop()
-    return await exitIfReadsHang(UNAVAILABLE)
+    return await forceExitIfFileReadHangs(UNAVAILABLE)
   }
   log.info({ reason: await signals.first }, 'stopping')
   await Promise.race([sidecar.stop(), signals.second])
   log.info('stopped')
-  return await exitIfReadsHang(OK)
+  return await forceExitIfFileReadHangs(OK)
 }

@@ -92,19 +92,19 @@ async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) 
     systemClocks,
     clusterMessageBuilder,
     onReplicaResponding: () => {},
-    onNeighborNeedsAnnouncement: () => {},
+    onUnknownToOtherSidecar: () => {},
   })
   const relayLoop = new RelayLoop((_, error) => assert.fail(String(error)))
   relayLoop.replaceRelays([relay])
-  const clientAddressBytes = await bindUdpSocket('127.0.0.1')
-  clientAddressBytes.setMulticastInterface('127.0.0.1')
-  const send = (bytes: Uint8Array): void => clientAddressBytes.send(bytes, group.port, group.host)
+  const clientSocket = await bindUdpSocket('127.0.0.1')
+  clientSocket.setMulticastInterface('127.0.0.1')
+  const send = (bytes: Uint8Array): void => clientSocket.send(bytes, group.port, group.host)
   const end = async (): Promise<void> => {
     await relayLoop.stop()
     port.close()
-    clientAddressBytes.close()
+    clientSocket.close()
   }
-  return { clientAddressBytes, send, eventCounts, relay, end }
+  return { clientSocket, send, eventCounts, relay, end }
 }
 
 const connectResponse = (request: Uint8Array): Uint8Array => {
@@ -121,10 +121,10 @@ test('a request reaches the replica with the client address, and the response re
     respond(connectResponse(request))
   })
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
-  const [bytes, from] = (await once(w.clientAddressBytes, 'message')) as [Uint8Array, { port: number }]
+  const [bytes, from] = (await once(w.clientSocket, 'message')) as [Uint8Array, { port: number }]
   assert.deepEqual(decodeUdpResponse(bytes, 4), { kind: 'connect', transactionId: 77, connectionId: 5n })
   assert.notEqual(from.port, 0)
-  assert.equal(headers[0]!.clientPort, w.clientAddressBytes.address().port)
+  assert.equal(headers[0]!.clientPort, w.clientSocket.address().port)
   assert.deepEqual([...headers[0]!.addresses.subarray(12, 16)], [127, 0, 0, 1])
   assert.ok(headers[0]!.isToMulticast)
   const now = Number(process.hrtime.bigint()) / 1e6
@@ -149,7 +149,7 @@ test('a discovery query is answered only if the replica responds to the connect 
   // A query shorter than the largest response is dropped, which prevents amplification.
   w.send(encodeDiscoveryQuery(2).subarray(0, 1199))
   w.send(encodeDiscoveryQuery(0xfffffff3))
-  const [bytes] = (await once(w.clientAddressBytes, 'message')) as [Uint8Array]
+  const [bytes] = (await once(w.clientSocket, 'message')) as [Uint8Array]
   const response = decodeDiscovered(bytes)!
   assert.equal(response.transaction, 0xfffffff3)
   assert.deepEqual([response.found.leader, response.found.leaderId], ['r0', 1])
@@ -168,7 +168,7 @@ test('discovery responses are rate-limited per address', { skip }, async () => {
   // The response to this connect request shows that all earlier discovery queries have been processed.
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   for (;;) {
-    const [bytes] = (await once(w.clientAddressBytes, 'message')) as [Uint8Array]
+    const [bytes] = (await once(w.clientSocket, 'message')) as [Uint8Array]
     if (decodeUdpResponse(bytes, 4).kind === 'connect') break
   }
   assert.equal(w.eventCounts.queries, 100)

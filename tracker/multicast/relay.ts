@@ -34,7 +34,7 @@ const PORT_MARKING_DISCOVERY_QUERY = 0
 /** The third 32-bit word of an IPv4-mapped IPv6 address. */
 const IPV4_MAPPED_PREFIX_WORD = -65536
 /** Maximum number of datagram batches that are read from each socket per loop iteration. */
-const MAX_BATCHES_PER_SOCKET = 8
+const MAX_READS_PER_SOCKET_PER_LOOP = 8
 
 export type RelayOptions = {
   readonly networkInterface: NetworkInterface
@@ -48,7 +48,7 @@ export type RelayOptions = {
   /** Called when a previously silent replica responds. */
   readonly onReplicaResponding: () => void
   /** Called when another sidecar does not know this one yet. */
-  readonly onNeighborNeedsAnnouncement: (relay: Relay) => void
+  readonly onUnknownToOtherSidecar: (relay: Relay) => void
 }
 
 /** A socket that has joined a multicast group, with the group's endpoint and its address as 16 bytes. */
@@ -66,7 +66,7 @@ export class Relay {
   private readonly replicaConnection: ReplicaUpstream
   private readonly localSubnets: CidrSet
   private readonly discoveryRateLimiter = new QueryRateLimiter()
-  private readonly connectRequest = encodeRequest({ kind: 'connect', transactionId: 0 })
+  private readonly discoveryConnectRequestBytes = encodeRequest({ kind: 'connect', transactionId: 0 })
   /** Source address of the current datagram. */
   private readonly clientAddressBytes: Uint8Array = new Uint8Array(16)
   private readonly clientAddressWords: Int32Array = new Int32Array(this.clientAddressBytes.buffer)
@@ -102,20 +102,20 @@ export class Relay {
   /** Processes a bounded number of pending datagrams. Throws if the network interface is gone. */
   processPendingDatagrams(): void {
     for (const groupSocket of this.groupSockets)
-      for (let b = 0; b < MAX_BATCHES_PER_SOCKET; b++) {
+      for (let b = 0; b < MAX_READS_PER_SOCKET_PER_LOOP; b++) {
         const n = groupSocket.socket.receive()
-        if (n > 0) this.handleBatch(groupSocket, n)
+        if (n > 0) this.handleReceivedDatagrams(groupSocket, n)
         if (n < groupSocket.socket.inbox.slotCount) break
       }
     const { socket } = this.replicaConnection
-    for (let b = 0; b < MAX_BATCHES_PER_SOCKET; b++) {
+    for (let b = 0; b < MAX_READS_PER_SOCKET_PER_LOOP; b++) {
       const n = socket.receive()
       if (n > 0) this.forwardReplicaResponses(n)
       if (n < socket.inbox.slotCount) break
     }
   }
 
-  private handleBatch(groupSocket: GroupSocket, n: number): void {
+  private handleReceivedDatagrams(groupSocket: GroupSocket, n: number): void {
     const { eventCounts, systemClocks } = this.options
     eventCounts.received += n
     systemClocks.readClocks()
@@ -149,7 +149,7 @@ export class Relay {
     if (kind === DISCOVERY_QUERY) this.onDiscoveryQuery(groupSocket, i, length, arrivedMs)
     else if (kind === NEIGHBOR_MESSAGE) {
       if (clusterMessageBuilder.receiveSidecarAnnouncement(inbox.bytes.slice(at, at + length), arrivedMs))
-        this.options.onNeighborNeedsAnnouncement(this)
+        this.options.onUnknownToOtherSidecar(this)
     } else if (!looksLikeRequest(inbox, i)) eventCounts.malformed++
     else {
       const port = readSockaddrPort(inbox.senders, i * SOCKADDR_WORDS)
@@ -182,7 +182,7 @@ export class Relay {
       eventCounts.queriesRefused++
     else {
       const at = i * inbox.strideWords * 4 + HEADER_BYTES
-      for (let t = 0; t < 4; t++) this.connectRequest[12 + t] = inbox.bytes[at + t]!
+      for (let t = 0; t < 4; t++) this.discoveryConnectRequestBytes[12 + t] = inbox.bytes[at + t]!
       const port = readSockaddrPort(inbox.senders, i * SOCKADDR_WORDS)
       this.replicaConnection.queueRequestForReplica(
         this.clientAddressBytes,
@@ -190,7 +190,7 @@ export class Relay {
         groupSocket.groupAddressBytes,
         PORT_MARKING_DISCOVERY_QUERY,
         arrivedMs,
-        this.connectRequest,
+        this.discoveryConnectRequestBytes,
         0,
         CONNECT_BYTES,
       )
@@ -228,7 +228,7 @@ export class Relay {
   private sendDiscoveryResponse(bytes: Uint8Array, at: number): void {
     const { clusterMessageBuilder, systemClocks, eventCounts } = this.options
     const found = clusterMessageBuilder.discoveryResponse(
-      !isMapped(this.header.addresses, 0),
+      !isMapped(this.lastResponseProxyHeader.addresses, 0),
       systemClocks.monotonicMs,
     )
     if (found === null || bytes[at + 3] !== CONNECT) return
@@ -239,7 +239,7 @@ export class Relay {
 
   /** Queues a datagram for the client named in the proxy header of the replica's last response. */
   private queueDatagramForClient(bytes: Uint8Array, from: number, length: number): void {
-    const { words, clientPort, addresses } = this.header
+    const { words, clientPort, addresses } = this.lastResponseProxyHeader
     const v4 = isMapped(addresses, 0)
     const socket = this.groupSocketForIpFamily(v4 ? 4 : 6)
     if (socket === null) return
@@ -261,7 +261,7 @@ export class Relay {
     outbox.lengths[o * 4 + 2] = length
   }
 
-  private get header(): ReplicaUpstream['lastResponseProxyHeader'] {
+  private get lastResponseProxyHeader(): ReplicaUpstream['lastResponseProxyHeader'] {
     return this.replicaConnection.lastResponseProxyHeader
   }
 

@@ -26,7 +26,7 @@ const PROBE_AND_ANNOUNCE_INTERVAL_MS = 2000
 /** Polling interval for the network key file. */
 const KEY_FILE_POLL_MS = 2000
 /** Delay before an extra announcement when another sidecar does not know this one. */
-const EXTRA_ANNOUNCE_DELAY_MS = 100
+const ANNOUNCE_TO_NEW_SIDECAR_DELAY_MS = 100
 
 export class Sidecar {
   private readonly config: MulticastConfig
@@ -42,7 +42,7 @@ export class Sidecar {
   private readonly lsdBridge: LsdBridge
   private readonly stopWatchingInterfaces: () => void
   private readonly periodicAnnounceTimer: NodeJS.Timeout
-  private extraAnnounceTimer: NodeJS.Timeout | undefined
+  private announceToNewSidecarTimer: NodeJS.Timeout | undefined
   private networkInterfaces: readonly NetworkInterface[] = []
   private relays: readonly Relay[] = []
   /** Errors from joining the multicast groups, by interface name. */
@@ -50,7 +50,7 @@ export class Sidecar {
   private lastLoggedReadiness = ''
   private lastNotReadyReason = ''
   private hasWarnedOfOtherCluster = false
-  private probeServer: Server | null = null
+  private healthServer: Server | null = null
 
   constructor(config: MulticastConfig, log: Logger) {
     this.config = config
@@ -95,7 +95,7 @@ export class Sidecar {
       joinedInterfaceCount: this.relays.length,
       visibleSidecarCount: this.relays.reduce((sum, { neighborCount: neighbors }) => sum + neighbors, 0),
     }))
-    this.probeServer = await startProbeServer(this.config.healthHost, this.config.healthPort, {
+    this.healthServer = await startProbeServer(this.config.healthHost, this.config.healthPort, {
       live: () => '',
       ready: () => this.notReadyReason(),
       metrics: () => metrics.metrics(),
@@ -105,12 +105,12 @@ export class Sidecar {
 
   async stop(): Promise<void> {
     clearInterval(this.periodicAnnounceTimer)
-    clearTimeout(this.extraAnnounceTimer)
+    clearTimeout(this.announceToNewSidecarTimer)
     this.stopWatchingInterfaces()
     this.replicaStatePoller.stop()
     this.networkKeyWatcher.stop()
-    this.probeServer?.close()
-    this.probeServer?.closeAllConnections()
+    this.healthServer?.close()
+    this.healthServer?.closeAllConnections()
     this.lsdBridge.stop()
     await Promise.all([this.relayLoop.stop(), this.mdnsAdvertiser.stop()])
     this.singleInstanceLock.release()
@@ -168,7 +168,7 @@ export class Sidecar {
       eventCounts,
       state: () => this.replicaStatePoller.state,
       encryptionKeys: () => this.announcementEncryptionKeys,
-      onOtherClusterSeen: (cluster) => this.warnForeignCluster(cluster),
+      onOtherClusterSeen: (cluster) => this.warnOfOtherClusterInGroup(cluster),
     })
     return new Relay({
       networkInterface,
@@ -178,11 +178,11 @@ export class Sidecar {
       replicaEndpoint: config.replica,
       multicastGroups: groupsForInterfaceFamilies(networkInterface, config),
       onReplicaResponding: () => this.logReadinessChange(),
-      onNeighborNeedsAnnouncement: () => {
-        this.extraAnnounceTimer ??= setTimeout(() => {
-          this.extraAnnounceTimer = undefined
+      onUnknownToOtherSidecar: () => {
+        this.announceToNewSidecarTimer ??= setTimeout(() => {
+          this.announceToNewSidecarTimer = undefined
           for (const relay of this.relays) relay.announceAndProbeReplica()
-        }, EXTRA_ANNOUNCE_DELAY_MS)
+        }, ANNOUNCE_TO_NEW_SIDECAR_DELAY_MS)
       },
     })
   }
@@ -223,7 +223,7 @@ export class Sidecar {
    * Warns about another cluster on the group, but only once, because the message is unauthenticated and could
    * be sent repeatedly.
    */
-  private warnForeignCluster(cluster: string): void {
+  private warnOfOtherClusterInGroup(cluster: string): void {
     if (this.hasWarnedOfOtherCluster) return
     this.hasWarnedOfOtherCluster = true
     this.log.warn(

@@ -1,7 +1,7 @@
 // Thin wrappers for bpf(2): create and access maps, load programs and attach them to interfaces. All objects
 // are file descriptors.
 
-import { allocatePinned, lastErrnoName, pointerTo, syscall4, writePointer } from './libc.ts'
+import { allocateFixedAddressBuffer, lastErrnoName, pointerTo, syscall4, writePointer } from './libc.ts'
 
 const SYS_BPF = process.arch === 'x64' ? 321 : 280
 const [MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, PROG_LOAD, LINK_CREATE] = [0, 1, 2, 3, 5, 28]
@@ -11,12 +11,12 @@ const ATTACH_TYPE_XDP = 37
 const BPF_ATTR_BYTES = 160
 const VERIFIER_LOG_BYTES = 65_536
 /** BPF_F_NO_PREALLOC, which an LPM trie requires. */
-const NO_PREALLOC = 1
+const MAP_FLAG_NO_PREALLOC = 1
 
 export const MAP_TYPE_HASH = 1
 export const MAP_TYPE_ARRAY = 2
-export const LPM_TRIE = 11
-export const XSKMAP = 17
+export const MAP_TYPE_LPM_TRIE = 11
+export const MAP_TYPE_XSKMAP = 17
 
 /** A failed bpf(2) call. `code` is the errno name, such as EPERM, and `step` names the operation. */
 export class BpfError extends Error {
@@ -27,7 +27,7 @@ export class BpfError extends Error {
   }
 }
 
-const bpfAttrBuffer = allocatePinned()
+const bpfAttrBuffer = allocateFixedAddressBuffer()
 
 /** Calls bpf(2). `fill` writes the fields of `union bpf_attr` as 32-bit words. */
 function bpf(step: string, command: number, fill: (words: Int32Array) => void): number {
@@ -42,14 +42,20 @@ function bpf(step: string, command: number, fill: (words: Int32Array) => void): 
 /** Creates a map and returns its file descriptor. */
 export const createMap = (type: number, keyBytes: number, valueBytes: number, maxEntries: number): number =>
   bpf('creating a BPF map', MAP_CREATE, (words) =>
-    words.set([type, keyBytes, valueBytes, maxEntries, type === LPM_TRIE ? NO_PREALLOC : 0]),
+    words.set([
+      type,
+      keyBytes,
+      valueBytes,
+      maxEntries,
+      type === MAP_TYPE_LPM_TRIE ? MAP_FLAG_NO_PREALLOC : 0,
+    ]),
   )
 
-export const setEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
+export const setMapEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
   lookUpOrUpdateMapEntry(MAP_UPDATE, map, key, value)
 
 /** Reads a map entry into `value`, which must have the map's value size. */
-export const readEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
+export const readMapEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
   lookUpOrUpdateMapEntry(MAP_LOOKUP, map, key, value)
 
 /**
@@ -69,7 +75,7 @@ function lookUpOrUpdateMapEntry(
   })
 }
 
-export function deleteEntry(map: number, key: ArrayBufferView): void {
+export function deleteMapEntry(map: number, key: ArrayBufferView): void {
   bpf('accessing a BPF map entry', MAP_DELETE, (words) => {
     words[0] = map
     writePointer(words, 2, pointerTo(key))

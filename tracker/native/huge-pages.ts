@@ -8,7 +8,7 @@ import { madvise, pointerTo } from './libc.ts'
 
 const THP_SETTINGS_DIR = '/sys/kernel/mm/transparent_hugepage'
 const MADV_COLLAPSE = 25
-const CHECK_INTERVAL_MS = 2000
+const COLLAPSE_CHECK_INTERVAL_MS = 2000
 
 const madviseAsync = promisify(madvise.async)
 
@@ -16,10 +16,10 @@ const madviseAsync = promisify(madvise.async)
  * Returns the huge page size in bytes. Returns 0 if huge pages are unsupported or set to `never`, a setting
  * that MADV_COLLAPSE itself would ignore.
  */
-export function hugePageBytes(readHugePageSetting = THP_SETTINGS_DIR): number {
+export function hugePageBytes(settingsDir = THP_SETTINGS_DIR): number {
   try {
-    if (readFileSync(`${readHugePageSetting}/enabled`, 'utf8').includes('[never]')) return 0
-    return Number(readFileSync(`${readHugePageSetting}/hpage_pmd_size`, 'utf8'))
+    if (readFileSync(`${settingsDir}/enabled`, 'utf8').includes('[never]')) return 0
+    return Number(readFileSync(`${settingsDir}/hpage_pmd_size`, 'utf8'))
   } catch {
     return 0
   }
@@ -59,7 +59,7 @@ class HugePageCollapser {
  */
 export function keepInHugePages(
   getFilledRanges: () => readonly ArrayBufferView[],
-  intervalMs = CHECK_INTERVAL_MS,
+  intervalMs = COLLAPSE_CHECK_INTERVAL_MS,
 ): () => void {
   const pageBytes = hugePageBytes()
   if (pageBytes === 0) return () => {}

@@ -89,7 +89,7 @@ export const unmapMemory = ({ address, bytes }: MappedMemory): void => void munm
  * would write to freed memory.
  */
 export type PinnedBuffer = { readonly words: Int32Array; readonly address: number }
-export const allocatePinned = (): PinnedBuffer => {
+export const allocateFixedAddressBuffer = (): PinnedBuffer => {
   const words = new Int32Array(new ArrayBuffer(4096))
   return { words, address: pointerTo(words) }
 }

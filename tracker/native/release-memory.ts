@@ -4,7 +4,7 @@
 
 import { madvise, mallocTrim, pointerTo } from './libc.ts'
 
-const CHECK_INTERVAL_MS = 10_000
+const RSS_CHECK_INTERVAL_MS = 10_000
 /** Growth of the resident set since the last trim that triggers another one. */
 const RSS_GROWTH_BEFORE_TRIM_BYTES = 2 * 1024 * 1024
 
@@ -12,7 +12,7 @@ const RSS_GROWTH_BEFORE_TRIM_BYTES = 2 * 1024 * 1024
  * Trims the heap periodically until the returned function is called. Does nothing if the C library lacks
  * malloc_trim.
  */
-export function startMemoryTrimming(intervalMs = CHECK_INTERVAL_MS): () => void {
+export function startMemoryTrimming(intervalMs = RSS_CHECK_INTERVAL_MS): () => void {
   let baselineBytes = 0
   const timer = setInterval(() => {
     const bytes = process.memoryUsage.rss()

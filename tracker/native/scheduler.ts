@@ -1,11 +1,11 @@
 // Sets a thread's scheduler time slice. Unlike raising its priority, this needs no privileges.
 
-import { allocatePinned, syscall4, writePointer } from './libc.ts'
+import { allocateFixedAddressBuffer, syscall4, writePointer } from './libc.ts'
 
 const SYS_SCHED_SETATTR = process.arch === 'x64' ? 314 : 274
 
 /** Buffer for the `struct sched_attr` argument of sched_setattr(2). */
-const schedAttrBuffer = allocatePinned()
+const schedAttrBuffer = allocateFixedAddressBuffer()
 
 /**
  * Requests a time slice for the calling thread (sched_setattr(2), Linux 6.12+). With a long slice, threads

@@ -11,7 +11,7 @@ const WARNING_DURATION_MS = 60_000
  * How long after a loss to keep looking for senders if none was found, in milliseconds. A process that was
  * paused has no samples from the time of the loss.
  */
-const SENDER_SEARCH_AFTER_LOSS_MS = 10_000
+const TOP_SENDER_SEARCH_DURATION_MS = 10_000
 
 export class PacketLossWarning {
   private droppedDatagramTotal = 0
@@ -27,7 +27,7 @@ export class PacketLossWarning {
     const since = nowMs - this.lastDropAtMs
     if (
       droppedTotal > this.droppedDatagramTotal ||
-      (this.reportedNetworks.length === 0 && since < SENDER_SEARCH_AFTER_LOSS_MS)
+      (this.reportedNetworks.length === 0 && since < TOP_SENDER_SEARCH_DURATION_MS)
     )
       this.reportedNetworks = networks().filter(
         ({ trafficShare }) => trafficShare >= MIN_REPORTED_TRAFFIC_SHARE,

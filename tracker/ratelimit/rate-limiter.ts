@@ -16,7 +16,7 @@ export const RATE_LIMITED_REANNOUNCE_SECONDS = 300
 /** Interval between recalculations of the rate limit, in milliseconds. */
 export const LIMIT_UPDATE_INTERVAL_MS = 20
 /** A longer gap between two recalculations means that the limiter was idle, in milliseconds. */
-const IDLE_THRESHOLD_MS = 1000
+const MIN_UPDATE_GAP_MEANING_IDLE_MS = 1000
 /**
  * A sender whose decaying request count is at most this is never over the rate limit.
  */
@@ -49,7 +49,7 @@ const DEMAND_HISTOGRAM_BUCKETS = 32 * 4
  * A torrent may receive 2^7 = 128 times as many requests as one address may send, because it may be very
  * popular.
  */
-const TORRENT_TO_ADDRESS_LIMIT_LOG2 = 7
+const LOG2_TORRENT_TO_IP_LIMIT_RATIO = 7
 
 /** If more admitted requests than this are waiting to be served, the limiter lowers its capacity estimate. */
 const MAX_BACKLOG_REQUESTS = 2048
@@ -63,7 +63,7 @@ const PEER_LIFETIME_MS = 3_600_000
  * the address's peers in the swarm, so one address cannot dominate a large swarm. Non-public addresses are
  * exempt, because test setups run many clients on them.
  */
-const MAX_ADDRESS_CHANGES_PER_SWARM = 4096
+const MAX_PEER_CHANGES_PER_IP_AND_SWARM = 4096
 
 const ADDRESS_COUNTER_SLOTS = 1 << 15
 const BURST_COUNTER_SLOTS = 1 << 12
@@ -103,7 +103,7 @@ export class RateLimiter {
   /** Time at which the current overload began. */
   private overloadStartedAtMs = Number.NEGATIVE_INFINITY
   private lastOverloadedAtMs = Number.NEGATIVE_INFINITY
-  private lastUpdatedAtMs = -LIMIT_UPDATE_INTERVAL_MS
+  private limitRecalculatedAtMs = -LIMIT_UPDATE_INTERVAL_MS
   /**
    * Estimated total request cost that can be served between two recalculations of the rate limit.
    */
@@ -142,18 +142,18 @@ export class RateLimiter {
    * number of admitted requests that have not been served yet.
    */
   recalculateLimitIfDue(nowMs: number, backlogRequests: number): void {
-    const elapsedMs = nowMs - this.lastUpdatedAtMs
+    const elapsedMs = nowMs - this.limitRecalculatedAtMs
     if (elapsedMs < LIMIT_UPDATE_INTERVAL_MS) return
-    this.lastUpdatedAtMs = nowMs
+    this.limitRecalculatedAtMs = nowMs
     this.senderCounters.setTime(nowMs)
     this.burstRequestsByAddress.setTime(nowMs)
     this.peerChangesByAddress.setTime(nowMs)
     this.peerChangesByAddressAndTorrent.setTime(nowMs)
     this.requestsByTorrent.setTime(nowMs)
     // The cost admitted during an idle period says nothing about capacity, so it is discarded.
-    if (elapsedMs > IDLE_THRESHOLD_MS) this.admittedCostThisInterval = 0
+    if (elapsedMs > MIN_UPDATE_GAP_MEANING_IDLE_MS) this.admittedCostThisInterval = 0
     // A recalculation may be late, so scale by the number of intervals that actually passed.
-    const intervals = Math.min(elapsedMs, IDLE_THRESHOLD_MS) / LIMIT_UPDATE_INTERVAL_MS
+    const intervals = Math.min(elapsedMs, MIN_UPDATE_GAP_MEANING_IDLE_MS) / LIMIT_UPDATE_INTERVAL_MS
     if (backlogRequests <= MAX_BACKLOG_REQUESTS)
       this.estimatedCapacityPerInterval = Math.min(
         this.maxCapacityPerInterval,
@@ -165,9 +165,9 @@ export class RateLimiter {
         Math.max(ALWAYS_ALLOWED_REQUEST_COUNT, this.admittedCostThisInterval / intervals / 2),
       )
     this.admittedCostThisInterval = 0
-    this.shiftDemandWhenCountsHalve(nowMs)
+    this.rescaleDemandHistogramIfDue(nowMs)
     this.intervalsInDemandHistory += intervals
-    const cutoff = this.highestCountWithinCapacity(
+    const cutoff = this.perSenderCutoffForCapacity(
       this.estimatedCapacityPerInterval * this.intervalsInDemandHistory,
     )
     this.lightSendersExceedCapacity = cutoff < ALWAYS_ALLOWED_REQUEST_COUNT
@@ -188,7 +188,7 @@ export class RateLimiter {
    * Shifts the demand histogram down when the senders' request counts are halved. Otherwise a flood would be
    * admitted for one interval.
    */
-  private shiftDemandWhenCountsHalve(nowMs: number): void {
+  private rescaleDemandHistogramIfDue(nowMs: number): void {
     const epoch = Math.floor(nowMs / COUNT_HALVING_INTERVAL_MS)
     if (epoch === this.halvingPeriodIndex + 1) {
       this.demandBySenderRequestCount.copyWithin(0, 4)
@@ -201,7 +201,7 @@ export class RateLimiter {
    * Returns the highest request count such that the recent demand of all senders up to that count fits into
    * `capacity`. Returns NO_REQUEST_LIMIT if all demand fits.
    */
-  private highestCountWithinCapacity(capacity: number): number {
+  private perSenderCutoffForCapacity(capacity: number): number {
     let sum = 0
     for (let bucket = 0; bucket < DEMAND_HISTOGRAM_BUCKETS; bucket++) {
       sum += this.demandBySenderRequestCount[bucket]!
@@ -229,13 +229,13 @@ export class RateLimiter {
     const sender = this.senderCounters.addToSenderCount(addressWord0, addressWord1, isIpv6, cost)
     const bursts =
       this.burstRequestsByAddress.addToCount(addressKey, cost) > MAX_BURST_REQUESTS &&
-      this.lastUpdatedAtMs - this.overloadStartedAtMs < FLOOD_ONSET_DURATION_MS
+      this.limitRecalculatedAtMs - this.overloadStartedAtMs < FLOOD_ONSET_DURATION_MS
     const swarm = torrent === 0 ? 0 : this.requestsByTorrent.addToCount(torrent, cost)
     if (torrent !== 0 && this.exceedsPeerCaps(addressKey, torrent, addressWord0, isIpv6)) {
       this.rejectedCount++
       return false
     }
-    const requestCount = Math.max(sender, swarm >> TORRENT_TO_ADDRESS_LIMIT_LOG2)
+    const requestCount = Math.max(sender, swarm >> LOG2_TORRENT_TO_IP_LIMIT_RATIO)
     this.demandBySenderRequestCount[demandBucketOf(requestCount)]! += cost
     if (requestCount > this.maxRecentRequestsPerSender || (bursts && this.lightSendersExceedCapacity)) {
       this.rejectedCount++
@@ -253,7 +253,7 @@ export class RateLimiter {
   ): boolean {
     const pairKey = this.senderCounters.hashTwoWords(addressKey, torrent)
     if (this.peerChangesByAddress.countOf(addressKey) >= this.maxPeerChangesPerAddress) return true
-    const full = this.peerChangesByAddressAndTorrent.countOf(pairKey) >= MAX_ADDRESS_CHANGES_PER_SWARM
+    const full = this.peerChangesByAddressAndTorrent.countOf(pairKey) >= MAX_PEER_CHANGES_PER_IP_AND_SWARM
     if (
       full &&
       (isIpv6 ? classifyIpv6Address(addressWord0, 0, 0, 1) : classifyIpv4Address(addressWord0)) ===

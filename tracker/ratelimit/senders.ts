@@ -7,7 +7,7 @@ import { DecayingCounters } from './decaying-counters.ts'
 const ADDRESS_COUNTER_SLOTS = 1 << 15
 const NETWORK_COUNTER_SLOTS = 1 << 12
 /** A /24 or /48 network has many users, so it may send 2^3 = 8 times as many requests as one address. */
-const NETWORK_TO_ADDRESS_LIMIT_LOG2 = 3
+const LOG2_SUBNET_TO_IP_LIMIT_RATIO = 3
 
 export class SenderCounters {
   private readonly requestsByAddress: DecayingCounters
@@ -38,7 +38,7 @@ export class SenderCounters {
       isIpv6 ? this.hashTwoWords(addressWord0, addressWord1 & 0xffff) : addressWord0 & 0xffffff,
       cost,
     )
-    return Math.max(address, network >> NETWORK_TO_ADDRESS_LIMIT_LOG2)
+    return Math.max(address, network >> LOG2_SUBNET_TO_IP_LIMIT_RATIO)
   }
 
   /** Hashes two words into one. The seed keeps clients from choosing the result. */

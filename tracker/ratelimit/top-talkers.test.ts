@@ -20,18 +20,18 @@ test('estimates rates and shares of networks and torrents across all front ends'
     for (const talkers of frontEnds) {
       talkers.halveCountsIfDue(nowMs)
       for (let i = 0; i < 3; i++) {
-        const weight = talkers.countAndGetSampleWeight(10)
+        const weight = talkers.countRequestsAndGetSampleWeight(10)
         if (weight === 0) continue
         const heavy = (nowMs + i) % 3 === 0
         const other = (nowMs * 7 + i * 131) & 0xffffff
-        talkers.recordNetwork(
+        talkers.recordNetworkSample(
           heavy ? 0x0a02c0 | (nowMs << 24) : other,
           0,
           false,
           weight,
           heavy ? ACTION_RATE_LIMITED : ACTION_SERVED,
         )
-        if (heavy) talkers.recordTorrent(hash, 0, weight)
+        if (heavy) talkers.recordTorrentSample(hash, 0, weight)
       }
     }
   const { networks, torrents } = readTopTalkers(buffers, nowMs)

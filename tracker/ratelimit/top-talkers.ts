@@ -78,7 +78,7 @@ export class TopTalkersSampler {
    * Counts `n` more requests. Returns the weight with which to record one of them as a sample, or 0 if no
    * sample is due.
    */
-  countAndGetSampleWeight(n: number): number {
+  countRequestsAndGetSampleWeight(n: number): number {
     this.requestsSinceSample += n
     if (this.requestsSinceSample < this.requestsPerSample) return 0
     const weight = this.requestsSinceSample
@@ -88,17 +88,17 @@ export class TopTalkersSampler {
 
   /** Counts one announce and samples it if due. The address is given as words in network order. */
   recordAnnounce(isIpv6: boolean, address: Int32Array, infoHash: Int32Array, action: number): void {
-    const weight = this.countAndGetSampleWeight(1)
+    const weight = this.countRequestsAndGetSampleWeight(1)
     if (weight === 0) return
-    this.recordNetwork(address[0]!, address[1]!, isIpv6, weight, action)
-    this.recordTorrent(infoHash, 0, weight)
+    this.recordNetworkSample(address[0]!, address[1]!, isIpv6, weight, action)
+    this.recordTorrentSample(infoHash, 0, weight)
   }
 
   /**
    * Records a sample for the network of an address. The address is given as words in network order; IPv4 uses
    * only the first.
    */
-  recordNetwork(
+  recordNetworkSample(
     addressWord0: number,
     addressWord1: number,
     isIpv6: boolean,
@@ -114,7 +114,7 @@ export class TopTalkersSampler {
   }
 
   /** Records a sample for the info_hash at words[at..]. */
-  recordTorrent(words: Int32Array, at: number, weight: number): void {
+  recordTorrentSample(words: Int32Array, at: number, weight: number): void {
     for (let i = 0; i < 5; i++) this.currentSampleKey[i] = words[at + i]!
     this.sharedCounterWords[2]! += weight
     this.addSample(TORRENT_TABLE_WORD_OFFSET, 1, weight, ACTION_SERVED)

@@ -25,7 +25,7 @@ import {
   RAFT_MESSAGE_FRAME,
   writeHeader,
 } from './transport/frames/frame.ts'
-import { encodeBatchHead } from './transport/frames/frame-body.ts'
+import { encodeBatchIdAndVerdict } from './transport/frames/frame-body.ts'
 
 const MINUTE_MS = 60_000
 
@@ -80,14 +80,14 @@ class TestNode {
         lingerMs: 2,
         requestTimeoutMs: 3500,
         allowUnsyncedWrites: false,
-        snapshotLogBytes: 64 * 1024 * 1024,
+        snapshotThresholdLogBytes: 64 * 1024 * 1024,
         isFirstStart: incarnation === 1,
         transport: {
           send: (_, to, message) => void this.send(to, RAFT_MESSAGE_FRAME, message),
           sendBatch: (_, to, inc, number, section) =>
-            this.send(to, BATCH_FRAME, Buffer.concat([encodeBatchHead(inc, number), section])),
+            this.send(to, BATCH_FRAME, Buffer.concat([encodeBatchIdAndVerdict(inc, number), section])),
           sendBatchVerdict: (_, to, inc, number, verdict) =>
-            void this.send(to, BATCH_VERDICT_FRAME, encodeBatchHead(inc, number, verdict)),
+            void this.send(to, BATCH_VERDICT_FRAME, encodeBatchIdAndVerdict(inc, number, verdict)),
           sendKeepalive: (_, to) => void this.send(to, KEEPALIVE_FRAME, new Uint8Array()),
           flush: () => {},
         },
@@ -177,7 +177,7 @@ export class Cluster {
   readonly random: Random
   readonly memberOptions: Partial<MemberOptions<unknown>>
   readonly nodesById = new Map<number, TestNode>()
-  readonly requestsByValue = new Map<number, ClientRequest>()
+  readonly requestsBySubmittedValue = new Map<number, ClientRequest>()
   private readonly clusterOptions: ClusterOptions
   private framesInFlight: { atMs: number; frame: Frame }[] = []
   private readonly partitionedLinks = new Set<string>()
@@ -227,7 +227,7 @@ export class Cluster {
   kill(id: number): void {
     const node = this.nodesById.get(id)!
     node.isAlive = false
-    for (const request of this.requestsByValue.values())
+    for (const request of this.requestsBySubmittedValue.values())
       if (request.memberId === id && request.outcome === null) request.outcome = 'lost'
   }
 
@@ -287,7 +287,7 @@ export class Cluster {
     const node = this.nodesById.get(memberId)!
     this.lastSubmittedValue++
     node.clients.nowMs = node.localNowMs
-    this.requestsByValue.set(this.lastSubmittedValue, {
+    this.requestsBySubmittedValue.set(this.lastSubmittedValue, {
       memberId,
       requestedAtMs: this.nowMs,
       outcome: null,
@@ -298,7 +298,7 @@ export class Cluster {
   }
 
   private recordOutcome(value: number, outcome: string): void {
-    const request = this.requestsByValue.get(value)!
+    const request = this.requestsBySubmittedValue.get(value)!
     assert.equal(request.outcome, null, `the outcome of change ${value} was reported twice`)
     request.outcome = outcome
     request.respondedAtMs = this.nowMs
@@ -401,7 +401,7 @@ export class Cluster {
       )
     const values = new Set(first!.ledger.values)
     assert.equal(values.size, first!.ledger.values.length, 'a change was applied twice')
-    for (const [value, { outcome }] of this.requestsByValue) {
+    for (const [value, { outcome }] of this.requestsBySubmittedValue) {
       if (outcome === 'applied')
         assert.ok(values.has(value), `change ${value} was acknowledged but is not in the state`)
       if (outcome === 'refused')
@@ -411,7 +411,7 @@ export class Cluster {
 
   countOutcomes(): Record<string, number> {
     const counts: Record<string, number> = {}
-    for (const { outcome } of this.requestsByValue.values())
+    for (const { outcome } of this.requestsBySubmittedValue.values())
       counts[outcome ?? 'waiting'] = (counts[outcome ?? 'waiting'] ?? 0) + 1
     return counts
   }

@@ -98,7 +98,7 @@ export const startReplica = async (
       electionTicks: 20,
       heartbeatTicks: 10,
       allowUnsyncedWrites: false,
-      snapshotLogBytes: 64 * 1024 * 1024,
+      snapshotThresholdLogBytes: 64 * 1024 * 1024,
       ...options,
     },
     0,

@@ -16,7 +16,7 @@ import { encodeHeartbeat, encodeHeartbeatResponse, encodeTimeoutNow } from './re
  * How long a leader with a failed disk waits before it transfers leadership, so that its last appends arrive
  * first. TimeoutNow uses another connection, and a target that lacks an entry cannot win the election.
  */
-const WAIT_BEFORE_TRANSFER_MS = 20
+const LEADERSHIP_TRANSFER_DELAY_MS = 20
 
 export type DiskFailureHandlerOptions<T> = {
   readonly memberId: number
@@ -52,28 +52,28 @@ export class DiskFailureHandler<T> {
   }
 
   /** Starts or stops rejecting changes according to whether a majority of the voters can write to disk. */
-  updateRejectingChanges(confState: ConfState, term: number, nowMs: number): void {
+  updateLacksWritableMajority(confState: ConfState, term: number, nowMs: number): void {
     const { memberId, diskHealth, events, batcher } = this.options
     diskHealth.recordDiskState(memberId, this.isDiskFailing, nowMs)
-    const fails = diskHealth.isMajorityFailing(confState, nowMs)
+    const fails = diskHealth.lacksWritableMajority(confState, nowMs)
     if (fails !== this.lacksWritableMajority)
       events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
-    if (fails || this.lacksWritableMajority) batcher.setRejectingChanges(fails)
+    if (fails || this.lacksWritableMajority) batcher.setLacksWritableMajority(fails)
     this.lacksWritableMajority = fails
   }
 
   /** Rejects waiting changes and notifies the other members. Called periodically until the log recovers. */
-  rejectChangesAndNotify(status: Status, nowMs: number): void {
+  rejectChangesAndNotifyMembers(status: Status, nowMs: number): void {
     const { feed, forwarder, notifyIntervalMs, transport } = this.options
     feed.rejectUnbatchedChanges()
     // Report the outcome of in-flight batches as unknown, because clients cannot wait for the disk to
     // recover.
     forwarder.timeOutChangesBefore(Number.POSITIVE_INFINITY)
-    feed.publishOutcomes()
+    feed.notifyFrontEndsOfOutcomes()
     if (nowMs < this.membersNotifiedAtMs + notifyIntervalMs) return
-    if (status.role === 'leader' && nowMs < this.failingSinceMs! + WAIT_BEFORE_TRANSFER_MS) return
+    if (status.role === 'leader' && nowMs < this.failingSinceMs! + LEADERSHIP_TRANSFER_DELAY_MS) return
     this.membersNotifiedAtMs = nowMs
-    this.notifyMembers(status)
+    this.notifyMembersOfDiskFailure(status)
     transport.flush()
   }
 
@@ -91,7 +91,7 @@ export class DiskFailureHandler<T> {
     for (const to of this.options.otherMemberIds()) transport.sendKeepalive(group, to)
   }
 
-  private notifyMembers({ role, term }: Status): void {
+  private notifyMembersOfDiskFailure({ role, term }: Status): void {
     const { transport, group, memberId } = this.options
     const isLeader = role === 'leader'
     const successor = isLeader && !this.lacksWritableMajority ? this.options.pickNextLeader() : 0

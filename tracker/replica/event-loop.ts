@@ -60,7 +60,7 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
     s.publishMemberState()
     if (didWork === ITERATION_DID_WORK) continue
     if (didWork === ITERATION_AWAITS_WRITE) {
-      if (!(await awaitWriteOrRecover(s, now, loopStats))) return
+      if (!(await awaitDiskWriteOrRecoverLog(s, now, loopStats))) return
       member.finishAfterLogWrite(s.now())
       s.publishMemberState()
       continue
@@ -70,7 +70,7 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
 }
 
 /** Awaits the current write, recovering the log if it fails. Returns false if the loop was stopped first. */
-const awaitWriteOrRecover = async (
+const awaitDiskWriteOrRecoverLog = async (
   s: EventLoopOptions,
   startMs: number,
   loopStats: EventLoopStats,

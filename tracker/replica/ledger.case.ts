@@ -136,7 +136,7 @@ export class FakeClientFeed implements ChangeFeed<Batch> {
     )
     return timedOut.length
   }
-  publishOutcomes(): void {}
+  notifyFrontEndsOfOutcomes(): void {}
   encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
     return encodeJson({ timeMs, sections: sections.map((s) => decodeJson<EncodedBatch>(s)) })
   }
@@ -151,7 +151,7 @@ export class FakeClientFeed implements ChangeFeed<Batch> {
       return false
     }
   }
-  timeMs(): number {
+  lastAppliedEntryTimeMs(): number {
     return this.ledger.timeMs
   }
   lastAppliedBatch(member: number): { incarnation: number; number: number } {

@@ -47,29 +47,29 @@ export type MemberOptions<T> = {
   /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
   readonly requestTimeoutMs: number
   readonly allowUnsyncedWrites: boolean
-  readonly snapshotLogBytes: number
+  readonly snapshotThresholdLogBytes: number
   /** True on the first start, when no leader's lease can depend on this member. */
   readonly isFirstStart: boolean
   /** Returns a member's leadership preference, where higher is better. Defaults to the member ID. */
-  readonly preference?: (id: number) => number
+  readonly leaderPriorityOf?: (id: number) => number
   /** If true, the leader transfers leadership to a caught-up member with a higher preference. */
-  readonly preferHighest?: boolean
+  readonly transfersToHighestPriority?: boolean
   /**
    * Returns true if this member became leader through a requested transfer. It then ignores leadership
    * preferences until the next election or membership change.
    */
-  readonly leadsByRequest?: () => boolean
+  readonly isLeaderByRequestedTransfer?: () => boolean
   /**
    * Returns the current cluster version. Members whose release does not support it are ignored. If this
    * option is absent, no member is ignored.
    */
   readonly clusterVersion?: () => number
-  readonly onLeading?: (leads: boolean) => void
+  readonly onLeadershipChange?: (leads: boolean) => void
   /**
    * Called when the lease is given up for a leadership transfer. Front ends must stop serving before the
    * transfer starts.
    */
   readonly onLeaseReleased?: () => void
   /** Called after a configuration change is applied. `entry` is null if it came from a snapshot. */
-  readonly onConfState?: (confState: ConfState, entry: Entry | null) => void
+  readonly onConfigurationChange?: (confState: ConfState, entry: Entry | null) => void
 }

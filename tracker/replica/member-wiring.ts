@@ -75,7 +75,7 @@ export function createMemberComponents<T>(
 ): MemberComponents<T> {
   const { id: memberId, feed, transport, group, keepaliveMs } = options
   const { events, isMemberVersionTooOld } = hooks
-  const leaderPriorityOf = options.preference ?? ((member: number) => member)
+  const leaderPriorityOf = options.leaderPriorityOf ?? ((member: number) => member)
   const linger = new Linger(options.lingerMs)
   const tickMs = keepaliveMs / TICKS_PER_KEEPALIVE
   const electionTicks = TICKS_PER_KEEPALIVE * options.maxMissedKeepalives
@@ -115,14 +115,14 @@ export function createMemberComponents<T>(
     keepaliveMs,
     catchUpTimeoutMs: candidacy.electionTimer.timeoutMs,
     leaderPriorityOf,
-    transfersToHighestPriority: options.preferHighest ?? false,
-    isLeaderByRequest: options.leadsByRequest ?? (() => false),
+    transfersToHighestPriority: options.transfersToHighestPriority ?? false,
+    isLeaderByRequestedTransfer: options.isLeaderByRequestedTransfer ?? (() => false),
     replica,
     diskHealth,
     events,
     outgoingMessages,
     setProposalsPaused: (paused) => {
-      batcher.pausedForTransfer = paused
+      batcher.isPausedForLeaderTransfer = paused
     },
   })
   const diskFailureHandler = new DiskFailureHandler({
@@ -172,7 +172,7 @@ function createBatchingComponents<T>(
     linger,
     sendBatch,
     resendAfterMs: keepaliveMs,
-    onBatchFromDuplicateMember: (batchIncarnation, number) =>
+    onOwnIdUsedByOtherProcess: (batchIncarnation, number) =>
       hooks.stopAsDuplicateOrStale(batchFromOtherProcessMessage(batchIncarnation, number)),
   })
   const batcher = new LeaderBatcher({
@@ -181,7 +181,7 @@ function createBatchingComponents<T>(
     feed,
     linger,
     forwarder,
-    areProposalsPaused: () => hooks.leaveJointGuard().pendingLeaveProposal !== null,
+    areProposalsPaused: () => hooks.leaveJointGuard().pendingLeaveJointProposal !== null,
     hasUncommittedEntries: () => replica().status.commit < replica().status.lastIndex,
     sendRejection: (to, batchIncarnation, number) =>
       transport.sendBatchVerdict(group, to, batchIncarnation, number, VERDICT_BATCH_REJECTED),

@@ -51,7 +51,10 @@ test('batches of several members share log entries, and commit notifications are
   const entries = c.leader!.member.replica.status.lastIndex - before
   assert.deepEqual(c.countOutcomes(), { applied: 180 })
   assert.ok(entries < 60, `${entries} entries for 180 changes`)
-  assert.ok(c.leader!.member.mergedCommitNotifications > 20, `${c.leader!.member.mergedCommitNotifications}`)
+  assert.ok(
+    c.leader!.member.piggybackedCommitNoticeCount > 20,
+    `${c.leader!.member.piggybackedCommitNoticeCount}`,
+  )
 })
 
 test('under load an entry waits for the previous commit, unless the round trip is slow', async () => {
@@ -93,7 +96,7 @@ test('killing the leader after any number of frames loses no acknowledged change
     )
     for (const l of c.liveNodes) c.submitChange(l.id)
     await c.runFor(100)
-    for (const [value, a] of c.requestsByValue)
+    for (const [value, a] of c.requestsBySubmittedValue)
       if (a.memberId !== leader.id) assert.equal(a.outcome, 'applied', `${value} after ${frames} frames`)
     await c.restart(leader.id)
     await c.runFor(3000)
@@ -148,12 +151,12 @@ test('a partitioned leader stops serving before another leader is elected', asyn
     const there = c.submitChange(old.id)
     const here = c.submitChange(others[0]!)
     await c.runFor(1000)
-    assert.equal(c.requestsByValue.get(there)!.outcome, null)
-    assert.equal(c.requestsByValue.get(here)!.outcome, 'applied')
+    assert.equal(c.requestsBySubmittedValue.get(there)!.outcome, null)
+    assert.equal(c.requestsBySubmittedValue.get(here)!.outcome, 'applied')
     c.partition([old.id], others, false)
     await c.runFor(1000)
     assert.equal(
-      c.requestsByValue.get(there)!.outcome,
+      c.requestsBySubmittedValue.get(there)!.outcome,
       'applied',
       'the change was forwarded to the new leader',
     )
@@ -170,8 +173,8 @@ test('a partitioned follower stops serving, and its change times out as unknown'
   const endedMs = c.nowMs
   assert.ok(endedMs < 3000)
   await c.runFor(5000)
-  assert.equal(c.requestsByValue.get(value)!.outcome, 'unknown')
-  const { requestedAtMs, respondedAtMs } = c.requestsByValue.get(value)!
+  assert.equal(c.requestsBySubmittedValue.get(value)!.outcome, 'unknown')
+  const { requestedAtMs, respondedAtMs } = c.requestsBySubmittedValue.get(value)!
   assert.ok(respondedAtMs - requestedAtMs <= 3600, `${respondedAtMs - requestedAtMs}`)
   c.partition([11], [12, 13], false)
   await c.runFor(3000)
@@ -207,7 +210,7 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
   // Member 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. Member 11 still
   // hears the leader, so it does not vote for 12.
   await c.runFor(500)
-  old.member.batcher.pausedForTransfer = true
+  old.member.batcher.isPausedForLeaderTransfer = true
   c.partition([old.id], [12])
   await c.runFor(4000)
   assert.equal(c.leader, old)
@@ -222,7 +225,7 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
     await c.runUntil(() => [11, 12].some((id) => c.nodesById.get(id)!.member.replica.isLeader), 10_000),
   )
   assert.ok(c.nowMs - cutMs >= 2000, `${c.nowMs - cutMs}`)
-  assert.ok(c.nodesById.get(11)!.member.ignoredVoteRequests > 0)
+  assert.ok(c.nodesById.get(11)!.member.ignoredVoteRequestCount > 0)
 })
 
 test('a requested leadership transfer loses and rejects nothing, and delays changes by less than 50 ms', async () => {
@@ -237,8 +240,10 @@ test('a requested leadership transfer loses and rejects nothing, and delays chan
     await c.runFor(100)
     assert.equal(done, '')
     assert.equal(c.leader!.id, 11)
-    assert.deepEqual(c.countOutcomes(), { applied: c.requestsByValue.size })
-    const worst = Math.max(...[...c.requestsByValue.values()].map((a) => a.respondedAtMs - a.requestedAtMs))
+    assert.deepEqual(c.countOutcomes(), { applied: c.requestsBySubmittedValue.size })
+    const worst = Math.max(
+      ...[...c.requestsBySubmittedValue.values()].map((a) => a.respondedAtMs - a.requestedAtMs),
+    )
     assert.ok(worst < 50, `${worst} ms`)
     c.assertConsistent()
   }
@@ -257,10 +262,10 @@ test('a failed leadership transfer reports the reason, and the leader continues'
   const behind = leader.member.transferLeadership(11, leader.localNowMs)
   const waits = c.submitChange(13)
   await c.runFor(1000)
-  assert.equal(c.requestsByValue.get(waits)!.outcome, null)
+  assert.equal(c.requestsBySubmittedValue.get(waits)!.outcome, null)
   await c.runFor(1500)
   assert.match(await behind, /behind and did not catch up|is not responding/)
-  assert.equal(c.requestsByValue.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
+  assert.equal(c.requestsBySubmittedValue.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
   assert.equal(await c.nodesById.get(12)!.member.transferLeadership(0, 0), 'this member is not the leader')
 })
 
@@ -269,8 +274,8 @@ test('a requested transfer overrides the leadership preference until the members
   const request = { term: 0, to: 0 }
   const c = await Cluster.of(THREE_MEMBER_IDS, {
     memberOptions: {
-      preferHighest: true,
-      leadsByRequest: () => c.leader?.id === request.to && c.leader.member.term > request.term,
+      transfersToHighestPriority: true,
+      isLeaderByRequestedTransfer: () => c.leader?.id === request.to && c.leader.member.term > request.term,
     },
   })
   await waitForLeases(c)
@@ -344,17 +349,17 @@ test("a leader with a full disk transfers leadership within 500 ms and fails its
   const here = c.submitChange(c.leader!.id)
   await c.runFor(300)
   assert.ok(
-    ['unknown', 'refused'].includes(c.requestsByValue.get(there)!.outcome!),
+    ['unknown', 'refused'].includes(c.requestsBySubmittedValue.get(there)!.outcome!),
     'the in-flight change must fail',
   )
-  assert.equal(c.requestsByValue.get(refused)!.outcome, 'refused')
-  assert.equal(c.requestsByValue.get(here)!.outcome, 'applied')
+  assert.equal(c.requestsBySubmittedValue.get(refused)!.outcome, 'refused')
+  assert.equal(c.requestsBySubmittedValue.get(here)!.outcome, 'applied')
   assert.ok(old.member.events.eventsAfterNumber(0).some((e) => e.kind === 'disk failed'))
   old.disk.injectedWriteFault = 'none'
   await c.runFor(1000)
   const again = c.submitChange(old.id)
   await c.runFor(200)
-  assert.equal(c.requestsByValue.get(again)!.outcome, 'applied')
+  assert.equal(c.requestsBySubmittedValue.get(again)!.outcome, 'applied')
   c.assertConsistent()
 })
 
@@ -368,11 +373,11 @@ test('if a majority cannot write, all members reject changes and keep serving re
   const request = THREE_MEMBER_IDS.map((id) => c.submitChange(id))
   await c.runFor(1000)
   assert.deepEqual(
-    request.map((v) => c.requestsByValue.get(v)!.outcome),
+    request.map((v) => c.requestsBySubmittedValue.get(v)!.outcome),
     ['refused', 'refused', 'refused'],
   )
   assert.ok(c.leader !== null, 'the leader keeps its leadership')
-  assert.ok(c.leader.member.rejectingChanges)
+  assert.ok(c.leader.member.lacksWritableMajority)
   await c.runFor(10_000)
   assert.ok(c.leader !== null, 'the leader still keeps its leadership')
   for (const id of [11, 12]) c.nodesById.get(id)!.disk.injectedWriteFault = 'none'
@@ -380,7 +385,7 @@ test('if a majority cannot write, all members reject changes and keep serving re
   const again = THREE_MEMBER_IDS.map((id) => c.submitChange(id))
   await c.runFor(300)
   assert.deepEqual(
-    again.map((v) => c.requestsByValue.get(v)!.outcome),
+    again.map((v) => c.requestsBySubmittedValue.get(v)!.outcome),
     ['applied', 'applied', 'applied'],
   )
   c.assertConsistent()
@@ -395,7 +400,7 @@ test('a rejected change is never applied when rejections are lost or duplicated'
     c.shouldDeliverFrame = (f) => f.kind !== BATCH_VERDICT_FRAME || !drop
     const failing = THREE_MEMBER_IDS.filter((id) => id !== c.leader!.id)[0]!
     c.nodesById.get(failing)!.disk.injectedWriteFault = 'fails'
-    c.nodesById.get(c.leader!.id)!.member.batcher.setRejectingChanges(true)
+    c.nodesById.get(c.leader!.id)!.member.batcher.setLacksWritableMajority(true)
     for (let i = 0; i < 20; i++) {
       for (const id of THREE_MEMBER_IDS) c.submitChange(id)
       await c.runFor(100)
@@ -417,7 +422,7 @@ test('with relaxed consistency, a change is acknowledged once, before the commit
   c.partition([13], [11, 12])
   const value = c.submitChange(13)
   await c.runFor(10)
-  assert.equal(c.requestsByValue.get(value)!.outcome, 'applied')
+  assert.equal(c.requestsBySubmittedValue.get(value)!.outcome, 'applied')
   c.partition([13], [11, 12], false)
   await c.runFor(500)
   c.assertConsistent()
@@ -439,7 +444,7 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
   const value = c.submitChange(20)
   await c.runFor(100)
   assert.equal(
-    c.requestsByValue.get(value)!.outcome,
+    c.requestsBySubmittedValue.get(value)!.outcome,
     'applied',
     'a learner forwards changes and serves reads',
   )
@@ -460,7 +465,7 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
 })
 
 test('a follower behind the compacted log gets a snapshot and reports its own changes in it as applied', async () => {
-  const c = await Cluster.of(THREE_MEMBER_IDS, { memberOptions: { snapshotLogBytes: 4000 } })
+  const c = await Cluster.of(THREE_MEMBER_IDS, { memberOptions: { snapshotThresholdLogBytes: 4000 } })
   await waitForLeases(c)
   const value = c.submitChange(11)
   await c.runFor(3.2)
@@ -473,7 +478,7 @@ test('a follower behind the compacted log gets a snapshot and reports its own ch
   await c.runFor(6000)
   const node = c.nodesById.get(11)!
   assert.ok(node.member.events.eventsAfterNumber(0).some((e) => e.kind === 'snapshot installed'))
-  assert.equal(c.requestsByValue.get(value)!.outcome, 'applied')
+  assert.equal(c.requestsBySubmittedValue.get(value)!.outcome, 'applied')
   assert.ok(node.member.canServeReads(node.localNowMs))
   c.assertConsistent()
 })

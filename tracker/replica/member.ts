@@ -5,7 +5,7 @@
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import { batchNumberOf, epochOf } from './batches/batches.ts'
+import { unpackBatchNumber, unpackRejectionEpoch } from './batches/batches.ts'
 import type { BatchForwarder } from './batches/forward.ts'
 import type { LeaderBatcher } from './batches/leader.ts'
 import type { Linger } from './batches/linger.ts'
@@ -117,7 +117,7 @@ export class Member<T> {
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */
-  get ignoredVoteRequests(): number {
+  get ignoredVoteRequestCount(): number {
     return this.candidacy.ignoredVoteRequests
   }
 
@@ -126,7 +126,7 @@ export class Member<T> {
   }
 
   /** True if changes are rejected because no majority can write to disk. */
-  get rejectingChanges(): boolean {
+  get lacksWritableMajority(): boolean {
     return this.diskFailureHandler.lacksWritableMajority
   }
 
@@ -145,8 +145,8 @@ export class Member<T> {
   }
 
   /** Number of commit notifications that were piggybacked on another frame. */
-  get mergedCommitNotifications(): number {
-    return this.outgoingMessages.mergedCommitNotifications
+  get piggybackedCommitNoticeCount(): number {
+    return this.outgoingMessages.piggybackedCommitNoticeCount
   }
 
   /** Returns true if this member holds a lease and may serve reads. */
@@ -163,7 +163,7 @@ export class Member<T> {
     this.nowMs = nowMs
     this.replica.runElapsedTicks(nowMs)
     this.refreshStatus()
-    this.diskFailureHandler.updateRejectingChanges(this.replica.confState, this.raftStatus.term, nowMs)
+    this.diskFailureHandler.updateLacksWritableMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.maybeCampaign()
     this.leadershipTransfers.advanceOrStartTransfer(this.raftStatus, nowMs)
     if (!this.hasJustReceivedEntries) this.forwarder.sendDueBatches(nowMs)
@@ -180,7 +180,7 @@ export class Member<T> {
   finishAfterLogWrite(nowMs: number): void {
     this.nowMs = nowMs
     const installed = this.replica.snapshotBeingInstalled
-    this.linger.recordWriteCycle(nowMs - this.loopIterationStartedAtMs)
+    this.linger.recordProposeAndWriteTime(nowMs - this.loopIterationStartedAtMs)
     this.replica.finishAfterLogWrite(nowMs)
     if (installed !== null) {
       this.forwarder.onSnapshotRestored()
@@ -206,8 +206,10 @@ export class Member<T> {
    * Returns true if a new change could not be sent or proposed now anyway, because this member is waiting for
    * an earlier batch or entry to commit.
    */
-  mustChangesWaitAnyway(nowMs: number): boolean {
-    return this.replica.isLeader ? nowMs < this.batcher.commitWaitEndsAtMs : this.forwarder.isWaitingForLeader
+  isAwaitingEarlierCommit(nowMs: number): boolean {
+    return this.replica.isLeader
+      ? nowMs < this.batcher.commitWaitEndsAtMs
+      : this.forwarder.mustAwaitLeaderMessage
   }
 
   /**
@@ -239,7 +241,12 @@ export class Member<T> {
     } else if (frame.kind === BATCH_VERDICT_FRAME) {
       const n = decodeBatchVerdict(frame.body)
       if (n?.verdict === VERDICT_BATCH_REJECTED && from === this.raftStatus.leader)
-        this.forwarder.onRejection(frame.term, n.incarnation, epochOf(n.number), batchNumberOf(n.number))
+        this.forwarder.onRejection(
+          frame.term,
+          n.incarnation,
+          unpackRejectionEpoch(n.number),
+          unpackBatchNumber(n.number),
+        )
     }
     this.updateLeaseAndElectionTimer(frame)
   }
@@ -248,7 +255,7 @@ export class Member<T> {
   private stepRaftMessage(frame: Frame): boolean {
     const type = raftMessageType(frame.body)
     const { nowMs } = this
-    if (this.candidacy.shouldIgnoreAfterRestart(type, nowMs)) return false
+    if (this.candidacy.ignoresMessageSoonAfterRestart(type, nowMs)) return false
     if (type === MSG_SNAP) {
       this.options.snapshotTransport?.onSnapshotMessage(frame.from, frame.body)
       return false
@@ -322,11 +329,11 @@ export class Member<T> {
     }
     if (status.role === 'leader') this.candidacy.electionTimer.resetTimer(nowMs)
     if (status.leader !== was.leader || status.term !== was.term || status.role !== was.role)
-      this.onLeaderChange(was)
+      this.onLeaderTermOrRoleChange(was)
     this.renewLease()
   }
 
-  private onLeaderChange(was: Status): void {
+  private onLeaderTermOrRoleChange(was: Status): void {
     const { raftStatus, nowMs, events, peers } = this
     if (raftStatus.leader !== was.leader) {
       if (raftStatus.leader === 0)
@@ -350,9 +357,9 @@ export class Member<T> {
   }
 
   private onLeadershipChange(isLeader: boolean, nowMs: number): void {
-    this.leaveJointGuard.forgetLeaveProposal()
+    this.leaveJointGuard.forgetLeaveJointProposal()
     this.leadershipTransfers.onBecameLeader(isLeader ? nowMs : Number.POSITIVE_INFINITY)
-    this.options.onLeading?.(isLeader)
+    this.options.onLeadershipChange?.(isLeader)
   }
 
   private nextCampaignAtMs(): number {
@@ -395,9 +402,9 @@ export class Member<T> {
       nowMs,
       this.options.log.writeFailure?.message ?? '',
     )
-    this.diskFailureHandler.updateRejectingChanges(this.replica.confState, this.raftStatus.term, nowMs)
+    this.diskFailureHandler.updateLacksWritableMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.refreshStatus()
-    this.diskFailureHandler.rejectChangesAndNotify(this.raftStatus, nowMs)
+    this.diskFailureHandler.rejectChangesAndNotifyMembers(this.raftStatus, nowMs)
   }
 
   /** Called when the log has recovered and the failed write is complete. Call `finishAfterLogWrite` next. */
@@ -415,7 +422,7 @@ export class Member<T> {
    * Called when the connection to `member` is established. Earlier batches may have been lost and are resent.
    */
   onMemberConnected(member: number): void {
-    if (member === this.raftStatus.leader) this.forwarder.resendAll()
+    if (member === this.raftStatus.leader) this.forwarder.scheduleResendOfAllBatches()
   }
 
   /** Discards the lease timestamps of `member`, which has restarted. */
@@ -444,7 +451,7 @@ export class Member<T> {
 
   /** Proposes a log entry that is not part of a batch (see `Replica.propose`). */
   async propose(data: Uint8Array): Promise<ProposalOutcome> {
-    await this.leaveJointGuard.pendingLeaveProposal
+    await this.leaveJointGuard.pendingLeaveJointProposal
     return this.replica.propose(data)
   }
 
@@ -464,7 +471,7 @@ export class Member<T> {
     this.batcher.dropBatchesOfNonMembers(this.memberIds)
     if (entry === null) this.leaveJointGuard = new LeaveJointGuard(confState, this.replica.appliedIndex)
     else this.leaveJointGuard.onConfigurationChange(confState, entry.index)
-    this.options.onConfState?.(confState, entry)
+    this.options.onConfigurationChange?.(confState, entry)
   }
 
   /** Marks this member as permanently removed, as reported by the log or by another member. */

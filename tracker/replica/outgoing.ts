@@ -28,7 +28,7 @@ export class OutgoingMessages {
   private delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
-  mergedCommitNotifications = 0
+  piggybackedCommitNoticeCount = 0
 
   constructor(options: OutgoingMessagesOptions) {
     this.options = options
@@ -39,7 +39,7 @@ export class OutgoingMessages {
     switch (raftMessageType(message)) {
       case MSG_APP:
         if (message.length < MAX_EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
-          if (this.delayedEmptyAppendsByMember.has(to)) this.mergedCommitNotifications++
+          if (this.delayedEmptyAppendsByMember.has(to)) this.piggybackedCommitNoticeCount++
           this.delayedEmptyAppendsByMember.set(to, Uint8Array.from(message))
           this.delayedAppendsDueAtMs = Math.min(
             this.delayedAppendsDueAtMs,
@@ -51,7 +51,7 @@ export class OutgoingMessages {
         if (!this.options.canSendEntries(to)) return
         // Every append carries the current commit index, so a delayed empty append to the same member is
         // redundant.
-        if (this.delayedEmptyAppendsByMember.delete(to)) this.mergedCommitNotifications++
+        if (this.delayedEmptyAppendsByMember.delete(to)) this.piggybackedCommitNoticeCount++
         break
       case MSG_SNAP:
         this.options.sendSnapshotMessage(to, message)

@@ -16,7 +16,7 @@ export class MemberContacts {
   private readonly contactsById = new Map<number, MemberContact>()
   private readonly maxClusterVersionByMember = new Map<number, number>()
   /** Members from which a snapshot was withheld because their version is too old. */
-  private readonly snapshotWithheldFrom = new Set<number>()
+  private readonly memberIdsDeniedSnapshot = new Set<number>()
 
   recordContact(frame: Frame, nowMs: number): void {
     const { from: id, diskFailing, maxClusterVersion: clusterVersion, term } = frame
@@ -51,7 +51,7 @@ export class MemberContacts {
   }
 
   recordSnapshotWithheld(id: number): void {
-    this.snapshotWithheldFrom.add(id)
+    this.memberIdsDeniedSnapshot.add(id)
   }
 
   /**
@@ -59,7 +59,7 @@ export class MemberContacts {
    * record.
    */
   takeSnapshotWithheldFlag(id: number): boolean {
-    return this.snapshotWithheldFrom.delete(id)
+    return this.memberIdsDeniedSnapshot.delete(id)
   }
 
   /** Returns a text such as `silent for 812 ms`, or '' if the member was never heard from. */

@@ -15,7 +15,7 @@ const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000
  * Number of keepalive intervals between a leader's checks for a higher-priority member to transfer leadership
  * to.
  */
-const KEEPALIVES_PER_PRIORITY_CHECK = 10
+const LEADER_PRIORITY_CHECK_KEEPALIVES = 10
 
 export type LeadershipTransfersOptions = {
   readonly memberId: number
@@ -25,7 +25,7 @@ export type LeadershipTransfersOptions = {
   readonly leaderPriorityOf: (id: number) => number
   readonly transfersToHighestPriority: boolean
   /** Returns true if this member became leader through a requested transfer. */
-  readonly isLeaderByRequest: () => boolean
+  readonly isLeaderByRequestedTransfer: () => boolean
   readonly replica: Replica
   readonly diskHealth: DiskHealth
   readonly events: EventLog
@@ -46,8 +46,8 @@ export class LeadershipTransfers {
    * True from this member's election until the next membership change. During that time, a leader that was
    * chosen by an administrator does not yield to a higher-priority member.
    */
-  private sameMembersSinceElection = false
-  private isLeaderByRequest = false
+  private hasSameMembersSinceElection = false
+  private isLeaderByRequestedTransfer = false
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   timeoutNowSent = false
 
@@ -64,8 +64,8 @@ export class LeadershipTransfers {
    */
   onBecameLeader(nowMs: number): void {
     this.leaderPriorityCheckedAtMs = nowMs
-    this.sameMembersSinceElection = true
-    this.isLeaderByRequest = false
+    this.hasSameMembersSinceElection = true
+    this.isLeaderByRequestedTransfer = false
   }
 
   /**
@@ -73,8 +73,8 @@ export class LeadershipTransfers {
    * higher-priority member again.
    */
   onMembershipChange(): void {
-    this.sameMembersSinceElection = false
-    this.isLeaderByRequest = false
+    this.hasSameMembersSinceElection = false
+    this.isLeaderByRequestedTransfer = false
   }
 
   /**
@@ -167,11 +167,12 @@ export class LeadershipTransfers {
     }
     if (
       !transfersToHighestPriority ||
-      nowMs < this.leaderPriorityCheckedAtMs + KEEPALIVES_PER_PRIORITY_CHECK * keepaliveMs
+      nowMs < this.leaderPriorityCheckedAtMs + LEADER_PRIORITY_CHECK_KEEPALIVES * keepaliveMs
     )
       return
-    this.isLeaderByRequest ||= this.sameMembersSinceElection && this.options.isLeaderByRequest()
-    if (this.isLeaderByRequest) return
+    this.isLeaderByRequestedTransfer ||=
+      this.hasSameMembersSinceElection && this.options.isLeaderByRequestedTransfer()
+    if (this.isLeaderByRequestedTransfer) return
     this.leaderPriorityCheckedAtMs = nowMs
     const to = this.pickNextLeaderId(nowMs)
     if (to !== 0 && leaderPriorityOf(to) > leaderPriorityOf(memberId)) void this.beginTransfer(to, nowMs)

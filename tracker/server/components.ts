@@ -22,7 +22,7 @@ import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.
  * Maximum number of peer changes that a UDP worker or the HTTP server may have waiting for a Raft commit.
  * Must be a power of two.
  */
-const MAX_PENDING_COMMITS = 32_768
+const MAX_UNCOMMITTED_PEER_CHANGES = 32_768
 /**
  * Maximum number of refreshes (announces that only keep a known peer from expiring) that a front end can
  * queue for the replica thread. Must be a power of two.
@@ -38,8 +38,8 @@ export class UdpEngineUnavailable extends Error {}
  * Maximum number of peer changes that the WebSocket server may have waiting for a Raft commit. Must be a
  * power of two.
  */
-const MAX_WEBSOCKET_PENDING_COMMITS = 8192
-const MAX_WEBSOCKET_PEER_REFRESHES = 16_384
+const MAX_UNCOMMITTED_WS_PEER_CHANGES = 8192
+const MAX_QUEUED_WS_PEER_REFRESHES = 16_384
 
 /**
  * Allocates what the threads share: a buffer with the replica's serving state, three ring buffers per front
@@ -60,10 +60,14 @@ export async function allocateSharedMemory(config: TrackerConfig) {
   const workers: FrontEndRingBuffers[] = []
   while (workers.length < config.udpWorkerCount)
     workers.push(
-      allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES, await createEventFd(useDgram)),
+      allocateFrontEndRings(
+        MAX_UNCOMMITTED_PEER_CHANGES,
+        MAX_QUEUED_PEER_REFRESHES,
+        await createEventFd(useDgram),
+      ),
     )
-  const changeRingBuffers = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
-  const web = allocateFrontEndRings(MAX_WEBSOCKET_PENDING_COMMITS, MAX_WEBSOCKET_PEER_REFRESHES)
+  const changeRingBuffers = allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES)
+  const web = allocateFrontEndRings(MAX_UNCOMMITTED_WS_PEER_CHANGES, MAX_QUEUED_WS_PEER_REFRESHES)
   const { port1, port2 } = new MessageChannel()
   const close = (): void => {
     for (const { wakeupEventFd } of workers) if (wakeupEventFd >= 0) closeSync(wakeupEventFd)
@@ -104,7 +108,7 @@ export const udpOptionsOf = (
     maxResponseBytes: config.udpMaxResponseBytes,
     receiveBufferBytes: config.udpReceiveBufferBytes,
     pollDelayMicroseconds: config.udpBatchDelayMicroseconds,
-    changesPerSecond: config.floodThreshold / ringBuffersByWorker.length,
+    floodChangesPerSecond: config.floodThreshold / ringBuffersByWorker.length,
   },
 })
 
@@ -136,21 +140,21 @@ export const udpWarnings = (
 /** Returns warnings about AF_XDP, including that it bypasses the firewall. */
 const xdpWarnings = (
   config: TrackerConfig,
-  { queues, errors }: UdpWorkers['xdp'],
+  { queueCount, errors }: UdpWorkers['xdp'],
   reason: string,
 ): string[] =>
   config.udpEngine !== 'xdp'
     ? []
-    : queues === 0
+    : queueCount === 0
       ? [
           `--udp-engine xdp is not active, using ordinary sockets: ${[...errors, reason].find((error) => error !== '')}`,
         ]
       : [
           `with --udp-engine xdp, announces to UDP port ${config.udpPort} on ${config.udpInterface} bypass this machine's firewall, ` +
             'connection tracking and NetworkPolicies; connect requests do not, and --deny-networks applies to all requests',
-          ...(queues < config.udpWorkerCount
+          ...(queueCount < config.udpWorkerCount
             ? [
-                `${config.udpInterface} has ${queues} queues for ${config.udpWorkerCount} workers; the remaining workers serve only ordinary sockets`,
+                `${config.udpInterface} has ${queueCount} queues for ${config.udpWorkerCount} workers; the remaining workers serve only ordinary sockets`,
               ]
             : []),
           ...errors.map((error) => `using an ordinary socket for ${error}`),
@@ -214,7 +218,7 @@ export function advertisedControlAddressOf(config: TrackerConfig, port: number):
  * Runs the startup function `open` with an abort signal that fires only if `signal` aborts before `open`
  * settles. A stop request after startup therefore leads to a graceful shutdown instead of an abort.
  */
-export async function withStartupSignal<T>(
+export async function runAbortableDuringStartup<T>(
   signal: AbortSignal,
   open: (until: AbortSignal) => Promise<T>,
 ): Promise<T> {

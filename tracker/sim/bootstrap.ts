@@ -61,7 +61,7 @@ export const bootstrapRecordForVersion = (
 })
 
 /** Creates the production bootstrap flow for a simulated node. */
-export const simulatedBootstrap = (
+export const createBootstrapFlowForNode = (
   environment: NodeEnvironment,
   log: LogStore,
   sendQuery: (address: string, query: Uint8Array) => Promise<Uint8Array>,

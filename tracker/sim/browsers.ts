@@ -19,7 +19,7 @@ import { ChangeRing, WORDS_PER_CHANGE_RECORD } from '../threads/ring.ts'
 import type { SharedReplicaState } from '../threads/state.ts'
 
 const CHANGE_ROUND_INTERVAL_MS = 200
-const CHANGE_ROUNDS_PER_START = 40
+const CHANGE_ROUNDS_PER_PROCESS_RUN = 40
 const MAX_CHANGES_PER_ROUND = 6
 const SWARM_COUNT = 3
 const PEER_ID_COUNT = 40
@@ -31,7 +31,7 @@ export class SimulatedBrowserPeers {
   private readonly dependencies: {
     readonly clock: MemberClock
     readonly store: Store
-    readonly control: SharedReplicaState
+    readonly sharedServingState: SharedReplicaState
   }
   private readonly onChangesSubmitted: () => void
   private scheduledRoundCount = 0
@@ -44,14 +44,15 @@ export class SimulatedBrowserPeers {
   }
 
   private scheduleNextRound(): void {
-    if (this.scheduledRoundCount++ < CHANGE_ROUNDS_PER_START)
+    if (this.scheduledRoundCount++ < CHANGE_ROUNDS_PER_PROCESS_RUN)
       this.dependencies.clock.after(CHANGE_ROUND_INTERVAL_MS, () => this.submitRandomPeerChanges())
   }
 
   private submitRandomPeerChanges(): void {
     const { changeRing, random } = this
-    const { clock, store, control } = this.dependencies
-    const canSubmit = store.clusterVersion >= WEBSOCKET_MIN_VERSION && control.canServeReads(clock.now())
+    const { clock, store, sharedServingState } = this.dependencies
+    const canSubmit =
+      store.clusterVersion >= WEBSOCKET_MIN_VERSION && sharedServingState.canServeReads(clock.now())
     for (let n = canSubmit ? random.below(MAX_CHANGES_PER_ROUND) : 0; n > 0; n--) {
       const record = changeRing.words.subarray(
         changeRing.at(changeRing.tail),

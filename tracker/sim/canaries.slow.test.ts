@@ -18,11 +18,15 @@ const EXPECTED_VIOLATIONS: Record<
   readonly [
     check: RegExp,
     faults?: readonly Fault[],
-    run?: { ticks?: number; members?: number; from?: number },
+    run?: { faultPeriodTicks?: number; memberCount?: number; firstSeed?: number },
   ]
 > = {
   'acks-before-commit': [/its change is not in the history/],
-  'lease-not-checked': [/in term \d+, after a response in term \d+|stale/, ['isolateLeader'], { ticks: 300 }],
+  'lease-not-checked': [
+    /in term \d+, after a response in term \d+|stale/,
+    ['isolateLeader'],
+    { faultPeriodTicks: 300 },
+  ],
   'follower-needs-no-lease': [/as follower: stale/],
   'sends-old-changes': [/a stale proposal overwrites a newer change/],
   'keeps-incarnation': [/share incarnation/],
@@ -39,19 +43,19 @@ const EXPECTED_VIOLATIONS: Record<
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
   // A rolled-back member may also cause 'no progress': the leader never resends the entries that it lost.
   'admits-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
-  'records-copy-address': [/at the address of a copy/, ['duplicate'], { members: 5, from: 41 }],
+  'records-copy-address': [/at the address of a copy/, ['duplicate'], { memberCount: 5, firstSeed: 41 }],
   'rejects-members': [/was notified of its removal but is still a member/],
   'skips-event-commit': [/lost update/],
 }
 
 for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[])
   test(`the simulator detects an injected bug: ${INJECTED_BUG_DESCRIPTIONS[injectedBug]}`, async () => {
-    const [check, faults = null, { from = 1, ...run } = {}] = EXPECTED_VIOLATIONS[injectedBug]
-    for (let seed = from; seed < from + MAX_SEEDS_TO_FIND_BUG; seed++) {
+    const [check, faults = null, { firstSeed = 1, ...run } = {}] = EXPECTED_VIOLATIONS[injectedBug]
+    for (let seed = firstSeed; seed < firstSeed + MAX_SEEDS_TO_FIND_BUG; seed++) {
       const { firstViolation } = await runSimulation({
         seed,
-        members: 3,
-        ticks: 80,
+        memberCount: 3,
+        faultPeriodTicks: 80,
         ...run,
         injectedBug,
         faults,

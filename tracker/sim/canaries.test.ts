@@ -17,8 +17,8 @@ for (const [injectedBug, check] of Object.entries(EXPECTED_VIOLATIONS) as [Injec
     for (let seed = 1; seed <= MAX_SEEDS_TO_FIND_BUG; seed++) {
       const { firstViolation } = await runSimulation({
         seed,
-        members: 3,
-        ticks: 80,
+        memberCount: 3,
+        faultPeriodTicks: 80,
         injectedBug,
         faults: null,
         printTraceLine: null,

@@ -59,7 +59,7 @@ export const logWithInjectedBug = (canary: InjectedBug | null, log: LogStore): L
  * Injects the `admits-copies` bug: a member that runs from a stale or duplicated disk is admitted instead of
  * rejected.
  */
-export const dropCopyRejectionIfBug = (
+export const applyAdmitsCopiesBug = (
   canary: InjectedBug | null,
   rejection: Rejection | null,
 ): Rejection | null => (canary === 'admits-copies' ? null : rejection)
@@ -144,7 +144,7 @@ const BATCHES_PER_INJECTED_REPEAT = 20
  * Injects the `sends-old-changes` bug: a member sometimes forwards its previous batch's changes under the
  * current batch number.
  */
-export const createStaleBatchBugFilter = (
+export const createResendOldBatchInjector = (
   canary: InjectedBug | null,
 ): ((section: Uint8Array) => Uint8Array) => {
   if (canary !== 'sends-old-changes') return (section) => section
@@ -166,7 +166,7 @@ const BATCH_ID_BYTES = 16
 const FALSE_REJECTION_PROBABILITY = 0.001
 
 /** Injects the `rejects-members` bug: a current member is randomly told that it was removed. */
-export const falseRemovalRejectionIfBug = (canary: InjectedBug | null, random: Random): Rejection | null =>
+export const injectFalseRemovalRejection = (canary: InjectedBug | null, random: Random): Rejection | null =>
   canary === 'rejects-members' && random.chance(FALSE_REJECTION_PROBABILITY)
     ? { code: 'removed member', message: 'false removal notice from an injected bug' }
     : null

@@ -40,7 +40,7 @@ export type ClientOperation = {
    * Indexes of the log entries that contain this request's change. There can be several if it was sent to
    * several members.
    */
-  readonly logIndexesOfChange: number[]
+  readonly committedAtLogIndexes: number[]
 }
 
 type MemberState = {
@@ -89,7 +89,7 @@ export class InvariantCheckers {
   private readonly options: CheckerOptions
   private readonly memberStates: MemberState[] = []
   private readonly historyEntryByIndex = new Map<number, HistoryEntry>()
-  private readonly appliedIndexes: number[] = []
+  private readonly appliedLogIndexesInOrder: number[] = []
   private readonly latestReferenceModel = new ReferenceModel()
   private readonly tableDigestByLogIndex = new Map<number, number>()
   /** Removed members, with the index of the entry that removed them. */
@@ -98,10 +98,10 @@ export class InvariantCheckers {
   /**
    * The highest log index whose change was visible in any response to a client, recorded each time it rises.
    */
-  private readonly clientVisibleIndexHistory: { ms: number; index: number }[] = [
-    { ms: Number.NEGATIVE_INFINITY, index: 0 },
+  private readonly logIndexesSeenByClients: { visibleSinceMs: number; index: number }[] = [
+    { visibleSinceMs: Number.NEGATIVE_INFINITY, index: 0 },
   ]
-  private highestTermOfLeaderResponse = 0
+  private highestTermInWhichLeaderReplied = 0
   private readonly operationsByTransactionId = new Map<number, ClientOperation>()
   /** Acknowledged announces by swarm and peer, in the order of their first responses. */
   private readonly ackedAnnouncesBySwarmAndPeer = new Map<string, ClientOperation[]>()
@@ -143,7 +143,7 @@ export class InvariantCheckers {
 
   /** Number of non-empty entries that any member has applied. */
   get appliedEntryCount(): number {
-    return this.appliedIndexes.length
+    return this.appliedLogIndexesInOrder.length
   }
 
   /** Returns the number of non-empty log entries that the member on node `number` has applied. */
@@ -168,7 +168,7 @@ export class InvariantCheckers {
         mine() && this.onEntryApplied(number, memberState, index, term, data),
       onMemberRemoved: (id, index) => mine() && this.onMemberRemoved(memberState, id, index),
       onRoleChanged: (role, term, leader) => this.onRoleChanged(number, role, term, leader),
-      onRemovalNotice: () => {
+      onToldOfOwnRemoval: () => {
         if (!this.wasRemoved(memberState.id))
           this.recordViolation(`m${number} was notified of its removal but is still a member`)
       },
@@ -186,7 +186,7 @@ export class InvariantCheckers {
       onProcessStarted: nothing,
       onEntryApplied: nothing,
       onMemberRemoved: nothing,
-      onRemovalNotice: nothing,
+      onToldOfOwnRemoval: nothing,
       onRoleChanged: (role) => {
         if (role === 'leader')
           this.recordViolation(`m${number} runs from a copied disk and became the leader`)
@@ -202,21 +202,21 @@ export class InvariantCheckers {
     memberState.referenceModel = new ReferenceModel()
     memberState.appliedEntryCount = 0
     const gone = this.removedMembers.filter((r) => r.index <= index)
-    for (const at of this.appliedIndexes) {
+    for (const at of this.appliedLogIndexesInOrder) {
       if (at > index) break
       while (gone[0] !== undefined && gone[0].index < at)
-        memberState.referenceModel.forgetMember(gone.shift()!.id)
+        memberState.referenceModel.forgetLastBatchOfMember(gone.shift()!.id)
       memberState.referenceModel.apply(this.historyEntryByIndex.get(at)!)
       memberState.appliedEntryCount++
     }
-    for (const { id } of gone) memberState.referenceModel.forgetMember(id)
+    for (const { id } of gone) memberState.referenceModel.forgetLastBatchOfMember(id)
   }
 
   private onMemberRemoved(memberState: MemberState, id: number, index: number): void {
-    memberState.referenceModel.forgetMember(id)
+    memberState.referenceModel.forgetLastBatchOfMember(id)
     if (this.removedMembers.some((r) => r.index === index && r.id === id)) return
     this.removedMembers.push({ id, index })
-    this.latestReferenceModel.forgetMember(id)
+    this.latestReferenceModel.forgetLastBatchOfMember(id)
   }
 
   private onIncarnationStarted(nodeNumber: number, startCount: number, incarnation: number): void {
@@ -246,11 +246,11 @@ export class InvariantCheckers {
     data: Uint8Array,
   ): void {
     let entry = this.historyEntryByIndex.get(index)
-    const next = this.appliedIndexes[memberState.appliedEntryCount]
+    const next = this.appliedLogIndexesInOrder[memberState.appliedEntryCount]
     if (entry === undefined && next === undefined) {
       entry = decodeHistoryEntry(index, term, data)
       this.historyEntryByIndex.set(index, entry)
-      this.appliedIndexes.push(index)
+      this.appliedLogIndexesInOrder.push(index)
       this.latestReferenceModel.apply(entry, (section, change) =>
         this.checkCommittedChange(entry!, section, change),
       )
@@ -269,7 +269,8 @@ export class InvariantCheckers {
     memberState.appliedEntryCount++
     memberState.referenceModel.apply(entry)
     this.options.trace.recordEvent(number, 'apply', index, term, entry.entryCrc32)
-    if (index % ENTRIES_PER_TABLE_COMPARISON === 0) this.compareTables(number, memberState, index)
+    if (index % ENTRIES_PER_TABLE_COMPARISON === 0)
+      this.checkTableMatchesOtherMembers(number, memberState, index)
   }
 
   /**
@@ -298,21 +299,21 @@ export class InvariantCheckers {
     this.lastSequenceNumberByProcess.set(name, ringSequenceNumber)
     const operation =
       this.memberState(origin.nodeNumber).startCount === origin.startCount
-        ? this.operationOf(origin, ringSequenceNumber)
+        ? this.findOperationBySequence(origin, ringSequenceNumber)
         : null
     if (operation === undefined)
       this.recordViolation(
         `entry ${entry.index} contains change ${ringSequenceNumber}, which no client requested`,
       )
-    operation?.logIndexesOfChange.push(entry.index)
+    operation?.committedAtLogIndexes.push(entry.index)
   }
 
-  private operationOf(origin: NodeProcessRef, sequence: number): ClientOperation | undefined {
+  private findOperationBySequence(origin: NodeProcessRef, sequence: number): ClientOperation | undefined {
     return this.memberState(origin.nodeNumber).operationsBySequenceNumber.get(sequence)
   }
 
   /** Checks that a member's swarm table equals the others' at this log index, and the reference model. */
-  private compareTables(number: number, memberState: MemberState, index: number): void {
+  private checkTableMatchesOtherMembers(number: number, memberState: MemberState, index: number): void {
     const mine = tableChecksum(memberState.store!)
     const other = this.tableDigestByLogIndex.get(index)
     this.tableDigestByLogIndex.set(index, mine)
@@ -397,14 +398,14 @@ export class InvariantCheckers {
   }
 
   /** Registers a new client operation. */
-  registerRequest(
-    operation: Omit<ClientOperation, 'firstSentAtMs' | 'firstResponseAtMs' | 'logIndexesOfChange'>,
+  registerClientOperation(
+    operation: Omit<ClientOperation, 'firstSentAtMs' | 'firstResponseAtMs' | 'committedAtLogIndexes'>,
   ): ClientOperation {
     const whole = {
       ...operation,
       firstSentAtMs: this.options.now(),
       firstResponseAtMs: Number.POSITIVE_INFINITY,
-      logIndexesOfChange: [],
+      committedAtLogIndexes: [],
     }
     this.operationsByTransactionId.set(whole.transactionId, whole)
     return whole
@@ -440,18 +441,18 @@ export class InvariantCheckers {
   }
 
   /** Returns the highest log index whose change had been visible in any response to a client by time `ms`. */
-  private clientVisibleIndexAt(ms: number): number {
-    let at = this.clientVisibleIndexHistory.length - 1
-    while (this.clientVisibleIndexHistory[at]!.ms > ms) at--
-    return this.clientVisibleIndexHistory[at]!.index
+  private highestLogIndexSeenByClientsAt(ms: number): number {
+    let at = this.logIndexesSeenByClients.length - 1
+    while (this.logIndexesSeenByClients[at]!.visibleSinceMs > ms) at--
+    return this.logIndexesSeenByClients[at]!.index
   }
 
-  private recordClientVisibleIndex(index: number): void {
-    const last = this.clientVisibleIndexHistory.at(-1)!
+  private recordLogIndexSeenByClient(index: number): void {
+    const last = this.logIndexesSeenByClients.at(-1)!
     if (index <= last.index) return
-    const ms = this.options.now()
-    if (ms === last.ms) last.index = index
-    else this.clientVisibleIndexHistory.push({ ms, index })
+    const visibleSinceMs = this.options.now()
+    if (visibleSinceMs === last.visibleSinceMs) last.index = index
+    else this.logIndexesSeenByClients.push({ visibleSinceMs, index })
   }
 
   /** Checks a UDP response that a member sends. `term` is the member's term if it leads, otherwise 0. */
@@ -468,11 +469,11 @@ export class InvariantCheckers {
     const name = `m${number} responded to #${operation.transactionId} as of entry ${referenceModel.index}`
     this.checkedResponseCount++
     if (term > 0) {
-      if (term < this.highestTermOfLeaderResponse)
+      if (term < this.highestTermInWhichLeaderReplied)
         this.recordViolation(
-          `${name} in term ${term}, after a response in term ${this.highestTermOfLeaderResponse}`,
+          `${name} in term ${term}, after a response in term ${this.highestTermInWhichLeaderReplied}`,
         )
-      this.highestTermOfLeaderResponse = Math.max(this.highestTermOfLeaderResponse, term)
+      this.highestTermInWhichLeaderReplied = Math.max(this.highestTermInWhichLeaderReplied, term)
     }
     // A leader's response must include every change acknowledged before the request. A follower's may lag by
     // one lease duration.
@@ -480,9 +481,9 @@ export class InvariantCheckers {
       term > 0
         ? operation.firstSentAtMs
         : Math.min(operation.firstSentAtMs, this.options.now() - this.options.maxFollowerStalenessMs)
-    if (referenceModel.index < this.clientVisibleIndexAt(since))
+    if (referenceModel.index < this.highestLogIndexSeenByClientsAt(since))
       this.recordViolation(
-        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.clientVisibleIndexAt(since)}`,
+        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.highestLogIndexSeenByClientsAt(since)}`,
       )
     if (action === 1) this.checkAnnounceResponse(name, referenceModel, operation, b)
     else this.checkScrapeResponse(name, referenceModel, operation, b)
@@ -503,7 +504,7 @@ export class InvariantCheckers {
     const matchesModel = operation.isStoppedEvent
       ? peer === undefined || this.options.silentPeersExpire
       : peer !== undefined && peer.seeder === operation.seeder
-    const committed = operation.logIndexesOfChange.some((index) => index <= model.index)
+    const committed = operation.committedAtLogIndexes.some((index) => index <= model.index)
     if (operation.isFlood === true) {
       if (!matchesModel && !committed) this.rateLimitedAnnounceCount++
       return
@@ -511,8 +512,8 @@ export class InvariantCheckers {
     if (!matchesModel && !committed)
       this.recordViolation(`${name}: its change is not in the history up to that entry`)
     if (!committed) this.checkNoLostUpdate(name, model, operation)
-    if (operation.firstResponseAtMs === Number.POSITIVE_INFINITY) this.recordAcknowledged(operation)
-    if (last !== undefined) this.recordClientVisibleIndex(last.index)
+    if (operation.firstResponseAtMs === Number.POSITIVE_INFINITY) this.recordAcknowledgedAnnounce(operation)
+    if (last !== undefined) this.recordLogIndexSeenByClient(last.index)
     const counts = { leechers: b.readUInt32BE(12), seeders: b.readUInt32BE(16) }
     const halves = new Uint16Array(b.buffer.slice(b.byteOffset + 20, b.byteOffset + b.length))
     const peers = operation.isIpv6
@@ -530,7 +531,7 @@ export class InvariantCheckers {
       this.recordViolation(`${name}: the peer list contains the requesting client`)
   }
 
-  private recordAcknowledged(operation: ClientOperation): void {
+  private recordAcknowledgedAnnounce(operation: ClientOperation): void {
     const key = `${operation.infoHashWords[0]} ${operation.peerAddressKey}`
     const acknowledged = this.ackedAnnouncesBySwarmAndPeer.get(key)
     if (acknowledged === undefined) this.ackedAnnouncesBySwarmAndPeer.set(key, [operation])
@@ -545,14 +546,14 @@ export class InvariantCheckers {
     const before = this.ackedAnnouncesBySwarmAndPeer
       .get(`${operation.infoHashWords[0]} ${operation.peerAddressKey}`)
       ?.findLast(
-        ({ firstResponseAtMs, logIndexesOfChange }) =>
-          firstResponseAtMs < operation.firstSentAtMs && logIndexesOfChange.length > 0,
+        ({ firstResponseAtMs, committedAtLogIndexes }) =>
+          firstResponseAtMs < operation.firstSentAtMs && committedAtLogIndexes.length > 0,
       )
     if (before === undefined) return
     const same =
       before.isStoppedEvent === operation.isStoppedEvent &&
       (before.isStoppedEvent || before.seeder === operation.seeder)
-    const entry = Math.min(...before.logIndexesOfChange)
+    const entry = Math.min(...before.committedAtLogIndexes)
     if (!same && entry > model.index)
       this.recordViolation(
         `${name}: it was treated as a refresh, but the earlier request #${before.transactionId} ` +
@@ -594,9 +595,9 @@ export class InvariantCheckers {
       )
     for (const number of numbers) {
       const memberState = this.memberState(number)
-      if (memberState.appliedEntryCount !== this.appliedIndexes.length)
+      if (memberState.appliedEntryCount !== this.appliedLogIndexesInOrder.length)
         this.recordViolation(
-          `m${number} has applied ${memberState.appliedEntryCount} of ${this.appliedIndexes.length} entries`,
+          `m${number} has applied ${memberState.appliedEntryCount} of ${this.appliedLogIndexesInOrder.length} entries`,
         )
       this.compareSwarmsWithModel(number, memberState)
       const first = this.memberState(numbers[0]!).store!

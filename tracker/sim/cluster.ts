@@ -43,7 +43,7 @@ import {
 } from './workload.ts'
 
 const MAX_PENDING_COMMITS = 64
-const MAX_QUEUED_REFRESHES = 256
+const MAX_QUEUED_PEER_REFRESHES = 256
 /** Maximum number of nodes that one simulation creates, including lost ones. */
 const MAX_NODES = 16
 /** Added to a client's number to get its ID in the simulated network, distinct from all node numbers. */
@@ -133,7 +133,7 @@ export class Cluster {
   ): SimulatedNode | null {
     if (this.nodes.length >= MAX_NODES) return null
     const nodeNumber = this.nodes.length + 1
-    const clock = this.createClock()
+    const clock = this.createDriftingNodeClock()
     const time = this.createDiskClock(() => node)
     const disk = copy?.copy(time) ?? new VirtualDisk(time, this.random.fork(), this.options.diskLatency)
     const node: SimulatedNode = {
@@ -153,7 +153,7 @@ export class Cluster {
       isPermanentlyGone: false,
       isStoppingGracefully: false,
       runsFromCopiedDisk: false,
-      duplicatedNodeNumber: 0,
+      copiedFromNodeNumber: 0,
       callbacksDeferredByPause: [],
     }
     this.nodes.push(node)
@@ -175,7 +175,7 @@ export class Cluster {
   }
 
   /** Creates a node's clock with a random origin and drift. */
-  private createClock(): MemberClock {
+  private createDriftingNodeClock(): MemberClock {
     const { random, options } = this
     return new MemberClock(
       this.clock,
@@ -257,7 +257,7 @@ export class Cluster {
     this.runNowOrAfterResume(node, () => frontEnd.receive(datagram))
   }
 
-  private onResponse(node: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
+  private onResponseSentToClient(node: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
     const { member, nodeNumber } = node
     if (member === null) return
     // A node with a copied disk may respond to connects, but never to announces (action 1) or scrapes (2).
@@ -266,7 +266,7 @@ export class Cluster {
     if (node.runsFromCopiedDisk && [1, 2].includes(action))
       this.checkers.recordViolation(`m${nodeNumber} runs from a copied disk and served a request`)
     const client = clientNumberOfTransactionId(transaction)
-    this.trace.recordEvent(nodeNumber, 'answer', client, action, transaction, member.applied)
+    this.trace.recordEvent(nodeNumber, 'answer', client, action, transaction, member.appliedLogIndex)
     this.checkers.checkResponse(nodeNumber, member.isLeader ? member.term : 0, bytes)
     const recipient = this.clients[client - 1] ?? this.floodClients.get(client)!
     this.clientNetwork.send(nodeNumber, CLIENT_NETWORK_ID_OFFSET + client, () =>
@@ -291,11 +291,12 @@ export class Cluster {
   /** Returns the node numbers of the leader's current members, excluding those that are permanently lost. */
   memberNodeNumbers(): number[] {
     const leader = this.leaderNodeNumber()
-    const all = leader === 0 ? this.nodeNumbersWithOwnDisk() : this.node(leader).member!.memberNodeNumbers
-    const misplaced = all.find((n) => this.node(n).duplicatedNodeNumber !== 0)
+    const all =
+      leader === 0 ? this.survivingOriginalNodeNumbers() : this.node(leader).member!.memberNodeNumbers
+    const misplaced = all.find((n) => this.node(n).copiedFromNodeNumber !== 0)
     if (misplaced !== undefined)
       this.checkers.recordViolation(
-        `the cluster recorded m${this.node(misplaced).duplicatedNodeNumber} at the address of a copy`,
+        `the cluster recorded m${this.node(misplaced).copiedFromNodeNumber} at the address of a copy`,
       )
     return all.filter((n) => !this.node(n).isPermanentlyGone)
   }
@@ -313,9 +314,9 @@ export class Cluster {
   }
 
   /** Returns the nodes that still have their disk, members or not, excluding copies. */
-  nodeNumbersWithOwnDisk(): number[] {
+  survivingOriginalNodeNumbers(): number[] {
     return this.nodes
-      .filter((s) => !s.isPermanentlyGone && s.duplicatedNodeNumber === 0)
+      .filter((s) => !s.isPermanentlyGone && s.copiedFromNodeNumber === 0)
       .map((s) => s.nodeNumber)
   }
 
@@ -334,20 +335,20 @@ export class Cluster {
     const startCount = ++node.startCount
     trace.recordEvent(nodeNumber, 'start', startCount)
     const store = new Store(allocateTableBuffers(SIMULATED_TABLE_LIMITS, true))
-    const control = new SharedReplicaState(allocateSharedStateBuffer())
-    control.setAnnounceIntervalSeconds(this.bootstrapRecord.settings.intervalSeconds)
-    const ringBuffers = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
+    const sharedServingState = new SharedReplicaState(allocateSharedStateBuffer())
+    sharedServingState.setAnnounceIntervalSeconds(this.bootstrapRecord.settings.intervalSeconds)
+    const ringBuffers = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
     const { clock } = node
     const mine = (): boolean => node.startCount === startCount && node.member !== null
     const frontEnd = new FrontEnd({
       clock,
       store,
-      control,
+      sharedServingState,
       ringBuffers,
       injectedBug: options.injectedBug,
       rateLimitChangesPerSecond: options.rateLimitChangesPerSecond,
       seed: this.memberSeedGenerator.nextUint32() | 0,
-      onResponseSent: (to, bytes) => this.onResponse(node, to, bytes),
+      onResponseSent: (to, bytes) => this.onResponseSentToClient(node, to, bytes),
       onChangesSubmitted: (...of) => this.checkers.recordSubmittedChanges(nodeNumber, ...of),
       wakeReplicaLoop: () => node.member?.wakeEventLoop(),
     })
@@ -358,7 +359,7 @@ export class Cluster {
       nodeNumber,
       startCount,
       name: node.name,
-      address: addressOfNode(this.connections.nodeWhoseAddressIsUsedBy(nodeNumber)),
+      address: addressOfNode(this.connections.originalOwnerOfNodeAddress(nodeNumber)),
       initialMembers: node.joinsExistingCluster ? [] : this.initialMembers,
       joinAddresses: node.joinsExistingCluster ? this.memberAddressesExcept(nodeNumber) : null,
       maxVoters: options.maxVoters,
@@ -371,15 +372,15 @@ export class Cluster {
       clock,
       disk: diskWithInjectedBug(options.injectedBug, disk),
       store,
-      control,
-      producers: frontEnd.producers,
+      sharedServingState,
+      frontEndRingBuffers: frontEnd.udpAndBrowserRingBuffers,
       snapshotLogBytes: options.snapshotLogBytes,
       preferHighest: options.preferHighest,
       backupRestores: this.backupRestores,
       sharedPasskey: this.sharedPasskey,
       random: this.memberSeedGenerator.fork(),
       breakConnection: (from, channel) => mine() && this.connections.network.break(from, nodeNumber, channel),
-      isConnectionDown: (to, channel) => this.connections.isDown(nodeNumber, to, channel),
+      isConnectionDown: (to, channel) => this.connections.isConnectionKnownDown(nodeNumber, to, channel),
       invariantObserver: node.runsFromCopiedDisk
         ? this.checkers.observerForCopiedDisk(nodeNumber)
         : this.checkers.createObserver(nodeNumber, startCount, store),
@@ -462,12 +463,12 @@ export class Cluster {
     this.hasPendingAsyncWork = true
     node.clock.clear()
     // After a reboot, the monotonic clock has a new origin.
-    if (how === 'power') node.clock = this.createClock()
+    if (how === 'power') node.clock = this.createDriftingNodeClock()
     else if (node.clock.isPaused) node.clock.resume()
   }
 
   /** Destroys a node's disk, so that the member never returns under its ID. */
-  loseDisk(number: number): void {
+  destroyNodeDisk(number: number): void {
     const node = this.node(number)
     this.trace.recordEvent(number, 'lostDisk')
     this.tearDownProcess(node, 'power')
@@ -540,8 +541,8 @@ export class Cluster {
     this.connections.network.heal()
     this.connections.network.conditions = RELIABLE_CONDITIONS
     for (const node of this.nodes) {
-      if (node.duplicatedNodeNumber !== 0) this.crashNode(node.nodeNumber, 'process')
-      node.isPermanentlyGone ||= node.duplicatedNodeNumber !== 0
+      if (node.copiedFromNodeNumber !== 0) this.crashNode(node.nodeNumber, 'process')
+      node.isPermanentlyGone ||= node.copiedFromNodeNumber !== 0
       if (node.isPermanentlyGone) continue
       this.setDiskFault(node.nodeNumber, 'none')
       this.setDiskSlowdown(node.nodeNumber, 1)
@@ -557,5 +558,5 @@ export class Cluster {
 }
 
 const isLiveDuplicateNode = (s: SimulatedNode): boolean =>
-  s.duplicatedNodeNumber !== 0 && !s.isPermanentlyGone
+  s.copiedFromNodeNumber !== 0 && !s.isPermanentlyGone
 const replicaNameOfNode = (number: number): string => `r${number}`

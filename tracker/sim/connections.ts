@@ -35,7 +35,7 @@ export class Connections {
   /** For each message on an ordered connection, the process that was listening when it was sent. */
   private readonly intendedProcessByFrame = new WeakMap<Frame, SimulatedMemberProcess | null>()
   /** Maps a node's number to the node that runs a copy of its disk and has taken over its address. */
-  private readonly takerNodeByAddressOwner = new Map<number, number>()
+  private readonly addressTakerByOriginalNode = new Map<number, number>()
   private readonly nodesThatHaveSentFrames = new Set<number>()
   /** Connections that are broken and being redialed. */
   private readonly brokenConnectionKeys = new Set<string>()
@@ -59,7 +59,7 @@ export class Connections {
     const { channel } = frame
     this.nodesThatHaveSentFrames.add(from)
     if (channel === null) this.network.send(from, to, frame)
-    else if (this.isDown(from, to, channel))
+    else if (this.isConnectionKnownDown(from, to, channel))
       this.options.trace.recordEvent(from, 'lost', to, ...frame.traceFields)
     else {
       this.intendedProcessByFrame.set(frame, this.nodeListeningAtAddressOf(to).member)
@@ -68,7 +68,7 @@ export class Connections {
   }
 
   /** Returns true if a connection is down and the sender knows it. */
-  isDown(from: number, to: number, channel: number): boolean {
+  isConnectionKnownDown(from: number, to: number, channel: number): boolean {
     return (
       this.network.isCut(from, to) ||
       this.nodeListeningAtAddressOf(to).member?.acceptsMemberConnections !== true ||
@@ -82,22 +82,22 @@ export class Connections {
 
   /** Routes the address of node `number` to node `by`, as after a network or DNS change. */
   takeOverAddress(number: number, by: number): void {
-    this.takerNodeByAddressOwner.set(number, by)
+    this.addressTakerByOriginalNode.set(number, by)
     this.breakAllConnectionsTo(number)
   }
 
   /** Gives the addresses that node `by` has taken over back to their original nodes. */
   releaseTakenOverAddresses(by: number): void {
-    for (const [number, taker] of this.takerNodeByAddressOwner)
+    for (const [number, taker] of this.addressTakerByOriginalNode)
       if (taker === by) {
-        this.takerNodeByAddressOwner.delete(number)
+        this.addressTakerByOriginalNode.delete(number)
         this.breakAllConnectionsTo(number)
       }
   }
 
   /** Returns the node number whose address this node uses. */
-  nodeWhoseAddressIsUsedBy(number: number): number {
-    return [...this.takerNodeByAddressOwner].find(([, by]) => by === number)?.[0] ?? number
+  originalOwnerOfNodeAddress(number: number): number {
+    return [...this.addressTakerByOriginalNode].find(([, by]) => by === number)?.[0] ?? number
   }
 
   private breakAllConnectionsTo(to: number): void {
@@ -106,11 +106,11 @@ export class Connections {
   }
 
   private nodeListeningAtAddressOf(number: number): NodeConnectionState {
-    return this.options.nodeByNumber(this.takerNodeByAddressOwner.get(number) ?? number)
+    return this.options.nodeByNumber(this.addressTakerByOriginalNode.get(number) ?? number)
   }
 
   private deliverFrame(from: number, to: number, frame: Frame): void {
-    const at = frame.isResponse === true ? to : (this.takerNodeByAddressOwner.get(to) ?? to)
+    const at = frame.isResponse === true ? to : (this.addressTakerByOriginalNode.get(to) ?? to)
     const { member } = this.options.nodeByNumber(at)
     const ended =
       member?.acceptsMemberConnections !== true || this.intendedProcessByFrame.get(frame) !== member

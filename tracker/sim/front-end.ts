@@ -95,7 +95,7 @@ class InMemoryUdpSocket implements UdpSocket {
 export type FrontEndDependencies = {
   readonly clock: MemberClock
   readonly store: Store
-  readonly control: SharedReplicaState
+  readonly sharedServingState: SharedReplicaState
   readonly ringBuffers: FrontEndRingBuffers
   readonly seed: number
   readonly injectedBug: InjectedBug | null
@@ -125,14 +125,17 @@ export class FrontEnd {
   private readonly udpWorkerLoop: WorkerLoop
   private readonly pendingCommitTable: PendingCommits
   /** The ring buffers of UDP clients and of browsers. */
-  readonly producers: readonly FrontEndRingBuffers[]
+  readonly udpAndBrowserRingBuffers: readonly FrontEndRingBuffers[]
   private wakeupTimer: Timer | null = null
   private nextWakeAtMs = Number.POSITIVE_INFINITY
 
   constructor(parts: FrontEndDependencies) {
-    const { store, control: replicaStatus, ringBuffers, clock, seed } = parts
+    const { store, sharedServingState: replicaStatus, ringBuffers, clock, seed } = parts
     this.dependencies = parts
-    this.producers = [ringBuffers, new SimulatedBrowserPeers(parts, ~seed, parts.wakeReplicaLoop).ringBuffers]
+    this.udpAndBrowserRingBuffers = [
+      ringBuffers,
+      new SimulatedBrowserPeers(parts, ~seed, parts.wakeReplicaLoop).ringBuffers,
+    ]
     this.sockets = [
       new InMemoryUdpSocket(4, parts.onResponseSent),
       new InMemoryUdpSocket(6, parts.onResponseSent),
@@ -203,7 +206,7 @@ export class FrontEnd {
 
   private runWorkerLoopUntilIdle(): void {
     const { changeRing, udpWorkerLoop, dependencies } = this
-    udpWorkerLoop.pollAllSocketsNext()
+    udpWorkerLoop.pollAllSocketsNextIteration()
     for (;;) {
       const first = changeRing.tail
       const busy = udpWorkerLoop.runIteration()

@@ -183,7 +183,7 @@ export class ReferenceModel {
   index = 0
   clusterTimeMs = 0
   private restoreInProgress: { restoreId: string; chunks: Int32Array[]; clusterTimeMs: number } | null = null
-  private readonly lastBatchByMember = new Map<number, { incarnation: number; number: number }>()
+  private readonly lastAppliedBatchByMemberId = new Map<number, { incarnation: number; number: number }>()
 
   apply(
     entry: HistoryEntry,
@@ -214,8 +214,8 @@ export class ReferenceModel {
   }
 
   /** Forgets the number of the last batch of changes that a removed member submitted. */
-  forgetMember(member: number): void {
-    this.lastBatchByMember.delete(member)
+  forgetLastBatchOfMember(member: number): void {
+    this.lastAppliedBatchByMemberId.delete(member)
   }
 
   private applyRestoreChunk({ restoreId, number, words }: RestoreChunk): void {
@@ -267,12 +267,12 @@ export class ReferenceModel {
   }
 
   private acceptIfNextBatchInOrder({ memberId, incarnation, number }: DecodedMemberBatch): boolean {
-    const last = this.lastBatchByMember.get(memberId) ?? { incarnation: 0, number: 0 }
+    const last = this.lastAppliedBatchByMemberId.get(memberId) ?? { incarnation: 0, number: 0 }
     const next =
       incarnation > last.incarnation
         ? number === 1
         : incarnation === last.incarnation && number === ((last.number + 1) | 0)
-    if (next) this.lastBatchByMember.set(memberId, { incarnation, number })
+    if (next) this.lastAppliedBatchByMemberId.set(memberId, { incarnation, number })
     return next
   }
 

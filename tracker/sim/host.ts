@@ -66,7 +66,7 @@ export interface MemberObserver {
   onMemberRemoved(id: number, index: number): void
   onRoleChanged(role: string, term: number, leader: number): void
   /** Another member has told this one that it was removed. */
-  onRemovalNotice(): void
+  onToldOfOwnRemoval(): void
 }
 
 export type NodeEnvironment = {
@@ -88,8 +88,8 @@ export type NodeEnvironment = {
   readonly random: Random
   readonly disk: LogDisk
   readonly store: Store
-  readonly control: SharedReplicaState
-  readonly producers: readonly FrontEndRingBuffers[]
+  readonly sharedServingState: SharedReplicaState
+  readonly frontEndRingBuffers: readonly FrontEndRingBuffers[]
   readonly snapshotLogBytes: number
   /** If true, leadership moves to the up-to-date member with the highest `--id`. */
   readonly preferHighest: boolean
@@ -141,7 +141,7 @@ export interface SimulatedMemberProcess {
   /** Node numbers of all cluster members in this member's applied Raft configuration, including itself. */
   readonly memberNodeNumbers: readonly number[]
   /** Node numbers of the voters, with one list per half of a joint configuration. */
-  readonly voterNodeNumberSets: readonly (readonly number[])[]
+  readonly voterNodesPerJointConfigHalf: readonly (readonly number[])[]
   /** True while the member is in a joint Raft configuration, in the middle of a membership change. */
   readonly isInJointConfiguration: boolean
   /** True if the member has applied its whole Raft log, so that no membership change is pending. */
@@ -150,18 +150,18 @@ export interface SimulatedMemberProcess {
    * True if the member has won a Raft election. `isLeader` also requires that it has applied an entry of its
    * term.
    */
-  readonly hasWonElection: boolean
+  readonly hasRaftLeaderRole: boolean
   /** True if the member was the leader as of its last loop iteration. */
   readonly isLeader: boolean
   readonly term: number
-  readonly applied: number
+  readonly appliedLogIndex: number
   /** Number of write batches that the member's Raft log has synced to disk. */
   readonly syncedLogBatchCount: number
   /**
    * Returns the number of synced log batches that this member has on record for the member `of`, or -1 if it
    * has no record of that member's current process.
    */
-  recordedSyncedBatchCountOf(of: SimulatedMemberProcess): number
+  lastKnownSyncedBatchCountOf(of: SimulatedMemberProcess): number
   /**
    * A random ID of this run of the process, which distinguishes it from one started from a copy of its disk.
    */

@@ -52,7 +52,7 @@ export type SimulatedNode = {
    */
   runsFromCopiedDisk: boolean
   /** If this node runs from a copy of another running node's disk, the number of that node. Otherwise 0. */
-  duplicatedNodeNumber: number
+  copiedFromNodeNumber: number
   /** Callbacks that arrived while the process was paused. */
   callbacksDeferredByPause: (() => void)[]
 }

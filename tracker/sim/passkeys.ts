@@ -20,7 +20,7 @@ import type { NodeEnvironment } from './host.ts'
 
 const PASSKEY_NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */
-const SETTING_PROPAGATION_MS = 3000
+const MAX_SETTING_PROPAGATION_MS = 3000
 
 export type ByteTotals = { downloadedBytes: number; uploadedBytes: number }
 
@@ -79,7 +79,7 @@ export class SimulatedPasskey {
   passkeyForNewClient(nowMs: number): string | null {
     if (this.passkeyText === null) return null
     this.availableSinceMs = Math.min(this.availableSinceMs, nowMs)
-    return this.wasEnabledAfterBootstrap && nowMs < this.availableSinceMs + SETTING_PROPAGATION_MS
+    return this.wasEnabledAfterBootstrap && nowMs < this.availableSinceMs + MAX_SETTING_PROPAGATION_MS
       ? null
       : this.passkeyText
   }

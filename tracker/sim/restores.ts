@@ -55,7 +55,7 @@ function splitChunkIntoRecords(chunk: Int32Array): Int32Array[] {
 }
 
 /** Runs the leader's periodic tasks: version upgrade, restore and passkey creation. */
-export function runLeaderTasks(
+export function runUpgradeRestoreAndPasskeyTasks(
   environment: NodeEnvironment,
   member: LeaderMember,
   directory: Directory,

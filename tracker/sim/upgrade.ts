@@ -11,14 +11,14 @@ import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import type { NodeEnvironment } from './host.ts'
 
 /** Simulation time by which all replicas have begun their upgrade to the newest version. */
-const LATEST_UPGRADE_TIME_MS = 7000
+const UPGRADE_START_DEADLINE_MS = 7000
 
 /**
  * Draws a replica's upgrade time. Returns 0, the newest version from the start, for a joining replica or if
  * `upgrades` is false.
  */
 export const randomUpgradeTimeMs = (random: Random, upgrades: boolean, joins: boolean): number =>
-  upgrades && !joins ? random.between(0, LATEST_UPGRADE_TIME_MS) : 0
+  upgrades && !joins ? random.between(0, UPGRADE_START_DEADLINE_MS) : 0
 
 /** Returns the highest cluster version that a replica supports at `nowMs`. */
 export const maxClusterVersionAt = (upgradedMs: number, nowMs: number): number =>

@@ -202,7 +202,7 @@ export class Client implements SimulatedClient {
     const hashes =
       kind === 'scrape' ? this.random.shuffle([...this.options.infoHashes]).slice(0, 2) : [this.infoHash]
     this.plannedAnnounce = planned
-    this.currentOperation = checkers.registerRequest({
+    this.currentOperation = checkers.registerClientOperation({
       transactionId: makeTransactionId(this.clientNumber, ++this.requestCount),
       kind,
       infoHashWords: hashes.map(firstInt32OfInfoHash),

@@ -295,7 +295,7 @@ class CaseRunner {
       )
       if (kind !== 'refresh') changes.push(words)
       else if (this.announcer.announce(words, 0, 0, 1, new Uint16Array(900), 0) === 1)
-        refreshes.push(this.announcer.encodedRefresh)
+        refreshes.push(this.announcer.encodedPeerRefresh)
     }
     for (const s of swarms) this.seenSwarmNames.add(s)
     this.applyBatchEntry(this.timeMs, changes, refreshes)

@@ -67,7 +67,7 @@ export class SwarmReferenceModel {
     if (tag !== 0 && !sameTag)
       for (const [key, peer] of swarm.peers)
         if (peer.identityTag === tag && peer.isIpv6 === isIpv6 && key !== address) {
-          if (!this.isEndpointMove(key, address)) own = 0
+          if (!this.couldBeSameClientEndpoints(key, address)) own = 0
           else {
             swarm.peers.delete(key)
             if (!known) wasSeeder = peer.seeder
@@ -105,7 +105,7 @@ export class SwarmReferenceModel {
     swarm.browsers.set(peerId, { seeder, ownerReplicas: new Set([...(old?.ownerReplicas ?? []), owner]) })
   }
 
-  leaveBrowser(hash: string, peerId: string, owner: string): void {
+  disconnectBrowserFromReplica(hash: string, peerId: string, owner: string): void {
     const browsers = this.swarms.get(hash)?.browsers
     const browser = browsers?.get(peerId)
     browser?.ownerReplicas.delete(owner)
@@ -115,18 +115,18 @@ export class SwarmReferenceModel {
   /** Removes all WebSocket connections of one run of a member's process. */
   removeBrowsersOfReplica(owner: string): void {
     for (const [hash, { browsers }] of this.swarms)
-      for (const peerId of [...browsers.keys()]) this.leaveBrowser(hash, peerId, owner)
+      for (const peerId of [...browsers.keys()]) this.disconnectBrowserFromReplica(hash, peerId, owner)
   }
 
   removePeer(hash: string, address: string, v6: boolean, tag: number): void {
     const peers = this.swarms.get(hash)?.peers
     if (peers === undefined || peers.delete(address) || this.clusterVersion < 2 || tag === 0) return
     for (const [key, peer] of peers)
-      if (peer.identityTag === tag && peer.isIpv6 === v6 && this.isEndpointMove(key, address))
+      if (peer.identityTag === tag && peer.isIpv6 === v6 && this.couldBeSameClientEndpoints(key, address))
         peers.delete(key)
   }
 
-  private isEndpointMove(from: string, to: string): boolean {
+  private couldBeSameClientEndpoints(from: string, to: string): boolean {
     return portOf(from) === portOf(to) || (this.clusterVersion >= 2 && hostOf(from) === hostOf(to))
   }
 

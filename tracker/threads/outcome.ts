@@ -5,7 +5,7 @@ import { WordRing } from './ring.ts'
 
 /**
  * Outcome of a change to the swarm table: it was committed and applied. The alternatives are REFUSED and
- * UNKNOWN (docs/concepts/consistency.md, "Three outcomes").
+ * COMMIT_OUTCOME_UNKNOWN (docs/concepts/consistency.md, "Three outcomes").
  */
 export const APPLIED = 1
 /** The change was never appended to the Raft log. The client gets an error response. */
@@ -14,8 +14,8 @@ export const REFUSED = 2
  * The change was not committed in time but may still take effect. UDP clients get no response, and HTTP
  * clients get a 503.
  */
-export const UNKNOWN = 3
-export type ChangeCommitResult = typeof APPLIED | typeof REFUSED | typeof UNKNOWN
+export const COMMIT_OUTCOME_UNKNOWN = 3
+export type ChangeCommitResult = typeof APPLIED | typeof REFUSED | typeof COMMIT_OUTCOME_UNKNOWN
 
 const INT32_WORDS_PER_RECORD = 4
 
@@ -86,7 +86,7 @@ export class OutcomeRing {
    * The ring's shared control words. A front end on the event loop waits with `Atomics.waitAsync` on the
    * sleep flag at index 32.
    */
-  get control(): Int32Array<SharedArrayBuffer> {
+  get controlWords(): Int32Array<SharedArrayBuffer> {
     return this.ring.controlWords
   }
 }

@@ -10,7 +10,7 @@ import type { SharedReplicaState } from './state.ts'
  * Maximum time that a front end sleeps while it waits for the results of its changes. This bounds the delay
  * from a lost wakeup.
  */
-const MAX_SLEEP_MS = 1000
+const MAX_SLEEP_AWAITING_COMMIT_MS = 1000
 
 /** The fields that every front end keeps for a request whose change is waiting to be committed. */
 export type PendingCommit = {
@@ -81,8 +81,8 @@ export class PendingChanges<P extends PendingCommit> {
         setImmediate(wake)
       } else this.watchCommitResults(drain)
     }
-    const wait = this.trySetSleepFlag()
-      ? Atomics.waitAsync(this.commitResultRing.control, 32, 1, MAX_SLEEP_MS)
+    const wait = this.markAsleepUnlessResultsReady()
+      ? Atomics.waitAsync(this.commitResultRing.controlWords, 32, 1, MAX_SLEEP_AWAITING_COMMIT_MS)
       : null
     if (wait?.async) void wait.value.then(wake)
     else setImmediate(wake)
@@ -92,7 +92,7 @@ export class PendingChanges<P extends PendingCommit> {
    * Tells the replica thread that this front end is going to sleep. Returns false, and stays awake, if
    * results of changes are already available.
    */
-  private trySetSleepFlag(): boolean {
+  private markAsleepUnlessResultsReady(): boolean {
     this.commitResultRing.setFrontEndSleeping(true)
     if (!this.commitResultRing.hasUnreadOutcome()) return true
     this.commitResultRing.setFrontEndSleeping(false)
@@ -100,7 +100,7 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /**
-   * Calls `settle` with each change's sequence number and result (APPLIED, REFUSED or UNKNOWN). `settle` must
+   * Calls `settle` with each change's sequence number and result (a `ChangeCommitResult`). `settle` must
    * call `releaseSlot` once it has finished with a change.
    */
   handleCommitResults(settle: (sequence: number, outcome: number) => void): void {
@@ -126,7 +126,7 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /** Calls `abandon` once for each change that has waited longer than `waitMs`. */
-  abandonTimedOut(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
+  abandonTimedOutChanges(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
     const { changeRing } = this
     for (let n = this.oldestPendingSequenceNumber; n !== changeRing.tail; n = (n + 1) | 0) {
       const change = this.pendingChangeAt(n)

@@ -43,9 +43,9 @@ while (
     changeRing.markRecordsRead(n)
     consumedChangeCount += n
     while (!commitResultRing.push(first, n, (first & 1) === 0 ? APPLIED : REFUSED))
-      throw new Error('outcome ring full')
+      throw new Error('the ring buffer of commit results is full')
     commitResultRing.publishToFrontEnd()
-    if (commitResultRing.clearSleepFlag()) Atomics.notify(commitResultRing.control, 32)
+    if (commitResultRing.clearSleepFlag()) Atomics.notify(commitResultRing.controlWords, 32)
   }
   const m = refreshRing.drain(refreshReadBuffer, 0, 7)
   for (let i = 0; i < m; i++) checksums[1] = (Math.imul(checksums[1]!, 31) + refreshReadBuffer[i]!) | 0

@@ -14,7 +14,13 @@ import {
   WordRing,
 } from './ring.ts'
 import type { ConsumerThreadOptions } from './ring-thread.case.ts'
-import { allocateSharedStateBuffer, SERVING, SharedReplicaState, STOPPING, WAITING } from './state.ts'
+import {
+  allocateSharedStateBuffer,
+  SERVING,
+  SharedReplicaState,
+  STOPPING,
+  WAITING_FOR_LEADER_OR_LEASE,
+} from './state.ts'
 
 const CHANGE_COUNT = 60_000
 const WORD_COUNT = 60_000
@@ -77,7 +83,7 @@ test('change records and refreshes reach a second thread, which reports a result
     if (busy || freed > before) continue
     outcomes.setFrontEndSleeping(true)
     if (!outcomes.hasUnreadOutcome()) {
-      const sleep = Atomics.waitAsync(outcomes.control, 32, 1, 5)
+      const sleep = Atomics.waitAsync(outcomes.controlWords, 32, 1, 5)
       if (sleep.async) await sleep.value
     }
     outcomes.setFrontEndSleeping(false)
@@ -138,6 +144,6 @@ test('reads need a lease and the serving state; responses to committed changes a
   assert.deepEqual(may(1000), [false, false])
   control.setState(STOPPING)
   assert.deepEqual(may(999), [false, true])
-  control.setState(WAITING)
+  control.setState(WAITING_FOR_LEADER_OR_LEASE)
   assert.deepEqual(may(999), [false, false])
 })

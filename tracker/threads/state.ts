@@ -6,7 +6,7 @@ export const STARTING = 0
 /** Replica state: it holds a lease and serves announces and scrapes. */
 export const SERVING = 1
 /** Replica state: there is no leader or no lease, so requests wait. */
-export const WAITING = 2
+export const WAITING_FOR_LEADER_OR_LEASE = 2
 /** Replica state: shutting down. Pending requests get their responses, but new ones are not accepted. */
 export const STOPPING = 3
 
@@ -17,12 +17,12 @@ const CONNECTION_ID_GRACE_WORD_INDEX = 2
 const DISK_FULL_WORD_INDEX = 3
 const REPLICA_SLEEPING_WORD_INDEX = 16
 const LEASE_EXPIRY_WORD_INDEX = 8 // The lease expiry is a float64 that occupies words 8 and 9.
-const PAUSE_WAIT_WORD_INDEX = 24
+const BLOCK_REPLICA_THREAD_WORD_INDEX = 24
 /** Index of the word that numbers this member's current period as leader. It holds 0 on other members. */
 const LEADERSHIP_PERIOD_WORD_INDEX = 20
 /** Index of the first word of an array with each recent leadership period's start and lease expiry. */
 const LEADERSHIP_TIMES_WORD_INDEX = 32
-const LEADERSHIP_PERIOD_SLOTS = 4
+const RECENT_LEADERSHIP_PERIODS_KEPT = 4
 
 export const allocateSharedStateBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
 
@@ -31,7 +31,7 @@ export const monotonicMs = (): number => Number(process.hrtime.bigint() / 1000n)
 
 /** Returns the float64 index at which a leadership period's start time and lease expiry are stored. */
 const leadershipTimesFloatIndex = (tenure: number): number =>
-  LEADERSHIP_TIMES_WORD_INDEX / 2 + (tenure % LEADERSHIP_PERIOD_SLOTS) * 2
+  LEADERSHIP_TIMES_WORD_INDEX / 2 + (tenure % RECENT_LEADERSHIP_PERIODS_KEPT) * 2
 
 export class SharedReplicaState {
   private readonly int32View: Int32Array<SharedArrayBuffer>
@@ -157,12 +157,12 @@ export class SharedReplicaState {
 
   /** Blocks the replica thread for `forMs`, or until `unblockReplicaThread` is called. */
   blockReplicaThread(forMs: number): void {
-    Atomics.wait(this.int32View, PAUSE_WAIT_WORD_INDEX, 0, forMs)
+    Atomics.wait(this.int32View, BLOCK_REPLICA_THREAD_WORD_INDEX, 0, forMs)
   }
 
   /** Unblocks the replica thread if it is in `blockReplicaThread`. Called from another thread. */
   unblockReplicaThread(): void {
-    Atomics.notify(this.int32View, PAUSE_WAIT_WORD_INDEX)
+    Atomics.notify(this.int32View, BLOCK_REPLICA_THREAD_WORD_INDEX)
   }
 
   /** Wakes the replica thread if it is asleep. A front end calls this after publishing to a ring. */

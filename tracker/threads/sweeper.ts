@@ -16,7 +16,7 @@ export class PeriodicClientSweeper {
   constructor(intervalMs: number, sweep: () => boolean) {
     this.activeIntervalMs = intervalMs
     this.sweepClients = sweep
-    this.reschedule(false)
+    this.restartSweepTimer(false)
   }
 
   /**
@@ -25,7 +25,7 @@ export class PeriodicClientSweeper {
   resumeNormalRate(): void {
     this.sweepsWithoutClients = 0
     if (!this.isInIdleMode) return
-    this.reschedule(false)
+    this.restartSweepTimer(false)
     this.sweepClients()
   }
 
@@ -34,7 +34,7 @@ export class PeriodicClientSweeper {
     this.isInIdleMode = false
   }
 
-  private reschedule(idle: boolean): void {
+  private restartSweepTimer(idle: boolean): void {
     clearInterval(this.timer)
     this.isInIdleMode = idle
     this.timer = setInterval(() => this.tick(), idle ? IDLE_SWEEP_INTERVAL_MS : this.activeIntervalMs).unref()
@@ -43,6 +43,6 @@ export class PeriodicClientSweeper {
   private tick(): void {
     this.sweepsWithoutClients = this.sweepClients() ? 0 : this.sweepsWithoutClients + 1
     const idle = this.sweepsWithoutClients * this.activeIntervalMs >= IDLE_SWEEP_INTERVAL_MS
-    if (idle !== this.isInIdleMode) this.reschedule(idle)
+    if (idle !== this.isInIdleMode) this.restartSweepTimer(idle)
   }
 }

@@ -8,7 +8,7 @@ import { TokenAuthenticator } from '@skep/tracker/admin/auth/tokens.ts'
 import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { deriveClientKeySecret, encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
-import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
+import { AUTH_ACCEPTED } from '@skep/tracker/frontend/auth/rejections.ts'
 import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { listCredentials, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
@@ -85,7 +85,7 @@ export function credentialTargets(): FuzzTarget[] {
   const words = new Int32Array(5)
   const tokens = new TokenAuthenticator()
   tokens.setRootTokens([TOKEN])
-  const admits = (): boolean => gate.authenticate(shown, words, 0) === ADMITTED
+  const admits = (): boolean => gate.authenticate(shown, words, 0) === AUTH_ACCEPTED
   const byUdp = signedUrlData(key, ANNOUNCE_PACKET, '/announce', hmac)
   const url = (random: Random): string =>
     random.pick([`/announce?t=${random.pick(passkeys)}`, `/t/${random.pick(passkeys)}/announce`, byUdp])

@@ -8,7 +8,10 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { parseAccessList } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { OPTION_TABLE } from '@skep/tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
-import { createFuzzFixture, fuzzDatagram } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
+import {
+  checkResponseToFuzzedDatagram,
+  createFuzzFixture,
+} from '@skep/tracker/frontend/udp/packet-bench.case.ts'
 import { parsePeersFile } from '@skep/tracker/server/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
@@ -74,7 +77,7 @@ export function packetTarget(): FuzzTarget {
     bytes[0] = random.below(256)
     bytes.set(body, 1)
     keep(bytes)
-    fuzzDatagram(fuzz, bytes)
+    checkResponseToFuzzedDatagram(fuzz, bytes)
   })
 }
 

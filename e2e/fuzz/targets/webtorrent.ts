@@ -58,7 +58,7 @@ export function webTorrentTarget(): FuzzTarget {
   const replica = new LocalReplica()
   // Stop the replica's own loop. The target steps it manually.
   void replica.stop()
-  const { store, control: replicaStatus, changeRingBuffers } = replica
+  const { store, sharedState: replicaStatus, changeRingBuffers } = replica
   const tracker = new WebTracker({
     store,
     replicaStatus,

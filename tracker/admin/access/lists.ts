@@ -81,7 +81,7 @@ export type AccessFileWatchers = {
 }
 
 /** Reads the configured list files. Rejects with an InvalidListError if one is unreadable or invalid. */
-export async function openAccessFiles(
+export async function loadAccessListFiles(
   config: AccessListConfig,
   log: Logger,
   signal: AbortSignal,
@@ -169,8 +169,11 @@ const whenAborted = (signal: AbortSignal): Promise<void> =>
     signal.addEventListener('abort', () => resolve(), { once: true })
   })
 
-const isListApplied = (changes: ClusterStateEditor, list: AccessOrNetworkList, bytes: Uint8Array): boolean =>
-  changes.accessListSummary(list).active && Buffer.concat(changes.entries(list)).equals(bytes)
+const doesClusterListMatch = (
+  changes: ClusterStateEditor,
+  list: AccessOrNetworkList,
+  bytes: Uint8Array,
+): boolean => changes.accessListSummary(list).active && Buffer.concat(changes.entries(list)).equals(bytes)
 
 async function commitList(
   changes: ClusterStateEditor,
@@ -179,7 +182,7 @@ async function commitList(
 ): Promise<void> {
   // Skip the commit if the leader already committed the same list from its own file. On a follower the commit
   // would fail, because only the leader can change lists.
-  if (isListApplied(changes, list, bytes)) return
+  if (doesClusterListMatch(changes, list, bytes)) return
   const changed = await changes.changeAccessList(list, 'replace', null, bytes)
   if (changed.kind !== 'done') throw new Error(changed.reason)
 }
@@ -206,7 +209,7 @@ async function commitStartupList(
     )
   const until = performance.now() + LEADER_COMMIT_WAIT_MS
   while (!signal.aborted) {
-    if (isListApplied(changes, listId, parsedEntries.packedEntries)) break
+    if (doesClusterListMatch(changes, listId, parsedEntries.packedEntries)) break
     const changed = await changes.changeAccessList(listId, 'replace', null, parsedEntries.packedEntries)
     if (changed.kind === 'done') break
     if (changed.kind === 'full' || changed.kind === 'invalid')

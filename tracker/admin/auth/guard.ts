@@ -2,7 +2,7 @@
 // valid token, and cross-origin or DNS rebinding requests from browsers.
 
 import { isIP } from 'node:net'
-import type { PresentedToken } from './tokens.ts'
+import type { VerifiedToken } from './tokens.ts'
 
 export type AuthHeaders = {
   readonly authorization?: string | undefined
@@ -24,7 +24,7 @@ export type AuthRejection = {
 export type AuthResult =
   | AuthRejection
   | { readonly kind: 'public' }
-  | { readonly kind: 'authenticated'; readonly token: PresentedToken }
+  | { readonly kind: 'authenticated'; readonly token: VerifiedToken }
 
 /**
  * Protects against DNS rebinding, in which a page on evil.example resolves its own name to 127.0.0.1 and
@@ -46,7 +46,7 @@ export function isHostAllowed(host: string | undefined, names: readonly string[]
  */
 export function authenticate(
   headers: AuthHeaders,
-  find: (token: string) => PresentedToken | null,
+  find: (token: string) => VerifiedToken | null,
   names: readonly string[],
   isPublic: boolean,
 ): AuthResult {

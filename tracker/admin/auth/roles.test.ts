@@ -53,7 +53,7 @@ async function startControlApi(t: TestContext) {
 /**
  * Makes a call with an empty request. Returns the PermissionDenied message, or '' if the call was authorized.
  */
-async function permissionDenialOf(
+async function callAndGetDenialMessage(
   client: ClusterClient,
   call: keyof typeof METHOD_ACCESS_RULES,
 ): Promise<string> {
@@ -77,12 +77,12 @@ test('a role permits the calls that require it or a lower role, and a denial nam
     const { name } = Cluster.method[call as keyof typeof METHOD_ACCESS_RULES]
     for (const [role, client] of clients)
       assert.equal(
-        await permissionDenialOf(client, call as keyof typeof METHOD_ACCESS_RULES),
+        await callAndGetDenialMessage(client, call as keyof typeof METHOD_ACCESS_RULES),
         isRoleAtLeast(role, required)
           ? ''
           : `${name} requires the ${required} role, but token "a-${role}" has the ${role} role`,
       )
-    assert.equal(await permissionDenialOf(root, call as keyof typeof METHOD_ACCESS_RULES), '')
+    assert.equal(await callAndGetDenialMessage(root, call as keyof typeof METHOD_ACCESS_RULES), '')
   }
 })
 

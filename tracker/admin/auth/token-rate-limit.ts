@@ -2,7 +2,7 @@
 // delayed, because on loopback its owner shares an address with any attacker. The limit only bounds the cost
 // of failed attempts and identifies their source; security rests on tokens having 256 bits.
 
-import { networkOf } from '../../replica/transport/handshake-limits.ts'
+import { ipNetworkKeyOf } from '../../replica/transport/handshake-limits.ts'
 
 /** Burst of invalid tokens allowed per address. During key rotation a client may try up to eight keys. */
 export const INVALID_TOKEN_BURST = 20
@@ -19,10 +19,10 @@ const MAX_RESPONSE_DELAY_MS = 5000
 /** Maximum number of tracked addresses. The least recently seen is evicted first. */
 const MAX_TRACKED_ADDRESSES = 256
 /** How long an address is reported in warnings after its last invalid token. */
-const WARNING_TTL_MS = 60_000
+const INVALID_TOKEN_WARNING_TTL_MS = 60_000
 
 /** The token bucket of one network. `attemptsLeft` is negative once the network is over the rate limit. */
-type AttemptBucket = { attemptsLeft: number; invalidTokenCount: number; lastAttemptAtMs: number }
+type InvalidTokenRateBucket = { attemptsLeft: number; invalidTokenCount: number; lastAttemptAtMs: number }
 
 /**
  * The penalty for an invalid token: the Retry-After time, and how long the response is delayed. Both are 0
@@ -33,7 +33,7 @@ export type InvalidTokenPenalty = { readonly retryAfterSeconds: number; readonly
 export class InvalidTokenLimiter {
   private readonly nowMs: () => number
   private readonly protectedServiceName: string
-  private readonly bucketsByNetwork = new Map<string, AttemptBucket>()
+  private readonly bucketsByNetwork = new Map<string, InvalidTokenRateBucket>()
 
   /** `serviceName` names the protected service in warnings. */
   constructor(now: () => number, serviceName = 'the control API') {
@@ -43,7 +43,7 @@ export class InvalidTokenLimiter {
 
   /** Records an invalid token from this address and returns its Retry-After time and response delay. */
   recordFailure(address: string): InvalidTokenPenalty {
-    const network = networkOf(address)
+    const network = ipNetworkKeyOf(address)
     const now = this.nowMs()
     const before = this.bucketsByNetwork.get(network) ?? {
       attemptsLeft: INVALID_TOKEN_BURST,
@@ -73,7 +73,7 @@ export class InvalidTokenLimiter {
 
   /** Returns a warning for each address that is currently over the rate limit for invalid tokens. */
   warnings(): string[] {
-    const since = this.nowMs() - WARNING_TTL_MS
+    const since = this.nowMs() - INVALID_TOKEN_WARNING_TTL_MS
     return [...this.bucketsByNetwork]
       .filter(([, w]) => w.attemptsLeft < 0 && w.lastAttemptAtMs >= since)
       .map(

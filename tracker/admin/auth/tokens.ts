@@ -14,7 +14,7 @@ export type StoredToken = {
 }
 
 /** A valid token that a client presented: its caller and its hash. */
-export type PresentedToken = { readonly caller: Caller; readonly tokenDigest: Uint8Array }
+export type VerifiedToken = { readonly caller: Caller; readonly tokenDigest: Uint8Array }
 
 /** Reserved name of the tokens derived from the network key. */
 export const ROOT_TOKEN_NAME = 'root'
@@ -47,14 +47,14 @@ export class TokenAuthenticator {
   }
 
   /** Authenticates a token. Returns null if it is not valid. */
-  authenticate(token: string): PresentedToken | null {
+  authenticate(token: string): VerifiedToken | null {
     const tokenDigest = tokenDigestOf(token)
     const caller = this.findCaller(tokenDigest)
     return caller === null ? null : { caller, tokenDigest }
   }
 
   /** True if a previously presented token is still valid with the same role. */
-  isStillValid({ caller, tokenDigest }: PresentedToken): boolean {
+  isStillValid({ caller, tokenDigest }: VerifiedToken): boolean {
     return this.findCaller(tokenDigest)?.role === caller.role
   }
 

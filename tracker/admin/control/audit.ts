@@ -45,7 +45,7 @@ type AuditSink = (audited: AuditRecord) => void
  * Returns an authorization check that runs before a request's body is read. It throws if the caller lacks
  * permission, and audits the denial.
  */
-export const createAuthorizer =
+export const createAuditingPermissionCheck =
   (audit: AuditSink) =>
   ({ method, values }: HandlerContext): void => {
     const { caller, address } = values.get(CALLER_CONTEXT_KEY)
@@ -64,7 +64,7 @@ export const createAuditInterceptor =
   async (request) => {
     if (methodRuleOf(request.method)?.isAudited !== true) return await next(request)
     const { caller, address } = request.contextValues.get(CALLER_CONTEXT_KEY)
-    const fields = request.stream ? '' : summarizeFields(request.method.input, request.message)
+    const fields = request.stream ? '' : formatPopulatedFields(request.method.input, request.message)
     const summary = `${request.method.name}${fields}`.slice(0, MAX_REQUEST_SUMMARY_LENGTH)
     const record = (outcome: string): void =>
       audit({ caller: caller.name, role: caller.role, from: address, request: summary, outcome })
@@ -84,7 +84,7 @@ const snakeCaseErrorCode = (error: unknown): string =>
   Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
 
 /** Formats the fields that are set, such as ` interval_seconds=900 members=r1,r2`. */
-function summarizeFields(schema: DescMessage, message: Message): string {
+function formatPopulatedFields(schema: DescMessage, message: Message): string {
   const reflected = reflect(schema, message)
   return schema.fields
     .filter((field) => reflected.isSet(field))
@@ -105,6 +105,8 @@ function summarizeFields(schema: DescMessage, message: Message): string {
 /** Formats bytes as hexadecimal, and quotes text that could be mistaken for another field or line. */
 const formatFieldValue = (value: unknown): string => {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
-  const text = isReflectMessage(value) ? summarizeFields(value.desc, value.message).trim() : String(value)
+  const text = isReflectMessage(value)
+    ? formatPopulatedFields(value.desc, value.message).trim()
+    : String(value)
   return /^[\w.:/+-]*$/.test(text) ? text : JSON.stringify(text)
 }

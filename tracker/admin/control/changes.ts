@@ -17,7 +17,7 @@ import {
   deniedNetworks,
   deniedNetworksStatus,
 } from '../../swarm/table/networks.ts'
-import { type Settings, settingsForClusterVersion, validateSettings } from '../../swarm/table/settings.ts'
+import { type Settings, validateSettings, withUnsupportedSettingsReset } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { CredentialManager, clusterVersionTooLowMessage } from './credentials.ts'
 import { createRestoreFunction, type RestoreBackupFunction } from './restore.ts'
@@ -76,7 +76,7 @@ export function createClusterStateEditor(
 ): ClusterStateEditor {
   const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
     const outcome = await propose(entry)
-    return changeResultOf(outcome, outcome === 'refused' ? await leaderHint() : '')
+    return proposalOutcomeToChangeResult(outcome, outcome === 'refused' ? await leaderHint() : '')
   }
   let last: Promise<unknown> = Promise.resolve()
   /** Serializes changes, so that a change's preconditions still hold when it is applied. */
@@ -95,7 +95,7 @@ export function createClusterStateEditor(
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', reason: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
-        const supported = settingsForClusterVersion(store.clusterVersion, change)
+        const supported = withUnsupportedSettingsReset(store.clusterVersion, change)
         const unsupported = Object.keys(change).find(
           (key) => supported[key as keyof Settings] !== change[key as keyof Settings],
         )
@@ -144,7 +144,10 @@ export function createClusterStateEditor(
 const accessListSummaryOf = (store: Store, list: AccessOrNetworkList): AccessListSummary =>
   list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : accessListStatus(store, list)
 
-function changeResultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): AdminChangeResult {
+function proposalOutcomeToChangeResult(
+  outcome: 'committed' | 'refused' | 'unknown',
+  leaderHint: string,
+): AdminChangeResult {
   if (outcome === 'committed') return { kind: 'done' }
   if (outcome === 'refused')
     return {

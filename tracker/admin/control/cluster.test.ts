@@ -24,13 +24,13 @@ import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { isHostAllowed } from '../auth/guard.ts'
 import { TokenAuthenticator } from '../auth/tokens.ts'
-import { controlToken } from '../keys/network-key.ts'
+import { deriveControlApiToken } from '../keys/network-key.ts'
 import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
 import { clusterServiceRoutes } from './cluster.ts'
 import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixture.case.ts'
 import { startControlServer } from './server.ts'
 
-const ROOT_TOKEN = controlToken('0123456789abcdef0123456789abcdef')
+const ROOT_TOKEN = deriveControlApiToken('0123456789abcdef0123456789abcdef')
 const INFO_HASH = Buffer.alloc(20, 7)
 
 /**
@@ -459,7 +459,7 @@ test('before bootstrap a replica serves status, drain and stop, and rejects call
 
 test('during key rotation the server accepts both tokens and the client tries its tokens until one is accepted', async (t) => {
   const { url, tokens } = await startControlApi(t)
-  const fresh = controlToken('f'.repeat(32))
+  const fresh = deriveControlApiToken('f'.repeat(32))
   const both = clusterClient(url, [fresh, ROOT_TOKEN])
   assert.equal((await both.status({})).name, 'r0')
   for await (const { status } of both.watch({})) {

@@ -24,7 +24,7 @@ import { type TopTalkersReport, toTopResponse } from './top.ts'
 export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 
 /** Operations available once the replica is a member of a cluster. */
-export type MemberOperations = {
+export type JoinedReplicaOperations = {
   readonly stateEditor: ClusterStateEditor
   readonly members: MembershipOperations
   /** Returns the client networks and torrents that currently have the most requests. */
@@ -39,7 +39,7 @@ export type MemberOperations = {
 export type ControlledReplica = {
   status(): Promise<StatusMessage>
   /** Returns the member operations, or null if the replica is not a running member. */
-  memberOperations(): MemberOperations | null
+  memberOperations(): JoinedReplicaOperations | null
   /** Describes what the replica is waiting for while it is not a cluster member. */
   membershipPendingReason(): string
   /**
@@ -64,13 +64,13 @@ export type StopOrStartRequest =
   | { readonly kind: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
   | { readonly kind: 'start' }
 
-const DEFAULT_WATCH_PERIOD_MS = 1000
-const MIN_WATCH_PERIOD_MS = 100
-const MAX_WATCH_PERIOD_MS = 60_000
+const DEFAULT_STATUS_WATCH_PERIOD_MS = 1000
+const MIN_STATUS_WATCH_PERIOD_MS = 100
+const MAX_STATUS_WATCH_PERIOD_MS = 60_000
 /** Maximum drain duration. */
 const MAX_DRAIN_DURATION_MS = 600_000
 
-const OPERATION_BY_PROTO_ENUM: Readonly<Record<number, Operation>> = {
+const ACCESS_OPERATION_BY_PROTO_ENUM: Readonly<Record<number, Operation>> = {
   [AccessOperation.REPLACE]: 'replace',
   [AccessOperation.ADD]: 'add',
   [AccessOperation.REMOVE]: 'remove',
@@ -80,7 +80,7 @@ const OPERATION_BY_PROTO_ENUM: Readonly<Record<number, Operation>> = {
 export const clusterServiceRoutes =
   (replica: ControlledReplica) =>
   (router: ConnectRouter): void => {
-    const requireMember = (): MemberOperations => {
+    const requireMember = (): JoinedReplicaOperations => {
       const member = replica.memberOperations()
       if (member !== null) return member
       throw new ConnectError(
@@ -93,10 +93,10 @@ export const clusterServiceRoutes =
     router.service(Cluster, {
       status: () => replica.status(),
       async *watch({ periodMs }, { signal }) {
-        const period = periodMs === 0 ? DEFAULT_WATCH_PERIOD_MS : periodMs
-        if (period < MIN_WATCH_PERIOD_MS || period > MAX_WATCH_PERIOD_MS)
+        const period = periodMs === 0 ? DEFAULT_STATUS_WATCH_PERIOD_MS : periodMs
+        if (period < MIN_STATUS_WATCH_PERIOD_MS || period > MAX_STATUS_WATCH_PERIOD_MS)
           throw new ConnectError(
-            `period_ms must be ${MIN_WATCH_PERIOD_MS} to ${MAX_WATCH_PERIOD_MS}`,
+            `period_ms must be ${MIN_STATUS_WATCH_PERIOD_MS} to ${MAX_STATUS_WATCH_PERIOD_MS}`,
             Code.InvalidArgument,
           )
         while (!signal.aborted) {
@@ -119,7 +119,7 @@ export const clusterServiceRoutes =
       async changeAccess({ list, operation, entries, expectedRevision }) {
         const { stateEditor } = requireMember()
         const number = accessListIdOf(list)
-        const named = OPERATION_BY_PROTO_ENUM[operation]
+        const named = ACCESS_OPERATION_BY_PROTO_ENUM[operation]
         if (named === undefined)
           throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
         if (entries.some((hash) => hash.length !== INFO_HASH_BYTES))
@@ -151,7 +151,7 @@ export const clusterServiceRoutes =
 /** Returns the handlers that drain, stop, reconfigure and start this replica. */
 function replicaStartStopHandlers(
   replica: ControlledReplica,
-  requireMember: () => MemberOperations,
+  requireMember: () => JoinedReplicaOperations,
 ): Partial<ServiceImpl<typeof Cluster>> {
   return {
     async drain({ forMs, undo }, { signal }) {

@@ -60,13 +60,13 @@ export function credentialHandlers(cluster: () => CredentialManager): Credential
   return {
     listPasskeys(request) {
       const { found, nextPageToken } = page('passkey', request)
-      return { passkeys: found.map(passkeyMessage), nextPageToken }
+      return { passkeys: found.map(toPasskeyProto), nextPageToken }
     },
     getPasskey({ name }) {
       const passkey = cluster().findByName('passkey', name)
       if (passkey === null) throw new ConnectError(notFoundFailure('passkey', name).reason, Code.NotFound)
       const text = cluster().secretOf(passkey)
-      if (text !== null) return { passkey: passkeyMessage(passkey), text }
+      if (text !== null) return { passkey: toPasskeyProto(passkey), text }
       throw new ConnectError(
         'this cluster was restored from a backup and has no passkey signing key yet; create one with skep ctl passkeys rotate',
         Code.FailedPrecondition,
@@ -77,24 +77,24 @@ export function credentialHandlers(cluster: () => CredentialManager): Credential
       const hash = infoHash.length === 0 ? null : infoHash
       const added = await cluster().add({ kind: 'passkey', name, infoHash: hash, maxPeers, ...lifetime })
       assertChangeSucceeded(added)
-      return { passkey: passkeyMessage(added.credential), text: added.secretText }
+      return { passkey: toPasskeyProto(added.credential), text: added.secretText }
     },
     revokePasskey: ({ name }) => revoke('passkey', name),
     async rotatePasskeyKey() {
       assertChangeSucceeded(await cluster().rotatePasskeyKey())
-      return { generation: cluster().passkeyKeyGeneration }
+      return { generation: cluster().passkeySigningKeyGeneration }
     },
     listKeys(request) {
       const { found, nextPageToken } = page('key', request)
-      return { keys: found.map(keyMessage), nextPageToken }
+      return { keys: found.map(toClientKeyProto), nextPageToken }
     },
     async addKey({ name, lifetimeSeconds }) {
       const added = await cluster().add({ kind: 'key', name, lifetimeSeconds: Number(lifetimeSeconds) })
       assertChangeSucceeded(added)
-      return { key: keyMessage(added.credential), text: added.secretText }
+      return { key: toClientKeyProto(added.credential), text: added.secretText }
     },
     revokeKey: ({ name }) => revoke('key', name),
-    listTokens: () => ({ tokens: cluster().list('token').map(tokenMessage) }),
+    listTokens: () => ({ tokens: cluster().list('token').map(toTokenProto) }),
     async addToken({ name, role, lifetimeSeconds }) {
       const named = Object.entries(PROTO_ROLE_BY_NAME).find(([, each]) => each === role)?.[0] as
         | Role
@@ -104,24 +104,28 @@ export function credentialHandlers(cluster: () => CredentialManager): Credential
       const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
       const added = await cluster().add({ kind: 'token', name, role: named, ...lifetime })
       assertChangeSucceeded(added)
-      return { token: tokenMessage(added.credential), text: added.secretText }
+      return { token: toTokenProto(added.credential), text: added.secretText }
     },
     revokeToken: ({ name }) => revoke('token', name),
   }
 }
 
-const nameAndTimeFields = ({ name, expirySeconds, createdAtSeconds: createdSeconds }: Credential) => ({
+const nameAndTimestampProtoFields = ({
+  name,
+  expirySeconds,
+  createdAtSeconds: createdSeconds,
+}: Credential) => ({
   name,
   expiresAt: BigInt(expirySeconds),
   createdAt: BigInt(createdSeconds),
 })
 
-const lastSeenField = ({ seenSecondsAgo }: Credential) =>
+const lastSeenProtoField = ({ seenSecondsAgo }: Credential) =>
   seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
 
-const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
-  ...nameAndTimeFields(passkey),
-  ...lastSeenField(passkey),
+const toPasskeyProto = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
+  ...nameAndTimestampProtoFields(passkey),
+  ...lastSeenProtoField(passkey),
   infoHash: new Uint8Array(passkey.infoHash ?? []),
   maxPeers: passkey.maxPeers,
   peers: passkey.peers,
@@ -130,12 +134,12 @@ const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySch
   announces: BigInt(passkey.announces),
 })
 
-const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({
-  ...nameAndTimeFields(key),
-  ...lastSeenField(key),
+const toClientKeyProto = (key: Credential): MessageInitShape<typeof KeySchema> => ({
+  ...nameAndTimestampProtoFields(key),
+  ...lastSeenProtoField(key),
 })
 
-const tokenMessage = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
-  ...nameAndTimeFields(token),
+const toTokenProto = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
+  ...nameAndTimestampProtoFields(token),
   role: PROTO_ROLE_BY_NAME[token.role ?? 'reader'],
 })

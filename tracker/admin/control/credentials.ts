@@ -28,7 +28,7 @@ import type { Store } from '../../swarm/table/store.ts'
 import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
 
-export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
+export type AddCredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
   /** 0 means that the credential never expires. */
   readonly lifetimeSeconds: number
 }
@@ -115,12 +115,12 @@ export class CredentialManager {
     )
   }
 
-  add({ lifetimeSeconds, ...fields }: CredentialRequest): Promise<AddedCredential | AdminChangeFailure> {
+  add({ lifetimeSeconds, ...fields }: AddCredentialRequest): Promise<AddedCredential | AdminChangeFailure> {
     const { runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
     const request = { ...fields, name: normalizeName(fields.name) }
     return runExclusively(async () => {
       const { kind, name } = request
-      const versionError = this.checkClusterVersion()
+      const versionError = this.failureIfClusterVersionTooLow()
       if (versionError !== null) return versionError
       const token =
         kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_RANDOM_BYTES).toString('base64url')}` : ''
@@ -179,16 +179,17 @@ export class CredentialManager {
     const { runExclusively, commitEntry } = this.dependencies
     return runExclusively(
       async () =>
-        this.checkClusterVersion() ?? (await commitEntry(rotateSigningKeyEntry({ key: randomBytes(32) }))),
+        this.failureIfClusterVersionTooLow() ??
+        (await commitEntry(rotateSigningKeyEntry({ key: randomBytes(32) }))),
     )
   }
 
   /** Generation of the current passkey signing key. */
-  get passkeyKeyGeneration(): number {
+  get passkeySigningKeyGeneration(): number {
     return readSigningKeys(this.dependencies.store).generation
   }
 
-  private checkClusterVersion(): AdminChangeFailure | null {
+  private failureIfClusterVersionTooLow(): AdminChangeFailure | null {
     const { clusterVersion } = this.dependencies.store
     return clusterVersion >= CREDENTIALS_MIN_VERSION
       ? null

@@ -42,9 +42,10 @@ export function membershipHandlers(replica: () => MembershipOperations): Members
     throw new ConnectError(message, retryable ? Code.Unavailable : Code.FailedPrecondition)
   }
   return {
-    promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireMemberNames(members) }),
-    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireMemberNames(members) }),
-    removeMember: ({ member }) => submit({ kind: 'remove', target: requireMemberNames([member])[0]! }),
+    promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireNonEmptyMemberNames(members) }),
+    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireNonEmptyMemberNames(members) }),
+    removeMember: ({ member }) =>
+      submit({ kind: 'remove', target: requireNonEmptyMemberNames([member])[0]! }),
     transferLeadership: ({ member }) => submit({ kind: 'transfer', to: member }),
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
@@ -106,7 +107,7 @@ export function membershipHandlers(replica: () => MembershipOperations): Members
   }
 }
 
-function requireMemberNames(members: readonly string[]): readonly string[] {
+function requireNonEmptyMemberNames(members: readonly string[]): readonly string[] {
   if (members.length > 0 && members.every((member) => member !== '')) return members
   throw new ConnectError('a member name or ID is required', Code.InvalidArgument)
 }

@@ -21,12 +21,14 @@ import type { AdminChangeResult, ProposeEntry } from './changes.ts'
 const PROPOSE_TIMEOUT_MS = 30_000
 const PROPOSE_RETRY_DELAY_MS = 50
 
-export type RestoreRequest = {
+export type RestoreChunkRequest = {
   readonly replaceClusterId: string
   readonly chunk: Uint8Array
   readonly chunkCount?: number | undefined
 }
-export type RestoreBackupFunction = (requests: AsyncIterable<RestoreRequest>) => Promise<AdminChangeResult>
+export type RestoreBackupFunction = (
+  requests: AsyncIterable<RestoreChunkRequest>,
+) => Promise<AdminChangeResult>
 
 export function createRestoreFunction(
   store: Store,
@@ -64,12 +66,12 @@ class RestoreOperation {
     this.restoreId = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
   }
 
-  async run(requests: AsyncIterable<RestoreRequest>): Promise<AdminChangeResult> {
+  async run(requests: AsyncIterable<RestoreChunkRequest>): Promise<AdminChangeResult> {
     let replace: string | null = null
     let number = 0
     for await (const { replaceClusterId, chunk, chunkCount } of requests) {
       if (replace === null) {
-        const rejection = await this.checkPreconditions(replaceClusterId)
+        const rejection = await this.findPreconditionFailure(replaceClusterId)
         if (rejection !== null) return rejection
         replace = replaceClusterId
       }
@@ -98,7 +100,7 @@ class RestoreOperation {
   }
 
   /** Returns why the restore cannot start, or null if it can. */
-  private async checkPreconditions(replace: string): Promise<AdminChangeResult | null> {
+  private async findPreconditionFailure(replace: string): Promise<AdminChangeResult | null> {
     const { store } = this
     const leader = await this.leaderRedirectMessage()
     if (leader !== '') return { kind: 'refused', reason: leader }
@@ -156,7 +158,7 @@ class RestoreOperation {
       if (outcome === 'committed' || done()) return ''
       const leader = await this.leaderRedirectMessage()
       if (leader !== '') return `the leader changed: ${leader}`
-      if (monotonicMs() > untilMs) return 'the cluster cannot store changes now'
+      if (monotonicMs() > untilMs) return 'timed out waiting for the cluster to commit'
       await wait(PROPOSE_RETRY_DELAY_MS)
     }
   }

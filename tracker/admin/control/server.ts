@@ -23,17 +23,21 @@ import { monotonicMs } from '../../threads/state.ts'
 import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { type AuthRejection, authenticate } from '../auth/guard.ts'
 import { InvalidTokenLimiter } from '../auth/token-rate-limit.ts'
-import type { PresentedToken, TokenAuthenticator } from '../auth/tokens.ts'
+import type { TokenAuthenticator, VerifiedToken } from '../auth/tokens.ts'
 import {
   type AuditRecord,
   CALLER_CONTEXT_KEY,
   type CallerWithAddress,
   createAuditInterceptor,
-  createAuthorizer,
+  createAuditingPermissionCheck,
 } from './audit.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
-const UNAUTHENTICATED_CONNECTION_LIMITS = { maxPendingHandshakes: 64, maxPerNetwork: 32, timeoutMs: 10_000 }
+const UNAUTHENTICATED_CONNECTION_LIMITS = {
+  maxPendingHandshakes: 64,
+  maxPendingPerIpNetwork: 32,
+  timeoutMs: 10_000,
+}
 /** Maximum number of authenticated connections. */
 const MAX_AUTHENTICATED_CONNECTIONS = 64
 /** Maximum request size. A list of 131,072 info hashes takes 3 MiB. */
@@ -119,7 +123,7 @@ type Connection = {
   readonly socket: Socket
   readonly address: string
   /** Valid tokens presented on this connection, by hash. Empty while it is unauthenticated. */
-  readonly presentedTokensByDigest: Map<string, PresentedToken>
+  readonly presentedTokensByDigest: Map<string, VerifiedToken>
   /** True if the connection uses TLS. */
   usesTls: boolean
   activeRequestCount: number
@@ -157,14 +161,14 @@ class ControlApiServer {
   /** The authenticated caller of each request. */
   private readonly callersByRequest = new WeakMap<object, CallerWithAddress>()
   private readonly authenticatedConnections = new Set<Connection>()
-  private readonly authenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
+  private readonly previouslyAuthenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
   private readonly unauthenticatedConnections = new HandshakeLimiter<Connection>(
     UNAUTHENTICATED_CONNECTION_LIMITS,
     ({ socket }, reason) => {
       this.counters[reason === 'timeout' ? 'unauthenticatedTimedOut' : 'unauthenticatedEvicted']++
       socket.destroy()
     },
-    (network) => this.authenticatedNetworks.has(network),
+    (network) => this.previouslyAuthenticatedNetworks.has(network),
   )
   private readonly http1Server = createHttp1((request, response) =>
     this.onRequest(this.connectionsBySocketOrSession.get(request.socket), request, response),
@@ -193,7 +197,7 @@ class ControlApiServer {
       contextValues: (request) =>
         createContextValues().set(CALLER_CONTEXT_KEY, this.callersByRequest.get(request)!),
       // Check the caller's role before the request body is read.
-      requestGate: createAuthorizer(options.onAuditRecord),
+      requestGate: createAuditingPermissionCheck(options.onAuditRecord),
       interceptors: [createAuditInterceptor(options.onAuditRecord)],
     })
   }
@@ -272,7 +276,7 @@ class ControlApiServer {
       request.destroy()
       return
     }
-    const direct = this.authenticateOrBuildResponse(connection, request)
+    const direct = this.authenticateOrGetEarlyResponse(connection, request)
     if (direct !== null) {
       if (direct.responseDelayMs === undefined) this.sendNonRpcResponse(connection, request, response, direct)
       else
@@ -293,7 +297,7 @@ class ControlApiServer {
   }
 
   /** Authenticates a request. Returns an error or /health response, or null if the request may proceed. */
-  private authenticateOrBuildResponse(connection: Connection, request: Request): NonRpcResponse | null {
+  private authenticateOrGetEarlyResponse(connection: Connection, request: Request): NonRpcResponse | null {
     if (
       this.options.tls?.mode === 'required' &&
       !connection.usesTls &&
@@ -349,8 +353,8 @@ class ControlApiServer {
   /**
    * Marks a connection as authenticated, evicting an idle one if necessary. Returns false if no slot is free.
    */
-  private tryMarkAuthenticated(connection: Connection, token: PresentedToken): boolean {
-    this.authenticatedNetworks.add(connection.address)
+  private tryMarkAuthenticated(connection: Connection, token: VerifiedToken): boolean {
+    this.previouslyAuthenticatedNetworks.add(connection.address)
     if (
       connection.presentedTokensByDigest.size === 0 &&
       this.authenticatedConnections.size >= MAX_AUTHENTICATED_CONNECTIONS

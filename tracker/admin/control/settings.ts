@@ -20,7 +20,7 @@ const PROTO_ENUMS_BY_SETTING = {
 } as const
 
 /** Returns a setting's value in its API representation. */
-export const settingApiValue = (key: keyof Settings, value: unknown): unknown =>
+export const settingToProtoValue = (key: keyof Settings, value: unknown): unknown =>
   key === 'allowPrivate' || key === 'publish' || key === 'passkeys'
     ? (PROTO_ENUMS_BY_SETTING[key] as Record<string, number>)[value as string]
     : value

@@ -22,7 +22,7 @@ export const topTalkersReportOf = (
   named: named.list(nowMs),
 })
 
-const PROTO_ACTION_BY_CODE: Readonly<Record<number, Action>> = {
+const PROTO_ACTION_BY_LIMITER_ACTION: Readonly<Record<number, Action>> = {
   [ACTION_RATE_LIMITED]: Action.RATE_LIMITED,
   [ACTION_DENIED]: Action.DENIED,
 }
@@ -36,7 +36,7 @@ export function toTopResponse({
     name,
     perSecond: talker.requestsPerSecond,
     share: talker.trafficShare,
-    action: PROTO_ACTION_BY_CODE[talker.actionCode] ?? Action.SERVED,
+    action: PROTO_ACTION_BY_LIMITER_ACTION[talker.actionCode] ?? Action.SERVED,
   })
   return {
     named,

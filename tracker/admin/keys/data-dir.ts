@@ -34,14 +34,14 @@ const OWNER_ONLY_DIRECTORY_MODE = 0o700
 const OWNER_ONLY_FILE_MODE = 0o600
 const GROUP_OTHER_PERMISSION_BITS = 0o077
 /** Size of the temporary file that is written at startup to test that the data directory is writable. */
-const TEST_WRITE_BYTES = 16 * 1024
+const WRITABILITY_TEST_FILE_BYTES = 16 * 1024
 /** Maximum number of files and directories whose permissions are checked at startup. */
 const MAX_PATHS_TO_CHECK_PERMISSIONS = 10_000
 /**
  * Matches the file names that Skep expects in a data directory. If the directory contains any other file, it
  * is shared with other programs, and its own permissions are not changed.
  */
-const OWN_FILE_NAME_PATTERN =
+const SKEP_DATA_FILE_NAME_PATTERN =
   /^(replica|network\.key|push\.json(\.part)?|(allow|deny)-list\.seen|lost\+found|r\d|\.trial-\d+)$/
 
 /**
@@ -54,9 +54,9 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
     createDirectory(path)
     const names = readdirSync(path)
     const paths = names
-      .filter((name) => OWN_FILE_NAME_PATTERN.test(name) && !/^r\d$/.test(name))
+      .filter((name) => SKEP_DATA_FILE_NAME_PATTERN.test(name) && !/^r\d$/.test(name))
       .map((n) => join(path, n))
-    if (names.every((name) => OWN_FILE_NAME_PATTERN.test(name))) paths.push(path)
+    if (names.every((name) => SKEP_DATA_FILE_NAME_PATTERN.test(name))) paths.push(path)
     let fixed = 0
     for (let i = 0; i < paths.length && i < MAX_PATHS_TO_CHECK_PERMISSIONS; i++) {
       at = paths[i]!
@@ -92,7 +92,7 @@ function assertWritable(folder: string): void {
   const path = join(folder, `.trial-${process.pid}`)
   const file = openSync(path, 'w', OWNER_ONLY_FILE_MODE)
   try {
-    const bytes = Buffer.alloc(TEST_WRITE_BYTES, 1)
+    const bytes = Buffer.alloc(WRITABILITY_TEST_FILE_BYTES, 1)
     for (let at = 0; at < bytes.length; ) at += writeSync(file, bytes, at)
     fsyncSync(file)
   } finally {

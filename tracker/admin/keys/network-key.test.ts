@@ -21,7 +21,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import * as wire from '@skep/wire/crypto/network-key.ts'
 import {
-  controlToken,
+  deriveControlApiToken,
   NetworkKeyError,
   networkKeyFingerprint,
   readNetworkKeys,
@@ -45,7 +45,7 @@ async function watchKeys(t: TestContext, path: string): Promise<WatchedNetworkKe
 
 test('derives the same control tokens and key fingerprints as the Kubernetes operator', () => {
   for (const key of ['o'.repeat(40), 'n'.repeat(40), '0123456789abcdef0123456789abcdef']) {
-    assert.equal(controlToken(key), wire.controlToken(key, hkdfSync))
+    assert.equal(deriveControlApiToken(key), wire.controlToken(key, hkdfSync))
     assert.equal(networkKeyFingerprint(key), wire.networkKeyId(key, hkdfSync))
   }
 })
@@ -147,8 +147,8 @@ test('creates a key once with mode 0600, reads it back, and rejects short or mis
   const second = await readOrGenerateNetworkKey(folder, null)
   assert.deepEqual([second.wasGenerated, second.keys], [false, first.keys])
   const key = first.keys[0]!
-  assert.ok(!readFileSync(first.path, 'utf8').includes(controlToken(key)))
-  assert.notEqual(controlToken(key), controlToken(`${key}x`))
+  assert.ok(!readFileSync(first.path, 'utf8').includes(deriveControlApiToken(key)))
+  assert.notEqual(deriveControlApiToken(key), deriveControlApiToken(`${key}x`))
   const short = join(folder, 'short')
   writeFileSync(short, 'hunter2\n', { mode: 0o644 })
   await assert.rejects(readOrGenerateNetworkKey(folder, short), NetworkKeyError)

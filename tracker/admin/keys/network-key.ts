@@ -145,7 +145,7 @@ export const networkKeyFingerprint = (networkKey: string): string =>
   derivePsk(networkKey).identity.replace(/^skep-/, '')
 
 /** Derives the bearer token of the control API. */
-export const controlToken = (networkKey: string): string => tokenOf(networkKey, hkdfSync)
+export const deriveControlApiToken = (networkKey: string): string => tokenOf(networkKey, hkdfSync)
 
 /** Derives the read-only bearer token, which can list swarms and their peers. */
-export const listingToken = (networkKey: string): string => listingTokenOf(networkKey, hkdfSync)
+export const deriveSwarmListingToken = (networkKey: string): string => listingTokenOf(networkKey, hkdfSync)

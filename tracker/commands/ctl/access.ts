@@ -31,7 +31,7 @@ export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
       ],
     ],
     options: [['--revision <number>', 'Apply the change only if the list is at this revision.']],
-    run: runAccess,
+    run: runAccessListCommand,
   },
 ]
 
@@ -47,7 +47,7 @@ const ACCESS_OPERATIONS_BY_NAME: Readonly<Record<string, AccessOperation>> = {
   off: AccessOperation.OFF,
 }
 
-async function runAccess(
+async function runAccessListCommand(
   { client, wantsJson, options, print }: CtlContext,
   listName: string,
   action: string,
@@ -93,7 +93,7 @@ async function runAccess(
     action === 'replace'
       ? readEntriesFromFileArg(args, entryType)
       : action === 'off'
-        ? emptyListIfNoArgs(args)
+        ? rejectArgsAndReturnEmptyList(args)
         : parseEntryArgs(action, args, entryType)
   const revision =
     options.revision === undefined
@@ -142,7 +142,7 @@ function readEntriesFromFileArg(args: readonly string[], entryType: ListEntryTyp
   return read.entries.packedEntries
 }
 
-function emptyListIfNoArgs(args: readonly string[]): Uint8Array {
+function rejectArgsAndReturnEmptyList(args: readonly string[]): Uint8Array {
   if (args.length > 0) throw new UsageError('access ... off takes no further arguments')
   return new Uint8Array(0)
 }

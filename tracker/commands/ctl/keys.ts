@@ -15,7 +15,7 @@ import {
 } from './common/lifetime.ts'
 import { fetchAllClientKeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { withNameSuggestion } from './common/suggestions.ts'
+import { addClosestNameToNotFoundError } from './common/suggestions.ts'
 
 const KEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'revoke'] as const
 
@@ -60,7 +60,7 @@ async function runKeys(context: CtlContext, action = 'list', name?: string): Pro
     )
   } else {
     await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
-      throw await withNameSuggestion(error, name!, () => fetchAllClientKeys(client))
+      throw await addClosestNameToNotFoundError(error, name!, () => fetchAllClientKeys(client))
     })
     print(wantsJson ? '{}' : `revoked client key ${sanitizeForTerminal(name!)}`)
   }

@@ -9,7 +9,7 @@ import { ALIASES, addFlagAliases, flagWarnings, replaceDeprecatedCommand } from 
 import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
-import { exitIfReadsHang } from '../../server/startup/exit.ts'
+import { forceExitIfFileReadHangs } from '../../server/startup/exit.ts'
 import { ACCESS_COMMANDS } from './access.ts'
 import { ANNOUNCE_LIST_COMMANDS } from './announce-list.ts'
 import { CERTS_COMMANDS } from './certs.ts'
@@ -71,7 +71,7 @@ export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promis
   }
   const current = replaceDeprecatedCommand(args, ALIASES.ctl, warn)
   await program.parseAsync(args.length === 0 ? ['--help'] : current, { from: 'user' })
-  return await exitIfReadsHang(code)
+  return await forceExitIfFileReadHangs(code)
 }
 
 function registerSubcommand(program: Command, subcommand: CtlSubcommand): Command {

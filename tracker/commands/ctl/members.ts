@@ -131,23 +131,23 @@ const unusedMemberName = (names: readonly string[]): string => {
   return `r${i}`
 }
 
-const printMessage = ({ wantsJson, print }: CtlContext, { message }: { message: string }): void =>
+const printResponseMessage = ({ wantsJson, print }: CtlContext, { message }: { message: string }): void =>
   print(wantsJson ? JSON.stringify({ message }) : message)
 
 async function promoteMembers(context: CtlContext, ...names: string[]): Promise<undefined> {
-  printMessage(context, await context.client.promoteMembers({ members: names }))
+  printResponseMessage(context, await context.client.promoteMembers({ members: names }))
 }
 
 async function demoteMembers(context: CtlContext, ...names: string[]): Promise<undefined> {
-  printMessage(context, await context.client.demoteMembers({ members: names }))
+  printResponseMessage(context, await context.client.demoteMembers({ members: names }))
 }
 
 async function removeMember(context: CtlContext, name: string): Promise<undefined> {
-  printMessage(context, await context.client.removeMember({ member: name }))
+  printResponseMessage(context, await context.client.removeMember({ member: name }))
 }
 
 async function transferLeadership(context: CtlContext, name = ''): Promise<undefined> {
-  printMessage(context, await context.client.transferLeadership({ member: name }))
+  printResponseMessage(context, await context.client.transferLeadership({ member: name }))
 }
 
 async function printEvents({ client, wantsJson, options, print }: CtlContext): Promise<undefined> {

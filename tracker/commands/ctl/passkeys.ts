@@ -19,10 +19,10 @@ import {
 } from './common/lifetime.ts'
 import { fetchAllPasskeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { withNameSuggestion } from './common/suggestions.ts'
+import { addClosestNameToNotFoundError } from './common/suggestions.ts'
 
-const ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
-const SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
+const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
+const PASSKEY_SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 
 export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -36,7 +36,7 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
       ['--info-hash <hash>', 'For add: limit the passkey to one torrent (hex, base32 or magnet link).'],
       EXPIRES_OPTION,
       ['--peers <number>', 'For add: maximum number of simultaneous peers per torrent.'],
-      ['--sort <column>', `For list: sort by ${SORT_KEYS.join(', ')}. Default: name.`],
+      ['--sort <column>', `For list: sort by ${PASSKEY_SORT_KEYS.join(', ')}. Default: name.`],
     ],
     examples: [
       ['skep ctl passkeys add ada --expires 30d', 'print new announce URLs for ada'],
@@ -49,9 +49,9 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
 ]
 
 async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
-  if (!(ACTIONS as readonly string[]).includes(action))
+  if (!(PASSKEYS_SUBCOMMAND_ACTIONS as readonly string[]).includes(action))
     throw new UsageError(
-      `passkeys ${action}: expected list, add, show, revoke or rotate${formatSuggestion(action, ACTIONS)}`,
+      `passkeys ${action}: expected list, add, show, revoke or rotate${formatSuggestion(action, PASSKEYS_SUBCOMMAND_ACTIONS)}`,
     )
   const takesNoName = action === 'list' || action === 'rotate'
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
@@ -64,9 +64,9 @@ async function runPasskeys(context: CtlContext, action = 'list', name?: string):
 
 async function listPasskeys({ client, wantsJson, options, print, printToStderr }: CtlContext): Promise<void> {
   const sort = String(options.sort ?? 'name')
-  if (!(SORT_KEYS as readonly string[]).includes(sort))
+  if (!(PASSKEY_SORT_KEYS as readonly string[]).includes(sort))
     throw new UsageError(
-      `--sort ${sort}: expected one of ${SORT_KEYS.join(', ')}${formatSuggestion(sort, SORT_KEYS)}`,
+      `--sort ${sort}: expected one of ${PASSKEY_SORT_KEYS.join(', ')}${formatSuggestion(sort, PASSKEY_SORT_KEYS)}`,
     )
   const all = await fetchAllPasskeys(client)
   const sorted = all.toSorted(PASSKEY_COMPARATORS[sort as keyof typeof PASSKEY_COMPARATORS])
@@ -85,16 +85,17 @@ const compareByName = (a: Passkey, b: Passkey): number =>
   a.name.localeCompare(b.name, 'en', { numeric: true })
 
 /** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
-const PASSKEY_COMPARATORS: Readonly<Record<(typeof SORT_KEYS)[number], (a: Passkey, b: Passkey) => number>> =
-  {
-    name: compareByName,
-    peers: (a, b) => b.peers - a.peers || compareByName(a, b),
-    down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || compareByName(a, b),
-    up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || compareByName(a, b),
-    ratio: (a, b) =>
-      shareRatioOf(a) === shareRatioOf(b) ? compareByName(a, b) : shareRatioOf(a) - shareRatioOf(b),
-    seen: (a, b) => secondsSinceSeen(a) - secondsSinceSeen(b) || compareByName(a, b),
-  }
+const PASSKEY_COMPARATORS: Readonly<
+  Record<(typeof PASSKEY_SORT_KEYS)[number], (a: Passkey, b: Passkey) => number>
+> = {
+  name: compareByName,
+  peers: (a, b) => b.peers - a.peers || compareByName(a, b),
+  down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || compareByName(a, b),
+  up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || compareByName(a, b),
+  ratio: (a, b) =>
+    shareRatioOf(a) === shareRatioOf(b) ? compareByName(a, b) : shareRatioOf(a) - shareRatioOf(b),
+  seen: (a, b) => secondsSinceSeen(a) - secondsSinceSeen(b) || compareByName(a, b),
+}
 
 const PASSKEY_COLUMN_TITLES = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
 
@@ -135,7 +136,7 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
   // A standalone replica has no advertised address, so fall back to loopback.
   const known = endpoints.length > 0 ? endpoints : [{ ...announcePortsOf(status), host: '127.0.0.1' }]
   const tiers = ['http', 'udp'].flatMap((protocol) =>
-    announceTiersOf(known, protocol as 'http' | 'udp').map(([url]) => [withPasskey(url!, text)]),
+    announceTiersOf(known, protocol as 'http' | 'udp').map(([url]) => [addPasskeyToAnnounceUrl(url!, text)]),
   )
   if (wantsJson)
     print(
@@ -159,12 +160,12 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
  * Adds a passkey to an announce URL: `/t/PASSKEY/announce` for HTTP, and `?t=PASSKEY` as URL data for UDP
  * (BEP 41).
  */
-const withPasskey = (url: string, passkey: string): string =>
+const addPasskeyToAnnounceUrl = (url: string, passkey: string): string =>
   url.startsWith('udp') ? `${url}?t=${passkey}` : url.replace(/\/announce$/, `/t/${passkey}/announce`)
 
 async function fetchPasskey({ client }: CtlContext, name: string) {
   return await client.getPasskey({ name }).catch(async (error: unknown) => {
-    throw await withNameSuggestion(error, name, () => fetchAllPasskeys(client))
+    throw await addClosestNameToNotFoundError(error, name, () => fetchAllPasskeys(client))
   })
 }
 
@@ -186,7 +187,7 @@ function addPasskeyRequestOf(name: string, options: CtlContext['options']) {
 
 async function revokePasskey({ client, wantsJson, print }: CtlContext, name: string): Promise<void> {
   await client.revokePasskey({ name }).catch(async (error: unknown) => {
-    throw await withNameSuggestion(error, name, () => fetchAllPasskeys(client))
+    throw await addClosestNameToNotFoundError(error, name, () => fetchAllPasskeys(client))
   })
   print(
     wantsJson

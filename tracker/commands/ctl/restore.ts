@@ -41,12 +41,12 @@ import type { CtlContext } from './common/subcommand.ts'
  * Required free disk space for a restore, as a multiple of the backup's size: one copy in the log and two
  * snapshots.
  */
-const FREE_BYTES_PER_BACKUP_BYTE = 3
+const FREE_DISK_TO_BACKUP_SIZE_RATIO = 3
 /** Maximum number of torrents for which the restore preview lists the peers that would be removed. */
 const MAX_TORRENTS_IN_PREVIEW = 10
 
 /** Verifies a backup file and returns its header. On failure, prints the reason and returns an exit code. */
-export async function verifiedHeaderOrExitCode(
+export async function verifyBackupOrGetExitCode(
   file: string,
   note: (text: string) => void,
 ): Promise<BackupHeader | number> {
@@ -66,7 +66,7 @@ export async function* backupChunksOf(
 
 export async function runRestore(context: CtlContext, file: string): Promise<number | undefined> {
   const { options, resolvedConfig, printToStderr, client } = context
-  const header = await verifiedHeaderOrExitCode(file, printToStderr)
+  const header = await verifyBackupOrGetExitCode(file, printToStderr)
   if (typeof header === 'number') return header
   const running = options.dryRun === true || options.yesReplace !== undefined
   if (running) return await restoreIntoRunningCluster(context, file, await client.status({}))
@@ -122,7 +122,7 @@ async function restoreIntoRunningCluster(
     )
     return TEMPORARY
   }
-  const requiredBytes = BigInt(FREE_BYTES_PER_BACKUP_BYTE * statSync(file).size)
+  const requiredBytes = BigInt(FREE_DISK_TO_BACKUP_SIZE_RATIO * statSync(file).size)
   const free = status.disk?.freeBytes ?? requiredBytes
   if (free < requiredBytes) {
     printToStderr(
@@ -154,7 +154,7 @@ async function* restoreRequestsOf(store: Store, replaceClusterId: string) {
 
 function describeRestoreDifference({ removed, added, kept, torrents, examples }: RestoreDifference): string {
   const lines = [
-    `restoring this file removes ${formatCount(removed, 'peer')} until the next announce, keeps ${kept} and adds ${added}`,
+    `restoring this file removes ${formatCount(removed, 'peer')} until they announce again, keeps ${kept} and adds ${added}`,
     ...examples.map(({ infoHash, peers, addresses }) => {
       const more =
         peers > addresses.length ? ` and ${formatCount(peers - addresses.length, 'more peer')}` : ''
@@ -173,7 +173,7 @@ async function restoreAsNewCluster(
 ): Promise<number | undefined> {
   const { config } = resolvedConfig
   try {
-    const done = await writeNewCluster(config, file)
+    const done = await writeDataDirFromBackup(config, file)
     if (wantsJson) print(JSON.stringify(done, null, 2))
     else {
       print(`Created cluster ${done.clusterId} in ${config.dataDir} from ${file}.`)
@@ -191,7 +191,7 @@ async function restoreAsNewCluster(
 /**
  * Writes the restored state to the data directory. Rejects if the directory already holds a replica's data.
  */
-async function writeNewCluster(
+async function writeDataDirFromBackup(
   config: TrackerConfig,
   file: string,
 ): Promise<{ clusterId: string; memberId: number; name: string }> {

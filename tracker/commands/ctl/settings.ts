@@ -11,7 +11,7 @@ import {
   type ChangeSettingsRequestSchema,
   PasskeyMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { settingApiValue } from '../../admin/control/settings.ts'
+import { settingToProtoValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
 import { formatProtoJson, formatSettingsTable } from './common/format.ts'
@@ -91,7 +91,7 @@ function parseSettings(
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
     const value = parseOptionValue(OPTION_TABLE, key, arg.slice(equals + 1))
     if (value === undefined) throw new UsageError(`${arg}: ${name} must be ${OPTIONS[key].type.limits}`)
-    change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingApiValue(key, value)
+    change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingToProtoValue(key, value)
   }
   return change
 }

@@ -19,7 +19,7 @@ import { rehashSnapshotWithoutKey } from '../../swarm/machine/backup-conversion.
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { formatProtoJson } from './common/format.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
-import { backupChunksOf, runRestore, verifiedHeaderOrExitCode } from './restore.ts'
+import { backupChunksOf, runRestore, verifyBackupOrGetExitCode } from './restore.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -45,13 +45,13 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-const ACTIONS = ['take', 'save', 'check', 'restore']
+const SNAPSHOT_SUBCOMMAND_ACTIONS = ['take', 'save', 'check', 'restore']
 
 /** Runs `skep ctl snapshot take`, `save`, `check` or `restore`. All actions except `take` need a file. */
 async function runSnapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
-  if (!ACTIONS.includes(action))
+  if (!SNAPSHOT_SUBCOMMAND_ACTIONS.includes(action))
     throw new UsageError(
-      `snapshot ${action}: expected take, save, check or restore${formatSuggestion(action, ACTIONS)}`,
+      `snapshot ${action}: expected take, save, check or restore${formatSuggestion(action, SNAPSHOT_SUBCOMMAND_ACTIONS)}`,
     )
   if (action === 'take' && file !== undefined)
     throw new UsageError(
@@ -60,7 +60,9 @@ async function runSnapshot(context: CtlContext, action = 'take', file?: string):
   if (action === 'take') return await takeSnapshot(context)
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
   if (action === 'save') return await saveBackup(context, file)
-  return action === 'check' ? await checkBackup(context, file) : await runRestore(context, file)
+  return action === 'check'
+    ? await verifyAndDescribeBackupFile(context, file)
+    : await runRestore(context, file)
 }
 
 async function takeSnapshot({ client, wantsJson, print }: CtlContext): Promise<undefined> {
@@ -122,11 +124,11 @@ function describeBackup({ clusterId, index, birth: bootstrap }: BackupHeader, fi
 /** Returns a backup's header for `--json`. The file stores the bootstrap record under the key `birth`. */
 const backupHeaderJson = ({ birth: bootstrap, ...header }: BackupHeader): object => ({ ...header, bootstrap })
 
-async function checkBackup(
+async function verifyAndDescribeBackupFile(
   { wantsJson, print, printToStderr }: CtlContext,
   file: string,
 ): Promise<number | undefined> {
-  const header = await verifiedHeaderOrExitCode(file, printToStderr)
+  const header = await verifyBackupOrGetExitCode(file, printToStderr)
   if (typeof header === 'number') return header
   print(
     wantsJson

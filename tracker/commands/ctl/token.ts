@@ -8,7 +8,12 @@ import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROLES_ASCENDING, type Role } from '../../admin/auth/roles.ts'
 import { PROTO_ROLE_BY_NAME } from '../../admin/control/credential-handlers.ts'
-import { controlToken, listingToken, networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
+import {
+  deriveControlApiToken,
+  deriveSwarmListingToken,
+  networkKeyPath,
+  readNetworkKeys,
+} from '../../admin/keys/network-key.ts'
 import { formatColumns } from './common/format.ts'
 import {
   EXPIRES_OPTION,
@@ -17,14 +22,14 @@ import {
   unixSecondsToIsoTime,
 } from './common/lifetime.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { withNameSuggestion } from './common/suggestions.ts'
+import { addClosestNameToNotFoundError } from './common/suggestions.ts'
 
 /** Tokens that are derived from the network key. */
 const TOKEN_DERIVERS_BY_ACTION: { readonly [what: string]: (networkKey: string) => string } = {
-  read: listingToken,
-  control: controlToken,
+  read: deriveSwarmListingToken,
+  control: deriveControlApiToken,
 }
-const ACTIONS = [...Object.keys(TOKEN_DERIVERS_BY_ACTION), 'list', 'add', 'revoke']
+const TOKEN_SUBCOMMAND_ACTIONS = [...Object.keys(TOKEN_DERIVERS_BY_ACTION), 'list', 'add', 'revoke']
 
 export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -46,7 +51,7 @@ export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
       ['skep ctl token add grafana > grafana.token', 'create a read-only token'],
       [
         'skep ctl token add ada --role operator --expires 30d',
-        'allow settings, passkeys, snapshots and draining',
+        'create a token for settings, passkeys, snapshots and draining',
       ],
       ['skep ctl status --token-file ada.token', 'use a token'],
       ['skep ctl token revoke ada', 'revoke a token and close its connections'],
@@ -58,14 +63,15 @@ export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
 
 async function runToken(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
   const { client, wantsJson, options, print, printToStderr } = context
-  if (!ACTIONS.includes(action))
+  if (!TOKEN_SUBCOMMAND_ACTIONS.includes(action))
     throw new UsageError(
-      `token ${action}: expected read, control, list, add or revoke${formatSuggestion(action, ACTIONS)}`,
+      `token ${action}: expected read, control, list, add or revoke${formatSuggestion(action, TOKEN_SUBCOMMAND_ACTIONS)}`,
     )
   const named = action === 'add' || action === 'revoke'
   if (named !== (name !== undefined))
     throw new UsageError(named ? `token ${action} needs a name` : `token ${action} takes no name`)
-  if (action in TOKEN_DERIVERS_BY_ACTION) await printDerivedToken(context, TOKEN_DERIVERS_BY_ACTION[action]!)
+  if (action in TOKEN_DERIVERS_BY_ACTION)
+    await printTokenFromNetworkKey(context, TOKEN_DERIVERS_BY_ACTION[action]!)
   else if (action === 'list') {
     const { tokens } = await client.listTokens({})
     if (wantsJson) print(JSON.stringify(tokens.map(tokenJson), null, 2))
@@ -82,14 +88,18 @@ async function runToken(context: CtlContext, action = 'read', name?: string): Pr
     printToStderr('this token is shown only once, because the cluster stores only its hash')
   } else {
     await client.revokeToken({ name: name! }).catch(async (error: unknown) => {
-      throw await withNameSuggestion(error, name!, async () => (await client.listTokens({})).tokens)
+      throw await addClosestNameToNotFoundError(
+        error,
+        name!,
+        async () => (await client.listTokens({})).tokens,
+      )
     })
     print(wantsJson ? '{}' : `revoked token ${sanitizeForTerminal(name!)}`)
   }
   return
 }
 
-async function printDerivedToken(
+async function printTokenFromNetworkKey(
   { resolvedConfig, wantsJson, print }: CtlContext,
   deriveToken: (networkKey: string) => string,
 ): Promise<void> {

@@ -14,7 +14,7 @@ export type TrackerClient = Client<typeof Tracker>
 /**
  * Timeout for unary calls if only one replica is known. It is long enough to outlast a leader election.
  */
-const CALL_TIMEOUT_MS = 30_000
+const SINGLE_REPLICA_CALL_TIMEOUT_MS = 30_000
 const CALL_TIMEOUT_BEFORE_FAILOVER_MS = 8000
 /** Idle timeout for streams. The server sends a keepalive message every 15 s. */
 const STREAM_IDLE_TIMEOUT_MS = 40_000
@@ -47,7 +47,8 @@ export class FailoverClient {
    */
   constructor({ baseUrls, tlsOptions = null }: TrackerApiTarget, tokens: readonly string[] = []) {
     const interceptors = tokens.length === 0 ? [] : [bearerInterceptor(tokens)]
-    this.callTimeoutMs = baseUrls.length > 1 ? CALL_TIMEOUT_BEFORE_FAILOVER_MS : CALL_TIMEOUT_MS
+    this.callTimeoutMs =
+      baseUrls.length > 1 ? CALL_TIMEOUT_BEFORE_FAILOVER_MS : SINGLE_REPLICA_CALL_TIMEOUT_MS
     const more = tlsOptions === null ? {} : { nodeOptions: tlsOptions }
     const common = {
       interceptors,
@@ -117,7 +118,7 @@ export class FailoverClient {
     const url = this.activeBaseUrl
     const shouldFailOver =
       networkErrorCode(error) !== null ||
-      (error instanceof ConnectError && FAILOVER_CODES.includes(error.code))
+      (error instanceof ConnectError && FAILOVER_ERROR_CODES.includes(error.code))
     if (shouldFailOver) this.activeEndpointIndex = (this.activeEndpointIndex + 1) % this.endpoints.length
     if (!shouldFailOver || !canRetry) throw toCallError(error, url)
   }
@@ -127,7 +128,7 @@ export class FailoverClient {
  * RPC error codes after which the next replica is tried: the current one has no leader, is stopping, or timed
  * out.
  */
-const FAILOVER_CODES: readonly Code[] = [Code.Unavailable, Code.DeadlineExceeded]
+const FAILOVER_ERROR_CODES: readonly Code[] = [Code.Unavailable, Code.DeadlineExceeded]
 
 /** Returns the network error's code if the server could not be reached, or null otherwise. */
 function networkErrorCode(error: unknown): string | null {
@@ -138,7 +139,7 @@ function networkErrorCode(error: unknown): string | null {
   return found === null ? null : found[0]
 }
 
-const TRANSIENT_CODES: readonly Code[] = [
+const TRANSIENT_ERROR_CODES: readonly Code[] = [
   Code.Unavailable,
   Code.DeadlineExceeded,
   Code.ResourceExhausted,
@@ -166,5 +167,9 @@ function toCallError(error: unknown, url: string): CallError {
       FAILURE,
       code,
     )
-  return new CallError(`${url}: ${rawMessage}`, TRANSIENT_CODES.includes(code) ? TEMPORARY : FAILURE, code)
+  return new CallError(
+    `${url}: ${rawMessage}`,
+    TRANSIENT_ERROR_CODES.includes(code) ? TEMPORARY : FAILURE,
+    code,
+  )
 }

@@ -13,7 +13,7 @@ import type { SwarmWatchEvent } from './watch.ts'
  * `removed`: a swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up
  * to the tracker's limit.
  */
-export function swarmChangeObjectsOf({
+export function watchResponseToJsonChanges({
   reset,
   swarms,
   gone,
@@ -36,7 +36,7 @@ export async function printChangesAsJsonLines(events: AsyncIterable<SwarmWatchEv
   for await (const event of events) {
     if (event.kind === 'disconnected') printErrorLines(`${event.reason}; retrying`)
     else
-      for (const change of swarmChangeObjectsOf(event.message))
+      for (const change of watchResponseToJsonChanges(event.message))
         if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')
   }
   return OK

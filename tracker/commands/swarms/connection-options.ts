@@ -6,8 +6,8 @@ import { Code } from '@connectrpc/connect'
 import type { Command } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
 import {
-  controlToken,
-  listingToken,
+  deriveControlApiToken,
+  deriveSwarmListingToken,
   NetworkKeyError,
   networkKeyPath,
   readNetworkKeys,
@@ -57,7 +57,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
       loadTokens: async () => [await provider.read()],
     }
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
-  const deriveToken = { read: listingToken, control: controlToken }
+  const deriveToken = { read: deriveSwarmListingToken, control: deriveControlApiToken }
   const hint =
     "set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"
   return {

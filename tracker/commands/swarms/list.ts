@@ -10,7 +10,7 @@ import type { FailoverClient } from './api-client.ts'
 import { printChangesAsJsonLines } from './changes.ts'
 import { swarmJson } from './json.ts'
 import { swarmTableFormatter } from './rows.ts'
-import { drawSwarms } from './screen.ts'
+import { runLiveSwarmScreen } from './screen.ts'
 import { watchSwarmsWithRetry } from './watch.ts'
 
 export const SORT_KEYS = ['seeders', 'leechers', 'name', 'age'] as const
@@ -75,7 +75,7 @@ export async function watchSwarmList(
   const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
   const events = watchSwarmsWithRetry(service, { filter }, signal)
   if (json || !process.stdout.isTTY) return await printChangesAsJsonLines(events)
-  return await drawSwarms(
+  return await runLiveSwarmScreen(
     events,
     () => service.activeBaseUrl,
     (state, columns, rows) => {

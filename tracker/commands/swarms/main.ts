@@ -67,12 +67,12 @@ const addSwarmsSubcommand = (program: Command, name: string, summary: string): C
     .showSuggestionAfterError(true)
     .allowExcessArguments(false)
 
-type SwarmsAction = (
+type SwarmsSubcommandHandler = (
   service: Awaited<ReturnType<typeof authenticatedClient>>,
   signal: AbortSignal,
 ) => Promise<number>
 
-async function runWithClient(command: Command, call: SwarmsAction): Promise<number> {
+async function runWithClient(command: Command, call: SwarmsSubcommandHandler): Promise<number> {
   const connection = connectionOptionsOf(command, process.env)
   try {
     // This abort signal never fires. Only `--watch` catches process signals, so that it can exit cleanly.

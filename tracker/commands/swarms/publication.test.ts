@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import fc from 'fast-check'
-import { formatPublishResult, publishRequest } from './publication.ts'
+import { buildPublishRequest, formatPublishResult } from './publication.ts'
 import { swarmTableFormatter } from './rows.ts'
 
 const metainfo = {
@@ -32,7 +32,7 @@ test('any torrent name is sanitized into a valid Publish request', () => {
     fc.property(fc.string({ unit: 'binary', minLength: 1, maxLength: 300 }), (name) => {
       const request = create(
         PublishRequestSchema,
-        publishRequest({ ...metainfo, name }, metainfo.infoHashV1, 1),
+        buildPublishRequest({ ...metainfo, name }, metainfo.infoHashV1, 1),
       )
       const result = validator.validate(PublishRequestSchema, request)
       assert.equal(result.kind, 'valid', JSON.stringify(result.violations?.map(String)))
@@ -43,7 +43,7 @@ test('any torrent name is sanitized into a valid Publish request', () => {
 })
 
 test('the output of `skep publish` says whether a torrent is new, already registered, or registered with other metadata', () => {
-  const sent = publishRequest(metainfo, metainfo.infoHashV1, 6881)
+  const sent = buildPublishRequest(metainfo, metainfo.infoHashV1, 6881)
   const text = (name: string, known: boolean) =>
     formatPublishResult(
       sent,

@@ -22,7 +22,7 @@ const SKEP_VERSION: string = JSON.parse(
 /**
  * Returns a Publish request. `port` is the seeding client's port, at the address that the request comes from.
  */
-export const publishRequest = (
+export const buildPublishRequest = (
   metainfo: Pick<Metainfo, 'name' | 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
   infoHash: Uint8Array,
   port: number,
@@ -39,7 +39,7 @@ export const publishRequest = (
     private: metainfo.private,
   }) satisfies MessageInitShape<typeof PublishRequestSchema>
 
-type PublishRequestFields = ReturnType<typeof publishRequest>
+type PublishRequestFields = ReturnType<typeof buildPublishRequest>
 
 /** True if the registered metadata matches the request. */
 export const matchesRegisteredMetadata = (request: PublishRequestFields, registered: Publication): boolean =>
@@ -50,7 +50,7 @@ export const matchesRegisteredMetadata = (request: PublishRequestFields, registe
   registered.private === request.private
 
 /** Formats metadata, such as `3.7 GiB in 2 files, pieces of 256.0 KiB, private`. */
-export const formatMetadata = (
+export const formatTorrentMetadata = (
   metadata: Pick<Publication, 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
 ) =>
   [
@@ -70,14 +70,14 @@ export function formatPublishResult(
 ): { readonly summaryText: string; readonly swarmCountsLine: string; readonly seederLine: string } {
   const registered = publication!
   const { seeders, leechers, completed, externalAddress } = counts
-  const file = `${sanitizeForTerminal(request.name)}, ${formatMetadata(request)}`
+  const file = `${sanitizeForTerminal(request.name)}, ${formatTorrentMetadata(request)}`
   const summary = matchesRegisteredMetadata(request, registered)
     ? [
         `${known ? 'Already published' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
-        `  ${formatMetadata(registered)}`,
+        `  ${formatTorrentMetadata(registered)}`,
       ]
     : [
-        `Not changed: already published as ${sanitizeForTerminal(registered.name)}, ${formatMetadata(registered)}`,
+        `Not changed: already published as ${sanitizeForTerminal(registered.name)}, ${formatTorrentMetadata(registered)}`,
         `  This file has ${file}; to overwrite, use --replace with the cluster's network key`,
       ]
   return {

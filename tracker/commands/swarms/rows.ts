@@ -5,10 +5,10 @@ import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/scree
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { toHex } from './json.ts'
-import { formatMetadata } from './publication.ts'
+import { formatTorrentMetadata } from './publication.ts'
 
 /** In narrower terminals an info hash is abbreviated to a prefix, which `skep swarms show` also accepts. */
-const MIN_COLUMNS_FOR_FULL_HASH = 100
+const MIN_TERMINAL_WIDTH_FOR_FULL_HASH = 100
 const SHORT_HASH_DIGITS = 12
 
 type Column = {
@@ -48,7 +48,9 @@ export function swarmTableFormatter(columns: number): {
   readonly headerLine: string
   readonly formatRow: (swarm: ListedSwarm) => string
 } {
-  const visibleColumns = fixedWidthColumns(columns < MIN_COLUMNS_FOR_FULL_HASH ? SHORT_HASH_DIGITS : 40)
+  const visibleColumns = fixedWidthColumns(
+    columns < MIN_TERMINAL_WIDTH_FOR_FULL_HASH ? SHORT_HASH_DIGITS : 40,
+  )
   const line = (cells: readonly string[], name: string): string =>
     truncateToColumns(
       `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.widthInChars)).join('')}  ${name}`,
@@ -75,7 +77,7 @@ export function formatSwarmDetails(swarm: ListedSwarm, peers: SwarmPeers | undef
       ? ['Unpublished torrent (name unknown)']
       : [
           sanitizeForTerminal(metadata.name),
-          `  ${formatMetadata(metadata)}, published ${formatAge(metadata.ageSeconds)} ago`,
+          `  ${formatTorrentMetadata(metadata)}, published ${formatAge(metadata.ageSeconds)} ago`,
         ]
   return [
     ...published,

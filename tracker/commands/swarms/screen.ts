@@ -10,7 +10,7 @@ import type { SwarmWatchEvent } from './watch.ts'
  * Redraws the screen until the event stream ends. `lines` must not return lines wider than `columns`. The
  * last row shows the tracker's URL or the connection error.
  */
-export async function drawSwarms(
+export async function runLiveSwarmScreen(
   events: AsyncIterable<SwarmWatchEvent>,
   source: () => string,
   lines: (state: WatchedSwarms, columns: number, rows: number) => readonly string[],

@@ -10,7 +10,7 @@ import { CallError, type FailoverClient } from './api-client.ts'
 import { printChangesAsJsonLines } from './changes.ts'
 import { peerJson, swarmJson, toHex } from './json.ts'
 import { formatSwarmDetails } from './rows.ts'
-import { drawSwarms } from './screen.ts'
+import { runLiveSwarmScreen } from './screen.ts'
 import { WatchedSwarms } from './swarm-state.ts'
 import { watchSwarmsWithRetry } from './watch.ts'
 
@@ -24,7 +24,7 @@ export async function showSwarm(
   { json, watch: live }: { readonly json?: true; readonly watch?: true },
   signal: AbortSignal,
 ): Promise<number> {
-  const digits = readInfoHash(entry) ?? (await resolvePrefix(service, entry))
+  const digits = readInfoHash(entry) ?? (await resolveInfoHashPrefix(service, entry))
   const events = watchSwarmsWithRetry(
     service,
     { infoHashes: [Uint8Array.from(Buffer.from(digits, 'hex'))], peers: true },
@@ -32,7 +32,7 @@ export async function showSwarm(
   )
   if (live && (json || !process.stdout.isTTY)) return await printChangesAsJsonLines(events)
   if (live)
-    return await drawSwarms(
+    return await runLiveSwarmScreen(
       events,
       () => service.activeBaseUrl,
       (state, columns) => {
@@ -62,7 +62,7 @@ export async function showSwarm(
 }
 
 /** Returns the one info hash that starts with `prefix`. Narrow terminals show only such prefixes. */
-async function resolvePrefix(service: FailoverClient, prefix: string): Promise<string> {
+async function resolveInfoHashPrefix(service: FailoverClient, prefix: string): Promise<string> {
   const filter = prefix.toLowerCase()
   if (!/^[0-9a-f]{4,39}$/.test(filter))
     throw new UsageError(

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { WatchSwarmsResponseSchema } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { swarmChangeObjectsOf } from './changes.ts'
+import { watchResponseToJsonChanges } from './changes.ts'
 import { WatchedSwarms } from './swarm-state.ts'
 
 const infoHashFilledWith = (n: number) => new Uint8Array(20).fill(n)
@@ -71,7 +71,7 @@ test('each change in a WatchSwarms message becomes a separate JSON object', () =
     gone: [infoHashFilledWith(2)],
     peers: [{ infoHash: infoHashFilledWith(1), peers: [peer], moreCount: 4 }],
   })
-  const [reset, gone, updated, peers] = swarmChangeObjectsOf(init) as Record<string, unknown>[]
+  const [reset, gone, updated, peers] = watchResponseToJsonChanges(init) as Record<string, unknown>[]
   assert.deepEqual([reset, gone], [{ change: 'reset' }, { change: 'removed', infoHash: '02'.repeat(20) }])
   assert.deepEqual([updated!.change, updated!.name, updated!.seeders], ['swarm', 'a\nb', 1])
   assert.deepEqual([peers!.moreCount, (peers!.peers as { address: null }[])[0]!.address], [4, null])

@@ -22,7 +22,7 @@ import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
 import { CREDENTIAL_KIND_PASSKEY, NO_CREDENTIAL, type PresentedCredential } from './presented-credential.ts'
 import {
-  ADMITTED,
+  AUTH_ACCEPTED,
   INVALID_CREDENTIAL,
   MISSING_CREDENTIAL,
   PASSKEY_FOR_OTHER_TORRENT,
@@ -50,14 +50,14 @@ export class Authenticator {
    * Cache of the expected MAC of each passkey, allocated on first use. One extra entry holds random MACs, so
    * that checking an unknown passkey takes as long as checking a known one.
    */
-  private macCache = new Int32Array(0)
-  private readonly now: () => number
+  private expectedPasskeyMacCache = new Int32Array(0)
+  private readonly unixTimeMs: () => number
   private cachedUnixSeconds = 0
 
   /** `now` returns the local Unix time in milliseconds. It determines when passkeys expire. */
   constructor(store: Store, now: () => number = Date.now) {
     this.store = store
-    this.now = now
+    this.unixTimeMs = now
     this.credentialLookup = new CredentialLookup(store)
     this.signatureVerifier = new SignatureVerifier(store, this.credentialLookup)
     this.refreshClock()
@@ -65,7 +65,7 @@ export class Authenticator {
 
   /** Updates the cached time that credentials' expiry is checked against. Call at least twice per second. */
   refreshClock(): void {
-    this.cachedUnixSeconds = Math.floor(this.now() / 1000)
+    this.cachedUnixSeconds = Math.floor(this.unixTimeMs() / 1000)
   }
 
   /** The passkey mode: off, optional or required. If passkeys are off, callers can skip authentication. */
@@ -74,21 +74,21 @@ export class Authenticator {
   }
 
   private allocateMacCache(): void {
-    this.macCache = new Int32Array((CREDENTIAL_TABLE_SLOTS + 1) * MAC_CACHE_ENTRY_WORDS)
-    randomFillSync(this.macCache, CREDENTIAL_TABLE_SLOTS * MAC_CACHE_ENTRY_WORDS)
+    this.expectedPasskeyMacCache = new Int32Array((CREDENTIAL_TABLE_SLOTS + 1) * MAC_CACHE_ENTRY_WORDS)
+    randomFillSync(this.expectedPasskeyMacCache, CREDENTIAL_TABLE_SLOTS * MAC_CACHE_ENTRY_WORDS)
   }
 
   /**
-   * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns ADMITTED or a
-   * rejection code (rejections.ts).
+   * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns AUTH_ACCEPTED
+   * or a rejection code (rejections.ts).
    */
   authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
     this.lastAdmittedCredentialId = 0
     if (credential.kind === NO_CREDENTIAL)
-      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
+      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     if (credential.kind === CREDENTIAL_KIND_PASSKEY) return this.checkPasskey(credential, words, at, count)
     const result = this.signatureVerifier.verify(credential, this.cachedUnixSeconds)
-    if (result === ADMITTED) this.lastAdmittedCredentialId = credential.credentialNumber
+    if (result === AUTH_ACCEPTED) this.lastAdmittedCredentialId = credential.credentialNumber
     return result
   }
 
@@ -98,15 +98,15 @@ export class Authenticator {
     at: number,
     count: number,
   ): number {
-    if (this.macCache.length === 0) this.allocateMacCache()
-    const { credentialLookup, macCache } = this
+    if (this.expectedPasskeyMacCache.length === 0) this.allocateMacCache()
+    const { credentialLookup, expectedPasskeyMacCache } = this
     const found = credentialLookup.loadByNumber(credentialNumber) && credentialLookup.kind === PASSKEY_RECORD
     const k = found ? this.macCacheOffsetOf(credentialNumber) : CREDENTIAL_TABLE_SLOTS * MAC_CACHE_ENTRY_WORDS
     let now = 0
     let before = 0
     for (let i = 0; i < 4; i++) {
-      now |= macCache[k + 2 + i]! ^ mac[i]!
-      before |= macCache[k + 6 + i]! ^ mac[i]!
+      now |= expectedPasskeyMacCache[k + 2 + i]! ^ mac[i]!
+      before |= expectedPasskeyMacCache[k + 6 + i]! ^ mac[i]!
     }
     if (now !== 0 && before !== 0) return INVALID_CREDENTIAL
     if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= this.cachedUnixSeconds)
@@ -114,7 +114,7 @@ export class Authenticator {
     if (!credentialLookup.isValidForAllTorrents && !this.passkeyCoversTorrents(words, at, count))
       return PASSKEY_FOR_OTHER_TORRENT
     this.lastAdmittedCredentialId = credentialNumber
-    return ADMITTED
+    return AUTH_ACCEPTED
   }
 
   private passkeyCoversTorrents(words: Int32Array, at: number, count: number): boolean {
@@ -125,20 +125,20 @@ export class Authenticator {
   }
 
   /**
-   * Returns the offset in `macCache` of the passkey that was just looked up, and refreshes the entry if it is
-   * stale.
+   * Returns the offset in `expectedPasskeyMacCache` of the passkey that was just looked up, and refreshes the
+   * entry if it is stale.
    */
-  private macCacheOffsetOf(number: number): number {
-    const { macCache, store } = this
-    const k = (number % CREDENTIAL_TABLE_SLOTS) * MAC_CACHE_ENTRY_WORDS
+  private macCacheOffsetOf(passkeyNumber: number): number {
+    const { expectedPasskeyMacCache, store } = this
+    const k = (passkeyNumber % CREDENTIAL_TABLE_SLOTS) * MAC_CACHE_ENTRY_WORDS
     const revision = credentialsRevision(store)
-    if (macCache[k] !== revision || macCache[k + 1] !== (number | 0))
-      this.computeAndCacheMacs(k, number, revision)
+    if (expectedPasskeyMacCache[k] !== revision || expectedPasskeyMacCache[k + 1] !== (passkeyNumber | 0))
+      this.computeAndCacheMacs(k, passkeyNumber, revision)
     return k
   }
 
-  private computeAndCacheMacs(k: number, number: number, revision: number): void {
-    const { macCache, credentialLookup } = this
+  private computeAndCacheMacs(k: number, passkeyNumber: number, revision: number): void {
+    const { expectedPasskeyMacCache, credentialLookup } = this
     const { generation, signingKey, previousSigningKey } = readSigningKeys(this.store)
     const { expirySeconds } = credentialLookup
     const infoHash = credentialLookup.isValidForAllTorrents
@@ -146,35 +146,35 @@ export class Authenticator {
       : new Uint8Array(credentialLookup.infoHash.slice().buffer)
     for (const [i, key] of [signingKey, previousSigningKey].entries()) {
       const code = k + 2 + i * 4
-      if (key === null) randomFillSync(macCache, code, 4)
+      if (key === null) randomFillSync(expectedPasskeyMacCache, code, 4)
       else {
         const mac = passkeyMac({
           signingKey: key,
           keyGeneration: generation - i,
-          number,
+          number: passkeyNumber,
           expirySeconds,
           infoHash,
         })
-        macCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
+        expectedPasskeyMacCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
       }
     }
-    macCache[k] = revision
-    macCache[k + 1] = number
+    expectedPasskeyMacCache[k] = revision
+    expectedPasskeyMacCache[k + 1] = passkeyNumber
   }
 
   /**
-   * Called after the announce at words[at..] (change.ts) was committed. `known` is true if its peer is now in
-   * the swarm table. Returns a rejection code if a passkey rule kept the peer out, and ADMITTED otherwise.
+   * Called after the announce at words[at..] (change.ts) was committed. Returns a rejection code if a passkey
+   * rule kept its peer out of the swarm, and AUTH_ACCEPTED otherwise.
    */
-  passkeyResultAfterCommit(words: Int32Array, at: number, known: boolean): number {
+  authResultAfterAnnounceCommit(words: Int32Array, at: number, isPeerInSwarm: boolean): number {
     const word0 = words[at]!
-    if (known || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return ADMITTED
+    if (isPeerInSwarm || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return AUTH_ACCEPTED
     if ((word0 & HAS_PASSKEY_FLAG) === 0)
-      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
+      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     const { credentialLookup } = this
     if (!credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)) return INVALID_CREDENTIAL
     return credentialLookup.maxPeers !== 0 && credentialLookup.peers >= credentialLookup.maxPeers
       ? PASSKEY_PEER_LIMIT_REACHED
-      : ADMITTED
+      : AUTH_ACCEPTED
   }
 }

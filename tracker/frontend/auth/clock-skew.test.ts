@@ -13,7 +13,7 @@ import { LocalReplica } from '../http/local-replica.case.ts'
 import { Authenticator } from './authenticator.ts'
 import { deriveClientKeySecret, encodePasskey } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
-import { ADMITTED, CLOCK_SKEW, INVALID_CREDENTIAL } from './rejections.ts'
+import { AUTH_ACCEPTED, INVALID_CREDENTIAL, SIGNATURE_CLOCK_SKEW_TOO_LARGE } from './rejections.ts'
 
 const NOW_UNIX_SECONDS = 1_800_000_000
 const HOUR_SECONDS = 3600
@@ -82,19 +82,19 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
     ]
   }
   assert.deepEqual(resultsAt(NOW_UNIX_SECONDS), [
-    ADMITTED,
+    AUTH_ACCEPTED,
     INVALID_CREDENTIAL,
     INVALID_CREDENTIAL,
     INVALID_CREDENTIAL,
     INVALID_CREDENTIAL,
-    ADMITTED,
+    AUTH_ACCEPTED,
   ])
   assert.deepEqual(resultsAt(NOW_UNIX_SECONDS - HOUR_SECONDS), [
-    ADMITTED,
-    ADMITTED,
+    AUTH_ACCEPTED,
+    AUTH_ACCEPTED,
     INVALID_CREDENTIAL,
     INVALID_CREDENTIAL,
     INVALID_CREDENTIAL,
-    CLOCK_SKEW,
+    SIGNATURE_CLOCK_SKEW_TOO_LARGE,
   ])
 })

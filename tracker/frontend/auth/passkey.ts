@@ -13,7 +13,7 @@
 import { createHmac } from 'node:crypto'
 
 export const PASSKEY_CHARS = 27
-export const MAC_BYTES = 16
+export const MAC_LENGTH_BYTES = 16
 
 export type PasskeyFields = {
   /** The cluster's passkey signing key. */
@@ -40,12 +40,16 @@ export function passkeyMac({
   fields.writeUInt32BE(number >>> 0, 4)
   fields.writeUInt32BE(expirySeconds >>> 0, 8)
   if (infoHash !== null) fields.set(infoHash, 12)
-  return createHmac('sha256', signingKey).update('skep ticket').update(fields).digest().subarray(0, MAC_BYTES)
+  return createHmac('sha256', signingKey)
+    .update('skep ticket')
+    .update(fields)
+    .digest()
+    .subarray(0, MAC_LENGTH_BYTES)
 }
 
 /** Returns the passkey as it appears in an announce URL. */
 export function encodePasskey(fields: PasskeyFields): string {
-  const bytes = Buffer.alloc(4 + MAC_BYTES)
+  const bytes = Buffer.alloc(4 + MAC_LENGTH_BYTES)
   bytes.writeUInt32BE(fields.number >>> 0, 0)
   bytes.set(passkeyMac(fields), 4)
   return bytes.toString('base64url')

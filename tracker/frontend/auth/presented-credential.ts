@@ -2,7 +2,7 @@
 // reuses one object, so parsing a passkey allocates nothing. authenticator.ts verifies the result.
 
 import { NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH, signedCallData } from '@skep/wire/crypto/signing.ts'
-import { MAC_BYTES, PASSKEY_CHARS } from './passkey.ts'
+import { MAC_LENGTH_BYTES, PASSKEY_CHARS } from './passkey.ts'
 
 export const NO_CREDENTIAL = 0
 export const CREDENTIAL_KIND_PASSKEY = 1
@@ -31,9 +31,9 @@ export class PresentedCredential {
   /** Number of the credential's record in the replicated table. */
   credentialNumber = 0
   /** The 16-byte MAC of the passkey or signature, viewed as four 32-bit words. */
-  readonly mac = new Int32Array(MAC_BYTES / 4)
+  readonly mac = new Int32Array(MAC_LENGTH_BYTES / 4)
   /** The bytes that a signature covers. */
-  signedBytes: Uint8Array = new Uint8Array(0)
+  bytesCoveredBySignature: Uint8Array = new Uint8Array(0)
   /**
    * Unix time at which the request was signed. It is 0 for UDP, whose signatures have no timestamp.
    */
@@ -41,7 +41,7 @@ export class PresentedCredential {
   /** Single-use value that prevents replay of a signed request. It is '' for UDP, which has no nonce. */
   nonce = ''
   /** The decoded passkey: a 4-byte number followed by the MAC. */
-  private readonly decodedPasskey = new Uint8Array(4 + MAC_BYTES)
+  private readonly decodedPasskey = new Uint8Array(4 + MAC_LENGTH_BYTES)
   private readonly passkeyCharCodes = new Uint8Array(PASSKEY_CHARS)
   private readonly macBytes = new Uint8Array(this.mac.buffer)
 
@@ -69,7 +69,7 @@ export class PresentedCredential {
         (decodedPasskey[2]! << 8) |
         decodedPasskey[3]!) >>>
       0
-    for (let i = 0; i < MAC_BYTES; i++) this.macBytes[i] = decodedPasskey[4 + i]!
+    for (let i = 0; i < MAC_LENGTH_BYTES; i++) this.macBytes[i] = decodedPasskey[4 + i]!
     this.kind = CREDENTIAL_KIND_PASSKEY
   }
 
@@ -95,7 +95,8 @@ export class PresentedCredential {
       if (url[first] === LETTER_T) this.parsePasskey(url, first + 2, at)
       else if (url[first] === LETTER_K) {
         this.parseSignature(url, first + 2, at)
-        if (this.kind === CREDENTIAL_KIND_SIGNATURE) this.signedBytes = announce.subarray(from, from + length)
+        if (this.kind === CREDENTIAL_KIND_SIGNATURE)
+          this.bytesCoveredBySignature = announce.subarray(from, from + length)
       } else continue
       return
     }
@@ -113,7 +114,7 @@ export class PresentedCredential {
     }
     if (end - at - 1 !== SIGNATURE_LENGTH || number > 0xffffffff) return
     if (!decodeBase64Url(codes, at + 1, this.macBytes, SIGNATURE_BYTES)) return
-    this.setSignatureFields(number, 0, '')
+    this.markAsSignedRequest(number, 0, '')
   }
 
   /**
@@ -127,8 +128,11 @@ export class PresentedCredential {
     const query = text.slice(from, end)
     const [tail, number, at, nonce, mac] = SIGNED_QUERY_SUFFIX_PATTERN.exec(query) ?? []
     if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.tryDecodeMac(mac!)) return
-    this.setSignatureFields(Number(number), Number(at), nonce!)
-    this.signedBytes = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
+    this.markAsSignedRequest(Number(number), Number(at), nonce!)
+    this.bytesCoveredBySignature = Buffer.from(
+      `${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`,
+      'latin1',
+    )
   }
 
   /** Parses a signed RPC from its raw header values and raw body. */
@@ -141,8 +145,8 @@ export class PresentedCredential {
       !this.tryDecodeMac(mac)
     )
       return
-    this.setSignatureFields(Number(credentialNumber), Number(timestampText), nonce)
-    this.signedBytes = signedCallData(path, Number(timestampText), nonce, body)
+    this.markAsSignedRequest(Number(credentialNumber), Number(timestampText), nonce)
+    this.bytesCoveredBySignature = signedCallData(path, Number(timestampText), nonce, body)
   }
 
   private tryDecodeMac(text: string): boolean {
@@ -152,7 +156,7 @@ export class PresentedCredential {
     )
   }
 
-  private setSignatureFields(number: number, atSeconds: number, nonce: string): void {
+  private markAsSignedRequest(number: number, atSeconds: number, nonce: string): void {
     this.kind = CREDENTIAL_KIND_SIGNATURE
     this.credentialNumber = number
     this.signedAtUnixSeconds = atSeconds

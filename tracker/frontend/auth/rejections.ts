@@ -1,19 +1,19 @@
 // Result codes of request authentication, and the failure messages that clients receive for them.
 
-export const ADMITTED = 0
+export const AUTH_ACCEPTED = 0
 export const MISSING_CREDENTIAL = 1
 export const INVALID_CREDENTIAL = 2
 export const PASSKEY_FOR_OTHER_TORRENT = 3
 export const PASSKEY_PEER_LIMIT_REACHED = 4
 export const BAD_SIGNATURE = 5
-export const CLOCK_SKEW = 6
+export const SIGNATURE_CLOCK_SKEW_TOO_LARGE = 6
 export const REPLAYED_NONCE = 7
 export const TOO_MANY_SIGNED_REQUESTS = 8
 /**
  * A UDP request has no passkey: the client does not send the tracker URL (BEP 41), or the request is a
  * scrape.
  */
-export const PASSKEY_MISSING_OVER_UDP = 9
+export const PASSKEY_NOT_SENT_OVER_UDP = 9
 
 /** Failure messages, indexed by result code. */
 export const AUTH_FAILURE_MESSAGES: readonly string[] = [

@@ -27,13 +27,13 @@ import { Authenticator } from './authenticator.ts'
 import { deriveClientKeySecret } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
 import {
-  ADMITTED,
+  AUTH_ACCEPTED,
   AUTH_FAILURE_MESSAGES,
   BAD_SIGNATURE,
-  CLOCK_SKEW,
   MISSING_CREDENTIAL,
-  PASSKEY_MISSING_OVER_UDP,
+  PASSKEY_NOT_SENT_OVER_UDP,
   REPLAYED_NONCE,
+  SIGNATURE_CLOCK_SKEW_TOO_LARGE,
   TOO_MANY_SIGNED_REQUESTS,
 } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
@@ -49,11 +49,11 @@ function addClientKey(replica: LocalReplica, name: string): ClientKey {
   replica.applyEntry(
     addCredentialEntry({ kind: 'key', name, createdAtSeconds: 1, proposalId: 1, initialSigningKeyBytes }),
   )
-  const { number } = findCredentialByName(replica.store, 'key', name)!
+  const { number: clientKeyNumber } = findCredentialByName(replica.store, 'key', name)!
   return {
     name,
-    number,
-    secret: deriveClientKeySecret(readSigningKeys(replica.store).clientKeySecret!, number),
+    number: clientKeyNumber,
+    secret: deriveClientKeySecret(readSigningKeys(replica.store).clientKeySecret!, clientKeyNumber),
   }
 }
 
@@ -122,7 +122,7 @@ test('UDP: a signature is valid only for the announce that it covers', async (t)
   }
   assert.equal(
     send(announce(1)),
-    AUTH_FAILURE_MESSAGES[PASSKEY_MISSING_OVER_UDP],
+    AUTH_FAILURE_MESSAGES[PASSKEY_NOT_SENT_OVER_UDP],
     'the announce has no URL data',
   )
   assert.equal(send(announce(1, url(1))), '')
@@ -145,8 +145,11 @@ test('accepts two minutes of clock skew and remembers a nonce for as long as it 
     authenticator.refreshClock()
     return authenticator.authenticate(credential, words, 0)
   }
-  assert.deepEqual([authenticate(1, now - 120), authenticate(2, now + 120)], [ADMITTED, ADMITTED])
-  assert.deepEqual([authenticate(3, now - 121), authenticate(4, now + hour)], [CLOCK_SKEW, CLOCK_SKEW])
+  assert.deepEqual([authenticate(1, now - 120), authenticate(2, now + 120)], [AUTH_ACCEPTED, AUTH_ACCEPTED])
+  assert.deepEqual(
+    [authenticate(3, now - 121), authenticate(4, now + hour)],
+    [SIGNATURE_CLOCK_SKEW_TOO_LARGE, SIGNATURE_CLOCK_SKEW_TOO_LARGE],
+  )
   now += 239
   assert.equal(
     authenticate(2, now - 119),
@@ -154,7 +157,7 @@ test('accepts two minutes of clock skew and remembers a nonce for as long as it 
     'the nonce is remembered while its timestamp is valid',
   )
   now += 2
-  assert.equal(authenticate(2, now), ADMITTED)
+  assert.equal(authenticate(2, now), AUTH_ACCEPTED)
 })
 
 test('one client key cannot fill the nonce cache and lock out other keys', (t) => {
@@ -173,7 +176,11 @@ test('one client key cannot fill the nonce cache and lock out other keys', (t) =
   const [greedy, modest] = keys as [ClientKey, ClientKey]
   assert.deepEqual(
     [greedy, greedy, greedy, modest, modest].map((key) => authenticate(key, now)),
-    [ADMITTED, ADMITTED, TOO_MANY_SIGNED_REQUESTS, ADMITTED, ADMITTED],
+    [AUTH_ACCEPTED, AUTH_ACCEPTED, TOO_MANY_SIGNED_REQUESTS, AUTH_ACCEPTED, AUTH_ACCEPTED],
   )
-  assert.equal(authenticate(greedy, now + 241), ADMITTED, 'the key is accepted again once its nonces expire')
+  assert.equal(
+    authenticate(greedy, now + 241),
+    AUTH_ACCEPTED,
+    'the key is accepted again once its nonces expire',
+  )
 })

@@ -12,14 +12,14 @@ import {
   readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { deriveClientKeySecret, MAC_BYTES } from './passkey.ts'
+import { deriveClientKeySecret, MAC_LENGTH_BYTES } from './passkey.ts'
 import { CREDENTIAL_KIND_SIGNATURE, type PresentedCredential } from './presented-credential.ts'
 import {
-  ADMITTED,
+  AUTH_ACCEPTED,
   BAD_SIGNATURE,
-  CLOCK_SKEW,
   INVALID_CREDENTIAL,
   REPLAYED_NONCE,
+  SIGNATURE_CLOCK_SKEW_TOO_LARGE,
   TOO_MANY_SIGNED_REQUESTS,
 } from './rejections.ts'
 
@@ -30,17 +30,17 @@ const MAX_CACHED_SECRETS = 4096
  */
 const MAX_REMEMBERED_NONCES = 262_144
 /** One client key may fill at most a quarter (1 divided by this) of the cache of nonces. */
-const NONCE_SHARE_PER_KEY_DIVISOR = 4
+const PER_KEY_NONCE_LIMIT_DIVISOR = 4
 
 export class SignatureVerifier {
   private readonly store: Store
   private readonly credentialLookup: CredentialLookup
-  private secretsByKeyNumber = new Map<number, Buffer>()
+  private secretsByClientKeyNumber = new Map<number, Buffer>()
   private cachedCredentialsRevision = -1
   /** Maps each nonce to the Unix time after which it can be dropped, in order of arrival. */
   private readonly expirySecondsByNonce = new Map<string, number>()
   /** Number of remembered nonces for each client key, by the key's record number. */
-  private readonly nonceCountsByKey = new Map<number, number>()
+  private readonly nonceCountsByClientKey = new Map<number, number>()
   private readonly maxRememberedNonces: number
 
   /** `lookup` is a reusable reader of credential records. Every verification overwrites its fields. */
@@ -50,64 +50,73 @@ export class SignatureVerifier {
     this.maxRememberedNonces = maxNonces
   }
 
-  /** Verifies a signature. Returns ADMITTED or a rejection code (rejections.ts). */
+  /** Verifies a signature. Returns AUTH_ACCEPTED or a rejection code (rejections.ts). */
   verify(
-    { kind, credentialNumber, mac, signedBytes, signedAtUnixSeconds, nonce }: PresentedCredential,
+    { kind, credentialNumber, mac, bytesCoveredBySignature, signedAtUnixSeconds, nonce }: PresentedCredential,
     nowSeconds: number,
   ): number {
     const { credentialLookup } = this
     if (kind !== CREDENTIAL_KIND_SIGNATURE) return INVALID_CREDENTIAL
-    if (nonce !== '' && Math.abs(nowSeconds - signedAtUnixSeconds) > SIGNED_WINDOW_SECONDS) return CLOCK_SKEW
+    if (nonce !== '' && Math.abs(nowSeconds - signedAtUnixSeconds) > SIGNED_WINDOW_SECONDS)
+      return SIGNATURE_CLOCK_SKEW_TOO_LARGE
     if (!credentialLookup.loadByNumber(credentialNumber) || credentialLookup.kind !== KEY_RECORD)
       return BAD_SIGNATURE
     if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= nowSeconds)
       return BAD_SIGNATURE
     const secret = this.clientKeySecretOf(credentialNumber)
     if (secret === null) return BAD_SIGNATURE
-    const code = createHmac('sha256', secret).update(signedBytes).digest().subarray(0, MAC_BYTES)
+    const code = createHmac('sha256', secret)
+      .update(bytesCoveredBySignature)
+      .digest()
+      .subarray(0, MAC_LENGTH_BYTES)
     if (!timingSafeEqual(code, new Uint8Array(mac.buffer))) return BAD_SIGNATURE
-    return nonce === '' ? ADMITTED : this.rememberNonce(credentialNumber, nonce, nowSeconds)
+    return nonce === ''
+      ? AUTH_ACCEPTED
+      : this.rememberNonceOrRejectReplay(credentialNumber, nonce, nowSeconds)
   }
 
-  private clientKeySecretOf(number: number): Buffer | null {
+  private clientKeySecretOf(clientKeyNumber: number): Buffer | null {
     const revision = credentialsRevision(this.store)
-    if (revision !== this.cachedCredentialsRevision || this.secretsByKeyNumber.size >= MAX_CACHED_SECRETS)
-      this.secretsByKeyNumber = new Map()
+    if (
+      revision !== this.cachedCredentialsRevision ||
+      this.secretsByClientKeyNumber.size >= MAX_CACHED_SECRETS
+    )
+      this.secretsByClientKeyNumber = new Map()
     this.cachedCredentialsRevision = revision
-    const cached = this.secretsByKeyNumber.get(number)
+    const cached = this.secretsByClientKeyNumber.get(clientKeyNumber)
     if (cached !== undefined) return cached
     const { clientKeySecret: secret } = readSigningKeys(this.store)
     if (secret === null) return null
-    const derived = deriveClientKeySecret(secret, number)
-    this.secretsByKeyNumber.set(number, derived)
+    const derived = deriveClientKeySecret(secret, clientKeyNumber)
+    this.secretsByClientKeyNumber.set(clientKeyNumber, derived)
     return derived
   }
 
-  private rememberNonce(number: number, nonce: string, nowSeconds: number): number {
+  private rememberNonceOrRejectReplay(clientKeyNumber: number, nonce: string, nowSeconds: number): number {
     const { expirySecondsByNonce, maxRememberedNonces } = this
     for (const [old, untilSeconds] of expirySecondsByNonce) {
       if (untilSeconds >= nowSeconds) break
       expirySecondsByNonce.delete(old)
       this.adjustNonceCount(Number.parseInt(old, 10), -1)
     }
-    const nonceKey = `${number}.${nonce}`
+    const nonceKey = `${clientKeyNumber}.${nonce}`
     if (expirySecondsByNonce.has(nonceKey)) return REPLAYED_NONCE
-    const usedByKey = this.nonceCountsByKey.get(number) ?? 0
+    const usedByKey = this.nonceCountsByClientKey.get(clientKeyNumber) ?? 0
     if (
       expirySecondsByNonce.size >= maxRememberedNonces ||
-      usedByKey >= maxRememberedNonces / NONCE_SHARE_PER_KEY_DIVISOR
+      usedByKey >= maxRememberedNonces / PER_KEY_NONCE_LIMIT_DIVISOR
     )
       return TOO_MANY_SIGNED_REQUESTS
     // Remember the nonce for twice the allowed clock skew, because a request whose timestamp is in the future
     // can be replayed for that long.
     expirySecondsByNonce.set(nonceKey, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
-    this.adjustNonceCount(number, 1)
-    return ADMITTED
+    this.adjustNonceCount(clientKeyNumber, 1)
+    return AUTH_ACCEPTED
   }
 
-  private adjustNonceCount(number: number, by: number): void {
-    const count = (this.nonceCountsByKey.get(number) ?? 0) + by
-    if (count === 0) this.nonceCountsByKey.delete(number)
-    else this.nonceCountsByKey.set(number, count)
+  private adjustNonceCount(clientKeyNumber: number, by: number): void {
+    const count = (this.nonceCountsByClientKey.get(clientKeyNumber) ?? 0) + by
+    if (count === 0) this.nonceCountsByClientKey.delete(clientKeyNumber)
+    else this.nonceCountsByClientKey.set(clientKeyNumber, count)
   }
 }

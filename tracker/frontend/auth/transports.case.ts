@@ -39,7 +39,7 @@ export type TransportFixtureFactory = (t: TestContext) => Promise<TransportFixtu
 const peerId = (n: number): Uint8Array<ArrayBuffer> => new Uint8Array(20).fill(64 + n)
 const forwardedForHeader = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
 const setUpBehindProxy = (t: TestContext) => setUp(t, { trustedProxies: ['127.0.0.1'] })
-const replicaAndSettingsFixture = (replica: LocalReplica) => ({
+const replicaWithSettingsSetter = (replica: LocalReplica) => ({
   replica,
   applySettings: (settings: Partial<Settings>) => replica.applyEntry(settingsEntry(settings)),
 })
@@ -57,7 +57,7 @@ const httpTransport =
         headers: { ...forwardedForHeader(clientNumber), ...headers },
       })
     return {
-      ...replicaAndSettingsFixture(replica),
+      ...replicaWithSettingsSetter(replica),
       async announce(caller) {
         const { clientNumber, infoHash, event } = caller
         const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(clientNumber))}`
@@ -95,7 +95,7 @@ const jsonTransport =
     const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
     const passkeyField = (passkey: string | null) => (passkey === null ? {} : { passkey })
     return {
-      ...replicaAndSettingsFixture(replica),
+      ...replicaWithSettingsSetter(replica),
       announce: ({ clientNumber, infoHash, passkey, event = 'none' }) => {
         const peer = {
           infoHash: hex(infoHash),
@@ -119,7 +119,7 @@ const grpcTransport: TransportFixtureFactory = async (t) => {
       (error) => ConnectError.from(error).rawMessage,
     )
   return {
-    ...replicaAndSettingsFixture(replica),
+    ...replicaWithSettingsSetter(replica),
     announce: ({ clientNumber, infoHash, passkey, event }) => {
       const peer = {
         infoHash,
@@ -182,7 +182,7 @@ const publishRpcTransport: TransportFixtureFactory = async (t) => {
         () => '',
         (error) => ConnectError.from(error).rawMessage,
       )
-  return { ...replicaAndSettingsFixture(replica), announce, scrape }
+  return { ...replicaWithSettingsSetter(replica), announce, scrape }
 }
 
 /** Creates a UDP test transport. `url` returns the path and query that an announce carries (BEP 41). */
@@ -199,7 +199,7 @@ const udpTransport =
       if (response === null) {
         bench.changeRing.publishToConsumer()
         replica.applyQueuedChanges()
-        response = bench.completeOldestPending(APPLIED)
+        response = bench.completeOldestPendingCommit(APPLIED)
       }
       const result = decodeUdpResponse(response!, 4)
       return result.kind === 'error' ? result.message : result.kind === request.kind ? '' : result.kind
@@ -210,7 +210,7 @@ const udpTransport =
       return response.kind === 'connect' ? response.connectionId : 0n
     }
     return {
-      ...replicaAndSettingsFixture(replica),
+      ...replicaWithSettingsSetter(replica),
       async announce({ clientNumber, infoHash, passkey, event }) {
         const peer = {
           infoHash,
@@ -240,7 +240,7 @@ const webSocketTransport =
     const replica = new LocalReplica()
     const { port1, port2 } = new MessageChannel()
     port2.postMessage({ kind: 'self', id: MEMBER_ID, incarnation: 1 })
-    const { controlBuffer: replicaStatus, changeRingBuffers } = replica
+    const { sharedStateBuffer: replicaStatus, changeRingBuffers } = replica
     const parts = {
       store: replica.storeBuffers,
       replicaStatus,
@@ -281,7 +281,7 @@ const webSocketTransport =
     }
     const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
     return {
-      ...replicaAndSettingsFixture(replica),
+      ...replicaWithSettingsSetter(replica),
       announce: (caller) => {
         const ids = { info_hash: text(caller.infoHash), peer_id: text(peerId(caller.clientNumber)) }
         return exchange(caller, { action: 'announce', ...ids, left: 1, event: caller.event ?? 'started' })

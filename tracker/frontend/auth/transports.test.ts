@@ -15,7 +15,7 @@ import {
   INVALID_CREDENTIAL,
   MISSING_CREDENTIAL,
   PASSKEY_FOR_OTHER_TORRENT,
-  PASSKEY_MISSING_OVER_UDP,
+  PASSKEY_NOT_SENT_OVER_UDP,
   PASSKEY_PEER_LIMIT_REACHED,
 } from './rejections.ts'
 import { canSendPasskeyInScrape, TEST_TRANSPORTS, type TransportFixture } from './transports.case.ts'
@@ -109,7 +109,7 @@ for (const [transport, open] of Object.entries(TEST_TRANSPORTS)) {
           assert.equal(await fixture.scrape(client), wanted, `${mode}: ${name}: scrape`)
       }
       if (canSendPasskeyInScrape(transport)) continue
-      const wanted = mode === 'required' ? AUTH_FAILURE_MESSAGES[PASSKEY_MISSING_OVER_UDP] : ''
+      const wanted = mode === 'required' ? AUTH_FAILURE_MESSAGES[PASSKEY_NOT_SENT_OVER_UDP] : ''
       assert.equal(await fixture.scrape({ clientNumber, infoHash: INFO_HASH, passkey: null }), wanted)
     }
   })

@@ -41,7 +41,7 @@ export async function setUp(
     hosts: ['127.0.0.1'],
     port: 0,
     store: replica.storeBuffers,
-    replicaStatus: replica.controlBuffer,
+    replicaStatus: replica.sharedStateBuffer,
     changeRingBuffers: replica.changeRingBuffers,
     requestTimeoutMs: 30_000,
     maxAwaitingLeader: 100,
@@ -68,7 +68,7 @@ export async function setUp(
   })
   const end = async () => {
     replica.commitResultToReport = APPLIED
-    replica.control.wakeReplicaThread()
+    replica.sharedState.wakeReplicaThread()
     await frontEnd.stop()
     await replica.stop()
   }
@@ -108,12 +108,12 @@ export function get(
   })
 }
 
-export const twentyBytesOf = (n: number) => new Uint8Array(20).fill(n)
+export const twentyBytesFilledWith = (n: number) => new Uint8Array(20).fill(n)
 export type AnnounceOverrides = Partial<Parameters<typeof announceQuery>[0]>
 export const testAnnounceQuery = (n: number, overrides: AnnounceOverrides = {}) =>
   announceQuery({
-    infoHash: twentyBytesOf(1),
-    peerId: twentyBytesOf(64 + n),
+    infoHash: twentyBytesFilledWith(1),
+    peerId: twentyBytesFilledWith(64 + n),
     port: 7000 + n,
     uploaded: 0,
     downloaded: 0,
@@ -159,7 +159,7 @@ export async function waitUntil(condition: () => boolean): Promise<void> {
 }
 
 /** Runs the timeout check of every open connection as if `ms` milliseconds had passed. */
-export function runTimeoutChecksAfter(front: object, ms: number, nearLimit = false): void {
+export function checkTimeoutsAsIfElapsed(front: object, ms: number, nearLimit = false): void {
   const { connections } = front as { connections: Set<TrackedConnection> }
   for (const each of connections) each.closeIfTimedOut(monotonicMs() + ms, nearLimit)
 }

@@ -14,7 +14,7 @@ import type { Router } from './router.ts'
  * The protocol that a connection switches to from HTTP/1.1. A RequestHead is the upgrade request of a
  * WebSocket.
  */
-export type UpgradeTarget = 'http2' | 'tls' | RequestHead
+export type ProtocolUpgradeTarget = 'http2' | 'tls' | RequestHead
 
 /** An open connection of any protocol that counts against the server's connection limits. */
 export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
@@ -49,7 +49,7 @@ export type ConnectionOwner = {
     connection: ConnectionSource & TrackedConnection,
     socket: Socket,
     rest: string,
-    to: UpgradeTarget,
+    to: ProtocolUpgradeTarget,
   ): void
   /**
    * Asks the server to pass the new announces to the replica thread and to reset the work budget at the end

@@ -16,15 +16,15 @@ import {
 } from '@skep/wire/tracker/http-tracker.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
-import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
-import { WAITING } from '../../threads/state.ts'
+import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
+import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import {
   get,
   type HttpTestSetup,
   rawGetRequest,
   sendRaw,
   setUp,
-  twentyBytesOf,
+  twentyBytesFilledWith,
   waitUntil,
 } from './client.case.ts'
 
@@ -183,7 +183,7 @@ const NO_LEADER_REJECTION = formatRejection('tracker has no leader now', 'unavai
 const CANNOT_STORE_REJECTION = formatRejection('tracker cannot store this now, try again', 'unavailable')
 const BUSY_REJECTION = formatRejection('tracker is busy', 'unavailable')
 const DENIED_TORRENT_REJECTION = formatRejection('info_hash not allowed', 'permission_denied')
-const announceMany = async (client: TestClient, setup: HttpTestSetup, count: number) => {
+const announceDistinctPeers = async (client: TestClient, setup: HttpTestSetup, count: number) => {
   for (let n = 1; n <= count; n++) await client.announce(n)
   return setup
 }
@@ -198,7 +198,7 @@ const CASES: readonly EncodingTestCase[] = [
       await client.announce(2, { left: 0, event: 'completed' }),
       await client.announce(2, { left: 0, event: 'completed' }),
       await client.announce(1, { event: 'stopped' }),
-      await client.scrape(twentyBytesOf(1), twentyBytesOf(2), twentyBytesOf(1)),
+      await client.scrape(twentyBytesFilledWith(1), twentyBytesFilledWith(2), twentyBytesFilledWith(1)),
     ],
     expected: [
       '1 0 0 | ',
@@ -233,7 +233,7 @@ const CASES: readonly EncodingTestCase[] = [
     name: 'applies the default and the maximum of numwant',
     replicaOptions: { settings: { numwantDefault: 2, numwantMax: 3 } },
     run: async (client, setup) => {
-      await announceMany(client, setup, 6)
+      await announceDistinctPeers(client, setup, 6)
       const lengths: number[] = []
       for (const numwant of [0, 1, undefined, 3, 1000]) {
         const result = await client.announce(7, numwant === undefined ? {} : { numwant })
@@ -255,11 +255,11 @@ const CASES: readonly EncodingTestCase[] = [
   {
     name: 'rejects a denied torrent',
     run: async (client, { replica, frontEnd }) => {
-      replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(1)))
+      replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(1)))
       const result = [await client.announce(1), await client.announce(1, { event: 'stopped' })]
       return [
         ...result,
-        await client.announce(1, { infoHash: twentyBytesOf(2) }),
+        await client.announce(1, { infoHash: twentyBytesFilledWith(2) }),
         frontEnd.counters().refusedAccess,
       ]
     },
@@ -272,7 +272,7 @@ const CASES: readonly EncodingTestCase[] = [
       replica.commitResultToReport = null
       const pending = client.announce(2)
       await waitUntil(() => frontEnd.counters().pendingNow === 1)
-      replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(1)))
+      replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(1)))
       replica.commitResultToReport = APPLIED
       replica.applyQueuedChanges()
       return pending
@@ -326,7 +326,7 @@ const CASES: readonly EncodingTestCase[] = [
       replica.commitResultToReport = REFUSED
       const afterAppend = await client.announce(2)
       replica.commitResultToReport = APPLIED
-      replica.control.setDiskFull(true)
+      replica.sharedState.setDiskFull(true)
       return [afterAppend, await client.announce(2), await client.announce(1)]
     },
     expected: [CANNOT_STORE_REJECTION, CANNOT_STORE_REJECTION, '0 1 0 | '],
@@ -334,7 +334,7 @@ const CASES: readonly EncodingTestCase[] = [
   {
     name: 'reports a timeout if it is unknown whether the announce was committed',
     run: async (client, { replica }) => {
-      replica.commitResultToReport = UNKNOWN
+      replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
       return client.announce(1)
     },
     expected: formatRejection('tracker could not store this in time', 'deadline_exceeded'),
@@ -353,7 +353,7 @@ const CASES: readonly EncodingTestCase[] = [
     name: 'times out without a leader',
     frontEndOptions: { requestTimeoutMs: 100 },
     run: async (client, { replica }) => {
-      replica.control.setState(WAITING)
+      replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
       return client.announce(1)
     },
     expected: NO_LEADER_REJECTION,
@@ -362,7 +362,7 @@ const CASES: readonly EncodingTestCase[] = [
     name: 'rejects requests without a leader when the wait queue is full',
     frontEndOptions: { maxAwaitingLeader: 0 },
     run: async (client, { replica }) => {
-      replica.control.setState(WAITING)
+      replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
       return client.announce(1)
     },
     expected: NO_LEADER_REJECTION,
@@ -371,10 +371,10 @@ const CASES: readonly EncodingTestCase[] = [
     name: 'serves waiting requests once there is a leader',
     run: async (client, { replica, frontEnd }) => {
       await client.announce(1)
-      replica.control.setLeaseUntil(0)
-      const pending = [client.announce(2), client.scrape(twentyBytesOf(1))]
+      replica.sharedState.setLeaseUntil(0)
+      const pending = [client.announce(2), client.scrape(twentyBytesFilledWith(1))]
       await waitUntil(() => frontEnd.counters().waitingNow === 2)
-      replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
+      replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
       return Promise.all(pending)
     },
     expected: ['0 2 0 | 7001', ['0 1 0']],
@@ -394,7 +394,7 @@ const CASES: readonly EncodingTestCase[] = [
       const result = await client.announce(1)
       return [
         result,
-        await client.scrape(twentyBytesOf(1)),
+        await client.scrape(twentyBytesFilledWith(1)),
         replica.store.readCounter('torrents_refused_full') - full,
       ]
     },
@@ -426,8 +426,8 @@ for (const [variant, encoding] of Object.entries(ENCODINGS))
       const client: TestClient = {
         async announce(n, more = {}, from = DEFAULT_FORWARDED_FOR) {
           const params = {
-            infoHash: twentyBytesOf(1),
-            peerId: twentyBytesOf(64 + n),
+            infoHash: twentyBytesFilledWith(1),
+            peerId: twentyBytesFilledWith(64 + n),
             port: 7000 + n,
             left: 5,
             ...more,

@@ -12,7 +12,7 @@ import {
   AnnounceResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { APPLIED } from '../../threads/outcome.ts'
-import { announce, get, setUp, twentyBytesOf, waitUntil } from './client.case.ts'
+import { announce, get, setUp, twentyBytesFilledWith, waitUntil } from './client.case.ts'
 
 const HTTP2_SESSION_COUNT = 40
 const STREAMS_PER_SESSION = 100
@@ -20,7 +20,14 @@ const STREAMS_PER_SESSION = 100
 const grpcAnnounceFrame = (n: number): Buffer => {
   const peerId = Buffer.alloc(20, 65)
   peerId.writeUInt32BE(n)
-  const fields = { infoHash: twentyBytesOf(1), peerId, port: 1024 + n, leftBytes: 5n, event: 1, numwant: 0 }
+  const fields = {
+    infoHash: twentyBytesFilledWith(1),
+    peerId,
+    port: 1024 + n,
+    leftBytes: 5n,
+    event: 1,
+    numwant: 0,
+  }
   const message = toBinary(AnnounceRequestSchema, create(AnnounceRequestSchema, fields))
   const head = Buffer.alloc(5)
   head.writeUInt32BE(message.length, 1)
@@ -68,7 +75,7 @@ test(`responds to ${HTTP2_SESSION_COUNT * STREAMS_PER_SESSION} calls that await 
   assert.equal((await get(port, '/livez')).status, 200)
   assert.equal((await announce({ port }, 1)).incomplete, 1)
   replica.commitResultToReport = APPLIED
-  replica.control.wakeReplicaThread()
+  replica.sharedState.wakeReplicaThread()
   replica.applyQueuedChanges()
   const leechers = await Promise.all(calls)
   assert.ok(leechers.every((count) => count > 1 && count <= calls.length + 1))

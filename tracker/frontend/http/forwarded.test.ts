@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { externalIpText, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { announce, get, scrape, setUp, testAnnounceQuery, twentyBytesOf } from './client.case.ts'
+import { announce, get, scrape, setUp, testAnnounceQuery, twentyBytesFilledWith } from './client.case.ts'
 
 const { port, frontEnd: front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
 
@@ -31,7 +31,7 @@ const unusableForwardedForCases: readonly (readonly [string, Record<string, stri
 for (const [variant, headers] of Object.entries(HEADERS_BY_PARSER_PATH)) {
   for (const [name, forwarded] of unusableForwardedForCases)
     test(`${variant}: rejects a proxied announce with an unusable X-Forwarded-For and stores no peer: ${name}`, async () => {
-      const infoHash = twentyBytesOf(40)
+      const infoHash = twentyBytesFilledWith(40)
       for (const claim of ['', '&ip=9.9.9.9', '&ipv4=9.9.9.9', '&ipv6=2606:4700::9']) {
         const options = { headers: { ...headers, ...forwarded } as Record<string, string> }
         const { status, body } = await get(
@@ -67,7 +67,7 @@ for (const [variant, headers] of Object.entries(HEADERS_BY_PARSER_PATH)) {
   ]
   for (const [name, value, peer] of usable)
     test(`${variant}: uses the forwarded address and ignores addresses in the query: ${name}`, async () => {
-      const overrides = { infoHash: twentyBytesOf(41), numwant: 0 }
+      const overrides = { infoHash: twentyBytesFilledWith(41), numwant: 0 }
       const options = { headers: { ...headers, 'X-Forwarded-For': value } as Record<string, string> }
       const reply = await announce({ port }, 1, overrides, options)
       assert.equal(externalIpText(reply.externalIp!), peer)

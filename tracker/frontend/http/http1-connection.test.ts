@@ -15,15 +15,15 @@ import {
   setUp,
   statusCodesIn,
   testAnnounceQuery,
-  twentyBytesOf,
+  twentyBytesFilledWith,
   waitUntil,
 } from './client.case.ts'
 
 const sharedSetup = await setUp(null)
 
 test('responds in order to pipelined announces, scrapes and page requests', async () => {
-  const overrides = { infoHash: twentyBytesOf(16) }
-  const scraped = `/scrape?${scrapeQuery([twentyBytesOf(16)])}`
+  const overrides = { infoHash: twentyBytesFilledWith(16) }
+  const scraped = `/scrape?${scrapeQuery([twentyBytesFilledWith(16)])}`
   const text = await sendRaw(
     sharedSetup.port,
     rawGetRequest(`/announce?${testAnnounceQuery(1, overrides)}`) +
@@ -43,7 +43,7 @@ test('responds in order to pipelined announces, scrapes and page requests', asyn
 
 test('handles a request that arrives in several fragments', async () => {
   const whole = rawGetRequest(
-    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(17) })}`,
+    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesFilledWith(17) })}`,
     'Connection: close\r\n',
   )
   const text = await sendRaw(sharedSetup.port, [whole.slice(0, 9), whole.slice(9, 70), whole.slice(70)])
@@ -52,7 +52,7 @@ test('handles a request that arrives in several fragments', async () => {
 })
 
 test('closes the connection after the response for HTTP/1.0 and Connection: close', async () => {
-  const path = `/scrape?${scrapeQuery([twentyBytesOf(1)])}`
+  const path = `/scrape?${scrapeQuery([twentyBytesFilledWith(1)])}`
   assert.match(await sendRaw(sharedSetup.port, `GET ${path} HTTP/1.0\r\n\r\n`), /200 OK[\s\S]*files/)
   assert.match(
     await sendRaw(sharedSetup.port, rawGetRequest(path, 'Connection: close\r\n')),
@@ -62,7 +62,7 @@ test('closes the connection after the response for HTTP/1.0 and Connection: clos
     await sendRaw(
       sharedSetup.port,
       rawGetRequest(
-        `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(18) })}`,
+        `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesFilledWith(18) })}`,
         'Connection: close\r\n',
       ),
     ),
@@ -160,7 +160,7 @@ test('exempts a trusted proxy from the per-address connection limit', async (t) 
 test('stops reading pipelined requests while an announce awaits commit, then responds to all', async (t) => {
   const { replica, port, frontEnd } = await setUp(t)
   replica.commitResultToReport = null
-  const flood = rawGetRequest(`/scrape?${scrapeQuery([twentyBytesOf(1)])}`).repeat(3000)
+  const flood = rawGetRequest(`/scrape?${scrapeQuery([twentyBytesFilledWith(1)])}`).repeat(3000)
   const last = rawGetRequest('/livez', 'Connection: close\r\n')
   const responses = sendRaw(port, [rawGetRequest(`/announce?${testAnnounceQuery(1)}`), flood + last])
   await waitUntil(() => frontEnd.counters().pendingNow === 1)
@@ -206,7 +206,7 @@ function floodWithoutReading(port: number, count: number, request: string): { cl
   }
 }
 
-const largeScrapePath = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => twentyBytesOf(i)))}`
+const largeScrapePath = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => twentyBytesFilledWith(i)))}`
 const percentEncodedScrapePath = largeScrapePath.replace('/s', '/%73')
 for (const path of [
   '/',

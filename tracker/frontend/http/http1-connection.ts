@@ -18,13 +18,13 @@ import {
 import {
   type AddressQuota,
   type ConnectionSource,
-  SLOW_PATH_COST_UNITS,
-  WORK_UNITS_PER_CONNECTION,
+  MAX_CONNECTION_WORK_PER_ITERATION,
+  SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
 } from './common/scheduling.ts'
-import type { ConnectionOwner, UpgradeTarget } from './connection-owner.ts'
+import type { ConnectionOwner, ProtocolUpgradeTarget } from './connection-owner.ts'
 import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
-import { Http1Exchange, isIncompleteHead } from './http1-exchange.ts'
+import { Http1Exchange, isIncompleteRequestHead } from './http1-exchange.ts'
 import { WRITE_HIGH_WATER_MARK_BYTES } from './listeners.ts'
 import { isWebSocketUpgrade } from './websocket-upgrade.ts'
 
@@ -41,9 +41,9 @@ const MAX_DISCARDED_BYTES_ON_CLOSE = 1024 * 1024
  */
 const REQUEST_ARRIVAL_TIMEOUT_MS = 10_000
 /** Idle timeout between requests, in milliseconds. */
-const KEEP_ALIVE_MS = 60_000
+const KEEP_ALIVE_IDLE_TIMEOUT_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
-const IDLE_MS_NEAR_CONNECTION_LIMIT = 5000
+const IDLE_TIMEOUT_NEAR_CAPACITY_MS = 5000
 /** Time limit for a client to read its responses, in milliseconds. */
 const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close its side after the last response, in milliseconds. */
@@ -61,7 +61,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   /** Monotonic time of the last activity, in milliseconds. */
   private lastActiveMs: number
   /** True once at least one response has been sent. */
-  private hasResponded = false
+  private hasSentAnyResponse = false
   /** True while a response is pending. */
   private responsePending = false
   /**
@@ -161,7 +161,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     const now = monotonicMs()
     this.lastActiveMs = now
     if (this.unprocessedInput !== '') this.setUnprocessedInput('')
-    let units = WORK_UNITS_PER_CONNECTION
+    let units = MAX_CONNECTION_WORK_PER_ITERATION
     let out = ''
     let at = 0
     while (at < text.length) {
@@ -180,7 +180,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
           at += 2
           continue
         }
-        const isFirstInput = this.slowPathExchange === null && at === 0 && !this.hasResponded
+        const isFirstInput = this.slowPathExchange === null && at === 0 && !this.hasSentAnyResponse
         if (isFirstInput && this.handOffIfTlsOrHttp2(text)) return
         // Write the responses to earlier pipelined requests first, because node:http may write `100 Continue`
         // for this request immediately.
@@ -213,7 +213,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
       out += response
       this.partialRequestStartedAtMs = 0
       if (this.responsePending) break
-      this.hasResponded = true
+      this.hasSentAnyResponse = true
       if (this.closeAfterResponse) {
         this.sendLastResponseAndClose(out)
         return
@@ -255,7 +255,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
    * Detaches from the socket and hands it to the HTTP/2, WebSocket or TLS handler, which enforces its own
    * limits.
    */
-  private handOffSocket(rest: string, to: UpgradeTarget): void {
+  private handOffSocket(rest: string, to: ProtocolUpgradeTarget): void {
     const { socket } = this
     socket.pause()
     socket.off('data', this.onData)
@@ -277,14 +277,14 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     const { owner } = this
     let at = from
     if (this.slowPathExchange === null) {
-      if (isIncompleteHead(text, at)) return at
+      if (isIncompleteRequestHead(text, at)) return at
       this.slowPathExchange = new Http1Exchange((bytes, done) => this.writeSlowPathBytes(bytes, done))
       at = this.slowPathExchange.readHead(text, at)
-      owner.workBudget.chargeWorkUnits(this.quota, SLOW_PATH_COST_UNITS)
+      owner.workBudget.chargeWorkUnits(this.quota, SLOW_PATH_REQUEST_WORK_UNITS)
     }
     const { slowPathExchange } = this
     const { head, signal } = slowPathExchange
-    const needsBody = head !== null && owner.router.mustReadBodyFirst(head)
+    const needsBody = head !== null && owner.router.needsBodyBeforeRouting(head)
     if (needsBody) at = slowPathExchange.readBody(text, at)
     owner.workBudget.chargeWorkUnits(this.quota, workUnitsOf(at - from, 0))
     if (head === null || slowPathExchange.errorStatus !== 0)
@@ -322,7 +322,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
       this.updateBufferedBytes()
       this.isStreamingResponse = false
       this.closeAfterResponse = close
-      this.completeRequest('')
+      this.finishPendingResponse('')
     })
   }
 
@@ -338,14 +338,14 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   }
 
   respond(status: number, body: string): void {
-    this.completeRequest(httpResponse(status, body, this.closeAfterResponse))
+    this.finishPendingResponse(httpResponse(status, body, this.closeAfterResponse))
   }
 
   /** Completes the pending request. `response` is the part of its response that has not been written yet. */
-  private completeRequest(response: string): void {
+  private finishPendingResponse(response: string): void {
     if (this.disconnected) return
     this.responsePending = false
-    this.hasResponded = true
+    this.hasSentAnyResponse = true
     this.lastActiveMs = monotonicMs()
     if (this.closeAfterResponse) {
       this.sendLastResponseAndClose(response)
@@ -426,7 +426,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
    */
   private sendLastResponseAndClose(out: string): void {
     this.closing = true
-    this.hasResponded = true
+    this.hasSentAnyResponse = true
     this.socket.end(out, 'latin1')
     this.setUnprocessedInput('')
     if (this.readingPaused) this.socket.resume()
@@ -474,8 +474,8 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
       : this.closing
         ? CLIENT_CLOSE_TIMEOUT_MS
         : Math.min(
-            this.hasResponded ? KEEP_ALIVE_MS : REQUEST_ARRIVAL_TIMEOUT_MS,
-            nearLimit ? IDLE_MS_NEAR_CONNECTION_LIMIT : KEEP_ALIVE_MS,
+            this.hasSentAnyResponse ? KEEP_ALIVE_IDLE_TIMEOUT_MS : REQUEST_ARRIVAL_TIMEOUT_MS,
+            nearLimit ? IDLE_TIMEOUT_NEAR_CAPACITY_MS : KEEP_ALIVE_IDLE_TIMEOUT_MS,
           )
     if (idleMs < timeoutMs) return
     if (!this.closing) owner.httpCounters.connectionsTimedOut++

@@ -9,13 +9,13 @@ import fc from 'fast-check'
 import { ANNOUNCE_REQUEST } from './announce/tracker.ts'
 import {
   bufferedBytesOf,
+  checkTimeoutsAsIfElapsed,
   rawGetRequest,
-  runTimeoutChecksAfter,
   sendRaw,
   setUp,
   statusCodesIn,
   testAnnounceQuery,
-  twentyBytesOf,
+  twentyBytesFilledWith,
   waitUntil,
 } from './client.case.ts'
 import { headerValue } from './common/messages.ts'
@@ -123,7 +123,7 @@ test('parsing random bytes as a request gives status 400 and throws no exception
 const SCRAPE_RPC_HEAD =
   'POST /skep.tracker.v1.Tracker/Scrape HTTP/1.1\r\nHost: t\r\nContent-Type: application/json\r\n'
 /** The blank line in this body is valid JSON whitespace, but looks like the end of a request. */
-const SCRAPE_RPC_BODY = `{"infoHashes":\r\n\r\n["${Buffer.from(twentyBytesOf(1)).toString('hex')}"]}`
+const SCRAPE_RPC_BODY = `{"infoHashes":\r\n\r\n["${Buffer.from(twentyBytesFilledWith(1)).toString('hex')}"]}`
 const CONTENT_LENGTH_AND_BODY = `Content-Length: ${SCRAPE_RPC_BODY.length}\r\n\r\n${SCRAPE_RPC_BODY}`
 const chunkedBody = (...chunks: string[]): string =>
   `Transfer-Encoding: chunked\r\n\r\n${chunks.map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}\r\n`).join('')}0\r\n`
@@ -178,7 +178,7 @@ test('times out a request whose body does not arrive', async () => {
   const socket = connect(port, '127.0.0.1')
   socket.write(`${SCRAPE_RPC_HEAD}Expect: 100-continue\r\nContent-Length: 9\r\n\r\n`)
   await once(socket, 'data')
-  runTimeoutChecksAfter(front, 11_000)
+  checkTimeoutsAsIfElapsed(front, 11_000)
   assert.match(Buffer.concat(await socket.toArray()).toString(), /^HTTP\/1\.1 408 /)
 })
 

@@ -31,7 +31,7 @@ for (const event of ['request', 'checkExpectation'])
 parsingOnlyServer.on('clientError', (_error, stream) => stream.destroy())
 
 /** True if text[at..] looks like the start of a request head whose remainder has not arrived yet. */
-export function isIncompleteHead(text: string, at: number): boolean {
+export function isIncompleteRequestHead(text: string, at: number): boolean {
   if (text.length - at > MAX_REQUEST_HEAD_BYTES || text.includes(BLANK_LINE, at)) return false
   const lineFeed = text.indexOf('\n', at)
   return /[a-z\r]/i.test(text[at]!) && (lineFeed < 0 || text[lineFeed - 1] === '\r')
@@ -96,8 +96,8 @@ export class Http1Exchange {
   }
 
   /**
-   * Parses the head at text[at..], which has one character per byte and for which `isIncompleteHead` is
-   * false. Sets `head` or `errorStatus`, and returns the offset after the head.
+   * Parses the head at text[at..], which has one character per byte and for which `isIncompleteRequestHead`
+   * is false. Sets `head` or `errorStatus`, and returns the offset after the head.
    */
   readHead(text: string, at: number): number {
     const blank = text.indexOf(BLANK_LINE, at)

@@ -7,11 +7,11 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import {
+  checkTimeoutsAsIfElapsed,
   get,
-  runTimeoutChecksAfter,
   setUp,
   testAnnounceQuery,
-  twentyBytesOf,
+  twentyBytesFilledWith,
   waitUntil,
 } from './client.case.ts'
 
@@ -110,7 +110,7 @@ test('releases all state of streams that the client resets', async (t) => {
     await waitUntil(() => frontEnd.counters().pendingNow === n + 1)
     stream.close(constants.NGHTTP2_CANCEL)
   }
-  const last = send(session, `/announce?${testAnnounceQuery(99, { infoHash: twentyBytesOf(9) })}`)
+  const last = send(session, `/announce?${testAnnounceQuery(99, { infoHash: twentyBytesFilledWith(9) })}`)
   await waitUntil(() => frontEnd.counters().pendingNow === 21)
   replica.commitResultToReport = 1
   replica.applyQueuedChanges()
@@ -156,11 +156,11 @@ for (const [name, requests, nearLimit, stays, ends] of [
     await once(session, 'remoteSettings')
     for (let n = 0; n < requests; n++) assert.equal((await send(session, '/livez')).status, 200)
     await waitUntil(() => frontEnd.counters().sessions === 1)
-    runTimeoutChecksAfter(frontEnd, stays, nearLimit)
+    checkTimeoutsAsIfElapsed(frontEnd, stays, nearLimit)
     assert.equal(frontEnd.counters().sessionsTimedOut, 0)
     const away = once(session, 'goaway')
     const closed = once(session, 'close')
-    runTimeoutChecksAfter(frontEnd, ends, nearLimit)
+    checkTimeoutsAsIfElapsed(frontEnd, ends, nearLimit)
     assert.equal((await away)[0], constants.NGHTTP2_NO_ERROR)
     await closed
     assert.equal(frontEnd.counters().sessionsTimedOut, 1)
@@ -173,9 +173,9 @@ test('closes a connection that stays open after GOAWAY', async (t) => {
   socket.write(Buffer.from('505249202a20485454502f322e300d0a0d0a534d0d0a0d0a000000040000000000', 'hex'))
   await once(socket, 'data')
   socket.on('error', () => {})
-  runTimeoutChecksAfter(frontEnd, 11_000)
+  checkTimeoutsAsIfElapsed(frontEnd, 11_000)
   assert.equal(frontEnd.counters().sessionsTimedOut, 1)
-  runTimeoutChecksAfter(frontEnd, 14_000)
+  checkTimeoutsAsIfElapsed(frontEnd, 14_000)
   await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   socket.destroy()
 })
@@ -189,10 +189,10 @@ test("resets a stream whose request times out and keeps serving the connection's
   incomplete.write('{')
   const pending = send(session, `/announce?${testAnnounceQuery(1)}`)
   await waitUntil(() => frontEnd.counters().pendingNow === 1)
-  runTimeoutChecksAfter(frontEnd, 9000)
+  checkTimeoutsAsIfElapsed(frontEnd, 9000)
   assert.equal(frontEnd.counters().streamsTimedOut, 0)
   const closed = once(incomplete, 'close')
-  runTimeoutChecksAfter(frontEnd, 11_000)
+  checkTimeoutsAsIfElapsed(frontEnd, 11_000)
   await closed
   assert.equal(incomplete.rstCode, constants.NGHTTP2_CANCEL)
   assert.deepEqual([frontEnd.counters().streamsTimedOut, frontEnd.counters().sessionsTimedOut], [1, 0])
@@ -212,10 +212,10 @@ test('disconnects a client that does not read its response and releases the buff
   await once(stream, 'response')
   const { bufferedBytes } = frontEnd as unknown as { bufferedBytes: number }
   assert.ok(bufferedBytes > 0)
-  runTimeoutChecksAfter(frontEnd, 29_000)
+  checkTimeoutsAsIfElapsed(frontEnd, 29_000)
   assert.equal(frontEnd.counters().sessionsTimedOut, 0)
   const closed = once(session, 'close')
-  runTimeoutChecksAfter(frontEnd, 31_000)
+  checkTimeoutsAsIfElapsed(frontEnd, 31_000)
   await closed
   await waitUntil(() => frontEnd.counters().connectionsNow === 0)
   assert.equal(frontEnd.counters().sessionsTimedOut, 1)

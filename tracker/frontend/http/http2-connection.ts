@@ -14,14 +14,14 @@ import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './commo
 import {
   type AddressQuota,
   type ConnectionSource,
-  SLOW_PATH_COST_UNITS,
+  SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
 } from './common/scheduling.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
 import { parseTarget } from './routes.ts'
 
 /** Maximum number of concurrent streams per connection. */
-const MAX_STREAMS = 100
+const MAX_STREAMS_PER_CONNECTION = 100
 /** Maximum number of header fields per request. */
 const MAX_HEADER_FIELDS = 64
 const MAX_HEADER_BYTES = 16 * 1024
@@ -32,7 +32,7 @@ const REQUEST_ARRIVAL_TIMEOUT_MS = 10_000
 /** Idle time after which the server sends GOAWAY, in milliseconds. */
 const IDLE_TIMEOUT_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
-const IDLE_MS_NEAR_CONNECTION_LIMIT = 5000
+const IDLE_TIMEOUT_NEAR_CAPACITY_MS = 5000
 /** Time limit for a client to read a response, in milliseconds. */
 const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close the connection after GOAWAY, in milliseconds. */
@@ -64,7 +64,7 @@ export class Http2Connection {
   /** Fully received requests that wait for work budget in a later event loop iteration, oldest first. */
   private exchangesAwaitingTimeSlice: Http2Exchange[] = []
   private waitingForTimeSlice = false
-  private hasResponded = false
+  private hasSentAnyResponse = false
   private lastActiveMs: number
   private closingSinceMs = 0
 
@@ -91,7 +91,7 @@ export class Http2Connection {
       owner.onClosed(this)
     })
     this.session = performServerHandshake(socket, {
-      settings: { maxConcurrentStreams: MAX_STREAMS, maxHeaderListSize: MAX_HEADER_BYTES },
+      settings: { maxConcurrentStreams: MAX_STREAMS_PER_CONNECTION, maxHeaderListSize: MAX_HEADER_BYTES },
       maxHeaderListPairs: MAX_HEADER_FIELDS,
       maxSessionMemory: MAX_SESSION_MEMORY_MIB,
     } as Parameters<typeof performServerHandshake>[1])
@@ -126,7 +126,7 @@ export class Http2Connection {
     }
     stream.on('error', () => {})
     stream.once('close', () => this.endExchange(exchange))
-    if (this.openExchanges.size >= MAX_STREAMS) {
+    if (this.openExchanges.size >= MAX_STREAMS_PER_CONNECTION) {
       stream.close(constants.NGHTTP2_REFUSED_STREAM)
       return
     }
@@ -165,11 +165,11 @@ export class Http2Connection {
 
   private serve(exchange: Http2Exchange): void {
     const { stream, requestHeaders, body } = exchange
-    this.hasResponded = true
+    this.hasSentAnyResponse = true
     const target = headerText(requestHeaders[':path'])
     this.owner.workBudget.chargeWorkUnits(
       this.quota,
-      workUnitsOf(target.length + body.length, 0) + SLOW_PATH_COST_UNITS,
+      workUnitsOf(target.length + body.length, 0) + SLOW_PATH_REQUEST_WORK_UNITS,
     )
     const { path, query } = parseTarget(target)
     const head: RequestHead = {
@@ -208,7 +208,7 @@ export class Http2Connection {
       this.lastActiveMs = monotonicMs()
       // Start the timeout for unread responses. It runs until the client has read this chunk.
       exchange.respondedAtMs = this.lastActiveMs
-      if (!this.trackBufferedOrClose(exchange, chunk.length)) return
+      if (!this.countBufferedBytesOrClose(exchange, chunk.length)) return
       if (!stream.write(chunk)) await whenDrained(stream)
       this.owner.tryAddBufferedBytes(-exchange.bufferedBytes)
       exchange.bufferedBytes = 0
@@ -229,7 +229,7 @@ export class Http2Connection {
    * Accounts for buffered response bytes. If the global limit is exceeded, closes the connection and returns
    * false.
    */
-  private trackBufferedOrClose(exchange: Http2Exchange, bytes: number): boolean {
+  private countBufferedBytesOrClose(exchange: Http2Exchange, bytes: number): boolean {
     exchange.bufferedBytes = bytes
     if (this.owner.tryAddBufferedBytes(bytes)) return true
     this.owner.httpCounters.bufferLimitExceeded++
@@ -246,7 +246,7 @@ export class Http2Connection {
     if (!this.isOpen(exchange)) return
     this.lastActiveMs = monotonicMs()
     exchange.respondedAtMs = this.lastActiveMs
-    if (!this.trackBufferedOrClose(exchange, body.length)) return
+    if (!this.countBufferedBytesOrClose(exchange, body.length)) return
     // Discard any request body that is still arriving.
     stream.resume()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
@@ -286,8 +286,8 @@ export class Http2Connection {
     }
     if (this.openExchanges.size > 0 || this.closingSinceMs !== 0) return
     const timeoutMs = Math.min(
-      this.hasResponded ? IDLE_TIMEOUT_MS : REQUEST_ARRIVAL_TIMEOUT_MS,
-      nearLimit ? IDLE_MS_NEAR_CONNECTION_LIMIT : IDLE_TIMEOUT_MS,
+      this.hasSentAnyResponse ? IDLE_TIMEOUT_MS : REQUEST_ARRIVAL_TIMEOUT_MS,
+      nearLimit ? IDLE_TIMEOUT_NEAR_CAPACITY_MS : IDLE_TIMEOUT_MS,
     )
     if (nowMs - this.lastActiveMs < timeoutMs) return
     owner.httpCounters.sessionsTimedOut++

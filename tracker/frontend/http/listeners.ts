@@ -19,7 +19,7 @@ export class Listeners {
   private readonly servers: Server[] = []
   /** True while the sockets are closed and connections are refused. */
   isRefusingConnections = false
-  private reopening = false
+  private isReopeningListeners = false
 
   constructor(hosts: readonly string[], port: number, connected: (socket: Socket) => void) {
     this.requestedHosts = hosts
@@ -43,7 +43,7 @@ export class Listeners {
         for (const other of this.servers) other.close()
         throw new ListenError(code, host, this.port)
       }
-      server.on('error', (error) => this.reopening || failed(error))
+      server.on('error', (error) => this.isReopeningListeners || failed(error))
       this.servers.push(server)
       this.hosts.push(host)
       this.port = (server.address() as AddressInfo).port
@@ -77,8 +77,8 @@ export class Listeners {
    * the port, in which case the caller should retry.
    */
   async resumeListening(): Promise<boolean> {
-    if (!this.isRefusingConnections || this.reopening) return false
-    this.reopening = true
+    if (!this.isRefusingConnections || this.isReopeningListeners) return false
+    this.isReopeningListeners = true
     try {
       for (const [i, server] of this.servers.entries())
         if (!server.listening) await this.listen(server, this.hosts[i]!)
@@ -86,7 +86,7 @@ export class Listeners {
     } catch {
       // Listening on the port again failed. Connections are still refused, and the caller retries later.
     }
-    this.reopening = false
+    this.isReopeningListeners = false
     return !this.isRefusingConnections
   }
 }

@@ -32,8 +32,8 @@ export type LocalReplicaOptions = {
 export class LocalReplica {
   readonly storeBuffers: StoreBuffers
   readonly store: Store
-  readonly controlBuffer = allocateSharedStateBuffer()
-  readonly control = new SharedReplicaState(this.controlBuffer)
+  readonly sharedStateBuffer = allocateSharedStateBuffer()
+  readonly sharedState = new SharedReplicaState(this.sharedStateBuffer)
   readonly changeRingBuffers: FrontEndRingBuffers
   /** The commit result that this fake replica reports for swarm changes. With null, they stay pending. */
   commitResultToReport: ChangeCommitResult | null = APPLIED
@@ -43,7 +43,7 @@ export class LocalReplica {
   private readonly applier: EntryApplier
   private readonly batchWriter = new BatchWriter(1 << 20)
   private readonly refreshScratchWords = new Int32Array(4096)
-  private batchNumber = 0
+  private lastBatchNumber = 0
   private clusterTimeMs = 1000
   private running = true
   /** Resolves when the loop that applies changes has ended, after `stop`. */
@@ -72,9 +72,9 @@ export class LocalReplica {
         level: options.clusterVersion ?? MAX_CLUSTER_VERSION,
       }),
     )
-    this.control.setAnnounceIntervalSeconds(1800)
-    this.control.setLeaseUntil(Number.POSITIVE_INFINITY)
-    this.control.setState(SERVING)
+    this.sharedState.setAnnounceIntervalSeconds(1800)
+    this.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
+    this.sharedState.setState(SERVING)
     this.applyLoopEnded = this.runApplyLoop()
   }
 
@@ -86,7 +86,7 @@ export class LocalReplica {
     if (this.store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
     if (this.commitResultToReport === REFUSED) return 'refused'
     if (this.commitResultToReport !== APPLIED) return 'unknown'
-    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.batchNumber)
+    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.lastBatchNumber)
     this.batchWriter.addPublications(0, [record], 1)
     this.applyEntry(batchEntry(++this.clusterTimeMs, [this.batchWriter.bytes()]))
     return 'applied'
@@ -112,7 +112,7 @@ export class LocalReplica {
     const refreshes = this.peerRefreshRing.drain(this.refreshScratchWords, 0, this.refreshScratchWords.length)
     const count = this.commitResultToReport === null ? 0 : this.swarmChangeRing.readableCount()
     if (refreshes + count === 0) return
-    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.batchNumber)
+    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.lastBatchNumber)
     if (refreshes > 0) this.batchWriter.addRefreshes(0, this.refreshScratchWords, refreshes)
     const first = this.swarmChangeRing.head
     const taken =
@@ -124,22 +124,22 @@ export class LocalReplica {
     this.swarmChangeRing.markRecordsRead(taken)
     this.commitResultRing.push(first, taken, this.commitResultToReport!)
     this.commitResultRing.publishToFrontEnd()
-    if (this.commitResultRing.clearSleepFlag()) Atomics.notify(this.commitResultRing.control, 32)
+    if (this.commitResultRing.clearSleepFlag()) Atomics.notify(this.commitResultRing.controlWords, 32)
   }
 
   private async runApplyLoop(): Promise<void> {
     while (this.running) {
-      const sleep = this.control.sleepReplicaThread(1000)
+      const sleep = this.sharedState.sleepReplicaThread(1000)
       this.applyQueuedChanges()
       if (sleep.async) await sleep.value
-      this.control.clearReplicaSleepFlag()
+      this.sharedState.clearReplicaSleepFlag()
     }
   }
 
   async stop(): Promise<void> {
     this.running = false
-    this.control.sleepReplicaThread(0)
-    this.control.wakeReplicaThread()
+    this.sharedState.sleepReplicaThread(0)
+    this.sharedState.wakeReplicaThread()
     await this.applyLoopEnded
   }
 }

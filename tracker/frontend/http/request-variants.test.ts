@@ -6,18 +6,18 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
-import { setUp, testAnnounceQuery, twentyBytesOf } from './client.case.ts'
+import { setUp, testAnnounceQuery, twentyBytesFilledWith } from './client.case.ts'
 
 const { port, frontEnd: front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'] })
 
-type WayOfSending = {
+type RequestSendingVariant = {
   readonly formatRequest: (method: string, target: string) => string
   /** If true, the client closes its sending side right after the request. */
   readonly halfClosesAfterRequest?: boolean
   readonly fragmentCount?: number
 }
 const hostAndCloseHeaders = 'Host: t\r\nConnection: close\r\n\r\n'
-const VARIANTS: { readonly [name: string]: WayOfSending } = {
+const VARIANTS: { readonly [name: string]: RequestSendingVariant } = {
   fastPath: { formatRequest: (method, target) => `${method} ${target} HTTP/1.1\r\n${hostAndCloseHeaders}` },
   fragmented: {
     formatRequest: (method, target) => `${method} ${target} HTTP/1.1\r\n${hostAndCloseHeaders}`,
@@ -61,7 +61,7 @@ const VARIANTS: { readonly [name: string]: WayOfSending } = {
 
 /** Sends a request and returns the last response once the server has closed the connection. */
 async function send(
-  { formatRequest, halfClosesAfterRequest, fragmentCount = 1 }: WayOfSending,
+  { formatRequest, halfClosesAfterRequest, fragmentCount = 1 }: RequestSendingVariant,
   method: string,
   target: string,
 ) {
@@ -87,10 +87,10 @@ async function send(
 }
 
 const announceTarget = (n: number, more = '') =>
-  `/announce?${testAnnounceQuery(n, { infoHash: twentyBytesOf(50) })}${more}`
+  `/announce?${testAnnounceQuery(n, { infoHash: twentyBytesFilledWith(50) })}${more}`
 const minimalAnnounce = `/announce?info_hash=${'%33'.repeat(20)}&peer_id=${'a'.repeat(20)}&port=7001`
 const scrapeTarget = (count: number) =>
-  `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => twentyBytesOf(i)))}`
+  `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => twentyBytesFilledWith(i)))}`
 const stoppedAnnounce = announceTarget(9, '&event=%73topped')
 
 /** Each case has a name, a method, a target, the expected status and a pattern for the body. */
@@ -184,7 +184,7 @@ const MALFORMED_REQUESTS: readonly (readonly [string, string, number])[] = [
 ]
 for (const [name, text, status] of MALFORMED_REQUESTS)
   test(`rejects a malformed request and closes the connection: ${name}`, async () => {
-    const variant: WayOfSending = {
+    const variant: RequestSendingVariant = {
       formatRequest: () => text,
       halfClosesAfterRequest: name === 'an incomplete request',
     }
@@ -197,7 +197,7 @@ test('does not parse a request body as the next request', async () => {
   const inner = `GET ${announceTarget(1)} HTTP/1.1\r\nHost: t\r\n\r\n`
   const before = front.counters().announces
   for (const length of [`Content-Length: ${inner.length}`, 'Transfer-Encoding: chunked']) {
-    const variant: WayOfSending = {
+    const variant: RequestSendingVariant = {
       formatRequest: () => `GET /livez HTTP/1.1\r\nHost: t\r\n${length}\r\n\r\n${inner}`,
     }
     const { status, head } = await send(variant, '', '')

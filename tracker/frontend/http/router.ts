@@ -16,7 +16,11 @@ import {
   type RpcHandler,
   toHttpResponse,
 } from './common/messages.ts'
-import { type ConnectionSource, type EventLoopWorkBudget, PAGE_COST_UNITS } from './common/scheduling.ts'
+import {
+  type ConnectionSource,
+  type EventLoopWorkBudget,
+  PAGE_RENDER_WORK_UNITS,
+} from './common/scheduling.ts'
 import { PAGE_HEADERS, type Page, type PageDataSources, renderPage, textPage } from './pages/pages.ts'
 import { appendPasskeyToQuery, matchTrackerRoute } from './routes.ts'
 
@@ -55,7 +59,7 @@ export class Router {
   }
 
   /** True if the request's body must be read before it is routed. */
-  mustReadBodyFirst({ path }: RequestHead): boolean {
+  needsBodyBeforeRouting({ path }: RequestHead): boolean {
     return this.options.rpc.handlesPath(path)
   }
 
@@ -100,7 +104,7 @@ export class Router {
     if (method === 'GET' && /(^|&)info(_|%5f)hash=/i.test(query)) {
       const { tracker } = this.options
       tracker.setWrongPathResponse()
-      return trackerResponse(tracker.lastResponseStatus, tracker.lastResponseBody)
+      return bencodedHttpResponse(tracker.lastResponseStatus, tracker.lastResponseBody)
     }
     return this.routeToPage(request)
   }
@@ -139,7 +143,7 @@ export class Router {
         get disconnected() {
           return signal.aborted
         },
-        respond: (status, body) => resolve(trackerResponse(status, body)),
+        respond: (status, body) => resolve(bencodedHttpResponse(status, body)),
       }
       if (tracker.tryRespondNow(kind, query, 0, query.length, client, responder, monotonicMs()))
         responder.respond(tracker.lastResponseStatus, tracker.lastResponseBody)
@@ -149,7 +153,7 @@ export class Router {
   private async routeToPage({ head, source }: HttpRequest): Promise<HttpResponse> {
     const { httpCounters, workBudget, pageDataSources, onError } = this.options
     httpCounters.pages++
-    workBudget.chargeWorkUnits(source.quota, PAGE_COST_UNITS)
+    workBudget.chargeWorkUnits(source.quota, PAGE_RENDER_WORK_UNITS)
     const page = await renderPage(head, source.usesTls, pageDataSources).catch((error: unknown) => {
       onError(error)
       return textPage(500, 'Internal error; see the tracker log')
@@ -186,7 +190,7 @@ function pageResponse({ status, contentType, body, extraHeaders, omitDefaultHead
 }
 
 /** Builds an HTTP response from a bencoded `body` that has one character per byte. */
-function trackerResponse(status: number, body: string): HttpResponse {
+function bencodedHttpResponse(status: number, body: string): HttpResponse {
   const bytes = Buffer.from(body, 'latin1')
   return { status, headers: contentHeaders(status, 'text/plain', bytes), body: bytes }
 }

@@ -13,8 +13,8 @@ import {
 } from '@skep/wire/tracker/http-tracker.ts'
 import { accessListChangeEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
-import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
-import { SERVING, WAITING } from '../../threads/state.ts'
+import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
+import { SERVING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import {
   announce,
   expectAnnounceFailure,
@@ -23,7 +23,7 @@ import {
   scrape,
   setUp,
   testAnnounceQuery,
-  twentyBytesOf,
+  twentyBytesFilledWith,
   waitUntil,
 } from './client.case.ts'
 
@@ -35,7 +35,7 @@ const referenceBencode: { decode(bytes: Uint8Array): Record<string, unknown> } =
 const sharedSetup = await setUp(null)
 
 test('an announcing peer is included in the seeder and leecher counts of its response, but not in the peer list', async () => {
-  const overrides = { infoHash: twentyBytesOf(11) }
+  const overrides = { infoHash: twentyBytesFilledWith(11) }
   const first = await announce(sharedSetup, 1, overrides)
   assert.deepEqual([first.complete, first.incomplete, first.peers.length], [0, 1, 0])
   const second = await announce(sharedSetup, 2, { ...overrides, left: 0 })
@@ -48,20 +48,20 @@ test('an announcing peer is included in the seeder and leecher counts of its res
 })
 
 test('the completed and stopped events update the swarm counts, and a stopping peer gets no peers', async () => {
-  const overrides = { infoHash: twentyBytesOf(12) }
+  const overrides = { infoHash: twentyBytesFilledWith(12) }
   await announce(sharedSetup, 1, overrides)
   await announce(sharedSetup, 2, overrides)
   const done = await announce(sharedSetup, 1, { ...overrides, left: 0, event: 'completed' })
   assert.deepEqual([done.complete, done.incomplete, done.downloaded], [1, 1, 1])
   const gone = await announce(sharedSetup, 2, { ...overrides, event: 'stopped' })
   assert.deepEqual([gone.complete, gone.incomplete, gone.peers.length], [1, 0, 0])
-  const { files } = await scrape(sharedSetup.port, twentyBytesOf(12), twentyBytesOf(13))
+  const { files } = await scrape(sharedSetup.port, twentyBytesFilledWith(12), twentyBytesFilledWith(13))
   assert.deepEqual(files.get('0c'.repeat(20)), { complete: 1, downloaded: 1, incomplete: 0 })
   assert.deepEqual(files.get('0d'.repeat(20)), { complete: 0, downloaded: 0, incomplete: 0 })
 })
 
 test('an independent bencode decoder reads announce and scrape responses', async () => {
-  const overrides = { infoHash: twentyBytesOf(14) }
+  const overrides = { infoHash: twentyBytesFilledWith(14) }
   await announce(sharedSetup, 1, overrides)
   const compact = referenceBencode.decode(
     (await get(sharedSetup.port, `/announce?${testAnnounceQuery(2, overrides)}`)).body,
@@ -73,17 +73,21 @@ test('an independent bencode decoder reads announce and scrape responses', async
   const [peer] = list.peers as { ip: Uint8Array; port: number }[]
   assert.deepEqual([Buffer.from(peer!.ip).toString(), peer!.port], ['127.0.0.1', 7001])
   const counts = referenceBencode.decode(
-    (await get(sharedSetup.port, `/scrape?${scrapeQuery([twentyBytesOf(14)])}`)).body,
+    (await get(sharedSetup.port, `/scrape?${scrapeQuery([twentyBytesFilledWith(14)])}`)).body,
   )
   assert.deepEqual(Object.values(counts.files as object), [{ complete: 0, downloaded: 0, incomplete: 2 }])
 })
 
 test("honors numwant up to the cluster's maximum", async (t) => {
   const setup = await setUp(t, {}, { settings: { numwantDefault: 3, numwantMax: 5 } })
-  for (let n = 1; n <= 8; n++) await announce(setup, n, { infoHash: twentyBytesOf(2) })
+  for (let n = 1; n <= 8; n++) await announce(setup, n, { infoHash: twentyBytesFilledWith(2) })
   const count = async (numwant?: number) =>
-    (await announce(setup, 1, { infoHash: twentyBytesOf(2), ...(numwant === undefined ? {} : { numwant }) }))
-      .peers.length
+    (
+      await announce(setup, 1, {
+        infoHash: twentyBytesFilledWith(2),
+        ...(numwant === undefined ? {} : { numwant }),
+      })
+    ).peers.length
   assert.deepEqual([await count(0), await count(2), await count(), await count(100)], [0, 2, 3, 5])
 })
 
@@ -136,25 +140,25 @@ test('responds to malformed requests with a failure reason', async () => {
 
 test('rejects an announce for a denied torrent and tells the client when to retry', async (t) => {
   const setup = await setUp(t)
-  setup.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  setup.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
   const reply = await expectAnnounceFailure(
     setup.port,
-    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(5) })}`,
+    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesFilledWith(5) })}`,
   )
   assert.equal(reply.reason, 'info_hash not allowed')
   assert.equal(reply.retryIn, 60)
-  await announce(setup, 1, { infoHash: twentyBytesOf(6) })
+  await announce(setup, 1, { infoHash: twentyBytesFilledWith(6) })
 })
 
 test('after a torrent is put on the deny list, rejects an announce that awaited commit, but still removes a stopping peer', async (t) => {
   const setup = await setUp(t)
   const { replica, frontEnd, port } = setup
-  const overrides = { infoHash: twentyBytesOf(5) }
+  const overrides = { infoHash: twentyBytesFilledWith(5) }
   await announce(setup, 1, overrides)
   replica.commitResultToReport = null
   const pending = expectAnnounceFailure(port, `/announce?${testAnnounceQuery(2, overrides)}`)
   await waitUntil(() => frontEnd.counters().pendingNow === 1)
-  replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
   replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   assert.equal((await pending).reason, 'info_hash not allowed')
@@ -188,7 +192,7 @@ test('rejects an announce from a private IP address when allowPrivate is off', a
 test('uses X-Forwarded-For from a trusted proxy and ignores it from other clients', async (t) => {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'] })
   const via = (address: string) => ({ headers: { 'X-Forwarded-For': address } })
-  const direct = await announce(sharedSetup, 1, { infoHash: twentyBytesOf(15) }, via('198.18.0.1'))
+  const direct = await announce(sharedSetup, 1, { infoHash: twentyBytesFilledWith(15) }, via('198.18.0.1'))
   assert.equal(externalIpText(direct.externalIp!), '127.0.0.1')
   const claimed = await get(sharedSetup.port, `/announce?${testAnnounceQuery(2)}&ip=8.8.8.8`)
   assert.equal(externalIpText((strictAnnounceReply(claimed.body) as AnnounceReply).externalIp!), '127.0.0.1')
@@ -201,8 +205,8 @@ test('uses X-Forwarded-For from a trusted proxy and ignores it from other client
 
 test('returns all torrents in a full scrape when that is enabled', async (t) => {
   const setup = await setUp(t, { fullScrape: true })
-  await announce(setup, 1, { infoHash: twentyBytesOf(2) })
-  await announce(setup, 1, { infoHash: twentyBytesOf(3), left: 0 })
+  await announce(setup, 1, { infoHash: twentyBytesFilledWith(2) })
+  await announce(setup, 1, { infoHash: twentyBytesFilledWith(3), left: 0 })
   const { files } = await scrape(setup.port)
   assert.deepEqual(
     [...files].map(([name, { complete, incomplete }]) => [name.slice(0, 2), complete, incomplete]),
@@ -220,13 +224,13 @@ test('returns 503 with a retry time for temporary failures, including a full dis
     (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(1)}`, {}, 503)).reason,
     /cannot store this now/,
   )
-  replica.commitResultToReport = UNKNOWN
+  replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
   const unknown = await get(port, `/announce?${testAnnounceQuery(1)}`)
   assert.deepEqual([unknown.status, unknown.headers['retry-after']], [503, '5'])
   const { retryIn, intervalSeconds } = strictAnnounceReply(unknown.body) as FailureReply
   assert.deepEqual([retryIn, intervalSeconds], [1, 60])
   replica.commitResultToReport = APPLIED
-  replica.control.setDiskFull(true)
+  replica.sharedState.setDiskFull(true)
   assert.match(
     (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(2)}`, {}, 503)).reason,
     /cannot store this now/,
@@ -235,16 +239,16 @@ test('returns 503 with a retry time for temporary failures, including a full dis
 
 test('sets an interval of at least 1800 s on permanent failures', async (t) => {
   const { replica, port } = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
-  replica.control.setAnnounceIntervalSeconds(60)
-  replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  replica.sharedState.setAnnounceIntervalSeconds(60)
+  replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
   for (const path of ['/announce', `/announce?${testAnnounceQuery(1)}`, '/scrape'])
     assert.equal((await expectAnnounceFailure(port, path)).intervalSeconds, 1800)
   const open = await setUp(t)
-  open.replica.control.setAnnounceIntervalSeconds(7200)
-  open.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+  open.replica.sharedState.setAnnounceIntervalSeconds(7200)
+  open.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
   const denied = await expectAnnounceFailure(
     open.port,
-    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesOf(5) })}`,
+    `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesFilledWith(5) })}`,
   )
   assert.equal(denied.intervalSeconds, 7200)
 })
@@ -253,7 +257,7 @@ test('omits the minimum interval when it is configured as 0', async (t) => {
   const setup = await setUp(t, { minIntervalSeconds: 0 })
   const reply = await announce(setup, 1)
   assert.equal(reply.minIntervalSeconds, undefined)
-  assert.equal((await scrape(setup.port, twentyBytesOf(1))).minRequestIntervalSeconds, undefined)
+  assert.equal((await scrape(setup.port, twentyBytesFilledWith(1))).minRequestIntervalSeconds, undefined)
 })
 
 test('returns peers to a client with port 0 but does not store it', async (t) => {
@@ -263,7 +267,7 @@ test('returns peers to a client with port 0 but does not store it', async (t) =>
     const portless = await announce(setup, 2, { port: 0 }, { headers: headers as Record<string, string> })
     assert.deepEqual([portless.incomplete, peerPorts(portless)], [1, [7001]])
     assert.deepEqual(peerPorts(await announce(setup, 2, { port: 0, event: 'stopped' })), [])
-    assert.equal((await announce(setup, 3, { port: 0, infoHash: twentyBytesOf(9) })).incomplete, 0)
+    assert.equal((await announce(setup, 3, { port: 0, infoHash: twentyBytesFilledWith(9) })).incomplete, 0)
   }
   assert.deepEqual(peerPorts(await announce(setup, 1)), [])
   assert.equal(setup.replica.store.torrentCount, 1)
@@ -286,16 +290,16 @@ test('times out an announce that waits for its commit, and frees its slot when t
 
 test('without a leader, queues a bounded number of requests and serves them once there is one', async (t) => {
   const { replica, port, frontEnd } = await setUp(t, { maxAwaitingLeader: 2 })
-  replica.control.setState(WAITING)
+  replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
   const first = announce({ port }, 1)
-  const second = scrape(port, twentyBytesOf(1))
+  const second = scrape(port, twentyBytesFilledWith(1))
   await waitUntil(() => frontEnd.counters().waitingNow === 2)
   assert.match(
     (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(3)}`, {}, 503)).reason,
     /no leader/,
   )
   assert.equal((await get(port, '/livez')).status, 200)
-  replica.control.setState(SERVING)
+  replica.sharedState.setState(SERVING)
   assert.equal((await first).incomplete, 1)
   assert.equal((await second).files.size, 1)
   assert.equal(frontEnd.counters().announces, 2)
@@ -303,7 +307,7 @@ test('without a leader, queues a bounded number of requests and serves them once
 
 test('returns 503 if no leader appears in time', async (t) => {
   const { replica, port } = await setUp(t, { requestTimeoutMs: 100 })
-  replica.control.setState(WAITING)
+  replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
   assert.match(
     (await expectAnnounceFailure(port, `/announce?${testAnnounceQuery(1)}`, {}, 503)).reason,
     /no leader/,
@@ -312,10 +316,10 @@ test('returns 503 if no leader appears in time', async (t) => {
 
 test('delays requests while the read lease is expired', async (t) => {
   const { replica, port, frontEnd } = await setUp(t)
-  replica.control.setLeaseUntil(1)
+  replica.sharedState.setLeaseUntil(1)
   const pending = announce({ port }, 1)
   await waitUntil(() => frontEnd.counters().waitingNow === 1)
-  replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
+  replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
   await pending
 })
 

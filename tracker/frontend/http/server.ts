@@ -21,10 +21,10 @@ import {
   type ConnectionSource,
   EventLoopWorkBudget,
   type Schedulable,
-  WEBSOCKET_MESSAGE_COST_UNITS,
+  WEBSOCKET_MESSAGE_WORK_UNITS,
   workUnitsOf,
 } from './common/scheduling.ts'
-import type { ConnectionOwner, TrackedConnection, UpgradeTarget } from './connection-owner.ts'
+import type { ConnectionOwner, ProtocolUpgradeTarget, TrackedConnection } from './connection-owner.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Connection } from './http1-connection.ts'
 import { Http2Connection } from './http2-connection.ts'
@@ -47,7 +47,7 @@ const TIMEOUT_CHECK_INTERVAL_MS = 50
 /** Maximum number of bytes buffered for all clients together: unread responses and unprocessed requests. */
 const MAX_TOTAL_BUFFERED_BYTES = 64 * 1024 * 1024
 /** One client address may use at most a quarter (1 divided by this) of the allowed connections. */
-const CONNECTION_SHARE_DIVISOR = 4
+const PER_IP_CONNECTION_LIMIT_DIVISOR = 4
 /** Lower bound on the per-address connection limit. */
 const MIN_PER_IP_CONNECTION_LIMIT = 16
 /** Above this percentage of the connection limit, idle connections time out sooner. */
@@ -176,7 +176,10 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.trustedProxyNetworks = new TrustedNetworks(options.trustedProxies)
     this.addressQuotas = new AddressQuotas(
-      Math.max(MIN_PER_IP_CONNECTION_LIMIT, Math.ceil(options.maxConnections / CONNECTION_SHARE_DIVISOR)),
+      Math.max(
+        MIN_PER_IP_CONNECTION_LIMIT,
+        Math.ceil(options.maxConnections / PER_IP_CONNECTION_LIMIT_DIVISOR),
+      ),
     )
     this.listeners = new Listeners(options.hosts, options.port, (socket) => this.onConnection(socket))
     this.listenerFailure = new Promise((resolve) => {
@@ -264,7 +267,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private readProxyHeader(socket: Socket, client: ClientAddress): void {
     const quota = this.addressQuotas.get(client, true)
     this.addressQuotas.countOpenedConnection(quota, client)
-    const waiting = this.trackConnectionInSetup(socket, client, quota)
+    const waiting = this.trackConnectionDuringHandshake(socket, client, quota)
     socket.on('error', () => socket.destroy())
     readProxyPreamble(socket, (preamble) => {
       this.onClosed(waiting)
@@ -279,7 +282,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /** Tracks a connection that has no protocol handler yet, and closes it after a timeout. */
-  private trackConnectionInSetup(
+  private trackConnectionDuringHandshake(
     socket: Socket,
     client: ClientAddress,
     quota: AddressQuota,
@@ -310,7 +313,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.connections.add(new Http1Connection(socket, source, this, monotonicMs()))
     // At the connection limit, stop listening only after this event loop iteration. Closing the listener now
     // would reset the connections in the kernel's accept queue.
-    if (this.connections.size >= this.options.maxConnections) setImmediate(this.suspendAccepting)
+    if (this.connections.size >= this.options.maxConnections) setImmediate(this.stopListeningIfAtLimit)
   }
 
   /** Resets a connection from a denied network without a response. */
@@ -320,7 +323,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     socket.resetAndDestroy()
   }
 
-  private readonly suspendAccepting = (): void => {
+  private readonly stopListeningIfAtLimit = (): void => {
     if (this.connections.size < this.options.maxConnections || this.stopped) return
     if (this.listeners.stopListening()) this.httpCounters.connectionsRefused++
   }
@@ -356,7 +359,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     connection: ConnectionSource & TrackedConnection,
     socket: Socket,
     rest: string,
-    to: UpgradeTarget,
+    to: ProtocolUpgradeTarget,
   ): void {
     this.connections.delete(connection)
     if (to === 'tls') this.upgradeToTls(connection, socket, rest)
@@ -374,7 +377,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     socket: Socket,
     hello: string,
   ): void {
-    const handshaking = this.trackConnectionInSetup(socket, client, quota)
+    const handshaking = this.trackConnectionDuringHandshake(socket, client, quota)
     this.httpCounters.tls++
     this.tlsAcceptor!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
       if (secured === null) {
@@ -431,7 +434,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       chargeForMessage: (requestBytes, responseBytes) => {
         workBudget.chargeWorkUnits(
           quota,
-          WEBSOCKET_MESSAGE_COST_UNITS + workUnitsOf(requestBytes, responseBytes),
+          WEBSOCKET_MESSAGE_WORK_UNITS + workUnitsOf(requestBytes, responseBytes),
         )
         this.scheduleIterationEnd()
       },
@@ -493,12 +496,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       this.scheduleIterationEnd()
     }
     this.tracker.announcesAwaitingCommit.publishToReplicaThread(this.replicaStatus)
-    this.tracker.announcesAwaitingCommit.watchCommitResults(this.respondToCommitResults)
+    this.tracker.announcesAwaitingCommit.watchCommitResults(this.respondToAnnouncesAfterCommit)
   }
 
   /** Responds to announces whose commit result has arrived. Returns true if some need another attempt. */
-  private readonly respondToCommitResults = (): boolean => {
-    this.tracker.respondToCommitResults()
+  private readonly respondToAnnouncesAfterCommit = (): boolean => {
+    this.tracker.respondToAnnouncesAfterCommit()
     if (this.tracker.announcesAwaitingCommit.hasUnpublishedChanges) this.scheduleIterationEnd()
     return this.tracker.hasResponsesToRetry
   }
@@ -511,7 +514,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return (
       this.connections.size +
         this.tracker.announcesAwaitingCommit.usedSlotCount +
-        this.tracker.awaitingLeaderCount >
+        this.tracker.requestsAwaitingLeaderCount >
       0
     )
   }
@@ -531,7 +534,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       connectionsNow: this.connections.size,
       callsNow: this.rpc.callsInFlight,
       pendingNow: this.tracker.announcesAwaitingCommit.usedSlotCount,
-      waitingNow: this.tracker.awaitingLeaderCount,
+      waitingNow: this.tracker.requestsAwaitingLeaderCount,
     }
   }
 

@@ -10,18 +10,18 @@ import type { AddressQuota } from './common/scheduling.ts'
 const MAX_HANDSHAKES_PER_ITERATION = 4
 
 export class TlsHandshakeQueue {
-  private readonly queuedStartsByAddress = new Map<AddressQuota, (() => void)[]>()
+  private readonly queuedHandshakesByAddress = new Map<AddressQuota, (() => void)[]>()
   private handshakesThisIteration = 0
 
   /** Calls `start` to begin a TLS handshake, now or in a later event loop iteration. */
   schedule(source: AddressQuota, start: () => void): void {
-    const queue = this.queuedStartsByAddress.get(source)
+    const queue = this.queuedHandshakesByAddress.get(source)
     if (queue !== undefined) queue.push(start)
     else if (
       this.handshakesThisIteration === MAX_HANDSHAKES_PER_ITERATION ||
-      this.queuedStartsByAddress.size > 0
+      this.queuedHandshakesByAddress.size > 0
     )
-      this.queuedStartsByAddress.set(source, [start])
+      this.queuedHandshakesByAddress.set(source, [start])
     else {
       this.handshakesThisIteration++
       start()
@@ -31,15 +31,15 @@ export class TlsHandshakeQueue {
   /** Starts the waiting handshakes that fit into a new event loop iteration. Returns true if some remain. */
   startQueuedHandshakes(): boolean {
     this.handshakesThisIteration = 0
-    for (const [source, queue] of this.queuedStartsByAddress) {
+    for (const [source, queue] of this.queuedHandshakesByAddress) {
       if (this.handshakesThisIteration === MAX_HANDSHAKES_PER_ITERATION) break
       this.handshakesThisIteration++
-      this.queuedStartsByAddress.delete(source)
+      this.queuedHandshakesByAddress.delete(source)
       const start = queue.shift()!
       // Reinserting moves the address to the end of the round-robin order.
-      if (queue.length > 0) this.queuedStartsByAddress.set(source, queue)
+      if (queue.length > 0) this.queuedHandshakesByAddress.set(source, queue)
       start()
     }
-    return this.queuedStartsByAddress.size > 0
+    return this.queuedHandshakesByAddress.size > 0
   }
 }

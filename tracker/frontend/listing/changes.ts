@@ -19,15 +19,15 @@ const WORDS_PER_TORRENT = 9
 
 export type RemovedTorrent = { readonly torrentSlot: number; readonly infoHash: Uint8Array<ArrayBuffer> }
 
-export class ChangeScanner {
+export class SwarmChangeScanner {
   /** Number of scans of the swarm table so far. */
   scanCount = 0
   /** Number of torrent slots that the last scan covered. Every torrent number is below it. */
   scannedSlotCount = 0
   /** For each torrent slot, the scan in which its counts or publication last changed, or 0 if it is empty. */
-  lastChangeScanBySlot = new Uint32Array(0)
+  scanNumberOfLastChangeBySlot = new Uint32Array(0)
   /** Total number of torrents that scans found removed. The most recent ones are in `removals`. */
-  removalCount = 0
+  totalRemovedTorrents = 0
   private removals: RemovedTorrent[] = []
   private seqlockValuesBySlot = new Int32Array(0)
   private lastScannedTorrentData = new Int32Array(0)
@@ -49,11 +49,16 @@ export class ChangeScanner {
     this.scanCount++
     if (top > this.seqlockValuesBySlot.length) this.growSlotArrays(top)
     // The table may have shrunk after a snapshot was restored.
-    for (let number = top; number < this.scannedSlotCount; number++) this.recordRemoval(number)
+    for (let torrentSlot = top; torrentSlot < this.scannedSlotCount; torrentSlot++)
+      this.recordRemoval(torrentSlot)
     this.scannedSlotCount = top
     const { seqlockValuesBySlot } = this
-    for (let number = 0, k = TORRENT_SEQLOCK_OFFSET; number < top; number++, k += TORRENT_RECORD_WORDS)
-      if (torrentRecords[k] !== seqlockValuesBySlot[number]) this.rescanTorrent(number)
+    for (
+      let torrentSlot = 0, k = TORRENT_SEQLOCK_OFFSET;
+      torrentSlot < top;
+      torrentSlot++, k += TORRENT_RECORD_WORDS
+    )
+      if (torrentRecords[k] !== seqlockValuesBySlot[torrentSlot]) this.rescanTorrent(torrentSlot)
   }
 
   private growSlotArrays(top: number): void {
@@ -66,41 +71,44 @@ export class ChangeScanner {
     // Initialize new slots with -1, which matches no seqlock sequence, so that the next scan reads their
     // torrents.
     sequences.fill(-1).set(this.seqlockValuesBySlot)
-    changedInScan.set(this.lastChangeScanBySlot)
+    changedInScan.set(this.scanNumberOfLastChangeBySlot)
     lastValues.set(this.lastScannedTorrentData)
     this.seqlockValuesBySlot = sequences
-    this.lastChangeScanBySlot = changedInScan
+    this.scanNumberOfLastChangeBySlot = changedInScan
     this.lastScannedTorrentData = lastValues
   }
 
-  private rescanTorrent(number: number): void {
+  private rescanTorrent(torrentSlot: number): void {
     const { rowReader, lastScannedTorrentData } = this
-    const exists = rowReader.tryReadTorrent(number * TORRENT_RECORD_WORDS)
-    if (rowReader.lastReadConflicted) return
-    const same = exists && this.lastChangeScanBySlot[number] !== 0 && this.isSameTorrent(rowReader, number)
-    if (!same) this.recordRemoval(number)
-    this.seqlockValuesBySlot[number] = rowReader.seqlockValueAtRead
+    const exists = rowReader.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS)
+    if (rowReader.lastReadHitConcurrentWrite) return
+    const same =
+      exists &&
+      this.scanNumberOfLastChangeBySlot[torrentSlot] !== 0 &&
+      this.slotHeldSameTorrentAtScan(rowReader, torrentSlot)
+    if (!same) this.recordRemoval(torrentSlot)
+    this.seqlockValuesBySlot[torrentSlot] = rowReader.seqlockValueAtRead
     if (!exists) return
-    const o = number * WORDS_PER_TORRENT
+    const o = torrentSlot * WORDS_PER_TORRENT
     const values = [
       rowReader.seeders,
       rowReader.leechers,
       rowReader.completed | 0,
-      rowReader.isPublished ? publicationHash(rowReader.publishedMetadataWords) : 0,
+      rowReader.isPublished ? publishedMetadataHash(rowReader.publishedMetadataWords) : 0,
     ]
     if (same && values.every((value, i) => lastScannedTorrentData[o + 5 + i] === value)) return
     lastScannedTorrentData.set(rowReader.infoHash, o)
     lastScannedTorrentData.set(values, o + 5)
-    this.lastChangeScanBySlot[number] = this.scanCount
+    this.scanNumberOfLastChangeBySlot[torrentSlot] = this.scanCount
   }
 
   /**
    * True if the row is the torrent that the last scan saw under this number. The slot may have been reused
    * since.
    */
-  isSameTorrent({ infoHash }: SwarmRowReader, number: number): boolean {
+  slotHeldSameTorrentAtScan({ infoHash }: SwarmRowReader, torrentSlot: number): boolean {
     for (let i = 0; i < 5; i++)
-      if (this.lastScannedTorrentData[number * WORDS_PER_TORRENT + i] !== infoHash[i]) return false
+      if (this.lastScannedTorrentData[torrentSlot * WORDS_PER_TORRENT + i] !== infoHash[i]) return false
     return true
   }
 
@@ -108,24 +116,24 @@ export class ChangeScanner {
    * True if the torrent's seqlock sequence is the same as in the last scan, so that the torrent has not been
    * modified since.
    */
-  isUnchangedSinceScan({ seqlockValueAtRead }: SwarmRowReader, number: number): boolean {
-    return this.seqlockValuesBySlot[number] === seqlockValueAtRead
+  isUnchangedSinceScan({ seqlockValueAtRead }: SwarmRowReader, torrentSlot: number): boolean {
+    return this.seqlockValuesBySlot[torrentSlot] === seqlockValueAtRead
   }
 
   /** Marks a torrent as changed in the next scan, so that watchers read it again. */
-  markForNextScan(number: number): void {
-    this.lastChangeScanBySlot[number] = this.scanCount + 1
+  markChangedInNextScan(torrentSlot: number): void {
+    this.scanNumberOfLastChangeBySlot[torrentSlot] = this.scanCount + 1
   }
 
   /** Records the removal of the torrent in this slot, if any. */
   private recordRemoval(torrentSlot: number): void {
-    if (this.lastChangeScanBySlot[torrentSlot] === 0) return
-    this.lastChangeScanBySlot[torrentSlot] = 0
+    if (this.scanNumberOfLastChangeBySlot[torrentSlot] === 0) return
+    this.scanNumberOfLastChangeBySlot[torrentSlot] = 0
     this.seqlockValuesBySlot[torrentSlot] = -1
     const from = torrentSlot * WORDS_PER_TORRENT
     const infoHash = new Uint8Array(this.lastScannedTorrentData.slice(from, from + 5).buffer)
     this.removals.push({ torrentSlot, infoHash })
-    this.removalCount++
+    this.totalRemovedTorrents++
     // Drop half at once to amortize the cost of shifting the array.
     if (this.removals.length > this.maxRememberedRemovals)
       this.removals = this.removals.slice(this.maxRememberedRemovals >>> 1)
@@ -133,7 +141,7 @@ export class ChangeScanner {
 
   /** Returns the removals after the first `count`, oldest first, or null if some are no longer remembered. */
   removalsSince(count: number): readonly RemovedTorrent[] | null {
-    const missing = this.removalCount - count
+    const missing = this.totalRemovedTorrents - count
     return missing > this.removals.length ? null : this.removals.slice(this.removals.length - missing)
   }
 }
@@ -141,7 +149,7 @@ export class ChangeScanner {
 /**
  * Returns a nonzero FNV-1a hash of a torrent's published metadata. 0 is reserved for unpublished torrents.
  */
-function publicationHash(words: Int32Array): number {
+function publishedMetadataHash(words: Int32Array): number {
   let hash = 0x811c9dc5
   for (let i = 0; i < publicationRecordWordCount(words[0]!); i++)
     hash = Math.imul(hash ^ words[i]!, 0x01000193)

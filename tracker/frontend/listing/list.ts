@@ -11,7 +11,7 @@ import {
 import type { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { decodePublication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { publicationMessage } from '../rpc/message-codec.ts'
+import { torrentMetadataToProto } from '../rpc/message-codec.ts'
 import { InvalidPageTokenError, type Paginator } from './pages.ts'
 
 const SORT_ORDER_BY_PROTO_ENUM = {
@@ -60,6 +60,6 @@ export const listedSwarmOf = (
   leechers: row.leechers,
   completed: row.completed,
   ...(row.isPublished
-    ? { publication: publicationMessage(decodePublication(row.publishedMetadataWords), nowMs) }
+    ? { publication: torrentMetadataToProto(decodePublication(row.publishedMetadataWords), nowMs) }
     : {}),
 })

@@ -12,30 +12,32 @@ export type SortOrder = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
 export type ListQuery = { readonly order: SortOrder; readonly reverse: boolean; readonly filter: string }
 
 /** The largest numeric sort key, which places swarms without published metadata last. */
-const UNPUBLISHED_NUMERIC_KEY = 0xffffffff
-const UNPUBLISHED_NAME_KEY = '\u{10ffff}'
+const NO_METADATA_NUMERIC_SORT_KEY = 0xffffffff
+const NO_METADATA_NAME_SORT_KEY = '\u{10ffff}'
 
 /** Returns a swarm's sort key. Smaller keys come first unless the order is reversed. */
 export function sortKeyOf(row: SwarmRowReader, order: SortOrder): number | string {
   switch (order) {
     case 'size':
-      return UNPUBLISHED_NUMERIC_KEY - row.seeders - row.leechers
+      return NO_METADATA_NUMERIC_SORT_KEY - row.seeders - row.leechers
     case 'seeders':
-      return UNPUBLISHED_NUMERIC_KEY - row.seeders
+      return NO_METADATA_NUMERIC_SORT_KEY - row.seeders
     case 'leechers':
-      return UNPUBLISHED_NUMERIC_KEY - row.leechers
+      return NO_METADATA_NUMERIC_SORT_KEY - row.leechers
     case 'age':
       return row.isPublished
-        ? UNPUBLISHED_NUMERIC_KEY - 1 - (row.publishedMetadataWords[1]! >>> 0)
-        : UNPUBLISHED_NUMERIC_KEY
+        ? NO_METADATA_NUMERIC_SORT_KEY - 1 - (row.publishedMetadataWords[1]! >>> 0)
+        : NO_METADATA_NUMERIC_SORT_KEY
     case 'name':
-      return row.isPublished ? decodeName(row.publishedMetadataWords).toLowerCase() : UNPUBLISHED_NAME_KEY
+      return row.isPublished
+        ? decodeName(row.publishedMetadataWords).toLowerCase()
+        : NO_METADATA_NAME_SORT_KEY
   }
 }
 
 /** Sorted torrent numbers, and how many of them were already shown on earlier pages. */
-export type SortedSwarms = { readonly torrentSlots: Uint32Array; readonly alreadyShownCount: number }
-type WasOnEarlierPage = (key: number | string, number: number) => boolean
+export type SortedSwarms = { readonly torrentSlots: Uint32Array; readonly countOnEarlierPages: number }
+type WasOnEarlierPage = (key: number | string, torrentSlot: number) => boolean
 
 export function sortSwarms(
   store: Store,
@@ -49,46 +51,49 @@ export function sortSwarms(
 }
 
 /** Calls `visit` for each torrent that matches the filter. `row` is reused between calls. */
-function forEachMatch(
+function forEachTorrentMatchingFilter(
   store: Store,
   { filter }: ListQuery,
-  visit: (row: SwarmRowReader, number: number) => void,
+  visit: (row: SwarmRowReader, torrentSlot: number) => void,
 ): void {
   const row = new SwarmRowReader(store)
   const matcher = new SwarmFilter(filter)
   const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
-  for (let number = 0; number < top; number++)
-    if (row.tryReadTorrent(number * TORRENT_RECORD_WORDS) && matcher.matches(row)) visit(row, number)
+  for (let torrentSlot = 0; torrentSlot < top; torrentSlot++)
+    if (row.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS) && matcher.matches(row))
+      visit(row, torrentSlot)
 }
 
 /** Sorts swarms by a numeric key. Key and torrent number share 64 bits, so no comparator is needed. */
 function sortByNumericKey(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
   let words = new Uint32Array(2 * 1024)
   let count = 0
-  forEachMatch(store, query, (row, number) => {
+  forEachTorrentMatchingFilter(store, query, (row, torrentSlot) => {
     if (2 * count === words.length) {
       const more = new Uint32Array(4 * count)
       more.set(words)
       words = more
     }
-    words[2 * count] = number
+    words[2 * count] = torrentSlot
     words[2 * count + 1] = sortKeyOf(row, query.order) as number
     count++
   })
   new BigUint64Array(words.buffer, 0, count).sort()
   const torrentSlots = new Uint32Array(count)
-  let alreadyShownCount = 0
+  let countOnEarlierPages = 0
   for (let i = 0; i < count; i++) {
     torrentSlots[i] = words[2 * i]!
-    if (wasShown(words[2 * i + 1]!, torrentSlots[i]!)) alreadyShownCount++
+    if (wasShown(words[2 * i + 1]!, torrentSlots[i]!)) countOnEarlierPages++
   }
-  return { torrentSlots, alreadyShownCount }
+  return { torrentSlots, countOnEarlierPages }
 }
 
 function sortByName(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
-  const all: { readonly name: string; readonly number: number }[] = []
-  forEachMatch(store, query, (row, number) => all.push({ name: sortKeyOf(row, 'name') as string, number }))
-  all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.number - b.number))
-  const alreadyShownCount = all.filter(({ name, number }) => wasShown(name, number)).length
-  return { torrentSlots: Uint32Array.from(all, ({ number }) => number), alreadyShownCount }
+  const all: { readonly name: string; readonly torrentSlot: number }[] = []
+  forEachTorrentMatchingFilter(store, query, (row, torrentSlot) =>
+    all.push({ name: sortKeyOf(row, 'name') as string, torrentSlot }),
+  )
+  all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.torrentSlot - b.torrentSlot))
+  const countOnEarlierPages = all.filter(({ name, torrentSlot }) => wasShown(name, torrentSlot)).length
+  return { torrentSlots: Uint32Array.from(all, ({ torrentSlot }) => torrentSlot), countOnEarlierPages }
 }

@@ -41,7 +41,7 @@ export class Paginator {
   private readonly rowReader: SwarmRowReader
   private readonly sortedListsById = new Map<string, Uint32Array>()
   private readonly listIdPrefix: string
-  private lastListNumber = 0
+  private lastCachedListNumber = 0
 
   /**
    * `name` is a random ID of this process, so that tokens from other processes never match its cached lists.
@@ -69,10 +69,10 @@ export class Paginator {
       cursor === null
         ? undefined
         : (key: number | string, number: number) => isOnEarlierPage(cursor, query, key, number)
-    const { torrentSlots, alreadyShownCount: first } =
+    const { torrentSlots, countOnEarlierPages: first } =
       cached === undefined
         ? sortSwarms(this.store, query, wasShown)
-        : { torrentSlots: cached, alreadyShownCount: cursor!.offsetInList }
+        : { torrentSlots: cached, countOnEarlierPages: cursor!.offsetInList }
     const totalRows = torrentSlots.length
     const rows: T[] = []
     const filter = new SwarmFilter(query.filter)
@@ -92,7 +92,7 @@ export class Paginator {
     const cachedListId =
       cursor !== null && cached !== undefined
         ? cursor.cachedListId
-        : `${this.listIdPrefix}-${++this.lastListNumber}`
+        : `${this.listIdPrefix}-${++this.lastCachedListNumber}`
     this.cacheList(cachedListId, torrentSlots)
     return {
       rows,

@@ -11,7 +11,7 @@ import {
   type WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
-import { twentyBytesOf, waitUntil } from '../http/client.case.ts'
+import { twentyBytesFilledWith, waitUntil } from '../http/client.case.ts'
 import type { LocalReplicaOptions } from '../http/local-replica.case.ts'
 import {
   READ_TOKEN_HEADERS,
@@ -40,7 +40,7 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
   test(`${transport}: ListSwarms returns sorted pages, requires a token and validates its input`, async (t) => {
     const { client, publish } = await startService(t, transport)
     for (const n of [1, 2, 3, 4, 5]) await publish(n, `Part ${n}`)
-    await publish(6, 'other', {}, twentyBytesOf(3))
+    await publish(6, 'other', {}, twentyBytesFilledWith(3))
     const names: (string | undefined)[] = []
     let pageToken = ''
     do {
@@ -54,13 +54,13 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     } while (pageToken !== '')
     assert.deepEqual(names, ['Part 5', 'Part 4', 'Part 3', 'Part 2', 'Part 1'])
     const { swarms } = await client.listSwarms({}, { headers: READ_TOKEN_HEADERS })
-    assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [twentyBytesOf(3), 2])
+    assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [twentyBytesFilledWith(3), 2])
     assert.match(await rpcErrorOf(client.listSwarms({})), /^Unauthenticated: listing swarms requires a token/)
     const invalid = { headers: { authorization: 'Bearer x' } }
     assert.match(await rpcErrorOf(client.listSwarms({}, invalid)), /^Unauthenticated: invalid token/)
     assert.match(await rpcErrorOf(client.watchSwarms({})[Symbol.asyncIterator]().next()), /^Unauthenticated/)
     const headers = READ_TOKEN_HEADERS
-    const short = { infoHashes: [twentyBytesOf(1), twentyBytesOf(1).slice(1)] }
+    const short = { infoHashes: [twentyBytesFilledWith(1), twentyBytesFilledWith(1).slice(1)] }
     const response = client.watchSwarms(short, { headers })[Symbol.asyncIterator]().next()
     assert.match(await rpcErrorOf(response), /^InvalidArgument: info_hashes\[1\]: /)
     assert.match(await rpcErrorOf(client.listSwarms({ pageSize: 1001 }, { headers })), /page_size/)
@@ -77,7 +77,7 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     const options = { headers: READ_TOKEN_HEADERS, signal: abort.signal }
     const all = client.watchSwarms({ periodMs: 100 }, options)[Symbol.asyncIterator]()
     const some = client
-      .watchSwarms({ periodMs: 100, infoHashes: [twentyBytesOf(1)], peers: true }, options)
+      .watchSwarms({ periodMs: 100, infoHashes: [twentyBytesFilledWith(1)], peers: true }, options)
       [Symbol.asyncIterator]()
     const next = async (stream: AsyncIterator<WatchSwarmsResponse>): Promise<WatchSwarmsResponse> =>
       (await stream.next()).value!
@@ -85,8 +85,8 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     assert.deepEqual([begin.reset, begin.swarms.map(({ seeders }) => seeders)], [true, [1]])
     assert.equal((await next(some)).peers[0]!.peers.length, 1)
     const peer = {
-      infoHash: twentyBytesOf(1),
-      peerId: twentyBytesOf(99),
+      infoHash: twentyBytesFilledWith(1),
+      peerId: twentyBytesFilledWith(99),
       port: 7009,
       leftBytes: 5n,
       downloadedBytes: 2n ** 33n,
@@ -97,7 +97,7 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     const { peers } = (await next(some)).peers[0]!
     const { $typeName: _, ...found } = peers.find(({ seeder }) => !seeder)!
     assert.deepEqual(found, {
-      peerId: twentyBytesOf(99),
+      peerId: twentyBytesFilledWith(99),
       address: '8.8.8.9',
       port: 7009,
       seeder: false,
@@ -131,7 +131,7 @@ test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
   await publish(1, 'found by its digits')
   const socket = sendRawWatchRequest(
     port,
-    encodeConnectEnvelope(`{"infoHashes":["${Buffer.from(twentyBytesOf(1)).toString('hex')}"]}`),
+    encodeConnectEnvelope(`{"infoHashes":["${Buffer.from(twentyBytesFilledWith(1)).toString('hex')}"]}`),
   )
   let text = ''
   for await (const chunk of socket) {

@@ -11,7 +11,7 @@ import { RpcDispatcher } from '../rpc/service.ts'
 import { listSwarms } from './list.ts'
 import type { ListingCommand, ListingEvent, ListingWorkerData } from './messages.ts'
 import { Paginator } from './pages.ts'
-import { Watchers } from './watchers.ts'
+import { SwarmWatchStreams } from './watchers.ts'
 
 type ResponseChunkStream = AsyncIterator<Uint8Array<ArrayBuffer>>
 /** State of a call in progress. */
@@ -24,7 +24,7 @@ type Call = {
 const CLIENT_CONTEXT_KEY = createContextKey('')
 const store = new Store((workerData as ListingWorkerData).store)
 const paginator = new Paginator(store, randomBytes(6).toString('hex'))
-const watchers = new Watchers(store)
+const watchers = new SwarmWatchStreams(store)
 const activeCallsById = new Map<number, Call>()
 const service = new RpcDispatcher((router) => {
   router.rpc(Tracker.method.listSwarms, (request) => listSwarms(store, paginator, request))

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { ChangeScanner } from './changes.ts'
+import { SwarmChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
 import {
   applySwarmOperations,
@@ -58,7 +58,7 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
   fc.assert(
     fc.property(watchRoundsArbitrary, fc.constantFrom('', 'ubu', '01', 'x'), (all, text) => {
       const model = new SwarmModel()
-      const changes = new ChangeScanner(model.store)
+      const changes = new SwarmChangeScanner(model.store)
       changes.scan()
       const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(text), formatSwarmRow)
       const client = new Client()
@@ -93,7 +93,7 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
 
 test('a watcher that saw a seeder between two scans is told when that seeder leaves', () => {
   const model = new SwarmModel()
-  const changes = new ChangeScanner(model.store)
+  const changes = new SwarmChangeScanner(model.store)
   const client = new Client()
   model.publish(1, 'Ubuntu')
   changes.scan()
@@ -201,7 +201,7 @@ test('peers are paginated, with a count of those not on the page', () => {
 
 test('a swarm that disappears between a scan and the next message is sent once it reappears', () => {
   const model = new SwarmModel()
-  const changes = new ChangeScanner(model.store)
+  const changes = new SwarmChangeScanner(model.store)
   changes.scan()
   const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), formatSwarmRow)
   assert.equal(watch.nextUpdate()!.reset, true)
@@ -220,7 +220,7 @@ test('large updates are split into messages, and a watcher that missed too many 
     for (let n = 0; n < count; n++) model.announcePeer(n, 1, kind)
   }
   many('seeder', 2500)
-  const changes = new ChangeScanner(model.store, 1000)
+  const changes = new SwarmChangeScanner(model.store, 1000)
   changes.scan()
   const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), formatSwarmRow)
   const client = new Client()

@@ -8,7 +8,7 @@ import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import { publicationRecordWordCount } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { ChangeScanner, RemovedTorrent } from './changes.ts'
+import type { RemovedTorrent, SwarmChangeScanner } from './changes.ts'
 import type { SwarmFilter } from './filter.ts'
 
 /** Maximum number of swarms per message. The next message may follow immediately. */
@@ -37,25 +37,25 @@ type RowConverter<T> = (row: SwarmRowReader) => T
 
 /** Watches all matching swarms. Its state is a few counters and one bit per torrent. */
 export class AllSwarmsWatch<T> implements Watch<T> {
-  private readonly changeScanner: ChangeScanner
+  private readonly changeScanner: SwarmChangeScanner
   private readonly filter: SwarmFilter
   private readonly convertRow: RowConverter<T>
   private readonly rowReader: SwarmRowReader
   /** Bitmap of the torrents that were sent to the client, by number. */
   private sentTorrentsBitmap = new Uint8Array(0)
   /** Number of the latest table scan whose changes have all been sent to the client. */
-  private lastFullySentScan = 0
+  private lastFullySentScanNumber = 0
   /** The scanner's count of removed torrents when the client was last told about removals. */
   private sentRemovalCount = 0
   /**
    * Number of the table scan whose changes are being sent. An update that spans several messages continues at
-   * `nextTorrentNumber`.
+   * `nextTorrentSlotToSend`.
    */
-  private scanBeingSent = 0
-  private nextTorrentNumber = 0
+  private scanNumberBeingSent = 0
+  private nextTorrentSlotToSend = 0
 
   /** The `changes` scanner must already have scanned the swarm table at least once. */
-  constructor(store: Store, changes: ChangeScanner, filter: SwarmFilter, convertRow: RowConverter<T>) {
+  constructor(store: Store, changes: SwarmChangeScanner, filter: SwarmFilter, convertRow: RowConverter<T>) {
     this.changeScanner = changes
     this.filter = filter
     this.convertRow = convertRow
@@ -65,22 +65,22 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   nextUpdate(): WatchUpdate<T> | null {
     const { changeScanner } = this
     const removed = changeScanner.removalsSince(this.sentRemovalCount)
-    const reset = this.scanBeingSent === 0 || removed === null
-    const continuing = this.nextTorrentNumber > 0
+    const reset = this.scanNumberBeingSent === 0 || removed === null
+    const continuing = this.nextTorrentSlotToSend > 0
     if (reset) {
       this.sentTorrentsBitmap = new Uint8Array(0)
-      this.lastFullySentScan = 0
-      this.nextTorrentNumber = 0
+      this.lastFullySentScanNumber = 0
+      this.nextTorrentSlotToSend = 0
     }
-    const removedInfoHashes = reset ? [] : this.takeRemovalsKnownToClient(removed)
-    this.sentRemovalCount = changeScanner.removalCount
-    if (this.nextTorrentNumber === 0) this.scanBeingSent = changeScanner.scanCount
+    const removedInfoHashes = reset ? [] : this.takeRemovalsToReportToClient(removed)
+    this.sentRemovalCount = changeScanner.totalRemovedTorrents
+    if (this.nextTorrentSlotToSend === 0) this.scanNumberBeingSent = changeScanner.scanCount
     this.growBitmap()
     const swarms = this.collectChangedSwarms(removedInfoHashes)
-    const more = this.nextTorrentNumber < changeScanner.scannedSlotCount
+    const more = this.nextTorrentSlotToSend < changeScanner.scannedSlotCount
     if (!more) {
-      this.lastFullySentScan = this.scanBeingSent
-      this.nextTorrentNumber = 0
+      this.lastFullySentScanNumber = this.scanNumberBeingSent
+      this.nextTorrentSlotToSend = 0
     }
     if (!reset && !continuing && !more && swarms.length + removedInfoHashes.length === 0) return null
     return { reset, more, swarms, removedInfoHashes, peers: [] }
@@ -94,50 +94,51 @@ export class AllSwarmsWatch<T> implements Watch<T> {
     this.sentTorrentsBitmap = sent
   }
 
-  private takeRemovalsKnownToClient(removed: readonly RemovedTorrent[]): InfoHash[] {
+  private takeRemovalsToReportToClient(removed: readonly RemovedTorrent[]): InfoHash[] {
     const gone: InfoHash[] = []
     for (const { torrentSlot, infoHash } of removed) if (this.clearSentBit(torrentSlot)) gone.push(infoHash)
     return gone
   }
 
   /** Records that the client no longer has a torrent. Returns false if it was never sent to the client. */
-  private clearSentBit(number: number): boolean {
-    const bit = 1 << (number & 7)
-    if ((this.sentTorrentsBitmap[number >>> 3]! & bit) === 0) return false
-    this.sentTorrentsBitmap[number >>> 3]! &= ~bit
+  private clearSentBit(torrentSlot: number): boolean {
+    const bit = 1 << (torrentSlot & 7)
+    if ((this.sentTorrentsBitmap[torrentSlot >>> 3]! & bit) === 0) return false
+    this.sentTorrentsBitmap[torrentSlot >>> 3]! &= ~bit
     return true
   }
 
   /**
-   * Returns the changed swarms from `nextTorrentNumber` on, as many as fit in a message. Swarms that no
+   * Returns the changed swarms from `nextTorrentSlotToSend` on, as many as fit in a message. Swarms that no
    * longer match the filter are added to `gone`.
    */
   private collectChangedSwarms(gone: InfoHash[]): T[] {
-    const { changeScanner, rowReader, lastFullySentScan } = this
-    const { lastChangeScanBySlot, scannedSlotCount } = changeScanner
+    const { changeScanner, rowReader, lastFullySentScanNumber } = this
+    const { scanNumberOfLastChangeBySlot, scannedSlotCount } = changeScanner
     const swarms: T[] = []
-    let number = this.nextTorrentNumber
-    for (; number < scannedSlotCount && swarms.length < MAX_SWARMS_PER_MESSAGE; number++) {
-      if (lastChangeScanBySlot[number]! <= lastFullySentScan) continue
+    let torrentSlot = this.nextTorrentSlotToSend
+    for (; torrentSlot < scannedSlotCount && swarms.length < MAX_SWARMS_PER_MESSAGE; torrentSlot++) {
+      if (scanNumberOfLastChangeBySlot[torrentSlot]! <= lastFullySentScanNumber) continue
       // If the torrent is unreadable or its slot was reused since the last scan, defer it to the next scan.
       if (
-        !rowReader.tryReadTorrent(number * TORRENT_RECORD_WORDS) ||
-        !changeScanner.isSameTorrent(rowReader, number)
+        !rowReader.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS) ||
+        !changeScanner.slotHeldSameTorrentAtScan(rowReader, torrentSlot)
       )
-        changeScanner.markForNextScan(number)
+        changeScanner.markChangedInNextScan(torrentSlot)
       else if (this.filter.matches(rowReader)) {
-        this.sentTorrentsBitmap[number >>> 3]! |= 1 << (number & 7)
+        this.sentTorrentsBitmap[torrentSlot >>> 3]! |= 1 << (torrentSlot & 7)
         swarms.push(this.convertRow(rowReader))
-        if (!changeScanner.isUnchangedSinceScan(rowReader, number)) changeScanner.markForNextScan(number)
-      } else if (this.clearSentBit(number)) gone.push(copyInfoHash(rowReader))
+        if (!changeScanner.isUnchangedSinceScan(rowReader, torrentSlot))
+          changeScanner.markChangedInNextScan(torrentSlot)
+      } else if (this.clearSentBit(torrentSlot)) gone.push(copyInfoHash(rowReader))
     }
-    this.nextTorrentNumber = number
+    this.nextTorrentSlotToSend = torrentSlot
     return swarms
   }
 }
 
 /** A page of a swarm's peer list. A `maxPeers` of 0 means no limit. */
-export type PeersPage = { readonly firstPeerIndex: number; readonly maxPeers: number }
+export type PeerListRange = { readonly firstPeerIndex: number; readonly maxPeers: number }
 type LastSentSwarmState = { readonly seqlockValue: number; readonly fingerprint: string }
 const NOTHING_SENT: LastSentSwarmState = { seqlockValue: -1, fingerprint: '' }
 
@@ -145,23 +146,23 @@ const NOTHING_SENT: LastSentSwarmState = { seqlockValue: -1, fingerprint: '' }
 export class SelectedSwarmsWatch<T> implements Watch<T> {
   private readonly rowReader: SwarmPeersReader
   private readonly watchedInfoHashes: readonly InfoHash[]
-  private readonly peers: PeersPage | null
+  private readonly peers: PeerListRange | null
   private readonly convertRow: RowConverter<T>
-  private readonly lastSentBySwarm: LastSentSwarmState[]
+  private readonly lastSentStateBySwarmIndex: LastSentSwarmState[]
   private hasSentInitialState = false
 
   /** `peers` is the range of each swarm's peers to send, or null for none. */
   constructor(
     store: Store,
     hashes: readonly InfoHash[],
-    peers: PeersPage | null,
+    peers: PeerListRange | null,
     convertRow: RowConverter<T>,
   ) {
     this.rowReader = new SwarmPeersReader(store)
     this.watchedInfoHashes = hashes
     this.peers = peers
     this.convertRow = convertRow
-    this.lastSentBySwarm = hashes.map(() => NOTHING_SENT)
+    this.lastSentStateBySwarmIndex = hashes.map(() => NOTHING_SENT)
   }
 
   nextUpdate(): WatchUpdate<T> | null {
@@ -172,18 +173,18 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
       const k = rowReader.findTorrentOffset(words, 0)
       const exists =
         k >= 0 && rowReader.tryReadTorrent(k) && rowReader.infoHash.every((word, at) => word === words[at])
-      if (rowReader.lastReadConflicted) return
-      const before = this.lastSentBySwarm[i]!
+      if (rowReader.lastReadHitConcurrentWrite) return
+      const before = this.lastSentStateBySwarmIndex[i]!
       if (!exists) {
         if (before !== NOTHING_SENT) update.removedInfoHashes.push(infoHash)
-        this.lastSentBySwarm[i] = NOTHING_SENT
+        this.lastSentStateBySwarmIndex[i] = NOTHING_SENT
         return
       }
       if (rowReader.seqlockValueAtRead === before.seqlockValue) return
       const fingerprint = fingerprintOf(rowReader)
       if (fingerprint !== before.fingerprint) update.swarms.push(this.convertRow(rowReader))
       if (this.peers !== null) update.peers.push({ infoHash, ...peersPageOf(rowReader, this.peers) })
-      this.lastSentBySwarm[i] = { seqlockValue: rowReader.seqlockValueAtRead, fingerprint }
+      this.lastSentStateBySwarmIndex[i] = { seqlockValue: rowReader.seqlockValueAtRead, fingerprint }
     })
     const reset = !this.hasSentInitialState
     this.hasSentInitialState = true
@@ -195,7 +196,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
 
 function peersPageOf(
   row: SwarmPeersReader,
-  { firstPeerIndex, maxPeers }: PeersPage,
+  { firstPeerIndex, maxPeers }: PeerListRange,
 ): Omit<PeersUpdate, 'infoHash'> {
   const all = row.peers()
   const peers = all.slice(firstPeerIndex, maxPeers === 0 ? undefined : firstPeerIndex + maxPeers)

@@ -14,7 +14,7 @@ import type {
 import type { SwarmPeer } from '../../swarm/queries/peers-row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { ChangeScanner } from './changes.ts'
+import { SwarmChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
 import { listedSwarmOf } from './list.ts'
 import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch, type WatchUpdate } from './watch.ts'
@@ -28,23 +28,23 @@ const STREAM_LIFETIME_MS = 3_600_000
 const DEFAULT_UPDATE_INTERVAL_MS = 1000
 const MIN_UPDATE_INTERVAL_MS = 100
 /** An empty keepalive message is sent after this long without one, to detect dead connections. */
-const KEEPALIVE_MS = 15_000
+const KEEPALIVE_MESSAGE_INTERVAL_MS = 15_000
 /** The pause after a scan of the swarm table is at least this many times the scan's duration. */
-const PAUSE_TO_SCAN_TIME_RATIO = 20
+const MIN_PAUSE_PER_SCAN_DURATION = 20
 
 type ListedSwarmMessage = MessageInitShape<typeof ListedSwarmSchema>
 type WatchResponseMessage = MessageInitShape<typeof WatchSwarmsResponseSchema>
 
-export class Watchers {
+export class SwarmWatchStreams {
   private readonly store: Store
   /** Number of open WatchSwarms streams by client address. */
   private readonly streamCountsByAddress = new Map<string, number>()
   private streamCount = 0
   /** The table scanner shared by the streams that watch all swarms. Null while there are none. */
-  private changeScanner: ChangeScanner | null = null
+  private changeScanner: SwarmChangeScanner | null = null
   private allSwarmsWatchCount = 0
   private nextScanAtMs = 0
-  private readonly shutdown = new AbortController()
+  private readonly shutdownAbortController = new AbortController()
 
   constructor(store: Store) {
     this.store = store
@@ -71,7 +71,7 @@ export class Watchers {
     this.allSwarmsWatchCount += all ? 1 : 0
     streamCountsByAddress.set(client, clientStreams + 1)
     try {
-      const either = AbortSignal.any([signal, this.shutdown.signal])
+      const either = AbortSignal.any([signal, this.shutdownAbortController.signal])
       yield* this.streamUpdates(
         this.createWatch(request),
         request.periodMs || DEFAULT_UPDATE_INTERVAL_MS,
@@ -91,7 +91,7 @@ export class Watchers {
 
   /** Ends all current and future streams gracefully. */
   endAllStreams(): void {
-    this.shutdown.abort()
+    this.shutdownAbortController.abort()
   }
 
   private createWatch(request: WatchSwarmsRequest): Watch<ListedSwarmMessage> {
@@ -103,7 +103,7 @@ export class Watchers {
     if (infoHashes.length > 0)
       return new SelectedSwarmsWatch(store, infoHashes as Uint8Array<ArrayBuffer>[], peers, convertRow)
     if (this.changeScanner === null) {
-      this.changeScanner = new ChangeScanner(store)
+      this.changeScanner = new SwarmChangeScanner(store)
       this.nextScanAtMs = 0
       this.scanTableIfDue()
     }
@@ -117,7 +117,7 @@ export class Watchers {
     this.changeScanner.scan()
     const after = monotonicMs()
     this.nextScanAtMs =
-      after + Math.max(MIN_UPDATE_INTERVAL_MS / 2, (after - before) * PAUSE_TO_SCAN_TIME_RATIO)
+      after + Math.max(MIN_UPDATE_INTERVAL_MS / 2, (after - before) * MIN_PAUSE_PER_SCAN_DURATION)
   }
 
   private async *streamUpdates(
@@ -132,7 +132,7 @@ export class Watchers {
       this.scanTableIfDue()
       const update = watch.nextUpdate()
       const now = monotonicMs()
-      if (update !== null || now - lastSentMs >= KEEPALIVE_MS) {
+      if (update !== null || now - lastSentMs >= KEEPALIVE_MESSAGE_INTERVAL_MS) {
         lastSentMs = now
         // `yield` returns once the message is consumed, so a slow client gets fewer messages with the latest
         // state.

@@ -44,7 +44,7 @@ export type RpcCredential = {
 export type AnnounceResponseInit = MessageInitShape<typeof AnnounceResponseSchema>
 type ScrapeResponseInit = MessageInitShape<typeof ScrapeResponseSchema>
 
-export class MessageCodec implements RequestCodec, ResponseRecipient {
+export class RpcAnnounceScrapeCodec implements RequestCodec, ResponseRecipient {
   disconnected = false
   readonly codec = this
   private readonly announceRequest: RpcAnnounce | null
@@ -73,7 +73,7 @@ export class MessageCodec implements RequestCodec, ResponseRecipient {
    * Registers a callback that runs when a request that had to wait for a leader or a commit gets its
    * response.
    */
-  onDeferredResponse(done: () => void): void {
+  setDeferredResponseCallback(done: () => void): void {
     this.deferredResponseCallback = done
   }
 
@@ -144,7 +144,7 @@ export class MessageCodec implements RequestCodec, ResponseRecipient {
 }
 
 /** Converts a torrent's published metadata to its protobuf message. `nowMs` is cluster time. */
-export const publicationMessage = (
+export const torrentMetadataToProto = (
   { publishedSeconds, name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate }: Publication,
   nowMs: number,
 ): MessageInitShape<typeof PublicationSchema> => ({

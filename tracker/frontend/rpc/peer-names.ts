@@ -4,7 +4,7 @@
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 
 /** Maximum number of names. The least recently seen one is evicted first. */
-const MAX_NAMES = 256
+const MAX_REMEMBERED_PEER_NAMES = 256
 /** A name expires unless it is announced again within this time, in milliseconds. */
 const NAME_TTL_MS = 30 * 60_000
 
@@ -23,7 +23,7 @@ export class NamedPeers {
     const key = `${address} ${name}`
     this.peersByAddressAndName.delete(key)
     this.peersByAddressAndName.set(key, { name, address, lastSeenMs: nowMs })
-    if (this.peersByAddressAndName.size > MAX_NAMES)
+    if (this.peersByAddressAndName.size > MAX_REMEMBERED_PEER_NAMES)
       this.peersByAddressAndName.delete(this.peersByAddressAndName.keys().next().value!)
   }
 

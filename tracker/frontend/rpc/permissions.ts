@@ -11,8 +11,8 @@ import type { Settings } from '../../swarm/table/settings.ts'
  */
 export type RpcPermission = 'anonymous' | 'read' | 'write' | 'invalid' | 'rateLimited'
 
-const AUTH_HINT = 'authorization: Bearer TOKEN'
-const READ_TOKEN_HINT = `${AUTH_HINT}; skep ctl token prints a read-only token`
+const AUTH_HEADER_EXAMPLE = 'authorization: Bearer TOKEN'
+const READ_TOKEN_HINT = `${AUTH_HEADER_EXAMPLE}; skep ctl token prints a read-only token`
 
 export const mayRead = (permission: RpcPermission): boolean => permission === 'read' || permission === 'write'
 
@@ -45,7 +45,7 @@ export function assertMayPublish(permission: RpcPermission, publish: Settings['p
       Code.PermissionDenied,
     )
   throw new ConnectError(
-    `publishing requires a token with the operator role (cluster setting publish; ${AUTH_HINT})`,
+    `publishing requires a token with the operator role (cluster setting publish; ${AUTH_HEADER_EXAMPLE})`,
     Code.Unauthenticated,
   )
 }

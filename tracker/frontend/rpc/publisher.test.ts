@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { accessListChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
-import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
-import { twentyBytesOf } from '../http/client.case.ts'
+import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
+import { twentyBytesFilledWith } from '../http/client.case.ts'
 import {
   READ_TOKEN_HEADERS,
   RPC_TRANSPORTS,
@@ -21,9 +21,9 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
     assert.equal(first.known, false)
     assert.equal(first.externalAddress, '8.8.8.1')
     assert.deepEqual([first.publication?.name, first.publication?.sizeBytes], ['A film', 2n ** 40n])
-    const second = await publish(2, 'Another', READ_TOKEN_HEADERS, twentyBytesOf(1))
+    const second = await publish(2, 'Another', READ_TOKEN_HEADERS, twentyBytesFilledWith(1))
     assert.deepEqual([second.known, second.publication?.name, second.seeders], [true, 'A film', 2])
-    const third = await publish(3, 'Ein Fílm 😀', WRITE_TOKEN_HEADERS, twentyBytesOf(1))
+    const third = await publish(3, 'Ein Fílm 😀', WRITE_TOKEN_HEADERS, twentyBytesFilledWith(1))
     assert.deepEqual([third.known, third.publication?.name, third.seeders], [false, 'Ein Fílm 😀', 3])
   })
 
@@ -46,7 +46,7 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
       /^PermissionDenied: publishing is disabled/,
     )
     replica.applyEntry(settingsEntry({ publish: 'anyone' }))
-    replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesOf(5)))
+    replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
     assert.match(await rpcErrorOf(publish(5, 'a')), /^PermissionDenied: info_hash not allowed/)
     const bogon = { 'x-forwarded-for': '0.1.2.3' }
     assert.match(await rpcErrorOf(publish(6, 'a', bogon)), /^PermissionDenied: 0.1.2.3 is not a valid/)
@@ -56,7 +56,7 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
     )
     replica.commitResultToReport = REFUSED
     assert.match(await rpcErrorOf(publish(7, 'a')), /^Unavailable: tracker cannot store/)
-    replica.commitResultToReport = UNKNOWN
+    replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
     assert.match(await rpcErrorOf(publish(7, 'a')), /^DeadlineExceeded: tracker could not/)
   })
 

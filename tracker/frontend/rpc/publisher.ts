@@ -20,14 +20,14 @@ import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ClientAddress } from '../http/common/address.ts'
 import type { HttpCounts } from '../http/common/counters.ts'
-import { type AnnounceResponseInit, publicationMessage, type RpcAnnounce } from './message-codec.ts'
+import { type AnnounceResponseInit, type RpcAnnounce, torrentMetadataToProto } from './message-codec.ts'
 import { assertMayPublish, type RpcPermission } from './permissions.ts'
 import { AddressTokenBuckets } from './token-buckets.ts'
 
 /** Number of torrents that one address may publish in a burst on one replica. Write tokens are exempt. */
-const PUBLICATION_BURST = 1000
+const MAX_PUBLISH_BURST_PER_ADDRESS = 1000
 /** After its burst, an address may publish one more torrent per this interval, in milliseconds. */
-const PUBLICATION_REFILL_MS = 60_000
+const PUBLISH_TOKEN_REFILL_INTERVAL_MS = 60_000
 
 /**
  * Proposes a torrent's metadata record to the Raft log and returns the result. 'early' means that the cluster
@@ -47,7 +47,10 @@ export type PublisherOptions = {
 export class Publisher {
   private readonly options: PublisherOptions
   private readonly rowReader: SwarmRowReader
-  private readonly rateLimit = new AddressTokenBuckets(PUBLICATION_BURST, PUBLICATION_REFILL_MS)
+  private readonly rateLimit = new AddressTokenBuckets(
+    MAX_PUBLISH_BURST_PER_ADDRESS,
+    PUBLISH_TOKEN_REFILL_INTERVAL_MS,
+  )
 
   constructor(options: PublisherOptions) {
     this.options = options
@@ -67,19 +70,19 @@ export class Publisher {
     if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) throw clusterVersionError(store.clusterVersion)
     const announced = await announce(seederAnnounceOf(request))
     const byToken = permission === 'write'
-    const before = this.currentPublication(request.infoHash)
+    const before = this.publishedMetadataOf(request.infoHash)
     if (before !== null && (!byToken || hasSameMetadata(before, request)))
       return this.buildResponse(announced, before, true)
     if (!byToken && !this.rateLimit.tryTakeToken(client!, monotonicMs())) {
       httpCounters.publishesLimited++
       throw new ConnectError(
-        `publish rate limit exceeded: an address may publish ${PUBLICATION_BURST} torrents, then one per minute; ` +
+        `publish rate limit exceeded: an address may publish ${MAX_PUBLISH_BURST_PER_ADDRESS} torrents, then one per minute; ` +
           'calls with an operator token are exempt',
         Code.ResourceExhausted,
       )
     }
-    await this.commitMetadata(request, byToken)
-    const now = this.currentPublication(request.infoHash)
+    await this.commitTorrentMetadataToRaft(request, byToken)
+    const now = this.publishedMetadataOf(request.infoHash)
     if (now === null) {
       assertMayPublish(permission, store.settings.publish)
       throw new ConnectError(
@@ -90,7 +93,7 @@ export class Publisher {
     return this.buildResponse(announced, now, !hasSameMetadata(now, request))
   }
 
-  private async commitMetadata(request: PublishRequest, hadWriteToken: boolean): Promise<void> {
+  private async commitTorrentMetadataToRaft(request: PublishRequest, hadWriteToken: boolean): Promise<void> {
     const { publish, requestTimeoutMs, store } = this.options
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
     const metadata = {
@@ -115,7 +118,7 @@ export class Publisher {
       throw new ConnectError('tracker could not store this in time', Code.DeadlineExceeded)
   }
 
-  private currentPublication(infoHash: Uint8Array): Publication | null {
+  private publishedMetadataOf(infoHash: Uint8Array): Publication | null {
     const { rowReader } = this
     const words = new Int32Array(Uint8Array.from(infoHash).buffer)
     const k = rowReader.findTorrentOffset(words, 0)
@@ -132,7 +135,7 @@ export class Publisher {
     const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
     const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
     return {
-      publication: publicationMessage(publication, this.options.store.timeMs),
+      publication: torrentMetadataToProto(publication, this.options.store.timeMs),
       known,
       ...counts,
       intervalSeconds: intervalSeconds!,

@@ -6,7 +6,7 @@ import type { TestContext } from 'node:test'
 import { Code, ConnectError, createClient, type Transport } from '@connectrpc/connect'
 import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { type HttpTestOptions, setUp, twentyBytesOf } from '../http/client.case.ts'
+import { type HttpTestOptions, setUp, twentyBytesFilledWith } from '../http/client.case.ts'
 import type { LocalReplicaOptions } from '../http/local-replica.case.ts'
 
 export const RPC_TRANSPORTS: { readonly [transport: string]: (baseUrl: string) => Transport } = {
@@ -30,9 +30,9 @@ export async function setUpService(
   const setup = await setUp(t, { trustedProxies: ['127.0.0.1'], ...http }, local)
   const client = createClient(Tracker, RPC_TRANSPORTS[transport]!(`http://127.0.0.1:${setup.port}`))
   const from = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
-  const publish = (n: number, name: string, headers: Headers = {}, infoHash = twentyBytesOf(n)) =>
+  const publish = (n: number, name: string, headers: Headers = {}, infoHash = twentyBytesFilledWith(n)) =>
     client.publish(
-      { infoHash, name, sizeBytes: 2n ** 40n, peerId: twentyBytesOf(64 + n), port: 7000 + n },
+      { infoHash, name, sizeBytes: 2n ** 40n, peerId: twentyBytesFilledWith(64 + n), port: 7000 + n },
       { headers: { ...from(n), ...headers } },
     )
   return { ...setup, client, publish, from }

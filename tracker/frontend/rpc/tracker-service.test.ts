@@ -11,14 +11,14 @@ import { ViolationsSchema } from '@bufbuild/protovalidate/gen/buf/validate/valid
 import { Code, ConnectError, createClient, type Transport } from '@connectrpc/connect'
 import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } from '@connectrpc/connect-node'
 import { AnnounceRequest_Event as Event, Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
+import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import {
   announce as byQuery,
   scrape as byScrape,
   sendRaw,
   setUp,
   statusCodesIn,
-  twentyBytesOf,
+  twentyBytesFilledWith,
   waitUntil,
 } from '../http/client.case.ts'
 
@@ -54,8 +54,8 @@ async function postJson(method: string, body: unknown, headers: Record<string, s
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString('base64')
 const announceBody = (n: number, more: object = {}) => ({
-  infoHash: hex(twentyBytesOf(1)),
-  peerId: base64(twentyBytesOf(64 + n)),
+  infoHash: hex(twentyBytesFilledWith(1)),
+  peerId: base64(twentyBytesFilledWith(64 + n)),
   port: 7000 + n,
   leftBytes: '5',
   event: 'started',
@@ -79,7 +79,11 @@ test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is 
   assert.equal((await postJson('Announce', announceBody(1))).status, 200)
   const { answer: response } = await postJson(
     'Announce',
-    announceBody(2, { infoHash: base64(twentyBytesOf(1)), peerId: hex(twentyBytesOf(66)), leftBytes: 0 }),
+    announceBody(2, {
+      infoHash: base64(twentyBytesFilledWith(1)),
+      peerId: hex(twentyBytesFilledWith(66)),
+      leftBytes: 0,
+    }),
   )
   assert.deepEqual(response.peers, [{ address: '127.0.0.1', port: 7001 }])
   assert.equal(response.seeders, 1)
@@ -90,41 +94,43 @@ test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is 
   assert.deepEqual([done.answer.seeders, done.answer.leechers, done.answer.completed], [2, 0, 1])
   const left = await postJson(
     'Announce',
-    announceBody(2, { peerId: hex(twentyBytesOf(66)), event: 'stopped' }),
+    announceBody(2, { peerId: hex(twentyBytesFilledWith(66)), event: 'stopped' }),
   )
   assert.equal(left.status, 200)
-  const counts = await postJson('Scrape', { infoHashes: [hex(twentyBytesOf(1)), base64(twentyBytesOf(99))] })
+  const counts = await postJson('Scrape', {
+    infoHashes: [hex(twentyBytesFilledWith(1)), base64(twentyBytesFilledWith(99))],
+  })
   assert.deepEqual(counts.answer.swarms, [
-    { infoHash: base64(twentyBytesOf(1)), seeders: 1, leechers: 0, completed: 1 },
-    { infoHash: base64(twentyBytesOf(99)), seeders: 0, leechers: 0, completed: 0 },
+    { infoHash: base64(twentyBytesFilledWith(1)), seeders: 1, leechers: 0, completed: 1 },
+    { infoHash: base64(twentyBytesFilledWith(99)), seeders: 0, leechers: 0, completed: 0 },
   ])
 })
 
 test('HTTP announces and RPC announces share one swarm', async () => {
-  await byQuery({ port }, 1, { infoHash: twentyBytesOf(2) })
+  await byQuery({ port }, 1, { infoHash: twentyBytesFilledWith(2) })
   const { answer: response } = await postJson(
     'Announce',
-    announceBody(2, { infoHash: hex(twentyBytesOf(2)) }),
+    announceBody(2, { infoHash: hex(twentyBytesFilledWith(2)) }),
   )
   assert.deepEqual(response.peers, [{ address: '127.0.0.1', port: 7001 }])
-  const reply = await byQuery({ port }, 1, { infoHash: twentyBytesOf(2) })
+  const reply = await byQuery({ port }, 1, { infoHash: twentyBytesFilledWith(2) })
   assert.deepEqual(
     reply.peers.map((peer) => peer.port),
     [7002],
   )
-  const counted = await byScrape(port, twentyBytesOf(2))
+  const counted = await byScrape(port, twentyBytesFilledWith(2))
   assert.equal([...counted.files.values()][0]!.incomplete, 2)
 })
 
 for (const [name, transport] of Object.entries(TRANSPORTS))
   test(`${name}: handles started and completed announces and a scrape, and names the fields in a validation error`, async () => {
     const client = createClient(Tracker, transport)
-    const infoHash = twentyBytesOf(100 + Object.keys(TRANSPORTS).indexOf(name))
-    const request = { infoHash, peerId: twentyBytesOf(7), port: 7007 }
+    const infoHash = twentyBytesFilledWith(100 + Object.keys(TRANSPORTS).indexOf(name))
+    const request = { infoHash, peerId: twentyBytesFilledWith(7), port: 7007 }
     await client.announce({ ...request, leftBytes: 3n, event: Event.EVENT_STARTED })
     const done = await client.announce({ ...request, leftBytes: 0n, event: Event.EVENT_COMPLETED })
     assert.deepEqual([done.seeders, done.leechers, done.completed], [1, 0, 1])
-    const { peers } = await client.announce({ ...request, peerId: twentyBytesOf(8), port: 7008 })
+    const { peers } = await client.announce({ ...request, peerId: twentyBytesFilledWith(8), port: 7008 })
     assert.deepEqual(
       peers.map(({ address, port }) => `${address}:${port}`),
       ['127.0.0.1:7007'],
@@ -135,7 +141,7 @@ for (const [name, transport] of Object.entries(TRANSPORTS))
       [[1, 1]],
     )
     const error = await client
-      .announce({ ...request, peerId: twentyBytesOf(8).subarray(1), port: 70_000 })
+      .announce({ ...request, peerId: twentyBytesFilledWith(8).subarray(1), port: 70_000 })
       .then(() => assert.fail(), ConnectError.from)
     assert.equal(error.code, Code.InvalidArgument)
     const fields = error
@@ -148,13 +154,13 @@ const INVALID_REQUESTS: readonly (readonly [string, string, unknown, RegExp])[] 
   [
     'a hash of 19 bytes',
     'Announce',
-    announceBody(1, { infoHash: base64(twentyBytesOf(1).subarray(1)) }),
+    announceBody(1, { infoHash: base64(twentyBytesFilledWith(1).subarray(1)) }),
     /info_hash/,
   ],
   [
     '39 hex digits',
     'Announce',
-    announceBody(1, { infoHash: hex(twentyBytesOf(1)).slice(1) }),
+    announceBody(1, { infoHash: hex(twentyBytesFilledWith(1)).slice(1) }),
     /info_?hash|infoHash/i,
   ],
   [
@@ -169,11 +175,11 @@ const INVALID_REQUESTS: readonly (readonly [string, string, unknown, RegExp])[] 
   ['an unknown event', 'Announce', announceBody(1, { event: 'paused' }), /event/i],
   ['an unknown field', 'Announce', announceBody(1, { ip: '192.0.2.1' }), /ip/],
   ['no hash', 'Scrape', {}, /info_hashes/],
-  ['257 hashes', 'Scrape', { infoHashes: Array(257).fill(base64(twentyBytesOf(1))) }, /info_hashes/],
+  ['257 hashes', 'Scrape', { infoHashes: Array(257).fill(base64(twentyBytesFilledWith(1))) }, /info_hashes/],
   [
     'one invalid hash of two',
     'Scrape',
-    { infoHashes: [base64(twentyBytesOf(1)), 'AAAA'] },
+    { infoHashes: [base64(twentyBytesFilledWith(1)), 'AAAA'] },
     /info_hashes\[1\]/,
   ],
   ['invalid JSON', 'Announce', '{"infoHash":', /JSON|decode|parse/i],
@@ -191,7 +197,7 @@ for (const [name, method, body, pattern] of INVALID_REQUESTS)
 
 test('accepts 256 info_hashes in one scrape', async () => {
   const { answer: response } = await postJson('Scrape', {
-    infoHashes: Array(256).fill(hex(twentyBytesOf(1))),
+    infoHashes: Array(256).fill(hex(twentyBytesFilledWith(1))),
   })
   assert.equal(response.swarms.length, 256)
 })
@@ -203,7 +209,7 @@ test('rejects an oversized request with resource_exhausted over HTTP/1.1 and HTT
   )
   assert.deepEqual([status, response.code], [429, 'resource_exhausted'])
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
-  const infoHashes = Array(2000).fill(twentyBytesOf(1)) as Uint8Array<ArrayBuffer>[]
+  const infoHashes = Array(2000).fill(twentyBytesFilledWith(1)) as Uint8Array<ArrayBuffer>[]
   await assert.rejects(client.scrape({ infoHashes }), { code: Code.ResourceExhausted })
 })
 
@@ -211,7 +217,7 @@ test('returns unavailable if a commit is rejected and deadline_exceeded if its r
   replica.commitResultToReport = REFUSED
   const refused = await postJson('Announce', announceBody(3))
   assert.deepEqual([refused.status, refused.answer.code], [503, 'unavailable'])
-  replica.commitResultToReport = UNKNOWN
+  replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
   const unknown = await postJson('Announce', announceBody(3))
   assert.deepEqual([unknown.status, unknown.answer.code], [504, 'deadline_exceeded'])
   replica.commitResultToReport = 1
@@ -220,25 +226,25 @@ test('returns unavailable if a commit is rejected and deadline_exceeded if its r
 test('a client deadline ends the call, but the change may still be applied', async () => {
   replica.commitResultToReport = null
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
-  const fields = { infoHash: twentyBytesOf(5), peerId: twentyBytesOf(7), port: 7007 }
+  const fields = { infoHash: twentyBytesFilledWith(5), peerId: twentyBytesFilledWith(7), port: 7007 }
   await assert.rejects(client.announce(fields, { timeoutMs: 50 }), { code: Code.DeadlineExceeded })
   replica.commitResultToReport = 1
   replica.applyQueuedChanges()
   await waitUntil(() => front.counters().pendingNow === 0)
-  const { swarms } = await client.scrape({ infoHashes: [twentyBytesOf(5)] })
+  const { swarms } = await client.scrape({ infoHashes: [twentyBytesFilledWith(5)] })
   assert.equal(swarms[0]!.leechers, 1)
 })
 
 test('a Scrape call waits while the replica has no read lease, and succeeds once it has one', async () => {
-  replica.control.setLeaseUntil(0)
-  const response = postJson('Scrape', { infoHashes: [hex(twentyBytesOf(1))] })
+  replica.sharedState.setLeaseUntil(0)
+  const response = postJson('Scrape', { infoHashes: [hex(twentyBytesFilledWith(1))] })
   await waitUntil(() => front.counters().waitingNow === 1)
-  replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
+  replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
   assert.equal((await response).status, 200)
 })
 
 test('uses X-Forwarded-For only from a trusted proxy', async () => {
-  const body = JSON.stringify(announceBody(4, { infoHash: hex(twentyBytesOf(6)) }))
+  const body = JSON.stringify(announceBody(4, { infoHash: hex(twentyBytesFilledWith(6)) }))
   const send = (localAddress: string, headers: Record<string, string>) =>
     new Promise<ResponseBody>((resolve, reject) => {
       const options = { port, host: '127.0.0.1', localAddress, method: 'POST', agent: false as const }
@@ -336,7 +342,7 @@ test('returns invalid_argument, not an internal error, for malformed protobuf', 
 test('releases all state when a client disconnects during a pending call', async (t) => {
   const { port, frontEnd, replica } = await setUp(t, { trustedProxies: ['127.0.0.1'] })
   replica.commitResultToReport = null
-  const ids = { infoHash: base64(twentyBytesOf(1)), peerId: base64(twentyBytesOf(2)) }
+  const ids = { infoHash: base64(twentyBytesFilledWith(1)), peerId: base64(twentyBytesFilledWith(2)) }
   const body = JSON.stringify({ ...ids, port: 9 })
   const socket = connect(port, '127.0.0.1').on('error', () => {})
   const head = 'Host: t\r\nX-Forwarded-For: 8.8.8.8\r\nContent-Type: application/json\r\n'
@@ -353,9 +359,9 @@ test('releases all state when a client disconnects during a pending call', async
   stream.on('error', () => {})
   const message = Buffer.concat([
     Buffer.from([10, 20]),
-    twentyBytesOf(1),
+    twentyBytesFilledWith(1),
     Buffer.from([18, 20]),
-    twentyBytesOf(3),
+    twentyBytesFilledWith(3),
     Buffer.from([24, 10]),
   ])
   stream.end(Buffer.concat([Buffer.from([0, 0, 0, 0, message.length]), message]))

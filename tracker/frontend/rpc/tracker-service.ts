@@ -21,7 +21,7 @@ import {
   type StreamCallResponse,
 } from '../http/common/messages.ts'
 import type { RpcContext } from '../http/server.ts'
-import { MessageCodec, type RpcAnnounce, type RpcCredential } from './message-codec.ts'
+import { type RpcAnnounce, RpcAnnounceScrapeCodec, type RpcCredential } from './message-codec.ts'
 import type { NamedPeers } from './peer-names.ts'
 import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
 import { type ProposePublication, Publisher } from './publisher.ts'
@@ -75,7 +75,7 @@ class TrackerService implements RpcHandler {
       (
         await this.dispatchToTracker(
           ANNOUNCE_REQUEST,
-          new MessageCodec(fields, [], credentialOf(passkey, context)),
+          new RpcAnnounceScrapeCodec(fields, [], credentialOf(passkey, context)),
           context,
         )
       ).announceResponseOrThrow()
@@ -88,7 +88,7 @@ class TrackerService implements RpcHandler {
       })
       router.rpc(Tracker.method.scrape, async ({ infoHashes, passkey }, context) => {
         const credential = credentialOf(passkey, context)
-        const codec = new MessageCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
+        const codec = new RpcAnnounceScrapeCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
         return (await this.dispatchToTracker(SCRAPE_REQUEST, codec, context)).scrapeResponseOrThrow()
       })
       router.rpc(Tracker.method.publish, (request, context) => {
@@ -113,12 +113,12 @@ class TrackerService implements RpcHandler {
 
   private dispatchToTracker(
     kind: number,
-    codec: MessageCodec,
+    codec: RpcAnnounceScrapeCodec,
     { signal, values }: HandlerContext,
-  ): Promise<MessageCodec> {
+  ): Promise<RpcAnnounceScrapeCodec> {
     const { tracker, scheduleIterationEnd } = this.options
     return new Promise((resolve, reject) => {
-      codec.onDeferredResponse(() => resolve(codec))
+      codec.setDeferredResponseCallback(() => resolve(codec))
       signal.addEventListener('abort', () => {
         codec.disconnected = true
         reject(ConnectError.from(signal.reason))

@@ -19,8 +19,8 @@ const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)
 export class LocalReplica {
   readonly storeBuffers: StoreBuffers
   readonly store: Store
-  readonly controlBuffer = allocateSharedStateBuffer()
-  readonly control = new SharedReplicaState(this.controlBuffer)
+  readonly replicaStatusBuffer = allocateSharedStateBuffer()
+  readonly replicaStatus = new SharedReplicaState(this.replicaStatusBuffer)
   /** While true, queued swarm changes are not applied, as with a leader that cannot commit. */
   commitsPaused = false
   /**
@@ -37,8 +37,8 @@ export class LocalReplica {
     outcomes: OutcomeRing
     eventFd: number
   }[] = []
-  private readonly refreshBuffer = new Int32Array(1 << 14)
-  private batchNumber = 0
+  private readonly peerRefreshScratchWords = new Int32Array(1 << 14)
+  private lastBatchNumber = 0
   private clusterTimeMs = 1000
   private applyLoop: Promise<void> | null = null
   private stopRequested = false
@@ -58,9 +58,9 @@ export class LocalReplica {
         level: 1,
       }),
     )
-    this.control.setAnnounceIntervalSeconds(1800)
-    this.control.setLeaseUntil(Infinity)
-    this.control.setState(SERVING)
+    this.replicaStatus.setAnnounceIntervalSeconds(1800)
+    this.replicaStatus.setLeaseUntil(Infinity)
+    this.replicaStatus.setState(SERVING)
     this.store.hashing.reloadHashKey()
   }
 
@@ -90,14 +90,18 @@ export class LocalReplica {
       const { changes, refreshes, outcomes } = socketState
       const first = changes.head
       const ready = Math.min(changes.readableCount(), 4096)
-      const refreshCount = refreshes.drain(this.refreshBuffer, 0, this.refreshBuffer.length)
+      const refreshCount = refreshes.drain(
+        this.peerRefreshScratchWords,
+        0,
+        this.peerRefreshScratchWords.length,
+      )
       if (ready + refreshCount === 0) return
       busy = true
       let batch = ready
       if (this.commitResultToReport === APPLIED)
         this.applyBatch((writer) => {
           if (ready > 0) batch = writer.addChanges(producer, changes, first, ready)
-          if (refreshCount > 0) writer.addRefreshes(producer, this.refreshBuffer, refreshCount)
+          if (refreshCount > 0) writer.addRefreshes(producer, this.peerRefreshScratchWords, refreshCount)
         })
       changes.markRecordsRead(batch)
       this.processedChangeCount += batch
@@ -106,7 +110,7 @@ export class LocalReplica {
       outcomes.publishToFrontEnd()
       if (!outcomes.clearSleepFlag()) return
       if (socketState.eventFd >= 0) writeSync(socketState.eventFd, EVENTFD_INCREMENT)
-      else Atomics.notify(outcomes.control, 32)
+      else Atomics.notify(outcomes.controlWords, 32)
     })
     return busy
   }
@@ -117,7 +121,7 @@ export class LocalReplica {
   }
 
   private applyBatch(fill: (writer: BatchWriter) => void): void {
-    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.batchNumber)
+    this.batchWriter.beginBatch(MEMBER_ID, 1, ++this.lastBatchNumber)
     fill(this.batchWriter)
     this.applier.apply(batchEntry(this.clusterTimeMs, [this.batchWriter.bytes()]))
   }
@@ -127,17 +131,17 @@ export class LocalReplica {
     this.applyLoop = (async () => {
       while (!this.stopRequested) {
         if (this.applyQueuedChanges()) continue
-        const sleep = this.control.sleepReplicaThread(50)
-        if (!this.commitsPaused && this.applyQueuedChanges()) this.control.clearReplicaSleepFlag()
+        const sleep = this.replicaStatus.sleepReplicaThread(50)
+        if (!this.commitsPaused && this.applyQueuedChanges()) this.replicaStatus.clearReplicaSleepFlag()
         else if (sleep.async) await sleep.value
-        this.control.clearReplicaSleepFlag()
+        this.replicaStatus.clearReplicaSleepFlag()
       }
     })()
   }
 
   async stop(): Promise<void> {
     this.stopRequested = true
-    this.control.wakeReplicaThread()
+    this.replicaStatus.wakeReplicaThread()
     await this.applyLoop
   }
 }

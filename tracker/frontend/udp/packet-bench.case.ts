@@ -30,7 +30,7 @@ export type PacketHandlerFixture = {
   /**
    * Reports the commit result of the oldest pending announce. Returns its response, or null if there is none.
    */
-  completeOldestPending(outcome: ChangeCommitResult): Uint8Array | null
+  completeOldestPendingCommit(outcome: ChangeCommitResult): Uint8Array | null
   /** Number of announces that wait for their commit result. */
   readonly pendingCount: number
   beginBatch(nowMs: number, intervalSeconds: number, storeFull?: boolean): void
@@ -111,7 +111,7 @@ export function createPacketFixture(
       raw.set(address, family === 4 ? 4 : 8)
       return takeResponse(outs[family], packetHandler.handle(inbox, 0, outs[family], family === 4 ? 0 : 1))
     },
-    completeOldestPending(outcome) {
+    completeOldestPendingCommit(outcome) {
       const slot = pendingCommits.slotOfSequence(resolved)
       if (slot < 0) return null
       resolved = (resolved + 1) | 0
@@ -143,7 +143,7 @@ export function createFuzzFixture(): {
  * action are made valid, and the outcome of a change. The rest is the datagram. Throws if a response exceeds
  * the size limit, or if a request without a valid connection ID gets a response larger than itself.
  */
-export function fuzzDatagram(
+export function checkResponseToFuzzedDatagram(
   { bench, replica }: ReturnType<typeof createFuzzFixture>,
   bytes: Uint8Array,
 ): void {
@@ -171,7 +171,7 @@ export function fuzzDatagram(
   bench.peerRefreshRing.publishToConsumer()
   if (bench.pendingCount === 0 || mode >>> 6 === 3) return
   replica.applyQueuedChanges()
-  const deferred = bench.completeOldestPending(((mode >>> 6) + APPLIED) as ChangeCommitResult)
+  const deferred = bench.completeOldestPendingCommit(((mode >>> 6) + APPLIED) as ChangeCommitResult)
   if (deferred !== null && deferred.length > 1200)
     throw new Error(`oversized deferred response: ${deferred.length} bytes`)
 }

@@ -11,14 +11,14 @@ const MIN_DATAGRAMS_PER_MS_TO_DELAY = 4
  */
 const MIN_IDLE_FRACTION_TO_DELAY = 0.15
 /** Length of the window over which the datagram arrival rate is measured, in milliseconds. */
-const RATE_MEASUREMENT_MS = 10
+const RATE_MEASUREMENT_WINDOW_MS = 10
 /** How long polling stays delayed before the arrival rate is measured again, in milliseconds. */
 const DELAYED_POLLING_PERIOD_MS = 250
 /**
  * If delaying polls cuts the arrival rate below this fraction of the earlier rate, clients are waiting for
  * each response before they send again, so the delay is turned off.
  */
-const MIN_DELAYED_TO_BASELINE_RATE = 0.7
+const MIN_RATE_RATIO_TO_KEEP_DELAYING = 0.7
 /**
  * Initial time for which the poll delay stays off after it has slowed the clients down, in milliseconds. It
  * doubles each time that happens again.
@@ -35,7 +35,7 @@ export class WakeupCoalescer {
   private idleMsInMeasurement = 0
   /** The arrival rate that was last measured while polling was not delayed. */
   private baselineDatagramsPerMs = 0
-  private hasCheckedDelayedRate = false
+  private hasCheckedRateWhileDelaying = false
   private noDelayUntilMs = -Infinity
   private backoffMs = MIN_BACKOFF_MS
 
@@ -44,7 +44,7 @@ export class WakeupCoalescer {
   }
 
   /** Records `n` received datagrams. */
-  recordReceived(n: number): void {
+  recordReceivedDatagrams(n: number): void {
     this.datagramsInMeasurement += n
   }
 
@@ -58,9 +58,9 @@ export class WakeupCoalescer {
     if (this.delayMicroseconds === 0) return 0
     if (this.measureStartMs < 0) this.startMeasuring(nowMs)
     const elapsedMs = nowMs - this.measureStartMs
-    if (elapsedMs >= RATE_MEASUREMENT_MS) {
+    if (elapsedMs >= RATE_MEASUREMENT_WINDOW_MS) {
       if (!this.isDelayingPolls) this.decideWhetherToDelay(nowMs, elapsedMs)
-      else if (!this.hasCheckedDelayedRate) this.backOffIfDelaySlowsClients(nowMs, elapsedMs)
+      else if (!this.hasCheckedRateWhileDelaying) this.backOffIfDelaySlowsClients(nowMs, elapsedMs)
       else if (elapsedMs >= DELAYED_POLLING_PERIOD_MS) this.stopDelayingPolls(nowMs)
     }
     return this.isDelayingPolls ? this.delayMicroseconds : 0
@@ -79,7 +79,7 @@ export class WakeupCoalescer {
       this.baselineDatagramsPerMs >= MIN_DATAGRAMS_PER_MS_TO_DELAY &&
       idle >= MIN_IDLE_FRACTION_TO_DELAY &&
       nowMs >= this.noDelayUntilMs
-    this.hasCheckedDelayedRate = false
+    this.hasCheckedRateWhileDelaying = false
     this.startMeasuring(nowMs)
   }
 
@@ -88,10 +88,10 @@ export class WakeupCoalescer {
    * response before they send again.
    */
   private backOffIfDelaySlowsClients(nowMs: number, elapsedMs: number): void {
-    this.hasCheckedDelayedRate = true
+    this.hasCheckedRateWhileDelaying = true
     if (
       this.datagramsInMeasurement / elapsedMs >=
-      this.baselineDatagramsPerMs * MIN_DELAYED_TO_BASELINE_RATE
+      this.baselineDatagramsPerMs * MIN_RATE_RATIO_TO_KEEP_DELAYING
     ) {
       this.backoffMs = MIN_BACKOFF_MS
       return

@@ -78,7 +78,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
   const replica = new LocalReplica(16 << 20)
   const changeRingBuffers = allocateFrontEndRings(256, 256)
   replica.attachWorkerRings(changeRingBuffers)
-  const { control: replicaStatus } = replica
+  const { replicaStatus } = replica
   const bench = createPacketFixture(replica.storeBuffers, {
     changeRingBuffers,
     routeWords: PROXY_ROUTE_WORDS,
@@ -90,7 +90,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
   const attachment = { host, port: 0, trustedNetworks, skipIfUnavailable: false }
   const port = new ProxiedPort({
     socket,
-    listener: attachment,
+    proxyPortOptions: attachment,
     counts,
     maxResponseBytes: 1200,
     now: () => clock[0]!,
@@ -118,7 +118,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedNetworks: readonl
   /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
   const exchange = (...datagrams: Uint8Array[]): SentDatagram[] => {
     for (const bytes of datagrams) arriving.push({ from, port: 9, bytes })
-    loop.pollAllSocketsNext()
+    loop.pollAllSocketsNextIteration()
     loop.runIteration()
     return sent.splice(0)
   }

@@ -37,7 +37,7 @@ const DEFAULT_WORKER_LIMITS: WorkerLimits = {
   sendBufferBytes: 16 << 20,
   schedulerSliceNanoseconds: 10_000_000,
   pollDelayMicroseconds: 200,
-  changesPerSecond: 0,
+  floodChangesPerSecond: 0,
 }
 
 export type UdpOptions = {
@@ -48,7 +48,9 @@ export type UdpOptions = {
   /** The port for proxies, which the first worker serves. Disabled by default. */
   readonly proxied?: ProxyPortOptions | null
   readonly storeBuffers: StoreBuffers
-  /** Shared memory through which the replica thread reports its state and read lease (see `Control`). */
+  /**
+   * Shared memory through which the replica thread reports its state and read lease (`SharedReplicaState`).
+   */
   readonly replicaStatus: SharedArrayBuffer
   /**
    * Each worker's ring buffers to the replica thread. One worker is started per entry. Create their eventfds
@@ -80,7 +82,7 @@ export type UdpWorkers = {
   /** Returns the counters (socket/counters.ts), summed over all workers. */
   counters(): Record<UdpCounter, number>
   /** The number of queues served by AF_XDP, and the reasons why others are not. */
-  readonly xdp: { readonly queues: number; readonly errors: readonly string[] }
+  readonly xdp: { readonly queueCount: number; readonly errors: readonly string[] }
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floodWarnings(): string[]
   /** Each worker's shared memory with statistics on the busiest senders (ratelimit/top-talkers.ts). */
@@ -166,9 +168,9 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
     usesNativeSockets,
     receiveBufferBytes: startup[0]!.receiveBufferBytes,
-    counters: () => addXdpDeniedDrops(sumCounters(counts), xdpHandle?.droppedDatagramCount() ?? 0),
+    counters: () => addXdpDropsToCounters(sumCounters(counts), xdpHandle?.droppedDatagramCount() ?? 0),
     xdp: {
-      queues: startup.reduce((sum, { xdp }) => sum + xdp.queues, 0),
+      queueCount: startup.reduce((sum, { xdp }) => sum + xdp.queueCount, 0),
       errors: startup.flatMap(({ xdp }) => (xdp.error === '' ? [] : [xdp.error])),
     },
     floodWarnings: () => losses.warnings(),
@@ -179,7 +181,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
 }
 
 /** Adds the datagrams that the XDP program dropped to the `received` and `deniedNetwork` counters. */
-const addXdpDeniedDrops = (
+const addXdpDropsToCounters = (
   sums: Record<UdpCounter, number>,
   dropped: number,
 ): Record<UdpCounter, number> => ({
@@ -255,8 +257,8 @@ function wakeWorker(producer: FrontEndRingBuffers): void {
     writeSync(producer.wakeupEventFd, new Uint8Array(new BigUint64Array([1n]).buffer))
   else {
     const outcomes = new OutcomeRing(producer.commitResultRingBuffer)
-    Atomics.store(outcomes.control, 32, 0)
-    Atomics.notify(outcomes.control, 32)
+    Atomics.store(outcomes.controlWords, 32, 0)
+    Atomics.notify(outcomes.controlWords, 32)
   }
 }
 

@@ -85,7 +85,7 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
     { changeRingBuffers },
   )
   const { socket, arriving, sent } = socketInMemory()
-  const { control: replicaStatus } = replica
+  const { replicaStatus } = replica
   const clock = [0]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
   const commitResultRing = new OutcomeRing(changeRingBuffers.commitResultRingBuffer)

@@ -93,7 +93,7 @@ class SocketState {
    * a retry saves a Raft log entry.
    */
   readonly swarmBusyRetries: RequestQueue
-  readonly backlog = new HeavySenderBacklog()
+  readonly heavySenderBacklog = new HeavySenderBacklog()
   /** True if the socket carries multicast requests. */
   readonly isMulticast: boolean
   /** Number of iterations for which the socket is skipped after it was empty. */
@@ -102,7 +102,7 @@ class SocketState {
   readonly requestSlotByResponse: Int32Array
   iterationsLeftToSkip = 0
   /** True if the requests that wait for a leader may include BEP 15 connect requests. */
-  mayHaveQueuedConnects = false
+  mayHaveQueuedConnectRequests = false
 
   constructor(number: number, socket: UdpSocket, maxWaiting: number, isOnlySocket: boolean) {
     this.socketIndex = number
@@ -128,12 +128,12 @@ export class WorkerLoop {
   private nowMs = 0
   private lastSettingsReloadMs = -Infinity
   /** True if this replica had a read lease in the previous iteration. */
-  private hadReadLease = false
+  private hadLeaseInLastIteration = false
   private publishedChangeRingTail: number
   /** How long the caller may sleep after `runIteration` has returned false, in milliseconds. */
   suggestedSleepMs = MAX_SLEEP_MS
   /** Number of datagrams received in the last `runIteration`. */
-  datagramsInLastRun = 0
+  datagramsInLastIteration = 0
   /**
    * True if a retry found the replica thread still modifying its swarm. The worker should then yield the CPU.
    */
@@ -156,9 +156,12 @@ export class WorkerLoop {
     const serving = replicaStatus.canServeReads(now)
     // Without a read lease the replicated settings may have been stale, so reload them when the lease
     // returns.
-    if (now - this.lastSettingsReloadMs >= SETTINGS_RELOAD_INTERVAL_MS || (serving && !this.hadReadLease))
+    if (
+      now - this.lastSettingsReloadMs >= SETTINGS_RELOAD_INTERVAL_MS ||
+      (serving && !this.hadLeaseInLastIteration)
+    )
       this.reloadSettingsAndCounters(now)
-    this.hadReadLease = serving
+    this.hadLeaseInLastIteration = serving
     packetHandler.beginBatch(
       now,
       replicaStatus.intervalSeconds,
@@ -166,21 +169,21 @@ export class WorkerLoop {
       replicaStatus.diskFull,
     )
     let busy = false
-    this.datagramsInLastRun = 0
+    this.datagramsInLastIteration = 0
     this.shouldYieldToReplicaThread = false
     this.suggestedSleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : MAX_SLEEP_MS
     if (replicaStatus.canRespondAfterCommit(now)) busy = this.processCommitResults()
     else if (this.options.commitResultRing.hasUnreadOutcome()) this.suggestedSleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
-    let retries = pendingCommits.slotsToRetryCount
+    let retries = pendingCommits.responseRetryCount
     for (let p = 0; p < this.socketStates.length; p++) {
       const socketState = this.socketStates[p]!
       if (socketState.awaitingLease.count > 0) {
-        if (!serving) this.maintainQueueWithoutLease(socketState)
+        if (!serving) this.expireQueuedAndServeConnects(socketState)
         else if (socketState.isMulticast) this.serveOrDropQueuedMulticast(socketState)
         else busy = this.serveQueuedRequests(socketState) || busy
       }
-      if (socketState.swarmBusyRetries.count > 0) this.retryPostponed(socketState, serving)
+      if (socketState.swarmBusyRetries.count > 0) this.retryPostponedAnnounces(socketState, serving)
       if (state !== STOPPING && this.receiveAndHandleBatch(socketState, serving)) busy = true
       if (socketState.socket.outbox.queuedCount > 0)
         this.sendIfLeaseHeld(socketState, socketState.socket.inbox)
@@ -191,7 +194,7 @@ export class WorkerLoop {
     if (retries > 0) this.suggestedSleepMs = SWARM_READ_RETRY_SLEEP_MS
     counts[AWAITING_LEADER_GAUGE] = waiting
     counts[AWAITING_COMMIT_GAUGE] = pendingCommits.slotsInUse
-    this.publishToReplicaThread()
+    this.publishRingsToReplicaThread()
     return busy
   }
 
@@ -207,13 +210,13 @@ export class WorkerLoop {
   private processCommitResults(): boolean {
     const { commitResultRing, packetHandler, pendingCommits } = this.options
     let busy = false
-    const retries = pendingCommits.slotsToRetryCount
-    pendingCommits.slotsToRetryCount = 0
+    const retries = pendingCommits.responseRetryCount
+    pendingCommits.responseRetryCount = 0
     // Retry the responses whose swarm was being modified. Those that fail again are appended to the same
     // array, which is safe because the write position never passes the read position.
     for (let j = 0; j < retries; j++)
-      busy = this.processCommitResult(pendingCommits.slotsToRetry[j]!, APPLIED) || busy
-    this.shouldYieldToReplicaThread = pendingCommits.slotsToRetryCount > 0
+      busy = this.processCommitResult(pendingCommits.slotsAwaitingResponseRetry[j]!, APPLIED) || busy
+    this.shouldYieldToReplicaThread = pendingCommits.responseRetryCount > 0
     while (commitResultRing.readNextOutcome()) {
       busy = true
       const { firstSequenceNumber, changeCount, outcome } = commitResultRing
@@ -249,23 +252,24 @@ export class WorkerLoop {
       socketState.iterationsLeftToSkip--
       return false
     }
-    const { socket, backlog } = socketState
+    const { socket, heavySenderBacklog } = socketState
     const received = socket.receive()
-    if (received === 0 && backlog.datagramCount === 0) {
+    if (received === 0 && heavySenderBacklog.datagramCount === 0) {
       socketState.iterationsLeftToSkip = socketState.iterationsToSkipWhenEmpty
       return false
     }
     const { counts, senderFilter } = this.options
     counts[DATAGRAMS_RECEIVED]! += received
     if (received > 0) counts[RECEIVED_BATCHES]!++
-    this.datagramsInLastRun += received
-    this.options.coalescer.recordReceived(received)
+    this.datagramsInLastIteration += received
+    this.options.coalescer.recordReceivedDatagrams(received)
     const more = received === socket.inbox.slotCount || socket.hasMoreQueued === true
-    const n = senderFilter?.filterBatch(socket.inbox, received, more, backlog, this.nowMs) ?? received
+    const n =
+      senderFilter?.filterBatch(socket.inbox, received, more, heavySenderBacklog, this.nowMs) ?? received
     if (socketState.isMulticast) this.receiveMulticast(socketState, n, serving)
     else if (serving) this.handleBatch(socketState, socket.inbox, 0, n)
     else this.handleWithoutLease(socketState, socket.inbox, n)
-    return n >= MIN_BATCH_TO_KEEP_READING || backlog.datagramCount > 0
+    return n >= MIN_BATCH_TO_KEEP_READING || heavySenderBacklog.datagramCount > 0
   }
 
   private leaderSinceMs(): number {
@@ -298,7 +302,7 @@ export class WorkerLoop {
     const arrivedMs = inbox.arrivedMs(i)
     if (arrivedMs < since) counts[MULTICAST_BEFORE_LEADERSHIP]!++
     else if (this.nowMs - arrivedMs > requestTimeoutMs) counts[LEADER_WAIT_TIMEOUTS]!++
-    else if (lsdPeerFilter?.shouldReject(inbox, i) === true) counts[LSD_PEERS_REJECTED]!++
+    else if (lsdPeerFilter?.isRejectedLsdDatagram(inbox, i) === true) counts[LSD_PEERS_REJECTED]!++
     else {
       const { outbox } = socketState.socket
       if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, null)
@@ -315,11 +319,16 @@ export class WorkerLoop {
       awaitingLease.removeOldest(awaitingLease.count)
     }
     for (; awaitingLease.count > 0; awaitingLease.removeOldest(1))
-      this.handleMulticast(socketState, awaitingLease.storage, awaitingLease.slotOfNthOldest(0), since)
+      this.handleMulticast(
+        socketState,
+        awaitingLease.queuedDatagrams,
+        awaitingLease.slotOfNthOldest(0),
+        since,
+      )
   }
 
   /** Makes the next iteration poll every socket. Call after sleeping. */
-  pollAllSocketsNext(): void {
+  pollAllSocketsNextIteration(): void {
     for (const socketState of this.socketStates) socketState.iterationsLeftToSkip = 0
   }
 
@@ -349,38 +358,38 @@ export class WorkerLoop {
   private postponeWhileSwarmBusy(socketState: SocketState, inbox: Inbox, i: number, arrivedMs: number): void {
     const { packetHandler } = this.options
     packetHandler.lastDatagramNeedsRetry = false
-    if (packetHandler.isRetry) this.shouldYieldToReplicaThread = true
+    if (packetHandler.isRetryingDatagram) this.shouldYieldToReplicaThread = true
     const inTime = !socketState.isMulticast && this.nowMs - arrivedMs < MAX_POSTPONE_MS
     if (inTime && socketState.swarmBusyRetries.push(inbox, i, arrivedMs)) return
-    const { isRetry } = packetHandler
-    packetHandler.isRetry = packetHandler.isLastRetry = true
+    const { isRetryingDatagram } = packetHandler
+    packetHandler.isRetryingDatagram = packetHandler.isLastSwarmReadAttempt = true
     this.handleDatagram(socketState, inbox, i)
-    packetHandler.isRetry = isRetry
-    packetHandler.isLastRetry = false
+    packetHandler.isRetryingDatagram = isRetryingDatagram
+    packetHandler.isLastSwarmReadAttempt = false
   }
 
   /** Retries each postponed announce once. */
-  private retryPostponed(socketState: SocketState, serving: boolean): void {
+  private retryPostponedAnnounces(socketState: SocketState, serving: boolean): void {
     const { packetHandler } = this.options
     const { swarmBusyRetries, socket } = socketState
     const { outbox } = socket
-    packetHandler.isRetry = true
+    packetHandler.isRetryingDatagram = true
     for (let n = swarmBusyRetries.count; n > 0; n--) {
       const slot = swarmBusyRetries.slotOfNthOldest(0)
       const arrivedMs = swarmBusyRetries.oldestArrivalMs
       swarmBusyRetries.removeOldest(1)
       if (!serving) {
-        this.queueUntilLease(socketState, swarmBusyRetries.storage, slot)
+        this.queueUntilLease(socketState, swarmBusyRetries.queuedDatagrams, slot)
         continue
       }
       if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, socket.inbox)
       const responsesBefore = outbox.queuedCount
-      this.handleDatagram(socketState, swarmBusyRetries.storage, slot, arrivedMs)
+      this.handleDatagram(socketState, swarmBusyRetries.queuedDatagrams, slot, arrivedMs)
       // The request has left the retry queue and cannot be queued again. With -1, its response is dropped if
       // the read lease expires before it is sent.
       if (outbox.queuedCount > responsesBefore) socketState.requestSlotByResponse[responsesBefore] = -1
     }
-    packetHandler.isRetry = false
+    packetHandler.isRetryingDatagram = false
   }
 
   /**
@@ -391,7 +400,7 @@ export class WorkerLoop {
     const { packetHandler } = this.options
     if (socketState.socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, inbox)
     for (let i = 0; i < n; i++) {
-      if (packetHandler.isServableConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
+      if (packetHandler.canServeAsConnectRequest(inbox, i)) this.handleDatagram(socketState, inbox, i)
       else this.queueUntilLease(socketState, inbox, i)
     }
     this.sendConnectResponses(socketState)
@@ -400,7 +409,7 @@ export class WorkerLoop {
   /** Sends the outbox without checking the read lease. It must contain only connect responses. */
   private sendConnectResponses(socketState: SocketState): void {
     if (socketState.socket.outbox.queuedCount === 0) return
-    this.options.packetHandler.markConnectionIdsProvisional()
+    this.options.packetHandler.noteIdsIssuedWithoutLease()
     this.sendOutboxAndCount(socketState.socket)
   }
 
@@ -409,24 +418,24 @@ export class WorkerLoop {
     if (!looksLikeRequest(inbox, i)) return
     const queued = socketState.awaitingLease.push(inbox, i, this.nowMs)
     counts[queued ? WAITED_FOR_LEADER : DROPPED_LEADER_QUEUE_FULL]!++
-    if (queued && looksLikeConnect(inbox, i)) socketState.mayHaveQueuedConnects = true
+    if (queued && looksLikeConnect(inbox, i)) socketState.mayHaveQueuedConnectRequests = true
   }
 
   /**
    * Maintains the queue of waiting requests while there is no read lease. Drops expired requests, and serves
    * queued connects once the connection ID key is known.
    */
-  private maintainQueueWithoutLease(socketState: SocketState): void {
+  private expireQueuedAndServeConnects(socketState: SocketState): void {
     this.dropTimedOutRequests(socketState)
     const { packetHandler } = this.options
     const { awaitingLease, socket } = socketState
-    if (!socketState.mayHaveQueuedConnects || !packetHandler.hasConnectionIdKey) return
-    socketState.mayHaveQueuedConnects = false
+    if (!socketState.mayHaveQueuedConnectRequests || !packetHandler.hasConnectionIdKey) return
+    socketState.mayHaveQueuedConnectRequests = false
     if (socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, socket.inbox)
     awaitingLease.removeWhere((slot) => {
-      if (!packetHandler.isServableConnect(awaitingLease.storage, slot)) return false
+      if (!packetHandler.canServeAsConnectRequest(awaitingLease.queuedDatagrams, slot)) return false
       if (socket.outbox.queuedCount === socket.outbox.slotCount) this.sendConnectResponses(socketState)
-      this.handleDatagram(socketState, awaitingLease.storage, slot)
+      this.handleDatagram(socketState, awaitingLease.queuedDatagrams, slot)
       return true
     })
     this.sendConnectResponses(socketState)
@@ -451,9 +460,9 @@ export class WorkerLoop {
       const n = Math.min(
         awaitingLease.count,
         socket.outbox.slotCount,
-        awaitingLease.storage.slotCount - first,
+        awaitingLease.queuedDatagrams.slotCount - first,
       )
-      this.handleBatch(socketState, awaitingLease.storage, first, n)
+      this.handleBatch(socketState, awaitingLease.queuedDatagrams, first, n)
       const replies = socket.outbox.queuedCount
       if (replies > 0 && !this.sendIfLeaseHeld(socketState, null)) {
         // The read lease expired, so keep the requests whose responses were not sent. Remove the rest, which
@@ -494,7 +503,7 @@ export class WorkerLoop {
       const i = socketState.requestSlotByResponse[o]!
       if (i < 0) counts[RESPONSES_DROPPED_LEASE_LOST]!++
       else if (inbox === null) continue
-      else if (packetHandler.isServableConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
+      else if (packetHandler.canServeAsConnectRequest(inbox, i)) this.handleDatagram(socketState, inbox, i)
       else this.queueUntilLease(socketState, inbox, i)
     }
     this.sendConnectResponses(socketState)
@@ -514,7 +523,7 @@ export class WorkerLoop {
    * Makes the queued swarm changes and peer expiry refreshes visible to the replica thread. Wakes that thread
    * if there are swarm changes or the refresh ring is half full.
    */
-  private publishToReplicaThread(): void {
+  private publishRingsToReplicaThread(): void {
     const { changeRing, peerRefreshRing, replicaStatus } = this.options
     peerRefreshRing.publishToConsumer()
     if (changeRing.tail !== this.publishedChangeRingTail) {
@@ -532,7 +541,7 @@ export class WorkerLoop {
     const { counts, packetHandler, sockets } = this.options
     this.lastSettingsReloadMs = now
     packetHandler.reloadSettings()
-    this.options.senderFilter?.reloadDenyListAndDecay(now)
+    this.options.senderFilter?.reloadDenyListAndDecayTopTalkers(now)
     let drops = 0
     let errors = 0
     for (const socket of sockets) {

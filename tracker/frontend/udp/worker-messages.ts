@@ -27,7 +27,7 @@ export type WorkerLimits = {
   /**
    * Swarm-changing announces per second above which the busiest senders are rate-limited. 0 disables that.
    */
-  readonly changesPerSecond: number
+  readonly floodChangesPerSecond: number
 }
 
 /** The configuration that start.ts passes to a worker. */
@@ -62,7 +62,7 @@ export type UdpWorkerStartupMessage =
       /** The bound port for proxies, or 0 if there is none. */
       readonly proxiedPort: number
       /** The queues served by AF_XDP, and the reason why others are not. */
-      readonly xdp: Pick<OpenXdpQueues, 'queues' | 'error'>
+      readonly xdp: Pick<OpenXdpQueues, 'queueCount' | 'error'>
     }
   | {
       readonly kind: 'refused'

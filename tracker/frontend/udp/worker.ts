@@ -32,7 +32,7 @@ const YIELD_TO_REPLICA_MICROSECONDS = 50
  */
 const SHUTDOWN_POLL_MS = 5
 
-function createLoop(
+function createWorkerLoop(
   config: UdpWorkerConfig,
   opened: readonly UdpSocket[],
   proxied: UdpSocket | null,
@@ -47,7 +47,7 @@ function createLoop(
   const sockets = [...opened]
   if (proxied !== null) {
     const parts = {
-      listener: config.proxied!,
+      proxyPortOptions: config.proxied!,
       counts,
       maxResponseBytes: limits.maxResponseBytes,
       now: monotonicMs,
@@ -115,9 +115,9 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   const poller = new Poller([...all, ...xdp.socketsToPoll], config.changeRingBuffers.wakeupEventFd)
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
-  counts[XDP_QUEUES_GAUGE] = xdp.queues
+  counts[XDP_QUEUES_GAUGE] = xdp.queueCount
   const coalescer = new WakeupCoalescer(config.limits.pollDelayMicroseconds)
-  const loop = createLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, coalescer)
+  const loop = createWorkerLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, coalescer)
   const isStopping = createShutdownCheck(config)
   reportReady(sockets, proxied, xdp)
   let endMs = Infinity
@@ -130,7 +130,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
       if (loop.hasNoPendingAnnounces || monotonicMs() >= endMs) break
     }
     const now = monotonicMs()
-    const microseconds = loop.datagramsInLastRun > 0 ? coalescer.nextDelayMicroseconds(now) : 0
+    const microseconds = loop.datagramsInLastIteration > 0 ? coalescer.nextDelayMicroseconds(now) : 0
     if (microseconds > 0) {
       // Sleeping to collect more datagrams also delays the responses to committed announces. In return, the
       // replica thread need not wake this worker.
@@ -148,7 +148,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
       coalescer.recordSleep(monotonicMs() - from)
     }
     outcomes.setFrontEndSleeping(false)
-    loop.pollAllSocketsNext()
+    loop.pollAllSocketsNextIteration()
   }
   for (const socket of [...all, ...xdp.socketsToPoll]) socket.close()
 }
@@ -159,10 +159,10 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
   const { sockets, proxied, all } = await openAllSocketsOrNone<EventDrivenSocket>(config, openDgram)
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
-  const loop = createLoop(config, sockets, proxied, outcomes, new WakeupCoalescer(0))
+  const loop = createWorkerLoop(config, sockets, proxied, outcomes, new WakeupCoalescer(0))
   const isStopping = createShutdownCheck(config)
   const run = () => {
-    loop.pollAllSocketsNext()
+    loop.pollAllSocketsNextIteration()
     while (loop.runIteration());
   }
   for (const socket of all) socket.setReadableCallback(run)
@@ -178,7 +178,7 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
     if (loop.suggestedSleepMs === MAX_SLEEP_MS && outcomes.hasUnreadOutcome()) continue
     counts[WORKER_SLEEPS]!++
     const timeout = endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs
-    const sleep = Atomics.waitAsync(outcomes.control, 32, 1, timeout)
+    const sleep = Atomics.waitAsync(outcomes.controlWords, 32, 1, timeout)
     if (sleep.async) await sleep.value
     outcomes.setFrontEndSleeping(false)
   }
@@ -190,14 +190,14 @@ const postStartupMessage = (startup: UdpWorkerStartupMessage): void => parentPor
 function reportReady(
   sockets: readonly UdpSocket[],
   proxied: UdpSocket | null,
-  { queues, error }: OpenXdpQueues = NO_XDP_QUEUES,
+  { queueCount, error }: OpenXdpQueues = NO_XDP_QUEUES,
 ): void {
   const receiveBufferBytes = sockets.map((socket) => socket.receiveBufferBytes)
   postStartupMessage({
     kind: 'ready',
     receiveBufferBytes,
     proxiedPort: proxied?.port ?? 0,
-    xdp: { queues, error },
+    xdp: { queueCount, error },
   })
 }
 

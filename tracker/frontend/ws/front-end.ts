@@ -21,13 +21,13 @@ import { AgentSockets } from './relay/sockets.ts'
 import { WebTracker } from './tracker.ts'
 
 /** Interval between the checks for timed-out requests and connections, in milliseconds. */
-const SWEEP_INTERVAL_MS = 50
+const TIMEOUT_CHECK_INTERVAL_MS = 50
 const PEER_REFRESH_INTERVAL_MS = 1000
 /**
  * Fraction of the rate-limiting threshold (`floodThreshold`) that applies to WebSocket announces. Each costs
  * as much as eight UDP or HTTP announces.
  */
-const FLOOD_THRESHOLD_FRACTION = 1 / 8
+const WS_SHARE_OF_FLOOD_THRESHOLD = 1 / 8
 
 export type WebOptions = {
   readonly store: StoreBuffers
@@ -71,7 +71,7 @@ export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd
 class FrontEnd implements WebFrontEnd {
   private readonly counts = createWebCounts()
   private readonly registry = new PeerRegistry()
-  private readonly control: SharedReplicaState
+  private readonly replicaStatus: SharedReplicaState
   private readonly tracker: WebTracker
   private readonly sockets: WebSockets
   private readonly agentAdmission: AgentAdmission
@@ -85,7 +85,7 @@ class FrontEnd implements WebFrontEnd {
   constructor(options: WebOptions, localMember: { readonly id: number; readonly incarnation: number }) {
     const { replicaRelayPort } = options
     const { counts, registry } = this
-    this.control = new SharedReplicaState(options.replicaStatus)
+    this.replicaStatus = new SharedReplicaState(options.replicaStatus)
     this.replicaRelayPort = replicaRelayPort
     this.requestTimeoutMs = options.requestTimeoutMs
     this.tracker = new WebTracker({
@@ -93,7 +93,7 @@ class FrontEnd implements WebFrontEnd {
       localMember,
       counts,
       registry,
-      replicaStatus: this.control,
+      replicaStatus: this.replicaStatus,
       store: new Store(options.store),
       // Do not forward a WebTorrent message that other replicas would mistake for an agent relay message. A
       // client could forge one by announcing the relay prefix as its info_hash.
@@ -101,7 +101,7 @@ class FrontEnd implements WebFrontEnd {
         if (!isAgentRelayMessage(body))
           replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage)
       },
-      floodChangesPerSecond: (options.floodThreshold ?? 0) * FLOOD_THRESHOLD_FRACTION,
+      floodChangesPerSecond: (options.floodThreshold ?? 0) * WS_SHARE_OF_FLOOD_THRESHOLD,
       randomSeed: (Math.random() * 2 ** 31) | 1,
     })
     this.sockets = new WebSockets({
@@ -130,7 +130,9 @@ class FrontEnd implements WebFrontEnd {
         this.agentSockets.crossReplicaRelay.handleReplicaMessage(message.from, message.body)
       else if (message.kind === 'relay') this.tracker.handleRelayedSignal(message.body)
     })
-    this.sweeper = new PeriodicClientSweeper(SWEEP_INTERVAL_MS, () => this.runPeriodicChecks())
+    this.sweeper = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>
+      this.runChecksAndReportIfInUse(),
+    )
     this.peerRefreshTimer = setInterval(() => {
       this.tracker.refreshPeers(monotonicMs())
       this.scheduleChangeFlush()
@@ -144,7 +146,7 @@ class FrontEnd implements WebFrontEnd {
     handler.upgrade(socket, handshake, rest, share)
   }
 
-  private runPeriodicChecks(): boolean {
+  private runChecksAndReportIfInUse(): boolean {
     const nowMs = monotonicMs()
     this.sockets.runPeriodicChecks(nowMs)
     this.agentSockets.runPeriodicChecks(nowMs)
@@ -168,7 +170,7 @@ class FrontEnd implements WebFrontEnd {
 
   private readonly flushChangesToReplica = (): void => {
     this.isChangeFlushScheduled = false
-    this.tracker.pendingChanges.publishToReplicaThread(this.control)
+    this.tracker.pendingChanges.publishToReplicaThread(this.replicaStatus)
     this.tracker.pendingChanges.watchCommitResults(this.respondToFinishedCommits)
   }
 
@@ -194,13 +196,13 @@ class FrontEnd implements WebFrontEnd {
     const nowMs = monotonicMs()
     // Without a leader the removal of this replica's peers cannot be committed, so do not wait for it. They
     // expire instead.
-    const until = this.control.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
+    const until = this.replicaStatus.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
     this.agentSockets.closeAllGracefully('this replica is stopping; reconnect to another one')
     this.flushChangesToReplica()
     await this.sockets.stop('this tracker replica is stopping; reconnect to another one')
     while (this.tracker.pendingChanges.usedSlotCount > 0 && monotonicMs() < until)
-      await new Promise((resolve) => setTimeout(resolve, SWEEP_INTERVAL_MS / 5))
+      await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))
     this.sweeper.stop()
     clearInterval(this.peerRefreshTimer)
     this.agentSockets.terminateAll()

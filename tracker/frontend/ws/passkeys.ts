@@ -11,7 +11,7 @@ import {
 import type { Store } from '../../swarm/table/store.ts'
 import { Authenticator } from '../auth/authenticator.ts'
 import type { PresentedCredential } from '../auth/presented-credential.ts'
-import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../auth/rejections.ts'
+import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../auth/rejections.ts'
 import type { AnnouncedState } from './connection/peer-registry.ts'
 
 export class WebPasskeys {
@@ -41,7 +41,7 @@ export class WebPasskeys {
    * Adds the most recently authenticated passkey, the peer_id and the transfer totals to a change record
    * (change.ts).
    */
-  addPasskeyFields(
+  writePasskeyAndPeerDetails(
     record: Int32Array,
     peerId: Uint8Array,
     { downloadedBytes, uploadedBytes }: AnnouncedState,
@@ -64,8 +64,8 @@ export class WebPasskeys {
     const { authenticator } = this
     return AUTH_FAILURE_MESSAGES[
       authenticator.passkeyMode === PASSKEYS_OFF
-        ? ADMITTED
-        : authenticator.passkeyResultAfterCommit(words, at, known)
+        ? AUTH_ACCEPTED
+        : authenticator.authResultAfterAnnounceCommit(words, at, known)
     ]!
   }
 }

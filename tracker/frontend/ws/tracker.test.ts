@@ -9,8 +9,8 @@ import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
-import { WAITING } from '../../threads/state.ts'
+import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
+import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { encodePasskey } from '../auth/passkey.ts'
 import { PresentedCredential } from '../auth/presented-credential.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
@@ -50,7 +50,7 @@ class Fixture {
   constructor(t: TestContext, options: LocalReplicaOptions = {}, maxAwaitingLeader = 2) {
     this.replica = new LocalReplica({ clusterVersion: 3, ...options })
     t.after(() => this.replica.stop())
-    const { store, control: replicaStatus, changeRingBuffers } = this.replica
+    const { store, sharedState: replicaStatus, changeRingBuffers } = this.replica
     const { counts, registry } = this
     this.tracker = new WebTracker({
       store,
@@ -82,7 +82,7 @@ class Fixture {
   }
 
   commitPeerChangesAndRespondToClients(): void {
-    this.tracker.pendingChanges.publishToReplicaThread(this.replica.control)
+    this.tracker.pendingChanges.publishToReplicaThread(this.replica.sharedState)
     this.replica.applyQueuedChanges()
     this.tracker.respondToFinishedCommits()
   }
@@ -258,10 +258,10 @@ test('fails an announce whose commit is rejected or uncertain, and queues only `
   const ann = new FakeClient()
   w.replica.commitResultToReport = REFUSED
   assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /cannot store this now/)
-  w.replica.commitResultToReport = UNKNOWN
+  w.replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
   assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /could not store this in time/)
   w.replica.commitResultToReport = 1
-  w.replica.control.setState(WAITING)
+  w.replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
   for (let i = 0; i < 3; i++)
     w.tracker.handleMessage(ann, JSON.stringify({ action: 'scrape', info_hash: INFO_HASH }), 1000)
   assert.deepEqual(
@@ -269,7 +269,7 @@ test('fails an announce whose commit is rejected or uncertain, and queues only `
     ['tracker has no leader now'],
     'only the message beyond maxAwaitingLeader is rejected',
   )
-  w.replica.control.setState(1)
+  w.replica.sharedState.setState(1)
   w.tracker.runPeriodicChecks(1001)
   assert.equal(ann.takeReceived().length, 2)
 })
@@ -334,7 +334,7 @@ test('at the 32 MiB limit on buffered offers, drops further offers, or rejects t
   assert.equal(w.counts.undelivered, 20)
   w.commitPeerChangesAndRespondToClients()
   assert(clients.every((client) => client.takeReceived()[0]!.action === 'announce'))
-  w.replica.control.setState(WAITING)
+  w.replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
   all()
   assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 2])
   w.tracker.runPeriodicChecks(w.nowMs + 3001)

@@ -56,7 +56,7 @@ import { WebPasskeys } from './passkeys.ts'
  * Maximum announce interval in seconds. It is short because a browser meets other peers only through
  * announces.
  */
-const MAX_INTERVAL_SECONDS = 120
+const MAX_ANNOUNCE_INTERVAL_SECONDS = 120
 /** Number of peers that are selected in addition to one per WebRTC offer, because some may be unreachable. */
 const SPARE_OFFER_RECIPIENTS = 4
 /**
@@ -65,7 +65,7 @@ const SPARE_OFFER_RECIPIENTS = 4
  */
 const MAX_QUEUE_SHARE_FOR_REMOVALS = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
-const SECONDS_TO_VISIT_ALL_PEERS = 16
+const PEER_REFRESH_CYCLE_SECONDS = 16
 /** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
 const MAX_RESPONSE_BUILD_ATTEMPTS = 16
 
@@ -121,10 +121,10 @@ export class WebTracker {
   private requestsAwaitingLeader: WaitingRequest[] = []
   /** Peers whose sockets have closed and that may still be in the table. */
   private departedPeers: DepartedPeer[] = []
-  private responseRetrySequences: number[] = []
+  private commitsAwaitingResponseRetry: number[] = []
   private reachableMembers: ReadonlySet<number> = new Set()
   private lastRefreshQueuedMs = Number.NEGATIVE_INFINITY
-  private readonly waitingOffers = new WaitingOfferSizeBudget()
+  private readonly waitingOfferSizeBudget = new WaitingOfferSizeBudget()
   private nowMs = 0
   private stopping = false
 
@@ -168,7 +168,7 @@ export class WebTracker {
     else if (replicaStatus.canServeReads(nowMs)) this.serveRequest(client, request, nowMs)
     else if (
       this.requestsAwaitingLeader.length >= maxAwaitingLeader ||
-      !this.waitingOffers.tryReserve(offersOf(request))
+      !this.waitingOfferSizeBudget.tryReserve(offersOf(request))
     ) {
       counts.waitingFull++
       this.sendFailure(client, request, 'tracker has no leader now')
@@ -300,7 +300,7 @@ export class WebTracker {
       infoHashAndPeerIdBytes.subarray(0, 20),
     )
     if (state !== null)
-      this.passkeys.addPasskeyFields(changeRecord, infoHashAndPeerIdBytes.subarray(20), state)
+      this.passkeys.writePasskeyAndPeerDetails(changeRecord, infoHashAndPeerIdBytes.subarray(20), state)
   }
 
   private queueChangeForCommit(
@@ -323,7 +323,7 @@ export class WebTracker {
     if (!replicaStatus.diskFull && this.pendingChanges.tryAddChange(this.changeRecord, change)) {
       counts.pending++
       // Drop the WebRTC offers if too many are already waiting. The client's next announce brings new ones.
-      if (!this.waitingOffers.tryReserve(offers)) {
+      if (!this.waitingOfferSizeBudget.tryReserve(offers)) {
         counts.undelivered += offers.length
         change.offers = NO_OFFERS
       }
@@ -461,11 +461,11 @@ export class WebTracker {
    * the next iteration.
    */
   respondToFinishedCommits(): boolean {
-    const retries = this.responseRetrySequences
-    this.responseRetrySequences = []
+    const retries = this.commitsAwaitingResponseRetry
+    this.commitsAwaitingResponseRetry = []
     for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
     this.pendingChanges.handleCommitResults(this.onCommitResult)
-    return this.responseRetrySequences.length > 0
+    return this.commitsAwaitingResponseRetry.length > 0
   }
 
   private readonly onCommitResult = (sequence: number, outcome: number): void => {
@@ -485,7 +485,7 @@ export class WebTracker {
         outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT,
       )
     }
-    this.waitingOffers.release(change.offers)
+    this.waitingOfferSizeBudget.release(change.offers)
     this.pendingChanges.releaseSlot(sequence)
   }
 
@@ -509,7 +509,7 @@ export class WebTracker {
         this.sendAnnounceFailure(client, infoHashAndPeerId, reason)
       }
     } else if (++change.responseAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
-      this.responseRetrySequences.push(sequence)
+      this.commitsAwaitingResponseRetry.push(sequence)
       return false
     } else this.sendAnnounceFailure(client, infoHashAndPeerId, 'tracker is busy')
     return true
@@ -526,7 +526,7 @@ export class WebTracker {
     const { replicaStatus, counts, requestTimeoutMs } = this.options
     if (this.requestsAwaitingLeader.length > 0 && replicaStatus.canServeReads(nowMs))
       for (const { client, request } of this.requestsAwaitingLeader.splice(0)) {
-        this.waitingOffers.release(offersOf(request))
+        this.waitingOfferSizeBudget.release(offersOf(request))
         if (!client.isClosed) this.serveRequest(client, request, nowMs)
       }
     while (
@@ -534,13 +534,13 @@ export class WebTracker {
       nowMs - this.requestsAwaitingLeader[0].sinceMs > requestTimeoutMs
     ) {
       const { client, request } = this.requestsAwaitingLeader.shift()!
-      this.waitingOffers.release(offersOf(request))
+      this.waitingOfferSizeBudget.release(offersOf(request))
       counts.waitingTimedOut++
       this.sendFailure(client, request, 'tracker has no leader now')
     }
-    this.pendingChanges.abandonTimedOut(nowMs, requestTimeoutMs, (change) => {
+    this.pendingChanges.abandonTimedOutChanges(nowMs, requestTimeoutMs, (change) => {
       const { client, infoHashAndPeerId } = change
-      this.waitingOffers.release(change.offers)
+      this.waitingOfferSizeBudget.release(change.offers)
       change.offers = NO_OFFERS
       if (client === null) return
       counts.pendingTimedOut++
@@ -558,7 +558,7 @@ export class WebTracker {
     const { replicaStatus, registry, store } = this.options
     if (registry.size === 0 || this.stopping || !replicaStatus.canServeReads(nowMs)) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
-    for (const peer of registry.nextPeersRoundRobin(Math.ceil(registry.size / SECONDS_TO_VISIT_ALL_PEERS))) {
+    for (const peer of registry.nextPeersRoundRobin(Math.ceil(registry.size / PEER_REFRESH_CYCLE_SECONDS))) {
       const { infoHashAndPeerId, announcedState, lastAnnouncingClient } = peer
       if (
         this.passkeys.rejectionReason(lastAnnouncingClient.credential, [infoHashAndPeerId.slice(0, 20)]) !==
@@ -574,13 +574,13 @@ export class WebTracker {
         infoHashAndPeerId,
         announcedState,
       )
-      const heartbeatDue = nowMs - this.lastRefreshQueuedMs >= SECONDS_TO_VISIT_ALL_PEERS * 500
+      const heartbeatDue = nowMs - this.lastRefreshQueuedMs >= PEER_REFRESH_CYCLE_SECONDS * 500
       const refreshWord = this.announcer.encodeRefreshIfDue(
         this.changeRecord,
         heartbeatDue ? 0 : refreshAfterMs,
       )
       if (refreshWord === null) this.storeMissingPeerAgain(peer, nowMs)
-      else if (refreshWord !== 0) this.queueRefresh(refreshWord, nowMs)
+      else if (refreshWord !== 0) this.queuePeerExpiryRefresh(refreshWord, nowMs)
     }
     this.peerRefreshRing.publishToConsumer()
     replicaStatus.wakeReplicaThread()
@@ -592,7 +592,7 @@ export class WebTracker {
       this.options.counts.restored++
   }
 
-  private queueRefresh(word: number, nowMs: number): void {
+  private queuePeerExpiryRefresh(word: number, nowMs: number): void {
     if (this.peerRefreshRing.freeWordCount(1) < 1) {
       this.options.counts.refreshesDropped++
       return
@@ -614,7 +614,7 @@ export class WebTracker {
   }
 
   private get intervalSeconds(): number {
-    return Math.min(this.options.replicaStatus.intervalSeconds, MAX_INTERVAL_SECONDS)
+    return Math.min(this.options.replicaStatus.intervalSeconds, MAX_ANNOUNCE_INTERVAL_SECONDS)
   }
 
   private sendFailure(client: Client, request: WebRequest, reason: string): void {

@@ -30,7 +30,7 @@ export type ClusterMessageBuilderOptions = {
 
 export class ClusterMessageBuilder {
   private readonly options: ClusterMessageBuilderOptions
-  private readonly neighbors = new NeighborTable(() => randomBytes(SESSION_ID_BYTES).toString('hex'))
+  private readonly neighborTable = new NeighborTable(() => randomBytes(SESSION_ID_BYTES).toString('hex'))
   private readonly cachedResponseByIpFamily: {
     readonly state: ReplicaState
     readonly encodedAtMs: number
@@ -51,7 +51,7 @@ export class ClusterMessageBuilder {
     if (own === null || key === undefined) return null
     return encodeNeighbor(state()!.clusterId, key, {
       neighbor: own,
-      ...this.neighbors.nextSessionFields(nowMs),
+      ...this.neighborTable.nextReplayProtectionFields(nowMs),
     })
   }
 
@@ -63,7 +63,7 @@ export class ClusterMessageBuilder {
     const { eventCounts, state, encryptionKeys, onOtherClusterSeen } = this.options
     const decoded = decodeNeighbor(bytes, state()?.clusterId ?? '', encryptionKeys())
     if (decoded.kind === 'message') {
-      const result = this.neighbors.receive(decoded.message, nowMs)
+      const result = this.neighborTable.receive(decoded.message, nowMs)
       if (result === 'duplicate') eventCounts.replayed++
       return result === 'new' || result === 'unproven'
     }
@@ -73,7 +73,7 @@ export class ClusterMessageBuilder {
   }
 
   get neighborCount(): number {
-    return this.neighbors.neighborCount
+    return this.neighborTable.neighborCount
   }
 
   /** Returns the discovery response with a transaction ID of 0, or null if the replica's state is unknown. */
@@ -84,7 +84,7 @@ export class ClusterMessageBuilder {
     const cached = this.cachedResponseByIpFamily[Number(v6)]
     if (cached?.state === state && nowMs - cached.encodedAtMs < DISCOVERY_RESPONSE_CACHE_MS)
       return cached.bytes
-    const others = this.neighbors.liveNeighbors(nowMs).filter(({ name }) => name !== state.name)
+    const others = this.neighborTable.liveNeighbors(nowMs).filter(({ name }) => name !== state.name)
     const { clusterId: cluster, name: leader, shortMemberId: leaderId, memberNames } = state
     const announceList = announceTiersOf([own, ...others], v6)
     const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members: memberNames })

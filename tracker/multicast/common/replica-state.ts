@@ -4,7 +4,7 @@
 import { Code, ConnectError } from '@connectrpc/connect'
 import { type Endpoint, formatEndpoint } from '@skep/cli/options/values.ts'
 import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { controlToken } from '../../admin/keys/network-key.ts'
+import { deriveControlApiToken } from '../../admin/keys/network-key.ts'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 
 export type ReplicaState = {
@@ -80,7 +80,10 @@ export class ReplicaStatePoller {
   private async poll(): Promise<void> {
     const networkKeys = this.networkKeys()
     if (this.client?.networkKeys !== networkKeys)
-      this.client = { networkKeys, client: clusterClient(this.controlApiUrl, networkKeys.map(controlToken)) }
+      this.client = {
+        networkKeys,
+        client: clusterClient(this.controlApiUrl, networkKeys.map(deriveControlApiToken)),
+      }
     this.wasAuthTokenRejected = false
     const options = { timeoutMs: STATUS_TIMEOUT_MS, signal: this.stopController.signal }
     const found =

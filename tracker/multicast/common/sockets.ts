@@ -7,7 +7,7 @@ import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { BatchSocket } from '../../frontend/udp/socket/mmsg.ts'
 import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '../../frontend/udp/socket/slots.ts'
 import {
-  allocatePinned,
+  allocateFixedAddressBuffer,
   bind,
   clockGettime,
   close,
@@ -44,7 +44,7 @@ const RECEIVE_BUFFER_BYTES = 1 << 20
 /** Maximum number of datagrams that one system call sends or receives. */
 const DATAGRAMS_PER_SYSCALL = 32
 
-const { words: syscallScratchWords, address: scratchAddress } = allocatePinned()
+const { words: syscallScratchWords, address: scratchAddress } = allocateFixedAddressBuffer()
 const syscallScratchBytes = new Uint8Array(syscallScratchWords.buffer)
 
 /** A socket could not be opened. The message names the failed step and the errno. */
@@ -173,7 +173,7 @@ export function openReplicaSocket(
 }
 
 /** Scratch memory for one struct timespec (four 32-bit words) per clock. */
-const timespecScratchMemory = allocatePinned()
+const timespecScratchMemory = allocateFixedAddressBuffer()
 const CLOCK_REALTIME = 0
 const CLOCK_MONOTONIC = 1
 

@@ -89,7 +89,7 @@ class InterfaceMdnsAdvertiser {
 
 export class MdnsAdvertiser {
   /** The mDNS advertisers, by network interface and multicast group. */
-  private readonly advertisers = new Map<string, InterfaceMdnsAdvertiser>()
+  private readonly advertisersByInterfaceAndGroup = new Map<string, InterfaceMdnsAdvertiser>()
   private readonly eventCounts: SidecarEventCounts
 
   constructor(counts: SidecarEventCounts) {
@@ -101,28 +101,31 @@ export class MdnsAdvertiser {
    * packets are sent.
    */
   updateAdvertisements(links: readonly NetworkInterface[], state: ReplicaState | null): void {
-    const before = new Set(this.advertisers.keys())
+    const before = new Set(this.advertisersByInterfaceAndGroup.keys())
     for (const link of state === null ? [] : links) {
       const advertisement = advertisementOf(state!, link)
       if (advertisement === null) continue
       for (const group of groupsForInterfaceFamilies(link, MDNS_GROUPS)) {
         const key = JSON.stringify([link, group.host])
         const advertiser =
-          this.advertisers.get(key) ?? new InterfaceMdnsAdvertiser(link, group, this.eventCounts)
-        this.advertisers.set(key, advertiser)
+          this.advertisersByInterfaceAndGroup.get(key) ??
+          new InterfaceMdnsAdvertiser(link, group, this.eventCounts)
+        this.advertisersByInterfaceAndGroup.set(key, advertiser)
         before.delete(key)
         advertiser.advertise(advertisement)
       }
     }
     for (const key of before) {
-      void this.advertisers.get(key)!.close()
-      this.advertisers.delete(key)
+      void this.advertisersByInterfaceAndGroup.get(key)!.close()
+      this.advertisersByInterfaceAndGroup.delete(key)
     }
   }
 
   /** Stops advertising. Resolves once the goodbye packets are sent. */
   async stop(): Promise<void> {
-    await Promise.all([...this.advertisers.values()].map((advertiser) => advertiser.close()))
-    this.advertisers.clear()
+    await Promise.all(
+      [...this.advertisersByInterfaceAndGroup.values()].map((advertiser) => advertiser.close()),
+    )
+    this.advertisersByInterfaceAndGroup.clear()
   }
 }

@@ -32,8 +32,8 @@ export class ServiceResolver {
   }
 
   /** Stores a response's records. Returns true if any of them was new. */
-  addResponse({ response: dnsResponseWith, answers, additionals }: DnsMessage): boolean {
-    if (!dnsResponseWith) return false
+  addResponse({ response: isResponse, answers, additionals }: DnsMessage): boolean {
+    if (!isResponse) return false
     const before = this.records.length
     for (const record of [...answers, ...additionals])
       if (

@@ -75,7 +75,7 @@ const dnsResponseWith = (
   answers,
   additionals,
 })
-const toMulticast = (message: DnsMessage): OutgoingMdnsMessage => ({ message, to: null })
+const asOutgoingMulticast = (message: DnsMessage): OutgoingMdnsMessage => ({ message, to: null })
 
 export class Responder {
   private readonly random: () => number
@@ -87,7 +87,7 @@ export class Responder {
   private probesOrAnnouncementsSent = 0
   private nextProbeOrAnnounceAtMs = Number.POSITIVE_INFINITY
   private renamesAfterConflict = 0
-  private conflictCount = 0
+  private nameConflictsInWindow = 0
   private conflictWindowStartMs = Number.NEGATIVE_INFINITY
   private readonly scheduledResponseByRecord = new Map<DnsRecord, ScheduledResponse>()
   /** When each record was last multicast. */
@@ -120,18 +120,20 @@ export class Responder {
    */
   advertise(advertisement: Advertisement | null, nowMs: number): OutgoingMdnsMessage[] {
     const before = this.isAdvertised ? this.records : []
-    const names = this.ownNamesAsText()
+    const names = this.ownDnsNamesAsText()
     this.advertisement = advertisement
     this.rebuildRecords()
     const removed = before.filter(
-      (old) => !isServiceEnumeration(old) && !this.records.some((now) => this.replacesInCaches(now, old)),
+      (old) =>
+        !isServiceEnumeration(old) && !this.records.some((now) => this.supersedesCachedRecord(now, old)),
     )
     if (advertisement === null) this.nextProbeOrAnnounceAtMs = Number.POSITIVE_INFINITY
-    else if (this.isAdvertised && this.ownNamesAsText() === names) this.beginProbingOrAnnouncing(false, nowMs)
+    else if (this.isAdvertised && this.ownDnsNamesAsText() === names)
+      this.beginProbingOrAnnouncing(false, nowMs)
     else this.beginProbingOrAnnouncing(true, nowMs + this.random() * PROBE_INTERVAL_MS)
     return removed.length === 0
       ? []
-      : [toMulticast(dnsResponseWith(removed.map((old) => ({ ...old, ttlSeconds: 0 }))))]
+      : [asOutgoingMulticast(dnsResponseWith(removed.map((old) => ({ ...old, ttlSeconds: 0 }))))]
   }
 
   /** Returns the probes, announcements and delayed responses that must be sent by `nowMs`. */
@@ -145,7 +147,7 @@ export class Responder {
     for (const record of answers) this.scheduledResponseByRecord.delete(record)
     return [
       ...outputs,
-      this.recordAndWrapMulticast(dnsResponseWith(answers, this.additionalRecordsFor(answers)), nowMs),
+      this.markMulticastAndBuildOutput(dnsResponseWith(answers, this.additionalRecordsFor(answers)), nowMs),
     ]
   }
 
@@ -167,7 +169,7 @@ export class Responder {
     return this.records.length > 0 && !this.isProbingNames
   }
 
-  private ownNamesAsText(): string {
+  private ownDnsNamesAsText(): string {
     return this.nsecRecords.map(({ name }) => name).join('\n')
   }
 
@@ -182,7 +184,7 @@ export class Responder {
   }
 
   /** True if the record `now` replaces `old` in caches, so that `old` needs no goodbye packet (TTL 0). */
-  private replacesInCaches(now: DnsRecord, old: DnsRecord): boolean {
+  private supersedesCachedRecord(now: DnsRecord, old: DnsRecord): boolean {
     return sameRecord(now, old) || (old.flush && now.type === old.type && sameName(now.name, old.name))
   }
 
@@ -200,7 +202,7 @@ export class Responder {
       const authorities = this.records
         .filter(({ flush }) => flush)
         .map((record) => ({ ...record, flush: false }))
-      return toMulticast({ ...EMPTY_MESSAGE, response: false, questions, authorities })
+      return asOutgoingMulticast({ ...EMPTY_MESSAGE, response: false, questions, authorities })
     }
     if (this.isProbingNames) this.beginProbingOrAnnouncing(false, nowMs)
     this.probesOrAnnouncementsSent++
@@ -208,12 +210,12 @@ export class Responder {
       this.probesOrAnnouncementsSent < ANNOUNCEMENT_COUNT
         ? nowMs + ANNOUNCE_INTERVAL_MS
         : Number.POSITIVE_INFINITY
-    return this.recordAndWrapMulticast(dnsResponseWith(this.records), nowMs)
+    return this.markMulticastAndBuildOutput(dnsResponseWith(this.records), nowMs)
   }
 
-  private recordAndWrapMulticast(message: DnsMessage, nowMs: number): OutgoingMdnsMessage {
+  private markMulticastAndBuildOutput(message: DnsMessage, nowMs: number): OutgoingMdnsMessage {
     for (const record of message.answers) this.lastMulticastMsByRecord.set(record, nowMs)
-    return toMulticast(message)
+    return asOutgoingMulticast(message)
   }
 
   /**
@@ -234,11 +236,11 @@ export class Responder {
     }
     if (!liveRecords.some(conflictsWithOurs)) return
     if (nowMs - this.conflictWindowStartMs > CONFLICT_WINDOW_MS) {
-      this.conflictCount = 0
+      this.nameConflictsInWindow = 0
       this.conflictWindowStartMs = nowMs
     }
     const schedule =
-      ++this.conflictCount >= CONFLICTS_BEFORE_BACKOFF
+      ++this.nameConflictsInWindow >= CONFLICTS_BEFORE_BACKOFF
         ? CONFLICT_BACKOFF_MS
         : this.random() * PROBE_INTERVAL_MS
     // A conflict during probing forces a new name. An established name is first probed again.

@@ -33,7 +33,7 @@ const LSD_GROUPS = {
   group6: { host: LSD_GROUP_6, port: LSD_PORT },
 }
 /** The `key` field (BEP 15) of every announce that the bridge sends for an LSD peer. */
-const BRIDGED_ANNOUNCE_KEY = 0xb14
+const UDP_ANNOUNCE_KEY_FOR_LSD_PEERS = 0xb14
 /** Prefix of the peer IDs that the bridge generates for LSD peers. */
 const PEER_ID_PREFIX = '-LS0014-'
 /**
@@ -104,7 +104,7 @@ export class LsdBridge {
       this.lsdSocketsByInterface.set(
         key,
         openLanMulticastSocket(link, group, 1, this.options.eventCounts, (bytes, from) =>
-          this.onAnnouncement(bytes, from.address),
+          this.onLsdAnnouncement(bytes, from.address),
         ),
       )
     } catch {
@@ -117,7 +117,7 @@ export class LsdBridge {
     if (this.replicaSocket !== null) return
     const socket = createSocket(this.options.replicaEndpoint.host.includes(':') ? 'udp6' : 'udp4')
     socket.on('message', (bytes, { port }) => {
-      if (port === this.options.replicaEndpoint.port) this.onResponse(bytes)
+      if (port === this.options.replicaEndpoint.port) this.onReplicaResponse(bytes)
     })
     socket.on('error', () => {})
     this.replicaSocket = socket
@@ -129,7 +129,7 @@ export class LsdBridge {
     return this.options.systemClocks.monotonicMs
   }
 
-  private onAnnouncement(bytes: Uint8Array, address: string): void {
+  private onLsdAnnouncement(bytes: Uint8Array, address: string): void {
     const { eventCounts } = this.options
     const announcement = decodeLocalAnnounce(bytes)
     eventCounts.lsdReceived++
@@ -140,7 +140,7 @@ export class LsdBridge {
     const infoHashes = announcement.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
     const peer = { address, port: announcement.port, infoHashes }
     const createdAtMs = this.nowMs()
-    this.peerCache.updateLastSeen(peer, createdAtMs)
+    this.peerCache.refreshPeerLastSeen(peer, createdAtMs)
     if (this.peerCache.isWithinForwardRateLimit(peer, createdAtMs))
       this.sendRequestToReplica({ peer, isStoppedEvent: false, createdAtMs, infoHash: '' }, 0n)
     else eventCounts.lsdRateLimited++
@@ -182,7 +182,7 @@ export class LsdBridge {
             left: 1n,
             uploaded: 0n,
             ip: 0,
-            key: BRIDGED_ANNOUNCE_KEY,
+            key: UDP_ANNOUNCE_KEY_FOR_LSD_PEERS,
             numWant: 0,
             event: isStoppedEvent ? EVENT_STOPPED : EVENT_NONE,
             port: peer.port,
@@ -202,7 +202,7 @@ export class LsdBridge {
     )
   }
 
-  private onResponse(bytes: Uint8Array): void {
+  private onReplicaResponse(bytes: Uint8Array): void {
     const { responseProxyHeader, options, pendingRequests } = this
     const head = responseProxyHeader.read(bytes, 0, bytes.length)
     const response = decodeUdpResponse(bytes.subarray(head), 4)

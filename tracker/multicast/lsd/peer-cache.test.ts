@@ -12,7 +12,7 @@ test('an LSD peer is reported as expired once, 11 minutes after its last announc
   const peerCache = new LsdPeerCache()
   peerCache.recordAcceptedByTracker(peer, A, 0)
   peerCache.recordAcceptedByTracker(peer, B, 0)
-  peerCache.updateLastSeen({ ...peer, infoHashes: [B, 'c'.repeat(40)] }, 5 * MINUTE_MS)
+  peerCache.refreshPeerLastSeen({ ...peer, infoHashes: [B, 'c'.repeat(40)] }, 5 * MINUTE_MS)
   assert.deepEqual(peerCache.takeExpiredPeers(10 * MINUTE_MS, 9), [])
   assert.deepEqual(peerCache.takeExpiredPeers(11 * MINUTE_MS, 9), [{ ...peer, infoHashes: [A] }])
   assert.deepEqual(peerCache.takeExpiredPeers(15 * MINUTE_MS, 9), [])

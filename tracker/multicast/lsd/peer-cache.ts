@@ -37,7 +37,7 @@ export class LsdPeerCache {
    * Updates the time at which a tracked peer was last heard. The peer stays tracked after a leader change,
    * although the tracker then accepts its announces through another sidecar.
    */
-  updateLastSeen({ address, port, infoHashes }: PeerWithSwarms, nowMs: number): void {
+  refreshPeerLastSeen({ address, port, infoHashes }: PeerWithSwarms, nowMs: number): void {
     for (const infoHash of infoHashes) {
       const key = `${infoHash} ${port} ${address}`
       // Delete and reinsert a known peer, so that the map stays ordered by the time last heard.

@@ -20,8 +20,8 @@ const MAX_PENDING_REQUESTS = 1024
 /** How long an unanswered request is retransmitted. Clients wait for up to a minute. */
 const REQUEST_TIMEOUT_MS = 60_000
 /** Retransmission backoff, which doubles from the initial to the maximum delay. */
-const INITIAL_RETRY_MS = 1000
-const MAX_RETRY_MS = 8000
+const INITIAL_RETRY_DELAY_MS = 1000
+const MAX_RETRY_DELAY_MS = 8000
 /**
  * How long a connection ID is used. BEP 15 allows clients one minute, and the cluster accepts at least two.
  */
@@ -29,7 +29,7 @@ const CONNECTION_ID_LIFETIME_MS = 50_000
 /** Maximum request size, with room for all options that clients add. */
 const MAX_REQUEST_BYTES = 2048
 /** The connection ID given to local clients. They need not prove their address, so any ID is accepted. */
-const LOCAL_CONNECTION_ID = 0x736b_6570n
+const CONNECTION_ID_FOR_LOCAL_CLIENTS = 0x736b_6570n
 
 /** A datagram for a local client, or for the cluster if the client's address is null. */
 export type OutgoingDatagram = {
@@ -95,7 +95,10 @@ export class LoopbackProxy {
       return [
         {
           destinationClientAddress: clientAddress,
-          bytes: encodeUdpResponse({ kind: 'connect', transactionId, connectionId: LOCAL_CONNECTION_ID }, 4),
+          bytes: encodeUdpResponse(
+            { kind: 'connect', transactionId, connectionId: CONNECTION_ID_FOR_LOCAL_CLIENTS },
+            4,
+          ),
         },
       ]
     }
@@ -205,7 +208,8 @@ export class LoopbackProxy {
   }
 }
 
-const retryDelayMs = (tries: number): number => Math.min(INITIAL_RETRY_MS * 2 ** (tries - 1), MAX_RETRY_MS)
+const retryDelayMs = (tries: number): number =>
+  Math.min(INITIAL_RETRY_DELAY_MS * 2 ** (tries - 1), MAX_RETRY_DELAY_MS)
 
 const dataViewOf = (bytes: Uint8Array): DataView =>
   new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)

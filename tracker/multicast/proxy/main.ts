@@ -18,7 +18,7 @@ const RETRANSMIT_CHECK_INTERVAL_MS = 250
  * After this long without a response, the proxy switches between the multicast group and a unicast tracker. A
  * leader election takes less time.
  */
-const SWITCH_UPSTREAM_AFTER_MS = 4000
+const MAX_UPSTREAM_SILENCE_MS = 4000
 /** How long one attempt to discover a unicast tracker may take. */
 const DISCOVERY_TIMEOUT_MS = 5000
 const MIN_DISCOVERY_INTERVAL_MS = 30_000
@@ -110,7 +110,7 @@ class LoopbackListener {
       return
     }
     const { upstreamSilentSinceMs } = this.proxy
-    if (upstreamSilentSinceMs === null || now - upstreamSilentSinceMs < SWITCH_UPSTREAM_AFTER_MS) return
+    if (upstreamSilentSinceMs === null || now - upstreamSilentSinceMs < MAX_UPSTREAM_SILENCE_MS) return
     if (this.unicastTarget !== null) this.switchUpstream(null)
     else if (now - this.lastDiscoveryMs > MIN_DISCOVERY_INTERVAL_MS) void this.discoverUnicastTracker(now)
   }

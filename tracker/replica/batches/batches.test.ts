@@ -4,32 +4,38 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { batchNumberOf, ExpectedBatches, epochOf, InFlightBatches, packEpochAndNumber } from './batches.ts'
+import {
+  ExpectedBatches,
+  InFlightBatches,
+  packEpochAndNumber,
+  unpackBatchNumber,
+  unpackRejectionEpoch,
+} from './batches.ts'
 
 test('in-flight batches get consecutive numbers, are resolved in order, and cannot exceed the limit', () => {
   const b = new InFlightBatches<string>(3, 2)
   assert.equal(b.add('a', 0), 1)
   assert.equal(b.add('b', 5), 2)
   assert.equal(b.canAddBatch(), false)
-  assert.deepEqual(b.takeApplied(2, 2), [])
+  assert.deepEqual(b.takeAppliedBatches(2, 2), [])
   assert.deepEqual(
-    b.takeApplied(3, 1).map((x) => x.content),
+    b.takeAppliedBatches(3, 1).map((x) => x.content),
     ['a'],
   )
   assert.equal(b.oldestBatch?.content, 'b')
-  assert.equal(b.next, 3)
+  assert.equal(b.nextBatchNumber, 3)
 })
 
 test('rejecting a batch also rejects later ones, and its number is reused', () => {
   const b = new InFlightBatches<string>(1, 9)
   for (const c of 'abcd') b.add(c, 0)
   assert.deepEqual(
-    b.takeRejected(0, 3).map((x) => x.content),
+    b.takeRejectedBatches(0, 3).map((x) => x.content),
     ['c', 'd'],
   )
   assert.equal(b.add('e', 1), 3)
-  assert.deepEqual(b.takeRejected(0, 3), [], 'a duplicate of an already handled rejection is ignored')
-  assert.deepEqual(b.takeRejected(1, 9), [])
+  assert.deepEqual(b.takeRejectedBatches(0, 3), [], 'a duplicate of an already handled rejection is ignored')
+  assert.deepEqual(b.takeRejectedBatches(1, 9), [])
 })
 
 test('a new leader is sent every batch after the last applied one', () => {
@@ -46,12 +52,12 @@ test('a batch is reported as timed out only once and can still be applied afterw
   b.add('a', 0)
   b.add('b', 10)
   assert.deepEqual(
-    b.markTimedOut(5).map((x) => x.content),
+    b.markBatchesTimedOut(5).map((x) => x.content),
     ['a'],
   )
-  assert.deepEqual(b.markTimedOut(5), [])
+  assert.deepEqual(b.markBatchesTimedOut(5), [])
   assert.equal(b.oldestBatch?.hasTimedOut, true)
-  assert.equal(b.takeApplied(1, 1).length, 1)
+  assert.equal(b.takeAppliedBatches(1, 1).length, 1)
 })
 
 test('the rejection count (epoch) and batch number round-trip through their packed wire integer', () => {
@@ -62,7 +68,10 @@ test('the rejection count (epoch) and batch number round-trip through their pack
     [0, 2 ** 31 - 1],
   ] as const)
     assert.deepEqual(
-      [epochOf(packEpochAndNumber(epoch, number)), batchNumberOf(packEpochAndNumber(epoch, number))],
+      [
+        unpackRejectionEpoch(packEpochAndNumber(epoch, number)),
+        unpackBatchNumber(packEpochAndNumber(epoch, number)),
+      ],
       [epoch, number],
     )
 })
@@ -73,7 +82,7 @@ test('a delayed copy of a rejected batch is rejected again, even when the reject
     assert.equal(expected.classifyBatch(1, 9, 1, 5, epoch % 65536), 'accept')
     expected.recordRejected(9, 1, 5, epoch % 65536)
     assert.equal(expected.classifyBatch(1, 9, 1, 5, epoch % 65536), 'refused')
-    assert.equal(expected.next(9), 5)
+    assert.equal(expected.nextBatchNumber(9), 5)
   }
 })
 
@@ -99,7 +108,7 @@ class BatchProtocolModel {
   expectedBatches = new ExpectedBatches(1, () => this.lastAppliedBatch)
   uncommittedBatches: { number: number; content: number }[] = []
   leaderCanWrite = true
-  private content = 0
+  private lastBatchContent = 0
 
   constructor(first: number) {
     this.memberBatches = new InFlightBatches(1, 4, first)
@@ -107,10 +116,11 @@ class BatchProtocolModel {
       first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
   }
 
-  add(): void {
-    if (this.memberBatches.canAddBatch()) this.send(this.memberBatches.add(++this.content, 0), this.content)
+  addAndSendBatch(): void {
+    if (this.memberBatches.canAddBatch())
+      this.send(this.memberBatches.add(++this.lastBatchContent, 0), this.lastBatchContent)
   }
-  resend(): void {
+  resendUnappliedBatches(): void {
     for (const b of this.memberBatches.unappliedBatches(this.lastAppliedBatch)) this.send(b.number, b.content)
   }
   private send(number: number, content: number): void {
@@ -123,17 +133,17 @@ class BatchProtocolModel {
     })
   }
   /** Elects a new leader. Uncommitted entries are lost, and the new leader has applied all committed ones. */
-  elect(): void {
+  electNewLeader(): void {
     this.uncommittedBatches = []
     this.leaderTerm++
     this.expectedBatches = new ExpectedBatches(this.leaderTerm, () => this.lastAppliedBatch)
-    this.resend()
+    this.resendUnappliedBatches()
   }
-  deliver(nth: number): void {
+  deliverNthMessage(nth: number): void {
     const x = this.sentMessages[nth % Math.max(1, this.sentMessages.length)]
     if (x === undefined || x.leaderTerm !== this.leaderTerm) return
     if (x.kind === 'rejection') {
-      for (const b of this.memberBatches.takeRejected(x.rejectionEpoch, x.number))
+      for (const b of this.memberBatches.takeRejectedBatches(x.rejectionEpoch, x.number))
         this.rejectedContents.add(b.content)
       return
     }
@@ -146,12 +156,12 @@ class BatchProtocolModel {
       this.sentMessages.push({
         kind: 'rejection',
         leaderTerm: this.leaderTerm,
-        number: this.expectedBatches.next(1),
+        number: this.expectedBatches.nextBatchNumber(1),
         rejectionEpoch: x.rejectionEpoch,
       })
     }
   }
-  commit(n: number): void {
+  commitAndApplyBatches(n: number): void {
     for (const e of this.uncommittedBatches.splice(0, n)) {
       const next =
         this.lastAppliedBatch.incarnation === 0
@@ -160,7 +170,7 @@ class BatchProtocolModel {
       if (!next) continue
       this.lastAppliedBatch = { incarnation: 1, number: e.number }
       this.appliedContents.push(e.content)
-      this.memberBatches.takeApplied(1, e.number)
+      this.memberBatches.takeAppliedBatches(1, e.number)
     }
   }
 }
@@ -181,12 +191,12 @@ test('batches are applied once and in order, and rejected ones never, under any 
     fc.property(first, fc.array(step, { maxLength: 100, size: 'max' }), (number, steps) => {
       const model = new BatchProtocolModel(number)
       for (const s of steps) {
-        if (s === 'add') model.add()
-        else if (s === 'elect') model.elect()
-        else if (s === 'resend') model.resend()
+        if (s === 'add') model.addAndSendBatch()
+        else if (s === 'elect') model.electNewLeader()
+        else if (s === 'resend') model.resendUnappliedBatches()
         else if (s === 'toggle ready') model.leaderCanWrite = !model.leaderCanWrite
-        else if ('deliver' in s) model.deliver(s.deliver)
-        else model.commit(s.commit)
+        else if ('deliver' in s) model.deliverNthMessage(s.deliver)
+        else model.commitAndApplyBatches(s.commit)
       }
       const { appliedContents, rejectedContents } = model
       assert.deepEqual(
@@ -198,9 +208,9 @@ test('batches are applied once and in order, and rejected ones never, under any 
       // Liveness: once the network heals, all in-flight batches resolve.
       model.leaderCanWrite = true
       model.sentMessages = []
-      model.elect()
-      for (let i = 0; i < model.sentMessages.length; i++) model.deliver(i)
-      model.commit(99)
+      model.electNewLeader()
+      for (let i = 0; i < model.sentMessages.length; i++) model.deliverNthMessage(i)
+      model.commitAndApplyBatches(99)
       assert.equal(model.memberBatches.inFlightCount, 0)
     }),
     { numRuns: 400 },

@@ -30,16 +30,16 @@ export type InFlightBatch<T> = {
 }
 
 /** An epoch counts the rejections that a member's batches have received. It wraps around at this value. */
-const EPOCH_MODULUS = 0x10000
+const REJECTION_COUNTER_MODULUS = 0x10000
 
 /** Returns true if the 16-bit rejection count (epoch) `a` is older than `b`, allowing for wraparound. */
-const isOlderEpoch = (a: number, b: number): boolean =>
-  a !== b && ((b - a) & (EPOCH_MODULUS - 1)) < EPOCH_MODULUS / 2
+const isOlderRejectionEpoch = (a: number, b: number): boolean =>
+  a !== b && ((b - a) & (REJECTION_COUNTER_MODULUS - 1)) < REJECTION_COUNTER_MODULUS / 2
 
 /** Packs a member's rejection count (epoch) and a batch number into the 48-bit integer used on the wire. */
 export const packEpochAndNumber = (epoch: number, number: number): number => epoch * 2 ** 32 + (number >>> 0)
-export const epochOf = (wire: number): number => Math.floor(wire / 2 ** 32)
-export const batchNumberOf = (wire: number): number => (wire % 2 ** 32) | 0
+export const unpackRejectionEpoch = (wire: number): number => Math.floor(wire / 2 ** 32)
+export const unpackBatchNumber = (wire: number): number => (wire % 2 ** 32) | 0
 
 export class InFlightBatches<T> {
   readonly incarnation: number
@@ -51,18 +51,18 @@ export class InFlightBatches<T> {
   /** Maximum number of batches in flight. */
   readonly maxInFlightBatches: number
   private inFlightBatches: InFlightBatch<T>[] = []
-  private nextUnusedNumber: number
+  private nextUnusedBatchNumber: number
 
   /** Batch numbers start at 1 with each start of the process. Only tests pass another `first`. */
   constructor(incarnation: number, limit: number, first = 1) {
     this.incarnation = incarnation
     this.maxInFlightBatches = limit
-    this.nextUnusedNumber = first
+    this.nextUnusedBatchNumber = first
   }
 
   /** Number of the next batch. */
-  get next(): number {
-    return this.nextUnusedNumber
+  get nextBatchNumber(): number {
+    return this.nextUnusedBatchNumber
   }
 
   get inFlightCount(): number {
@@ -80,8 +80,8 @@ export class InFlightBatches<T> {
 
   /** Records a new in-flight batch and returns its number. */
   add(content: T, nowMs: number): number {
-    const number = this.nextUnusedNumber
-    this.nextUnusedNumber = nextBatchNumber(number)
+    const number = this.nextUnusedBatchNumber
+    this.nextUnusedBatchNumber = nextBatchNumber(number)
     this.inFlightBatches.push({ number, content, timeoutStartMs: nowMs, hasTimedOut: false })
     return number
   }
@@ -90,7 +90,7 @@ export class InFlightBatches<T> {
    * Removes and returns the batches up to `number`, which have been applied. Returns none if they came from
    * another incarnation (start) of this member.
    */
-  takeApplied(incarnation: number, number: number): InFlightBatch<T>[] {
+  takeAppliedBatches(incarnation: number, number: number): InFlightBatch<T>[] {
     if (incarnation !== this.incarnation) return []
     let n = 0
     while (n < this.inFlightBatches.length && !isLaterBatchNumber(this.inFlightBatches[n]!.number, number))
@@ -102,12 +102,12 @@ export class InFlightBatches<T> {
    * Handles the leader's rejection: removes and returns batch `number` and all later ones. Returns nothing
    * for a duplicate rejection, whose `epoch` differs from the current rejection count.
    */
-  takeRejected(epoch: number, number: number): InFlightBatch<T>[] {
+  takeRejectedBatches(epoch: number, number: number): InFlightBatch<T>[] {
     if (epoch !== this.rejectionEpoch) return []
-    this.rejectionEpoch = (epoch + 1) % EPOCH_MODULUS
+    this.rejectionEpoch = (epoch + 1) % REJECTION_COUNTER_MODULUS
     const at = this.inFlightBatches.findIndex((b) => !isLaterBatchNumber(number, b.number))
     if (at < 0) return []
-    this.nextUnusedNumber = this.inFlightBatches[at]!.number
+    this.nextUnusedBatchNumber = this.inFlightBatches[at]!.number
     return this.inFlightBatches.splice(at)
   }
 
@@ -121,7 +121,7 @@ export class InFlightBatches<T> {
   }
 
   /** Marks the batches sent before `beforeMs` as timed out, and returns those that were not marked before. */
-  markTimedOut(beforeMs: number): InFlightBatch<T>[] {
+  markBatchesTimedOut(beforeMs: number): InFlightBatch<T>[] {
     const timedOut = this.inFlightBatches.filter((b) => !b.hasTimedOut && b.timeoutStartMs < beforeMs)
     for (const b of timedOut) b.hasTimedOut = true
     return timedOut
@@ -167,7 +167,7 @@ export class ExpectedBatches {
     const last = this.lastBatchOf(member)
     if (incarnation < last.incarnation) return 'duplicate'
     if (incarnation > last.incarnation) return number === 1 ? 'accept' : 'early'
-    if (last.rejectionEpoch !== null && isOlderEpoch(epoch, last.rejectionEpoch)) return 'refused'
+    if (last.rejectionEpoch !== null && isOlderRejectionEpoch(epoch, last.rejectionEpoch)) return 'refused'
     if (!isLaterBatchNumber(number, last.number)) return 'duplicate'
     return number === nextBatchNumber(last.number) ? 'accept' : 'early'
   }
@@ -185,12 +185,12 @@ export class ExpectedBatches {
     this.lastBatchByMember.set(member, {
       incarnation,
       number: (number - 1) | 0,
-      rejectionEpoch: (epoch + 1) % EPOCH_MODULUS,
+      rejectionEpoch: (epoch + 1) % REJECTION_COUNTER_MODULUS,
     })
   }
 
   /** Returns the first batch number that the leader has not accepted from `member`. */
-  next(member: number): number {
+  nextBatchNumber(member: number): number {
     return nextBatchNumber(this.lastBatchOf(member).number)
   }
 

@@ -40,7 +40,7 @@ export interface ChangeFeed<T> {
    */
   dropUnbatchedChanges(beforeMs: number): number
   /** Tells the front ends the queued outcomes of their changes: applied, rejected or unknown. */
-  publishOutcomes(): void
+  notifyFrontEndsOfOutcomes(): void
   /**
    * Encodes a log entry from the cluster time `timeMs` and the encoded batches in `sections`. An entry
    * without batches only advances the cluster time.
@@ -57,7 +57,7 @@ export interface ChangeFeed<T> {
    */
   isValidEncodedBatch(section: Uint8Array, member: number, incarnation: number, number: number): boolean
   /** Returns the timestamp of the last applied log entry (the cluster time), in milliseconds. */
-  timeMs(): number
+  lastAppliedEntryTimeMs(): number
   /** Returns a member's last applied batch. */
   lastAppliedBatch(member: number): { incarnation: number; number: number }
 }

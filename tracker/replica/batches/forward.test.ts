@@ -14,7 +14,7 @@ test('a member reports a duplicate process if the log has a batch with its ID fr
     linger: { lingerMs: 2 },
     sendBatch: () => true,
     resendAfterMs: 1000,
-    onBatchFromDuplicateMember: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
+    onOwnIdUsedByOtherProcess: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
   })
   forward.onBatchApplied(1, 4, 7) // a batch from this member's previous start
   forward.onBatchApplied(2, 9, 1) // a batch from another member
@@ -23,7 +23,7 @@ test('a member reports a duplicate process if the log has a batch with its ID fr
   assert.deepEqual(seen, ['5.1'])
   forward.onBatchApplied(1, 6, 1)
   assert.deepEqual(seen, ['5.1', '6.1'])
-  assert.equal(forward.inFlightBatches.next, 1)
+  assert.equal(forward.inFlightBatches.nextBatchNumber, 1)
   forward.inFlightBatches.add({ encodedBatch: new Uint8Array(0), content: [] as never }, 0)
   forward.onBatchApplied(1, 5, 1)
   assert.deepEqual(seen, ['5.1', '6.1'], 'a batch that this process created is not reported')

@@ -18,7 +18,7 @@ const MAX_BATCHES_IN_FLIGHT_TO_LEADER = 4
  */
 const MAX_OWN_UNAPPLIED_BATCHES = 64
 /** Retry delay after the transport did not accept a batch. */
-const SEND_RETRY_MS = 10
+const SEND_RETRY_DELAY_MS = 10
 
 export type OwnBatch<T> = { readonly encodedBatch: Uint8Array; readonly content: T }
 
@@ -35,7 +35,7 @@ export type BatchForwarderOptions<T> = {
    * Called if the log contains a batch with this member's ID that neither this process nor an earlier one
    * created. Another process must be running from a copy of the data directory.
    */
-  readonly onBatchFromDuplicateMember: (incarnation: number, number: number) => void
+  readonly onOwnIdUsedByOtherProcess: (incarnation: number, number: number) => void
 }
 
 export class BatchForwarder<T> {
@@ -67,11 +67,11 @@ export class BatchForwarder<T> {
     if (term === this.leaderTerm && leader === this.leaderId) return
     this.leaderTerm = term
     this.leaderId = leader
-    this.resendAll()
+    this.scheduleResendOfAllBatches()
   }
 
   /** Schedules all unresolved batches for resending, because they may have been lost. */
-  resendAll(): void {
+  scheduleResendOfAllBatches(): void {
     this.lastSentBatchNumber = null
     this.sendRetryAtMs = Number.NEGATIVE_INFINITY
   }
@@ -83,7 +83,7 @@ export class BatchForwarder<T> {
   createBatch(nowMs: number): { number: number; encodedBatch: Uint8Array } | null {
     const { inFlightBatches } = this
     if (!inFlightBatches.canAddBatch()) return null
-    const feedBatch = this.options.feed.buildNextBatch(inFlightBatches.next, nowMs)
+    const feedBatch = this.options.feed.buildNextBatch(inFlightBatches.nextBatchNumber, nowMs)
     if (feedBatch === null) return null
     // Copy the encoded batch, because it may have to be resent to another leader.
     const encodedBatch = Uint8Array.from(feedBatch.encodedBatch)
@@ -99,7 +99,7 @@ export class BatchForwarder<T> {
   /** Returns this member's unapplied batches, in order. */
   unresolvedBatches(): { number: number; encodedBatch: Uint8Array }[] {
     const last = this.options.feed.lastAppliedBatch(this.options.memberId)
-    this.detectDuplicateMemberBatch(last.incarnation, last.number)
+    this.reportBatchIfFromOtherProcess(last.incarnation, last.number)
     return this.inFlightBatches
       .unappliedBatches(last)
       .map(({ number, content }) => ({ number, encodedBatch: content.encodedBatch }))
@@ -117,7 +117,7 @@ export class BatchForwarder<T> {
       inFlightBatches.inFlightCount > 0 &&
       nowMs >= this.lastSentAtMs + this.options.resendAfterMs
     )
-      this.resendAll()
+      this.scheduleResendOfAllBatches()
     if (this.hasUnsentBatch && inFlightBatches.inFlightCount > 0)
       for (const b of this.unresolvedBatches())
         if (this.lastSentBatchNumber === null || isLaterBatchNumber(b.number, this.lastSentBatchNumber)) {
@@ -125,7 +125,9 @@ export class BatchForwarder<T> {
           this.resentBatchCount++
         }
     if (
-      piggyback ? inFlightBatches.inFlightCount >= MAX_BATCHES_IN_FLIGHT_TO_LEADER : this.isWaitingForLeader
+      piggyback
+        ? inFlightBatches.inFlightCount >= MAX_BATCHES_IN_FLIGHT_TO_LEADER
+        : this.mustAwaitLeaderMessage
     )
       return
     // Refreshes of known BitTorrent peers wait until they are due. If they were piggybacked on every
@@ -138,7 +140,7 @@ export class BatchForwarder<T> {
   }
 
   /** True if the next batch must wait for a message from the leader. */
-  get isWaitingForLeader(): boolean {
+  get mustAwaitLeaderMessage(): boolean {
     return (
       this.inFlightBatches.inFlightCount >=
       (this.options.feed.acknowledgesBeforeCommit ? MAX_BATCHES_IN_FLIGHT_TO_LEADER : 1)
@@ -149,7 +151,7 @@ export class BatchForwarder<T> {
   private get hasUnsentBatch(): boolean {
     return (
       this.lastSentBatchNumber === null ||
-      nextBatchNumber(this.lastSentBatchNumber) !== this.inFlightBatches.next
+      nextBatchNumber(this.lastSentBatchNumber) !== this.inFlightBatches.nextBatchNumber
     )
   }
 
@@ -161,7 +163,7 @@ export class BatchForwarder<T> {
         section,
       )
     ) {
-      this.sendRetryAtMs = nowMs + SEND_RETRY_MS
+      this.sendRetryAtMs = nowMs + SEND_RETRY_DELAY_MS
       return false
     }
     this.lastSentBatchNumber = number
@@ -179,7 +181,7 @@ export class BatchForwarder<T> {
       inFlightBatches.inFlightCount > 0
         ? this.lastSentAtMs + this.options.resendAfterMs
         : Number.POSITIVE_INFINITY
-    return this.isWaitingForLeader
+    return this.mustAwaitLeaderMessage
       ? again
       : Math.min(again, this.options.feed.nextDueMs(nowMs, this.options.linger.lingerMs))
   }
@@ -192,31 +194,32 @@ export class BatchForwarder<T> {
 
   /** Rejects the batches from `number` on. Called directly when this member is the leader. */
   rejectBatchesFrom(epoch: number, number: number): void {
-    for (const { content } of this.inFlightBatches.takeRejected(epoch, number)) {
+    for (const { content } of this.inFlightBatches.takeRejectedBatches(epoch, number)) {
       this.rejectedBatchCount++
       this.options.feed.reportOutcome(content.content, 'refused')
     }
     if (this.lastSentBatchNumber !== null && !isLaterBatchNumber(number, this.lastSentBatchNumber))
       this.lastSentBatchNumber = (number - 1) | 0
-    this.options.feed.publishOutcomes()
+    this.options.feed.notifyFrontEndsOfOutcomes()
   }
 
   /** Called when the state machine has applied a batch and reported the outcome of its changes. */
   onBatchApplied(member: number, incarnation: number, number: number): void {
     if (member !== this.options.memberId) return
-    this.detectDuplicateMemberBatch(incarnation, number)
-    this.inFlightBatches.takeApplied(incarnation, number)
+    this.reportBatchIfFromOtherProcess(incarnation, number)
+    this.inFlightBatches.takeAppliedBatches(incarnation, number)
   }
 
   /**
-   * Calls `onBatchFromDuplicateMember` unless this process or an earlier start of this member created the
+   * Calls `onOwnIdUsedByOtherProcess` unless this process or an earlier start of this member created the
    * batch.
    */
-  private detectDuplicateMemberBatch(incarnation: number, number: number): void {
+  private reportBatchIfFromOtherProcess(incarnation: number, number: number): void {
     const batch =
-      incarnation === this.options.incarnation && isLaterBatchNumber(this.inFlightBatches.next, number)
+      incarnation === this.options.incarnation &&
+      isLaterBatchNumber(this.inFlightBatches.nextBatchNumber, number)
     if (incarnation >= this.options.incarnation && !batch)
-      this.options.onBatchFromDuplicateMember(incarnation, number)
+      this.options.onOwnIdUsedByOtherProcess(incarnation, number)
   }
 
   /**
@@ -225,17 +228,17 @@ export class BatchForwarder<T> {
    */
   onSnapshotRestored(): void {
     const last = this.options.feed.lastAppliedBatch(this.options.memberId)
-    this.detectDuplicateMemberBatch(last.incarnation, last.number)
-    for (const b of this.inFlightBatches.takeApplied(last.incarnation, last.number))
+    this.reportBatchIfFromOtherProcess(last.incarnation, last.number)
+    for (const b of this.inFlightBatches.takeAppliedBatches(last.incarnation, last.number))
       this.options.feed.reportOutcome(b.content.content, 'applied')
-    this.options.feed.publishOutcomes()
+    this.options.feed.notifyFrontEndsOfOutcomes()
   }
 
   /** Times out the changes that arrived before `beforeMs` and reports their outcome as unknown. */
   timeOutChangesBefore(beforeMs: number): void {
-    const timedOut = this.inFlightBatches.markTimedOut(beforeMs)
+    const timedOut = this.inFlightBatches.markBatchesTimedOut(beforeMs)
     for (const b of timedOut) this.options.feed.reportOutcome(b.content.content, 'unknown')
     const dropped = this.options.feed.dropUnbatchedChanges(beforeMs)
-    if (timedOut.length > 0 || dropped > 0) this.options.feed.publishOutcomes()
+    if (timedOut.length > 0 || dropped > 0) this.options.feed.notifyFrontEndsOfOutcomes()
   }
 }

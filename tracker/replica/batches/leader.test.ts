@@ -12,7 +12,7 @@ test('batches of a removed member are not appended after its removal', () => {
   const ledger = new LedgerMachine()
   const feed = new FakeClientFeed(1, 1, ledger)
   const linger = { lingerMs: 2 }
-  const onBatchFromDuplicateMember = (): void => assert.fail('this test must not create a batch')
+  const onOwnIdUsedByOtherProcess = (): void => assert.fail('this test must not create a batch')
   const forwarder = new BatchForwarder({
     memberId: 1,
     incarnation: 1,
@@ -20,7 +20,7 @@ test('batches of a removed member are not appended after its removal', () => {
     linger,
     sendBatch: () => true,
     resendAfterMs: 1000,
-    onBatchFromDuplicateMember,
+    onOwnIdUsedByOtherProcess,
   })
   const leading = new LeaderBatcher({
     memberId: 1,
@@ -60,7 +60,7 @@ test('a follower piggybacks a batch on its append acknowledgement, unless the pe
     feed,
     linger: { lingerMs: 2 },
     resendAfterMs: 1000,
-    onBatchFromDuplicateMember: () => {},
+    onOwnIdUsedByOtherProcess: () => {},
     sendBatch: () => ++sent > 0,
   })
   const sentAfter = (nowMs: number, piggyback: boolean): number => {

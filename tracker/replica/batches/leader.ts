@@ -2,7 +2,7 @@
 // and stamps it with the cluster time. Rejects batches while no majority can write to disk. An accepted batch
 // is proposed or rejected; if leadership is lost first, its member resends it to the next leader.
 
-import { batchNumberOf, ExpectedBatches, epochOf, packEpochAndNumber } from './batches.ts'
+import { ExpectedBatches, packEpochAndNumber, unpackBatchNumber, unpackRejectionEpoch } from './batches.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import type { ChangeFeed } from './feed.ts'
 import type { BatchForwarder } from './forward.ts'
@@ -19,7 +19,7 @@ const PROPOSE_THRESHOLD_BYTES = 64 * 1024
  */
 const MAX_COMMIT_WAIT_MS = 50
 /** Interval between an idle leader's empty entries, which advance the cluster time so that peers expire. */
-const IDLE_ENTRY_INTERVAL_MS = 1000
+const EMPTY_ENTRY_INTERVAL_WHEN_IDLE_MS = 1000
 /**
  * Retry delay after Raft dropped a proposal, because of too much uncommitted data or a leadership transfer.
  */
@@ -68,8 +68,8 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private lastEntryAtMs = Number.NEGATIVE_INFINITY
   private proposalRetryAtMs = Number.NEGATIVE_INFINITY
   /** True while proposals are paused for a leadership transfer. */
-  pausedForTransfer = false
-  private rejectingChanges = false
+  isPausedForLeaderTransfer = false
+  private lacksWritableMajority = false
   /** Number of batches that this leader has proposed for other members. */
   proposedRemoteBatchCount = 0
   rejectedBatchCount = 0
@@ -83,11 +83,11 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
 
   onBecameLeader(nowMs: number): void {
     const { feed, forwarder } = this.options
-    this.clusterClock = new ClusterClock(feed.timeMs(), nowMs)
+    this.clusterClock = new ClusterClock(feed.lastAppliedEntryTimeMs(), nowMs)
     this.expectedBatches = new ExpectedBatches(this.options.term(), (member) => feed.lastAppliedBatch(member))
     this.clearQueuedBatches()
     this.isLeading = true
-    this.pausedForTransfer = false
+    this.isPausedForLeaderTransfer = false
     this.isBootstrapEntryProposed = false
     this.proposalRetryAtMs = Number.NEGATIVE_INFINITY
     // Queue the batches that this member created before it became leader and that are not applied yet.
@@ -126,7 +126,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   nextDueMs(nowMs: number): number {
-    if (this.pausedForTransfer || this.rejectingChanges || this.options.areProposalsPaused())
+    if (this.isPausedForLeaderTransfer || this.lacksWritableMajority || this.options.areProposalsPaused())
       return Number.POSITIVE_INFINITY
     const notBeforeMs = Math.max(this.proposalRetryAtMs, this.commitWaitEndsAtMs)
     if (nowMs < notBeforeMs) return notBeforeMs
@@ -137,7 +137,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     const lingerEndMs =
       this.queuedBatches.length > 0 ? this.lastEntryAtMs + linger.lingerMs : Number.POSITIVE_INFINITY
     return Math.min(
-      this.lastEntryAtMs + IDLE_ENTRY_INTERVAL_MS,
+      this.lastEntryAtMs + EMPTY_ENTRY_INTERVAL_WHEN_IDLE_MS,
       lingerEndMs,
       feed.nextDueMs(nowMs, linger.lingerMs),
     )
@@ -189,8 +189,8 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   /** Handles a batch that another member sent to the leader of `term`. Copies its bytes. */
   receiveBatch(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
     if (term !== this.options.term()) return
-    const number = batchNumberOf(wire)
-    const rejectionEpoch = epochOf(wire)
+    const number = unpackBatchNumber(wire)
+    const rejectionEpoch = unpackRejectionEpoch(wire)
     if (!this.options.feed.isValidEncodedBatch(section, member, incarnation, number)) {
       this.invalidBatchCount++
       return
@@ -212,9 +212,9 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     const { member, incarnation, number, rejectionEpoch } = section
     const verdict = this.expectedBatches.classifyBatch(term, member, incarnation, number, rejectionEpoch)
     if (verdict === 'early') this.outOfOrderBatchCount++
-    if (verdict === 'refused') this.repeatRejection(member, incarnation, rejectionEpoch)
+    if (verdict === 'refused') this.resendBatchRejection(member, incarnation, rejectionEpoch)
     if (verdict !== 'accept') return
-    if (this.rejectingChanges) this.rejectBatch(member, incarnation, number, rejectionEpoch)
+    if (this.lacksWritableMajority) this.rejectBatch(member, incarnation, number, rejectionEpoch)
     else if (this.queuedBatchBytes < MAX_QUEUED_BATCH_BYTES) this.enqueueBatch(section)
   }
 
@@ -236,11 +236,11 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   /** Sets whether no majority can write to disk. While true, queued and incoming batches are rejected. */
-  setRejectingChanges(rejecting: boolean): void {
-    this.rejectingChanges = rejecting
+  setLacksWritableMajority(rejecting: boolean): void {
+    this.lacksWritableMajority = rejecting
     if (!rejecting) return
     this.options.feed.rejectUnbatchedChanges()
-    this.options.feed.publishOutcomes()
+    this.options.feed.notifyFrontEndsOfOutcomes()
     const seen = new Set<number>()
     const queued = this.queuedBatches
     this.clearQueuedBatches()
@@ -259,11 +259,11 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     else this.options.sendRejection(member, incarnation, packEpochAndNumber(epoch, number))
   }
 
-  private repeatRejection(member: number, incarnation: number, epoch: number): void {
+  private resendBatchRejection(member: number, incarnation: number, epoch: number): void {
     this.options.sendRejection(
       member,
       incarnation,
-      packEpochAndNumber(epoch, this.expectedBatches.next(member)),
+      packEpochAndNumber(epoch, this.expectedBatches.nextBatchNumber(member)),
     )
   }
 }

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { Linger } from './linger.ts'
 
 const lingerAfterCycles = (linger: Linger, cycles: number, ms: number): number => {
-  for (let i = 0; i < cycles; i++) linger.recordWriteCycle(ms)
+  for (let i = 0; i < cycles; i++) linger.recordProposeAndWriteTime(ms)
   return linger.lingerMs
 }
 

@@ -3,17 +3,17 @@
 // little relative latency and saves CPU.
 
 /** Changes accumulate for this multiple of the average time that it takes to propose and write an entry. */
-const LINGER_IN_WRITE_CYCLES = 3
+const LINGER_TO_LOG_WRITE_TIME_RATIO = 3
 /**
  * Weight of the latest sample in the exponential moving average of the time to propose and write an entry.
  */
 const MOVING_AVERAGE_WEIGHT = 1 / 8
 /** Maximum time for which changes accumulate before a batch is sent, as a multiple of `--linger`. */
-const MAX_LINGER_FACTOR = 4
+const MAX_TO_MIN_LINGER_RATIO = 4
 
 export class Linger {
   private readonly minLingerMs: number
-  private averageWriteCycleMs = 0
+  private averageProposeAndWriteMs = 0
   lingerMs: number
 
   /** `minMs` is the value of `--linger`: the minimum time for which changes accumulate. */
@@ -23,11 +23,11 @@ export class Linger {
   }
 
   /** Records how long a loop iteration took until its disk write ended, and adapts the linger time. */
-  recordWriteCycle(ms: number): void {
-    this.averageWriteCycleMs += (ms - this.averageWriteCycleMs) * MOVING_AVERAGE_WEIGHT
+  recordProposeAndWriteTime(ms: number): void {
+    this.averageProposeAndWriteMs += (ms - this.averageProposeAndWriteMs) * MOVING_AVERAGE_WEIGHT
     this.lingerMs = Math.min(
-      Math.max(LINGER_IN_WRITE_CYCLES * this.averageWriteCycleMs, this.minLingerMs),
-      MAX_LINGER_FACTOR * this.minLingerMs,
+      Math.max(LINGER_TO_LOG_WRITE_TIME_RATIO * this.averageProposeAndWriteMs, this.minLingerMs),
+      MAX_TO_MIN_LINGER_RATIO * this.minLingerMs,
     )
   }
 }

@@ -50,7 +50,7 @@ export class PendingProposals {
   }
 
   /** Reports the outcome of each proposal whose index is at most that of the entry just applied. */
-  resolveApplied(index: number, term: number): void {
+  resolveUpToAppliedEntry(index: number, term: number): void {
     for (
       let w = this.proposalsAwaitingCommit[0];
       w !== undefined && w.index <= index;

@@ -31,11 +31,11 @@ export type IncarnationState = 'current' | 'unconfirmed' | 'superseded'
 const MAX_ADDRESSES_PER_MEMBER = 3
 
 export class AdvertisedAddresses {
-  private readonly senderProcessStateOf: (advertised: AdvertisedAddress) => IncarnationState
+  private readonly incarnationStateOf: (advertised: AdvertisedAddress) => IncarnationState
   private readonly addressesByMember = new Map<number, AdvertisedAddress[]>()
 
   constructor(stateOf: (advertised: AdvertisedAddress) => IncarnationState) {
-    this.senderProcessStateOf = stateOf
+    this.incarnationStateOf = stateOf
   }
 
   /** Records the address that a member's process advertised. A later address from that process is ignored. */
@@ -50,16 +50,16 @@ export class AdvertisedAddresses {
     const others = before.filter((w) => w !== same)
     this.addressesByMember.set(
       advertised.id,
-      this.sortCurrentProcessFirst([record, ...others]).slice(0, MAX_ADDRESSES_PER_MEMBER),
+      this.sortCurrentIncarnationFirst([record, ...others]).slice(0, MAX_ADDRESSES_PER_MEMBER),
     )
     for (const id of this.addressesByMember.keys())
       if (this.addressesByMember.size > MAX_MEMBERS) this.addressesByMember.delete(id)
   }
 
   /** Sorts addresses by the process that sent them: current, unconfirmed, superseded, each newest first. */
-  private sortCurrentProcessFirst(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
+  private sortCurrentIncarnationFirst(incarnations: readonly AdvertisedAddress[]): AdvertisedAddress[] {
     const rank = (w: AdvertisedAddress): number =>
-      ['superseded', 'unconfirmed', 'current'].indexOf(this.senderProcessStateOf(w))
+      ['superseded', 'unconfirmed', 'current'].indexOf(this.incarnationStateOf(w))
     return incarnations.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
   }
 
@@ -82,12 +82,12 @@ export class AdvertisedAddresses {
   /** Returns each member's new addresses: from its confirmed process, then from a usable unconfirmed one. */
   private addressesNotInDirectory(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
     return directory.members.flatMap(({ id, address }) => {
-      const incarnations = this.sortCurrentProcessFirst(this.addressesByMember.get(id) ?? [])
-      const current = incarnations.find((w) => this.senderProcessStateOf(w) === 'current')
+      const incarnations = this.sortCurrentIncarnationFirst(this.addressesByMember.get(id) ?? [])
+      const current = incarnations.find((w) => this.incarnationStateOf(w) === 'current')
       const allowUnconfirmed = leader === 0 || leader === id
       const open = incarnations.find(
         (w) =>
-          this.senderProcessStateOf(w) === 'unconfirmed' && (allowUnconfirmed || (seen && w.seen === true)),
+          this.incarnationStateOf(w) === 'unconfirmed' && (allowUnconfirmed || (seen && w.seen === true)),
       )
       return [current, open].filter((w) => w !== undefined && w.address !== address) as AdvertisedAddress[]
     })

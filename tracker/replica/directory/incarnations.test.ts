@@ -28,7 +28,7 @@ const incarnationInfoOf = (
 const connectingMemberContext = (change: Partial<ConnectingMemberContext> = {}): ConnectingMemberContext => ({
   name: 'r2',
   isLeader: true,
-  claimsLeaderId: false,
+  hasSameIdAsLeader: false,
   matchIndex: 0,
   otherProcessWithSameId: null,
   ...change,
@@ -87,7 +87,7 @@ const ADMISSION_CASES: readonly (readonly [
   [
     'a copy of the connected leader',
     incarnationInfoOf('b', 5, 49),
-    { isLeader: false, claimsLeaderId: true, otherProcessWithSameId: { alive: false } },
+    { isLeader: false, hasSameIdAsLeader: true, otherProcessWithSameId: { alive: false } },
     'older life, final',
   ],
   [
@@ -111,7 +111,7 @@ const ADMISSION_CASES: readonly (readonly [
   [
     'a duplicate of the leader',
     incarnationInfoOf('b', 5, 50),
-    { isLeader: false, claimsLeaderId: true, otherProcessWithSameId: { alive: true } },
+    { isLeader: false, hasSameIdAsLeader: true, otherProcessWithSameId: { alive: true } },
     'doubled, final',
   ],
 ]

@@ -39,7 +39,7 @@ export type ConnectingMemberContext = {
    * True if the connecting member's ID is the leader's. A duplicate of the leader's process is rejected
    * permanently, even by a follower.
    */
-  readonly claimsLeaderId: boolean
+  readonly hasSameIdAsLeader: boolean
   /** The connecting member's match index, or 0 if it has none or this member is not the leader. */
   readonly matchIndex: number
   /**
@@ -112,7 +112,7 @@ export class IncarnationRegistry {
    */
   private readonly lastAdmittedByMemberId = new Map<number, IncarnationInfo>()
   /** Member ID, term and random process ID (`nonce`) of the leader whose status report was accepted last. */
-  private lastReportingLeader = { id: 0, term: 0, nonce: '' }
+  private leaderOfLastStatusReport = { id: 0, term: 0, nonce: '' }
   /** The reason why this data directory must not be used again, or ''. */
   private permanentRejectionReason = ''
   /**
@@ -163,7 +163,7 @@ export class IncarnationRegistry {
     context: ConnectingMemberContext,
   ): Rejection | null {
     if (info === null) return null
-    const rejection = this.findCopyRejection(id, info, context)
+    const rejection = this.rejectionIfDataDirIsCopy(id, info, context)
     if (rejection !== null) {
       if (rejection.code === 'held') return rejection
       this.rejectedConnectionCount++
@@ -175,7 +175,7 @@ export class IncarnationRegistry {
     return null
   }
 
-  private findCopyRejection(
+  private rejectionIfDataDirIsCopy(
     id: number,
     info: IncarnationInfo,
     context: ConnectingMemberContext,
@@ -186,7 +186,7 @@ export class IncarnationRegistry {
     const staleCopyRejection = (reason: string): Rejection => ({
       code: 'older life',
       message: staleCopyMessage(label, reason),
-      final: context.isLeader || (context.claimsLeaderId && context.otherProcessWithSameId !== null),
+      final: context.isLeader || (context.hasSameIdAsLeader && context.otherProcessWithSameId !== null),
     })
     if (known !== undefined && info.began < known.batch)
       return staleCopyRejection(
@@ -209,7 +209,7 @@ export class IncarnationRegistry {
     return {
       code: 'doubled',
       message: duplicateProcessMessage(label),
-      final: context.isLeader || context.claimsLeaderId,
+      final: context.isLeader || context.hasSameIdAsLeader,
     }
   }
 
@@ -287,9 +287,9 @@ export class IncarnationRegistry {
     { id, term }: { id: number; term: number },
   ): boolean {
     const nonce = reported.find((k) => k.id === id)?.nonce ?? ''
-    const { lastReportingLeader: previousLeader } = this
+    const { leaderOfLastStatusReport: previousLeader } = this
     if (previousLeader.id === id && previousLeader.term === term) return previousLeader.nonce === nonce
-    this.lastReportingLeader = { id, term, nonce }
+    this.leaderOfLastStatusReport = { id, term, nonce }
     return true
   }
 
@@ -336,7 +336,7 @@ export class IncarnationRegistry {
  * Checks that a connecting member does not run from a copied data directory. Returns the rejection, or null
  * to admit it.
  */
-export const rejectionIfCopiedMember = (
+export const rejectionIfRunningFromCopy = (
   registry: IncarnationRegistry,
   replica: Pick<Replica, 'isLeader' | 'status' | 'progress'>,
   hello: Pick<Hello, 'from' | 'name' | 'life'>,
@@ -350,7 +350,7 @@ export const rejectionIfCopiedMember = (
     matchIndex,
     otherProcessWithSameId,
     isLeader: replica.isLeader,
-    claimsLeaderId: replica.status.leader === from,
+    hasSameIdAsLeader: replica.status.leader === from,
   })
 }
 

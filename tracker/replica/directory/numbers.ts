@@ -9,7 +9,7 @@ import type { Member } from './directory.ts'
  * First cluster version whose member directory stores member numbers (`--id`). Older versions would drop
  * them.
  */
-export const MEMBER_NUMBERS_CLUSTER_VERSION = 3
+export const MIN_VERSION_WITH_MEMBER_NUMBERS = 3
 /** Maximum member number (`--id`). */
 export const MAX_MEMBER_NUMBER = 65_535
 
@@ -17,7 +17,7 @@ export const MAX_MEMBER_NUMBER = 65_535
  * Returns the name's trailing number plus one: 1 for r0, 3 for skep-2. Returns 0 if there is none or it is
  * too large.
  */
-export const memberNumberFromName = (name: string): number => {
+export const memberNumberFromNameSuffix = (name: string): number => {
   const number = Number(/\d+$/.exec(name)?.[0] ?? Number.NaN) + 1
   return number <= MAX_MEMBER_NUMBER ? number : 0
 }
@@ -37,18 +37,18 @@ export const memberNumbersOf = (members: readonly Member[]): ReadonlyMap<number,
   for (const { name, number } of named) if (number !== undefined) numbers.set(name, number)
   const unassigned = named.filter((m) => !numbers.has(m.name))
   for (const { name } of unassigned) {
-    const number = memberNumberFromName(name)
-    if (number > 0 && !isNumberTaken(numbers, number)) numbers.set(name, number)
+    const number = memberNumberFromNameSuffix(name)
+    if (number > 0 && !isMemberNumberTaken(numbers, number)) numbers.set(name, number)
   }
   for (const { name } of unassigned)
-    if (!numbers.has(name)) numbers.set(name, lowestFreeNumber([...numbers.values()]))
+    if (!numbers.has(name)) numbers.set(name, lowestFreeMemberNumber([...numbers.values()]))
   return new Map(members.map((m) => [m.id, m.number ?? numbers.get(m.name)!]))
 }
 
-const isNumberTaken = (numbers: ReadonlyMap<string, number>, number: number): boolean =>
+const isMemberNumberTaken = (numbers: ReadonlyMap<string, number>, number: number): boolean =>
   [...numbers.values()].includes(number)
 
-export const lowestFreeNumber = (taken: readonly number[]): number => {
+export const lowestFreeMemberNumber = (taken: readonly number[]): number => {
   let number = 1
   while (taken.includes(number)) number++
   return number

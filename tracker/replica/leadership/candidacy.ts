@@ -47,7 +47,7 @@ export class Candidacy {
   }
 
   /** Returns true if a message of this type must be ignored because the member has just restarted. */
-  shouldIgnoreAfterRestart(type: number, nowMs: number): boolean {
+  ignoresMessageSoonAfterRestart(type: number, nowMs: number): boolean {
     if (nowMs >= this.noVotingUntilMs) return false
     if (type !== MSG_VOTE && type !== MSG_PRE_VOTE && type !== MSG_TIMEOUT_NOW) return false
     this.ignoredVoteRequests++

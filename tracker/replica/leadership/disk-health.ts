@@ -28,7 +28,7 @@ export class DiskHealth {
   }
 
   /** Returns true if no majority can write to disk, in either half of a joint configuration. */
-  isMajorityFailing(confState: ConfState, nowMs: number): boolean {
+  lacksWritableMajority(confState: ConfState, nowMs: number): boolean {
     if (this.failureReportExpiryByMember.size === 0) return false
     return [confState.voters, confState.votersOutgoing].some((voters) => {
       const ready = voters.filter((id) => this.canWriteToDisk(id, nowMs)).length

@@ -59,13 +59,13 @@ test('disk failure reports expire and count in both halves of a joint configurat
   })
   assert.equal(votes.recordDiskState(1, true, 0), true)
   assert.equal(votes.recordDiskState(1, true, 10), false)
-  assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 10), false)
+  assert.equal(votes.lacksWritableMajority(conf([1, 2, 3]), 10), false)
   votes.recordDiskState(2, true, 20)
-  assert.equal(votes.isMajorityFailing(conf([1, 2, 3]), 20), true)
-  assert.equal(votes.isMajorityFailing(conf([1, 2, 3, 4, 5]), 20), false)
-  assert.equal(votes.isMajorityFailing(conf([3, 4, 5], [1, 2, 3]), 20), true)
+  assert.equal(votes.lacksWritableMajority(conf([1, 2, 3]), 20), true)
+  assert.equal(votes.lacksWritableMajority(conf([1, 2, 3, 4, 5]), 20), false)
+  assert.equal(votes.lacksWritableMajority(conf([3, 4, 5], [1, 2, 3]), 20), true)
   assert.equal(
-    votes.isMajorityFailing(conf([1, 2, 3]), 2015),
+    votes.lacksWritableMajority(conf([1, 2, 3]), 2015),
     false,
     'the failure report of the first member has expired',
   )

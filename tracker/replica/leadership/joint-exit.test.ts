@@ -12,25 +12,25 @@ const confStateOf = (voters: number[], learners: number[], votersOutgoing: numbe
   learnersNext: [],
   autoLeave: false,
 })
-const membersAllowedEntries = (end: LeaveJointGuard, commit: number): number[] =>
+const membersThatMayReceiveEntries = (end: LeaveJointGuard, commit: number): number[] =>
   [1, 2, 3].filter((to) => end.canSendEntries(to, commit))
 
 test('demoted voters get no entries after leaving a joint configuration until a later entry commits', () => {
   const end = new LeaveJointGuard(confStateOf([1, 2, 3], []), 10)
-  assert.deepEqual(membersAllowedEntries(end, 11), [1, 2, 3])
+  assert.deepEqual(membersThatMayReceiveEntries(end, 11), [1, 2, 3])
   end.onConfigurationChange(confStateOf([1], [], [1, 2, 3]), 20)
-  assert.deepEqual(membersAllowedEntries(end, 20), [1, 2, 3])
+  assert.deepEqual(membersThatMayReceiveEntries(end, 20), [1, 2, 3])
   end.onConfigurationChange(confStateOf([1], [2, 3]), 25)
-  assert.deepEqual(membersAllowedEntries(end, 25), [1])
-  assert.deepEqual(membersAllowedEntries(end, 26), [1, 2, 3])
+  assert.deepEqual(membersThatMayReceiveEntries(end, 25), [1])
+  assert.deepEqual(membersThatMayReceiveEntries(end, 26), [1, 2, 3])
 })
 
 test('after a restart, a learner gets no entries until the first commit', () => {
   const end = new LeaveJointGuard(confStateOf([1, 2], [3]), 7)
-  assert.deepEqual(membersAllowedEntries(end, 7), [1, 2])
-  assert.deepEqual(membersAllowedEntries(end, 8), [1, 2, 3])
+  assert.deepEqual(membersThatMayReceiveEntries(end, 7), [1, 2])
+  assert.deepEqual(membersThatMayReceiveEntries(end, 8), [1, 2, 3])
   end.onConfigurationChange(confStateOf([1, 2], [3]), 9)
-  assert.deepEqual(membersAllowedEntries(end, 9), [1, 2, 3])
+  assert.deepEqual(membersThatMayReceiveEntries(end, 9), [1, 2, 3])
 })
 
 test('leaving a joint configuration is in progress until the proposal is decided or leadership changes', async () => {
@@ -38,9 +38,9 @@ test('leaving a joint configuration is in progress until the proposal is decided
   const [first, second] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()]
   end.onLeaveJointProposed(first.promise)
   first.resolve('applied')
-  await end.pendingLeaveProposal
-  assert.equal(end.pendingLeaveProposal, null)
+  await end.pendingLeaveJointProposal
+  assert.equal(end.pendingLeaveJointProposal, null)
   end.onLeaveJointProposed(second.promise)
-  end.forgetLeaveProposal()
-  assert.equal(end.pendingLeaveProposal, null)
+  end.forgetLeaveJointProposal()
+  assert.equal(end.pendingLeaveJointProposal, null)
 })

@@ -15,14 +15,14 @@ export class LeaveJointGuard {
    * Resolves when this member's proposal to leave the joint configuration has an outcome. Null if there is
    * none in progress.
    */
-  pendingLeaveProposal: Promise<void> | null = null
+  pendingLeaveJointProposal: Promise<void> | null = null
   private isJoint = false
   /**
    * The members that may be sent entries just after a joint configuration has ended, until a later entry
    * commits. Null means all members.
    */
   private allowedEntryRecipients: ReadonlySet<number> | null = null
-  private restrictedUntilAfterIndex = 0
+  private restrictedUntilCommitExceeds = 0
 
   /**
    * At first only voters are sent entries, because after a restart or snapshot a joint configuration may have
@@ -35,19 +35,19 @@ export class LeaveJointGuard {
 
   private restrictEntriesToVoters({ voters, votersOutgoing }: ConfState, index: number): void {
     this.allowedEntryRecipients = new Set([...voters, ...votersOutgoing])
-    this.restrictedUntilAfterIndex = index
+    this.restrictedUntilCommitExceeds = index
   }
 
   onLeaveJointProposed(outcome: Promise<unknown>): void {
     const decided: Promise<void> = outcome.then(() => {
-      if (this.pendingLeaveProposal === decided) this.pendingLeaveProposal = null
+      if (this.pendingLeaveJointProposal === decided) this.pendingLeaveJointProposal = null
     })
-    this.pendingLeaveProposal = decided
+    this.pendingLeaveJointProposal = decided
   }
 
   /** Stops waiting for the proposal to leave the joint configuration. Called when leadership changes. */
-  forgetLeaveProposal(): void {
-    this.pendingLeaveProposal = null
+  forgetLeaveJointProposal(): void {
+    this.pendingLeaveJointProposal = null
   }
 
   /** Records the configuration that resulted from entry `index`. */
@@ -59,7 +59,7 @@ export class LeaveJointGuard {
 
   /** Returns true if `to` may be sent entries at commit index `commit`. */
   canSendEntries(to: number, commit: number): boolean {
-    if (this.allowedEntryRecipients !== null && commit > this.restrictedUntilAfterIndex)
+    if (this.allowedEntryRecipients !== null && commit > this.restrictedUntilCommitExceeds)
       this.allowedEntryRecipients = null
     return this.allowedEntryRecipients === null || this.allowedEntryRecipients.has(to)
   }

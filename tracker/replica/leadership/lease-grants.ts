@@ -1,7 +1,7 @@
 // Read leases of a follower or learner. The leader grants them, and each grant takes effect once its commit
 // index is applied. Grants do not outlive their term.
 
-import { followerLeaseUntil, type LeaseGrant } from './lease.ts'
+import { followerLeaseExpiryMs, type LeaseGrant } from './lease.ts'
 
 /**
  * Maximum number of lease grants that wait for their commit index to be applied. When the list is full, the
@@ -26,7 +26,7 @@ export class FollowerLeaseGrants {
 
   /** Adds the read lease granted in a leader's frame of the current term. */
   add(grant: LeaseGrant, applied: number): void {
-    const untilMs = followerLeaseUntil(grant, Number.POSITIVE_INFINITY, this.leaseDurationMs)
+    const untilMs = followerLeaseExpiryMs(grant, Number.POSITIVE_INFINITY, this.leaseDurationMs)
     if (!(untilMs > this.leaseUntilMs)) return
     if (grant.leaderCommitIndex <= applied) {
       this.leaseUntilMs = untilMs

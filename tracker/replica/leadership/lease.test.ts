@@ -4,7 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { ClusterClock } from '../batches/cluster-clock.ts'
-import { currentTenure, followerLeaseUntil, leaderLeaseUntil, leaseDurationMs, NO_TENURE } from './lease.ts'
+import {
+  currentTenure,
+  followerLeaseExpiryMs,
+  leaderLeaseExpiryMs,
+  leaseDurationMs,
+  NO_TENURE,
+} from './lease.ts'
 
 const confStateOf = (voters: number[], votersOutgoing: number[] = []) => ({
   voters,
@@ -28,45 +34,48 @@ const BASE_LEASE_INPUT = {
 
 test("a leader's lease starts at its latest timestamp that a majority has echoed", () => {
   assert.equal(BASE_LEASE_INPUT.leaseDurationMs, 1710)
-  assert.equal(leaderLeaseUntil(BASE_LEASE_INPUT), 900 + 1710)
-  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 2, 3, 4, 5]) }), 400 + 1710)
+  assert.equal(leaderLeaseExpiryMs(BASE_LEASE_INPUT), 900 + 1710)
   assert.equal(
-    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 4, 5]) }),
+    leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 2, 3, 4, 5]) }),
+    400 + 1710,
+  )
+  assert.equal(
+    leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 4, 5]) }),
     Number.NEGATIVE_INFINITY,
   )
 })
 
 test('a joint configuration needs echoes from a majority of both halves', () => {
   assert.equal(
-    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 2, 4], [1, 3, 5]) }),
+    leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 2, 4], [1, 3, 5]) }),
     400 + 1710,
   )
   assert.equal(
-    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1], [1, 4, 5]) }),
+    leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, confState: confStateOf([1], [1, 4, 5]) }),
     Number.NEGATIVE_INFINITY,
   )
 })
 
 test("a leader has no lease before it applies an entry of its term or after it sends TimeoutNow; a sole voter's lease never ends", () => {
   assert.equal(
-    leaderLeaseUntil({ ...BASE_LEASE_INPUT, hasAppliedEntryOfOwnTerm: false }),
+    leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, hasAppliedEntryOfOwnTerm: false }),
     Number.NEGATIVE_INFINITY,
   )
-  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, timeoutNowSent: true }), Number.NEGATIVE_INFINITY)
+  assert.equal(leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, timeoutNowSent: true }), Number.NEGATIVE_INFINITY)
   assert.equal(
-    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1]) }),
+    leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, confState: confStateOf([1]) }),
     Number.POSITIVE_INFINITY,
   )
 })
 
 test('a leader that is not a voter does not count itself toward the majority for its lease', () => {
-  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([2, 3]) }), 400 + 1710)
+  assert.equal(leaderLeaseExpiryMs({ ...BASE_LEASE_INPUT, confState: confStateOf([2, 3]) }), 400 + 1710)
 })
 
 test("a follower's lease starts at its echoed timestamp minus the lease age, once the commit index is applied", () => {
   const grant = { echoedLocalTimeMs: 5000, leaderLeaseAgeMs: 300, leaderCommitIndex: 77 }
-  assert.equal(followerLeaseUntil(grant, 77, 1710), 6410)
-  assert.equal(followerLeaseUntil(grant, 76, 1710), Number.NEGATIVE_INFINITY)
+  assert.equal(followerLeaseExpiryMs(grant, 77, 1710), 6410)
+  assert.equal(followerLeaseExpiryMs(grant, 76, 1710), Number.NEGATIVE_INFINITY)
 })
 
 /**
@@ -85,7 +94,7 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
         // of the leader's clock.
         const voters = [1, ...others.map((_, i) => i + 2)]
         const echoedTimeMsByMember = new Map(others.map(([, ago], i) => [i + 2, -ago * own]))
-        const until = leaderLeaseUntil({
+        const until = leaderLeaseExpiryMs({
           ...BASE_LEASE_INPUT,
           nowMs: 0,
           confState: confStateOf(voters),

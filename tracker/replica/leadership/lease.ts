@@ -21,7 +21,7 @@ export const leaseDurationMs = (electionTicks: number, tickMs: number): number =
  * Returns the latest local timestamp that a majority of `voters` has echoed, or -Infinity if there is none.
  * This member counts as having echoed `nowMs`.
  */
-const majorityEchoTime = (
+const latestTimeEchoedByMajority = (
   voters: readonly number[],
   self: number,
   nowMs: number,
@@ -50,15 +50,15 @@ export type LeaderLeaseInput = {
  * Returns the time at which the leader's lease ends. A joint configuration requires a majority of both
  * halves.
  */
-export const leaderLeaseUntil = (f: LeaderLeaseInput): number => {
+export const leaderLeaseExpiryMs = (f: LeaderLeaseInput): number => {
   if (!f.hasAppliedEntryOfOwnTerm || f.timeoutNowSent) return Number.NEGATIVE_INFINITY
   const { voters, votersOutgoing } = f.confState
   // With a single voter, no other member can be elected.
   if (voters.length === 1 && voters[0] === f.selfId && votersOutgoing.length === 0)
     return Number.POSITIVE_INFINITY
   const since = Math.min(
-    majorityEchoTime(voters, f.selfId, f.nowMs, f.echoedTimeMsByMember),
-    majorityEchoTime(votersOutgoing, f.selfId, f.nowMs, f.echoedTimeMsByMember),
+    latestTimeEchoedByMajority(voters, f.selfId, f.nowMs, f.echoedTimeMsByMember),
+    latestTimeEchoedByMajority(votersOutgoing, f.selfId, f.nowMs, f.echoedTimeMsByMember),
   )
   return since + f.leaseDurationMs
 }
@@ -105,7 +105,7 @@ export type LeaseGrant = {
  * not applied yet. The lease counts from the follower's own timestamp that the leader echoed, minus the age
  * of the leader's lease.
  */
-export const followerLeaseUntil = (grant: LeaseGrant, appliedIndex: number, lease: number): number =>
+export const followerLeaseExpiryMs = (grant: LeaseGrant, appliedIndex: number, lease: number): number =>
   appliedIndex < grant.leaderCommitIndex
     ? Number.NEGATIVE_INFINITY
     : grant.echoedLocalTimeMs + lease - grant.leaderLeaseAgeMs

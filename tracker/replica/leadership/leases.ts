@@ -5,7 +5,7 @@ import type { ConfState, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { raftMessageType, TimestampEchoes } from '../transport/frames/echo.ts'
 import { type Frame, RAFT_MESSAGE_FRAME, type RaftHeaderFields } from '../transport/frames/frame.ts'
-import { currentTenure, type LeaderTenure, leaderLeaseUntil, NO_TENURE } from './lease.ts'
+import { currentTenure, type LeaderTenure, leaderLeaseExpiryMs, NO_TENURE } from './lease.ts'
 import { FollowerLeaseGrants } from './lease-grants.ts'
 
 export type LeaseInput = {
@@ -32,7 +32,7 @@ export class ReadLeaseTracker {
   private leaderId = 0
   /** Inputs from which the leader's lease was last computed, or null if this member is not the leader. */
   private lastLeaderLeaseInput: LeaseInput | null = null
-  private hasNewEcho = true
+  private hasNewTimestampEcho = true
   /** Time until which reads may be served, or -Infinity if there is no lease. */
   leaseUntilMs = Number.NEGATIVE_INFINITY
   tenure: LeaderTenure = NO_TENURE
@@ -63,7 +63,7 @@ export class ReadLeaseTracker {
   processFrame(frame: Frame, status: Status, applied: number): boolean {
     const isLeader = status.role === 'leader'
     this.timestampEchoes.recordFrameTimestamps(frame, isLeader)
-    this.hasNewEcho = true
+    this.hasNewTimestampEcho = true
     if (isLeader || frame.term !== status.term || frame.from !== status.leader) return false
     const { echoedLocalTimeMs, leaseAgeMs: leaderLeaseAgeMs, leaderCommitIndex } = frame
     if (frame.isLeader && Number.isFinite(echoedLocalTimeMs) && Number.isFinite(leaderLeaseAgeMs))
@@ -77,29 +77,29 @@ export class ReadLeaseTracker {
     this.tenure = currentTenure(this.tenure, f.status, f.nowMs)
     if (
       isLeader &&
-      !this.hasNewEcho &&
+      !this.hasNewTimestampEcho &&
       this.lastLeaderLeaseInput !== null &&
       isSameLeaseInput(f, this.lastLeaderLeaseInput)
     )
       return
     this.lastLeaderLeaseInput = isLeader ? f : null
-    this.hasNewEcho = false
+    this.hasNewTimestampEcho = false
     if (!f.readsAllowed) this.leaseUntilMs = Number.NEGATIVE_INFINITY
     else if (isLeader)
-      this.leaseUntilMs = leaderLeaseUntil({
+      this.leaseUntilMs = leaderLeaseExpiryMs({
         ...f,
         selfId: this.selfId,
         echoedTimeMsByMember: this.timestampEchoes.echoedTimeMsByMember,
         leaseDurationMs: this.leaseDurationMs,
       })
     else this.leaseUntilMs = this.grantsFromLeader.untilMs(f.appliedIndex)
-    if (isLeader && f.nowMs < this.leaseUntilMs) this.announceLease()
+    if (isLeader && f.nowMs < this.leaseUntilMs) this.notifyFollowersOfNewLease()
   }
 
   /**
    * Announces a new lease immediately, so that followers can serve without waiting for the next heartbeat.
    */
-  private announceLease(): void {
+  private notifyFollowersOfNewLease(): void {
     for (const id of this.timestampEchoes.echoedTimeMsByMember.keys())
       if (!this.membersToldOfLease.has(id) && this.timestampEchoes.timestampToEchoTo(id) >= 0) {
         this.membersToldOfLease.add(id)

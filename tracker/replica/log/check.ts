@@ -9,12 +9,12 @@ import { LogDamaged } from './log.ts'
 import type { LogMetadata, LogPosition, SyncCheckpoint } from './record.ts'
 import {
   decodeEntryRecord,
-  decodeMeta,
+  decodeLogMetadata,
   decodeSyncCheckpoint,
   entryKeyRange,
   identityKey,
   memberStartsKey,
-  metaKey,
+  metadataRecordKey,
   snapshotKey,
 } from './record.ts'
 import { snapshotFileName } from './snapshot.ts'
@@ -56,8 +56,8 @@ export const verifyAndLoadLog = async (
   const markBytes = disk.readCheckpointFile()
   const syncCheckpoint = markBytes === null ? null : decodeSyncCheckpoint(markBytes)
   if (markBytes !== null && syncCheckpoint === null && markBytes.some((b) => b !== 0))
-    throw damaged('both slots of the mark file are unreadable', 'mark file')
-  const metaBytes = readStoredValue(store, metaKey(group), damaged)
+    throw damaged('both slots of the sync checkpoint (mark) file are unreadable', 'mark file')
+  const metaBytes = readStoredValue(store, metadataRecordKey(group), damaged)
   if (metaBytes === undefined) {
     const left = await checkEntries(store, group, EMPTY_META, damaged, true)
     if (syncCheckpoint !== null || left.length > 0)
@@ -71,10 +71,11 @@ export const verifyAndLoadLog = async (
       entrySizesBytes: [],
     }
   }
-  const meta = decodeMeta(metaBytes)
+  const meta = decodeLogMetadata(metaBytes)
   if (meta === null) throw damaged('the metadata record is corrupt', 'metadata record')
   if (isNew) throw damaged('the directory contains records but no FORMAT file')
-  if (syncCheckpoint === null && !isInitialMeta(meta)) throw damaged('the mark file is missing', 'mark file')
+  if (syncCheckpoint === null && !isInitialMeta(meta))
+    throw damaged('the sync checkpoint (mark) file is missing', 'mark file')
   if (syncCheckpoint !== null) checkAgainstSyncCheckpoint(meta, syncCheckpoint, damaged)
   if (meta.lastEntryPosition.index < meta.hardState.commit)
     throw damaged(

@@ -5,16 +5,16 @@ import type { LogDisk } from './disk.ts'
 
 export class InjectedDiskDelay {
   private delayPerWriteMs = 0
-  private faultEndsAtMs = 0
+  private delayingEndsAtMs = 0
 
   /** Delays each write by `delayMs` for the next `forMs`. A `forMs` of 0 ends the fault. */
   startDelayingWrites(delayMs: number, forMs: number): void {
     this.delayPerWriteMs = delayMs
-    this.faultEndsAtMs = performance.now() + forMs
+    this.delayingEndsAtMs = performance.now() + forMs
   }
 
   async waitBeforeWrite(): Promise<void> {
-    const leftMs = this.faultEndsAtMs - performance.now()
+    const leftMs = this.delayingEndsAtMs - performance.now()
     if (leftMs > 0) await wait(Math.min(this.delayPerWriteMs, leftMs))
   }
 }

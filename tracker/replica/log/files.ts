@@ -53,7 +53,7 @@ class FileDisk implements LogDisk {
 
   async initDirectoryIfEmpty(): Promise<boolean> {
     await mkdir(this.location, { recursive: true })
-    const format = await readFile(join(this.location, 'FORMAT'), 'utf8').catch(nullIfMissing)
+    const format = await readFile(join(this.location, 'FORMAT'), 'utf8').catch(nullIfFileNotFound)
     if (format !== null && format !== FORMAT_FILE_CONTENTS)
       throw unsupportedFormatError(this.location, format.trim())
     if (format === null) {
@@ -65,7 +65,7 @@ class FileDisk implements LogDisk {
           `the FORMAT file is missing, but the directory contains ${what}`,
         )
       }
-      await writeSynced(join(this.location, 'FORMAT'), FORMAT_FILE_CONTENTS)
+      await writeAndSyncFile(join(this.location, 'FORMAT'), FORMAT_FILE_CONTENTS)
     } else await syncFile(join(this.location, 'FORMAT'))
     // Sync the directory even if FORMAT existed, because the process that wrote it may have died before
     // syncing.
@@ -74,7 +74,7 @@ class FileDisk implements LogDisk {
   }
 
   async openStore(): Promise<KeyValueStore> {
-    const owner = await readFile(join(this.location, 'owner'), 'utf8').catch(nullIfMissing)
+    const owner = await readFile(join(this.location, 'owner'), 'utf8').catch(nullIfFileNotFound)
     const kv = await this.openKeyValueStore(
       join(this.location, 'store'),
       (cause) => new LogLocked(this.location, owner?.trim() ?? '', { cause }),
@@ -92,7 +92,7 @@ class FileDisk implements LogDisk {
     try {
       this.checkpointFileFd = openSync(join(this.location, 'mark'), 'r+')
     } catch (error) {
-      return nullIfMissing(error)
+      return nullIfFileNotFound(error)
     }
     const bytes = Buffer.alloc(2 * CHECKPOINT_SLOT_BYTES)
     return bytes.subarray(0, readSync(this.checkpointFileFd, bytes, 0, bytes.length, 0))
@@ -135,11 +135,11 @@ class FileDisk implements LogDisk {
   }
 
   readSnapshotFile(name: string): Promise<AsyncIterable<Uint8Array> | null> {
-    return readBulkFileChunks(join(this.location, 'snapshots', name)).catch(nullIfMissing)
+    return readBulkFileChunks(join(this.location, 'snapshots', name)).catch(nullIfFileNotFound)
   }
 
   async listSnapshotFiles(): Promise<string[]> {
-    return (await readdir(join(this.location, 'snapshots')).catch(nullIfMissing)) ?? []
+    return (await readdir(join(this.location, 'snapshots')).catch(nullIfFileNotFound)) ?? []
   }
 
   async removeSnapshotFile(name: string): Promise<void> {
@@ -167,12 +167,12 @@ class FileDisk implements LogDisk {
 }
 
 /** Error handler that returns null for ENOENT and rethrows everything else. */
-const nullIfMissing = (error: unknown): null => {
+const nullIfFileNotFound = (error: unknown): null => {
   if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
   throw error
 }
 
-const writeSynced = async (path: string, text: string): Promise<void> => {
+const writeAndSyncFile = async (path: string, text: string): Promise<void> => {
   const file = await open(path, 'w')
   try {
     await file.write(text)

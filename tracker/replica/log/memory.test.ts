@@ -200,5 +200,5 @@ test('the log still opens after repeated crashes before its checkpoint (mark) fi
   })
   disk = disk.crashAndReboot()
   disk.readCheckpointFile = () => null
-  await assert.rejects(openLog(disk, DEFAULT_LOG_OPTIONS), /the mark file is missing/)
+  await assert.rejects(openLog(disk, DEFAULT_LOG_OPTIONS), /the sync checkpoint \(mark\) file is missing/)
 })

@@ -29,7 +29,7 @@ const recordKey = (kind: number, group: number): Uint8Array => {
   key.writeUInt32BE(group, 1)
   return key
 }
-export const metaKey = (group: number): Uint8Array => recordKey(1, group)
+export const metadataRecordKey = (group: number): Uint8Array => recordKey(1, group)
 export const snapshotKey = (group: number): Uint8Array => recordKey(3, group)
 export const identityKey = (group: number): Uint8Array => recordKey(4, group)
 /** Returns the key of the record of the other members' latest starts. Skep 0.1.0 ignores this record. */
@@ -104,7 +104,7 @@ export type LogPosition = { readonly index: number; readonly term: number; reado
 const METADATA_RECORD_BYTES = 112
 const META_MAGIC = 0x314d4b53 // "SKM1"
 
-export const encodeMeta = (m: LogMetadata): Uint8Array => {
+export const encodeLogMetadata = (m: LogMetadata): Uint8Array => {
   const b = Buffer.alloc(METADATA_RECORD_BYTES)
   b.writeUInt32LE(META_MAGIC, 0)
   const words = [
@@ -133,7 +133,7 @@ export const encodeMeta = (m: LogMetadata): Uint8Array => {
 }
 
 /** Decodes a meta record. Returns null if it is malformed or corrupt. */
-export const decodeMeta = (bytes: Uint8Array): LogMetadata | null => {
+export const decodeLogMetadata = (bytes: Uint8Array): LogMetadata | null => {
   const b = asBuffer(bytes)
   if (b.length !== METADATA_RECORD_BYTES || b.readUInt32LE(0) !== META_MAGIC) return null
   if (crc32(b.subarray(0, METADATA_RECORD_BYTES - 4)) !== b.readUInt32LE(METADATA_RECORD_BYTES - 4))

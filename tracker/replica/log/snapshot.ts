@@ -80,13 +80,13 @@ export async function* readSnapshotFileChunks(
     const bytes = Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength)
     for (let at = 0; at < bytes.length; ) {
       if (ended) throw damaged('the snapshot file does not match its record')
-      const frame = assembler.bufferedBytes > 0 ? null : completeFrameAt(bytes, at)
+      const frame = assembler.bufferedByteCount > 0 ? null : completeFrameAt(bytes, at)
       if (frame === null) at += assembler.consumeFrameBytes(bytes, at)
       else at += frame.length
       const whole = frame ?? assembler.takeCompleteFrame()
-      if (assembler.expectedFrameBytes > MAX_SNAPSHOT_CHUNK_BYTES + CHUNK_HEADER_BYTES)
+      if (assembler.expectedFrameLength > MAX_SNAPSHOT_CHUNK_BYTES + CHUNK_HEADER_BYTES)
         throw damaged(
-          `snapshot chunk ${chunks} has an invalid length of ${assembler.expectedFrameBytes - CHUNK_HEADER_BYTES} bytes`,
+          `snapshot chunk ${chunks} has an invalid length of ${assembler.expectedFrameLength - CHUNK_HEADER_BYTES} bytes`,
         )
       if (whole === null) continue
       const chunk = whole.subarray(CHUNK_HEADER_BYTES)
@@ -113,26 +113,26 @@ const completeFrameAt = (bytes: Buffer, at: number): Buffer | null => {
 /** Reassembles a frame that spans several reads, in a reused buffer. */
 class FrameAssembler {
   private bytes = Buffer.allocUnsafe(64 * 1024)
-  bufferedBytes = 0
+  bufferedByteCount = 0
 
   /** Total length of the frame, or the header size while the header is incomplete. */
-  get expectedFrameBytes(): number {
-    return this.bufferedBytes < CHUNK_HEADER_BYTES
+  get expectedFrameLength(): number {
+    return this.bufferedByteCount < CHUNK_HEADER_BYTES
       ? CHUNK_HEADER_BYTES
       : CHUNK_HEADER_BYTES + this.bytes.readUInt32LE(0)
   }
 
   /** Consumes this frame's bytes from `piece`. Returns how many it consumed. */
   consumeFrameBytes(piece: Buffer, at: number): number {
-    const n = Math.min(this.expectedFrameBytes - this.bufferedBytes, piece.length - at)
-    this.bytes.set(piece.subarray(at, at + n), this.bufferedBytes)
-    this.bufferedBytes += n
+    const n = Math.min(this.expectedFrameLength - this.bufferedByteCount, piece.length - at)
+    this.bytes.set(piece.subarray(at, at + n), this.bufferedByteCount)
+    this.bufferedByteCount += n
     if (
-      this.expectedFrameBytes > this.bytes.length &&
-      this.expectedFrameBytes <= CHUNK_HEADER_BYTES + MAX_SNAPSHOT_CHUNK_BYTES
+      this.expectedFrameLength > this.bytes.length &&
+      this.expectedFrameLength <= CHUNK_HEADER_BYTES + MAX_SNAPSHOT_CHUNK_BYTES
     ) {
-      const larger = Buffer.allocUnsafe(this.expectedFrameBytes)
-      larger.set(this.bytes.subarray(0, this.bufferedBytes))
+      const larger = Buffer.allocUnsafe(this.expectedFrameLength)
+      larger.set(this.bytes.subarray(0, this.bufferedByteCount))
       this.bytes = larger
     }
     return n
@@ -140,9 +140,10 @@ class FrameAssembler {
 
   /** Returns the complete frame, valid until more bytes are consumed, or null if it is incomplete. */
   takeCompleteFrame(): Buffer | null {
-    const { expectedFrameBytes } = this
-    if (this.bufferedBytes < CHUNK_HEADER_BYTES || this.bufferedBytes < expectedFrameBytes) return null
-    this.bufferedBytes = 0
-    return this.bytes.subarray(0, expectedFrameBytes)
+    const { expectedFrameLength } = this
+    if (this.bufferedByteCount < CHUNK_HEADER_BYTES || this.bufferedByteCount < expectedFrameLength)
+      return null
+    this.bufferedByteCount = 0
+    return this.bytes.subarray(0, expectedFrameLength)
   }
 }

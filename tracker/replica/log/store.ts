@@ -24,12 +24,12 @@ import {
   decodeEntryRecord,
   ENTRY_HEADER_BYTES,
   encodeEntryRecord,
-  encodeMeta,
+  encodeLogMetadata,
   encodeSyncCheckpoint,
   entryKey,
   identityKey,
   memberStartsKey,
-  metaKey,
+  metadataRecordKey,
   snapshotKey,
 } from './record.ts'
 import { createSnapshotWriter, readSnapshotFileChunks, snapshotFileName } from './snapshot.ts'
@@ -87,7 +87,7 @@ class Log implements LogStore {
   /** Buffer into which entries are encoded. It is reused only when no earlier append is pending. */
   private entryEncodingBuffer = Buffer.allocUnsafe(64 * 1024)
   /** Size in bytes of each stored entry, oldest first. */
-  private entrySizes: number[]
+  private entrySizesBytes: number[]
   private totalEntryBytes: number
   private closed = false
   private pendingSpaceReclaim: Promise<void> = Promise.resolve()
@@ -112,7 +112,7 @@ class Log implements LogStore {
     this.options = options
     const g = options.group
     this.recordKeys = {
-      meta: metaKey(g),
+      meta: metadataRecordKey(g),
       snapshot: snapshotKey(g),
       identity: identityKey(g),
       incarnations: memberStartsKey(g),
@@ -120,7 +120,7 @@ class Log implements LogStore {
     this.machineBootId = disk.machineBootId()
     this.meta = found.meta
     this.queuedLastPosition = found.meta.lastEntryPosition
-    this.entrySizes = found.entrySizesBytes
+    this.entrySizesBytes = found.entrySizesBytes
     this.totalEntryBytes = sum(found.entrySizesBytes)
     this.snapshot = found.snapshot
     this.newestSnapshotIndex = found.snapshot?.index ?? 0
@@ -170,7 +170,7 @@ class Log implements LogStore {
     let tail = this.queuedLastPosition
     if (snapshot) {
       this.newestSnapshotIndex = snapshot.index
-      deletes = this.entryKeysBetween(this.meta.positionBeforeFirstEntry.index + 1, tail.index)
+      deletes = this.entryKeysInIndexRange(this.meta.positionBeforeFirstEntry.index + 1, tail.index)
       tail = { index: snapshot.index, term: snapshot.term, crc: 0 }
     }
     const before = snapshot ? tail : this.meta.positionBeforeFirstEntry
@@ -178,7 +178,7 @@ class Log implements LogStore {
       const from = entries[0]!.index
       if (from <= before.index)
         throw new RangeError(`cannot write entry ${from}: the log is compacted up to entry ${before.index}`)
-      deletes = deletes.concat(this.entryKeysBetween(from + entries.length, tail.index))
+      deletes = deletes.concat(this.entryKeysInIndexRange(from + entries.length, tail.index))
       tail = this.positionAt(from - 1)
     }
     const written = this.encodeEntries(entries, tail)
@@ -187,9 +187,9 @@ class Log implements LogStore {
     this.queuedLastPosition = written.last
     const onWritten = (): void => {
       this.totalEntryBytes -= sum(
-        this.entrySizes.splice(snapshot ? 0 : tail.index - this.meta.positionBeforeFirstEntry.index),
+        this.entrySizesBytes.splice(snapshot ? 0 : tail.index - this.meta.positionBeforeFirstEntry.index),
       )
-      for (const size of written.entrySizesBytes) this.entrySizes.push(size)
+      for (const size of written.entrySizesBytes) this.entrySizesBytes.push(size)
       this.totalEntryBytes += sum(written.entrySizesBytes)
       if (snapshot) this.snapshot = snapshot
     }
@@ -245,11 +245,11 @@ class Log implements LogStore {
       // again.
       await this.enqueueWrite(
         [],
-        this.entryKeysBetween(from, to),
+        this.entryKeysInIndexRange(from, to),
         false,
         (m) => ({ ...m, positionBeforeFirstEntry }),
         () => {
-          this.totalEntryBytes -= sum(this.entrySizes.splice(0, to - from + 1))
+          this.totalEntryBytes -= sum(this.entrySizesBytes.splice(0, to - from + 1))
         },
       )
     }
@@ -381,7 +381,7 @@ class Log implements LogStore {
     return { index, term: read.entry.term, crc: read.crc }
   }
 
-  private entryKeysBetween(from: number, to: number): Uint8Array[] {
+  private entryKeysInIndexRange(from: number, to: number): Uint8Array[] {
     const keys: Uint8Array[] = []
     for (let i = from; i <= to; i++) keys.push(entryKey(this.options.group, i))
     return keys
@@ -458,7 +458,7 @@ class Log implements LogStore {
       writeBatchNumber: m.writeBatchNumber + 1,
       lastSyncedWriteBatch: job.mustSync ? m.writeBatchNumber : m.lastSyncedWriteBatch,
     }
-    const puts = [...job.puts, { key: this.recordKeys.meta, value: encodeMeta(next) }]
+    const puts = [...job.puts, { key: this.recordKeys.meta, value: encodeLogMetadata(next) }]
     await this.store.write(puts, job.deletes, job.mustSync)
     this.meta = next
     job.onWritten()

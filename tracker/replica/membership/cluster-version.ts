@@ -69,10 +69,10 @@ export const recordVersionAndRejectIfOld = (
   hello: Pick<Hello, 'from' | 'name' | 'level'>,
 ): Rejection | null => {
   peers.setMaxClusterVersion(hello.from, hello.level)
-  return versionRejection(clusterVersion, hello)
+  return rejectionIfVersionTooOld(clusterVersion, hello)
 }
 
-const versionRejection = (
+const rejectionIfVersionTooOld = (
   clusterVersion: number,
   hello: Pick<Hello, 'from' | 'name' | 'level'>,
 ): Rejection | null =>

@@ -14,7 +14,7 @@ import {
 } from './bootstrap/messages.ts'
 import { versionTooOldMessage } from './cluster-version.ts'
 import { planMembershipChange } from './plan.ts'
-import { decideRequest, type MembershipRequest, notLeaderMessageOf } from './requests.ts'
+import { decideMembershipRequest, type MembershipRequest, notLeaderMessageFromView } from './requests.ts'
 import type { ClusterView, MembershipStep } from './view.ts'
 
 /** Interval between the leader's checks for automatic membership changes. */
@@ -56,10 +56,10 @@ export class MembershipController {
   /** Handles an administrator's request. Resolves with the outcome and a human-readable message. */
   async handleRequest(request: MembershipRequest): Promise<MembershipReply> {
     const view = this.options.clusterView()
-    if (!view.isLeader) return membershipReply(false, notLeaderMessageOf(view), true)
+    if (!view.isLeader) return membershipReply(false, notLeaderMessageFromView(view), true)
     if (this.changeInProgress)
       return membershipReply(false, 'a membership change is already in progress: retry in a moment', true)
-    return await this.executeStep(decideRequest(view, request), request.kind === 'transfer')
+    return await this.executeStep(decideMembershipRequest(view, request), request.kind === 'transfer')
   }
 
   /** True while a membership change is in progress. */
@@ -115,7 +115,7 @@ export class MembershipController {
     const to = memberDisplayName(this.options.clusterView().directory, step.to)
     return requested
       ? membershipReply(true, `${to} is now the leader`)
-      : membershipReply(false, `${step.message}: done, so repeat the request on ${to}`, true)
+      : membershipReply(false, `finished ${step.message}: repeat the request on ${to}`, true)
   }
 
   /** Handles a request from a joining or leaving replica. */

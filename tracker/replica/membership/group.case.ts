@@ -33,7 +33,7 @@ export const identityOf = (id: number, name: string, members: Identity['initialM
 
 type NodeStateMachines = {
   membersMachine: MembersMachine
-  counter: CounterMachine
+  counterStateMachine: CounterMachine
   removedMemberIds: number[]
 }
 
@@ -42,7 +42,7 @@ export class TestNode {
   readonly identity: Identity
   readonly disk: MemoryDisk
   readonly log: LogStore
-  readonly counter: CounterMachine
+  readonly counterStateMachine: CounterMachine
   readonly entrySource = new NumberEntrySource()
   readonly membersMachine: MembersMachine
   readonly replica: Replica
@@ -65,7 +65,7 @@ export class TestNode {
     this.disk = disk
     this.log = log
     this.membersMachine = machine.membersMachine
-    this.counter = machine.counter
+    this.counterStateMachine = machine.counterStateMachine
     this.removedMemberIds = machine.removedMemberIds
     const id = identity.memberId
     const now = (): number => group.nowMs
@@ -113,7 +113,7 @@ export class TestNode {
         tickMs: TICK_MS,
         electionTicks: 10,
         heartbeatTicks: 1,
-        snapshotLogBytes: group.snapshotLogBytes,
+        snapshotThresholdLogBytes: group.snapshotThresholdLogBytes,
         transport: { send: (_g, to, message) => this.send(to, message) },
       },
       group.nowMs,
@@ -131,15 +131,15 @@ export class TestNode {
   static async start(group: TestCluster, identity: Identity, disk: MemoryDisk): Promise<TestNode> {
     const log = await openLog(disk, DEFAULT_LOG_OPTIONS)
     await initLogForIdentity(log, identity)
-    const counter = new CounterMachine()
+    const counterStateMachine = new CounterMachine()
     const removedMemberIds: number[] = []
     const membersMachine = new MembersMachine(
-      counter,
+      counterStateMachine,
       initialDirectory(identity),
       (id) => void removedMemberIds.push(id),
     )
     await restoreSnapshot(log, membersMachine)
-    return new TestNode(group, identity, disk, log, { membersMachine, counter, removedMemberIds })
+    return new TestNode(group, identity, disk, log, { membersMachine, counterStateMachine, removedMemberIds })
   }
 
   get id(): number {
@@ -164,7 +164,7 @@ export class TestNode {
   }
 
   private send(to: number, message: Uint8Array): void {
-    if (messageInfo(message)?.type === MSG_SNAP) this.snapshotTransfers.offer(to, message)
+    if (messageInfo(message)?.type === MSG_SNAP) this.snapshotTransfers.queueSnapshotTransfer(to, message)
     else this.cluster.messagesInFlight.push({ from: this.id, to, message: Uint8Array.from(message) })
   }
 
@@ -202,7 +202,7 @@ export class TestCluster {
   messagesInFlight: { from: number; to: number; message: Uint8Array }[] = []
   nowMs = 0
   maxVoters = 5
-  snapshotLogBytes = 1024 * 1024
+  snapshotThresholdLogBytes = 1024 * 1024
   /** If true, members are promoted and demoted automatically to keep the number of voters odd. */
   autoPromoteLearners = true
   /** For each upcoming snapshot stream, the number of parts after which the test breaks it. */
@@ -289,7 +289,7 @@ export class TestCluster {
     const isConnected = (): boolean =>
       node?.isUp === true && this.nodesById.get(to) === node && this.nodesById.get(from)?.isUp === true
     const sink = isConnected()
-      ? node!.snapshotTransfers.stream({ group: 0, from, streamMetadata, totalBytes })
+      ? node!.snapshotTransfers.acceptSnapshotStream({ group: 0, from, streamMetadata, totalBytes })
       : null
     const usable = sink !== null && !('message' in sink) ? sink : null
     const firstNeededChunk =

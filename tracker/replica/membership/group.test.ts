@@ -46,7 +46,7 @@ const assertConverged = async (g: TestCluster): Promise<void> => {
   }
   assert.ok(await g.runUntil(same))
   for (const n of g.liveNodes) {
-    assert.equal(n.counter.sum, g.leader!.counter.sum)
+    assert.equal(n.counterStateMachine.sum, g.leader!.counterStateMachine.sum)
     assert.deepEqual(n.membersMachine.directory, g.leader!.membersMachine.directory)
     const sorted = (ids: readonly number[]): number[] => [...ids].sort()
     assert.deepEqual(sorted(n.replica.confState.voters), sorted(g.leader!.replica.confState.voters))
@@ -76,7 +76,7 @@ test('growing from one to three members sends the state and promotes both learne
   const g = await startThreeMemberGroup()
   await assertConverged(g)
   assert.equal(formatVoters(g), 'r0 r1 r2')
-  assert.equal(g.nodesById.get(3)!.counter.sum, 111)
+  assert.equal(g.nodesById.get(3)!.counterStateMachine.sum, 111)
   assert.deepEqual(g.leader!.membershipChangeMessages, [
     'r1 joins as a learner',
     'r2 joins as a learner',
@@ -91,7 +91,7 @@ test('growing from one to three members sends the state and promotes both learne
   )
   await commitNumbers(g, 1000)
   await assertConverged(g)
-  assert.equal(g.nodesById.get(2)!.counter.sum, 1111)
+  assert.equal(g.nodesById.get(2)!.counterStateMachine.sum, 1111)
 })
 
 test('a snapshot transfer completes despite repeatedly broken streams', async () => {
@@ -103,12 +103,12 @@ test('a snapshot transfer completes despite repeatedly broken streams', async ()
   await addMember(g, 2, 'r1')
   await assertConverged(g)
   assert.equal(g.partsBeforeStreamBreaks.length, 0)
-  assert.equal(g.nodesById.get(2)!.counter.sum, 780)
+  assert.equal(g.nodesById.get(2)!.counterStateMachine.sum, 780)
 })
 
 test('a member behind the compacted log gets a snapshot while writes continue', async () => {
   const g = await startThreeMemberGroup()
-  g.snapshotLogBytes = 2000
+  g.snapshotThresholdLogBytes = 2000
   for (const id of [1, 2, 3]) await g.restart(id)
   await g.electLeader()
   const away = [1, 2, 3].find((id) => id !== g.leader!.id)!
@@ -121,7 +121,7 @@ test('a member behind the compacted log gets a snapshot while writes continue', 
   await assertConverged(g)
   assert.ok(back.log.snapshot!.index > installed)
   assert.equal(back.snapshotTransfers.receiver.receivedSnapshotCount, 1)
-  assert.equal(back.counter.sum, 111 + 300 + 5)
+  assert.equal(back.counterStateMachine.sum, 111 + 300 + 5)
 })
 
 test("a new member with a lost voter's name replaces it in one change, and the old ID is rejected", async () => {
@@ -250,7 +250,7 @@ test('removing the last voter promotes a learner in the same change', async () =
   assert.ok(successor.replica.isLeader)
   g.kill(1)
   await commitNumbers(g, 6)
-  assert.equal(successor.counter.sum, 10)
+  assert.equal(successor.counterStateMachine.sum, 10)
   assert.deepEqual(
     successor.membersMachine.directory.members.map((m) => m.name),
     ['r1'],

@@ -31,9 +31,9 @@ const startBootstrappedGroup = async (members = MEMBERS): Promise<TestCluster> =
 
 const commitNumbers = async (g: TestCluster, ...numbers: number[]): Promise<void> => {
   g.leader!.entrySource.numbersToPropose.push(...numbers)
-  const { sum } = g.leader!.counter
+  const { sum } = g.leader!.counterStateMachine
   const goal = sum + numbers.reduce((a, b) => a + b, 0)
-  assert.ok(await g.runUntil(() => g.liveNodes.every((n) => n.counter.sum === goal)))
+  assert.ok(await g.runUntil(() => g.liveNodes.every((n) => n.counterStateMachine.sum === goal)))
 }
 
 /** Stops all nodes, runs forced recovery on member `who` and restarts it as a single-member cluster. */
@@ -63,7 +63,7 @@ test('one survivor of three becomes a single-member cluster with all its data an
   const g = await startBootstrappedGroup()
   await commitNumbers(g, 1, 10, 100)
   const { node, recovered, text } = await recoverMember(g, 2)
-  assert.equal(node.counter.sum, 111)
+  assert.equal(node.counterStateMachine.sum, 111)
   assert.deepEqual([node.replica.confState.voters, node.replica.confState.learners], [[2], []])
   assert.deepEqual(
     node.membersMachine.directory.members.map((m) => m.name),
@@ -80,7 +80,7 @@ test('one survivor of three becomes a single-member cluster with all its data an
     'removed member',
   )
   node.entrySource.numbersToPropose.push(1000)
-  assert.ok(await recovered.runUntil(() => node.counter.sum === 1111))
+  assert.ok(await recovered.runUntil(() => node.counterStateMachine.sum === 1111))
   assert.match(text, /r1 continues as the only member, with all log entries up to index \d+/)
   assert.match(text, /Removed from the cluster: r0 \(member 1\), r2 \(member 3\)/)
   assert.match(text, /no removed member is running/)
@@ -99,7 +99,7 @@ test('recovery keeps and counts the entries that are not known to be committed',
   assert.match(report.messages.join('\n'), /Kept: 1 entry not known to be committed\./)
   await log.close()
   const { node } = await recoverMember(g, leader.id)
-  assert.equal(node.counter.sum, 51)
+  assert.equal(node.counterStateMachine.sum, 51)
 })
 
 test('a learner can be recovered, with a warning that it may lack more data', async () => {
@@ -109,7 +109,7 @@ test('a learner can be recovered, with a warning that it may lack more data', as
   ])
   await commitNumbers(g, 8)
   const { node, text } = await recoverMember(g, 4)
-  assert.deepEqual([node.counter.sum, node.replica.confState.voters], [8, [4]])
+  assert.deepEqual([node.counterStateMachine.sum, node.replica.confState.voters], [8, [4]])
   assert.match(text, /r3 was a learner/)
 })
 
@@ -146,7 +146,7 @@ test('recovery reads member names from the snapshot and is idempotent', async ()
   await one.replica.snapshots.takeSnapshot(one.replica.appliedIndex, one.replica.confState)
   const { node, recovered, text } = await recoverMember(g, 1)
   assert.match(text, /r1 \(member 2\), r2 \(member 3\), r9 \(member 9, learner\)/)
-  assert.equal(node.counter.sum, 5)
+  assert.equal(node.counterStateMachine.sum, 5)
   recovered.kill(1)
   const log = await openLog(node.disk.crashAndReboot(), DEFAULT_LOG_OPTIONS)
   const again = await recoverAsSoleMember(log, await sharedTestCore(), true, 1)

@@ -5,8 +5,8 @@
 import { encodeConfChangeContext, type Member } from '../directory/directory.ts'
 import {
   compareNamesNaturally,
-  lowestFreeNumber,
-  memberNumberFromName,
+  lowestFreeMemberNumber,
+  memberNumberFromNameSuffix,
   memberNumbersOf,
 } from '../directory/numbers.ts'
 import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.ts'
@@ -14,9 +14,9 @@ import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.
 /**
  * A member that has been unreachable for this long loses its member number (`--id`) to one that requests it.
  */
-const KEEP_NUMBER_WHILE_UNREACHABLE_MS = 600_000
+const MEMBER_NUMBER_RESERVATION_MS = 600_000
 
-export const numberTakenMessage = (number: number, holder: string, name: string): string =>
+export const memberNumberTakenMessage = (number: number, holder: string, name: string): string =>
   `ID ${number} is already used by ${holder}: start ${name} with another --id, or without --id`
 
 /**
@@ -25,7 +25,7 @@ export const numberTakenMessage = (number: number, holder: string, name: string)
  */
 const isMemberNumberStillReserved = (v: ClusterView, id: number): boolean =>
   id === v.selfId ||
-  (v.msSinceContact.get(id) ?? 0) <= Math.max(KEEP_NUMBER_WHILE_UNREACHABLE_MS, v.deadAfterSilenceMs)
+  (v.msSinceContact.get(id) ?? 0) <= Math.max(MEMBER_NUMBER_RESERVATION_MS, v.deadAfterSilenceMs)
 
 /**
  * Returns the number field for a new member's record, or an error message if the requested number is taken.
@@ -38,14 +38,18 @@ export const numberForNewMember = (
   const now = memberNumbersOf(v.directory.members)
   const others = v.directory.members.filter((m) => m.name !== name)
   const holder = others.find((m) => now.get(m.id) === desired && isMemberNumberStillReserved(v, m.id))
-  if (desired > 0 && holder !== undefined) return numberTakenMessage(desired, holder.name, name)
+  if (desired > 0 && holder !== undefined) return memberNumberTakenMessage(desired, holder.name, name)
   if (v.desiredNumbers === undefined) return {}
   const sameName = v.directory.members.find((m) => m.name === name)
   const taken = others.map((m) => now.get(m.id)!)
-  const candidates = [desired, sameName === undefined ? 0 : now.get(sameName.id)!, memberNumberFromName(name)]
+  const candidates = [
+    desired,
+    sameName === undefined ? 0 : now.get(sameName.id)!,
+    memberNumberFromNameSuffix(name),
+  ]
   // If a long-unreachable member holds the requested number, the number is reassigned later, when the new
   // member requests it in its status report.
-  return { number: candidates.find((n) => n > 0 && !taken.includes(n)) ?? lowestFreeNumber(taken) }
+  return { number: candidates.find((n) => n > 0 && !taken.includes(n)) ?? lowestFreeMemberNumber(taken) }
 }
 
 /**
@@ -54,10 +58,12 @@ export const numberForNewMember = (
 export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => {
   if (v.desiredNumbers === undefined) return null
   const { members } = v.directory
-  const next = resolveRequestedNumbers(v, v.desiredNumbers)
+  const next = resolveMemberNumberRequests(v, v.desiredNumbers)
   const updated = members.flatMap((m): Member[] => {
     const number = next.get(m.id)!
-    return number === (m.number ?? memberNumberFromName(m.name)) || number === 0 ? [] : [{ ...m, number }]
+    return number === (m.number ?? memberNumberFromNameSuffix(m.name)) || number === 0
+      ? []
+      : [{ ...m, number }]
   })
   const first = updated[0]
   if (first === undefined) return null
@@ -79,7 +85,7 @@ export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => 
 }
 
 /** Returns each member's number after resolving all requests. Two members may swap numbers. */
-const resolveRequestedNumbers = (
+const resolveMemberNumberRequests = (
   v: ClusterView,
   desiredNumbers: ReadonlyMap<number, number>,
 ): ReadonlyMap<number, number> => {
@@ -98,6 +104,7 @@ const resolveRequestedNumbers = (
     rivals(m).some((o) => (stays(o) ? isMemberNumberStillReserved(v, o.id) : compareNamesNaturally(o, m) < 0))
   for (let m = members.find(loses); m !== undefined; m = members.find(loses)) next.set(m.id, now.get(m.id)!)
   for (const m of members)
-    if (stays(m) && rivals(m).some((o) => !stays(o))) next.set(m.id, lowestFreeNumber([...next.values()]))
+    if (stays(m) && rivals(m).some((o) => !stays(o)))
+      next.set(m.id, lowestFreeMemberNumber([...next.values()]))
   return next
 }

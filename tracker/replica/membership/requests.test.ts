@@ -17,7 +17,7 @@ import {
 } from '../directory/directory.ts'
 import { memberNumbersOf } from '../directory/numbers.ts'
 import { planMembershipChange } from './plan.ts'
-import { decideRequest, type MembershipRequest } from './requests.ts'
+import { decideMembershipRequest, type MembershipRequest } from './requests.ts'
 import { type ClusterView, type MembershipStep, majoritySize } from './view.ts'
 
 type MemberState = { id: number; lagEntries: number | null; msSinceContact: number | null }
@@ -213,7 +213,7 @@ for (const file of readdirSync(TESTDATA_URL))
           world,
           c.command === 'reconcile'
             ? planMembershipChange(viewOf(world))
-            : decideRequest(viewOf(world), requestOf(c)),
+            : decideMembershipRequest(viewOf(world), requestOf(c)),
         )
       const member = world.directory.members.find((m) => String(m.id) === c.args[0] || m.name === c.args[0])
       const id = member?.id ?? Number(c.args[0])
@@ -259,16 +259,18 @@ const runRandomActions = (
     if (what === 0) w.memberStates.set(Number(pick(a)), { id: Number(pick(a)), lagEntries, msSinceContact })
     else if (what === 1) {
       w.memberStates.set(++ids, { id: ids, lagEntries, msSinceContact })
-      step = decideRequest(viewOf(w), {
+      step = decideMembershipRequest(viewOf(w), {
         kind: 'add',
         id: ids,
         name: `r${a % 9}`,
         address: `h${ids}:${b + 1}`,
       })
-    } else if (what === 2) step = decideRequest(viewOf(w), { kind: 'promote', target: [pick(a), pick(b)] })
-    else if (what === 3) step = decideRequest(viewOf(w), { kind: 'demote', target: [pick(a), pick(b)] })
-    else if (what === 4) step = decideRequest(viewOf(w), { kind: 'remove', target: pick(a) })
-    else if (what === 5) step = decideRequest(viewOf(w), { kind: 'transfer', to: pick(a) })
+    } else if (what === 2)
+      step = decideMembershipRequest(viewOf(w), { kind: 'promote', target: [pick(a), pick(b)] })
+    else if (what === 3)
+      step = decideMembershipRequest(viewOf(w), { kind: 'demote', target: [pick(a), pick(b)] })
+    else if (what === 4) step = decideMembershipRequest(viewOf(w), { kind: 'remove', target: pick(a) })
+    else if (what === 5) step = decideMembershipRequest(viewOf(w), { kind: 'transfer', to: pick(a) })
     else step = planMembershipChange(viewOf(w))
     if (step?.kind === 'transfer') w.selfId = w.leader = step.to
     if (step?.kind === 'change') applyConfChange(w, step.change)

@@ -55,8 +55,8 @@ export type MembershipRequest =
  * Returns the next step for a membership request: a configuration change, a leadership transfer or a
  * response.
  */
-export const decideRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
-  if (!v.isLeader) return rejectStep(notLeaderMessageOf(v))
+export const decideMembershipRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
+  if (!v.isLeader) return rejectStep(notLeaderMessageFromView(v))
   if (isJoint(v.confState))
     return waitStep('a joint membership change is already in progress: retry in a moment')
   const quorumError = missingQuorumMessage(v, v.confState.voters)
@@ -78,7 +78,7 @@ export const decideRequest = (v: ClusterView, request: MembershipRequest): Membe
   return decideRemove(v, ids[0]!)
 }
 
-export const notLeaderMessageOf = (v: ClusterView): string =>
+export const notLeaderMessageFromView = (v: ClusterView): string =>
   notLeaderMessage(
     v.leaderId === 0 ? '' : memberDisplayName(v.directory, v.leaderId),
     v.controlAddressOf?.(v.leaderId) ?? '',
@@ -189,7 +189,7 @@ const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep =
   return confChangeStep(
     v,
     voters,
-    recordsWithoutLearnerFlag(v, wanted),
+    membersWithLearnerFlagCleared(v, wanted),
     replaced,
     `promoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'voter', 'voters')}`,
   )
@@ -253,7 +253,7 @@ const decideRemove = (v: ClusterView, id: number): MembershipStep => {
     return confChangeStep(
       v,
       [...left, successor],
-      recordsWithoutLearnerFlag(v, [successor]),
+      membersWithLearnerFlagCleared(v, [successor]),
       [id],
       `${name} is removed, and ${memberDisplayName(v.directory, successor)} replaces it as a voter`,
     )
@@ -287,7 +287,7 @@ const decideLastVoterRemoval = (v: ClusterView, id: number): MembershipStep => {
   return confChangeStep(
     v,
     [successor],
-    recordsWithoutLearnerFlag(v, [successor]),
+    membersWithLearnerFlagCleared(v, [successor]),
     [id],
     `${name} is removed, and ${memberDisplayName(v.directory, successor)} replaces it as a voter`,
   )
@@ -363,7 +363,7 @@ const confChangeStep = (
 }
 
 /** Returns the records of members to be promoted, with their permanent-learner flag cleared. */
-const recordsWithoutLearnerFlag = (v: ClusterView, ids: readonly number[]): Member[] =>
+const membersWithLearnerFlagCleared = (v: ClusterView, ids: readonly number[]): Member[] =>
   ids
     .map((id) => memberOf(v, id))
     .filter((m) => m.learner === true)

@@ -51,7 +51,7 @@ export type ReplicaOptions = {
   readonly heartbeatTicks: number
   /** True for `--fsync interval`: batches that only append entries are not synced. */
   readonly allowUnsyncedWrites: boolean
-  readonly snapshotLogBytes: number
+  readonly snapshotThresholdLogBytes: number
 }
 
 /**
@@ -67,7 +67,7 @@ const RAFT_CORE_LIMITS = {
   maxInflightBytes: 8 * 1024 * 1024,
 } as const
 /** Maximum number of ticks to catch up on after the thread was blocked. */
-const MAX_CATCH_UP_TICKS = 3
+const MAX_MISSED_TICKS_TO_REPLAY = 3
 
 export class Replica {
   private readonly options: ReplicaOptions
@@ -100,7 +100,7 @@ export class Replica {
 
   /** The log must be open and the state machine restored with `restoreSnapshot`. */
   constructor(options: ReplicaOptions, nowMs: number) {
-    const { core, log, machine, snapshotLogBytes } = options
+    const { core, log, machine, snapshotThresholdLogBytes } = options
     this.options = options
     const { snapshot } = log
     this.appliedIndex = snapshot?.index ?? 0
@@ -127,7 +127,7 @@ export class Replica {
       raftNodeHandle: this.raftNodeHandle,
       log,
       machine,
-      snapshotAtLogBytes: snapshotLogBytes,
+      snapshotThresholdLogBytes,
     })
   }
 
@@ -200,7 +200,8 @@ export class Replica {
   runOnce(nowMs: number): typeof ITERATION_IDLE | typeof ITERATION_DID_WORK | typeof ITERATION_AWAITS_WRITE {
     if (this.writeInProgress) throw new Error('a log write is in progress: call `finishAfterLogWrite` first')
     this.runElapsedTicks(nowMs)
-    if (this.isLeader && this.options.entrySource.nextDueMs(nowMs) <= nowMs) this.proposeFromSource(nowMs)
+    if (this.isLeader && this.options.entrySource.nextDueMs(nowMs) <= nowMs)
+      this.proposeFromEntrySource(nowMs)
     const ready = this.options.core.ready(this.raftNodeHandle)
     if (ready === null) return ITERATION_IDLE
     this.processedReadyCount++
@@ -234,10 +235,11 @@ export class Replica {
     let ticks = Math.max(0, Math.floor((nowMs - this.lastTickAtMs) / tickMs))
     this.lastTickAtMs += ticks * tickMs
     // Drop excess ticks after the thread was blocked, so that the pause does not trigger an election.
-    for (ticks = Math.min(ticks, MAX_CATCH_UP_TICKS); ticks > 0; ticks--) core.tick(this.raftNodeHandle)
+    for (ticks = Math.min(ticks, MAX_MISSED_TICKS_TO_REPLAY); ticks > 0; ticks--)
+      core.tick(this.raftNodeHandle)
   }
 
-  private proposeFromSource(nowMs: number): void {
+  private proposeFromEntrySource(nowMs: number): void {
     const data = this.options.entrySource.nextEntry(nowMs)
     if (data === null) return
     const { ok } = this.options.core.propose(this.raftNodeHandle, data)
@@ -299,7 +301,7 @@ export class Replica {
       } else if (e.data.byteLength > 0) this.options.machine.apply(e.index, e.term, e.data)
       this.appliedIndex = e.index
       this.appliedTerm = e.term
-      this.proposals.resolveApplied(e.index, e.term)
+      this.proposals.resolveUpToAppliedEntry(e.index, e.term)
     }
     this.appliedEntryCount += entries.length
     this.options.machine.onEntriesApplied(this.appliedIndex)

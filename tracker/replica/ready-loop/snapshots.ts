@@ -18,7 +18,7 @@ const SNAPSHOT_RETRY_MS = 10_000
 /**
  * Maximum log size while a snapshot transfer or backup delays compaction, as a multiple of the normal limit.
  */
-const LOG_LIMIT_FACTOR_WHILE_PINNED = 4
+const PINNED_LOG_SIZE_LIMIT_MULTIPLIER = 4
 
 export type SnapshotterOptions = {
   readonly core: Core
@@ -26,7 +26,7 @@ export type SnapshotterOptions = {
   readonly log: LogStore
   readonly machine: StateMachine
   /** Log size at which a snapshot is taken. */
-  readonly snapshotAtLogBytes: number
+  readonly snapshotThresholdLogBytes: number
 }
 
 export class Snapshotter {
@@ -47,7 +47,7 @@ export class Snapshotter {
     const { log } = this.options
     if (
       this.snapshotInProgress !== null ||
-      log.bytes < this.options.snapshotAtLogBytes ||
+      log.bytes < this.options.snapshotThresholdLogBytes ||
       nowMs < this.snapshotRetryAtMs
     )
       return
@@ -76,7 +76,7 @@ export class Snapshotter {
   }
 
   private get exceedsHardLogLimit(): boolean {
-    return this.options.log.bytes >= LOG_LIMIT_FACTOR_WHILE_PINNED * this.options.snapshotAtLogBytes
+    return this.options.log.bytes >= PINNED_LOG_SIZE_LIMIT_MULTIPLIER * this.options.snapshotThresholdLogBytes
   }
 
   /**
@@ -135,7 +135,7 @@ export class Snapshotter {
       index -
       Math.min(
         ENTRIES_KEPT_AFTER_COMPACTION,
-        Math.floor((this.options.snapshotAtLogBytes * MAX_KEPT_FRACTION_OF_LOG_LIMIT) / average),
+        Math.floor((this.options.snapshotThresholdLogBytes * MAX_KEPT_FRACTION_OF_LOG_LIMIT) / average),
       )
     )
   }

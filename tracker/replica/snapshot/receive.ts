@@ -7,12 +7,12 @@ import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
 import type { Rejection } from '../transport/frames/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
 import {
+  computeTransferProgress,
   decodeStreamHeader,
   isSameSnapshot,
-  NO_PARTS_NEEDED,
+  NO_DATA_NEEDED_PART_NUMBER,
   SNAPSHOT_PART_BYTES,
   type TransferStatus,
-  transferProgress,
   verifyAndUnpackPart,
 } from './transfer.ts'
 
@@ -76,7 +76,7 @@ type IncomingSnapshot = {
   bytes: number
   bytesInCurrentAttempt: number
   attemptStartedAtMs: number
-  lastActivityMs: number
+  lastActivityAtMs: number
 }
 
 export class TransferReceiver {
@@ -84,7 +84,7 @@ export class TransferReceiver {
   private partialSnapshot: IncomingSnapshot | null = null
   private partBufferPool = new BufferPool()
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
-  private diskQueueTail: Promise<void> = Promise.resolve()
+  private lastQueuedDiskOperation: Promise<void> = Promise.resolve()
   receivedSnapshotCount = 0
   receivedBytes = 0
   errorCount = 0
@@ -95,7 +95,7 @@ export class TransferReceiver {
   }
 
   /** Accepts an incoming snapshot stream and returns the sink for its data, or returns a rejection. */
-  stream(begin: StreamBegin): StreamSink | Rejection {
+  acceptSnapshotStream(begin: StreamBegin): StreamSink | Rejection {
     const head = decodeStreamHeader(begin.streamMetadata)
     if (typeof head === 'string') return { code: 'malformed', message: head }
     const { record, message, term } = head
@@ -130,7 +130,7 @@ export class TransferReceiver {
       bytes: 0,
       bytesInCurrentAttempt: 0,
       attemptStartedAtMs: nowMs,
-      lastActivityMs: nowMs,
+      lastActivityAtMs: nowMs,
     }
     p.senderMemberId = begin.from
     p.term = Math.max(p.term, term)
@@ -162,7 +162,7 @@ export class TransferReceiver {
   /** Returns a sink that requests no data, for a snapshot that the log already covers. */
   private sinkThatRequestsNoData(message: Uint8Array): StreamSink {
     return {
-      firstNeededChunk: NO_PARTS_NEEDED,
+      firstNeededChunk: NO_DATA_NEEDED_PART_NUMBER,
       write: () => Promise.reject(new Error('received snapshot data although none was requested')),
       end: async () => this.options.installSnapshot(message, null),
       onStreamBroken: () => {},
@@ -173,20 +173,20 @@ export class TransferReceiver {
   nextExpiryCheckAtMs(): number {
     return this.partialSnapshot === null
       ? Number.POSITIVE_INFINITY
-      : this.partialSnapshot.lastActivityMs + PARTIAL_SNAPSHOT_TTL_MS
+      : this.partialSnapshot.lastActivityAtMs + PARTIAL_SNAPSHOT_TTL_MS
   }
 
   expireAbandonedSnapshot(nowMs: number): void {
     const p = this.partialSnapshot
-    if (p !== null && p.activeStreamToken === null && p.lastActivityMs + PARTIAL_SNAPSHOT_TTL_MS <= nowMs)
+    if (p !== null && p.activeStreamToken === null && p.lastActivityAtMs + PARTIAL_SNAPSHOT_TTL_MS <= nowMs)
       this.discardSnapshot(p)
-    else if (p !== null && p.activeStreamToken !== null) p.lastActivityMs = nowMs
+    else if (p !== null && p.activeStreamToken !== null) p.lastActivityAtMs = nowMs
   }
 
   /** Discards any unfinished snapshot. Resolves when all disk access has ended. */
   async stop(): Promise<void> {
     if (this.partialSnapshot !== null) this.discardSnapshot(this.partialSnapshot)
-    await this.diskQueueTail
+    await this.lastQueuedDiskOperation
   }
 
   status(nowMs: number): TransferStatus[] {
@@ -201,7 +201,7 @@ export class TransferReceiver {
         state: p.activeStreamToken === null ? 'waiting' : bytes >= record.bytes ? 'finishing' : 'moving',
         bytes,
         totalBytes: record.bytes,
-        ...transferProgress(bytes, record.bytes, p.bytesInCurrentAttempt, p.attemptStartedAtMs, nowMs),
+        ...computeTransferProgress(bytes, record.bytes, p.bytesInCurrentAttempt, p.attemptStartedAtMs, nowMs),
         failedAttemptCount: 0,
         lastError: this.lastError,
       },
@@ -213,12 +213,12 @@ export class TransferReceiver {
     assertOwner: () => void,
     work: () => Promise<void>,
   ): Promise<void> {
-    const done = this.diskQueueTail.then(async () => {
+    const done = this.lastQueuedDiskOperation.then(async () => {
       assertOwner()
-      p.lastActivityMs = this.options.now()
+      p.lastActivityAtMs = this.options.now()
       await work()
     })
-    this.diskQueueTail = done.catch((error: unknown) => {
+    this.lastQueuedDiskOperation = done.catch((error: unknown) => {
       this.errorCount++
       this.lastError = error instanceof Error ? error.message : String(error)
     })
@@ -308,6 +308,6 @@ export class TransferReceiver {
       await p.writer?.abort()
       p.writer = null
     }
-    this.diskQueueTail = this.diskQueueTail.then(abort).catch(() => {})
+    this.lastQueuedDiskOperation = this.lastQueuedDiskOperation.then(abort).catch(() => {})
   }
 }

@@ -9,7 +9,7 @@ import { StreamFailed } from '../transport/frames/types.ts'
 import {
   encodeStreamHeader,
   isSameSnapshot,
-  NO_PARTS_NEEDED,
+  NO_DATA_NEEDED_PART_NUMBER,
   type OutgoingSnapshot,
   packChunksIntoParts,
   parseSnapshotMessage,
@@ -141,7 +141,7 @@ export class TransferSender {
   private async streamParts(s: OutgoingSnapshot, out: OutgoingStream): Promise<boolean> {
     const first = await out.firstNeededChunk
     let number = 0
-    if (first !== NO_PARTS_NEEDED)
+    if (first !== NO_DATA_NEEDED_PART_NUMBER)
       for await (const part of packChunksIntoParts(
         this.options.log.readSnapshot(s.record),
         this.options.partBytes,
@@ -163,7 +163,7 @@ export class TransferSender {
 
   private onAttemptFailed(s: OutgoingSnapshot, error: unknown): void {
     const message = error instanceof Error ? error.message : String(error)
-    const retryable = error instanceof StreamFailed && !error.rejected
+    const retryable = error instanceof StreamFailed && !error.wasRejectedByReceiver
     this.failedAttemptCount++
     if (error instanceof LogDamaged) this.options.retakeSnapshot(error)
     if (this.sendSchedule.recordFailure(s, !retryable, message, this.options.now()))

@@ -1,6 +1,6 @@
 // Combines the sending and receiving sides of snapshot transfer for a member. The caller must call:
-// - `offer` instead of sending a MsgSnap.
-// - `stream` from `Receiver.stream`.
+// - `queueSnapshotTransfer` instead of sending a MsgSnap.
+// - `acceptSnapshotStream` when the transport reports an incoming stream.
 // - `startAndExpireTransfers` and `nextDueMs` along with its own, but not while processing a Ready.
 // - `cancelTransfersExceptTo` after each configuration change and when leadership is lost.
 
@@ -23,7 +23,7 @@ export class SnapshotTransfers {
     this.receiver = new TransferReceiver(options)
   }
 
-  offer(to: number, message: Uint8Array): void {
+  queueSnapshotTransfer(to: number, message: Uint8Array): void {
     this.sender.queueSnapshotTransfer(to, message)
   }
 
@@ -32,8 +32,8 @@ export class SnapshotTransfers {
     this.msgSnapWithoutDataCount++
   }
 
-  stream(begin: StreamBegin): StreamSink | Rejection {
-    return this.receiver.stream(begin)
+  acceptSnapshotStream(begin: StreamBegin): StreamSink | Rejection {
+    return this.receiver.acceptSnapshotStream(begin)
   }
 
   startAndExpireTransfers(nowMs: number): void {

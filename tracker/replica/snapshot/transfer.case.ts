@@ -80,7 +80,7 @@ export type TransferFixture = {
   readonly pendingFaults: PartFault[]
   readonly resultsReportedToRaft: boolean[]
   installedSnapshots: { message: Uint8Array; record: SnapshotRecord | null }[]
-  logRetentionCount: number
+  activeLogRetentionCount: number
   snapshotRetakeCount: number
   term: number
   commitIndex: number
@@ -99,8 +99,8 @@ export const newTransferFixture = (senderLog: LogStore, receiverLog: LogStore): 
       yieldToEventLoop: () => new Promise((resolve) => setImmediate(resolve)),
       reportResultToRaft: (_to, ok) => void w.resultsReportedToRaft.push(ok),
       retainLogEntriesAfter: () => {
-        w.logRetentionCount++
-        return () => void w.logRetentionCount--
+        w.activeLogRetentionCount++
+        return () => void w.activeLogRetentionCount--
       },
       retakeSnapshot: () => void w.snapshotRetakeCount++,
       partBytes: SMALL_PART_BYTES,
@@ -112,7 +112,7 @@ export const newTransferFixture = (senderLog: LogStore, receiverLog: LogStore): 
     pendingFaults: [],
     resultsReportedToRaft: [],
     installedSnapshots: [],
-    logRetentionCount: 0,
+    activeLogRetentionCount: 0,
     snapshotRetakeCount: 0,
     term: 1,
     commitIndex: 0,
@@ -145,7 +145,12 @@ const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: numb
     return broken()
   }
   const nextFault = (): PartFault => w.pendingFaults.shift() ?? 'ok'
-  const sink = w.receiver.stream({ group: 0, from: 1, streamMetadata: Uint8Array.from(head), totalBytes })
+  const sink = w.receiver.acceptSnapshotStream({
+    group: 0,
+    from: 1,
+    streamMetadata: Uint8Array.from(head),
+    totalBytes,
+  })
   const deliver = async (part: Uint8Array): Promise<void> => {
     if ('message' in sink) return
     if (w.beforePartDelivery !== null) await w.beforePartDelivery()

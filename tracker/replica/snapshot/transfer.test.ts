@@ -26,11 +26,11 @@ import {
   writeSnapshotToLog,
 } from './transfer.case.ts'
 import {
+  computeTransferProgress,
   decodeStreamHeader,
   packChunksIntoParts,
   SendSchedule,
   SNAPSHOT_PART_BYTES,
-  transferProgress,
   verifyAndUnpackPart,
 } from './transfer.ts'
 
@@ -75,9 +75,9 @@ test('a snapshot arrives complete with its MsgSnap, and success is reported to R
   assert.equal(w.deliveredPartCount, 5)
   // The receiver's log does not use the snapshot until Raft hands it over in a Ready.
   assert.equal(w.receiverLog.snapshot, null)
-  assert.equal(w.logRetentionCount, 1)
+  assert.equal(w.activeLogRetentionCount, 1)
   w.sender.startDueTransfers(w.nowMs + 30_000)
-  assert.equal(w.logRetentionCount, 0)
+  assert.equal(w.activeLogRetentionCount, 0)
 })
 
 test('a broken snapshot stream resumes at the first part that the receiver lacks', async () => {
@@ -225,18 +225,22 @@ test('a snapshot from the leader of an older term is rejected, and a newer leade
   w.term = 3
   const record = w.senderLog.snapshot!
   const begin = { group: 0, from: 1, totalBytes: 0 }
-  const old = w.receiver.stream({ ...begin, streamMetadata: encodeStreamHeaderFor(record, 3) })
+  const old = w.receiver.acceptSnapshotStream({ ...begin, streamMetadata: encodeStreamHeaderFor(record, 3) })
   assert.ok(!('message' in old))
   const parts: Uint8Array[] = []
   for await (const part of packChunksIntoParts(w.senderLog.readSnapshot(record), SMALL_PART_BYTES))
     parts.push(Uint8Array.from(part))
   await old.write(parts[0]!)
-  const late = w.receiver.stream({
+  const late = w.receiver.acceptSnapshotStream({
     ...begin,
     streamMetadata: encodeStreamHeaderFor({ ...record, index: 10 }, 2),
   })
   assert.ok('message' in late)
-  const taken = w.receiver.stream({ ...begin, from: 3, streamMetadata: encodeStreamHeaderFor(record, 4) })
+  const taken = w.receiver.acceptSnapshotStream({
+    ...begin,
+    from: 3,
+    streamMetadata: encodeStreamHeaderFor(record, 4),
+  })
   assert.ok(!('message' in taken))
   assert.equal(taken.firstNeededChunk, 1)
   await assert.rejects(old.write(parts[1]!), /newer stream/)
@@ -252,7 +256,10 @@ test('removing a member cancels its transfer without telling Raft and lets the l
   }
   await runTransfer(w)
   for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
-  assert.deepEqual([w.resultsReportedToRaft, w.installedSnapshots.length, w.logRetentionCount], [[], 0, 0])
+  assert.deepEqual(
+    [w.resultsReportedToRaft, w.installedSnapshots.length, w.activeLogRetentionCount],
+    [[], 0, 0],
+  )
   assert.ok(w.deliveredPartCount < 5)
 })
 
@@ -280,18 +287,18 @@ test('a corrupt snapshot part is rejected, and the received parts are kept if th
   for await (const part of packChunksIntoParts(w.senderLog.readSnapshot(record), SMALL_PART_BYTES))
     parts.push(Uint8Array.from(part))
   const begin = { group: 0, from: 1, totalBytes: 0, streamMetadata: encodeStreamHeaderFor(record, 1) }
-  const one = w.receiver.stream(begin)
+  const one = w.receiver.acceptSnapshotStream(begin)
   assert.ok(!('message' in one))
   await one.write(parts[0]!)
   const bad = Uint8Array.from(parts[1]!)
   bad[40]! ^= 8
   await assert.rejects(one.write(bad), /part 1 has an invalid checksum/)
-  const two = w.receiver.stream(begin)
+  const two = w.receiver.acceptSnapshotStream(begin)
   assert.ok(!('message' in two))
   assert.equal(two.firstNeededChunk, 1)
   await two.write(parts[1]!)
   await assert.rejects(two.end(), /ended after \d+ of 20 chunks/)
-  const three = w.receiver.stream(begin)
+  const three = w.receiver.acceptSnapshotStream(begin)
   assert.ok(!('message' in three))
   assert.equal(three.firstNeededChunk, 2)
 })
@@ -316,7 +323,7 @@ test('at most two transfers run concurrently', async () => {
 
 test('the entries after a snapshot that is being sent stay in the log, up to a size limit', async () => {
   const log = await memoryLog()
-  const w = await startReplica(log, { snapshotLogBytes: 4000 })
+  const w = await startReplica(log, { snapshotThresholdLogBytes: 4000 })
   const write = async (count: number): Promise<void> => {
     for (let i = 0; i < count; i++) {
       w.entrySource.numbersToPropose = [1]
@@ -342,17 +349,17 @@ test('the entries after a snapshot that is being sent stay in the log, up to a s
 })
 
 test('transferProgress computes the percentage, rate and remaining time', () => {
-  assert.deepEqual(transferProgress(50, 200, 50, 1000, 2000), {
+  assert.deepEqual(computeTransferProgress(50, 200, 50, 1000, 2000), {
     percentDone: 25,
     bytesPerSecond: 50,
     secondsLeft: 3,
   })
-  assert.deepEqual(transferProgress(50, 200, 0, 1000, 1000), {
+  assert.deepEqual(computeTransferProgress(50, 200, 0, 1000, 1000), {
     percentDone: 25,
     bytesPerSecond: 0,
     secondsLeft: null,
   })
-  assert.equal(transferProgress(0, 0, 0, 0, 0).percentDone, 100)
+  assert.equal(computeTransferProgress(0, 0, 0, 0, 0).percentDone, 100)
 })
 
 test('malformed stream headers and snapshot parts yield an error message and never throw', () => {

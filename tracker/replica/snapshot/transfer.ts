@@ -28,7 +28,7 @@ const MAX_RETRY_DELAY_MS = 15_000
 /** Number of consecutive attempts without progress after which a failure is reported to Raft. */
 const MAX_ATTEMPTS_WITHOUT_PROGRESS = 6
 /** The part number with which a receiver requests no data, because its log already covers the snapshot. */
-export const NO_PARTS_NEEDED = 2 ** 32 - 2
+export const NO_DATA_NEEDED_PART_NUMBER = 2 ** 32 - 2
 
 export type SnapshotStreamHeader = {
   readonly record: SnapshotRecord
@@ -165,7 +165,7 @@ export type TransferStatus = {
  * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `attemptBytes` of
  * them since `sinceMs`.
  */
-export const transferProgress = (
+export const computeTransferProgress = (
   bytes: number,
   totalBytes: number,
   attemptBytes: number,
@@ -321,7 +321,7 @@ export class SendSchedule {
       state: s.state,
       bytes: s.bytes,
       totalBytes: s.record.bytes,
-      ...transferProgress(
+      ...computeTransferProgress(
         s.bytes,
         s.record.bytes,
         s.bytesInCurrentAttempt,

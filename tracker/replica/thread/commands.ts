@@ -115,7 +115,7 @@ async function proposeEntry(
   entry: Uint8Array,
 ): Promise<ResponseByCommandKind['propose']> {
   const { log, member, options } = components
-  if (log.writeFailure !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
+  if (log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown) return 'refused'
   const { promise, resolve } = Promise.withResolvers<'unknown'>()
   const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
   const outcome = await Promise.race([member.propose(entry), promise])
@@ -129,7 +129,7 @@ async function publishTorrent(
 ): Promise<ResponseByCommandKind['publish']> {
   const { changeFeed, log, member, swarmTable } = components
   if (swarmTable.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
-  if (log.writeFailure !== null || member.rejectingChanges || shutdown.isStarted) return 'refused'
+  if (log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown) return 'refused'
   return await changeFeed.publicationQueue.enqueuePublication(record, monotonicMs())
 }
 

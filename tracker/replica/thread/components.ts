@@ -19,7 +19,7 @@ import {
 import {
   IncarnationRegistry,
   type KnownIncarnation,
-  rejectionIfCopiedMember,
+  rejectionIfRunningFromCopy,
 } from '../directory/incarnations.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
 import type { InjectedDiskDelay } from '../log/disk-delay.ts'
@@ -44,7 +44,7 @@ import { buildClusterView } from './view.ts'
 const DEFAULT_KEEPALIVE_MS = 1000
 const DEFAULT_MAX_MISSED_KEEPALIVES = 2
 export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
-const UPTIME_BEFORE_VERSION_RAISE_MS = 600_000
+const MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS = 600_000
 
 /** The components that exist before the member is created. */
 export type ReplicaStartupResources = {
@@ -122,7 +122,7 @@ export async function createComponents(
       },
       onAuditEvent: (note) => addAuditEventToLocalLog(member, note),
     },
-    () => changeFeed.publishOutcomes(),
+    () => changeFeed.notifyFrontEndsOfOutcomes(),
     (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
   )
   const directoryStateMachine = new MembersMachine(swarmStateMachine, initialMemberDirectory, (id) => {
@@ -133,8 +133,8 @@ export async function createComponents(
   const incarnation = await log.incrementStartCount()
   const incarnations = createIncarnationRegistry(opened, incarnation)
   const changeFeed = createChangeFeed(opened, incarnation, swarmStateMachine, isBootstrapped)
-  const statusReports = newMemberReports(opened, incarnations, () => member)
-  const roster = newRoster(opened, directoryStateMachine, swarmTable, statusReports)
+  const statusReports = createMemberStatusReports(opened, incarnations, () => member)
+  const roster = createMemberRoster(opened, directoryStateMachine, swarmTable, statusReports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
   const maxMissedKeepalives = options.cluster?.maxMissedKeepalives ?? DEFAULT_MAX_MISSED_KEEPALIVES
   const base = {
@@ -152,10 +152,10 @@ export async function createComponents(
     incarnations,
   }
   const member: Member<PendingRingBatch> = createRaftMember(base, () => parts)
-  const membershipController = newMembershipController(opened, () => parts)
+  const membershipController = createMembershipController(opened, () => parts)
   const snapshotTransfers =
     network === null ? null : createSnapshotTransfers(opened, network, member, mainLoopCallbacks)
-  const sharedReplicaState = new SharedReplicaState(options.control)
+  const sharedReplicaState = new SharedReplicaState(options.servingStateBuffer)
   const webSocketRelay = new WebSocketRelay(options.webSocketRelayPort, network, {
     id: identity.memberId,
     incarnation,
@@ -211,27 +211,27 @@ function createRaftMember(
       maxMissedKeepalives,
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
-        sendSnapshot: (to, m) => parts().snapshotTransfers?.offer(to, m),
+        sendSnapshot: (to, m) => parts().snapshotTransfers?.queueSnapshotTransfer(to, m),
         onSnapshotMessage: (from, m) => parts().snapshotTransfers?.onSnapshotMessage(from, m),
       },
       lingerMs: options.batchLingerMs,
       requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       allowUnsyncedWrites: options.fsync === 'interval',
-      snapshotLogBytes: options.snapshotThresholdLogBytes,
+      snapshotThresholdLogBytes: options.snapshotThresholdLogBytes,
       isFirstStart: incarnation === 1,
       clusterVersion: () => swarmTable.clusterVersion,
-      preference: (id) => roster.leadershipPreferenceOf(id),
-      preferHighest: options.cluster?.preferHighestIdAsLeader ?? false,
-      leadsByRequest: () => statusReports.becameLeaderByTransfer(parts().member.term),
+      leaderPriorityOf: (id) => roster.leadershipPreferenceOf(id),
+      transfersToHighestPriority: options.cluster?.preferHighestIdAsLeader ?? false,
+      isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(parts().member.term),
       onLeaseReleased: () => mainLoopCallbacks.onFramesReceived(),
-      onLeading: (isLeader) => {
+      onLeadershipChange: (isLeader) => {
         incarnations.onLeadershipChange(
           isLeader,
           (id, nonce) => network?.transport.isProcessConnected(id, nonce) ?? false,
         )
         if (!isLeader) parts().snapshotTransfers?.cancelTransfersExceptTo(null)
       },
-      onConfState: (confState, entry) => handleConfigurationChange(parts(), confState, entry),
+      onConfigurationChange: (confState, entry) => handleConfigurationChange(parts(), confState, entry),
     },
     monotonicMs(),
   )
@@ -246,11 +246,11 @@ const createChangeFeed = (
   new RingFeed({
     member: identity.memberId,
     incarnation,
-    producers: options.producers,
+    frontEndRings: options.frontEndRingBuffers,
     acknowledgesBeforeCommit: options.consistency === 'relaxed',
     now: monotonicMs,
     timeMs: () => swarm.timeMs,
-    lastBatch: (from) => swarm.lastBatch(from),
+    lastAppliedBatchOf: (from) => swarm.lastBatch(from),
     unappliedBootstrapEntry: () =>
       isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })
@@ -268,7 +268,7 @@ const createIncarnationRegistry = (
   return new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
 }
 
-const newMemberReports = (
+const createMemberStatusReports = (
   { options, identity, log, network }: ReplicaStartupResources,
   incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
@@ -283,14 +283,14 @@ const newMemberReports = (
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
       control: options.controlAddress ?? '',
-      agrees: clusterVersionReadyFor(options),
+      agrees: agreedUpgradeClusterVersion(options),
       number: options.id ?? 0,
       met: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
       lives: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
     }),
   })
 
-const newRoster = (
+const createMemberRoster = (
   { options, network }: ReplicaStartupResources,
   members: MembersMachine,
   store: Store,
@@ -304,11 +304,11 @@ const newRoster = (
   })
 
 /** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
-const clusterVersionReadyFor = ({
-  raiseClusterVersionAfterMs = UPTIME_BEFORE_VERSION_RAISE_MS,
+const agreedUpgradeClusterVersion = ({
+  raiseClusterVersionAfterMs = MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS,
 }: ReplicaOptions): number => (performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0)
 
-const newMembershipController = (
+const createMembershipController = (
   { identity }: ReplicaStartupResources,
   parts: () => ReplicaComponents,
 ): MembershipController =>
@@ -367,24 +367,24 @@ function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network):
   } = parts
   const { replica } = member
   const { lastIndex } = parts.log
-  network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
-    frame: (frame) => {
+  network.startRoutingEventsToMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
+    onFrame: (frame) => {
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
       const report = statusReports.storeReportFromFrame(frame)
       if (report !== null) applyReportedMemberStarts(parts, network, frame, report.lives)
       member.receiveFrame(frame, monotonicMs())
     },
-    received: () => mainLoopCallbacks.runAndWakeLoop(() => mainLoopCallbacks.onFramesReceived()),
-    stamp: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
-    admit: (hello, rival) =>
+    onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(() => mainLoopCallbacks.onFramesReceived()),
+    fillRaftHeaderFields: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
+    rejectionForHello: (hello, rival) =>
       rejectionIfNotMember(directoryStateMachine.directory, replica.confState, replica.appliedIndex, hello) ??
-      rejectionIfCopiedMember(incarnations, replica, hello, rival) ??
+      rejectionIfRunningFromCopy(incarnations, replica, hello, rival) ??
       recordVersionAndRejectIfOld(member.peers, swarmTable.clusterVersion, hello),
     onMemberConnected: (id) => {
       mainLoopCallbacks.onRejectedAsCopy('')
       mainLoopCallbacks.runAndWakeLoop(() => member.onMemberConnected(id))
     },
-    started: (id) => {
+    onMemberStarted: (id) => {
       statusReports.discardReportOf(id)
       member.onMemberRestarted(id)
     },
@@ -396,7 +396,7 @@ function routeNetworkEventsToMember(parts: ReplicaComponents, network: Network):
       if (rejection.final === true)
         mainLoopCallbacks.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))
     },
-    stream: (begin) => snapshotTransfers!.stream(begin),
+    onStreamBegin: (begin) => snapshotTransfers!.acceptSnapshotStream(begin),
     onQuery: (query) => membershipController.handleQuery(query),
     isLogReplayDone: () => replica.appliedIndex >= lastIndex,
     incarnationState: (reported) => incarnations.incarnationState(reported),
@@ -419,7 +419,7 @@ function applyReportedMemberStarts(
   const { leader, term } = parts.member.replica.status
   const byLeader = frame.from === leader && frame.term === term
   for (const id of parts.incarnations.mergeStatusReport(reported, byLeader ? { id: leader, term } : null))
-    network.transport.disconnectIncoming(id)
+    network.transport.closeSupersededConnectionsFrom(id)
 }
 
 function handleConfigurationChange(

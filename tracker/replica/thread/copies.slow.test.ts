@@ -36,7 +36,7 @@ const waitForServingLeader = async (some: readonly TestReplica[]): Promise<TestR
 }
 
 /** Resolves once replica `one` has recorded the latest process start of replica `other`. */
-const waitUntilRestartIsKnown = async (one: TestReplica, other: TestReplica): Promise<void> => {
+const waitUntilReplicaKnowsOfRestart = async (one: TestReplica, other: TestReplica): Promise<void> => {
   const { id, incarnation } = await other.handle.status()
   for (;;) {
     const { members } = await one.handle.status()
@@ -116,7 +116,7 @@ test('a stale data directory is still rejected after a full cluster restart', TE
     const again = await group.startReplica(2, 3, KEEPALIVE_OPTIONS)
     await again.handle.whenFirstServing
     const now = [some[0]!, some[1]!, again]
-    await Promise.all([some[0]!, some[1]!].map((one) => waitUntilRestartIsKnown(one, again)))
+    await Promise.all([some[0]!, some[1]!].map((one) => waitUntilReplicaKnowsOfRestart(one, again)))
     await Promise.all(now.map((one, i) => addPeersAndAssertApplied(one, 8, i * 20, 20)))
     await Promise.all(now.map((one) => one.handle.stop({ purge: false })))
     await rm(join(dir, 'r2'), { recursive: true })

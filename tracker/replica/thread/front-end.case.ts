@@ -24,8 +24,8 @@ export const SWARM_TABLE_MEMORY_BYTES = 32 * 1024 * 1024
 /** A fake front end that writes changes directly into its ring buffer. */
 export class FakeFrontEnd {
   readonly ringBuffers: FrontEndRingBuffers = allocateFrontEndRings(1024, 1024)
-  readonly changes = new ChangeRing(this.ringBuffers.changeRingBuffer)
-  readonly outcomes = new OutcomeRing(this.ringBuffers.commitResultRingBuffer)
+  readonly changeRing = new ChangeRing(this.ringBuffers.changeRingBuffer)
+  readonly commitResultRing = new OutcomeRing(this.ringBuffers.commitResultRingBuffer)
   readonly control: SharedReplicaState
   /** Set when the replica has failed, so that `addPeers` throws instead of waiting. */
   replicaFailure: Error | null = null
@@ -34,28 +34,33 @@ export class FakeFrontEnd {
   }
   /** Adds peers first..first+count-1 to swarm `hash`. Returns [offset, count, commit result] ranges. */
   async addPeers(hash: number, first: number, count: number): Promise<number[][]> {
-    const from = this.changes.tail
+    const from = this.changeRing.tail
     for (let i = 0; i < count; i++) {
-      const w = this.changes.words
-      const at = this.changes.at(this.changes.tail)
+      const w = this.changeRing.words
+      const at = this.changeRing.at(this.changeRing.tail)
       w.fill(0, at, at + 24)
       w[at] = KIND_PUT_PEER | SEEDER_FLAG | (6881 << 16)
       w[at + 1] = 0x08000001 + ((first + i) << 8) // a public IPv4 address, in host byte order
       w.fill(hash, at + CHANGE_INFO_HASH_OFFSET, at + CHANGE_INFO_HASH_OFFSET + 5)
       w[at + CHANGE_IDENTITY_TAG_OFFSET] = first + i + 1
-      this.changes.tail++
+      this.changeRing.tail++
     }
-    this.changes.publishToConsumer()
+    this.changeRing.publishToConsumer()
     this.control.wakeReplicaThread()
     const out: number[][] = []
     for (let completed = 0; completed < count; ) {
       if (this.replicaFailure !== null) throw this.replicaFailure
-      this.outcomes.setFrontEndSleeping(true)
-      if (!this.outcomes.hasUnreadOutcome()) await Atomics.waitAsync(this.outcomes.control, 32, 1, 1000).value
-      this.outcomes.setFrontEndSleeping(false)
-      while (this.outcomes.readNextOutcome()) {
-        out.push([this.outcomes.firstSequenceNumber - from, this.outcomes.changeCount, this.outcomes.outcome])
-        completed += this.outcomes.changeCount
+      this.commitResultRing.setFrontEndSleeping(true)
+      if (!this.commitResultRing.hasUnreadOutcome())
+        await Atomics.waitAsync(this.commitResultRing.controlWords, 32, 1, 1000).value
+      this.commitResultRing.setFrontEndSleeping(false)
+      while (this.commitResultRing.readNextOutcome()) {
+        out.push([
+          this.commitResultRing.firstSequenceNumber - from,
+          this.commitResultRing.changeCount,
+          this.commitResultRing.outcome,
+        ])
+        completed += this.commitResultRing.changeCount
       }
     }
     return out
@@ -81,8 +86,8 @@ export const startTestReplica = async (
     memoryBytes: SWARM_TABLE_MEMORY_BYTES,
     storesPeerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,
-    control: buffer,
-    producers: [frontEnd.ringBuffers],
+    servingStateBuffer: buffer,
+    frontEndRingBuffers: [frontEnd.ringBuffers],
     batchLingerMs: 1,
     snapshotThresholdLogBytes: 64 * 1024 * 1024,
     ...change,

@@ -40,8 +40,8 @@ export class TestCluster {
     change: Partial<NonNullable<ReplicaOptions['cluster']>> = {},
     dataDir = join(this.dir, `r${i}`),
   ): Promise<TestReplica> {
-    const control = allocateSharedStateBuffer()
-    const frontEnd = new FakeFrontEnd(control)
+    const servingStateBuffer = allocateSharedStateBuffer()
+    const frontEnd = new FakeFrontEnd(servingStateBuffer)
     const address = (n: number): string => `127.0.0.1:${this.replicaPorts[n]}`
     const handle = await openReplica({
       dataDir,
@@ -50,8 +50,8 @@ export class TestCluster {
       memoryBytes: SWARM_TABLE_MEMORY_BYTES,
       storesPeerDetails: false,
       bootstrapSettings: DEFAULT_SETTINGS,
-      control,
-      producers: [frontEnd.ringBuffers],
+      servingStateBuffer,
+      frontEndRingBuffers: [frontEnd.ringBuffers],
       batchLingerMs: 1,
       snapshotThresholdLogBytes: 64 * 1024 * 1024,
       softwareVersion: `1.2.${i}`,

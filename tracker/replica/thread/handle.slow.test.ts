@@ -54,8 +54,8 @@ test('each of several front ends receives the commit results of its changes exac
     const buffer = allocateSharedStateBuffer()
     const fronts = [new FakeFrontEnd(buffer), new FakeFrontEnd(buffer), new FakeFrontEnd(buffer)]
     const { handle } = await startTestReplica(dir, {
-      control: buffer,
-      producers: fronts.map((f) => f.ringBuffers),
+      servingStateBuffer: buffer,
+      frontEndRingBuffers: fronts.map((f) => f.ringBuffers),
     })
     await Promise.all(
       fronts.map(async (front, f) => {

@@ -149,7 +149,7 @@ export const openReplica = ({
     transferList: options.webSocketRelayPort ? [options.webSocketRelayPort] : [],
     resourceLimits: { maxYoungGenerationSizeMb: V8_YOUNG_GENERATION_MIB },
   })
-  const control = new SharedReplicaState(options.control)
+  const control = new SharedReplicaState(options.servingStateBuffer)
   const pending = new Map<number, PendingCommand>()
   let count = 0
   let stopping = false

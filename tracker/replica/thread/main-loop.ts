@@ -2,8 +2,8 @@
 // publishes the serving state to the front ends.
 
 import type { MessagePort } from 'node:worker_threads'
-import { memoryOfEarlierIndexes } from '../../swarm/peers/torrent-index.ts'
-import { monotonicMs, SERVING, STOPPING, WAITING } from '../../threads/state.ts'
+import { retiredTorrentIndexMemory } from '../../swarm/peers/torrent-index.ts'
+import { monotonicMs, SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
 import { type EventLoopStats, newEventLoopStats, runEventLoop } from '../event-loop.ts'
 import { encodeIdentity } from '../membership/bootstrap/decide.ts'
@@ -20,7 +20,7 @@ import type { MainLoopState } from './status.ts'
  */
 const LOG_FLUSH_INTERVAL_MS = 1000
 /** Interval between checks for changes that were not committed in time. */
-const COMMIT_TIMEOUT_CHECK_MS = 100
+const COMMIT_TIMEOUT_CHECK_INTERVAL_MS = 100
 /** Interval between rounds of membership and network maintenance. */
 const MEMBERSHIP_UPKEEP_INTERVAL_MS = 200
 /**
@@ -33,11 +33,14 @@ const MIN_MEMORY_RELEASE_BYTES = 512 * 1024
  * Runs the member until it is stopped, then shuts down gracefully. Rejects on a Raft panic, a log failure or
  * a bug.
  */
-export async function runMember(opened: ReplicaStartupResources, port: MessagePort): Promise<void> {
+export async function runMainLoopUntilStopped(
+  opened: ReplicaStartupResources,
+  port: MessagePort,
+): Promise<void> {
   let running: MainLoop | null = null
   const sleeper = new Sleeper()
   const parts = await createComponents(opened, {
-    runAndWakeLoop: (what) => sleeper.wake(what),
+    runAndWakeLoop: (what) => sleeper.runAndWakeLoop(what),
     onFramesReceived: () => running?.publishServingState(),
     onRemovedFromCluster: (message) => running?.onRemovedFromCluster(message),
     onRejectedAsCopy: (message) => running?.onRejectedAsCopy(message),
@@ -82,14 +85,14 @@ class MainLoop {
       getMainLoopState: () => this.loopState(),
     })
     port.on('message', (command) => {
-      this.sleeper.wake(() => handleCommand(command))
-      if (shutdown.isStarted) this.publishServingState()
+      this.sleeper.runAndWakeLoop(() => handleCommand(command))
+      if (shutdown.isShuttingDown) this.publishServingState()
     })
     emitToMainThread({ kind: 'open', store: swarmTable.buffers })
     const flushing = setInterval(() => this.flushLogAndReleaseMemory(), LOG_FLUSH_INTERVAL_MS)
     const housekeeping = setInterval(
       () => member.timeOutWaitingChanges(monotonicMs()),
-      COMMIT_TIMEOUT_CHECK_MS,
+      COMMIT_TIMEOUT_CHECK_INTERVAL_MS,
     )
     await runEventLoop(
       {
@@ -103,13 +106,13 @@ class MainLoop {
             changeFeed,
             sharedReplicaState,
             (nowMs) => this.nextWakeupAtMs(nowMs),
-            (nowMs) => member.mustChangesWaitAnyway(nowMs),
+            (nowMs) => member.isAwaitingEarlierCommit(nowMs),
           ),
         pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
         onWriteError: (error) => {
           this.diskErrorMessage = error?.message ?? ''
         },
-        shouldExit: () => shutdown.canFinish(),
+        shouldExit: () => shutdown.advanceShutdownAndCheckDone(),
       },
       this.loopStats,
     ).catch((error: unknown) => this.onLoopError(error))
@@ -165,7 +168,7 @@ class MainLoop {
     if (nowMs < this.nextMembershipUpkeepAtMs) return
     this.nextMembershipUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
     this.components.network?.checkForAddressChanges()
-    void this.components.network?.findDisconnectedMembers(nowMs)
+    void this.components.network?.searchSeedsForLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
     statusReports.send(nowMs, incarnations.saveUrgency === 'now')
@@ -192,11 +195,11 @@ class MainLoop {
     const { sharedReplicaState, member, isBootstrapped, emitToMainThread } = this.components
     sharedReplicaState.setLeadershipPeriod(member.leaseTracker.tenure.leadingSinceMs, member.leaseUntilMs)
     sharedReplicaState.setLeaseUntil(member.leaseUntilMs)
-    const full = member.rejectingChanges || this.diskErrorMessage !== ''
+    const full = member.lacksWritableMajority || this.diskErrorMessage !== ''
     if (sharedReplicaState.diskFull !== full) sharedReplicaState.setDiskFull(full)
-    const serving = isBootstrapped() && !this.shutdown.isStarted && member.canServeReads(monotonicMs())
+    const serving = isBootstrapped() && !this.shutdown.isShuttingDown && member.canServeReads(monotonicMs())
     if (!serving) {
-      if (sharedReplicaState.state === SERVING) sharedReplicaState.setState(WAITING)
+      if (sharedReplicaState.state === SERVING) sharedReplicaState.setState(WAITING_FOR_LEADER_OR_LEASE)
       return
     }
     if (sharedReplicaState.state !== STOPPING && sharedReplicaState.state !== SERVING)
@@ -211,9 +214,9 @@ class MainLoop {
    */
   private async releaseUnusedIndexMemory(): Promise<void> {
     const { swarmTable } = this.components
-    if (memoryOfEarlierIndexes(swarmTable).byteLength <= this.releasedIndexMemoryBytes) return
+    if (retiredTorrentIndexMemory(swarmTable).byteLength <= this.releasedIndexMemoryBytes) return
     const native = await import('../../native/release-memory.ts').catch(() => null)
-    const zeros = memoryOfEarlierIndexes(swarmTable)
+    const zeros = retiredTorrentIndexMemory(swarmTable)
     this.releasedIndexMemoryBytes = zeros.byteLength
     native?.releaseZeroPages(zeros)
   }

@@ -25,8 +25,8 @@ const startNamedReplica = async (
   name: string,
   named: ReadonlyMap<string, number>,
 ): Promise<TestReplica> => {
-  const control = allocateSharedStateBuffer()
-  const frontEnd = new FakeFrontEnd(control)
+  const servingStateBuffer = allocateSharedStateBuffer()
+  const frontEnd = new FakeFrontEnd(servingStateBuffer)
   const statusMessages: string[] = []
   const address = `127.0.0.1:${named.get(name)}`
   const handle = await openReplica({
@@ -36,8 +36,8 @@ const startNamedReplica = async (
     memoryBytes: SWARM_TABLE_MEMORY_BYTES,
     storesPeerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,
-    control,
-    producers: [frontEnd.ringBuffers],
+    servingStateBuffer,
+    frontEndRingBuffers: [frontEnd.ringBuffers],
     batchLingerMs: 1,
     snapshotThresholdLogBytes: 64 * 1024 * 1024,
     onStatusMessage: (note) => statusMessages.push(note),

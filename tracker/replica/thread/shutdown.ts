@@ -17,7 +17,7 @@ type StopRequest = {
   readonly commandId: number
   readonly purge: boolean
   deadlineMs: number
-  needsNoLeadershipTransfer: boolean
+  isTransferStartedOrUnneeded: boolean
   leaveClusterError: string
 }
 
@@ -31,7 +31,7 @@ export class ReplicaShutdown {
     this.backups = backups
   }
 
-  get isStarted(): boolean {
+  get isShuttingDown(): boolean {
     return this.stopRequest !== null
   }
 
@@ -47,7 +47,7 @@ export class ReplicaShutdown {
       commandId,
       purge,
       deadlineMs: monotonicMs() + GRACEFUL_STOP_TIMEOUT_MS,
-      needsNoLeadershipTransfer: false,
+      isTransferStartedOrUnneeded: false,
       leaveClusterError: '',
     }
     if (leavesCluster) {
@@ -74,7 +74,7 @@ export class ReplicaShutdown {
     })
     mainLoopCallbacks.runAndWakeLoop(() => {
       stop.deadlineMs = monotonicMs() + GRACEFUL_STOP_TIMEOUT_MS
-      stop.needsNoLeadershipTransfer = true
+      stop.isTransferStartedOrUnneeded = true
     })
   }
 
@@ -82,15 +82,15 @@ export class ReplicaShutdown {
    * Returns true if a requested shutdown can finish: any leadership transfer has ended and all accepted
    * changes have an outcome, or the deadline has passed. Starts the transfer if needed.
    */
-  canFinish(): boolean {
+  advanceShutdownAndCheckDone(): boolean {
     const { stopRequest } = this
     const { member, log, changeFeed } = this.components
     if (stopRequest === null) return false
     const nowMs = monotonicMs()
     if (nowMs >= stopRequest.deadlineMs || log.writeFailure !== null) return true
-    if (stopRequest.leaveClusterError !== '' && !stopRequest.needsNoLeadershipTransfer) return false
-    if (!stopRequest.needsNoLeadershipTransfer && member.replica.isLeader && !member.replica.isSoleVoter) {
-      stopRequest.needsNoLeadershipTransfer = true
+    if (stopRequest.leaveClusterError !== '' && !stopRequest.isTransferStartedOrUnneeded) return false
+    if (!stopRequest.isTransferStartedOrUnneeded && member.replica.isLeader && !member.replica.isSoleVoter) {
+      stopRequest.isTransferStartedOrUnneeded = true
       void member.transferLeadership(0, nowMs)
     }
     if (member.isTransferringLeadership) return false
@@ -104,7 +104,7 @@ export class ReplicaShutdown {
     sharedReplicaState.setState(STOPPING)
     member.replica.proposals.resolveAllAsUnknown()
     changeFeed.rejectUnbatchedChanges()
-    changeFeed.publishOutcomes()
+    changeFeed.notifyFrontEndsOfOutcomes()
     this.backups.endAllBackups()
     await snapshotTransfers?.stop()
     await network?.transport.close()

@@ -40,6 +40,6 @@ test('a new change wakes the sleeping replica thread, unless other changes are a
   arrive()
   await setImmediate()
   assert.equal(awake, false)
-  sleeper.wake(() => {})
+  sleeper.runAndWakeLoop(() => {})
   await lingering
 })

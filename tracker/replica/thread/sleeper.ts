@@ -9,7 +9,7 @@ const MAX_SLEEP_MS = 1000
 export class Sleeper {
   private endCurrentSleep: (() => void) | null = null
 
-  readonly wake: MainLoopCallbacks['runAndWakeLoop'] = (what) => {
+  readonly runAndWakeLoop: MainLoopCallbacks['runAndWakeLoop'] = (what) => {
     const done = what()
     this.endCurrentSleep?.()
     return done

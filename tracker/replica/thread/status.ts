@@ -3,10 +3,10 @@
 
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
-import { MEMBER_NUMBERS_CLUSTER_VERSION } from '../directory/numbers.ts'
+import { MIN_VERSION_WITH_MEMBER_NUMBERS } from '../directory/numbers.ts'
 import type { EventLoopStats } from '../event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../membership/cluster-version.ts'
-import { numberTakenMessage } from '../membership/renumber.ts'
+import { memberNumberTakenMessage } from '../membership/renumber.ts'
 import type { MemberStatus, ReplicaStatus } from './common/messages.ts'
 import type { ReplicaComponents } from './components.ts'
 
@@ -46,7 +46,7 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     shortIdConflictMessage: describeShortIdConflict(parts),
     networkKeyFingerprint: parts.network?.networkKeyFingerprint ?? '',
     rejectedConnections: parts.network?.transport.rejectedConnections ?? [],
-    rejectedMemberCopyCount: parts.incarnations.rejectedConnectionCount,
+    copiedDataDirRejectionCount: parts.incarnations.rejectedConnectionCount,
     lastCopyRejectionReason: parts.incarnations.lastRejectionReason,
     membershipPendingReason: membershipController.pendingReason,
     commitIndex: replica.status.commit,
@@ -62,7 +62,7 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     failedDiskWriteCount: loopStats.failedWrites,
     serving: sharedReplicaState.state === SERVING && member.canServeReads(nowMs),
     leaseRemainingMs: Math.max(0, member.leaseUntilMs - nowMs),
-    isRejectingWrites: member.rejectingChanges,
+    isRejectingWrites: member.lacksWritableMajority,
     hadUncleanShutdown: log.mayHaveLostUnsyncedWrites,
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
@@ -71,9 +71,9 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
     appliedEntryCount: replica.appliedEntryCount,
     droppedProposals: replica.droppedProposalCount,
     electionsStartedCount: member.campaignCount,
-    ignoredVoteRequests: member.ignoredVoteRequests,
+    ignoredVoteRequests: member.ignoredVoteRequestCount,
     invalidMessageCount: member.invalidRaftMessageCount,
-    piggybackedCommitNoticeCount: member.mergedCommitNotifications,
+    piggybackedCommitNoticeCount: member.piggybackedCommitNoticeCount,
     incarnation: parts.incarnation,
     clusterTimeMs: parts.swarmStateMachine.timeMs,
     raftCoreMemoryBytes: parts.raftCore.size(),
@@ -111,12 +111,12 @@ const describeShortIdConflict = ({
   const desired = options.id ?? 0
   if (desired === 0 || desired === number) return ''
   const fallback = `this replica keeps ID ${number}`
-  if (swarmTable.clusterVersion < MEMBER_NUMBERS_CLUSTER_VERSION)
+  if (swarmTable.clusterVersion < MIN_VERSION_WITH_MEMBER_NUMBERS)
     return `--id ${desired} takes effect once all replicas are upgraded; until then ${fallback}`
   const holder = directoryStateMachine.directory.members.find((m) => roster.shortIdOf(m.id) === desired)
   return holder === undefined
     ? ''
-    : `${numberTakenMessage(desired, holder.name, identity.name)}; until then ${fallback}`
+    : `${memberNumberTakenMessage(desired, holder.name, identity.name)}; until then ${fallback}`
 }
 
 const nextClusterVersionUpgrade = (
@@ -190,7 +190,7 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
       diskUsageBytes: report?.diskBytes ?? null,
       controlAddress: report?.control ?? '',
       draining: report?.draining ?? false,
-      replacedVoterId: voterReplacedBy(parts, id),
+      replacedVoterId: voterIdReplacedByLearner(parts, id),
       sendQueueBytes: connection?.queuedBytes ?? 0,
       connectionState: isLocalReplica ? '' : (connection?.state ?? ''),
       connectionDetail: connection?.detail ?? '',
@@ -206,7 +206,7 @@ const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: nu
  * Returns the voter with the same name as learner `id`, or 0 if there is none. A joint configuration change
  * swaps the two once the learner has caught up.
  */
-const voterReplacedBy = (
+const voterIdReplacedByLearner = (
   { member, directoryStateMachine: { directory } }: ReplicaComponents,
   id: number,
 ): number => {

@@ -35,7 +35,7 @@ import type {
   ReplicaThreadEvent,
 } from './common/messages.ts'
 import { Network } from './common/network.ts'
-import { runMember } from './main-loop.ts'
+import { runMainLoopUntilStopped } from './main-loop.ts'
 
 const options = workerData as ReplicaOptions
 const mainThreadPort = parentPort!
@@ -66,7 +66,7 @@ const main = async (): Promise<void> => {
     process.arch === 'x64',
   )
   const initialMemberDirectory = initialDirectory(identity)
-  await runMember(
+  await runMainLoopUntilStopped(
     {
       options,
       emitToMainThread,
@@ -134,7 +134,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
   if (cluster !== undefined && cluster !== null) {
     network = new Network(
       cluster,
-      { keys: () => networkKeys, certificates: certificatesOf(cluster) },
+      { keys: () => networkKeys, certificates: certificateConfigOf(cluster) },
       options.name,
       MAX_CLUSTER_VERSION,
       (query) => bootstrap.handleQuery(query),
@@ -148,7 +148,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
   return { identity, network }
 }
 
-const certificatesOf = ({ certificates, replicaPort }: ClusterOptions): CertificateConfig | null => {
+const certificateConfigOf = ({ certificates, replicaPort }: ClusterOptions): CertificateConfig | null => {
   if (certificates == null) return null
   const { port: certificatePort, isCertificateRequired: rejectsNetworkKey } = certificates
   return {

@@ -2,7 +2,7 @@
 
 import { monotonicMs } from '../../threads/state.ts'
 import type { Directory } from '../directory/directory.ts'
-import { MEMBER_NUMBERS_CLUSTER_VERSION } from '../directory/numbers.ts'
+import { MIN_VERSION_WITH_MEMBER_NUMBERS } from '../directory/numbers.ts'
 import { type ClusterView, viewFromMember } from '../membership/view.ts'
 import type { MemberReports } from './common/status-report.ts'
 import type { ReplicaComponents } from './components.ts'
@@ -36,6 +36,6 @@ export const requestedShortIdsOf = (
   { members }: Directory,
   reports: Pick<MemberReports, 'reportOf'>,
 ): Pick<ClusterView, 'desiredNumbers'> =>
-  clusterVersion < MEMBER_NUMBERS_CLUSTER_VERSION
+  clusterVersion < MIN_VERSION_WITH_MEMBER_NUMBERS
     ? {}
     : { desiredNumbers: new Map(members.map(({ id }) => [id, reports.reportOf(id)?.number ?? 0])) }

@@ -6,8 +6,8 @@ import { type AddressInfo, connect } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
-import { derivePsk, parseKeyFile, pskClientOptions } from './auth/psk.ts'
-import { backoffMs } from './backoff.ts'
+import { derivePsk, parseNetworkKeyFile, pskClientOptions } from './auth/psk.ts'
+import { redialBackoffMs } from './backoff.ts'
 import {
   HELLO_FRAME,
   PING_FRAME,
@@ -72,13 +72,13 @@ test('during a key rotation, members connect if they share at least one key', as
 })
 
 test('a changed key takes effect at the next dial', async () => {
-  let keys = parseKeyFile(OTHER_NETWORK_KEY)
+  let keys = parseNetworkKeyFile(OTHER_NETWORK_KEY)
   await withMembers(
     [{ security: { keys: () => keys }, random: () => 0.999 }, {}],
     async (a, b) => {
       setDialTarget(a!, b!)
       await b!.waitUntil(() => b!.callbackEvents.includes('rejected incoming: wrong network key'))
-      keys = parseKeyFile(NETWORK_KEY)
+      keys = parseNetworkKeyFile(NETWORK_KEY)
       await a!.waitForConnection(2)
     },
     true,
@@ -86,14 +86,14 @@ test('a changed key takes effect at the next dial', async () => {
 })
 
 test('removing a key closes its connections, which reconnect with the remaining key', async () => {
-  let mine = parseKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
-  let its = parseKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
+  let mine = parseNetworkKeyFile(`${OTHER_NETWORK_KEY}\n${NETWORK_KEY}`)
+  let its = parseNetworkKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a, b) => {
     // The connections use the old key. Both members now switch to the new key and remove the old one.
-    mine = parseKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
+    mine = parseNetworkKeyFile(`${NETWORK_KEY}\n${OTHER_NETWORK_KEY}`)
     const before = a!.peerStatusOf(2)!.connectCount
-    its = parseKeyFile(NETWORK_KEY)
-    mine = parseKeyFile(NETWORK_KEY)
+    its = parseNetworkKeyFile(NETWORK_KEY)
+    mine = parseNetworkKeyFile(NETWORK_KEY)
     await a!.waitUntil(() => a!.peerStatusOf(2)!.connectCount >= before + 3)
     a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
     await b!.waitUntil(() => b!.receivedFrames.length === 1)
@@ -335,8 +335,8 @@ test('a server that presents a certificate instead of the key is not trusted', a
 })
 
 test('a key file with no keys or with more than 8 keys is rejected', () => {
-  assert.throws(() => parseKeyFile('\n \n'), /no network key/)
-  assert.throws(() => parseKeyFile('k\n'.repeat(9)), /the maximum is 8/)
+  assert.throws(() => parseNetworkKeyFile('\n \n'), /no network key/)
+  assert.throws(() => parseNetworkKeyFile('k\n'.repeat(9)), /the maximum is 8/)
 })
 
 test('a PSK identity is deterministic, differs per key and does not contain the key', () => {
@@ -345,14 +345,14 @@ test('a PSK identity is deterministic, differs per key and does not contain the 
   assert.notEqual(a.identity, b.identity)
   assert.notDeepEqual(a.key, b.key)
   assert.equal(a.identity.includes(a.key.toString('hex').slice(0, 8)), false)
-  assert.deepEqual(parseKeyFile(` ${NETWORK_KEY} \r\n\n${OTHER_NETWORK_KEY}\n`), [a, b])
+  assert.deepEqual(parseNetworkKeyFile(` ${NETWORK_KEY} \r\n\n${OTHER_NETWORK_KEY}\n`), [a, b])
 })
 
 test('dial backoff doubles up to one second, with jitter, and is never zero', () => {
   assert.deepEqual(
-    [1, 2, 3, 4, 5, 6, 100].map((n) => backoffMs(n, false, 0)),
+    [1, 2, 3, 4, 5, 6, 100].map((n) => redialBackoffMs(n, false, 0)),
     [50, 100, 200, 400, 800, 1000, 1000],
   )
-  assert.equal(backoffMs(1, false, 0.999_999) > 25, true)
-  assert.equal(backoffMs(1, true, 0), 2000)
+  assert.equal(redialBackoffMs(1, false, 0.999_999) > 25, true)
+  assert.equal(redialBackoffMs(1, true, 0), 2000)
 })

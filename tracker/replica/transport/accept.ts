@@ -4,7 +4,7 @@
 // member's new connection closes its old one, whose frames would be stale.
 
 import type { Server, Socket } from 'node:net'
-import { type MemberNameAndHost, nameMismatchMessage, namesMatchMember } from './auth/certificates.ts'
+import { dnsNamesMatchMember, type MemberNameAndHost, nameMismatchMessage } from './auth/certificates.ts'
 import { CA_REMOVAL_GRACE_MS, isCredentialActive, type TransportSecurity } from './auth/security.ts'
 import { FramedConnection, newTrafficCounters, type TrafficCounters } from './connection.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
@@ -32,7 +32,7 @@ import {
   type Rejection,
 } from './frames/frame-body.ts'
 import { CHANNELS, type ProcessWithSameMemberId, type StreamBegin, type StreamSink } from './frames/types.ts'
-import { KnownNetworks, networkOf } from './handshake-limits.ts'
+import { ipNetworkKeyOf, KnownNetworks } from './handshake-limits.ts'
 import { type ConnectionAuth, createListener, type PortAuth } from './listener.ts'
 import type { RejectionLog } from './rejections.ts'
 import { IncomingStreams } from './stream.ts'
@@ -42,7 +42,7 @@ const MAX_QUEUED_RESPONSE_BYTES = 4 * 1024 * 1024
 /** Idle timeout of an accepted connection. The other side pings many times within it. */
 const IDLE_TIMEOUT_MS = 60_000
 /** Maximum number of remembered networks in which a replica has authenticated, in either direction. */
-const MAX_AUTHENTICATED_NETWORKS = 256
+const MAX_REMEMBERED_IP_NETWORKS = 256
 
 export type AcceptOptions = {
   readonly security: TransportSecurity
@@ -50,10 +50,10 @@ export type AcceptOptions = {
   readonly frameWriter: FrameWriter
   readonly now: () => number
   /** Returns a known member's traffic counters, or null for an unknown one. */
-  readonly countersOf: (member: number) => TrafficCounters | null
+  readonly trafficCountersOf: (member: number) => TrafficCounters | null
   readonly rejectionForHello: (hello: Hello, rival: ProcessWithSameMemberId | null) => Rejection | null
   /** Returns a known member's name and host, or null for an unknown one. */
-  readonly memberNameOf: (member: number) => MemberNameAndHost | null
+  readonly memberNameAndHostOf: (member: number) => MemberNameAndHost | null
   /**
    * A process that has been silent for longer counts as dead, so another may connect with the same member ID.
    */
@@ -95,15 +95,15 @@ export class Acceptor {
   private readonly options: AcceptOptions
   private readonly acceptedConnections = new Set<AcceptedConnection>()
   /** The latest admitted connection, by member and channel. */
-  private readonly newestConnections = new Map<
+  private readonly newestByMemberAndChannel = new Map<
     string,
     { acceptedHello: Hello; accepted: AcceptedConnection }
   >()
 
   private isClosing = false
   /** The networks (IPv4 address or IPv6 /64) of the members' configured addresses. */
-  private memberNetworks: ReadonlySet<string> = new Set()
-  private readonly authenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_NETWORKS)
+  private memberIpNetworks: ReadonlySet<string> = new Set()
+  private readonly authenticatedIpNetworks = new KnownNetworks(MAX_REMEMBERED_IP_NETWORKS)
 
   constructor(options: AcceptOptions) {
     this.options = options
@@ -111,7 +111,7 @@ export class Acceptor {
       createListener({
         authMethod,
         isKnownNetwork: (network) =>
-          this.memberNetworks.has(network) || this.authenticatedNetworks.has(network),
+          this.memberIpNetworks.has(network) || this.authenticatedIpNetworks.has(network),
         onAuthenticated: (socket, auth) => this.onAuthenticatedSocket(socket, auth),
         onRejected: (from, failure) => this.recordRejection({ from, ...failure }),
       }),
@@ -123,12 +123,12 @@ export class Acceptor {
    * evict them. A host given by name benefits only after a successful connection.
    */
   setMemberHosts(hosts: readonly string[]): void {
-    this.memberNetworks = new Set(hosts.map(networkOf))
+    this.memberIpNetworks = new Set(hosts.map(ipNetworkKeyOf))
   }
 
   /** Records an address at which a member has authenticated. */
-  recordAuthenticated(address: string): void {
-    if (address !== '') this.authenticatedNetworks.add(address)
+  recordAuthenticatedAddress(address: string): void {
+    if (address !== '') this.authenticatedIpNetworks.add(address)
   }
 
   /** Closes all connections accepted from `member`. */
@@ -169,7 +169,7 @@ export class Acceptor {
     // If the acceptor was closed during the TLS handshake, nothing else would close this socket.
     if (this.isClosing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'unknown client'
-    this.recordAuthenticated(socket.remoteAddress ?? '')
+    this.recordAuthenticatedAddress(socket.remoteAddress ?? '')
     const connection = new FramedConnection(
       socket,
       MAX_QUEUED_RESPONSE_BYTES,
@@ -289,22 +289,22 @@ export class Acceptor {
       return
     }
     const key = `${acceptedHello.from} ${acceptedHello.channel}`
-    const last = this.newestConnections.get(key)
+    const last = this.newestByMemberAndChannel.get(key)
     last?.accepted.connection.close('superseded by a newer connection')
-    for (const rival of this.connectionsOfDuplicates(acceptedHello))
+    for (const rival of this.rivalProcessConnectionsOf(acceptedHello))
       rival.connection.close('superseded by another incarnation of this member')
     const isNewIncarnation = !CHANNELS.some((c) => {
-      const known = this.newestConnections.get(`${acceptedHello.from} ${c}`)?.acceptedHello
+      const known = this.newestByMemberAndChannel.get(`${acceptedHello.from} ${c}`)?.acceptedHello
       return known?.incarnation === acceptedHello.incarnation && mayBeSameProcess(known, acceptedHello)
     })
-    this.newestConnections.set(key, { acceptedHello, accepted: a })
+    this.newestByMemberAndChannel.set(key, { acceptedHello, accepted: a })
     this.options.rejectionLog.clearAuthFailuresOf(
       from,
       acceptedHello.name,
       a.auth.certificateDnsNames === null ? 'key' : 'certificate',
     )
     a.acceptedHello = acceptedHello
-    a.connection.counters = this.options.countersOf(acceptedHello.from) ?? a.connection.counters
+    a.connection.counters = this.options.trafficCountersOf(acceptedHello.from) ?? a.connection.counters
     a.connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
     if (isNewIncarnation)
       this.options.onMemberStarted(
@@ -331,8 +331,11 @@ export class Acceptor {
 
   private checkHello(hello: Hello, { certificateDnsNames }: ConnectionAuth): Rejection | null {
     const { localIdentity } = this.options.frameWriter
-    const who = this.options.memberNameOf(hello.from) ?? { name: hello.name, host: hostOf(hello.address) }
-    if (certificateDnsNames !== null && !namesMatchMember(certificateDnsNames, who))
+    const who = this.options.memberNameAndHostOf(hello.from) ?? {
+      name: hello.name,
+      host: hostOf(hello.address),
+    }
+    if (certificateDnsNames !== null && !dnsNamesMatchMember(certificateDnsNames, who))
       return { code: 'certificate', message: nameMismatchMessage(certificateDnsNames, who) }
     if (localIdentity.clusterId === '')
       return { code: 'no cluster yet', message: `"${localIdentity.name}" does not belong to a cluster yet` }
@@ -346,7 +349,7 @@ export class Acceptor {
         code: 'wrong member',
         message: `expected member ${hello.to} at this address, but found "${localIdentity.name}" (member ${localIdentity.id})`,
       }
-    const last = this.newestConnections.get(`${hello.from} ${hello.channel}`)?.acceptedHello
+    const last = this.newestByMemberAndChannel.get(`${hello.from} ${hello.channel}`)?.acceptedHello
     const older =
       last !== undefined &&
       mayBeSameProcess(last, hello) &&
@@ -354,7 +357,7 @@ export class Acceptor {
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
     if (older) return { code: 'superseded', message: 'a newer connection already exists' }
     const nowMs = this.options.now()
-    const rivals = this.connectionsOfDuplicates(hello).filter(
+    const rivals = this.rivalProcessConnectionsOf(hello).filter(
       (r) => nowMs - r.connection.lastReceivedAtMs <= this.options.deadAfterSilenceMs,
     )
     const nonce = hello.life?.nonce ?? ''
@@ -369,7 +372,7 @@ export class Acceptor {
   }
 
   /** Returns the connections of other processes that use the same member ID as `hello`. */
-  private connectionsOfDuplicates(hello: Hello): AcceptedConnection[] {
+  private rivalProcessConnectionsOf(hello: Hello): AcceptedConnection[] {
     if (hello.life === undefined) return []
     return [...this.acceptedConnections].filter(
       (a) => a.acceptedHello?.from === hello.from && !mayBeSameProcess(a.acceptedHello, hello),

@@ -14,7 +14,7 @@ const BACKOFF_AFTER_REJECTION_MS = 2000
  * Returns the delay before the next dial. `failures` is the number of consecutive failures, at least 1.
  * `random`, in [0, 1), shortens the delay by up to half.
  */
-export const backoffMs = (failures: number, refused: boolean, random: number): number => {
+export const redialBackoffMs = (failures: number, refused: boolean, random: number): number => {
   const baseMs = refused
     ? BACKOFF_AFTER_REJECTION_MS
     : Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 20))

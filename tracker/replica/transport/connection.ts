@@ -112,10 +112,10 @@ export class FramedConnection {
     const batch = this.outbox.takeCoalescedWrite()
     if (batch === null) return
     if (this.injectedWriteDelayMs === 0 && this.delayedWrites.length === 0) this.write(batch)
-    else this.writeDelayed(batch)
+    else this.writeAfterInjectedDelay(batch)
   }
 
-  private writeDelayed(batch: CoalescedWrite): void {
+  private writeAfterInjectedDelay(batch: CoalescedWrite): void {
     this.delayedWrites.push(batch)
     setTimeout(() => {
       const due = this.delayedWrites.shift()
@@ -180,7 +180,7 @@ export class FramedConnection {
       this.counters.receivedFrames++
       const work = this.events.onFrame(f)
       if (work !== undefined) {
-        void this.pauseReadingDuring(work)
+        void this.pauseReadingUntilSettled(work)
         return
       }
       if (!this.isOpen || this.isFlushingBeforeClose) return
@@ -190,7 +190,7 @@ export class FramedConnection {
   }
 
   /** Pauses reading until `work` settles, which applies backpressure to the sender. */
-  private async pauseReadingDuring(work: Promise<void>): Promise<void> {
+  private async pauseReadingUntilSettled(work: Promise<void>): Promise<void> {
     this.socket.pause()
     this.isSocketPaused = true
     try {

@@ -9,7 +9,7 @@ import {
   peerCertificateError,
   peerRootCaFingerprint,
 } from './auth/certificates.ts'
-import { isWrongKey, pskClientOptions, usedPsk } from './auth/psk.ts'
+import { didHandshakeUsePsk, isWrongNetworkKeyError, pskClientOptions } from './auth/psk.ts'
 import type { CredentialId, DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
 import { encodeRejectionFrame } from './frames/frame-body.ts'
 import type { Address } from './frames/types.ts'
@@ -51,7 +51,7 @@ export const dial = (
     if (route.auth === 'plain') return once(() => opened(socket, ''))
     if (route.auth === 'certificate') return verifyPeer(socket as TLSSocket)
     const { identity } = route.auth
-    if (usedPsk(socket as TLSSocket)) return once(() => opened(socket, identity))
+    if (didHandshakeUsePsk(socket as TLSSocket)) return once(() => opened(socket, identity))
     socket.destroy()
     fail({ wrongKey: true, message: 'the peer did not authenticate with the network key' })
   })
@@ -83,14 +83,14 @@ export const errorCodeOf = (error: Error): string => (error as NodeJS.ErrnoExcep
 
 const dialFailureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
   const at = formatAddress(address)
-  if (auth === 'certificate' && isWrongKey(error))
+  if (auth === 'certificate' && isWrongNetworkKeyError(error))
     return {
       wrongKey: false,
       certificate: true,
       portRejectsCertificates: true,
       message: `${at} accepts only the network key, not certificates`,
     }
-  if (isWrongKey(error)) return { wrongKey: true, message: 'wrong network key' }
+  if (isWrongNetworkKeyError(error)) return { wrongKey: true, message: 'wrong network key' }
   if (CERTIFICATE_ERROR_CODE_PATTERN.test(errorCodeOf(error)))
     return {
       wrongKey: false,

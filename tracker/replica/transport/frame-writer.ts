@@ -16,7 +16,7 @@ const EMPTY_RAFT_HEADER_FIELDS = newRaftHeaderFields()
 export class FrameWriter {
   private readonly wireClock: WireClock
   private readonly now: () => number
-  private readonly receiver: Pick<TransportCallbacks, 'fillRaftHeaderFields'>
+  private readonly transportCallbacks: Pick<TransportCallbacks, 'fillRaftHeaderFields'>
   private readonly reusedHeaderFields: BaseHeaderFields = {
     kind: 0,
     maxClusterVersion: 0,
@@ -48,7 +48,7 @@ export class FrameWriter {
     this.localIdentity = self
     this.wireClock = clock
     this.now = now
-    this.receiver = receiver
+    this.transportCallbacks = receiver
     this.setLocalIdentity(self)
   }
 
@@ -70,7 +70,7 @@ export class FrameWriter {
     body = EMPTY_BYTES,
     prefix = EMPTY_BYTES,
   ): boolean {
-    this.receiver.fillRaftHeaderFields(group, to, this.reusedRaftHeaderFields)
+    this.transportCallbacks.fillRaftHeaderFields(group, to, this.reusedRaftHeaderFields)
     return this.queueFrame(connection, kind, group, to, this.reusedRaftHeaderFields, body, prefix)
   }
 

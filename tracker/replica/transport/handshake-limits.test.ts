@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HandshakeLimiter, KnownNetworks, networkOf } from './handshake-limits.ts'
+import { HandshakeLimiter, ipNetworkKeyOf, KnownNetworks } from './handshake-limits.ts'
 
-const TEST_HANDSHAKE_LIMITS = { maxPendingHandshakes: 4, maxPerNetwork: 3, timeoutMs: 60_000 }
+const TEST_HANDSHAKE_LIMITS = { maxPendingHandshakes: 4, maxPendingPerIpNetwork: 3, timeoutMs: 60_000 }
 
 function createLimiterFixture(known: readonly string[] = []) {
   const evictions: string[] = []
@@ -64,11 +64,11 @@ test('a connection that does not authenticate in time is evicted', (t) => {
 })
 
 test('networkOf unmaps IPv4 addresses and groups IPv6 addresses by /64', () => {
-  assert.equal(networkOf('::ffff:10.0.0.1'), '10.0.0.1')
-  assert.equal(networkOf('2001:db8:0:7:1::9'), networkOf('2001:DB8::7:ffff:0:0:1'))
-  assert.notEqual(networkOf('2001:db8:0:7::1'), networkOf('2001:db8:0:8::1'))
-  assert.equal(networkOf('fe80::1%eth0'), 'fe80:0:0:0::/64')
-  assert.equal(networkOf('::1'), '0:0:0:0::/64')
+  assert.equal(ipNetworkKeyOf('::ffff:10.0.0.1'), '10.0.0.1')
+  assert.equal(ipNetworkKeyOf('2001:db8:0:7:1::9'), ipNetworkKeyOf('2001:DB8::7:ffff:0:0:1'))
+  assert.notEqual(ipNetworkKeyOf('2001:db8:0:7::1'), ipNetworkKeyOf('2001:db8:0:8::1'))
+  assert.equal(ipNetworkKeyOf('fe80::1%eth0'), 'fe80:0:0:0::/64')
+  assert.equal(ipNetworkKeyOf('::1'), '0:0:0:0::/64')
 })
 
 test('the least recently seen known network is evicted first', () => {

@@ -10,7 +10,7 @@ export type HandshakeLimits = {
    */
   readonly maxPendingHandshakes: number
   /** Maximum number of connections from one IPv4 address or IPv6 /64. */
-  readonly maxPerNetwork: number
+  readonly maxPendingPerIpNetwork: number
   /** Time limit for authenticating. */
   readonly timeoutMs: number
 }
@@ -31,7 +31,7 @@ export class HandshakeLimiter<T> {
   /** The connections that have not authenticated yet, oldest first. */
   private readonly pendingHandshakes = new Map<T, PendingHandshake>()
 
-  /** The last argument tells whether a network (see `networkOf`) belongs in the pool for known networks. */
+  /** The last argument tells whether a network (see `ipNetworkKeyOf`) is in the pool for known networks. */
   constructor(limits: HandshakeLimits, onEvict: EvictConnection<T>, isKnown: (network: string) => boolean) {
     this.limits = limits
     this.onEvict = onEvict
@@ -43,16 +43,17 @@ export class HandshakeLimiter<T> {
   }
 
   add(connection: T, address: string): void {
-    const network = networkOf(address)
+    const network = ipNetworkKeyOf(address)
     const isKnownNetwork = this.isKnownNetwork(network)
     const timeoutTimer = setTimeout(() => this.evict(connection, 'timeout'), this.limits.timeoutMs)
     timeoutTimer.unref()
     this.pendingHandshakes.set(connection, { network, isKnownNetwork, timeoutTimer })
-    const { countByNetwork, total } = this.countByNetwork(isKnownNetwork)
-    const busiest = total > this.limits.maxPendingHandshakes ? busiestNetwork(countByNetwork) : network
+    const { pendingCountByNetwork, total } = this.pendingCountByNetwork(isKnownNetwork)
+    const busiest =
+      total > this.limits.maxPendingHandshakes ? networkWithMostHandshakes(pendingCountByNetwork) : network
     if (
       total <= this.limits.maxPendingHandshakes &&
-      countByNetwork.get(network)! <= this.limits.maxPerNetwork
+      pendingCountByNetwork.get(network)! <= this.limits.maxPendingPerIpNetwork
     )
       return
     for (const [oldest, k] of this.pendingHandshakes)
@@ -68,15 +69,18 @@ export class HandshakeLimiter<T> {
     this.pendingHandshakes.delete(connection)
   }
 
-  private countByNetwork(known: boolean): { countByNetwork: Map<string, number>; total: number } {
-    const countByNetwork = new Map<string, number>()
+  private pendingCountByNetwork(known: boolean): {
+    pendingCountByNetwork: Map<string, number>
+    total: number
+  } {
+    const pendingCountByNetwork = new Map<string, number>()
     let total = 0
     for (const k of this.pendingHandshakes.values())
       if (k.isKnownNetwork === known) {
-        countByNetwork.set(k.network, (countByNetwork.get(k.network) ?? 0) + 1)
+        pendingCountByNetwork.set(k.network, (pendingCountByNetwork.get(k.network) ?? 0) + 1)
         total++
       }
-    return { countByNetwork, total }
+    return { pendingCountByNetwork, total }
   }
 
   private evict(connection: T, reason: 'limit' | 'timeout'): void {
@@ -85,11 +89,11 @@ export class HandshakeLimiter<T> {
   }
 }
 
-const busiestNetwork = (countByNetwork: ReadonlyMap<string, number>): string =>
+const networkWithMostHandshakes = (countByNetwork: ReadonlyMap<string, number>): string =>
   [...countByNetwork].reduce((max, each) => (each[1] > max[1] ? each : max), ['', 0] as [string, number])[0]
 
 /** Returns the key for per-network limits: the /64 of an IPv6 address, or the IPv4 address itself. */
-export const networkOf = (address: string): string => {
+export const ipNetworkKeyOf = (address: string): string => {
   const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
   if (mapped !== undefined) return mapped
   if (!address.includes(':')) return address
@@ -116,7 +120,7 @@ export class KnownNetworks {
   }
 
   add(address: string): void {
-    const network = networkOf(address)
+    const network = ipNetworkKeyOf(address)
     this.seenNetworks.delete(network)
     this.seenNetworks.add(network)
     for (const first of this.seenNetworks)

@@ -18,7 +18,7 @@ import {
   nextRouteIndex,
   type TransportSecurity,
 } from './auth/security.ts'
-import { backoffMs } from './backoff.ts'
+import { redialBackoffMs } from './backoff.ts'
 import { FramedConnection, type TrafficCounters } from './connection.ts'
 import { dial } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
@@ -38,7 +38,7 @@ import { type Address, BULK_CHANNEL, type Channel, type Peer } from './frames/ty
 /** Time limit from the DNS lookup to the WELCOME frame. */
 const CONNECT_TIMEOUT_MS = 3000
 /** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
-const BULK_CHANNEL_TIMEOUT_FACTOR = 10
+const BULK_LIVENESS_TIMEOUT_FACTOR = 10
 /**
  * Delay before certificate authentication is tried again after it got no response. The network key is used
  * meanwhile.
@@ -101,7 +101,7 @@ export class Link {
   private certificateRetryAtMs = Number.NEGATIVE_INFINITY
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
   private untrustedSinceMs = Number.POSITIVE_INFINITY
-  private faultDelayMs = 0
+  private currentInjectedWriteDelayMs = 0
   /** An address at which the peer was just seen, or null. It is dialed once. */
   private peerLastSeenAddress: Address | null = null
   /** An alternative address, which every second dial uses. */
@@ -123,7 +123,7 @@ export class Link {
    * Redials at `host`, from which the peer has just connected, unless the link is up or already dialing
    * there.
    */
-  redialHost(host: string): void {
+  redialAtHostIfDown(host: string): void {
     if (this.state === 'stopped' || this.state === 'up' || this.socket?.remoteAddress === host) return
     this.redialAt({ host, port: (this.alternativeAddress ?? this.options.peer.address).port })
   }
@@ -168,7 +168,7 @@ export class Link {
 
   /** Sets the delay of all writes, for fault injection. */
   set injectedWriteDelayMs(ms: number) {
-    this.faultDelayMs = ms
+    this.currentInjectedWriteDelayMs = ms
     if (this.connection !== null) this.connection.injectedWriteDelayMs = ms
   }
 
@@ -181,12 +181,12 @@ export class Link {
     if (connection === null) return
     const { channel, deadAfterSilenceMs, frameWriter, peer } = this.options
     const timeoutMs =
-      channel === BULK_CHANNEL ? deadAfterSilenceMs * BULK_CHANNEL_TIMEOUT_FACTOR : deadAfterSilenceMs
+      channel === BULK_CHANNEL ? deadAfterSilenceMs * BULK_LIVENESS_TIMEOUT_FACTOR : deadAfterSilenceMs
     const lastActivityMs =
       channel === BULK_CHANNEL
         ? Math.max(connection.lastReceivedAtMs, connection.lastWriteFinishedAtMs)
         : connection.lastReceivedAtMs
-    const revocationReason = this.revocationReason(nowMs)
+    const revocationReason = this.credentialRevocationReason(nowMs)
     if (revocationReason !== '') connection.close(revocationReason)
     else if (nowMs - lastActivityMs > timeoutMs)
       connection.close(`no data received for ${Math.round(nowMs - lastActivityMs)} ms`)
@@ -200,7 +200,7 @@ export class Link {
    * Returns the reason to close a connection whose credentials were removed, or ''. One that uses a
    * certificate gets a grace period.
    */
-  private revocationReason(nowMs: number): string {
+  private credentialRevocationReason(nowMs: number): string {
     if (isCredentialActive(this.options.security, this.credential)) {
       this.untrustedSinceMs = Number.POSITIVE_INFINITY
       return ''
@@ -244,7 +244,7 @@ export class Link {
       },
       (failure) => {
         clearTimeout(timeout)
-        this.certificateRetryAtMs = this.options.now() + certificateRetryMs(failure)
+        this.certificateRetryAtMs = this.options.now() + certificateRetryDelayMs(failure)
         if (failure.certificate === true) this.options.onAuthenticationFailure(failure, route)
       },
     )
@@ -266,10 +266,10 @@ export class Link {
       byKey && now() < this.certificateRetryAtMs ? 0 : peerCertificatePort(),
     )
     this.mostInformativeDialFailure = null
-    this.tryRoute(0)
+    this.dialRouteAtIndex(0)
   }
 
-  private tryRoute(number: number): void {
+  private dialRouteAtIndex(number: number): void {
     const { peer, security, lookup, frameWriter } = this.options
     const route = this.dialRoutes[number]
     if (route === undefined) {
@@ -317,7 +317,7 @@ export class Link {
     const { route } = this
     const next = nextRouteIndex(this.dialRoutes, this.routeIndex, failure)
     if (route?.auth === 'certificate')
-      this.certificateRetryAtMs = this.options.now() + certificateRetryMs(failure)
+      this.certificateRetryAtMs = this.options.now() + certificateRetryDelayMs(failure)
     if (route !== undefined && failure.certificate === true)
       this.options.onAuthenticationFailure(failure, route)
     this.mostInformativeDialFailure = moreInformativeFailure(this.mostInformativeDialFailure, failure)
@@ -326,7 +326,7 @@ export class Link {
       return
     }
     this.socket?.destroy()
-    this.tryRoute(next)
+    this.dialRouteAtIndex(next)
   }
 
   private onSocketOpened(socket: Socket, credential: CredentialId, attempt: number): void {
@@ -349,7 +349,7 @@ export class Link {
           this.failAndScheduleRedial({ wrongKey: false, message: reason })
       },
     })
-    connection.injectedWriteDelayMs = this.faultDelayMs
+    connection.injectedWriteDelayMs = this.currentInjectedWriteDelayMs
     const {
       clusterId,
       id,
@@ -432,7 +432,7 @@ export class Link {
       () => {
         if (this.state !== 'stopped') this.dial()
       },
-      backoffMs(this.consecutiveDialFailures, this.state === 'refused', this.options.random()),
+      redialBackoffMs(this.consecutiveDialFailures, this.state === 'refused', this.options.random()),
     )
     this.options.onStateChanged()
   }
@@ -451,5 +451,5 @@ export class Link {
   }
 }
 
-const certificateRetryMs = ({ certificate }: DialFailure): number =>
+const certificateRetryDelayMs = ({ certificate }: DialFailure): number =>
   certificate === true ? CERT_RETRY_AFTER_REJECTION_MS : CERT_RETRY_AFTER_NO_RESPONSE_MS

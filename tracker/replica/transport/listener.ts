@@ -6,12 +6,12 @@ import { createServer as createTlsServer, type TLSSocket, type Server as TlsServ
 import {
   type CertificatePems,
   certificateServerOptions,
+  peerCertificateDnsNames,
   peerCertificateError,
-  peerCertificateNames,
   peerRootCaFingerprint,
 } from './auth/certificates.ts'
 import {
-  isWrongKey,
+  isWrongNetworkKeyError,
   type Psk,
   presentedPskIdentity,
   presentedValidKey,
@@ -28,7 +28,11 @@ import { HandshakeLimiter } from './handshake-limits.ts'
  */
 const MAX_ACCEPTED_CONNECTIONS = 512
 /** Limits on unauthenticated connections. Members' addresses get a separate pool of the same size. */
-const HANDSHAKE_LIMITS = { maxPendingHandshakes: 128, maxPerNetwork: 64, timeoutMs: HANDSHAKE_TIMEOUT_MS }
+const HANDSHAKE_LIMITS = {
+  maxPendingHandshakes: 128,
+  maxPendingPerIpNetwork: 64,
+  timeoutMs: HANDSHAKE_TIMEOUT_MS,
+}
 /** Time for a rejected client to read the reason before the connection is destroyed. */
 const CLOSE_DELAY_AFTER_REJECTION_MS = 1000
 
@@ -110,7 +114,7 @@ const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { k
     settled(nameOf(socket))
     o.onAuthenticated(socket, auth)
   })
-  if (authMethod.kind === 'certificates') applyCertificateReloads(server, authMethod.currentPems)
+  if (authMethod.kind === 'certificates') reloadCertificateOnConnection(server, authMethod.currentPems)
   server.prependListener('connection', (socket: Socket) => {
     const name = nameOf(socket)
     socket.once('close', () => {
@@ -126,7 +130,7 @@ const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { k
 }
 
 /** Applies a reloaded certificate from the next connection on. */
-const applyCertificateReloads = (server: TlsServer, pem: () => CertificatePems): void => {
+const reloadCertificateOnConnection = (server: TlsServer, pem: () => CertificatePems): void => {
   let used = pem()
   server.prependListener('connection', () => {
     if (pem() === used) return
@@ -152,7 +156,7 @@ const authenticateByKey = (
  * disconnects.
  */
 const authenticateByCertificate = (o: ListenerOptions, socket: TLSSocket): ConnectionAuth | null => {
-  const certificateDnsNames = peerCertificateNames(socket)
+  const certificateDnsNames = peerCertificateDnsNames(socket)
   const message = peerCertificateError(socket, null)
   if (message === '') return { credential: peerRootCaFingerprint(socket), certificateDnsNames }
   const name = certificateDnsNames[0]?.split('.')[0] ?? ''
@@ -170,7 +174,7 @@ const authenticateByCertificate = (o: ListenerOptions, socket: TLSSocket): Conne
 }
 
 const reportHandshakeError = (o: ListenerOptions, error: Error, socket: TLSSocket): void => {
-  const wrongKey = o.authMethod.kind === 'keys' && isWrongKey(error)
+  const wrongKey = o.authMethod.kind === 'keys' && isWrongNetworkKeyError(error)
   const what = o.authMethod.kind === 'keys' ? 'with a network key' : 'with a certificate'
   if (!wrongKey) {
     reportRejection(o, socket.remoteAddress, `the TLS handshake ${what} failed (${errorCodeOf(error)})`)

@@ -8,8 +8,8 @@ const INITIAL_BUFFER_BYTES = 16 * 1024
 const MAX_RETAINED_BUFFER_BYTES = 2 * 1024 * 1024
 const MAX_SPARE_BUFFERS = 4
 /** No further write starts while the socket has this many unflushed bytes. Frames are coalesced meanwhile. */
-const MAX_UNFLUSHED_BYTES = 256 * 1024
-const NO_PREFIX = new Uint8Array(0)
+const MAX_UNFLUSHED_SOCKET_BYTES = 256 * 1024
+const EMPTY_BODY_PREFIX = new Uint8Array(0)
 
 export type CoalescedWrite = { readonly bytes: Uint8Array; readonly frameCount: number }
 
@@ -31,7 +31,7 @@ export class Outbox {
     return this.bufferedBytes + this.unflushedSocketBytes
   }
 
-  get waitingFrames(): number {
+  get bufferedFrameCount(): number {
     return this.frameCount
   }
 
@@ -43,7 +43,7 @@ export class Outbox {
     SAMPLE_HEADER_FIELDS: BaseHeaderFields,
     stamp: RaftHeaderFields,
     body: Uint8Array,
-    prefix: Uint8Array = NO_PREFIX,
+    prefix: Uint8Array = EMPTY_BODY_PREFIX,
   ): boolean {
     const bytes = prefix.length + body.length
     const whole = HEADER_BYTES + bytes
@@ -63,7 +63,7 @@ export class Outbox {
    * `onWriteFinished` when the write completes.
    */
   takeCoalescedWrite(): CoalescedWrite | null {
-    if (this.frameCount === 0 || this.unflushedSocketBytes >= MAX_UNFLUSHED_BYTES) return null
+    if (this.frameCount === 0 || this.unflushedSocketBytes >= MAX_UNFLUSHED_SOCKET_BYTES) return null
     const write = { bytes: this.buffer.subarray(0, this.bufferedBytes), frameCount: this.frameCount }
     this.unflushedSocketBytes += this.bufferedBytes
     this.bufferedBytes = 0

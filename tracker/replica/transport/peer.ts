@@ -16,11 +16,11 @@ import {
   KEEPALIVE_FRAME,
   PONG_FRAME,
   RAFT_MESSAGE_FRAME,
-  RELAY_MIN_CLUSTER_VERSION,
   STREAM_ACK_FRAME,
   WEBSOCKET_RELAY_FRAME,
+  WS_RELAY_MIN_CLUSTER_VERSION,
 } from './frames/frame.ts'
-import { encodeBatchHead, type Rejection } from './frames/frame-body.ts'
+import { encodeBatchIdAndVerdict, type Rejection } from './frames/frame-body.ts'
 import {
   type Address,
   APPENDS_CHANNEL,
@@ -47,9 +47,9 @@ const MAX_QUEUED_BYTES_BY_CHANNEL: Record<Channel, number> = {
  * `sendBatch` fails if the queue would exceed this size, because a leader that is so far behind would drop
  * the batch anyway.
  */
-export const MAX_QUEUED_BYTES_FOR_BATCHES = 8 * 1024 * 1024
+export const BATCH_SEND_QUEUE_LIMIT_BYTES = 8 * 1024 * 1024
 /** Relayed WebSocket messages are dropped while this much is queued, because they are useless when late. */
-const MAX_QUEUED_BYTES_FOR_RELAY = 256 * 1024
+const WS_RELAY_SEND_QUEUE_LIMIT_BYTES = 256 * 1024
 /** Maximum size of an empty append, which only carries the commit index. */
 const MAX_EMPTY_APPEND_BYTES = 96
 
@@ -104,9 +104,9 @@ export class PeerConnections {
   }
 
   /** Redials the member at `host`, from which it has just connected after a restart. */
-  redialHost(host: string): void {
+  redialDownLinksAtHost(host: string): void {
     for (const link of this.linksByChannel) link.clearCertificateRetryDelay()
-    for (const link of this.linksByChannel) link.redialHost(host)
+    for (const link of this.linksByChannel) link.redialAtHostIfDown(host)
   }
 
   /** Sets the member's advertised certificate-only port, or 0 for none. */
@@ -122,7 +122,7 @@ export class PeerConnections {
   }
 
   /** Returns the address and authentication method with which a channel was dialed. */
-  routeOf(channel: Channel): DialRoute | undefined {
+  dialRouteOf(channel: Channel): DialRoute | undefined {
     return this.linksByChannel[channel]!.route
   }
 
@@ -134,10 +134,10 @@ export class PeerConnections {
   stop(reason: string): void {
     clearTimeout(this.faultExpiryTimer)
     this.injectedFault = null
-    this.disconnect(reason)
+    this.stopAllLinks(reason)
   }
 
-  private disconnect(reason: string): void {
+  private stopAllLinks(reason: string): void {
     clearTimeout(this.delayedEmptyAppendTimer)
     this.delayedEmptyAppend = null
     for (const link of this.linksByChannel) link.stop(reason)
@@ -153,7 +153,7 @@ export class PeerConnections {
     }
     // Every append carries the current commit index, so the delayed empty one is redundant.
     if (append && this.delayedEmptyAppend?.group === group) this.delayedEmptyAppend = null
-    this.sendUnreliable(
+    this.sendDroppableFrame(
       append || type === MSG_APP_RESP ? APPENDS_CHANNEL : CONTROL_CHANNEL,
       RAFT_MESSAGE_FRAME,
       group,
@@ -164,10 +164,10 @@ export class PeerConnections {
   /** Queues a batch. Returns false if it was not accepted. */
   sendBatch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
     const connection = this.linksByChannel[APPENDS_CHANNEL]!.connection
-    const prefix = encodeBatchHead(incarnation, number)
+    const prefix = encodeBatchIdAndVerdict(incarnation, number)
     const sent =
       connection !== null &&
-      connection.queuedBytes + section.length <= MAX_QUEUED_BYTES_FOR_BATCHES &&
+      connection.queuedBytes + section.length <= BATCH_SEND_QUEUE_LIMIT_BYTES &&
       this.options.frameWriter.writeWithRaftState(
         connection,
         BATCH_FRAME,
@@ -182,7 +182,7 @@ export class PeerConnections {
 
   sendBatchVerdict(group: number, incarnation: number, number: number, verdict: number): void {
     const connection = this.linksByChannel[APPENDS_CHANNEL]!.connection
-    const body = encodeBatchHead(incarnation, number, verdict)
+    const body = encodeBatchIdAndVerdict(incarnation, number, verdict)
     if (
       connection === null ||
       !this.options.frameWriter.writeWithRaftState(connection, BATCH_VERDICT_FRAME, group, this.peer.id, body)
@@ -191,18 +191,18 @@ export class PeerConnections {
   }
 
   sendKeepalive(group: number, body?: Uint8Array): void {
-    this.sendUnreliable(CONTROL_CHANNEL, KEEPALIVE_FRAME, group, body)
+    this.sendDroppableFrame(CONTROL_CHANNEL, KEEPALIVE_FRAME, group, body)
   }
 
   /**
    * Queues a relay frame on the bulk channel, so that it never delays Raft messages. Returns false if it was
    * dropped.
    */
-  sendRelay(body: Uint8Array): boolean {
+  sendWebSocketRelay(body: Uint8Array): boolean {
     const { connection } = this.linksByChannel[BULK_CHANNEL]!
     const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
-    if (lost || connection === null || this.maxClusterVersion < RELAY_MIN_CLUSTER_VERSION) return false
-    if (connection.queuedBytes + body.length > MAX_QUEUED_BYTES_FOR_RELAY) return false
+    if (lost || connection === null || this.maxClusterVersion < WS_RELAY_MIN_CLUSTER_VERSION) return false
+    if (connection.queuedBytes + body.length > WS_RELAY_SEND_QUEUE_LIMIT_BYTES) return false
     return this.options.frameWriter.writeWithoutRaftState(
       connection,
       WEBSOCKET_RELAY_FRAME,
@@ -212,11 +212,11 @@ export class PeerConnections {
   }
 
   /** True if the member is connected and supports relay frames. */
-  get canRelay(): boolean {
+  get canSendWebSocketRelay(): boolean {
     return (
       this.linksByChannel[BULK_CHANNEL]!.state === 'up' &&
       this.linksByChannel[CONTROL_CHANNEL]!.state === 'up' &&
-      this.maxClusterVersion >= RELAY_MIN_CLUSTER_VERSION
+      this.maxClusterVersion >= WS_RELAY_MIN_CLUSTER_VERSION
     )
   }
 
@@ -233,7 +233,7 @@ export class PeerConnections {
     }
     for (const link of this.linksByChannel) link.injectedWriteDelayMs = fault?.delayMs ?? 0
     const cut = fault?.cut
-    if (cut === 'out' || cut === 'both') this.disconnect('blocked by an injected fault')
+    if (cut === 'out' || cut === 'both') this.stopAllLinks('blocked by an injected fault')
     else this.start()
     this.options.onStateChanged()
   }
@@ -271,7 +271,7 @@ export class PeerConnections {
   }
 
   /** Sends a frame that may be dropped. */
-  private sendUnreliable(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
+  private sendDroppableFrame(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
     const { connection } = this.linksByChannel[channel]!
     const lost = this.injectedFault?.loss !== undefined && this.options.random() < this.injectedFault.loss
     if (
@@ -299,7 +299,7 @@ export class PeerConnections {
     const { delayedEmptyAppend: notice } = this
     this.delayedEmptyAppend = null
     if (notice !== null)
-      this.sendUnreliable(APPENDS_CHANNEL, RAFT_MESSAGE_FRAME, notice.group, notice.message)
+      this.sendDroppableFrame(APPENDS_CHANNEL, RAFT_MESSAGE_FRAME, notice.group, notice.message)
   }
 
   private createLink(channel: Channel): Link {
@@ -337,11 +337,11 @@ export class PeerConnections {
       peerCertificatePort: () => this.peerCertificatePort,
       onAuthenticationFailure,
       onStateChanged,
-      onReplyFrame: (frame) => this.handleReply(channel, frame),
+      onReplyFrame: (frame) => this.handleReplyFrame(channel, frame),
     })
   }
 
-  private handleReply(channel: Channel, frame: Frame): void {
+  private handleReplyFrame(channel: Channel, frame: Frame): void {
     const now = this.options.now()
     this.lastContactAtMs = now
     this.maxClusterVersion = frame.maxClusterVersion

@@ -94,7 +94,7 @@ testEachAuthMethod('a broken stream resumes at the chunk that the receiver reque
     await b!.waitUntil(() => first.chunks.length === 1)
     const now = performance.now()
     b!.transport.setFault(1, { cut: 'in', untilMs: now + 20 })
-    await assert.rejects(out.end(), (e) => e instanceof StreamFailed && !e.rejected)
+    await assert.rejects(out.end(), (e) => e instanceof StreamFailed && !e.wasRejectedByReceiver)
     await assert.rejects(out.write(Buffer.from('b')), StreamFailed)
     assert.match(b!.callbackEvents.at(-1)!, /^broken: blocked by an injected fault/)
     await a!.waitForConnection(2)
@@ -113,7 +113,7 @@ testEachAuthMethod(
   () =>
     withMembers([{}, {}], async (a, b) => {
       const rejectedWith = (message: string) => (e: unknown) =>
-        e instanceof StreamFailed && e.rejected && e.message === message
+        e instanceof StreamFailed && e.wasRejectedByReceiver && e.message === message
       b!.streamBeginHandler = () => ({ code: 'malformed', message: 'not now' })
       const at = async (message: string): Promise<void> => {
         const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)

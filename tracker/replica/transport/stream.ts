@@ -16,10 +16,10 @@ import {
 import {
   decodeStreamAck,
   decodeStreamBegin,
-  decodeStreamPart,
+  decodeStreamChunkOrEnd,
   encodeStreamAck,
   encodeStreamBegin,
-  encodeStreamPart,
+  encodeStreamIdAndChunkNumber,
   MAX_STREAM_METADATA_BYTES,
   type Rejection,
   STREAM_STATUS_COMPLETE,
@@ -72,7 +72,7 @@ export class OutgoingStreams {
   open(group: number, head: Uint8Array, totalBytes: number): OutgoingStream {
     if (head.length > MAX_STREAM_METADATA_BYTES)
       throw new RangeError(
-        `a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_METADATA_BYTES} bytes`,
+        `stream metadata of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_METADATA_BYTES} bytes`,
       )
     const stream = ++this.lastStreamId
     const s: OutgoingStreamState = {
@@ -99,7 +99,7 @@ export class OutgoingStreams {
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
       if (number < 0) number = await s.firstNeededChunk.promise
       if (s.failure !== null) throw s.failure
-      const prefix = encodeStreamPart(stream, kind === STREAM_CHUNK_FRAME ? number++ : number)
+      const prefix = encodeStreamIdAndChunkNumber(stream, kind === STREAM_CHUNK_FRAME ? number++ : number)
       if (
         connection === null ||
         !this.frameWriter.writeWithoutRaftState(connection, kind, this.peerMemberId, body, prefix)
@@ -131,7 +131,7 @@ export class OutgoingStreams {
             STREAM_END_FRAME,
             this.peerMemberId,
             undefined,
-            encodeStreamPart(stream, 2 ** 32 - 1),
+            encodeStreamIdAndChunkNumber(stream, 2 ** 32 - 1),
           )
         this.fail(stream, new StreamFailed('aborted by the sender'))
       },
@@ -198,7 +198,7 @@ export class IncomingStreams {
       this.handleBeginFrame(frame)
       return
     }
-    const part = decodeStreamPart(frame.body)
+    const part = decodeStreamChunkOrEnd(frame.body)
     if (part === null) throw new Error('received a malformed stream frame')
     const r = this.openStreamsById.get(part.streamId)
     // Ignore frames of a stream that is no longer open. It was rejected, and the sender does not know yet.

@@ -4,7 +4,7 @@
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { replicaPem } from './auth/certificates.case.ts'
-import { parseKeyFile } from './auth/psk.ts'
+import { parseNetworkKeyFile } from './auth/psk.ts'
 import type { TransportSecurity } from './auth/security.ts'
 import {
   clusterIdPrefixWords,
@@ -40,7 +40,7 @@ export const NETWORK_KEY = 'a network key that is long enough, first'
 export const OTHER_NETWORK_KEY = 'a network key that is long enough, second'
 
 export const credentialsWithKeys = (...keys: string[]) => {
-  const psks = parseKeyFile(keys.join('\n'))
+  const psks = parseNetworkKeyFile(keys.join('\n'))
   return { keys: () => psks }
 }
 
@@ -157,7 +157,7 @@ export class TestMember implements TransportCallbacks {
   onMemberStarted(member: number, incarnation: number): void {
     this.recordEvent(`started ${member} ${incarnation}`)
   }
-  rejected(member: number, rejection: Rejection): void {
+  onRejectedByMember(member: number, rejection: Rejection): void {
     this.recordEvent(`refused by ${member}: ${rejection.code}: ${rejection.message}`)
   }
   onConnectionStateChanged(_member: number): void {

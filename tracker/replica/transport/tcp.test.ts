@@ -13,7 +13,7 @@ import {
   writeHeader,
 } from './frames/frame.ts'
 import { VERDICT_BATCH_REJECTED } from './frames/frame-body.ts'
-import { MAX_QUEUED_BYTES_FOR_BATCHES } from './peer.ts'
+import { BATCH_SEND_QUEUE_LIMIT_BYTES } from './peer.ts'
 import { CLUSTER_ID, raftMessageOf, TestMember, testEachAuthMethod, withMembers } from './tcp.case.ts'
 
 testEachAuthMethod(
@@ -97,7 +97,7 @@ testEachAuthMethod('a full send queue rejects batches first, then drops Raft mes
     const section = new Uint8Array(1024 * 1024)
     let taken = 0
     while (a!.transport.sendBatch(0, 2, 1, taken + 1, section)) taken++
-    assert.equal(taken, MAX_QUEUED_BYTES_FOR_BATCHES / section.length - 1)
+    assert.equal(taken, BATCH_SEND_QUEUE_LIMIT_BYTES / section.length - 1)
     const large = new Uint8Array(4 * 1024 * 1024)
     large.set(raftMessageOf(MSG_APP, 1))
     let sent = 0

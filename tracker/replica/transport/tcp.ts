@@ -74,8 +74,8 @@ export class TcpTransport implements ClusterTransport {
       rejectionLog: this.rejectionLog,
       frameWriter: this.frameWriter,
       now,
-      countersOf: (member) => this.connectionsByMemberId.get(member)?.counters ?? null,
-      memberNameOf: (member) => {
+      trafficCountersOf: (member) => this.connectionsByMemberId.get(member)?.counters ?? null,
+      memberNameAndHostOf: (member) => {
         const { name = '', address } = this.connectionsByMemberId.get(member)?.peer ?? {}
         return name === '' ? null : { name, host: address!.host }
       },
@@ -91,7 +91,7 @@ export class TcpTransport implements ClusterTransport {
       },
       onMemberStarted: (member, incarnation, from) => {
         callbacks.onMemberStarted(member, incarnation)
-        if (from !== '') this.connectionsByMemberId.get(member)?.redialHost(from)
+        if (from !== '') this.connectionsByMemberId.get(member)?.redialDownLinksAtHost(from)
       },
       onFrame: (frame) => this.handleFrame(frame),
       onReadFinished: () => callbacks.onReadFinished(),
@@ -153,7 +153,7 @@ export class TcpTransport implements ClusterTransport {
       }
     }
     for (const peer of wanted.values()) {
-      const connection = this.createConnections(peer)
+      const connection = this.createPeerConnections(peer)
       this.connectionsByMemberId.set(peer.id, connection)
       connection.start()
     }
@@ -177,12 +177,14 @@ export class TcpTransport implements ClusterTransport {
 
   /** Sends a message to another member's front end. Returns false if it was dropped. */
   sendWebSocketRelay(to: number, body: Uint8Array): boolean {
-    return this.connectionsByMemberId.get(to)?.sendRelay(body) ?? false
+    return this.connectionsByMemberId.get(to)?.sendWebSocketRelay(body) ?? false
   }
 
   /** Returns the members that relay frames can currently reach. */
   relayReachableMemberIds(): readonly number[] {
-    return [...this.connectionsByMemberId].filter(([, connection]) => connection.canRelay).map(([id]) => id)
+    return [...this.connectionsByMemberId]
+      .filter(([, connection]) => connection.canSendWebSocketRelay)
+      .map(([id]) => id)
   }
 
   flush(): void {
@@ -212,7 +214,7 @@ export class TcpTransport implements ClusterTransport {
    * Closes a member's incoming connections because the leader has accepted another process with the same
    * member ID. The old process is checked again if it redials.
    */
-  disconnectIncoming(member: number): void {
+  closeSupersededConnectionsFrom(member: number): void {
     this.acceptor.closeConnectionsFrom(member, 'superseded by another incarnation of this member')
   }
 
@@ -277,7 +279,7 @@ export class TcpTransport implements ClusterTransport {
     this.frameWriter.flush()
   }
 
-  private createConnections(peer: Peer): PeerConnections {
+  private createPeerConnections(peer: Peer): PeerConnections {
     const { security, lookup, now, random, keepaliveMs, maxMissedKeepalives, emptyAppendDelayMs, callbacks } =
       this.options
     const connection: PeerConnections = new PeerConnections(peer, {
@@ -292,14 +294,14 @@ export class TcpTransport implements ClusterTransport {
       deadAfterSilenceMs: keepaliveMs * (maxMissedKeepalives + 1),
       emptyAppendDelayMs: emptyAppendDelayMs ?? 0,
       onChannelUp: (channel) => {
-        this.acceptor.recordAuthenticated(connection.remoteAddressOf(channel))
-        const { address, auth } = connection.routeOf(channel) ?? { address: peer.address, auth: 'plain' }
+        this.acceptor.recordAuthenticatedAddress(connection.remoteAddressOf(channel))
+        const { address, auth } = connection.dialRouteOf(channel) ?? { address: peer.address, auth: 'plain' }
         const what = auth === 'certificate' ? auth : 'key'
         this.rejectionLog.clearAuthFailuresOf(formatAddress(address), peer.name, what, true)
         callbacks.onChannelUp(peer.id, channel)
       },
       onChannelDown: (channel, reason) => callbacks.onChannelDown(peer.id, channel, reason),
-      onRejectedByPeer: (rejection: Rejection) => callbacks.rejected(peer.id, rejection),
+      onRejectedByPeer: (rejection: Rejection) => callbacks.onRejectedByMember(peer.id, rejection),
       onAuthenticationFailure: (failure, by) => this.recordAuthenticationFailure(failure, by, peer.name),
       onStateChanged: () => callbacks.onConnectionStateChanged(peer.id),
     })

@@ -55,7 +55,7 @@ export function startPeriodicBackups(
   let failureCount = 0
 
   /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
-  async function* whileRunning(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  async function* yieldChunksUntilStopped(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const chunk of chunks) {
       if (!running) throw new Error('the replica is stopping')
       yield chunk
@@ -65,7 +65,7 @@ export function startPeriodicBackups(
     if (!isServing()) return RETRY_WHILE_NOT_SERVING_MS
     const { chunks } = await replica.startBackup()
     const file = backupFileName(name, Date.now())
-    const sizeBytes = await writeBackup(join(backupDir, file), whileRunning(chunks))
+    const sizeBytes = await writeBackup(join(backupDir, file), yieldChunksUntilStopped(chunks))
     last = { writtenAtMs: Date.now(), sizeBytes }
     const oldest = Number.isFinite(backupMaxAgeMs)
       ? backupFileName(name, last.writtenAtMs - backupMaxAgeMs)
@@ -81,7 +81,7 @@ export function startPeriodicBackups(
     let waitMs =
       last === null ? 0 : Math.min(backupIntervalMs, last.writtenAtMs + backupIntervalMs - Date.now())
     while (running) {
-      await Promise.race([sleepUnreferenced(waitMs), stopped.promise])
+      await Promise.race([sleepWithUnrefTimer(waitMs), stopped.promise])
       if (!running) return
       waitMs = await backUp().catch((error: unknown) => {
         const message = `backup to ${backupDir} failed: ${describeDirError(error)}`
@@ -111,7 +111,7 @@ export function startPeriodicBackups(
   }
 }
 
-const sleepUnreferenced = (ms: number): Promise<void> =>
+const sleepWithUnrefTimer = (ms: number): Promise<void> =>
   new Promise((resolve) => {
     setTimeout(resolve, ms).unref()
   })
@@ -125,7 +125,7 @@ const PARTIAL_FILE_SUFFIX = '.part'
 export const backupFileName = (name: string, atMs: number): string =>
   `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${BACKUP_FILE_EXTENSION}`
 
-const isBackupOf = (file: string, name: string): boolean =>
+const isBackupFileOfReplica = (file: string, name: string): boolean =>
   /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${BACKUP_FILE_EXTENSION}`
 
 /**
@@ -140,10 +140,11 @@ export const backupFilesToDelete = (
   oldest = '',
 ): readonly string[] => {
   // Always keep the backup that was just written, even if the clock went backwards.
-  const own = files.filter((file) => isBackupOf(file, name) && file !== written).sort()
+  const own = files.filter((file) => isBackupFileOfReplica(file, name) && file !== written).sort()
   const parts = files.filter(
     (file) =>
-      file.endsWith(PARTIAL_FILE_SUFFIX) && isBackupOf(file.slice(0, -PARTIAL_FILE_SUFFIX.length), name),
+      file.endsWith(PARTIAL_FILE_SUFFIX) &&
+      isBackupFileOfReplica(file.slice(0, -PARTIAL_FILE_SUFFIX.length), name),
   )
   return [...own.filter((file, i) => i <= own.length - keep || file < oldest), ...parts]
 }
@@ -151,7 +152,7 @@ export const backupFilesToDelete = (
 async function findNewestBackup(folder: string, name: string): Promise<BackupTimeAndSize | null> {
   const files = await readdir(folder).catch(() => [])
   const newest = files
-    .filter((file) => isBackupOf(file, name))
+    .filter((file) => isBackupFileOfReplica(file, name))
     .sort()
     .at(-1)
   if (newest === undefined) return null

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { startControlApiFixture } from '../../admin/control/fixture.case.ts'
-import { controlToken, readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
+import { deriveControlApiToken, readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
 import { ensureAgentKeyFile } from './agent-key.ts'
 
 test('the agents of two replicas get distinct keys and reuse them', async (t) => {
@@ -14,7 +14,7 @@ test('the agents of two replicas get distinct keys and reuse them', async (t) =>
   const folder = mkdtempSync(join(tmpdir(), 'skep-agent-key-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const { keys, path } = await readOrGenerateNetworkKey(folder, null)
-  tokens.setRootTokens(['made-from-the-network-key', controlToken(keys[0]!)])
+  tokens.setRootTokens(['made-from-the-network-key', deriveControlApiToken(keys[0]!)])
   const keyOf = async (name: string): Promise<string> => {
     const dataDir = mkdtempSync(join(folder, 'replica-'))
     const options = {

@@ -6,7 +6,7 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ConnectError } from '@connectrpc/connect'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { controlToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
+import { deriveControlApiToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 import { fetchAllClientKeys } from '../../commands/ctl/common/pagination.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
@@ -47,7 +47,7 @@ const ADMIN_TOKEN_OPERATIONS: CredentialOperations = {
  * Returns the credential's name. A long replica name is cut to its end, which is the part that distinguishes
  * replicas.
  */
-const credentialNameOf = ({ replicaName }: AgentCredentialOptions): string =>
+const agentCredentialNameOf = ({ replicaName }: AgentCredentialOptions): string =>
   `agent of ${replicaName.slice(-20)}`
 
 /**
@@ -78,9 +78,9 @@ async function ensureCredentialFile(
   failed: (reason: string) => void,
 ): Promise<string | null> {
   const path = join(options.dataDir, kind.fileName)
-  const own = credentialNameOf(options)
+  const own = agentCredentialNameOf(options)
   try {
-    const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(controlToken)
+    const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(deriveControlApiToken)
     const client = clusterClient(`http://127.0.0.1:${options.controlPort}`, tokens)
     const exists = (await kind.list(client)).some(({ name }) => name === own)
     if (exists && existsSync(path)) return path

@@ -32,7 +32,7 @@ const MAX_RESTART_DELAY_MS = 60_000
 const NO_RESTART_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
 /** Flags of `skep start` that are forwarded to the agent, with the agent's names for them. */
-const FORWARDED_FLAGS = [
+const FLAGS_FORWARDED_TO_AGENT = [
   [
     'agent-control-host',
     'control-host',
@@ -58,7 +58,7 @@ export function addAgentFlags(command: Command): Command {
     '--agent <on|off>',
     'Also run a BitTorrent client; add torrents with skep agent add. Configure it with SKEP_AGENT_* variables or the "agent:" section of the file. Default: on. [SKEP_AGENT]',
   )
-  for (const [i, [flag, , value, text]] of FORWARDED_FLAGS.entries())
+  for (const [i, [flag, , value, text]] of FLAGS_FORWARDED_TO_AGENT.entries())
     add(`--${flag} <${value}>`, `${text} Default: ${FORWARDED_FLAG_DEFAULT_TEXTS[i]}.`)
   return command
 }
@@ -73,7 +73,7 @@ export function agentArgs(
   if (setting !== 'on' && setting !== 'off')
     throw new UsageError(`--agent is "${setting}": it must be on or off`)
   if (setting === 'off') return null
-  const forwarded = FORWARDED_FLAGS.flatMap(([flag, own]) => {
+  const forwarded = FLAGS_FORWARDED_TO_AGENT.flatMap(([flag, own]) => {
     const attribute = flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
     const value = command.getOptionValue(attribute) as string | undefined
     return value === undefined ? [] : [`--${own}=${value}`]
@@ -196,10 +196,10 @@ const trackerEnvironmentForAgent = (
     : passkeys === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
       : // A key file that the user configured takes precedence.
-        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...userClientKeyEnvironment(process.env) }),
+        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...pickClientKeyFileVariable(process.env) }),
 })
 
-const userClientKeyEnvironment = ({
+const pickClientKeyFileVariable = ({
   SKEP_AGENT_CLIENT_KEY_FILE: path,
 }: NodeJS.ProcessEnv): NodeJS.ProcessEnv => (path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path })
 

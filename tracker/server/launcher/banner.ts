@@ -171,7 +171,7 @@ ${[REPLICA_COLUMN_TITLES, ...cells].map(line).join('\n')}
 
   Announce URLs, one per tier (paste them with a blank line between tiers):
 ${urls.join('\n')}
-  Every replica knows all peers, and a client that gets no response tries the next tier${otherAddressesNote(names, rows[0]!.allowPrivate)}.
+  Every replica knows all peers, and a client that gets no response tries the next tier${extraListenAddressesNote(names, rows[0]!.allowPrivate)}.
 
   Members      ${ctlCommandLine('members', rows[0]!.controlPort, config, keyFile)}   (shows the leader; any control port works)
   Network key  ${keyFile}
@@ -182,7 +182,7 @@ ${multicastSidecarLines(rows, config, keyFile)}
 }
 
 /** Lists the replicas' other addresses, except those from which announces would be rejected. */
-function otherAddressesNote(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
+function extraListenAddressesNote(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
   const accepted = names.slice(1).filter((name) => addressRejectionNote(name, allowPrivate) === '')
   return accepted.length === 0 ? '' : `; the replicas also listen on ${accepted.join(', ')}`
 }

@@ -104,8 +104,10 @@ export function replicaLaunchPlans(
       commandLineArgs: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
-        ...passedThrough.flatMap((key) => flagArgs(key, formatOptionValue(OPTION_TABLE, config, key))),
-        ...Object.entries(own).flatMap(([key, value]) => flagArgs(key as ConfigKey, value)),
+        ...passedThrough.flatMap((key) =>
+          commandLineArgsForOption(key, formatOptionValue(OPTION_TABLE, config, key)),
+        ),
+        ...Object.entries(own).flatMap(([key, value]) => commandLineArgsForOption(key as ConfigKey, value)),
       ],
     }
   })
@@ -117,7 +119,7 @@ const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(h
 const portOfReplica = (first: number, i: number): number =>
   first === 0 ? 0 : first + PORT_OFFSET_PER_REPLICA * i
 
-const flagArgs = (key: ConfigKey, value: unknown): string[] =>
+const commandLineArgsForOption = (key: ConfigKey, value: unknown): string[] =>
   value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
 
 function assertNoPortCollisions(config: TrackerConfig, numbers: readonly number[]): void {

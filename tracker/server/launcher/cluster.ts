@@ -17,7 +17,7 @@ import { DataDirError, prepareDataDir } from '../../admin/keys/data-dir.ts'
 import { NetworkKeyError, readOrGenerateNetworkKey } from '../../admin/keys/network-key.ts'
 import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
-import { exitIfReadsHang } from '../startup/exit.ts'
+import { forceExitIfFileReadHangs } from '../startup/exit.ts'
 import { agentAnnounceUrls, startAgent } from './agent.ts'
 import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
 import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
@@ -81,7 +81,7 @@ export async function runCluster(
   } catch (error) {
     if (!(error instanceof DataDirError || error instanceof NetworkKeyError)) throw error
     printErrorLines(error.message)
-    return await exitIfReadsHang(error.exitCode)
+    return await forceExitIfFileReadHangs(error.exitCode)
   }
   const plans = replicaLaunchPlans(configured, replicas, keyFile)
   if (existsSync(join(config.dataDir, 'replica')))

@@ -18,7 +18,7 @@ import { ListenError } from '../../frontend/http/common/listen-error.ts'
 import { UdpOpenError } from '../../frontend/udp/start.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 import { UdpEngineUnavailable } from '../components.ts'
-import { exitIfReadsHang } from '../startup/exit.ts'
+import { forceExitIfFileReadHangs } from '../startup/exit.ts'
 import { type RunningReplica, runReplica } from '../startup/replica.ts'
 import type { StandbyReplica } from '../startup/standby.ts'
 import { setUpXdp } from '../startup/xdp-engine.ts'
@@ -116,7 +116,9 @@ async function runServerCommand(
     const early = Promise.race([running.failed, running.stopOrStartRequested, signals.first]).then(
       () => false,
     )
-    if (await Promise.race([early, running.serving.then(() => !signals.startupSignal.aborted)])) {
+    if (
+      await Promise.race([early, running.whenServingAnnounces.then(() => !signals.startupSignal.aborted)])
+    ) {
       for (const warning of running.warnings) log.warn(warning)
       onServing(running, await running.shortId(), config, log)
       if (agent !== null) {
@@ -134,13 +136,13 @@ async function runServerCommand(
         })
       }
     }
-    return await exitIfReadsHang(await runUntilExit(running, localAgent, config, signals, log))
+    return await forceExitIfFileReadHangs(await runUntilExit(running, localAgent, config, signals, log))
   } catch (error) {
     if (error instanceof ReplicaFailed && error.kind === 'stopped') {
       log.info('stopped')
-      return await exitIfReadsHang(OK)
+      return await forceExitIfFileReadHangs(OK)
     }
-    return await exitIfReadsHang(logFatalAndGetExitCode(error, config, log))
+    return await forceExitIfFileReadHangs(logFatalAndGetExitCode(error, config, log))
   }
 }
 
@@ -205,7 +207,7 @@ async function waitInStandby(
     }
     try {
       const running = await Promise.race([standby.start(), signals.second])
-      void running.serving.then(() => log.info(running.ports, 'serving'))
+      void running.whenServingAnnounces.then(() => log.info(running.ports, 'serving'))
       return running
     } catch (error) {
       if (error instanceof ForcedExitError) throw error

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as wait } from 'node:timers/promises'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { controlToken } from '../../admin/keys/network-key.ts'
+import { deriveControlApiToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { snapshotChunksInBackup } from '../../replica/snapshot/backup-file.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
@@ -161,7 +161,7 @@ async function setUpThreeReplicas(t: TestContext, ...all: string[]) {
     ]
     const more = [...all, ...own, ...cluster, `--network-key-file=${key}`]
     const running = await startServingTracker(t, join(dir, `r${i}`), ...more)
-    const client = clusterClient(`http://127.0.0.1:${running.control}`, [controlToken(NETWORK_KEY)])
+    const client = clusterClient(`http://127.0.0.1:${running.control}`, [deriveControlApiToken(NETWORK_KEY)])
     const kill = async (): Promise<void> => {
       running.child.kill('SIGKILL')
       await running.ended
@@ -179,7 +179,7 @@ async function waitForLeader(replicas: readonly Replica[]): Promise<Replica> {
 }
 
 /** Returns the difference between a replica's table and the expected one. */
-async function tableDifferenceAt({ client }: Replica, expected: Store): Promise<RestoreDifference> {
+async function diffReplicaTableAgainst({ client }: Replica, expected: Store): Promise<RestoreDifference> {
   const chunks = async function* () {
     for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
@@ -237,12 +237,12 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   const expected = { removed: 0, added: 0, kept: 20_000, torrents: 0, examples: [] }
   for (const replica of [second, other, third]) {
     while ((await replica.client.status({})).raft!.appliedIndex < appliedIndex) await wait(20)
-    assert.deepEqual(await tableDifferenceAt(replica, table), expected)
+    assert.deepEqual(await diffReplicaTableAgainst(replica, table), expected)
   }
   // Replaying the log after a restart gives the same table.
   await other.kill()
   const again = await start(other.i)
-  assert.deepEqual(await tableDifferenceAt(again, table), expected)
+  assert.deepEqual(await diffReplicaTableAgainst(again, table), expected)
 })
 
 test('with --restore-from, all initial members form one cluster that holds the swarms of the backup', {

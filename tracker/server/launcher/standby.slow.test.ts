@@ -8,7 +8,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { controlToken } from '../../admin/keys/network-key.ts'
+import { deriveControlApiToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import {
   announcePath,
@@ -24,7 +24,7 @@ test('a replica stopped with --standby can be reconfigured and restarts with its
   assert.match((await tracker.get(announcePath(7001))).text, /complete/)
   const { ctl } = tracker
   const key = readFileSync(join(dataDir, 'network.key'), 'utf8').trim()
-  const client = clusterClient(`http://127.0.0.1:${tracker.control}`, [controlToken(key)])
+  const client = clusterClient(`http://127.0.0.1:${tracker.control}`, [deriveControlApiToken(key)])
   const change = (value: string) => client.changeConfiguration({ changes: [{ name: 'udp-port', value }] })
   await assert.rejects(change('7000'), /only while the replica is stopped/)
 

@@ -18,7 +18,7 @@ const certificateAuthority = createCertificateAuthority('Test', 2)
 const caCertificatePem = certificateAuthority.pair.cert
 
 /** Installs certificate number `n` by replacing the key and then the certificate, as renewal tools do. */
-function renewCertificate(path: string, n: number): void {
+function installNumberedCertificate(path: string, n: number): void {
   const pair = certificateAuthority.issue({ names: [`n${n}`, '127.0.0.1'], days: 1 })
   for (const part of ['key', 'cert'] as const) {
     writeFileSync(`${path}.new`, pair[part])
@@ -31,7 +31,7 @@ function renewCertificate(path: string, n: number): void {
 test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests or closed connections`, async (t) => {
   const dataDir = createTempDir(t)
   const path = join(dataDir, 'tls')
-  renewCertificate(path, 0)
+  installNumberedCertificate(path, 0)
   const replica = spawnSkep(t, [
     ...['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
     ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
@@ -88,7 +88,7 @@ test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests 
   }
   const replace = async (): Promise<void> => {
     for (let n = 1; n <= RENEWAL_COUNT; n++) {
-      renewCertificate(path, n)
+      installNumberedCertificate(path, n)
       let name: string
       do name = await servedName()
       while (name !== `n${n}`)

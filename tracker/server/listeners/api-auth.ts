@@ -6,7 +6,7 @@ import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { isRoleAtLeast } from '../../admin/auth/roles.ts'
 import { InvalidTokenLimiter } from '../../admin/auth/token-rate-limit.ts'
 import { includesDigest, type TokenAuthenticator, tokenDigestOf } from '../../admin/auth/tokens.ts'
-import { listingToken } from '../../admin/keys/network-key.ts'
+import { deriveSwarmListingToken } from '../../admin/keys/network-key.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
@@ -25,7 +25,7 @@ export class ApiAuthenticator {
   constructor(keys: NetworkKeySource, tokens: Pick<TokenAuthenticator, 'authenticate'>) {
     this.tokens = tokens
     const onChange = (now: readonly string[]): void => {
-      this.swarmListingTokenDigests = now.map((key) => tokenDigestOf(listingToken(key)))
+      this.swarmListingTokenDigests = now.map((key) => tokenDigestOf(deriveSwarmListingToken(key)))
     }
     onChange(keys.keys)
     keys.subscribe(onChange)

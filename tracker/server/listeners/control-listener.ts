@@ -10,7 +10,7 @@ import type { AuditRecord } from '../../admin/control/audit.ts'
 import {
   type ControlledReplica,
   clusterServiceRoutes,
-  type MemberOperations,
+  type JoinedReplicaOperations,
   type StatusMessage,
   type StopOrStartRequest,
 } from '../../admin/control/cluster.ts'
@@ -22,7 +22,11 @@ import {
   createControlCounters,
   startControlServer,
 } from '../../admin/control/server.ts'
-import { controlToken, networkKeyFingerprint, type WatchedNetworkKeys } from '../../admin/keys/network-key.ts'
+import {
+  deriveControlApiToken,
+  networkKeyFingerprint,
+  type WatchedNetworkKeys,
+} from '../../admin/keys/network-key.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ProbeResult } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
@@ -31,7 +35,7 @@ import type { CertificateState } from '../stats/metrics.ts'
 import type { PublicTlsSettings } from './tls.ts'
 
 /** The operations of a replica that is a running cluster member. The control API delegates to them. */
-export type RunningMember = MemberOperations & {
+export type RunningMember = JoinedReplicaOperations & {
   status(): Promise<StatusMessage>
   readonly live: () => ProbeResult
   readonly ready: () => ProbeResult
@@ -89,7 +93,8 @@ class ControlListener implements ControlledReplica {
     this.watchedNetworkKeys = keys
     // Log audit records at info level, whatever the configured level, unless logging is silent.
     this.log = log.level === 'silent' ? log : log.child({}, { level: 'info' })
-    const onChange = (now: readonly string[]): void => this.tokens.setRootTokens(now.map(controlToken))
+    const onChange = (now: readonly string[]): void =>
+      this.tokens.setRootTokens(now.map(deriveControlApiToken))
     onChange(keys.keys)
     keys.subscribe(onChange)
   }
@@ -168,11 +173,11 @@ class ControlListener implements ControlledReplica {
   }
 
   /** Returns the control server's counters. */
-  serverCounters(): Readonly<ControlCounters> {
+  controlServerCounters(): Readonly<ControlCounters> {
     return this.server?.counters ?? createControlCounters()
   }
 
-  memberOperations(): MemberOperations | null {
+  memberOperations(): JoinedReplicaOperations | null {
     return this.runningMember
   }
 
@@ -180,11 +185,11 @@ class ControlListener implements ControlledReplica {
     return this.runningMember === null ? this.notMemberReason : ''
   }
 
-  live(): ProbeResult {
+  checkLiveness(): ProbeResult {
     return this.runningMember?.live() ?? { ok: true, reason: 'alive' }
   }
 
-  ready(): ProbeResult {
+  checkReadiness(): ProbeResult {
     return this.runningMember?.ready() ?? { ok: false, reason: this.notMemberReason }
   }
 
@@ -263,7 +268,7 @@ export async function openControlListener(
     tokens: listener.tokens,
     onAuditRecord: (audited) => listener.writeAuditRecord(audited),
     registerRoutes: clusterServiceRoutes(listener),
-    checkLiveness: () => listener.live(),
+    checkLiveness: () => listener.checkLiveness(),
     renderPasskeyMetrics: () =>
       renderPasskeyMetrics(
         (slot) =>

@@ -15,7 +15,7 @@ export type HealthListener = HealthServer & { readonly warnings: readonly string
 /** Returns a health listener that serves nothing and only carries a warning that its port is unavailable. */
 const disabledHealthListener = (warning: string): HealthListener => ({
   port: 0,
-  failed: new Promise(() => {}),
+  threadFailure: new Promise(() => {}),
   close: async () => {},
   warnings: [`${warning}; probes are served only on --http-port`],
 })

@@ -61,7 +61,7 @@ export function createControlRelay(
     permissionOf,
     pinnedCertificate: tls?.certificate ?? null,
     listMembers,
-    localControlEndpoint: formatEndpoint({ host: localAddressOf(controlHost), port }),
+    localControlEndpoint: formatEndpoint({ host: connectAddressForBindHost(controlHost), port }),
   })
   return { relay, permissionOf, warnings: () => authenticator.warnings() }
 }
@@ -111,5 +111,5 @@ export async function openHttp(
 }
 
 /** Returns the local address at which a server bound to `host` can be reached. */
-const localAddressOf = (host: string): string =>
+const connectAddressForBindHost = (host: string): string =>
   host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host

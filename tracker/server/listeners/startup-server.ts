@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
 
 /** Delay before the temporary HTTP server opens. It never opens if the replica starts faster than this. */
-const LISTEN_DELAY_MS = 300
+const DELAY_BEFORE_LISTENING_MS = 300
 const REQUEST_TIMEOUT_MS = 5000
 const MAX_CONNECTIONS = 64
 
@@ -21,7 +21,7 @@ export type StartupServerOptions = {
   /** Port to listen on. 0 picks a free port, the same one on all hosts. */
   readonly port: number
   /** Returns a description of what startup is waiting for. */
-  readonly pendingReason: () => string
+  readonly describeStartupWait: () => string
   /** Called once the server is listening. */
   readonly onListening: (port: number) => void
 }
@@ -40,7 +40,7 @@ export function openStartupServer(
   const timer = setTimeout(() => {
     opening = openServers(options, servers)
     opening.then(() => options.onListening(portOf(servers)), reject)
-  }, LISTEN_DELAY_MS)
+  }, DELAY_BEFORE_LISTENING_MS)
   return {
     failed,
     async close() {
@@ -63,7 +63,7 @@ const closeServer = (server: Server): Promise<void> =>
   })
 
 async function openServers(
-  { hosts, port, pendingReason }: StartupServerOptions,
+  { hosts, port, describeStartupWait }: StartupServerOptions,
   servers: Server[],
 ): Promise<void> {
   const handleRequest: RequestListener = (request, response) => {
@@ -74,7 +74,7 @@ async function openServers(
       Connection: 'close',
       ...(alive ? {} : { 'Retry-After': '5' }),
     })
-    response.end(request.method === 'HEAD' ? undefined : `${alive ? 'ok' : pendingReason()}\n`)
+    response.end(request.method === 'HEAD' ? undefined : `${alive ? 'ok' : describeStartupWait()}\n`)
   }
   for (const host of hosts) {
     const server = createServer(

@@ -58,8 +58,8 @@ export async function openBaseServices(options: ReplicaRunOptions): Promise<Base
 
     // Health probes have their own port and thread, so work on this thread cannot delay them.
     const healthListener = await openHealthListener(config, sources, hosts, () => ({
-      live: controlListener.live(),
-      ready: controlListener.ready(),
+      live: controlListener.checkLiveness(),
+      ready: controlListener.checkReadiness(),
     }))
     stops.push(healthListener.close)
 

@@ -7,7 +7,7 @@ import { flushOutput } from '@skep/cli/process-setup.ts'
  * Returns `code` for a normal exit. If a file read is hung, flushes the output and exits immediately instead,
  * because a normal exit would wait for the blocked thread.
  */
-export async function exitIfReadsHang(code: number): Promise<number> {
+export async function forceExitIfFileReadHangs(code: number): Promise<number> {
   if (countHungReads() === 0) return code
   await flushOutput()
   const { exitNow } = await import('../../native/libc.ts')

@@ -11,7 +11,7 @@ import {
   advertisedControlAddressOf,
   bootstrapSettingsOf,
   clusterOptionsOf,
-  withStartupSignal,
+  runAbortableDuringStartup,
 } from '../components.ts'
 import type { OpenControlListener } from '../listeners/control-listener.ts'
 import { openStartupServer } from '../listeners/startup-server.ts'
@@ -37,11 +37,11 @@ export type MemberStartupOptions = {
  * Resolves once the replica is a member. `httpPort` is the port to listen on, which differs from the
  * configured one if that was 0. Rejects with ReplicaFailed or ListenError.
  */
-export async function startReplicaUntilMember(
+export async function startReplicaAndAwaitMembership(
   options: MemberStartupOptions,
 ): Promise<{ readonly replica: ReplicaHandle; readonly httpPort: number }> {
   const { config, hosts, version, log, controlListener } = options
-  const { servingStateBuffer: control, frontEndRingBuffers: producers, webRtcSignalingPort } = options
+  const { servingStateBuffer, frontEndRingBuffers, webRtcSignalingPort } = options
   const { watchedNetworkKeys } = controlListener
   const seedAddressUpdates = await openPeersFile(config.peersFile, options.signal)
   if (seedAddressUpdates !== null) controlListener.registerWatchedFile(seedAddressUpdates)
@@ -58,7 +58,7 @@ export async function startReplicaUntilMember(
   const startupServer = openStartupServer({
     hosts,
     port: config.httpPort,
-    pendingReason: () => controlListener.membershipPendingReason(),
+    describeStartupWait: () => controlListener.membershipPendingReason(),
     onListening: (http) =>
       log.info(
         { http, control: controlListener.port },
@@ -83,8 +83,8 @@ export async function startReplicaUntilMember(
   )
   const bootstrap = {
     bootstrapSettings: bootstrapSettingsOf(config),
-    control,
-    producers,
+    servingStateBuffer,
+    frontEndRingBuffers,
     webSocketRelayPort: webRtcSignalingPort,
     cluster,
   }
@@ -94,9 +94,9 @@ export async function startReplicaUntilMember(
     snapshotThresholdLogBytes: config.snapshotLogBytes,
   }
   const until = AbortSignal.any([options.signal, controlListener.stopSignal])
-  const opening = withStartupSignal(until, (signal) =>
+  const opening = runAbortableDuringStartup(until, (signal) =>
     openReplica({ ...config, ...storage, ...bootstrap, ...own, ...watched, signal }),
-  ).then((opened) => applyAccessListsOrStop(opened, options.accessFiles, until))
+  ).then((opened) => applyAccessListsOrStopReplica(opened, options.accessFiles, until))
   let boundPort = 0
   const replica = await Promise.race([opening, startupServer.failed]).finally(async () => {
     boundPort = await startupServer.close()
@@ -108,7 +108,7 @@ export async function startReplicaUntilMember(
  * Returns the replica once the access lists are applied. Stops it and rejects if that fails or `signal`
  * aborts.
  */
-async function applyAccessListsOrStop(
+async function applyAccessListsOrStopReplica(
   replica: ReplicaHandle,
   lists: AccessFileWatchers,
   signal: AbortSignal,

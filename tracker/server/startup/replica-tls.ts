@@ -9,10 +9,10 @@ import { advertisedReplicaAddressOf } from '../../config/validation.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import {
   type CertificatePems,
-  certificatesIn,
+  dnsNamesMatchMember,
   dnsNamesOf,
   type MemberNameAndHost,
-  namesMatchMember,
+  parsePemCertificates,
 } from '../../replica/transport/auth/certificates.ts'
 
 export type WatchedReplicaTls = {
@@ -64,7 +64,7 @@ export async function openReplicaTls(
       return new X509Certificate(pem.cert).validToDate.getTime()
     },
     get trustedCaCount() {
-      return certificatesIn(pem.ca).length
+      return parsePemCertificates(pem.ca).length
     },
     get error() {
       return watched.error || error
@@ -86,9 +86,9 @@ const REQUIRED_KEY_USAGE_OIDS = { serverAuth: '1.3.6.1.5.5.7.3.1', clientAuth: '
  * accept it.
  */
 export function replicaCertificateError(pem: CertificatePems, identity: MemberNameAndHost): string {
-  const [leaf, ...intermediates] = certificatesIn(pem.cert)
+  const [leaf, ...intermediates] = parsePemCertificates(pem.cert)
   const names = dnsNamesOf(leaf!.subjectAltName)
-  if (!namesMatchMember(names, identity))
+  if (!dnsNamesMatchMember(names, identity))
     return (
       `it was issued for ${names.join(', ') || 'no DNS name'}, but this replica is ${identity.name}: one of its DNS names must be ` +
       `${identity.name} or start with "${identity.name}." (create one with skep ctl certs)`
@@ -96,7 +96,7 @@ export function replicaCertificateError(pem: CertificatePems, identity: MemberNa
   const usages = leaf!.keyUsage as readonly string[] | undefined
   for (const [usage, id] of Object.entries(REQUIRED_KEY_USAGE_OIDS))
     if (usages !== undefined && !usages.includes(id)) return `its extended key usage lacks ${usage}`
-  return chainsToTrustedCa(leaf!, intermediates, certificatesIn(pem.ca))
+  return chainsToTrustedCa(leaf!, intermediates, parsePemCertificates(pem.ca))
     ? ''
     : 'it was not issued by a CA in --replica-tls-ca, so the other replicas would reject it'
 }

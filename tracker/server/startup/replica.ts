@@ -1,7 +1,7 @@
 // Composition root of a replica: starts its threads and servers, connects them, and stops them in reverse
 // order. If any part fails, the whole replica stops.
 
-import { openAccessFiles } from '../../admin/access/lists.ts'
+import { loadAccessListFiles } from '../../admin/access/lists.ts'
 import { createClusterStateEditor } from '../../admin/control/changes.ts'
 import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
 import { leaderRedirectMessage } from '../../admin/control/membership-handlers.ts'
@@ -24,7 +24,7 @@ import {
 import { openHttp } from '../listeners/http.ts'
 import { type StatusReporter, startStatusReporter } from '../stats/report.ts'
 import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './base-services.ts'
-import { ownShortId, startReplicaUntilMember } from './member.ts'
+import { ownShortId, startReplicaAndAwaitMembership } from './member.ts'
 import { enterStandby, type StandbyReplica } from './standby.ts'
 
 export type RunningReplica = {
@@ -43,7 +43,7 @@ export type RunningReplica = {
   /** Returns the active cluster settings, which may differ from the options. */
   settings(): Settings
   /** Resolves once the replica serves announces. */
-  readonly serving: Promise<void>
+  readonly whenServingAnnounces: Promise<void>
   /** Resolves with a request to stop or start the replica, received through the control API. */
   readonly stopOrStartRequested: Promise<StopOrStartRequest>
   /** Returns why this replica was removed from its cluster, or '' while it is a member. */
@@ -59,7 +59,7 @@ export type RunningReplica = {
 }
 
 /** The stop function of each started part, in start order. */
-type StopCallbacks = ((purge: boolean) => unknown)[]
+type ComponentStopCallbacks = ((purge: boolean) => unknown)[]
 
 /**
  * Starts a replica. If a part fails to start, stops those already started and rejects. When restarting from
@@ -71,26 +71,31 @@ export async function runReplica(
 ): Promise<RunningReplica> {
   const base = existingBase ?? (await openBaseServices(options))
   const { controlListener, healthListener, networkKey } = base
-  const stops: StopCallbacks = []
+  const stops: ComponentStopCallbacks = []
   const stop = async (purge: boolean): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each(purge)
   }
   try {
     const core = await startReplicaThreadAndUdp(options, base, stops)
     const { replica, store, udp } = core
-    const { report, warnings } = startReporting(options, base, core, stops)
-    const http = await startApis(options, base, core, report, stops)
+    const { report, warnings } = startBackupsAndStatusReporting(options, base, core, stops)
+    const http = await openHttpAndEnableControlApi(options, base, core, report, stops)
     return {
       ports: { ...udp.ports, http: http.port, control: controlListener.port, health: healthListener.port },
       hosts: http.hosts,
       networkKey,
       warnings,
-      serving: replica.whenFirstServing,
+      whenServingAnnounces: replica.whenFirstServing,
       settings: () => store.settings,
       shortId: () => ownShortId(replica),
       stopOrStartRequested: controlListener.stopOrStartRequested,
       removalReason: replica.removalReason,
-      failed: Promise.race([replica.whenFailed, udp.failed, http.listenerFailure, healthListener.failed]),
+      failed: Promise.race([
+        replica.whenFailed,
+        udp.failed,
+        http.listenerFailure,
+        healthListener.threadFailure,
+      ]),
       stop: ({ purge }) => stop(purge).then(base.close),
       enterStandby: async () => {
         const lastRun = {
@@ -116,12 +121,12 @@ type ReplicaThreadAndUdp = Awaited<ReturnType<typeof startReplicaThreadAndUdp>>
 async function startReplicaThreadAndUdp(
   options: ReplicaRunOptions,
   { controlListener }: BaseServices,
-  stops: StopCallbacks,
+  stops: ComponentStopCallbacks,
 ) {
   const { overridableConfig, version, log, signal } = options
   const { config, sources } = overridableConfig
   const hosts = listenHostsOf(config, sources)
-  const accessFiles = await openAccessFiles(config, log, signal)
+  const accessFiles = await loadAccessListFiles(config, log, signal)
   stops.push(accessFiles.stop)
 
   // Memory shared by all threads: a buffer with the replica's serving state, and three ring buffers for each
@@ -143,7 +148,7 @@ async function startReplicaThreadAndUdp(
     webRtcSignalingPort: relays,
     accessFiles,
   }
-  const { replica, httpPort } = await startReplicaUntilMember(opening)
+  const { replica, httpPort } = await startReplicaAndAwaitMembership(opening)
   stops.push((purge) => replica.stop({ purge }))
   const store = new Store(replica.swarmTableBuffers)
   const topTalkers = createTopTalkersBuffer()
@@ -166,11 +171,11 @@ async function startReplicaThreadAndUdp(
 /**
  * Starts periodic backups, metrics, status, probes and the once-per-second tick. Collects startup warnings.
  */
-function startReporting(
+function startBackupsAndStatusReporting(
   options: ReplicaRunOptions,
   base: BaseServices,
   core: ReplicaThreadAndUdp,
-  stops: StopCallbacks,
+  stops: ComponentStopCallbacks,
 ) {
   const { overridableConfig, version, log } = options
   const { config, sources } = overridableConfig
@@ -192,7 +197,7 @@ function startReporting(
     backups,
     udpCounters: udp.counters,
     floodWarnings: udp.floodWarnings,
-    controlApiCounters: () => controlListener.serverCounters(),
+    controlApiCounters: () => controlListener.controlServerCounters(),
     log,
     startupWarnings: warnings,
     certificates: () => controlListener.certificates(),
@@ -204,12 +209,12 @@ function startReporting(
 }
 
 /** Opens the HTTP port and enables the full control API. Returns the HTTP front end. */
-async function startApis(
+async function openHttpAndEnableControlApi(
   { overridableConfig: { config }, log }: ReplicaRunOptions,
   { controlListener, tls }: BaseServices,
   { main, replica, httpPort, store, shared, udp }: ReplicaThreadAndUdp,
   report: StatusReporter,
-  stops: StopCallbacks,
+  stops: ComponentStopCallbacks,
 ) {
   const namedPeers = new NamedPeers()
   // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.

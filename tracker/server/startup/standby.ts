@@ -55,11 +55,11 @@ export async function enterStandby<T>(
       return controlListener.stopOrStartRequested
     },
     get failed() {
-      return Promise.race([standbyHttp.listenerFailure, healthListener.failed])
+      return Promise.race([standbyHttp.listenerFailure, healthListener.threadFailure])
     },
     async start() {
       await standbyHttp.stop()
-      options.overridableConfig.keepBoundPorts(lastRun)
+      options.overridableConfig.replaceZeroPortsWithBound(lastRun)
       try {
         return await start()
       } catch (error) {
@@ -106,8 +106,8 @@ async function openStandbyHttp(
     webUiFile,
     stats: () => ({}),
     metricsText: async () => '',
-    ready: () => controlListener.ready(),
-    live: () => controlListener.live(),
+    ready: () => controlListener.checkReadiness(),
+    live: () => controlListener.checkLiveness(),
     onError: (err) => log.error({ err }, 'an HTTP request failed'),
   })
   const stop = async (): Promise<void> => {

@@ -30,7 +30,7 @@ const isXdpAttached = (): boolean =>
   )
 
 /** Returns the number of UDP datagrams that the kernel delivered to sockets in the server's namespace. */
-const kernelDatagramCount = (): Promise<string> =>
+const readKernelUdpReceivedCount = (): Promise<string> =>
   atServer!(async () => /^Udp: (\d+)/m.exec(readFileSync('/proc/thread-self/net/snmp', 'utf8'))![1]!)
 
 /** True if the user can run Skep. A checkout in a home directory may be unreadable for others. */
@@ -99,25 +99,25 @@ for (const [description, uid] of [
 
     const client = await UdpClient.open(TEST_ADDRESSES.server, UDP_PORT)
     t.after(() => client.close())
-    const before = Number(await kernelDatagramCount())
+    const before = Number(await readKernelUdpReceivedCount())
     await client.connect()
     assert.equal(
-      Number(await kernelDatagramCount()),
+      Number(await readKernelUdpReceivedCount()),
       before + 1,
       'a connect request passes through the kernel and its firewall',
     )
     assert.equal((await client.announce({ infoHash: hashFromNumber(1) })).kind, 'announce')
-    assert.equal(Number(await kernelDatagramCount()), before + 1, 'an announce bypasses the kernel')
+    assert.equal(Number(await readKernelUdpReceivedCount()), before + 1, 'an announce bypasses the kernel')
 
     // The tracker passes the denied networks to the XDP program without needing capabilities. Once it has,
     // the kernel sees the allowed client's connect request but not the denied client's datagram.
     const denied = await UdpClient.open(TEST_ADDRESSES.server, UDP_PORT, TEST_ADDRESSES.secondClient)
     t.after(() => denied.close())
     for (let seen = 2; seen > 1; ) {
-      const earlier = Number(await kernelDatagramCount())
+      const earlier = Number(await readKernelUdpReceivedCount())
       denied.sendRaw(new Uint8Array(16))
       await client.connect()
-      seen = Number(await kernelDatagramCount()) - earlier
+      seen = Number(await readKernelUdpReceivedCount()) - earlier
     }
     running.child.kill('SIGKILL')
     await running.ended

@@ -32,8 +32,8 @@ const SAMPLE_REPLICA_STATS: ReplicaStats = {
   memberTrafficBytes: { sent: 700, received: 300 },
   busyLoopIterationCount: 12,
   logSyncCount: 10,
-  rejectedMemberCopyCount: 4,
-  syncSeconds: 0.25,
+  copiedDataDirRejectionCount: 4,
+  totalLogSyncSeconds: 0.25,
   diskFull: false,
   serving: true,
 }

@@ -30,8 +30,8 @@ export type ReplicaStats = {
   readonly busyLoopIterationCount: number
   /** Number of synced writes to the Raft log since startup. */
   readonly logSyncCount: number
-  readonly rejectedMemberCopyCount: number
-  readonly syncSeconds: number
+  readonly copiedDataDirRejectionCount: number
+  readonly totalLogSyncSeconds: number
   readonly diskFull: boolean
   /** True while the replica holds a read lease, which shows that it is up to date, and serves announces. */
   readonly serving: boolean
@@ -131,7 +131,7 @@ export const EVENT_LABELS_BY_METRIC = {
   skep_control_events_total: Object.keys(CONTROL_COUNTER_HELP).map(snakeCase),
 } as const
 
-const eventCountsOf = (counts: Record<string, number>): Record<string, number> =>
+const eventCountersWithoutGauges = (counts: Record<string, number>): Record<string, number> =>
   Object.fromEntries(
     Object.entries(counts)
       .filter(([name]) => isEventCounter(name))
@@ -155,12 +155,12 @@ const defineCounter = (name: string, help: string, read: Metric['read'], label?:
   ...defineGauge(name, help, read, label),
   kind: 'counter',
 })
-const replicaStatsReader =
+const metricReaderOfReplicaStats =
   (read: (replica: ReplicaStats) => number): Metric['read'] =>
   ({ replicaStats }) =>
     replicaStats === null ? null : read(replicaStats)
 
-const readerPerCertificate =
+const metricReaderPerCertificate =
   (read: (certificate: CertificateState) => number): Metric['read'] =>
   ({ certificates }) =>
     Object.fromEntries(Object.entries(certificates).map(([use, certificate]) => [use, read(certificate)]))
@@ -210,42 +210,42 @@ export const METRICS: readonly Metric[] = [
   defineCounter(
     'skep_refused_copies_total',
     'Connections rejected because they came from a stale or duplicate copy of a data directory',
-    replicaStatsReader((r) => r.rejectedMemberCopyCount),
+    metricReaderOfReplicaStats((r) => r.copiedDataDirRejectionCount),
   ),
   defineCounter(
     'skep_udp_events_total',
     'UDP front end events',
-    (f) => eventCountsOf(f.udpCounters),
+    (f) => eventCountersWithoutGauges(f.udpCounters),
     'event',
   ),
   defineCounter(
     'skep_http_events_total',
     'HTTP front end events',
-    (f) => eventCountsOf(f.httpCounters),
+    (f) => eventCountersWithoutGauges(f.httpCounters),
     'event',
   ),
   defineCounter(
     'skep_websocket_events_total',
     'WebSocket front end events',
-    (f) => eventCountsOf(f.webSocketCounters),
+    (f) => eventCountersWithoutGauges(f.webSocketCounters),
     'event',
   ),
   defineCounter(
     'skep_control_events_total',
     'Control API listener events',
-    (f) => eventCountsOf(f.controlApiCounters),
+    (f) => eventCountersWithoutGauges(f.controlApiCounters),
     'event',
   ),
   defineGauge(
     'skep_tls_certificate_expiry_seconds',
     'Unix time at which the active certificate expires; use is public (HTTP and control API) or replica',
-    readerPerCertificate(({ expiresAt }) => expiresAt / 1000),
+    metricReaderPerCertificate(({ expiresAt }) => expiresAt / 1000),
     'use',
   ),
   defineGauge(
     'skep_tls_certificate_error',
     '1 while the certificate files are unusable and the previous certificate stays active',
-    readerPerCertificate(({ error }) => (error === '' ? 0 : 1)),
+    metricReaderPerCertificate(({ error }) => (error === '' ? 0 : 1)),
     'use',
   ),
   defineGauge(
@@ -284,12 +284,12 @@ export const METRICS: readonly Metric[] = [
   defineGauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
-    replicaStatsReader((r) => Number(r.serving)),
+    metricReaderOfReplicaStats((r) => Number(r.serving)),
   ),
   defineGauge(
     'skep_replica_id',
     'Short ID of this replica (--id); the highest is preferred as leader',
-    replicaStatsReader((r) => r.shortId),
+    metricReaderOfReplicaStats((r) => r.shortId),
   ),
   defineGauge(
     'skep_role',
@@ -303,37 +303,37 @@ export const METRICS: readonly Metric[] = [
   defineGauge(
     'skep_raft_members',
     'Members of the Raft group',
-    replicaStatsReader((r) => r.memberCount),
+    metricReaderOfReplicaStats((r) => r.memberCount),
   ),
   defineGauge(
     'skep_raft_term',
     'Raft term',
-    replicaStatsReader((r) => r.term),
+    metricReaderOfReplicaStats((r) => r.term),
   ),
   defineGauge(
     'skep_raft_commit_index',
     'Highest log index known to be committed',
-    replicaStatsReader((r) => r.commitIndex),
+    metricReaderOfReplicaStats((r) => r.commitIndex),
   ),
   defineGauge(
     'skep_raft_applied_index',
     'Highest log index applied to the swarm table',
-    replicaStatsReader((r) => r.appliedIndex),
+    metricReaderOfReplicaStats((r) => r.appliedIndex),
   ),
   defineGauge(
     'skep_log_last_index',
     'Highest index in the log on disk',
-    replicaStatsReader((r) => r.lastIndex),
+    metricReaderOfReplicaStats((r) => r.lastIndex),
   ),
   defineGauge(
     'skep_log_snapshot_index',
     'Index of the newest snapshot on disk',
-    replicaStatsReader((r) => r.snapshotIndex),
+    metricReaderOfReplicaStats((r) => r.snapshotIndex),
   ),
   defineGauge(
     'skep_log_bytes',
     'Bytes of entries in the log on disk',
-    replicaStatsReader((r) => r.logBytes),
+    metricReaderOfReplicaStats((r) => r.logBytes),
   ),
   defineCounter(
     'skep_link_bytes_total',
@@ -344,22 +344,22 @@ export const METRICS: readonly Metric[] = [
   defineCounter(
     'skep_replica_loop_iterations_total',
     'Iterations of the replica loop that did work',
-    replicaStatsReader((r) => r.busyLoopIterationCount),
+    metricReaderOfReplicaStats((r) => r.busyLoopIterationCount),
   ),
   defineCounter(
     'skep_log_syncs_total',
     'Synced writes of the log',
-    replicaStatsReader((r) => r.logSyncCount),
+    metricReaderOfReplicaStats((r) => r.logSyncCount),
   ),
   defineCounter(
     'skep_log_sync_seconds_total',
     'Seconds spent in synced writes of the log',
-    replicaStatsReader((r) => r.syncSeconds),
+    metricReaderOfReplicaStats((r) => r.totalLogSyncSeconds),
   ),
   defineGauge(
     'skep_disk_full',
     '1 while the log cannot be written and changes are rejected',
-    replicaStatsReader((r) => Number(r.diskFull)),
+    metricReaderOfReplicaStats((r) => Number(r.diskFull)),
   ),
   defineGauge(
     'skep_access_list_error',

@@ -100,7 +100,7 @@ export function startStatusReporter(options: StatusReporterOptions): StatusRepor
     floodWarnings: () => [...options.floodWarnings(), ...httpWarnings()],
     status,
     responsesPerSecond: ticker.responsesPerSecond,
-    ready: ticker.checkReadiness,
+    checkReadiness: ticker.checkReadiness,
   }
   const metrics = createMetrics(metricSourcesOf(sources))
   const httpsOnly = config.tls === 'required' && 'public' in options.certificates()

@@ -7,7 +7,7 @@ import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { batchEntry, bootstrapEntry, connectionIdKeyEntry } from '../../swarm/entries/entry.ts'
-import { EntryApplier, MAX_CLOCK_STEP_MS } from '../../swarm/machine/apply.ts'
+import { EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../../swarm/machine/apply.ts'
 import { KIND_PUT_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
@@ -65,7 +65,7 @@ test('the table scan counts seeders, leechers and torrents without a seeder', ()
         KIND_PUT_PEER | (peer === 0 && torrent >= 10 ? SEEDER_FLAG : 0) | (((1000 + peer) << 16) >> 0)
       words.fill(torrent + 1, 2, 7)
       words[1] = 0x04030201 + (peer << 24)
-      log.tableWriter.applyPutRecord(words, 0)
+      log.tableWriter.applyPutPeerRecord(words, 0)
     }
   assert.equal(store.torrentCount, 300)
   const peerTotals = createPeerTotalsScanner(store)
@@ -87,7 +87,7 @@ test('warns when a replicated setting overrides an explicit option, but not when
 test('a UDP receive buffer that is smaller than requested produces a warning with a suggested fix', () => {
   const { config: defaults } = configFromEnvironment()
   const udp = {
-    xdp: { queues: 0, errors: [] },
+    xdp: { queueCount: 0, errors: [] },
     receiveBufferBytes: [defaults.udpReceiveBufferBytes],
     ports: { proxiedUdp: defaults.proxiedUdpPort },
   }
@@ -106,7 +106,8 @@ test('a UDP receive buffer that is smaller than requested produces a warning wit
 test('the key that signs UDP connection IDs expires after a day on the replicated clock, and rotation resets its age', () => {
   const { store, log } = createBootstrappedStore()
   assert.equal(isConnectionIdKeyExpired(store), false)
-  for (let ms = 0; ms <= CONNECTION_ID_KEY_MAX_AGE_MS; ms += MAX_CLOCK_STEP_MS) log.apply(batchEntry(ms, []))
+  for (let ms = 0; ms <= CONNECTION_ID_KEY_MAX_AGE_MS; ms += MAX_CLOCK_ADVANCE_PER_ENTRY_MS)
+    log.apply(batchEntry(ms, []))
   assert.equal(isConnectionIdKeyExpired(store), true)
   log.apply(connectionIdKeyEntry([3, 4]))
   assert.equal(isConnectionIdKeyExpired(store), false)

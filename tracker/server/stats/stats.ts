@@ -39,7 +39,7 @@ export type StatsSources = {
   /** Returns the active TLS certificates, keyed by purpose: `public` or `replica`. */
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   /** Returns the result of the readiness probe. */
-  readonly ready: () => { readonly ok: boolean; readonly reason: string }
+  readonly checkReadiness: () => { readonly ok: boolean; readonly reason: string }
   /** Returns smoothed responses per second. */
   readonly responsesPerSecond: () => number
   /** Warnings about the configuration and the host, collected once at startup. */
@@ -142,13 +142,13 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
   const status = await sources.status()
   const table = tableStatsOf(sources)
   const disk = await statfs(sources.dataDir).catch(() => null)
-  const ready = sources.ready()
+  const ready = sources.checkReadiness()
   const leader = status.members.find((m) => m.id === status.leaderId)
   return {
     name: sources.name,
     version: sources.version,
     uptimeSeconds: process.uptime(),
-    state: protoStateOf(sharedServingState.state),
+    state: protobufServingStateOf(sharedServingState.state),
     lsd: store.settings.lsd,
     passkeys: toSettingsMessage(store.settings).passkeys,
     raft: {
@@ -254,9 +254,9 @@ function tableStatsOf({ store, peerTotals }: StatsSources): TableStats {
     torrentCount: store.torrentCount,
     unseededTorrents: peerTotals.unseededTorrents,
     torrentsCapacity: limits.torrents,
-    ipv4PeerCount: store.peers4.storedCount,
+    ipv4PeerCount: store.peers4.storedPeerOrTagCount,
     ipv4PeerCapacity: limits.pages4 * UNITS_PER_PAGE,
-    ipv6PeerCount: store.peers6.storedCount - store.webPeerCount,
+    ipv6PeerCount: store.peers6.storedPeerOrTagCount - store.webPeerCount,
     ipv6PeerCapacity: limits.pages6 * UNITS_PER_PAGE,
     webTorrentPeerCount: store.webPeerCount,
     bytesInUse: store.bytesInUse,
@@ -287,7 +287,7 @@ const replicaStatsOf = (status: ReplicaStatus): ReplicaStats => ({
     sent: status.members.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
     received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
   },
-  syncSeconds: status.logSyncDurationsMs.sumMs / 1000,
+  totalLogSyncSeconds: status.logSyncDurationsMs.sumMs / 1000,
 })
 
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
@@ -329,7 +329,7 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   return warnings
 }
 
-function protoStateOf(state: number): State {
+function protobufServingStateOf(state: number): State {
   if (state === SERVING) return State.SERVING
   if (state === STARTING) return State.STARTING
   return state === STOPPING ? State.STOPPING : State.WAITING

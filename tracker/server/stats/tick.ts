@@ -21,7 +21,7 @@ const SECOND_MS = 1000
  * A replica stays ready this long after it last held a lease to serve announces, so that an election does not
  * remove it from load balancers.
  */
-const READINESS_GRACE_MS = 10_000
+const READY_WITHOUT_LEASE_GRACE_MS = 10_000
 /**
  * A replica that has heard from no other member for this many heartbeats, and at least this long, is
  * considered partitioned and becomes unready sooner.
@@ -33,7 +33,7 @@ const LIVENESS_TIMEOUT_MS = 30_000
 /** Age, on the replicated clock, at which the leader rotates the key that signs UDP connection IDs. */
 export const CONNECTION_ID_KEY_MAX_AGE_MS = 86_400_000
 /** Interval between checks of the connection ID key's age, and thus between retries of a failed rotation. */
-const CONNECTION_ID_KEY_CHECK_SECONDS = 60
+const KEY_AGE_CHECK_INTERVAL_SECONDS = 60
 
 /** Minimum interval between warnings that a copy of a member's data directory tried to connect. */
 const DUPLICATE_MEMBER_WARNING_INTERVAL_MS = 60_000
@@ -49,7 +49,9 @@ export function readinessGraceMsOf(
   const silentMs = Math.max(MIN_PARTITION_SILENCE_MS, PARTITION_MISSED_HEARTBEATS * keepaliveMs)
   const others = members.filter(({ isLocalReplica }) => !isLocalReplica)
   const hasContact = others.some(({ msSinceContact }) => msSinceContact !== null && msSinceContact < silentMs)
-  return others.length === 0 || hasContact ? READINESS_GRACE_MS : Math.min(silentMs, READINESS_GRACE_MS)
+  return others.length === 0 || hasContact
+    ? READY_WITHOUT_LEASE_GRACE_MS
+    : Math.min(silentMs, READY_WITHOUT_LEASE_GRACE_MS)
 }
 
 export type TickerOptions = {
@@ -82,7 +84,7 @@ export type Ticker = {
 }
 
 /** Minimum interval between warnings that announces were rejected because of their source address. */
-const ADDRESS_REJECTION_WARNING_GAP_MS = 60_000
+const BAD_SOURCE_IP_WARNING_INTERVAL_MS = 60_000
 
 /**
  * Returns a function that periodically warns while announces are rejected for their address. The affected
@@ -95,7 +97,8 @@ function createAddressRejectionWarner({
   let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
   return (nowMs) => {
     const refused = addressRejectionCount()
-    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < ADDRESS_REJECTION_WARNING_GAP_MS) return
+    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < BAD_SOURCE_IP_WARNING_INTERVAL_MS)
+      return
     log.warn(
       { refused: refused - lastWarning.refused },
       'announces were rejected because of their source address; see the allow-private-ips setting (skep ctl settings)',
@@ -121,7 +124,7 @@ export function startTicker(options: TickerOptions): Ticker {
   let lastServingAtMs = Number.NEGATIVE_INFINITY
   let lastResponseMs = monotonicMs()
   let statusPending = false
-  let readyGraceMs = READINESS_GRACE_MS
+  let readyGraceMs = READY_WITHOUT_LEASE_GRACE_MS
   const warnOfCopies = createDuplicateMemberWarner(options.log)
   const warnOfRejectedPeers = createRejectedReplicaWarner(options.log)
   let ticks = 0
@@ -151,7 +154,7 @@ export function startTicker(options: TickerOptions): Ticker {
           warnOfCopies(status)
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
-          if (ticks++ % CONNECTION_ID_KEY_CHECK_SECONDS === 0) void rotateConnectionIdKeyIfExpired(options)
+          if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateConnectionIdKeyIfExpired(options)
           if (status.nextClusterVersionUpgrade.targetVersion > 0)
             void raiseClusterVersion(
               options,
@@ -168,7 +171,7 @@ export function startTicker(options: TickerOptions): Ticker {
   const notes = (): string =>
     [
       ...Object.values(options.accessListErrors()).filter((error) => error !== ''),
-      ...tableFullNotes(store),
+      ...tableNearlyFullNotes(store),
     ].join('; ')
   return {
     responsesPerSecond: () => rate,
@@ -194,9 +197,9 @@ export function startTicker(options: TickerOptions): Ticker {
 function createDuplicateMemberWarner(log: Logger): (status: ReplicaStatus) => void {
   let copies = 0
   let lastWarningMs = Number.NEGATIVE_INFINITY
-  return ({ rejectedMemberCopyCount, lastCopyRejectionReason }) => {
-    if (rejectedMemberCopyCount <= copies) return
-    copies = rejectedMemberCopyCount
+  return ({ copiedDataDirRejectionCount, lastCopyRejectionReason }) => {
+    if (copiedDataDirRejectionCount <= copies) return
+    copies = copiedDataDirRejectionCount
     if (monotonicMs() < lastWarningMs + DUPLICATE_MEMBER_WARNING_INTERVAL_MS) return
     lastWarningMs = monotonicMs()
     log.warn(`connection rejected: ${lastCopyRejectionReason}`)
@@ -236,7 +239,7 @@ async function raiseClusterVersion(
 }
 
 /** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
-const tableFullNotes = (store: Store): string[] =>
+const tableNearlyFullNotes = (store: Store): string[] =>
   store.isNearlyFull
     ? [
         'the swarm table is nearly full: once it is full, peers of new torrents get a response but are not stored, so ' +

@@ -10,7 +10,7 @@ import { LogLocked } from '../../replica/log/log.ts'
 
 const FORMAT_VERSION_FILE_NAME = 'format'
 const CHECKPOINT_FILE_NAME = 'mark'
-const JOURNAL_FILE = 'journal'
+const JOURNAL_FILE_NAME = 'journal'
 const BLOB_DIRECTORY = 'blobs/'
 /** The journal file is compacted when it is opened if it is this many bytes larger than its live data. */
 const MAX_JOURNAL_GARBAGE_BYTES = 256 * 1024
@@ -111,9 +111,9 @@ class JournalKeyValueStore implements KeyValueStore {
 
   static async open(disk: VirtualDisk, closed: () => void): Promise<JournalKeyValueStore> {
     const journal = new JournalKeyValueStore(disk, closed)
-    if (!disk.exists(JOURNAL_FILE)) return journal
-    const end = journal.replayCompleteRecords(disk.read(JOURNAL_FILE))
-    if (end < disk.size(JOURNAL_FILE)) disk.truncate(JOURNAL_FILE, end)
+    if (!disk.exists(JOURNAL_FILE_NAME)) return journal
+    const end = journal.replayCompleteRecords(disk.read(JOURNAL_FILE_NAME))
+    if (end < disk.size(JOURNAL_FILE_NAME)) disk.truncate(JOURNAL_FILE_NAME, end)
     let alive = 0
     for (const [key, value] of journal.valuesByKey) alive += key.length + value.length
     if (end > alive + MAX_JOURNAL_GARBAGE_BYTES) await journal.compactJournal()
@@ -122,9 +122,9 @@ class JournalKeyValueStore implements KeyValueStore {
 
   async write(puts: readonly KeyValuePair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
     const record = encodeJournalRecord(puts, deletes)
-    this.disk.append(JOURNAL_FILE, record)
+    this.disk.append(JOURNAL_FILE_NAME, record)
     this.applyRecord(record, 8)
-    if (sync) await this.disk.sync(JOURNAL_FILE)
+    if (sync) await this.disk.sync(JOURNAL_FILE_NAME)
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
@@ -171,11 +171,11 @@ class JournalKeyValueStore implements KeyValueStore {
 
   private async compactJournal(): Promise<void> {
     const puts = [...this.valuesByKey].map(([key, value]) => ({ key: Buffer.from(key, 'latin1'), value }))
-    const next = `${JOURNAL_FILE}.new`
+    const next = `${JOURNAL_FILE_NAME}.new`
     this.disk.remove(next)
     this.disk.append(next, encodeJournalRecord(puts, []))
     await this.disk.sync(next)
-    this.disk.rename(next, JOURNAL_FILE)
+    this.disk.rename(next, JOURNAL_FILE_NAME)
   }
 }
 

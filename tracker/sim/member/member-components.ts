@@ -24,11 +24,11 @@ export const createSimulatedChangeFeed = (
   new RingFeed({
     member: identity.memberId,
     incarnation,
-    producers: environment.producers,
+    frontEndRings: environment.frontEndRingBuffers,
     acknowledgesBeforeCommit: environment.injectedBug === 'acks-before-commit',
     now: () => swarm.timeMs,
     timeMs: () => swarm.timeMs,
-    lastBatch: (member) => swarm.lastBatch(member),
+    lastAppliedBatchOf: (member) => swarm.lastBatch(member),
     unappliedBootstrapEntry: () =>
       isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })

@@ -24,7 +24,7 @@ import {
   writeHeader,
 } from '../../replica/transport/frames/frame.ts'
 import {
-  encodeBatchHead,
+  encodeBatchIdAndVerdict,
   type IncarnationInfo,
   type Rejection,
 } from '../../replica/transport/frames/frame-body.ts'
@@ -36,7 +36,7 @@ import {
   type OutgoingStream,
 } from '../../replica/transport/frames/types.ts'
 import type { StreamConnection } from '../../replica/transport/stream.ts'
-import { createStaleBatchBugFilter } from '../canaries.ts'
+import { createResendOldBatchInjector } from '../canaries.ts'
 import { FIRST_NON_RAFT_MESSAGE_TYPE } from '../env/trace.ts'
 import {
   type Frame,
@@ -112,8 +112,8 @@ export class SimulatedNetwork {
   private readonly frameWriter: FrameWriter
   private readonly decoder = new FrameDecoder(MAX_FRAME_BYTES)
   private readonly snapshotStreams: SimulatedSnapshotStreams
-  private readonly self: LocalIdentity
-  private clusterIdDigest = clusterIdPrefixWords('')
+  private readonly localIdentity: LocalIdentity
+  private clusterIdPrefix = clusterIdPrefixWords('')
   private readonly unknownMembers = new MembersNotInDirectory()
   private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
     this.environment.injectedBug === 'records-copy-address'
@@ -129,20 +129,20 @@ export class SimulatedNetwork {
   private readonly latestStartCountByNode = new Map<number, number>()
   /** The admitted process of each other member, by member ID. */
   private readonly admittedProcessByMemberId = new Map<number, AdmittedMemberProcess>()
-  private readonly pendingQueries = new Map<number, (answer: Uint8Array) => void>()
-  private queryCount = 0
-  private readonly applyStaleBatchBug: (section: Uint8Array) => Uint8Array
+  private readonly answerCallbacksByQueryId = new Map<number, (answer: Uint8Array) => void>()
+  private sentQueryCount = 0
+  private readonly injectResendOldBatchBug: (section: Uint8Array) => Uint8Array
   private id = 0
   private networkEventHandler: NetworkEventHandler
 
   /** `query` answers other nodes' queries during bootstrap, until `attach` is called. */
   constructor(environment: NodeEnvironment, query: (bytes: Uint8Array) => Promise<Uint8Array>) {
     this.environment = environment
-    this.applyStaleBatchBug = createStaleBatchBugFilter(environment.injectedBug)
+    this.injectResendOldBatchBug = createResendOldBatchInjector(environment.injectedBug)
     this.frameTimestampClock = new WireClock(environment.clock.now(), environment.random.nextFraction())
     this.networkEventHandler = { ...HANDLER_BEFORE_BOOTSTRAP, onQuery: query }
     const { name, address, startCount } = environment
-    this.self = {
+    this.localIdentity = {
       clusterId: '',
       id: 0,
       name,
@@ -150,14 +150,19 @@ export class SimulatedNetwork {
       maxClusterVersion: environment.maxClusterVersion,
       incarnation: startCount,
     }
-    this.frameWriter = new FrameWriter(this.self, this.frameTimestampClock, () => environment.clock.now(), {
-      fillRaftHeaderFields: (_group, to, stamp) => this.networkEventHandler.stamp(to, stamp),
-    })
+    this.frameWriter = new FrameWriter(
+      this.localIdentity,
+      this.frameTimestampClock,
+      () => environment.clock.now(),
+      {
+        fillRaftHeaderFields: (_group, to, stamp) => this.networkEventHandler.fillRaftHeaderFields(to, stamp),
+      },
+    )
     this.snapshotStreams = new SimulatedSnapshotStreams({
       writer: this.frameWriter,
       bulkConnectionTo: (to) => this.frameSinkToMember(to, BULK_CHANNEL),
-      onAckFailed: (member) => environment.breakConnection(this.nodeNumberOfMember(member), BULK_CHANNEL),
-      onIncomingStream: (begin) => this.networkEventHandler.stream(begin),
+      onAckSendFailed: (member) => environment.breakConnection(this.nodeNumberOfMember(member), BULK_CHANNEL),
+      onIncomingStream: (begin) => this.networkEventHandler.onStreamBegin(begin),
     })
   }
 
@@ -165,8 +170,8 @@ export class SimulatedNetwork {
   attach(clusterId: string, id: number, info: IncarnationInfo, handler: NetworkEventHandler): void {
     this.id = id
     this.networkEventHandler = handler
-    this.clusterIdDigest = clusterIdPrefixWords(clusterId)
-    this.frameWriter.setLocalIdentity({ ...this.self, clusterId, id, incarnationInfo: info })
+    this.clusterIdPrefix = clusterIdPrefixWords(clusterId)
+    this.frameWriter.setLocalIdentity({ ...this.localIdentity, clusterId, id, incarnationInfo: info })
   }
 
   /** Updates the node numbers of the other members from the replicated list of members and addresses. */
@@ -208,8 +213,8 @@ export class SimulatedNetwork {
       BATCH_FRAME,
       group,
       to,
-      this.applyStaleBatchBug(section),
-      encodeBatchHead(its, number),
+      this.injectResendOldBatchBug(section),
+      encodeBatchIdAndVerdict(its, number),
     )
   }
 
@@ -219,7 +224,7 @@ export class SimulatedNetwork {
       BATCH_VERDICT_FRAME,
       group,
       to,
-      encodeBatchHead(its, number, verdict),
+      encodeBatchIdAndVerdict(its, number, verdict),
     )
   }
 
@@ -237,15 +242,15 @@ export class SimulatedNetwork {
 
   query(address: string, query: Uint8Array): Promise<Uint8Array> {
     const { clock, signalPendingAsyncWork } = this.environment
-    const queryId = ++this.queryCount
+    const queryId = ++this.sentQueryCount
     const bytes = Uint8Array.from(query)
     return new Promise((resolve, reject) => {
       const timeout = clock.after(QUERY_TIMEOUT_MS, () => {
-        this.pendingQueries.delete(queryId)
+        this.answerCallbacksByQueryId.delete(queryId)
         signalPendingAsyncWork()
         reject(new Error('no response'))
       })
-      this.pendingQueries.set(queryId, (answer) => {
+      this.answerCallbacksByQueryId.set(queryId, (answer) => {
         clock.cancel(timeout)
         resolve(answer)
       })
@@ -271,8 +276,8 @@ export class SimulatedNetwork {
         void this.respondToQuery(from, sent.queryId, sent.bytes)
         break
       case 'answer':
-        this.pendingQueries.get(sent.queryId)?.(sent.bytes)
-        this.pendingQueries.delete(sent.queryId)
+        this.answerCallbacksByQueryId.get(sent.queryId)?.(sent.bytes)
+        this.answerCallbacksByQueryId.delete(sent.queryId)
         break
       case 'ping':
         this.sendDatagram(from, PING_TRACE_TYPE, { kind: 'pong', nonce: sent.nonce })
@@ -320,7 +325,7 @@ export class SimulatedNetwork {
       ...(processStartInfo === undefined || known ? {} : { life: processStartInfo }),
     }
     const rival = other === null ? null : { alive: other.lastAnsweredPingNonce === processStartInfo?.nonce }
-    const rejection = this.networkEventHandler.admit(hello, rival)
+    const rejection = this.networkEventHandler.rejectionForHello(hello, rival)
     if (rejection !== null) {
       const shouldNotify =
         PER_PROCESS_REJECTION_CODES.includes(rejection.code) ||
@@ -364,7 +369,7 @@ export class SimulatedNetwork {
     this.memberIdsByNode.set(from, id)
     if (startCount === before) return
     this.snapshotStreams.onConnectionBroken(id)
-    this.networkEventHandler.started(id)
+    this.networkEventHandler.onMemberStarted(id)
     this.networkEventHandler.onMemberConnected(id)
   }
 
@@ -386,14 +391,14 @@ export class SimulatedNetwork {
   }
 
   private decodeFrames(bytes: Uint8Array): void {
-    const { decoder, frameTimestampClock, environment, clusterIdDigest } = this
+    const { decoder, frameTimestampClock, environment, clusterIdPrefix } = this
     decoder.push(bytes)
     const frame = decoder.nextFrame()
     if (frame === null) throw new Error(`received a malformed frame: ${decoder.error}`)
     if (
       frame.to !== this.id ||
-      frame.clusterIdHighWord !== clusterIdDigest.high ||
-      frame.clusterIdLowWord !== clusterIdDigest.low
+      frame.clusterIdHighWord !== clusterIdPrefix.high ||
+      frame.clusterIdLowWord !== clusterIdPrefix.low
     )
       return
     frame.echoedLocalTimeMs =
@@ -402,8 +407,8 @@ export class SimulatedNetwork {
         : frameTimestampClock.toLocalTimeMs(frame.echoedTimestampUs, environment.clock.now())
     if (isStreamFrameKind(frame.kind)) this.snapshotStreams.receive(frame, bytes)
     else {
-      this.networkEventHandler.frame(frame)
-      this.networkEventHandler.received()
+      this.networkEventHandler.onFrame(frame)
+      this.networkEventHandler.onReadFinished()
     }
   }
 
@@ -425,7 +430,7 @@ export class SimulatedNetwork {
    */
   private frameSinkToMember(toId: number, channel: number | null): StreamConnection | null {
     const { environment } = this
-    const to = this.findSimulatedHostOfMember(toId)
+    const to = this.findNodeToReachMember(toId)
     const down = (): boolean => channel !== null && environment.isConnectionDown(to!, channel)
     if (to === undefined || down()) return null
     return {
@@ -451,7 +456,7 @@ export class SimulatedNetwork {
    * Returns the node number of the simulated host that runs a Raft member. Tries the member's advertised
    * address if its usual host is down.
    */
-  private findSimulatedHostOfMember(memberId: number): number | undefined {
+  private findNodeToReachMember(memberId: number): number | undefined {
     const usual = this.nodeNumbersById.get(memberId)
     if (usual === undefined || !this.environment.isConnectionDown(usual, APPENDS_CHANNEL)) return usual
     const { directory, networkEventHandler } = this
@@ -497,7 +502,7 @@ export class SimulatedNetwork {
   }
 
   /** Called when a broken connection is reestablished. */
-  connected(member: number, channel: number): void {
+  onReconnected(member: number, channel: number): void {
     if (channel !== APPENDS_CHANNEL) return
     for (const [id, number] of this.nodeNumbersById)
       if (number === member) this.networkEventHandler.onMemberConnected(id)
@@ -505,14 +510,14 @@ export class SimulatedNetwork {
 }
 
 const HANDLER_BEFORE_BOOTSTRAP: Omit<NetworkEventHandler, 'onQuery'> = {
-  frame: () => {},
-  received: () => {},
-  stamp: () => {},
-  admit: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
+  onFrame: () => {},
+  onReadFinished: () => {},
+  fillRaftHeaderFields: () => {},
+  rejectionForHello: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
   onMemberConnected: () => {},
-  started: () => {},
+  onMemberStarted: () => {},
   onRejectedByMember: () => {},
-  stream: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
+  onStreamBegin: () => ({ code: 'no cluster yet', message: 'not a member yet' }),
 }
 
 const EMPTY_BYTES = new Uint8Array(0)

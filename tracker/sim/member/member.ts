@@ -7,7 +7,7 @@ import { memberIdsOf, rejectionIfNotMember } from '../../replica/directory/direc
 import {
   IncarnationRegistry,
   IncarnationRejected,
-  rejectionIfCopiedMember,
+  rejectionIfRunningFromCopy,
 } from '../../replica/directory/incarnations.ts'
 import { MembersMachine } from '../../replica/directory/members-machine.ts'
 import { newEventLoopStats, runEventLoop } from '../../replica/event-loop.ts'
@@ -27,9 +27,9 @@ import { MemberRoster } from '../../replica/thread/common/roster.ts'
 import type { MemberReports } from '../../replica/thread/common/status-report.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
-import { SERVING, STARTING, STOPPING, WAITING } from '../../threads/state.ts'
-import { simulatedBootstrap } from '../bootstrap.ts'
-import { dropCopyRejectionIfBug, falseRemovalRejectionIfBug, logWithInjectedBug } from '../canaries.ts'
+import { SERVING, STARTING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
+import { createBootstrapFlowForNode } from '../bootstrap.ts'
+import { applyAdmitsCopiesBug, injectFalseRemovalRejection, logWithInjectedBug } from '../canaries.ts'
 import {
   type Frame,
   KEEPALIVE_INTERVAL_MS,
@@ -38,7 +38,7 @@ import {
   nodeNumberOfAddress,
   type SimulatedMemberProcess,
 } from '../host.ts'
-import { runLeaderTasks } from '../restores.ts'
+import { runUpgradeRestoreAndPasskeyTasks } from '../restores.ts'
 import {
   buildSimulatedClusterView,
   createMemberReports,
@@ -51,7 +51,7 @@ const COMMIT_TIMEOUT_MS = 3500
 const BATCH_LINGER_MS = 2
 /** How long a graceful stop waits for work in progress. */
 const GRACEFUL_STOP_TIMEOUT_MS = 3000
-const COMMIT_TIMEOUT_CHECK_MS = 100
+const COMMIT_TIMEOUT_POLL_INTERVAL_MS = 100
 const TIMEOUT_CHECKS_PER_LOG_FLUSH = 10
 /** Interval between rounds of membership maintenance. */
 const MEMBERSHIP_UPKEEP_INTERVAL_MS = 1000
@@ -73,7 +73,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   private snapshotTransfers: SnapshotTransfers | null = null
   private raftMember: ReplicaMember<PendingRingBatch> | null = null
   private changeFeed: RingFeed | null = null
-  private incarnations: IncarnationRegistry | null = null
+  private incarnationRegistry: IncarnationRegistry | null = null
   private statusReports: MemberReports | null = null
   private log: LogStore | null = null
   private raftGroupHandle = 0
@@ -83,7 +83,7 @@ class SimulatedMember implements SimulatedMemberProcess {
     null
   private diskFailing = false
   /** Index of the configuration change being applied. */
-  private currentConfChangeIndex = 0
+  private confChangeIndexBeingApplied = 0
   private nextMembershipUpkeepAtMs = Number.NEGATIVE_INFINITY
   private endCurrentSleep: (() => void) | null = null
   private lastReportedRoleKey = ''
@@ -108,7 +108,7 @@ class SimulatedMember implements SimulatedMemberProcess {
         },
       },
       () => {
-        this.changeFeed!.publishOutcomes()
+        this.changeFeed!.notifyFrontEndsOfOutcomes()
         environment.wakeFrontEnd()
       },
       (index) => this.log?.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
@@ -127,7 +127,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   get term(): number {
     return this.raftMember?.replica.status.term ?? 0
   }
-  get applied(): number {
+  get appliedLogIndex(): number {
     return this.raftMember?.replica.appliedIndex ?? 0
   }
   get hasAppliedWholeLog(): boolean {
@@ -137,15 +137,15 @@ class SimulatedMember implements SimulatedMemberProcess {
   get syncedLogBatchCount(): number {
     return this.log?.lastSyncedWriteBatch ?? 0
   }
-  recordedSyncedBatchCountOf(of: SimulatedMemberProcess): number {
+  lastKnownSyncedBatchCountOf(of: SimulatedMemberProcess): number {
     const known =
       (of as SimulatedMember).identity === null
         ? null
-        : this.incarnations?.knownIncarnationOf((of as SimulatedMember).identity!.memberId)
+        : this.incarnationRegistry?.knownIncarnationOf((of as SimulatedMember).identity!.memberId)
     return known?.nonce === of.processStartNonce ? known.batch : -1
   }
   get processStartNonce(): string {
-    return this.incarnations?.ownIncarnation.nonce ?? ''
+    return this.incarnationRegistry?.ownIncarnation.nonce ?? ''
   }
   get acceptsMemberConnections(): boolean {
     return this.raftMember !== null
@@ -160,7 +160,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   }
 
   /** Node numbers of the voters, with one list per half of a joint configuration. */
-  get voterNodeNumberSets(): readonly (readonly number[])[] {
+  get voterNodesPerJointConfigHalf(): readonly (readonly number[])[] {
     if (this.raftMember === null) return []
     const { voters, votersOutgoing } = this.raftMember.replica.confState
     return [voters, votersOutgoing]
@@ -168,7 +168,7 @@ class SimulatedMember implements SimulatedMemberProcess {
       .filter((s) => s.length > 0)
   }
 
-  get hasWonElection(): boolean {
+  get hasRaftLeaderRole(): boolean {
     return this.raftMember?.replica.status.role === 'leader'
   }
   get isInJointConfiguration(): boolean {
@@ -186,13 +186,13 @@ class SimulatedMember implements SimulatedMemberProcess {
 
   private async run(): Promise<void> {
     const { environment, network, swarmStateMachine } = this
-    environment.control.setState(STARTING)
+    environment.sharedServingState.setState(STARTING)
     const log = logWithInjectedBug(
       environment.injectedBug,
       await openLog(environment.disk, { group: 0, allowUnsyncedWrites: false }),
     )
     this.log = log
-    this.bootstrap = simulatedBootstrap(
+    this.bootstrap = createBootstrapFlowForNode(
       environment,
       log,
       (address, query) => network.query(address, query),
@@ -214,7 +214,11 @@ class SimulatedMember implements SimulatedMemberProcess {
     environment.invariantObserver.onSnapshotRestored(log.snapshot?.index ?? 0)
     const nonce = environment.random.nextUint32().toString(16)
     const incarnationInfo = { nonce, incarnation, began: log.writeBatchCountAtOpen, lastIndex: log.lastIndex }
-    this.incarnations = new IncarnationRegistry(identity.memberId, incarnationInfo, log.encodedMemberStarts)
+    this.incarnationRegistry = new IncarnationRegistry(
+      identity.memberId,
+      incarnationInfo,
+      log.encodedMemberStarts,
+    )
     this.changeFeed = createSimulatedChangeFeed(environment, swarmStateMachine, identity, incarnation, () =>
       this.isBootstrapped(),
     )
@@ -225,7 +229,7 @@ class SimulatedMember implements SimulatedMemberProcess {
       clusterVersion: () => environment.store.clusterVersion,
       standaloneShortId: 0,
     })
-    const member = this.makeMember(identity, incarnation, log, members)
+    const member = this.createRaftMember(identity, incarnation, log, members)
     this.raftMember = member
     this.membershipController = new MembershipController({
       identity,
@@ -235,12 +239,12 @@ class SimulatedMember implements SimulatedMemberProcess {
       proposeConfChange: (change) => member.proposeConfChange(change),
       transferLeadership: (to) => member.transferLeadership(to, environment.clock.now()),
       onMembershipChanged: () =>
-        environment.recordTraceEvent('members', ...new Set(this.voterNodeNumberSets.flat())),
+        environment.recordTraceEvent('members', ...new Set(this.voterNodesPerJointConfigHalf.flat())),
     })
-    this.statusReports = createMemberReports(identity, log, member, this.incarnations, network)
+    this.statusReports = createMemberReports(identity, log, member, this.incarnationRegistry, network)
     this.attachNetwork(identity, log, member)
     network.setDirectory(members.directory, identity.memberId)
-    this.abandonTimedOut(0)
+    this.scheduleCommitTimeoutCheck(0)
     await runEventLoop(this.eventLoopOptions(log, member), newEventLoopStats()).catch((error: unknown) =>
       this.persistCopyRejectionAndThrow(error, log),
     )
@@ -253,8 +257,8 @@ class SimulatedMember implements SimulatedMemberProcess {
    */
   private async persistCopyRejectionAndThrow(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
-      this.incarnations!.markDataDirectoryRejected(error.message)
-      await this.incarnations!.save(log)
+      this.incarnationRegistry!.markDataDirectoryRejected(error.message)
+      await this.incarnationRegistry!.save(log)
     }
     throw error
   }
@@ -279,10 +283,10 @@ class SimulatedMember implements SimulatedMemberProcess {
 
   private async finishShutdown(log: LogStore, member: ReplicaMember<PendingRingBatch>): Promise<void> {
     const { environment, changeFeed, snapshotTransfers } = this
-    environment.control.setState(STOPPING)
+    environment.sharedServingState.setState(STOPPING)
     member.replica.proposals.resolveAllAsUnknown()
     changeFeed!.rejectUnbatchedChanges()
-    changeFeed!.publishOutcomes()
+    changeFeed!.notifyFrontEndsOfOutcomes()
     environment.wakeFrontEnd()
     await snapshotTransfers!.stop()
     await member.replica.snapshots.snapshotInProgress
@@ -290,7 +294,7 @@ class SimulatedMember implements SimulatedMemberProcess {
     if (!this.isKilled) environment.onGracefulStopDone()
   }
 
-  private makeMember(
+  private createRaftMember(
     identity: Identity,
     incarnation: number,
     log: LogStore,
@@ -313,7 +317,8 @@ class SimulatedMember implements SimulatedMemberProcess {
         transport: network,
         snapshotTransport: {
           sendSnapshot: (to, message) => {
-            if (environment.injectedBug !== 'sends-no-snapshots') this.snapshotTransfers!.offer(to, message)
+            if (environment.injectedBug !== 'sends-no-snapshots')
+              this.snapshotTransfers!.queueSnapshotTransfer(to, message)
           },
           onSnapshotMessage: (from, message) => this.snapshotTransfers!.onSnapshotMessage(from, message),
         },
@@ -322,17 +327,19 @@ class SimulatedMember implements SimulatedMemberProcess {
         lingerMs: BATCH_LINGER_MS,
         requestTimeoutMs: COMMIT_TIMEOUT_MS,
         allowUnsyncedWrites: false,
-        snapshotLogBytes: environment.snapshotLogBytes,
-        preferHighest: environment.preferHighest,
+        snapshotThresholdLogBytes: environment.snapshotLogBytes,
+        transfersToHighestPriority: environment.preferHighest,
         isFirstStart: incarnation === 1 || environment.injectedBug === 'votes-after-restart',
         clusterVersion: () => environment.store.clusterVersion,
-        preference: (id) => this.roster!.leadershipPreferenceOf(id),
-        onLeading: (leads) => {
+        leaderPriorityOf: (id) => this.roster!.leadershipPreferenceOf(id),
+        onLeadershipChange: (leads) => {
           environment.recordTraceEvent(leads ? 'elected' : 'steppedDown', this.term)
-          this.incarnations!.onLeadershipChange(leads, (id, nonce) => this.network.isConnected(id, nonce))
+          this.incarnationRegistry!.onLeadershipChange(leads, (id, nonce) =>
+            this.network.isConnected(id, nonce),
+          )
           if (!leads) this.snapshotTransfers?.cancelTransfersExceptTo(null)
         },
-        onConfState: (confState, entry) => this.onConfigurationChange(confState, entry),
+        onConfigurationChange: (confState, entry) => this.onConfigurationChange(confState, entry),
       },
       environment.clock.now(),
     )
@@ -358,42 +365,43 @@ class SimulatedMember implements SimulatedMemberProcess {
         this.runAndWakeLoop(() => member.stepSnapshot(message, record, clock.now())),
       partBytes: SNAPSHOT_PART_BYTES,
     })
-    const { incarnations, statusReports } = this
-    network.attach(identity.clusterId, identity.memberId, incarnations!.ownIncarnation, {
-      frame: (frame) => {
+    const { incarnationRegistry, statusReports } = this
+    network.attach(identity.clusterId, identity.memberId, incarnationRegistry!.ownIncarnation, {
+      onFrame: (frame) => {
         const report = statusReports!.storeReportFromFrame(frame)
         const { leader, term } = replica.status
         const by = frame.from === leader && frame.term === term ? { id: leader, term } : null
         if (report !== null)
-          for (const id of incarnations!.mergeStatusReport(report.lives, by)) network.disconnectIncoming(id)
+          for (const id of incarnationRegistry!.mergeStatusReport(report.lives, by))
+            network.disconnectIncoming(id)
         member.receiveFrame(frame, clock.now())
       },
-      received: () => this.runAndWakeLoop(() => this.publishServingState()),
-      stamp: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
-      admit: (hello, rival) =>
-        falseRemovalRejectionIfBug(environment.injectedBug, environment.random) ??
+      onReadFinished: () => this.runAndWakeLoop(() => this.publishServingState()),
+      fillRaftHeaderFields: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
+      rejectionForHello: (hello, rival) =>
+        injectFalseRemovalRejection(environment.injectedBug, environment.random) ??
         rejectionIfNotMember(
           this.directoryStateMachine!.directory,
           replica.confState,
           replica.appliedIndex,
           hello,
         ) ??
-        dropCopyRejectionIfBug(
+        applyAdmitsCopiesBug(
           environment.injectedBug,
-          rejectionIfCopiedMember(incarnations!, replica, hello, rival),
+          rejectionIfRunningFromCopy(incarnationRegistry!, replica, hello, rival),
         ) ??
         recordVersionAndRejectIfOld(member.peers, environment.store.clusterVersion, hello),
       onMemberConnected: (id) => this.runAndWakeLoop(() => member.onMemberConnected(id)),
-      started: (id) => member.onMemberRestarted(id),
+      onMemberStarted: (id) => member.onMemberRestarted(id),
       onRejectedByMember: (_id, rejection) => {
         if (rejection.final === true)
           this.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))
         if (rejection.code !== 'removed member') return
-        environment.invariantObserver.onRemovalNotice()
+        environment.invariantObserver.onToldOfOwnRemoval()
         member.markRemovedFromCluster(clock.now())
       },
-      stream: (begin) => this.snapshotTransfers!.stream(begin),
-      incarnationState: (advertised) => incarnations!.incarnationState(advertised),
+      onStreamBegin: (begin) => this.snapshotTransfers!.acceptSnapshotStream(begin),
+      incarnationState: (advertised) => incarnationRegistry!.incarnationState(advertised),
       currentLeaderId: () => replica.status.leader,
       onQuery: (query) => this.membershipController!.handleQuery(query),
     })
@@ -408,7 +416,7 @@ class SimulatedMember implements SimulatedMemberProcess {
 
   private onConfigurationChange(confState: ConfState, entry: Entry | null): void {
     const { directoryStateMachine, network, identity } = this
-    this.currentConfChangeIndex = entry?.index ?? 0
+    this.confChangeIndexBeingApplied = entry?.index ?? 0
     directoryStateMachine!.onConfigurationChange(confState, entry)
     this.roster!.recomputeFromDirectory()
     this.snapshotTransfers?.cancelTransfersExceptTo(new Set(memberIdsOf(confState)))
@@ -417,8 +425,8 @@ class SimulatedMember implements SimulatedMemberProcess {
 
   private forgetMember(id: number): void {
     this.swarmStateMachine.forgetMember(id)
-    this.incarnations!.forgetRemovedMember(id)
-    this.environment.invariantObserver.onMemberRemoved(id, this.currentConfChangeIndex)
+    this.incarnationRegistry!.forgetRemovedMember(id)
+    this.environment.invariantObserver.onMemberRemoved(id, this.confChangeIndexBeingApplied)
   }
 
   private eventLoopOptions(
@@ -430,7 +438,7 @@ class SimulatedMember implements SimulatedMemberProcess {
       member,
       log,
       now: () => clock.now(),
-      beforeIteration: (nowMs) => this.beforeIteration(nowMs),
+      beforeIteration: (nowMs) => this.runPeriodicTasksIfDue(nowMs),
       publishMemberState: () => this.publishServingState(),
       waitForWork: () => this.sleep(),
       pause: (ms) => this.waitVirtualMs(ms),
@@ -444,7 +452,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   /** Publishes the member's current state to the front end and the checkers. */
   private publishServingState(): void {
     const { environment, raftMember } = this
-    const { control, clock } = environment
+    const { sharedServingState, clock } = environment
     const { role, term, leader } = raftMember!.replica.status
     const now = `${role} ${term} ${leader}`
     if (now !== this.lastReportedRoleKey) {
@@ -453,19 +461,19 @@ class SimulatedMember implements SimulatedMemberProcess {
     }
     const leaseCanary = raftMember!.replica.isLeader ? 'lease-not-checked' : 'follower-needs-no-lease'
     const unchecked = environment.injectedBug === leaseCanary
-    control.setLeaseUntil(unchecked ? Number.POSITIVE_INFINITY : raftMember!.leaseUntilMs)
-    const full = raftMember!.rejectingChanges || this.diskFailing
-    if (control.diskFull !== full) control.setDiskFull(full)
+    sharedServingState.setLeaseUntil(unchecked ? Number.POSITIVE_INFINITY : raftMember!.leaseUntilMs)
+    const full = raftMember!.lacksWritableMajority || this.diskFailing
+    if (sharedServingState.diskFull !== full) sharedServingState.setDiskFull(full)
     const serving =
       this.isBootstrapped() &&
       this.gracefulStopState === null &&
       (unchecked || raftMember!.canServeReads(clock.now()))
     if (!serving) {
-      if (control.state === SERVING) control.setState(WAITING)
+      if (sharedServingState.state === SERVING) sharedServingState.setState(WAITING_FOR_LEADER_OR_LEASE)
       return
     }
-    if (control.state === SERVING) return
-    control.setState(SERVING)
+    if (sharedServingState.state === SERVING) return
+    sharedServingState.setState(SERVING)
     environment.wakeFrontEnd()
   }
 
@@ -475,17 +483,17 @@ class SimulatedMember implements SimulatedMemberProcess {
   }
 
   /** Advances snapshot transfers, status reports and the leader's periodic tasks between loop iterations. */
-  private beforeIteration(nowMs: number): void {
+  private runPeriodicTasksIfDue(nowMs: number): void {
     const { snapshotTransfers, membershipController, raftMember } = this
     if (snapshotTransfers!.nextDueMs() <= nowMs) snapshotTransfers!.startAndExpireTransfers(nowMs)
     if (nowMs < this.nextMembershipUpkeepAtMs) return
     this.nextMembershipUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
     this.statusReports!.send(nowMs)
-    void this.incarnations!.save(this.log!)
+    void this.incarnationRegistry!.save(this.log!)
     if (!raftMember!.replica.isLeader) return
     if (membershipController!.nextDueMs <= nowMs)
       void membershipController!.reconcileIfDue(nowMs).catch(() => {})
-    runLeaderTasks(
+    runUpgradeRestoreAndPasskeyTasks(
       this.environment,
       raftMember!,
       this.directoryStateMachine!.directory,
@@ -522,15 +530,15 @@ class SimulatedMember implements SimulatedMemberProcess {
     })
   }
 
-  private abandonTimedOut(turn: number): void {
+  private scheduleCommitTimeoutCheck(turn: number): void {
     const { clock, signalPendingAsyncWork } = this.environment
-    clock.after(COMMIT_TIMEOUT_CHECK_MS, () => {
+    clock.after(COMMIT_TIMEOUT_POLL_INTERVAL_MS, () => {
       this.raftMember!.timeOutWaitingChanges(clock.now())
       if (turn % TIMEOUT_CHECKS_PER_LOG_FLUSH === 0 && this.log!.writeFailure === null) {
         signalPendingAsyncWork()
         void this.log!.flush().catch(() => {})
       }
-      this.abandonTimedOut(turn + 1)
+      this.scheduleCommitTimeoutCheck(turn + 1)
     })
   }
 
@@ -545,7 +553,7 @@ class SimulatedMember implements SimulatedMemberProcess {
   }
 
   onReconnected(member: number, channel: number): void {
-    if (!this.isKilled) this.network.connected(member, channel)
+    if (!this.isKilled) this.network.onReconnected(member, channel)
   }
 
   onOtherProcessExit(member: number): void {

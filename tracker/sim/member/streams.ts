@@ -19,7 +19,7 @@ import { IncomingStreams, OutgoingStreams, type StreamConnection } from '../../r
 type IncomingConnection = {
   readonly streams: IncomingStreams
   readonly decoder: FrameDecoder
-  frameQueueTail: Promise<void>
+  lastQueuedFrameHandled: Promise<void>
   isClosed: boolean
 }
 
@@ -28,7 +28,7 @@ export type SnapshotStreamsOptions = {
   /** Returns the bulk connection to a member ID, or null if there is none. */
   readonly bulkConnectionTo: (to: number) => StreamConnection | null
   /** Called when an acknowledgement cannot be sent to a member. */
-  readonly onAckFailed: (member: number) => void
+  readonly onAckSendFailed: (member: number) => void
   /** Called for an incoming stream. Returns its sink or a rejection. */
   readonly onIncomingStream: (begin: StreamBegin) => StreamSink | Rejection
 }
@@ -61,18 +61,18 @@ export class SimulatedSnapshotStreams {
   /** Handles a stream frame or acknowledgement. `bytes` is the whole encoded frame. */
   receive(frame: Frame, bytes: Uint8Array): void {
     if (frame.kind === STREAM_ACK_FRAME) this.outgoingByMemberId.get(frame.from)?.handleAck(frame)
-    else this.enqueueIncomingFrame(this.incomingFrom(frame.from), bytes)
+    else this.enqueueIncomingFrame(this.getOrCreateIncomingConnection(frame.from), bytes)
   }
 
-  private incomingFrom(member: number): IncomingConnection {
-    const { writer, bulkConnectionTo, onIncomingStream, onAckFailed } = this.options
+  private getOrCreateIncomingConnection(member: number): IncomingConnection {
+    const { writer, bulkConnectionTo, onIncomingStream, onAckSendFailed } = this.options
     let incoming = this.incomingByMemberId.get(member)
     if (incoming === undefined) {
       // Acknowledgements use the stream's own connection, so a failure to send one means that it has broken.
       const ackSink = (): StreamConnection => ({
         queueFrame: (...frame) => {
           const sent = bulkConnectionTo(member)?.queueFrame(...frame) ?? false
-          if (!sent) onAckFailed(member)
+          if (!sent) onAckSendFailed(member)
           return sent
         },
         flush: () => {},
@@ -81,7 +81,7 @@ export class SimulatedSnapshotStreams {
       incoming = {
         streams: new IncomingStreams(writer, ackSink, member, onIncomingStream),
         decoder: new FrameDecoder(MAX_FRAME_BYTES),
-        frameQueueTail: Promise.resolve(),
+        lastQueuedFrameHandled: Promise.resolve(),
         isClosed: false,
       }
       this.incomingByMemberId.set(member, incoming)
@@ -91,7 +91,7 @@ export class SimulatedSnapshotStreams {
 
   /** Queues a frame behind the earlier ones. */
   private enqueueIncomingFrame(incoming: IncomingConnection, bytes: Uint8Array): void {
-    incoming.frameQueueTail = incoming.frameQueueTail.then(() => {
+    incoming.lastQueuedFrameHandled = incoming.lastQueuedFrameHandled.then(() => {
       if (incoming.isClosed) return
       incoming.decoder.push(bytes)
       const frame = incoming.decoder.nextFrame()
@@ -104,7 +104,7 @@ export class SimulatedSnapshotStreams {
    * Called when `member` rejects this member. If it was sending a stream here, its connection is broken too.
    */
   onRejectedByMember(member: number): void {
-    if (this.incomingByMemberId.has(member)) this.options.onAckFailed(member)
+    if (this.incomingByMemberId.has(member)) this.options.onAckSendFailed(member)
     this.onConnectionBroken(member)
   }
 

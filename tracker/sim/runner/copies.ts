@@ -30,12 +30,12 @@ const MAX_PARTITION_MS = 4000
  * Minimum number of voters for partitioning a duplicated member together with a follower. With fewer, those
  * two could form a majority.
  */
-const MIN_VOTERS_FOR_COPY_PARTITION = 4
+const MIN_VOTERS_TO_ISOLATE_DISK_COPY = 4
 /**
  * How long the cluster must be healthy before a member is duplicated, so that previously partitioned members
  * are known to be alive again.
  */
-const HEALTHY_BEFORE_DUPLICATION_MS = 600
+const HEALTHY_TIME_BEFORE_CLONING_MS = 600
 /**
  * Maximum downtime of a member before it restarts from an older copy of its disk. It exceeds the duration of
  * an election.
@@ -68,7 +68,7 @@ export class DiskCopyFaults {
     const { cluster, random, isFaultInjectionStopped } = this.options
     cluster.clock.after(random.exponential(MEAN_DISK_COPY_INTERVAL_MS), () => {
       if (isFaultInjectionStopped()) return
-      for (const number of cluster.nodeNumbersWithOwnDisk()) this.saveDiskCopy(number)
+      for (const number of cluster.survivingOriginalNodeNumbers()) this.saveDiskCopy(number)
       this.scheduleDiskCopies()
     })
   }
@@ -78,7 +78,7 @@ export class DiskCopyFaults {
     // Skip members whose disk copies could not be detected: a new member without state knows no peers, and a
     // sole voter needs none.
     if (member?.acceptsMemberConnections !== true || member.memberNodeNumbers.length === 0) return
-    if (member.voterNodeNumberSets.some((voters) => voters.length === 1)) return
+    if (member.voterNodesPerJointConfigHalf.some((voters) => voters.length === 1)) return
     const copies = this.copiesByNode.get(number) ?? []
     copies.push({
       disk: disk.copy(),
@@ -136,7 +136,7 @@ export class DiskCopyFaults {
         if (where === 'aside') this.isolateCopyWithOneFollower(copy.nodeNumber, number)
         this.expectRejected(copy.nodeNumber, `was started from a copy of m${number}'s disk`, done)
       },
-      HEALTHY_BEFORE_DUPLICATION_MS,
+      HEALTHY_TIME_BEFORE_CLONING_MS,
     )
   }
 
@@ -181,7 +181,7 @@ export class DiskCopyFaults {
         member.memberNodeNumbers.length === 0
       )
         return false
-      return leader === number || cluster.node(leader).member!.recordedSyncedBatchCountOf(member) >= 0
+      return leader === number || cluster.node(leader).member!.lastKnownSyncedBatchCountOf(member) >= 0
     }
     this.pollUntil(isReadmitted, READMISSION_TIMEOUT_MS, (is) => {
       if (!is) cluster.checkers.recordViolation(`m${number} ${what} and was not readmitted`)
@@ -203,7 +203,7 @@ export class DiskCopyFaults {
     const node = cluster.addNode(original.name, original.joinsExistingCluster, disk)
     if (node === null) return null
     node.runsFromCopiedDisk = true
-    node.duplicatedNodeNumber = number
+    node.copiedFromNodeNumber = number
     cluster.trace.recordEvent(node.nodeNumber, 'copyStarted', number)
     if (takesAddress) {
       cluster.trace.recordEvent(node.nodeNumber, 'addressTaken', number)
@@ -219,13 +219,13 @@ export class DiskCopyFaults {
    */
   private isolateCopyWithOneFollower(copy: number, original: number): void {
     const { cluster, random, isFaultInjectionStopped } = this.options
-    const { voterNodeNumberSets } = cluster.node(cluster.leaderNodeNumber()).member!
+    const { voterNodesPerJointConfigHalf } = cluster.node(cluster.leaderNodeNumber()).member!
     const others = cluster
       .memberNodeNumbers()
       .filter((n) => n !== original && n !== cluster.leaderNodeNumber())
     if (
       others.length === 0 ||
-      voterNodeNumberSets.some((voters) => voters.length < MIN_VOTERS_FOR_COPY_PARTITION)
+      voterNodesPerJointConfigHalf.some((voters) => voters.length < MIN_VOTERS_TO_ISOLATE_DISK_COPY)
     )
       return
     const pair = [copy, random.pick(others)]
@@ -278,9 +278,9 @@ export class DiskCopyFaults {
     // A restarted member is not admitted yet while its previous process may still be connected.
     const lead = cluster.node(leader).member!
     const counts = (n: number): boolean =>
-      n === leader || lead.recordedSyncedBatchCountOf(cluster.node(n).member!) >= 0
+      n === leader || lead.lastKnownSyncedBatchCountOf(cluster.node(n).member!) >= 0
     return (
-      cluster.nodeNumbersWithOwnDisk().every(up) &&
+      cluster.survivingOriginalNodeNumbers().every(up) &&
       cluster.memberNodeNumbers().every(isUpToDate) &&
       cluster.memberNodeNumbers().every(counts)
     )
@@ -295,7 +295,7 @@ export class DiskCopyFaults {
     if (member === null) return null
     const others = cluster.memberNodeNumbers().filter((n) => n !== number)
     const minRemembered = Math.min(
-      ...others.map((n) => cluster.node(n).member?.recordedSyncedBatchCountOf(member) ?? -1),
+      ...others.map((n) => cluster.node(n).member?.lastKnownSyncedBatchCountOf(member) ?? -1),
     )
     return (
       this.copiesByNode

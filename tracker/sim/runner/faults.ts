@@ -57,8 +57,8 @@ export type FaultPlan = {
 const MAX_CLOCK_JUMP_MS = 90
 
 /** Interval at which a fault that waits for a certain cluster state checks for that state. */
-const TRIGGER_POLL_INTERVAL_MS = 0.2
-const MAX_TRIGGER_POLLS = 5000
+const FAULT_CONDITION_POLL_INTERVAL_MS = 0.2
+const MAX_FAULT_CONDITION_POLLS = 5000
 
 /** Time for which a lost member may go unnoticed, on any member's clock. */
 const MAX_MEMBER_LOSS_DETECTION_MS = 4000
@@ -71,13 +71,13 @@ const ISOLATION_TO_REPLACE_LEADER_MS = 2400
  * Duration of the `doubleElection` fault: long enough for two elections, and for the wait between them during
  * which restarted members do not vote.
  */
-const DOUBLE_ELECTION_FAULT_MS = 6500
+const DOUBLE_ELECTION_FAULT_DURATION_MS = 6500
 
 /**
  * Minimum delay between the two phases of the `earlyVote` fault. It lies between half an election timeout and
  * a whole one.
  */
-const EARLY_VOTE_FAULT_PHASE_MS = 1000
+const EARLY_VOTE_FAULT_PHASE_GAP_MS = 1000
 
 /**
  * Draws a run's fault plan. It enables a random subset of faults, because mixing all of them hides some bugs.
@@ -171,9 +171,9 @@ export class FaultInjector {
     // The `doubleElection` and `earlyVote` faults have two phases, so they must last until the second.
     const ms =
       kind === 'doubleElection'
-        ? DOUBLE_ELECTION_FAULT_MS
+        ? DOUBLE_ELECTION_FAULT_DURATION_MS
         : kind === 'earlyVote'
-          ? 2 * EARLY_VOTE_FAULT_PHASE_MS + durationMs
+          ? 2 * EARLY_VOTE_FAULT_PHASE_GAP_MS + durationMs
           : durationMs
     this.cluster.clock.after(ms, () => {
       this.activeFaultCount--
@@ -188,7 +188,7 @@ export class FaultInjector {
   /** Starts a fault. Returns the function that ends it, or null if none is needed. */
   private startFault(kind: Exclude<Fault, 'rollBack' | 'duplicate' | 'restore'>): (() => void) | null {
     const { cluster, random } = this
-    const living = cluster.nodeNumbersWithOwnDisk()
+    const living = cluster.survivingOriginalNodeNumbers()
     const one = random.pick(living)
     const leader = cluster.leaderNodeNumber() === 0 ? one : cluster.leaderNodeNumber()
     switch (kind) {
@@ -262,7 +262,7 @@ export class FaultInjector {
         cluster.node(cluster.leaderNodeNumber()).member!.isInJointConfiguration,
       () =>
         random.chance(0.3)
-          ? this.crashNodes(cluster.nodeNumbersWithOwnDisk(), 'power')
+          ? this.crashNodes(cluster.survivingOriginalNodeNumbers(), 'power')
           : this.forceLeaderChange(),
     )
   }
@@ -270,7 +270,8 @@ export class FaultInjector {
   private startDiskCopyFault(kind: 'rollBack' | 'duplicate'): null {
     const { cluster, diskCopyFaults, random } = this
     const leader = cluster.leaderNodeNumber()
-    const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.nodeNumbersWithOwnDisk())
+    const one =
+      leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.survivingOriginalNodeNumbers())
     const { name } = cluster.node(one)
     this.isDiskCopyFaultActive = true
     cluster.postponeUpgrades = true
@@ -306,15 +307,17 @@ export class FaultInjector {
     const heal = this.isolateNodes([leader])
     let healed = false
     const end = this.startFaultWhen(
-      () => cluster.nodes.some((s) => s.nodeNumber !== leader && s.member?.hasWonElection === true),
+      () => cluster.nodes.some((s) => s.nodeNumber !== leader && s.member?.hasRaftLeaderRole === true),
       () => {
         const next = cluster.nodes.find(
-          (s) => s.nodeNumber !== leader && s.member?.hasWonElection === true,
+          (s) => s.nodeNumber !== leader && s.member?.hasRaftLeaderRole === true,
         )!.nodeNumber
         const healNext = this.isolateNodes([next])
         heal()
         healed = true
-        for (const number of cluster.nodeNumbersWithOwnDisk().filter((n) => n !== leader && n !== next)) {
+        for (const number of cluster
+          .survivingOriginalNodeNumbers()
+          .filter((n) => n !== leader && n !== next)) {
           cluster.crashNode(number, 'process')
           cluster.startNode(number)
         }
@@ -322,7 +325,7 @@ export class FaultInjector {
         cluster.cutLink(next, leader)
         return healNext
       },
-      10 * MAX_TRIGGER_POLLS,
+      10 * MAX_FAULT_CONDITION_POLLS,
     )
     return () => {
       if (!healed) heal()
@@ -353,14 +356,14 @@ export class FaultInjector {
   private startFaultWhen(
     condition: () => boolean,
     act: () => () => void,
-    polls = MAX_TRIGGER_POLLS,
+    polls = MAX_FAULT_CONDITION_POLLS,
   ): () => void {
     let end = (): void => {}
     let over = false
     const poll = (left: number): void => {
       if (this.stopped || over) return
       if (condition()) end = act()
-      else if (left > 0) this.cluster.clock.after(TRIGGER_POLL_INTERVAL_MS, () => poll(left - 1))
+      else if (left > 0) this.cluster.clock.after(FAULT_CONDITION_POLL_INTERVAL_MS, () => poll(left - 1))
     }
     poll(polls)
     return () => {
@@ -414,11 +417,11 @@ export class FaultInjector {
    */
   private provokeVoteAfterRestart(leader: number): () => void {
     const { cluster, random } = this
-    const others = random.shuffle(cluster.nodeNumbersWithOwnDisk().filter((n) => n !== leader))
+    const others = random.shuffle(cluster.survivingOriginalNodeNumbers().filter((n) => n !== leader))
     const voters = others.slice(0, Math.floor(cluster.nodes.length / 2))
     const candidates = others.slice(voters.length)
     const ends = [this.cutLinksBetween(leader, candidates)]
-    cluster.clock.after(EARLY_VOTE_FAULT_PHASE_MS + random.below(EARLY_VOTE_FAULT_PHASE_MS), () => {
+    cluster.clock.after(EARLY_VOTE_FAULT_PHASE_GAP_MS + random.below(EARLY_VOTE_FAULT_PHASE_GAP_MS), () => {
       if (this.stopped) return
       ends.push(this.cutLinksBetween(leader, voters))
       for (const number of voters) {
@@ -490,7 +493,7 @@ export class FaultInjector {
   private loseDisk(one: number): null {
     const { cluster, random } = this
     if (!this.canLoseDisk(one)) return null
-    cluster.loseDisk(one)
+    cluster.destroyNodeDisk(one)
     this.lastDiskLossAtMs = cluster.clock.now()
     if (random.chance(0.8)) this.replaceMember(cluster.node(one).name)
     return null
@@ -501,11 +504,12 @@ export class FaultInjector {
     const { cluster } = this
     const leader = cluster.leaderNodeNumber()
     if (leader === 0) return false
-    const { voterNodeNumberSets, memberNodeNumbers, hasAppliedWholeLog } = cluster.node(leader).member!
+    const { voterNodesPerJointConfigHalf, memberNodeNumbers, hasAppliedWholeLog } =
+      cluster.node(leader).member!
     // Do not lose a disk while the leader has unapplied entries: one of them may remove another member.
     if (!hasAppliedWholeLog) return false
     const isLeft = (n: number): boolean => n !== one && !cluster.node(n).isPermanentlyGone
-    return ![...voterNodeNumberSets, memberNodeNumbers].some(
+    return ![...voterNodesPerJointConfigHalf, memberNodeNumbers].some(
       (all) => 2 * all.filter(isLeft).length <= all.length,
     )
   }

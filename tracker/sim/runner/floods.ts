@@ -38,7 +38,7 @@ const FLOOD_ANNOUNCES_PER_SECOND = 1000
 const FLOOD_DURATION_MS = 6000
 const PEERS_BEHIND_ONE_ADDRESS = 500
 /** Time over which the legitimate peers behind one shared address join, before the flood. */
-const PEER_ARRIVAL_PERIOD_MS = 10_000
+const LEGITIMATE_PEERS_RAMP_UP_MS = 10_000
 const IDLE_BEFORE_FLOOD_MS = 30_000
 /** Interval between announces from the legitimate peers behind one shared address during the flood. */
 const LEGITIMATE_ANNOUNCE_INTERVAL_MS = 50
@@ -82,7 +82,7 @@ class MultiPeerClient implements SimulatedClient {
       isStoppedEvent: false,
       seeder: left === 0n,
     }
-    this.clientEnvironment.checkers.registerRequest({
+    this.clientEnvironment.checkers.registerClientOperation({
       transactionId,
       kind: 'announce',
       ...of,
@@ -203,10 +203,10 @@ export const simulateFlood = async (
     left: 1000n,
     infoHash: infoHashes[i % infoHashes.length]!,
   }))
-  const coming = repeatEvery(clock, PEER_ARRIVAL_PERIOD_MS / PEERS_BEHIND_ONE_ADDRESS, (n) => {
+  const coming = repeatEvery(clock, LEGITIMATE_PEERS_RAMP_UP_MS / PEERS_BEHIND_ONE_ADDRESS, (n) => {
     if (n < PEERS_BEHIND_ONE_ADDRESS) neighbors.announce(1 + (n % 3), { ...peers[n]!, event: EVENT_STARTED })
   })
-  await pass(PEER_ARRIVAL_PERIOD_MS + IDLE_BEFORE_FLOOD_MS)
+  await pass(LEGITIMATE_PEERS_RAMP_UP_MS + IDLE_BEFORE_FLOOD_MS)
   coming()
 
   const flooding = new MultiPeerClient(cluster, 1002, true)

@@ -7,7 +7,7 @@ import { formatReplayCommand, parseSimulatorArguments, RunTotals, runOptionsForS
 test('defaults to 200 seeds with mixed cluster sizes; --seed runs one seed in one process', () => {
   const plain = parseSimulatorArguments([], 0)!
   assert.deepEqual([plain.firstSeed, plain.seedCount, plain.members, plain.soakHours], [1, 200, 'mixed', 0])
-  const sizes = [1, 2, 3, 4, 5, 6].map((seed) => runOptionsForSeed(plain, seed).members)
+  const sizes = [1, 2, 3, 4, 5, 6].map((seed) => runOptionsForSeed(plain, seed).memberCount)
   assert.deepEqual(sizes, [3, 3, 5, 3, 3, 5])
   const one = parseSimulatorArguments(['--seed', '9', '--jobs', '4'], 0)!
   assert.deepEqual([one.firstSeed, one.seedCount, one.workerCount], [9, 1, 1])

@@ -130,8 +130,8 @@ export const runOptionsForSeed = (
   seed: number,
 ): RunOptions => ({
   seed,
-  members: o.members === 'mixed' ? (seed % 3 === 0 ? 5 : 3) : o.members,
-  ticks: o.ticks,
+  memberCount: o.members === 'mixed' ? (seed % 3 === 0 ? 5 : 3) : o.members,
+  faultPeriodTicks: o.ticks,
   injectedBug: o.injectedBug,
   faults: o.faults,
   printTraceLine: null,
@@ -141,7 +141,7 @@ type ReplayableRunOptions = Omit<RunOptions, 'printTraceLine'>
 
 /** Returns the command that replays a run. */
 export const formatReplayCommand = (run: ReplayableRunOptions): string =>
-  `npm run sim -- tracker --seed ${run.seed} --members ${run.members} --ticks ${run.ticks}` +
+  `npm run sim -- tracker --seed ${run.seed} --members ${run.memberCount} --ticks ${run.faultPeriodTicks}` +
   `${run.injectedBug === null ? '' : ` --canary ${run.injectedBug}`}` +
   `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
 

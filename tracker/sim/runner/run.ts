@@ -11,9 +11,9 @@ import { describePlan, type Fault, FaultInjector, randomFaultPlan } from './faul
 
 export type RunOptions = {
   readonly seed: number
-  readonly members: number
+  readonly memberCount: number
   /** Duration of the fault period in Raft ticks (100 ms). */
-  readonly ticks: number
+  readonly faultPeriodTicks: number
   readonly injectedBug: InjectedBug | null
   /** The faults to inject, or null to draw them from the seed. */
   readonly faults: readonly Fault[] | null
@@ -75,7 +75,7 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
   const jumps = plan.enabledFaultKinds.includes('jumpClock')
   const cluster = new Cluster({
     seed: random.nextUint32(),
-    memberCount: options.members,
+    memberCount: options.memberCount,
     clientCount: random.pick([4, 8, 14]),
     swarmCount: random.between(2, 4),
     meanClientPauseMs: random.pick([150, 400, 1000]),
@@ -83,7 +83,7 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
     snapshotLogBytes: random.pick([1, 2, 4, 16, 1000]) * 1024,
     preferHighest: random.chance(0.3),
     performsRollingUpgrade: random.chance(0.6),
-    maxVoters: options.members + random.pick([0, 0, 2]),
+    maxVoters: options.memberCount + random.pick([0, 0, 2]),
     diskLatency: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
     // Clock jumps already use up the clock error that leases tolerate, so runs with jumps have no drift.
     maxClockDriftFraction: jumps ? 0 : random.pick([0, 0.005, 0.04]),
@@ -101,7 +101,7 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
   if (random.chance(0.8))
     await runUntil(cluster, () => cluster.leaderNodeNumber() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
   const faults = new FaultInjector(cluster, plan, random.fork())
-  const ends = clock.now() + options.ticks * RAFT_TICK_MS
+  const ends = clock.now() + options.faultPeriodTicks * RAFT_TICK_MS
   await runUntil(cluster, () => clock.nextDueMs() > ends)
   faults.stop()
   const recoveryMs = checkers.firstViolation === null ? await healAndAwaitRecovery(cluster) : 0
@@ -163,7 +163,7 @@ export const healAndAwaitRecovery = async (cluster: Cluster): Promise<number> =>
     cluster
       .memberNodeNumbers()
       .every((n) => checkers.appliedEntryCountOfNode(n) === checkers.appliedEntryCount) &&
-    new Set(cluster.memberNodeNumbers().map((n) => cluster.node(n).member?.applied)).size === 1 &&
+    new Set(cluster.memberNodeNumbers().map((n) => cluster.node(n).member?.appliedLogIndex)).size === 1 &&
     clients.every((c) => !c.hasRequestInFlight)
   // Check convergence twice, with a pause in between for messages in flight.
   for (let round = 0; round < 2; round++) {

@@ -8,8 +8,13 @@ import type { Fault } from './faults.ts'
 import { describeFailure, parseFaultsOption } from './options.ts'
 import { runSimulation } from './run.ts'
 
-const runOneSeed = async (seed: number, members: number, ticks: number, faults: readonly Fault[] | null) => {
-  const options = { seed, members, ticks, injectedBug: null, faults }
+const runOneSeed = async (
+  seed: number,
+  memberCount: number,
+  faultPeriodTicks: number,
+  faults: readonly Fault[] | null,
+) => {
+  const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults }
   const outcome = await runSimulation({ ...options, printTraceLine: null })
   assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }

@@ -6,8 +6,8 @@ import { test } from 'node:test'
 import { describeFailure } from './options.ts'
 import { runSimulation } from './run.ts'
 
-const runOneSeed = async (seed: number, members: number, ticks: number) => {
-  const options = { seed, members, ticks, injectedBug: null, faults: null }
+const runOneSeed = async (seed: number, memberCount: number, faultPeriodTicks: number) => {
+  const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults: null }
   const outcome = await runSimulation({ ...options, printTraceLine: null })
   assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }
@@ -26,8 +26,8 @@ test('a seed always produces the same trace, and another seed a different one', 
     (
       await runSimulation({
         seed,
-        members: 3,
-        ticks: 40,
+        memberCount: 3,
+        faultPeriodTicks: 40,
         injectedBug: null,
         faults: null,
         printTraceLine: null,

@@ -289,12 +289,15 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
   world.applyAnnounce(client('anna', 3), start, 1, 0)
   world.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'ben' }))
   world.applyEmptyEntriesFor(2)
-  assert.deepEqual([world.store.peers4.storedCount, world.store.peers6.storedCount], [401, 200])
+  assert.deepEqual(
+    [world.store.peers4.storedPeerOrTagCount, world.store.peers6.storedPeerOrTagCount],
+    [401, 200],
+  )
   assert.equal(findCredentialByName(world.store, 'passkey', 'anna')!.peers, 401)
   world.applyEntry(settingsEntry({ passkeys: 'off' }))
   world.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'anna' }))
   world.applyEmptyEntriesFor(2)
-  assert.equal(world.store.peers4.storedCount, 401, 'passkeys are not required')
+  assert.equal(world.store.peers4.storedPeerOrTagCount, 401, 'passkeys are not required')
 })
 
 test("if two clients compete for the last place under a passkey's peer limit, the first in the Raft log wins", () => {

@@ -66,12 +66,12 @@ const SWEEP_CURSOR_OFFSET = CTRL_ACCOUNTS_OFFSET + 3
  * Bytes that a 100 Gbit/s link carries in one 16-second time bucket. If a client's reported byte total grows
  * faster, the growth is ignored as implausible.
  */
-const MAX_PLAUSIBLE_BYTES_PER_BUCKET = (12.5e9 * TIME_BUCKET_MS) / 1000
+const MAX_BYTES_PER_TIME_BUCKET = (12.5e9 * TIME_BUCKET_MS) / 1000
 /**
  * Number of time buckets within which a delayed older announce can still arrive. A connection ID is valid for
  * two minutes.
  */
-const MAX_ANNOUNCE_DELAY_BUCKETS = 8
+const MAX_ANNOUNCE_DELAY_TIME_BUCKETS = 8
 /**
  * Identical byte totals for two info_hashes count as one hybrid torrent (BEP 52) if they are announced at
  * most this many 16-second time buckets apart.
@@ -94,7 +94,7 @@ const MAX_ACCOUNT_SHARE_PER_PASSKEY = 0.25
  * A peer's first announce may plausibly report the traffic of this many 16-second time buckets, which is two
  * hours.
  */
-const NEW_PEER_ASSUMED_AGE_BUCKETS = 450
+const NEW_PEER_ASSUMED_AGE_TIME_BUCKETS = 450
 
 export class Accounting extends Accounts {
   private readonly credentialsAsFloat64: Float64Array<SharedArrayBuffer>
@@ -136,9 +136,9 @@ export class Accounting extends Accounts {
     let previousAccount = -1
     let clients = 0
     for (
-      let a = this.nextAccountOffset(this.hashChainHeadOffset(words, hash, passkey, 0));
+      let a = this.nextAccountOffsetInChain(this.hashChainHeadOffset(words, hash, passkey, 0));
       a >= 0;
-      a = this.nextAccountOffset(a)
+      a = this.nextAccountOffsetInChain(a)
     ) {
       if (A[a + ACCOUNT_PASSKEY_OFFSET] !== passkey || A[a + ACCOUNT_INFO_HASH_OFFSET] !== words[hash])
         continue
@@ -203,12 +203,12 @@ export class Accounting extends Accounts {
     const [hadDown, hadUp] = [accountsAsFloat64[d]!, accountsAsFloat64[u]!]
     const idleBuckets = known
       ? (now - A[a + ACCOUNT_TIMESTAMP_OFFSET]!) & 0xffff
-      : NEW_PEER_ASSUMED_AGE_BUCKETS
-    const down = this.plausibleByteTotal(readDownloadedBytes(words, hash), hadDown, idleBuckets + 2)
-    const up = this.plausibleByteTotal(readUploadedBytes(words, hash), hadUp, idleBuckets + 2)
+      : NEW_PEER_ASSUMED_AGE_TIME_BUCKETS
+    const down = this.byteTotalOrPreviousIfTooFast(readDownloadedBytes(words, hash), hadDown, idleBuckets + 2)
+    const up = this.byteTotalOrPreviousIfTooFast(readUploadedBytes(words, hash), hadUp, idleBuckets + 2)
     // Lower totals mean a delayed announce, data that failed its hash check, or a restarted client.
     const fewer = down < hadDown || up < hadUp
-    const half = idleBuckets > MAX_ANNOUNCE_DELAY_BUCKETS && down <= hadDown / 2 && up <= hadUp / 2
+    const half = idleBuckets > MAX_ANNOUNCE_DELAY_TIME_BUCKETS && down <= hadDown / 2 && up <= hadUp / 2
     const restarted = known ? fewer && (started || half) : started
     const [fromDown, fromUp] = restarted ? [0, 0] : known ? [hadDown, hadUp] : [down, up]
     const downloadedDelta = Math.max(0, down - fromDown)
@@ -223,15 +223,15 @@ export class Accounting extends Accounts {
     accountsAsFloat64[u] = restarted ? up : Math.max(fromUp, up)
     A[a + ACCOUNT_TOTALS_HASH_OFFSET] = reportHash
     A[a + ACCOUNT_TIMESTAMP_OFFSET] = now
-    if (!again && !hybridDuplicate) this.creditPasskey(r, downloadedDelta, uploadedDelta)
+    if (!again && !hybridDuplicate) this.addTrafficToPasskey(r, downloadedDelta, uploadedDelta)
   }
 
   /**
    * Returns the reported byte total `amount`, or `previous` if no link could have carried the difference
    * within `buckets` time buckets of 16 seconds.
    */
-  private plausibleByteTotal(amount: number, previous: number, buckets: number): number {
-    if (amount - previous <= MAX_PLAUSIBLE_BYTES_PER_BUCKET * buckets) return amount
+  private byteTotalOrPreviousIfTooFast(amount: number, previous: number, buckets: number): number {
+    if (amount - previous <= MAX_BYTES_PER_TIME_BUCKET * buckets) return amount
     this.store.incrementCounter('implausible_byte_counts')
     return previous
   }
@@ -260,7 +260,7 @@ export class Accounting extends Accounts {
     return false
   }
 
-  private creditPasskey(r: number, down: number, up: number): void {
+  private addTrafficToPasskey(r: number, down: number, up: number): void {
     const { store, credentialsAsFloat64: sums } = this
     const C = store.credentialRecords
     this.copyCredentialBeforeWrite(r)
@@ -339,7 +339,7 @@ export class Accounting extends Accounts {
       A[a + ACCOUNT_PASSKEY_OFFSET]!,
       A[a + ACCOUNT_CHAIN_KEY_OFFSET]!,
     )
-    while (A[from] !== number) from = this.nextAccountOffset(from)
+    while (A[from] !== number) from = this.nextAccountOffsetInChain(from)
     this.copyWordsBeforeWrite(from, 1)
     this.copyAccountBeforeWrite(a)
     A[from] = A[a]!

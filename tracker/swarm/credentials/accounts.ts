@@ -92,10 +92,10 @@ export class Accounts {
   protected findAccount(words: Int32Array, hash: number, client: number): number {
     const A = this.accountWords
     const passkey = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
-    let a = this.nextAccountOffset(
+    let a = this.nextAccountOffsetInChain(
       this.hashChainHeadOffset(words, hash, passkey, this.hashChainKeyOf(passkey, client)),
     )
-    for (let i = 0; a >= 0 && i < MAX_HASH_CHAIN_STEPS; i++, a = this.nextAccountOffset(a)) {
+    for (let i = 0; a >= 0 && i < MAX_HASH_CHAIN_STEPS; i++, a = this.nextAccountOffsetInChain(a)) {
       if (A[a + ACCOUNT_PEER_ID_HASH_OFFSET] !== client || A[a + ACCOUNT_PASSKEY_OFFSET] !== passkey) continue
       let j = 0
       while (j < 5 && A[a + ACCOUNT_INFO_HASH_OFFSET + j] === words[hash + j]) j++
@@ -105,7 +105,7 @@ export class Accounts {
   }
 
   /** Returns the offset of the account that a chain head or another account links to, or -1 at the end. */
-  protected nextAccountOffset(at: number): number {
+  protected nextAccountOffsetInChain(at: number): number {
     return this.accountWords[at] === 0 ? -1 : this.accountOffsetOf(this.accountWords[at]!)
   }
 

@@ -16,7 +16,7 @@ export const CONNECTION_ID_WINDOW_MS = 120_000
  * How long a provisional connection ID (one issued without a read lease) stays valid on the member that
  * issued it, even if cluster time jumps ahead. In milliseconds.
  */
-const PROVISIONAL_ID_LIFETIME_MS = CONNECTION_ID_WINDOW_MS
+const ID_WITHOUT_LEASE_LIFETIME_MS = CONNECTION_ID_WINDOW_MS
 
 /**
  * Size of the connection ID key state at CTRL_CONNECTION_ID_KEYS_OFFSET: the current key (2 words), the
@@ -30,17 +30,17 @@ export class ConnectionIds {
   private readonly store: Store
   private currentTimeWindow = 0
   private extraAcceptedTimeWindows = 0
-  private currentKey0 = 0
-  private currentKey1 = 0
-  private previousKey0 = 0
-  private previousKey1 = 0
+  private currentKeyWord0 = 0
+  private currentKeyWord1 = 0
+  private previousKeyWord0 = 0
+  private previousKeyWord1 = 0
   private firstWindowOfCurrentKey = 0
   private nowMs = 0
   /**
    * The time window in which this replica last issued connection IDs without a Raft read lease. It accepts
    * those IDs until `noLeaseIdsValidUntilMs`, even if cluster time jumps ahead.
    */
-  private noLeaseIdsTimeWindow = 0
+  private windowLastIssuedWithoutLease = 0
   private noLeaseIdsValidUntilMs = Number.NEGATIVE_INFINITY
 
   constructor(store: Store) {
@@ -60,16 +60,16 @@ export class ConnectionIds {
       this.store.controlAsFloat64[CTRL_CLUSTER_TIME_OFFSET / 2]! / CONNECTION_ID_WINDOW_MS,
     )
     this.extraAcceptedTimeWindows = Math.min(200, graceWindows)
-    this.currentKey0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET]!
-    this.currentKey1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1]!
-    this.previousKey0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 2]!
-    this.previousKey1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 3]!
+    this.currentKeyWord0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET]!
+    this.currentKeyWord1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1]!
+    this.previousKeyWord0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 2]!
+    this.previousKeyWord1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 3]!
     this.firstWindowOfCurrentKey = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]!
   }
 
   /** True once there is a key, which means that this member has applied the bootstrap entry. */
   get hasKey(): boolean {
-    return (this.currentKey0 | this.currentKey1) !== 0
+    return (this.currentKeyWord0 | this.currentKeyWord1) !== 0
   }
 
   /**
@@ -77,8 +77,8 @@ export class ConnectionIds {
    * time jumps.
    */
   markIssuedWithoutLease(): void {
-    this.noLeaseIdsTimeWindow = this.currentTimeWindow
-    this.noLeaseIdsValidUntilMs = this.nowMs + PROVISIONAL_ID_LIFETIME_MS
+    this.windowLastIssuedWithoutLease = this.currentTimeWindow
+    this.noLeaseIdsValidUntilMs = this.nowMs + ID_WITHOUT_LEASE_LIFETIME_MS
   }
 
   /**
@@ -98,9 +98,12 @@ export class ConnectionIds {
     const behind = ((this.currentTimeWindow + 1) & 0xff) - ((hi >>> 24) & 0xff)
     let age = (behind & 0xff) - 1 // -1: next window, 0: current, 1: previous
     if (age > this.extraAcceptedTimeWindows + 1) {
-      if (this.nowMs > this.noLeaseIdsValidUntilMs || hi >>> 24 !== (this.noLeaseIdsTimeWindow & 0xff))
+      if (
+        this.nowMs > this.noLeaseIdsValidUntilMs ||
+        hi >>> 24 !== (this.windowLastIssuedWithoutLease & 0xff)
+      )
         return false
-      age = this.currentTimeWindow - this.noLeaseIdsTimeWindow
+      age = this.currentTimeWindow - this.windowLastIssuedWithoutLease
     }
     const l = this.idLowWord
     const h = this.idHighWord
@@ -118,7 +121,7 @@ export class ConnectionIds {
   // biome-ignore format: four lines per round are easier to compare with the specification
   private computeIdForIpv4(window: number, address: number): void {
     const fresh = window >= this.firstWindowOfCurrentKey
-    const k0 = fresh ? this.currentKey0 : this.previousKey0, k1 = fresh ? this.currentKey1 : this.previousKey1, w = window | 0
+    const k0 = fresh ? this.currentKeyWord0 : this.previousKeyWord0, k1 = fresh ? this.currentKeyWord1 : this.previousKeyWord1, w = window | 0
     let v0 = k0, v1 = k1, v2 = 0x6c796765 ^ k0, v3 = 0x74656462 ^ k1
     v3 ^= address; v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
     v2 = (v2 + v3) | 0; v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2
@@ -151,8 +154,8 @@ export class ConnectionIds {
       return
     }
     const fresh = window >= this.firstWindowOfCurrentKey
-    const k0 = fresh ? this.currentKey0 : this.previousKey0
-    const k1 = fresh ? this.currentKey1 : this.previousKey1
+    const k0 = fresh ? this.currentKeyWord0 : this.previousKeyWord0
+    const k1 = fresh ? this.currentKeyWord1 : this.previousKeyWord1
     let v0 = k0
     let v1 = k1
     let v2 = 0x6c796765 ^ k0

@@ -25,7 +25,7 @@
 import {
   CREDENTIAL_WORDS,
   CTRL_CREDENTIALS_OFFSET,
-  CTRL_PASSKEY_GENERATION_OFFSET,
+  CTRL_SIGNING_KEY_GENERATION_OFFSET,
   CTRL_SIGNING_KEYS_OFFSET,
   MAX_CREDENTIALS,
 } from '../table/layout.ts'
@@ -98,7 +98,7 @@ export type Credential = {
 }
 
 /** The secrets from which passkeys and client keys are derived. A key is null until it has been generated. */
-export type CredentialKeys = {
+export type CredentialSigningKeys = {
   /**
    * Generation of the passkey signing key, which increases with each rotation. The previous key's generation
    * is one less.
@@ -294,7 +294,7 @@ export function encodeName(name: string): Int32Array<ArrayBuffer> {
 }
 
 /** Returns the cluster's signing keys. Call it again when `credentialsRevision` has changed. */
-export function readSigningKeys(store: Store): CredentialKeys {
+export function readSigningKeys(store: Store): CredentialSigningKeys {
   for (;;) {
     const before = credentialsRevision(store)
     const key = (i: number): Uint8Array | null => {
@@ -303,7 +303,7 @@ export function readSigningKeys(store: Store): CredentialKeys {
       return words.every((word) => word === 0) ? null : new Uint8Array(words.buffer)
     }
     const keys = {
-      generation: store.controlWords[CTRL_PASSKEY_GENERATION_OFFSET]!,
+      generation: store.controlWords[CTRL_SIGNING_KEY_GENERATION_OFFSET]!,
       signingKey: key(0),
       previousSigningKey: key(1),
       clientKeySecret: key(2),

@@ -7,8 +7,8 @@ import {
   CREDENTIAL_WORDS,
   CTRL_ACCOUNTS_OFFSET,
   CTRL_CREDENTIALS_OFFSET,
-  CTRL_PASSKEY_GENERATION_OFFSET,
   CTRL_REVOCATION_BACKLOG_OFFSET,
+  CTRL_SIGNING_KEY_GENERATION_OFFSET,
   CTRL_SIGNING_KEYS_OFFSET,
   MAX_CREDENTIALS,
 } from '../table/layout.ts'
@@ -43,7 +43,7 @@ const KEY_WORDS = 8
 const PREVIOUS_SIGNING_KEY_OFFSET = CTRL_SIGNING_KEYS_OFFSET + KEY_WORDS
 const CLIENT_KEY_SECRET_OFFSET = CTRL_SIGNING_KEYS_OFFSET + 2 * KEY_WORDS
 /** Number of times that a slot of the credential table can be used before it is retired. */
-const MAX_SLOT_GENERATIONS = 0xffff
+const MAX_USES_PER_CREDENTIAL_SLOT = 0xffff
 const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
 
 export class CredentialIssuer {
@@ -69,7 +69,7 @@ export class CredentialIssuer {
       this.revoke(
         nameIndexKey(CREDENTIAL_KINDS.indexOf(fromStoredKind(change.kind)), encodeName(change.name)),
       )
-    else if (change.do === 'rotate') this.rotateKey(wordsOfHex(change.key, KEY_WORDS))
+    else if (change.do === 'rotate') this.rotatePasskeySigningKey(wordsOfHex(change.key, KEY_WORDS))
     Atomics.add(store.controlWords, CTRL_CREDENTIALS_OFFSET, 1)
     this.nameIndexRevision = credentialsRevision(store)
   }
@@ -103,7 +103,7 @@ export class CredentialIssuer {
     this.recordOffsetsByKindAndName.set(key, k)
     c[IN_USE_COUNT_OFFSET]!++
     const spare = wordsOfHex(request.spare, 2 * KEY_WORDS)
-    if (isKeyUnset(c, CTRL_SIGNING_KEYS_OFFSET)) this.rotateKey(spare.subarray(0, KEY_WORDS))
+    if (isKeyUnset(c, CTRL_SIGNING_KEYS_OFFSET)) this.rotatePasskeySigningKey(spare.subarray(0, KEY_WORDS))
     if (isKeyUnset(c, CLIENT_KEY_SECRET_OFFSET)) c.set(spare.subarray(KEY_WORDS), CLIENT_KEY_SECRET_OFFSET)
   }
 
@@ -134,11 +134,11 @@ export class CredentialIssuer {
     this.recordOffsetsByKindAndName.delete(key)
   }
 
-  private rotateKey(key: Int32Array): void {
+  private rotatePasskeySigningKey(key: Int32Array): void {
     const c = this.store.controlWords
     c.copyWithin(PREVIOUS_SIGNING_KEY_OFFSET, CTRL_SIGNING_KEYS_OFFSET, PREVIOUS_SIGNING_KEY_OFFSET)
     c.set(key, CTRL_SIGNING_KEYS_OFFSET)
-    c[CTRL_PASSKEY_GENERATION_OFFSET]!++
+    c[CTRL_SIGNING_KEY_GENERATION_OFFSET]!++
   }
 
   /** Overwrites a record under its seqlock. */
@@ -175,7 +175,7 @@ export class CredentialIssuer {
  */
 export function copyCredentials(from: Store, to: Store): void {
   const [a, b] = [from.controlWords, to.controlWords]
-  b[CTRL_PASSKEY_GENERATION_OFFSET] = a[CTRL_PASSKEY_GENERATION_OFFSET]!
+  b[CTRL_SIGNING_KEY_GENERATION_OFFSET] = a[CTRL_SIGNING_KEY_GENERATION_OFFSET]!
   for (const word of [
     CTRL_CREDENTIALS_OFFSET,
     CREDENTIAL_HIGH_WATER_OFFSET,
@@ -202,7 +202,7 @@ export function copyCredentials(from: Store, to: Store): void {
 function releaseCredentialSlot(number: number, control: Int32Array): Int32Array {
   const words = new Int32Array(CREDENTIAL_WORDS)
   words[CREDENTIAL_NUMBER_OFFSET] = number
-  if (number >>> 16 < MAX_SLOT_GENERATIONS) {
+  if (number >>> 16 < MAX_USES_PER_CREDENTIAL_SLOT) {
     words[CREDENTIAL_NEXT_FREE_OFFSET] = control[FREE_LIST_HEAD_OFFSET]!
     control[FREE_LIST_HEAD_OFFSET] = (number & 0xffff) + 1
   }

@@ -4,7 +4,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
-import { allocateTableBuffers, CTRL_LAST_BATCHES_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
+import {
+  allocateTableBuffers,
+  CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
+  tableLimitsForMemory,
+} from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 import { EntryApplier } from './apply.ts'
@@ -30,7 +34,7 @@ test("applies a member's batches only in sequence, also when the 32-bit batch nu
   }
   apply(1)
   for (const last of [2 ** 31 - 2, -2]) {
-    store.controlWords[CTRL_LAST_BATCHES_OFFSET + 3] = last
+    store.controlWords[CTRL_LAST_BATCH_PER_MEMBER_OFFSET + 3] = last
     for (const step of [1, 1, 0, 2, 3, 2]) apply((last + step) | 0)
   }
   const round = [2 ** 31 - 1, -(2 ** 31), -(2 ** 31) + 1, -1, 0, 1]

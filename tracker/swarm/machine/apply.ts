@@ -32,7 +32,11 @@ import {
 } from '../entries/entry.ts'
 import { unpackRefreshes } from '../entries/refreshes.ts'
 import { sweepExpiredPeers } from '../peers/expiry.ts'
-import { endSocketOwnership, removeSocketOwners, renewSocketOwner } from '../peers/socket-owners.ts'
+import {
+  endOwnershipOfRemovedMember,
+  endWebPeerOwnership,
+  renewWebPeerOwnership,
+} from '../peers/socket-owners.ts'
 import { TableWriter } from '../peers/table.ts'
 import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
 import { rehashWithKeyedHash } from '../snapshot/rehash.ts'
@@ -55,7 +59,7 @@ import {
   CTRL_CONNECTION_ID_KEYS_OFFSET,
   CTRL_HASH_KEY_OFFSET,
   CTRL_INDEX_LOG2_SIZE_OFFSET,
-  CTRL_LAST_BATCHES_OFFSET,
+  CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
   CTRL_LAST_RESTORE_ID_OFFSET,
   CTRL_MAGIC_OFFSET,
   CTRL_TIME_BUCKET_OFFSET,
@@ -69,15 +73,15 @@ import {
   DEFAULT_SETTINGS,
   readSettings,
   type Settings,
-  settingsForClusterVersion,
   validateSettings,
+  withUnsupportedSettingsReset,
   writeSettings,
 } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /** Maximum advance of cluster time per entry, in milliseconds. */
-export const MAX_CLOCK_STEP_MS = 2000
+export const MAX_CLOCK_ADVANCE_PER_ENTRY_MS = 2000
 
 export type ApplierEvents = {
   /**
@@ -185,7 +189,7 @@ export class EntryApplier {
     const times = this.store.controlAsFloat64
     const was = times[CTRL_CLUSTER_TIME_OFFSET / 2]!
     if (timeMs <= was) return
-    const now = Math.min(timeMs, was + MAX_CLOCK_STEP_MS)
+    const now = Math.min(timeMs, was + MAX_CLOCK_ADVANCE_PER_ENTRY_MS)
     times[CTRL_CLUSTER_TIME_OFFSET / 2] = now
     Atomics.store(this.store.controlWords, CTRL_TIME_BUCKET_OFFSET, Math.floor(now / TIME_BUCKET_MS) & 0xffff)
     this.restoreStaging.clearIfTimedOut(now)
@@ -200,7 +204,7 @@ export class EntryApplier {
       const incarnation = w[at + 2]!
       const number = w[at + 3]!
       const accepted = this.acceptBatchIfInSequence(member, incarnation, number)
-      if (accepted) renewSocketOwner(this.store, member, incarnation)
+      if (accepted) renewWebPeerOwnership(this.store, member, incarnation)
       if (accepted)
         this.applyMemberBatchParts(w, at + MEMBER_BATCH_HEADER_WORDS, w[at + 5]!, member, incarnation)
       else this.store.incrementCounter('duplicate_batches')
@@ -257,7 +261,7 @@ export class EntryApplier {
     for (let i = 0; i < count; i++, o += loggedRecordWordCount(w[o]!)) {
       const v6 = (w[o]! & IPV6_FLAG) !== 0
       const infoHash = o + (v6 ? 5 : 2)
-      prefetcher.registerLookup(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
+      prefetcher.queueTorrentForPrefetch(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
     }
     prefetcher.prefetchForChanges()
     o = from
@@ -265,8 +269,8 @@ export class EntryApplier {
       const kind = w[o]! & CHANGE_KIND_MASK
       if (kind === KIND_REMOVE_PEER) tableWriter.applyLeaveRecord(w, o)
       else if (kind === KIND_REMOVE_MEMBER_WEB_PEERS)
-        endSocketOwnership(this.store, tableWriter.batchMemberId, tableWriter.batchMemberIncarnation)
-      else tableWriter.applyPutRecord(w, o, prefetcher.likelyTorrentOffsets[i]!)
+        endWebPeerOwnership(this.store, tableWriter.batchMemberId, tableWriter.batchMemberIncarnation)
+      else tableWriter.applyPutPeerRecord(w, o, prefetcher.likelyTorrentOffsets[i]!)
     }
     return o
   }
@@ -281,7 +285,7 @@ export class EntryApplier {
     const high = Math.floor(member / 2 ** 32)
     let slot = -1
     for (let i = 0; i < MAX_BATCH_TRACKED_MEMBERS && slot < 0; i++) {
-      const at = CTRL_LAST_BATCHES_OFFSET + i * 4
+      const at = CTRL_LAST_BATCH_PER_MEMBER_OFFSET + i * 4
       if (c[at] === low && c[at + 1] === high) slot = at
       else if (c[at] === 0 && c[at + 1] === 0) slot = at
     }
@@ -302,8 +306,8 @@ export class EntryApplier {
   lastBatch(member: number): { incarnation: number; number: number } {
     const c = this.store.controlWords
     for (
-      let at = CTRL_LAST_BATCHES_OFFSET;
-      at < CTRL_LAST_BATCHES_OFFSET + MAX_BATCH_TRACKED_MEMBERS * 4;
+      let at = CTRL_LAST_BATCH_PER_MEMBER_OFFSET;
+      at < CTRL_LAST_BATCH_PER_MEMBER_OFFSET + MAX_BATCH_TRACKED_MEMBERS * 4;
       at += 4
     )
       if (c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32))
@@ -316,8 +320,8 @@ export class EntryApplier {
    */
   forgetMember(member: number): void {
     const c = this.store.controlWords
-    removeSocketOwners(this.store, member)
-    const from = CTRL_LAST_BATCHES_OFFSET
+    endOwnershipOfRemovedMember(this.store, member)
+    const from = CTRL_LAST_BATCH_PER_MEMBER_OFFSET
     for (let i = 0; i < MAX_BATCH_TRACKED_MEMBERS; i++) {
       const at = from + i * 4
       if (c[at] !== (member | 0) || c[at + 1] !== Math.floor(member / 2 ** 32)) continue
@@ -328,7 +332,7 @@ export class EntryApplier {
   }
 
   private applySettings(change: Partial<Settings>): void {
-    const next = settingsForClusterVersion(this.store.clusterVersion, {
+    const next = withUnsupportedSettingsReset(this.store.clusterVersion, {
       ...readSettings(this.store.controlWords),
       ...change,
     })
@@ -351,7 +355,7 @@ export class EntryApplier {
     // A bootstrap entry from an older release lacks newer settings.
     writeSettings(
       c,
-      settingsForClusterVersion(bootstrap.level, { ...DEFAULT_SETTINGS, ...bootstrap.settings }),
+      withUnsupportedSettingsReset(bootstrap.level, { ...DEFAULT_SETTINGS, ...bootstrap.settings }),
     )
     this.store.hashing.reloadHashKey()
   }
@@ -378,7 +382,7 @@ export class EntryApplier {
    */
   private applyRestore(chunks: number, low: number, high: number, onlyEmpty: boolean): void {
     const { restoreStaging, store } = this
-    if (!restoreStaging.hasStagedChunkCount(low, high, chunks)) return
+    if (!restoreStaging.hasAllChunksOfRestore(low, high, chunks)) return
     if (!onlyEmpty || store.torrentCount === 0) {
       replaceSwarms(this.tableWriter, () => restoreStaging.readStagedChunks())
       store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET] = low

@@ -7,9 +7,9 @@ import { withTokenHashesZeroed } from '../credentials/issuer.ts'
 import type { BootstrapRecord } from '../entries/entry.ts'
 import {
   encodeChunk,
+  readTableLimitsOfSnapshot,
   SnapshotDamaged,
   SnapshotRestorer,
-  snapshotLimits,
   takeSnapshot,
   verifyAndDecodeChunk,
 } from '../snapshot/snapshot.ts'
@@ -19,7 +19,7 @@ import {
   CTRL_BOOTSTRAP_OFFSET,
   CTRL_CONNECTION_ID_KEYS_OFFSET,
   CTRL_HASH_KEY_OFFSET,
-  CTRL_LAST_BATCHES_OFFSET,
+  CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
   CTRL_SIGNING_KEYS_OFFSET,
   MAX_BATCH_TRACKED_MEMBERS,
 } from '../table/layout.ts'
@@ -66,7 +66,11 @@ function withClusterIdentity(
       CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
     )
     words.set(idKey, CTRL_CONNECTION_ID_KEYS_OFFSET)
-    words.fill(0, CTRL_LAST_BATCHES_OFFSET, CTRL_LAST_BATCHES_OFFSET + MAX_BATCH_TRACKED_MEMBERS * 4)
+    words.fill(
+      0,
+      CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
+      CTRL_LAST_BATCH_PER_MEMBER_OFFSET + MAX_BATCH_TRACKED_MEMBERS * 4,
+    )
     for (let i = 0; i < CLUSTER_ID_WORDS; i++)
       words[CTRL_BOOTSTRAP_OFFSET + i] = Number.parseInt(clusterId.slice(i * 8, i * 8 + 8), 16)
   })
@@ -99,7 +103,7 @@ export async function loadTableFromChunks(chunks: AsyncIterable<Uint8Array>): Pr
   let store: Store | null = null
   let restorer: SnapshotRestorer | null = null
   for await (const chunk of chunks) {
-    store ??= new Store(allocateTableBuffers(snapshotLimits(chunk), true))
+    store ??= new Store(allocateTableBuffers(readTableLimitsOfSnapshot(chunk), true))
     restorer ??= new SnapshotRestorer(store)
     restorer.addChunk(chunk)
   }

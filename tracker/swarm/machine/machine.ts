@@ -33,7 +33,7 @@ export class SwarmMachine {
   }
 
   onEntriesApplied(index: number): void {
-    this.restoreStaging.dropMemoryCopies()
+    this.restoreStaging.dropInMemoryChunkCopies()
     this.onApplied(index)
   }
 

@@ -40,7 +40,7 @@ function tableWithSwarmSizes(sizes: readonly number[]): ReturnType<typeof bootst
   for (const size of sizes)
     for (let peer = 0; peer < size; peer++) {
       copyRecordToLogFormat(buildChangeRecord(size, peer), 0, logged, 0)
-      table.apply.tableWriter.applyPutRecord(logged, 0)
+      table.apply.tableWriter.applyPutPeerRecord(logged, 0)
     }
   return table
 }
@@ -50,7 +50,7 @@ test('prefetching finds the same torrent records as individual lookups', () => {
   const prefetcher = new Prefetcher(store)
   const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => buildChangeRecord(n, 0))
   for (const [position, words] of requests.entries())
-    prefetcher.registerLookup(position, words, CHANGE_INFO_HASH_OFFSET, 11, words[0]!, 1)
+    prefetcher.queueTorrentForPrefetch(position, words, CHANGE_INFO_HASH_OFFSET, 11, words[0]!, 1)
   prefetcher.prefetchForChanges()
   assert.deepEqual(
     [...prefetcher.likelyTorrentOffsets],
@@ -66,7 +66,7 @@ test('prefetching finds torrents while the index is being resized', () => {
   const prefetcher = new Prefetcher(store)
   const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => buildChangeRecord(count + 1 - n, 0))
   for (const [position, words] of requests.entries())
-    prefetcher.registerLookup(position, words, CHANGE_INFO_HASH_OFFSET, 11, words[0]!, 1)
+    prefetcher.queueTorrentForPrefetch(position, words, CHANGE_INFO_HASH_OFFSET, 11, words[0]!, 1)
   prefetcher.prefetchForResponses()
   const records = requests.map((words) => store.findTorrentOffset(words, CHANGE_INFO_HASH_OFFSET))
   assert.ok(prefetcher.likelyTorrentOffsets.every((k, position) => k === -1 || k === records[position]))
@@ -117,7 +117,7 @@ test('does not throw when it reads a peer set that the writer has only partly up
   for (const root of [-1, store.peers4.unitInt32s.length / 3 - 2, 2 ** 31 - 1])
     for (const form of [12, 32, 56]) {
       store.torrentRecords.set([root, 40 | (form << 26)], at)
-      prefetcher.registerLookup(0, words, CHANGE_INFO_HASH_OFFSET, 11, words[0]!, 1)
+      prefetcher.queueTorrentForPrefetch(0, words, CHANGE_INFO_HASH_OFFSET, 11, words[0]!, 1)
       prefetcher.prefetchForResponses()
       assert.ok(announcer.buildResponse(words, 0, 30, 1, new Uint16Array(90), 0))
     }

@@ -12,7 +12,7 @@ import * as pages from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
 
 const { IPV6_FLAG, SEEDER_FLAG } = change
-const { setLayoutOf, setSizeOf, directorySlotOf } = sets
+const { peerSetLayoutOf, peerSetSizeOf, directorySlotOf } = sets
 const {
   CTRL_INDEX_LOG2_SIZE_OFFSET,
   CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
@@ -57,9 +57,9 @@ const tagsOrSelectionRandoms = new Int32Array(BATCH_SIZE)
  * not been found yet: their position, the index slot to probe next, and the torrent record that the slot
  * points to.
  */
-const registeredBatchIndexes = new Int32Array(BATCH_SIZE)
-const unresolvedBatchIndexes = new Int32Array(BATCH_SIZE)
-const nextIndexSlots = new Int32Array(BATCH_SIZE)
+const batchPositionsOfLookups = new Int32Array(BATCH_SIZE)
+const batchPositionsNotYetFound = new Int32Array(BATCH_SIZE)
+const nextTorrentIndexSlotsToProbe = new Int32Array(BATCH_SIZE)
 const candidateTorrentOffsets = new Int32Array(BATCH_SIZE)
 /**
  * The hash pages of peers to prefetch, first as directory offsets and then as page numbers.
@@ -77,7 +77,7 @@ export class Prefetcher {
   declare private readonly store: Store
   /** For each batch position, the likely record offset of its torrent, or -1 if none was found. */
   readonly likelyTorrentOffsets = new Int32Array(BATCH_SIZE).fill(-1)
-  private registeredLookupCount = 0
+  private queuedTorrentLookupCount = 0
   /** Receives the prefetched values, so that the compiler cannot eliminate the loads. */
   prefetchedValueSink = 0
 
@@ -91,7 +91,7 @@ export class Prefetcher {
    * tracker/swarm/table/change.ts. Finish the batch with `prefetchForResponses` or `prefetchForChanges`
    * before another instance on this thread registers anything.
    */
-  registerLookup(
+  queueTorrentForPrefetch(
     position: number,
     words: Int32Array,
     at: number,
@@ -99,26 +99,26 @@ export class Prefetcher {
     word0: number,
     mark: number,
   ): void {
-    const n = this.registeredLookupCount++
-    registeredBatchIndexes[n] = unresolvedBatchIndexes[n] = position
+    const n = this.queuedTorrentLookupCount++
+    batchPositionsOfLookups[n] = batchPositionsNotYetFound[n] = position
     infoHashFirstWords[position] = words[at]!
     announcedIpv4Addresses[position] = address | 0
     changeHeaderWords[position] = word0 | 0
     tagsOrSelectionRandoms[position] = mark | 0
-    nextIndexSlots[n] = torrentHashes[position] = this.store.hashInfoHash(words, at)
+    nextTorrentIndexSlotsToProbe[n] = torrentHashes[position] = this.store.hashInfoHash(words, at)
   }
 
   /**
    * Prefetches the peers that the responses to the registered announces will contain. The `mark` passed to
-   * `registerLookup` must be the random number that selects them (`PeerSelector.predrawnRandom`).
+   * `queueTorrentForPrefetch` must be the random number that selects them (`PeerSelector.predrawnRandom`).
    */
   prefetchForResponses(): void {
     this.prefetchPeers(this.prefetchTorrents(), false)
   }
 
   /**
-   * Prefetches the memory needed to apply the registered changes. The `mark` passed to `registerLookup` must
-   * be the peer's identity tag (a hash of peer_id and key).
+   * Prefetches the memory needed to apply the registered changes. The `mark` passed to
+   * `queueTorrentForPrefetch` must be the peer's identity tag (a hash of peer_id and key).
    */
   prefetchForChanges(): void {
     const n = this.prefetchTorrents()
@@ -128,40 +128,40 @@ export class Prefetcher {
 
   /** Fills in `likelyTorrentOffsets` and returns the number of registered lookups. */
   private prefetchTorrents(): number {
-    const { registeredLookupCount } = this
-    this.registeredLookupCount = 0
+    const { queuedTorrentLookupCount } = this
+    this.queuedTorrentLookupCount = 0
     const { controlWords } = this.store
-    this.searchIndex(registeredLookupCount, controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
+    this.searchTorrentIndex(queuedTorrentLookupCount, controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
     // A resize of the torrent index advances only as torrents are added, so the old index may stay in use
     // indefinitely.
     const old = controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
-    if (old === 0) return registeredLookupCount
+    if (old === 0) return queuedTorrentLookupCount
     let missed = 0
-    for (let j = 0; j < registeredLookupCount; j++) {
-      const position = registeredBatchIndexes[j]!
-      unresolvedBatchIndexes[missed] = position
-      nextIndexSlots[missed] = torrentHashes[position]!
+    for (let j = 0; j < queuedTorrentLookupCount; j++) {
+      const position = batchPositionsOfLookups[j]!
+      batchPositionsNotYetFound[missed] = position
+      nextTorrentIndexSlotsToProbe[missed] = torrentHashes[position]!
       missed += this.likelyTorrentOffsets[position]! >>> 31
     }
-    this.searchIndex(missed, old)
-    return registeredLookupCount
+    this.searchTorrentIndex(missed, old)
+    return queuedTorrentLookupCount
   }
 
-  private searchIndex(count: number, level: number): void {
+  private searchTorrentIndex(count: number, level: number): void {
     for (let probe = 0, n = count; probe < MAX_INDEX_PROBES && n > 0; probe++)
-      n = this.probeIndex(n, 1 << level)
+      n = this.probeOneIndexSlotPerLookup(n, 1 << level)
   }
 
   /**
    * Probes one torrent index slot for each of `n` lookups and returns how many have not found their torrent
    * yet. It is branchless, so that no branch waits for a memory load.
    */
-  private probeIndex(n: number, base: number): number {
+  private probeOneIndexSlotPerLookup(n: number, base: number): number {
     const { likelyTorrentOffsets } = this
     const { torrentIndex, torrentRecords: T } = this.store
     for (let j = 0; j < n; j++)
       candidateTorrentOffsets[j] =
-        (torrentIndex[base | (nextIndexSlots[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
+        (torrentIndex[base | (nextTorrentIndexSlotsToProbe[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
     let sum = 0
     for (let j = 0; j < n; j++) {
       // malloc starts a large buffer 16 bytes into a cache line, so each record spans two lines.
@@ -171,14 +171,14 @@ export class Prefetcher {
     this.prefetchedValueSink = sum
     let left = 0
     for (let j = 0; j < n; j++) {
-      const position = unresolvedBatchIndexes[j]!
+      const position = batchPositionsNotYetFound[j]!
       const k = candidateTorrentOffsets[j]!
       const empty = k >> 31
       const differs = T[k & ~empty]! ^ infoHashFirstWords[position]!
       const other = (differs | (0 - differs)) >> 31
       likelyTorrentOffsets[position] = k | other | empty
-      unresolvedBatchIndexes[left] = position
-      nextIndexSlots[left] = nextIndexSlots[j]! + 1
+      batchPositionsNotYetFound[left] = position
+      nextTorrentIndexSlotsToProbe[left] = nextTorrentIndexSlotsToProbe[j]! + 1
       left += other & ~empty & 1
     }
     return left
@@ -202,19 +202,19 @@ export class Prefetcher {
     let count = 0
     let listed = 0
     for (let j = 0; j < n; j++) {
-      const position = registeredBatchIndexes[j]!
+      const position = batchPositionsOfLookups[j]!
       const k = this.likelyTorrentOffsets[position]!
       const word0 = changeHeaderWords[position]!
       if (k < 0 || (word0 & IPV6_FLAG) !== 0) continue
       const seeder = (word0 & SEEDER_FLAG) !== 0
       const own = k + (seeder ? IPV4_SEEDER_SET_OFFSET : IPV4_LEECHER_SET_OFFSET)
-      const leechersSuffice = seeder && setSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) >= UNITS_PER_PAGE
+      const leechersSuffice = seeder && peerSetSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) >= UNITS_PER_PAGE
       for (let at = k + IPV4_LEECHER_SET_OFFSET; at <= k + IPV4_SEEDER_SET_OFFSET; at += 2) {
         const root = T[at]!
         const word = T[at + 1]!
-        const depth = setLayoutOf(word) - 32
-        if (setLayoutOf(word) <= WHOLE_PAGE_SIZE_CLASS)
-          listed = appendCacheLinesOfRange(listed, root * 3, setSizeOf(word), 3)
+        const depth = peerSetLayoutOf(word) - 32
+        if (peerSetLayoutOf(word) <= WHOLE_PAGE_SIZE_CLASS)
+          listed = appendCacheLinesOfRange(listed, root * 3, peerSetSizeOf(word), 3)
         else if (changes && (T[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0)
           // Without a tag index, the search for the client's identity tag scans all pages of the swarm.
           for (let slot = Math.min(1 << depth, MAX_PREFETCHED_PAGES_PER_SET) - 1; slot >= 0; slot--)
@@ -239,15 +239,15 @@ export class Prefetcher {
     const { store } = this
     let count = 0
     for (let j = 0; j < n; j++) {
-      const k = this.likelyTorrentOffsets[registeredBatchIndexes[j]!]!
+      const k = this.likelyTorrentOffsets[batchPositionsOfLookups[j]!]!
       if (k < 0 || (store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0) continue
       const at = store.extensionOffsetOf(k) + EXT_TAG_INDEX_OFFSET
-      const depth = setLayoutOf(store.extensionRecords[at + 1]!) - 32
+      const depth = peerSetLayoutOf(store.extensionRecords[at + 1]!) - 32
       if (depth >= 0)
         pagesToPrefetch[count++] =
           store.extensionRecords[at]! +
           directorySlotOf(
-            store.hashing.hashWords(tagsOrSelectionRandoms, registeredBatchIndexes[j]!, 1),
+            store.hashing.hashWords(tagsOrSelectionRandoms, batchPositionsOfLookups[j]!, 1),
             depth,
           )
     }

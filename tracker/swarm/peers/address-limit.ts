@@ -16,8 +16,8 @@ export function maxPeersPerAddress(store: Store): number {
   const { limits } = store.buffers
   const peers = (limits.pages4 + limits.pages6) * UNITS_PER_PAGE
   const full =
-    store.peers4.storedCount > limits.pages4 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
-    store.peers6.storedCount > limits.pages6 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
+    store.peers4.storedPeerOrTagCount > limits.pages4 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
+    store.peers6.storedPeerOrTagCount > limits.pages6 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
     store.torrentCount > limits.torrents * NEARLY_FULL_FRACTION
   return full ? Math.max(MIN_PEERS_PER_ADDRESS, peers * MAX_SHARE_PER_ADDRESS) : Number.POSITIVE_INFINITY
 }

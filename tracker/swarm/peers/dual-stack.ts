@@ -4,7 +4,7 @@
 // torrent with a larger set keeps a tag index of (tag, endpoint hash) units. Tag 0 means no tag and never
 // matches.
 
-import { type PeerSetPool, setLayoutOf, setSizeOf } from '../table/family.ts'
+import { type PeerSetPool, peerSetLayoutOf, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { WHOLE_PAGE_SIZE_CLASS } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
@@ -50,12 +50,12 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
   const first = v6 ? base : base + IPV4_LEECHER_SET_OFFSET
   for (let i = 0; i < 2; i++) {
     const at = first + 2 * i
-    const form = setLayoutOf(set[at + 1]!)
+    const form = peerSetLayoutOf(set[at + 1]!)
     const peerSlot =
       form === 0
         ? -1
         : form <= WHOLE_PAGE_SIZE_CLASS
-          ? scanPeersForTag(family, set[at]!, setSizeOf(set[at + 1]!), tag)
+          ? scanPeersForTag(family, set[at]!, peerSetSizeOf(set[at + 1]!), tag)
           : (store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0
             ? scanPagesForTag(family, set, at, tag)
             : findPeerViaTagIndex(store, k, family, set, at, tag)
@@ -66,11 +66,11 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
 
 /** Scans `count` consecutive stored peers for an identity tag. Returns the position of the match, or -1. */
 const scanPeersForTag = (family: PeerSetPool, first: number, count: number, tag: number): number =>
-  family.findUnitWithWord(first, first + count, family.uint16sPerUnit - 2, tag)
+  family.findPeerOrTagContainingWord(first, first + count, family.uint16sPerUnit - 2, tag)
 
 function scanPagesForTag(family: PeerSetPool, set: Int32Array, at: number, tag: number): number {
   const { directory, pageAllocator } = family
-  const depth = setLayoutOf(set[at + 1]!) - 32
+  const depth = peerSetLayoutOf(set[at + 1]!) - 32
   for (let slot = 0; slot < 1 << depth; ) {
     const page = directory.directoryWords[set[at]! + slot]!
     const unit = scanPeersForTag(family, page * UNITS_PER_PAGE, pageAllocator.unitCountOf(page), tag)
@@ -96,8 +96,8 @@ function findPeerViaTagIndex(
   if (e < 0) return -1
   const { identityTags, extensionRecords } = store
   let first = extensionRecords[e + EXT_TAG_INDEX_OFFSET]!
-  let count = setSizeOf(extensionRecords[e + EXT_TAG_INDEX_OFFSET + 1]!)
-  if (setLayoutOf(extensionRecords[e + EXT_TAG_INDEX_OFFSET + 1]!) > WHOLE_PAGE_SIZE_CLASS) {
+  let count = peerSetSizeOf(extensionRecords[e + EXT_TAG_INDEX_OFFSET + 1]!)
+  if (peerSetLayoutOf(extensionRecords[e + EXT_TAG_INDEX_OFFSET + 1]!) > WHOLE_PAGE_SIZE_CLASS) {
     // All index entries of a tag are in one page, because only the tag is hashed.
     setTagIndexLookupKey(identityTags, tag, 0)
     const leaf = identityTags.leafPageForHash(
@@ -199,14 +199,15 @@ function addToTagIndex(store: Store, k: number, tag: number, hash: number): void
 function hasPeerSetOfAtLeast(store: Store, k: number, size: number): boolean {
   const T = store.torrentRecords
   if (
-    setSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) >= size ||
-    setSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!) >= size
+    peerSetSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) >= size ||
+    peerSetSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!) >= size
   )
     return true
   const e = store.extensionOffsetOf(k)
   return (
     e >= 0 &&
-    (setSizeOf(store.extensionRecords[e + 1]!) >= size || setSizeOf(store.extensionRecords[e + 3]!) >= size)
+    (peerSetSizeOf(store.extensionRecords[e + 1]!) >= size ||
+      peerSetSizeOf(store.extensionRecords[e + 3]!) >= size)
   )
 }
 

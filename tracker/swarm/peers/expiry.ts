@@ -2,7 +2,7 @@
 // torrents, so every member removes the same peers at the same log entry.
 
 import { isTorrentAllowed } from '../table/access.ts'
-import { type PeerSetPool, setLayoutOf, setSizeOf } from '../table/family.ts'
+import { type PeerSetPool, peerSetLayoutOf, peerSetSizeOf } from '../table/family.ts'
 import {
   CTRL_EXPIRY_CURSOR_OFFSET,
   CTRL_SETTINGS_OFFSET,
@@ -15,7 +15,7 @@ import {
 } from '../table/layout.ts'
 import { WHOLE_PAGE_SIZE_CLASS } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
-import { expireSocketOwners, reclaimEndedOwnerSlots } from './socket-owners.ts'
+import { expireWebPeerOwnerships, reclaimEndedOwnerSlots } from './socket-owners.ts'
 import type { TableWriter } from './table.ts'
 import { hasNoLiveOwnerReplica, hasWebPeers, removeStoredWebPeer, webPeerSetOffset } from './web-peers.ts'
 
@@ -28,7 +28,7 @@ const FULL_SWEEP_DURATION_MS = 60_000
  * When the table is nearly full, a torrent's only peer expires after this fraction of the normal peer
  * lifetime (twice the maximum announce interval). Applies from cluster version 2.
  */
-const SOLE_PEER_LIFETIME_FRACTION = 0.625
+const SOLE_PEER_TTL_FRACTION_WHEN_FULL = 0.625
 const SOLE_PEER_EXPIRY_MIN_VERSION = 2
 
 /**
@@ -39,7 +39,7 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const { store } = table
   const c = store.controlWords
   const top = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
-  expireSocketOwners(store)
+  expireWebPeerOwnerships(store)
   table.accounting.closeStaleAccounts(stepMs, peerLifetimeInTimeBuckets(store), (hash, tag) =>
     table.evictPeersByIdentityTag(hash, tag),
   )
@@ -48,7 +48,7 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const life = peerLifetimeInTimeBuckets(store)
   const soleLifetime =
     store.clusterVersion >= SOLE_PEER_EXPIRY_MIN_VERSION && store.isNearlyFull
-      ? Math.ceil(life * SOLE_PEER_LIFETIME_FRACTION)
+      ? Math.ceil(life * SOLE_PEER_TTL_FRACTION_WHEN_FULL)
       : life
   let remaining = Math.min(top, Math.max(MIN_TORRENTS_CHECKED_PER_SWEEP, share))
   let removalsLeft = MAX_PEERS_REMOVED_PER_SWEEP
@@ -126,8 +126,8 @@ function expirePeersOfTorrent(
  * the sweep skip the slower removal for most sets.
  */
 function maxPeerAgeInSet(family: PeerSetPool, set: Int32Array, at: number, now: number): number {
-  if (setLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS)
-    return maxPeerAgeInRange(family, set[at]!, setSizeOf(set[at + 1]!), now)
+  if (peerSetLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS)
+    return maxPeerAgeInRange(family, set[at]!, peerSetSizeOf(set[at + 1]!), now)
   let oldest = 0
   family.forEachLeafPage(set, at, (page) => {
     oldest = Math.max(
@@ -166,7 +166,7 @@ function removeMatchingPeers(
   isGone: (family: PeerSetPool, unit: number) => boolean,
   remove: (unit: number) => void,
 ): number {
-  if (setSizeOf(set[at + 1]!) === 0) return 0
+  if (peerSetSizeOf(set[at + 1]!) === 0) return 0
   const { uint16sPerKey, uint16sPerUnit, unitUint16s } = family
   const keys: number[] = []
   family.forEachUnit(set, at, (unit) => {

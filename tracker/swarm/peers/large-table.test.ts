@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedTable } from '../bootstrap.case.ts'
-import { ANNOUNCE_NEEDS_REFRESH, ANNOUNCE_NO_UPDATE, Announcer } from '../queries/announce.ts'
+import { ANNOUNCE_NO_UPDATE, ANNOUNCE_RENEWS_TIMESTAMP, Announcer } from '../queries/announce.ts'
 import { copyRecordToLogFormat, KIND_PUT_PEER } from '../table/change.ts'
 import {
   ALLOCATOR_HIGH_WATER_OFFSET,
@@ -27,16 +27,16 @@ function assertRefreshWorksAtSlot(unit: number, units: number): number {
   const record = Int32Array.of(KIND_PUT_PEER | (6881 << 16), 0x04030201, 0, 0, 0, 1, 2, 3, 4, 5, 77)
   const logged = new Int32Array(8)
   copyRecordToLogFormat(record, 0, logged, 0)
-  apply.tableWriter.applyPutRecord(logged, 0)
+  apply.tableWriter.applyPutPeerRecord(logged, 0)
   store.controlWords[CTRL_TIME_BUCKET_OFFSET]!++
   const announcer = new Announcer(store, 1)
   const announce = (): number => announcer.announce(record, 0, 0, 1, new Uint16Array(0), 0)
-  assert.equal(announce(), ANNOUNCE_NEEDS_REFRESH)
-  apply.tableWriter.refreshPeerTimestamp(announcer.encodedRefresh ^ (1 << 31))
-  assert.equal(announce(), ANNOUNCE_NEEDS_REFRESH, 'the refresh word of another peer is ignored')
-  apply.tableWriter.refreshPeerTimestamp(announcer.encodedRefresh)
+  assert.equal(announce(), ANNOUNCE_RENEWS_TIMESTAMP)
+  apply.tableWriter.refreshPeerTimestamp(announcer.encodedPeerRefresh ^ (1 << 31))
+  assert.equal(announce(), ANNOUNCE_RENEWS_TIMESTAMP, 'the refresh word of another peer is ignored')
+  apply.tableWriter.refreshPeerTimestamp(announcer.encodedPeerRefresh)
   assert.equal(announce(), ANNOUNCE_NO_UPDATE, `unit ${unit} of ${units}`)
-  return announcer.encodedRefresh
+  return announcer.encodedPeerRefresh
 }
 
 test('a timestamp refresh finds its peer at positions across the largest table, including those above 2^25', () => {

@@ -1,13 +1,13 @@
 // Tracks which replica owns the connection of a WebSocket peer. A browser has no address, and its socket ends
 // with the replica process that holds it. Each member incarnation with such peers therefore gets an owner
 // slot, and each peer has one bit per owner. An owner ends when a later incarnation of the member commits a
-// batch, when the member is removed, or after OWNER_TIMEOUT_MS without a batch. Nothing is then routed to it,
-// and the sweep removes the peers that have no other owner. If all slots are taken, new peers are rejected as
-// in a full table.
+// batch, when the member is removed, or after SILENT_OWNER_REPLICA_TIMEOUT_MS without a batch. Nothing is
+// then routed to it, and the sweep removes the peers that have no other owner. If all slots are taken, new
+// peers are rejected as in a full table.
 //
 // A slot has 4 words: member ID (low, high), incarnation and state. The state is 0 for a free slot, or
-// OWNER_LIVE_FLAG | the time bucket of the last batch, or OWNER_ENDED_FLAG | the number of sweep rounds until
-// the slot can be reused.
+// OWNER_LIVE_FLAG | the time bucket of the last batch, or OWNERSHIP_ENDED_FLAG | the number of sweep rounds
+// until the slot can be reused.
 
 import {
   CTRL_ENDED_OWNER_MASK_OFFSET,
@@ -25,10 +25,10 @@ export const WEBSOCKET_MIN_VERSION = 3
  * A replica stops owning its WebSocket peers after this many milliseconds without committing a batch. A
  * replica with such peers sends a batch at least three times as often.
  */
-const OWNER_TIMEOUT_MS = 48_000
+const SILENT_OWNER_REPLICA_TIMEOUT_MS = 48_000
 
 const OWNER_LIVE_FLAG = 1 << 16
-const OWNER_ENDED_FLAG = 1 << 17
+const OWNERSHIP_ENDED_FLAG = 1 << 17
 /**
  * After a replica stops owning WebSocket peers, its owner slot is reused only after this many passes of the
  * expiry sweep: the pass in progress and one full pass.
@@ -39,7 +39,7 @@ const SWEEP_ROUNDS_BEFORE_REUSE = 2
  * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, or 0 if it
  * has none.
  */
-export function socketOwnerBit(store: Store, member: number, incarnation: number): number {
+export function webPeerOwnerBitOfMember(store: Store, member: number, incarnation: number): number {
   const c = store.controlWords
   if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return 0
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++)
@@ -71,8 +71,8 @@ export function memberOfOwnerBit(store: Store, bit: number): number {
  * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, and
  * allocates one if needed. Returns 0 if all are taken. Only the state machine may call this.
  */
-export function allocateSocketOwnerBit(store: Store, member: number, incarnation: number): number {
-  const known = socketOwnerBit(store, member, incarnation)
+export function allocateWebPeerOwnerBit(store: Store, member: number, incarnation: number): number {
+  const known = webPeerOwnerBitOfMember(store, member, incarnation)
   if (known !== 0) return known
   const c = store.controlWords
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
@@ -93,7 +93,7 @@ export function allocateSocketOwnerBit(store: Store, member: number, incarnation
  * Renews the WebSocket ownership of this run (`incarnation`) of a member's process, and ends that of its
  * other runs. The state machine calls this for each batch.
  */
-export function renewSocketOwner(store: Store, member: number, incarnation: number): void {
+export function renewWebPeerOwnership(store: Store, member: number, incarnation: number): void {
   const c = store.controlWords
   if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
@@ -108,13 +108,13 @@ export function renewSocketOwner(store: Store, member: number, incarnation: numb
  * Ends the WebSocket ownership of a member's process that has no such peers any more. Only the state machine
  * may call this.
  */
-export function endSocketOwnership(store: Store, member: number, incarnation: number): void {
-  const bitMask = socketOwnerBit(store, member, incarnation)
+export function endWebPeerOwnership(store: Store, member: number, incarnation: number): void {
+  const bitMask = webPeerOwnerBitOfMember(store, member, incarnation)
   if (bitMask !== 0) markOwnerSlotEnded(store, 31 - Math.clz32(bitMask))
 }
 
 /** Ends a permanently removed member's ownership of WebSocket peers. Only the state machine may call this. */
-export function removeSocketOwners(store: Store, member: number): void {
+export function endOwnershipOfRemovedMember(store: Store, member: number): void {
   const c = store.controlWords
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++)
     if (
@@ -125,23 +125,23 @@ export function removeSocketOwners(store: Store, member: number): void {
 }
 
 /**
- * Ends the WebSocket ownership of replicas that committed no batch for OWNER_TIMEOUT_MS. The state machine
- * calls this once per second.
+ * Ends the WebSocket ownership of replicas that committed no batch for SILENT_OWNER_REPLICA_TIMEOUT_MS. The
+ * state machine calls this once per second.
  */
-export function expireSocketOwners(store: Store): void {
+export function expireWebPeerOwnerships(store: Store): void {
   const c = store.controlWords
   if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
     const word = c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3]!
     if ((word & OWNER_LIVE_FLAG) === 0) continue
-    if (((c[CTRL_TIME_BUCKET_OFFSET]! - word) & 0xffff) * TIME_BUCKET_MS > OWNER_TIMEOUT_MS)
+    if (((c[CTRL_TIME_BUCKET_OFFSET]! - word) & 0xffff) * TIME_BUCKET_MS > SILENT_OWNER_REPLICA_TIMEOUT_MS)
       markOwnerSlotEnded(store, i)
   }
 }
 
 function markOwnerSlotEnded(store: Store, i: number): void {
   const c = store.controlWords
-  c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3] = OWNER_ENDED_FLAG | SWEEP_ROUNDS_BEFORE_REUSE
+  c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3] = OWNERSHIP_ENDED_FLAG | SWEEP_ROUNDS_BEFORE_REUSE
   Atomics.store(c, CTRL_LIVE_OWNER_MASK_OFFSET, c[CTRL_LIVE_OWNER_MASK_OFFSET]! & ~(1 << i))
   c[CTRL_ENDED_OWNER_MASK_OFFSET]! |= 1 << i
   store.incrementCounter('websocket_owners_ended')
@@ -156,7 +156,7 @@ export function reclaimEndedOwnerSlots(store: Store): void {
   if (c[CTRL_ENDED_OWNER_MASK_OFFSET] === 0) return
   for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
     const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
-    if ((c[at + 3]! & OWNER_ENDED_FLAG) === 0 || (--c[at + 3]! & 0xffff) !== 0) continue
+    if ((c[at + 3]! & OWNERSHIP_ENDED_FLAG) === 0 || (--c[at + 3]! & 0xffff) !== 0) continue
     c.fill(0, at, at + 4)
     c[CTRL_ENDED_OWNER_MASK_OFFSET]! &= ~(1 << i)
   }

@@ -225,7 +225,7 @@ test('the table is empty after all peers have left, and new peers reuse the free
   w.apply.apply(driver.encodeBatchEntry(joins.map((c) => ({ ...c, kind: KIND_REMOVE_PEER }))))
   assert.equal(w.store.peerCount, 0)
   assert.equal(w.store.torrentCount, 0)
-  assert.equal(w.store.identityTags.storedCount, 0)
+  assert.equal(w.store.identityTags.storedPeerOrTagCount, 0)
   const before = w.store.peers4.pageAllocator.pageHighWaterMark
   w.apply.apply(driver.encodeBatchEntry(joins))
   assert.equal(w.store.peers4.pageAllocator.pageHighWaterMark, before, 'freed pages are reused')
@@ -251,7 +251,7 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
     const out = new Uint16Array(600)
     const refreshes: number[] = []
     if (w.announcer.announce(words, 0, 50, 1, out, 0) === 1) {
-      refreshes.push(w.announcer.encodedRefresh)
+      refreshes.push(w.announcer.encodedPeerRefresh)
       refreshed++
     }
     w.apply.apply(driver.encodeBatchEntry([], refreshes))

@@ -10,7 +10,7 @@ import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entr
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { type PeerSetPool, setSizeOf } from '../table/family.ts'
+import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import {
   freePublication,
@@ -26,7 +26,7 @@ import {
   registerIdentityTag,
   unregisterIdentityTag,
 } from './dual-stack.ts'
-import { allocateSocketOwnerBit, socketOwnerBit } from './socket-owners.ts'
+import { allocateWebPeerOwnerBit, webPeerOwnerBitOfMember } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
 import {
   clearWebPeers,
@@ -100,7 +100,7 @@ export class TableWriter {
    * nothing if the access lists, the passkey rules or the capacity forbid it. `guess` is the likely offset of
    * the torrent's record.
    */
-  applyPutRecord(words: Int32Array, at: number, guess = -1): void {
+  applyPutPeerRecord(words: Int32Array, at: number, guess = -1): void {
     const s = this.store
     const word0 = words[at]!
     const hash = at + ((word0 & IPV6_FLAG) !== 0 ? 5 : 2)
@@ -171,7 +171,7 @@ export class TableWriter {
         k,
         words,
         at,
-        allocateSocketOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation),
+        allocateWebPeerOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation),
       )
     }
     const v6 = (words[at]! & IPV6_FLAG) !== 0
@@ -201,7 +201,7 @@ export class TableWriter {
         tag = 0
         this.store.incrementCounter('tag_collisions')
       } else if (sameTag !== null) {
-        this.removeMovedEntry(k, v6, family, tag, sameTag)
+        this.removeOldEndpointOfClient(k, v6, family, tag, sameTag)
         if (!known) wasSeeder = sameTag.seeder
         known = true
       }
@@ -257,13 +257,20 @@ export class TableWriter {
    */
   private isOldEndpointOfClient(family: PeerSetPool, unit: number): boolean {
     return (
-      hasSamePort(family, unit) ||
-      (this.store.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION && hasSameAddress(family, unit))
+      hasSamePortAsLookupKey(family, unit) ||
+      (this.store.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION &&
+        hasSameAddressAsLookupKey(family, unit))
     )
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.lookupKey`. */
-  private removeMovedEntry(k: number, v6: boolean, family: PeerSetPool, tag: number, from: FoundPeer): void {
+  private removeOldEndpointOfClient(
+    k: number,
+    v6: boolean,
+    family: PeerSetPool,
+    tag: number,
+    from: FoundPeer,
+  ): void {
     unregisterIdentityTag(this.store, k, v6, tag, from.seeder, family.hashStoredKey(from.peerSlot))
     const set = v6 ? this.store.extensionRecords : this.store.torrentRecords
     const base = v6 ? this.store.extensionOffsetOf(k) : k
@@ -316,7 +323,7 @@ export class TableWriter {
       this.removeLeavingPeer(k, v6, seeder, unit)
     }
     if (!known && s.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION)
-      this.removeMovedPeer(k, v6, family, identityTagOfRecord(words, at, hash))
+      this.removeStoppedPeerAtOldEndpoint(k, v6, family, identityTagOfRecord(words, at, hash))
     this.dropTorrentIfUnused(k)
   }
 
@@ -327,7 +334,7 @@ export class TableWriter {
       e,
       words,
       at,
-      socketOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation),
+      webPeerOwnerBitOfMember(s, this.batchMemberId, this.batchMemberIncarnation),
     )
     if (gone === null) return
     this.beginSwarmWrite(k)
@@ -346,7 +353,7 @@ export class TableWriter {
   }
 
   /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
-  private removeMovedPeer(k: number, v6: boolean, family: PeerSetPool, tag: number): void {
+  private removeStoppedPeerAtOldEndpoint(k: number, v6: boolean, family: PeerSetPool, tag: number): void {
     const sameTag = tag === 0 ? null : findPeerByTag(this.store, k, v6, tag)
     if (sameTag !== null && this.isOldEndpointOfClient(family, sameTag.peerSlot))
       this.removeLeavingPeer(k, v6, sameTag.seeder, sameTag.peerSlot)
@@ -442,12 +449,13 @@ export class TableWriter {
   isSwarmEmpty(k: number): boolean {
     const T = this.store.torrentRecords
     const e = this.store.extensionOffsetOf(k)
-    const v4 = setSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) + setSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!)
+    const v4 =
+      peerSetSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) + peerSetSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!)
     if (v4 > 0 || e < 0) return v4 === 0
     const E = this.store.extensionRecords
     return (
-      setSizeOf(E[e + EXT_IPV6_LEECHER_SET_OFFSET + 1]!) +
-        setSizeOf(E[e + EXT_IPV6_SEEDER_SET_OFFSET + 1]!) ===
+      peerSetSizeOf(E[e + EXT_IPV6_LEECHER_SET_OFFSET + 1]!) +
+        peerSetSizeOf(E[e + EXT_IPV6_SEEDER_SET_OFFSET + 1]!) ===
         0 && !hasWebPeers(this.store, e)
     )
   }
@@ -531,13 +539,13 @@ export class TableWriter {
 }
 
 /** True if the stored peer `unit` has the same port as `family.lookupKey`. */
-const hasSamePort = (family: PeerSetPool, unit: number): boolean => {
+const hasSamePortAsLookupKey = (family: PeerSetPool, unit: number): boolean => {
   const last = family.uint16sPerKey - 1
   return family.unitUint16s[unit * family.uint16sPerUnit + last] === family.lookupKey[last]
 }
 
 /** True if the stored peer `unit` has the same address as `family.lookupKey`. */
-const hasSameAddress = (family: PeerSetPool, unit: number): boolean => {
+const hasSameAddressAsLookupKey = (family: PeerSetPool, unit: number): boolean => {
   const q = unit * family.uint16sPerUnit
   for (let i = family.uint16sPerKey - 2; i >= 0; i--)
     if (family.unitUint16s[q + i] !== family.lookupKey[i]) return false

@@ -66,7 +66,7 @@ class WebPeerHarness {
         peerIdOf(id),
         infoHashOf(hash),
       )
-      if (leave) this.model.leaveBrowser(String(hash), String(id), owner)
+      if (leave) this.model.disconnectBrowserFromReplica(String(hash), String(id), owner)
       else this.model.putBrowser(String(hash), String(id), seeder, event, owner)
     }
     this.writer.beginBatch(
@@ -157,5 +157,5 @@ test('frees all memory when the last replica with WebSocket peers is removed', (
   assert(w.store.webPeerCount > 0)
   for (const member of MEMBER_IDS) w.applier.forgetMember(member)
   w.runExpirySweep()
-  assert.deepEqual([w.store.webPeerCount, w.store.peers6.storedCount], [0, 0])
+  assert.deepEqual([w.store.webPeerCount, w.store.peers6.storedPeerOrTagCount], [0, 0])
 })

@@ -9,7 +9,7 @@ import {
   PEER_DETAIL_WORDS,
   SEEDER_FLAG,
 } from '../table/change.ts'
-import { type PeerSetPool, setSizeOf } from '../table/family.ts'
+import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import {
   CTRL_LIVE_OWNER_MASK_OFFSET,
   CTRL_TIME_BUCKET_OFFSET,
@@ -141,14 +141,14 @@ export function removeStoredWebPeer(store: Store, e: number, seeder: boolean, un
 /** Removes all WebSocket peers of a torrent that is being dropped. */
 export function clearWebPeers(store: Store, e: number): void {
   for (const at of [EXT_WEB_LEECHER_SET_OFFSET, EXT_WEB_SEEDER_SET_OFFSET]) {
-    store.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]! -= setSizeOf(store.extensionRecords[e + at + 1]!)
+    store.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]! -= peerSetSizeOf(store.extensionRecords[e + at + 1]!)
     store.peers6.clearSet(store.extensionRecords, e + at)
   }
 }
 
 export const hasWebPeers = (store: Store, e: number): boolean =>
-  setSizeOf(store.extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!) +
-    setSizeOf(store.extensionRecords[e + EXT_WEB_SEEDER_SET_OFFSET + 1]!) >
+  peerSetSizeOf(store.extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!) +
+    peerSetSizeOf(store.extensionRecords[e + EXT_WEB_SEEDER_SET_OFFSET + 1]!) >
   0
 
 /**

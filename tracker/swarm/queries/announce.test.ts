@@ -22,7 +22,12 @@ import {
 import { allocateTableBuffers, TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
-import { ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NEEDS_REFRESH, ANNOUNCE_NO_UPDATE, Announcer } from './announce.ts'
+import {
+  ANNOUNCE_NEEDS_COMMIT,
+  ANNOUNCE_NO_UPDATE,
+  ANNOUNCE_RENEWS_TIMESTAMP,
+  Announcer,
+} from './announce.ts'
 
 const RECORD_WORDS = 24
 const INTERVAL_SECONDS = 120
@@ -104,8 +109,8 @@ class AnnounceHarness {
       INTERVAL_SECONDS,
     )
     const what = announcer.announce(changeRecord, 0, 50, 3, this.responsePeers, 0)
-    if (what === ANNOUNCE_NEEDS_REFRESH) {
-      this.applyBatchEntry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.encodedRefresh), 1))
+    if (what === ANNOUNCE_RENEWS_TIMESTAMP) {
+      this.applyBatchEntry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.encodedPeerRefresh), 1))
       model.refreshPeer(SWARM_NAME, name)
     } else if (what === ANNOUNCE_NEEDS_COMMIT) {
       this.applyBatchEntry((writer) => writer.addChanges(0, { words: changeRecord, at: () => 0 }, 0, 1))
@@ -175,7 +180,7 @@ test('random announces need a Raft commit exactly when the reference model says 
       assert.equal(what === ANNOUNCE_NEEDS_COMMIT, expectsChange, where)
       assert.deepEqual(world.readSwarmCounts(), world.modelCounts(), where)
       if (what === ANNOUNCE_NEEDS_COMMIT) seen.changes++
-      else if (what === ANNOUNCE_NEEDS_REFRESH) seen.refreshes++
+      else if (what === ANNOUNCE_RENEWS_TIMESTAMP) seen.refreshes++
       else seen.none++
     }
   }

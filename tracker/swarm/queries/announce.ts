@@ -9,7 +9,7 @@ import { identityTagOf } from '../peers/dual-stack.ts'
 import { isOnAllowList, isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { type PeerSetPool, setSizeOf } from '../table/family.ts'
+import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { PUBLISHED_PUBLIC, publicationStatusOf, UNPUBLISHED } from '../table/publications.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
@@ -33,7 +33,7 @@ const {
   CTRL_SETTINGS_OFFSET,
   HAS_PRIVATE_IP_FLAG,
 } = layout
-const { PREVIOUS_COMPLETED_OFFSET, PREVIOUS_LEECHERS_OFFSET, PREVIOUS_SEEDERS_OFFSET } = layout
+const { COMPLETED_BEFORE_WRITE_OFFSET, LEECHERS_BEFORE_WRITE_OFFSET, SEEDERS_BEFORE_WRITE_OFFSET } = layout
 const {
   TORRENT_DOWNLOAD_COUNT_OFFSET,
   TORRENT_FLAGS_OFFSET,
@@ -46,9 +46,9 @@ const {
 export const ANNOUNCE_NO_UPDATE = 0
 /**
  * Result of classifying an announce: it only renews the peer's timestamp. The front end responds at once and
- * queues `encodedRefresh` for the replica thread.
+ * queues `encodedPeerRefresh` for the replica thread.
  */
-export const ANNOUNCE_NEEDS_REFRESH = 1
+export const ANNOUNCE_RENEWS_TIMESTAMP = 1
 /**
  * Result of classifying an announce: the peer may be joining, changing its address, completing or leaving.
  * The change must be committed through Raft before the response.
@@ -86,9 +86,9 @@ export class Announcer {
   isClientInSwarm = false
   /**
    * The encoded peer refresh to queue for the replica thread. Valid after `announce` has returned
-   * ANNOUNCE_NEEDS_REFRESH.
+   * ANNOUNCE_RENEWS_TIMESTAMP.
    */
-  encodedRefresh = 0
+  encodedPeerRefresh = 0
   /**
    * The offset of the torrent record that the next lookup tries first, as found by prefetching, or -1 for
    * none.
@@ -115,7 +115,7 @@ export class Announcer {
    * Classifies an announce and builds its response. `words[at..]` is a change record
    * (tracker/swarm/table/change.ts). Peers are written to `out` from 16-bit index `o`: `ipv4PeersWritten`
    * entries of 3 elements, then `ipv6PeersWritten` entries of 9. `families` is 1 for IPv4, 2 for IPv6 and 3
-   * for both. The response is valid only if the result is ANNOUNCE_NO_UPDATE or ANNOUNCE_NEEDS_REFRESH.
+   * for both. The response is valid only if the result is ANNOUNCE_NO_UPDATE or ANNOUNCE_RENEWS_TIMESTAMP.
    */
   announce(
     words: Int32Array,
@@ -217,7 +217,7 @@ export class Announcer {
       if (!this.beginSeqlockRead(k)) continue
       this.locateClientInSwarm(k, words, at)
       this.isClientInSwarm = this.clientPeerSlot >= 0
-      this.fillResponse(k, words, at, want, families, out, o)
+      this.writeResponseCountsAndPeers(k, words, at, want, families, out, o)
       if (this.validateSeqlockRead(k)) return true
     }
     return false
@@ -246,9 +246,9 @@ export class Announcer {
 
   private readCountsFromBeforeWrite(): void {
     const { countsBeforeWrite } = this.store
-    this.seeders = countsBeforeWrite[PREVIOUS_SEEDERS_OFFSET]!
-    this.leechers = countsBeforeWrite[PREVIOUS_LEECHERS_OFFSET]!
-    this.completed = countsBeforeWrite[PREVIOUS_COMPLETED_OFFSET]!
+    this.seeders = countsBeforeWrite[SEEDERS_BEFORE_WRITE_OFFSET]!
+    this.leechers = countsBeforeWrite[LEECHERS_BEFORE_WRITE_OFFSET]!
+    this.completed = countsBeforeWrite[COMPLETED_BEFORE_WRITE_OFFSET]!
   }
 
   /**
@@ -375,10 +375,10 @@ export class Announcer {
       // the last quarter of its lifetime.
       if (age * TIME_BUCKET_MS > this.controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1500)
         return ANNOUNCE_NEEDS_COMMIT
-      decision = ANNOUNCE_NEEDS_REFRESH
-      this.encodedRefresh = encodePeerRefresh(family, this.clientPeerSlot)
+      decision = ANNOUNCE_RENEWS_TIMESTAMP
+      this.encodedPeerRefresh = encodePeerRefresh(family, this.clientPeerSlot)
     }
-    this.fillResponse(k, words, at, want, families, out, o)
+    this.writeResponseCountsAndPeers(k, words, at, want, families, out, o)
     return decision
   }
 
@@ -397,7 +397,7 @@ export class Announcer {
   }
 
   /** Writes the counts and the peers of one or both address families. */
-  protected fillResponse(
+  protected writeResponseCountsAndPeers(
     k: number,
     words: Int32Array,
     at: number,
@@ -424,7 +424,7 @@ export class Announcer {
     if ((families & 1) !== 0) {
       w.clientPeerSlot = v6 ? -1 : this.clientPeerSlot
       w.excludedIdentityTag = v6 ? this.clientIdentityTag(words, at) : 0
-      const max4 = e < 0 ? want : this.ipv4PeerQuota(k, e, want)
+      const max4 = e < 0 ? want : this.ipv4PeerCountForMixedResponse(k, e, want)
       d = w.writeRandomPeers(s.peers4, this.torrentRecords, k + IPV4_LEECHER_SET_OFFSET, max4, out, d)
       this.ipv4PeersWritten = ((d - o) / 3) | 0
     }
@@ -450,11 +450,12 @@ export class Announcer {
   }
 
   /** Returns how many IPv4 peers to include in a response with both families. */
-  private ipv4PeerQuota(k: number, e: number, want: number): number {
+  private ipv4PeerCountForMixedResponse(k: number, e: number, want: number): number {
     const T = this.torrentRecords
     const E = this.store.extensionRecords
-    const n4 = setSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) + setSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!)
-    const n6 = setSizeOf(E[e + 1]!) + setSizeOf(E[e + 3]!)
+    const n4 =
+      peerSetSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) + peerSetSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!)
+    const n6 = peerSetSizeOf(E[e + 1]!) + peerSetSizeOf(E[e + 3]!)
     if (n4 + n6 <= want) return want
     return Math.max(want - n6, Math.ceil((want * n4) / (n4 + n6)))
   }

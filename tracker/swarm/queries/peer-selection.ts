@@ -10,7 +10,7 @@ import * as sets from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import * as pages from '../table/pages.ts'
 
-const { setLayoutOf, setSizeOf, directorySlotOf } = sets
+const { peerSetLayoutOf, peerSetSizeOf, directorySlotOf } = sets
 const { UNITS_PER_PAGE } = layout
 const { WHOLE_PAGE_SIZE_CLASS } = pages
 
@@ -83,8 +83,8 @@ export class PeerSelector {
     const inLeechers = this.isClientSeeder === this.hasSeederStateChanged ? mine : 0
     const ofLeechers = set[at + 1]!
     const ofSeeders = set[at + 3]!
-    const l = setSizeOf(ofLeechers) - inLeechers
-    const s = setSizeOf(ofSeeders) - (mine - inLeechers)
+    const l = peerSetSizeOf(ofLeechers) - inLeechers
+    const s = peerSetSizeOf(ofSeeders) - (mine - inLeechers)
     // Round randomly, so that on average the response has the swarm's proportion of leechers to seeders.
     const share = this.isClientSeeder ? want : ((want * l) / (l + s || 1) + (random & 0xff) / 256) | 0
     const leechers = Math.min(l, Math.max(share, want - s))
@@ -122,9 +122,9 @@ export class PeerSelector {
     start: number,
     o: number,
   ): number {
-    if (setLayoutOf(word) > WHOLE_PAGE_SIZE_CLASS)
-      return this.copyPeersFromHashPages(f, root, setLayoutOf(word) - 32, count, random, start, o)
-    const n = Math.min(setSizeOf(word), UNITS_PER_PAGE)
+    if (peerSetLayoutOf(word) > WHOLE_PAGE_SIZE_CLASS)
+      return this.copyPeersFromHashPages(f, root, peerSetLayoutOf(word) - 32, count, random, start, o)
+    const n = Math.min(peerSetSizeOf(word), UNITS_PER_PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
     return this.canBulkCopyPeers
       ? this.bulkCopyIpv4Peers(f, root, n, from, count, o)

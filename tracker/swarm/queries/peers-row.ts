@@ -3,7 +3,7 @@
 
 import { peerIdPrefixOf } from '../peers/web-peers.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
-import { type PeerSetPool, setSizeOf } from '../table/family.ts'
+import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import { EXT_WEB_LEECHER_SET_OFFSET, IPV4_LEECHER_SET_OFFSET } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { PeerSelector } from './peer-selection.ts'
@@ -66,8 +66,8 @@ export class SwarmPeersReader extends SwarmRowReader {
   }
 
   private copyPeersFromSets(family: PeerSetPool, set: Int32Array, at: number): void {
-    const leechers = setSizeOf(set[at + 1]!)
-    const all = leechers + setSizeOf(set[at + 3]!)
+    const leechers = peerSetSizeOf(set[at + 1]!)
+    const all = leechers + peerSetSizeOf(set[at + 3]!)
     const want = Math.min(all, MAX_PEERS_READ_PER_SWARM - this.copiedPeerCount)
     this.omittedPeerCount += all - want
     this.selector.selectedSlotCount = 0

@@ -27,7 +27,7 @@ export class SwarmRowReader {
   /** The swarm's sequence number at the read. The swarm is unchanged as long as it still has this number. */
   seqlockValueAtRead = 0
   /** True if the last read failed because the swarm kept changing. */
-  lastReadConflicted = false
+  lastReadHitConcurrentWrite = false
   protected readonly store: Store
 
   constructor(store: Store) {
@@ -52,7 +52,7 @@ export class SwarmRowReader {
   /** Reads the torrent at word offset `k`. Returns false if there is none or it kept changing. */
   tryReadTorrent(k: number): boolean {
     const { torrentRecords, buffers } = this.store
-    this.lastReadConflicted = false
+    this.lastReadHitConcurrentWrite = false
     if (k < 0 || k + TORRENT_RECORD_WORDS > torrentRecords.length) return false
     for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
       if (!buffers.hasStrongMemoryOrder) {
@@ -67,7 +67,7 @@ export class SwarmRowReader {
       const exists = this.copyTorrentFields(k)
       if (Atomics.load(torrentRecords, k + TORRENT_SEQLOCK_OFFSET) === this.seqlockValueAtRead) return exists
     }
-    this.lastReadConflicted = true
+    this.lastReadHitConcurrentWrite = true
     return false
   }
 

@@ -26,7 +26,7 @@ test('a scrape counts a peer once while it is being moved from the leechers to t
     words[CHANGE_INFO_HASH_OFFSET] = torrent
     words[CHANGE_IDENTITY_TAG_OFFSET] = peer
     copyRecordToLogFormat(words, 0, logged, 0)
-    apply.tableWriter.applyPutRecord(logged, 0)
+    apply.tableWriter.applyPutPeerRecord(logged, 0)
   }
   const reader = new Announcer(new Store(store.buffers), 1)
   const scrape = (torrent: number): number[] => {

@@ -4,7 +4,7 @@
 // refreshes it periodically (`encodeRefreshIfDue`).
 
 import { encodePeerRefresh } from '../entries/refreshes.ts'
-import { socketOwnerBit } from '../peers/socket-owners.ts'
+import { webPeerOwnerBitOfMember } from '../peers/socket-owners.ts'
 import {
   hasDifferentPeerIdPrefix,
   ownerReplicaMaskOf,
@@ -21,7 +21,7 @@ import {
   SEEDER_FLAG,
   WEBSOCKET_PEER_FLAG,
 } from '../table/change.ts'
-import { setSizeOf } from '../table/family.ts'
+import { peerSetSizeOf } from '../table/family.ts'
 import { CTRL_TIME_BUCKET_OFFSET, EXT_WEB_LEECHER_SET_OFFSET, TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from './announce.ts'
@@ -67,10 +67,10 @@ export class WebAnnouncer extends Announcer {
 
   /** The bit that marks WebSocket peers connected to this replica, or 0 if it has none. */
   get localReplicaOwnerBit(): number {
-    return socketOwnerBit(this.store, this.localMember.id, this.localMember.incarnation)
+    return webPeerOwnerBitOfMember(this.store, this.localMember.id, this.localMember.incarnation)
   }
 
-  /** Like `announce`, but for WebSocket peers. It never returns ANNOUNCE_NEEDS_REFRESH. */
+  /** Like `announce`, but for WebSocket peers. It never returns ANNOUNCE_RENEWS_TIMESTAMP. */
   announceWeb(words: Int32Array, want: number): number {
     return this.announce(
       words,
@@ -162,7 +162,7 @@ export class WebAnnouncer extends Announcer {
       (ownerReplicaMaskOf(this.store.peers6, this.clientPeerSlot) & this.localReplicaOwnerBit) === 0
     )
       return ANNOUNCE_NEEDS_COMMIT
-    this.fillResponse(k, words, at, want)
+    this.writeResponseCountsAndPeers(k, words, at, want)
     return ANNOUNCE_NO_UPDATE
   }
 
@@ -170,7 +170,12 @@ export class WebAnnouncer extends Announcer {
    * Reads the swarm's counts and selects the WebSocket peers that get the client's offers. A seeder gets only
    * leechers.
    */
-  protected override fillResponse(k: number, words: Int32Array, at: number, want: number): void {
+  protected override writeResponseCountsAndPeers(
+    k: number,
+    words: Int32Array,
+    at: number,
+    want: number,
+  ): void {
     this.readSwarmCounts(k)
     this.selectedPeerCount = 0
     const e = this.store.extensionOffsetOf(k)
@@ -183,7 +188,7 @@ export class WebAnnouncer extends Announcer {
     w.clientPeerSlot = this.clientPeerSlot
     w.hasSeederStateChanged = this.hasSeederStateChanged
     w.selectedSlotCount = 0
-    const leechers = setSizeOf(extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!)
+    const leechers = peerSetSizeOf(extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!)
     const limit = w.isClientSeeder ? Math.min(want, leechers) : want
     if (limit === 0) return
     const end = w.writeRandomPeers(

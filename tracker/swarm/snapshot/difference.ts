@@ -30,7 +30,7 @@ type LostPeers = {
 }
 
 /** Maximum number of lost peers listed per torrent. */
-const MAX_LISTED_PEERS = 10
+const MAX_LOST_PEERS_SHOWN_PER_TORRENT = 10
 
 /**
  * Returns the peers that would be lost and gained if the current table `now` were replaced by `next`. Only
@@ -48,7 +48,7 @@ export function computeRestoreDifference(now: Store, next: Store, maxTorrents: n
     const addresses: string[] = []
     forEachPeer(now, k, (family, unit) => {
       if (k2 >= 0 && hasPeer(next, k2, family, unit)) kept++
-      else if (gone++ < MAX_LISTED_PEERS && torrents < maxTorrents)
+      else if (gone++ < MAX_LOST_PEERS_SHOWN_PER_TORRENT && torrents < maxTorrents)
         addresses.push(formatEndpoint(family, unit))
     })
     if (gone === 0) continue

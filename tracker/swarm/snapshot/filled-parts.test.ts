@@ -28,7 +28,7 @@ test('`residentMemoryRanges` returns only memory pages that were written, and co
     logged[CHANGE_ADDRESS_OFFSET] = (peer << 8) | 11
     logged[CHANGE_INFO_HASH_OFFSET - 3] = mixWordIntoHash(1, 1 + (peer >> 1))
     logged[CHANGE_IDENTITY_TAG_OFFSET - 3] = peer
-    table.applyPutRecord(logged, 0)
+    table.applyPutPeerRecord(logged, 0)
   }
   assert.equal(store.peerCount, PEER_COUNT)
   const parts = residentMemoryRanges(store).filter(({ buffer }) => buffer !== store.buffers.controlWords)

@@ -8,7 +8,7 @@ import { rebuildTagIndex, recountDualStackClients } from '../peers/dual-stack.ts
 import type { TableWriter } from '../peers/table.ts'
 import { prepareRehashedIndex } from '../peers/torrent-index.ts'
 import { rehashAccessTable } from '../table/access.ts'
-import { setLayoutOf } from '../table/family.ts'
+import { peerSetLayoutOf } from '../table/family.ts'
 import {
   CTRL_CLUSTER_VERSION_OFFSET,
   CTRL_HASH_KEY_OFFSET,
@@ -42,7 +42,7 @@ function rehashSwarm(table: TableWriter, k: number): void {
   const { torrentRecords, extensionRecords, peers4, peers6 } = store
   const e = store.extensionOffsetOf(k)
   const tagged = (torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) !== 0
-  const big = (set: Int32Array, at: number): boolean => setLayoutOf(set[at + 1]!) > WHOLE_PAGE_SIZE_CLASS
+  const big = (set: Int32Array, at: number): boolean => peerSetLayoutOf(set[at + 1]!) > WHOLE_PAGE_SIZE_CLASS
   const big4 =
     big(torrentRecords, k + IPV4_LEECHER_SET_OFFSET) || big(torrentRecords, k + IPV4_SEEDER_SET_OFFSET)
   const big6 =

@@ -45,7 +45,7 @@ export const RESTORE_MIN_VERSION = 3
  * A backup is restored in one pass if the current and the restored peers together fill at most this fraction
  * of the capacity. Otherwise the swarms that shrink are restored in a first pass.
  */
-const SINGLE_PASS_MAX_LOAD_FACTOR = 0.7
+const MAX_FILL_FOR_ONE_PASS_RESTORE = 0.7
 /**
  * Size of the descriptors of a swarm's four peer sets (leechers and seeders for IPv4, then for IPv6), with
  * two words each.
@@ -59,7 +59,7 @@ const IPV6_SETS_OFFSET = 4
  */
 export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): void {
   const plan = new RestorePlan(table)
-  for (const chunk of chunks()) forEachRecord(chunk, (at) => plan.addTorrentRecord(chunk, at))
+  for (const chunk of chunks()) forEachRecord(chunk, (at) => plan.countPeersOfBackupRecord(chunk, at))
   plan.dropTorrentsNotInBackup()
   // If space is short, restore the swarms that shrink first, to make room for those that grow.
   for (const growing of plan.fitsInSinglePass ? [null] : [false, true]) {
@@ -102,7 +102,7 @@ class RestorePlan {
     )
   }
 
-  addTorrentRecord(chunk: Int32Array, at: number): void {
+  countPeersOfBackupRecord(chunk: Int32Array, at: number): void {
     const { store } = this.table
     if (store.hasActiveAccessList && !isTorrentAllowed(store, chunk, at + 1)) return
     this.addedPeersByAddressFamily[0]! += chunk[at + 8]!
@@ -130,7 +130,7 @@ class RestorePlan {
     const { peers4, peers6, buffers } = this.table.store
     const { pages4, pages6 } = buffers.limits
     const room = (family: PeerSetPool, added: number, pages: number): boolean =>
-      family.storedCount + added <= pages * UNITS_PER_PAGE * SINGLE_PASS_MAX_LOAD_FACTOR
+      family.storedPeerOrTagCount + added <= pages * UNITS_PER_PAGE * MAX_FILL_FOR_ONE_PASS_RESTORE
     return (
       room(peers4, this.addedPeersByAddressFamily[0]!, pages4) &&
       room(peers6, this.addedPeersByAddressFamily[1]!, pages6)
@@ -286,11 +286,11 @@ class SwarmBuilder {
     if (e < 0 && restoredPeerSets.subarray(IPV6_SETS_OFFSET).some((word) => word !== 0))
       e = store.ensureExtensionRecord(k)
     if (e < 0) {
-      const before = peers6.storedCount
+      const before = peers6.storedPeerOrTagCount
       for (let at = IPV6_SETS_OFFSET; at < PEER_SET_DESCRIPTORS_WORDS; at += 2)
         peers6.clearSet(restoredPeerSets, at)
-      if (before > peers6.storedCount)
-        store.incrementCounter('peers_refused_full', before - peers6.storedCount)
+      if (before > peers6.storedPeerOrTagCount)
+        store.incrementCounter('peers_refused_full', before - peers6.storedPeerOrTagCount)
       return
     }
     old.set(extensionRecords.subarray(e, e + 4), IPV6_SETS_OFFSET)

@@ -7,7 +7,7 @@
 // FIRST_CHUNK_MARKER chunk holds a JSON manifest with the limits and the used bytes per buffer. The
 // LAST_CHUNK_MARKER chunk holds the number of chunks.
 
-import { memoryOfEarlierIndexes } from '../peers/torrent-index.ts'
+import { retiredTorrentIndexMemory } from '../peers/torrent-index.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { COW_BLOCK_BYTES } from '../table/cow.ts'
 import {
@@ -208,7 +208,7 @@ export const isPendingRestoreChunk = (chunk: Uint8Array): boolean =>
   chunk[4] === PENDING_RESTORE_CHUNK_MARKER && chunk[5] === 0
 
 /** Returns the table limits from a snapshot's first chunk. */
-export function snapshotLimits(first: Uint8Array): TableLimits {
+export function readTableLimitsOfSnapshot(first: Uint8Array): TableLimits {
   const { buffer, data } = verifyAndDecodeChunk(first)
   if (buffer !== FIRST_CHUNK_MARKER)
     throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
@@ -271,7 +271,7 @@ export class SnapshotRestorer {
         )
     // Do not clear the memory of earlier, smaller torrent indexes. It is already zero, and writing it would
     // make it resident again.
-    const outgrown = memoryOfEarlierIndexes(this.store).byteLength
+    const outgrown = retiredTorrentIndexMemory(this.store).byteLength
     usedBytesPerBuffer(this.store).forEach((used, i) => {
       this.tableBufferViews[i]!.fill(
         0,

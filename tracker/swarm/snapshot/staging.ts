@@ -9,16 +9,16 @@ import { encodeChunk, PENDING_RESTORE_CHUNK_MARKER, verifyAndDecodeChunk } from 
 /**
  * An unfinished backup restore is abandoned this long after its last chunk, in milliseconds of cluster time.
  */
-const RESTORE_TIMEOUT_MS = 60_000
+const STALLED_RESTORE_TIMEOUT_MS = 60_000
 /**
  * Number of words before the data in the log entry of a restore chunk: the entry header and the restore ID.
  */
-const ENTRY_HEADER_WORDS = LOG_ENTRY_HEADER_WORDS + 2
+const CHUNK_HEADER_WORDS_IN_LOG = LOG_ENTRY_HEADER_WORDS + 2
 /**
  * Number of words before the data of a restore chunk in a snapshot: the restore ID and the cluster time of
  * the last chunk.
  */
-const SNAPSHOT_HEADER_WORDS = 4
+const CHUNK_HEADER_WORDS_IN_SNAPSHOT = 4
 
 /**
  * Returns the entry at `index` of this member's log, or null if it is missing. The result is valid until the
@@ -43,16 +43,16 @@ export class RestoreStaging {
   stageChunk(logIndex: number, w: Int32Array, n: number, nowMs: number): void {
     const number = w[LOG_ENTRY_HEADER_WORDS - 1]!
     if (number === 0) this.clear()
-    else if (!this.hasStagedChunkCount(w[LOG_ENTRY_HEADER_WORDS]!, w[LOG_ENTRY_HEADER_WORDS + 1]!, number))
+    else if (!this.hasAllChunksOfRestore(w[LOG_ENTRY_HEADER_WORDS]!, w[LOG_ENTRY_HEADER_WORDS + 1]!, number))
       return
     this.restoreIdLow = w[LOG_ENTRY_HEADER_WORDS]!
     this.restoreIdHigh = w[LOG_ENTRY_HEADER_WORDS + 1]!
     this.lastChunkAtMs = nowMs
-    this.stagedChunks.push({ logIndex, words: w.slice(ENTRY_HEADER_WORDS, n) })
+    this.stagedChunks.push({ logIndex, words: w.slice(CHUNK_HEADER_WORDS_IN_LOG, n) })
   }
 
   /** True if exactly `count` chunks of the given restore are staged. */
-  hasStagedChunkCount(low: number, high: number, count: number): boolean {
+  hasAllChunksOfRestore(low: number, high: number, count: number): boolean {
     return count === this.stagedChunks.length && low === this.restoreIdLow && high === this.restoreIdHigh
   }
 
@@ -61,14 +61,14 @@ export class RestoreStaging {
   }
 
   clearIfTimedOut(nowMs: number): void {
-    if (this.stagedChunks.length > 0 && nowMs - this.lastChunkAtMs > RESTORE_TIMEOUT_MS) this.clear()
+    if (this.stagedChunks.length > 0 && nowMs - this.lastChunkAtMs > STALLED_RESTORE_TIMEOUT_MS) this.clear()
   }
 
   /**
    * Drops the in-memory copies of the staged restore chunks. Their log entries are on disk by now, so they
    * can be reread from the Raft log.
    */
-  dropMemoryCopies(): void {
+  dropInMemoryChunkCopies(): void {
     for (let i = this.stagedChunks.length - 1; i >= 0; i--) {
       const item = this.stagedChunks[i]!
       if (item.words === null || item.logIndex === 0) return
@@ -94,7 +94,11 @@ export class RestoreStaging {
       const entry = this.readLog(logIndex)
       if (entry === null) throw new Error(`log entry ${logIndex} was compacted, but a restore still needs it`)
       const copy = Uint8Array.from(entry)
-      yield new Int32Array(copy.buffer, ENTRY_HEADER_WORDS * 4, (copy.length >>> 2) - ENTRY_HEADER_WORDS)
+      yield new Int32Array(
+        copy.buffer,
+        CHUNK_HEADER_WORDS_IN_LOG * 4,
+        (copy.length >>> 2) - CHUNK_HEADER_WORDS_IN_LOG,
+      )
     }
   }
 
@@ -118,9 +122,9 @@ export class RestoreStaging {
   ): Generator<Uint8Array> {
     let number = 0
     for (const item of this.readStagedChunks(staged)) {
-      const words = new Int32Array(SNAPSHOT_HEADER_WORDS + item.length)
+      const words = new Int32Array(CHUNK_HEADER_WORDS_IN_SNAPSHOT + item.length)
       words.set(head)
-      words.set(item, SNAPSHOT_HEADER_WORDS)
+      words.set(item, CHUNK_HEADER_WORDS_IN_SNAPSHOT)
       yield encodeChunk(PENDING_RESTORE_CHUNK_MARKER, number++, new Uint8Array(words.buffer))
     }
   }
@@ -135,6 +139,6 @@ export class RestoreStaging {
     this.restoreIdLow = words[0]!
     this.restoreIdHigh = words[1]!
     this.lastChunkAtMs = (words[2]! >>> 0) + words[3]! * 2 ** 32
-    this.stagedChunks.push({ logIndex: 0, words: words.subarray(SNAPSHOT_HEADER_WORDS) })
+    this.stagedChunks.push({ logIndex: 0, words: words.subarray(CHUNK_HEADER_WORDS_IN_SNAPSHOT) })
   }
 }

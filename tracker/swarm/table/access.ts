@@ -86,7 +86,7 @@ export function changeAccessList(
   if (revision !== 0 && revision <= now) return false
   const adding = operation === 'replace' || operation === 'add' ? hashes.length / 5 : 0
   const limit = store.buffers.limits.access
-  if (retainedEntryCount(store, list, operation) + adding > limit) return false
+  if (countEntriesKeptByOperation(store, list, operation) + adding > limit) return false
   Atomics.add(store.controlWords, SEQLOCK_OFFSET, 1)
   if (
     operation === 'replace' ||
@@ -111,7 +111,7 @@ export function changeAccessList(
   return true
 }
 
-function retainedEntryCount(store: Store, list: AccessList, operation: AccessOperation): number {
+function countEntriesKeptByOperation(store: Store, list: AccessList, operation: AccessOperation): number {
   const other = store.controlWords[ENTRY_COUNTS_BASE_OFFSET + (list === ALLOW_LIST ? DENY_LIST : ALLOW_LIST)]!
   return operation === 'replace' || operation === 'off'
     ? other
@@ -139,7 +139,7 @@ function rebuildAccessTable(store: Store, without: number): void {
     const flags = store.accessListSlots[i + 5]! & (ALLOW_LIST | DENY_LIST) & ~without
     if (flags !== 0) kept.push(...store.accessListSlots.subarray(i, i + 5), flags)
   }
-  copyOnWrite(store, 0, store.accessListSlots.length)
+  copySlotsBeforeWrite(store, 0, store.accessListSlots.length)
   store.accessListSlots.fill(0)
   store.controlWords[USED_SLOT_COUNT_OFFSET] = 0
   if (without !== 0) store.controlWords[ENTRY_COUNTS_BASE_OFFSET + without] = 0
@@ -163,7 +163,7 @@ function setListMembership(
   }
   const flags = store.accessListSlots[i + 5]!
   if (((flags & list) !== 0) === on) return
-  copyOnWrite(store, i, WORDS_PER_SLOT)
+  copySlotsBeforeWrite(store, i, WORDS_PER_SLOT)
   store.accessListSlots[i + 5] = (on ? flags | list : flags & ~list) | SLOT_USED_FLAG
   store.controlWords[ENTRY_COUNTS_BASE_OFFSET + list]! += on ? 1 : -1
 }
@@ -174,7 +174,7 @@ function insertEntry(store: Store, hash: ArrayLike<number>, at: number): number 
   const words = Int32Array.from({ length: 5 }, (_, j) => hash[at + j]!)
   let slot = store.hashInfoHash(words, 0) & (slots - 1)
   while (store.accessListSlots[slot * WORDS_PER_SLOT + 5] !== 0) slot = (slot + 1) & (slots - 1)
-  copyOnWrite(store, slot * WORDS_PER_SLOT, WORDS_PER_SLOT)
+  copySlotsBeforeWrite(store, slot * WORDS_PER_SLOT, WORDS_PER_SLOT)
   store.accessListSlots.set(words, slot * WORDS_PER_SLOT)
   store.controlWords[USED_SLOT_COUNT_OFFSET]!++
   return slot * WORDS_PER_SLOT
@@ -193,7 +193,7 @@ function findSlot(store: Store, words: Int32Array, at: number): number {
   return -1
 }
 
-function copyOnWrite(store: Store, from: number, count: number): void {
+function copySlotsBeforeWrite(store: Store, from: number, count: number): void {
   if (store.cow.isSnapshotActive)
     store.cow.copyBeforeWrite(bufferIndexOf('accessListSlots'), from * 4, (from + count) * 4)
 }

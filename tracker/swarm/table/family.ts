@@ -29,10 +29,10 @@ const MAX_HASH_DIRECTORY_DEPTH = 24
  * Two sibling hash pages are merged, or a hashed set shrinks back to one block, when at most this many units
  * (peers or tags) remain.
  */
-const MAX_UNITS_FOR_PAGE_MERGE = 32
+const MAX_ENTRIES_FOR_PAGE_MERGE = 32
 
-export const setSizeOf = (word: number): number => word & SET_SIZE_MASK
-export const setLayoutOf = (word: number): number => word >>> 26
+export const peerSetSizeOf = (word: number): number => word & SET_SIZE_MASK
+export const peerSetLayoutOf = (word: number): number => word >>> 26
 /** Returns the directory slot for a hash: its top `depth` bits. Also works for depth 0. */
 export const directorySlotOf = (hash: number, depth: number): number => (hash >>> 1) >> (31 - depth)
 
@@ -47,7 +47,7 @@ export class PeerSetPool {
    * Number of leading 16-bit elements of the key that are hashed: all of them for a peer, and only the
    * identity tag for a tag index entry.
    */
-  declare readonly hashedKeyUint16s: number
+  declare readonly hashedKeyPrefixUint16Count: number
   declare readonly unitUint16s: Uint16Array<SharedArrayBuffer>
   /** The memory of the stored peers or tags, viewed as 32-bit words. */
   declare readonly unitInt32s: Int32Array<SharedArrayBuffer>
@@ -75,7 +75,7 @@ export class PeerSetPool {
   constructor(options: {
     uint16sPerUnit: number
     uint16sPerKey: number
-    hashedKeyUint16s: number
+    hashedKeyPrefixUint16Count: number
     allocatorIndex: number
     unitMemory: SharedArrayBuffer
     peerDetailMemory: SharedArrayBuffer | null
@@ -89,7 +89,7 @@ export class PeerSetPool {
   }) {
     this.uint16sPerUnit = options.uint16sPerUnit
     this.uint16sPerKey = options.uint16sPerKey
-    this.hashedKeyUint16s = options.hashedKeyUint16s
+    this.hashedKeyPrefixUint16Count = options.hashedKeyPrefixUint16Count
     this.unitUint16s = new Uint16Array(options.unitMemory)
     this.unitInt32s = new Int32Array(options.unitMemory)
     this.unitDataView = new DataView(options.unitMemory)
@@ -110,17 +110,21 @@ export class PeerSetPool {
   }
 
   /** Number of units (peers or tags) stored in all sets of this family. */
-  get storedCount(): number {
+  get storedPeerOrTagCount(): number {
     return this.controlWords[this.unitCountOffset]!
   }
 
   /** Returns the hash of `lookupKey`. */
   hashLookupKey(): number {
-    return this.hashing.hashUint16s(this.lookupKey, 0, this.hashedKeyUint16s)
+    return this.hashing.hashUint16s(this.lookupKey, 0, this.hashedKeyPrefixUint16Count)
   }
 
   hashStoredKey(unit: number): number {
-    return this.hashing.hashUint16s(this.unitUint16s, unit * this.uint16sPerUnit, this.hashedKeyUint16s)
+    return this.hashing.hashUint16s(
+      this.unitUint16s,
+      unit * this.uint16sPerUnit,
+      this.hashedKeyPrefixUint16Count,
+    )
   }
 
   /**
@@ -130,9 +134,10 @@ export class PeerSetPool {
   findByLookupKey(set: Int32Array, at: number): number {
     const root = set[at]!
     const word = set[at + 1]!
-    const form = setLayoutOf(word)
+    const form = peerSetLayoutOf(word)
     if (form === 0) return -1
-    if (form <= WHOLE_PAGE_SIZE_CLASS) return this.scanForKey(root, Math.min(setSizeOf(word), UNITS_PER_PAGE))
+    if (form <= WHOLE_PAGE_SIZE_CLASS)
+      return this.scanForKey(root, Math.min(peerSetSizeOf(word), UNITS_PER_PAGE))
     const page = this.leafPageForHash(set, at, this.hashLookupKey())
     return this.scanForKey(
       page * UNITS_PER_PAGE,
@@ -150,9 +155,9 @@ export class PeerSetPool {
     const tail = lookupKey[at]! | (lookupKey[at + 1]! << 16)
     const end = first + count
     for (
-      let unit = this.findUnitWithWord(first, end, at, tail);
+      let unit = this.findPeerOrTagContainingWord(first, end, at, tail);
       unit >= 0;
-      unit = this.findUnitWithWord(unit + 1, end, at, tail)
+      unit = this.findPeerOrTagContainingWord(unit + 1, end, at, tail)
     ) {
       let j = 0
       while (j < at && unitUint16s[unit * uint16sPerUnit + j] === lookupKey[j]) j++
@@ -165,7 +170,7 @@ export class PeerSetPool {
    * Returns the first unit (stored peer or tag) in [from, end) that contains the 32-bit `word` at the 16-bit
    * offset `at`, or -1. Also returns -1 if the range is out of bounds.
    */
-  findUnitWithWord(from: number, end: number, at: number, word: number): number {
+  findPeerOrTagContainingWord(from: number, end: number, at: number, word: number): number {
     const { unitDataView, uint16sPerUnit } = this
     if (!(from >= 0 && end * uint16sPerUnit <= this.unitUint16s.length)) return -1
     const step = uint16sPerUnit << 1
@@ -195,9 +200,9 @@ export class PeerSetPool {
     const end = first + n
     const tail = (address >>> 16) | (port << 16)
     for (
-      let unit = this.findUnitWithWord(first, end, 1, tail);
+      let unit = this.findPeerOrTagContainingWord(first, end, 1, tail);
       unit >= 0;
-      unit = this.findUnitWithWord(unit + 1, end, 1, tail)
+      unit = this.findPeerOrTagContainingWord(unit + 1, end, 1, tail)
     )
       if (w[unit * 3] === address) return unit
     return -1
@@ -209,14 +214,14 @@ export class PeerSetPool {
    */
   insertLookupKey(set: Int32Array, at: number): number {
     let word = set[at + 1]!
-    let form = setLayoutOf(word)
-    const size = setSizeOf(word)
+    let form = peerSetLayoutOf(word)
+    const size = peerSetSizeOf(word)
     if (size === SET_SIZE_MASK) return -1
     let unit: number
     if (form <= WHOLE_PAGE_SIZE_CLASS) {
       if (size === CAPACITY_BY_SIZE_CLASS[form]! && !this.growBlock(set, at)) return -1
       word = set[at + 1]!
-      form = setLayoutOf(word)
+      form = peerSetLayoutOf(word)
     }
     if (form <= WHOLE_PAGE_SIZE_CLASS) unit = set[at]! + size
     else {
@@ -253,8 +258,8 @@ export class PeerSetPool {
   /** Removes a unit (peer or tag) from a set. The last unit of the same block or page moves into the gap. */
   removeUnit(set: Int32Array, at: number, unit: number): void {
     const word = set[at + 1]!
-    const form = setLayoutOf(word)
-    const size = setSizeOf(word) - 1
+    const form = peerSetLayoutOf(word)
+    const size = peerSetSizeOf(word) - 1
     this.controlWords[this.unitCountOffset]!--
     if (form <= WHOLE_PAGE_SIZE_CLASS) {
       this.moveUnits(set[at]! + size, unit, 1)
@@ -268,15 +273,15 @@ export class PeerSetPool {
     this.moveUnits(page * UNITS_PER_PAGE + count, unit, 1)
     this.pageAllocator.setLeafMetadata(page, count, this.pageAllocator.localHashDepthOf(page))
     set[at + 1] = (word & ~SET_SIZE_MASK) | size
-    if (size <= MAX_UNITS_FOR_PAGE_MERGE) this.collapseToLinearBlock(set, at)
+    if (size <= MAX_ENTRIES_FOR_PAGE_MERGE) this.collapseToLinearBlock(set, at)
     else this.mergeLeaf(set, at, hash)
   }
 
   /** Empties one set of peers or tags and frees its memory. */
   clearSet(set: Int32Array, at: number): void {
     const word = set[at + 1]!
-    const form = setLayoutOf(word)
-    this.controlWords[this.unitCountOffset]! -= setSizeOf(word)
+    const form = peerSetLayoutOf(word)
+    this.controlWords[this.unitCountOffset]! -= peerSetSizeOf(word)
     if (form > WHOLE_PAGE_SIZE_CLASS) {
       this.forEachLeafPage(set, at, (page) => this.pageAllocator.freeLeaf(page))
       this.directory.free(set[at]!, form - 32)
@@ -291,8 +296,8 @@ export class PeerSetPool {
    * fit.
    */
   rehashSet(set: Int32Array, at: number): number {
-    const size = setSizeOf(set[at + 1]!)
-    if (setLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS) return 0
+    const size = peerSetSizeOf(set[at + 1]!)
+    if (peerSetLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS) return 0
     const { unitUint16s, peerDetailWords, uint16sPerUnit } = this
     const kept = new Uint16Array(size * uint16sPerUnit)
     const savedDetails = new Int32Array(peerDetailWords.length > 0 ? size * PEER_DETAIL_WORDS : 0)
@@ -330,10 +335,10 @@ export class PeerSetPool {
 
   /** Visits every unit (peer or tag) of a set in a deterministic order. The set must not change meanwhile. */
   forEachUnit(set: Int32Array, at: number, visit: (unit: number) => void): void {
-    const form = setLayoutOf(set[at + 1]!)
+    const form = peerSetLayoutOf(set[at + 1]!)
     if (form === 0) return
     if (form <= WHOLE_PAGE_SIZE_CLASS) {
-      const n = setSizeOf(set[at + 1]!)
+      const n = peerSetSizeOf(set[at + 1]!)
       for (let i = 0; i < n; i++) visit(set[at]! + i)
     } else
       this.forEachLeafPage(set, at, (page) => {
@@ -343,12 +348,14 @@ export class PeerSetPool {
 
   /** Returns the leaf page that holds the keys with this hash, in a set that uses extendible hashing. */
   leafPageForHash(set: Int32Array, at: number, hash: number): number {
-    return this.directory.directoryWords[set[at]! + directorySlotOf(hash, setLayoutOf(set[at + 1]!) - 32)]!
+    return this.directory.directoryWords[
+      set[at]! + directorySlotOf(hash, peerSetLayoutOf(set[at + 1]!) - 32)
+    ]!
   }
 
   forEachLeafPage(set: Int32Array, at: number, visit: (page: number) => void): void {
     const root = set[at]!
-    const depth = setLayoutOf(set[at + 1]!) - 32
+    const depth = peerSetLayoutOf(set[at + 1]!) - 32
     for (let slot = 0; slot < 1 << depth; ) {
       const page = this.directory.directoryWords[root + slot]!
       const span = 1 << Math.max(0, depth - this.pageAllocator.localHashDepthOf(page))
@@ -380,8 +387,8 @@ export class PeerSetPool {
   }
 
   private growBlock(set: Int32Array, at: number): boolean {
-    const form = setLayoutOf(set[at + 1]!)
-    const size = setSizeOf(set[at + 1]!)
+    const form = peerSetLayoutOf(set[at + 1]!)
+    const size = peerSetSizeOf(set[at + 1]!)
     if (form === WHOLE_PAGE_SIZE_CLASS) return this.convertToExtendibleHash(set, at)
     const unit = this.pageAllocator.allocateBlock(form + 1)
     if (unit < 0) return false
@@ -393,8 +400,8 @@ export class PeerSetPool {
   }
 
   private shrinkBlock(set: Int32Array, at: number): void {
-    const form = setLayoutOf(set[at + 1]!)
-    const size = setSizeOf(set[at + 1]!)
+    const form = peerSetLayoutOf(set[at + 1]!)
+    const size = peerSetSizeOf(set[at + 1]!)
     if (size === 0) {
       this.pageAllocator.freeBlock(set[at]!, form)
       set[at] = 0
@@ -422,7 +429,7 @@ export class PeerSetPool {
       this.directory.free(offset, 0)
       return false
     }
-    const size = setSizeOf(set[at + 1]!)
+    const size = peerSetSizeOf(set[at + 1]!)
     this.moveUnits(set[at]!, page * UNITS_PER_PAGE, size)
     this.pageAllocator.setLeafMetadata(page, size, 0)
     this.pageAllocator.freeBlock(set[at]!, WHOLE_PAGE_SIZE_CLASS)
@@ -436,7 +443,7 @@ export class PeerSetPool {
   private reserveUnitInLeafPage(set: Int32Array, at: number): number {
     const hash = this.hashLookupKey()
     for (;;) {
-      const depth = setLayoutOf(set[at + 1]!) - 32
+      const depth = peerSetLayoutOf(set[at + 1]!) - 32
       const page = this.directory.directoryWords[set[at]! + directorySlotOf(hash, depth)]!
       const count = this.pageAllocator.unitCountOf(page)
       if (count < UNITS_PER_PAGE) {
@@ -449,7 +456,7 @@ export class PeerSetPool {
   }
 
   private doubleDirectory(set: Int32Array, at: number): boolean {
-    const form = setLayoutOf(set[at + 1]!)
+    const form = peerSetLayoutOf(set[at + 1]!)
     const depth = form - 32
     if (depth >= MAX_HASH_DIRECTORY_DEPTH) return false
     const offset = this.directory.allocate(depth + 1)
@@ -463,13 +470,13 @@ export class PeerSetPool {
     }
     this.directory.free(from, depth)
     set[at] = offset
-    set[at + 1] = setSizeOf(set[at + 1]!) | ((form + 1) << 26)
+    set[at + 1] = peerSetSizeOf(set[at + 1]!) | ((form + 1) << 26)
     return true
   }
 
   /** Splits a full leaf page of the extendible hash table in two, by the next bit of each unit's hash. */
   private splitLeaf(set: Int32Array, at: number, page: number, hash: number): boolean {
-    const depth = setLayoutOf(set[at + 1]!) - 32
+    const depth = peerSetLayoutOf(set[at + 1]!) - 32
     const local = this.pageAllocator.localHashDepthOf(page)
     const sibling = this.pageAllocator.allocateLeaf(local + 1)
     if (sibling < 0) return false
@@ -496,7 +503,7 @@ export class PeerSetPool {
    * empty.
    */
   private mergeLeaf(set: Int32Array, at: number, hash: number): void {
-    const depth = setLayoutOf(set[at + 1]!) - 32
+    const depth = peerSetLayoutOf(set[at + 1]!) - 32
     const root = set[at]!
     const slot = directorySlotOf(hash, depth)
     const page = this.directory.directoryWords[root + slot]!
@@ -507,7 +514,7 @@ export class PeerSetPool {
     const buddy = this.directory.directoryWords[root + (mine ^ 1) * span]!
     const a = this.pageAllocator.unitCountOf(page)
     const b = this.pageAllocator.unitCountOf(buddy)
-    if (this.pageAllocator.localHashDepthOf(buddy) !== local || a + b > MAX_UNITS_FOR_PAGE_MERGE) return
+    if (this.pageAllocator.localHashDepthOf(buddy) !== local || a + b > MAX_ENTRIES_FOR_PAGE_MERGE) return
     this.moveUnits(buddy * UNITS_PER_PAGE, page * UNITS_PER_PAGE + a, b)
     this.pageAllocator.setLeafMetadata(page, a + b, local - 1)
     this.pageAllocator.freeLeaf(buddy)
@@ -521,7 +528,7 @@ export class PeerSetPool {
    */
   private collapseToLinearBlock(set: Int32Array, at: number): void {
     const word = set[at + 1]!
-    const size = setSizeOf(word)
+    const size = peerSetSizeOf(word)
     let kind = 1
     while (CAPACITY_BY_SIZE_CLASS[kind]! < size + 1) kind++
     const unit = this.pageAllocator.allocateBlock(kind)
@@ -533,7 +540,7 @@ export class PeerSetPool {
       filled += n
     })
     this.forEachLeafPage(set, at, (page) => this.pageAllocator.freeLeaf(page))
-    this.directory.free(set[at]!, setLayoutOf(word) - 32)
+    this.directory.free(set[at]!, peerSetLayoutOf(word) - 32)
     set[at] = unit
     set[at + 1] = size | (kind << 26)
   }

@@ -18,7 +18,7 @@ import { Announcer } from '../queries/announce.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { DENY_LIST, isTorrentAllowed } from './access.ts'
 import { IPV6_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
-import { setLayoutOf, setSizeOf } from './family.ts'
+import { peerSetLayoutOf, peerSetSizeOf } from './family.ts'
 import { mixWordIntoHash } from './hashing.ts'
 import {
   allocateTableBuffers,
@@ -119,11 +119,11 @@ class HashingHarness {
   /** Returns the directory depth of a swarm's leecher set. */
   leecherDirectoryDepth(hash: readonly number[]): number {
     const k = this.store.findTorrentOffset(Int32Array.from(hash), 0)
-    return Math.max(0, setLayoutOf(this.store.torrentRecords[k + IPV4_LEECHER_SET_OFFSET + 1]!) - 32)
+    return Math.max(0, peerSetLayoutOf(this.store.torrentRecords[k + IPV4_LEECHER_SET_OFFSET + 1]!) - 32)
   }
 
   ipv4LeecherCount(hash: readonly number[]): number {
-    return setSizeOf(
+    return peerSetSizeOf(
       this.store.torrentRecords[
         this.store.findTorrentOffset(Int32Array.from(hash), 0) + IPV4_LEECHER_SET_OFFSET + 1
       ]!,
@@ -319,7 +319,7 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
     assert.ok(left.seederCountOf(k) >= 0 && left.leecherCountOf(k) >= 0)
   one.applyChanges(peers, KIND_REMOVE_PEER)
   assert.equal(one.store.peerCount, 0)
-  assert.equal(one.store.identityTags.storedCount, 0)
+  assert.equal(one.store.identityTags.storedPeerOrTagCount, 0)
 })
 
 test('two tables with the same contents and different hash keys produce identical backups', async () => {

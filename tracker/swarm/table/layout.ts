@@ -138,7 +138,7 @@ export const COUNTER_HELP = {
   duplicate_publications: 'Publications ignored because the torrent was already published',
   publications_refused_full: 'Publications not stored because the table was full',
   restores: 'Restores from a backup into the running cluster',
-  websocket_owners_ended: 'Replica runs that ended, which causes their WebSocket peers to be removed',
+  websocket_owners_ended: 'Times that a replica stopped owning WebSocket peers, as after a restart',
   websocket_owners_refused_full:
     'Times that no slot was free to record a replica as the owner of WebSocket peers',
   credentials_refused: 'Changes to passkeys, client keys or tokens that could not be applied',
@@ -184,7 +184,7 @@ export const ALLOCATOR_PARTIAL_PAGES_OFFSET = 4
  * Offset of the last applied batch of changes for each of up to 64 members. Each has 4 words: member ID (low,
  * high), incarnation (which increases with each restart) and batch number.
  */
-export const CTRL_LAST_BATCHES_OFFSET = 256
+export const CTRL_LAST_BATCH_PER_MEMBER_OFFSET = 256
 export const MAX_BATCH_TRACKED_MEMBERS = 64
 /**
  * Bootstrap data: the cluster ID in words 0-3, the hash seed in word 5, and a bootstrapped flag in word 6.
@@ -212,7 +212,7 @@ export const CTRL_CREDENTIALS_OFFSET = 656
  * Offset of the generation of the passkey signing key. The next constant locates that key, its predecessor
  * and the secret for client keys, with 8 words each.
  */
-export const CTRL_PASSKEY_GENERATION_OFFSET = 660
+export const CTRL_SIGNING_KEY_GENERATION_OFFSET = 660
 export const CTRL_SIGNING_KEYS_OFFSET = 664
 export const ALL_SIGNING_KEYS_WORDS = 24
 /**
@@ -297,9 +297,9 @@ export type StoreBuffers = {
  * Word offsets in `countsBeforeWrite`, which holds a swarm's counts from before the write that is in
  * progress.
  */
-export const PREVIOUS_SEEDERS_OFFSET = 0
-export const PREVIOUS_LEECHERS_OFFSET = 1
-export const PREVIOUS_COMPLETED_OFFSET = 2
+export const SEEDERS_BEFORE_WRITE_OFFSET = 0
+export const LEECHERS_BEFORE_WRITE_OFFSET = 1
+export const COMPLETED_BEFORE_WRITE_OFFSET = 2
 
 /** Maximum number of passkeys, client keys and tokens together. */
 export const MAX_CREDENTIALS = 65_536
@@ -336,7 +336,7 @@ export const accessSlotCount = (entries: number): number => {
 }
 
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
-const MEMORY_FRACTIONS_BY_AREA = [0.27, 0.43, 0.15, 0.05] as const
+const MEMORY_FRACTIONS_BY_TABLE_PART = [0.27, 0.43, 0.15, 0.05] as const
 /**
  * The memory fractions for torrents, IPv4 peers, IPv6 peers and publications in clusters bootstrapped by
  * release 0.1 or 0.2, which had no publications.
@@ -350,7 +350,7 @@ const LEGACY_MEMORY_FRACTIONS = [0.3, 0.45, 0.15, 0] as const
  */
 export function tableLimitsForMemory(bytes: number, details: boolean, publications = true): TableLimits {
   const extra = details ? PEER_DETAIL_BYTES : 0
-  const [torrents, four, six, names] = publications ? MEMORY_FRACTIONS_BY_AREA : LEGACY_MEMORY_FRACTIONS
+  const [torrents, four, six, names] = publications ? MEMORY_FRACTIONS_BY_TABLE_PART : LEGACY_MEMORY_FRACTIONS
   const pages = (share: number, unit: number) =>
     Math.max(
       64,

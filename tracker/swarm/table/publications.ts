@@ -35,8 +35,8 @@ const PRIVATE_TORRENT_FLAG = 0x100
 const PUBLISHED_WITH_TOKEN_FLAG = 0x200
 
 const RECORD_HEADER_WORDS = 10
-const FIRST_BLOCK_NAME_OFFSET = 7
-const NEXT_BLOCK_NAME_OFFSET = 1
+const NAME_OFFSET_IN_FIRST_BLOCK = 7
+const NAME_OFFSET_IN_LATER_BLOCKS = 1
 const PUBLICATIONS_BUFFER_INDEX = bufferIndexOf('publicationBlocks')
 
 export type Publication = {
@@ -98,8 +98,8 @@ export const wasPublishedWithToken = (words: Int32Array, at: number): boolean =>
 const blockCountForName = (nameBytes: number): number =>
   1 +
   Math.ceil(
-    Math.max(0, nameBytes - (TORRENT_RECORD_WORDS - FIRST_BLOCK_NAME_OFFSET) * 4) /
-      ((TORRENT_RECORD_WORDS - NEXT_BLOCK_NAME_OFFSET) * 4),
+    Math.max(0, nameBytes - (TORRENT_RECORD_WORDS - NAME_OFFSET_IN_FIRST_BLOCK) * 4) /
+      ((TORRENT_RECORD_WORDS - NAME_OFFSET_IN_LATER_BLOCKS) * 4),
   )
 
 /**
@@ -123,7 +123,7 @@ export function writePublication(store: Store, k: number, words: Int32Array, at:
       P[b + 6] = Math.floor(store.timeMs / 1000)
     }
     for (
-      let to = i === 0 ? FIRST_BLOCK_NAME_OFFSET : NEXT_BLOCK_NAME_OFFSET;
+      let to = i === 0 ? NAME_OFFSET_IN_FIRST_BLOCK : NAME_OFFSET_IN_LATER_BLOCKS;
       to < TORRENT_RECORD_WORDS && done < nameWords;
       to++
     )
@@ -156,7 +156,7 @@ function allocateBlocks(store: Store, count: number): number[] | null {
     taken.push(number)
   }
   for (const number of taken) {
-    copyOnWrite(store, number)
+    copyBlockBeforeWrite(store, number)
     P[number * TORRENT_RECORD_WORDS] = 0
   }
   return taken
@@ -171,7 +171,7 @@ export function freePublication(store: Store, k: number): void {
   while (number >= 0) {
     const b = number * TORRENT_RECORD_WORDS
     const next = P[b]! - 1
-    copyOnWrite(store, number)
+    copyBlockBeforeWrite(store, number)
     P.fill(0, b, b + TORRENT_RECORD_WORDS)
     P[b] = c[CTRL_METADATA_FREE_LIST_OFFSET]!
     c[CTRL_METADATA_FREE_LIST_OFFSET] = number + 1
@@ -181,7 +181,7 @@ export function freePublication(store: Store, k: number): void {
   c[CTRL_PUBLISHED_COUNT_OFFSET]!--
 }
 
-function copyOnWrite(store: Store, number: number): void {
+function copyBlockBeforeWrite(store: Store, number: number): void {
   if (store.cow.isSnapshotActive)
     store.cow.copyBeforeWrite(
       PUBLICATIONS_BUFFER_INDEX,
@@ -253,7 +253,7 @@ export function readPublicationWords(store: Store, k: number, to: Int32Array): b
   let b = first
   for (let i = blockCountForName(nameBytes); i > 0 && b >= 0 && b + TORRENT_RECORD_WORDS <= P.length; i--) {
     for (
-      let from = b === first ? FIRST_BLOCK_NAME_OFFSET : NEXT_BLOCK_NAME_OFFSET;
+      let from = b === first ? NAME_OFFSET_IN_FIRST_BLOCK : NAME_OFFSET_IN_LATER_BLOCKS;
       from < TORRENT_RECORD_WORDS && done < end;
       from++
     )

@@ -14,7 +14,7 @@ import {
   readBootstrapRecord,
   settingsEntry,
 } from '../entries/entry.ts'
-import { clusterIdOf, EntryApplier, MAX_CLOCK_STEP_MS } from '../machine/apply.ts'
+import { clusterIdOf, EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../machine/apply.ts'
 import { ANNOUNCE_DENIED, ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from '../queries/announce.ts'
 import {
   type AccessOperation,
@@ -159,7 +159,7 @@ test('cluster time only moves forward, by a bounded step per entry', () => {
   w.apply.apply(buildBatchEntry(2, [], 900))
   assert.equal(w.store.timeMs, 1500)
   w.apply.apply(buildBatchEntry(3, [], 10_000_000))
-  assert.equal(w.store.timeMs, 1500 + MAX_CLOCK_STEP_MS)
+  assert.equal(w.store.timeMs, 1500 + MAX_CLOCK_ADVANCE_PER_ENTRY_MS)
 })
 
 test('the deny list overrides the allow list, old list revisions are ignored, and a denied swarm is emptied', () => {
@@ -255,7 +255,7 @@ test('a connection ID is valid on every member, only for its address, for two ti
   let number = 0
   const at = (w: ReturnType<typeof createBootstrappedTable>, ms: number) => {
     for (let t = w.store.timeMs; t < ms; ) {
-      t = Math.min(ms, t + MAX_CLOCK_STEP_MS)
+      t = Math.min(ms, t + MAX_CLOCK_ADVANCE_PER_ENTRY_MS)
       w.apply.apply(buildBatchEntry(++number, [], t, w === a ? 1 : 2))
     }
   }

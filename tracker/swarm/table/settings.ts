@@ -86,7 +86,7 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
  * Resets the settings that the given cluster version does not support to their defaults, because older
  * members would not read them.
  */
-export const settingsForClusterVersion = <S extends Partial<Settings>>(level: number, settings: S): S => ({
+export const withUnsupportedSettingsReset = <S extends Partial<Settings>>(level: number, settings: S): S => ({
   ...settings,
   ...(level < 3 ? { publish: DEFAULT_SETTINGS.publish, lsd: DEFAULT_SETTINGS.lsd } : {}),
   ...(level < 4 ? { passkeys: DEFAULT_SETTINGS.passkeys } : {}),

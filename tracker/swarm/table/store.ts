@@ -11,9 +11,9 @@ import { PageAllocator } from './pages.ts'
 import { readSettings, type Settings } from './settings.ts'
 
 const {
-  PREVIOUS_COMPLETED_OFFSET,
-  PREVIOUS_LEECHERS_OFFSET,
-  PREVIOUS_SEEDERS_OFFSET,
+  COMPLETED_BEFORE_WRITE_OFFSET,
+  LEECHERS_BEFORE_WRITE_OFFSET,
+  SEEDERS_BEFORE_WRITE_OFFSET,
   ACCOUNT_WORDS,
   CTRL_ACCESS_LISTS_OFFSET,
   CTRL_ACCOUNTS_OFFSET,
@@ -144,7 +144,7 @@ export class Store {
       new PeerSetPool({
         uint16sPerUnit,
         uint16sPerKey,
-        hashedKeyUint16s: number === 2 ? 2 : uint16sPerKey,
+        hashedKeyPrefixUint16Count: number === 2 ? 2 : uint16sPerKey,
         allocatorIndex: number,
         unitMemory: buffers[names[0]] as SharedArrayBuffer,
         peerDetailMemory: names[2] === null ? null : buffers[names[2]],
@@ -179,14 +179,14 @@ export class Store {
    * (tracker/swarm/machine/prefetch.ts).
    */
   findTorrentOffset(words: Int32Array, at: number, guess = -1): number {
-    return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
+    return guess >= 0 && this.torrentRecordHasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
   }
 
   /**
    * True if the torrent record `k` is in use and has the info_hash at words[at]. It loads the seqlock
    * sequence first, because the record may be reused for another torrent at any time.
    */
-  private hasInfoHash(k: number, words: Int32Array, at: number): boolean {
+  private torrentRecordHasInfoHash(k: number, words: Int32Array, at: number): boolean {
     const T = this.torrentRecords
     this.lastLookupSeqlockValue = Atomics.load(T, k + TORRENT_SEQLOCK_OFFSET)
     const head = (T[k]! ^ words[at]!) | (T[k + 1]! ^ words[at + 1]!) | (T[k + 2]! ^ words[at + 2]!)
@@ -215,7 +215,7 @@ export class Store {
       const entry = index[base + slot]!
       if (entry === 0) return -1
       const k = (entry - 1) * TORRENT_RECORD_WORDS
-      if (entry > 0 && T[k] === words[at] && this.hasInfoHash(k, words, at)) return k
+      if (entry > 0 && T[k] === words[at] && this.torrentRecordHasInfoHash(k, words, at)) return k
       slot = (slot + 1) & mask
     }
     return -1
@@ -320,9 +320,9 @@ export class Store {
    */
   saveSwarmCountsBeforeWrite(k: number): void {
     const { countsBeforeWrite } = this
-    countsBeforeWrite[PREVIOUS_SEEDERS_OFFSET] = this.seederCountOf(k)
-    countsBeforeWrite[PREVIOUS_LEECHERS_OFFSET] = this.leecherCountOf(k)
-    countsBeforeWrite[PREVIOUS_COMPLETED_OFFSET] = this.downloadCountOf(k)
+    countsBeforeWrite[SEEDERS_BEFORE_WRITE_OFFSET] = this.seederCountOf(k)
+    countsBeforeWrite[LEECHERS_BEFORE_WRITE_OFFSET] = this.leecherCountOf(k)
+    countsBeforeWrite[COMPLETED_BEFORE_WRITE_OFFSET] = this.downloadCountOf(k)
   }
 
   get timeMs(): number {
@@ -343,7 +343,7 @@ export class Store {
 
   /** Number of stored peers, including WebSocket peers. A dual-stack client counts twice. */
   get peerCount(): number {
-    return this.peers4.storedCount + this.peers6.storedCount
+    return this.peers4.storedPeerOrTagCount + this.peers6.storedPeerOrTagCount
   }
 
   /** Number of stored WebSocket peers. */
@@ -366,8 +366,8 @@ export class Store {
     const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL_FRACTION
     if (full(this.controlWords[CTRL_TORRENT_COUNT_OFFSET]!, torrents)) return true
     return (
-      full(this.peers4.storedCount, pages4 * UNITS_PER_PAGE) ||
-      full(this.peers6.storedCount, pages6 * UNITS_PER_PAGE)
+      full(this.peers4.storedPeerOrTagCount, pages4 * UNITS_PER_PAGE) ||
+      full(this.peers6.storedPeerOrTagCount, pages6 * UNITS_PER_PAGE)
     )
   }
 

@@ -7,7 +7,7 @@ import { type Client, Code, ConnectError, createClient, type Interceptor } from 
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { DEPRECATED_METHODS } from '@skep/wire/proto/aliases.ts'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { forwardToLeader } from './leader.ts'
+import { leaderForwardingInterceptor } from './leader.ts'
 
 export type ClusterClient = Client<typeof Cluster>
 
@@ -21,8 +21,8 @@ export function clusterClient(
   secure: AgentOptions | null = null,
 ): ClusterClient {
   const interceptors: Interceptor[] = [
-    forwardToLeader(() => client.status({})),
-    retryWithDeprecatedName,
+    leaderForwardingInterceptor(() => client.status({})),
+    retryWithDeprecatedRpcName,
     bearerInterceptor(tokens),
   ]
   const more = secure === null ? {} : { nodeOptions: secure }
@@ -34,7 +34,7 @@ export function clusterClient(
 }
 
 /** Retries under a method's deprecated name if an older replica does not know the current one. */
-const retryWithDeprecatedName: Interceptor = (next) => (request) =>
+const retryWithDeprecatedRpcName: Interceptor = (next) => (request) =>
   next(request).catch((error: unknown) => {
     const old = DEPRECATED_METHODS[request.method.name]
     if (old === undefined || ConnectError.from(error).code !== Code.Unimplemented) throw error

@@ -22,7 +22,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type AnnouncePorts, announcePortsOf, announceTiersOf, memberAnnounceEndpoints } from './endpoints.ts'
 
-const MESSAGE_SCHEMAS = {
+const PROTO_SCHEMAS_BY_OUTPUT_KIND = {
   status: StatusResponseSchema,
   raft: RaftSchema,
   event: EventsResponseSchema,
@@ -34,11 +34,11 @@ const MESSAGE_SCHEMAS = {
 
 /** Formats a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
 export function formatProtoJson(
-  kind: keyof typeof MESSAGE_SCHEMAS,
+  kind: keyof typeof PROTO_SCHEMAS_BY_OUTPUT_KIND,
   message: object,
   indented = true,
 ): string {
-  const value: JsonValue = messageToJson(MESSAGE_SCHEMAS[kind], message as never, {
+  const value: JsonValue = messageToJson(PROTO_SCHEMAS_BY_OUTPUT_KIND[kind], message as never, {
     alwaysEmitImplicit: true,
   })
   return JSON.stringify(value, null, indented ? 2 : 0)
@@ -162,7 +162,10 @@ const MEMBER_COLUMN_TITLES = [
   'member ID',
 ] as const
 
-/** Formats the members as seen by one replica. `-` marks values that only the leader knows. */
+/**
+ * Formats the members as seen by one replica. `-` marks a value that does not apply or that this replica does
+ * not know. For example, only the leader knows the lag.
+ */
 export function formatMembersTable({ raft, warnings }: StatusResponse): string {
   const { members = [], leaderId = 0n, transfers = [], pendingReason = '' } = raft ?? {}
   const isLeader = members.some((m) => m.self && m.id === leaderId)

@@ -5,7 +5,7 @@ import { Code, ConnectError, type Interceptor } from '@connectrpc/connect'
 import { Cluster, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
 /** Returns the forwarding interceptor. `status` queries the replica that the client is connected to. */
-export const forwardToLeader =
+export const leaderForwardingInterceptor =
   (status: () => Promise<StatusResponse>): Interceptor =>
   (next) =>
   async (request) => {

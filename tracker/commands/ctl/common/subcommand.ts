@@ -6,7 +6,7 @@ import type { Command } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import {
-  controlToken,
+  deriveControlApiToken,
   NetworkKeyError,
   networkKeyPath,
   readNetworkKeys,
@@ -87,7 +87,7 @@ export async function runSubcommand(
 
 async function readControlTokens(path: string, optional: boolean): Promise<readonly string[]> {
   try {
-    return (await readNetworkKeys(path)).keys.map(controlToken)
+    return (await readNetworkKeys(path)).keys.map(deriveControlApiToken)
   } catch (error) {
     if (optional) return []
     throw error

@@ -4,7 +4,7 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 
 /** Appends the closest existing name to a NotFound error. Returns other errors unchanged. */
-export async function withNameSuggestion(
+export async function addClosestNameToNotFoundError(
   error: unknown,
   name: string,
   all: () => Promise<readonly { readonly name: string }[]>,

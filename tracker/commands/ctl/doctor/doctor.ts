@@ -151,11 +151,11 @@ export async function checkMemberConnections(
     connectionFindings.push(goodFinding(`connected to ${others.map((m) => m.name).join(', ')}`))
   return [
     ...connectionFindings,
-    ...(await Promise.all(others.flatMap((m) => checkMemberHostname(m, find)))).flat(),
+    ...(await Promise.all(others.flatMap((m) => checkMemberHostnameResolves(m, find)))).flat(),
   ]
 }
 
-function checkMemberHostname(
+function checkMemberHostnameResolves(
   { address }: Member,
   find: (host: string) => Promise<unknown>,
 ): Promise<DoctorFinding[]>[] {
@@ -202,9 +202,7 @@ async function checkNetworkKey(config: TrackerConfig): Promise<DoctorFinding> {
     // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
     if ((modeAndOwner.mode & 0o027) !== 0)
       return warningFinding(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
-    return goodFinding(
-      `network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`,
-    )
+    return goodFinding(`network key ${path}${keys.length === 1 ? '' : `, a file with ${keys.length} keys`}`)
   } catch (error) {
     const missing = (error as NodeJS.ErrnoException).code === 'ENOENT'
     return warningFinding(

@@ -43,7 +43,7 @@ export function memoryFinding(
   const availableText = `${limitSource} ${formatMebibytes(available)}`
   if (capacityBytes === null) return goodFinding(`${availableText} of memory`)
   const requiredBytes = capacityBytes + PROCESS_MEMORY_OVERHEAD_BYTES
-  const message = `a full table and the process need ${formatMebibytes(requiredBytes)}; ${availableText}`
+  const message = `a replica with a full swarm table needs ${formatMebibytes(requiredBytes)}; ${availableText}`
   if (available >= requiredBytes) return goodFinding(message)
   return warningFinding(
     `${message}: the process would be killed before the table is full`,

@@ -26,7 +26,7 @@ export function writeAnnounceChangeRecord(
   passkeyNumber: number,
   details: boolean,
 ): void {
-  const { peerId: id, infoHashWords, key, transferByteCounts } = query
+  const { peerId: id, infoHashWords, key, downloadedLeftUploadedWords } = query
   const detailed = details || passkeyNumber !== 0
   const flags =
     (v6 ? IPV6_FLAG : 0) |
@@ -40,5 +40,5 @@ export function writeAnnounceChangeRecord(
   if (!detailed) return
   for (let i = 0; i < 5; i++) record[CHANGE_PEER_DETAILS_OFFSET + i] = id[i]!
   record[CHANGE_PEER_DETAILS_OFFSET + 5] = key
-  for (let i = 0; i < 6; i++) record[CHANGE_PEER_DETAILS_OFFSET + 6 + i] = transferByteCounts[i]!
+  for (let i = 0; i < 6; i++) record[CHANGE_PEER_DETAILS_OFFSET + 6 + i] = downloadedLeftUploadedWords[i]!
 }

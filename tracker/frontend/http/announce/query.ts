@@ -53,7 +53,7 @@ export const swapBytes32 = (n: number): number =>
   (n << 24) | ((n & 0xff00) << 8) | ((n >>> 8) & 0xff00) | ((n >>> 24) & 0xff)
 
 /** The parameter name that precedes the signature at the end of a signed query. */
-const SIGNATURE_PREFIX = '&mac='
+const MAC_PARAMETER_PREFIX = '&mac='
 
 /** A parsed announce. The object is reused for each request. */
 export class AnnounceQuery {
@@ -73,17 +73,17 @@ export class AnnounceQuery {
   compact = true
   noPeerId = false
   /** The byte counts `downloaded`, `left` and `uploaded`, each as a big-endian 64-bit number (BEP 15). */
-  readonly transferByteCounts = new Int32Array(6)
+  readonly downloadedLeftUploadedWords = new Int32Array(6)
   /** The request's passkey or signature. */
   readonly credential = new PresentedCredential()
 
   private readonly infoHashBytes = new Uint8Array(this.infoHashWords.buffer)
   private readonly peerIdBytes = new Uint8Array(this.peerId.buffer)
 
-  private hashes = 0
+  private infoHashParameterCount = 0
   private peerIdParameterCount = 0
   /** 0 if the client is a seeder. 1 if it is not, or if `left` is missing or not a number. */
-  private leecherFlag = 1
+  private oneIfLeecher = 1
   private isCompletedEvent = false
   private isStartedEvent = false
   private isStoppedEvent = false
@@ -115,8 +115,8 @@ export class AnnounceQuery {
     this.compact = true
     this.noPeerId = true
     for (const [i, amount] of [downloaded, left ?? 0n, uploaded].entries()) {
-      this.transferByteCounts[i * 2] = swapBytes32(Number(amount >> 32n))
-      this.transferByteCounts[i * 2 + 1] = swapBytes32(Number(amount & 0xffffffffn))
+      this.downloadedLeftUploadedWords[i * 2] = swapBytes32(Number(amount >> 32n))
+      this.downloadedLeftUploadedWords[i * 2 + 1] = swapBytes32(Number(amount & 0xffffffffn))
     }
     this.changeKindAndFlags =
       (event === 'stopped' ? KIND_REMOVE_PEER : KIND_PUT_PEER) |
@@ -135,10 +135,10 @@ export class AnnounceQuery {
     this.numwant = -1
     this.compact = true
     this.noPeerId = false
-    this.transferByteCounts.fill(0)
-    this.hashes = 0
+    this.downloadedLeftUploadedWords.fill(0)
+    this.infoHashParameterCount = 0
     this.peerIdParameterCount = 0
-    this.leecherFlag = 1
+    this.oneIfLeecher = 1
     this.isCompletedEvent = false
     this.isStartedEvent = false
     this.isStoppedEvent = false
@@ -147,7 +147,11 @@ export class AnnounceQuery {
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
       let error: QueryError | null
-      if (!lastParameterHadPercent || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
+      if (
+        !lastParameterHadPercentSign ||
+        text.startsWith('info_hash=', at) ||
+        text.startsWith('peer_id=', at)
+      )
         error = this.parseParameter(text, at, next)
       else {
         const decoded = percentDecodeParameter(text.slice(at, next))
@@ -156,12 +160,12 @@ export class AnnounceQuery {
       if (error !== null) return error
       at = next + 1
     }
-    if (this.hashes === 0) return NO_INFO_HASH
+    if (this.infoHashParameterCount === 0) return NO_INFO_HASH
     if (this.peerIdParameterCount === 0) return BAD_PEER_ID
     if (this.port < 0 || this.port > 65535) return BAD_PORT
     this.changeKindAndFlags =
       (this.isStoppedEvent ? KIND_REMOVE_PEER : KIND_PUT_PEER) |
-      (this.leecherFlag === 0 ? SEEDER_FLAG : 0) |
+      (this.oneIfLeecher === 0 ? SEEDER_FLAG : 0) |
       (this.isCompletedEvent ? COMPLETED_EVENT_FLAG : 0) |
       (this.isStartedEvent ? STARTED_EVENT_FLAG : 0)
     return null
@@ -172,30 +176,31 @@ export class AnnounceQuery {
     switch (text.charCodeAt(at)) {
       case 0x69: // i
         if (text.startsWith('info_hash=', at)) {
-          if (percentDecodeId(text, at + 10, next, this.infoHashBytes, 0) !== 20) return BAD_INFO_HASH
-          this.hashes++
+          if (percentDecode20ByteId(text, at + 10, next, this.infoHashBytes, 0) !== 20) return BAD_INFO_HASH
+          this.infoHashParameterCount++
         }
         break
       case 0x70: // p
         if (text.startsWith('port=', at)) this.port = parseClampedDecimal(text, at + 5, next, 65536)
         else if (text.startsWith('peer_id=', at)) {
-          if (percentDecodeId(text, at + 8, next, this.peerIdBytes, 0) !== 20) return BAD_PEER_ID
+          if (percentDecode20ByteId(text, at + 8, next, this.peerIdBytes, 0) !== 20) return BAD_PEER_ID
           this.peerIdParameterCount++
         }
         break
       case 0x6c: // l
         if (text.startsWith('left=', at)) {
-          const left = parseByteCount64(text, at + 5, next, this.transferByteCounts, 2)
+          const left = parseByteCount64(text, at + 5, next, this.downloadedLeftUploadedWords, 2)
           // Treat an empty or non-numeric `left` parameter as absent.
-          if (left >= 0) this.leecherFlag = left
+          if (left >= 0) this.oneIfLeecher = left
         }
         break
       case 0x64: // d
         if (text.startsWith('downloaded=', at))
-          parseByteCount64(text, at + 11, next, this.transferByteCounts, 0)
+          parseByteCount64(text, at + 11, next, this.downloadedLeftUploadedWords, 0)
         break
       case 0x75: // u
-        if (text.startsWith('uploaded=', at)) parseByteCount64(text, at + 9, next, this.transferByteCounts, 4)
+        if (text.startsWith('uploaded=', at))
+          parseByteCount64(text, at + 9, next, this.downloadedLeftUploadedWords, 4)
         break
       case 0x65: // e
         if (text.startsWith('event=stopped', at)) this.isStoppedEvent = next === at + 13
@@ -223,9 +228,9 @@ export class AnnounceQuery {
 
 /** A parsed scrape. The object is reused for each request. */
 export class ScrapeQuery {
-  readonly hashes = new Int32Array(MAX_SCRAPE_HASHES * 5)
-  readonly infoHashBytes = new Uint8Array(this.hashes.buffer)
-  /** Number of info_hashes in `hashes`, at five words each. */
+  readonly infoHashWords = new Int32Array(MAX_SCRAPE_HASHES * 5)
+  readonly infoHashBytes = new Uint8Array(this.infoHashWords.buffer)
+  /** Number of info_hashes in `infoHashWords`, at five words each. */
   infoHashCount = 0
   /** The request's passkey or signature. */
   readonly credential = new PresentedCredential()
@@ -253,7 +258,7 @@ export class ScrapeQuery {
       let last = next
       if (!text.startsWith('info_hash=', at)) {
         value = -1
-        if (lastParameterHadPercent) {
+        if (lastParameterHadPercentSign) {
           decoded = percentDecodeParameter(text.slice(at, next))
           if (decoded.startsWith('info_hash=')) value = 10
           last = decoded.length
@@ -261,7 +266,7 @@ export class ScrapeQuery {
       }
       if (value >= 0) {
         if (this.infoHashCount === MAX_SCRAPE_HASHES) return BAD_INFO_HASH
-        if (percentDecodeId(decoded, value, last, this.infoHashBytes, this.infoHashCount * 20) !== 20)
+        if (percentDecode20ByteId(decoded, value, last, this.infoHashBytes, this.infoHashCount * 20) !== 20)
           return BAD_INFO_HASH
         this.infoHashCount++
       }
@@ -272,17 +277,17 @@ export class ScrapeQuery {
 }
 
 const queryEndsInSignature = (text: string, end: number): boolean =>
-  text.startsWith(SIGNATURE_PREFIX, end - SIGNATURE_LENGTH - SIGNATURE_PREFIX.length)
+  text.startsWith(MAC_PARAMETER_PREFIX, end - SIGNATURE_LENGTH - MAC_PARAMETER_PREFIX.length)
 
 /** True if the query parameter that `endOfParameter` last scanned contains a percent sign. */
-let lastParameterHadPercent = false
+let lastParameterHadPercentSign = false
 
 function endOfParameter(text: string, from: number, end: number): number {
-  lastParameterHadPercent = false
+  lastParameterHadPercentSign = false
   for (let at = from; at < end; at++) {
     const code = text.charCodeAt(at)
     if (code === AMPERSAND) return at
-    if (code === PERCENT) lastParameterHadPercent = true
+    if (code === PERCENT) lastParameterHadPercentSign = true
   }
   return end
 }
@@ -306,7 +311,7 @@ const percentDecode = (text: string): string =>
  * Percent-decodes up to 20 bytes into `out`. Returns the byte count, or -1 if the input is malformed or
  * longer. A plus means a space, because the query encoders of Python, Java and PHP write it that way.
  */
-function percentDecodeId(text: string, from: number, end: number, out: Uint8Array, o: number): number {
+function percentDecode20ByteId(text: string, from: number, end: number, out: Uint8Array, o: number): number {
   let n = 0
   for (let at = from; at < end; at++) {
     let byte = text.charCodeAt(at)

@@ -13,7 +13,7 @@ import type { SwarmCounts } from './responses.ts'
 /** Maximum number of torrents in a full scrape. That many take about 8 MiB and 0.1 s. */
 const MAX_FULL_SCRAPE_TORRENTS = 100_000
 
-function swarmCountsForHashAt(announcer: Announcer, hashes: Int32Array, at: number): SwarmCounts {
+function swarmCountsForInfoHashAt(announcer: Announcer, hashes: Int32Array, at: number): SwarmCounts {
   announcer.scrape(hashes, at)
   const { seeders, leechers, completed } = announcer
   return { seeders, leechers, completed }
@@ -25,9 +25,9 @@ const infoHashAsLatin1At = (bytes: Uint8Array, at: number): string =>
 /** Returns the counts of the requested torrents, in request order. */
 export const swarmCountsInRequestOrder = (
   announcer: Announcer,
-  { infoHashCount, hashes }: ScrapeQuery,
+  { infoHashCount, infoHashWords }: ScrapeQuery,
 ): SwarmCounts[] =>
-  Array.from({ length: infoHashCount }, (_, i) => swarmCountsForHashAt(announcer, hashes, i * 5))
+  Array.from({ length: infoHashCount }, (_, i) => swarmCountsForInfoHashAt(announcer, infoHashWords, i * 5))
 
 /** Returns the counts of the requested torrents, keyed by info_hash with one character per byte. */
 export function scrapeRequestedTorrents(announcer: Announcer, scrape: ScrapeQuery): Map<string, SwarmCounts> {
@@ -48,6 +48,6 @@ export function scrapeAllTorrents(announcer: Announcer, store: Store): Map<strin
   const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS
   for (let k = 0; k < top; k += TORRENT_RECORD_WORDS)
     if (torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1)
-      files.set(infoHashAsLatin1At(bytes, k), swarmCountsForHashAt(announcer, torrentRecords, k))
+      files.set(infoHashAsLatin1At(bytes, k), swarmCountsForInfoHashAt(announcer, torrentRecords, k))
   return files
 }

@@ -19,8 +19,8 @@ import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
 import {
   ANNOUNCE_DENIED,
   ANNOUNCE_NEEDS_COMMIT,
-  ANNOUNCE_NEEDS_REFRESH,
   ANNOUNCE_READ_CONFLICT,
+  ANNOUNCE_RENEWS_TIMESTAMP,
   Announcer,
 } from '../../../swarm/queries/announce.ts'
 import {
@@ -39,7 +39,7 @@ import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../../../threads/state.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
-import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
+import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import { addressClassOf, type ClientAddress } from '../common/address.ts'
 import type { HttpCounts } from '../common/counters.ts'
 import { writeAnnounceChangeRecord } from './change-record.ts'
@@ -59,14 +59,14 @@ import {
 import { scrapeAllTorrents, scrapeRequestedTorrents, swarmCountsInRequestOrder } from './scrape.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
-const PERMANENT_FAILURE_INTERVAL_SECONDS = 1800
+const PERMANENT_FAILURE_RETRY_SECONDS = 1800
 /**
  * The `interval` in an authentication failure, in seconds. It is short because this replica may not have
  * applied a new passkey yet, and so that users return soon if the operator required passkeys too early.
  */
-const AUTH_FAILURE_INTERVAL_SECONDS = 300
+const AUTH_FAILURE_RETRY_SECONDS = 300
 /** The `interval` in a temporary failure response, in seconds. */
-const UNAVAILABLE_INTERVAL_SECONDS = 60
+const UNAVAILABLE_RETRY_SECONDS = 60
 /** Failure message for a request from a trusted proxy that does not report the client's address. */
 const NO_FORWARDED_ADDRESS_MESSAGE =
   'the proxy in front of this tracker did not send the client address (X-Forwarded-For)'
@@ -132,12 +132,12 @@ export class HttpTracker {
    * The current announce, encoded for the Raft log. It is sent to the replica thread only if it changes the
    * swarm.
    */
-  private readonly currentSwarmChangeRecord = new Int32Array(
+  private readonly announceEncodedForRaftLog = new Int32Array(
     new SharedArrayBuffer(WORDS_PER_CHANGE_RECORD * 4),
   )
-  private readonly selectedPeersUint16 = new Uint16Array(PEER_BUFFER_BYTES / 2)
-  private readonly selectedPeerBytes = Buffer.from(this.selectedPeersUint16.buffer)
-  private readonly selectedPeerHandles = new Int32Array(MAX_PEERS_PER_RESPONSE)
+  private readonly responsePeersUint16View = new Uint16Array(PEER_BUFFER_BYTES / 2)
+  private readonly compactResponsePeerBytes = Buffer.from(this.responsePeersUint16View.buffer)
+  private readonly responsePeerTableHandles = new Int32Array(MAX_PEERS_PER_RESPONSE)
   private readonly peerIdWords = new Int32Array(5)
   private readonly peerIdBytes = Buffer.from(this.peerIdWords.buffer)
   private settings: Settings
@@ -145,7 +145,7 @@ export class HttpTracker {
   private currentRequestCodec: RequestCodec | null = null
   private stopping = false
   private requestsAwaitingLeader: RequestAwaitingLeader[] = []
-  private commitsAwaitingResponse: number[] = []
+  private announceSequencesToRetry: number[] = []
   private readonly intervalJitter: IntervalJitter
   private readonly deniedNetworks: DeniedNetworks
 
@@ -163,7 +163,7 @@ export class HttpTracker {
   }
 
   /** Number of requests that wait for a leader. */
-  get awaitingLeaderCount(): number {
+  get requestsAwaitingLeaderCount(): number {
     return this.requestsAwaitingLeader.length
   }
 
@@ -214,8 +214,8 @@ export class HttpTracker {
     responder: ResponseRecipient,
     nowMs: number,
   ): boolean {
-    const { announceQuery: query, currentSwarmChangeRecord: record, announcer, options } = this
-    const { selectedPeersUint16: peers } = this
+    const { announceQuery: query, announceEncodedForRaftLog: record, announcer, options } = this
+    const { responsePeersUint16View: peers } = this
     const queryError =
       this.currentRequestCodec === null
         ? query.parse(text, from, end)
@@ -223,7 +223,7 @@ export class HttpTracker {
     if (queryError) return this.respondToInvalidQuery(queryError)
     if (
       this.authenticator.passkeyMode !== PASSKEYS_OFF &&
-      this.rejectsCredential(query.credential, query.infoHashWords, 1)
+      this.rejectIfCredentialInvalid(query.credential, query.infoHashWords, 1)
     )
       return true
     if (peer === null) {
@@ -235,7 +235,7 @@ export class HttpTracker {
       peer.v6,
       peer.words,
       query.infoHashWords,
-      this.topTalkerVerdictOf(peer, denied),
+      this.actionForTopTalkerStats(peer, denied),
     )
     if (denied) {
       options.httpCounters.deniedNetwork++
@@ -256,7 +256,7 @@ export class HttpTracker {
     writeAnnounceChangeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
     const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
     const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS_PER_RESPONSE)
-    const handles = query.compact ? null : this.selectedPeerHandles
+    const handles = query.compact ? null : this.responsePeerTableHandles
     const decision = announcer.announce(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles)
     if (decision === ANNOUNCE_DENIED) {
       options.httpCounters.refusedAccess++
@@ -265,12 +265,12 @@ export class HttpTracker {
     if (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (query.port === 0) options.httpCounters.portZero++
-      else if (this.rateLimitAllowsChange(peer, nowMs))
+      else if (this.rateLimitAllowsSwarmChange(peer, nowMs))
         return this.queueAnnounceForCommit(peer, responder, numwant, nowMs)
       if (!announcer.buildResponse(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles))
         return this.respondUnavailable('tracker is busy')
     }
-    if (decision === ANNOUNCE_NEEDS_REFRESH) this.queuePeerExpiryRefresh(announcer.encodedRefresh)
+    if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerExpiryRefresh(announcer.encodedPeerRefresh)
     // A rate-limited client gets a short interval, so that it retries soon.
     const rateLimited =
       (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) && query.port !== 0
@@ -283,7 +283,7 @@ export class HttpTracker {
     return true
   }
 
-  private topTalkerVerdictOf({ v6, words }: ClientAddress, denied: boolean): number {
+  private actionForTopTalkerStats({ v6, words }: ClientAddress, denied: boolean): number {
     return denied
       ? DENIED_NETWORK
       : this.rateLimiter?.isAddressLimited(words[0]!, words[1]!, v6) === true
@@ -291,7 +291,7 @@ export class HttpTracker {
         : ACTION_SERVED
   }
 
-  private rateLimitAllowsChange({ v6, words }: ClientAddress, nowMs: number): boolean {
+  private rateLimitAllowsSwarmChange({ v6, words }: ClientAddress, nowMs: number): boolean {
     this.rateLimiter?.recalculateLimitIfDue(nowMs, this.announcesAwaitingCommit.usedSlotCount)
     if (this.rateLimiter?.admit(words[0]!, words[1]!, v6, this.announceQuery.infoHashWords[1]!, 1) !== false)
       return true
@@ -300,13 +300,17 @@ export class HttpTracker {
   }
 
   /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
-  private rejectsCredential(credential: PresentedCredential, hashes: Int32Array, count: number): boolean {
+  private rejectIfCredentialInvalid(
+    credential: PresentedCredential,
+    hashes: Int32Array,
+    count: number,
+  ): boolean {
     this.currentRequestCodec?.copyCredentialInto(credential)
     return this.rejectIfUnauthorized(this.authenticator.authenticate(credential, hashes, 0, count))
   }
 
   private rejectIfUnauthorized(verdict: number): boolean {
-    if (verdict === ADMITTED) return false
+    if (verdict === AUTH_ACCEPTED) return false
     this.options.httpCounters.refusedPasskey++
     return this.respondWithFailure(AUTH_FAILURE_MESSAGES[verdict]!, 60, 'unauthenticated')
   }
@@ -332,7 +336,7 @@ export class HttpTracker {
       timedOut: false,
       responseBuildAttempts: 0,
     }
-    if (!this.announcesAwaitingCommit.tryAddChange(this.currentSwarmChangeRecord, change)) {
+    if (!this.announcesAwaitingCommit.tryAddChange(this.announceEncodedForRaftLog, change)) {
       options.httpCounters.pendingFull++
       return this.respondUnavailable('tracker is busy')
     }
@@ -355,7 +359,7 @@ export class HttpTracker {
     peerIds: boolean,
     maxIntervalSeconds = Infinity,
   ): void {
-    const { announcer, selectedPeerBytes, options } = this
+    const { announcer, compactResponsePeerBytes, options } = this
     const { ipv4PeersWritten, ipv6PeersWritten } = announcer
     const intervals = this.intervalJitter.nextJitteredIntervals(
       options.replicaStatus.intervalSeconds,
@@ -369,7 +373,7 @@ export class HttpTracker {
         announcer,
         intervals,
         client,
-        selectedPeerBytes,
+        compactResponsePeerBytes,
         ipv4PeersWritten,
         ipv6PeersWritten,
       )
@@ -378,12 +382,14 @@ export class HttpTracker {
     if (compact) {
       const end4 = ipv4PeersWritten * 6
       const peers6 =
-        ipv6PeersWritten === 0 ? '' : selectedPeerBytes.toString('latin1', end4, end4 + ipv6PeersWritten * 18)
+        ipv6PeersWritten === 0
+          ? ''
+          : compactResponsePeerBytes.toString('latin1', end4, end4 + ipv6PeersWritten * 18)
       this.lastResponseBody = compactAnnounceResponse(
         announcer,
         client.bencodedExternalIp,
         intervals,
-        selectedPeerBytes.toString('latin1', 0, end4),
+        compactResponsePeerBytes.toString('latin1', 0, end4),
         peers6,
       )
       return
@@ -396,7 +402,7 @@ export class HttpTracker {
       announcer,
       client.bencodedExternalIp,
       intervals,
-      selectedPeerBytes,
+      compactResponsePeerBytes,
       0,
       ipv4PeersWritten,
       ipv6PeersWritten,
@@ -412,7 +418,7 @@ export class HttpTracker {
     const ids: (string | null)[] = []
     for (let i = 0; i < count; i++)
       ids.push(
-        this.announcer.copyPeerId(this.selectedPeerHandles[i]!, this.peerIdWords)
+        this.announcer.copyPeerId(this.responsePeerTableHandles[i]!, this.peerIdWords)
           ? this.peerIdBytes.toString('latin1', 0, 20)
           : null,
       )
@@ -429,7 +435,11 @@ export class HttpTracker {
     if (queryError && !all) return this.respondToInvalidQuery(queryError)
     if (
       this.authenticator.passkeyMode !== PASSKEYS_OFF &&
-      this.rejectsCredential(scrapeQuery.credential, scrapeQuery.hashes, scrapeQuery.infoHashCount)
+      this.rejectIfCredentialInvalid(
+        scrapeQuery.credential,
+        scrapeQuery.infoHashWords,
+        scrapeQuery.infoHashCount,
+      )
     )
       return true
     if (this.currentRequestCodec !== null) {
@@ -463,14 +473,14 @@ export class HttpTracker {
   }
 
   /** Responds to every waiting announce for which the replica thread has reported a commit or a failure. */
-  respondToCommitResults(): void {
-    const retries = this.commitsAwaitingResponse
-    this.commitsAwaitingResponse = []
-    for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
-    this.announcesAwaitingCommit.handleCommitResults(this.onCommitResult)
+  respondToAnnouncesAfterCommit(): void {
+    const retries = this.announceSequencesToRetry
+    this.announceSequencesToRetry = []
+    for (const sequence of retries) this.onAnnounceCommitResult(sequence, APPLIED)
+    this.announcesAwaitingCommit.handleCommitResults(this.onAnnounceCommitResult)
   }
 
-  private readonly onCommitResult = (sequence: number, outcome: number): void => {
+  private readonly onAnnounceCommitResult = (sequence: number, outcome: number): void => {
     const { announcesAwaitingCommit, options } = this
     const change = announcesAwaitingCommit.pendingChangeAt(sequence)
     if (change === null) return
@@ -499,7 +509,7 @@ export class HttpTracker {
    */
   private tryRespondAfterCommit(sequence: number, change: AnnounceAwaitingCommit): boolean {
     const { changeRing } = this.announcesAwaitingCommit
-    const handles = change.wantsCompactPeers ? null : this.selectedPeerHandles
+    const handles = change.wantsCompactPeers ? null : this.responsePeerTableHandles
     const at = changeRing.at(sequence)
     if (this.announcer.isTorrentDenied(changeRing.words, at)) {
       this.options.httpCounters.refusedAccess++
@@ -510,19 +520,23 @@ export class HttpTracker {
         at,
         change.numwant,
         BOTH_ADDRESS_FAMILIES_MASK,
-        this.selectedPeersUint16,
+        this.responsePeersUint16View,
         0,
         handles,
       )
     ) {
       const verdict =
         this.authenticator.passkeyMode === PASSKEYS_OFF
-          ? ADMITTED
-          : this.authenticator.passkeyResultAfterCommit(changeRing.words, at, this.announcer.isClientInSwarm)
+          ? AUTH_ACCEPTED
+          : this.authenticator.authResultAfterAnnounceCommit(
+              changeRing.words,
+              at,
+              this.announcer.isClientInSwarm,
+            )
       if (!this.rejectIfUnauthorized(verdict))
         this.respondToAnnounce(change.client, change.wantsCompactPeers, change.wantsPeerIds)
     } else if (++change.responseBuildAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
-      this.commitsAwaitingResponse.push(sequence)
+      this.announceSequencesToRetry.push(sequence)
       return false
     } else this.respondUnavailable('tracker is busy')
     return true
@@ -533,7 +547,7 @@ export class HttpTracker {
    * read.
    */
   get hasResponsesToRetry(): boolean {
-    return this.commitsAwaitingResponse.length > 0
+    return this.announceSequencesToRetry.length > 0
   }
 
   /**
@@ -586,7 +600,7 @@ export class HttpTracker {
       this.respondUnavailable('tracker has no leader now')
       responder.respond(this.lastResponseStatus, this.lastResponseBody)
     }
-    this.announcesAwaitingCommit.abandonTimedOut(nowMs, requestTimeoutMs, ({ responder }) => {
+    this.announcesAwaitingCommit.abandonTimedOutChanges(nowMs, requestTimeoutMs, ({ responder }) => {
       httpCounters.pendingTimedOut++
       if (responder.disconnected) return
       this.currentRequestCodec = responder.codec
@@ -629,9 +643,9 @@ export class HttpTracker {
     this.currentRequestCodec?.onFailed(cause, reason)
     const permanentSeconds = Math.max(
       this.options.replicaStatus.intervalSeconds,
-      PERMANENT_FAILURE_INTERVAL_SECONDS,
+      PERMANENT_FAILURE_RETRY_SECONDS,
     )
-    const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_INTERVAL_SECONDS : permanentSeconds
+    const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_RETRY_SECONDS : permanentSeconds
     this.lastResponseStatus = HTTP_OK
     this.lastResponseBody = bencodedFailureResponse(reason, seconds, retryMinutes)
     return true
@@ -644,7 +658,7 @@ export class HttpTracker {
   private respondUnavailable(reason: string, cause: FailureKind = 'unavailable'): boolean {
     this.currentRequestCodec?.onFailed(cause, reason)
     this.lastResponseStatus = HTTP_UNAVAILABLE
-    this.lastResponseBody = bencodedFailureResponse(reason, UNAVAILABLE_INTERVAL_SECONDS, 1)
+    this.lastResponseBody = bencodedFailureResponse(reason, UNAVAILABLE_RETRY_SECONDS, 1)
     return true
   }
 }

@@ -32,7 +32,7 @@ export function parseAddress(text: string): ClientAddress | null {
 export function clientAddressFromBytes(bytes: Uint8Array): ClientAddress {
   const mapped =
     bytes.length === 16 && bytes[10] === 255 && bytes[11] === 255 && bytes.every((b, i) => i > 9 || b === 0)
-  return buildClientAddress(mapped ? bytes.slice(12) : bytes)
+  return clientAddressKeepingFamily(mapped ? bytes.slice(12) : bytes)
 }
 
 export function addressText({ v6, words }: ClientAddress): string {
@@ -40,7 +40,7 @@ export function addressText({ v6, words }: ClientAddress): string {
   return v6 ? formatIPv6(bytes, 0) : formatIPv4(bytes, 0)
 }
 
-function buildClientAddress(bytes: Uint8Array): ClientAddress {
+function clientAddressKeepingFamily(bytes: Uint8Array): ClientAddress {
   const padded = new Uint8Array(16)
   padded.set(bytes)
   return {

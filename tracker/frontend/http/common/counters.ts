@@ -3,7 +3,7 @@
 
 export const HTTP_COUNTER_HELP = {
   connections: 'Connections accepted',
-  connectionsRefused: 'Times that accepting stopped at --max-http-connections',
+  connectionsRefused: 'Times that the server stopped listening because it reached --max-http-connections',
   connectionsOverIpLimit: 'Connections rejected with 503 because their IP address had too many open',
   deniedNetwork: 'Connections and proxied requests rejected because their network is denied',
   connectionsTimedOut: 'Connections closed for being idle or sending an incomplete request',
@@ -33,21 +33,21 @@ export const HTTP_COUNTER_HELP = {
   refusedQuery: 'Requests rejected for a malformed query',
   refusedAddress: 'Announces rejected because their address is not allowed as a peer',
   refusedForwarded: 'Announces rejected because a trusted proxy sent no client address',
-  notStored: 'Rate-limited changes, which got a response but were not stored',
+  notStored: 'Rate-limited announces, which got a response but were not stored',
   portZero: 'Announces with port 0, which got a response but were not stored',
   privateAnnounces: 'Announces from private, loopback or unroutable addresses',
   refusedAccess: 'Announces rejected by the allow list or deny list',
   refusedPasskey: 'Announces and scrapes rejected for a missing or invalid passkey',
-  refusedFullDisk: 'Changes rejected because they cannot be stored now',
-  pending: 'Changes that waited to be committed',
-  pendingFull: 'Changes rejected because too many were waiting to be committed',
-  pendingTimedOut: 'Changes that timed out; they may still be applied',
-  pendingUnknown: 'Changes that were appended to the log but whose outcome is unknown',
+  refusedFullDisk: 'Announces rejected because they could not be stored, as on a full disk',
+  pending: 'Announces that changed a swarm and waited for their Raft commit',
+  pendingFull: 'Announces rejected because too many were waiting for their Raft commit',
+  pendingTimedOut: 'Announces that timed out waiting for their Raft commit; they may still be applied',
+  pendingUnknown: 'Announces that were appended to the Raft log but may not have been committed',
   waited: 'Requests that waited for a leader',
   waitingFull: 'Requests rejected because too many were waiting for a leader',
   waitingTimedOut: 'Requests that timed out waiting for a leader',
   clientDisconnected: 'Clients that disconnected before their response',
-  refreshesDropped: 'Refreshes dropped because the ring buffer was full; the next announce makes up for them',
+  refreshesDropped: 'Peer expiry extensions dropped because their queue was full; the next announce retries',
 } as const
 
 export type HttpCounter = keyof typeof HTTP_COUNTER_HELP

@@ -5,17 +5,17 @@
 import type { ClientAddress } from './address.ts'
 
 /** Work budget of all connections per event loop iteration, about 10 ms. An announce costs 1 unit. */
-const WORK_UNITS_PER_ITERATION = 1024
+const MAX_WORK_PER_LOOP_ITERATION = 1024
 /** Work budget of one client address per event loop iteration. An announce costs 1 unit. */
-const WORK_UNITS_PER_ADDRESS = 256
+const MAX_ADDRESS_WORK_PER_ITERATION = 256
 /** Work budget of one connection per event loop iteration. An announce costs 1 unit. */
-export const WORK_UNITS_PER_CONNECTION = 64
+export const MAX_CONNECTION_WORK_PER_ITERATION = 64
 /** Scheduling cost of rendering a page, where an announce costs 1. */
-export const PAGE_COST_UNITS = 16
+export const PAGE_RENDER_WORK_UNITS = 16
 /** Scheduling cost of a request that does not take the fast path, where a fast-path announce costs 1. */
-export const SLOW_PATH_COST_UNITS = 8
+export const SLOW_PATH_REQUEST_WORK_UNITS = 8
 /** Scheduling cost of a WebSocket message, where an HTTP announce costs 1. */
-export const WEBSOCKET_MESSAGE_COST_UNITS = 4
+export const WEBSOCKET_MESSAGE_WORK_UNITS = 4
 
 /** Returns the scheduling cost of a request: 1, plus 1 per 512 request bytes and per 1,024 response bytes. */
 export const workUnitsOf = (requestBytes: number, responseBytes: number): number =>
@@ -80,12 +80,14 @@ export class EventLoopWorkBudget {
 
   /** True if this event loop iteration's total work budget is not used up. */
   get hasBudgetLeft(): boolean {
-    return this.usedWorkUnits < WORK_UNITS_PER_ITERATION
+    return this.usedWorkUnits < MAX_WORK_PER_LOOP_ITERATION
   }
 
   /** True if both the server and the client address have work budget left in this event loop iteration. */
   hasBudgetLeftFor(quota: AddressQuota): boolean {
-    return this.usedWorkUnits < WORK_UNITS_PER_ITERATION && quota.workUnitsLeft(this.eventLoopIteration) > 0
+    return (
+      this.usedWorkUnits < MAX_WORK_PER_LOOP_ITERATION && quota.workUnitsLeft(this.eventLoopIteration) > 0
+    )
   }
 
   chargeWorkUnits(quota: AddressQuota, units: number): void {
@@ -113,7 +115,7 @@ export class AddressQuotas {
     if (trusted) return this.unlimitedProxyQuota
     return (
       this.quotasByAddress.get(addressKeyOf(client)) ??
-      new AddressQuota(this.maxConnections, WORK_UNITS_PER_ADDRESS)
+      new AddressQuota(this.maxConnections, MAX_ADDRESS_WORK_PER_ITERATION)
     )
   }
 

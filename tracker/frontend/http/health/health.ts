@@ -22,7 +22,7 @@ export type HealthThreadMessage =
 export type HealthServer = {
   readonly port: number
   /** Resolves with the error if the health thread ends unexpectedly. */
-  readonly failed: Promise<Error>
+  readonly threadFailure: Promise<Error>
   close(): Promise<void>
 }
 
@@ -63,7 +63,7 @@ export async function startHealthServer(
     void ended.then(reject)
   })
   try {
-    return { port: await opened, failed: ended, close }
+    return { port: await opened, threadFailure: ended, close }
   } catch (error) {
     await close()
     throw error

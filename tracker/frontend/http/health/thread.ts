@@ -20,9 +20,9 @@ const STATUS_POLL_INTERVAL_MS = 1000
  * Readiness fails if the main thread has not replied for this long, because it cannot be serving HTTP. In
  * milliseconds.
  */
-const SILENCE_UNTIL_UNREADY_MS = 10_000
+const UNREADY_AFTER_MAIN_THREAD_STALL_MS = 10_000
 /** Liveness fails if the main thread has not replied for this long, in milliseconds. */
-const SILENCE_UNTIL_NOT_LIVE_MS = 30_000
+const DEAD_AFTER_MAIN_THREAD_STALL_MS = 30_000
 /** Timeout for idle connections and for receiving a request, in milliseconds. */
 const CONNECTION_TIMEOUT_MS = 2000
 const MAX_CONNECTIONS = 256
@@ -36,7 +36,7 @@ let lastProbeResults: LivenessAndReadiness = {
  * Time at which the main thread was asked for its health and has not replied since, or 0 if it has replied.
  */
 let statusRequestedAtMs = 0
-let statusWaiters: (() => void)[] = []
+let statusReplyCallbacks: (() => void)[] = []
 
 function requestStatusFromMainThread(): void {
   if (statusRequestedAtMs !== 0) return
@@ -51,27 +51,30 @@ function postToMainThread(message: HealthThreadMessage): void {
 parentPort!.on('message', (probes: LivenessAndReadiness) => {
   lastProbeResults = probes
   statusRequestedAtMs = 0
-  for (const callback of statusWaiters.splice(0)) callback()
+  for (const callback of statusReplyCallbacks.splice(0)) callback()
 })
 
 /** Asks the main thread for its liveness and readiness. Resolves when it replies or the wait times out. */
 const refreshStatus = (): Promise<void> =>
   new Promise((resolve) => {
     const timer = setTimeout(() => {
-      statusWaiters = statusWaiters.filter((callback) => callback !== done)
+      statusReplyCallbacks = statusReplyCallbacks.filter((callback) => callback !== done)
       resolve()
     }, MAIN_THREAD_REPLY_TIMEOUT_MS)
     const done = (): void => {
       clearTimeout(timer)
       resolve()
     }
-    statusWaiters.push(done)
+    statusReplyCallbacks.push(done)
     requestStatusFromMainThread()
   })
 
 function probeResult(path: string): ProbeResult {
   const unresponsiveMs = statusRequestedAtMs === 0 ? 0 : monotonicMs() - statusRequestedAtMs
-  if (unresponsiveMs < (path === '/livez' ? SILENCE_UNTIL_NOT_LIVE_MS : SILENCE_UNTIL_UNREADY_MS))
+  if (
+    unresponsiveMs <
+    (path === '/livez' ? DEAD_AFTER_MAIN_THREAD_STALL_MS : UNREADY_AFTER_MAIN_THREAD_STALL_MS)
+  )
     return path === '/livez' ? lastProbeResults.live : lastProbeResults.ready
   return { ok: false, reason: `the main thread has not responded for ${Math.round(unresponsiveMs / 1000)} s` }
 }

@@ -11,12 +11,12 @@ import { type Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
  * Size of the ring of deferred datagrams in 32-bit words, a power of two. That is 4 MiB, or about 25,000
  * announces. The OS allocates its pages only when they are first used.
  */
-const CAPACITY_WORDS = 1 << 20
+const BACKLOG_CAPACITY_WORDS = 1 << 20
 /**
  * Each doubling of a sender's recent request count reduces the backlog space that it may use by this many
  * words. At one million requests, it may use half of the backlog.
  */
-const WORDS_LOST_PER_SCORE_DOUBLING = CAPACITY_WORDS / 40
+const QUOTA_WORDS_CUT_PER_RATE_DOUBLING = BACKLOG_CAPACITY_WORDS / 40
 
 export class HeavySenderBacklog {
   /** Storage of the ring of deferred datagrams. It is allocated on first use. */
@@ -27,15 +27,18 @@ export class HeavySenderBacklog {
   datagramCount = 0
 
   /**
-   * Queues datagram `i` of the inbox. `score` is its sender's recent request count, at least 1. Returns false
+   * Queues datagram `i` of the inbox. Its sender's `recentRequestCount` is at least 1. Returns false
    * if the backlog is too full for a sender with that count.
    */
-  tryPush(inbox: Inbox, i: number, score: number, nowMs: number): boolean {
-    if (this.usedWords > CAPACITY_WORDS - (32 - Math.clz32(score)) * WORDS_LOST_PER_SCORE_DOUBLING)
+  tryPush(inbox: Inbox, i: number, recentRequestCount: number, nowMs: number): boolean {
+    if (
+      this.usedWords >
+      BACKLOG_CAPACITY_WORDS - (32 - Math.clz32(recentRequestCount)) * QUOTA_WORDS_CUT_PER_RATE_DOUBLING
+    )
       return false
     const { lengths, pktinfoWords, proxyRouteWords } = inbox
-    if (this.ringStorage.length === 0) this.ringStorage = new Int32Array(CAPACITY_WORDS)
-    this.ringStorage[(this.oldestWordOffset + this.usedWords++) & (CAPACITY_WORDS - 1)] = nowMs
+    if (this.ringStorage.length === 0) this.ringStorage = new Int32Array(BACKLOG_CAPACITY_WORDS)
+    this.ringStorage[(this.oldestWordOffset + this.usedWords++) & (BACKLOG_CAPACITY_WORDS - 1)] = nowMs
     this.appendWords(lengths, i * 16 + 14, 1)
     this.appendWords(inbox.senders, i * SOCKADDR_WORDS, SOCKADDR_WORDS)
     this.appendWords(inbox.pktinfo, i * pktinfoWords, pktinfoWords)
@@ -66,14 +69,15 @@ export class HeavySenderBacklog {
   private appendWords(source: Int32Array, at: number, n: number): void {
     const { ringStorage } = this
     const tail = this.oldestWordOffset + this.usedWords
-    for (let j = 0; j < n; j++) ringStorage[(tail + j) & (CAPACITY_WORDS - 1)] = source[at + j]!
+    for (let j = 0; j < n; j++) ringStorage[(tail + j) & (BACKLOG_CAPACITY_WORDS - 1)] = source[at + j]!
     this.usedWords += n
   }
 
   private takeOldestWords(target: Int32Array, at: number, n: number): void {
     const { ringStorage, oldestWordOffset } = this
-    for (let j = 0; j < n; j++) target[at + j] = ringStorage[(oldestWordOffset + j) & (CAPACITY_WORDS - 1)]!
-    this.oldestWordOffset = (oldestWordOffset + n) & (CAPACITY_WORDS - 1)
+    for (let j = 0; j < n; j++)
+      target[at + j] = ringStorage[(oldestWordOffset + j) & (BACKLOG_CAPACITY_WORDS - 1)]!
+    this.oldestWordOffset = (oldestWordOffset + n) & (BACKLOG_CAPACITY_WORDS - 1)
     this.usedWords -= n
   }
 }

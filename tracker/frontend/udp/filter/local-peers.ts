@@ -38,7 +38,7 @@ export class LsdPeerFilter {
   }
 
   /** True if datagram `i` was sent for a peer found by Local Service Discovery and must be rejected. */
-  shouldReject(inbox: Inbox, i: number): boolean {
+  isRejectedLsdDatagram(inbox: Inbox, i: number): boolean {
     if (
       !wasSentTo(inbox, i, LSD_GROUP_4_WORDS, LSD_PORT) &&
       !wasSentTo(inbox, i, LSD_GROUP_6_WORDS, LSD_PORT)

@@ -23,11 +23,11 @@ const BATCH_SIZE = 128
 const arrayOfLength = <T>(length: number, item: (i: number) => T): T[] =>
   Array.from({ length }, (_, i) => item(i))
 
-function setUp(family: 4 | 6, changesPerSecond = 1000) {
+function setUp(family: 4 | 6, floodChangesPerSecond = 1000) {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))
   const counts = counterArrayOver(createCounterBuffer())
   const senderFilter = new SenderFilter(counts, store, {
-    changesPerSecond,
+    floodChangesPerSecond,
     seed: 7,
     topTalkers: createTopTalkersBuffer(),
   })
@@ -61,7 +61,7 @@ function setUp(family: 4 | 6, changesPerSecond = 1000) {
   }
   const dropDeniedNetworks = (...networks: string[]): void => {
     changeDeniedNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
-    senderFilter.reloadDenyListAndDecay(0)
+    senderFilter.reloadDenyListAndDecayTopTalkers(0)
   }
   return { counts, iterate, drainBacklog, dropDeniedNetworks }
 }

@@ -28,7 +28,7 @@ import type { HeavySenderBacklog } from './backlog.ts'
  * then counted per sender for a while.
  */
 const MIN_BATCH_INDICATING_OVERLOAD = 16
-const TRACK_AFTER_OVERLOAD_MS = 20_000
+const TRACK_SENDERS_AFTER_OVERLOAD_MS = 20_000
 /** Interval at which each sender's recent request count is halved, in milliseconds. */
 const REQUEST_COUNT_HALF_LIFE_MS = 500
 /**
@@ -40,9 +40,9 @@ const MAX_LIGHT_SENDER_REQUESTS = 3
  * Number of small datagrams from heavy senders that are served per worker loop iteration while the socket has
  * no more queued.
  */
-const HEAVY_DATAGRAMS_WHEN_IDLE = 32
+const HEAVY_SENDER_BATCH_SIZE_IDLE = 32
 /** Number of small datagrams from heavy senders served per iteration while the socket has more queued. */
-const HEAVY_DATAGRAMS_UNDER_LOAD = 4
+const HEAVY_SENDER_BATCH_SIZE_BUSY = 4
 /**
  * A deferred datagram is dropped after this many milliseconds. That is before its sender's request count can
  * decay to 0.
@@ -52,8 +52,8 @@ const MAX_BACKLOG_WAIT_MS = 2 * REQUEST_COUNT_HALF_LIFE_MS
  * Negative datagram lengths that mark an inbox slot as dropped or deferred. The packet handler skips such
  * slots.
  */
-const DROPPED_SLOT_LENGTH = -1
-const DEFERRED_SLOT_LENGTH = -2
+const LENGTH_MARKING_DROPPED_DATAGRAM = -1
+const LENGTH_MARKING_DEFERRED_DATAGRAM = -2
 /** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
 const IPV4_MAPPED_MARKER_WORD = -65536
 
@@ -63,7 +63,7 @@ export type SenderFilterOptions = {
   /**
    * Swarm-changing announces per second above which the busiest senders are rate-limited. 0 disables that.
    */
-  readonly changesPerSecond: number
+  readonly floodChangesPerSecond: number
   readonly seed: number
   readonly topTalkers: SharedArrayBuffer
 }
@@ -80,22 +80,22 @@ export class SenderFilter {
   private lastLargeBatchAtMs = Number.NEGATIVE_INFINITY
   private senderAddressWord0 = 0
   private senderAddressWord1 = 0
-  private nextTopTalkerSample = 0
+  private topTalkerSampleCounter = 0
 
   constructor(
     counts: UdpCounterArray,
     store: Store,
-    { changesPerSecond, seed, topTalkers }: SenderFilterOptions,
+    { floodChangesPerSecond, seed, topTalkers }: SenderFilterOptions,
   ) {
     this.counts = counts
     this.deniedNetworks = new DeniedNetworks(store)
-    this.rateLimiter = createRateLimiter(changesPerSecond, seed | 1)
+    this.rateLimiter = createRateLimiter(floodChangesPerSecond, seed | 1)
     this.requestCountsBySender = new SenderCounters(~seed | 1, REQUEST_COUNT_HALF_LIFE_MS)
     this.topTalkers = new TopTalkersSampler(topTalkers)
   }
 
   /** Reloads the denied networks and decays the statistics on the busiest senders. Call periodically. */
-  reloadDenyListAndDecay(nowMs: number): void {
+  reloadDenyListAndDecayTopTalkers(nowMs: number): void {
     this.topTalkers.halveCountsIfDue(nowMs)
     this.deniedNetworks.reloadIfChanged()
   }
@@ -108,8 +108,8 @@ export class SenderFilter {
   filterBatch(inbox: Inbox, n: number, more: boolean, backlog: HeavySenderBacklog, nowMs: number): number {
     if (this.deniedNetworks.hasEntries) this.dropDeniedNetworks(inbox, n)
     if (n >= MIN_BATCH_INDICATING_OVERLOAD && this.rateLimiter !== null) this.lastLargeBatchAtMs = nowMs
-    let quota = more ? HEAVY_DATAGRAMS_UNDER_LOAD : HEAVY_DATAGRAMS_WHEN_IDLE
-    if (nowMs - this.lastLargeBatchAtMs < TRACK_AFTER_OVERLOAD_MS) {
+    let quota = more ? HEAVY_SENDER_BATCH_SIZE_BUSY : HEAVY_SENDER_BATCH_SIZE_IDLE
+    if (nowMs - this.lastLargeBatchAtMs < TRACK_SENDERS_AFTER_OVERLOAD_MS) {
       this.requestCountsBySender.setTime(nowMs)
       quota = this.deferHeavySenders(inbox, n, backlog, quota, nowMs)
     }
@@ -121,7 +121,7 @@ export class SenderFilter {
       if (backlog.moveOldestToInbox(inbox, i, nowMs) <= MAX_BACKLOG_WAIT_MS)
         quota -= datagramCostOf(lengths[i * 16 + 14]!)
       else {
-        lengths[i * 16 + 14] = DROPPED_SLOT_LENGTH
+        lengths[i * 16 + 14] = LENGTH_MARKING_DROPPED_DATAGRAM
         this.counts[HEAVY_SENDER_DROPPED]!++
       }
     }
@@ -130,8 +130,8 @@ export class SenderFilter {
 
   private dropDeniedNetworks(inbox: Inbox, n: number): void {
     for (let i = 0; i < n; i++) {
-      if (!this.isDenied(inbox, i, this.loadSenderIsIpv6(inbox, i))) continue
-      inbox.lengths[i * 16 + 14] = DROPPED_SLOT_LENGTH
+      if (!this.isDenied(inbox, i, this.loadSenderAddressAndTestIpv6(inbox, i))) continue
+      inbox.lengths[i * 16 + 14] = LENGTH_MARKING_DROPPED_DATAGRAM
       this.counts[DENIED_NETWORK]!++
     }
   }
@@ -152,7 +152,7 @@ export class SenderFilter {
     for (let i = 0; i < n; i++) {
       if (lengths[i * 16 + 14]! < 0) continue
       const cost = datagramCostOf(lengths[i * 16 + 14]!)
-      const v6 = this.loadSenderIsIpv6(inbox, i)
+      const v6 = this.loadSenderAddressAndTestIpv6(inbox, i)
       const score = this.requestCountsBySender.addToSenderCount(
         this.senderAddressWord0,
         this.senderAddressWord1,
@@ -168,7 +168,7 @@ export class SenderFilter {
         continue
       }
       const queued = backlog.tryPush(inbox, i, score, nowMs)
-      lengths[i * 16 + 14] = queued ? DEFERRED_SLOT_LENGTH : DROPPED_SLOT_LENGTH
+      lengths[i * 16 + 14] = queued ? LENGTH_MARKING_DEFERRED_DATAGRAM : LENGTH_MARKING_DROPPED_DATAGRAM
       this.counts[queued ? HEAVY_SENDER_DEFERRED : HEAVY_SENDER_DROPPED]!++
     }
     return left
@@ -176,29 +176,29 @@ export class SenderFilter {
 
   /** Samples one datagram of the batch for the statistics on the busiest senders and torrents. */
   private sampleForTopTalkers(inbox: Inbox, n: number): void {
-    const weight = this.topTalkers.countAndGetSampleWeight(n)
+    const weight = this.topTalkers.countRequestsAndGetSampleWeight(n)
     if (weight === 0) return
-    const i = this.nextTopTalkerSample++ % n
-    const v6 = this.loadSenderIsIpv6(inbox, i)
+    const i = this.topTalkerSampleCounter++ % n
+    const v6 = this.loadSenderAddressAndTestIpv6(inbox, i)
     const { senderAddressWord0, senderAddressWord1 } = this
-    const dropped = inbox.lengths[i * 16 + 14] === DROPPED_SLOT_LENGTH
+    const dropped = inbox.lengths[i * 16 + 14] === LENGTH_MARKING_DROPPED_DATAGRAM
     const action =
       dropped && this.isDenied(inbox, i, v6)
         ? ACTION_DENIED
         : dropped || this.rateLimiter?.isAddressLimited(senderAddressWord0, senderAddressWord1, v6) === true
           ? ACTION_RATE_LIMITED
           : ACTION_SERVED
-    this.topTalkers.recordNetwork(senderAddressWord0, senderAddressWord1, v6, weight, action)
+    this.topTalkers.recordNetworkSample(senderAddressWord0, senderAddressWord1, v6, weight, action)
     const w = i * inbox.strideWords
     if (!dropped && inbox.words[w + 2] === ACTION_ANNOUNCE)
-      this.topTalkers.recordTorrent(inbox.words, w + 4, weight)
+      this.topTalkers.recordTorrentSample(inbox.words, w + 4, weight)
   }
 
   /**
    * Loads the sender's IPv4 address, or the first 64 bits of its IPv6 address, into `senderAddressWord0` and
    * `senderAddressWord1`. Returns true for IPv6.
    */
-  private loadSenderIsIpv6({ family, senders }: Inbox, i: number): boolean {
+  private loadSenderAddressAndTestIpv6({ family, senders }: Inbox, i: number): boolean {
     const f = i * SOCKADDR_WORDS
     this.senderAddressWord1 = 0
     if (family === 4) this.senderAddressWord0 = senders[f + 1]!

@@ -15,13 +15,13 @@ import { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
-import { APPLIED, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../../threads/producer.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import {
+  checkResponseToFuzzedDatagram,
   createFuzzFixture,
   createPacketFixture,
-  fuzzDatagram,
   type PacketHandlerFixture,
 } from '../packet-bench.case.ts'
 import { UDP_COUNTER_NAMES, type UdpCounter } from '../socket/counters.ts'
@@ -80,7 +80,7 @@ function setUpTracker(
     const now = decode(from, bench.handle(bytes(from, fields), addressBytes(from), 1))
     if (now !== null) return now
     commit()
-    return decode(from, bench.completeOldestPending(APPLIED))
+    return decode(from, bench.completeOldestPendingCommit(APPLIED))
   }
   const peers = (from: string, fields: Partial<AnnounceRequest> = {}): string[] => {
     const response = exchange(from, fields)
@@ -181,7 +181,7 @@ test('after a torrent is put on the deny list, rejects an announce that awaited 
   assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), addressBytes('5.6.7.9'), 1), null)
   replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, hashFromNumber(1)))
   commit()
-  assert.match(errorMessageOf(decode('5.6.7.9', bench.completeOldestPending(APPLIED))), /not allowed/)
+  assert.match(errorMessageOf(decode('5.6.7.9', bench.completeOldestPendingCommit(APPLIED))), /not allowed/)
   assert.match(errorMessageOf(exchange('5.6.7.9', { port: 2 })), /not allowed/)
   assert.equal(counterValue(bench, 'pending'), 2)
   assert.match(errorMessageOf(exchange('5.6.7.8', { event: 3 })), /not allowed/)
@@ -262,10 +262,10 @@ test('sends an error if a commit is rejected and nothing if its result is unknow
   const sendChange = (port: number) => bench.handle(bytes(from, { port }), addressBytes(from), 1)
   for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
   assert.equal(counterValue(bench, 'pendingFull'), 2)
-  assert.match(errorMessageOf(decode(from, bench.completeOldestPending(REFUSED))), /try again/)
-  assert.equal(bench.completeOldestPending(UNKNOWN), null)
+  assert.match(errorMessageOf(decode(from, bench.completeOldestPendingCommit(REFUSED))), /try again/)
+  assert.equal(bench.completeOldestPendingCommit(COMMIT_OUTCOME_UNKNOWN), null)
   bench.beginBatch(3501, 1800)
-  assert.equal(bench.completeOldestPending(APPLIED), null)
+  assert.equal(bench.completeOldestPendingCommit(APPLIED), null)
   assert.equal(counterValue(bench, 'pendingTimedOut'), 1)
   assert.equal(bench.pendingCount, 0)
   for (let port = 1; port <= 3; port++) sendChange(port)
@@ -317,11 +317,11 @@ test('random datagrams cause no exception, oversized response or leaked pending 
     for (let i = 0; i < length && i < 130; i++) bytes[i] = random.between(0, 255)
     // Use few info_hashes, so that peers share swarms.
     if (length === 99) bytes.fill(bytes[17]! & 3, 17, 37)
-    fuzzDatagram(bench, bytes.subarray(0, length))
+    checkResponseToFuzzedDatagram(bench, bytes.subarray(0, length))
   }
   while (bench.bench.pendingCount > 0) {
     bench.replica.applyQueuedChanges()
-    bench.bench.completeOldestPending(APPLIED)
+    bench.bench.completeOldestPendingCommit(APPLIED)
   }
   assert.ok(counterValue(bench.bench, 'committed') > 1000)
   assert.ok(counterValue(bench.bench, 'connects') + counterValue(bench.bench, 'badMagic') > 1000)

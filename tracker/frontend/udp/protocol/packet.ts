@@ -10,9 +10,9 @@ import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/cred
 import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
 import {
   ANNOUNCE_DENIED,
-  ANNOUNCE_NEEDS_REFRESH,
   ANNOUNCE_NO_UPDATE,
   ANNOUNCE_READ_CONFLICT,
+  ANNOUNCE_RENEWS_TIMESTAMP,
   type Announcer,
 } from '../../../swarm/queries/announce.ts'
 import {
@@ -28,7 +28,7 @@ import type { Store } from '../../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../../threads/ring.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
-import { ADMITTED, PASSKEY_MISSING_OVER_UDP } from '../../auth/rejections.ts'
+import { AUTH_ACCEPTED, PASSKEY_NOT_SENT_OVER_UDP } from '../../auth/rejections.ts'
 import {
   ANNOUNCES,
   ANNOUNCES_COMMITTED,
@@ -126,12 +126,12 @@ export class PacketHandler {
    */
   lastDatagramNeedsRetry = false
   /** Set by the caller when it retries a postponed datagram, so that the metrics do not count it twice. */
-  isRetry = false
+  isRetryingDatagram = false
   /**
    * Set by the caller for the last retry of a postponed announce. If the swarm is still being modified, the
    * announce goes through the Raft log.
    */
-  isLastRetry = false
+  isLastSwarmReadAttempt = false
   declare readonly prefetcher: UdpPrefetcher
   declare private jitterRandomState: number
   private nowMs = 0
@@ -194,7 +194,7 @@ export class PacketHandler {
    * True if datagram `i` is a connect request that can be served. That needs only the connection ID key, and
    * no leader or lease, because an ID reveals nothing about a swarm.
    */
-  isServableConnect(inbox: Inbox, i: number): boolean {
+  canServeAsConnectRequest(inbox: Inbox, i: number): boolean {
     return this.connectionIds.hasKey && looksLikeConnect(inbox, i)
   }
 
@@ -206,7 +206,7 @@ export class PacketHandler {
    * Records that connection IDs are being issued without a read lease, so that they stay valid when this
    * replica's cluster time catches up.
    */
-  markConnectionIdsProvisional(): void {
+  noteIdsIssuedWithoutLease(): void {
     this.connectionIds.markIssuedWithoutLease()
   }
 
@@ -270,7 +270,7 @@ export class PacketHandler {
         return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, TRUNCATED_REQUESTS)
       if (this.currentPasskeyMode !== PASSKEYS_OFF) {
         const reason = this.passkeys.authenticate(inbox, i)
-        if (reason !== ADMITTED) return this.writeAuthError(outbox, words[w + 3]!, reason)
+        if (reason !== AUTH_ACCEPTED) return this.writeAuthError(outbox, words[w + 3]!, reason)
       }
       return this.handleAnnounce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }
@@ -294,9 +294,13 @@ export class PacketHandler {
     const transaction = words[w + 3]!
     const port = inbox.payloadUint16[w * 2 + 48]!
     const kind = v6 ? classifyIpv6Address(a0, a1, a2, a3) : classifyIpv4Address(a0)
-    if (!this.isRetry) this.countAnnounce(kind)
+    if (!this.isRetryingDatagram) this.countAnnounce(kind)
     if (kind === BOGON_ADDRESS || (kind === PRIVATE_ADDRESS && this.rejectPrivateIps))
-      return this.writeAddressError(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
+      return this.writeRejectedAddressError(
+        outbox,
+        transaction,
+        addressRejectionMessage(kind, v6, [a0, a1, a2, a3]),
+      )
 
     const maxPeers = v6 ? this.maxNumwantIpv6 : this.maxNumwantIpv4
     const numwant = swapBytes32(words[w + 23]!)
@@ -335,16 +339,17 @@ export class PacketHandler {
     const families = v6 ? IPV6_PEERS_MASK : IPV4_PEERS_MASK
     const o = outbox.queuedCount * outbox.strideWords
     const decision = this.announcer.announce(ring, at, want, families, outbox.payloadUint16, o * 2 + 10)
-    if (decision === ANNOUNCE_NEEDS_REFRESH) this.queuePeerExpiryRefresh()
+    if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerExpiryRefresh()
     else if (decision === ANNOUNCE_DENIED)
       return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIED_TORRENT_ANNOUNCES)
     else if (decision !== ANNOUNCE_NO_UPDATE) {
-      if (decision === ANNOUNCE_READ_CONFLICT && !this.isLastRetry) return this.requestRetry()
+      if (decision === ANNOUNCE_READ_CONFLICT && !this.isLastSwarmReadAttempt)
+        return this.markDatagramForRetry()
       if (port !== 0 && this.rateLimitAllowsChange(a0, a1, v6, words[w + 5]!))
         return this.queueAnnounceForCommit(inbox, i, outbox, socket, transaction, want, families)
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (!this.announcer.buildResponse(ring, at, want, families, outbox.payloadUint16, o * 2 + 10))
-        return this.isLastRetry ? 0 : this.requestRetry()
+        return this.isLastSwarmReadAttempt ? 0 : this.markDatagramForRetry()
       if (port !== 0) return this.respondRateLimited(outbox, o, transaction)
     }
     return this.writeAnnounceHeader(outbox, o, transaction)
@@ -355,14 +360,17 @@ export class PacketHandler {
     if (addressClass !== PUBLIC_ADDRESS) this.counts[PRIVATE_IP_ANNOUNCES]!++
   }
 
-  private requestRetry(): number {
-    if (!this.isRetry) this.counts[SWARM_READ_CONFLICTS]!++
+  private markDatagramForRetry(): number {
+    if (!this.isRetryingDatagram) this.counts[SWARM_READ_CONFLICTS]!++
     this.lastDatagramNeedsRetry = true
     return 0
   }
 
   private rateLimitAllowsChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
-    return this.rateLimiter === null || this.rateLimiter.admit(a0, a1, v6, torrent, this.isRetry ? 0 : 1)
+    return (
+      this.rateLimiter === null ||
+      this.rateLimiter.admit(a0, a1, v6, torrent, this.isRetryingDatagram ? 0 : 1)
+    )
   }
 
   private respondRateLimited(outbox: Outbox, o: number, transaction: number): number {
@@ -384,7 +392,8 @@ export class PacketHandler {
 
   private queuePeerExpiryRefresh(): void {
     this.counts[PEER_REFRESHES_QUEUED]!++
-    if (this.peerRefreshRing.freeWordCount(1) > 0) this.peerRefreshRing.push(this.announcer.encodedRefresh)
+    if (this.peerRefreshRing.freeWordCount(1) > 0)
+      this.peerRefreshRing.push(this.announcer.encodedPeerRefresh)
     else this.counts[PEER_REFRESHES_DROPPED]!++
   }
 
@@ -443,7 +452,7 @@ export class PacketHandler {
     if (n > this.maxScrapeHashes) n = this.maxScrapeHashes
     this.counts[SCRAPES]!++
     if (this.currentPasskeyMode === PASSKEYS_REQUIRED)
-      return this.writeAuthError(outbox, words[w + 3]!, PASSKEY_MISSING_OVER_UDP)
+      return this.writeAuthError(outbox, words[w + 3]!, PASSKEY_NOT_SENT_OVER_UDP)
     const { announcer } = this
     const out = outbox.words
     let o = outbox.queuedCount * outbox.strideWords
@@ -462,7 +471,7 @@ export class PacketHandler {
    * Writes the error response for a rejected client address. Errors are sent only to senders with a valid
    * connection ID.
    */
-  private writeAddressError(outbox: Outbox, transaction: number, reason: string): number {
+  private writeRejectedAddressError(outbox: Outbox, transaction: number, reason: string): number {
     return this.writeError(outbox, transaction, encodeMessage(reason), REJECTED_ADDRESS)
   }
 
@@ -491,10 +500,10 @@ export class PacketHandler {
     let length = 0
     if (this.nowMs - pendingCommits.arrivedMs[slot]! > this.requestTimeoutMs) counts[COMMIT_TIMEOUTS]!++
     else if (outcome === APPLIED) {
-      length = this.respondAfterCommit(slot, transaction, outbox)
+      length = this.writeCommittedAnnounceResponse(slot, transaction, outbox)
       if (length === 0) {
         counts[SWARM_READ_CONFLICTS]!++
-        pendingCommits.slotsToRetry[pendingCommits.slotsToRetryCount++] = slot
+        pendingCommits.slotsAwaitingResponseRetry[pendingCommits.responseRetryCount++] = slot
         return 0
       }
       counts[ANNOUNCES_COMMITTED]!++
@@ -502,7 +511,7 @@ export class PacketHandler {
       length = this.writeError(outbox, transaction, TRY_AGAIN_MESSAGE, REJECTED_CHANGES)
     else counts[UNKNOWN_COMMIT_RESULTS]!++
     if (length > 0)
-      outbox.queueReplyToSaved(
+      outbox.queueReplyToSavedAddress(
         pendingCommits.replyAddresses,
         slot * pendingCommits.wordsPerReplyAddress,
         length,
@@ -515,7 +524,7 @@ export class PacketHandler {
    * Builds the response to a committed announce from the swarm table and returns its length. Returns 0 if the
    * replica thread was modifying the swarm.
    */
-  private respondAfterCommit(slot: number, transaction: number, outbox: Outbox): number {
+  private writeCommittedAnnounceResponse(slot: number, transaction: number, outbox: Outbox): number {
     const { pendingCommits } = this
     const o = outbox.queuedCount * outbox.strideWords
     const at = this.changeRing.at(slot)
@@ -532,12 +541,12 @@ export class PacketHandler {
     )
     if (!found) return 0
     if (this.currentPasskeyMode !== PASSKEYS_OFF) {
-      const reason = this.authenticator.passkeyResultAfterCommit(
+      const reason = this.authenticator.authResultAfterAnnounceCommit(
         this.changeRing.words,
         at,
         this.announcer.isClientInSwarm,
       )
-      if (reason !== ADMITTED) return this.writeAuthError(outbox, transaction, reason)
+      if (reason !== AUTH_ACCEPTED) return this.writeAuthError(outbox, transaction, reason)
     }
     return this.writeAnnounceHeader(outbox, o, transaction)
   }

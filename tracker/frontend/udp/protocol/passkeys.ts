@@ -12,7 +12,11 @@ import {
 import type { Store } from '../../../swarm/table/store.ts'
 import type { Authenticator } from '../../auth/authenticator.ts'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
-import { AUTH_FAILURE_MESSAGES, MISSING_CREDENTIAL, PASSKEY_MISSING_OVER_UDP } from '../../auth/rejections.ts'
+import {
+  AUTH_FAILURE_MESSAGES,
+  MISSING_CREDENTIAL,
+  PASSKEY_NOT_SENT_OVER_UDP,
+} from '../../auth/rejections.ts'
 import { type Inbox, MAX_DATAGRAM_BYTES } from '../socket/slots.ts'
 
 /** BEP 41 option types. */
@@ -43,7 +47,7 @@ export class UdpPasskeyChecker {
     const end = this.collectUrlDataOptions(bytes, from + ANNOUNCE_BYTES, from + lengths[i * 16 + 14]!)
     this.credential.parseBep41UrlData(this.urlDataBuffer, end, bytes, from, ANNOUNCE_BYTES)
     const reason = this.authenticator.authenticate(this.credential, words, i * strideWords + 4)
-    return reason === MISSING_CREDENTIAL && end === 0 ? PASSKEY_MISSING_OVER_UDP : reason
+    return reason === MISSING_CREDENTIAL && end === 0 ? PASSKEY_NOT_SENT_OVER_UDP : reason
   }
 
   /**

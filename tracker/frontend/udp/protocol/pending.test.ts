@@ -55,10 +55,10 @@ test('the queue of requests that wait for a leader is bounded and preserves orde
   assert.equal(waiting.oldestArrivalMs, 3)
   for (const [n, expected] of [3, 5, 6].entries()) {
     const slot = waiting.slotOfNthOldest(n)
-    assert.equal(waiting.storage.words[slot * waiting.storage.strideWords], expected)
-    assert.equal(waiting.storage.lengths[slot * 16 + 14], 20 + expected)
-    assert.equal(waiting.storage.senders[slot * 8 + 2], expected * 11)
-    assert.equal(waiting.storage.pktinfo[slot * 10 + 4], expected * 13)
+    assert.equal(waiting.queuedDatagrams.words[slot * waiting.queuedDatagrams.strideWords], expected)
+    assert.equal(waiting.queuedDatagrams.lengths[slot * 16 + 14], 20 + expected)
+    assert.equal(waiting.queuedDatagrams.senders[slot * 8 + 2], expected * 11)
+    assert.equal(waiting.queuedDatagrams.pktinfo[slot * 10 + 4], expected * 13)
   }
   waiting.removeOldest(3)
   assert.equal(waiting.oldestArrivalMs, Infinity)

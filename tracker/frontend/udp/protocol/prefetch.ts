@@ -48,7 +48,7 @@ export class UdpPrefetcher {
         continue
       const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER_FLAG : 0
       const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6_FLAG
-      this.cachePrefetcher.registerLookup(
+      this.cachePrefetcher.queueTorrentForPrefetch(
         i & SLOT_MASK,
         words,
         w + 4,
@@ -69,7 +69,7 @@ export class UdpPrefetcher {
     for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
       const i = (first + j) | 0
       const at = this.changeRing.at(i)
-      this.cachePrefetcher.registerLookup(
+      this.cachePrefetcher.queueTorrentForPrefetch(
         i & SLOT_MASK,
         words,
         at + CHANGE_INFO_HASH_OFFSET,

@@ -39,7 +39,7 @@ async function setUp(
   replica.start()
   const shared = {
     storeBuffers: replica.storeBuffers,
-    replicaStatus: replica.controlBuffer,
+    replicaStatus: replica.replicaStatusBuffer,
     ringBuffersByWorker,
     useDgram,
   }

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
-import { WAITING } from '../../../threads/state.ts'
+import { WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
 import {
   connectionIdOf,
   connectRequest,
@@ -131,7 +131,7 @@ test('drops multicast requests that arrived before this replica became leader', 
 
 test('without a leader, queues multicast requests including connects, then serves only those that arrived after this replica became leader', () => {
   const w = createProxiedWorker()
-  w.control.setState(WAITING)
+  w.control.setState(WAITING_FOR_LEADER_OR_LEASE)
   w.control.setLeadershipPeriod(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(
     w.exchange(multicastRequest(connectRequest(1), 9990), multicastRequest(connectRequest(2), 9995)),

@@ -40,7 +40,7 @@ const IPV4_MAPPED_MARKER_WORD = -65536
 export type ProxiedPortOptions = {
   /** The bound UDP socket that proxies send to. */
   readonly socket: UdpSocket
-  readonly listener: ProxyPortOptions
+  readonly proxyPortOptions: ProxyPortOptions
   readonly counts: UdpCounterArray
   /** Maximum response size in bytes, excluding the proxy header. */
   readonly maxResponseBytes: number
@@ -63,15 +63,15 @@ class VirtualSocket implements UdpSocket {
    * Byte views of the outbox's client addresses and of its data on the proxy that each response returns
    * through.
    */
-  readonly to: Uint8Array
+  readonly outboxRecipientBytes: Uint8Array
   readonly outboxRouteBytes: Uint8Array
   sendErrorCount = 0
   /** Number of datagrams in the inbox that `receive` has not returned yet. */
   unreadDatagramCount = 0
-  private readonly owner: ProxiedPort
+  private readonly proxiedPort: ProxiedPort
 
   constructor(owner: ProxiedPort, { socket, maxResponseBytes }: ProxiedPortOptions, toGroup: boolean) {
-    this.owner = owner
+    this.proxiedPort = owner
     this.isMulticast = toGroup
     this.port = socket.port
     this.receiveBufferBytes = socket.receiveBufferBytes
@@ -79,27 +79,31 @@ class VirtualSocket implements UdpSocket {
     this.inbox = new Inbox(6, slotCount, undefined, { proxyRouteWords: PROXY_ROUTE_WORDS })
     this.outbox = new Outbox(6, slotCount, maxResponseBytes, undefined, PROXY_ROUTE_WORDS)
     const { recipients, proxyRoutes } = this.outbox
-    this.to = new Uint8Array(recipients.buffer, recipients.byteOffset, recipients.byteLength)
+    this.outboxRecipientBytes = new Uint8Array(
+      recipients.buffer,
+      recipients.byteOffset,
+      recipients.byteLength,
+    )
     this.outboxRouteBytes = new Uint8Array(proxyRoutes.buffer, proxyRoutes.byteOffset, proxyRoutes.byteLength)
   }
 
   receive(): number {
-    if (this.unreadDatagramCount === 0 && !this.isMulticast) this.owner.receive()
+    if (this.unreadDatagramCount === 0 && !this.isMulticast) this.proxiedPort.receive()
     const n = this.unreadDatagramCount
     this.unreadDatagramCount = 0
     return n
   }
 
   send(): number {
-    return this.owner.send(this)
+    return this.proxiedPort.send(this)
   }
 
   receiveDropCount(): number {
-    return this.isMulticast ? 0 : this.owner.socket.receiveDropCount()
+    return this.isMulticast ? 0 : this.proxiedPort.socket.receiveDropCount()
   }
 
   close(): void {
-    if (!this.isMulticast) this.owner.socket.close()
+    if (!this.isMulticast) this.proxiedPort.socket.close()
   }
 }
 
@@ -118,7 +122,10 @@ export class ProxiedPort {
 
   constructor(options: ProxiedPortOptions) {
     this.options = options
-    this.trustedProxyNetworks = trustedProxiesFor(options.listener.host, options.listener.trustedNetworks)
+    this.trustedProxyNetworks = trustedProxiesFor(
+      options.proxyPortOptions.host,
+      options.proxyPortOptions.trustedNetworks,
+    )
     this.socket = options.socket
     this.virtualSockets = [new VirtualSocket(this, options, false), new VirtualSocket(this, options, true)]
     this.unicastSocket = this.virtualSockets[0]
@@ -202,7 +209,7 @@ export class ProxiedPort {
    */
   send(virtualSocket: VirtualSocket): number {
     const { socket } = this
-    const { outbox, to, outboxRouteBytes } = virtualSocket
+    const { outbox, outboxRecipientBytes, outboxRouteBytes } = virtualSocket
     const errors = socket.sendErrorCount
     const n = outbox.queuedCount
     outbox.queuedCount = 0
@@ -220,16 +227,16 @@ export class ProxiedPort {
           : writeSpp(
               out.bytes,
               at,
-              to,
+              outboxRecipientBytes,
               a + 8,
-              (to[a + 2]! << 8) | to[a + 3]!,
+              (outboxRecipientBytes[a + 2]! << 8) | outboxRecipientBytes[a + 3]!,
               outboxRouteBytes,
               (route + ROUTE_DEST_IP_WORD_OFFSET) * 4,
               portWord & 0xffff,
             )
       const length = outbox.lengths[o * 4 + 2]!
       copyBytes(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
-      out.queueReplyToSaved(outbox.proxyRoutes, route, head + length)
+      out.queueReplyToSavedAddress(outbox.proxyRoutes, route, head + length)
     }
     sent += socket.send()
     virtualSocket.sendErrorCount += socket.sendErrorCount - errors

@@ -7,7 +7,7 @@ import { copyDatagram, Inbox, SOCKADDR_WORDS } from '../socket/slots.ts'
 import { ACTION_ANNOUNCE, ACTION_SCRAPE, looksLikeConnect } from './constants.ts'
 
 export class RequestQueue {
-  readonly storage: Inbox
+  readonly queuedDatagrams: Inbox
   private readonly arrivedMs: Float64Array
   private oldestSlot = 0
   count = 0
@@ -17,16 +17,16 @@ export class RequestQueue {
    * the same as in the inbox that the requests come from.
    */
   constructor(family: 4 | 6, slots: number, proxyRouteWords = 0) {
-    this.storage = new Inbox(family, slots, undefined, { proxyRouteWords })
+    this.queuedDatagrams = new Inbox(family, slots, undefined, { proxyRouteWords })
     this.arrivedMs = new Float64Array(slots)
   }
 
   /** Queues a copy of datagram `i` of `source`. Returns false if the queue is full. */
   push(source: Inbox, i: number, nowMs: number): boolean {
-    const { slotCount } = this.storage
+    const { slotCount } = this.queuedDatagrams
     if (this.count === slotCount) return false
     const slot = (this.oldestSlot + this.count) % slotCount
-    copyDatagram(source, i, this.storage, slot)
+    copyDatagram(source, i, this.queuedDatagrams, slot)
     this.arrivedMs[slot] = nowMs
     this.count++
     return true
@@ -34,7 +34,7 @@ export class RequestQueue {
 
   /** Returns the inbox slot of the n-th oldest queued request, counting from 0. */
   slotOfNthOldest(n: number): number {
-    return (this.oldestSlot + n) % this.storage.slotCount
+    return (this.oldestSlot + n) % this.queuedDatagrams.slotCount
   }
 
   /** Arrival time of the oldest request, or Infinity if the queue is empty. */
@@ -51,7 +51,7 @@ export class RequestQueue {
     for (let k = count - 1; k >= 0; k--) {
       const [from, slot] = [retained[k]!, this.slotOfNthOldest(--to)]
       if (from === slot) continue
-      copyDatagram(this.storage, from, this.storage, slot)
+      copyDatagram(this.queuedDatagrams, from, this.queuedDatagrams, slot)
       this.arrivedMs[slot] = this.arrivedMs[from]!
     }
     this.removeOldest(to)
@@ -65,7 +65,7 @@ export class RequestQueue {
       if (shouldRemove(from)) continue
       retained++
       if (from === to) continue
-      copyDatagram(this.storage, from, this.storage, to)
+      copyDatagram(this.queuedDatagrams, from, this.queuedDatagrams, to)
       this.arrivedMs[to] = this.arrivedMs[from]!
     }
     this.count = retained
@@ -73,7 +73,7 @@ export class RequestQueue {
 
   /** Marks all queued datagrams from the sender of datagram `i` of `source`, so that they are skipped. */
   discardFromSender(source: Inbox, i: number): void {
-    const { senders, lengths } = this.storage
+    const { senders, lengths } = this.queuedDatagrams
     const at = i * SOCKADDR_WORDS
     for (let n = 0; n < this.count; n++) {
       const slot = this.slotOfNthOldest(n)
@@ -86,7 +86,7 @@ export class RequestQueue {
 
   /** Removes the `n` oldest requests. */
   removeOldest(n: number): void {
-    this.oldestSlot = (this.oldestSlot + n) % this.storage.slotCount
+    this.oldestSlot = (this.oldestSlot + n) % this.queuedDatagrams.slotCount
     this.count -= n
   }
 }

@@ -4,5 +4,5 @@
 import { registerProxyPortTests } from '../protocol/proxied.case.ts'
 import { registerSocketTests } from './socket.case.ts'
 
-registerSocketTests('dgram', { useDgram: true, respondsFromRequestAddress: false })
+registerSocketTests('dgram', { useDgram: true, respondsFromRequestDestination: false })
 registerProxyPortTests('dgram', true)

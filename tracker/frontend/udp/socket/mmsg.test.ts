@@ -9,7 +9,7 @@ import { registerSocketTests } from './socket.case.ts'
 const skip = (await hasNativeUdp()) ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 
 if (skip === false) {
-  registerSocketTests('mmsg', { useDgram: false, respondsFromRequestAddress: true })
+  registerSocketTests('mmsg', { useDgram: false, respondsFromRequestDestination: true })
   registerProxyPortTests('mmsg', false)
 }
 

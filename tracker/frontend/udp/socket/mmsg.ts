@@ -4,7 +4,7 @@
 import { getSystemErrorName } from 'node:util'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import {
-  allocatePinned,
+  allocateFixedAddressBuffer,
   bind,
   bytesToNextCacheLine,
   close,
@@ -30,12 +30,12 @@ import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts
 /** Size of struct mmsghdr in bytes. */
 const MMSGHDR_BYTES = 64
 /** Offsets of the fields of struct mmsghdr, in 32-bit words. */
-const MSG_NAME_OFFSET = 0
-const MSG_NAMELEN_OFFSET = 2
-const MSG_IOV_OFFSET = 4
-const MSG_IOVLEN_OFFSET = 6
-const MSG_CONTROL_OFFSET = 8
-const MSG_CONTROLLEN_OFFSET = 10
+const MSG_NAME_WORD_OFFSET = 0
+const MSG_NAMELEN_WORD_OFFSET = 2
+const MSG_IOV_WORD_OFFSET = 4
+const MSG_IOVLEN_WORD_OFFSET = 6
+const MSG_CONTROL_WORD_OFFSET = 8
+const MSG_CONTROLLEN_WORD_OFFSET = 10
 
 const SOCK_DGRAM = 2
 const SOCK_CLOEXEC = 0o2000000
@@ -69,7 +69,7 @@ const MAX_UNFRAGMENTED_BYTES = 1200
 /** How long to wait for space in a full send buffer, in milliseconds. */
 const SEND_BUFFER_WAIT_MS = 5
 
-const { words: scratch, address: scratchAddress } = allocatePinned()
+const { words: scratch, address: scratchAddress } = allocateFixedAddressBuffer()
 
 /** Opens and binds a socket. Throws a UdpOpenError. */
 export function openUdp(options: UdpSocketOptions): BatchSocket {
@@ -117,9 +117,9 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
 }
 
 /** Whether received and sent datagrams carry a control message (ancillary data), such as IP_PKTINFO. */
-export type ControlMessageFlags = { readonly onReceivedDatagrams: boolean; readonly onSentDatagrams: boolean }
-const WITH_PKTINFO: ControlMessageFlags = { onReceivedDatagrams: true, onSentDatagrams: true }
-const WITHOUT_PKTINFO: ControlMessageFlags = { onReceivedDatagrams: false, onSentDatagrams: false }
+export type AncillaryDataUsage = { readonly onReceivedDatagrams: boolean; readonly onSentDatagrams: boolean }
+const WITH_PKTINFO: AncillaryDataUsage = { onReceivedDatagrams: true, onSentDatagrams: true }
+const WITHOUT_PKTINFO: AncillaryDataUsage = { onReceivedDatagrams: false, onSentDatagrams: false }
 
 export class BatchSocket implements UdpSocket {
   readonly fd: number
@@ -142,7 +142,7 @@ export class BatchSocket implements UdpSocket {
     fd: number,
     family: 4 | 6,
     port: number,
-    controlled: ControlMessageFlags,
+    controlled: AncillaryDataUsage,
     options: Pick<UdpSocketOptions, 'maxBatchSize' | 'maxResponseBytes' | 'maxDatagramBytes'>,
   ) {
     this.fd = fd
@@ -165,13 +165,13 @@ export class BatchSocket implements UdpSocket {
       control: boolean,
     ) => {
       const at = (i * MMSGHDR_BYTES) >> 2
-      writePointer(heads, at + MSG_NAME_OFFSET, pointerTo(addresses) + i * 32)
-      heads[at + MSG_NAMELEN_OFFSET] = family === 4 ? 16 : 28
-      writePointer(heads, at + MSG_IOV_OFFSET, vector)
-      heads[at + MSG_IOVLEN_OFFSET] = 1
+      writePointer(heads, at + MSG_NAME_WORD_OFFSET, pointerTo(addresses) + i * 32)
+      heads[at + MSG_NAMELEN_WORD_OFFSET] = family === 4 ? 16 : 28
+      writePointer(heads, at + MSG_IOV_WORD_OFFSET, vector)
+      heads[at + MSG_IOVLEN_WORD_OFFSET] = 1
       if (!control) return
-      writePointer(heads, at + MSG_CONTROL_OFFSET, pointerTo(box.pktinfo) + i * box.pktinfoWords * 4)
-      heads[at + MSG_CONTROLLEN_OFFSET] = box.pktinfoWords * 4
+      writePointer(heads, at + MSG_CONTROL_WORD_OFFSET, pointerTo(box.pktinfo) + i * box.pktinfoWords * 4)
+      heads[at + MSG_CONTROLLEN_WORD_OFFSET] = box.pktinfoWords * 4
     }
     for (let i = 0; i < maxBatchSize; i++) {
       writePointer(iov, i * 4, pointerTo(inbox.bytes) + i * inbox.strideWords * 4)
@@ -272,7 +272,7 @@ export function createEventFd(): number {
  * Buffer for eventfd I/O. Words 0-1 hold the 64-bit value 1, which is written to wake a thread. Words 16-17
  * receive the value that is read.
  */
-const eventFdIoBuffer = allocatePinned()
+const eventFdIoBuffer = allocateFixedAddressBuffer()
 eventFdIoBuffer.words[0] = 1
 
 /** Wakes the thread that waits on the eventfd. */

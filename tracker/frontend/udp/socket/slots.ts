@@ -222,7 +222,7 @@ export class Outbox {
    * Queues the response that is already written to the next outbox slot, for the client whose address
    * `saveReplyAddress` stored at endpoints[at].
    */
-  queueReplyToSaved(endpoints: Int32Array, at: number, length: number): void {
+  queueReplyToSavedAddress(endpoints: Int32Array, at: number, length: number): void {
     const o = this.queuedCount++
     this.lengths[o * 4 + 2] = length
     const t = o * SOCKADDR_WORDS

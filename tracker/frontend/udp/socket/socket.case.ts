@@ -14,9 +14,9 @@ import {
   type UdpScrapeResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
-import { REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../../threads/producer.ts'
-import { SERVING, WAITING } from '../../../threads/state.ts'
+import { SERVING, WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { createEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from '../start.ts'
 import type { WorkerLimits } from '../worker-messages.ts'
@@ -48,7 +48,7 @@ const LOOPBACK: TestAddresses = {
 export type SocketUnderTest = {
   readonly useDgram: boolean
   /** True if a wildcard socket responds from the address that the request was sent to. */
-  readonly respondsFromRequestAddress: boolean
+  readonly respondsFromRequestDestination: boolean
   /** The server and client addresses to test with. Defaults to loopback addresses. */
   readonly addresses?: TestAddresses
   /** The function that starts the workers under test. Defaults to `startUdpWorkers`. */
@@ -69,16 +69,16 @@ async function setUp(
   hosts: readonly string[],
   options: {
     workers?: number
-    pendingCount?: number
+    changeRingCapacity?: number
     limits?: Partial<WorkerLimits>
-    details?: boolean
+    storesPeerDetails?: boolean
   } = {},
 ): Promise<Fixture> {
-  const replica = new LocalReplica(16 << 20, {}, options.details)
+  const replica = new LocalReplica(16 << 20, {}, options.storesPeerDetails)
   const ringBuffersByWorker = []
   for (let i = 0; i < (options.workers ?? 1); i++) {
     const producer = allocateFrontEndRings(
-      options.pendingCount ?? 1024,
+      options.changeRingCapacity ?? 1024,
       1024,
       await createEventFd(traits.useDgram),
     )
@@ -90,7 +90,7 @@ async function setUp(
     hosts,
     port: 0,
     storeBuffers: replica.storeBuffers,
-    replicaStatus: replica.controlBuffer,
+    replicaStatus: replica.replicaStatusBuffer,
     ringBuffersByWorker,
     useDgram: traits.useDgram,
     limits: { ...options.limits },
@@ -110,7 +110,7 @@ async function tearDown(w: Fixture): Promise<void> {
   openFixtures.splice(openFixtures.indexOf(w), 1)
   for (const c of w.clients) c.close()
   w.replica.commitsPaused = false
-  w.replica.control.setState(SERVING)
+  w.replica.replicaStatus.setState(SERVING)
   await w.workers.stop()
   await w.replica.stop()
 }
@@ -248,7 +248,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: handles a scrape of 74 info_hashes, 1 KB of BEP 41 options and datagrams over 1,500 bytes`, async () => {
-    const w = await setUp(traits, [server], { details: true })
+    const w = await setUp(traits, [server], { storesPeerDetails: true })
     const c = await openClient(w)
     const hashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(1000 + i))
     await c.announce({ infoHash: hashes[73]!, left: 0n })
@@ -265,7 +265,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     const c = await openClient(w)
     const lateClient = await UdpClient.open(server, w.workers.ports.udp)
     w.clients.push(lateClient)
-    w.replica.control.setState(WAITING)
+    w.replica.replicaStatus.setState(WAITING_FOR_LEADER_OR_LEASE)
     const order: string[] = []
     const note = <T>(label: string, p: Promise<T>): Promise<T> =>
       p.then((value) => {
@@ -282,7 +282,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     assert.deepEqual(order, ['connect'])
     while (w.workers.counters().waitingNow !== 8) await new Promise(setImmediate)
     const responses = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.waitForResponse(t)))
-    w.replica.control.setState(SERVING)
+    w.replica.replicaStatus.setState(SERVING)
     await scrape
     for (const response of await responses) assert.equal(response.kind, 'announce')
     await tearDown(w)
@@ -291,7 +291,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   test(`${name}: withholds responses while the read lease is expired`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
-    w.replica.control.setLeaseUntil(0)
+    w.replica.replicaStatus.setLeaseUntil(0)
     let hasResponse = false
     const scrape = c.scrape([hashFromNumber(8)]).finally(() => {
       hasResponse = true
@@ -299,7 +299,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     // The worker may have built the response before the read lease expired. It must still not send it.
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
     assert.equal(hasResponse, false)
-    w.replica.control.setLeaseUntil(Infinity)
+    w.replica.replicaStatus.setLeaseUntil(Infinity)
     assert.equal((await scrape).kind, 'scrape')
     await tearDown(w)
   })
@@ -317,12 +317,12 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
   })
 
   test(`${name}: sends an error if a commit is rejected, and nothing if its result is unknown or the queue is full`, async () => {
-    const w = await setUp(traits, [server], { pendingCount: 4, limits: { requestTimeoutMs: 300_000 } })
+    const w = await setUp(traits, [server], { changeRingCapacity: 4, limits: { requestTimeoutMs: 300_000 } })
     const c = await openClient(w)
     w.replica.commitResultToReport = REFUSED
     const refused = await c.announce({ infoHash: hashFromNumber(9) })
     assert.match(refused.kind === 'error' ? refused.message : '', /try again/)
-    w.replica.commitResultToReport = UNKNOWN
+    w.replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
     c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9) }, 1))
     while (w.workers.counters().unknown < 1) await new Promise(setImmediate)
     assert.ok(await c.receivesNoResponse())
@@ -330,14 +330,14 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     w.replica.commitsPaused = true
     for (let i = 0; i < 5; i++)
       c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9), port: 4000 + i }, 10 + i))
-    assert.ok(await c.receivesNoResponse(), 'connect requests are served while commits are pending')
+    assert.ok(await c.receivesNoResponse(), 'announces get no response while commits are paused')
     await waitForCounter(w, 'pendingFull', 2)
     assert.equal(w.workers.counters().pendingFull, 2, 'the capacity is one less than the ring size')
     while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
     const responses = Promise.all([10, 11, 12].map((transaction) => c.waitForResponse(transaction)))
     w.replica.commitsPaused = false
     await responses
-    w.replica.control.setDiskFull(true)
+    w.replica.replicaStatus.setDiskFull(true)
     const full = await c.announce({ infoHash: hashFromNumber(10) })
     assert.match(full.kind === 'error' ? full.message : '', /try again/)
     await tearDown(w)
@@ -387,7 +387,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
       hosts: [server],
       port: w.workers.ports.udp,
       storeBuffers: w.replica.storeBuffers,
-      replicaStatus: w.replica.controlBuffer,
+      replicaStatus: w.replica.replicaStatusBuffer,
       ringBuffersByWorker: await Promise.all(producers),
       useDgram: traits.useDgram,
     })
@@ -400,7 +400,7 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
     await tearDown(w)
   })
 
-  if (!traits.respondsFromRequestAddress) return
+  if (!traits.respondsFromRequestDestination) return
   const skip = process.platform === 'linux' ? false : 'linux: needs all of 127.0.0.0/8 on loopback'
   test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
     const w = await setUp(traits, ['0.0.0.0', '::'])

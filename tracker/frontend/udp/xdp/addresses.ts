@@ -5,7 +5,7 @@ import { readlinkSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { basename } from 'node:path'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { deleteEntry, setEntry } from '../../../native/bpf.ts'
+import { deleteMapEntry, setMapEntry } from '../../../native/bpf.ts'
 import type { XdpAttachment } from './attach.ts'
 import { ADDRESS_KEY_BYTES } from './program.ts'
 
@@ -18,7 +18,7 @@ export class XdpAddressMap {
   constructor(attachment: XdpAttachment, hosts: readonly string[]) {
     this.attachment = attachment
     this.listenAddresses = hosts
-    this.interfaceNames = [attachment.interface, bridgeOrBondOf(attachment.interface)]
+    this.interfaceNames = [attachment.interfaceName, bridgeOrBondOf(attachment.interfaceName)]
   }
 
   /**
@@ -34,12 +34,12 @@ export class XdpAddressMap {
         current.set(address, bpfMapKeyOf(address))
     for (const [address, key] of installedKeysByAddress)
       if (!current.has(address)) {
-        deleteEntry(this.attachment.addresses, key)
+        deleteMapEntry(this.attachment.listenAddressMapFd, key)
         installedKeysByAddress.delete(address)
       }
     for (const [address, key] of current)
       if (!installedKeysByAddress.has(address)) {
-        setEntry(this.attachment.addresses, key, new Uint32Array([1]))
+        setMapEntry(this.attachment.listenAddressMapFd, key, new Uint32Array([1]))
         installedKeysByAddress.set(address, key)
       }
   }

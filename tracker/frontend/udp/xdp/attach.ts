@@ -8,11 +8,11 @@ import {
   attachXdp,
   BpfError,
   createMap,
-  LPM_TRIE,
   loadProgram,
   MAP_TYPE_ARRAY,
   MAP_TYPE_HASH,
-  XSKMAP,
+  MAP_TYPE_LPM_TRIE,
+  MAP_TYPE_XSKMAP,
 } from '../../../native/bpf.ts'
 import { close, interfaceIndex, lastErrnoName, socket } from '../../../native/libc.ts'
 import { MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
@@ -38,18 +38,18 @@ const MAX_ADDRESSES = 4096
  * exec.
  */
 export type XdpAttachment = BpfMapDescriptors & {
-  readonly interface: string
-  readonly index: number
+  readonly interfaceName: string
+  readonly interfaceIndex: number
   readonly port: number
   /** The BPF link that keeps the program attached. */
-  readonly link: number
+  readonly bpfLinkFd: number
   /** Unconfigured AF_XDP sockets, by queue. */
-  readonly sockets: readonly number[]
+  readonly socketFdsByQueue: readonly number[]
   /**
    * True for native (driver) mode. False for generic XDP mode, which gives about three quarters of driver
    * mode's speedup over regular sockets.
    */
-  readonly driver: boolean
+  readonly isDriverMode: boolean
 }
 
 /** AF_XDP is unavailable. The regular sockets then serve all traffic. */
@@ -71,37 +71,51 @@ export function attach(name: string, port: number): XdpAttachment {
         `interface ${name} does not exist; set --udp-interface to one that ip link lists`,
       )
     const mac = Object.hasOwn(networkInterfaces(), name) ? networkInterfaces()[name]![0]!.mac : ''
-    if (mac === '') throw new XdpUnavailableError(`interface ${name} has no address`)
+    if (mac === '') throw new XdpUnavailableError(`interface ${name} has no IP address`)
     const count = queueCountOf(name)
-    const sockets = Array.from({ length: count }, () => track(createXdpSocket()))
+    const socketFdsByQueue = Array.from({ length: count }, () => track(createXdpSocket()))
     const maps = {
-      map: track(createMap(XSKMAP, 4, 4, count)),
-      addresses: track(createMap(MAP_TYPE_HASH, ADDRESS_KEY_BYTES, 4, MAX_ADDRESSES)),
-      denied: track(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
-      drops: track(createMap(MAP_TYPE_ARRAY, 4, DROP_COUNTERS_BYTES, 1)),
+      socketMapFd: track(createMap(MAP_TYPE_XSKMAP, 4, 4, count)),
+      listenAddressMapFd: track(createMap(MAP_TYPE_HASH, ADDRESS_KEY_BYTES, 4, MAX_ADDRESSES)),
+      deniedNetworkMapFd: track(createMap(MAP_TYPE_LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
+      dropCounterMapFd: track(createMap(MAP_TYPE_ARRAY, 4, DROP_COUNTERS_BYTES, 1)),
     }
     const program = track(loadProgram(buildRedirectProgram(port, mac, maps)))
-    const { link, driver } = attachInDriverOrGenericMode(program, index, name)
-    track(link)
+    const { bpfLinkFd, isDriverMode } = attachInDriverOrGenericMode(program, index, name)
+    track(bpfLinkFd)
     close(program)
-    return { interface: name, index, port, ...maps, link, sockets, driver }
+    return {
+      interfaceName: name,
+      interfaceIndex: index,
+      port,
+      ...maps,
+      bpfLinkFd,
+      socketFdsByQueue,
+      isDriverMode,
+    }
   } catch (error) {
     for (const fd of opened) close(fd)
     throw error instanceof BpfError ? new XdpUnavailableError(describeBpfError(error, name)) : error
   }
 }
 
-const linkAndMapDescriptors = ({ link, map, addresses, denied, drops }: XdpAttachment): number[] => [
-  link,
-  map,
-  addresses,
-  denied,
-  drops,
+const linkAndMapDescriptors = ({
+  bpfLinkFd,
+  socketMapFd,
+  listenAddressMapFd,
+  deniedNetworkMapFd,
+  dropCounterMapFd,
+}: XdpAttachment): number[] => [
+  bpfLinkFd,
+  socketMapFd,
+  listenAddressMapFd,
+  deniedNetworkMapFd,
+  dropCounterMapFd,
 ]
 
 export const allFileDescriptorsOf = (attachment: XdpAttachment): number[] => [
   ...linkAndMapDescriptors(attachment),
-  ...attachment.sockets,
+  ...attachment.socketFdsByQueue,
 ]
 
 /** Detaches the XDP program and closes its maps. Workers close the sockets that they have taken over. */
@@ -135,16 +149,16 @@ function attachInDriverOrGenericMode(
   program: number,
   index: number,
   name: string,
-): { link: number; driver: boolean } {
+): { bpfLinkFd: number; isDriverMode: boolean } {
   // Use generic mode on a bonded interface. In native mode the program would run on its member interfaces,
   // but the sockets are bound to the bond's own queues.
   if (existsSync(`/sys/class/net/${name}/bonding`))
-    return { link: attachXdp(program, index, XDP_FLAGS_SKB_MODE), driver: false }
+    return { bpfLinkFd: attachXdp(program, index, XDP_FLAGS_SKB_MODE), isDriverMode: false }
   try {
-    return { link: attachXdp(program, index, XDP_FLAGS_DRV_MODE), driver: true }
+    return { bpfLinkFd: attachXdp(program, index, XDP_FLAGS_DRV_MODE), isDriverMode: true }
   } catch (error) {
     if (!(error instanceof BpfError) || ['EBUSY', 'EEXIST', 'EPERM'].includes(error.code)) throw error
-    return { link: attachXdp(program, index, XDP_FLAGS_SKB_MODE), driver: false }
+    return { bpfLinkFd: attachXdp(program, index, XDP_FLAGS_SKB_MODE), isDriverMode: false }
   }
 }
 

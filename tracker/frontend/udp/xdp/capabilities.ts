@@ -3,7 +3,7 @@
 // descriptors. Capabilities are per thread, and Node starts several threads before our code runs, so this is
 // the only way to drop them everywhere. A failure to attach does not abort startup.
 
-import { allocatePinned, close, fcntl, prctl, prlimit, syscall4 } from '../../../native/libc.ts'
+import { allocateFixedAddressBuffer, close, fcntl, prctl, prlimit, syscall4 } from '../../../native/libc.ts'
 import { allFileDescriptorsOf, attach, type XdpAttachment } from './attach.ts'
 
 /**
@@ -101,7 +101,7 @@ export async function attachDropCapsAndReexec(
  * Raises the memlock limit as far as possible, because the AF_XDP packet buffers (UMEM) are locked memory.
  */
 function raiseMemlockLimit(): void {
-  const { words, address } = allocatePinned()
+  const { words, address } = allocateFixedAddressBuffer()
   // struct rlimit has the soft and the hard limit. All bits set means unlimited.
   words.fill(-1, 0, 4)
   if (prlimit(0, RLIMIT_MEMLOCK, address, 0) === 0) return
@@ -126,7 +126,7 @@ function dropCapabilities(): void {
  * sets, followed by their high words.
  */
 function updateCapabilitySets(change: (sets: Int32Array) => void): void {
-  const { words, address } = allocatePinned()
+  const { words, address } = allocateFixedAddressBuffer()
   words.set([CAPABILITY_VERSION, 0])
   syscall4(SYS_CAPGET, address, address + 64, 0)
   change(words.subarray(16, 22))

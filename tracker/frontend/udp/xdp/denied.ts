@@ -1,7 +1,7 @@
 // Keeps the XDP program's map of denied networks in sync with the replicated list, and reads its drop
 // counter. The workers check the same list for traffic that the program passes to the kernel.
 
-import { deleteEntry, readEntry, setEntry } from '../../../native/bpf.ts'
+import { deleteMapEntry, readMapEntry, setMapEntry } from '../../../native/bpf.ts'
 import { deniedNetworks, deniedNetworksSeqlockValue } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { XdpAttachment } from './attach.ts'
@@ -33,17 +33,18 @@ export class XdpDenyList {
     const current = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
     // Delete old networks before adding new ones, because the BPF map has room for only one full deny list.
     for (const row of this.installedNetworks)
-      if (!current.has(row)) deleteEntry(this.attachment.denied, lpmTrieKeyOf(row))
+      if (!current.has(row)) deleteMapEntry(this.attachment.deniedNetworkMapFd, lpmTrieKeyOf(row))
     const value = new Uint32Array([1])
     for (const row of current)
-      if (!this.installedNetworks.has(row)) setEntry(this.attachment.denied, lpmTrieKeyOf(row), value)
+      if (!this.installedNetworks.has(row))
+        setMapEntry(this.attachment.deniedNetworkMapFd, lpmTrieKeyOf(row), value)
     this.installedNetworks = current
     this.syncedDenyListVersion = sequence
   }
 
   /** Returns the number of dropped datagrams over all queues. */
   droppedDatagramCount(): number {
-    readEntry(this.attachment.drops, new Uint32Array(1), this.dropCounters)
+    readMapEntry(this.attachment.dropCounterMapFd, new Uint32Array(1), this.dropCounters)
     return Number(this.dropCounters.reduce((sum, count) => sum + count))
   }
 }

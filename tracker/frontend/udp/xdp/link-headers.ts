@@ -21,7 +21,7 @@ export class LinkHeaderTable {
   private readonly headerIds = Uint16Array.from({ length: TABLE_SLOTS }, (_, slot) => slot)
   private readonly hashSeed: number
   /** Selects which of the probed slots is evicted when they are all occupied. It rotates through them. */
-  private nextEvictionProbe = 0
+  private evictionProbeOffset = 0
   private lastUsedSlot = 0
 
   /** `seed` prevents attackers from choosing addresses that collide. */
@@ -43,8 +43,8 @@ export class LinkHeaderTable {
       if (this.slotHoldsHeader(slot, a, b, c, tag)) return this.rememberSlotAndGetId(slot)
       if (this.slotHoldsHeader(slot, 0, 0, 0, 0)) return this.insert(slot, a, b, c, tag)
     }
-    this.nextEvictionProbe = (this.nextEvictionProbe + 1) % MAX_LINEAR_PROBES
-    return this.insert((hash + this.nextEvictionProbe) & (TABLE_SLOTS - 1), a, b, c, tag)
+    this.evictionProbeOffset = (this.evictionProbeOffset + 1) % MAX_LINEAR_PROBES
+    return this.insert((hash + this.evictionProbeOffset) & (TABLE_SLOTS - 1), a, b, c, tag)
   }
 
   /**

@@ -4,19 +4,19 @@
 import type { OpenXdpQueues, XdpAssignment } from './assignment.ts'
 import { type XdpLimits, XdpQueue } from './queue.ts'
 
-export function openQueues({ attachment, queues }: XdpAssignment, limits: XdpLimits): OpenXdpQueues {
+export function openQueues({ attachment, queueIds }: XdpAssignment, limits: XdpLimits): OpenXdpQueues {
   const opened: XdpQueue[] = []
   let lastError = ''
-  for (const queue of queues)
+  for (const queue of queueIds)
     try {
       opened.push(new XdpQueue(attachment, queue, limits))
     } catch (error) {
-      lastError = `queue ${queue} of ${attachment.interface}: ${(error as Error).message}`
+      lastError = `queue ${queue} of ${attachment.interfaceName}: ${(error as Error).message}`
     }
   return {
     sockets: opened.flatMap(({ virtualSockets }) => virtualSockets),
     socketsToPoll: opened.map(({ virtualSockets }) => virtualSockets[0]),
-    queues: opened.length,
+    queueCount: opened.length,
     error: lastError,
   }
 }

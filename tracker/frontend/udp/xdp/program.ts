@@ -27,13 +27,13 @@ export const DROP_COUNTERS_BYTES = MAX_QUEUES << CACHE_LINE_BYTES_LOG2
 /** File descriptors of the program's maps. */
 export type BpfMapDescriptors = {
   /** Maps each queue to its AF_XDP socket. */
-  readonly map: number
+  readonly socketMapFd: number
   /** The set of local listening addresses. */
-  readonly addresses: number
+  readonly listenAddressMapFd: number
   /** The denied networks, as an LPM trie. */
-  readonly denied: number
+  readonly deniedNetworkMapFd: number
   /** A BPF array map whose single value holds each queue's count of dropped datagrams. */
-  readonly drops: number
+  readonly dropCounterMapFd: number
 }
 
 /** Offsets on the BPF stack of the lookup keys for the destination address and the sender's network. */
@@ -73,7 +73,7 @@ const [BYTE, HALF, WORD, DOUBLE] = [0x10, 0x08, 0x00, 0x18]
  */
 const [R0, R1, R2, R3, R4, CONTEXT, PACKET, END, TYPE, STACK] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10]
 /** The BPF register for the BEP 15 action field. It reuses the one that held the EtherType. */
-const ACTION_REGISTER = TYPE
+const BEP15_ACTION_REGISTER = TYPE
 const [AND, SHIFT_LEFT, ADD_REGISTER, ATOMIC_ADD] = [0x57, 0x67, 0x0f, 0xdb]
 /** BPF opcodes of the 32-bit conditional jumps. */
 const [EQUAL, UNEQUAL, ANY_BIT] = [0x16, 0x56, 0x46]
@@ -82,12 +82,27 @@ const JUMP_IF_EQUAL_64 = 0x15
 
 /** A minimal BPF assembler with jumps to labels. */
 class Assembler {
-  private readonly instructions: { code: number; registers: number; to: number | string; value: number }[] =
-    []
+  private readonly instructions: {
+    opcode: number
+    packedRegisterNumbers: number
+    offsetOrJumpLabel: number | string
+    immediate: number
+  }[] = []
   private readonly instructionIndexByLabel = new Map<string, number>()
 
-  emit(code: number, target: number, source: number, to: number | string, value: number): this {
-    this.instructions.push({ code, registers: target | (source << 4), to, value })
+  emit(
+    opcode: number,
+    target: number,
+    source: number,
+    offsetOrJumpLabel: number | string,
+    immediate: number,
+  ): this {
+    this.instructions.push({
+      opcode,
+      packedRegisterNumbers: target | (source << 4),
+      offsetOrJumpLabel,
+      immediate,
+    })
     return this
   }
   /** Emits a load into register `target` from the address in register `source` plus offset `at`. */
@@ -137,15 +152,17 @@ class Assembler {
   }
   assemble(): Uint8Array {
     const view = new DataView(new ArrayBuffer(this.instructions.length * 8))
-    this.instructions.forEach(({ code, registers, to, value }, i) => {
-      view.setUint8(i * 8, code)
-      view.setUint8(i * 8 + 1, registers)
+    this.instructions.forEach(({ opcode, packedRegisterNumbers, offsetOrJumpLabel, immediate }, i) => {
+      view.setUint8(i * 8, opcode)
+      view.setUint8(i * 8 + 1, packedRegisterNumbers)
       view.setInt16(
         i * 8 + 2,
-        typeof to === 'number' ? to : this.instructionIndexByLabel.get(to)! - i - 1,
+        typeof offsetOrJumpLabel === 'number'
+          ? offsetOrJumpLabel
+          : this.instructionIndexByLabel.get(offsetOrJumpLabel)! - i - 1,
         true,
       )
-      view.setInt32(i * 8 + 4, value, true)
+      view.setInt32(i * 8 + 4, immediate, true)
     })
     return new Uint8Array(view.buffer)
   }
@@ -155,7 +172,7 @@ class Assembler {
 export function buildRedirectProgram(
   port: number,
   mac: string,
-  { map, addresses, denied, drops }: BpfMapDescriptors,
+  { socketMapFd, listenAddressMapFd, deniedNetworkMapFd, dropCounterMapFd }: BpfMapDescriptors,
 ): Uint8Array {
   const macBytes = new DataView(Uint8Array.from(mac.split(':'), (byte) => Number.parseInt(byte, 16)).buffer)
   const wanted = ((port & 0xff) << 8) | (port >>> 8)
@@ -172,7 +189,7 @@ export function buildRedirectProgram(
   a.load(BYTE, R4, PACKET, 9).jumpIf(UNEQUAL, R4, IPPROTO_UDP, 'pass')
   a.load(HALF, R4, PACKET, 6).jumpIf(ANY_BIT, R4, IPV4_FRAGMENT_MASK, 'pass')
   a.load(HALF, R4, PACKET, 22).jumpIf(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, ACTION_REGISTER, PACKET, 28 + ACTION)
+  a.load(WORD, BEP15_ACTION_REGISTER, PACKET, 28 + ACTION)
   for (const key of [SOURCE_IP_STACK_OFFSET, DEST_KEY_STACK_OFFSET]) {
     a.moveImmediate(R4, 0).store(DOUBLE, STACK, key, R4)
     a.moveImmediate(R4, -65536).store(WORD, STACK, key + 8, R4)
@@ -184,32 +201,32 @@ export function buildRedirectProgram(
     .jumpIfPastEnd(PACKET, 48 + ACTION_END, 'pass')
   a.load(BYTE, R4, PACKET, 6).jumpIf(UNEQUAL, R4, IPPROTO_UDP, 'pass')
   a.load(HALF, R4, PACKET, 42).jumpIf(UNEQUAL, R4, wanted, 'pass')
-  a.load(WORD, ACTION_REGISTER, PACKET, 48 + ACTION)
+  a.load(WORD, BEP15_ACTION_REGISTER, PACKET, 48 + ACTION)
   // Copy the IPv6 source and destination addresses to the BPF stack, where they are adjacent as in the
   // header.
   for (let at = 0; at < 2 * ADDRESS_KEY_BYTES; at += 4)
     a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, SOURCE_IP_STACK_OFFSET + at, R4)
   a.moveImmediate(R4, 6).store(WORD, STACK, IP_VERSION_STACK_OFFSET, R4)
   a.label('ours')
-    .loadMapFd(R1, addresses)
+    .loadMapFd(R1, listenAddressMapFd)
     .moveRegister(R2, STACK)
     .addImmediate(R2, DEST_KEY_STACK_OFFSET)
     .callHelper(HELPER_MAP_LOOKUP)
   a.jumpIf(JUMP_IF_EQUAL_64, R0, 0, 'pass')
   a.moveImmediate(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK_KEY_STACK_OFFSET, R4)
-  a.loadMapFd(R1, denied)
+  a.loadMapFd(R1, deniedNetworkMapFd)
     .moveRegister(R2, STACK)
     .addImmediate(R2, NETWORK_KEY_STACK_OFFSET)
     .callHelper(HELPER_MAP_LOOKUP)
     .jumpIf(JUMP_IF_EQUAL_64, R0, 0, 'allowed')
   a.load(WORD, R2, CONTEXT, XDP_MD_RX_QUEUE_INDEX).emit(AND, R2, 0, 0, MAX_QUEUES - 1)
   a.emit(SHIFT_LEFT, R2, 0, 0, CACHE_LINE_BYTES_LOG2)
-    .loadMapValueAddress(R1, drops)
+    .loadMapValueAddress(R1, dropCounterMapFd)
     .emit(ADD_REGISTER, R1, R2, 0, 0)
   a.moveImmediate(R2, 1).emit(ATOMIC_ADD, R1, R2, 0, 0).moveImmediate(R0, XDP_DROP).exit()
-  a.label('allowed').jumpIf(EQUAL, ACTION_REGISTER, CONNECT, 'pass')
+  a.label('allowed').jumpIf(EQUAL, BEP15_ACTION_REGISTER, CONNECT, 'pass')
   // If the queue has no socket, the frame passes to the kernel.
-  a.loadMapFd(R1, map)
+  a.loadMapFd(R1, socketMapFd)
     .load(WORD, R2, CONTEXT, XDP_MD_RX_QUEUE_INDEX)
     .moveImmediate(R3, XDP_PASS)
     .callHelper(HELPER_REDIRECT_MAP)

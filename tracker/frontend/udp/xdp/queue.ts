@@ -6,9 +6,9 @@
 // the fill ring and the RX ring. A send frame cycles from the free list through the TX ring and the
 // completion ring.
 
-import { setEntry } from '../../../native/bpf.ts'
+import { setMapEntry } from '../../../native/bpf.ts'
 import {
-  allocatePinned,
+  allocateFixedAddressBuffer,
   bind,
   close,
   errno,
@@ -28,7 +28,7 @@ import { FrameCodec } from './frames.ts'
 
 const FRAME_BYTES = 2048
 /** Approximate size that the kernel charges to a socket buffer for a small datagram. */
-const KERNEL_BYTES_PER_DATAGRAM = 768
+const SOCKET_BUFFER_BYTES_PER_DATAGRAM = 768
 /**
  * Numbers of receive and send frames. Both must be powers of two. The frames total 6 MiB per queue, so one
  * queue fits into the default memlock limit.
@@ -58,7 +58,7 @@ const [XDP_COPY, XDP_USE_NEED_WAKEUP] = [2, 8]
 const MSG_DONTWAIT = 0x40
 const [EAGAIN, EBUSY, ENOBUFS, EINTR] = [11, 16, 105, 4]
 
-const { words: scratch, address: scratchAddress } = allocatePinned()
+const { words: scratch, address: scratchAddress } = allocateFixedAddressBuffer()
 
 /**
  * An AF_XDP ring: free-running 32-bit producer and consumer counters, and a power-of-two number of entries.
@@ -111,7 +111,7 @@ export class XdpQueue {
   private readonly fillRing: Ring
   private readonly completionRing: Ring
   /** Addresses of the free send frames. */
-  private readonly freeSendFrames = new Int32Array(TX_FRAME_COUNT)
+  private readonly freeSendFrameAddresses = new Int32Array(TX_FRAME_COUNT)
   private freeSendFrameCount = 0
   /** Number of frames left in the RX ring after the last `receive`. */
   unreadRxFrames = 0
@@ -120,7 +120,7 @@ export class XdpQueue {
    * Configures and binds the socket of a queue. If the kernel rejects a step, closes the socket and throws.
    */
   constructor(attachment: XdpAttachment, queue: number, limits: XdpLimits) {
-    this.fd = attachment.sockets[queue]!
+    this.fd = attachment.socketFdsByQueue[queue]!
     const bytes = (RX_FRAME_COUNT + TX_FRAME_COUNT) * FRAME_BYTES
     const memory = mapMemory(bytes)
     if (memory === null) throw new Error(`allocating packet memory failed with ${lastErrnoName()}`)
@@ -130,7 +130,7 @@ export class XdpQueue {
     scratch[2] = bytes
     scratch[4] = FRAME_BYTES
     scratch[5] = HEADROOM_BYTES
-    this.closeAndThrowOnFailure(
+    this.closeAndThrowIfSyscallFailed(
       'registering packet memory',
       setsockopt(this.fd, SOL_XDP, XDP_UMEM_REG, scratchAddress, 32),
     )
@@ -140,7 +140,7 @@ export class XdpQueue {
     this.setSocketOption(SEND_RING, TX_FRAME_COUNT)
     // struct xdp_mmap_offsets has four 64-bit fields per ring: producer, consumer, entries and flags.
     scratch[64] = 128
-    this.closeAndThrowOnFailure(
+    this.closeAndThrowIfSyscallFailed(
       'setting up the rings',
       getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256),
     )
@@ -153,30 +153,30 @@ export class XdpQueue {
     for (let i = 0; i < RX_FRAME_COUNT; i++) this.recycleReceiveFrame(i * FRAME_BYTES)
     Atomics.store(this.fillRing.words, this.fillRing.producerWordOffset, this.fillRing.localPosition)
     for (let i = 0; i < TX_FRAME_COUNT; i++)
-      this.freeSendFrames[this.freeSendFrameCount++] =
+      this.freeSendFrameAddresses[this.freeSendFrameCount++] =
         (RX_FRAME_COUNT + i) * FRAME_BYTES + (i % DISTINCT_CACHE_LINE_OFFSETS) * 64 + HEADROOM_BYTES
     this.virtualSockets = [
       new SingleIpVersionSocket(this, 4, attachment.port, limits),
       new SingleIpVersionSocket(this, 6, attachment.port, limits),
     ]
     // struct sockaddr_xdp: family and flags, interface, queue, shared UMEM descriptor.
-    scratch.set([AF_XDP | ((XDP_COPY | XDP_USE_NEED_WAKEUP) << 16), attachment.index, queue, 0])
-    this.closeAndThrowOnFailure('bind', bind(this.fd, scratchAddress, 16))
+    scratch.set([AF_XDP | ((XDP_COPY | XDP_USE_NEED_WAKEUP) << 16), attachment.interfaceIndex, queue, 0])
+    this.closeAndThrowIfSyscallFailed('bind', bind(this.fd, scratchAddress, 16))
     scratch[0] = MAX_FRAMES_PER_SEND_CALL
     setsockopt(this.fd, SOL_XDP, XDP_MAX_TX_SKB_BUDGET, scratchAddress, 4)
     // Register the socket in the XSKMAP. From then on, the XDP program redirects this queue's frames to it.
-    setEntry(attachment.map, new Uint32Array([queue]), new Uint32Array([this.fd]))
+    setMapEntry(attachment.socketMapFd, new Uint32Array([queue]), new Uint32Array([this.fd]))
   }
 
   private setSocketOption(option: number, value: number): void {
     scratch[0] = value
-    this.closeAndThrowOnFailure(
+    this.closeAndThrowIfSyscallFailed(
       'setting up the rings',
       setsockopt(this.fd, SOL_XDP, option, scratchAddress, 4),
     )
   }
 
-  private closeAndThrowOnFailure(step: string, result: number): void {
+  private closeAndThrowIfSyscallFailed(step: string, result: number): void {
     if (result === 0) return
     const code = lastErrnoName()
     close(this.fd)
@@ -231,7 +231,7 @@ export class XdpQueue {
   send(outbox: Outbox): number {
     const n = outbox.queuedCount
     outbox.queuedCount = 0
-    const { tx, frameCodec, freeSendFrames } = this
+    const { tx, frameCodec, freeSendFrameAddresses } = this
     const { words, entriesWordOffset, indexMask } = tx
     this.reclaimSendFrames()
     let sent = 0
@@ -241,7 +241,7 @@ export class XdpQueue {
         this.reclaimSendFrames()
         if (this.freeSendFrameCount === 0) break
       }
-      const frame = freeSendFrames[this.freeSendFrameCount - 1]!
+      const frame = freeSendFrameAddresses[this.freeSendFrameCount - 1]!
       const length = frameCodec.buildResponseFrame(outbox, sent, frame)
       if (length === 0) continue
       this.freeSendFrameCount--
@@ -258,7 +258,7 @@ export class XdpQueue {
 
   /** Moves completed send frames back to the free list. */
   private reclaimSendFrames(): void {
-    const { completionRing, freeSendFrames } = this
+    const { completionRing, freeSendFrameAddresses } = this
     const { words, entriesWordOffset, indexMask } = completionRing
     const end = Atomics.load(words, completionRing.producerWordOffset)
     if (end === completionRing.localPosition) return
@@ -267,7 +267,7 @@ export class XdpQueue {
       completionRing.localPosition !== end;
       completionRing.localPosition = (completionRing.localPosition + 1) | 0
     )
-      freeSendFrames[this.freeSendFrameCount++] =
+      freeSendFrameAddresses[this.freeSendFrameCount++] =
         words[entriesWordOffset + (completionRing.localPosition & indexMask) * 2]!
     Atomics.store(words, completionRing.consumerWordOffset, end)
   }
@@ -312,7 +312,7 @@ class SingleIpVersionSocket implements UdpSocket {
   readonly fd: number
   readonly family: 4 | 6
   readonly port: number
-  readonly receiveBufferBytes = RX_FRAME_COUNT * KERNEL_BYTES_PER_DATAGRAM
+  readonly receiveBufferBytes = RX_FRAME_COUNT * SOCKET_BUFFER_BYTES_PER_DATAGRAM
   readonly inbox: Inbox
   readonly outbox: Outbox
   readonly sendErrorCount = 0

@@ -26,12 +26,12 @@ else {
       // an interface takes only one, and must fail when it binds its regular socket.
       const xdp = options.port === 0 ? attach(SERVER_INTERFACE, at) : null
       const workers = await startUdpWorkers({ ...options, port: at, xdp })
-      assert.deepEqual(workers.xdp, { queues: 1, errors: [] })
+      assert.deepEqual(workers.xdp, { queueCount: 1, errors: [] })
       return workers
     })
   registerSocketTests('xdp', {
     useDgram: false,
-    respondsFromRequestAddress: true,
+    respondsFromRequestDestination: true,
     addresses: TEST_ADDRESSES,
     startWorkers,
   })
@@ -40,7 +40,7 @@ else {
     // Disable the periodic update of the XDP address map, which would read the addresses of the client's
     // network namespace instead of the server's.
     t.mock.timers.enable({ apis: ['setInterval'] })
-    const { store, storeBuffers, controlBuffer: replicaStatus } = new LocalReplica(16 << 20)
+    const { store, storeBuffers, replicaStatusBuffer: replicaStatus } = new LocalReplica(16 << 20)
     changeDeniedNetworks(store, 'add', 0, parseNetwork(TEST_ADDRESSES.secondClientNetwork)!)
     const ringBuffersByWorker = [allocateFrontEndRings(1024, 1024, await createEventFd())]
     const workers = await startWorkers({

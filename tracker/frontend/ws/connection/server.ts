@@ -78,7 +78,7 @@ export class WebSockets {
   private readonly options: WebSocketsOptions
   private readonly server: WebSocketServer
   private readonly clients = new Set<WebSocketClient>()
-  private readonly queued: BufferTotals = { unsentOutputBytes: 0, queuedInputBytes: 0 }
+  private readonly bufferTotals: BufferTotals = { unsentOutputBytes: 0, queuedInputBytes: 0 }
   private stopping = false
 
   constructor(options: WebSocketsOptions) {
@@ -116,7 +116,7 @@ export class WebSockets {
   private onOpen(webSocket: WebSocket, passkey: string | null, share: AddressWorkBudget): void {
     const { counts, now } = this.options
     counts.sockets++
-    const client = new WebSocketClient(webSocket, this.options, share, this.queued, now())
+    const client = new WebSocketClient(webSocket, this.options, share, this.bufferTotals, now())
     if (passkey !== null) {
       client.credential = new PresentedCredential()
       client.credential.parsePasskeyText(passkey, 0, passkey.length)
@@ -163,7 +163,7 @@ class WebSocketClient implements Client {
   private readonly workBudget: AddressWorkBudget
   private readonly allClientsBufferTotals: BufferTotals
   /** Received messages that wait until the client's address has work budget again. */
-  private queued: Buffer[] = []
+  private queuedInputMessages: Buffer[] = []
   /** Number of outgoing bytes that are still buffered for the client. */
   private unsentBytes = 0
   private lastSendProgressMs = 0
@@ -171,7 +171,7 @@ class WebSocketClient implements Client {
   private lastPingMs: number
   private messagesThisTick = 0
   /** Total number of bytes sent to the client. */
-  private sentBytes = 0
+  private totalSentBytes = 0
   private isReadingPaused = false
   private isTerminating = false
 
@@ -201,9 +201,9 @@ class WebSocketClient implements Client {
     if (this.isTerminating) return
     this.lastReceivedMs = this.options.now()
     this.messagesThisTick++
-    this.queued.push(data as Buffer)
+    this.queuedInputMessages.push(data as Buffer)
     this.allClientsBufferTotals.queuedInputBytes += estimatedQueuedBytes(data as Buffer)
-    if (this.queued.length === 1) this.runTimeSlice()
+    if (this.queuedInputMessages.length === 1) this.runTimeSlice()
     else if (this.allClientsBufferTotals.queuedInputBytes > MAX_TOTAL_QUEUED_INPUT_BYTES) {
       this.options.counts.closedProtocolError++
       this.terminate()
@@ -215,18 +215,18 @@ class WebSocketClient implements Client {
    * clients send text that way.
    */
   runTimeSlice(): void {
-    const { queued, workBudget, options } = this
+    const { queuedInputMessages, workBudget, options } = this
     let processed = 0
-    while (processed < queued.length && !this.isClosed && workBudget.hasBudgetLeft()) {
-      const data = queued[processed++]!
+    while (processed < queuedInputMessages.length && !this.isClosed && workBudget.hasBudgetLeft()) {
+      const data = queuedInputMessages[processed++]!
       this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
       const text = data.toString('utf8')
-      const before = this.sentBytes
+      const before = this.totalSentBytes
       options.onMessage(this, text, options.now())
-      workBudget.chargeForMessage(text.length, this.sentBytes - before)
+      workBudget.chargeForMessage(text.length, this.totalSentBytes - before)
     }
-    this.queued = queued.slice(processed)
-    if (this.queued.length > 0) workBudget.deferToNextIteration(this)
+    this.queuedInputMessages = queuedInputMessages.slice(processed)
+    if (this.queuedInputMessages.length > 0) workBudget.deferToNextIteration(this)
     this.pauseOrResumeReading()
   }
 
@@ -235,7 +235,7 @@ class WebSocketClient implements Client {
    * otherwise.
    */
   private pauseOrResumeReading(): void {
-    const pause = this.messagesThisTick >= MAX_CLIENT_MESSAGES_PER_TICK || this.queued.length > 0
+    const pause = this.messagesThisTick >= MAX_CLIENT_MESSAGES_PER_TICK || this.queuedInputMessages.length > 0
     if (pause === this.isReadingPaused) return
     this.isReadingPaused = pause
     if (pause) {
@@ -254,7 +254,7 @@ class WebSocketClient implements Client {
     if (this.unsentBytes === 0) this.lastSendProgressMs = this.options.now()
     this.unsentBytes += bytes
     this.allClientsBufferTotals.unsentOutputBytes += bytes
-    this.sentBytes += bytes
+    this.totalSentBytes += bytes
     this.webSocket.send(text, () => {
       if (this.isClosed) return
       this.unsentBytes -= bytes
@@ -295,8 +295,9 @@ class WebSocketClient implements Client {
     this.isClosed = true
     this.allClientsBufferTotals.unsentOutputBytes -= this.unsentBytes
     this.unsentBytes = 0
-    for (const data of this.queued) this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
-    this.queued = []
+    for (const data of this.queuedInputMessages)
+      this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
+    this.queuedInputMessages = []
   }
 
   close(code: number, reason: string): void {

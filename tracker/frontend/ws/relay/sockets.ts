@@ -56,7 +56,7 @@ type RelayClient = {
   pongReceived: boolean
   isCredentialValid: () => boolean
   /** True once the agent has identified itself or the web UI client has named an agent. */
-  hasIdentifiedAgent: boolean
+  isAgentIdentifierKnown: boolean
 }
 
 export class AgentSockets {
@@ -101,7 +101,7 @@ export class AgentSockets {
         webSocket,
         connectedAtMs: this.options.now(),
         pongReceived: true,
-        hasIdentifiedAgent: false,
+        isAgentIdentifierKnown: false,
         isCredentialValid: () => true,
       }
       this.clients.add(client)
@@ -147,7 +147,7 @@ export class AgentSockets {
         webSocket.close(CLOSE.malformed, 'proof of key ownership failed')
       else {
         counts.agents++
-        client.hasIdentifiedAgent = true
+        client.isAgentIdentifierKnown = true
         connected = this.agents.register(proof.key, send, () => webSocket.terminate())
         send(encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY))
       }
@@ -185,7 +185,7 @@ export class AgentSockets {
       if (callee !== null) return callee.deliver(bytes)
       const target = parseTargetAgent(bytes)
       if (target === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
-      client.hasIdentifiedAgent = true
+      client.isAgentIdentifierKnown = true
       counts.webUiConnections++
       callee =
         this.agents.connectWebUi(target.agentIdentifier, target.firstPayload, caller) ??
@@ -232,8 +232,8 @@ export class AgentSockets {
     if (nowMs - this.lastHeartbeatMs < RELAY_HEARTBEAT_MS) return
     this.lastHeartbeatMs = nowMs
     for (const client of this.clients) {
-      const { webSocket, hasIdentifiedAgent, pongReceived, connectedAtMs } = client
-      if (!pongReceived || (!hasIdentifiedAgent && nowMs - connectedAtMs > IDENTIFY_TIMEOUT_MS)) {
+      const { webSocket, isAgentIdentifierKnown, pongReceived, connectedAtMs } = client
+      if (!pongReceived || (!isAgentIdentifierKnown && nowMs - connectedAtMs > IDENTIFY_TIMEOUT_MS)) {
         this.options.counts.closedIdle++
         webSocket.terminate()
         continue
@@ -246,7 +246,7 @@ export class AgentSockets {
         )
       client.pongReceived = false
       webSocket.ping()
-      if (hasIdentifiedAgent && webSocket.protocol === AGENT_PROTOCOL)
+      if (isAgentIdentifierKnown && webSocket.protocol === AGENT_PROTOCOL)
         this.send(webSocket, encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY), MAX_UNSENT_BYTES_PER_AGENT)
     }
   }

@@ -25,7 +25,7 @@ export const findBatchFormatError = (
 ): string | null => {
   const words = section.length >>> 2
   if (section.length % 4 !== 0 || words < MEMBER_BATCH_HEADER_WORDS)
-    return 'the batch is shorter than its header'
+    return 'the batch is shorter than its header, or its length is not a multiple of 4 bytes'
   const view = new DataView(section.buffer, section.byteOffset, section.byteLength)
   const word = (at: number): number => view.getInt32(at * 4, true)
   if ((word(0) >>> 0) + word(1) * 2 ** 32 !== member) return 'wrong member ID'
@@ -40,7 +40,8 @@ export const findBatchFormatError = (
     if (error !== null) return error
     at = end
   }
-  return at === words && word(5) >= 0 ? null : 'the batch has extra data after its last part'
+  if (word(5) < 0) return 'the batch header declares a negative number of parts'
+  return at === words ? null : 'the batch has extra data after its last part'
 }
 
 /**

@@ -7,7 +7,13 @@
 
 import { writeSync } from 'node:fs'
 import { BatchWriter, batchEntry } from '../../../swarm/entries/entry.ts'
-import { APPLIED, type ChangeCommitResult, OutcomeRing, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import {
+  APPLIED,
+  type ChangeCommitResult,
+  COMMIT_OUTCOME_UNKNOWN,
+  OutcomeRing,
+  REFUSED,
+} from '../../../threads/outcome.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../../threads/ring.ts'
 import type { ChangeFeed, FeedBatch } from '../../batches/feed.ts'
@@ -41,15 +47,15 @@ type FrontEndChangeRange = {
 export type PendingRingBatch = {
   readonly changeRanges: readonly FrontEndChangeRange[]
   /** Arrival time of the oldest change in the batch. */
-  readonly sinceMs: number
+  readonly oldestChangeArrivedAtMs: number
   wasResultReported: boolean
 }
 type ChangeArrivalTime = { endSequenceNumber: number; readonly arrivedAtMs: number }
 type FrontEndRings = {
-  readonly changes: ChangeRing
-  readonly refreshes: WordRing
-  readonly outcomes: OutcomeRing
-  readonly eventFd: number
+  readonly changeRing: ChangeRing
+  readonly peerRefreshRing: WordRing
+  readonly commitResultRing: OutcomeRing
+  readonly wakeupEventFd: number
   /** Arrival times of the waiting changes, each with the ring position up to which it applies. */
   readonly changeArrivalTimes: ChangeArrivalTime[]
   hasUnpublishedResults: boolean
@@ -58,7 +64,7 @@ type FrontEndRings = {
 export type RingFeedOptions = {
   readonly member: number
   readonly incarnation: number
-  readonly producers: readonly FrontEndRingBuffers[]
+  readonly frontEndRings: readonly FrontEndRingBuffers[]
   /**
    * True for `--consistency relaxed`: a change is reported as applied as soon as it is taken from its ring.
    */
@@ -67,14 +73,14 @@ export type RingFeedOptions = {
   readonly now: () => number
   /** Returns the cluster's replicated clock in milliseconds, as of the last applied log entry. */
   readonly timeMs: () => number
-  readonly lastBatch: (member: number) => { incarnation: number; number: number }
+  readonly lastAppliedBatchOf: (member: number) => { incarnation: number; number: number }
   /** Returns the cluster's bootstrap entry, or null once it has been applied. */
   readonly unappliedBootstrapEntry: () => Uint8Array | null
 }
 
 export class RingFeed implements ChangeFeed<PendingRingBatch> {
   private readonly options: RingFeedOptions
-  private readonly producers: readonly FrontEndRings[]
+  private readonly frontEndRings: readonly FrontEndRings[]
   private readonly batchWriter = new BatchWriter(MAX_BATCH_BYTES)
   private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_FRONT_END)
   readonly publicationQueue = new PublicationQueue()
@@ -96,11 +102,11 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   constructor(options: RingFeedOptions) {
     this.options = options
-    this.producers = options.producers.map((p) => ({
-      changes: new ChangeRing(p.changeRingBuffer),
-      refreshes: new WordRing(p.peerRefreshRingBuffer),
-      outcomes: new OutcomeRing(p.commitResultRingBuffer),
-      eventFd: p.wakeupEventFd,
+    this.frontEndRings = options.frontEndRings.map((p) => ({
+      changeRing: new ChangeRing(p.changeRingBuffer),
+      peerRefreshRing: new WordRing(p.peerRefreshRingBuffer),
+      commitResultRing: new OutcomeRing(p.commitResultRingBuffer),
+      wakeupEventFd: p.wakeupEventFd,
       changeArrivalTimes: [],
       hasUnpublishedResults: false,
     }))
@@ -111,7 +117,10 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
    * them.
    */
   hasWaitingChanges(): boolean {
-    return this.publicationQueue.count > 0 || this.producers.some((p) => p.changes.readableCount() > 0)
+    return (
+      this.publicationQueue.queuedCount > 0 ||
+      this.frontEndRings.some((p) => p.changeRing.readableCount() > 0)
+    )
   }
 
   get acknowledgesBeforeCommit(): boolean {
@@ -123,18 +132,18 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return (
       this.pendingBatches.length === 0 &&
       !this.hasWaitingChanges() &&
-      this.producers.every((p) => p.refreshes.readableCount() === 0)
+      this.frontEndRings.every((p) => p.peerRefreshRing.readableCount() === 0)
     )
   }
 
   nextDueMs(nowMs: number, lingerMs: number): number {
-    let changes = this.publicationQueue.count
+    let changes = this.publicationQueue.queuedCount
     let refreshes = 0
-    for (const p of this.producers) {
-      const waiting = p.changes.readableCount()
-      if (waiting > 0) this.markArrivalTime(p, waiting, nowMs)
+    for (const p of this.frontEndRings) {
+      const waiting = p.changeRing.readableCount()
+      if (waiting > 0) this.recordChangeArrivalTime(p, waiting, nowMs)
       changes += waiting
-      refreshes += p.refreshes.readableCount()
+      refreshes += p.peerRefreshRing.readableCount()
     }
     if (changes >= FLUSH_THRESHOLD_CHANGES || refreshes >= FLUSH_THRESHOLD_REFRESHES) return nowMs
     if (refreshes > 0 && this.refreshFlushDueAtMs === Number.POSITIVE_INFINITY)
@@ -143,8 +152,8 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return Math.min(lingerEndMs, refreshes > 0 ? this.refreshFlushDueAtMs : Number.POSITIVE_INFINITY)
   }
 
-  private markArrivalTime(p: FrontEndRings, waiting: number, nowMs: number): void {
-    const endSequenceNumber = (p.changes.head + waiting) | 0
+  private recordChangeArrivalTime(p: FrontEndRings, waiting: number, nowMs: number): void {
+    const endSequenceNumber = (p.changeRing.head + waiting) | 0
     const last = p.changeArrivalTimes.at(-1)
     if (last !== undefined && nowMs < last.arrivedAtMs + ARRIVAL_TIME_RESOLUTION_MS)
       last.endSequenceNumber = endSequenceNumber
@@ -153,26 +162,26 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 
   buildNextBatch(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
-    const { batchWriter, producers } = this
+    const { batchWriter, frontEndRings } = this
     const changeRanges: FrontEndChangeRange[] = []
     batchWriter.beginBatch(this.options.member, this.options.incarnation, number)
     // Add peer refreshes to the batch first. Reading removes them from their ring, so they must all fit.
-    producers.forEach(({ refreshes }, producer) => {
-      const taken = refreshes.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_FRONT_END)
+    frontEndRings.forEach(({ peerRefreshRing }, producer) => {
+      const taken = peerRefreshRing.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_FRONT_END)
       if (taken > 0)
         this.batchedPeerRefreshCount += batchWriter.addRefreshes(producer, this.refreshBuffer, taken)
     })
     // Start with a different front end each time, so that none starves when batches are full.
     let oldestChangeAtMs = Math.min(nowMs, this.publicationQueue.queuedSinceMs)
-    for (let i = 0; i < producers.length; i++) {
-      const frontEndIndex = (this.roundRobinStartIndex + i) % producers.length
-      const p = producers[frontEndIndex]!
-      const firstSequenceNumber = p.changes.head
+    for (let i = 0; i < frontEndRings.length; i++) {
+      const frontEndIndex = (this.roundRobinStartIndex + i) % frontEndRings.length
+      const p = frontEndRings[frontEndIndex]!
+      const firstSequenceNumber = p.changeRing.head
       const changeCount = batchWriter.addChanges(
         frontEndIndex,
-        p.changes,
+        p.changeRing,
         firstSequenceNumber,
-        p.changes.readableCount(),
+        p.changeRing.readableCount(),
       )
       if (changeCount === 0) continue
       oldestChangeAtMs = Math.min(oldestChangeAtMs, p.changeArrivalTimes[0]?.arrivedAtMs ?? nowMs)
@@ -191,29 +200,29 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     if (batchWriter.isEmpty) return null
     const content = {
       changeRanges,
-      sinceMs: oldestChangeAtMs,
+      oldestChangeArrivedAtMs: oldestChangeAtMs,
       wasResultReported: this.options.acknowledgesBeforeCommit,
     }
     this.pendingBatches.push(content)
     if (this.options.acknowledgesBeforeCommit) {
-      this.queueBatchCommitResult(content, APPLIED)
-      this.publishOutcomes()
+      this.queueCommitResultsForBatch(content, APPLIED)
+      this.notifyFrontEndsOfOutcomes()
     }
     return { encodedBatch: batchWriter.bytes(), content, oldestChangeAtMs }
   }
 
   private markChangesConsumed(p: FrontEndRings, count: number): void {
-    p.changes.markRecordsRead(count)
+    p.changeRing.markRecordsRead(count)
     while (
       p.changeArrivalTimes[0] !== undefined &&
-      ((p.changeArrivalTimes[0].endSequenceNumber - p.changes.head) | 0) <= 0
+      ((p.changeArrivalTimes[0].endSequenceNumber - p.changeRing.head) | 0) <= 0
     )
       p.changeArrivalTimes.shift()
   }
 
   /**
-   * Called when the state machine has applied one front end's changes in a batch. The next `publishOutcomes`
-   * tells that front end.
+   * Called when the state machine has applied one front end's changes in a batch. The next
+   * `notifyFrontEndsOfOutcomes` tells that front end.
    */
   onPartApplied(member: number, incarnation: number, producer: number, first: number, count: number): void {
     if (member !== this.options.member || incarnation !== this.options.incarnation) return
@@ -228,12 +237,12 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     const content = this.pendingBatches.shift()
     if (content === undefined || content.changeRanges.length === 0) return
     this.committedBatchCount++
-    this.commitLatencySumMs += this.options.now() - content.sinceMs
+    this.commitLatencySumMs += this.options.now() - content.oldestChangeArrivedAtMs
   }
 
   reportOutcome(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
     if (!content.wasResultReported) {
-      const changes = this.queueBatchCommitResult(content, COMMIT_RESULT_CODES[outcome])
+      const changes = this.queueCommitResultsForBatch(content, COMMIT_RESULT_CODES[outcome])
       if (outcome === 'refused') this.rejectedChangeCount += changes
       if (outcome === 'unknown') this.timedOutChangeCount += changes
     }
@@ -245,14 +254,14 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   rejectUnbatchedChanges(): number {
     let changes = this.publicationQueue.resolveQueued('refused')
-    this.producers.forEach((p, number) => {
-      const count = p.changes.readableCount()
+    this.frontEndRings.forEach((p, number) => {
+      const count = p.changeRing.readableCount()
       if (count > 0) {
-        this.queueCommitResult(number, p.changes.head, count, REFUSED)
+        this.queueCommitResult(number, p.changeRing.head, count, REFUSED)
         this.markChangesConsumed(p, count)
         changes += count
       }
-      while (p.refreshes.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
+      while (p.peerRefreshRing.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
     })
     this.rejectedChangeCount += changes
     return changes
@@ -260,14 +269,14 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   dropUnbatchedChanges(beforeMs: number): number {
     let changes = this.publicationQueue.resolveQueued('unknown', beforeMs)
-    this.producers.forEach((p, number) => {
+    this.frontEndRings.forEach((p, number) => {
       for (
         let m = p.changeArrivalTimes[0];
         m !== undefined && m.arrivedAtMs < beforeMs;
         m = p.changeArrivalTimes[0]
       ) {
-        const count = (m.endSequenceNumber - p.changes.head) | 0
-        this.queueCommitResult(number, p.changes.head, count, UNKNOWN)
+        const count = (m.endSequenceNumber - p.changeRing.head) | 0
+        this.queueCommitResult(number, p.changeRing.head, count, COMMIT_OUTCOME_UNKNOWN)
         this.markChangesConsumed(p, count)
         changes += count
       }
@@ -277,14 +286,14 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 
   /** Tells the front ends whether their changes were applied, and wakes those that sleep. */
-  publishOutcomes(): void {
-    for (const p of this.producers) {
+  notifyFrontEndsOfOutcomes(): void {
+    for (const p of this.frontEndRings) {
       if (!p.hasUnpublishedResults) continue
       p.hasUnpublishedResults = false
-      p.outcomes.publishToFrontEnd()
-      if (!p.outcomes.clearSleepFlag()) continue
-      if (p.eventFd >= 0) writeSync(p.eventFd, EVENTFD_INCREMENT)
-      else Atomics.notify(p.outcomes.control, SLEEP_FLAG_WORD_INDEX)
+      p.commitResultRing.publishToFrontEnd()
+      if (!p.commitResultRing.clearSleepFlag()) continue
+      if (p.wakeupEventFd >= 0) writeSync(p.wakeupEventFd, EVENTFD_INCREMENT)
+      else Atomics.notify(p.commitResultRing.controlWords, SLEEP_FLAG_WORD_INDEX)
     }
   }
 
@@ -300,15 +309,15 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return findBatchFormatError(section, member, incarnation, number) === null
   }
 
-  timeMs(): number {
+  lastAppliedEntryTimeMs(): number {
     return this.options.timeMs()
   }
 
   lastAppliedBatch(member: number): { incarnation: number; number: number } {
-    return this.options.lastBatch(member)
+    return this.options.lastAppliedBatchOf(member)
   }
 
-  private queueBatchCommitResult(content: PendingRingBatch, outcome: ChangeCommitResult): number {
+  private queueCommitResultsForBatch(content: PendingRingBatch, outcome: ChangeCommitResult): number {
     let changes = 0
     for (const { frontEndIndex, firstSequenceNumber, changeCount } of content.changeRanges) {
       this.queueCommitResult(frontEndIndex, firstSequenceNumber, changeCount, outcome)
@@ -327,14 +336,14 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       this.publicationQueue.resolveInFlight(first, count, outcome)
       return
     }
-    const p = this.producers[producer]!
-    if (!p.outcomes.push(first, count, outcome))
+    const p = this.frontEndRings[producer]!
+    if (!p.commitResultRing.push(first, count, outcome))
       throw new Error(`the ring buffer for the commit results of front end ${producer} is full`)
     p.hasUnpublishedResults = true
   }
 }
 
-const COMMIT_RESULT_CODES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
+const COMMIT_RESULT_CODES = { applied: APPLIED, refused: REFUSED, unknown: COMMIT_OUTCOME_UNKNOWN } as const
 /** Index of the shared 32-bit flag on which a front end sleeps while it waits for commit results. */
 const SLEEP_FLAG_WORD_INDEX = 32
 const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)

@@ -32,9 +32,9 @@ export type ReplicaOptions = {
   readonly restoreFrom?: string | null
   /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
   readonly bootstrapSettings: Settings
-  readonly control: SharedArrayBuffer
+  readonly servingStateBuffer: SharedArrayBuffer
   /** The front ends' ring buffers. The Raft log identifies a front end by its index in this array. */
-  readonly producers: readonly FrontEndRingBuffers[]
+  readonly frontEndRingBuffers: readonly FrontEndRingBuffers[]
   /** Message port to the WebSocket front end (see threads/relay.ts). */
   readonly webSocketRelayPort?: MessagePort
   /** How long the replica collects swarm changes before it proposes them to Raft as one batch. */
@@ -186,7 +186,7 @@ export type ReplicaStatus = {
    * Number of connections rejected since startup because they came from a stale or duplicate copy of a
    * member.
    */
-  readonly rejectedMemberCopyCount: number
+  readonly copiedDataDirRejectionCount: number
   /** The reason why the last stale or duplicate copy of a member was rejected, or '' if there was none. */
   readonly lastCopyRejectionReason: string
   /** What the next membership change is waiting for, or '' if nothing. */

@@ -31,14 +31,14 @@ import type { ClusterOptions } from './messages.ts'
 
 /** Handles events from other replicas. A placeholder does so until this replica is a cluster member. */
 export type NetworkEventHandler = {
-  frame(frame: Frame): void
-  received(): void
-  stamp(to: number, stamp: RaftHeaderFields): void
-  admit(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null
+  onFrame(frame: Frame): void
+  onReadFinished(): void
+  fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void
+  rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null
   onMemberConnected(member: number): void
-  started(member: number): void
+  onMemberStarted(member: number): void
   onRejectedByMember(member: number, rejection: Rejection): void
-  stream(begin: StreamBegin): StreamSink | Rejection
+  onStreamBegin(begin: StreamBegin): StreamSink | Rejection
   onQuery(query: Uint8Array): Promise<Uint8Array>
   /** Reports that a member, possibly this one, has changed its network address. */
   onMemberAddressChanged?(message: string): void
@@ -65,7 +65,7 @@ export class Network {
   private readonly options: ClusterOptions
   private readonly credentials: Credentials
   private readonly seedAddresses: () => readonly string[]
-  private readonly self: LocalIdentity
+  private readonly identityBeforeMembership: LocalIdentity
   private clusterAndMemberId = { clusterId: '', id: 0 }
   private networkEventHandler: NetworkEventHandler
   private localStartCount = 0
@@ -100,7 +100,7 @@ export class Network {
     this.options = options
     this.seedAddresses = seedAddresses
     this.credentials = security
-    this.self = {
+    this.identityBeforeMembership = {
       clusterId: '',
       id: 0,
       name,
@@ -109,21 +109,21 @@ export class Network {
       incarnation: 0,
     }
     this.networkEventHandler = {
-      frame: () => {},
-      received: () => {},
-      stamp: () => {},
-      admit: () => NOT_A_MEMBER_YET_REJECTION,
+      onFrame: () => {},
+      onReadFinished: () => {},
+      fillRaftHeaderFields: () => {},
+      rejectionForHello: () => NOT_A_MEMBER_YET_REJECTION,
       onMemberConnected: () => {},
-      started: () => {},
+      onMemberStarted: () => {},
       onRejectedByMember: () => {},
-      stream: () => NOT_A_MEMBER_YET_REJECTION,
+      onStreamBegin: () => NOT_A_MEMBER_YET_REJECTION,
       onQuery: query,
     }
     this.transport = new TcpTransport({
-      localIdentity: this.self,
+      localIdentity: this.identityBeforeMembership,
       listen: { host: options.listenHost, port: options.replicaPort },
       security,
-      callbacks: this.createReceiver(),
+      callbacks: this.createTransportCallbacks(),
       now: monotonicMs,
       random: () => randomBytes(4).readUInt32LE() / 2 ** 32,
       keepaliveMs: options.keepaliveMs,
@@ -131,27 +131,28 @@ export class Network {
     })
   }
 
-  private createReceiver(): TransportCallbacks {
+  private createTransportCallbacks(): TransportCallbacks {
     return {
-      onFrame: (frame) => this.networkEventHandler.frame(frame),
-      onReadFinished: () => this.networkEventHandler.received(),
-      fillRaftHeaderFields: (_group, to, stamp) => this.networkEventHandler.stamp(to, stamp),
-      rejectionForHello: (hello, rival) => this.admit(hello, rival),
+      onFrame: (frame) => this.networkEventHandler.onFrame(frame),
+      onReadFinished: () => this.networkEventHandler.onReadFinished(),
+      fillRaftHeaderFields: (_group, to, stamp) => this.networkEventHandler.fillRaftHeaderFields(to, stamp),
+      rejectionForHello: (hello, rival) => this.rejectionForHello(hello, rival),
       onChannelUp: (member, channel: Channel) => {
         if (channel === APPENDS_CHANNEL) this.networkEventHandler.onMemberConnected(member)
       },
       onChannelDown: () => {},
-      onMemberStarted: (member) => this.networkEventHandler.started(member),
-      rejected: (member, rejection) => this.networkEventHandler.onRejectedByMember(member, rejection),
+      onMemberStarted: (member) => this.networkEventHandler.onMemberStarted(member),
+      onRejectedByMember: (member, rejection) =>
+        this.networkEventHandler.onRejectedByMember(member, rejection),
       onConnectionStateChanged: () => {},
       onIncomingRejected: () => {},
-      onStreamBegin: (begin) => this.networkEventHandler.stream(begin),
+      onStreamBegin: (begin) => this.networkEventHandler.onStreamBegin(begin),
       onQuery: (query) => this.networkEventHandler.onQuery(query),
     }
   }
 
   /** Routes all network events to `handler`, now that this replica is a cluster member. */
-  attachMember(
+  startRoutingEventsToMember(
     clusterId: string,
     id: number,
     incarnationInfo: IncarnationInfo,
@@ -162,7 +163,7 @@ export class Network {
     this.processStartNonce = incarnationInfo.nonce
     this.clusterAndMemberId = { clusterId, id }
     this.transport.setLocalIdentity({
-      ...this.self,
+      ...this.identityBeforeMembership,
       clusterId,
       id,
       incarnation: incarnationInfo.incarnation,
@@ -175,7 +176,7 @@ export class Network {
     const before = this.membership?.directory
     this.membership = { directory, id }
     if (before !== undefined && this.networkEventHandler.isLogReplayDone?.() === true)
-      this.reportCommittedAddresses(before, directory)
+      this.reportCommittedAddressChanges(before, directory)
     const { localStartCount, processStartNonce } = this
     this.recordAdvertisedAddress({
       id,
@@ -187,7 +188,7 @@ export class Network {
   }
 
   /** Reports address changes that have been committed to the log. */
-  private reportCommittedAddresses(before: Directory, now: Directory): void {
+  private reportCommittedAddressChanges(before: Directory, now: Directory): void {
     for (const { id, address } of now.members) {
       const was = before.members.find((m) => m.id === id)?.address ?? address
       if (was !== address)
@@ -256,7 +257,7 @@ export class Network {
   }
 
   /** Looks for disconnected members by asking each address in the peers file for its identity. */
-  async findDisconnectedMembers(nowMs: number): Promise<void> {
+  async searchSeedsForLostMembers(nowMs: number): Promise<void> {
     if (
       nowMs < this.lastMemberSearchAtMs + LOST_MEMBER_SEARCH_INTERVAL_MS ||
       this.seedAddresses().length === 0
@@ -278,14 +279,19 @@ export class Network {
   }
 
   private queryOptions(): ReplicaQueryOptions {
-    const { credentials, self } = this
+    const { credentials, identityBeforeMembership } = this
     const onAuthenticationFailure: ReplicaQueryOptions['onAuthenticationFailure'] = (failure, route) =>
       this.transport.recordAuthenticationFailure(failure, route, '')
-    return { security: credentials, now: monotonicMs, name: self.name, onAuthenticationFailure }
+    return {
+      security: credentials,
+      now: monotonicMs,
+      name: identityBeforeMembership.name,
+      onAuthenticationFailure,
+    }
   }
 
-  private admit(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null {
-    const rejection = this.networkEventHandler.admit(hello, rival)
+  private rejectionForHello(hello: Hello, rival: ProcessWithSameMemberId | null): Rejection | null {
+    const rejection = this.networkEventHandler.rejectionForHello(hello, rival)
     const { membership } = this
     if (rejection !== null || membership === null) return rejection
     if (this.unknownMembers.recordConnection(membership.directory, hello)) this.updateTransportPeers()

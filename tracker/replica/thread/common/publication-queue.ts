@@ -2,7 +2,12 @@
 // under a reserved producer number. Rejects publications when the queue is full.
 
 import type { BatchWriter } from '../../../swarm/entries/entry.ts'
-import { APPLIED, type ChangeCommitResult, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import {
+  APPLIED,
+  type ChangeCommitResult,
+  COMMIT_OUTCOME_UNKNOWN,
+  REFUSED,
+} from '../../../threads/outcome.ts'
 
 /**
  * The number that marks torrent publications in a batch, in place of a front end's index. It is higher than
@@ -19,12 +24,16 @@ type PendingPublication = {
   readonly resolveWithOutcome: (result: PublishOutcome) => void
 }
 
-const COMMIT_RESULT_NAMES = { [APPLIED]: 'applied', [REFUSED]: 'refused', [UNKNOWN]: 'unknown' } as const
+const COMMIT_RESULT_NAMES = {
+  [APPLIED]: 'applied',
+  [REFUSED]: 'refused',
+  [COMMIT_OUTCOME_UNKNOWN]: 'unknown',
+} as const
 
 export class PublicationQueue {
   private queuedPublications: PendingPublication[] = []
   /** Sequence number of the oldest queued publication. Wraps around as an int32. */
-  private oldestSequenceNumber = 0
+  private oldestQueuedSequenceNumber = 0
   private readonly inFlightBySequenceNumber = new Map<number, PendingPublication>()
 
   /**
@@ -39,7 +48,7 @@ export class PublicationQueue {
     )
   }
 
-  get count(): number {
+  get queuedCount(): number {
     return this.queuedPublications.length
   }
 
@@ -54,18 +63,18 @@ export class PublicationQueue {
     readonly firstSequenceNumber: number
     readonly changeCount: number
   } {
-    const { oldestSequenceNumber, queuedPublications } = this
+    const { oldestQueuedSequenceNumber, queuedPublications } = this
     const records = queuedPublications.map(({ encodedRecord }) => encodedRecord)
     const changeCount =
       queuedPublications.length === 0
         ? 0
-        : writer.addPublications(PUBLICATIONS_FRONT_END_INDEX, records, oldestSequenceNumber)
+        : writer.addPublications(PUBLICATIONS_FRONT_END_INDEX, records, oldestQueuedSequenceNumber)
     for (let n = 0; n < changeCount; n++)
-      this.inFlightBySequenceNumber.set((oldestSequenceNumber + n) | 0, queuedPublications[n]!)
+      this.inFlightBySequenceNumber.set((oldestQueuedSequenceNumber + n) | 0, queuedPublications[n]!)
     this.removeOldestQueued(changeCount)
     return {
       frontEndIndex: PUBLICATIONS_FRONT_END_INDEX,
-      firstSequenceNumber: oldestSequenceNumber,
+      firstSequenceNumber: oldestQueuedSequenceNumber,
       changeCount,
     }
   }
@@ -90,6 +99,6 @@ export class PublicationQueue {
 
   private removeOldestQueued(count: number): void {
     this.queuedPublications = this.queuedPublications.slice(count)
-    this.oldestSequenceNumber = (this.oldestSequenceNumber + count) | 0
+    this.oldestQueuedSequenceNumber = (this.oldestQueuedSequenceNumber + count) | 0
   }
 }

@@ -4,7 +4,7 @@ import { memberDisplayName } from '../../directory/directory.ts'
 import type { MembersMachine } from '../../directory/members-machine.ts'
 import {
   compareNamesNaturally,
-  MEMBER_NUMBERS_CLUSTER_VERSION,
+  MIN_VERSION_WITH_MEMBER_NUMBERS,
   memberNumbersOf,
 } from '../../directory/numbers.ts'
 
@@ -42,7 +42,7 @@ export class MemberRoster {
    */
   leadershipPreferenceOf(id: number): number {
     if (this.options.isMemberDraining(id)) return -1
-    if (this.options.clusterVersion() >= MEMBER_NUMBERS_CLUSTER_VERSION) return this.shortIdOf(id)
+    if (this.options.clusterVersion() >= MIN_VERSION_WITH_MEMBER_NUMBERS) return this.shortIdOf(id)
     return this.sortPositionByName.get(this.nameOf(id)) ?? -1
   }
 

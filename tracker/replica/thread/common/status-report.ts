@@ -78,7 +78,7 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
       draining: n.draining === true,
       agrees: count('agrees'),
       number: Math.min(count('number'), MAX_MEMBER_NUMBER),
-      met: parseObservedAddresses(n.met),
+      met: parseObservedMemberAddresses(n.met),
       movedTerm: count('movedTerm'),
       movedTo: count('movedTo'),
       lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(memberStartRecordFromArray) : []),
@@ -88,7 +88,7 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
   }
 }
 
-const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
+const parseObservedMemberAddresses = (value: unknown): AdvertisedAddress[] =>
   (Array.isArray(value) ? value.slice(0, MAX_ADDRESSES_PER_REPORT) : []).flatMap(
     (m: Partial<AdvertisedAddress> | null) => {
       const { id, address, incarnation, nonce } = m ?? {}
@@ -113,7 +113,7 @@ export type MemberReportsOptions = {
 export class MemberReports {
   private readonly options: MemberReportsOptions
   private readonly reportsByMember = new Map<number, MemberReport>()
-  private lastSentMs = Number.NEGATIVE_INFINITY
+  private lastReportSentAtMs = Number.NEGATIVE_INFINITY
   private lastLeadershipTransfer = { term: 0, to: 0 }
   draining = false
 
@@ -123,8 +123,8 @@ export class MemberReports {
 
   /** Sends a report to all other members if one is due, or if `immediately` is set. */
   send(nowMs: number, immediately = false): void {
-    if (!immediately && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
-    this.lastSentMs = nowMs
+    if (!immediately && nowMs < this.lastReportSentAtMs + REPORT_INTERVAL_MS) return
+    this.lastReportSentAtMs = nowMs
     const others = this.options.otherMemberIds()
     if (others.length === 0) return
     const body = encodeReport(this.ownReport())

@@ -16,7 +16,7 @@ import {
   withMembers,
 } from '../tcp.case.ts'
 import { clusterCa, replicaPem, untrustedCa } from './certificates.case.ts'
-import { type CertificatePems, certificateClientOptions, namesMatchMember } from './certificates.ts'
+import { type CertificatePems, certificateClientOptions, dnsNamesMatchMember } from './certificates.ts'
 import { derivePsk, pskServerOptions } from './psk.ts'
 import {
   CA_REMOVAL_GRACE_MS,
@@ -252,17 +252,17 @@ test('the key port presents no certificate, because one would admit clients with
 test("a certificate matches the member's name, its pod DNS name or a wildcard for its host, and nothing else", () => {
   const at = (name: string, host = '10.0.0.1') => ({ name, host })
   const pod = 'skep-0.skep.default.svc.cluster.local'
-  assert.equal(namesMatchMember(['r1'], at('r1')), true)
-  assert.equal(namesMatchMember(['r1'], at('R1')), true)
-  assert.equal(namesMatchMember([pod], at('skep-0')), true)
-  assert.equal(namesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0', pod)), true)
+  assert.equal(dnsNamesMatchMember(['r1'], at('r1')), true)
+  assert.equal(dnsNamesMatchMember(['r1'], at('R1')), true)
+  assert.equal(dnsNamesMatchMember([pod], at('skep-0')), true)
+  assert.equal(dnsNamesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0', pod)), true)
   assert.equal(
-    namesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0', 'skep-1.skep.default.svc')),
+    dnsNamesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0', 'skep-1.skep.default.svc')),
     false,
   )
-  assert.equal(namesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0')), false)
-  assert.equal(namesMatchMember(['r10', 'x.r1', 'r1x.example', '*'], at('r1')), false)
-  assert.equal(namesMatchMember([], at('r1')), false)
+  assert.equal(dnsNamesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0')), false)
+  assert.equal(dnsNamesMatchMember(['r10', 'x.r1', 'r1x.example', '*'], at('r1')), false)
+  assert.equal(dnsNamesMatchMember([], at('r1')), false)
 })
 
 test('the ports and authentication methods to dial are ordered by the certificate settings', () => {

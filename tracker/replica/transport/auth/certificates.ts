@@ -57,7 +57,7 @@ const secureContextOf = (pem: CertificatePems): SecureContext => {
 }
 
 /** Parses all certificates in an already validated PEM text. */
-export const certificatesIn = (text: string): X509Certificate[] =>
+export const parsePemCertificates = (text: string): X509Certificate[] =>
   (text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? []).map(
     (block) => new X509Certificate(block),
   )
@@ -68,7 +68,7 @@ const caFingerprintCache = new WeakMap<CertificatePems, ReadonlySet<string>>()
 export const trustedCaFingerprints = (pem: CertificatePems): ReadonlySet<string> => {
   const known = caFingerprintCache.get(pem)
   if (known !== undefined) return known
-  const all = new Set(certificatesIn(pem.ca).map(({ fingerprint256 }) => fingerprint256))
+  const all = new Set(parsePemCertificates(pem.ca).map(({ fingerprint256 }) => fingerprint256))
   caFingerprintCache.set(pem, all)
   return all
 }
@@ -87,7 +87,7 @@ export const peerRootCaFingerprint = (socket: TLSSocket): string => {
 const MAX_CHAIN_LENGTH = 10
 
 /** Returns the DNS names in the peer's certificate, without verifying it. */
-export const peerCertificateNames = (socket: TLSSocket): readonly string[] =>
+export const peerCertificateDnsNames = (socket: TLSSocket): readonly string[] =>
   dnsNamesOf(socket.getPeerCertificate()?.subjectaltname)
 
 /** Extracts the DNS names from a subjectAltName in Node's format: `DNS:r1, IP Address:10.0.0.1`. */
@@ -102,7 +102,7 @@ export const dnsNamesOf = (text = ''): readonly string[] => {
 export type MemberNameAndHost = { readonly name: string; readonly host: string }
 
 /** Returns true if a certificate with these DNS names is valid for the member. */
-export const namesMatchMember = (names: readonly string[], { name, host }: MemberNameAndHost): boolean => {
+export const dnsNamesMatchMember = (names: readonly string[], { name, host }: MemberNameAndHost): boolean => {
   const own = name.toLowerCase()
   const at = host.toLowerCase().replace(/\.$/, '')
   return names.some(
@@ -115,11 +115,11 @@ export const namesMatchMember = (names: readonly string[], { name, host }: Membe
  * is valid.
  */
 export const peerCertificateError = (socket: TLSSocket, who: MemberNameAndHost | null): string => {
-  const names = peerCertificateNames(socket)
+  const names = peerCertificateDnsNames(socket)
   const description = `the certificate for ${names.slice(0, MAX_DNS_NAMES_IN_ERROR).join(', ') || '(no DNS name)'}`
   if (socket.isSessionReused()) return 'resumed TLS sessions are not accepted; a certificate is required'
   if (!socket.authorized) return authorizationErrorMessage(socket, description)
-  return who === null || namesMatchMember(names, who) ? '' : nameMismatchMessage(names, who)
+  return who === null || dnsNamesMatchMember(names, who) ? '' : nameMismatchMessage(names, who)
 }
 
 /** Returns the error message for a certificate whose names do not match the member. */

@@ -20,7 +20,7 @@ export type Psk = {
 /** Maximum number of keys that are valid at once. */
 export const MAX_NETWORK_KEYS = 8
 /** TLS 1.3 uses SHA-256 for an external PSK that specifies no hash. */
-const CIPHERS = 'TLS_AES_128_GCM_SHA256'
+const PSK_TLS_CIPHER_SUITE = 'TLS_AES_128_GCM_SHA256'
 
 /** Derives the 32-byte PSK and its identity from a network key, with HKDF-SHA-256. */
 export const derivePsk = (networkKey: string): Psk => ({
@@ -29,7 +29,7 @@ export const derivePsk = (networkKey: string): Psk => ({
 })
 
 /** Parses a key file with one key per line, ignoring blank lines. Throws if it has no keys or too many. */
-export const parseKeyFile = (text: string): readonly Psk[] => {
+export const parseNetworkKeyFile = (text: string): readonly Psk[] => {
   const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '')
   if (lines.length === 0)
     throw new Error('no network key found: replicas need a shared key to connect to each other')
@@ -40,7 +40,11 @@ export const parseKeyFile = (text: string): readonly Psk[] => {
   return lines.map((line) => derivePsk(line.trim()))
 }
 
-const COMMON_TLS_OPTIONS = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: CIPHERS } as const
+const COMMON_TLS_OPTIONS = {
+  minVersion: 'TLSv1.3',
+  maxVersion: 'TLSv1.3',
+  ciphers: PSK_TLS_CIPHER_SUITE,
+} as const
 
 /** The PSK identity that each incoming connection presented. */
 const pskIdentityBySocket = new WeakMap<object, string>()
@@ -84,7 +88,7 @@ export const pskClientOptions = (psk: Psk, name = ''): TlsConnectOptions => ({
 })
 
 /** Returns true if the handshake used the PSK. Otherwise TLS 1.3 has fallen back to certificates. */
-export const usedPsk = (socket: TLSSocket): boolean => socket.isSessionReused()
+export const didHandshakeUsePsk = (socket: TLSSocket): boolean => socket.isSessionReused()
 
 const WRONG_KEY_ERROR_CODES = new Set([
   'ERR_SSL_BINDER_DOES_NOT_VERIFY',
@@ -94,7 +98,7 @@ const WRONG_KEY_ERROR_CODES = new Set([
 ])
 
 /** Returns true if a handshake error, on either side, means that the keys differ. */
-export const isWrongKey = (error: unknown): boolean => {
+export const isWrongNetworkKeyError = (error: unknown): boolean => {
   const code = (error as NodeJS.ErrnoException | null)?.code
   return (
     typeof code === 'string' && (WRONG_KEY_ERROR_CODES.has(code) || code.endsWith('ALERT_HANDSHAKE_FAILURE'))

@@ -40,7 +40,7 @@ export class TimestampEchoes {
     if (frame.term !== this.currentTerm) return
     if (frame.echoedLocalTimeMs > (this.echoedTimeMsByMember.get(frame.from) ?? Number.NEGATIVE_INFINITY))
       this.echoedTimeMsByMember.set(frame.from, frame.echoedLocalTimeMs)
-    if (!isLeader && !restartsElectionTimer(frame)) return
+    if (!isLeader && !doesFrameResetElectionTimer(frame)) return
     if (frame.senderTimestampUs > (this.timestampUsToEchoByMember.get(frame.from) ?? -1))
       this.timestampUsToEchoByMember.set(frame.from, frame.senderTimestampUs)
   }
@@ -57,7 +57,7 @@ export class TimestampEchoes {
   }
 }
 
-const restartsElectionTimer = (frame: Frame): boolean => {
+const doesFrameResetElectionTimer = (frame: Frame): boolean => {
   if (frame.kind !== RAFT_MESSAGE_FRAME || !frame.isLeader) return false
   const type = raftMessageType(frame.body)
   // The message's term must equal the frame header's, because the Raft core resets its timer based on the

@@ -11,7 +11,7 @@
 
 import { HEADER_BYTES, newFrame, REJECTED_FRAME, readUint48, writeHeader, writeUint48 } from './frame.ts'
 
-const BATCH_HEAD_BYTES = 12
+const BATCH_ID_AND_VERDICT_BYTES = 12
 const BATCH_VERDICT_BODY_BYTES = 12
 
 /** Verdict on a forwarded batch: the leader appended neither the named batch nor any later one. */
@@ -22,8 +22,8 @@ export const VERDICT_BATCH_ACCEPTED = 2
 export type BatchId = { readonly incarnation: number; readonly number: number }
 
 /** Encodes the 12-byte prefix of a batch frame's body (`verdict` 0), or the whole body of a verdict frame. */
-export const encodeBatchHead = (incarnation: number, number: number, verdict = 0): Uint8Array => {
-  const bytes = new Uint8Array(BATCH_HEAD_BYTES)
+export const encodeBatchIdAndVerdict = (incarnation: number, number: number, verdict = 0): Uint8Array => {
+  const bytes = new Uint8Array(BATCH_ID_AND_VERDICT_BYTES)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, incarnation, true)
   writeUint48(view, 4, number)
@@ -31,27 +31,27 @@ export const encodeBatchHead = (incarnation: number, number: number, verdict = 0
   return bytes
 }
 
-const decodeBatchId = (body: Uint8Array): { name: BatchId; verdict: number } | null => {
-  if (body.length < BATCH_HEAD_BYTES) return null
+const decodeBatchIdAndVerdict = (body: Uint8Array): { batchId: BatchId; verdict: number } | null => {
+  if (body.length < BATCH_ID_AND_VERDICT_BYTES) return null
   const view = dataViewOf(body)
-  const name = { incarnation: view.getUint32(0, true), number: readUint48(view, 4) }
-  return { name, verdict: view.getUint16(10, true) }
+  const batchId = { incarnation: view.getUint32(0, true), number: readUint48(view, 4) }
+  return { batchId, verdict: view.getUint16(10, true) }
 }
 
 /** Decodes the body of a batch frame. `encodedBatch` is a view of `body`. Returns null if it is malformed. */
 export const decodeBatch = (body: Uint8Array): (BatchId & { readonly encodedBatch: Uint8Array }) | null => {
-  const head = decodeBatchId(body)
+  const head = decodeBatchIdAndVerdict(body)
   if (head === null || head.verdict !== 0) return null
-  return { ...head.name, encodedBatch: body.subarray(BATCH_HEAD_BYTES) }
+  return { ...head.batchId, encodedBatch: body.subarray(BATCH_ID_AND_VERDICT_BYTES) }
 }
 
 export const decodeBatchVerdict = (
   body: Uint8Array,
 ): (BatchId & { readonly verdict: typeof VERDICT_BATCH_REJECTED | typeof VERDICT_BATCH_ACCEPTED }) | null => {
-  const head = body.length === BATCH_VERDICT_BODY_BYTES ? decodeBatchId(body) : null
+  const head = body.length === BATCH_VERDICT_BODY_BYTES ? decodeBatchIdAndVerdict(body) : null
   if (head === null || (head.verdict !== VERDICT_BATCH_REJECTED && head.verdict !== VERDICT_BATCH_ACCEPTED))
     return null
-  return { ...head.name, verdict: head.verdict }
+  return { ...head.batchId, verdict: head.verdict }
 }
 
 export const STREAM_STATUS_CONTINUE = 0
@@ -82,7 +82,7 @@ export const decodeStreamBegin = (
 /**
  * Encodes the head of a STREAM_CHUNK (`number` is the chunk's) or a whole STREAM_END (`number` is the count).
  */
-export const encodeStreamPart = (stream: number, number: number): Uint8Array => {
+export const encodeStreamIdAndChunkNumber = (stream: number, number: number): Uint8Array => {
   const bytes = new Uint8Array(8)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, stream, true)
@@ -90,7 +90,7 @@ export const encodeStreamPart = (stream: number, number: number): Uint8Array => 
   return bytes
 }
 
-export const decodeStreamPart = (
+export const decodeStreamChunkOrEnd = (
   body: Uint8Array,
 ): { streamId: number; number: number; bytes: Uint8Array } | null => {
   if (body.length < 8) return null

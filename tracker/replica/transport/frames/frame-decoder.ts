@@ -2,7 +2,14 @@
 // only frames that span buffers are copied. Decoding stops at the first error, because the next frame
 // boundary is then unknown.
 
-import { checkHeader, type Frame, type FrameError, HEADER_BYTES, newFrame, readHeader } from './frame.ts'
+import {
+  bodyLengthOrHeaderError,
+  type Frame,
+  type FrameError,
+  HEADER_BYTES,
+  newFrame,
+  readHeader,
+} from './frame.ts'
 
 /** A reassembly buffer larger than this is released after use. */
 const MAX_RETAINED_BUFFER_BYTES = 1024 * 1024
@@ -69,7 +76,7 @@ export class FrameDecoder {
     if (this.reassembledBytes > 0) return this.reassembleSplitFrame()
     const left = this.inputBuffer.length - this.readOffset
     if (left >= HEADER_BYTES) {
-      const body = checkHeader(this.inputView, this.readOffset, this.maxBodyBytes)
+      const body = bodyLengthOrHeaderError(this.inputView, this.readOffset, this.maxBodyBytes)
       if (typeof body !== 'number') return this.fail(body)
       if (left >= HEADER_BYTES + body) {
         const from = this.readOffset
@@ -96,7 +103,7 @@ export class FrameDecoder {
       this.readOffset += n
       if (this.reassembledBytes < this.expectedFrameBytes) return null
       const view = new DataView(this.reassemblyBuffer.buffer)
-      const body = checkHeader(view, 0, this.maxBodyBytes)
+      const body = bodyLengthOrHeaderError(view, 0, this.maxBodyBytes)
       if (typeof body !== 'number') return this.fail(body)
       if (this.reassembledBytes === HEADER_BYTES + body) {
         const whole = this.reassemblyBuffer

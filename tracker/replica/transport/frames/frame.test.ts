@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import {
   BATCH_FRAME,
   type BaseHeaderFields,
-  checkHeader,
+  bodyLengthOrHeaderError,
   clusterIdPrefixWords,
   type Frame,
   HEADER_BYTES,
@@ -23,13 +23,13 @@ import {
   decodeRejection,
   decodeStreamAck,
   decodeStreamBegin,
-  decodeStreamPart,
-  encodeBatchHead,
+  decodeStreamChunkOrEnd,
+  encodeBatchIdAndVerdict,
   encodeHello,
   encodeRejection,
   encodeStreamAck,
   encodeStreamBegin,
-  encodeStreamPart,
+  encodeStreamIdAndChunkNumber,
   type Hello,
   VERDICT_BATCH_REJECTED,
 } from './frame-body.ts'
@@ -227,7 +227,7 @@ test('arbitrary input never makes a decoder throw or exceed the size limit', () 
             decodeBatch,
             decodeBatchVerdict,
             decodeStreamBegin,
-            decodeStreamPart,
+            decodeStreamChunkOrEnd,
             decodeStreamAck,
           ])
             decode(f.body)
@@ -259,21 +259,21 @@ test('writeHeader throws RangeError for out-of-range values', () => {
   ])
     assert.throws(wrong, RangeError)
   write({}, {}, MAX_FRAME_BYTES - HEADER_BYTES)
-  assert.equal(checkHeader(view, 0, MAX_FRAME_BYTES), MAX_FRAME_BYTES - HEADER_BYTES)
+  assert.equal(bodyLengthOrHeaderError(view, 0, MAX_FRAME_BYTES), MAX_FRAME_BYTES - HEADER_BYTES)
 })
 
 test('frame bodies round-trip', () => {
   fc.assert(
     fc.property(arbitraryUint32, arbitraryUint48, fc.uint8Array(), fc.string(), (a, n, bytes, text) => {
-      const batch = decodeBatch(Buffer.concat([encodeBatchHead(a, n), bytes]))!
+      const batch = decodeBatch(Buffer.concat([encodeBatchIdAndVerdict(a, n), bytes]))!
       assert.deepEqual([batch.incarnation, batch.number], [a, n])
       assert.deepEqual(Buffer.from(batch.encodedBatch), Buffer.from(bytes))
-      const notice = decodeBatchVerdict(encodeBatchHead(a, n, VERDICT_BATCH_REJECTED))
+      const notice = decodeBatchVerdict(encodeBatchIdAndVerdict(a, n, VERDICT_BATCH_REJECTED))
       assert.deepEqual(notice, { incarnation: a, number: n, verdict: VERDICT_BATCH_REJECTED })
       const begin = decodeStreamBegin(Buffer.concat([encodeStreamBegin(a, n), bytes]))!
       assert.deepEqual([begin.streamId, begin.totalBytes], [a, n])
       assert.deepEqual(Buffer.from(begin.streamMetadata), Buffer.from(bytes))
-      const part = decodeStreamPart(Buffer.concat([encodeStreamPart(a, 5), bytes]))!
+      const part = decodeStreamChunkOrEnd(Buffer.concat([encodeStreamIdAndChunkNumber(a, 5), bytes]))!
       assert.deepEqual([part.streamId, part.number, part.bytes.length], [a, 5, bytes.length])
       const message = text.toWellFormed()
       const ack = { streamId: a, status: 2, nextChunkNumber: 7, message }

@@ -57,7 +57,7 @@ export const QUERY_RESPONSE_FRAME = 15
 export const WEBSOCKET_RELAY_FRAME = 16
 const MAX_FRAME_KIND = WEBSOCKET_RELAY_FRAME
 /** The cluster version that a member must support to be sent RELAY frames. */
-export const RELAY_MIN_CLUSTER_VERSION = 3
+export const WS_RELAY_MIN_CLUSTER_VERSION = 3
 
 const FLAG_SENDER_IS_LEADER = 1
 const FLAG_DISK_FAILING = 2
@@ -197,7 +197,11 @@ export const writeHeader = (
 export type FrameError = 'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member'
 
 /** Validates the header at `at`. Returns the body length, or the reason why it is invalid. */
-export const checkHeader = (view: DataView, at: number, maxBodyBytes: number): number | FrameError => {
+export const bodyLengthOrHeaderError = (
+  view: DataView,
+  at: number,
+  maxBodyBytes: number,
+): number | FrameError => {
   if (view.getUint8(at + 7) !== FRAME_FORMAT_VERSION) return 'not a frame'
   const kind = view.getUint8(at + 4)
   if (kind === 0 || kind > MAX_FRAME_KIND) return 'unknown kind'
@@ -208,7 +212,7 @@ export const checkHeader = (view: DataView, at: number, maxBodyBytes: number): n
   return bytes > maxBodyBytes ? 'too long' : bytes
 }
 
-/** Reads a header that `checkHeader` has accepted. */
+/** Reads a header that `bodyLengthOrHeaderError` has accepted. */
 export const readHeader = (view: DataView, at: number, out: Frame): void => {
   const flags = view.getUint8(at + 6)
   const lease = view.getUint32(at + 36, true)

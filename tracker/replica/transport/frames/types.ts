@@ -91,7 +91,7 @@ export interface TransportCallbacks {
    */
   onMemberStarted(member: number, incarnation: number): void
   /** Called each time a member rejects this replica's dial, for example because this replica was removed. */
-  rejected(member: number, rejection: Rejection): void
+  onRejectedByMember(member: number, rejection: Rejection): void
   /** Called when the state of the connection to a member changes. See `status`. */
   onConnectionStateChanged(member: number): void
   /** Called when an incoming connection is rejected. */
@@ -151,10 +151,10 @@ export interface OutgoingStream {
  */
 export class StreamFailed extends Error {
   override readonly name = 'StreamFailed'
-  readonly rejected: boolean
+  readonly wasRejectedByReceiver: boolean
   constructor(message: string, refused = false) {
     super(message)
-    this.rejected = refused
+    this.wasRejectedByReceiver = refused
   }
 }
 
