@@ -9,9 +9,13 @@
 //   3  publications (publications.ts); restore into a running cluster (../snapshot/replace.ts);
 //      WebSocket peers (../peers/web-peers.ts)
 //   4  credentials and their accounting (../credentials/); denied networks
+//   5  accounting by session, and the transfer feed (../accounting/); imported passkeys (../credentials/)
 
 /** The highest cluster version that this release supports. */
-export const MAX_CLUSTER_VERSION = 4
+export const MAX_CLUSTER_VERSION = 5
+
+/** First cluster version with accounting by session, the transfer feed and imported passkeys. */
+export const PRIVATE_SITE_MIN_VERSION = 5
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {
