@@ -10,19 +10,22 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
 import { openDht } from './discovery/dht/dht.ts'
+import { DIRECT_NETWORK } from './network/network.ts'
+import { UdpPort } from './network/udp-port.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 const LOOPBACK_ADDRESS = '127.0.0.1'
 
 test('downloads a trackerless magnet link, also after a restart with an unreachable bootstrap node', async (t) => {
-  const bootstrapNode = await openDht({
-    host: LOOPBACK_ADDRESS,
-    port: 0,
+  const udpPort = new UdpPort(DIRECT_NETWORK, LOOPBACK_ADDRESS, 0)
+  t.after(() => udpPort.close())
+  const bootstrapNode = openDht({
+    network: DIRECT_NETWORK,
+    udpPort,
     bootstrapHostPorts: [],
     mode: 'on',
     savedState: null,
     readOnly: false,
-    warn: () => {},
   })
   t.after(() => bootstrapNode.close())
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]

@@ -13,9 +13,12 @@ import {
   HOST,
   HOST_NAMES,
   HOST_PORTS,
+  OPTIONAL_ADDRESSES,
   OPTIONAL_FILE,
   OPTIONAL_FOLDER,
+  OPTIONAL_INTERFACE,
   OPTIONAL_NAME,
+  OPTIONAL_PROXY,
   ORIGINS,
   optionalCountOption,
   PORT,
@@ -39,6 +42,14 @@ export type AgentConfig = {
   readonly allocation: 'sparse' | 'full'
   readonly listenHost: string
   readonly listenPort: number
+  /** The only network interface that traffic to other machines may use, or null for any. */
+  readonly bindInterface: string | null
+  /** DNS servers that are queried through `bindInterface`. If empty, the system's servers are used. */
+  readonly dnsServers: readonly string[]
+  /** URL of the SOCKS5 proxy. It may contain a password, so it must not be logged. */
+  readonly proxy: string | null
+  /** Path of a file with the IP ranges that the agent does not talk to. */
+  readonly blocklist: string | null
   readonly controlHost: string
   readonly controlPort: number
   readonly controlNames: readonly string[]
@@ -152,6 +163,38 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: PORT,
     default: 6881,
     description: 'Port for peers (TCP) and the DHT (UDP). If the default is in use, a free port is chosen.',
+  },
+  bindInterface: {
+    flag: 'bind-interface',
+    group: 'peers',
+    type: OPTIONAL_INTERFACE,
+    default: null,
+    description:
+      'Network interface, such as that of a VPN, for all traffic except the control and health ports (Linux). Traffic stops while it is down.',
+  },
+  dnsServers: {
+    flag: 'dns-server',
+    group: 'peers',
+    type: OPTIONAL_ADDRESSES,
+    default: [],
+    defaultText: 'the servers in /etc/resolv.conf',
+    description: 'DNS servers to query through --bind-interface.',
+  },
+  proxy: {
+    flag: 'proxy',
+    group: 'peers',
+    type: OPTIONAL_PROXY,
+    default: null,
+    description:
+      'SOCKS5 proxy for all outgoing traffic and DNS: socks5://[user:password@]host:port. Turns off incoming connections, uTP and local discovery.',
+  },
+  blocklist: {
+    flag: 'blocklist',
+    group: 'peers',
+    type: OPTIONAL_FILE,
+    default: null,
+    description:
+      'IP ranges that the agent does not talk to, in CIDR or P2P format, optionally compressed with gzip.',
   },
   maxDown: {
     flag: 'max-down',
@@ -368,8 +411,10 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
   section: 'agent',
   programs: 'skep agent',
   derive: (config) => config,
-  validate: ({ tlsCert, tlsKey }) =>
-    (tlsCert === null) === (tlsKey === null) ? null : '--tls-cert and --tls-key must be set together',
+  validate: ({ tlsCert, tlsKey, dnsServers, bindInterface }) => {
+    if (dnsServers.length > 0 && bindInterface === null) return '--dns-server needs --bind-interface'
+    return (tlsCert === null) === (tlsKey === null) ? null : '--tls-cert and --tls-key must be set together'
+  },
 }
 
 /**

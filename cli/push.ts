@@ -3,7 +3,7 @@
 // resolve to a forbidden address. Redirects are not followed.
 
 import { lookup } from 'node:dns'
-import { request } from 'node:https'
+import { type Agent, request } from 'node:https'
 import { isIP, type LookupFunction } from 'node:net'
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { generateRequestDetails, generateVAPIDKeys } from 'web-push'
@@ -23,6 +23,11 @@ export type PushOptions = {
   readonly contact: string
   /** Returns null if the address may be dialed, or else the reason, phrased to follow the address. */
   readonly checkAddress: (address: string, host: string, port: number) => string | null
+  /**
+   * Creates the HTTPS agent for one request, if it must not connect directly. That agent resolves the host
+   * name itself, and must dial only the addresses for which `allowsAddress` is true.
+   */
+  readonly createAgent?: (allowsAddress: (address: string) => boolean) => Agent
 }
 
 /** `expired`: the subscription has ended. `retry`: a temporary failure that can be retried. */
@@ -52,7 +57,7 @@ export async function sendPushMessage(
   subscription: PushSubscriptionInfo,
   text: string,
   topic: string,
-  { keys, contact, checkAddress }: PushOptions,
+  { keys, contact, checkAddress, createAgent }: PushOptions,
 ): Promise<PushResult> {
   const url = URL.parse(subscription.endpoint)
   if (url?.protocol !== 'https:') return failureResult('the URL of a push service must start with https://')
@@ -82,7 +87,13 @@ export async function sendPushMessage(
         else if (options.all === true) done(null, allowed)
         else done(null, first.address, first.family)
       })
-    return await sendRequest(url, { headers: headers as Record<string, string>, body, lookup: checkedLookup })
+    const agent = createAgent?.((address) => checkAddress(address, host, port) === null) ?? false
+    return await sendRequest(url, {
+      headers: headers as Record<string, string>,
+      body,
+      lookup: checkedLookup,
+      agent,
+    })
   } catch (error) {
     return failureResult((error as Error).message)
   }
@@ -94,9 +105,10 @@ type PushRequest = {
   readonly headers: Record<string, string>
   readonly body: Buffer | null
   readonly lookup: LookupFunction
+  readonly agent: Agent | false
 }
 
-function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<PushResult> {
+function sendRequest(url: URL, { headers, body, lookup, agent }: PushRequest): Promise<PushResult> {
   return new Promise((resolve) => {
     const retryLater = (reason: string): void => resolve({ kind: 'retry', reason })
     // Do not reuse connections, which would bypass this request's address check.
@@ -104,7 +116,7 @@ function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<
       method: 'POST',
       headers,
       lookup,
-      agent: false,
+      agent,
       signal: AbortSignal.timeout(TIMEOUT_MS),
     })
     sent.on('error', (error) => {

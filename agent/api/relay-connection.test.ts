@@ -8,6 +8,7 @@ import { type TestContext, test } from 'node:test'
 import { encodeFrame, FRAME_KIND, REGISTER_PROLOGUE } from '@skep/wire/agent/agent-relay.ts'
 import { newSecret, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type WebSocket, WebSocketServer } from 'ws'
+import { DIRECT_NETWORK } from '../network/network.ts'
 import { DeviceRegistry } from './auth/devices.ts'
 import { RelayClient } from './relay-connection.ts'
 
@@ -51,6 +52,7 @@ test('connects to the next replica when the current one fails, and re-registers 
   const connectionStates: boolean[] = []
   const devices = new DeviceRegistry({ stored: [], saveDevices: async () => {}, onDeviceChange: () => {} })
   const relayClient = new RelayClient({
+    network: DIRECT_NETWORK,
     sessionOptions: {
       agentPrivateKey: newSecret(),
       agentName: 'home',

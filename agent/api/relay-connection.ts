@@ -13,6 +13,8 @@ import {
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
+import { WebSocket } from 'ws'
+import type { Network } from '../network/network.ts'
 import { PAIRING_CODE_TTL_MS } from './auth/pairing.ts'
 import { RelaySession, type RelaySessionOptions } from './relayed-session.ts'
 
@@ -25,6 +27,7 @@ const MAX_RECONNECT_DELAY_MS = 30_000
 const HEARTBEAT_TIMEOUT_MS = 2.5 * RELAY_HEARTBEAT_MS
 
 export type RelayOptions = {
+  readonly network: Network
   readonly sessionOptions: RelaySessionOptions
   /**
    * URLs of replicas or load balancers, as `wss://HOST:PORT/relay`. They are functions because a signed URL
@@ -78,11 +81,10 @@ export class RelayClient {
   }
 
   private connectToRelay(): void {
-    const { relayUrlFactories, sessionOptions } = this.options
-    const socket = new WebSocket(
-      relayUrlFactories[this.nextUrlIndex++ % relayUrlFactories.length]!(),
-      AGENT_PROTOCOL,
-    )
+    const { relayUrlFactories, sessionOptions, network } = this.options
+    const url = relayUrlFactories[this.nextUrlIndex++ % relayUrlFactories.length]!()
+    const agent = network.createHttpAgents()[/^wss:/i.test(url) ? 'https:' : 'http:']
+    const socket = new WebSocket(url, AGENT_PROTOCOL, { agent })
     this.socket = socket
     socket.binaryType = 'arraybuffer'
     this.resetHeartbeatTimeout(socket)
@@ -99,7 +101,7 @@ export class RelayClient {
       socket.send(Uint8Array.from(proof.message))
     }
     socket.onclose = ({ code, reason }) => this.onDisconnect(socket, code, reason)
-    // The error event has no details, and a close event always follows.
+    // A close event always follows an error.
     socket.onerror = () => {}
   }
 
@@ -107,7 +109,7 @@ export class RelayClient {
     clearTimeout(this.heartbeatOrReconnectTimer)
     this.heartbeatOrReconnectTimer = setTimeout(() => {
       this.onDisconnect(socket, 0, 'the relay timed out')
-      socket.close()
+      socket.terminate()
     }, HEARTBEAT_TIMEOUT_MS)
   }
 

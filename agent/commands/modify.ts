@@ -1,5 +1,6 @@
 // The `skep agent` commands that modify existing torrents: `pause`, `resume`, `remove`, `label`, `verify`,
-// `move`, `rename`, `prioritize` and `connect`. Arguments are resolved before any change is made.
+// `move`, `rename`, `prioritize` and `connect`, and also `port`. Arguments are resolved before any change is
+// made.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
@@ -100,6 +101,12 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
     summary: 'Add peers to a torrent.',
     positionalArguments: [TORRENT_ARGUMENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
     run: runConnectPeersCommand,
+  },
+  {
+    name: 'port',
+    summary: 'Show the listen port, or change it until the agent restarts.',
+    positionalArguments: [['[port]', 'the new TCP and UDP port, such as the one that a VPN forwards']],
+    run: runPortCommand,
   },
 ]
 
@@ -285,5 +292,17 @@ async function runConnectPeersCommand(
   await context.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
   if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })
   else context.print(`added ${formatCount(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
+  return OK
+}
+
+async function runPortCommand(context: CommandContext, text?: string): Promise<number> {
+  if (text !== undefined) {
+    const port = /^\d+$/.test(text) ? Number(text) : 0
+    if (port < 1 || port > 65_535) throw new UsageError(`port ${text}: expected a number from 1 to 65535`)
+    await context.client.request({ command: 'set-listen-port', port })
+  }
+  const { listenPort } = (await context.client.request({ command: 'list' })).agent
+  if (context.json) printJson(context, { listenPort })
+  else context.print(String(listenPort))
   return OK
 }

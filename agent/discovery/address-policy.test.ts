@@ -15,7 +15,7 @@ const makeNetwork = (address: string, prefixBits: number) => ({
 const OWN_NETWORKS = [makeNetwork('192.168.5.7', 24), makeNetwork('fd00:5::7', 64)]
 
 test('classifies addresses by scope and decides whether a torrent may reach them', async () => {
-  const addressPolicy = newAddressPolicy([], () => OWN_NETWORKS)
+  const addressPolicy = newAddressPolicy([], undefined, undefined, () => OWN_NETWORKS)
   await runCases(new URL('testdata/address-policy.txt', import.meta.url), (c) =>
     c.input
       .split('\n')
@@ -33,8 +33,9 @@ test('allows a private host and port that the user configured, but not another p
   const names: Record<string, string[]> = { 'tracker.lan': ['10.1.1.1'], 'rebound.example': ['10.1.1.1'] }
   const addressPolicy = newAddressPolicy(
     allowedUrls,
-    () => OWN_NETWORKS,
+    undefined,
     async (host) => names[host] ?? [],
+    () => OWN_NETWORKS,
   )
   const ok = async (url: string) => (await addressPolicy.resolveAllowedAddresses(hostPortOf(url)!)).ok
   assert.equal(await ok('udp://127.0.0.1:6969'), true)
@@ -58,8 +59,9 @@ test('allows a private host and port that the user configured, but not another p
 test('returns only the allowed addresses of a name that also resolves to forbidden ones', async () => {
   const addressPolicy = newAddressPolicy(
     [],
-    () => OWN_NETWORKS,
+    undefined,
     async () => ['127.0.0.1', '8.8.8.8', '::ffff:10.0.0.1', '2606:4700::1'],
+    () => OWN_NETWORKS,
   )
   assert.deepEqual(await addressPolicy.resolveAllowedAddresses({ host: 'mixed.example', port: 80 }), {
     ok: true,

@@ -3,14 +3,19 @@
 // (docs/agent/security.md). A host name is resolved once, and the checked address is the one that is dialed.
 //
 // Rejects loopback, link-local, private and reserved addresses. The exceptions are a host and port that the
-// user configured, and a private network that this machine is on.
+// user configured, and a private network that this machine is on. With a proxy, a host name is passed on
+// unresolved, so its addresses cannot be checked.
 
 import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
+import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import { createDnsCache, type ResolveHostName } from './resolver.ts'
 
 const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
+
+/** Matches a host name. Its last label starts with a letter, which excludes addresses such as `127.1`. */
+const HOST_NAME_PATTERN = /^(?=.{1,253}$)([\w-]+\.)*[a-z][\w-]*\.?$/i
 
 const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
   global: 0,
@@ -24,14 +29,12 @@ const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
 /**
  * True if a tracker or peer at `source` may refer us to `peer`. The peer's scope must not be more local than
  * the source's. A LAN host can therefore name its neighbors, but an Internet host cannot make us connect to
- * them.
+ * them. A source that a proxy reached by host name counts as a LAN host, because its address is unknown.
  */
 export const maySourceAdvertisePeer = (source: string, peer: string): boolean => {
   const locality = LOCALITY_RANK_BY_SCOPE[scopeOf(peer)]
-  return (
-    locality <= LOCALITY_RANK_BY_SCOPE[scopeOf(source.split('%')[0]!)] &&
-    locality < LOCALITY_RANK_BY_SCOPE.multicast
-  )
+  const sourceScope = HOST_NAME_PATTERN.test(source) ? 'private' : scopeOf(source.split('%')[0]!)
+  return locality <= LOCALITY_RANK_BY_SCOPE[sourceScope] && locality < LOCALITY_RANK_BY_SCOPE.multicast
 }
 
 /** A URL's host, without brackets, and its port. */
@@ -43,6 +46,8 @@ export type ResolveResult =
   | { readonly ok: false; readonly reason: string }
 
 export type AddressPolicy = {
+  /** The network through which the allowed addresses must be dialed. */
+  readonly network: Network
   /**
    * Allows the hosts and ports of URLs that the user configured, such as with `--tracker`, whatever they
    * resolve to.
@@ -54,7 +59,10 @@ export type AddressPolicy = {
    * ("is a ...").
    */
   rejectionReason(address: string, hostPort: HostPort): string | null
-  /** Resolves the host and filters its addresses. Callers must dial these addresses, not the name. */
+  /**
+   * Resolves the host and filters its addresses. Callers must dial these addresses. With a proxy, the only
+   * address of a host name is that name.
+   */
   resolveAllowedAddresses(hostPort: HostPort): Promise<ResolveResult>
 }
 
@@ -118,13 +126,14 @@ export function isOnOwnNetwork(
 const MAX_ADDRESSES_PER_NAME = 16
 
 /**
- * Creates the SSRF address policy. `allowedUrls` is passed to `addToAllowlist`. `networks` lists this
- * machine's networks, and `names` resolves host names.
+ * Creates the SSRF address policy. `allowedUrls` is passed to `addToAllowlist`. `names` resolves host
+ * names, and `networks` lists this machine's networks.
  */
 export function newAddressPolicy(
   allowedUrls: readonly string[],
+  network: Network = DIRECT_NETWORK,
+  names: ResolveHostName = createDnsCache({ lookup: network.lookup }),
   networks: () => readonly IpNetwork[] = listInterfaceNetworks,
-  names: ResolveHostName = createDnsCache(),
 ): AddressPolicy {
   const allowedHostPorts = new Set<string>()
   const addToAllowlist = (urls: readonly string[]): void => {
@@ -137,6 +146,7 @@ export function newAddressPolicy(
   const rejectionReason = (address: string, hostPort: HostPort): string | null => {
     const bytes = parseIpAddress(address)
     const scope = scopeOf(address)
+    if (!isAllowlisted(hostPort) && network.isBlocked(address)) return 'is on the blocklist'
     if (scope === 'global') return null
     if (bytes === null || scope === 'never') return 'is not a valid unicast address'
     if (isAllowlisted(hostPort)) return null
@@ -144,11 +154,18 @@ export function newAddressPolicy(
     return `is a ${scope} address; allow it with --tracker`
   }
   return {
+    network,
     addToAllowlist,
     isAllowlisted,
     rejectionReason,
     async resolveAllowedAddresses(hostPort) {
-      const found = parseIpAddress(hostPort.host) === null ? await names(hostPort.host) : [hostPort.host]
+      // `localhost` is loopback by definition (RFC 6761), so the rules apply to it even with a proxy.
+      const isLocalhost = /(^|\.)localhost\.?$/i.test(hostPort.host)
+      const host = isLocalhost && !network.isDirect ? '127.0.0.1' : hostPort.host
+      if (!network.isUp && scopeOf(host) !== 'loopback')
+        return { ok: false, reason: `the interface ${network.interfaceName} is down` }
+      if (network.isProxied && HOST_NAME_PATTERN.test(host)) return { ok: true, addresses: [host] }
+      const found = parseIpAddress(host) === null ? await names(host) : [host]
       const addresses = new Set(found.filter((address) => rejectionReason(address, hostPort) === null))
       if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES_PER_NAME) }
       const [first] = found

@@ -6,6 +6,7 @@
 import { once } from 'node:events'
 import { type Agent, type ClientRequest, type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
+import { isIP } from 'node:net'
 import { promisify } from 'node:util'
 import { unzip } from 'node:zlib'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
@@ -27,7 +28,7 @@ export type FetchLimits = {
   readonly family?: 4 | 6
   readonly headers?: Readonly<Record<string, string>>
   readonly signal?: AbortSignal
-  /** Keep-alive agents, keyed by protocol (`http:`, `https:`). */
+  /** Keep-alive agents from `Network.createHttpAgents`. Without them, each request opens a connection. */
   readonly httpAgentsByProtocol?: Readonly<Record<string, Agent>>
 }
 
@@ -39,7 +40,7 @@ export type FetchResult =
       readonly mediaType: string
       readonly retryAfterSeconds: number | null
       readonly bytes: Uint8Array
-      /** IP address of the server that responded. */
+      /** IP address of the server that responded, or its host name if a proxy resolved it. */
       readonly serverAddress: string
     }
   /** A failed fetch. `reason` is shown to users, so it contains no part of the URL except the host. */
@@ -190,7 +191,9 @@ async function sendRequest(
   limits: HttpRequestOptions,
 ): Promise<OpenedResponse> {
   const secure = url.protocol === 'https:'
-  const isHostName = hostPort.host !== serverAddress
+  const isHostName = isIP(hostPort.host) === 0
+  const agents: Readonly<Record<string, Agent>> =
+    limits.httpAgentsByProtocol ?? limits.addressPolicy.network.createHttpAgents()
   const send = (): ClientRequest =>
     (secure ? requestHttps : requestHttp)({
       host: serverAddress,
@@ -199,9 +202,7 @@ async function sendRequest(
       signal: limits.signal,
       ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
       ...(secure && isHostName ? { servername: hostPort.host } : {}),
-      ...(limits.httpAgentsByProtocol === undefined
-        ? {}
-        : { agent: limits.httpAgentsByProtocol[url.protocol] }),
+      agent: agents[url.protocol],
       // Other clients accept sloppy headers, such as lines that end without CR. Nothing is forwarded from
       // here, so request smuggling, which the strict parser prevents, does not apply.
       insecureHTTPParser: true,

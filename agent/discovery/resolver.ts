@@ -1,7 +1,6 @@
-// A cache around the system resolver (hosts file, search domains, mDNS). Only two lookups run concurrently,
-// because each blocks a thread of the libuv pool that disk I/O also uses.
+// A cache around `Network.lookup`. Only two lookups run concurrently, because with the system resolver each
+// blocks a thread of the libuv pool that disk I/O also uses.
 
-import { lookup } from 'node:dns/promises'
 import { limitConcurrency } from './concurrency.ts'
 
 /**
@@ -27,11 +26,8 @@ type CacheEntry = {
 
 export type ResolveHostName = (host: string) => Promise<readonly string[]>
 
-const systemLookup: ResolveHostName = async (host) =>
-  (await lookup(host, { all: true })).map(({ address }) => address)
-
 export type DnsCacheOptions = {
-  readonly lookup?: ResolveHostName
+  readonly lookup: ResolveHostName
   /** Returns the time in milliseconds. */
   readonly now?: () => number
   /** IP addresses by host name, saved by an earlier run of the agent. They are used while DNS fails. */
@@ -44,11 +40,11 @@ export type DnsCacheOptions = {
  * Creates a caching resolver; use one per process. It resolves to a possibly empty list and never rejects.
  */
 export function createDnsCache({
-  lookup = systemLookup,
+  lookup,
   now = () => performance.now(),
   savedAddressesByHost = {},
   onAddressesChanged,
-}: DnsCacheOptions = {}): ResolveHostName {
+}: DnsCacheOptions): ResolveHostName {
   const names = new Map<string, CacheEntry>()
   for (const [host, addresses] of Object.entries(savedAddressesByHost))
     names.set(host, { addresses, resolvedAtMs: now(), expiresAtMs: 0, pendingLookup: null })

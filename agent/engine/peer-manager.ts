@@ -3,6 +3,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
+import type { Network } from '../network/network.ts'
 import {
   type ConnectionLimits,
   ConnectionManager,
@@ -17,6 +18,7 @@ import { openTorrentRun, type RateLimits, type TorrentRun, type TorrentRunOption
 
 export type PeerManagerOptions = {
   readonly disk: SharedDiskResources
+  readonly network?: Network
   /** The address on which to listen for peers. `::` means all IPv4 and IPv6 addresses. */
   readonly listenHost?: string
   /** The TCP port on which to listen for peers. 0 means any free port. */
@@ -63,9 +65,14 @@ export class PeerManager {
   private readonly totalsOfClosedTorrents = zeroTransferTotals()
   private readonly metadataDownloads = new Set<MetadataDownload>()
   private readonly tickTimer: NodeJS.Timeout
+  private listenHost = '::'
 
   constructor(options: PeerManagerOptions) {
-    this.connectionManager = new ConnectionManager(options.connectionLimits, options.encryption)
+    this.connectionManager = new ConnectionManager(
+      options.connectionLimits,
+      options.encryption,
+      options.network,
+    )
     const { agentName = '', version = '' } = options
     this.sharedResources = {
       disk: options.disk,
@@ -102,6 +109,12 @@ export class PeerManager {
 
   async listen(host: string, port: number): Promise<void> {
     this.sharedResources.localIdentity.listenPort = await this.connectionManager.listen(host, port)
+    this.listenHost = host
+  }
+
+  /** Reopens the listener on this port. Existing connections stay open. Rejects if binding fails. */
+  moveListener(port: number): Promise<void> {
+    return this.listen(this.listenHost, port)
   }
 
   /** Starts the metadata download for a magnet link. The result is delivered through `options.events`. */

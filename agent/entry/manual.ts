@@ -4,6 +4,7 @@
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { renderOptionTables } from '@skep/cli/options/manual.ts'
+import { DIRECT_NETWORK } from '../network/network.ts'
 import { AGENT_OPTION_TABLE } from '../options.ts'
 import { createAgentMetrics } from '../startup/metrics.ts'
 
@@ -33,6 +34,7 @@ const STUB_METRIC_SOURCES = {
     bannedPeerCount: 0,
   }),
   getDhtStatus: () => null,
+  network: DIRECT_NETWORK,
 }
 
 /** Returns the full text of docs/agent-options.md. */

@@ -2,8 +2,9 @@
 // connection to its torrent after the handshake. At the connection limits, outgoing connections wait and
 // incoming ones are closed.
 
-import type { Server } from 'node:net'
+import type { AddressInfo, Server } from 'node:net'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
+import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
@@ -61,6 +62,9 @@ const HANDSHAKE_TIMEOUT_MS = 10_000
 /** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
 const MAX_QUEUED_DIALS = 2000
 
+/** The port to announce through a proxy if none is configured. Trackers do not list a peer with port 0. */
+const PROXIED_ANNOUNCE_PORT = 6881
+
 const infoHashKey = (infoHash: Uint8Array): string => Buffer.from(infoHash).toString('latin1')
 
 type PendingIncomingHandshake = { readonly transport: PeerTransport; readonly handshakeTimer: NodeJS.Timeout }
@@ -68,6 +72,8 @@ type PendingIncomingHandshake = { readonly transport: PeerTransport; readonly ha
 export class ConnectionManager {
   private readonly limits: ConnectionLimits
   private readonly encryption: EncryptionPolicy
+  private readonly network: Network
+  private readonly stopWatchingNetwork: () => void
   private readonly torrentsByInfoHash = new Map<string, ConnectableTorrent>()
   /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
   private readonly infoHashByObfuscatedHash = new Map<string, Uint8Array>()
@@ -76,18 +82,37 @@ export class ConnectionManager {
   private readonly pendingIncomingHandshakes = new Set<PendingIncomingHandshake>()
   private halfOpenCount = 0
   private server: Server | null = null
-  /** Number of incoming connections rejected by a limit, for metrics. */
+  /** Number of incoming connections rejected by a limit or the blocklist, for metrics. */
   rejectedIncomingCount = 0
 
-  constructor(limits: Partial<ConnectionLimits> = {}, encryption: EncryptionPolicy = 'allow') {
+  constructor(
+    limits: Partial<ConnectionLimits> = {},
+    encryption: EncryptionPolicy = 'allow',
+    network = DIRECT_NETWORK,
+  ) {
     this.limits = { ...DEFAULT_CONNECTION_LIMITS, ...limits }
     this.encryption = encryption
+    this.network = network
+    this.stopWatchingNetwork = network.onChange((change) => {
+      if (change !== 'interface') return
+      for (const transport of [...this.openTransports]) transport.close()
+      this.startQueuedDials()
+    })
   }
 
-  /** Resolves to the bound port, or rejects if binding fails. */
+  /**
+   * Opens the listener, replacing any earlier one. Resolves to the bound port. Rejects if binding fails, and
+   * an earlier listener on another port then stays open. With a proxy, nothing listens.
+   */
   async listen(host: string, port: number): Promise<number> {
-    this.server = await listenTcp(host, port, (transport) => this.onIncomingConnection(transport))
-    return (this.server.address() as { port: number }).port
+    if (this.network.isProxied) return port || PROXIED_ANNOUNCE_PORT
+    const previous = this.server
+    if ((previous?.address() as AddressInfo | null)?.port === port) previous?.close()
+    this.server = await listenTcp(this.network, host, port, (transport) =>
+      this.onIncomingConnection(transport),
+    )
+    previous?.close()
+    return (this.server.address() as AddressInfo).port
   }
 
   get connectionCount(): number {
@@ -124,20 +149,24 @@ export class ConnectionManager {
   }
 
   stop(): void {
+    this.stopWatchingNetwork()
     this.queuedDials.length = 0
     this.server?.close()
     for (const transport of [...this.openTransports]) transport.close()
   }
 
   private startQueuedDials(): void {
+    // While the bound interface is down, dials wait here, so that the outage does not count against the
+    // peers.
     while (
       this.queuedDials.length > 0 &&
+      this.network.isUp &&
       this.halfOpenCount < this.limits.maxHalfOpen &&
       this.openTransports.size < this.limits.maxConnections
     ) {
       const { torrent, candidate } = this.queuedDials.shift()!
       if (this.torrentsByInfoHash.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
-      if (torrent.admitsAddress(candidate.address))
+      if (torrent.admitsAddress(candidate.address) && !this.network.isBlocked(candidate.address))
         this.connect(torrent, candidate, this.encryption !== 'allow')
       else torrent.onPeerUnreachable(candidate)
     }
@@ -169,26 +198,34 @@ export class ConnectionManager {
       onFailure: (_, closedEarly) => failed(closedEarly),
     }
     const gotNoResponse = { onData: () => {}, onClose: () => failed(false) }
-    const tcp = dialTcp(candidate.address, candidate.port, CONNECT_TIMEOUT_MS, gotNoResponse, () => {
-      timeout = setTimeout(() => {
-        timedOut = true
-        tcp.close()
-      }, HANDSHAKE_TIMEOUT_MS)
-      const infoHash = target.infoHashes[0]!
-      if (!encrypted) new PeerHandshake(tcp, infoHash, callbacks)
-      else
-        new MseInitiator(tcp, infoHash, this.encryption === 'require', {
-          onEstablished: (transport, first) =>
-            feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
-          onFailure: () => failed(true),
-        })
-    })
+    const tcp = dialTcp(
+      this.network,
+      candidate.address,
+      candidate.port,
+      CONNECT_TIMEOUT_MS,
+      gotNoResponse,
+      () => {
+        timeout = setTimeout(() => {
+          timedOut = true
+          tcp.close()
+        }, HANDSHAKE_TIMEOUT_MS)
+        const infoHash = target.infoHashes[0]!
+        if (!encrypted) new PeerHandshake(tcp, infoHash, callbacks)
+        else
+          new MseInitiator(tcp, infoHash, this.encryption === 'require', {
+            onEstablished: (transport, first) =>
+              feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
+            onFailure: () => failed(true),
+          })
+      },
+    )
     this.openTransports.add(tcp)
   }
 
   private onIncomingConnection(transport: PeerTransport): void {
     const { maxConnections } = this.limits
     if (
+      this.network.isBlocked(transport.address) ||
       this.openTransports.size >= maxConnections * (1 - RESERVED_OUTGOING_FRACTION) ||
       !this.admitIncomingHandshake(transport.address)
     ) {

@@ -7,6 +7,7 @@ import type { Logger } from '@skep/cli/log.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
 import { CommandError } from '../api/auth/command-error.ts'
+import type { Network } from '../network/network.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import { NotificationDetector } from './events.ts'
 import { PushNotifier, type StoredPushState } from './subscriptions.ts'
@@ -16,6 +17,7 @@ const PUSH_STATE_FILE = 'push.json'
 const TORRENT_POLL_INTERVAL_MS = 2000
 
 export type OpenPushOptions = {
+  readonly network: Network
   readonly dataDir: string
   readonly agentName: string | null
   /** VAPID contact: a `mailto:` or `https:` URL. */
@@ -42,6 +44,9 @@ export async function openPushNotifier(options: OpenPushOptions): Promise<PushNo
     contact: vapidContactUrl,
     agentName,
     checkAddress: pushAddressPolicy(allowedPushServiceUrls),
+    ...(options.network.isDirect
+      ? {}
+      : { createAgent: (allowsAddress) => options.network.createHttpAgents({ allowsAddress })['https:'] }),
     onSendError: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })
   const detector = new NotificationDetector()

@@ -9,12 +9,17 @@ import type { LocalServiceDiscovery } from '../discovery/local/local.ts'
 import type { TrackerRequestSigner } from '../discovery/trackers/signer.ts'
 import type { TrackerClient } from '../discovery/trackers/trackers.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
+import type { Network } from '../network/network.ts'
 import type { TorrentRecordStore } from './state/state-store.ts'
 
 export type SessionContext = {
   readonly log: Logger
   readonly recordStore: TorrentRecordStore
+  /** Opens every socket to other machines. */
+  readonly network: Network
   readonly peerManager: PeerManager
+  /** Moves the listen port. Rejects with a `CommandError` and changes nothing if it cannot be bound. */
+  readonly setListenPort: (port: number) => Promise<void>
   readonly trackerClient: TrackerClient
   /** Signs requests with the agent's client key. Null if there is no key. */
   readonly signer: TrackerRequestSigner | null

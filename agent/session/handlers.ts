@@ -40,7 +40,16 @@ export type CommandHandlerOptions = {
   readonly addressPolicyForUrl: (url: string) => AddressPolicy
   readonly sessionContext: Pick<
     SessionContext,
-    'peerManager' | 'dht' | 'recordStore' | 'extraTrackerUrls' | 'signer' | 'now' | 'log' | 'userAgent'
+    | 'peerManager'
+    | 'dht'
+    | 'recordStore'
+    | 'extraTrackerUrls'
+    | 'signer'
+    | 'now'
+    | 'log'
+    | 'userAgent'
+    | 'network'
+    | 'setListenPort'
   >
   readonly agentName: string
   readonly agentVersion: string
@@ -124,6 +133,9 @@ export class CommandHandler implements ControlledAgent {
         return null
       case 'limit':
         return await this.setRateLimits(command)
+      case 'set-listen-port':
+        await this.options.sessionContext.setListenPort(command.port)
+        return null
       case 'settings': {
         const { down, up, alternative, slowSeeding } = command
         return await session.updateSettings({ down, up, alternative, slowSeeding })

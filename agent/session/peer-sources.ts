@@ -166,7 +166,9 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
     dhtSubscriptions = infoHashes.map((infoHash) =>
       dht.subscribe({
         infoHash,
-        port: peerManager.listenPort,
+        get port() {
+          return peerManager.listenPort
+        },
         trackersFail: announced.needsOtherPeerSources(),
         onPeers: (peers) => onPeers('dht', peers),
       }),

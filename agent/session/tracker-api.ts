@@ -2,6 +2,8 @@
 // API (docs/reference/tracker-api.md). Reports are best effort, because other trackers have no such API and a
 // cluster may deny access.
 
+import { request as requestHttp } from 'node:http'
+import { request as requestHttps } from 'node:https'
 import { setTimeout } from 'node:timers/promises'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
@@ -23,7 +25,7 @@ const NO_API_HTTP_STATUSES: readonly unknown[] = [404, 405, 501]
  */
 const NAME_REPORT_INTERVAL_MS = 10 * 60_000
 
-type ApiCallContext = Pick<SessionContext, 'peerManager' | 'signer' | 'log'>
+type ApiCallContext = Pick<SessionContext, 'peerManager' | 'signer' | 'log' | 'network'>
 
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
 export type ApiEndpoint = { readonly origin: string; readonly passkey: string | null }
@@ -94,7 +96,7 @@ const isActivePublicTorrent = (row: TorrentRow): boolean =>
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
 async function callTrackerApi(
-  { peerManager, signer, log }: ApiCallContext,
+  { peerManager, signer, log, network }: ApiCallContext,
   { origin, passkey }: ApiEndpoint,
   method: string,
   request: object,
@@ -105,16 +107,21 @@ async function callTrackerApi(
     JSON.stringify({ ...request, ...credentials, peerId: peerManager.peerId.toBase64() }),
   )
   const signed = passkey === null ? signer?.signatureHeaders(TRACKER_API_PATH_PREFIX + method, body) : {}
-  const response = await fetch(origin + TRACKER_API_PATH_PREFIX + method, {
+  const isSecure = origin.startsWith('https:')
+  const options = {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...signed },
-    body,
-    // Do not follow redirects, so that only the tracker that the user configured is contacted.
-    redirect: 'error',
+    agent: network.createHttpAgents()[isSecure ? 'https:' : 'http:'],
     signal: AbortSignal.timeout(API_CALL_TIMEOUT_MS),
-  }).catch((error: Error) => error)
-  const outcome = response instanceof Error ? response.message : response.status
-  if (!(response instanceof Error)) await response.body?.cancel().catch(() => {})
+  }
+  // Redirects are not followed, so that only the tracker that the user configured is contacted.
+  const outcome = await new Promise<number | string>((resolve) =>
+    (isSecure ? requestHttps : requestHttp)(origin + TRACKER_API_PATH_PREFIX + method, options)
+      .on('response', (response) => resolve(response.destroy().statusCode ?? 0))
+      .on('error', ({ message }) => resolve(message))
+      .on('close', () => resolve('the connection was closed before a response'))
+      .end(body),
+  )
   log.debug({ service: origin, method, outcome }, 'called the tracker API')
   return outcome
 }

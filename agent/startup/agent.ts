@@ -103,6 +103,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
     const commands = await openCommandHandler(context, shared, session, boundary)
     const control = await openControlApi(context, {
       agent: commands,
+      network: shared.network,
       getTransferTotals: () => shared.peerManager.transferTotals(),
       getDhtStatus: () => shared.dht?.getStatus() ?? null,
     })
@@ -149,7 +150,7 @@ async function openCommandHandler(
     agentVersion: context.version,
     trackerApiUrls: context.trackerApiUrls ?? [],
     hasLocalTrackerCluster: (context.colocatedCluster ?? null) !== null,
-    addressPolicyForUrl: (url) => newAddressPolicy([url]),
+    addressPolicyForUrl: (url) => newAddressPolicy([url], shared.network),
   })
   if (folder !== null)
     publishing = watchPublishFolder({

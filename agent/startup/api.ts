@@ -15,6 +15,7 @@ import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
 import { ClusterProxy } from '../api/cluster-proxy.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
 import { type ControlHttpResponse, ControlServer } from '../api/server.ts'
+import type { Network } from '../network/network.ts'
 import type { AgentConfig } from '../options.ts'
 import { openPushNotifier } from '../push/open.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
@@ -39,9 +40,9 @@ export type RunningControlApi = {
 /** Opens the control port and, if configured, the health port. Rejects if a port cannot be bound. */
 export async function openControlApi(
   { config, isOptionAtDefault, log, shutdownCleanups, colocatedCluster = null }: StartupContext,
-  sources: MetricSources & { readonly agent: ControlledAgent },
+  sources: MetricSources & { readonly agent: ControlledAgent; readonly network: Network },
 ): Promise<RunningControlApi> {
-  const { agent } = sources
+  const { agent, network } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
   const certificate = await loadTlsCertificate(config, log)
   shutdownCleanups.push(() => certificate?.stop())
@@ -53,6 +54,7 @@ export async function openControlApi(
     metrics: () => metrics.metrics(),
   }
   const push = await openPushNotifier({
+    network,
     dataDir,
     agentName: config.name,
     log,
@@ -93,7 +95,7 @@ export async function openControlApi(
     now: Date.now,
     attachToControlServer: (principal, socket) => control.attachConnection(principal, socket, true),
   }
-  const relay: RunningRelay | null = await connectToRelayIfConfigured(config, sessionOptions, log)
+  const relay: RunningRelay | null = await connectToRelayIfConfigured(config, sessionOptions, network, log)
   shutdownCleanups.push(() => relay?.client.stop())
   const port: number = await listenWithPortFallback(
     { flagName: '--control-port', port: config.controlPort, isDefaultPort: isOptionAtDefault('controlPort') },

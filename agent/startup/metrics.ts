@@ -7,6 +7,7 @@ import { Counter, Gauge, Registry } from 'prom-client'
 import type { ControlledAgent } from '../api/agent.ts'
 import type { DhtStatus } from '../discovery/dht/dht.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
+import type { Network } from '../network/network.ts'
 
 const TORRENT_STATES: readonly TorrentState[] = [
   ...(['metadata', 'checking', 'downloading', 'seeding', 'paused', 'failed'] as const),
@@ -14,6 +15,7 @@ const TORRENT_STATES: readonly TorrentState[] = [
 
 export type MetricSources = {
   readonly agent: Pick<ControlledAgent, 'listTorrentRows' | 'getAgentRow'>
+  readonly network: Pick<Network, 'isUp' | 'dropCounts'>
   readonly getTransferTotals: () => TransferTotals
   /** Returns the DHT's status, or null if the DHT is disabled. */
   readonly getDhtStatus: () => DhtStatus | null
@@ -42,7 +44,12 @@ const TRANSFER_COUNTERS: readonly (readonly [name: string, help: string, total: 
 ]
 
 /** Returns the metrics registry. Values are collected at scrape time. */
-export function createAgentMetrics({ agent, getTransferTotals, getDhtStatus }: MetricSources): Registry {
+export function createAgentMetrics({
+  agent,
+  network,
+  getTransferTotals,
+  getDhtStatus,
+}: MetricSources): Registry {
   const registry = new Registry()
   const registers = [registry]
   new Gauge({
@@ -93,8 +100,30 @@ export function createAgentMetrics({ agent, getTransferTotals, getDhtStatus }: M
       this.set(agent.getAgentRow().freeBytes ?? Number.NaN)
     },
   })
+  addNetworkMetrics(registry, network)
   addProcessMetrics(registry)
   return registry
+}
+
+function addNetworkMetrics(registry: Registry, network: MetricSources['network']): void {
+  new Gauge({
+    name: 'skep_agent_interface_up',
+    help: '0 while the interface of --bind-interface is missing, down or has no address; otherwise 1',
+    registers: [registry],
+    collect() {
+      this.set(Number(network.isUp))
+    },
+  })
+  new Counter({
+    name: 'skep_agent_network_dropped_total',
+    help: 'Connections and datagrams that were dropped, by reason: an address on the blocklist, or a malformed message from the SOCKS proxy',
+    labelNames: ['reason'],
+    registers: [registry],
+    collect() {
+      this.reset()
+      for (const [reason, count] of Object.entries(network.dropCounts)) this.inc({ reason }, count)
+    },
+  })
 }
 
 function createDhtRejectionCounter(dht: MetricSources['getDhtStatus']): Counter {

@@ -11,6 +11,7 @@ import { newSecret, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { RelayClient } from '../api/relay-connection.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
+import type { Network } from '../network/network.ts'
 import type { AgentConfig } from '../options.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import { loadAnnounceSigner } from './client-key.ts'
@@ -28,6 +29,7 @@ export type RunningRelay = {
 export async function connectToRelayIfConfigured(
   { relays, dataDir, clientKeyFile }: AgentConfig,
   sessionOptions: Omit<RelaySessionOptions, 'agentPrivateKey'>,
+  network: Network,
   log: Logger,
 ): Promise<RunningRelay | null> {
   if (relays.length === 0) return null
@@ -42,6 +44,7 @@ export async function connectToRelayIfConfigured(
   })
   let lastReason = ''
   const client = new RelayClient({
+    network,
     sessionOptions: { ...sessionOptions, agentPrivateKey },
     relayUrlFactories,
     onConnectionStatus: (reached, reason) => {

@@ -1,5 +1,5 @@
 // Opens the services that all torrents share: the disk, the peer listener and peer discovery (trackers, DHT
-// and LSD). The agent still starts if the DHT cannot be opened.
+// and LSD). The agent still starts if no UDP port can be opened.
 
 import { randomInt } from 'node:crypto'
 import { join } from 'node:path'
@@ -12,6 +12,8 @@ import { openLocalDiscovery } from '../discovery/local/local.ts'
 import { createDnsCache } from '../discovery/resolver.ts'
 import { openTrackers } from '../discovery/trackers/trackers.ts'
 import { openPeerManager, type PeerManager, type PeerManagerOptions } from '../engine/peer-manager.ts'
+import type { Network } from '../network/network.ts'
+import { UdpPort } from '../network/udp-port.ts'
 import { colocatedClientKeyFile } from '../options.ts'
 import type { SessionContext } from '../session/context.ts'
 import { MAX_CONCURRENT_XS_DOWNLOADS } from '../session/sources.ts'
@@ -22,6 +24,7 @@ import type { WriteBoundary } from '../storage/guard/boundary.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
 import type { StartupContext } from './agent.ts'
 import { loadAnnounceSigner } from './client-key.ts'
+import { manageListenPort, openNetwork } from './network.ts'
 import { listenWithPortFallback } from './ports.ts'
 import { openTrackerCache } from './tracker-cache.ts'
 
@@ -30,9 +33,11 @@ const DHT_SAVE_INTERVAL_MS = 30 * 60_000
 
 /** Opens the shared services. Rejects if the peer port cannot be bound. */
 export async function openSharedServices(
-  { config, isOptionAtDefault, version, log, shutdownCleanups }: StartupContext,
+  context: StartupContext,
   boundary: WriteBoundary,
 ): Promise<SessionContext> {
+  const { config, version, log, shutdownCleanups } = context
+  const network = await openNetwork(context)
   const signer =
     config.clientKeyFile === null
       ? await loadAnnounceSigner(colocatedClientKeyFile(process.env), false)
@@ -47,13 +52,69 @@ export async function openSharedServices(
     boundary,
   })
   shutdownCleanups.push(() => disk.close())
-  const peerManager = await listenWithPortFallback(
+  const peerManager = await startPeerManager(context, network, disk)
+  const udpPort = openUdpPort(context, network, peerManager.listenPort)
+  // Stop the peers before the UDP port closes, because connections may use that port.
+  shutdownCleanups.push(
+    () => udpPort?.close(),
+    () => peerManager.stop(),
+  )
+  const found = await openTrackerCache(config.dataDir, config.trackers, log)
+  const names = createDnsCache({
+    lookup: network.lookup,
+    savedAddressesByHost: found.names,
+    onAddressesChanged: found.saveResolvedAddresses,
+  })
+  const userAgent = `Skep/${version}`
+  const trackerClient = openTrackers({
+    addressPolicy: newAddressPolicy(config.trackers, network, names),
+    announceKey: randomInt(2 ** 32 - 1),
+    getListenPort: () => peerManager.listenPort,
+    userAgent,
+    signer,
+  })
+  shutdownCleanups.push(() => trackerClient.stop())
+  const usesMulticast = config.lsd && !network.isProxied
+  const localServiceDiscovery = usesMulticast
+    ? openLocalDiscovery({ network, getListenPort: () => peerManager.listenPort })
+    : null
+  shutdownCleanups.push(() => localServiceDiscovery?.stop())
+  const lanTrackerDiscovery = usesMulticast
+    ? openLanTrackerDiscovery({ network, savedTiers: found.tiers, onTiersChanged: found.saveDiscoveredTiers })
+    : null
+  shutdownCleanups.push(() => lanTrackerDiscovery?.stop())
+  return {
+    log,
+    network,
+    peerManager,
+    setListenPort: manageListenPort(network, peerManager, udpPort, log),
+    trackerClient,
+    signer,
+    localServiceDiscovery,
+    lanTrackerDiscovery,
+    now: Date.now,
+    addressPolicy: newAddressPolicy(config.trackers, network),
+    userAgent,
+    magnetXsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
+    dht: udpPort === null ? null : await startDht(context, network, udpPort, peerManager),
+    recordStore: new TorrentRecordStore(config.dataDir),
+    extraTrackerUrls: config.trackers,
+  }
+}
+
+function startPeerManager(
+  { config, isOptionAtDefault, version, log }: StartupContext,
+  network: Network,
+  disk: SharedDiskResources,
+): Promise<PeerManager> {
+  return listenWithPortFallback(
     { flagName: '--listen-port', port: config.listenPort, isDefaultPort: isOptionAtDefault('listenPort') },
     log,
     (listenPort) =>
       openPeerListener(
         {
           disk,
+          network,
           listenPort,
           version,
           agentName: config.name ?? '',
@@ -67,44 +128,6 @@ export async function openSharedServices(
         config.listenHost,
       ),
   )
-  shutdownCleanups.push(() => peerManager.stop())
-  const found = await openTrackerCache(config.dataDir, config.trackers, log)
-  const names = createDnsCache({
-    savedAddressesByHost: found.names,
-    onAddressesChanged: found.saveResolvedAddresses,
-  })
-  const userAgent = `Skep/${version}`
-  const trackerClient = openTrackers({
-    addressPolicy: newAddressPolicy(config.trackers, undefined, names),
-    announceKey: randomInt(2 ** 32 - 1),
-    getListenPort: () => peerManager.listenPort,
-    userAgent,
-    signer,
-  })
-  shutdownCleanups.push(() => trackerClient.stop())
-  const localServiceDiscovery = config.lsd
-    ? openLocalDiscovery({ getListenPort: () => peerManager.listenPort })
-    : null
-  shutdownCleanups.push(() => localServiceDiscovery?.stop())
-  const lanTrackerDiscovery = config.lsd
-    ? openLanTrackerDiscovery({ savedTiers: found.tiers, onTiersChanged: found.saveDiscoveredTiers })
-    : null
-  shutdownCleanups.push(() => lanTrackerDiscovery?.stop())
-  return {
-    log,
-    peerManager,
-    trackerClient,
-    signer,
-    localServiceDiscovery,
-    lanTrackerDiscovery,
-    now: Date.now,
-    addressPolicy: newAddressPolicy(config.trackers),
-    userAgent,
-    magnetXsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
-    dht: await startDht({ config, isOptionAtDefault, version, log, shutdownCleanups }, peerManager),
-    recordStore: new TorrentRecordStore(config.dataDir),
-    extraTrackerUrls: config.trackers,
-  }
 }
 
 /** Opens the peer listener. Falls back from `::` to `0.0.0.0` on machines without IPv6. */
@@ -118,48 +141,48 @@ async function openPeerListener(options: PeerManagerOptions, listenHost: string)
   }
 }
 
-/**
- * Opens the DHT, preferably on the UDP port with the same number as the peer port. Returns null if it is
- * disabled or fails to start.
- */
+/** Opens the UDP port with the number of the peer port, or else a free one. Returns null if neither works. */
+function openUdpPort({ config, log }: StartupContext, network: Network, listenPort: number): UdpPort | null {
+  for (const port of [listenPort, 0])
+    try {
+      return new UdpPort(network, config.listenHost, port, (message) => log.warn(message))
+    } catch (error) {
+      const { message } = error as Error
+      if (port === 0) log.warn(`running without the DHT, because no UDP port is available: ${message}`)
+      else log.warn(`UDP port ${port} is not available; using a free port (${message})`)
+    }
+  return null
+}
+
+/** Starts the DHT. Returns null if it is disabled. */
 async function startDht(
   { config, log, shutdownCleanups }: StartupContext,
+  network: Network,
+  udpPort: UdpPort,
   peers: PeerManager,
 ): Promise<Dht | null> {
-  const { dht: mode, dhtBootstrap, dhtReadOnly: readOnly, dataDir, listenHost: host } = config
-  const { listenPort } = peers
+  const { dht: mode, dhtBootstrap, dataDir } = config
   if (mode === 'off') return null
   const path = join(dataDir, 'dht')
-  const savedState = await readFileIfExists(path)
-  const open = (port: number): Promise<Dht> =>
-    openDht({
-      host,
-      port,
-      mode,
-      savedState,
-      readOnly,
-      bootstrapHostPorts: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
-      warn: (line) => log.warn(line),
-    })
-  try {
-    const dht = await open(listenPort).catch((error: Error) => {
-      log.warn(`UDP port ${listenPort} is not available for the DHT; using a free port (${error.message})`)
-      return open(0)
-    })
-    peers.enableDhtPortMessages(dht)
-    const save = (): Promise<void> =>
-      writeFileAtomic(path, dht.encodeState()).catch((error: Error) =>
-        log.warn({ reason: error.message }, 'cannot save the DHT routing table'),
-      )
-    const timer = setInterval(() => void save(), DHT_SAVE_INTERVAL_MS)
-    shutdownCleanups.push(async () => {
-      clearInterval(timer)
-      await save()
-      await dht.close()
-    })
-    return dht
-  } catch (error) {
-    log.warn(`running without the DHT: ${(error as Error).message}`)
-    return null
-  }
+  const dht = openDht({
+    network,
+    udpPort,
+    mode,
+    savedState: await readFileIfExists(path),
+    // Other nodes cannot rely on reaching a node behind a proxy.
+    readOnly: config.dhtReadOnly || network.isProxied,
+    bootstrapHostPorts: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
+  })
+  peers.enableDhtPortMessages(dht)
+  const save = (): Promise<void> =>
+    writeFileAtomic(path, dht.encodeState()).catch((error: Error) =>
+      log.warn({ reason: error.message }, 'cannot save the DHT routing table'),
+    )
+  const timer = setInterval(() => void save(), DHT_SAVE_INTERVAL_MS)
+  shutdownCleanups.push(async () => {
+    clearInterval(timer)
+    await save()
+    dht.close()
+  })
+  return dht
 }

@@ -2,8 +2,7 @@
 // whole is retried with backoff; failures of single files are tracked in failures.ts.
 
 import { hash } from 'node:crypto'
-import { Agent as HttpAgent } from 'node:http'
-import { Agent as HttpsAgent } from 'node:https'
+import type { Agent as HttpAgent } from 'node:http'
 import type { WebSeedRow } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
@@ -136,11 +135,9 @@ export class WebSeeds {
     const { torrentRun } = this
     const { url, fileFailures } = slot
     const address = hostOfUrl(url)
-    if (!torrentRun.admitsAddress(address)) return
-    this.httpAgents ??= {
-      'http:': new HttpAgent({ keepAlive: true }),
-      'https:': new HttpsAgent({ keepAlive: true }),
-    }
+    const { network } = this.options.addressPolicy
+    if (!torrentRun.admitsAddress(address) || !network.isUp) return
+    this.httpAgents ??= network.createHttpAgents({ keepAlive: true })
     const identify = (): void =>
       torrentRun.handleEvent({ kind: 'web-seed', peer: slot.peerNumber, ignoresRange: slot.ignoresRange })
     const options = {

@@ -49,7 +49,8 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
     if (!Object.is(value, raw))
       warnings.push(`${label}: ${deprecationWarning(`the value ${raw}`, String(value))}`)
     const read = v.safeParse(type.schema, value)
-    if (!read.success) errors.push(`${label} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
+    if (!read.success)
+      errors.push(`${label} is ${type.secret ? 'invalid' : JSON.stringify(raw)}: it must be ${type.limits}`)
     else {
       values.set(key, read.output)
       sources.set(key, source)

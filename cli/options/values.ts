@@ -24,6 +24,8 @@ export type OptionType<T> = {
   readonly list?: boolean
   /** True if the value is a path, for shell completion. */
   readonly path?: boolean
+  /** True if the value may contain a password, so that error messages must not repeat it. */
+  readonly secret?: boolean
 }
 
 const describeRange = (min: number, max: number, show: (n: number) => string): string =>
@@ -246,6 +248,9 @@ export const listOption = (
 /** IP addresses to listen on. */
 export const ADDRESSES = listOption('address,...', 'IP addresses', 1, (item) => isIP(item) !== 0)
 
+/** IP addresses, or an empty list. */
+export const OPTIONAL_ADDRESSES = listOption('address,...', 'IP addresses', 0, (item) => isIP(item) !== 0)
+
 export const HOST_NAMES = listOption(
   'name,...',
   'host names',
@@ -285,6 +290,27 @@ export const RELAYS = listOption(
   0,
   (item) => /^https?:\/\/[^\s/]+/.test(item) && URL.canParse(item),
 )
+
+/** A SOCKS5 proxy URL, or null. User name and password have at most 255 bytes each (RFC 1929). */
+export const OPTIONAL_PROXY: OptionType<string | null> = {
+  placeholder: 'url',
+  limits: 'a URL such as socks5://host:1080 or socks5://user:password@host:1080',
+  schema: v.nullable(
+    v.pipe(
+      v.string(),
+      v.regex(/^socks5h?:\/\/([^\s/?#]*@)?([\w.-]+|\[[\da-f:.]+\])(:[1-9]\d*)?\/?$/i),
+      v.check((text) => {
+        const url = URL.parse(text)
+        return (
+          url !== null &&
+          [url.username, url.password].every((part) => part.replace(/%[\da-f]{2}/gi, '.').length <= 255)
+        )
+      }),
+    ),
+  ),
+  format: (value) => value,
+  secret: true,
+}
 
 /** HTTPS origins: scheme, host and port. */
 export const ORIGINS = listOption(

@@ -187,6 +187,12 @@ export const Command = v.variant('command', [
     torrent: infoHashSchema,
     peers: v.pipe(v.array(peerEndpointSchema), v.minLength(1), v.maxLength(100)),
   }),
+  /** Moves the peer listen port (TCP and UDP) until the agent restarts, and announces the new port. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('set-listen-port'),
+    port: v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(65_535)),
+  }),
   /** Changes the given settings. Result: the complete `Settings`. */
   v.strictObject({
     ...commonFields,

@@ -4,17 +4,19 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { networkInterfaces } from 'node:os'
 import { type TestContext, test } from 'node:test'
+import { DIRECT_NETWORK } from '../../network/network.ts'
+import { UdpPort } from '../../network/udp-port.ts'
 import type { Candidate } from '../../torrent/state/events.ts'
 import { type Dht, openDht } from './dht.ts'
 
-const openTestDht = async (
-  t: TestContext,
-  host: string,
-  bootstrapHostPorts: readonly string[],
-): Promise<Dht> => {
-  const none = { savedState: null, readOnly: false, warn: () => {} }
-  const dht = await openDht({ host, port: 0, bootstrapHostPorts, mode: 'on', ...none })
-  t.after(() => dht.close())
+const openTestDht = (t: TestContext, host: string, bootstrapHostPorts: readonly string[]): Dht => {
+  const udpPort = new UdpPort(DIRECT_NETWORK, host, 0)
+  const none = { savedState: null, readOnly: false }
+  const dht = openDht({ network: DIRECT_NETWORK, udpPort, bootstrapHostPorts, mode: 'on', ...none })
+  t.after(() => {
+    dht.close()
+    udpPort.close()
+  })
   return dht
 }
 
@@ -29,10 +31,10 @@ for (const [host, bracketed] of [
   test(`a node finds a peer that another node announced, over ${host}`, {
     skip: host === '::1' && !hasIPv6 && 'ipv6: loopback has no IPv6 address',
   }, async (t) => {
-    const bootstrapNode = await openTestDht(t, host, [])
+    const bootstrapNode = openTestDht(t, host, [])
     const [one, other] = [
-      await openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
-      await openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
+      openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
+      openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
     ]
     const found = Promise.withResolvers<unknown>()
     const torrent = { infoHash: randomBytes(20), trackersFail: false }

@@ -1,12 +1,11 @@
-// The agent's DHT: one UDP socket and one DHT node per address family (BEP 32, BEP 45), on the peer listen
-// port. It works if only one family is available. Bootstrap names that fail to resolve are retried later.
+// The agent's DHT: one DHT node per address family (BEP 32, BEP 45), on the shared UDP port. It works if only
+// one family is available. Bootstrap names that fail to resolve are retried later.
 
 import { randomBytes } from 'node:crypto'
-import { createSocket, type Socket } from 'node:dgram'
-import { lookup as lookUp } from 'node:dns/promises'
-import { once } from 'node:events'
-import type { Endpoint, Family } from '@skep/wire/bittorrent/dht.ts'
-import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { isIP } from 'node:net'
+import { type Endpoint, encodeQuery, type Family } from '@skep/wire/bittorrent/dht.ts'
+import type { Network } from '../../network/network.ts'
+import type { UdpPort } from '../../network/udp-port.ts'
 import { DhtProtocolNode } from './node.ts'
 import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persistence.ts'
 import { DhtLookupSchedule, type DhtMode, type ScheduledTorrent } from './schedule.ts'
@@ -24,20 +23,16 @@ const IDLE_TICK_INTERVAL_MS = 1000
 /** Initial bootstrap retry interval while fewer than K (8) nodes are known. It doubles up to the maximum. */
 const INITIAL_BOOTSTRAP_RETRY_MS = 5000
 const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
-/** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
-const MAX_BIND_ATTEMPTS = 8
 
 export type DhtOptions = {
-  /** Listen address. `::` means all addresses of both families. */
-  readonly host: string
-  /** UDP port, or 0 for an ephemeral port. */
-  readonly port: number
+  readonly network: Network
+  /** The DHT takes all datagrams that earlier handlers of this port leave. It does not close the port. */
+  readonly udpPort: UdpPort
   /** Bootstrap nodes as `HOST:PORT`, with IPv6 addresses in brackets. */
   readonly bootstrapHostPorts: readonly string[]
   readonly mode: DhtMode
   /** State returned by `encodeState` in an earlier run, or null if there is none. */
   readonly savedState: Uint8Array | null
-  readonly warn: (line: string) => void
   /** If true, the DHT nodes send queries but do not respond to any (BEP 43). */
   readonly readOnly: boolean
 }
@@ -63,7 +58,7 @@ export type Dht = {
   addNode(address: string, port: number): void
   getStatus(): DhtStatus
   encodeState(): Uint8Array
-  close(): Promise<void>
+  close(): void
 }
 
 type DhtNodeStatus = ReturnType<DhtProtocolNode['getStatus']> & {
@@ -75,40 +70,21 @@ export type DhtStatus = {
   readonly 6: DhtNodeStatus | null
 }
 
-type AddressFamilyNode = { readonly family: Family; readonly socket: Socket; readonly node: DhtProtocolNode }
+type AddressFamilyNode = { readonly family: Family; readonly node: DhtProtocolNode }
 
-/** Starts the DHT. Throws if the port cannot be bound in either address family. */
-export async function openDht(options: DhtOptions): Promise<Dht> {
-  const { sockets, port } = await bindSockets(options)
+export function openDht(options: DhtOptions): Dht {
+  const { udpPort, readOnly } = options
   const now = performance.now()
-  const open = sockets.map(({ family, socket }): AddressFamilyNode => {
+  const sendDatagram = (bytes: Uint8Array, to: Endpoint): void => udpPort.send(bytes, to.port, to.address)
+  const open = udpPort.families.map((family): AddressFamilyNode => {
     const id = decodeSavedState(options.savedState, family).id ?? randomBytes(20)
-    const sendDatagram = (bytes: Uint8Array, to: Endpoint): void =>
-      // Treat send errors as packet loss.
-      socket.send(bytes, to.port, to.address, () => {})
-    const { readOnly } = options
-    const node = new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, now)
-    socket.on('message', (bytes, from) => {
-      const address = family === 4 ? from.address : canonicalIPv6(from.address)
-      if (address !== null) node.receiveDatagram(bytes, { address, port: from.port }, performance.now())
-    })
-    return { family, socket, node }
+    return { family, node: new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, now) }
   })
   if (open.length === 2) for (const [i, { node }] of open.entries()) node.otherFamilyNode = open[1 - i]!.node
-  return new RunningDht(options, port, open)
-}
-
-/**
- * Returns the canonical form of an IPv6 address, or null if it does not parse (for example, one with a zone
- * ID).
- */
-function canonicalIPv6(text: string): string | null {
-  const bytes = parseIPv6(text)
-  return bytes === null ? null : formatIPv6(bytes)
+  return new RunningDht(options, open)
 }
 
 class RunningDht implements Dht {
-  readonly port: number
   private readonly options: DhtOptions
   private readonly nodePerAddressFamily: readonly AddressFamilyNode[]
   private readonly lookupSchedule: DhtLookupSchedule
@@ -116,10 +92,12 @@ class RunningDht implements Dht {
   private nextBootstrapAtMs: number
   private bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
   private isClosed = false
+  private readonly stopWatchingNetwork: () => void
+  /** The transaction IDs of the unanswered pings that were sent to bootstrap nodes by host name. */
+  private pingsByHostName: Buffer[] = []
 
-  constructor(options: DhtOptions, port: number, open: readonly AddressFamilyNode[]) {
+  constructor(options: DhtOptions, open: readonly AddressFamilyNode[]) {
     this.options = options
-    this.port = port
     this.nodePerAddressFamily = open
     this.lookupSchedule = new DhtLookupSchedule(options.mode)
     const now = performance.now()
@@ -131,10 +109,41 @@ class RunningDht implements Dht {
     }
     // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
     this.nextBootstrapAtMs = known === 0 ? now : now + INITIAL_BOOTSTRAP_RETRY_MS
+    options.udpPort.onMessage((bytes, address, port) => {
+      if (!this.isClosed) this.receive(bytes, { address, port })
+      return true
+    })
+    this.stopWatchingNetwork = options.network.onChange(() => {
+      this.nextBootstrapAtMs = 0
+      this.bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
+      this.lookupSchedule.markAllDue()
+      this.scheduleImmediateTick()
+    })
     this.tick()
   }
 
+  get port(): number {
+    return this.options.udpPort.port
+  }
+
+  private nodeFor(address: string): DhtProtocolNode | undefined {
+    const family = address.includes(':') ? 6 : 4
+    return this.nodePerAddressFamily.find((familyNode) => familyNode.family === family)?.node
+  }
+
+  private receive(bytes: Buffer, from: Endpoint): void {
+    const node = this.nodeFor(from.address)
+    const ping = this.pingsByHostName.findIndex((transaction) => bytes.includes(transaction))
+    if (ping < 0) node?.receiveDatagram(bytes, from, performance.now())
+    else if (isIP(from.address) !== 0) {
+      this.pingsByHostName.splice(ping, 1)
+      node?.bootstrap([from], performance.now())
+    }
+  }
+
   private tick(): void {
+    // Pause while the bound interface is down, so that the known nodes are not marked as unresponsive.
+    if (!this.options.network.isUp) return
     const now = performance.now()
     for (const { node } of this.nodePerAddressFamily) node.tick(now)
     if (now >= this.nextBootstrapAtMs) void this.bootstrapIfNeeded(now)
@@ -162,13 +171,32 @@ class RunningDht implements Dht {
         ? INITIAL_BOOTSTRAP_RETRY_MS
         : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
     if (toBootstrap.length === 0) return
-    const found = await Promise.all(this.options.bootstrapHostPorts.map(resolveHostPort))
+    this.pingsByHostName = []
+    const found = await Promise.all(this.options.bootstrapHostPorts.map((text) => this.resolveHostPort(text)))
     if (this.isClosed) return
     for (const { family, node } of toBootstrap)
       node.bootstrap(
         found.flat().filter(({ address }) => address.includes(':') === (family === 6)),
         performance.now(),
       )
+  }
+
+  /**
+   * Resolves `HOST:PORT` to endpoints. Returns an empty list if the DNS lookup fails. SOCKS5 has no lookup
+   * command, so with a proxy the host is pinged by name, and `receive` takes its address from the response.
+   */
+  private async resolveHostPort(hostPort: string): Promise<Endpoint[]> {
+    const { network, udpPort } = this.options
+    const at = hostPort.lastIndexOf(':')
+    const port = Number(hostPort.slice(at + 1))
+    const host = hostPort.slice(0, at).replace(/^\[(.*)\]$/, '$1')
+    if (network.isProxied && isIP(host) === 0) {
+      const transaction = randomBytes(4)
+      this.pingsByHostName.push(transaction)
+      const { id } = this.nodePerAddressFamily[0]!.node
+      udpPort.send(encodeQuery(transaction, id, { method: 'ping' }, true), port, host)
+    }
+    return (await network.lookup(host).catch(() => [])).map((address) => ({ address, port }))
   }
 
   private async searchAndAnnounceTorrent(torrent: ScheduledTorrent): Promise<void> {
@@ -209,11 +237,8 @@ class RunningDht implements Dht {
   }
 
   addNode(address: string, port: number): void {
-    if (this.isClosed) return
-    const family = address.includes(':') ? 6 : 4
-    this.nodePerAddressFamily
-      .find((familyNode) => familyNode.family === family)
-      ?.node.pingToAddNode({ address, port }, performance.now())
+    if (!this.isClosed && isIP(address) !== 0)
+      this.nodeFor(address)?.pingToAddNode({ address, port }, performance.now())
   }
 
   getStatus(): DhtStatus {
@@ -236,63 +261,10 @@ class RunningDht implements Dht {
     return encodeSavedState({ 4: viewOf(4), 6: viewOf(6) })
   }
 
-  async close(): Promise<void> {
+  close(): void {
     this.isClosed = true
+    this.stopWatchingNetwork()
     clearTimeout(this.tickTimer)
     for (const { node } of this.nodePerAddressFamily) node.close()
-    await Promise.all(
-      this.nodePerAddressFamily.map(({ socket }) => new Promise<void>((done) => socket.close(done))),
-    )
   }
-}
-
-/** Binds one socket per address family on the same port. An unavailable family is logged and skipped. */
-async function bindSockets({
-  host,
-  port,
-  warn,
-}: DhtOptions): Promise<{ sockets: { family: Family; socket: Socket }[]; port: number }> {
-  const bindAddresses = ([4, 6] as const)
-    .filter((family) => host === '::' || host.includes(':') === (family === 6))
-    .map((family) => ({ family, address: host === '::' && family === 4 ? '0.0.0.0' : host }))
-  let lastError: unknown
-  for (let tries = 0; tries < (port === 0 ? MAX_BIND_ATTEMPTS : 1); tries++) {
-    const sockets: { family: Family; socket: Socket }[] = []
-    let bound = port
-    lastError = undefined
-    for (const { family, address } of bindAddresses) {
-      const socket = createSocket(family === 4 ? { type: 'udp4' } : { type: 'udp6', ipv6Only: true })
-      try {
-        socket.bind(bound, address)
-        await once(socket, 'listening')
-        bound = socket.address().port
-        // Ignore per-datagram errors, such as an ICMP error or a missing route.
-        socket.on('error', () => {})
-        sockets.push({ family, socket })
-      } catch (error) {
-        socket.close()
-        lastError = error
-        if (port !== 0 || !isAddressInUse(error))
-          warn(`cannot start the DHT on IPv${family}: ${(error as Error).message}`)
-      }
-    }
-    const shouldRetry = port === 0 && isAddressInUse(lastError)
-    if (sockets.length > 0 && !shouldRetry) return { sockets, port: bound }
-    for (const { socket } of sockets) socket.close()
-  }
-  throw new Error(`cannot start the DHT on port ${port}: ${(lastError as Error).message}`, {
-    cause: lastError,
-  })
-}
-
-const isAddressInUse = (error: unknown): boolean =>
-  (error as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
-
-/** Resolves `HOST:PORT` to endpoints. Returns an empty list if the DNS lookup fails. */
-async function resolveHostPort(hostPort: string): Promise<Endpoint[]> {
-  const at = hostPort.lastIndexOf(':')
-  const port = Number(hostPort.slice(at + 1))
-  const host = hostPort.slice(0, at).replace(/^\[(.*)\]$/, '$1')
-  const found = await lookUp(host, { all: true }).catch(() => [])
-  return found.map(({ address }) => ({ address, port }))
 }

@@ -17,7 +17,7 @@ const MAX_CONCURRENT_LOOKUPS = 6
 export type ScheduledTorrent = {
   /** The 20-byte infohash. For a v2 torrent, it is the truncated SHA-256 hash. */
   readonly infoHash: Uint8Array
-  /** The listen port to announce. */
+  /** The listen port to announce. It is read at each lookup, so it may be a getter. */
   readonly port: number
   trackersFail: boolean
   readonly onPeers: (peers: Endpoint[]) => void
@@ -42,6 +42,9 @@ export class DhtLookupSchedule {
   add(torrent: Pick<ScheduledTorrent, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): ScheduledTorrent {
     const added = {
       ...torrent,
+      get port() {
+        return torrent.port
+      },
       isLookupRunning: false,
       nextLookupAtMs: 0,
       noPeersRetryDelayMs: FIRST_NO_PEERS_RETRY_MS,
@@ -52,6 +55,14 @@ export class DhtLookupSchedule {
 
   remove(torrent: ScheduledTorrent): void {
     this.torrents.delete(torrent)
+  }
+
+  /** Makes every torrent due. One whose lookup is running is due again when that lookup ends. */
+  markAllDue(): void {
+    for (const torrent of this.torrents) {
+      torrent.nextLookupAtMs = 0
+      torrent.noPeersRetryDelayMs = FIRST_NO_PEERS_RETRY_MS
+    }
   }
 
   shouldUseDhtFor(torrent: ScheduledTorrent): boolean {
@@ -72,6 +83,7 @@ export class DhtLookupSchedule {
         found = torrent
     if (found === null) return null
     found.isLookupRunning = true
+    found.nextLookupAtMs = Number.POSITIVE_INFINITY
     this.activeLookupCount++
     return found
   }
@@ -83,6 +95,6 @@ export class DhtLookupSchedule {
     const waitMs =
       peers > 0 ? ANNOUNCE_INTERVAL_MS : Math.min(torrent.noPeersRetryDelayMs, ANNOUNCE_INTERVAL_MS)
     torrent.noPeersRetryDelayMs = peers > 0 ? FIRST_NO_PEERS_RETRY_MS : waitMs * 2
-    torrent.nextLookupAtMs = now + waitMs * (0.9 + jitter / 5)
+    torrent.nextLookupAtMs = Math.min(torrent.nextLookupAtMs, now + waitMs * (0.9 + jitter / 5))
   }
 }

@@ -11,6 +11,7 @@ import {
   decodeDiscovered,
   encodeDiscoveryQuery,
 } from '@skep/wire/tracker/discovery.ts'
+import { DIRECT_NETWORK, type Network } from '../../network/network.ts'
 import { hostPortOf, isOnOwnNetwork } from '../address-policy.ts'
 import { listNetworkInterfaces, MulticastSenders, type NetworkInterface } from './multicast-sockets.ts'
 
@@ -25,6 +26,7 @@ const MAX_DISCOVERED_TRACKER_TIERS = 16
 export type AnnounceTiers = readonly (readonly string[])[]
 
 export type LanTrackerDiscoveryOptions = {
+  readonly network?: Network
   /** Tracker tiers found in an earlier run. They are used until a cluster responds. */
   readonly savedTiers: AnnounceTiers
   /** Called when the discovered tracker URLs change. */
@@ -48,7 +50,8 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
     savedTiers,
     onTiersChanged,
     multicastPort = DISCOVERY_PORT,
-    listInterfaces = listNetworkInterfaces,
+    network = DIRECT_NETWORK,
+    listInterfaces = () => listNetworkInterfaces(network.interfaceName),
   } = options
   const group = { 4: DISCOVERY_GROUP_4, 6: DISCOVERY_GROUP_6, port: multicastPort }
   const transaction = randomInt(2 ** 32)
@@ -58,7 +61,7 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
   let intervalMs = MIN_QUERY_INTERVAL_MS
   let timer: NodeJS.Timeout | undefined
 
-  const senders = new MulticastSenders((bytes, from) => {
+  const senders = new MulticastSenders(network, (bytes, from) => {
     const response = decodeDiscovered(bytes)
     if (response?.transaction !== transaction || !isOnOwnNetwork(from)) return
     const { cluster } = response.found
@@ -84,6 +87,11 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
     intervalMs = MIN_QUERY_INTERVAL_MS
     senders.close()
   }
+  const stopWatchingNetwork = network.onChange((change) => {
+    if (change !== 'interface' || timer === undefined) return
+    stopQuerying()
+    sendQuery()
+  })
   return {
     subscribe(listener) {
       listeners.add(listener)
@@ -94,7 +102,10 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
         if (listeners.size === 0) stopQuerying()
       }
     },
-    stop: stopQuerying,
+    stop() {
+      stopWatchingNetwork()
+      stopQuerying()
+    },
   }
 }
 

@@ -2,7 +2,7 @@
 // have the same ones. Messages from outside the local networks or above a rate limit are ignored.
 
 import { randomBytes } from 'node:crypto'
-import { createSocket, type Socket } from 'node:dgram'
+import type { Socket } from 'node:dgram'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import {
   decodeLocalAnnounce,
@@ -11,6 +11,7 @@ import {
   LSD_GROUP_6,
   LSD_PORT,
 } from '@skep/wire/bittorrent/lsd.ts'
+import { DIRECT_NETWORK, type Network } from '../../network/network.ts'
 import { isOnOwnNetwork } from '../address-policy.ts'
 import {
   listNetworkInterfaces,
@@ -29,6 +30,7 @@ const ANNOUNCE_BATCH_DELAY_MS = 200
 const MAX_RECEIVED_PER_SECOND = 200
 
 export type LocalDiscoveryOptions = {
+  readonly network?: Network
   /** Returns the current peer listen port. */
   getListenPort(): number
   /** Overrides the BEP 14 multicast port in tests. */
@@ -50,14 +52,15 @@ export type LocalServiceDiscovery = {
 export function openLocalDiscovery({
   getListenPort,
   multicastPort = LSD_PORT,
-  listInterfaces = listNetworkInterfaces,
+  network = DIRECT_NETWORK,
+  listInterfaces = () => listNetworkInterfaces(network.interfaceName),
 }: LocalDiscoveryOptions): LocalServiceDiscovery {
   const group: MulticastGroup = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: multicastPort }
   const cookie = randomBytes(8).toString('hex')
   const schedule = new LsdSchedule()
   const subscribers = new Map<string, (peers: readonly Peer[]) => void>()
-  const senders = new MulticastSenders()
-  const listeners = new MulticastListeners(group, onMessage)
+  const senders = new MulticastSenders(network)
+  const listeners = new MulticastListeners(network, group, onMessage)
   let [seen, ignored, second, count] = ['', 0, 0, 0]
   let batchTimer: NodeJS.Timeout | undefined
 
@@ -92,6 +95,12 @@ export function openLocalDiscovery({
   // Run the first tick now to open the multicast sockets, so that no peer's announce is missed.
   tick()
   const timer = setInterval(tick, TICK_INTERVAL_MS)
+  const stopWatchingNetwork = network.onChange(() => {
+    // Reopen the sockets and announce all torrents, even if the list of interfaces is the same.
+    seen = ''
+    senders.close()
+    tick()
+  })
   return {
     subscribe(infoHashes, onPeers) {
       const torrents = infoHashes.map((infoHash) => infoHash.toHex())
@@ -114,6 +123,7 @@ export function openLocalDiscovery({
     },
     ignoredMessageCount: () => ignored,
     stop() {
+      stopWatchingNetwork()
       clearInterval(timer)
       clearTimeout(batchTimer)
       senders.close()
@@ -127,11 +137,13 @@ export function openLocalDiscovery({
  * group on every interface.
  */
 class MulticastListeners {
+  private readonly network: Network
   private readonly group: MulticastGroup
   private readonly onMessage: (bytes: Uint8Array, from: string) => void
   private sockets: Socket[] = []
 
-  constructor(group: MulticastGroup, onMessage: (bytes: Uint8Array, from: string) => void) {
+  constructor(network: Network, group: MulticastGroup, onMessage: (bytes: Uint8Array, from: string) => void) {
+    this.network = network
     this.group = group
     this.onMessage = onMessage
   }
@@ -145,19 +157,21 @@ class MulticastListeners {
   }
 
   private openSocketAndJoinGroup(family: 4 | 6, links: readonly NetworkInterface[]): void {
-    const socket = createSocket({ type: `udp${family}`, reuseAddr: true, ipv6Only: family === 6 })
+    let socket: Socket
+    try {
+      socket = this.network.bindUdp(family, { port: this.group.port, reuseAddr: true })
+    } catch {
+      // Another program holds the LSD port. Other peer sources still work.
+      return
+    }
     this.sockets.push(socket)
     socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
-    // Ignore socket errors, as when another program holds the LSD port. Other peer sources still work.
-    socket.on('error', () => {})
-    socket.bind(this.group.port, () => {
-      for (const link of links)
-        try {
-          socket.addMembership(this.group[family], multicastInterfaceId(link))
-        } catch {
-          // Skip an interface that cannot join the group: it has just disappeared or lacks multicast.
-        }
-    })
+    for (const link of links)
+      try {
+        socket.addMembership(this.group[family], multicastInterfaceId(link))
+      } catch {
+        // Skip an interface that cannot join the group: it has just disappeared or lacks multicast.
+      }
   }
 
   close(): void {

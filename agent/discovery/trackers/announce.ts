@@ -48,7 +48,8 @@ export type AnnounceContext = {
   readonly addressPolicy: AddressPolicy
   readonly udpClient: UdpTrackerClient
   readonly trackerHosts: TrackerHosts
-  readonly bep34Records: Bep34RecordCache
+  /** Null with a bound interface or a proxy, because the DNS queries for the records would bypass them. */
+  readonly bep34Records: Bep34RecordCache | null
   readonly peerNameResolver: PeerHostNameResolver
   readonly httpAgentsByProtocol: Readonly<Record<string, Agent>>
   readonly userAgent: string
@@ -113,7 +114,7 @@ export async function announce(context: AnnounceContext, params: AnnounceParams)
   const hostPort = hostPortOf(params.url)!
   const urls = applyTrackerRecord(
     params.url,
-    await context.bep34Records.lookUpDeclaredTrackers(hostPort.host),
+    (await context.bep34Records?.lookUpDeclaredTrackers(hostPort.host)) ?? null,
   )
   if (context.addressPolicy.isAllowlisted(hostPort)) context.addressPolicy.addToAllowlist(urls)
   const signer = chooseSignerForTracker(context, params.url, params.private)

@@ -2,7 +2,7 @@
 
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { maySourceAdvertisePeer } from '../address-policy.ts'
-import { createDnsCache, type ResolveHostName } from '../resolver.ts'
+import type { ResolveHostName } from '../resolver.ts'
 
 /** Maximum number of peer host names resolved per tracker response. Further names are dropped. */
 const MAX_NAMES_PER_RESPONSE = 32
@@ -16,7 +16,7 @@ export class PeerHostNameResolver {
   private lastQueuedLookup = Promise.resolve()
   private queuedLookupCount = 0
 
-  constructor(lookup: ResolveHostName = createDnsCache()) {
+  constructor(lookup: ResolveHostName) {
     this.lookup = lookup
   }
 

@@ -254,12 +254,14 @@ export class TrackerTiers {
   }
 
   /** Forces a re-announce: as early as each tracker allows, and immediately for failed trackers. */
-  reannounce(nowMs: number): void {
+  reannounce(nowMs: number, ignoresMinInterval = false): void {
     for (const tracker of this.trackers) {
       tracker.consecutiveFailures = 0
       tracker.nextAnnounceAtMs = Math.min(
         tracker.nextAnnounceAtMs,
-        Math.max(nowMs, tracker.earliestReannounceAtMs),
+        ignoresMinInterval && tracker.state === 'working'
+          ? nowMs
+          : Math.max(nowMs, tracker.earliestReannounceAtMs),
       )
     }
   }

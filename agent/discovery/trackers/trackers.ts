@@ -3,11 +3,11 @@
 // when and where. WebTorrent trackers are not supported. Views and logs show only a tracker's origin, because
 // the rest of an announce URL may contain a passkey.
 
-import { Agent } from 'node:http'
-import { Agent as SecureAgent } from 'node:https'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import type { NetworkChange } from '../../network/network.ts'
 import { type AddressPolicy, hostPortOf } from '../address-policy.ts'
 import { watchNetworkChanges } from '../network-changes.ts'
+import { createDnsCache } from '../resolver.ts'
 import { Bep34RecordCache } from '../tracker-records.ts'
 import { type AnnounceContext, announce, isUdpUrl, trackerUrlError } from './announce.ts'
 import { type StoppingAnnounceSession, StoppingSessions } from './announce-order.ts'
@@ -39,6 +39,11 @@ const MAX_NUMWANT = 200
 /** Maximum number of connections to one HTTP tracker. */
 const MAX_SOCKETS_PER_TRACKER = 8
 const SOCKET_IDLE_TIMEOUT_MS = 15_000
+const HTTP_AGENT_OPTIONS = {
+  keepAlive: true,
+  maxSockets: MAX_SOCKETS_PER_TRACKER,
+  timeout: SOCKET_IDLE_TIMEOUT_MS,
+}
 const MAX_EXTERNAL_ADDRESSES = 8
 /**
  * A tracker that takes longer than this is marked unresponsive, so that other torrents do not wait for it.
@@ -134,15 +139,11 @@ export type TrackerClient = {
 }
 
 export function openTrackers(options: TrackerClientOptions): TrackerClient {
-  const agentOptions = {
-    keepAlive: true,
-    maxSockets: MAX_SOCKETS_PER_TRACKER,
-    timeout: SOCKET_IDLE_TIMEOUT_MS,
-  }
-  const httpAgentsByProtocol = { 'http:': new Agent(agentOptions), 'https:': new SecureAgent(agentOptions) }
+  const { network } = options.addressPolicy
+  const httpAgentsByProtocol = network.createHttpAgents(HTTP_AGENT_OPTIONS)
   const trackerHosts = new TrackerHosts()
-  const bep34Records = new Bep34RecordCache(options.nameServers)
-  const udpClient = openUdpTrackerClient(trackerHosts)
+  const bep34Records = network.isDirect ? new Bep34RecordCache(options.nameServers) : null
+  const udpClient = openUdpTrackerClient(trackerHosts, network)
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
   const external = new Set<string>()
   const shared: SharedAnnounceState = {
@@ -153,7 +154,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
       httpAgentsByProtocol,
       trackerHosts,
       bep34Records,
-      peerNameResolver: new PeerHostNameResolver(),
+      peerNameResolver: new PeerHostNameResolver(createDnsCache({ lookup: network.lookup })),
     },
     getListenPort: options.getListenPort,
     pacer: new AnnouncePacer(clock),
@@ -166,9 +167,10 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   }
   const torrents = new Set<TorrentAnnouncer>()
   const scrapes = new PausedTorrentScraper(shared.context)
-  const stopWatchingNetwork = watchNetworkChanges(() => {
-    for (const torrent of torrents) torrent.reannounce()
-  })
+  const reannounceAll = (change?: NetworkChange): void => {
+    for (const torrent of torrents) torrent.reannounce(change)
+  }
+  const stopWatchers = [watchNetworkChanges(reannounceAll), network.onChange(reannounceAll)]
   return {
     addToAllowlist: options.addressPolicy.addToAllowlist,
     addTorrent(torrent) {
@@ -191,14 +193,14 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     externalAddresses: () => [...external],
     async stop() {
       scrapes.stop()
-      stopWatchingNetwork()
+      for (const stopWatching of stopWatchers) stopWatching()
       await awaitOrTimeOut(
         STOPPED_ANNOUNCE_TIMEOUT_MS,
         Promise.all([...torrents].map((torrent) => torrent.stopBeforeProcessExit())),
       )
       for (const torrent of torrents) torrent.cancelRequests()
       udpClient.close()
-      bep34Records.stop()
+      bep34Records?.stop()
       for (const agent of Object.values(httpAgentsByProtocol)) agent.destroy()
     },
   }
@@ -235,6 +237,7 @@ class TorrentAnnouncer implements TorrentTrackers {
    * torrent has already been started again.
    */
   private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
+  private readonly changeCounts: Record<NetworkChange, number> = { port: 0, interface: 0 }
   private stopPromise: Promise<void> | null = null
   private readonly processExitSignal = Promise.withResolvers<void>()
   private readonly inFlightAnnounces = new Set<AnnounceExchange>()
@@ -270,9 +273,13 @@ class TorrentAnnouncer implements TorrentTrackers {
     this.tick()
   }
 
-  /** Re-announces as soon as the trackers allow, after a suspend or address change. */
-  reannounce(): void {
-    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now())
+  /**
+   * Re-announces after a suspend or a network change. A new port is announced at once, because nobody can
+   * connect until then. Otherwise the announce waits until the trackers allow it.
+   */
+  reannounce(change?: NetworkChange): void {
+    if (change !== undefined) this.changeCounts[change]++
+    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), change === 'port')
     this.tick()
   }
 
@@ -459,9 +466,14 @@ class TorrentAnnouncer implements TorrentTrackers {
     if (this.phase !== 'running') return
     const isRepeat = announce.event === 'completed' && this.completedAckedUrls.has(url)
     const event = !isRepeat ? announce.event : mayListThisPeer ? '' : 'started'
+    const changesBefore = { ...this.changeCounts }
     const reply = await this.sendAnnounce(url, event, this.options.stats()).reply
     if (this.phase !== 'running') return
     tiers.recordReply(announce, reply, performance.now(), this.options.stats())
+    // Repeat an announce that was in flight during a change. It had the old port, or used a dead socket.
+    for (const change of ['port', 'interface'] as const)
+      if (this.changeCounts[change] > changesBefore[change])
+        tiers.reannounce(performance.now(), change === 'port')
     this.options.onTrackerStatusChange?.()
     this.tick()
   }

@@ -65,10 +65,10 @@ type TransmissionState = {
 
 type TrackerEndpointState = Endpoint & {
   /**
-   * True for a multicast group. Its responses come from the leader's own address
-   * (docs/operations/lan-discovery.md).
+   * True if responses come from another address. For a multicast group that is the leader's own address
+   * (docs/operations/lan-discovery.md). For a host name that a proxy resolves, it is unknown.
    */
-  readonly isMulticast: boolean
+  readonly acceptsAnySource: boolean
   connectionId: bigint
   connectionIdExpiresAtMs: number
   rttMs: number
@@ -143,7 +143,7 @@ export class UdpRequestStateMachine {
     if (owner === undefined) return
     const attempt = 'server' in owner ? owner : null
     const server = attempt?.server ?? (owner as TrackerEndpointState)
-    if (server.port !== from.port || (server.address !== from.address && !server.isMulticast)) return
+    if (server.port !== from.port || (server.address !== from.address && !server.acceptsAnySource)) return
     if (attempt === null) {
       if (response.kind === 'connect') this.onConnectResponse(server, response.connectionId, nowMs)
       else if (response.kind === 'error')
@@ -213,7 +213,7 @@ export class UdpRequestStateMachine {
     const server: TrackerEndpointState = {
       address,
       port,
-      isMulticast: scopeOf(address) === 'multicast',
+      acceptsAnySource: scopeOf(address) === 'multicast' || /^[^:]*[a-z][^:]*$/i.test(address),
       connectionId: 0n,
       connectionIdExpiresAtMs: INFINITE_PAST_MS,
       rttMs: INFINITE_FUTURE_MS,

@@ -2,7 +2,10 @@
 // protocol logic is in udp-requests.ts.
 
 import { randomInt } from 'node:crypto'
-import { createSocket, type Socket } from 'node:dgram'
+import { isLoopback } from '../../network/bound-interface.ts'
+import { LOOPBACK_ADDRESSES, type Network } from '../../network/network.ts'
+import type { UdpSocket } from '../../network/socks.ts'
+import { requestBufferSizes } from '../../network/udp-port.ts'
 import type { TrackerHosts } from './hosts.ts'
 import { type Endpoint, type UdpRequestSpec, UdpRequestStateMachine } from './udp-requests.ts'
 
@@ -16,38 +19,44 @@ export type UdpTrackerClient = {
   close(): void
 }
 
-export function openUdpTrackerClient(hosts: TrackerHosts): UdpTrackerClient {
-  const sockets = new Map<4 | 6, Socket>()
+export function openUdpTrackerClient(hosts: TrackerHosts, network: Network): UdpTrackerClient {
+  const sockets = new Map<string, UdpSocket>()
   let timer: NodeJS.Timeout | undefined
   let dueMs = Number.POSITIVE_INFINITY
+  let isClosed = false
   const now = (): number => performance.now()
   const requests = new UdpRequestStateMachine(
     (to, bytes) => {
-      socketOf(to).send(bytes, to.port, to.address, (error) => {
-        if (error !== null) requests.onUnreachable(now(), to)
-      })
+      const onSent = (error: Error | null): void => {
+        if (error === null || isClosed) return
+        requests.onUnreachable(now(), to)
+        wake()
+      }
+      try {
+        socketOf(to).send(bytes, to.port, to.address, onSent)
+      } catch (error) {
+        // The address family is unavailable.
+        queueMicrotask(() => onSent(error as Error))
+      }
     },
     () => randomInt(2 ** 32),
     hosts,
   )
-  const socketOf = ({ address }: Endpoint): Socket => {
+  const socketOf = ({ address }: Endpoint): UdpSocket => {
     const family = address.includes(':') ? 6 : 4
-    const known = sockets.get(family)
+    // A socket that is bound to an interface cannot reach loopback, so those trackers get their own.
+    const options =
+      network.interfaceName !== null && isLoopback(address) ? { address: LOOPBACK_ADDRESSES[family] } : {}
+    const key = `${family} ${options.address}`
+    const known = sockets.get(key)
     if (known !== undefined) return known
-    const socket = createSocket({
-      type: `udp${family}`,
-      ipv6Only: family === 6,
-      recvBufferSize: RECEIVE_BUFFER_BYTES,
-      // Skip DNS, so that the address checked by the SSRF policy is the one used.
-      lookup: (host, _options, found) => found(null, host, family),
-    })
+    const socket = network.openUdp(family, options)
+    requestBufferSizes(socket, RECEIVE_BUFFER_BYTES)
     socket.on('message', (bytes, { address: from, port }) => {
       requests.receive(now(), { address: from, port }, bytes)
       wake()
     })
-    // Ignore socket errors. If the address family is unavailable, the callback of `socket.send` reports it.
-    socket.on('error', () => {})
-    sockets.set(family, socket)
+    sockets.set(key, socket)
     return socket
   }
   const wake = (): void => {
@@ -64,6 +73,11 @@ export function openUdpTrackerClient(hosts: TrackerHosts): UdpTrackerClient {
         Math.min(MAX_TIMER_DELAY_MS, Math.max(1, next - now())),
       )
   }
+  const closeSockets = (): void => {
+    for (const socket of sockets.values()) socket.close()
+    sockets.clear()
+  }
+  const stopWatchingNetwork = network.onChange((change) => change === 'interface' && closeSockets())
   return {
     startRequest(spec) {
       const cancel = requests.request(now(), spec)
@@ -72,8 +86,9 @@ export function openUdpTrackerClient(hosts: TrackerHosts): UdpTrackerClient {
     },
     close() {
       clearTimeout(timer)
-      for (const socket of sockets.values()) socket.close()
-      sockets.clear()
+      isClosed = true
+      stopWatchingNetwork()
+      closeSockets()
     },
   }
 }

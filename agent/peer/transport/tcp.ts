@@ -1,7 +1,8 @@
 // The TCP transport. All sockets read into one shared buffer, and listeners copy what they need. This uses a
 // quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
 
-import { createServer, connect as dial, type Server, Socket } from 'node:net'
+import { createServer, type Server, Socket } from 'node:net'
+import type { Network } from '../../network/network.ts'
 import type { PeerTransport, TransportListener } from './transport.ts'
 
 /**
@@ -109,6 +110,7 @@ function sharedBufferOnReadOption(ref: { transport: TcpTransport | null }) {
  * timeout.
  */
 export function dialTcp(
+  network: Network,
   address: string,
   port: number,
   timeoutMs: number,
@@ -116,9 +118,16 @@ export function dialTcp(
   opened: () => void,
 ): PeerTransport {
   const ref: { transport: TcpTransport | null } = { transport: null }
-  const socket = dial({ host: address, port, noDelay: true, onread: sharedBufferOnReadOption(ref) })
+  const socket = network.connect({
+    host: address,
+    port,
+    noDelay: true,
+    onread: sharedBufferOnReadOption(ref),
+  })
   const transport = new TcpTransport(socket, address, port, false, listener)
   ref.transport = transport
+  if (network.isProxied)
+    socket.on('data', (chunk: Buffer) => transport.listener.onData(chunk, 0, chunk.length))
   const timeout = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
   socket.once('connect', () => {
     clearTimeout(timeout)
@@ -129,7 +138,8 @@ export function dialTcp(
 }
 
 /** Listens on `host`, dual-stack if it is `::`. Rejects if binding fails. */
-export function listenTcp(
+export async function listenTcp(
+  network: Network,
   host: string,
   port: number,
   accept: (transport: PeerTransport) => void,
@@ -146,15 +156,9 @@ export function listenTcp(
       socket.resume()
     }
   })
-  return new Promise((resolve, reject) => {
-    server.once('error', reject)
-    server.listen({ host, port }, () => {
-      server.off('error', reject)
-      // Ignore accept errors, such as running out of file descriptors. Later connections may succeed.
-      server.on('error', () => {})
-      resolve(server)
-    })
-  })
+  await network.listen(server, host, port)
+  // Ignore accept errors, such as running out of file descriptors. Later connections may succeed.
+  return server.on('error', () => {})
 }
 
 const NOOP_LISTENER: TransportListener = { onData: () => {}, onClose: () => {} }

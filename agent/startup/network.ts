@@ -1,0 +1,125 @@
+// Creates the agent's `Network` from `--bind-interface`, `--proxy` and `--blocklist`, reports what they turn
+// off, and moves the listen port at run time.
+
+import { readFile } from 'node:fs/promises'
+import { gunzipSync } from 'node:zlib'
+import { UsageError } from '@skep/cli/command.ts'
+import type { Logger } from '@skep/cli/log.ts'
+import { CommandError } from '../api/auth/command-error.ts'
+import { limitConcurrency } from '../discovery/concurrency.ts'
+import type { PeerManager } from '../engine/peer-manager.ts'
+import { Blocklist } from '../network/blocklist.ts'
+import { BoundInterface, isLoopback } from '../network/bound-interface.ts'
+import { systemDnsServers } from '../network/dns.ts'
+import { Network } from '../network/network.ts'
+import type { UdpPort } from '../network/udp-port.ts'
+import type { StartupContext } from './agent.ts'
+
+/** Interval between checks of the bound interface. The kernel stops the traffic without waiting for it. */
+const INTERFACE_POLL_INTERVAL_MS = 1000
+const MAX_BLOCKLIST_BYTES = 256 * 1024 ** 2
+
+/** Rejects with a `UsageError` if the blocklist is unusable or the platform cannot bind to an interface. */
+export async function openNetwork({ config, log, shutdownCleanups }: StartupContext): Promise<Network> {
+  const { bindInterface, proxy: proxyUrl, dnsServers } = config
+  const boundInterface = bindInterface === null ? null : new BoundInterface(bindInterface)
+  const blocklist = config.blocklist === null ? null : await loadBlocklist(config.blocklist, log)
+  const network = new Network({
+    boundInterface,
+    dnsServers,
+    proxyUrl,
+    blocklist,
+    warn: (text) => log.warn(text),
+  })
+  if (proxyUrl !== null)
+    log.info(
+      { proxy: new URL(proxyUrl).host },
+      'all traffic uses the proxy; incoming connections, uTP, local discovery and BEP 34 lookups are off',
+    )
+  if (boundInterface === null) return network
+  const logState = (): void =>
+    network.isUp
+      ? log.info(`the interface ${bindInterface} is up; all traffic uses it`)
+      : log.warn(`the interface ${bindInterface} is missing, down or has no address; waiting for it`)
+  logState()
+  const localResolver = (dnsServers.length > 0 ? [] : systemDnsServers()).find(isLoopback)
+  if (localResolver !== undefined && proxyUrl === null)
+    log.warn(
+      `DNS queries go to the local resolver ${localResolver}, which may send them around ${bindInterface}; set --dns-server`,
+    )
+  const timer = setInterval(() => {
+    if (!boundInterface.refresh()) return
+    logState()
+    network.notifyChange('interface')
+  }, INTERFACE_POLL_INTERVAL_MS)
+  shutdownCleanups.push(() => clearInterval(timer))
+  return network
+}
+
+/** Reads a blocklist, which may be compressed with gzip. Invalid lines are reported and skipped. */
+async function loadBlocklist(path: string, log: Logger): Promise<Blocklist> {
+  let text: string
+  try {
+    const bytes = await readFile(path)
+    const isGzip = bytes[0] === 0x1f && bytes[1] === 0x8b
+    text = String(isGzip ? gunzipSync(bytes, { maxOutputLength: MAX_BLOCKLIST_BYTES }) : bytes)
+  } catch (error) {
+    throw new UsageError(`cannot read --blocklist ${path}: ${(error as Error).message}`)
+  }
+  const blocklist = new Blocklist(text)
+  const { entryCount, invalidLines } = blocklist
+  const expected = 'expected lines such as 192.0.2.0/24 or name:192.0.2.0-192.0.2.255'
+  if (entryCount === 0) throw new UsageError(`--blocklist ${path} has no valid entry; ${expected}`)
+  if (invalidLines.length > 0)
+    log.warn(
+      { count: invalidLines.length, firstLine: invalidLines[0] },
+      `skipped invalid lines of --blocklist ${path}; ${expected}`,
+    )
+  log.info({ entries: entryCount }, 'loaded the blocklist')
+  return blocklist
+}
+
+/**
+ * Reopens the peer listener whenever the bound interface changes. Returns a function that moves the listener
+ * and the UDP port to another port. That function rejects with a `CommandError` and changes nothing if the
+ * port cannot be bound.
+ */
+export function manageListenPort(
+  network: Network,
+  peerManager: PeerManager,
+  udpPort: UdpPort | null,
+  log: Logger,
+): (port: number) => Promise<void> {
+  const oneAtATime = limitConcurrency(1)
+  network.onChange((change) => {
+    if (change === 'interface')
+      oneAtATime(() => peerManager.moveListener(peerManager.listenPort)).catch(({ message }: Error) =>
+        log.error(`cannot reopen the listen port: ${message}; choose another with skep agent port`),
+      )
+  })
+  return (port) =>
+    oneAtATime(async () => {
+      if (network.isProxied)
+        throw new CommandError(
+          'impossible',
+          'cannot set the listen port: with --proxy the agent does not listen',
+        )
+      const [oldTcpPort, oldUdpPort = port] = [peerManager.listenPort, udpPort?.port]
+      // VPN scripts repeat the current port, which must not cause announces.
+      if (port === oldTcpPort) return
+      try {
+        udpPort?.moveTo(port)
+        await peerManager.moveListener(port)
+      } catch (error) {
+        if (udpPort?.port !== oldUdpPort) udpPort?.moveTo(oldUdpPort)
+        const { code, message } = error as NodeJS.ErrnoException
+        const reason = code === 'EADDRINUSE' ? 'it is already in use' : message
+        throw new CommandError(
+          'impossible',
+          `cannot listen on port ${port}: ${reason}; keeping port ${oldTcpPort}`,
+        )
+      }
+      log.info({ listenPort: port }, 'changed the listen port')
+      network.notifyChange('port')
+    })
+}
