@@ -21,6 +21,8 @@ import {
   WordRing,
 } from '@skep/tracker/threads/ring.ts'
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
+import { LonelyPeerIntervals } from '../../tracker/ratelimit/lonely-peers.ts'
+import { allocateSharedStateBuffer, SharedReplicaState } from '../../tracker/threads/state.ts'
 
 const BATCH_SIZE = 100
 const NUM_WANT = 30
@@ -38,6 +40,7 @@ const packetHandler = new PacketHandler({
   announcer: new Announcer(store, 1),
   counts: counterArrayOver(createCounterBuffer()),
   peerRefreshRing: new WordRing(allocateWordRingBuffer(1024)),
+  lonelyPeers: new LonelyPeerIntervals(new SharedReplicaState(allocateSharedStateBuffer()), 1),
   seed: 1,
   maxResponseBytes: 1200,
   requestTimeoutMs: 1000,

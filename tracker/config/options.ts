@@ -138,7 +138,7 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     group: 'cluster',
     type: secondsOption(10, 86_400),
     default: 1800,
-    description: 'Announce interval under normal load.',
+    description: 'Announce interval under normal load. Lonely peers get a shorter one.',
   },
   intervalMaxSeconds: {
     flag: 'interval-max',
@@ -152,7 +152,8 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     group: 'cluster',
     type: countOption('responses/s', 1, 100_000_000),
     default: 100_000,
-    description: 'Responses per second above which this replica starts to lengthen the announce interval.',
+    description:
+      'Responses per second above which this replica starts to lengthen the announce interval. Early announces of lonely peers may use 5% of it.',
   },
   numwantDefault: {
     flag: 'numwant-default',

@@ -13,6 +13,7 @@ import {
 import { Inbox, Outbox, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
 import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
+import { LonelyPeerIntervals } from '../ratelimit/lonely-peers.ts'
 import { createRateLimiter } from '../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../swarm/credentials/connection-id.ts'
 import type { Store } from '../swarm/table/store.ts'
@@ -146,6 +147,7 @@ export class FrontEnd {
     const pendingCommits = new PendingCommits(changeRing.slotCount, changeRing.tail)
     this.pendingCommitTable = pendingCommits
     const packetHandler = new PacketHandler({
+      lonelyPeers: new LonelyPeerIntervals(replicaStatus, seed),
       store,
       announcer: announcerWithInjectedBug(parts.injectedBug, store, seed),
       connectionIds: new ConnectionIds(store),

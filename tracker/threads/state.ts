@@ -23,6 +23,10 @@ const LEADERSHIP_PERIOD_WORD_INDEX = 20
 /** Index of the first word of an array with each recent leadership period's start and lease expiry. */
 const LEADERSHIP_TIMES_WORD_INDEX = 32
 const RECENT_LEADERSHIP_PERIODS_KEPT = 4
+/** Index of the number of short intervals that front ends may still grant in this second. */
+const SHORT_INTERVAL_BUDGET_WORD_INDEX = 48
+const BUDGET_CLOCK_WORD_INDEX = 49
+const BUDGET_EXHAUSTED_SECONDS_WORD_INDEX = 50
 
 export const allocateSharedStateBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
 
@@ -119,6 +123,35 @@ export class SharedReplicaState {
 
   get intervalSeconds(): number {
     return Atomics.load(this.int32View, ANNOUNCE_INTERVAL_WORD_INDEX)
+  }
+
+  /**
+   * Starts a new second in which the front ends may give `grants` short intervals to lonely peers (main
+   * thread only).
+   */
+  refillShortIntervalBudget(grants: number): void {
+    const unused = Atomics.exchange(this.int32View, SHORT_INTERVAL_BUDGET_WORD_INDEX, grants)
+    const elapsedSeconds = Atomics.add(this.int32View, BUDGET_CLOCK_WORD_INDEX, 1)
+    if (unused <= 0 && elapsedSeconds > 0) Atomics.add(this.int32View, BUDGET_EXHAUSTED_SECONDS_WORD_INDEX, 1)
+  }
+
+  get hasShortIntervalBudget(): boolean {
+    return this.int32View[SHORT_INTERVAL_BUDGET_WORD_INDEX]! > 0
+  }
+
+  /** Takes one short interval from the budget (any front end). */
+  spendShortInterval(): void {
+    Atomics.sub(this.int32View, SHORT_INTERVAL_BUDGET_WORD_INDEX, 1)
+  }
+
+  /** Number of times that the budget of short intervals was refilled, which happens once per second. */
+  get budgetClockSeconds(): number {
+    return this.int32View[BUDGET_CLOCK_WORD_INDEX]!
+  }
+
+  /** Number of seconds in which the budget of short intervals was used up. */
+  get budgetExhaustedSeconds(): number {
+    return Atomics.load(this.int32View, BUDGET_EXHAUSTED_SECONDS_WORD_INDEX)
   }
 
   /** Sets how many additional two-minute windows old connection IDs stay valid for (main thread only). */

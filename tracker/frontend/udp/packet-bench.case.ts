@@ -1,6 +1,7 @@
 // Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
 // byte by byte. The caller decides whether each swarm change commits or fails.
 
+import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
 import type { RateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
@@ -9,6 +10,7 @@ import { Store } from '../../swarm/table/store.ts'
 import { APPLIED, type ChangeCommitResult } from '../../threads/outcome.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
+import { allocateSharedStateBuffer, SharedReplicaState } from '../../threads/state.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
@@ -78,6 +80,7 @@ export function createPacketFixture(
     peerRefreshRing,
     pendingCommits,
     counts,
+    lonelyPeers: new LonelyPeerIntervals(new SharedReplicaState(allocateSharedStateBuffer()), seed),
     seed,
     maxResponseBytes,
     requestTimeoutMs,

@@ -4,6 +4,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
+import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -61,6 +62,7 @@ function createWorkerLoop(
     changeRing.tail,
     proxied === null ? 0 : PROXY_ROUTE_WORDS,
   )
+  const replicaStatus = new SharedReplicaState(config.replicaStatus)
   const packetHandler = new PacketHandler({
     store,
     announcer: new Announcer(store, config.seed),
@@ -69,6 +71,7 @@ function createWorkerLoop(
     peerRefreshRing,
     pendingCommits,
     counts,
+    lonelyPeers: new LonelyPeerIntervals(replicaStatus, config.seed),
     seed: ~config.seed,
     maxResponseBytes: limits.maxResponseBytes,
     requestTimeoutMs: limits.requestTimeoutMs,
@@ -81,7 +84,7 @@ function createWorkerLoop(
     changeRing,
     peerRefreshRing,
     commitResultRing,
-    replicaStatus: new SharedReplicaState(config.replicaStatus),
+    replicaStatus,
     counts,
     coalescer,
     senderFilter,

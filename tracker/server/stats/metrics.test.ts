@@ -41,6 +41,7 @@ const SAMPLE_REPLICA_STATS: ReplicaStats = {
 const fakeMetricSources = (replicaStats: () => Promise<ReplicaStats>): MetricSources => ({
   version: '1.2.3',
   announceIntervalSeconds: () => 1800,
+  shortIntervalsExhaustedSeconds: () => 0,
   tableStats: () => ({
     torrentCount: 2,
     unseededTorrents: 1,

@@ -62,6 +62,7 @@ export type CertificateState = { readonly expiresAt: number; readonly error: str
 export type MetricSources = {
   readonly version: string
   readonly announceIntervalSeconds: () => number
+  readonly shortIntervalsExhaustedSeconds: () => number
   readonly tableStats: () => TableStats
   readonly udpCounters: () => Record<string, number>
   readonly httpCounters: () => Record<string, number>
@@ -84,6 +85,7 @@ export type MetricSources = {
 type MetricValues = {
   readonly version: string
   readonly announceIntervalSeconds: number
+  readonly shortIntervalsExhaustedSeconds: number
   readonly uptimeSeconds: number
   readonly tableStats: TableStats
   readonly udpCounters: Record<string, number>
@@ -172,6 +174,11 @@ export const METRICS: readonly Metric[] = [
     'skep_announce_interval_seconds',
     'Current announce interval, before jitter',
     (f) => f.announceIntervalSeconds,
+  ),
+  defineCounter(
+    'skep_short_intervals_exhausted_seconds_total',
+    'Seconds in which the budget of short announce intervals for lonely peers was used up',
+    (f) => f.shortIntervalsExhaustedSeconds,
   ),
   defineGauge('skep_torrents', 'Torrents in the swarm table', (f) => f.tableStats.torrentCount),
   defineGauge(
@@ -427,6 +434,7 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
       const values: MetricValues = {
         version: sources.version,
         announceIntervalSeconds: sources.announceIntervalSeconds(),
+        shortIntervalsExhaustedSeconds: sources.shortIntervalsExhaustedSeconds(),
         uptimeSeconds: Math.round(process.uptime()),
         tableStats: sources.tableStats(),
         udpCounters: sources.udpCounters(),

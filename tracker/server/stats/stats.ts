@@ -267,6 +267,7 @@ function tableStatsOf({ store, peerTotals }: StatsSources): TableStats {
 export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   version: sources.version,
   announceIntervalSeconds: () => sources.sharedServingState.intervalSeconds,
+  shortIntervalsExhaustedSeconds: () => sources.sharedServingState.budgetExhaustedSeconds,
   tableStats: () => tableStatsOf(sources),
   udpCounters: sources.udpCounters,
   httpCounters: sources.httpCounters,

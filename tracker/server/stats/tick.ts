@@ -5,6 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Logger } from '@skep/cli/log.ts'
 import type { ProbeResult } from '../../frontend/http/health/health.ts'
+import { SHORT_INTERVAL_LOAD_FRACTION } from '../../ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
@@ -112,6 +113,14 @@ const notReadyReason = (lastServingAtMs: number): string =>
     ? 'starting: reading the Raft log'
     : 'no lease: announces are waiting for a leader'
 
+const refillShortIntervalBudget = ({ sharedServingState, targetResponseRate }: TickerOptions): void =>
+  sharedServingState.refillShortIntervalBudget(Math.ceil(targetResponseRate * SHORT_INTERVAL_LOAD_FRACTION))
+
+const readinessNotes = ({ accessListErrors, store }: TickerOptions): string =>
+  [...Object.values(accessListErrors()).filter((error) => error !== ''), ...tableNearlyFullNotes(store)].join(
+    '; ',
+  )
+
 export function startTicker(options: TickerOptions): Ticker {
   const { sharedServingState, store, replica } = options
   const limits = (): AnnounceIntervalLimits => ({
@@ -142,6 +151,7 @@ export function startTicker(options: TickerOptions): Ticker {
       interval = nextIntervalState(interval, responses, elapsed, limits())
       sharedServingState.setAnnounceIntervalSeconds(Math.round(interval.intervalSeconds))
     }
+    refillShortIntervalBudget(options)
     options.peerTotals.scanNextSlice()
     warnOfRejections(now)
     if (!statusPending) {
@@ -168,11 +178,7 @@ export function startTicker(options: TickerOptions): Ticker {
   }
 
   const timer = setInterval(tick, SECOND_MS)
-  const notes = (): string =>
-    [
-      ...Object.values(options.accessListErrors()).filter((error) => error !== ''),
-      ...tableNearlyFullNotes(store),
-    ].join('; ')
+  refillShortIntervalBudget(options)
   return {
     responsesPerSecond: () => rate,
     checkReadiness() {
@@ -180,7 +186,8 @@ export function startTicker(options: TickerOptions): Ticker {
       if (sharedServingState.canServeReads(now)) lastServingAtMs = now
       if (options.isDraining()) return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
-      if (now - lastServingAtMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
+      if (now - lastServingAtMs < readyGraceMs)
+        return { ok: true, reason: 'serving', note: readinessNotes(options) }
       return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
     },
     checkLiveness() {

@@ -224,6 +224,15 @@ export class Announcer {
   }
 
   /**
+   * True if the client of the last response is stored, and is either alone or a leecher in a swarm without
+   * seeders.
+   */
+  get isClientLonely(): boolean {
+    const isLonely = this.seeders === 0 ? this.leechers > 0 : this.seeders === 1 && this.leechers === 0
+    return isLonely && this.clientPeerSlot >= 0
+  }
+
+  /**
    * Reads the counts of the info_hash at words[at] (BEP 48), which are zero if it is unknown. If the writer
    * is modifying the swarm, returns the counts from before that write instead of waiting.
    */

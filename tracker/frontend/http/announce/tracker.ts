@@ -3,6 +3,7 @@
 // read lease, all requests wait in a bounded queue. This module has no sockets or timers; server.ts drives
 // it.
 
+import { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
 import {
   createRateLimiter,
   RATE_LIMITED_REANNOUNCE_SECONDS,
@@ -147,6 +148,7 @@ export class HttpTracker {
   private requestsAwaitingLeader: RequestAwaitingLeader[] = []
   private announceSequencesToRetry: number[] = []
   private readonly intervalJitter: IntervalJitter
+  private readonly lonelyPeers: LonelyPeerIntervals
   private readonly deniedNetworks: DeniedNetworks
 
   constructor(options: HttpTrackerOptions) {
@@ -156,6 +158,7 @@ export class HttpTracker {
     this.peerExpiryRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
     this.announcesAwaitingCommit = new PendingChanges<AnnounceAwaitingCommit>(options.changeRingBuffers)
     this.intervalJitter = new IntervalJitter(options.randomSeed)
+    this.lonelyPeers = new LonelyPeerIntervals(options.replicaStatus, options.randomSeed)
     this.deniedNetworks = options.deniedNetworks
     this.topTalkers = options.topTalkers === undefined ? null : new TopTalkersSampler(options.topTalkers)
     this.rateLimiter = createRateLimiter(options.floodThreshold ?? 0, options.randomSeed)
@@ -278,7 +281,7 @@ export class HttpTracker {
       peer,
       query.compact,
       !query.noPeerId,
-      rateLimited ? RATE_LIMITED_REANNOUNCE_SECONDS : undefined,
+      rateLimited ? RATE_LIMITED_REANNOUNCE_SECONDS : this.intervalFor(record, 0),
     )
     return true
   }
@@ -353,11 +356,19 @@ export class HttpTracker {
     this.peerExpiryRefreshRing.publishToConsumer()
   }
 
+  /** Returns the interval, before jitter, for the announce whose change record is at `words[at]`. */
+  private intervalFor(words: Int32Array, at: number): number {
+    const { intervalSeconds } = this.options.replicaStatus
+    return this.announcer.isClientLonely
+      ? this.lonelyPeers.intervalFor(words, at, intervalSeconds)
+      : intervalSeconds
+  }
+
   private respondToAnnounce(
     client: ClientAddress,
     compact: boolean,
     peerIds: boolean,
-    maxIntervalSeconds = Infinity,
+    maxIntervalSeconds: number,
   ): void {
     const { announcer, compactResponsePeerBytes, options } = this
     const { ipv4PeersWritten, ipv6PeersWritten } = announcer
@@ -534,7 +545,12 @@ export class HttpTracker {
               this.announcer.isClientInSwarm,
             )
       if (!this.rejectIfUnauthorized(verdict))
-        this.respondToAnnounce(change.client, change.wantsCompactPeers, change.wantsPeerIds)
+        this.respondToAnnounce(
+          change.client,
+          change.wantsCompactPeers,
+          change.wantsPeerIds,
+          this.intervalFor(changeRing.words, at),
+        )
     } else if (++change.responseBuildAttempts < MAX_RESPONSE_BUILD_ATTEMPTS) {
       this.announceSequencesToRetry.push(sequence)
       return false

@@ -4,6 +4,7 @@
 // enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
+import type { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
 import { RATE_LIMITED_REANNOUNCE_SECONDS, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
 import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'
@@ -91,6 +92,7 @@ export type PacketHandlerOptions = {
   readonly peerRefreshRing: WordRing
   readonly pendingCommits: PendingCommits
   readonly counts: UdpCounterArray
+  readonly lonelyPeers: LonelyPeerIntervals
   /** Seed for the random jitter of announce intervals. Any number works. */
   readonly seed: number
   /** Maximum response size in bytes. Must be even. */
@@ -109,6 +111,7 @@ export class PacketHandler {
   declare private readonly peerRefreshRing: WordRing
   declare private readonly pendingCommits: PendingCommits
   declare private readonly counts: UdpCounterArray
+  declare private readonly lonelyPeers: LonelyPeerIntervals
   declare private readonly requestTimeoutMs: number
   declare private readonly rateLimiter: RateLimiter | null
   declare private readonly maxIpv4PeersPerResponse: number
@@ -150,6 +153,7 @@ export class PacketHandler {
     this.peerRefreshRing = options.peerRefreshRing
     this.pendingCommits = options.pendingCommits
     this.counts = options.counts
+    this.lonelyPeers = options.lonelyPeers
     this.requestTimeoutMs = options.requestTimeoutMs
     this.rateLimiter = options.rateLimiter
     this.maxIpv4PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 6)
@@ -352,7 +356,14 @@ export class PacketHandler {
         return this.isLastSwarmReadAttempt ? 0 : this.markDatagramForRetry()
       if (port !== 0) return this.respondRateLimited(outbox, o, transaction)
     }
-    return this.writeAnnounceHeader(outbox, o, transaction)
+    return this.writeAnnounceHeader(outbox, o, transaction, this.intervalFor(at))
+  }
+
+  /** Returns the interval, before jitter, for the announce at word `at` of the change ring. */
+  private intervalFor(at: number): number {
+    return this.announcer.isClientLonely
+      ? this.lonelyPeers.intervalFor(this.changeRing.words, at, this.announceIntervalSeconds)
+      : this.announceIntervalSeconds
   }
 
   private countAnnounce(addressClass: number): void {
@@ -423,12 +434,7 @@ export class PacketHandler {
    * Writes the 20-byte header of an announce response, whose peers the Announcer has already written. Returns
    * the response length.
    */
-  private writeAnnounceHeader(
-    outbox: Outbox,
-    o: number,
-    transaction: number,
-    baseInterval = this.announceIntervalSeconds,
-  ): number {
+  private writeAnnounceHeader(outbox: Outbox, o: number, transaction: number, baseInterval: number): number {
     const { announcer } = this
     let r = this.jitterRandomState
     r ^= r << 13
@@ -548,6 +554,6 @@ export class PacketHandler {
       )
       if (reason !== AUTH_ACCEPTED) return this.writeAuthError(outbox, transaction, reason)
     }
-    return this.writeAnnounceHeader(outbox, o, transaction)
+    return this.writeAnnounceHeader(outbox, o, transaction, this.intervalFor(at))
   }
 }
