@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
 import { openDht } from './discovery/dht/dht.ts'
+import { startFakeTracker } from './discovery/trackers/sim/tracker.ts'
 import { DIRECT_NETWORK } from './network/network.ts'
 import { UdpPort } from './network/udp-port.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
@@ -81,6 +82,30 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
     bootstrapNode.send(encodeDhtResponse(transaction, { id }, { address, port }), port, address)
     if (query.method !== 'get_peers') continue
     assert.equal(Buffer.from(query.target).toString('hex'), open)
+    break
+  }
+})
+
+test('a seeder whose tracker returns no peers falls back to the DHT', async (t) => {
+  const [tracker, bootstrapNode] = [await startFakeTracker(), createSocket('udp4').bind(0, LOOPBACK_ADDRESS)]
+  t.after(() => Promise.all([tracker.close(), bootstrapNode.close()]))
+  const messages = on(bootstrapNode, 'message')
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir, {
+    dht: 'fallback',
+    dhtBootstrap: [`${LOOPBACK_ADDRESS}:${bootstrapNode.address().port}`],
+    trackers: [tracker.udpUrl],
+  })
+  const path = join(baseDir, 'files', 'one')
+  await writeFile(path, 'one')
+  const { infoHash } = await client.request({ command: 'publish', path, version: 'v1' })
+  const id = randomBytes(20)
+  for await (const [bytes, { address, port }] of messages) {
+    const message = decodeDht(bytes)
+    if (message?.kind !== 'query') continue
+    bootstrapNode.send(encodeDhtResponse(message.transaction, { id }, { address, port }), port, address)
+    if (message.query.method !== 'get_peers') continue
+    assert.equal(Buffer.from(message.query.target).toString('hex'), infoHash)
     break
   }
 })

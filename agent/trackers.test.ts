@@ -272,3 +272,23 @@ test("retries reporting the agent's name after the cluster rejects it", async (t
   }
   await stop()
 })
+
+test('a seeder asks for peers and dials a leecher that came first, also after a restart', async (t) => {
+  const tracker = await startFakeTracker()
+  t.after(() => tracker.close())
+  const [seederDir, leecherDir] = [await makeTempDir(t), await makeTempDir(t)]
+  const trackers = [tracker.udpUrl]
+  const seeder = await startTestAgent(seederDir, { trackers })
+  const path = join(seederDir, 'files', 'one')
+  await writeFile(path, randomBytes(50_000))
+  const { magnet } = await seeder.client.request({ command: 'publish', path, version: 'v1' })
+  assert.equal((await tracker.waitForAnnounce(({ event }) => event === 'started')).numwant, 50)
+  await seeder.stop()
+
+  const leecher = await startTestAgent(leecherDir, { trackers })
+  await leecher.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  await tracker.waitForAnnounce(({ port }) => port === leecher.listenPort)
+  await startTestAgent(seederDir, { trackers })
+  await waitForTorrent(leecher.client, isSeeding)
+  assert.ok((await tracker.waitForAnnounce(({ event }) => event === 'completed')).numwant > 0)
+})

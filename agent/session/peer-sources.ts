@@ -34,7 +34,8 @@ export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): 
     return { uploaded: 0, downloaded: 0, left: BYTES_LEFT_IF_SIZE_UNKNOWN, peersWanted }
   }
   const { hasAllWantedPieces, peers, uploadedBytes, downloadedBytes } = run.torrent
-  const peersWanted = hasAllWantedPieces ? 0 : Math.max(0, TARGET_PEER_COUNT - peers.size)
+  // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.
+  const peersWanted = Math.max(0, TARGET_PEER_COUNT - peers.size)
   const bytesLeft = bytesLeftToAnnounce(run)
   return {
     uploaded: uploadedBytes,

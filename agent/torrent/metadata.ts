@@ -96,8 +96,7 @@ export function handleMetadataEvent(
   else if ('peer' in event) {
     const peer = state.peers.get(event.peer)
     if (peer !== undefined) onPeerEvent(state, peer, event, effects)
-  } else if (event.kind === 'found')
-    for (const candidate of event.peers) state.candidates.add(candidate, event.source)
+  } else if (event.kind === 'found') state.candidates.addAll(event.peers, event.source)
   else if (event.kind === 'unreachable') state.candidates.recordUnreachable(event.address, event.port, nowMs)
   if (event.kind === 'tick') for (const peer of state.peers.values()) abandonDownloadIfTimedOut(state, peer)
   startMetadataDownloads(state, effects)

@@ -197,8 +197,8 @@ export class TrackerTiers {
       leechers: reply.leechers,
       returnedPeerCount: reply.returnedPeerCount,
     } satisfies Partial<Tracker>)
-    // If peers are needed and none were returned, re-announce after `min interval`.
-    const retryEarly = needsPeersButGotNone(tracker, stats) && reply.minIntervalSeconds !== null
+    // If a download needs peers and none were returned, re-announce after `min interval`.
+    const retryEarly = isDownloadWithoutPeers(tracker, stats) && reply.minIntervalSeconds !== null
     tracker.nextAnnounceAtMs =
       tracker.announcedAtMs +
       (retryEarly ? minIntervalMs : intervalMs) * (1 + this.randomFraction() * INTERVAL_JITTER_FRACTION)
@@ -266,13 +266,13 @@ export class TrackerTiers {
     }
   }
 
-  /** True if every tracker is unusable, failing, or returned no peers although peers are needed. */
+  /** True if every tracker is unusable, failing, or returned no peers although peers are wanted. */
   areAllFailingOrEmpty(stats: AnnounceStats): boolean {
     return this.trackers.every(
       (tracker) =>
         tracker.state === 'unusable' ||
         tracker.consecutiveFailures > 0 ||
-        (tracker.mayListThisPeer && needsPeersButGotNone(tracker, stats)),
+        (tracker.mayListThisPeer && wantsPeersButGotNone(tracker, stats)),
     )
   }
 
@@ -313,7 +313,7 @@ export class TrackerTiers {
         continue
       yield tracker
       if (tracker.state === 'working') {
-        if (this.isPrivate || !needsPeersButGotNone(tracker, stats)) return
+        if (this.isPrivate || !isDownloadWithoutPeers(tracker, stats)) return
         withoutPeers.push(tracker)
       } else if (
         tracker.consecutiveFailures === 0 &&
@@ -337,9 +337,16 @@ export class TrackerTiers {
   }
 }
 
-/** True if the torrent needs peers and this tracker returned none. */
-const needsPeersButGotNone = (tracker: Tracker, { left, peersWanted }: AnnounceStats): boolean =>
-  left > 0 && peersWanted > 0 && tracker.returnedPeerCount === 0
+/** True if the torrent wants peers, to download or to upload, and this tracker returned none. */
+const wantsPeersButGotNone = (tracker: Tracker, { peersWanted }: AnnounceStats): boolean =>
+  peersWanted > 0 && tracker.returnedPeerCount === 0
+
+/**
+ * True if the torrent still downloads and this tracker returned no peers. A seeder may be alone for months,
+ * so it announces neither to further tiers nor before the interval has passed.
+ */
+const isDownloadWithoutPeers = (tracker: Tracker, stats: AnnounceStats): boolean =>
+  stats.left > 0 && stats.isPartialSeed !== true && wantsPeersButGotNone(tracker, stats)
 
 const newTracker = (url: string, unsupportedReason: string | null): Tracker => ({
   url,

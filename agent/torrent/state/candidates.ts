@@ -21,6 +21,9 @@ const MIN_LIST_SIZE_TO_DROP_FAILING = 50
 /** Delay before reconnecting to a peer that was connected. */
 const RECONNECT_DELAY_MS = 10_000
 
+/** A tracker response with at most this many peers makes the torrent dial all of them again. */
+const MAX_PEERS_IN_SMALL_SWARM = 10
+
 /** How much each peer source is trusted. Addresses with higher values are dialed first and evicted last. */
 const TRUST_BY_SOURCE: Record<PeerDiscoverySource, number> = {
   manual: 6,
@@ -122,6 +125,21 @@ export class CandidatePeerList {
     const pexStats = this.pexStatsByReportingPeer.get(reportedByPexPeer)
     if (pexStats !== undefined) pexStats.storedCount++
     return true
+  }
+
+  /**
+   * Adds the peers that a source reported together. In a small swarm, a tracker's response also clears what
+   * is known about them: a peer may have returned after a long backoff, or a former seeder may download
+   * again.
+   */
+  addAll(peers: readonly Candidate[], source: PeerDiscoverySource): void {
+    const shouldRetry = source === 'tracker' && peers.length <= MAX_PEERS_IN_SMALL_SWARM
+    for (const peer of peers) {
+      if (!this.add(peer, source) || !shouldRetry) continue
+      const entry = this.entriesByEndpoint.get(endpointKey(peer.address, peer.port))!
+      entry.seeder = false
+      if (entry.nextDialAtMs !== Number.POSITIVE_INFINITY) entry.nextDialAtMs = 0
+    }
   }
 
   /**
