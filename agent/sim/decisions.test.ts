@@ -61,7 +61,8 @@ test('snubs an unresponsive peer within a second of the timeout and gets its blo
   const { world, join } = newWorld()
   const [silent, seeder, leecher] = [
     join({ initialBitfield: FULL_BITFIELD }),
-    join({ initialBitfield: FULL_BITFIELD }),
+    // This seeder is slow enough that the timeout comes before the endgame.
+    join({ initialBitfield: FULL_BITFIELD, upBytesPerSecond: 1e6 }),
     join(),
   ]
   world.connect(leecher, silent)

@@ -100,7 +100,7 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       dialCandidates(t, effects)
       break
     case 'found':
-      for (const candidate of event.peers) t.candidates.add(candidate, event.source)
+      t.candidates.addAll(event.peers, event.source)
       dialCandidates(t, effects)
       break
     case 'unreachable':
@@ -181,8 +181,10 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: TorrentE
     case 'not-interested':
       addFloodPenalty(t, peer, STATE_CHANGE_PENALTY_POINTS, effects)
       peer.peerInterested = event.kind === 'interested'
-      if (peer.peerInterested) sendAllowedFast(t, peer, effects)
+      // Unchoke first, so that a peer with a slot starts with its suggested pieces. Neighbors share one
+      // allowed fast set and would all request the same pieces.
       fillUploadSlots(t, effects)
+      if (peer.peerInterested) sendAllowedFast(t, peer, effects)
       break
     case 'cancel':
       effects.cancelUpload(peer.peerNumber, event.piece, event.begin, event.length)
@@ -226,7 +228,8 @@ function onExtendedHandshake(
   effects: TorrentEffects,
 ): void {
   if (event.maxRequests > 0) {
-    peer.maxRequests = event.maxRequests
+    // Transmission serves one request less than its `reqq`, and rejects the last one 10 s late.
+    peer.maxRequests = Math.max(1, event.maxRequests - 1)
     peer.hasAdvertisedReqq = true
   }
   peer.uploadOnly = event.uploadOnly

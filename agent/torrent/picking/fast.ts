@@ -73,11 +73,13 @@ export function recordSuggestOrAllowedFast(
 }
 
 /**
- * Returns a piece that the peer suggested and that can be started, or -1. Unusable suggestions are dropped.
+ * Returns a piece that the peer suggested, that can be started and that at most `maxAvailability` peers have,
+ * or -1. Unusable suggestions are dropped.
  */
-export function pickSuggestedPiece(t: Torrent, peer: Peer): number {
+export function pickSuggestedPiece(t: Torrent, peer: Peer, maxAvailability: number): number {
   while (peer.piecesSuggestedByPeer.length > 0) {
     const piece = peer.piecesSuggestedByPeer.shift()!
+    if (t.picker.availabilityOf(piece) > maxAvailability) continue
     if (t.picker.isWantedAndUnstarted(piece) && (peer.bitfield === null || hasBit(peer.bitfield, piece)))
       return piece
   }

@@ -1,12 +1,12 @@
 // Block request scheduling. A peer's pipeline is refilled in batches: first from partial pieces, then from
-// new pieces chosen by the picker. In endgame mode, blocks that another peer is slow to deliver are requested
-// a second time.
+// new pieces chosen by the picker, and last from blocks that other peers are slow to deliver (endgame.ts).
 
-import type { PeerNumber, TorrentEffects } from '../state/events.ts'
+import type { TorrentEffects } from '../state/events.ts'
 import { BLOCK_BYTES, type PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
 import { RARE_IF_FEWER_PEERS_THAN } from '../state/picker.ts'
 import type { Torrent } from '../state/torrent.ts'
+import { cancelRequest, duplicateStreamingRequests, requestEndgame } from './endgame.ts'
 import { pickSuggestedPiece } from './fast.ts'
 import {
   adjustUnstartedPieceCounts,
@@ -14,7 +14,7 @@ import {
   mayRequestPieceFromPeer,
   peerHasPiece,
 } from './interest.ts'
-import { nextSequentialPiece, pieceAwaitedByReader } from './sequential.ts'
+import { nextSequentialPiece } from './sequential.ts'
 import { evictStalledPiece } from './stalled-pieces.ts'
 import {
   needsInOrderPieces,
@@ -42,21 +42,11 @@ const NO_AVAILABILITY_LIMIT = 0xffff
 const ONLY_PIECES_PEER_STARTED = -1
 /** Minimum share of the piece buffers, in blocks, for a peer whose request pipeline is in slow start. */
 const MIN_SLOW_START_LIMIT_BLOCKS = 8
-/**
- * Blocks already requested elsewhere are also requested from a peer only up to this many outstanding
- * requests.
- */
-const MAX_OUTSTANDING_FOR_DUPLICATES = 8
-/**
- * In endgame mode, the delay before searching again after finding no block to request a second time.
- */
-const ENDGAME_RETRY_MS = 250
-/** A block is requested from a second peer only if that should be this many times faster, plus a margin. */
-const ENDGAME_MIN_SPEEDUP_FACTOR = 2
-const ENDGAME_MIN_TIME_SAVED_MS = 1000
-/** Maximum share of a torrent's blocks that is requested twice. Most of these also arrive twice. */
-const MAX_DUPLICATE_BLOCK_FRACTION = 0.01
-const BASE_DUPLICATE_REQUEST_BUDGET = 8
+/** Weight of the latest block in a peer's smoothed time per block. */
+const BLOCK_TIME_SMOOTHING_WEIGHT = 1 / 8
+/** The first block of a peer grows its pipeline to this many milliseconds of data, up to the maximum. */
+const FIRST_PIPELINE_MS = 4000
+const MAX_FIRST_PIPELINE_DEPTH = 16
 
 /** Refills the peer's request pipeline if enough of it is free. */
 export function fillPipeline(t: Torrent, peer: Peer, effects: TorrentEffects): void {
@@ -95,11 +85,8 @@ export function fillPipeline(t: Torrent, peer: Peer, effects: TorrentEffects): v
     const partial = t.inFlightPieces.piecesWithUnrequestedBlocks[i]!
     if (peerHasPiece(peer, partial.piece)) slots -= requestBlocks(t, peer, partial, slots, effects)
   }
-  if (
-    slots > 0 &&
-    t.picker.wantedUnstartedCount === 0 &&
-    t.inFlightPieces.piecesWithUnrequestedBlocks.length === 0
-  )
+  // Slow peers delay the end of the download, and before that they can hold all piece buffers.
+  if (slots > 0 && (t.picker.wantedUnstartedCount === 0 || t.inFlightPieces.isFull))
     requestEndgame(t, peer, slots, effects)
   peer.hadNothingToRequest = slots > 0
 }
@@ -198,9 +185,8 @@ function nextPieceToStart(t: Torrent, peer: Peer): number {
   if (ahead >= 0) return ahead
   const best = t.picker.pickPieceFor(peer)
   if (peer.isWebSeed && best >= 0) return nextConsecutiveWebSeedPiece(t, peer, best)
-  const suggested = best >= 0 && peer.piecesSuggestedByPeer.length > 0 ? pickSuggestedPiece(t, peer) : -1
-  if (suggested < 0) return best
-  return t.picker.availabilityOf(suggested) <= t.picker.availabilityOf(best) ? suggested : best
+  const suggested = best < 0 ? -1 : pickSuggestedPiece(t, peer, t.picker.availabilityOf(best))
+  return suggested < 0 ? best : suggested
 }
 
 /** While choked, requests only pieces from the peer's allowed fast set (BEP 6). */
@@ -247,81 +233,6 @@ function requestBlocks(
   return count
 }
 
-/** Endgame mode: sends a few duplicate requests for blocks that other peers are slow to deliver. */
-function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: TorrentEffects): void {
-  if (t.nowMs < peer.nextEndgameRequestAtMs || peer.outstandingRequests >= MAX_OUTSTANDING_FOR_DUPLICATES)
-    return
-  const before = t.anomalyCounts.duplicated
-  const allowed =
-    BASE_DUPLICATE_REQUEST_BUDGET +
-    MAX_DUPLICATE_BLOCK_FRACTION * t.contents.piecesCount * t.inFlightPieces.blocksPerPiece -
-    t.anomalyCounts.duplicated
-  let slotsLeft = Math.min(slots, MAX_OUTSTANDING_FOR_DUPLICATES - peer.outstandingRequests, allowed)
-  for (const partial of t.inFlightPieces) {
-    if (slotsLeft <= 0) break
-    if (!mayRequestPieceFromPeer(peer, partial)) continue
-    const count = sendDuplicateRequests(t, peer, partial, slotsLeft, effects)
-    t.anomalyCounts.duplicated += count
-    slotsLeft -= count
-  }
-  // If no block was worth requesting a second time, wait before the next endgame search for this peer.
-  if (t.anomalyCounts.duplicated === before) peer.nextEndgameRequestAtMs = t.nowMs + ENDGAME_RETRY_MS
-}
-
-/** Sends duplicate requests for slow pieces that a streaming reader awaits. Returns the number requested. */
-function duplicateStreamingRequests(t: Torrent, peer: Peer, slots: number, effects: TorrentEffects): number {
-  let count = 0
-  for (const reader of t.streamingReaders.values()) {
-    const partial = t.inFlightPieces.get(pieceAwaitedByReader(t, reader))
-    if (partial === null || partial.unrequestedCount > 0 || !mayRequestPieceFromPeer(peer, partial)) continue
-    count += sendDuplicateRequests(
-      t,
-      peer,
-      partial,
-      Math.min(slots, MAX_OUTSTANDING_FOR_DUPLICATES) - count,
-      effects,
-    )
-  }
-  return count
-}
-
-function sendDuplicateRequests(
-  t: Torrent,
-  peer: Peer,
-  partial: PartialPiece,
-  limit: number,
-  effects: TorrentEffects,
-): number {
-  let count = 0
-  for (let block = 0; block < partial.blockCount && count < limit; block++) {
-    const requestee = t.peers.get(partial.onlyOtherPeerAskedFor(block, peer.peerNumber))
-    if (
-      requestee === undefined ||
-      estimatedDeliveryMs(t, requestee) <
-        ENDGAME_MIN_SPEEDUP_FACTOR * estimatedDeliveryMs(t, peer) + ENDGAME_MIN_TIME_SAVED_MS
-    )
-      continue
-    partial.recordDuplicateRequest(block, peer.peerNumber)
-    peer.outstandingRequests++
-    count++
-    effects.sendRequest(peer.peerNumber, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
-  }
-  return count
-}
-
-/**
- * Estimates the milliseconds until the peer delivers its outstanding requests. The result is at least the
- * time since its last block.
- */
-const estimatedDeliveryMs = (
-  t: Torrent,
-  { outstandingRequests, downloadBytesPerSecond, lastProgressAtMs }: Peer,
-): number =>
-  Math.max(
-    outstandingRequests === 0 ? 0 : t.nowMs - lastProgressAtMs,
-    downloadBytesPerSecond === 0 ? 0 : (outstandingRequests * BLOCK_BYTES * 1000) / downloadBytesPerSecond,
-  )
-
 /**
  * Sends requests to the peers for which there was nothing to request, after blocks or buffers became free.
  */
@@ -344,30 +255,28 @@ export function onBlockStored(
   const length = partial.blockLengthOf(block)
   peer.outstandingRequests--
   if (peer.rejectsMinusBlocksThisTick > 0) peer.rejectsMinusBlocksThisTick--
-  peer.lastProgressAtMs = t.nowMs
+  measureBlockTime(t, peer)
   peer.isSnubbed = false
   peer.downloadedBytes += length
   t.downloadedBytes += length
   if (peer.inSlowStart) peer.targetPipelineDepth++
-  if (other !== 0) cancelRequest(t, other, piece, block, length, effects)
+  if (other !== 0) cancelRequest(t, other, partial, block, effects)
   if (partial.receivedBlockCount === partial.blockCount) effects.verifyPiece(piece, t.hasHashFailure(piece))
+  if (peer.outstandingRequests === 0) peer.nextEndgameRequestAtMs = 0
   fillPipeline(t, peer, effects)
 }
 
-/** Cancels the other peer's request for a block that has arrived. */
-function cancelRequest(
-  t: Torrent,
-  number: PeerNumber,
-  piece: number,
-  block: number,
-  length: number,
-  effects: TorrentEffects,
-): void {
-  const peer = t.peers.get(number)
-  if (peer === undefined) return
-  peer.outstandingRequests--
-  peer.canceledBlocksInTransit++
-  effects.sendCancel(number, piece, block * BLOCK_BYTES, length)
+/** Records the arrival of a block. A peer's first block also sizes its pipeline. */
+function measureBlockTime(t: Torrent, peer: Peer): void {
+  const ms = t.nowMs - peer.lastProgressAtMs
+  peer.lastProgressAtMs = t.nowMs
+  if (peer.downloadedBytes > 0) {
+    peer.msPerBlock += BLOCK_TIME_SMOOTHING_WEIGHT * (ms - peer.msPerBlock)
+    return
+  }
+  peer.msPerBlock = ms
+  const depth = Math.min(MAX_FIRST_PIPELINE_DEPTH, Math.floor(FIRST_PIPELINE_MS / (ms + 1)))
+  peer.targetPipelineDepth = Math.max(peer.targetPipelineDepth, depth)
 }
 
 /** Releases all of a peer's outstanding requests. Sends cancel messages if `effects` is given. */

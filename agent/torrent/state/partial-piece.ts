@@ -18,8 +18,9 @@ export class PartialPiece {
   private unrequestedBlocks: Uint32Array
   unrequestedCount = 0
   /** For each block, the peer that it was first requested from, or 0 if there is none. */
-  private requestedPeerByBlock: Uint32Array
-  private duplicatePeerByBlock: Uint32Array
+  readonly requestedPeerByBlock: Uint32Array
+  /** For each block, the peer that it was also requested from, or 0 if there is none. */
+  readonly duplicatePeerByBlock: Uint32Array
   /** Per block: the peer that sent it, or 0 if it is missing. */
   senderByBlock: Uint32Array
   /** The first peer that a block of this piece was requested from. */
@@ -136,18 +137,6 @@ export class PartialPiece {
         this.receivedBlockCount--
         this.unrequestedBlocks[this.unrequestedCount++] = block
       }
-  }
-
-  /**
-   * Returns the peer with the only request for the block, or 0 if there is no such peer or it is `peer`
-   * itself.
-   */
-  onlyOtherPeerAskedFor(block: number, peer: PeerNumber): PeerNumber {
-    const requestee =
-      this.senderByBlock[block] === 0 && this.duplicatePeerByBlock[block] === 0
-        ? this.requestedPeerByBlock[block]!
-        : 0
-    return requestee === peer ? 0 : requestee
   }
 
   recordDuplicateRequest(block: number, peer: PeerNumber): void {

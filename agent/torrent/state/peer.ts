@@ -5,8 +5,8 @@ import type { Candidate, PeerInfo, PeerNumber, PeerRank } from './events.ts'
 
 /** Request queue size assumed for a peer that sends no `reqq` (BEP 10), as in libtorrent. */
 export const DEFAULT_PEER_REQQ = 250
-/** Initial pipeline depth, before the peer's rate is known. */
-const INITIAL_PIPELINE_DEPTH = 16
+/** Pipeline depth until the peer's first block shows its rate. A slow peer thus holds few blocks. */
+const INITIAL_PIPELINE_DEPTH = 4
 
 export class Peer {
   readonly peerNumber: PeerNumber
@@ -60,6 +60,10 @@ export class Peer {
   nextEndgameRequestAtMs = 0
   /** Time of the last block, or of the first request after an idle period. */
   lastProgressAtMs: number
+  /**
+   * Smoothed time between blocks while requests are outstanding, or 0 if unknown. Idle time does not count.
+   */
+  msPerBlock = 0
   /** Number of cancelled blocks that may still arrive because they were in transit. */
   canceledBlocksInTransit = 0
   /** True if the peer's requests timed out. It then gets one request at a time. */
