@@ -43,7 +43,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     http: ['HTTP announce throughput', 'load/bench/http/main.ts'],
     k6: ['CPU time per announce in k6 and the bridge', 'load/bench/k6/main.ts'],
     log: ['Synced appends per second to the Raft log', 'load/bench/log.ts'],
-    passkeys: ['Passkey verification time', 'load/bench/passkeys.ts'],
+    passkeys: [
+      'Passkey verification time, and UDP throughput with a million passkeys',
+      'load/bench/passkeys.ts',
+    ],
     pwa: ['The web UI with 5,000 torrents', 'pwa/e2e/bench/main.ts'],
     raft: ['Throughput and memory of the Raft core', 'load/bench/raft.ts'],
     responses: ['CPU time per UDP response, without I/O', 'load/bench/responses.ts'],

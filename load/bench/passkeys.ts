@@ -1,8 +1,12 @@
 // Benchmark: `npm run bench -- passkeys`, or `node load/bench/passkeys.ts [count]`. Sends forged passkeys
 // through the real packet code, and times the verification of valid and invalid ones. Fails if a forged
 // passkey is accepted, a peer is stored, or the timing reveals how much of a passkey is correct.
+//
+// With `--throughput [--rounds N] [--beside CHECKOUT]`, it instead compares the UDP throughput of real
+// trackers with a million imported passkeys and without passkeys (rivals/passkey-throughput.ts).
 
 import { randomBytes, randomFillSync } from 'node:crypto'
+import { parseArgs } from 'node:util'
 import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
 import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
@@ -13,6 +17,7 @@ import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-e
 import { findCredentialByName, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import { comparePasskeyThroughput } from './rivals/passkey-throughput.ts'
 
 const PASSKEY_COUNT = 1000
 /** Verifications per timed block, and the number of blocks per case. */
@@ -24,7 +29,21 @@ const BLOCKS_PER_CASE = 2000
  */
 const MAX_TIMING_DIFFERENCE = 0.1
 
-const forgedCount = Number(process.argv[2] ?? 10_000_000)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
+const { values: flags, positionals } = parseArgs({
+  allowPositionals: true,
+  options: {
+    throughput: { type: 'boolean' },
+    rounds: { type: 'string', default: '15' },
+    beside: { type: 'string', multiple: true, default: [] },
+  },
+})
+if (flags.throughput === true)
+  process.exit(
+    (await comparePasskeyThroughput({ rounds: Number(flags.rounds), beside: flags.beside }, print)) ? 0 : 1,
+  )
+
+const forgedCount = Number(positionals[0] ?? 10_000_000)
 
 /** Buffer of random numbers, refilled in bulk. */
 const randomWords = new Uint32Array(1 << 16)
@@ -137,7 +156,6 @@ function measureVerificationNs(): Map<string, number> {
   return new Map(cases.map(({ name, seen }) => [name, seen.sort((a, b) => a - b)[seen.length >> 1]!]))
 }
 
-const print = (line: string): void => void process.stdout.write(`${line}\n`)
 const startedAt = performance.now()
 const acceptedCount = countAcceptedForgeries()
 const elapsedSeconds = (performance.now() - startedAt) / 1000

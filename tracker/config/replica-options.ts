@@ -53,6 +53,7 @@ export const REPLICA_OPTIONS: OptionDefinitions<
   | 'backupIntervalMs'
   | 'maxBackupFiles'
   | 'backupMaxAgeMs'
+  | 'backupCredentials'
 > = {
   initialMembers: {
     flag: 'initial-members',
@@ -283,5 +284,13 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     default: Number.POSITIVE_INFINITY,
     description:
       'Age at which backups are deleted, regardless of --backup-keep. The newest backup is always kept.',
+  },
+  backupCredentials: {
+    flag: 'backup-credentials',
+    group: 'storage',
+    type: SWITCH,
+    default: false,
+    description:
+      'Include credentials in the backups to --backup-dir, so that passkeys, client keys and tokens stay valid after a restore.',
   },
 }

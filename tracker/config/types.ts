@@ -44,6 +44,7 @@ export type TrackerConfig = {
   readonly backupIntervalMs: number
   readonly maxBackupFiles: number
   readonly backupMaxAgeMs: number
+  readonly backupCredentials: boolean
   readonly memoryBytes: number
   readonly peerDetails: boolean
   readonly intervalSeconds: number

@@ -1,8 +1,8 @@
 // Personal announce URLs. They contain a passkey, either Skep's or another tracker's, and anyone who has the
 // URL can announce as its owner.
 
-/** A Skep passkey (docs/operations/private-tracker.md): 20 bytes in base64url. */
-const SKEP_PASSKEY = '[\\w-]{27}'
+/** A Skep passkey (docs/operations/private-tracker.md): 27 characters if issued, 8 to 64 if imported. */
+const SKEP_PASSKEY = '[\\w-]{8,64}'
 const SKEP_PASSKEY_IN_PATH = new RegExp(`^/t/(${SKEP_PASSKEY})(?=/|$)`)
 const SKEP_PASSKEY_IN_QUERY = new RegExp(`^t=(${SKEP_PASSKEY})$`)
 /** A hex path segment, as other private trackers use for passkeys: usually 32 digits, sometimes 40. */

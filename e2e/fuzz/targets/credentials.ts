@@ -1,15 +1,16 @@
 // Fuzz targets for passkeys, request signatures, bearer tokens and client keys on a private tracker. Only an
 // unmodified passkey of this cluster or an unmodified signed request may be admitted.
 
-import { createHmac } from 'node:crypto'
+import { createHmac, hash } from 'node:crypto'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { parseBearerToken } from '@skep/tracker/admin/auth/guard.ts'
 import { TokenAuthenticator } from '@skep/tracker/admin/auth/tokens.ts'
+import { parsePasskeyCsv } from '@skep/tracker/commands/ctl/common/passkey-csv.ts'
 import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { deriveClientKeySecret, encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
 import { AUTH_ACCEPTED } from '@skep/tracker/frontend/auth/rejections.ts'
-import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
+import { addCredentialEntry, passkeyImportEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { listCredentials, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
@@ -31,9 +32,18 @@ const MAX_URL_LENGTH = 300
 const ANNOUNCE_PACKET = new Uint8Array(98)
 const NOW_UNIX_SECONDS = 1_800_000_000
 const TOKEN = `skep_${'a1-_'.repeat(10)}xyz`
+const IMPORTED_PASSKEY = '0123456789abcdef'.repeat(2)
+const PASSKEY_CSV = `name,passkey\r\n"a, ""b""",${IMPORTED_PASSKEY}\nc , 12345678\n`
+const PASSKEY_URL_FORMS = [
+  '/announce?t=KEY',
+  '/t/KEY/announce',
+  '/KEY/announce',
+  '/announce/KEY',
+  '/announce.php?passkey=KEY',
+]
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 
-/** Builds the state of a cluster that requires passkeys, with eight passkeys and one client key. */
+/** Builds the state of a cluster that requires passkeys, with nine passkeys and one client key. */
 function createClusterState(): {
   store: Store
   passkeys: string[]
@@ -70,6 +80,12 @@ function createClusterState(): {
   const passkeys = listCredentials(store, 'passkey').map(({ number }) =>
     encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds: 0, infoHash: null }),
   )
+  const hashes = hash('blake2s256', IMPORTED_PASSKEY, 'base64')
+  log.apply(
+    passkeyImportEntry({ do: 'stage', id: 1, isFirst: true, names: ['i'], hashes, createdAtSeconds: 1 }),
+  )
+  log.apply(passkeyImportEntry({ do: 'commit', id: 1 }))
+  passkeys.push(IMPORTED_PASSKEY)
   const { number } = listCredentials(store, 'key')[0]!
   return {
     store,
@@ -77,6 +93,19 @@ function createClusterState(): {
     key: { name: 'k', number, secret: deriveClientKeySecret(clientKeySecret!, number) },
   }
 }
+
+const passkeyCsvTarget = (): FuzzTarget =>
+  defineTarget('passkey CSV files', (random, keep) => {
+    const text = mutateText(random, PASSKEY_CSV, MAX_URL_LENGTH)
+    keep(text)
+    const lines = text.split('\n')
+    for (const row of parsePasskeyCsv(text))
+      if (
+        'passkey' in row &&
+        !(/^[\w-]{8,64}$/.test(row.passkey) && lines[row.line - 1]!.includes(row.passkey))
+      )
+        throw new Error('a row has an invalid passkey or the wrong line number')
+  })
 
 export function credentialTargets(): FuzzTarget[] {
   const { store, passkeys, key } = createClusterState()
@@ -88,7 +117,7 @@ export function credentialTargets(): FuzzTarget[] {
   const admits = (): boolean => gate.authenticate(shown, words, 0) === AUTH_ACCEPTED
   const byUdp = signedUrlData(key, ANNOUNCE_PACKET, '/announce', hmac)
   const url = (random: Random): string =>
-    random.pick([`/announce?t=${random.pick(passkeys)}`, `/t/${random.pick(passkeys)}/announce`, byUdp])
+    random.pick([...PASSKEY_URL_FORMS.map((form) => form.replace('KEY', random.pick(passkeys))), byUdp])
   return [
     defineTarget('passkeys in URL data', (random, keep) => {
       const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), MAX_URL_LENGTH)
@@ -98,6 +127,7 @@ export function credentialTargets(): FuzzTarget[] {
       const good = [...passkeys, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
       if (admits() && !good) throw new Error('a request without a valid passkey was accepted')
     }),
+    passkeyCsvTarget(),
     defineTarget('signed queries', (random, keep) => {
       const nonce = String(random.nextUint32()).padStart(16, 'n')
       const signed = signedTarget(key, '/announce?port=1', {

@@ -11,6 +11,7 @@ import { freePorts } from '@skep/testing/harness/ports.ts'
 import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { PeerPopulation } from '../../generator/model.ts'
+import type { LoadSockets } from '../../generator/sockets.ts'
 import { trackerFlagsForCheckout } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 
@@ -29,6 +30,8 @@ export type RunningServer = {
   readonly httpPort: number
   readonly server: Program
   readonly dataDir: string
+  /** Adapts the generator's sockets to this server, for example to add passkeys to the announces. */
+  readonly wrapSockets?: (sockets: LoadSockets) => LoadSockets
 }
 
 export type StartOptions = {
@@ -75,13 +78,13 @@ const startServerProcess = async (
 }
 
 /** Returns the tracker of the Skep checkout at `root`, run with the given Node.js binary. */
-const skepServerAt = (name: string, root: string, node: string): BenchServer => ({
+export const skepServerAt = (name: string, root: string, node: string, controlPort = 0): BenchServer => ({
   name,
   start: (folder, options) =>
     startServerProcess(name, folder, options, (port, httpPort, dataDir) => [
       node,
       ...[join(root, 'skep.ts'), 'tracker', '--host', '127.0.0.1', '--udp-port', String(port)],
-      ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
+      ...['--http-port', String(httpPort), '--control-port', String(controlPort), '--replica-port', '0'],
       ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workerCount)],
       ...['--peer-details', options.storePeerDetails ? 'on' : 'off', '--memory', options.skepMaxTableSize],
       ...trackerFlagsForCheckout(root, {

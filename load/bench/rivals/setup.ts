@@ -137,7 +137,7 @@ export async function openServerSet(
       model,
       peersPerEchoResponse: Math.round(expected),
     })
-    const generator = await openGenerator(running.port, model, lists)
+    const generator = await openGenerator(running, model, lists)
     const server = await loadAndVerify(running, generator, expected, numwant, options)
     servers.push(server)
     if (server.failureReason !== undefined) await running.server.stop()
@@ -147,7 +147,7 @@ export async function openServerSet(
 }
 
 async function openGenerator(
-  port: number,
+  { port, wrapSockets }: RunningServer,
   model: PeerPopulation,
   peerIndexesBySocket: Uint32Array[],
 ): Promise<Generator> {
@@ -157,7 +157,7 @@ async function openGenerator(
     engine: 'auto',
     maxResponseBytes: MAX_RESPONSE_BYTES,
   })
-  return new Generator(sockets, model, {
+  return new Generator(wrapSockets?.(sockets) ?? sockets, model, {
     sourceLayout,
     family: 4,
     sourceAddressBytes,

@@ -48,6 +48,9 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   // GetPasskey needs the operator role and is audited, because it returns the secret passkey.
   getPasskey: auditedRule('operator'),
   addPasskey: auditedRule('operator'),
+  importPasskeys: auditedRule('operator'),
+  // Staged rows have no effect until the audited ImportPasskeys call.
+  stagePasskeys: unauditedRule('operator'),
   revokePasskey: auditedRule('operator'),
   rotatePasskeyKey: auditedRule('operator'),
   addKey: auditedRule('operator'),

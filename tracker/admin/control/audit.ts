@@ -1,5 +1,6 @@
 // Audit log for the control API: who changed what, when and from where. Each audited call adds a line to the
-// event log and to standard output. Only requests are logged, because secrets appear only in responses.
+// event log and to standard output. Only requests are logged, without the passkeys of an import. All other
+// secrets appear only in responses.
 
 import type { DescMessage, Message } from '@bufbuild/protobuf'
 import { isReflectMessage, reflect } from '@bufbuild/protobuf/reflect'
@@ -87,7 +88,7 @@ const snakeCaseErrorCode = (error: unknown): string =>
 function formatPopulatedFields(schema: DescMessage, message: Message): string {
   const reflected = reflect(schema, message)
   return schema.fields
-    .filter((field) => reflected.isSet(field))
+    .filter((field) => reflected.isSet(field) && field.name !== 'passkey')
     .map((field) => {
       const value = reflected.get(field)
       const formatValue = (item: unknown): string =>

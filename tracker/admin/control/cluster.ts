@@ -14,6 +14,8 @@ import {
 import type { OverridableConfig } from '../../config/overrides.ts'
 import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
+import type { Caller } from '../auth/roles.ts'
+import { CALLER_CONTEXT_KEY } from './audit.ts'
 import type { ClusterStateEditor } from './changes.ts'
 import { credentialHandlers } from './credential-handlers.ts'
 import { assertChangeSucceeded } from './errors.ts'
@@ -32,7 +34,9 @@ export type JoinedReplicaOperations = {
   /** Takes a snapshot. Resolves with its index once it is on disk. */
   takeSnapshot(): Promise<number>
   /** Streams a backup of the current state in the portable file format. */
-  streamBackup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncIterable<Uint8Array> }>
+  streamBackup(
+    includeCredentials: boolean,
+  ): Promise<{ readonly totalBytes: number; readonly chunks: AsyncIterable<Uint8Array> }>
 }
 
 /** Operations available on any replica. */
@@ -133,11 +137,8 @@ export const clusterServiceRoutes =
       ...membershipHandlers(() => requireMember().members),
       ...credentialHandlers(() => requireMember().stateEditor.credentials),
       snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().takeSnapshot()) }),
-      async *saveSnapshot() {
-        const { totalBytes, chunks } = await requireMember().streamBackup()
-        for await (const chunk of chunks)
-          yield { chunk: chunk as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
-      },
+      saveSnapshot: ({ includeCredentials }, { values }) =>
+        backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),
       async restoreSwarms(requests) {
         const { stateEditor } = requireMember()
         assertChangeSucceeded(await stateEditor.restoreBackup(requests))
@@ -147,6 +148,24 @@ export const clusterServiceRoutes =
       ...replicaStartStopHandlers(replica, requireMember),
     })
   }
+
+/**
+ * Yields a backup file in pieces. Only an admin may include credentials, because they include admin tokens.
+ */
+async function* backupMessages(
+  member: JoinedReplicaOperations,
+  includeCredentials: boolean,
+  { name, role }: Caller,
+) {
+  if (includeCredentials && role !== 'admin')
+    throw new ConnectError(
+      `a backup with credentials requires the admin role, but token "${name}" has the ${role} role`,
+      Code.PermissionDenied,
+    )
+  const { totalBytes, chunks } = await member.streamBackup(includeCredentials)
+  for await (const chunk of chunks)
+    yield { chunk: chunk as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
+}
 
 /** Returns the handlers that drain, stop, reconfigure and start this replica. */
 function replicaStartStopHandlers(

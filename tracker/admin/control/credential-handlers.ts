@@ -19,6 +19,8 @@ type CredentialHandlers = Pick<
   ServiceImpl<typeof Cluster>,
   | 'listPasskeys'
   | 'getPasskey'
+  | 'stagePasskeys'
+  | 'importPasskeys'
   | 'addPasskey'
   | 'revokePasskey'
   | 'rotatePasskeyKey'
@@ -45,32 +47,21 @@ export function credentialHandlers(cluster: () => CredentialManager): Credential
     assertChangeSucceeded(await cluster().revoke(kind, name))
     return {}
   }
-  const page = (
-    kind: 'passkey' | 'key',
-    { pageSize, pageToken }: { pageSize: number; pageToken: string },
-  ) => {
-    if (!/^\d{0,5}$/.test(pageToken))
-      throw new ConnectError(
-        'page_token must be the next_page_token of the previous page',
-        Code.InvalidArgument,
-      )
-    const { credentials, nextPageSlot } = cluster().readPage(kind, Number(pageToken), pageSize || undefined)
-    return { found: credentials, nextPageToken: nextPageSlot === 0 ? '' : String(nextPageSlot) }
-  }
   return {
     listPasskeys(request) {
-      const { found, nextPageToken } = page('passkey', request)
+      const { found, nextPageToken } = readPage(cluster(), 'passkey', request)
       return { passkeys: found.map(toPasskeyProto), nextPageToken }
     },
-    getPasskey({ name }) {
-      const passkey = cluster().findByName('passkey', name)
-      if (passkey === null) throw new ConnectError(notFoundFailure('passkey', name).reason, Code.NotFound)
-      const text = cluster().secretOf(passkey)
-      if (text !== null) return { passkey: toPasskeyProto(passkey), text }
-      throw new ConnectError(
-        'this cluster was restored from a backup and has no passkey signing key yet; create one with skep ctl passkeys rotate',
-        Code.FailedPrecondition,
-      )
+    getPasskey: ({ name }) => getPasskeyWithText(cluster(), name),
+    async stagePasskeys({ importId, rows }) {
+      const progress = await cluster().importPasskeys({ importId, rows, isLast: false })
+      assertChangeSucceeded(progress)
+      return { importId: progress.importId }
+    },
+    async importPasskeys({ importId, rows }) {
+      const progress = await cluster().importPasskeys({ importId, rows, isLast: true })
+      assertChangeSucceeded(progress)
+      return { importedCount: progress.stagedRows }
     },
     async addPasskey({ name, infoHash, lifetimeSeconds, maxPeers }) {
       const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
@@ -85,7 +76,7 @@ export function credentialHandlers(cluster: () => CredentialManager): Credential
       return { generation: cluster().passkeySigningKeyGeneration }
     },
     listKeys(request) {
-      const { found, nextPageToken } = page('key', request)
+      const { found, nextPageToken } = readPage(cluster(), 'key', request)
       return { keys: found.map(toClientKeyProto), nextPageToken }
     },
     async addKey({ name, lifetimeSeconds }) {
@@ -110,6 +101,35 @@ export function credentialHandlers(cluster: () => CredentialManager): Credential
   }
 }
 
+function readPage(
+  credentials: CredentialManager,
+  kind: 'passkey' | 'key',
+  { pageSize, pageToken }: { pageSize: number; pageToken: string },
+) {
+  if (!/^\d{0,7}$/.test(pageToken))
+    throw new ConnectError(
+      'page_token must be the next_page_token of the previous page',
+      Code.InvalidArgument,
+    )
+  const { credentials: found, nextPageSlot } = credentials.readPage(
+    kind,
+    Number(pageToken),
+    pageSize || undefined,
+  )
+  return { found, nextPageToken: nextPageSlot === 0 ? '' : String(nextPageSlot) }
+}
+
+function getPasskeyWithText(credentials: CredentialManager, name: string) {
+  const passkey = credentials.findByName('passkey', name)
+  if (passkey === null) throw new ConnectError(notFoundFailure('passkey', name).reason, Code.NotFound)
+  const text = passkey.isImported ? '' : credentials.secretOf(passkey)
+  if (text !== null) return { passkey: toPasskeyProto(passkey), text }
+  throw new ConnectError(
+    'this cluster was restored from a backup and has no passkey signing key yet; create one with skep ctl passkeys rotate',
+    Code.FailedPrecondition,
+  )
+}
+
 const nameAndTimestampProtoFields = ({
   name,
   expirySeconds,
@@ -127,6 +147,7 @@ const toPasskeyProto = (passkey: Credential): MessageInitShape<typeof PasskeySch
   ...nameAndTimestampProtoFields(passkey),
   ...lastSeenProtoField(passkey),
   infoHash: new Uint8Array(passkey.infoHash ?? []),
+  imported: passkey.isImported,
   maxPeers: passkey.maxPeers,
   peers: passkey.peers,
   uploadedBytes: BigInt(passkey.uploadedBytes),

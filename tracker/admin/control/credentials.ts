@@ -1,5 +1,5 @@
-// Creates and revokes passkeys, client keys and tokens through the Raft log, and reads them from the swarm
-// table. Issued secrets are not stored. Passkeys and client keys are derived from the cluster's keys on
+// Creates, imports and revokes passkeys, client keys and tokens through the Raft log, and reads them from the
+// swarm table. Issued secrets are not stored. Passkeys and client keys are derived from the cluster's keys on
 // demand, and a token is returned only once.
 
 import { randomBytes } from 'node:crypto'
@@ -13,9 +13,11 @@ import {
   validateCredential,
 } from '../../swarm/credentials/credential-entry.ts'
 import {
+  CREDENTIAL_KINDS,
   CREDENTIALS_MIN_VERSION,
   type Credential,
   type CredentialKind,
+  CredentialLookup,
   type CredentialPage,
   credentialsRevision,
   findCredentialByName,
@@ -23,10 +25,12 @@ import {
   readCredentialPage,
   readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
-import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
+import { credentialCapacityOf } from '../../swarm/credentials/record-writer.ts'
+import { PRIVATE_SITE_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
+import { type ImportBatch, type ImportProgress, importPasskeyBatch } from './passkey-import.ts'
 
 export type AddCredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
   /** 0 means that the credential never expires. */
@@ -116,7 +120,7 @@ export class CredentialManager {
   }
 
   add({ lifetimeSeconds, ...fields }: AddCredentialRequest): Promise<AddedCredential | AdminChangeFailure> {
-    const { runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
+    const { store, runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
     const request = { ...fields, name: normalizeName(fields.name) }
     return runExclusively(async () => {
       const { kind, name } = request
@@ -137,6 +141,11 @@ export class CredentialManager {
           : validateCredential(candidate)
       if (problem !== null) return { kind: 'invalid', reason: problem }
       if (this.findByName(kind, name) !== null) return nameTakenFailure(kind, name)
+      if (new CredentialLookup(store).loadByName(CREDENTIAL_KINDS.indexOf(kind), name))
+        return {
+          kind: 'conflict',
+          reason: `an unfinished import has a ${kind} named ${name}; try again later`,
+        }
       if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
         return { kind: 'full', reason: `the limit of ${MAX_TOKENS} tokens is reached; revoke unused tokens` }
       const proposalId = randomBytes(4).readUInt32LE()
@@ -153,13 +162,23 @@ export class CredentialManager {
       if (credential === null)
         return {
           kind: 'full',
-          reason: `the limit of ${MAX_CREDENTIALS} credentials is reached; revoke unused credentials`,
+          reason: `the limit of ${credentialCapacityOf(store)} credentials is reached; revoke unused credentials`,
         }
       if (credential.proposalId !== proposalId) return nameTakenFailure(kind, name)
       // `secretOf` cannot return null here: adding a credential also creates the keys that secrets derive
       // from.
       return { kind: 'done', credential, secretText: token === '' ? this.secretOf(credential)! : token }
     })
+  }
+
+  /** Stages a batch of existing passkeys. The last batch of an import makes all of them valid. */
+  importPasskeys(batch: ImportBatch): Promise<ImportProgress | AdminChangeFailure> {
+    const { store, runExclusively, commitEntry, nowMs = Date.now } = this.dependencies
+    return runExclusively(
+      async () =>
+        this.failureIfClusterVersionTooLow(PRIVATE_SITE_MIN_VERSION) ??
+        (await importPasskeyBatch(store, commitEntry, batch, Math.floor(nowMs() / 1000))),
+    )
   }
 
   revoke(kind: CredentialKind, name: string): Promise<AdminChangeResult> {
@@ -189,9 +208,9 @@ export class CredentialManager {
     return readSigningKeys(this.dependencies.store).generation
   }
 
-  private failureIfClusterVersionTooLow(): AdminChangeFailure | null {
+  private failureIfClusterVersionTooLow(minVersion = CREDENTIALS_MIN_VERSION): AdminChangeFailure | null {
     const { clusterVersion } = this.dependencies.store
-    return clusterVersion >= CREDENTIALS_MIN_VERSION
+    return clusterVersion >= minVersion
       ? null
       : { kind: 'refused', reason: clusterVersionTooLowMessage(clusterVersion) }
   }

@@ -6,6 +6,7 @@ import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ACTION_RATE_LIMITED } from '../../ratelimit/top-talkers.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -34,7 +35,7 @@ type FixtureOptions = {
 
 export async function startControlApiFixture(
   t: TestContext,
-  { clusterVersion = 4, status = {}, isLeader = true }: FixtureOptions = {},
+  { clusterVersion = MAX_CLUSTER_VERSION, status = {}, isLeader = true }: FixtureOptions = {},
 ) {
   const limits = tableLimitsForMemory(16 * 1024 * 1024, false)
   const store = new Store(allocateTableBuffers(limits, true))

@@ -1,8 +1,9 @@
 // Implements `skep ctl passkeys`, which manages passkeys: personal announce URLs that work with unmodified
 // clients. It lists them with their usage, and adds, shows, revokes and rotates them. The cluster generates
-// the passkeys.
+// the passkeys, unless they are imported (common/passkey-import.ts).
 
 import { UsageError } from '@skep/cli/command.ts'
+import { FAILURE } from '@skep/cli/exit-codes.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
@@ -17,11 +18,12 @@ import {
   parseLifetimeSeconds,
   unixSecondsToIsoTime,
 } from './common/lifetime.ts'
-import { fetchAllPasskeys } from './common/pagination.ts'
+import { fetchAllPasskeys, fetchFirstPasskeys } from './common/pagination.ts'
+import { importPasskeys } from './common/passkey-import.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { addClosestNameToNotFoundError } from './common/suggestions.ts'
 
-const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
+const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'import', 'show', 'revoke', 'rotate'] as const
 const PASSKEY_SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 
 export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
@@ -29,8 +31,15 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
     name: 'passkeys',
     helpSummary: 'Manage passkeys, the personal announce URLs of a private tracker.',
     positionalArgs: [
-      ['[action]', 'list, add NAME, show NAME, revoke NAME or rotate (replace the signing key)', 'list'],
-      ['[name]', 'name of the user, at most 32 bytes'],
+      [
+        '[action]',
+        'list, add NAME, import FILE, show NAME, revoke NAME or rotate (replace the signing key)',
+        'list',
+      ],
+      [
+        '[name]',
+        'name of the user, at most 32 bytes; for import, a CSV file with name,passkey rows, or - for standard input',
+      ],
     ],
     options: [
       ['--info-hash <hash>', 'For add: limit the passkey to one torrent (hex, base32 or magnet link).'],
@@ -40,6 +49,7 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
     ],
     examples: [
       ['skep ctl passkeys add ada --expires 30d', 'print new announce URLs for ada'],
+      ['skep ctl passkeys import users.csv', "keep another tracker's passkeys valid"],
       ['skep ctl settings set passkeys=required', 'reject clients without a passkey'],
       ['skep ctl passkeys --sort ratio', 'list the lowest share ratios first'],
       ['skep ctl passkeys revoke ada', 'reject the passkey on all replicas'],
@@ -48,18 +58,21 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
+async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<number | undefined> {
   if (!(PASSKEYS_SUBCOMMAND_ACTIONS as readonly string[]).includes(action))
     throw new UsageError(
-      `passkeys ${action}: expected list, add, show, revoke or rotate${formatSuggestion(action, PASSKEYS_SUBCOMMAND_ACTIONS)}`,
+      `passkeys ${action}: expected list, add, import, show, revoke or rotate${formatSuggestion(action, PASSKEYS_SUBCOMMAND_ACTIONS)}`,
     )
   const takesNoName = action === 'list' || action === 'rotate'
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
-  if (!takesNoName && name === undefined) throw new UsageError(`passkeys ${action} needs a user name`)
+  if (!takesNoName && name === undefined)
+    throw new UsageError(`passkeys ${action} needs ${action === 'import' ? 'a CSV file' : 'a user name'}`)
+  if (action === 'import') return await importPasskeys(context, name!)
   if (action === 'list') await listPasskeys(context)
   else if (action === 'rotate') await rotatePasskeySigningKey(context)
   else if (action === 'revoke') await revokePasskey(context, name!)
-  else await printPasskeyUrls(context, name!, action === 'add')
+  else return await printPasskeyUrls(context, name!, action === 'add')
+  return
 }
 
 async function listPasskeys({ client, wantsJson, options, print, printToStderr }: CtlContext): Promise<void> {
@@ -81,8 +94,9 @@ const shareRatioOf = ({ uploadedBytes, downloadedBytes }: Passkey): number =>
 
 const secondsSinceSeen = ({ seenSecondsAgo }: Passkey): number =>
   Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
+let nameCollator: Intl.Collator | undefined
 const compareByName = (a: Passkey, b: Passkey): number =>
-  a.name.localeCompare(b.name, 'en', { numeric: true })
+  (nameCollator ??= new Intl.Collator('en', { numeric: true })).compare(a.name, b.name)
 
 /** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
 const PASSKEY_COMPARATORS: Readonly<
@@ -114,6 +128,7 @@ const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
 const passkeyJson = (passkey: Passkey): object => ({
   name: passkey.name,
+  imported: passkey.imported,
   infoHash: passkey.infoHash.length === 0 ? null : toHex(passkey.infoHash),
   expiresAt: unixSecondsToIsoTime(passkey.expiresAt),
   createdAt: unixSecondsToIsoTime(passkey.createdAt),
@@ -126,11 +141,21 @@ const passkeyJson = (passkey: Passkey): object => ({
 })
 
 /** Prints the announce URLs of a new or existing passkey. */
-async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolean): Promise<void> {
+async function printPasskeyUrls(
+  context: CtlContext,
+  name: string,
+  isNew: boolean,
+): Promise<number | undefined> {
   const { client, wantsJson, options, print, printToStderr } = context
   const { passkey, text } = isNew
     ? await client.addPasskey(addPasskeyRequestOf(name, options))
     : await fetchPasskey(context, name)
+  if (passkey?.imported === true) {
+    printToStderr(
+      `the passkey of ${sanitizeForTerminal(name)} was imported and is stored hashed, so its URLs cannot be shown; to issue a new one, revoke it and add the name again`,
+    )
+    return FAILURE
+  }
   const status = await client.status({})
   const endpoints = memberAnnounceEndpoints(status.raft, announcePortsOf(status))
   // A standalone replica has no advertised address, so fall back to loopback.
@@ -154,6 +179,7 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
   )
   if (status.passkeys === PasskeyMode.OFF)
     printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
+  return
 }
 
 /**
@@ -165,7 +191,7 @@ const addPasskeyToAnnounceUrl = (url: string, passkey: string): string =>
 
 async function fetchPasskey({ client }: CtlContext, name: string) {
   return await client.getPasskey({ name }).catch(async (error: unknown) => {
-    throw await addClosestNameToNotFoundError(error, name, () => fetchAllPasskeys(client))
+    throw await addClosestNameToNotFoundError(error, name, () => fetchFirstPasskeys(client))
   })
 }
 
@@ -187,7 +213,7 @@ function addPasskeyRequestOf(name: string, options: CtlContext['options']) {
 
 async function revokePasskey({ client, wantsJson, print }: CtlContext, name: string): Promise<void> {
   await client.revokePasskey({ name }).catch(async (error: unknown) => {
-    throw await addClosestNameToNotFoundError(error, name, () => fetchAllPasskeys(client))
+    throw await addClosestNameToNotFoundError(error, name, () => fetchFirstPasskeys(client))
   })
   print(
     wantsJson
@@ -208,6 +234,6 @@ async function rotatePasskeySigningKey({
   )
   printToStderr(
     'URLs signed with the previous key stay valid until the next rotation, and older URLs are now invalid; ' +
-      'print the new URLs with skep ctl passkeys show NAME',
+      'print the new URLs with skep ctl passkeys show NAME. Imported passkeys are not affected.',
   )
 }

@@ -21,6 +21,7 @@ import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import {
   BackupDamaged,
   type BackupHeader,
+  NO_CREDENTIALS_WARNING,
   readFileAsStream,
   restoreBackup,
   snapshotChunksInBackup,
@@ -44,6 +45,9 @@ import type { CtlContext } from './common/subcommand.ts'
 const FREE_DISK_TO_BACKUP_SIZE_RATIO = 3
 /** Maximum number of torrents for which the restore preview lists the peers that would be removed. */
 const MAX_TORRENTS_IN_PREVIEW = 10
+const CREDENTIALS_NOT_RESTORED_WARNING =
+  'warning: a running cluster keeps its own passkeys, client keys and tokens, and all others are invalid in it; ' +
+  'to move credentials, restore a backup from --with-credentials into an empty --data-dir'
 
 /** Verifies a backup file and returns its header. On failure, prints the reason and returns an exit code. */
 export async function verifyBackupOrGetExitCode(
@@ -69,14 +73,14 @@ export async function runRestore(context: CtlContext, file: string): Promise<num
   const header = await verifyBackupOrGetExitCode(file, printToStderr)
   if (typeof header === 'number') return header
   const running = options.dryRun === true || options.yesReplace !== undefined
-  if (running) return await restoreIntoRunningCluster(context, file, await client.status({}))
-  if (isEmptyOrMissing(resolvedConfig.config.dataDir)) return await restoreAsNewCluster(context, file)
+  if (running) return await restoreIntoRunningCluster(context, file, header, await client.status({}))
+  if (isEmptyOrMissing(resolvedConfig.config.dataDir)) return await restoreAsNewCluster(context, file, header)
   // A non-empty data directory may hold just the key of a running cluster, as with `skep start --replicas`.
   // If no replica responds, restore into the directory, which fails with an explanation if it has data.
   const status = await client.status({}).catch(() => null)
   return status === null
-    ? await restoreAsNewCluster(context, file)
-    : await restoreIntoRunningCluster(context, file, status)
+    ? await restoreAsNewCluster(context, file, header)
+    : await restoreIntoRunningCluster(context, file, header, status)
 }
 
 const isEmptyOrMissing = (folder: string): boolean => !existsSync(folder) || readdirSync(folder).length === 0
@@ -84,6 +88,7 @@ const isEmptyOrMissing = (folder: string): boolean => !existsSync(folder) || rea
 async function restoreIntoRunningCluster(
   context: CtlContext,
   file: string,
+  header: BackupHeader,
   status: StatusResponse,
 ): Promise<number | undefined> {
   const { client, options, wantsJson, print, printToStderr } = context
@@ -93,13 +98,9 @@ async function restoreIntoRunningCluster(
     printToStderr(`${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`)
     return USAGE
   }
-  // A backup omits the hash key of its swarm table, so rehash the table with a known key to make lookups
-  // possible.
-  const next = rehashTable(await loadTableFromChunks(snapshotChunksInBackup(readFileAsStream(file))), {
-    clusterVersion: 1,
-    seed: 1,
-    key: [0, 0, 0, 0],
-  })
+  if (header.hasCredentials || header.clusterId !== raft?.clusterId)
+    printToStderr(CREDENTIALS_NOT_RESTORED_WARNING)
+  const next = await loadBackupTable(file)
   const difference = computeRestoreDifference(
     await loadTableFromChunks(snapshotChunksInBackup(backupChunksOf(client.saveSnapshot({})))),
     next,
@@ -143,6 +144,12 @@ async function restoreIntoRunningCluster(
   return
 }
 
+/** Loads a backup's table. A backup omits the hash key, so lookups need a table rehashed with a known one. */
+async function loadBackupTable(file: string): Promise<Store> {
+  const table = await loadTableFromChunks(snapshotChunksInBackup(readFileAsStream(file)))
+  return rehashTable(table, { clusterVersion: 1, seed: 1, key: [0, 0, 0, 0] })
+}
+
 async function* restoreRequestsOf(store: Store, replaceClusterId: string) {
   let chunkCount = 0
   for (const chunk of restoreChunksOf(store)) {
@@ -170,10 +177,12 @@ function describeRestoreDifference({ removed, added, kept, torrents, examples }:
 async function restoreAsNewCluster(
   { resolvedConfig, wantsJson, print, printToStderr }: CtlContext,
   file: string,
+  { hasCredentials }: BackupHeader,
 ): Promise<number | undefined> {
   const { config } = resolvedConfig
   try {
     const done = await writeDataDirFromBackup(config, file)
+    if (!hasCredentials) printToStderr(`warning: ${NO_CREDENTIALS_WARNING}`)
     if (wantsJson) print(JSON.stringify(done, null, 2))
     else {
       print(`Created cluster ${done.clusterId} in ${config.dataDir} from ${file}.`)

@@ -15,7 +15,7 @@ import { settingToProtoValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
 import { formatProtoJson, formatSettingsTable } from './common/format.ts'
-import { fetchAllClientKeys, fetchAllPasskeys } from './common/pagination.ts'
+import { fetchAllClientKeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
@@ -62,13 +62,13 @@ async function runSettings(
       : await client.changeSettings(parseSettings(args, printToStderr))
   print(wantsJson ? formatProtoJson('settings', current!) : formatSettingsTable(current!))
   if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
-  const passkeys = await fetchAllPasskeys(client)
+  const { passkeys, nextPageToken } = await client.listPasskeys({})
   const keys = await fetchAllClientKeys(client)
   printToStderr(
     passkeys.length === 0
       ? `no passkeys exist yet, so the tracker serves only ${formatCount(keys.length, 'agent')} with a client key; ` +
           'create a passkey with skep ctl passkeys add NAME'
-      : `clients without a passkey or client key are now rejected; the cluster has ${formatCount(passkeys.length, 'passkey')} and ${formatCount(keys.length, 'client key')}`,
+      : `clients without a passkey or client key are now rejected; the cluster has ${nextPageToken === '' ? '' : 'more than '}${formatCount(passkeys.length, 'passkey')} and ${formatCount(keys.length, 'client key')}`,
   )
 }
 

@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
-import { IO } from '@skep/cli/exit-codes.ts'
+import { FAILURE, IO } from '@skep/cli/exit-codes.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import {
@@ -33,6 +33,10 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
       ],
     ],
     options: [
+      [
+        '--with-credentials',
+        'For save: keep passkeys, client keys and tokens valid after a restore. Keep such a file secret.',
+      ],
       ['--dry-run', 'For restore: only report what would be replaced.'],
       [
         '--yes-replace <id>',
@@ -75,12 +79,13 @@ async function takeSnapshot({ client, wantsJson, print }: CtlContext): Promise<u
 }
 
 async function saveBackup(
-  { client, wantsJson, print, printToStderr }: CtlContext,
+  { client, options, wantsJson, print, printToStderr }: CtlContext,
   file: string,
 ): Promise<number | undefined> {
+  const includeCredentials = options.withCredentials === true
   const bytes = await writeBackup(
     file,
-    rehashBackupWithRandomSeed(backupChunksOf(client.saveSnapshot({}))),
+    rehashBackupWithRandomSeed(backupChunksOf(client.saveSnapshot({ includeCredentials }))),
   ).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
     printToStderr(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
@@ -88,6 +93,12 @@ async function saveBackup(
   })
   if (bytes === null) return IO
   const header = await verifyBackupFile(readFileAsStream(file))
+  if (includeCredentials && !header.hasCredentials) {
+    printToStderr(
+      `${file} was saved without credentials, because the replica runs an older release; upgrade it first`,
+    )
+    return FAILURE
+  }
   print(
     wantsJson
       ? JSON.stringify({ file, ...backupHeaderJson(header), bytes }, null, 2)
@@ -115,10 +126,13 @@ function rehashBackupWithRandomSeed(source: AsyncIterable<Uint8Array>): AsyncIte
 }
 
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
-function describeBackup({ clusterId, index, birth: bootstrap }: BackupHeader, fileBytes: number): string {
+function describeBackup(
+  { clusterId, index, birth: bootstrap, hasCredentials }: BackupHeader,
+  fileBytes: number,
+): string {
   const { limits } = bootstrap as BootstrapRecord
   const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * UNITS_PER_PAGE, 'IPv4 peer')}`
-  return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
+  return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials`
 }
 
 /** Returns a backup's header for `--json`. The file stores the bootstrap record under the key `birth`. */

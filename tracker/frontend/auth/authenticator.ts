@@ -1,23 +1,26 @@
 // Authenticates requests when passkeys are enabled (the `passkeys` setting). Each thread has one
-// authenticator, which all its front ends use. Checking a passkey takes one lookup in the replicated table
-// and one comparison: its MAC is cached per thread until any credential changes. Valid and invalid passkeys
-// take the same time to check.
+// authenticator, which all its front ends use. Checking a passkey that Skep issued takes one lookup in the
+// replicated table and one comparison, because its MAC is cached per thread until the signing key is rotated.
+// An imported passkey is hashed and looked up by its hash. In both cases, the time does not reveal how much
+// of a passkey is correct.
 
 import { randomFillSync } from 'node:crypto'
 import {
   CredentialLookup,
-  credentialsRevision,
+  committedImportCount,
   KIND_PASSKEY as PASSKEY_RECORD,
   PASSKEYS_REQUIRED,
   passkeyMode,
   readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
+import { hashPasskeyWords, PASSKEY_HASH_WORDS } from '../../swarm/credentials/passkey-hash.ts'
 import {
   CHANGE_KIND_MASK,
   CHANGE_PASSKEY_OFFSET,
   HAS_PASSKEY_FLAG,
   KIND_REMOVE_PEER,
 } from '../../swarm/table/change.ts'
+import { CTRL_SIGNING_KEY_GENERATION_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
 import { CREDENTIAL_KIND_PASSKEY, NO_CREDENTIAL, type PresentedCredential } from './presented-credential.ts'
@@ -30,10 +33,8 @@ import {
 } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
-/** Number of slots in the credential table. The low 16 bits of a credential's number select its slot. */
-const CREDENTIAL_TABLE_SLOTS = 0x10000
 /**
- * 32-bit words per entry of the passkey MAC cache: 1 for the credential table's revision, 1 for the
+ * 32-bit words per entry of the passkey MAC cache: 1 for the signing key's generation, 1 for the
  * credential number, 4 for the MAC under the current signing key and 4 under the previous one.
  */
 const MAC_CACHE_ENTRY_WORDS = 10
@@ -47,10 +48,11 @@ export class Authenticator {
   private readonly credentialLookup: CredentialLookup
   private readonly signatureVerifier: SignatureVerifier
   /**
-   * Cache of the expected MAC of each passkey, allocated on first use. One extra entry holds random MACs, so
-   * that checking an unknown passkey takes as long as checking a known one.
+   * Cache of the expected MAC of each passkey by table slot, which grows as needed. The first entry holds
+   * random MACs, so that checking an unknown passkey takes as long as checking a known one.
    */
-  private expectedPasskeyMacCache = new Int32Array(0)
+  private expectedPasskeyMacCache = randomFillSync(new Int32Array(MAC_CACHE_ENTRY_WORDS))
+  private readonly passkeyHash = new Int32Array(PASSKEY_HASH_WORDS)
   private readonly unixTimeMs: () => number
   private cachedUnixSeconds = 0
 
@@ -73,11 +75,6 @@ export class Authenticator {
     return passkeyMode(this.store)
   }
 
-  private allocateMacCache(): void {
-    this.expectedPasskeyMacCache = new Int32Array((CREDENTIAL_TABLE_SLOTS + 1) * MAC_CACHE_ENTRY_WORDS)
-    randomFillSync(this.expectedPasskeyMacCache, CREDENTIAL_TABLE_SLOTS * MAC_CACHE_ENTRY_WORDS)
-  }
-
   /**
    * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns AUTH_ACCEPTED
    * or a rejection code (rejections.ts).
@@ -93,28 +90,45 @@ export class Authenticator {
   }
 
   private checkPasskey(
-    { credentialNumber, mac }: PresentedCredential,
+    credential: PresentedCredential,
     words: Int32Array,
     at: number,
     count: number,
   ): number {
-    if (this.expectedPasskeyMacCache.length === 0) this.allocateMacCache()
-    const { credentialLookup, expectedPasskeyMacCache } = this
-    const found = credentialLookup.loadByNumber(credentialNumber) && credentialLookup.kind === PASSKEY_RECORD
-    const k = found ? this.macCacheOffsetOf(credentialNumber) : CREDENTIAL_TABLE_SLOTS * MAC_CACHE_ENTRY_WORDS
+    const { credentialLookup } = this
+    // An imported passkey can have the format of an issued one by chance.
+    if (!this.loadIssuedPasskey(credential) && !this.loadImportedPasskey(credential))
+      return INVALID_CREDENTIAL
+    if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= this.cachedUnixSeconds)
+      return INVALID_CREDENTIAL
+    if (!credentialLookup.isValidForAllTorrents && !this.passkeyCoversTorrents(words, at, count))
+      return PASSKEY_FOR_OTHER_TORRENT
+    this.lastAdmittedCredentialId = credentialLookup.number
+    return AUTH_ACCEPTED
+  }
+
+  /** Loads a passkey's record into `credentialLookup`. Returns true if this cluster signed the passkey. */
+  private loadIssuedPasskey({ hasIssuedFormat, credentialNumber, mac }: PresentedCredential): boolean {
+    if (!hasIssuedFormat) return false
+    const lookup = this.credentialLookup
+    const found =
+      lookup.loadByNumber(credentialNumber) && lookup.kind === PASSKEY_RECORD && !lookup.isImported
+    const k = found ? this.macCacheOffsetOf(credentialNumber) : 0
+    const { expectedPasskeyMacCache } = this
     let now = 0
     let before = 0
     for (let i = 0; i < 4; i++) {
       now |= expectedPasskeyMacCache[k + 2 + i]! ^ mac[i]!
       before |= expectedPasskeyMacCache[k + 6 + i]! ^ mac[i]!
     }
-    if (now !== 0 && before !== 0) return INVALID_CREDENTIAL
-    if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= this.cachedUnixSeconds)
-      return INVALID_CREDENTIAL
-    if (!credentialLookup.isValidForAllTorrents && !this.passkeyCoversTorrents(words, at, count))
-      return PASSKEY_FOR_OTHER_TORRENT
-    this.lastAdmittedCredentialId = credentialNumber
-    return AUTH_ACCEPTED
+    return (now === 0 || before === 0) && found
+  }
+
+  /** Loads a passkey's record into `credentialLookup`. Returns true if a committed import has the passkey. */
+  private loadImportedPasskey({ passkeyWords, passkeyLength }: PresentedCredential): boolean {
+    if (committedImportCount(this.store) === 0) return false
+    hashPasskeyWords(passkeyWords, passkeyLength, this.passkeyHash)
+    return this.credentialLookup.loadByPasskeyHash(this.passkeyHash) && !this.credentialLookup.isStaged
   }
 
   private passkeyCoversTorrents(words: Int32Array, at: number, count: number): boolean {
@@ -129,15 +143,20 @@ export class Authenticator {
    * entry if it is stale.
    */
   private macCacheOffsetOf(passkeyNumber: number): number {
-    const { expectedPasskeyMacCache, store } = this
-    const k = (passkeyNumber % CREDENTIAL_TABLE_SLOTS) * MAC_CACHE_ENTRY_WORDS
-    const revision = credentialsRevision(store)
-    if (expectedPasskeyMacCache[k] !== revision || expectedPasskeyMacCache[k + 1] !== (passkeyNumber | 0))
-      this.computeAndCacheMacs(k, passkeyNumber, revision)
+    const k = (this.credentialLookup.slot + 1) * MAC_CACHE_ENTRY_WORDS
+    if (k >= this.expectedPasskeyMacCache.length) {
+      const larger = new Int32Array(2 * k)
+      larger.set(this.expectedPasskeyMacCache)
+      this.expectedPasskeyMacCache = larger
+    }
+    const cache = this.expectedPasskeyMacCache
+    const generation = this.store.controlWords[CTRL_SIGNING_KEY_GENERATION_OFFSET]
+    if (cache[k] !== generation || cache[k + 1] !== (passkeyNumber | 0))
+      this.computeAndCacheMacs(k, passkeyNumber)
     return k
   }
 
-  private computeAndCacheMacs(k: number, passkeyNumber: number, revision: number): void {
+  private computeAndCacheMacs(k: number, passkeyNumber: number): void {
     const { expectedPasskeyMacCache, credentialLookup } = this
     const { generation, signingKey, previousSigningKey } = readSigningKeys(this.store)
     const { expirySeconds } = credentialLookup
@@ -158,7 +177,7 @@ export class Authenticator {
         expectedPasskeyMacCache.set(new Int32Array(Uint8Array.from(mac).buffer), code)
       }
     }
-    expectedPasskeyMacCache[k] = revision
+    expectedPasskeyMacCache[k] = generation
     expectedPasskeyMacCache[k + 1] = passkeyNumber
   }
 

@@ -52,6 +52,8 @@ test('parses a passkey from the path or query in UDP URL data', () => {
       `/announce?x=1&t=${PASSKEY_TEXT}&key=5`,
     ],
     ...[`?t=${PASSKEY_TEXT}`, `/announce?tt=1&t=${PASSKEY_TEXT}`],
+    ...[`/${PASSKEY_TEXT}/announce`, `/${PASSKEY_TEXT}/announce.php?x=1`, `/announce/${PASSKEY_TEXT}`],
+    ...[`/announce.php?passkey=${PASSKEY_TEXT}`, `/x/announce?passkey=${PASSKEY_TEXT}`],
   ]) {
     const credential = credentialFromUrlData(url)
     assert.deepEqual(
@@ -70,31 +72,26 @@ test('parses a passkey from the path or query in UDP URL data', () => {
     '/announce?key=5',
     `/${PASSKEY_TEXT}`,
     '/t',
+    '/announce/',
+    '/short/announce',
+    `/${PASSKEY_TEXT}/announced`,
   ])
     assert.equal(credentialFromUrlData(url).kind, NO_CREDENTIAL, url)
   for (const url of [
-    ...[
-      '/announce?t=',
-      `/announce?t=${PASSKEY_TEXT}A`,
-      `/announce?t=${PASSKEY_TEXT.slice(1)}`,
-      '/t//announce',
-    ],
-    ...[
-      `/announce?t=${PASSKEY_TEXT.slice(0, 26)}+`,
-      `/t/${PASSKEY_TEXT.slice(0, 26)}`,
-      `/announce?t=é${PASSKEY_TEXT.slice(1)}`,
-    ],
+    ...['/announce?t=', `/announce?t=${'A'.repeat(65)}`, '/announce?passkey=1234567', '/t//announce'],
+    ...[`/announce?t=${PASSKEY_TEXT.slice(0, 26)}+`, `/announce?t=é${PASSKEY_TEXT.slice(1)}`],
   ])
     assert.equal(credentialFromUrlData(url).kind, MALFORMED_CREDENTIAL, url)
 })
 
-test('rejects a passkey whose two padding bits are not zero', () => {
+test('a passkey whose two padding bits are not zero does not count as issued', () => {
   const digits = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
   const last = digits.indexOf(PASSKEY_TEXT.at(-1)!)
   for (const spare of [1, 2, 3])
     assert.equal(
-      credentialFromUrlData(`/announce?t=${PASSKEY_TEXT.slice(0, 26)}${digits[last + spare]}`).kind,
-      MALFORMED_CREDENTIAL,
+      credentialFromUrlData(`/announce?t=${PASSKEY_TEXT.slice(0, 26)}${digits[last + spare]}`)
+        .hasIssuedFormat,
+      false,
     )
 })
 

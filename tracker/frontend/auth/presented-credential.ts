@@ -2,6 +2,7 @@
 // reuses one object, so parsing a passkey allocates nothing. authenticator.ts verifies the result.
 
 import { NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH, signedCallData } from '@skep/wire/crypto/signing.ts'
+import { MAX_PASSKEY_CHARS, MIN_PASSKEY_CHARS } from '../../swarm/credentials/passkey-hash.ts'
 import { MAC_LENGTH_BYTES, PASSKEY_CHARS } from './passkey.ts'
 
 export const NO_CREDENTIAL = 0
@@ -17,9 +18,13 @@ for (const [value, digit] of [
 ].entries())
   BASE64URL_VALUES[digit.charCodeAt(0)] = value
 
-const LETTER_T = 0x74
-const LETTER_K = 0x6b
-const EQUALS = 0x3d
+const asciiBytes = (text: string): Uint8Array => new TextEncoder().encode(text)
+const PASSKEY_PATH_PREFIX = asciiBytes('/t/')
+const ANNOUNCE_SEGMENT = asciiBytes('announce')
+const ANNOUNCE_PHP_SEGMENT = asciiBytes('announce.php')
+const SHORT_PASSKEY_PARAMETER = asciiBytes('t=')
+const PASSKEY_PARAMETER = asciiBytes('passkey=')
+const SIGNATURE_PARAMETER = asciiBytes('k=')
 const AMPERSAND = 0x26
 const QUESTION_MARK = 0x3f
 const SLASH = 0x2f
@@ -28,8 +33,13 @@ const DOT = 0x2e
 /** The credential of the current request. The next request overwrites it. */
 export class PresentedCredential {
   kind = NO_CREDENTIAL
-  /** Number of the credential's record in the replicated table. */
+  /** The record number that a signature or a passkey in Skep's format (passkey.ts) claims. */
   credentialNumber = 0
+  /** True if the passkey has Skep's format. Otherwise it can only be an imported passkey. */
+  hasIssuedFormat = false
+  /** The characters of the passkey, one per byte and padded with zeros, and their number. */
+  readonly passkeyWords = new Int32Array(MAX_PASSKEY_CHARS / 4)
+  passkeyLength = 0
   /** The 16-byte MAC of the passkey or signature, viewed as four 32-bit words. */
   readonly mac = new Int32Array(MAC_LENGTH_BYTES / 4)
   /** The bytes that a signature covers. */
@@ -42,27 +52,40 @@ export class PresentedCredential {
   nonce = ''
   /** The decoded passkey: a 4-byte number followed by the MAC. */
   private readonly decodedPasskey = new Uint8Array(4 + MAC_LENGTH_BYTES)
-  private readonly passkeyCharCodes = new Uint8Array(PASSKEY_CHARS)
+  private readonly passkeyCharCodes = new Uint8Array(this.passkeyWords.buffer)
   private readonly macBytes = new Uint8Array(this.mac.buffer)
 
   clear(): void {
     this.kind = NO_CREDENTIAL
   }
 
-  /** Parses the base64url passkey in text[from..end), a latin1 string. */
+  /** Parses the passkey in text[from..end). */
   parsePasskeyText(text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
-    if (end - from !== PASSKEY_CHARS) return
-    for (let i = 0; i < PASSKEY_CHARS; i++)
-      this.passkeyCharCodes[i] = Math.min(255, text.charCodeAt(from + i))
-    this.parsePasskey(this.passkeyCharCodes, 0, PASSKEY_CHARS)
+    if (!isPasskeyLength(end - from)) return
+    for (let i = 0; i < end - from; i++) this.passkeyCharCodes[i] = Math.min(255, text.charCodeAt(from + i))
+    this.parsePasskey(this.passkeyCharCodes, 0, end - from)
   }
 
   private parsePasskey(codes: Uint8Array, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
-    const { decodedPasskey } = this
-    if (end - from !== PASSKEY_CHARS || !decodeBase64Url(codes, from, decodedPasskey, decodedPasskey.length))
-      return
+    const { decodedPasskey, passkeyCharCodes, passkeyWords } = this
+    const length = end - from
+    if (!isPasskeyLength(length)) return
+    let allDigits = 0
+    for (let i = 0; i < length; i++) {
+      const code = codes[from + i]!
+      passkeyCharCodes[i] = code
+      allDigits |= BASE64URL_VALUES[code]!
+    }
+    if (allDigits < 0) return
+    for (let i = length; (i & 3) !== 0; i++) passkeyCharCodes[i] = 0
+    for (let i = (length + 3) >> 2; i < passkeyWords.length; i++) passkeyWords[i] = 0
+    this.kind = CREDENTIAL_KIND_PASSKEY
+    this.passkeyLength = length
+    this.hasIssuedFormat =
+      length === PASSKEY_CHARS && decodeBase64Url(codes, from, decodedPasskey, decodedPasskey.length)
+    if (!this.hasIssuedFormat) return
     this.credentialNumber =
       ((decodedPasskey[0]! << 24) |
         (decodedPasskey[1]! << 16) |
@@ -70,36 +93,49 @@ export class PresentedCredential {
         decodedPasskey[3]!) >>>
       0
     for (let i = 0; i < MAC_LENGTH_BYTES; i++) this.macBytes[i] = decodedPasskey[4 + i]!
-    this.kind = CREDENTIAL_KIND_PASSKEY
   }
 
   /**
-   * Parses BEP 41 URL data (path and query) in url[0..end). Accepts `/t/PASSKEY/...`, `?t=PASSKEY` and
-   * `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of `announce`, starting at `from`.
+   * Parses BEP 41 URL data (path and query) in url[0..end). Accepts a passkey in the same places as the HTTP
+   * routes (../http/routes.ts), and `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of `announce`,
+   * starting at `from`.
    */
   parseBep41UrlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
     this.kind = NO_CREDENTIAL
-    if (url[0] === SLASH && url[1] === LETTER_T && url[2] === SLASH && end > 3) {
-      let slash = 3
-      while (slash < end && url[slash] !== SLASH) slash++
-      this.parsePasskey(url, 3, slash)
-      return
-    }
-    let at = 0
-    while (at < end && url[at] !== QUESTION_MARK) at++
-    while (at < end) {
+    let at = indexOfByte(url, QUESTION_MARK, 0, end)
+    this.parsePasskeyInPath(url, at)
+    while (at < end && this.kind === NO_CREDENTIAL) {
       const first = at + 1
-      at = first
-      while (at < end && url[at] !== AMPERSAND) at++
-      if (at - first < 2 || url[first + 1] !== EQUALS) continue
-      if (url[first] === LETTER_T) this.parsePasskey(url, first + 2, at)
-      else if (url[first] === LETTER_K) {
-        this.parseSignature(url, first + 2, at)
-        if (this.kind === CREDENTIAL_KIND_SIGNATURE)
-          this.bytesCoveredBySignature = announce.subarray(from, from + length)
-      } else continue
+      at = indexOfByte(url, AMPERSAND, first, end)
+      if (startsWith(url, first, at, SHORT_PASSKEY_PARAMETER))
+        this.parsePasskey(url, first + SHORT_PASSKEY_PARAMETER.length, at)
+      else if (startsWith(url, first, at, PASSKEY_PARAMETER))
+        this.parsePasskey(url, first + PASSKEY_PARAMETER.length, at)
+      else if (startsWith(url, first, at, SIGNATURE_PARAMETER)) {
+        this.parseSignature(url, first + SIGNATURE_PARAMETER.length, at)
+        this.coverWithSignature(announce, from, length)
+      }
+    }
+  }
+
+  private coverWithSignature(bytes: Uint8Array, from: number, length: number): void {
+    if (this.kind === CREDENTIAL_KIND_SIGNATURE)
+      this.bytesCoveredBySignature = bytes.subarray(from, from + length)
+  }
+
+  /** Parses `/t/PASSKEY/...`, `/PASSKEY/announce` and `/announce/PASSKEY` in url[0..end). */
+  private parsePasskeyInPath(url: Uint8Array, end: number): void {
+    if (end > PASSKEY_PATH_PREFIX.length && startsWith(url, 0, end, PASSKEY_PATH_PREFIX)) {
+      const from = PASSKEY_PATH_PREFIX.length
+      this.parsePasskey(url, from, indexOfByte(url, SLASH, from, end))
       return
     }
+    const slash = indexOfByte(url, SLASH, 1, end)
+    if (slash >= end) return
+    if (isAnnounceSegment(url, slash + 1, end)) this.parsePasskey(url, 1, slash)
+    else if (isAnnounceSegment(url, 1, slash)) this.parsePasskey(url, slash + 1, end)
+    // Without the `/t/` prefix, a segment that cannot be a passkey is only part of the path.
+    if (this.kind === MALFORMED_CREDENTIAL) this.kind = NO_CREDENTIAL
   }
 
   /** Parses a client key's number and a base64url signature, written as `NUMBER.SIGNATURE`. */
@@ -163,6 +199,29 @@ export class PresentedCredential {
     this.nonce = nonce
   }
 }
+
+const isPasskeyLength = (length: number): boolean =>
+  length >= MIN_PASSKEY_CHARS && length <= MAX_PASSKEY_CHARS
+
+/**
+ * Returns the offset of the first `byte` in bytes[from..end). The result is at least `end` if there is none.
+ */
+function indexOfByte(bytes: Uint8Array, byte: number, from: number, end: number): number {
+  let at = from
+  while (at < end && bytes[at] !== byte) at++
+  return at
+}
+
+function startsWith(bytes: Uint8Array, from: number, end: number, prefix: Uint8Array): boolean {
+  if (end - from < prefix.length) return false
+  for (let i = 0; i < prefix.length; i++) if (bytes[from + i] !== prefix[i]) return false
+  return true
+}
+
+const isAnnounceSegment = (url: Uint8Array, from: number, end: number): boolean =>
+  end - from === ANNOUNCE_SEGMENT.length
+    ? startsWith(url, from, end, ANNOUNCE_SEGMENT)
+    : end - from === ANNOUNCE_PHP_SEGMENT.length && startsWith(url, from, end, ANNOUNCE_PHP_SEGMENT)
 
 export type SignedRpcFields = {
   readonly credentialNumber: string

@@ -78,6 +78,14 @@ const passkeyInQuery = (name: string, passkey: string | null): string =>
 const passkeyInPath = (name: string, passkey: string | null): string =>
   passkey === null ? `/${name}?` : `/t/${passkey}/${name}?`
 
+/** Returns the request prefix for a URL form in which NAME is `announce` or `scrape`, and KEY the passkey. */
+const urlForm =
+  (form: string) =>
+  (name: string, passkey: string | null): string =>
+    passkey === null
+      ? `/${name}?`
+      : `${form.replace('NAME', name).replace('KEY', passkey)}${form.includes('?') ? '&' : '?'}`
+
 /** Creates a test transport that posts RPCs as JSON. `serialize` encodes each message. */
 const jsonTransport =
   (serialize: (message: object) => string): TransportFixtureFactory =>
@@ -305,5 +313,17 @@ export const TEST_TRANSPORTS: { readonly [name: string]: TransportFixtureFactory
   'WebSocket, in the query': webSocketTransport(passkeyInQuery),
   'WebSocket, in the path': webSocketTransport(passkeyInPath),
 }
+/** HTTP, UDP and WebSocket transports for each URL form of other private trackers. */
+export const FOREIGN_URL_TRANSPORTS: { readonly [name: string]: TransportFixtureFactory } =
+  Object.fromEntries(
+    ['/KEY/NAME', '/NAME/KEY', '/NAME.php?passkey=KEY', '/KEY/NAME.php', '/NAME?passkey=KEY'].flatMap(
+      (form) => [
+        [`HTTP, ${form}`, httpTransport(urlForm(form))],
+        [`HTTP on the slow path, ${form}`, httpTransport(urlForm(form), { 'odd!name': 'x' })],
+        [`UDP, ${form}`, udpTransport((passkey) => urlForm(form)('announce', passkey).slice(0, -1))],
+        [`WebSocket, ${form}`, webSocketTransport(urlForm(form))],
+      ],
+    ),
+  )
 /** True if the transport can send a passkey with a scrape. BEP 41 covers only announces, so UDP cannot. */
 export const canSendPasskeyInScrape = (transport: string): boolean => !transport.startsWith('UDP')

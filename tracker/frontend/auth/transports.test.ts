@@ -1,9 +1,11 @@
 // Runs the same passkey test cases over HTTP, RPC, UDP and WebSocket.
 
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { test } from 'node:test'
 import {
   addCredentialEntry,
+  passkeyImportEntry,
   revokeCredentialEntry,
   rotateSigningKeyEntry,
 } from '../../swarm/credentials/credential-entry.ts'
@@ -18,7 +20,12 @@ import {
   PASSKEY_NOT_SENT_OVER_UDP,
   PASSKEY_PEER_LIMIT_REACHED,
 } from './rejections.ts'
-import { canSendPasskeyInScrape, TEST_TRANSPORTS, type TransportFixture } from './transports.case.ts'
+import {
+  canSendPasskeyInScrape,
+  FOREIGN_URL_TRANSPORTS,
+  TEST_TRANSPORTS,
+  type TransportFixture,
+} from './transports.case.ts'
 
 const INFO_HASH = new Uint8Array(20).fill(1)
 const OTHER_INFO_HASH = new Uint8Array(20).fill(2)
@@ -32,6 +39,10 @@ const RESULT_CODES_BY_PASSKEY: { readonly [passkey: string]: { optional: number;
   expired: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   revoked: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   'revoked, with its slot reused': { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
+  imported: { optional: 0, required: 0 },
+  'imported, in the format of an issued one': { optional: 0, required: 0 },
+  'imported and revoked': { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
+  'staged for import': { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   forged: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   malformed: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   'signed with the previous key': { optional: 0, required: 0 },
@@ -44,10 +55,23 @@ const encodePasskeyNamed = (store: Store, name: string): string => {
   return encodePasskey({ signingKey: signingKey!, keyGeneration, number, expirySeconds, infoHash })
 }
 
+/** Imports passkeys by name, and returns them. With `isCommitted` false, they are only staged. */
+function importPasskeys({ replica }: TransportFixture, passkeys: Record<string, string>, isCommitted = true) {
+  const hashes = Buffer.concat(Object.values(passkeys).map((text) => hash('blake2s256', text, 'buffer')))
+  const rows = {
+    names: Object.keys(passkeys).map((name) => name.slice(0, 32)),
+    hashes: hashes.toString('base64'),
+  }
+  replica.applyEntry(passkeyImportEntry({ do: 'stage', id: 1, isFirst: true, createdAtSeconds: 1, ...rows }))
+  if (isCommitted) replica.applyEntry(passkeyImportEntry({ do: 'commit', id: 1 }))
+  return passkeys
+}
+
 /**
  * Issues one passkey for each test case (expired, revoked, forged and so on), and one limited to two peers.
  */
-function issuePasskeys({ replica }: TransportFixture): { readonly [name: string]: string | null } {
+function issuePasskeys(fixture: TransportFixture): { readonly [name: string]: string | null } {
+  const { replica } = fixture
   const { store } = replica
   const add = (name: string, more: object = {}): string => {
     const initialSigningKeyBytes = new Uint8Array(64).map((_, i) => i * 7 + 1)
@@ -71,7 +95,15 @@ function issuePasskeys({ replica }: TransportFixture): { readonly [name: string]
   replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'revoked' }))
   replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'replaced' }))
   const all = add('all')
+  const imported = importPasskeys(fixture, {
+    imported: '0123456789abcdef'.repeat(2),
+    'imported, in the format of an issued one': 'A'.repeat(27),
+    'imported and revoked': 'f'.repeat(32),
+  })
+  replica.applyEntry(revokeCredentialEntry({ kind: 'passkey', name: 'imported and revoked' }))
   return {
+    ...imported,
+    ...importPasskeys(fixture, { 'staged for import': 'e'.repeat(32) }, false),
     none: null,
     'for all torrents': all,
     'for this torrent': add('here', { infoHash: INFO_HASH }),
@@ -141,3 +173,22 @@ for (const [transport, open] of Object.entries(TEST_TRANSPORTS)) {
     assert.equal(fixture.replica.store.peerCount, 2)
   })
 }
+
+for (const [transport, open] of Object.entries(FOREIGN_URL_TRANSPORTS))
+  test(`${transport}: accepts imported passkeys and counts their peers, and rejects other passkeys`, async (t) => {
+    const fixture = await open(t)
+    fixture.applySettings({ passkeys: 'required' })
+    const passkeys = importPasskeys(fixture, {
+      long: 'Zz-_'.repeat(16),
+      hex: 'ab12'.repeat(8),
+      short: 't1234567',
+    })
+    let clientNumber = 0
+    for (const [name, passkey] of [...Object.entries(passkeys), ['unknown', 'AB12'.repeat(8)] as const]) {
+      const client = { clientNumber: ++clientNumber, infoHash: INFO_HASH, passkey }
+      const wanted = name === 'unknown' ? AUTH_FAILURE_MESSAGES[INVALID_CREDENTIAL] : ''
+      assert.equal(await fixture.announce(client), wanted, name)
+      if (canSendPasskeyInScrape(transport)) assert.equal(await fixture.scrape(client), wanted, name)
+      if (wanted === '') assert.equal(findCredentialByName(fixture.replica.store, 'passkey', name)?.peers, 1)
+    }
+  })

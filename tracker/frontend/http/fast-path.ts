@@ -3,18 +3,16 @@
 // (http1-exchange.ts), including any that two parsers could interpret differently: a GET with a body, an
 // unusual line ending, a folded header or a missing Host.
 
-import { PASSKEY_CHARS } from '../auth/passkey.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
 import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from './announce/tracker.ts'
-import { appendPasskeyToQuery } from './routes.ts'
+import { appendPasskeyToQuery, matchTrackerRoute } from './routes.ts'
 
 /** Maximum size of a request head, in bytes. */
 export const MAX_REQUEST_HEAD_BYTES = 16 * 1024
 
 const LF = 10
-/** Character code of `t`, the first letter of a path that has a passkey (`/t/PASSKEY/announce`). */
-const LETTER_T_CODE = 0x74
-const PASSKEY_PATTERN = /^[\w-]+$/
+/** Matches the start of a GET request up to its query, if the path is short and needs no decoding. */
+const GET_WITH_PLAIN_PATH = /GET (\/[\w./-]{1,96})\?/y
 
 /** Reusable parser. Its fields describe the last recognized request, with offsets into the input text. */
 export class FastPathParser {
@@ -32,16 +30,19 @@ export class FastPathParser {
   closeAfterResponse = false
   /** All X-Forwarded-For values joined by commas, or '' if there are none. */
   forwardedFor = ''
+  /** The passkey in the request's path, or null if there is none. */
+  private passkeyInPath: string | null = null
 
   /** Parses a GET request at `from`. Returns true if it is complete and qualifies for the fast path. */
   tryParseRequest(text: string, from: number): boolean {
+    this.passkeyInPath = null
     if (text.startsWith('GET /announce?', from)) {
       this.announceOrScrape = ANNOUNCE_REQUEST
       this.queryStartOffset = from + 14
     } else if (text.startsWith('GET /scrape?', from)) {
       this.announceOrScrape = SCRAPE_REQUEST
       this.queryStartOffset = from + 12
-    } else if (!this.matchPasskeyPath(text, from)) return false
+    } else if (!this.matchOtherTrackerPath(text, from)) return false
     const space = text.indexOf(' ', this.queryStartOffset)
     if (space < 0 || space - from - 4 > MAX_REQUEST_TARGET_BYTES) return false
     const http10 = !text.startsWith(' HTTP/1.1\r\n', space)
@@ -50,27 +51,26 @@ export class FastPathParser {
     this.queryEndOffset = space
     this.textContainingQuery = text
     if (!this.parseHeaders(text, from, space + 11, http10)) return false
-    if (text.charCodeAt(from + 5) === LETTER_T_CODE) this.movePasskeyToQuery(text, from)
+    if (this.passkeyInPath !== null) this.movePasskeyToQuery(text)
     return true
   }
 
-  /** Matches `GET /t/PASSKEY/announce?` or `GET /t/PASSKEY/scrape?`. */
-  private matchPasskeyPath(text: string, from: number): boolean {
-    if (!text.startsWith('GET /t/', from)) return false
-    const after = from + 7 + PASSKEY_CHARS
-    if (!PASSKEY_PATTERN.test(text.slice(from + 7, after))) return false
-    const announces = text.startsWith('/announce?', after)
-    if (!announces && !text.startsWith('/scrape?', after)) return false
-    this.announceOrScrape = announces ? ANNOUNCE_REQUEST : SCRAPE_REQUEST
-    this.queryStartOffset = after + (announces ? 10 : 8)
+  /** Matches the other announce and scrape paths (routes.ts), such as `GET /PASSKEY/announce?`. */
+  private matchOtherTrackerPath(text: string, from: number): boolean {
+    GET_WITH_PLAIN_PATH.lastIndex = from
+    const path = GET_WITH_PLAIN_PATH.exec(text)?.[1]
+    const route = path === undefined ? null : matchTrackerRoute(path)
+    if (route === null) return false
+    this.announceOrScrape = route.name === 'announce' ? ANNOUNCE_REQUEST : SCRAPE_REQUEST
+    this.queryStartOffset = GET_WITH_PLAIN_PATH.lastIndex
+    this.passkeyInPath = route.passkey
     return true
   }
 
-  private movePasskeyToQuery(text: string, from: number): void {
-    const passkey = text.slice(from + 7, from + 7 + PASSKEY_CHARS)
+  private movePasskeyToQuery(text: string): void {
     this.textContainingQuery = appendPasskeyToQuery(
       text.slice(this.queryStartOffset, this.queryEndOffset),
-      passkey,
+      this.passkeyInPath,
     )
     this.queryStartOffset = 0
     this.queryEndOffset = this.textContainingQuery.length

@@ -1,16 +1,21 @@
-// Matches the tracker's URL paths: `/announce` and `/scrape`, optionally prefixed by `/t/PASSKEY` as on a
-// private tracker. A passkey in the path is equivalent to the `t` query parameter and is converted to it.
+// Matches the tracker's URL paths: `/announce` and `/scrape`, also with the suffix `.php`. A passkey can be
+// in the path as `/t/PASSKEY/announce`, or as `/PASSKEY/announce` or `/announce/PASSKEY` as on other private
+// trackers. It is equivalent to the query parameters `t` and `passkey`, and is converted to the former.
 
 import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
+import { PASSKEY_SYNTAX } from '../../swarm/credentials/passkey-hash.ts'
 
 /** A matched tracker route. `passkey` is the passkey in the path, or null if there is none. */
 export type TrackerRoute = { readonly name: 'announce' | 'scrape'; readonly passkey: string | null }
 
 export function matchTrackerRoute(path: string): TrackerRoute | null {
-  const [, , passkey, name] = TRACKER_ROUTE.exec(path) ?? []
-  return name === undefined ? null : { name: name as TrackerRoute['name'], passkey: passkey ?? null }
+  const [, prefixed, before, name, after] = TRACKER_ROUTE.exec(path) ?? []
+  if (name === undefined || (after !== undefined && (prefixed ?? before) !== undefined)) return null
+  return { name: name as TrackerRoute['name'], passkey: prefixed ?? before ?? after ?? null }
 }
-const TRACKER_ROUTE = /^(\/t\/([^/]*))?\/(announce|scrape)$/
+const TRACKER_ROUTE = new RegExp(
+  `^(?:/t/([^/]*)|/(${PASSKEY_SYNTAX}))?/(announce|scrape)(?:\\.php)?(?:/(${PASSKEY_SYNTAX}))?$`,
+)
 
 /**
  * Matches the agent relay path (wire/agent/agent-relay.ts), optionally prefixed by `/t/PASSKEY`. Returns null
@@ -22,7 +27,7 @@ export function matchAgentRelayRoute(path: string): { readonly passkey: string |
 }
 const AGENT_RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
 
-/** Appends the passkey from the path to the query. It overrides an earlier `t` parameter. */
+/** Appends the passkey from the path to the query. It overrides a passkey in the query. */
 export const appendPasskeyToQuery = (query: string, passkey: string | null): string =>
   passkey === null ? query : `${query}&t=${passkey}`
 

@@ -33,8 +33,11 @@ export const isWebSocketUpgrade = ({ path, headerFields }: RequestHead): boolean
   headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
 
 /** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
-export const webSocketPasskey = ({ path, query }: RequestHead): string | null =>
-  (matchTrackerRoute(path) ?? matchAgentRelayRoute(path))?.passkey ?? new URLSearchParams(query).get('t')
+export function webSocketPasskey({ path, query }: RequestHead): string | null {
+  const parameters = new URLSearchParams(query)
+  const route = matchTrackerRoute(path) ?? matchAgentRelayRoute(path)
+  return route?.passkey ?? parameters.get('t') ?? parameters.get('passkey')
+}
 
 export class UpgradedConnection {
   readonly quota: AddressQuota

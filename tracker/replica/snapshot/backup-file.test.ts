@@ -148,6 +148,7 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
     clusterId: SOURCE_CLUSTER_ID,
     index: 3,
     term: 1,
+    hasCredentials: false,
     bytes: log.snapshot!.bytes,
     birth: JSON.parse(JSON.stringify(BOOTSTRAP_WITHOUT_KEY)),
   })

@@ -1,6 +1,6 @@
 // Backup files: writes a snapshot as a portable file (`skep ctl snapshot save FILE`) and bootstraps a new
-// cluster from one. The file contains the table, but no secret keys or membership. A restore verifies the
-// whole file's checksum first and never overwrites an existing cluster.
+// cluster from one. The file contains the table, but no membership, and no secrets except credentials on
+// request. A restore verifies the whole file's checksum first and never overwrites an existing cluster.
 //
 // Format, little-endian: "SKEPSNAP", u32 version (1), u32 header length, JSON header, chunks (u32 length,
 // bytes), a u32 0, and the SHA-256 of everything before it.
@@ -30,7 +30,14 @@ export type BackupHeader = {
   readonly bytes: number
   /** The state machine's bootstrap record without its keys. A new cluster needs it to load the table. */
   readonly birth: unknown
+  /** True if the file has the signing keys and the hashes of tokens and imported passkeys. */
+  readonly hasCredentials: boolean
 }
+
+/** The warning for a new cluster that is bootstrapped from a backup without credentials. */
+export const NO_CREDENTIALS_WARNING =
+  'the backup has no credentials, so all passkeys, client keys and tokens of the old cluster become invalid; ' +
+  'to keep them, restore a backup from skep ctl snapshot save --with-credentials'
 
 export class BackupDamaged extends Error {
   override readonly name = 'BackupDamaged'
@@ -49,10 +56,11 @@ export async function* encodeBackup(
   clusterId: string,
   bootstrapRecord: unknown,
   strip: (chunk: Uint8Array) => Uint8Array,
+  hasCredentials = false,
 ): AsyncGenerator<Uint8Array> {
   const { index, term, bytes } = record
   yield* encodeBackupWithChecksum(
-    { clusterId, index, term, bytes, birth: bootstrapRecord },
+    { clusterId, index, term, bytes, birth: bootstrapRecord, hasCredentials },
     snapshotChunksWithoutSecrets(log, record, strip),
   )
 }
@@ -192,10 +200,18 @@ const parseHeader = (bytes: Buffer): BackupHeader => {
       term,
       bytes: size,
       birth: bootstrapRecord,
+      hasCredentials,
     } = JSON.parse(bytes.toString()) as BackupHeader
     const numbers = [index, term, size].every((n) => Number.isSafeInteger(n) && n >= 0)
     if (typeof clusterId === 'string' && numbers && index > 0)
-      return { clusterId, index, term, bytes: size, birth: bootstrapRecord }
+      return {
+        clusterId,
+        index,
+        term,
+        bytes: size,
+        birth: bootstrapRecord,
+        hasCredentials: hasCredentials === true,
+      }
   } catch {
     // Invalid JSON is reported as a malformed header below.
   }

@@ -1,5 +1,6 @@
-// Streams snapshots as backup files to the main thread, which pulls chunks at the client's pace. Secret keys
-// are removed. The number of concurrent backups is limited, and idle ones are abandoned.
+// Streams snapshots as backup files to the main thread, which pulls chunks at the client's pace. Secrets are
+// removed, except for credentials on request. The number of concurrent backups is limited, and idle ones are
+// abandoned.
 
 import { randomUUID } from 'node:crypto'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
@@ -34,7 +35,7 @@ export class BackupStreams {
    * Starts a backup from a new snapshot, or from the latest one if it is current. Rejects if there is no data
    * or too many backups are running.
    */
-  async startBackup(): Promise<StartedBackup> {
+  async startBackup(includeCredentials: boolean): Promise<StartedBackup> {
     this.closeIdleBackups()
     if (this.openBackupsById.size >= MAX_CONCURRENT_BACKUPS)
       throw new Error(
@@ -48,7 +49,14 @@ export class BackupStreams {
     const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.birth as BootstrapRecord
     const unpinSnapshot = replica.snapshots.pinAgainstCompaction(record.index)
     const fileChunks = coalesceChunks(
-      encodeBackup(log, record, identity.clusterId, open, chunkWithoutSecrets),
+      encodeBackup(
+        log,
+        record,
+        identity.clusterId,
+        open,
+        (chunk) => chunkWithoutSecrets(chunk, { keepCredentials: includeCredentials }),
+        includeCredentials,
+      ),
     )
     const id = randomUUID()
     this.openBackupsById.set(id, { fileChunks, unpinSnapshot, lastReadAtMs: monotonicMs() })

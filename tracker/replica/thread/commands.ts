@@ -76,7 +76,7 @@ function executeCommand(
     case 'drain':
       return startOrCancelDrain(components, command.isDraining)
     case 'backup':
-      return backups.startBackup()
+      return backups.startBackup(command.includeCredentials)
     case 'backupChunk':
       return backups.readNextChunk(command.id)
     case 'endBackup':

@@ -35,6 +35,8 @@ export type OpenReplicaOptions = ReplicaOptions & {
    * Receives progress messages, such as what startup is waiting for. '' means that it is no longer waiting.
    */
   readonly onStatusMessage?: (message: string) => void
+  /** Receives warnings for the log. */
+  readonly onWarning?: (message: string) => void
   /** Source of network key updates. */
   readonly networkKeyUpdates?: { subscribe(take: (keys: readonly string[]) => void): void }
   /** Source of updates to the addresses in the peers file. */
@@ -81,8 +83,13 @@ export interface ReplicaHandle {
    * lead. Resolves with a human-readable result.
    */
   setDraining(on: boolean): Promise<string>
-  /** Takes a snapshot and streams it in chunks as a backup file, with the secret keys removed. */
-  startBackup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncGenerator<Uint8Array> }>
+  /**
+   * Takes a snapshot and streams it in chunks as a backup file, without secrets other than the requested
+   * credentials.
+   */
+  startBackup(
+    includeCredentials?: boolean,
+  ): Promise<{ readonly totalBytes: number; readonly chunks: AsyncGenerator<Uint8Array> }>
   /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
   removalReason(): string
   /**
@@ -137,6 +144,7 @@ type PendingCommand = { readonly resolve: (value: never) => void; readonly rejec
  */
 export const openReplica = ({
   onStatusMessage,
+  onWarning,
   networkKeyUpdates,
   seedAddressUpdates,
   certificateUpdates,
@@ -196,6 +204,7 @@ export const openReplica = ({
     if (event.kind === 'open' && signal?.aborted === true) stopEarly()
     else if (event.kind === 'open') opened.resolve(handle(event.store))
     else if (event.kind === 'serving') serving.resolve()
+    else if (event.kind === 'warning') onWarning?.(event.message)
     else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'incarnationRejected') {
       lastMessageByKind.set(event.kind, event.message)
       onStatusMessage?.(event.message)
@@ -239,7 +248,7 @@ const createCommandMethods = (
     return send({ kind: 'localFault', fault })
   },
   setDraining: (isDraining) => send({ kind: 'drain', isDraining }),
-  startBackup: () => streamBackup(send),
+  startBackup: (includeCredentials = false) => streamBackup(send, includeCredentials),
 })
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
@@ -257,8 +266,11 @@ type SendCommand = <K extends keyof ResponseByCommandKind>(
   command: Extract<ReplicaCommandWithoutId, { kind: K }>,
 ) => Promise<ResponseByCommandKind[K]>
 
-async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['startBackup']> {
-  const { id, totalBytes } = await send({ kind: 'backup' })
+async function streamBackup(
+  send: SendCommand,
+  includeCredentials: boolean,
+): ReturnType<ReplicaHandle['startBackup']> {
+  const { id, totalBytes } = await send({ kind: 'backup', includeCredentials })
   const piece = () => send({ kind: 'backupChunk', id })
   return {
     totalBytes,

@@ -126,7 +126,9 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     createBootstrapRecord: newBootstrapRecord,
     findIncompatibility: (record) => findMemoryCapacityError((record as BootstrapRecord).limits),
     restore: options.restoreFrom
-      ? createRestoreStep(options.restoreFrom, options, log, findMemoryCapacityError)
+      ? createRestoreStep(options.restoreFrom, options, log, findMemoryCapacityError, (message) =>
+          emitToMainThread({ kind: 'warning', message }),
+        )
       : null,
     pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     onStatusMessage: (message) => emitToMainThread({ kind: 'note', message }),

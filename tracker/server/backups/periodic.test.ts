@@ -40,7 +40,14 @@ function startFakeBackups(t: TestContext, backupDir: string, maxBackupFiles = 2)
     },
   }
   const backups: PeriodicBackups = startPeriodicBackups(
-    { name: 'r0', backupDir, backupIntervalMs: 1, maxBackupFiles, backupMaxAgeMs: Number.POSITIVE_INFINITY },
+    {
+      name: 'r0',
+      backupDir,
+      backupIntervalMs: 1,
+      maxBackupFiles,
+      backupMaxAgeMs: Number.POSITIVE_INFINITY,
+      backupCredentials: false,
+    },
     replica,
     () => true,
     silentLog,
@@ -102,6 +109,7 @@ test('takes no backups if no directory is configured', () => {
     backupIntervalMs: 1,
     maxBackupFiles: 1,
     backupMaxAgeMs: Number.POSITIVE_INFINITY,
+    backupCredentials: false,
   }
   const backups = startPeriodicBackups(
     options,

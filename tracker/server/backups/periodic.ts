@@ -37,12 +37,19 @@ type BackupTimeAndSize = { readonly writtenAtMs: number; readonly sizeBytes: num
 
 export type PeriodicBackupOptions = Pick<
   TrackerConfig,
-  'name' | 'backupDir' | 'backupIntervalMs' | 'maxBackupFiles' | 'backupMaxAgeMs'
+  'name' | 'backupDir' | 'backupIntervalMs' | 'maxBackupFiles' | 'backupMaxAgeMs' | 'backupCredentials'
 >
 
 /** Starts periodic backups. `isServing` returns true while the replica is serving and its data is current. */
 export function startPeriodicBackups(
-  { name, backupDir, backupIntervalMs, maxBackupFiles, backupMaxAgeMs }: PeriodicBackupOptions,
+  {
+    name,
+    backupDir,
+    backupIntervalMs,
+    maxBackupFiles,
+    backupMaxAgeMs,
+    backupCredentials,
+  }: PeriodicBackupOptions,
   replica: Pick<ReplicaHandle, 'startBackup'>,
   isServing: () => boolean,
   log: Pick<Logger, 'info' | 'warn'>,
@@ -63,7 +70,7 @@ export function startPeriodicBackups(
   }
   const backUp = async (): Promise<number> => {
     if (!isServing()) return RETRY_WHILE_NOT_SERVING_MS
-    const { chunks } = await replica.startBackup()
+    const { chunks } = await replica.startBackup(backupCredentials)
     const file = backupFileName(name, Date.now())
     const sizeBytes = await writeBackup(join(backupDir, file), yieldChunksUntilStopped(chunks))
     last = { writtenAtMs: Date.now(), sizeBytes }

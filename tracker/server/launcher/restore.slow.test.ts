@@ -125,6 +125,37 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   assert.match(refused.text(), /--restore-from .*: invalid backup file/)
 })
 
+test('credentials survive a restore only if the backup includes them, and a restore without them warns', async (t) => {
+  const dir = createTempDir(t)
+  const [csv, plain, full] = [join(dir, 'users.csv'), join(dir, 'plain.skep'), join(dir, 'full.skep')]
+  const from = await startServingTracker(t, join(dir, 'from'))
+  const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${from.control}`]
+  const imported = '0123456789abcdef'.repeat(2)
+  writeFileSync(csv, `ada,${imported}\n`)
+  assert.equal((await ctl('passkeys', 'import', csv, ...here)).code, 0)
+  const issued = /\/t\/([\w-]+)/.exec((await ctl('passkeys', 'add', 'bob', ...here)).text)![1]!
+  const token = /skep_[\w-]+/.exec((await ctl('token', 'add', 'ops', ...here)).text)![0]
+  await ctl('settings', 'set', 'passkeys=required', ...here)
+  assert.match((await ctl('snapshot', 'save', plain, ...here)).text, /without credentials/)
+  assert.match((await ctl('snapshot', 'save', full, '--with-credentials', ...here)).text, /with credentials/)
+  const warning = /no credentials, so all passkeys.* become invalid/
+  assert.match((await ctl('snapshot', 'restore', plain, `--data-dir=${join(dir, 'a')}`)).text, warning)
+  assert.doesNotMatch((await ctl('snapshot', 'restore', full, `--data-dir=${join(dir, 'b')}`)).text, warning)
+  assert.match((await ctl('snapshot', 'restore', full, '--dry-run', ...here)).text, /keeps its own passkeys/)
+
+  const [without, kept] = await Promise.all([
+    startServingTracker(t, join(dir, 'c'), `--restore-from=${plain}`),
+    startServingTracker(t, join(dir, 'b')),
+  ])
+  await without.waitForLog(warning)
+  for (const passkey of [imported, issued]) {
+    assert.match((await without.get(`/${passkey}${announcePath(7001)}`)).text, /passkey is invalid/)
+    assert.match((await kept.get(`/${passkey}${announcePath(7001)}`)).text, /8:interval/)
+  }
+  await clusterClient(`http://127.0.0.1:${kept.control}`, [token]).status({})
+  await assert.rejects(clusterClient(`http://127.0.0.1:${without.control}`, [token]).status({}))
+})
+
 /** Returns a table with `peers` peers in 100 swarms. */
 function storeWithPeers(peers: number): Store {
   const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))

@@ -73,6 +73,7 @@ export async function startReplicaAndAwaitMembership(
     softwareVersion: version,
     controlAddress: advertisedControlAddressOf(config, controlListener.port),
     onStatusMessage,
+    onWarning: (message: string) => log.warn(message),
   }
   const watched = { networkKeyUpdates: watchedNetworkKeys, seedAddressUpdates, certificateUpdates }
   const cluster = clusterOptionsOf(

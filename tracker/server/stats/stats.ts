@@ -15,6 +15,7 @@ import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
+import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING, type SharedReplicaState, STARTING, STOPPING } from '../../threads/state.ts'
@@ -188,7 +189,7 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       peersIpv6Capacity: BigInt(table.ipv6PeerCapacity),
       bytesInUse: BigInt(table.bytesInUse),
       peerDetails: store.buffers.limits.details,
-      capacityBytes: BigInt(BUFFER_NAMES.reduce((sum, name) => sum + store.buffers[name].byteLength, 0)),
+      capacityBytes: BigInt(tableCapacityBytes(store)),
     },
     disk: {
       logBytes: BigInt(status.logBytes),
@@ -334,4 +335,15 @@ function protobufServingStateOf(state: number): State {
   if (state === SERVING) return State.SERVING
   if (state === STARTING) return State.STARTING
   return state === STOPPING ? State.STOPPING : State.WAITING
+}
+
+/**
+ * Returns the size of the table when it is full. Only administrators add credentials, so those count as used.
+ */
+function tableCapacityBytes(store: Store): number {
+  const used = usedBytesPerBuffer(store)
+  return BUFFER_NAMES.reduce(
+    (sum, name, i) => sum + (name === 'credentialRecords' ? used[i]! : store.buffers[name].byteLength),
+    0,
+  )
 }

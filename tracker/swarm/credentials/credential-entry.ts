@@ -1,9 +1,10 @@
-// Log entries that add or revoke a credential, or rotate the passkey signing key. They are rare, so they use
-// JSON. The proposer generates the secrets, so that every member applies the same ones. Rejects names that
-// are empty, too long or not printable.
+// Log entries that add, import or revoke credentials, or rotate the passkey signing key. They are rare, so
+// they use JSON. The proposer generates the secrets, so that every member applies the same ones. Rejects
+// names that are empty, too long or not printable.
 
 import { CREDENTIAL_ENTRY_KIND, jsonEntry } from '../entries/entry.ts'
 import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from './credentials.ts'
+import { MAX_PASSKEY_CHARS, MIN_PASSKEY_CHARS, PASSKEY_SYNTAX } from './passkey-hash.ts'
 
 /**
  * Upper bound on a passkey's peer limit. Admitting a new peer scans all of the passkey's peers in the
@@ -37,6 +38,23 @@ export type CredentialChange =
     }
   | { readonly do: 'revoke'; readonly kind: StoredKind; readonly name: string }
   | { readonly do: 'rotate'; readonly key: string }
+  | PasskeyImportChange
+
+/** A step of a passkey import (passkey-import.ts). `id` is a random nonzero 32-bit number. */
+export type PasskeyImportChange =
+  | {
+      readonly do: 'stage'
+      readonly id: number
+      /** True if the entry opens the import. */
+      readonly isFirst: boolean
+      readonly names: readonly string[]
+      /** The concatenated hashes of the passkeys (passkey-hash.ts), in base64. */
+      readonly hashes: string
+      readonly createdAtSeconds: number
+    }
+  | { readonly do: 'commit'; readonly id: number }
+  /** Closes the import if it is open, and removes some of the rows of the last failed import. */
+  | { readonly do: 'discard'; readonly id: number }
 
 export type NewCredential = {
   readonly kind: CredentialKind
@@ -67,7 +85,7 @@ export function validateCredential(
   credential: Omit<NewCredential, 'createdAtSeconds' | 'proposalId' | 'initialSigningKeyBytes'>,
 ): string | null {
   const { name, kind } = credential
-  const bytes = new TextEncoder().encode(name).length
+  const bytes = Buffer.byteLength(name)
   if (bytes === 0) return `a ${kind} needs a name`
   if (bytes > MAX_CREDENTIAL_NAME_BYTES)
     return `the name '${name}' has ${bytes} bytes, but the maximum is ${MAX_CREDENTIAL_NAME_BYTES}`
@@ -82,6 +100,16 @@ export function validateCredential(
   if (!isUint32(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PASSKEY_PEER_LIMIT)
     return `invalid peer limit ${credential.maxPeers}: use at most ${MAX_PASSKEY_PEER_LIMIT}, or 0 for no limit`
   return null
+}
+
+const WHOLE_PASSKEY_PATTERN = new RegExp(`^${PASSKEY_SYNTAX}$`)
+
+/** Validates a row of a passkey import. Returns an error message without the passkey, or null. */
+export function validateImportRow(name: string, passkey: string): string | null {
+  if (WHOLE_PASSKEY_PATTERN.test(passkey)) return validateCredential({ kind: 'passkey', name })
+  return /^[\w-]*$/.test(passkey)
+    ? `the passkey has ${passkey.length} characters, but it must have ${MIN_PASSKEY_CHARS} to ${MAX_PASSKEY_CHARS}`
+    : 'the passkey may contain only ASCII letters, digits, hyphens and underscores'
 }
 
 const isUint32 = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0xffffffff
@@ -123,6 +151,8 @@ export const revokeCredentialEntry = (credential: { kind: CredentialKind; name: 
  */
 export const rotateSigningKeyEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
   encodeCredentialEntry({ do: 'rotate', key: toHex(key) })
+
+export const passkeyImportEntry = (change: PasskeyImportChange): Uint8Array => encodeCredentialEntry(change)
 
 const encodeCredentialEntry = (change: CredentialChange): Uint8Array =>
   jsonEntry(CREDENTIAL_ENTRY_KIND, 0, change)

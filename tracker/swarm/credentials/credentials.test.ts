@@ -191,11 +191,11 @@ test('a snapshot keeps all credentials, and a backup keeps passkeys but drops si
   restorer.finish()
   assert.equal(tableChecksum(copy), tableChecksum(store))
 
-  const left = Buffer.concat(chunks.map(chunkWithoutSecrets))
+  const left = Buffer.concat(chunks.map((chunk) => chunkWithoutSecrets(chunk)))
   for (const keys of [filledBytes(8, 0x5c), filledBytes(8, 9)]) assert.equal(left.includes(keys), false)
 
   async function* all(): AsyncGenerator<Uint8Array> {
-    yield* chunks
+    for (const chunk of chunks) yield chunkWithoutSecrets(chunk)
   }
   const restored = new Store(allocateTableBuffers(LIMITS, true))
   const again = new SnapshotRestorer(restored)

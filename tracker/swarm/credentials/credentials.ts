@@ -1,12 +1,12 @@
 // The replicated credential table: passkeys for standard clients, client keys for agents, and control API
 // tokens. The state machine writes it (issuer.ts, accounting.ts), and any thread can read consistent records
 // through this module. The table holds no secrets. Passkeys and client keys are derived from a record number
-// and the cluster's keys in the control block, and only the SHA-256 of a token is stored.
+// and the cluster's keys in the control block, and only the hash of a token or an imported passkey is stored.
 //
 // Each record in the `credentialRecords` buffer has 32 words (CREDENTIAL_WORDS):
 //   0      seqlock sequence (odd while being written)
-//   1      kind | role << 8, 0 if the slot is free
-//   2      number: slot | generation << 16
+//   1      kind | role << 8 | flags, 0 if the slot is free
+//   2      number: slot % 65536 | generation << 16 | floor(slot / 65536) << 27
 //   3      expiry in Unix seconds, 0 for never
 //   4      creation time in Unix seconds
 //   5      maximum concurrent clients per torrent, 0 for no limit
@@ -15,22 +15,32 @@
 //   8-9    bytes downloaded (float64)
 //   10-11  bytes uploaded (float64)
 //   12     cluster time of the last accounted announce in seconds + 1, 0 for never
-//   13     mark that identifies the proposal that created it
-//   14-18  info_hash, all zero for any torrent; for a token, 14-21 hold its SHA-256
+//   13     mark that identifies the proposal that created it; for an imported passkey, the serial of its import
+//   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its hash
 //   22-29  name in UTF-8, zero-padded
 //   30     free list link
 //
-// A reused slot gets a new generation, so an old passkey matches no record.
+// A reused slot gets a new generation, so an old passkey matches no record. Up to cluster version 4, the
+// table had one group of 65,536 slots, and the generation had 16 bits. Such numbers stay valid.
 
 import {
   CREDENTIAL_WORDS,
   CTRL_CREDENTIALS_OFFSET,
+  CTRL_PASSKEY_IMPORT_OFFSET,
   CTRL_SIGNING_KEY_GENERATION_OFFSET,
   CTRL_SIGNING_KEYS_OFFSET,
   MAX_CREDENTIALS,
 } from '../table/layout.ts'
 import { CTRL_PASSKEY_MODE_OFFSET } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
+import {
+  BY_NAME,
+  BY_PASSKEY_HASH,
+  linkOffsetOf,
+  NAME_WORDS,
+  nameChainHeadOffset,
+  passkeyHashChainHeadOffset,
+} from './credential-index.ts'
 
 /** First cluster version that supports credentials. */
 export const CREDENTIALS_MIN_VERSION = 4
@@ -60,11 +70,22 @@ export const CREDENTIAL_DOWNLOADED_OFFSET = 8
 export const CREDENTIAL_UPLOADED_OFFSET = 10
 export const CREDENTIAL_LAST_SEEN_OFFSET = 12
 export const CREDENTIAL_PROPOSAL_ID_OFFSET = 13
+export const CREDENTIAL_IMPORT_SERIAL_OFFSET = 13
 export const CREDENTIAL_HASH_OFFSET = 14
 export const CREDENTIAL_NAME_OFFSET = 22
 export const CREDENTIAL_NEXT_FREE_OFFSET = 30
 const INFO_HASH_WORDS = 5
-const NAME_WORDS = 8
+/** Flag in the kind word: the passkey was imported from another tracker, and the record holds its hash. */
+export const IMPORTED_FLAG = 1 << 16
+/** Flag in the kind word: the import added only the hash, to a record that a backup had stripped of it. */
+export const EXISTED_BEFORE_IMPORT_FLAG = 1 << 17
+/** The low bits of a credential number select a slot within a group, and the top bits select the group. */
+export const SLOTS_PER_GROUP = 0x10000
+export const SLOT_GROUP_SHIFT = 27
+/** Maximum number of records that a lookup visits in one index chain. Real chains have only a few. */
+const MAX_CHAIN_STEPS = 4096
+/** Maximum number of index searches for one lookup while the table keeps changing. */
+const MAX_SEARCH_TRIES = 4
 /**
  * Maximum number of attempts to read a credential record while it is being written. These attempts take far
  * longer than the write.
@@ -78,6 +99,8 @@ export type Credential = {
   readonly name: string
   /** The torrent that a passkey is limited to. Null if it is valid for all torrents. */
   readonly infoHash: Uint8Array | null
+  /** True for a passkey that was imported. Its text cannot be recovered. */
+  readonly isImported: boolean
   /** The role of a token. Null for other kinds. */
   readonly role: Role | null
   /** The SHA-256 of a token. Null for other kinds. */
@@ -123,9 +146,38 @@ export const credentialsRevision = (store: Store): number =>
  * so other threads than the writer may use it only as a hint.
  */
 export function credentialOffsetOf(store: Store, number: number): number {
-  const k = (number & 0xffff) * CREDENTIAL_WORDS
+  const k = slotOfNumber(store, number) * CREDENTIAL_WORDS
   const C = store.credentialRecords
   return C[k + CREDENTIAL_KIND_OFFSET] !== 0 && C[k + CREDENTIAL_NUMBER_OFFSET] === (number | 0) ? k : -1
+}
+
+/** Returns the only slot that can hold the credential with this number. */
+function slotOfNumber(store: Store, number: number): number {
+  const position = number & (SLOTS_PER_GROUP - 1)
+  const slot = (number >>> SLOT_GROUP_SHIFT) * SLOTS_PER_GROUP + position
+  // A number from cluster version 4 is always in group 0, but its generation may extend into the group bits.
+  return slot < MAX_CREDENTIALS &&
+    store.credentialRecords[slot * CREDENTIAL_WORDS + CREDENTIAL_NUMBER_OFFSET] === (number | 0)
+    ? slot
+    : position
+}
+
+/** Returns the number of committed passkey imports. It is also the serial of the most recent one. */
+export const committedImportCount = (store: Store): number => store.controlWords[CTRL_PASSKEY_IMPORT_OFFSET]!
+
+/** True if the record at words[k] belongs to an import that is not committed. Its passkey is not valid. */
+export const isStagedRecord = (store: Store, words: Int32Array, k: number): boolean =>
+  (words[k + CREDENTIAL_KIND_OFFSET]! & IMPORTED_FLAG) !== 0 &&
+  words[k + CREDENTIAL_IMPORT_SERIAL_OFFSET]! > committedImportCount(store)
+
+/** True if the record at words[k] exists only for an import that is not committed. Readers skip it. */
+export const isHiddenRecord = (store: Store, words: Int32Array, k: number): boolean =>
+  isStagedRecord(store, words, k) && (words[k + CREDENTIAL_KIND_OFFSET]! & EXISTED_BEFORE_IMPORT_FLAG) === 0
+
+/** False if the hash of the token or imported passkey at words[k] was removed for a backup. */
+export function hasStoredHash(words: Int32Array, k: number): boolean {
+  for (let i = CREDENTIAL_HASH_OFFSET; i < CREDENTIAL_NAME_OFFSET; i++) if (words[k + i] !== 0) return true
+  return false
 }
 
 /**
@@ -135,12 +187,17 @@ export function credentialOffsetOf(store: Store, number: number): number {
 export class CredentialLookup {
   kind = 0
   number = 0
+  slot = 0
   expirySeconds = 0
   maxPeers = 0
   peers = 0
+  isImported = false
+  /** True if the credential belongs to an import that is not committed. */
+  isStaged = false
   isValidForAllTorrents = false
   readonly infoHash = new Int32Array(INFO_HASH_WORDS)
-  private readonly recordScratch = new Int32Array(CREDENTIAL_WORDS)
+  /** A copy of the whole record. */
+  readonly recordWords = new Int32Array(CREDENTIAL_WORDS)
   private readonly store: Store
 
   constructor(store: Store) {
@@ -149,25 +206,62 @@ export class CredentialLookup {
 
   /** Loads the credential with this number. Returns false if it does not exist or was revoked. */
   loadByNumber(number: number): boolean {
-    const { recordScratch, infoHash } = this
-    if (!tryReadCredentialRecord(this.store, (number & 0xffff) * CREDENTIAL_WORDS, recordScratch))
-      return false
-    if (
-      recordScratch[CREDENTIAL_KIND_OFFSET] === 0 ||
-      recordScratch[CREDENTIAL_NUMBER_OFFSET] !== (number | 0)
-    )
-      return false
-    this.kind = recordScratch[CREDENTIAL_KIND_OFFSET]! & 0xff
-    this.number = number >>> 0
-    this.expirySeconds = recordScratch[CREDENTIAL_EXPIRY_OFFSET]! >>> 0
-    this.maxPeers = recordScratch[CREDENTIAL_MAX_PEERS_OFFSET]!
-    this.peers = recordScratch[CREDENTIAL_PEER_COUNT_OFFSET]!
+    return this.loadSlot(slotOfNumber(this.store, number)) && this.number === number >>> 0
+  }
+
+  /** Loads the credential of a kind (such as KIND_PASSKEY) with this name. Returns false if there is none. */
+  loadByName(kind: number, name: string): boolean {
+    searchedNameBytes.fill(0).write(name)
+    const head = nameChainHeadOffset(this.store, searchedName, 0)
+    return this.search(BY_NAME, head, kind, CREDENTIAL_NAME_OFFSET, searchedName)
+  }
+
+  /** Loads the imported passkey with this hash (passkey-hash.ts). Returns false if there is none. */
+  loadByPasskeyHash(hash: Int32Array): boolean {
+    const head = passkeyHashChainHeadOffset(hash, 0)
+    return this.search(BY_PASSKEY_HASH, head, KIND_PASSKEY, CREDENTIAL_HASH_OFFSET, hash) && this.isImported
+  }
+
+  /** Searches an index chain for the record of a kind that has `key` at the word offset `field`. */
+  private search(index: number, head: number, kind: number, field: number, key: Int32Array): boolean {
+    const { store } = this
+    const { credentialIndex, credentialRecords } = store
+    for (let tries = 0; tries < MAX_SEARCH_TRIES; tries++) {
+      const revision = credentialsRevision(store)
+      let slot = credentialIndex[head]! - 1
+      for (let steps = 0; slot >= 0 && steps < MAX_CHAIN_STEPS; steps++) {
+        const isCandidate =
+          credentialRecords[slot * CREDENTIAL_WORDS + field] === key[0] && this.loadSlot(slot)
+        if (isCandidate && this.kind === kind && wordsEqual(this.recordWords, field, key)) return true
+        slot = credentialIndex[linkOffsetOf(index, slot)]! - 1
+      }
+      // If a slot was reused meanwhile, its link may have led into another chain.
+      if (credentialsRevision(store) === revision) break
+    }
+    return false
+  }
+
+  private loadSlot(slot: number): boolean {
+    const { recordWords, infoHash } = this
+    if (!tryReadCredentialRecord(this.store, slot * CREDENTIAL_WORDS, recordWords)) return false
+    this.kind = recordWords[CREDENTIAL_KIND_OFFSET]! & 0xff
+    this.number = recordWords[CREDENTIAL_NUMBER_OFFSET]! >>> 0
+    this.slot = slot
+    this.expirySeconds = recordWords[CREDENTIAL_EXPIRY_OFFSET]! >>> 0
+    this.maxPeers = recordWords[CREDENTIAL_MAX_PEERS_OFFSET]!
+    this.peers = recordWords[CREDENTIAL_PEER_COUNT_OFFSET]!
+    this.isImported = (recordWords[CREDENTIAL_KIND_OFFSET]! & IMPORTED_FLAG) !== 0
+    this.isStaged = isStagedRecord(this.store, recordWords, 0)
     let any = 0
-    for (let i = 0; i < INFO_HASH_WORDS; i++) any |= infoHash[i] = recordScratch[CREDENTIAL_HASH_OFFSET + i]!
-    this.isValidForAllTorrents = any === 0
-    return true
+    for (let i = 0; i < INFO_HASH_WORDS; i++) any |= infoHash[i] = recordWords[CREDENTIAL_HASH_OFFSET + i]!
+    this.isValidForAllTorrents = this.isImported || any === 0
+    return this.kind !== 0
   }
 }
+
+/** The name that `loadByName` searches for, encoded as in a record. */
+const searchedName = new Int32Array(NAME_WORDS)
+const searchedNameBytes = Buffer.from(searchedName.buffer)
 
 /**
  * Copies a consistent version of the record at word offset `k`. Returns false if every attempt overlapped a
@@ -189,18 +283,22 @@ function tryReadCredentialRecord(store: Store, k: number, to: Int32Array): boole
   return false
 }
 
-export const findCredentialByNumber = (store: Store, number: number): Credential | null => {
-  const words = new Int32Array(CREDENTIAL_WORDS)
-  const found = tryReadCredentialRecord(store, (number & 0xffff) * CREDENTIAL_WORDS, words)
-  return found && words[CREDENTIAL_NUMBER_OFFSET] === (number | 0) ? decodeCredential(store, words) : null
+export function findCredentialByNumber(store: Store, number: number): Credential | null {
+  const lookup = new CredentialLookup(store)
+  return lookup.loadByNumber(number) ? decodeCredential(store, lookup.recordWords) : null
 }
 
-export const findCredentialByName = (store: Store, kind: CredentialKind, name: string): Credential | null =>
-  scanCredentials(store, kind, encodeName(name)).credentials.find((found) => found.name === name) ?? null
+export function findCredentialByName(store: Store, kind: CredentialKind, name: string): Credential | null {
+  const lookup = new CredentialLookup(store)
+  const found = lookup.loadByName(CREDENTIAL_KINDS.indexOf(kind), name)
+  const credential = found ? decodeCredential(store, lookup.recordWords) : null
+  // The lookup truncates a name that is too long.
+  return credential?.name === name ? credential : null
+}
 
 /** Returns all credentials of a kind, sorted by name. */
 export const listCredentials = (store: Store, kind: CredentialKind): Credential[] =>
-  scanCredentials(store, kind, null).credentials.sort((a, b) => (a.name < b.name ? -1 : 1))
+  readCredentialPage(store, kind, 0, MAX_CREDENTIALS).credentials.sort((a, b) => (a.name < b.name ? -1 : 1))
 
 /**
  * One page of credentials. `nextPageSlot` is the table slot where the next page starts, or 0 on the last
@@ -209,23 +307,14 @@ export const listCredentials = (store: Store, kind: CredentialKind): Credential[
 export type CredentialPage = { readonly credentials: Credential[]; readonly nextPageSlot: number }
 
 /**
- * Returns up to `limit` credentials of a kind, starting at table slot `slot`. A credential that exists during
+ * Returns up to `limit` credentials of a kind, starting at table slot `from`. A credential that exists during
  * the whole listing appears on exactly one page.
  */
-export const readCredentialPage = (
+export function readCredentialPage(
   store: Store,
   kind: CredentialKind,
-  slot: number,
+  from: number,
   limit: number,
-): CredentialPage => scanCredentials(store, kind, null, slot, limit)
-
-/** Scans the table for credentials of a kind. If `name` is not null, returns only those with that name. */
-function scanCredentials(
-  store: Store,
-  kind: CredentialKind,
-  name: Int32Array | null,
-  from = 0,
-  limit = MAX_CREDENTIALS,
 ): CredentialPage {
   const words = new Int32Array(CREDENTIAL_WORDS)
   const credentials: Credential[] = []
@@ -235,7 +324,7 @@ function scanCredentials(
   for (let slot = from; slot < end; slot++) {
     const k = slot * CREDENTIAL_WORDS
     if ((C[k + CREDENTIAL_KIND_OFFSET]! & 0xff) !== wanted) continue
-    if (name !== null && !wordsEqual(C, k + CREDENTIAL_NAME_OFFSET, name)) continue
+    if (isHiddenRecord(store, C, k)) continue
     if (credentials.length === limit) return { credentials, nextPageSlot: slot }
     const credential = tryReadCredentialRecord(store, k, words) ? decodeCredential(store, words) : null
     if (credential?.kind === kind) credentials.push(credential)
@@ -250,7 +339,8 @@ function wordsEqual(words: Int32Array, at: number, other: Int32Array): boolean {
 
 function decodeCredential(store: Store, words: Int32Array<ArrayBuffer>): Credential | null {
   const kind = CREDENTIAL_KINDS[words[CREDENTIAL_KIND_OFFSET]! & 0xff] ?? ''
-  if (kind === '') return null
+  if (kind === '' || isHiddenRecord(store, words, 0)) return null
+  const isImported = (words[CREDENTIAL_KIND_OFFSET]! & IMPORTED_FLAG) !== 0
   const amounts = new Float64Array(words.buffer)
   const hash = words.subarray(CREDENTIAL_HASH_OFFSET, CREDENTIAL_HASH_OFFSET + INFO_HASH_WORDS)
   const seen = words[CREDENTIAL_LAST_SEEN_OFFSET]!
@@ -259,8 +349,11 @@ function decodeCredential(store: Store, words: Int32Array<ArrayBuffer>): Credent
     number: words[CREDENTIAL_NUMBER_OFFSET]! >>> 0,
     name: decodeName(words),
     infoHash:
-      kind !== 'passkey' || hash.every((word) => word === 0) ? null : new Uint8Array(hash.slice().buffer),
-    role: ROLES[words[CREDENTIAL_KIND_OFFSET]! >>> 8] || null,
+      kind !== 'passkey' || isImported || hash.every((word) => word === 0)
+        ? null
+        : new Uint8Array(hash.slice().buffer),
+    isImported,
+    role: ROLES[(words[CREDENTIAL_KIND_OFFSET]! >>> 8) & 0xff] || null,
     tokenHash:
       kind === 'token'
         ? new Uint8Array(words.slice(CREDENTIAL_HASH_OFFSET, CREDENTIAL_NAME_OFFSET).buffer)

@@ -194,6 +194,7 @@ export class EntryApplier {
     Atomics.store(this.store.controlWords, CTRL_TIME_BUCKET_OFFSET, Math.floor(now / TIME_BUCKET_MS) & 0xffff)
     this.restoreStaging.clearIfTimedOut(now)
     const seconds = Math.floor(now / 1000) - Math.floor(was / 1000)
+    if (seconds > 0) this.credentialIssuer.passkeyImporter.discardIfStalled()
     if (seconds > 0) sweepExpiredPeers(this.tableWriter, seconds * 1000)
   }
 

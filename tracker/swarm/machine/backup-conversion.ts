@@ -1,9 +1,9 @@
-// Converts between snapshots and backups. A backup has the cluster's secrets removed, and its table is
-// rebuilt so that the layout does not reveal the hash key. A cluster bootstrapped from a backup gets a new
-// ID, new keys and empty batch numbers.
+// Converts between snapshots and backups. A backup has the cluster's secrets removed, except for credentials
+// on request, and its table is rebuilt so that the layout does not reveal the hash key. A cluster
+// bootstrapped from a backup gets a new ID, new hash and connection ID keys, and empty batch numbers.
 
 import { CONNECTION_ID_KEY_STATE_WORDS } from '../credentials/connection-id.ts'
-import { withTokenHashesZeroed } from '../credentials/issuer.ts'
+import { withCredentialHashesZeroed } from '../credentials/issuer.ts'
 import type { BootstrapRecord } from '../entries/entry.ts'
 import {
   encodeChunk,
@@ -33,12 +33,13 @@ const CLUSTER_ID_WORDS = 4
 const HASH_KEY_WORDS = 4
 
 /**
- * Returns the chunk with keys and token hashes zeroed, or the same chunk if it contains none. Throws
- * SnapshotDamaged.
+ * Returns the chunk with its secrets zeroed, or the same chunk if it contains none. `keepCredentials` keeps
+ * the signing keys and the hashes of tokens and imported passkeys. Throws SnapshotDamaged.
  */
-export function chunkWithoutSecrets(chunk: Uint8Array): Uint8Array {
+export function chunkWithoutSecrets(chunk: Uint8Array, { keepCredentials = false } = {}): Uint8Array {
   const { buffer, block, data } = verifyAndDecodeChunk(chunk)
-  if (buffer === CREDENTIALS_BUFFER_INDEX) return encodeChunk(buffer, block, withTokenHashesZeroed(data))
+  if (buffer === CREDENTIALS_BUFFER_INDEX)
+    return keepCredentials ? chunk : encodeChunk(buffer, block, withCredentialHashesZeroed(data))
   return editControlChunk(chunk, (words) => {
     words.fill(
       0,
@@ -46,7 +47,8 @@ export function chunkWithoutSecrets(chunk: Uint8Array): Uint8Array {
       CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
     )
     words.fill(0, CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + HASH_KEY_WORDS)
-    words.fill(0, CTRL_SIGNING_KEYS_OFFSET, CTRL_SIGNING_KEYS_OFFSET + ALL_SIGNING_KEYS_WORDS)
+    if (!keepCredentials)
+      words.fill(0, CTRL_SIGNING_KEYS_OFFSET, CTRL_SIGNING_KEYS_OFFSET + ALL_SIGNING_KEYS_WORDS)
   })
 }
 

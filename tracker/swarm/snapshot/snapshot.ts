@@ -7,6 +7,7 @@
 // FIRST_CHUNK_MARKER chunk holds a JSON manifest with the limits and the used bytes per buffer. The
 // LAST_CHUNK_MARKER chunk holds the number of chunks.
 
+import { buildCredentialIndexes, clearCredentialIndexes } from '../credentials/record-writer.ts'
 import { retiredTorrentIndexMemory } from '../peers/torrent-index.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { COW_BLOCK_BYTES } from '../table/cow.ts'
@@ -269,6 +270,7 @@ export class SnapshotRestorer {
         throw new SnapshotDamaged(
           `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof TableLimits]}`,
         )
+    clearCredentialIndexes(this.store)
     // Do not clear the memory of earlier, smaller torrent indexes. It is already zero, and writing it would
     // make it resident again.
     const outgrown = retiredTorrentIndexMemory(this.store).byteLength
@@ -289,6 +291,7 @@ export class SnapshotRestorer {
     if (this.store.clusterVersion > MAX_CLUSTER_VERSION)
       throw new ClusterVersionUnsupported(this.store.clusterVersion)
     this.store.hashing.reloadHashKey()
+    buildCredentialIndexes(this.store)
   }
 }
 

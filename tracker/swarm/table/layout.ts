@@ -204,6 +204,13 @@ export const CTRL_ENDED_OWNER_MASK_OFFSET = 641
 /** Offset of the number of stored WebSocket peers. */
 export const CTRL_WEB_PEER_COUNT_OFFSET = 642
 /**
+ * Passkey import state (tracker/swarm/credentials/passkey-import.ts): number of committed imports, ID of the
+ * open import, its staged rows, its last activity, slots left to discard, and ID of the last committed
+ * import.
+ */
+export const CTRL_PASSKEY_IMPORT_OFFSET = 644
+export const PASSKEY_IMPORT_STATE_WORDS = 6
+/**
  * Credential table state (tracker/swarm/credentials/credentials.ts): revision, high-water mark, free list,
  * records in use.
  */
@@ -291,6 +298,8 @@ export type StoreBuffers = {
    * Concurrent scrapes read them. They are not replicated or included in snapshots.
    */
   readonly countsBeforeWrite: SharedArrayBuffer
+  /** Indexes of `credentialRecords` (tracker/swarm/credentials/credential-index.ts). Not in snapshots. */
+  readonly credentialIndex: SharedArrayBuffer
 }
 
 /**
@@ -301,8 +310,11 @@ export const SEEDERS_BEFORE_WRITE_OFFSET = 0
 export const LEECHERS_BEFORE_WRITE_OFFSET = 1
 export const COMPLETED_BEFORE_WRITE_OFFSET = 2
 
-/** Maximum number of passkeys, client keys and tokens together. */
-export const MAX_CREDENTIALS = 65_536
+/** Maximum number of passkeys, client keys and tokens together, from cluster version 5 on. */
+export const MAX_CREDENTIALS = 1_100_000
+/** Number of hash chains in each of the two credential indexes, and the total size of one index. */
+export const CREDENTIAL_INDEX_BUCKETS = 1 << 21
+export const CREDENTIAL_INDEX_WORDS = CREDENTIAL_INDEX_BUCKETS + MAX_CREDENTIALS
 export const CREDENTIAL_WORDS = 32
 export const ACCOUNT_WORDS = 16
 /**
@@ -423,5 +435,6 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
     ),
     deniedNetworks: shared(MAX_DENIED_NETWORKS * DENIED_NETWORK_WORDS * 4),
     countsBeforeWrite: shared(3 * 4),
+    credentialIndex: shared(2 * CREDENTIAL_INDEX_WORDS * 4),
   }
 }

@@ -97,6 +97,7 @@ export class Store {
   declare readonly accessListSlots: Int32Array<SharedArrayBuffer>
   declare readonly publicationBlocks: Int32Array<SharedArrayBuffer>
   declare readonly credentialRecords: Int32Array<SharedArrayBuffer>
+  declare readonly credentialIndex: Int32Array<SharedArrayBuffer>
   declare readonly countsBeforeWrite: Int32Array<SharedArrayBuffer>
   declare readonly cow: CopyOnWrite
   declare readonly hashing: Hashing
@@ -119,6 +120,7 @@ export class Store {
     this.accessListSlots = new Int32Array(buffers.accessListSlots)
     this.publicationBlocks = new Int32Array(buffers.publicationBlocks)
     this.credentialRecords = new Int32Array(buffers.credentialRecords)
+    this.credentialIndex = new Int32Array(buffers.credentialIndex)
     this.countsBeforeWrite = new Int32Array(buffers.countsBeforeWrite)
     this.cow = new CopyOnWrite(BUFFER_NAMES.map((name) => new Uint8Array(buffers[name])))
     this.hashing = new Hashing(this.controlWords)

@@ -213,7 +213,7 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
 /** Formats rows under a header, with each column as wide as its widest cell. */
 export function formatColumns(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const lines = [head, ...rows]
-  const widths = head.map((_, i) => Math.max(...lines.map((row) => row[i]!.length)) + 2)
+  const widths = head.map((_, i) => lines.reduce((max, row) => Math.max(max, row[i]!.length), 0) + 2)
   return lines
     .map((row) =>
       row

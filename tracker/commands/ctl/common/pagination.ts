@@ -10,6 +10,10 @@ export const fetchAllPasskeys = (client: ClusterClient): Promise<Passkey[]> =>
     return [passkeys, nextPageToken]
   })
 
+/** Returns the first page of passkeys. Fetching all of a large site would take too long for a hint. */
+export const fetchFirstPasskeys = async (client: ClusterClient): Promise<Passkey[]> =>
+  (await client.listPasskeys({})).passkeys
+
 /** Returns all client keys, sorted by name. */
 export const fetchAllClientKeys = (client: ClusterClient): Promise<Key[]> =>
   fetchAllPages(async (pageToken) => {

@@ -185,7 +185,7 @@ export class AnnounceQuery {
         else if (text.startsWith('peer_id=', at)) {
           if (percentDecode20ByteId(text, at + 8, next, this.peerIdBytes, 0) !== 20) return BAD_PEER_ID
           this.peerIdParameterCount++
-        }
+        } else if (text.startsWith('passkey=', at)) this.credential.parsePasskeyText(text, at + 8, next)
         break
       case 0x6c: // l
         if (text.startsWith('left=', at)) {
@@ -253,6 +253,7 @@ export class ScrapeQuery {
     for (let at = from; at < end; ) {
       const next = endOfParameter(text, at, end)
       if (text.startsWith('t=', at)) this.credential.parsePasskeyText(text, at + 2, next)
+      else if (text.startsWith('passkey=', at)) this.credential.parsePasskeyText(text, at + 8, next)
       let decoded = text
       let value = at + 10
       let last = next

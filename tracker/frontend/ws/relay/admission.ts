@@ -43,8 +43,9 @@ export class AgentAdmission {
     else if (SIGNED_QUERY_PATTERN.test(query)) credential.parseSignedQuery(path, query, 0, query.length)
     if (credential.kind === NO_CREDENTIAL && this.policy === 'passkey')
       return 'this tracker relays only agents with a passkey: set --relay to a personal announce URL'
-    this.lastCredentialNumber = credential.kind === NO_CREDENTIAL ? 0 : credential.credentialNumber
     authenticator.refreshClock()
-    return AUTH_FAILURE_MESSAGES[authenticator.authenticate(credential, new Int32Array(0), 0, 0)]!
+    const result = authenticator.authenticate(credential, new Int32Array(0), 0, 0)
+    this.lastCredentialNumber = authenticator.lastAdmittedCredentialId
+    return AUTH_FAILURE_MESSAGES[result]!
   }
 }

@@ -11,7 +11,12 @@ import type { TableLimits } from '../../../swarm/table/layout.ts'
 import type { LogStore } from '../../log/log.ts'
 import { memberIdFromRandomWords } from '../../membership/bootstrap/decide.ts'
 import { type BackupRestore, BootstrapError } from '../../membership/bootstrap/flow.ts'
-import { readFileAsStream, restoreBackup, verifyBackupFile } from '../../snapshot/backup-file.ts'
+import {
+  NO_CREDENTIALS_WARNING,
+  readFileAsStream,
+  restoreBackup,
+  verifyBackupFile,
+} from '../../snapshot/backup-file.ts'
 import type { ReplicaOptions } from '../common/messages.ts'
 
 /**
@@ -23,6 +28,7 @@ export function createRestoreStep(
   { name, cluster }: Pick<ReplicaOptions, 'name' | 'cluster'>,
   log: LogStore,
   capacityError: (limits: TableLimits) => string | null,
+  warn: (message: string) => void,
 ): BackupRestore {
   const openBackupStream = () => readFileAsStream(backupFilePath)
   const begin: BackupRestore['restoreBackup'] = async () => {
@@ -31,6 +37,7 @@ export function createRestoreStep(
     })
     const tooLarge = capacityError((header.birth as BootstrapRecord).limits)
     if (tooLarge !== null) throw new BootstrapError(`--restore-from ${backupFilePath}: ${tooLarge}`)
+    if (!header.hasCredentials) warn(`--restore-from ${backupFilePath}: ${NO_CREDENTIALS_WARNING}`)
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
     const memberId = memberIdFromRandomWords(words[11]!, words[12]!)
     const own = {

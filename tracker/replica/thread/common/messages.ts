@@ -301,7 +301,7 @@ export type ReplicaCommandWithoutId =
   | { readonly kind: 'fault'; readonly member: number; readonly fault: InjectedNetworkFault | null }
   | { readonly kind: 'localFault'; readonly fault: InjectedReplicaFault }
   | { readonly kind: 'drain'; readonly isDraining: boolean }
-  | { readonly kind: 'backup' }
+  | { readonly kind: 'backup'; readonly includeCredentials: boolean }
   | { readonly kind: 'backupChunk'; readonly id: string }
   | { readonly kind: 'endBackup'; readonly id: string }
   | { readonly kind: 'keys'; readonly keys: readonly string[] }
@@ -338,6 +338,7 @@ export type ReplicaThreadEvent =
   | { readonly kind: 'open'; readonly store: StoreBuffers }
   | { readonly kind: 'serving' }
   | { readonly kind: 'note'; readonly message: string }
+  | { readonly kind: 'warning'; readonly message: string }
   | { readonly kind: 'removed'; readonly message: string }
   /**
    * The reason why another member rejects this process as a stale or duplicate copy, or '' once one accepts

@@ -1510,6 +1510,13 @@ export declare const DrainResponseSchema: GenMessage<DrainResponse>;
  * @generated from message skep.cluster.v1.SaveSnapshotRequest
  */
 export declare type SaveSnapshotRequest = Message<"skep.cluster.v1.SaveSnapshotRequest"> & {
+  /**
+   * Includes the signing keys and the hashes of tokens and imported passkeys, so that all credentials are
+   * valid in a cluster that is bootstrapped from the backup. Requires the admin role.
+   *
+   * @generated from field: bool include_credentials = 1;
+   */
+  includeCredentials: boolean;
 };
 
 /**
@@ -1859,6 +1866,13 @@ export declare type Passkey = Message<"skep.cluster.v1.Passkey"> & {
    * @generated from field: optional uint64 seen_seconds_ago = 10;
    */
   seenSecondsAgo?: bigint | undefined;
+
+  /**
+   * True if the passkey was imported. Only its hash is stored, so GetPasskey returns an empty text.
+   *
+   * @generated from field: bool imported = 11;
+   */
+  imported: boolean;
 };
 
 /**
@@ -2017,6 +2031,122 @@ export declare type AddPasskeyResponse = Message<"skep.cluster.v1.AddPasskeyResp
  * Use `create(AddPasskeyResponseSchema)` to create a new message.
  */
 export declare const AddPasskeyResponseSchema: GenMessage<AddPasskeyResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.PasskeyRow
+ */
+export declare type PasskeyRow = Message<"skep.cluster.v1.PasskeyRow"> & {
+  /**
+   * At most 32 bytes.
+   *
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * 8 to 64 ASCII letters, digits, hyphens and underscores.
+   *
+   * @generated from field: string passkey = 2;
+   */
+  passkey: string;
+
+  /**
+   * The line number that an error reports for this row. 0 means the row's position in the request.
+   *
+   * @generated from field: uint32 line = 3;
+   */
+  line: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.PasskeyRow.
+ * Use `create(PasskeyRowSchema)` to create a new message.
+ */
+export declare const PasskeyRowSchema: GenMessage<PasskeyRow>;
+
+/**
+ * @generated from message skep.cluster.v1.StagePasskeysRequest
+ */
+export declare type StagePasskeysRequest = Message<"skep.cluster.v1.StagePasskeysRequest"> & {
+  /**
+   * The import_id of the previous response. 0 starts an import.
+   *
+   * @generated from field: uint32 import_id = 1;
+   */
+  importId: number;
+
+  /**
+   * At most 2000 rows.
+   *
+   * @generated from field: repeated skep.cluster.v1.PasskeyRow rows = 2;
+   */
+  rows: PasskeyRow[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.StagePasskeysRequest.
+ * Use `create(StagePasskeysRequestSchema)` to create a new message.
+ */
+export declare const StagePasskeysRequestSchema: GenMessage<StagePasskeysRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.StagePasskeysResponse
+ */
+export declare type StagePasskeysResponse = Message<"skep.cluster.v1.StagePasskeysResponse"> & {
+  /**
+   * @generated from field: uint32 import_id = 1;
+   */
+  importId: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.StagePasskeysResponse.
+ * Use `create(StagePasskeysResponseSchema)` to create a new message.
+ */
+export declare const StagePasskeysResponseSchema: GenMessage<StagePasskeysResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.ImportPasskeysRequest
+ */
+export declare type ImportPasskeysRequest = Message<"skep.cluster.v1.ImportPasskeysRequest"> & {
+  /**
+   * The import_id from StagePasskeys, or 0 to import only the rows of this request.
+   *
+   * @generated from field: uint32 import_id = 1;
+   */
+  importId: number;
+
+  /**
+   * At most 2000 rows.
+   *
+   * @generated from field: repeated skep.cluster.v1.PasskeyRow rows = 2;
+   */
+  rows: PasskeyRow[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.ImportPasskeysRequest.
+ * Use `create(ImportPasskeysRequestSchema)` to create a new message.
+ */
+export declare const ImportPasskeysRequestSchema: GenMessage<ImportPasskeysRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.ImportPasskeysResponse
+ */
+export declare type ImportPasskeysResponse = Message<"skep.cluster.v1.ImportPasskeysResponse"> & {
+  /**
+   * Number of imported rows. It excludes rows whose name already had the same passkey.
+   *
+   * @generated from field: uint32 imported_count = 1;
+   */
+  importedCount: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ImportPasskeysResponse.
+ * Use `create(ImportPasskeysResponseSchema)` to create a new message.
+ */
+export declare const ImportPasskeysResponseSchema: GenMessage<ImportPasskeysResponse>;
 
 /**
  * @generated from message skep.cluster.v1.RevokePasskeyRequest
@@ -2924,7 +3054,8 @@ export declare const Cluster: GenService<{
     output: typeof DrainResponseSchema;
   },
   /**
-   * Streams a backup of the swarm table in chunks. The backup contains neither keys nor the member list.
+   * Streams a backup of the swarm table in chunks. The backup never contains the member list, and contains
+   * credentials only on request.
    *
    * @generated from rpc skep.cluster.v1.Cluster.SaveSnapshot
    */
@@ -3015,6 +3146,28 @@ export declare const Cluster: GenService<{
     methodKind: "unary";
     input: typeof AddPasskeyRequestSchema;
     output: typeof AddPasskeyResponseSchema;
+  },
+  /**
+   * Imports existing passkeys, which are stored hashed. The rows of this call and those staged before become
+   * valid together. After a bad row, nothing is imported. Requires cluster version 5.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.ImportPasskeys
+   */
+  importPasskeys: {
+    methodKind: "unary";
+    input: typeof ImportPasskeysRequestSchema;
+    output: typeof ImportPasskeysResponseSchema;
+  },
+  /**
+   * Stages rows for an import that is too large for one ImportPasskeys call. One import can be open at a time,
+   * and it is discarded after 30 seconds without a call.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.StagePasskeys
+   */
+  stagePasskeys: {
+    methodKind: "unary";
+    input: typeof StagePasskeysRequestSchema;
+    output: typeof StagePasskeysResponseSchema;
   },
   /**
    * Revokes a passkey. Each replica rejects it as soon as it has applied the change.

@@ -1,0 +1,154 @@
+// Imports existing passkeys through the Raft log, on the leader. Rows are checked, hashed and staged in
+// batches, and the last batch commits them all (swarm/credentials/passkey-import.ts). A bad row discards the
+// whole import. Passkeys reach neither the log nor an error message.
+
+import { randomInt } from 'node:crypto'
+import { passkeyImportEntry, validateImportRow } from '../../swarm/credentials/credential-entry.ts'
+import { CredentialLookup } from '../../swarm/credentials/credentials.ts'
+import {
+  hashPasskeyText,
+  PASSKEY_HASH_BYTES,
+  PASSKEY_HASH_WORDS,
+} from '../../swarm/credentials/passkey-hash.ts'
+import {
+  effectOfImportRow,
+  type ImportRowEffect,
+  passkeyImportStatusOf,
+  STALLED_IMPORT_TIMEOUT_SECONDS,
+} from '../../swarm/credentials/passkey-import.ts'
+import { CREDENTIAL_COUNT_OFFSET, credentialCapacityOf } from '../../swarm/credentials/record-writer.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
+
+/** Maximum number of rows per call. Their log entry has at most about 220 KB. */
+export const MAX_IMPORT_ROWS_PER_CALL = 2000
+
+export type ImportRow = {
+  readonly name: string
+  readonly passkey: string
+  /** The row's line in its file, for error messages. 0 means its position in the batch. */
+  readonly line: number
+}
+
+export type ImportBatch = {
+  /** The ID that the previous batch returned, or 0 to start an import. */
+  readonly importId: number
+  readonly rows: readonly ImportRow[]
+  /** True if the import is committed after this batch. */
+  readonly isLast: boolean
+}
+
+/** `stagedRows` counts the rows of all batches so far, except those that an earlier import already added. */
+export type ImportProgress = { readonly kind: 'done'; readonly importId: number; readonly stagedRows: number }
+
+type CommitEntry = (entry: Uint8Array) => Promise<AdminChangeResult>
+type HashedRows = { readonly kind: 'done'; readonly names: string[]; readonly hashes: string }
+
+const IMPORT_NOT_OPEN: AdminChangeFailure = {
+  kind: 'conflict',
+  reason:
+    `the import was discarded, because it paused for more than ${STALLED_IMPORT_TIMEOUT_SECONDS} s or conflicted ` +
+    'with another change; nothing was imported, so start it again',
+}
+
+/** Stages one batch of rows, and commits the import if it is the last. Only one call may run at a time. */
+export async function importPasskeyBatch(
+  store: Store,
+  commitEntry: CommitEntry,
+  { importId, rows, isLast }: ImportBatch,
+  createdAtSeconds: number,
+): Promise<ImportProgress | AdminChangeFailure> {
+  const isFirst = importId === 0
+  const id = isFirst ? randomInt(1, 2 ** 32) : importId
+  const status = () => passkeyImportStatusOf(store)
+  const stage = (names: readonly string[], hashes: string, opens: boolean) =>
+    commitEntry(passkeyImportEntry({ do: 'stage', id, isFirst: opens, names, hashes, createdAtSeconds }))
+  const discard = async (): Promise<AdminChangeResult> => {
+    let result: AdminChangeResult = { kind: 'done' }
+    while (result.kind === 'done' && (status().openId === id || status().isDiscarding))
+      result = await commitEntry(passkeyImportEntry({ do: 'discard', id }))
+    return result
+  }
+  if (isFirst) await discard()
+  // Commit an empty batch to open the import. If this replica does not know a continued import, the same
+  // entry fails on a follower and makes a new leader apply all earlier entries.
+  if (status().openId !== id) {
+    const opened = await stage([], '', isFirst)
+    if (opened.kind !== 'done') return opened
+    if (status().openId !== id) return isFirst ? ANOTHER_IMPORT_IS_OPEN : IMPORT_NOT_OPEN
+  }
+  const hashed = checkAndHashRows(store, rows)
+  if (hashed.kind !== 'done') {
+    // Only the leader can discard the import. A follower's refusal makes the client resend the batch to it.
+    const discarded = await discard()
+    if (discarded.kind === 'refused') return discarded
+    return { ...hashed, reason: `${hashed.reason}; nothing was imported` }
+  }
+  const staged = await stage(hashed.names, hashed.hashes, false)
+  if (staged.kind !== 'done') return staged
+  const progress = { kind: 'done', importId: id, stagedRows: status().stagedRows } as const
+  if (status().openId !== id) return IMPORT_NOT_OPEN
+  if (!isLast) return progress
+  const committed = await commitEntry(passkeyImportEntry({ do: 'commit', id }))
+  if (status().lastCommittedId === id) return progress
+  return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
+}
+
+const ANOTHER_IMPORT_IS_OPEN: AdminChangeFailure = {
+  kind: 'conflict',
+  reason:
+    'another import is in progress; nothing was imported, so try again when it has finished ' +
+    `(an interrupted import is discarded after ${STALLED_IMPORT_TIMEOUT_SECONDS} s)`,
+}
+
+/** Returns the names and hashes of the rows that change the table, or the failure for the first bad row. */
+function checkAndHashRows(store: Store, rows: readonly ImportRow[]): HashedRows | AdminChangeFailure {
+  if (rows.length > MAX_IMPORT_ROWS_PER_CALL)
+    return {
+      kind: 'invalid',
+      reason: `a call has ${rows.length} rows, but the maximum is ${MAX_IMPORT_ROWS_PER_CALL}`,
+    }
+  const lookup = new CredentialLookup(store)
+  const hash = new Int32Array(PASSKEY_HASH_WORDS)
+  const hashes = new Int32Array(rows.length * PASSKEY_HASH_WORDS)
+  const names: string[] = []
+  const [seenNames, seenPasskeys] = [new Set<string>(), new Set<string>()]
+  let freeSlots = credentialCapacityOf(store) - store.controlWords[CREDENTIAL_COUNT_OFFSET]!
+  for (const [i, { name: rawName, passkey, line }] of rows.entries()) {
+    const name = rawName.normalize()
+    const failure = (kind: 'invalid' | 'full', problem: string) => ({
+      kind,
+      reason: `line ${line || i + 1}: ${problem}`,
+    })
+    const invalid = validateImportRow(name, passkey)
+    if (invalid !== null) return failure('invalid', invalid)
+    hashPasskeyText(passkey, hash)
+    const repeated = seenNames.has(name)
+      ? 'repeated name'
+      : seenPasskeys.has(passkey)
+        ? 'repeated passkey'
+        : null
+    const effect = repeated ?? effectOfImportRow(lookup, name, hash)
+    const conflict = CONFLICT_MESSAGES[effect]?.(name)
+    if (conflict !== undefined) return failure('invalid', conflict)
+    if (effect === 'new' && --freeSlots < 0)
+      return failure('full', `the limit of ${credentialCapacityOf(store)} credentials is reached`)
+    seenNames.add(name)
+    seenPasskeys.add(passkey)
+    if (effect === 'unchanged') continue
+    hashes.set(hash, names.length * PASSKEY_HASH_WORDS)
+    names.push(name)
+  }
+  return {
+    kind: 'done',
+    names,
+    hashes: Buffer.from(hashes.buffer, 0, names.length * PASSKEY_HASH_BYTES).toString('base64'),
+  }
+}
+
+const CONFLICT_MESSAGES: { readonly [E in ImportRowEffect]?: (name: string) => string } = {
+  'repeated name': (name) => `the name ${name} is also on an earlier line`,
+  'repeated passkey': (name) => `the passkey of ${name} is also on an earlier line`,
+  'name exists': (name) => `${name} already has a different passkey (to replace it, revoke it first)`,
+  'passkey exists': (name) => `the passkey of ${name} already belongs to another name`,
+}

@@ -1,0 +1,127 @@
+// Tests `skep ctl passkeys import` and its API against a real table, and the CSV parser.
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
+import { Authenticator } from '../../frontend/auth/authenticator.ts'
+import { PresentedCredential } from '../../frontend/auth/presented-credential.ts'
+import { AUTH_ACCEPTED } from '../../frontend/auth/rejections.ts'
+import { parsePasskeyCsv } from './common/passkey-csv.ts'
+import { ctlCommand } from './main.ts'
+
+const passkeyOf = (i: number): string => `5ec4e7${String(i).padStart(26, '0')}`
+const csvRows = (count: number): string[] =>
+  Array.from({ length: count }, (_, i) => `user${i},${passkeyOf(i)}`)
+
+async function setUp(t: TestContext, options: Parameters<typeof startControlApiFixture>[1] = {}) {
+  const fixture = await startControlApiFixture(t, options)
+  const folder = mkdtempSync(join(tmpdir(), 'skep-import-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  const run = async (...args: string[]) => {
+    let text = ''
+    const write = (more: string): void => {
+      text += more
+    }
+    const io = { environment: { SKEP_TOKEN: ROOT_TOKEN }, writeStdout: write, writeStderr: write }
+    const code = await ctlCommand([...args, `--control-port=${fixture.port}`], io)
+    return { code, text }
+  }
+  const importLines = (lines: readonly string[]) => {
+    writeFileSync(join(folder, 'users.csv'), lines.join('\n'))
+    return run('passkeys', 'import', join(folder, 'users.csv'))
+  }
+  const isValid = (passkey: string): boolean => {
+    const credential = new PresentedCredential()
+    credential.parsePasskeyText(passkey, 0, passkey.length)
+    return new Authenticator(fixture.store).authenticate(credential, new Int32Array(5), 0) === AUTH_ACCEPTED
+  }
+  return { ...fixture, run, importLines, isValid }
+}
+
+test('imported passkeys are valid, are never stored or logged in plain text, and can be revoked', async (t) => {
+  const { run, importLines, isValid, store, audits } = await setUp(t)
+  assert.match((await importLines(['name,passkey', ...csvRows(2500)])).text, /^imported 2,?500 passkeys\n/)
+  assert.deepEqual([0, 2499, 2500].map(passkeyOf).map(isValid), [true, true, false])
+  assert.equal(Buffer.from(store.buffers.credentialRecords, 0, 1 << 20).includes('5ec4e7'), false)
+  assert.match(audits[0]!.request, /^ImportPasskeys .*user2000/)
+  assert.doesNotMatch(JSON.stringify(audits), /5ec4e7/)
+  assert.match((await run('passkeys', 'show', 'user1')).text, /stored hashed/)
+  await run('passkeys', 'rotate')
+  await run('passkeys', 'rotate')
+  await run('passkeys', 'revoke', 'user1')
+  assert.deepEqual([0, 1].map(passkeyOf).map(isValid), [true, false])
+  assert.match((await importLines(csvRows(2501))).text, /^imported 2 passkeys; 2499 already existed\n/)
+})
+
+test('a bad row is reported by line without its passkey, and nothing is imported', async (t) => {
+  const { root, importLines, isValid } = await setUp(t)
+  await root.addPasskey({ name: 'issued' })
+  await root.importPasskeys({ rows: [{ name: 'old', passkey: passkeyOf(9000) }] })
+  for (const [badRow, message] of [
+    ['ada', /expected 2 comma-separated fields/],
+    ['ada,5ec4e7', /has 6 characters, but it must have 8 to 64/],
+    ['ada,5ec4e7/5ec4e7', /only ASCII letters/],
+    [`,${passkeyOf(8000)}`, /needs a name/],
+    [`${'a'.repeat(33)},${passkeyOf(8000)}`, /maximum is 32/],
+    [`"ada,${passkeyOf(8000)}`, /quotation mark/],
+    [`user0,${passkeyOf(8000)}`, /name user0 is also on an earlier line/],
+    [`user2000,${passkeyOf(8000)}`, /name user2000 is also on an earlier line/],
+    [`ada,${passkeyOf(0)}`, /passkey of ada is also on an earlier line/],
+    [`ada,${passkeyOf(2000)}`, /passkey of ada is also on an earlier line/],
+    [`issued,${passkeyOf(8000)}`, /issued already has a different passkey/],
+    [`old,${passkeyOf(8000)}`, /old already has a different passkey/],
+    [`ada,${passkeyOf(9000)}`, /already belongs to another name/],
+  ] as const) {
+    const { code, text } = await importLines([...csvRows(2001), badRow])
+    assert.equal(code, 1, text)
+    for (const expected of [/line 2002: /, message, /nothing was imported/]) assert.match(text, expected)
+    assert.doesNotMatch(text, /5ec4e7/)
+    assert.equal(isValid(passkeyOf(0)), false)
+    assert.equal((await root.listPasskeys({})).passkeys.length, 2)
+  }
+  assert.match((await importLines(['name,passkey'])).text, /has no rows/)
+})
+
+test('staged rows are invisible until the commit, and only one import can be open', async (t) => {
+  const { root, isValid } = await setUp(t)
+  await root.importPasskeys({ rows: [{ name: 'old', passkey: passkeyOf(0) }] })
+  const { importId } = await root.stagePasskeys({ rows: [{ name: 'ada', passkey: passkeyOf(1) }] })
+  assert.equal(isValid(passkeyOf(1)), false)
+  assert.equal((await root.listPasskeys({})).passkeys.length, 1)
+  await assert.rejects(root.revokePasskey({ name: 'ada' }), /no passkey named ada/)
+  await assert.rejects(root.addPasskey({ name: 'ada' }), /unfinished import/)
+  await assert.rejects(root.importPasskeys({}), /another import is in progress/)
+  await assert.rejects(root.importPasskeys({ importId: (importId ^ 1) >>> 0 }), /was discarded/)
+  assert.equal((await root.importPasskeys({ importId })).importedCount, 1)
+  assert.equal(isValid(passkeyOf(1)), true)
+})
+
+test('an import is refused below cluster version 5', async (t) => {
+  const { importLines } = await setUp(t, { clusterVersion: 4 })
+  assert.match((await importLines(csvRows(1))).text, /cluster version 4 does not support/)
+})
+
+test('only an admin can save a backup with credentials', async (t) => {
+  const { root, client } = await setUp(t)
+  const { text } = await root.addToken({ name: 'ops', role: 2 })
+  await assert.rejects(
+    Array.fromAsync(client(text).saveSnapshot({ includeCredentials: true })),
+    /requires the admin role/,
+  )
+})
+
+test('the CSV parser accepts what spreadsheets and databases export', () => {
+  const text =
+    '\ufeff"username","torrent_pass"\r\n\r\n"Smith, ""Ada""",aaaaaaaa\r\n bob , "bbbbbbbb" \nu\u0308,cccccccc'
+  assert.deepEqual(
+    [...parsePasskeyCsv(text)],
+    [
+      { line: 3, name: 'Smith, "Ada"', passkey: 'aaaaaaaa' },
+      { line: 4, name: 'bob', passkey: 'bbbbbbbb' },
+      { line: 5, name: '\u00fc', passkey: 'cccccccc' },
+    ],
+  )
+})

@@ -1,0 +1,42 @@
+// Two hash indexes over the credential table (credentials.ts): all records by name, and imported passkeys by
+// their hash. They are derived from the records, so they are not part of snapshots, and each replica rebuilds
+// them after it loads one. Only the state machine writes them (record-writer.ts). Any thread may follow a
+// chain, but must verify the record that it finds.
+//
+// The `credentialIndex` buffer holds the name index and then the hash index. Each has one chain head per
+// bucket, followed by one link per table slot. A head or link is a slot + 1, or 0 at the end of a chain.
+
+import { CREDENTIAL_INDEX_BUCKETS, CREDENTIAL_INDEX_WORDS } from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
+
+/** Word offset of each index in the `credentialIndex` buffer. */
+export const BY_NAME = 0
+export const BY_PASSKEY_HASH = CREDENTIAL_INDEX_WORDS
+export const NAME_WORDS = 8
+
+/**
+ * Returns the offset of the chain head for the name at words[at]. Users choose names, so the hash is keyed.
+ */
+export const nameChainHeadOffset = (store: Store, words: Int32Array, at: number): number =>
+  BY_NAME + (store.hashing.hashWords(words, at, NAME_WORDS) & (CREDENTIAL_INDEX_BUCKETS - 1))
+
+/** Returns the offset of the chain head for the passkey hash at words[at]. */
+export const passkeyHashChainHeadOffset = (words: Int32Array, at: number): number =>
+  BY_PASSKEY_HASH + (words[at]! & (CREDENTIAL_INDEX_BUCKETS - 1))
+
+/** Returns the offset of the link from `slot` to the next slot of its chain in `index`. */
+export const linkOffsetOf = (index: number, slot: number): number => index + CREDENTIAL_INDEX_BUCKETS + slot
+
+export function addToChain({ credentialIndex }: Store, index: number, head: number, slot: number): void {
+  credentialIndex[linkOffsetOf(index, slot)] = credentialIndex[head]!
+  Atomics.store(credentialIndex, head, slot + 1)
+}
+
+/** Removes a slot from its chain. The slot keeps its own link, so that a concurrent reader can continue. */
+export function removeFromChain({ credentialIndex }: Store, index: number, head: number, slot: number): void {
+  let from = head
+  while (credentialIndex[from] !== 0 && credentialIndex[from] !== slot + 1)
+    from = linkOffsetOf(index, credentialIndex[from]! - 1)
+  if (credentialIndex[from] !== 0)
+    Atomics.store(credentialIndex, from, credentialIndex[linkOffsetOf(index, slot)]!)
+}

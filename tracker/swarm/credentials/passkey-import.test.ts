@@ -1,0 +1,148 @@
+// Tests passkey imports in the state machine: the hash, credential numbers beyond the first 65,536 slots,
+// discarding, snapshots and backups.
+
+import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
+import { test } from 'node:test'
+import { batchEntry, bootstrapEntry, clusterVersionEntry } from '../entries/entry.ts'
+import { EntryApplier } from '../machine/apply.ts'
+import { chunkWithoutSecrets, loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
+import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { Store } from '../table/store.ts'
+import { addCredentialEntry, passkeyImportEntry, revokeCredentialEntry } from './credential-entry.ts'
+import {
+  CredentialLookup,
+  findCredentialByName,
+  findCredentialByNumber,
+  listCredentials,
+} from './credentials.ts'
+import { hashPasskeyText } from './passkey-hash.ts'
+import { passkeyImportStatusOf, STALLED_IMPORT_TIMEOUT_SECONDS } from './passkey-import.ts'
+
+const LIMITS = tableLimitsForMemory(1 << 20, false)
+const namesUpTo = (count: number): string[] => Array.from({ length: count }, (_, i) => `user${i}`)
+const hashOfUser = (name: string): Buffer => hash('blake2s256', `passkey-${name}`, 'buffer')
+
+function tableOver(store: Store) {
+  const applier = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
+  const apply = (entry: Uint8Array): void => applier.apply(entry)
+  const stage = (id: number, names: readonly string[], isFirst = true): void => {
+    const hashes = Buffer.concat(names.map(hashOfUser)).toString('base64')
+    apply(passkeyImportEntry({ do: 'stage', id, isFirst, names, hashes, createdAtSeconds: 1 }))
+  }
+  const commit = (id: number): void => apply(passkeyImportEntry({ do: 'commit', id }))
+  const isValid = (name: string): boolean => {
+    const lookup = new CredentialLookup(store)
+    return (
+      lookup.loadByPasskeyHash(new Int32Array(Uint8Array.from(hashOfUser(name)).buffer)) && !lookup.isStaged
+    )
+  }
+  const waitForDiscard = (): void => {
+    for (let i = 0; i < STALLED_IMPORT_TIMEOUT_SECONDS + 3; i++) apply(batchEntry(store.timeMs + 1000, []))
+  }
+  return { store, apply, stage, commit, isValid, waitForDiscard }
+}
+
+function setUp(level = 5) {
+  const table = tableOver(new Store(allocateTableBuffers(LIMITS, true)))
+  const ids = { clusterId: 'ab'.repeat(16), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  table.apply(bootstrapEntry({ ...ids, level, limits: LIMITS, settings: DEFAULT_SETTINGS }))
+  return table
+}
+
+test('the passkey hash is BLAKE2s-256 at every length', () => {
+  const out = new Int32Array(8)
+  for (let length = 64; length >= 8; length--) {
+    const passkey = hash('sha512', String(length), 'base64url').slice(0, length)
+    hashPasskeyText(passkey, out)
+    assert.equal(Buffer.from(out.buffer).toString('hex'), hash('blake2s256', passkey))
+  }
+})
+
+test('slots beyond the first 65,536 never repeat a number that cluster version 4 used', () => {
+  const { store, apply, stage, commit, isValid } = setUp(4)
+  const passkey = { kind: 'passkey', name: 'reused', createdAtSeconds: 1, proposalId: 1 } as const
+  const oldNumbers = new Set<number>()
+  for (let generation = 1; generation <= 2050; generation++) {
+    apply(revokeCredentialEntry(passkey))
+    apply(addCredentialEntry({ ...passkey, initialSigningKeyBytes: new Uint8Array(64).fill(1) }))
+    oldNumbers.add(findCredentialByName(store, 'passkey', 'reused')!.number)
+  }
+  stage(1, ['early'])
+  commit(1)
+  assert.equal(isValid('early'), false)
+  apply(clusterVersionEntry(5, [0, 0, 0, 0]))
+  stage(2, namesUpTo(65_540))
+  commit(2)
+  assert.equal(findCredentialByNumber(store, 2050 << 16)?.name, 'reused')
+  for (const name of namesUpTo(65_540).slice(-10)) {
+    const { number } = findCredentialByName(store, 'passkey', name)!
+    assert.deepEqual([oldNumbers.has(number), findCredentialByNumber(store, number)?.name], [false, name])
+    assert.equal(isValid(name), true)
+  }
+})
+
+test('a stalled or conflicting import is discarded and cannot be committed', () => {
+  const { store, stage, commit, isValid, waitForDiscard } = setUp()
+  stage(1, ['ada', 'bob'])
+  waitForDiscard()
+  commit(1)
+  stage(2, ['ada'])
+  stage(2, ['eve', 'ada'], false)
+  commit(2)
+  waitForDiscard()
+  stage(3, ['bob'])
+  commit(3)
+  assert.deepEqual(['ada', 'bob', 'eve'].map(isValid), [false, true, false])
+  assert.equal(listCredentials(store, 'passkey').length, 1)
+  assert.deepEqual(passkeyImportStatusOf(store), {
+    openId: 0,
+    stagedRows: 1,
+    isDiscarding: false,
+    lastCommittedId: 3,
+  })
+})
+
+test('a replica that loads a snapshot during an import continues it and ends with the same table', () => {
+  const [leader, follower] = [setUp(), setUp()]
+  follower.stage(9, ['stale', 'bob'])
+  follower.commit(9)
+  leader.stage(1, ['ada', 'bob'])
+  const restorer = new SnapshotRestorer(follower.store)
+  for (const chunk of takeSnapshot(leader.store).chunks()) restorer.addChunk(chunk)
+  restorer.finish()
+  for (const { stage, commit, apply, isValid } of [leader, follower]) {
+    stage(1, ['eve'], false)
+    commit(1)
+    apply(revokeCredentialEntry({ kind: 'passkey', name: 'bob' }))
+    assert.deepEqual(['ada', 'bob', 'eve', 'stale'].map(isValid), [true, false, true, false])
+  }
+  assert.equal(tableChecksum(follower.store), tableChecksum(leader.store))
+})
+
+test('a backup has the hashes only on request, and a new import gives them back to the same records', async () => {
+  const source = setUp()
+  source.stage(1, ['ada', 'bob'])
+  source.commit(1)
+  const restore = async (keepCredentials: boolean) => {
+    async function* chunks() {
+      for (const chunk of takeSnapshot(source.store).chunks())
+        yield chunkWithoutSecrets(chunk, { keepCredentials })
+    }
+    const parameters = { clusterVersion: 5, seed: 1, key: [5, 6, 7, 8] }
+    return tableOver(rehashTable(await loadTableFromChunks(chunks()), parameters))
+  }
+  assert.equal((await restore(true)).isValid('ada'), true)
+  const { store, stage, commit, isValid, waitForDiscard } = await restore(false)
+  assert.equal(isValid('ada'), false)
+  stage(2, ['ada', 'bob'])
+  assert.equal(isValid('ada'), false)
+  waitForDiscard()
+  stage(3, ['ada'])
+  commit(3)
+  assert.deepEqual(['ada', 'bob'].map(isValid), [true, false])
+  const numbersIn = (table: Store) => listCredentials(table, 'passkey').map(({ number }) => number)
+  assert.deepEqual(numbersIn(store), numbersIn(source.store))
+})
