@@ -68,6 +68,7 @@ export type AgentConfig = {
   readonly maxTorrentConnections: number
   readonly uploadSlots: number
   readonly encryption: EncryptionPolicy
+  readonly utp: boolean
   readonly trackers: readonly string[]
   readonly clientKeyFile: string | null
   /** Path of a PEM file with additional trusted CA certificates. */
@@ -238,6 +239,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     default: 'allow',
     description:
       'Protocol encryption (MSE): accept it, prefer it, or require it. It does not authenticate peers.',
+  },
+  utp: {
+    flag: 'utp',
+    group: 'peers',
+    type: SWITCH,
+    default: true,
+    description:
+      'uTP (BEP 29) and hole punching (BEP 55) on the UDP listen port. uTP uploads yield to other traffic. With off, peers use TCP only.',
   },
   trackers: {
     flag: 'tracker',

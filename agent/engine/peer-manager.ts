@@ -4,6 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
 import type { Network } from '../network/network.ts'
+import type { UdpPort } from '../network/udp-port.ts'
 import {
   type ConnectionLimits,
   ConnectionManager,
@@ -85,6 +86,7 @@ export class PeerManager {
         clientVersion: `Skep ${version}`.trim(),
         agentName,
         listenPort: 0,
+        hasUtp: false,
       },
       torrentLimits: options.torrentLimits ?? {},
       dht: null,
@@ -158,6 +160,12 @@ export class PeerManager {
    */
   enableDhtPortMessages(node: DhtNode): void {
     this.sharedResources.dht = node
+  }
+
+  /** Enables uTP (BEP 29) and hole punching (BEP 55) on this port. */
+  enableUtp(udpPort: UdpPort): void {
+    this.connectionManager.enableUtp(udpPort)
+    this.sharedResources.localIdentity.hasUtp = true
   }
 
   setGlobalRateLimits({ down, up }: RateLimits): void {

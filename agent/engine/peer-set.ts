@@ -3,10 +3,12 @@
 // handled are queued.
 
 import { decodePex, EXTENDED_MESSAGE_ID } from '@skep/wire/bittorrent/extensions.ts'
-import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
+import { decodeHolePunch, encodeHolePunch } from '@skep/wire/bittorrent/hole-punch.ts'
+import { type Handshake, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { maySourceAdvertisePeer } from '../discovery/address-policy.ts'
 import type { ConnectableTorrent, ConnectionManager } from '../peer/connection-manager.ts'
 import type { LocalIdentity } from '../peer/extensions.ts'
+import { type HolePunchEffects, onHolePunchMessage, requestRendezvous } from '../peer/hole-punch.ts'
 import { PeerConnection, type PeerOwner, type PeerRateLimiters } from '../peer/peer-connection.ts'
 import type { TokenBucket } from '../peer/rate-limit.ts'
 import type { PeerTransport } from '../peer/transport/transport.ts'
@@ -43,6 +45,12 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   protected readonly sharedResources: SharedTorrentResources
   lastPeerNumber: PeerNumber = 0
   isStopped = false
+  private readonly isPrivate: boolean
+  private readonly holePunchEffects: HolePunchEffects<PeerConnection> = {
+    send: (to, message) =>
+      to.sendMessageWithPayload(MESSAGE.extended, encodeHolePunch(to.extendedHandshake!.holePunch, message)),
+    dial: (endpoint) => this.sharedResources.connectionManager.punchHole(this, endpoint),
+  }
   private isHandlingEvent = false
   private readonly queuedEvents: (E | TorrentEvent)[] = []
 
@@ -54,6 +62,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     resources: SharedTorrentResources,
   ) {
     this.infoHashes = infoHashes
+    this.isPrivate = isPrivate
     this.sharedResources = resources
     this.localHandshake = {
       infoHash: infoHashes[0]!,
@@ -152,14 +161,29 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     if (!this.isStopped) this.handleEvent({ kind: 'unreachable', address, port })
   }
 
+  requestHolePunch(candidate: Candidate): void {
+    if (this.usesHolePunching)
+      requestRendezvous([...this.connections.values()], candidate, Math.random(), this.holePunchEffects)
+  }
+
+  private get usesHolePunching(): boolean {
+    return this.sharedResources.localIdentity.hasUtp && isSourceAllowed('pex', this.isPrivate)
+  }
+
   // The following methods are called by peer connections.
 
   onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
+    if (number === EXTENDED_MESSAGE_ID.holePunch && this.usesHolePunching) {
+      const [peers, message] = [[...this.connections.values()], decodeHolePunch(body)]
+      if (message !== null)
+        onHolePunchMessage(peers, connection, message, performance.now(), this.holePunchEffects)
+    }
     const added = number === EXTENDED_MESSAGE_ID.pex ? decodePex(body) : null
     if (added === null) return
     const allowed = added.filter(({ address }) =>
       maySourceAdvertisePeer(connection.transport.address, address),
     )
+    connection.holePunchState.addPexEndpoints(allowed)
     this.handleEvent({ kind: 'pex', peer: connection.peerNumber, added: allowed })
   }
 

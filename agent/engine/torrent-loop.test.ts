@@ -10,6 +10,9 @@ import { setImmediate } from 'node:timers/promises'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { EXTENDED_MESSAGE_ID, encodePex } from '@skep/wire/bittorrent/extensions.ts'
+import { DIRECT_NETWORK } from '../network/network.ts'
+import { UdpPort } from '../network/udp-port.ts'
+import { HolePunchState } from '../peer/hole-punch.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
@@ -190,7 +193,11 @@ test('ignores local and private addresses in PEX messages from Internet peers', 
   const addresses = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
   const added = addresses.map((address) => ({ address, port: 6881, seeder: false }))
   for (const address of ['30.0.0.1', '192.168.5.1']) {
-    const sender = { peerNumber: 1, transport: { address } } as PeerConnection
+    const sender = {
+      peerNumber: 1,
+      holePunchState: new HolePunchState(),
+      transport: { address },
+    } as PeerConnection
     run.onExtensionMessage(
       sender,
       EXTENDED_MESSAGE_ID.pex,
@@ -202,3 +209,37 @@ test('ignores local and private addresses in PEX messages from Internet peers', 
     [[added[4]], [added[2], added[4]]],
   )
 })
+
+for (const encryption of ['allow', 'require'] as const)
+  test(`falls back to uTP for a local peer without TCP, with the encryption policy ${encryption}`, async (t) => {
+    const data = randomBytes(700_000)
+    const contents = buildSingleFileTorrent(data)
+    const infoHashes = [contents.infoHashV1!]
+    const [seeder, leecher] = [await openTestPeerManager(t), await openTestPeerManager(t, { encryption })]
+    // The UDP ports differ from the TCP ports, so a TCP dial to them is refused.
+    const [seederPort] = [seeder, leecher].map((peers) => {
+      const udpPort = new UdpPort(DIRECT_NETWORK, '127.0.0.1', 0)
+      t.after(() => udpPort.close())
+      peers.enableUtp(udpPort)
+      return udpPort.port
+    })
+    const [source, folder] = [await makeTempDir(t), await makeTempDir(t)]
+    await writeFile(join(source, 'file'), data)
+    const complete = Promise.withResolvers<void>()
+    await seeder.openTorrent({
+      infoHashes,
+      contents,
+      folder: source,
+      isCreatedFromLocalFiles: true,
+      events: { onComplete() {} },
+    })
+    const run = await leecher.openTorrent({
+      infoHashes,
+      contents,
+      folder,
+      events: { onComplete: complete.resolve },
+    })
+    run.addPeerCandidates('manual', [{ address: '127.0.0.1', port: seederPort! }])
+    await complete.promise
+    assert.ok((await readFile(join(folder, 'file'))).equals(data))
+  })

@@ -4,11 +4,17 @@
 
 import type { LogRow } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { decodeMetadata, EXTENDED_MESSAGE_ID, encodePex } from '@skep/wire/bittorrent/extensions.ts'
+import {
+  decodeMetadata,
+  EXTENDED_MESSAGE_ID,
+  encodePex,
+  type PexPeer,
+} from '@skep/wire/bittorrent/extensions.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { maySourceAdvertisePeer } from '../discovery/address-policy.ts'
 import { sendExtendedHandshake, sendMetadataPiece } from '../peer/extensions.ts'
+import { findPeerAt, supportsHolePunch } from '../peer/hole-punch.ts'
 import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-connection.ts'
 import { RateLimiter, TokenBucket } from '../peer/rate-limit.ts'
 import { hash } from '../storage/hashing/hash.ts'
@@ -363,22 +369,29 @@ export class TorrentRun extends Swarm implements PeerOwner {
       connect: (candidate) => this.sharedResources.connectionManager.dial(this, candidate),
       sendSuggestPiece: (to, piece) => peer(to)?.sendMessage(MESSAGE.suggest, piece),
       sendAllowedFast: (to, piece) => peer(to)?.sendMessage(MESSAGE.allowedFast, piece),
-      pex: (to, added, dropped) => {
-        const connection = peer(to)
-        const number = connection?.extendedHandshake?.pex ?? 0
-        if (connection === undefined || number <= 0) return
-        // Do not disclose local network addresses to Internet peers.
-        const isAllowed = ({ address }: Candidate): boolean =>
-          maySourceAdvertisePeer(connection.transport.address, address)
-        connection.sendMessageWithPayload(
-          MESSAGE.extended,
-          encodePex(number, added.filter(isAllowed), dropped.filter(isAllowed)),
-        )
-      },
+      pex: (to, added, dropped) => this.sendPex(peer(to), added, dropped),
       onCorruptPiece: (from, piece) => this.webSeeds?.onCorruptPiece(from, piece),
       disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
       onComplete: () => this.onWantedPiecesDownloaded(),
     }
+  }
+
+  private sendPex(
+    to: PeerConnection | undefined,
+    added: readonly PexPeer[],
+    dropped: readonly Candidate[],
+  ): void {
+    const number = to?.extendedHandshake?.pex ?? 0
+    if (to === undefined || number <= 0) return
+    // Do not disclose local network addresses to Internet peers.
+    const isAllowed = ({ address }: Candidate): boolean =>
+      maySourceAdvertisePeer(to.transport.address, address)
+    // libtorrent asks for a rendezvous only with peers that have this flag.
+    const capablePeers = [...this.connections.values()].filter(supportsHolePunch)
+    const flagged = added
+      .filter(isAllowed)
+      .map((peer) => ({ ...peer, supportsHolePunch: findPeerAt(capablePeers, peer) !== undefined }))
+    to.sendMessageWithPayload(MESSAGE.extended, encodePex(number, flagged, dropped.filter(isAllowed)))
   }
 
   private disconnectPeer(from: PeerConnection | undefined, reason: string): void {

@@ -34,6 +34,7 @@ const STUB_METRIC_SOURCES = {
     bannedPeerCount: 0,
   }),
   getDhtStatus: () => null,
+  utp: null,
   network: DIRECT_NETWORK,
 }
 

@@ -5,12 +5,15 @@
 import type { AddressInfo, Server } from 'node:net'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
+import type { UdpPort } from '../network/udp-port.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
 import { EncryptionDetector, type HandshakeCallbacks, PeerHandshake } from './handshake.ts'
+import { DIAL_PLANS, type DialPlan, dialWithPlan, isLocalPeer, TcpPreference } from './transport/dial.ts'
 import { dialTcp, listenTcp } from './transport/tcp.ts'
 import type { PeerTransport } from './transport/transport.ts'
+import { UtpEndpoint } from './transport/utp.ts'
 
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {
@@ -25,6 +28,8 @@ export type ConnectableTorrent = {
   admitsAddress(address: string): boolean
   onHandshakeComplete(transport: PeerTransport, remoteHandshake: Handshake): void
   onPeerUnreachable(candidate: Candidate): void
+  /** Called after `onPeerUnreachable` if no connection could be opened, as with a peer behind a NAT. */
+  requestHolePunch(candidate: Candidate): void
 }
 
 /**
@@ -61,11 +66,26 @@ const CONNECT_TIMEOUT_MS = 10_000
 const HANDSHAKE_TIMEOUT_MS = 10_000
 /** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
 const MAX_QUEUED_DIALS = 2000
+/** Maximum number of concurrent hole punches. They cannot wait in the queue, because the peer dials now. */
+const MAX_HOLE_PUNCHES = 16
+/** The UDP socket buffer size to request. The default of Linux holds only about 90 packets. */
+const UDP_BUFFER_BYTES = 4 * 1024 * 1024
 
 /** The port to announce through a proxy if none is configured. Trackers do not list a peer with port 0. */
 const PROXIED_ANNOUNCE_PORT = 6881
 
 const infoHashKey = (infoHash: Uint8Array): string => Buffer.from(infoHash).toString('latin1')
+
+/** An open connection, or a dial that has not yet opened one. */
+type ConnectionSlot = Pick<PeerTransport, 'close'>
+
+type ConnectAttempt = {
+  readonly plan: DialPlan
+  readonly encrypted: boolean
+  readonly onSuccess?: () => void
+  /** `wasOpened` is true if a connection was opened and its handshake failed. */
+  readonly onFailure: (wasOpened: boolean) => void
+}
 
 type PendingIncomingHandshake = { readonly transport: PeerTransport; readonly handshakeTimer: NodeJS.Timeout }
 
@@ -78,10 +98,16 @@ export class ConnectionManager {
   /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
   private readonly infoHashByObfuscatedHash = new Map<string, Uint8Array>()
   private readonly queuedDials: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
-  private readonly openTransports = new Set<PeerTransport>()
+  private readonly openTransports = new Set<ConnectionSlot>()
   private readonly pendingIncomingHandshakes = new Set<PendingIncomingHandshake>()
+  private readonly tcpPreference = new TcpPreference()
+  /** The running hole punches, each as infohash, address and port. */
+  private readonly holePunchKeys = new Set<string>()
+  private isStopped = false
   private halfOpenCount = 0
   private server: Server | null = null
+  /** The uTP connections, or null if uTP is off. */
+  utp: UtpEndpoint | null = null
   /** Number of incoming connections rejected by a limit or the blocklist, for metrics. */
   rejectedIncomingCount = 0
 
@@ -115,6 +141,18 @@ export class ConnectionManager {
     return (this.server.address() as AddressInfo).port
   }
 
+  /** Starts accepting and dialing uTP connections (BEP 29) on this port. */
+  enableUtp(udpPort: UdpPort): void {
+    const utp = new UtpEndpoint({
+      send: (bytes, port, address) => udpPort.send(bytes, port, address),
+      shouldRefuse: (address, syn) => this.isStopped || this.tcpPreference.shouldRefuse(address, syn),
+      accept: (transport) => this.onIncomingConnection(transport),
+    })
+    udpPort.setBufferSizes(UDP_BUFFER_BYTES)
+    udpPort.onMessage((bytes, address, port) => utp.receiveDatagram(bytes, address, port))
+    this.utp = utp
+  }
+
   get connectionCount(): number {
     return this.openTransports.size
   }
@@ -143,16 +181,35 @@ export class ConnectionManager {
     }
   }
 
+  /** Dials by uTP at once, because a relay has told the peer to do the same (BEP 55). Failures are silent. */
+  punchHole(torrent: ConnectableTorrent, endpoint: Candidate): void {
+    const { holePunchKeys } = this
+    const key = `${infoHashKey(torrent.infoHashes[0]!)} ${endpoint.address} ${endpoint.port}`
+    if (holePunchKeys.has(key) || holePunchKeys.size >= MAX_HOLE_PUNCHES) return
+    if (this.openTransports.size >= this.limits.maxConnections || !this.mayDial(torrent, endpoint)) return
+    holePunchKeys.add(key)
+    const onEnd = (): void => void holePunchKeys.delete(key)
+    const encrypted = this.encryption !== 'allow'
+    this.connect(torrent, endpoint, {
+      plan: DIAL_PLANS.holePunch,
+      encrypted,
+      onSuccess: onEnd,
+      onFailure: onEnd,
+    })
+  }
+
   /** Frees the slot of a closed connection. */
-  releaseConnectionSlot(transport: PeerTransport): void {
+  releaseConnectionSlot(transport: ConnectionSlot): void {
     if (this.openTransports.delete(transport)) this.startQueuedDials()
   }
 
   stop(): void {
+    this.isStopped = true
     this.stopWatchingNetwork()
     this.queuedDials.length = 0
     this.server?.close()
     for (const transport of [...this.openTransports]) transport.close()
+    this.utp?.stop()
   }
 
   private startQueuedDials(): void {
@@ -166,64 +223,115 @@ export class ConnectionManager {
     ) {
       const { torrent, candidate } = this.queuedDials.shift()!
       if (this.torrentsByInfoHash.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
-      if (torrent.admitsAddress(candidate.address) && !this.network.isBlocked(candidate.address))
-        this.connect(torrent, candidate, this.encryption !== 'allow')
-      else torrent.onPeerUnreachable(candidate)
+      const onFailure = (wasOpened: boolean): void => {
+        torrent.onPeerUnreachable(candidate)
+        if (!wasOpened) torrent.requestHolePunch(candidate)
+      }
+      if (!this.mayDial(torrent, candidate)) torrent.onPeerUnreachable(candidate)
+      else
+        this.connect(torrent, candidate, {
+          plan: this.planFor(candidate),
+          encrypted: this.encryption !== 'allow',
+          onFailure,
+        })
     }
   }
 
-  private connect(target: ConnectableTorrent, candidate: Candidate, encrypted: boolean): void {
+  private mayDial(torrent: ConnectableTorrent, { address }: Candidate): boolean {
+    return torrent.admitsAddress(address) && !this.network.isBlocked(address)
+  }
+
+  private planFor({ address }: Candidate): DialPlan {
+    // The UDP port drops datagrams from addresses with a zone ID.
+    if (this.utp === null || address.includes('%')) return DIAL_PLANS.tcpOnly
+    return isLocalPeer(address) ? DIAL_PLANS.preferTcp : DIAL_PLANS.preferUtp
+  }
+
+  /** Opens a connection and runs the handshake. */
+  private connect(target: ConnectableTorrent, candidate: Candidate, attempt: ConnectAttempt): void {
     this.halfOpenCount++
-    let timeout: NodeJS.Timeout | undefined
+    const { address, port } = candidate
+    const { network, utp } = this
+    const dial = dialWithPlan(
+      attempt.plan,
+      {
+        tcp: (...callbacks) => dialTcp(network, address, port, CONNECT_TIMEOUT_MS, ...callbacks),
+        utp: (...callbacks) => utp!.dial(address, port, attempt.plan.utpTimeoutMs, ...callbacks),
+      },
+      (transport) => {
+        if (transport === null) {
+          this.halfOpenCount--
+          this.releaseConnectionSlot(dial)
+          attempt.onFailure(false)
+        } else {
+          this.replaceTransport(dial, transport)
+          this.startOutgoingHandshake(target, transport, attempt)
+        }
+      },
+    )
+    this.openTransports.add(dial)
+  }
+
+  private startOutgoingHandshake(
+    target: ConnectableTorrent,
+    opened: PeerTransport,
+    attempt: ConnectAttempt,
+  ): void {
     let timedOut = false
+    const timeout = setTimeout(() => {
+      timedOut = true
+      opened.close()
+    }, HANDSHAKE_TIMEOUT_MS)
     const failed = (closedEarly: boolean): void => {
       clearTimeout(timeout)
       this.halfOpenCount--
-      // If the peer closed the connection, retry once with the other encryption mode.
-      const first = encrypted === (this.encryption === 'prefer')
-      const retry = closedEarly && !timedOut && first && this.encryption !== 'require'
-      if (retry) this.connect(target, candidate, !encrypted)
-      this.releaseConnectionSlot(tcp)
-      if (!retry) target.onPeerUnreachable(candidate)
+      const retry = timedOut || closedEarly ? this.retryOf(attempt, opened, timedOut) : null
+      if (retry !== null && !this.isStopped) this.connect(target, opened, retry)
+      this.releaseConnectionSlot(opened)
+      if (retry === null) attempt.onFailure(true)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
       findTorrentByInfoHash: (infoHash) => this.findTorrent(infoHash),
       onHandshake: (transport, remoteHandshake, torrent) => {
         clearTimeout(timeout)
         this.halfOpenCount--
-        this.replaceTransport(tcp, transport)
+        this.replaceTransport(opened, transport)
+        attempt.onSuccess?.()
         torrent.onHandshakeComplete(transport, remoteHandshake)
         this.startQueuedDials()
       },
       onFailure: (_, closedEarly) => failed(closedEarly),
     }
-    const gotNoResponse = { onData: () => {}, onClose: () => failed(false) }
-    const tcp = dialTcp(
-      this.network,
-      candidate.address,
-      candidate.port,
-      CONNECT_TIMEOUT_MS,
-      gotNoResponse,
-      () => {
-        timeout = setTimeout(() => {
-          timedOut = true
-          tcp.close()
-        }, HANDSHAKE_TIMEOUT_MS)
-        const infoHash = target.infoHashes[0]!
-        if (!encrypted) new PeerHandshake(tcp, infoHash, callbacks)
-        else
-          new MseInitiator(tcp, infoHash, this.encryption === 'require', {
-            onEstablished: (transport, first) =>
-              feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
-            onFailure: () => failed(true),
-          })
-      },
-    )
-    this.openTransports.add(tcp)
+    const infoHash = target.infoHashes[0]!
+    if (!attempt.encrypted) new PeerHandshake(opened, infoHash, callbacks)
+    else
+      new MseInitiator(opened, infoHash, this.encryption === 'require', {
+        onEstablished: (transport, first) =>
+          feedInitialBytes(new PeerHandshake(transport, infoHash, callbacks), first),
+        onFailure: () => failed(true),
+      })
+  }
+
+  /** Returns the attempt to make after a handshake timed out or the peer hung up, or null to give up. */
+  private retryOf(
+    attempt: ConnectAttempt,
+    { isUtp }: PeerTransport,
+    timedOut: boolean,
+  ): ConnectAttempt | null {
+    const { plan, encrypted } = attempt
+    // Some firewalls let the start of a uTP connection pass and block the rest.
+    if (timedOut)
+      return isUtp && plan === DIAL_PLANS.preferUtp ? { ...attempt, plan: DIAL_PLANS.tcpOnly } : null
+    if (encrypted === (this.encryption === 'prefer') && this.encryption !== 'require')
+      return { ...attempt, encrypted: !encrypted }
+    // With TCP turned off, libtorrent still accepts TCP connections and then closes them.
+    if (isUtp || plan !== DIAL_PLANS.preferTcp) return null
+    return { ...attempt, plan: DIAL_PLANS.localUtpOnly, encrypted: this.encryption !== 'allow' }
   }
 
   private onIncomingConnection(transport: PeerTransport): void {
     const { maxConnections } = this.limits
+    if (!transport.isUtp) this.tcpPreference.onTcpConnection(transport.address)
     if (
       this.network.isBlocked(transport.address) ||
       this.openTransports.size >= maxConnections * (1 - RESERVED_OUTGOING_FRACTION) ||
@@ -285,7 +393,7 @@ export class ConnectionManager {
   }
 
   /** Replaces a transport in the set of open connections, such as a TCP transport by its RC4 wrapper. */
-  private replaceTransport(before: PeerTransport, after: PeerTransport): void {
+  private replaceTransport(before: ConnectionSlot, after: PeerTransport): void {
     this.openTransports.delete(before)
     this.openTransports.add(after)
   }

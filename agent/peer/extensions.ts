@@ -24,6 +24,8 @@ export type LocalIdentity = {
   readonly agentName: string
   /** Listen port, or 0 if the agent is not listening. */
   listenPort: number
+  /** True if the agent uses uTP, which hole punching needs. */
+  hasUtp: boolean
 }
 
 /**
@@ -32,19 +34,21 @@ export type LocalIdentity = {
  */
 export function sendExtendedHandshake(
   to: PeerConnection,
-  { clientVersion, agentName, listenPort }: LocalIdentity,
+  { clientVersion, agentName, listenPort, hasUtp }: LocalIdentity,
   contents: Contents | null,
   uploadOnly: boolean,
 ): void {
   if (!to.remoteHandshake.extended) return
+  // PEX is disabled for private torrents (BEP 27). So is hole punching, which also introduces peers.
+  const allowsPex = isSourceAllowed('pex', contents?.private ?? false)
   const body = encodeExtendedHandshake({
     client: clientVersion,
     name: agentName,
     port: listenPort,
     uploadOnly,
     metadata: EXTENDED_MESSAGE_ID.metadata,
-    // PEX is disabled for private torrents (BEP 27).
-    pex: isSourceAllowed('pex', contents?.private ?? false) ? EXTENDED_MESSAGE_ID.pex : 0,
+    pex: allowsPex ? EXTENDED_MESSAGE_ID.pex : 0,
+    holePunch: allowsPex && hasUtp ? EXTENDED_MESSAGE_ID.holePunch : 0,
     maxRequests: MAX_QUEUED_REQUESTS,
     yourAddress: to.transport.address,
     metadataBytes: contents?.infoBytes.length ?? 0,

@@ -19,6 +19,7 @@ import {
 import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { BlockQueue } from './block-queue.ts'
 import { type BlockSink, IncomingBlock } from './block-receiver.ts'
+import { HolePunchState } from './hole-punch.ts'
 import type { RateLimiter } from './rate-limit.ts'
 import type { PeerTransport, TransportListener } from './transport/transport.ts'
 import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './upload-queue.ts'
@@ -66,6 +67,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   readonly remoteHandshake: Handshake
   /** The peer's extended handshake (BEP 10), or null if none has arrived. */
   extendedHandshake: ExtendedHandshake | null = null
+  readonly holePunchState = new HolePunchState()
   /** Number of metadata pieces sent to the peer. */
   metadataPiecesSent = 0
   isScheduledForFlush = false
@@ -83,6 +85,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
   /** Received bytes that cannot be processed until a piece buffer is free. */
   private unprocessedInput: Buffer | null = null
   private isClosed = false
+  private hasSentMessages = false
   private secondsSinceReceive = 0
   private secondsSinceSend = 0
   // These event objects are reused, so handlers must not retain them.
@@ -349,6 +352,9 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
     }
     const out = this.outputBuffer!
     this.transport.write(out.subarray(0, this.outputBufferUsedBytes))
+    // Over uTP, Transmission 3.00 may not process the bitfield until another packet arrives.
+    if (!this.hasSentMessages && this.transport.isUtp) this.transport.write(KEEP_ALIVE_MESSAGE)
+    this.hasSentMessages = true
     this.outputBufferUsedBytes = 0
     this.secondsSinceSend = 0
     // The output buffer is reused only if it is small and the OS has accepted all of its bytes.

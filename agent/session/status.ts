@@ -232,6 +232,7 @@ function peerRow(
     source: peer.isIncoming ? 'incoming' : 'dialled',
     incoming: peer.isIncoming,
     encrypted: connection?.transport.isEncrypted ?? false,
+    utp: connection?.transport.isUtp ?? false,
     progress: peer.bitfield === null ? 1 : peer.havePieceCount / torrent.contents.piecesCount,
     downBytesPerSecond: Math.round(peer.downloadBytesPerSecond),
     upBytesPerSecond: Math.round(peer.uploadBytesPerSecond),

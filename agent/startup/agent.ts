@@ -105,6 +105,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
       agent: commands,
       network: shared.network,
       getTransferTotals: () => shared.peerManager.transferTotals(),
+      utp: shared.peerManager.connectionManager.utp,
       getDhtStatus: () => shared.dht?.getStatus() ?? null,
     })
     return {

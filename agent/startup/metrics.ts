@@ -8,6 +8,7 @@ import type { ControlledAgent } from '../api/agent.ts'
 import type { DhtStatus } from '../discovery/dht/dht.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
 import type { Network } from '../network/network.ts'
+import type { UtpEndpoint } from '../peer/transport/utp.ts'
 
 const TORRENT_STATES: readonly TorrentState[] = [
   ...(['metadata', 'checking', 'downloading', 'seeding', 'paused', 'failed'] as const),
@@ -19,6 +20,8 @@ export type MetricSources = {
   readonly getTransferTotals: () => TransferTotals
   /** Returns the DHT's status, or null if the DHT is disabled. */
   readonly getDhtStatus: () => DhtStatus | null
+  /** The uTP connections, or null if uTP is off. */
+  readonly utp: UtpEndpoint | null
 }
 
 /** The DHT's counters for rejected input, each with the value of its `reason` label. */
@@ -49,6 +52,7 @@ export function createAgentMetrics({
   network,
   getTransferTotals,
   getDhtStatus,
+  utp,
 }: MetricSources): Registry {
   const registry = new Registry()
   const registers = [registry]
@@ -101,6 +105,7 @@ export function createAgentMetrics({
     },
   })
   addNetworkMetrics(registry, network)
+  addUtpMetrics(registry, utp)
   addProcessMetrics(registry)
   return registry
 }
@@ -122,6 +127,27 @@ function addNetworkMetrics(registry: Registry, network: MetricSources['network']
     collect() {
       this.reset()
       for (const [reason, count] of Object.entries(network.dropCounts)) this.inc({ reason }, count)
+    },
+  })
+}
+
+function addUtpMetrics(registry: Registry, utp: MetricSources['utp']): void {
+  new Gauge({
+    name: 'skep_agent_utp_connections',
+    help: 'Peer connections over uTP',
+    registers: [registry],
+    collect() {
+      this.set(utp?.connectionCount ?? 0)
+    },
+  })
+  new Counter({
+    name: 'skep_agent_utp_dropped_packets_total',
+    help: 'uTP packets that were dropped, by reason: malformed, for an unknown connection, or over the limit of half-open connections',
+    labelNames: ['reason'],
+    registers: [registry],
+    collect() {
+      this.reset()
+      for (const [reason, count] of Object.entries(utp?.droppedCounts ?? {})) this.inc({ reason }, count)
     },
   })
 }

@@ -54,6 +54,7 @@ export async function openSharedServices(
   shutdownCleanups.push(() => disk.close())
   const peerManager = await startPeerManager(context, network, disk)
   const udpPort = openUdpPort(context, network, peerManager.listenPort)
+  if (config.utp && udpPort !== null && !network.isProxied) peerManager.enableUtp(udpPort)
   // Stop the peers before the UDP port closes, because connections may use that port.
   shutdownCleanups.push(
     () => udpPort?.close(),
@@ -148,7 +149,8 @@ function openUdpPort({ config, log }: StartupContext, network: Network, listenPo
       return new UdpPort(network, config.listenHost, port, (message) => log.warn(message))
     } catch (error) {
       const { message } = error as Error
-      if (port === 0) log.warn(`running without the DHT, because no UDP port is available: ${message}`)
+      if (port === 0)
+        log.warn(`running without the DHT and uTP, because no UDP port is available: ${message}`)
       else log.warn(`UDP port ${port} is not available; using a free port (${message})`)
     }
   return null

@@ -30,7 +30,7 @@ export function transferPeers(
     peerInterested,
   } of metadata.peers.values()) {
     const { peer, incoming, address, port } = handshakeInfo
-    if (!incoming && !t.candidates.hasEndpoint(address, port)) {
+    if (t.contents.private && !incoming && !t.candidates.hasEndpoint(address, port)) {
       effects.disconnect(peer, 'was not found by a tracker, and the torrent is private')
       continue
     }

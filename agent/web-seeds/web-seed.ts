@@ -93,6 +93,7 @@ export class WebSeed implements PeerTransport {
       uploadOnly: true,
       metadata: 0,
       pex: 0,
+      holePunch: 0,
       port: 0,
       yourAddress: null,
       metadataBytes: 0,

@@ -19,7 +19,7 @@ export const TRACKER_URL = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`
 /** Time allowed for a seeder to announce. Clients verify the file first. */
 const SEEDER_TIMEOUT_MS = 90_000
 const DOWNLOAD_TIMEOUT_MS = 60_000
-const PEER_PORT = 7001
+export const PEER_PORT = 7001
 const CONTROL_PORT = 5550
 
 /** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
@@ -183,6 +183,8 @@ export type LibtorrentOptions = {
   readonly settings?: Readonly<Record<string, unknown>>
   /** ADDRESS:PORT of a DHT node. */
   readonly node?: string
+  /** The download limit of each torrent, in bytes per second. */
+  readonly downloadLimit?: number
 }
 
 export async function torrentStatus(agent: Agent, infoHash?: string): Promise<TorrentRow> {

@@ -1,5 +1,5 @@
 # Runs libtorrent with the peer sources that a scenario enables. The only argument is JSON with the keys listen,
-# folder, sources (.torrent files and magnet links), settings and node (a DHT node).
+# folder, sources (.torrent files and magnet links), settings, node (a DHT node) and downloadLimit (bytes/s).
 # `make v1|v2|hybrid FILE TORRENT TRACKER` creates a torrent instead, and prints its info-hash and magnet link.
 import json
 import os
@@ -49,6 +49,7 @@ def run(options):
             params = lt.add_torrent_params()
             params.ti = lt.torrent_info(source)
         params.save_path = options["folder"]
+        params.download_limit = options.get("downloadLimit", -1)
         params.flags &= ~lt.torrent_flags.auto_managed
         params.flags &= ~lt.torrent_flags.paused
         session.add_torrent(params)

@@ -8,6 +8,7 @@ import { FAULT_SCENARIOS } from './faults.ts'
 import type { Fixture } from './fixture.ts'
 import { LIMIT_SCENARIOS } from './limits.ts'
 import { defaultPublishScenario } from './publish.ts'
+import { utpScenarios } from './utp.ts'
 
 export type Scenario = {
   readonly name: string
@@ -22,6 +23,7 @@ export type Scenario = {
 export const scenariosWith = (clients: readonly Client[]): Scenario[] => [
   ...interopScenarios(clients),
   ...clients.filter(({ name }) => name !== 'webtorrent').map(defaultPublishScenario),
+  ...utpScenarios(clients),
   ...DISCOVERY_SCENARIOS,
   ...LIMIT_SCENARIOS,
   ...CONTROL_SCENARIOS,

@@ -34,6 +34,7 @@ import { restoreChunkTarget } from './targets/restore-chunks.ts'
 import { rpcTargets } from './targets/rpc.ts'
 import { torrentTargets } from './targets/torrents.ts'
 import { TRACKER_TARGETS } from './targets/trackers.ts'
+import { UTP_TARGETS } from './targets/utp.ts'
 import { webTorrentTarget } from './targets/webtorrent.ts'
 
 const CASES_PER_MINUTE = 20_000
@@ -140,6 +141,7 @@ const PARSER_TARGETS: FuzzTarget[] = [
   ...dhtTargets(),
   ...torrentTargets(),
   ...TRACKER_TARGETS,
+  ...UTP_TARGETS,
 ]
 
 type Options = { minutes?: number; each?: number; datagrams: number; seed: number; only?: string[] }

@@ -205,6 +205,7 @@ function Peers({ infoHash }: { infoHash: string }) {
             <span>{formatPercent(each.progress, locale)}</span>
             <Rates rates={each} />
             {each.unchokeReason ? <span>{t.unchokeReasons[each.unchokeReason]}</span> : null}
+            {each.utp ? <span>uTP</span> : null}
             {each.encrypted ? <span>{t.encrypted}</span> : null}
           </span>
           <select

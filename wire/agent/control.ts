@@ -418,6 +418,8 @@ export type PeerRow = {
   readonly source: string
   readonly incoming: boolean
   readonly encrypted: boolean
+  /** True if the connection uses uTP (BEP 29). */
+  readonly utp: boolean
   readonly progress: number
   readonly downBytesPerSecond: number
   readonly upBytesPerSecond: number

@@ -17,6 +17,7 @@ import {
 const HANDSHAKE: ExtendedHandshake = {
   metadata: 1,
   pex: 2,
+  holePunch: 3,
   client: 'Skep 0.3.0',
   name: 'Küche',
   maxRequests: 1000,
@@ -30,7 +31,16 @@ test('an extended handshake round-trips and omits unset fields', () => {
   const body = encodeExtendedHandshake(HANDSHAKE)
   assert.equal(body[0], 0)
   assert.deepEqual(decodeExtendedHandshake(body.subarray(1)), HANDSHAKE)
-  const nothing = { ...HANDSHAKE, metadata: 0, pex: 0, client: '', name: '', maxRequests: 0, port: 0 }
+  const nothing = {
+    ...HANDSHAKE,
+    metadata: 0,
+    pex: 0,
+    holePunch: 0,
+    client: '',
+    name: '',
+    maxRequests: 0,
+    port: 0,
+  }
   const minimal = { ...nothing, yourAddress: null, metadataBytes: 0, uploadOnly: false }
   assert.equal(Buffer.from(encodeExtendedHandshake(minimal)).toString('latin1'), '\0d1:mdee')
   assert.deepEqual(decodeExtendedHandshake(encode({})), minimal)

@@ -8,7 +8,7 @@ import { decodePeers, encodePeers, type Peer } from './compact.ts'
 import { METAINFO_LIMITS } from './contents.ts'
 
 /** Our extended message IDs. 0 is the handshake. */
-export const EXTENDED_MESSAGE_ID = { handshake: 0, metadata: 1, pex: 2 } as const
+export const EXTENDED_MESSAGE_ID = { handshake: 0, metadata: 1, pex: 2, holePunch: 3 } as const
 
 /** Maximum length of an agent name in UTF-8 bytes. */
 export const MAX_AGENT_NAME_BYTES = 63
@@ -24,6 +24,7 @@ export type ExtendedHandshake = {
   /** The sender's message IDs for these extensions, or 0 if unsupported. */
   readonly metadata: number
   readonly pex: number
+  readonly holePunch: number
   /** Client name and version (`v`), or empty. */
   readonly client: string
   /** The user-assigned agent name (`skep_name`, specific to Skep), or empty. It is not authenticated. */
@@ -42,9 +43,9 @@ export type ExtendedHandshake = {
 
 /** Returns the body of an extended handshake, starting with the extended message ID. */
 export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
-  const known = { lt_donthave: undefined, ut_metadata: fields.metadata, ut_pex: fields.pex }
+  const known = { ut_holepunch: fields.holePunch, ut_metadata: fields.metadata, ut_pex: fields.pex }
   return encodeWithMessageId(EXTENDED_MESSAGE_ID.handshake, {
-    m: Object.fromEntries(Object.entries(known).filter(([, number]) => number !== undefined && number > 0)),
+    m: Object.fromEntries(Object.entries(known).filter(([, number]) => number > 0)),
     v: fields.client || undefined,
     skep_name: fields.name || undefined,
     reqq: fields.maxRequests || undefined,
@@ -68,6 +69,7 @@ export function decodeExtendedHandshake(body: Uint8Array): ExtendedHandshake | n
   return {
     metadata: intOrZero(numbers.get('ut_metadata'), 255),
     pex: intOrZero(numbers.get('ut_pex'), 255),
+    holePunch: intOrZero(numbers.get('ut_holepunch'), 255),
     client: displayText(fields.get('v'), MAX_CLIENT_BYTES),
     name: displayText(fields.get('skep_name'), MAX_AGENT_NAME_BYTES),
     maxRequests: intOrZero(fields.get('reqq'), 2 ** 31),
@@ -135,14 +137,25 @@ export function decodeMetadata(body: Uint8Array): MetadataMessage | null {
 
 const latin1 = (bytes: Uint8Array): string => String.fromCharCode(...bytes)
 
-export type PexPeer = Peer & { readonly seeder: boolean }
+export type PexPeer = Peer & {
+  readonly seeder: boolean
+  /** True if the peer supports uTP and hole punching (BEP 55). This flag is sent but not decoded. */
+  readonly supportsHolePunch?: boolean
+}
+
+/** The bits of `added.f` (BEP 11). */
+const PEX_FLAG = { seeder: 0x02, utp: 0x04, holePunch: 0x08 } as const
 
 /** Encodes a PEX message with at most 50 added and 50 dropped peers per address family. */
 export function encodePex(number: number, added: readonly PexPeer[], dropped: readonly Peer[]): Uint8Array {
   const peersOfFamily = (peers: readonly PexPeer[], family: 4 | 6): readonly PexPeer[] =>
     peers.filter(({ address }) => address.includes(':') === (family === 6)).slice(0, MAX_PEX_PEERS)
   const flags = (peers: readonly PexPeer[]): Uint8Array =>
-    Uint8Array.from(peers, ({ seeder }) => (seeder ? 0x02 : 0))
+    Uint8Array.from(
+      peers,
+      ({ seeder, supportsHolePunch }) =>
+        (seeder ? PEX_FLAG.seeder : 0) | (supportsHolePunch ? PEX_FLAG.utp | PEX_FLAG.holePunch : 0),
+    )
   const droppedPeers = dropped.map((peer) => ({ ...peer, seeder: false }))
   return encodeWithMessageId(number, {
     added: encodePeers(peersOfFamily(added, 4), 4),
@@ -165,7 +178,7 @@ export function decodePex(body: Uint8Array): PexPeer[] | null {
     const peers = bytes instanceof Uint8Array ? (decodePeers(bytes, family) ?? []) : []
     return peers.slice(0, MAX_PEX_PEERS).map((peer, i) => ({
       ...peer,
-      seeder: flags instanceof Uint8Array && ((flags[i] ?? 0) & 0x02) !== 0,
+      seeder: flags instanceof Uint8Array && ((flags[i] ?? 0) & PEX_FLAG.seeder) !== 0,
     }))
   })
 }

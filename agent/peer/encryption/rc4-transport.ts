@@ -9,6 +9,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
   readonly port: number
   readonly isIncoming: boolean
   readonly isEncrypted = true
+  readonly isUtp: boolean
   listener: TransportListener = { onData: () => {}, onClose: () => {} }
   private readonly innerTransport: PeerTransport
   private readonly decryptor: Rc4
@@ -18,6 +19,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
     this.address = inner.address
     this.port = inner.port
     this.isIncoming = inner.isIncoming
+    this.isUtp = inner.isUtp ?? false
     this.innerTransport = inner
     this.decryptor = decryptor
     this.encryptor = encryptor

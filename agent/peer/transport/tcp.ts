@@ -3,6 +3,8 @@
 
 import { createServer, type Server, Socket } from 'node:net'
 import type { Network } from '../../network/network.ts'
+import { useBbr } from './bbr.ts'
+import { isLocalPeer } from './dial.ts'
 import type { PeerTransport, TransportListener } from './transport.ts'
 
 /**
@@ -131,6 +133,7 @@ export function dialTcp(
   const timeout = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
   socket.once('connect', () => {
     clearTimeout(timeout)
+    if (!isLocalPeer(address)) useBbr(socket)
     opened()
   })
   socket.once('close', () => clearTimeout(timeout))
@@ -151,6 +154,7 @@ export async function listenTcp(
     else {
       const ref: { transport: TcpTransport | null } = { transport: null }
       const socket = rewrapWithSharedReadBuffer(accepted, ref)
+      if (!isLocalPeer(address)) useBbr(socket)
       ref.transport = new TcpTransport(socket, address, remotePort, true, NOOP_LISTENER)
       accept(ref.transport)
       socket.resume()

@@ -1,11 +1,13 @@
-// The transport interface: an ordered byte stream to one peer. It is implemented by TCP (tcp.ts) and by the
-// MSE wrapper (agent/peer/encryption/rc4-transport.ts).
+// The transport interface: an ordered byte stream to one peer. It is implemented by TCP (tcp.ts), uTP
+// (utp.ts) and the MSE wrapper (agent/peer/encryption/rc4-transport.ts).
 
 export type PeerTransport = {
   readonly address: string
   readonly port: number
   readonly isIncoming: boolean
   readonly isEncrypted: boolean
+  /** True if the stream runs over uTP (BEP 29). */
+  readonly isUtp?: boolean
   /** The listener for incoming data. It is replaced when a handshake completes. */
   listener: TransportListener
   /** Bytes written but not yet accepted by the OS. */

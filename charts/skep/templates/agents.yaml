@@ -93,6 +93,8 @@ spec:
             # Use only the trackers: the DHT is public, and pods have no local network for LSD.
             - --dht=off
             - --lsd=off
+            # The Service and the NetworkPolicy admit peers by TCP only.
+            - --utp=off
             {{- with .limits.down }}
             - --max-down={{ . }}
             {{- end }}

@@ -61,6 +61,7 @@ function randomExtensionMessage(random: Random): Uint8Array {
       encodeExtendedHandshake({
         metadata: 1,
         pex: 2,
+        holePunch: 3,
         client: 'Other 1.0',
         name: 'kitchen',
         maxRequests: random.nextUint32(),
