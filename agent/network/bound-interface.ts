@@ -30,8 +30,8 @@ export class BoundInterface {
     const ffi = loadFfiLibrary()
     if (ffi === null)
       throw new UsageError('--bind-interface needs Linux; use --proxy or the kill switch of your VPN instead')
-    const nameToIndex = ffi.bindCFunction('unsigned if_nametoindex(uintptr_t name)')
-    const setOption = ffi.bindCFunction('int setsockopt(int, int, int, uintptr_t value, unsigned length)')
+    const nameToIndex = ffi.bindCFunction('uint32_t if_nametoindex(uintptr_t name)')
+    const setOption = ffi.bindCFunction('int setsockopt(int, int, int, uintptr_t value, uint32_t length)')
     const [cName, value] = [Buffer.from(`${name}\0`), new Int32Array(new ArrayBuffer(4))]
     this.name = name
     this.readIndex = () => nameToIndex(ffi.addressOf(cName))

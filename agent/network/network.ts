@@ -5,7 +5,7 @@
 import { createSocket, type Socket as DgramSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
-import { type AgentOptions, Agent as HttpAgent } from 'node:http'
+import { type AgentOptions, type ClientRequestArgs, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BoundSocket, connect, isIP, type OnReadOpts, type Server, Socket } from 'node:net'
 import type { Blocklist } from './blocklist.ts'
@@ -169,9 +169,12 @@ export class Network {
     const [plain, secure] = [new HttpAgent(options), new HttpsAgent(options)]
     if (!this.isDirect) {
       const startTls = secure.createConnection.bind(secure)
-      plain.createConnection = (request) => this.connect(request as ConnectOptions)
+      // The ws package passes the port as a string.
+      const connectFor = (request: ClientRequestArgs): Socket =>
+        this.connect({ ...(request as ConnectOptions), port: Number(request.port) })
+      plain.createConnection = connectFor
       secure.createConnection = (request) =>
-        startTls({ ...request, socket: this.connect(request as ConnectOptions) } as typeof request)
+        startTls({ ...request, socket: connectFor(request) } as typeof request)
     }
     return { 'http:': plain, 'https:': secure }
   }

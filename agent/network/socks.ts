@@ -20,6 +20,8 @@ const MAX_WAITING_DATAGRAMS = 1024
 const WARNING_INTERVAL_MS = 3_600_000
 /** Interval of TCP keepalive probes on the idle connection that keeps a UDP association alive. */
 const KEEPALIVE_MS = 30_000
+/** Matches the socks package's errors for a wrong version, method or reply code, or unexpected bytes. */
+const MALFORMED_RESPONSE_PATTERN = /invalid(?!.*no accepted)|internal|- (undefined|Granted)$/i
 
 /** The part of `dgram.Socket` that also works through a proxy. There, `address` may be a host name. */
 export type UdpSocket = {
@@ -76,8 +78,7 @@ export class SocksProxy {
     } catch (error) {
       socket.destroy()
       const reason = signal.aborted ? 'no response' : (error as Error).message
-      if (isConnected && /invalid(?!.*no accepted)|internal|undefined/i.test(reason))
-        this.context.onMalformedMessage()
+      if (isConnected && MALFORMED_RESPONSE_PATTERN.test(reason)) this.context.onMalformedMessage()
       const message = `${isConnected ? 'the proxy request failed' : 'cannot connect to the proxy'}: ${reason}`
       if (isConnected ? /authentication/i.test(reason) : !signal.aborted) this.warn(message)
       else if (command === 'associate')

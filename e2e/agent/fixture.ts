@@ -20,7 +20,7 @@ export const TRACKER_URL = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`
 const SEEDER_TIMEOUT_MS = 90_000
 const DOWNLOAD_TIMEOUT_MS = 60_000
 export const PEER_PORT = 7001
-const CONTROL_PORT = 5550
+export const CONTROL_PORT = 5550
 
 /** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
 export type SharedTorrent = Content & { readonly torrentPath: string; readonly folder: string }
@@ -41,6 +41,8 @@ type AgentOptions = {
   /** The agent's download directory. It may already hold content to seed. */
   readonly downloads?: string
   readonly extraFlags?: readonly string[]
+  /** A command prefix that applies inside the host's network namespace. */
+  readonly commandPrefix?: readonly string[]
 }
 
 export class Fixture {
@@ -81,7 +83,7 @@ export class Fixture {
     const host = this.hosts[number]!
     const { program, client, dataDir, downloads } = await startAgent({
       home: join(this.folder, name),
-      commandPrefix: host.enter,
+      commandPrefix: [...host.enter, ...(options.commandPrefix ?? [])],
       flags: {
         name,
         'download-dir': options.downloads ?? join(this.folder, name, 'downloads'),

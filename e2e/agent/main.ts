@@ -1,6 +1,7 @@
 // Entry point of `npm run e2e -- agent`. Runs the agent against third-party clients and a real tracker, each
 // in its own network namespace. The scenarios run sequentially and cover peer discovery (trackers, DHT, LSD),
-// crashes, rate limits and control commands. Clients that are not installed are reported as skipped.
+// crashes, rate limits, control commands, VPNs and proxies. Clients that are not installed are reported as
+// skipped.
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,6 +10,7 @@ import { nameSubstringParser, print, runSuite, suiteCommand } from '@skep/testin
 import { installClients } from '../clients/drivers/install.ts'
 import { startClientTracker } from '../clients/drivers/pairs.ts'
 import { availableClients, CLIENTS } from '../clients/drivers/programs.ts'
+import { installDante } from './dante.ts'
 import { Fixture } from './fixture.ts'
 import { scenariosWith } from './scenarios.ts'
 import { availableWebTorrent, installWebTorrent, WEBTORRENT_CLIENT } from './webtorrent.ts'
@@ -38,6 +40,7 @@ const command = suiteCommand(
 await runSuite<Options>(command, {
   namespaces: 'required',
   async prepare({ install, quick }) {
+    await installDante()
     if (install) await installClients(print)
     if (install && !quick) await installWebTorrent()
   },

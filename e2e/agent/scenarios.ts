@@ -9,6 +9,7 @@ import type { Fixture } from './fixture.ts'
 import { LIMIT_SCENARIOS } from './limits.ts'
 import { defaultPublishScenario } from './publish.ts'
 import { utpScenarios } from './utp.ts'
+import { VPN_SCENARIOS } from './vpn.ts'
 
 export type Scenario = {
   readonly name: string
@@ -28,4 +29,5 @@ export const scenariosWith = (clients: readonly Client[]): Scenario[] => [
   ...LIMIT_SCENARIOS,
   ...CONTROL_SCENARIOS,
   ...FAULT_SCENARIOS,
+  ...VPN_SCENARIOS,
 ]

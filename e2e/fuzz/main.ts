@@ -21,6 +21,7 @@ import { credentialTargets } from './targets/credentials.ts'
 import { dhtTargets } from './targets/dht.ts'
 import { localDiscoveryTargets } from './targets/local-discovery.ts'
 import { lanTargets } from './targets/multicast.ts'
+import { networkTargets } from './targets/network.ts'
 import { pairingTargets } from './targets/pairing.ts'
 import {
   type FuzzTarget,
@@ -137,6 +138,7 @@ const PARSER_TARGETS: FuzzTarget[] = [
   ...pairingTargets(),
   ...lanTargets(),
   ...localDiscoveryTargets(),
+  ...networkTargets(),
   ...peerTargets(),
   ...dhtTargets(),
   ...torrentTargets(),
