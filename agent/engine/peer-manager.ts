@@ -114,7 +114,7 @@ export class PeerManager {
     this.listenHost = host
   }
 
-  /** Reopens the listener on this port. Existing connections stay open. Rejects if binding fails. */
+  /** Reopens the listener on this port. TCP connections stay open. Rejects if binding fails. */
   moveListener(port: number): Promise<void> {
     return this.listen(this.listenHost, port)
   }

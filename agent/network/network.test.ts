@@ -109,7 +109,12 @@ test("the blocklist applies to datagrams and to a torrent's URLs, but not to the
   const network = new Network({ blocklist: new Blocklist('127.0.0.2\n8.8.8.0/24') })
   const udpPort = new UdpPort(network, HOST, 0)
   t.after(() => udpPort.close())
-  const firstSender = new Promise((resolve) => udpPort.onMessage((_, address) => !void resolve(address)))
+  const firstSender = new Promise((resolve) =>
+    udpPort.onMessage((_, address) => {
+      resolve(address)
+      return true
+    }),
+  )
   for (const address of ['127.0.0.2', '127.0.0.3']) {
     await using sender = network.bindUdp(4, { address })
     await new Promise((resolve) => sender.send('x', udpPort.port, HOST, resolve))
