@@ -3,7 +3,7 @@
 // code.
 
 import { crc32 } from 'node:zlib'
-import { identityTagOfRecord } from '../swarm/credentials/accounts.ts'
+import { identityTagOfRecord } from '../swarm/accounting/accounts.ts'
 import {
   BATCH_ENTRY_KIND,
   BATCH_PART_HEADER_WORDS,
@@ -278,7 +278,12 @@ export class ReferenceModel {
 
   private applyChange(c: DecodedPeerChange): void {
     const swarm = String(c.infoHashFirstWord)
-    if (c.reportedTotals !== null) this.passkeyAccount.applyReportedTotals(c.reportedTotals, c.isStoppedEvent)
+    if (c.reportedTotals !== null)
+      this.passkeyAccount.applyReportedTotals(
+        c.reportedTotals,
+        c.isStoppedEvent,
+        this.swarmModel.clusterVersion,
+      )
     if (c.isStoppedEvent) this.swarmModel.removePeer(swarm, c.peerAddressKey, c.isIpv6, c.peerIdentityTag)
     else
       this.swarmModel.putPeer(

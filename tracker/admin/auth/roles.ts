@@ -35,11 +35,13 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   getAccess: unauditedRule('reader'),
   listPasskeys: unauditedRule('reader'),
   listKeys: unauditedRule('reader'),
+  readTransfers: unauditedRule('reader'),
 
   // The Top call needs the operator role, because it reveals the busiest client networks and torrents.
   top: unauditedRule('operator'),
   changeSettings: auditedRule('operator'),
   changeAccess: auditedRule('operator'),
+  changeHybridPairs: auditedRule('operator'),
   snapshot: auditedRule('operator'),
   // SaveSnapshot needs the operator role and is audited, because a backup contains all peers.
   saveSnapshot: auditedRule('operator'),

@@ -19,6 +19,7 @@ import {
 } from '../../swarm/table/networks.ts'
 import { type Settings, validateSettings, withUnsupportedSettingsReset } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import type { AccountingDependencies } from './accounting.ts'
 import { CredentialManager, clusterVersionTooLowMessage } from './credentials.ts'
 import { createRestoreFunction, type RestoreBackupFunction } from './restore.ts'
 
@@ -60,6 +61,7 @@ export type ClusterStateEditor = {
   ): Promise<AdminChangeResult>
   readonly credentials: CredentialManager
   restoreBackup: RestoreBackupFunction
+  readonly accounting: AccountingDependencies
   /** Returns the current numbers of torrents and peers. */
   torrentAndPeerCounts(): { readonly torrents: number; readonly peers: number }
 }
@@ -88,6 +90,7 @@ export function createClusterStateEditor(
   return {
     credentials: new CredentialManager({ store, runExclusively, commitEntry }),
     restoreBackup: createRestoreFunction(store, propose, leaderHint),
+    accounting: { store, runExclusively, commitEntry },
     torrentAndPeerCounts: () => ({ torrents: store.torrentCount, peers: store.peerCount }),
     settings: () => store.settings,
     changeSettings: (change) =>

@@ -15,6 +15,7 @@ import type { OverridableConfig } from '../../config/overrides.ts'
 import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import type { Caller } from '../auth/roles.ts'
+import { accountingHandlers } from './accounting.ts'
 import { CALLER_CONTEXT_KEY } from './audit.ts'
 import type { ClusterStateEditor } from './changes.ts'
 import { credentialHandlers } from './credential-handlers.ts'
@@ -134,6 +135,7 @@ export const clusterServiceRoutes =
         return stateEditor.accessListSummary(number)
       },
       top: () => toTopResponse(requireMember().topTalkers()),
+      ...accountingHandlers(() => requireMember().stateEditor.accounting),
       ...membershipHandlers(() => requireMember().members),
       ...credentialHandlers(() => requireMember().stateEditor.credentials),
       snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().takeSnapshot()) }),

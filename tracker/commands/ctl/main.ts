@@ -11,6 +11,7 @@ import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
 import { forceExitIfFileReadHangs } from '../../server/startup/exit.ts'
 import { ACCESS_COMMANDS } from './access.ts'
+import { HYBRIDS_COMMANDS } from './accounting/hybrids.ts'
 import { ANNOUNCE_LIST_COMMANDS } from './announce-list.ts'
 import { CERTS_COMMANDS } from './certs.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlIo, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
@@ -33,6 +34,7 @@ const SUBCOMMANDS: readonly CtlSubcommand[] = [
   ...SETTINGS_COMMANDS,
   ...ACCESS_COMMANDS,
   ...PASSKEY_COMMANDS,
+  ...HYBRIDS_COMMANDS,
   ...KEYS_COMMANDS,
   ...TOKEN_COMMANDS,
   ...MEMBERS_COMMANDS,

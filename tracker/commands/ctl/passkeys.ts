@@ -9,6 +9,7 @@ import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
+import { FEED_OPTIONS, printTransferFeed } from './accounting/feed.ts'
 import { announcePortsOf, announceTiersOf, memberAnnounceEndpoints } from './common/endpoints.ts'
 import { formatColumns } from './common/format.ts'
 import {
@@ -23,7 +24,7 @@ import { importPasskeys } from './common/passkey-import.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { addClosestNameToNotFoundError } from './common/suggestions.ts'
 
-const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'import', 'show', 'revoke', 'rotate'] as const
+const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'import', 'show', 'revoke', 'rotate', 'feed'] as const
 const PASSKEY_SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 
 export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
@@ -33,7 +34,7 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
     positionalArgs: [
       [
         '[action]',
-        'list, add NAME, import FILE, show NAME, revoke NAME or rotate (replace the signing key)',
+        'list, add NAME, import FILE, show NAME, revoke NAME, rotate (replace the signing key) or feed (print transfers)',
         'list',
       ],
       [
@@ -46,6 +47,7 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
       EXPIRES_OPTION,
       ['--peers <number>', 'For add: maximum number of simultaneous peers per torrent.'],
       ['--sort <column>', `For list: sort by ${PASSKEY_SORT_KEYS.join(', ')}. Default: name.`],
+      ...FEED_OPTIONS,
     ],
     examples: [
       ['skep ctl passkeys add ada --expires 30d', 'print new announce URLs for ada'],
@@ -53,6 +55,7 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
       ['skep ctl settings set passkeys=required', 'reject clients without a passkey'],
       ['skep ctl passkeys --sort ratio', 'list the lowest share ratios first'],
       ['skep ctl passkeys revoke ada', 'reject the passkey on all replicas'],
+      ['skep ctl passkeys feed --json --follow', 'stream transfers per user and torrent, one per line'],
     ],
     run: runPasskeys,
   },
@@ -61,14 +64,15 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
 async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<number | undefined> {
   if (!(PASSKEYS_SUBCOMMAND_ACTIONS as readonly string[]).includes(action))
     throw new UsageError(
-      `passkeys ${action}: expected list, add, import, show, revoke or rotate${formatSuggestion(action, PASSKEYS_SUBCOMMAND_ACTIONS)}`,
+      `passkeys ${action}: expected list, add, import, show, revoke, rotate or feed${formatSuggestion(action, PASSKEYS_SUBCOMMAND_ACTIONS)}`,
     )
-  const takesNoName = action === 'list' || action === 'rotate'
+  const takesNoName = ['list', 'rotate', 'feed'].includes(action)
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
   if (!takesNoName && name === undefined)
     throw new UsageError(`passkeys ${action} needs ${action === 'import' ? 'a CSV file' : 'a user name'}`)
   if (action === 'import') return await importPasskeys(context, name!)
   if (action === 'list') await listPasskeys(context)
+  else if (action === 'feed') await printTransferFeed(context)
   else if (action === 'rotate') await rotatePasskeySigningKey(context)
   else if (action === 'revoke') await revokePasskey(context, name!)
   else return await printPasskeyUrls(context, name!, action === 'add')

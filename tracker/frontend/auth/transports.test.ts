@@ -192,3 +192,17 @@ for (const [transport, open] of Object.entries(FOREIGN_URL_TRANSPORTS))
       if (wanted === '') assert.equal(findCredentialByName(fixture.replica.store, 'passkey', name)?.peers, 1)
     }
   })
+
+test('a stored peer may leave over UDP without its passkey, as BiglyBT does', async (t) => {
+  const [, open] = Object.entries(TEST_TRANSPORTS).find(([name]) => /udp/i.test(name))!
+  const fixture = await open(t)
+  fixture.applySettings({ passkeys: 'required' })
+  const join = { clientNumber: 1, infoHash: INFO_HASH, passkey: issuePasskeys(fixture).two! }
+  const leave = { ...join, passkey: null, event: 'stopped' } as const
+  const rejection = AUTH_FAILURE_MESSAGES[MISSING_CREDENTIAL]
+  assert.equal(await fixture.announce(join), '')
+  assert.equal(await fixture.announce({ ...join, passkey: null }), rejection)
+  assert.equal(await fixture.announce({ ...leave, clientNumber: 2 }), rejection)
+  assert.equal(await fixture.announce(leave), '')
+  assert.equal(fixture.replica.store.peerCount, 0)
+})

@@ -14,6 +14,7 @@
 //   replace swarms   word 3: number of chunks; words 4-5: restore ID; word 6: 1 if the table must be empty
 //   access list      word 3: list | operation << 8; word 4: revision; then five words per info_hash
 //   denied networks  word 3: operation; word 4: revision; then five words per network
+//   hybrid pairs     word 3: 1 to remove, 0 to register; then a v1 and a v2 info_hash per pair (version 5)
 //   other kinds      word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
 //
 // The two kinds that restore a backup require cluster version 3. Credential entries are built in
@@ -36,6 +37,7 @@ export const REPLACE_SWARMS_ENTRY_KIND = 8
 export const CREDENTIAL_ENTRY_KIND = 9
 export const DENIED_NETWORKS_ENTRY_KIND = 10
 export const AUDIT_EVENT_ENTRY_KIND = 11
+export const HYBRID_PAIRS_ENTRY_KIND = 14
 const ENTRY_FORMAT_VERSION = 1
 
 export const LOG_ENTRY_HEADER_WORDS = 4
@@ -286,6 +288,21 @@ export function deniedNetworksChangeEntry(
   view[3] = ACCESS_OPERATIONS.indexOf(operation)
   view[4] = revision
   bytes.set(networks, (LOG_ENTRY_HEADER_WORDS + 1) * 4)
+  return bytes
+}
+
+/**
+ * Returns the entry that registers or removes hybrid torrents. `pairs` has 40 bytes per torrent: the v1
+ * info_hash and the first 20 bytes of the v2 info_hash.
+ */
+export function hybridPairsEntry(isRemoval: boolean, pairs: Uint8Array): Uint8Array {
+  if (pairs.length % 40 !== 0)
+    throw new RangeError(
+      `the list of hybrid torrents has ${pairs.length} bytes, which is not a multiple of 40`,
+    )
+  const { bytes, view } = allocateEntry(HYBRID_PAIRS_ENTRY_KIND, 0, LOG_ENTRY_HEADER_WORDS + pairs.length / 4)
+  view[3] = isRemoval ? 1 : 0
+  bytes.set(pairs, LOG_ENTRY_HEADER_WORDS * 4)
   return bytes
 }
 

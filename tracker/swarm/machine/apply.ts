@@ -22,6 +22,7 @@ import {
   decodeJsonEntry,
   decodeSettingsEntry,
   type HashKey,
+  HYBRID_PAIRS_ENTRY_KIND,
   LOG_ENTRY_HEADER_WORDS,
   MEMBER_BATCH_HEADER_WORDS,
   PART_TYPE_PEER_CHANGES,
@@ -169,6 +170,9 @@ export class EntryApplier {
         break
       case CREDENTIAL_ENTRY_KIND:
         this.credentialIssuer.applyChange(decodeJsonEntry(w) as CredentialChange)
+        break
+      case HYBRID_PAIRS_ENTRY_KIND:
+        this.tableWriter.accounting.hybridPairs.applyChange(w[3] === 1, w.subarray(LOG_ENTRY_HEADER_WORDS, n))
         break
       case AUDIT_EVENT_ENTRY_KIND:
         this.events.onAuditEvent?.(decodeJsonEntry(w) as AuditEvent)

@@ -3,9 +3,9 @@
 // deleted data. WebSocket peers are not copied, because they belong to this cluster's connections. Neither
 // table may be in use.
 
-import { Accounting } from '../credentials/accounting.ts'
 import { copyCredentials } from '../credentials/issuer.ts'
 import { rebuildTagIndex, recountDualStackClients } from '../peers/dual-stack.ts'
+import { TableWriter } from '../peers/table.ts'
 import { addTorrentToIndex } from '../peers/torrent-index.ts'
 import {
   ALLOW_LIST,
@@ -69,7 +69,7 @@ export function copyTable(from: Store, to: Store, parameters: HashParameters): v
   b[CTRL_CLUSTER_VERSION_OFFSET] = parameters.clusterVersion
   to.hashing.reloadHashKey()
   copyCredentials(from, to)
-  new Accounting(to).copyAccountsFrom(from)
+  new TableWriter(to).accounting.copyFrom(from)
   for (let number = 0; number < a[CTRL_TORRENT_HIGH_WATER_OFFSET]!; number++)
     if (from.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] === 1)
       copySwarm(from, to, number * TORRENT_RECORD_WORDS)

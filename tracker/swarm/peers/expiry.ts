@@ -40,9 +40,7 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const c = store.controlWords
   const top = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
   expireWebPeerOwnerships(store)
-  table.accounting.closeStaleAccounts(stepMs, peerLifetimeInTimeBuckets(store), (hash, tag) =>
-    table.evictPeersByIdentityTag(hash, tag),
-  )
+  table.accounting.closeStaleAccounts(stepMs, peerLifetimeInTimeBuckets(store))
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / FULL_SWEEP_DURATION_MS)
   const life = peerLifetimeInTimeBuckets(store)

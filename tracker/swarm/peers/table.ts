@@ -3,13 +3,14 @@
 // modification of a swarm happens under that swarm's seqlock. tracker/swarm/queries/announce.ts classifies
 // requests before they are logged.
 
-import { Accounting } from '../credentials/accounting.ts'
-import { identityTagOfRecord } from '../credentials/accounts.ts'
+import { Accounting } from '../accounting/accounting.ts'
+import { identityTagOfRecord } from '../accounting/accounts.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
 import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
+import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import {
@@ -26,6 +27,7 @@ import {
   registerIdentityTag,
   unregisterIdentityTag,
 } from './dual-stack.ts'
+import { passkeyPeersOf } from './passkey-peers.ts'
 import { allocateWebPeerOwnerBit, webPeerOwnerBitOfMember } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
 import {
@@ -92,7 +94,10 @@ export class TableWriter {
 
   constructor(store: Store) {
     this.store = store
-    this.accounting = new Accounting(store)
+    this.accounting = new Accounting(
+      store,
+      passkeyPeersOf(store, (infoHash, tag) => this.evictPeersByIdentityTag(infoHash, tag)),
+    )
   }
 
   /**
@@ -108,24 +113,33 @@ export class TableWriter {
       this.store.incrementCounter('changes_denied')
       return
     }
-    let k = s.findTorrentOffset(words, hash, guess)
     const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
     if (passkeysEnabled && !this.accounting.doesPasskeyAdmitPeer(words, at, hash)) {
       s.incrementCounter('peers_refused_by_passkey')
       return
     }
+    const isStored = this.storePeer(words, at, hash, guess)
+    if (passkeysEnabled && (isStored || s.clusterVersion >= PRIVATE_SITE_MIN_VERSION))
+      this.accounting.recordAnnounce(words, at, hash, false)
+  }
+
+  /** Stores the peer of a change record. Returns false if the table is full. */
+  private storePeer(words: Int32Array, at: number, hash: number, guess: number): boolean {
+    let k = this.store.findTorrentOffset(words, hash, guess)
     if (k < 0) k = this.createTorrent(words, hash)
     if (k < 0) {
       this.store.incrementCounter('torrents_refused_full')
-      return
+      return false
     }
     this.beginSwarmWrite(k)
-    if (!this.putPeer(k, words, at, hash)) {
+    const isStored = this.putPeer(k, words, at, hash)
+    if (!isStored) {
       this.store.incrementCounter('peers_refused_full')
       if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
-    } else if (passkeysEnabled) this.accounting.recordAnnounce(words, at, hash, false)
+    }
     this.endSwarmWrite(k)
     this.dropTorrentIfUnused(k)
+    return isStored
   }
 
   /**
@@ -196,7 +210,7 @@ export class TableWriter {
     if (known) unregisterIdentityTag(this.store, k, v6, oldTag, wasSeeder, family.hashStoredKey(old))
     if (tag !== 0 && oldTag !== tag) {
       const sameTag = findPeerByTag(s, k, v6, tag)
-      if (sameTag !== null && !this.isOldEndpointOfClient(family, sameTag.peerSlot)) {
+      if (sameTag !== null && !this.isOldEndpointOfClient(family, sameTag.peerSlot, words[at]!)) {
         // Two clients have the same identity tag by chance. Keep both, and store the new one without a tag.
         tag = 0
         this.store.incrementCounter('tag_collisions')
@@ -253,14 +267,20 @@ export class TableWriter {
   /**
    * True if the stored peer `unit`, which has the announcing client's identity tag, is that client at its old
    * endpoint. It must have the same port as `family.lookupKey` or, from cluster version 2 on, the same
-   * address.
+   * address. A client with a passkey may change both. `word0` is the first word of its change record.
    */
-  private isOldEndpointOfClient(family: PeerSetPool, unit: number): boolean {
+  private isOldEndpointOfClient(family: PeerSetPool, unit: number, word0: number): boolean {
     return (
+      this.isIdentifiedByPasskey(word0) ||
       hasSamePortAsLookupKey(family, unit) ||
       (this.store.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION &&
         hasSameAddressAsLookupKey(family, unit))
     )
+  }
+
+  /** True if the identity tag alone identifies the client of a change record, wherever it announces from. */
+  private isIdentifiedByPasskey(word0: number): boolean {
+    return (word0 & change.HAS_PASSKEY_FLAG) !== 0 && this.store.clusterVersion >= PRIVATE_SITE_MIN_VERSION
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.lookupKey`. */
@@ -300,10 +320,14 @@ export class TableWriter {
 
   /** Removes the peer of a record with event `stopped`. */
   applyLeaveRecord(words: Int32Array, at: number): void {
+    const hash = at + ((words[at]! & IPV6_FLAG) !== 0 ? 5 : 2)
+    this.removeStoppedPeer(words, at, hash)
+    if (passkeyMode(this.store) !== PASSKEYS_OFF) this.accounting.recordAnnounce(words, at, hash, true)
+  }
+
+  private removeStoppedPeer(words: Int32Array, at: number, hash: number): void {
     const s = this.store
     const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const hash = at + (v6 ? 5 : 2)
-    if (passkeyMode(s) !== PASSKEYS_OFF) this.accounting.recordAnnounce(words, at, hash, true)
     const k = s.findTorrentOffset(words, hash)
     if (k < 0) return
     const base = v6 ? s.extensionOffsetOf(k) : k
@@ -323,7 +347,7 @@ export class TableWriter {
       this.removeLeavingPeer(k, v6, seeder, unit)
     }
     if (!known && s.clusterVersion >= PORT_CHANGE_MIN_CLUSTER_VERSION)
-      this.removeStoppedPeerAtOldEndpoint(k, v6, family, identityTagOfRecord(words, at, hash))
+      this.removeStoppedPeerAtOldEndpoint(k, words[at]!, family, identityTagOfRecord(words, at, hash))
     this.dropTorrentIfUnused(k)
   }
 
@@ -353,17 +377,18 @@ export class TableWriter {
   }
 
   /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
-  private removeStoppedPeerAtOldEndpoint(k: number, v6: boolean, family: PeerSetPool, tag: number): void {
+  private removeStoppedPeerAtOldEndpoint(k: number, word0: number, family: PeerSetPool, tag: number): void {
+    const v6 = (word0 & IPV6_FLAG) !== 0
     const sameTag = tag === 0 ? null : findPeerByTag(this.store, k, v6, tag)
-    if (sameTag !== null && this.isOldEndpointOfClient(family, sameTag.peerSlot))
+    if (sameTag !== null && this.isOldEndpointOfClient(family, sameTag.peerSlot, word0))
       this.removeLeavingPeer(k, v6, sameTag.seeder, sameTag.peerSlot)
   }
 
   /**
-   * Evicts the IPv4 and IPv6 peers with this identity tag from the torrent, after their passkey was revoked.
+   * Evicts the IPv4 and IPv6 peers with this identity tag from the torrent.
    * WebSocket peers are removed by the replica that holds their connection.
    */
-  evictPeersByIdentityTag(infoHash: Int32Array, tag: number): void {
+  private evictPeersByIdentityTag(infoHash: Int32Array, tag: number): void {
     const k = this.store.findTorrentOffset(infoHash, 0)
     if (k < 0) return
     for (const v6 of [false, true]) {

@@ -3,7 +3,7 @@
 // that it has no effect. Readers run concurrently with the writer under a per-swarm seqlock: a read is valid
 // only if the swarm's sequence number was even and did not change.
 
-import { Accounts } from '../credentials/accounts.ts'
+import { Accounts } from '../accounting/accounts.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
 import { isOnAllowList, isTorrentAllowed } from '../table/access.ts'

@@ -25,7 +25,11 @@ import {
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   DENIED_NETWORK_WORDS,
   firstAccountOffset,
+  hybridPairTableLayout,
   maxTrafficAccounts,
+  type RecordTableLayout,
+  recordTableWordCount,
+  sessionTableLayout,
   type TableLimits,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
@@ -85,6 +89,11 @@ function usedAccountBufferBytes({ controlWords, buffers }: Store): number {
   return top === 0 ? 0 : (firstAccountOffset(maxTrafficAccounts(buffers.limits)) + top * ACCOUNT_WORDS) * 4
 }
 
+function usedRecordTableBytes({ controlWords }: Store, layout: RecordTableLayout): number {
+  const top = controlWords[layout.controlOffset]!
+  return top === 0 ? 0 : recordTableWordCount(layout, top) * 4
+}
+
 /** Returns the used bytes of each buffer, in the order of BUFFER_NAMES. */
 export function usedBytesPerBuffer(store: Store): number[] {
   const c = store.controlWords
@@ -109,6 +118,9 @@ export function usedBytesPerBuffer(store: Store): number[] {
     credentialRecords: c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4,
     trafficAccounts: usedAccountBufferBytes(store),
     deniedNetworks: c[CTRL_DENIED_NETWORKS_OFFSET + 1]! * DENIED_NETWORK_WORDS * 4,
+    transferSessions: usedRecordTableBytes(store, sessionTableLayout(store.buffers.limits)),
+    hybridPairs: usedRecordTableBytes(store, hybridPairTableLayout(store.buffers.limits)),
+    transferFeed: store.transferFeedBytes,
   }
   return BUFFER_NAMES.map((name) => used[name])
 }
@@ -117,7 +129,12 @@ export function usedBytesPerBuffer(store: Store): number[] {
  * Buffers of the table in which only scattered slots are written, so that most of their pages are not
  * resident.
  */
-const SPARSELY_WRITTEN_BUFFERS = new Set(['accessListSlots', 'trafficAccounts'])
+const SPARSELY_WRITTEN_BUFFERS = new Set([
+  'accessListSlots',
+  'trafficAccounts',
+  'transferSessions',
+  'hybridPairs',
+])
 
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
 export function residentMemoryRanges(store: Store): Uint8Array[] {

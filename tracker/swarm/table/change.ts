@@ -42,7 +42,7 @@ export const IPV6_FLAG = 32
 export const HAS_PEER_DETAILS_FLAG = 64
 /**
  * The announce has event `started`. Used by front ends (`hasAnnounceEvent`) and by passkey accounting
- * (tracker/swarm/credentials/accounts.ts).
+ * (tracker/swarm/accounting/accounts.ts).
  */
 export const STARTED_EVENT_FLAG = 128
 /**

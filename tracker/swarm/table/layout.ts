@@ -37,7 +37,7 @@
 // metadata in words 1-6 and then the name. Further blocks continue the name.
 //
 // For credential records (32 words) see tracker/swarm/credentials/credentials.ts, and for accounts (16 words)
-// see tracker/swarm/credentials/accounts.ts. Every cluster has both arrays, whichever release bootstrapped
+// see tracker/swarm/accounting/accounts.ts. Every cluster has both arrays, whichever release bootstrapped
 // it.
 
 export const TORRENT_RECORD_WORDS = 16
@@ -143,7 +143,8 @@ export const COUNTER_HELP = {
     'Times that no slot was free to record a replica as the owner of WebSocket peers',
   credentials_refused: 'Changes to passkeys, client keys or tokens that could not be applied',
   peers_refused_by_passkey: 'Peers not stored because their passkey was not valid or was at its peer limit',
-  accounts_refused_full: 'Announces whose bytes were not counted because the accounting table was full',
+  accounts_refused_full:
+    'Announces that were not accounted to their passkey because an accounting table was full',
   implausible_byte_counts: 'Reported byte counts ignored because they grew impossibly fast',
 } as const
 export const COUNTER_NAMES = Object.keys(COUNTER_HELP) as readonly Counter[]
@@ -223,7 +224,7 @@ export const CTRL_SIGNING_KEY_GENERATION_OFFSET = 660
 export const CTRL_SIGNING_KEYS_OFFSET = 664
 export const ALL_SIGNING_KEYS_WORDS = 24
 /**
- * Passkey account state (tracker/swarm/credentials/accounts.ts): high-water mark, free list, accounts in use,
+ * Passkey account state (tracker/swarm/accounting/accounts.ts): high-water mark, free list, accounts in use,
  * sweep cursor.
  */
 export const CTRL_ACCOUNTS_OFFSET = 688
@@ -236,6 +237,12 @@ export const CTRL_DENIED_NETWORKS_OFFSET = 692
 export const CTRL_REVOCATION_BACKLOG_OFFSET = 696
 /** Offset of the 21st and later event counters, which do not fit at CTRL_COUNTERS_OFFSET. */
 export const CTRL_EXTRA_COUNTERS_OFFSET = 704
+/** Offset of the number of records ever appended to the transfer feed (float64). */
+export const CTRL_TRANSFER_FEED_LENGTH_OFFSET = 752
+export const CTRL_SESSION_SWEEP_CURSOR_OFFSET = 754
+/** Offsets of the three state words of the session table and of the table of hybrid torrents. */
+const CTRL_SESSIONS_OFFSET = 756
+const CTRL_HYBRID_PAIRS_OFFSET = 760
 export const CONTROL_BLOCK_WORDS = 1024
 
 export const TABLE_MAGIC = 0x534b4531 // "SKE1"
@@ -293,6 +300,9 @@ export type StoreBuffers = {
   readonly credentialRecords: SharedArrayBuffer
   readonly trafficAccounts: SharedArrayBuffer
   readonly deniedNetworks: SharedArrayBuffer
+  readonly transferSessions: SharedArrayBuffer
+  readonly hybridPairs: SharedArrayBuffer
+  readonly transferFeed: SharedArrayBuffer
   /**
    * The seeder, leecher and download counts of the swarm that is being modified, from before the write.
    * Concurrent scrapes read them. They are not replicated or included in snapshots.
@@ -406,6 +416,43 @@ export const maxTrafficAccounts = ({ pages4 }: TableLimits): number =>
 export const firstAccountOffset = (heads: number): number =>
   heads + RECENT_TRAFFIC_REPORT_SLOTS * RECENT_TRAFFIC_REPORT_WORDS
 
+/** The shape of a hash table of fixed-size records (tracker/swarm/accounting/record-table.ts). */
+export type RecordTableLayout = {
+  readonly buffer: 'transferSessions' | 'hybridPairs'
+  /** Offset of the table's state in the control block. The first word is its high-water mark. */
+  readonly controlOffset: number
+  /** Maximum number of records, a power of two. */
+  readonly capacity: number
+  readonly recordWords: number
+  readonly extraWords: number
+}
+
+/** Returns the layout of the table of client sessions (tracker/swarm/accounting/ledger.ts). */
+export const sessionTableLayout = (limits: TableLimits): RecordTableLayout => ({
+  buffer: 'transferSessions',
+  controlOffset: CTRL_SESSIONS_OFFSET,
+  capacity: maxTrafficAccounts(limits),
+  recordWords: 26,
+  extraWords: 2 * maxTrafficAccounts(limits),
+})
+
+/** Returns the layout of the table of hybrid torrents (tracker/swarm/accounting/hybrid-pairs.ts). */
+export const hybridPairTableLayout = (limits: TableLimits): RecordTableLayout => ({
+  buffer: 'hybridPairs',
+  controlOffset: CTRL_HYBRID_PAIRS_OFFSET,
+  capacity: maxTrafficAccounts(limits) / 4,
+  recordWords: 11,
+  extraWords: 0,
+})
+
+/** Returns the size in words of a record table with this number of records. */
+export const recordTableWordCount = (layout: RecordTableLayout, records = layout.capacity): number =>
+  layout.capacity + layout.extraWords + records * layout.recordWords
+
+export const TRANSFER_FEED_RECORD_WORDS = 20
+/** Returns the number of records that the transfer feed retains (tracker/swarm/accounting/feed.ts). */
+export const transferFeedCapacity = (limits: TableLimits): number => maxTrafficAccounts(limits) / 4
+
 /** Allocates all buffers. The OS commits their pages only when they are first written. */
 export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: boolean): StoreBuffers {
   const shared = (bytes: number) => new SharedArrayBuffer(Math.ceil(bytes / 65536) * 65536)
@@ -434,6 +481,9 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
       (firstAccountOffset(maxTrafficAccounts(limits)) + maxTrafficAccounts(limits) * ACCOUNT_WORDS) * 4,
     ),
     deniedNetworks: shared(MAX_DENIED_NETWORKS * DENIED_NETWORK_WORDS * 4),
+    transferSessions: shared(recordTableWordCount(sessionTableLayout(limits)) * 4),
+    hybridPairs: shared(recordTableWordCount(hybridPairTableLayout(limits)) * 4),
+    transferFeed: shared(transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS * 4),
     countsBeforeWrite: shared(3 * 4),
     credentialIndex: shared(2 * CREDENTIAL_INDEX_WORDS * 4),
   }

@@ -69,6 +69,9 @@ export const BUFFER_NAMES = [
   'credentialRecords',
   'trafficAccounts',
   'deniedNetworks',
+  'transferSessions',
+  'hybridPairs',
+  'transferFeed',
 ] as const
 export const bufferIndexOf = (name: (typeof BUFFER_NAMES)[number]): number => BUFFER_NAMES.indexOf(name)
 
@@ -391,8 +394,19 @@ export class Store {
       this.identityTags.pageAllocator.pageHighWaterMark * 64 * 8 +
       this.controlWords[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4 +
       this.controlWords[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4 +
-      this.controlWords[CTRL_ACCOUNTS_OFFSET]! * ACCOUNT_WORDS * 4
+      this.controlWords[CTRL_ACCOUNTS_OFFSET]! * ACCOUNT_WORDS * 4 +
+      [layout.sessionTableLayout, layout.hybridPairTableLayout]
+        .map((layoutOf) => layoutOf(this.buffers.limits))
+        .reduce((sum, table) => sum + this.controlWords[table.controlOffset]! * table.recordWords * 4, 0) +
+      this.transferFeedBytes
     )
+  }
+
+  /** Size of the retained records of the transfer feed, in bytes. */
+  get transferFeedBytes(): number {
+    const length = this.controlAsFloat64[layout.CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2]!
+    const retained = Math.min(length, layout.transferFeedCapacity(this.buffers.limits))
+    return retained * layout.TRANSFER_FEED_RECORD_WORDS * 4
   }
 
   get hasActiveAccessList(): boolean {

@@ -29,7 +29,7 @@ import type { Store } from '../../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../../threads/ring.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
-import { AUTH_ACCEPTED, PASSKEY_NOT_SENT_OVER_UDP } from '../../auth/rejections.ts'
+import { AUTH_ACCEPTED, MISSING_CREDENTIAL, PASSKEY_NOT_SENT_OVER_UDP } from '../../auth/rejections.ts'
 import {
   ANNOUNCES,
   ANNOUNCES_COMMITTED,
@@ -274,7 +274,12 @@ export class PacketHandler {
         return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, TRUNCATED_REQUESTS)
       if (this.currentPasskeyMode !== PASSKEYS_OFF) {
         const reason = this.passkeys.authenticate(inbox, i)
-        if (reason !== AUTH_ACCEPTED) return this.writeAuthError(outbox, words[w + 3]!, reason)
+        // BiglyBT joins over HTTP with its passkey, but may leave over UDP, where it cannot send one.
+        const mayLeave =
+          (reason === PASSKEY_NOT_SENT_OVER_UDP || reason === MISSING_CREDENTIAL) &&
+          words[w + 20] === EVENT_STOPPED &&
+          this.passkeys.isSenderInSwarm(inbox, i, a0, a1, a2, a3, v6)
+        if (reason !== AUTH_ACCEPTED && !mayLeave) return this.writeAuthError(outbox, words[w + 3]!, reason)
       }
       return this.handleAnnounce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }

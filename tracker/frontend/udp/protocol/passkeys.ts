@@ -4,10 +4,14 @@
 
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
+import { Announcer } from '../../../swarm/queries/announce.ts'
 import {
+  CHANGE_ADDRESS_OFFSET,
+  CHANGE_INFO_HASH_OFFSET,
   CHANGE_PASSKEY_OFFSET,
   HAS_PASSKEY_FLAG,
   HAS_PEER_DETAILS_FLAG,
+  IPV6_FLAG,
 } from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { Authenticator } from '../../auth/authenticator.ts'
@@ -29,14 +33,20 @@ export const ENCODED_AUTH_FAILURE_MESSAGES: readonly Uint8Array[] = AUTH_FAILURE
   new TextEncoder().encode(text),
 )
 
+const NO_PEERS = new Uint16Array(0)
+
 export class UdpPasskeyChecker {
   private readonly authenticator: Authenticator
   private readonly credential = new PresentedCredential()
   private readonly urlDataBuffer = new Uint8Array(MAX_DATAGRAM_BYTES)
   private readonly store: Store
+  private readonly announcer: Announcer
+  /** The start of a change record, up to its info_hash. */
+  private readonly lookupRecord = new Int32Array(CHANGE_INFO_HASH_OFFSET + 5)
 
   constructor(store: Store, authenticator: Authenticator) {
     this.store = store
+    this.announcer = new Announcer(store, 0)
     this.authenticator = authenticator
   }
 
@@ -48,6 +58,30 @@ export class UdpPasskeyChecker {
     this.credential.parseBep41UrlData(this.urlDataBuffer, end, bytes, from, ANNOUNCE_BYTES)
     const reason = this.authenticator.authenticate(this.credential, words, i * strideWords + 4)
     return reason === MISSING_CREDENTIAL && end === 0 ? PASSKEY_NOT_SENT_OVER_UDP : reason
+  }
+
+  /**
+   * True if the sender of the announce in slot `i` is stored in its swarm, with the announced port. `a0` to
+   * `a3` are the words of its address.
+   */
+  isSenderInSwarm(
+    inbox: Inbox,
+    i: number,
+    a0: number,
+    a1: number,
+    a2: number,
+    a3: number,
+    v6: boolean,
+  ): boolean {
+    const { lookupRecord, announcer } = this
+    const w = i * inbox.strideWords
+    lookupRecord[0] = (inbox.payloadUint16[w * 2 + 48]! << 16) | (v6 ? IPV6_FLAG : 0)
+    lookupRecord[CHANGE_ADDRESS_OFFSET] = a0
+    lookupRecord[CHANGE_ADDRESS_OFFSET + 1] = a1
+    lookupRecord[CHANGE_ADDRESS_OFFSET + 2] = a2
+    lookupRecord[CHANGE_ADDRESS_OFFSET + 3] = a3
+    for (let j = 0; j < 5; j++) lookupRecord[CHANGE_INFO_HASH_OFFSET + j] = inbox.words[w + 4 + j]!
+    return announcer.buildResponse(lookupRecord, 0, 0, 1, NO_PEERS, 0) && announcer.isClientInSwarm
   }
 
   /**

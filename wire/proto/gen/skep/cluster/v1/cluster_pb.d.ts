@@ -1932,6 +1932,180 @@ export declare type ListPasskeysResponse = Message<"skep.cluster.v1.ListPasskeys
 export declare const ListPasskeysResponseSchema: GenMessage<ListPasskeysResponse>;
 
 /**
+ * What one announce added to a user's statistics for a torrent. The amounts are increments.
+ *
+ * @generated from message skep.cluster.v1.PasskeyTransfer
+ */
+export declare type PasskeyTransfer = Message<"skep.cluster.v1.PasskeyTransfer"> & {
+  /**
+   * Resumes the feed after this transfer. Store it in the same transaction as the amounts.
+   *
+   * @generated from field: string cursor = 1;
+   */
+  cursor: string;
+
+  /**
+   * The name of the passkey.
+   *
+   * @generated from field: string name = 2;
+   */
+  name: string;
+
+  /**
+   * 20 bytes. For a registered hybrid torrent, it is the v1 info_hash.
+   *
+   * @generated from field: bytes info_hash = 3;
+   */
+  infoHash: Uint8Array;
+
+  /**
+   * @generated from field: uint64 uploaded_bytes = 4;
+   */
+  uploadedBytes: bigint;
+
+  /**
+   * @generated from field: uint64 downloaded_bytes = 5;
+   */
+  downloadedBytes: bigint;
+
+  /**
+   * The client has completed the download.
+   *
+   * @generated from field: bool completed = 6;
+   */
+  completed: boolean;
+
+  /**
+   * @generated from field: uint32 seed_seconds = 7;
+   */
+  seedSeconds: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.PasskeyTransfer.
+ * Use `create(PasskeyTransferSchema)` to create a new message.
+ */
+export declare const PasskeyTransferSchema: GenMessage<PasskeyTransfer>;
+
+/**
+ * @generated from message skep.cluster.v1.ReadTransfersRequest
+ */
+export declare type ReadTransfersRequest = Message<"skep.cluster.v1.ReadTransfersRequest"> & {
+  /**
+   * The cursor of the last processed transfer. Empty starts at the oldest retained transfer.
+   *
+   * @generated from field: string cursor = 1;
+   */
+  cursor: string;
+
+  /**
+   * Maximum number of transfers. 0 and values above 1000 mean 1000.
+   *
+   * @generated from field: uint32 page_size = 2;
+   */
+  pageSize: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ReadTransfersRequest.
+ * Use `create(ReadTransfersRequestSchema)` to create a new message.
+ */
+export declare const ReadTransfersRequestSchema: GenMessage<ReadTransfersRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.ReadTransfersResponse
+ */
+export declare type ReadTransfersResponse = Message<"skep.cluster.v1.ReadTransfersResponse"> & {
+  /**
+   * Oldest first. Empty if this replica has no newer transfers yet.
+   *
+   * @generated from field: repeated skep.cluster.v1.PasskeyTransfer transfers = 1;
+   */
+  transfers: PasskeyTransfer[];
+
+  /**
+   * The cursor for the next request. It is never empty.
+   *
+   * @generated from field: string next_cursor = 2;
+   */
+  nextCursor: string;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ReadTransfersResponse.
+ * Use `create(ReadTransfersResponseSchema)` to create a new message.
+ */
+export declare const ReadTransfersResponseSchema: GenMessage<ReadTransfersResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.HybridPair
+ */
+export declare type HybridPair = Message<"skep.cluster.v1.HybridPair"> & {
+  /**
+   * 20 bytes.
+   *
+   * @generated from field: bytes info_hash_v1 = 1;
+   */
+  infoHashV1: Uint8Array;
+
+  /**
+   * 32 bytes, or the first 20 of them.
+   *
+   * @generated from field: bytes info_hash_v2 = 2;
+   */
+  infoHashV2: Uint8Array;
+};
+
+/**
+ * Describes the message skep.cluster.v1.HybridPair.
+ * Use `create(HybridPairSchema)` to create a new message.
+ */
+export declare const HybridPairSchema: GenMessage<HybridPair>;
+
+/**
+ * @generated from message skep.cluster.v1.ChangeHybridPairsRequest
+ */
+export declare type ChangeHybridPairsRequest = Message<"skep.cluster.v1.ChangeHybridPairsRequest"> & {
+  /**
+   * At most 1000.
+   *
+   * @generated from field: repeated skep.cluster.v1.HybridPair pairs = 1;
+   */
+  pairs: HybridPair[];
+
+  /**
+   * Removes the pairs instead of registering them.
+   *
+   * @generated from field: bool remove = 2;
+   */
+  remove: boolean;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ChangeHybridPairsRequest.
+ * Use `create(ChangeHybridPairsRequestSchema)` to create a new message.
+ */
+export declare const ChangeHybridPairsRequestSchema: GenMessage<ChangeHybridPairsRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.ChangeHybridPairsResponse
+ */
+export declare type ChangeHybridPairsResponse = Message<"skep.cluster.v1.ChangeHybridPairsResponse"> & {
+  /**
+   * Number of registered pairs after the change.
+   *
+   * @generated from field: uint32 total = 1;
+   */
+  total: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ChangeHybridPairsResponse.
+ * Use `create(ChangeHybridPairsResponseSchema)` to create a new message.
+ */
+export declare const ChangeHybridPairsResponseSchema: GenMessage<ChangeHybridPairsResponse>;
+
+/**
  * @generated from message skep.cluster.v1.GetPasskeyRequest
  */
 export declare type GetPasskeyRequest = Message<"skep.cluster.v1.GetPasskeyRequest"> & {
@@ -3189,6 +3363,29 @@ export declare const Cluster: GenService<{
     methodKind: "unary";
     input: typeof RotatePasskeyKeyRequestSchema;
     output: typeof RotatePasskeyKeyResponseSchema;
+  },
+  /**
+   * Returns the next page of the transfer feed: what each announce added to a passkey's statistics. All
+   * replicas have the same feed and accept the same cursors. Fails with OUT_OF_RANGE if the cursor is too old,
+   * and with FAILED_PRECONDITION if it belongs to another cluster. Requires cluster version 5.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.ReadTransfers
+   */
+  readTransfers: {
+    methodKind: "unary";
+    input: typeof ReadTransfersRequestSchema;
+    output: typeof ReadTransfersResponseSchema;
+  },
+  /**
+   * Registers or removes hybrid torrents (BEP 52), whose two info_hashes are accounted as one torrent. The call
+   * is idempotent. Leader only. Requires cluster version 5.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.ChangeHybridPairs
+   */
+  changeHybridPairs: {
+    methodKind: "unary";
+    input: typeof ChangeHybridPairsRequestSchema;
+    output: typeof ChangeHybridPairsResponseSchema;
   },
   /**
    * Lists the client keys with which agents sign requests, without their secrets.

@@ -1,7 +1,7 @@
-// Read side of per-passkey traffic accounting. Clients report cumulative totals, so an account stores the
-// last totals of each client in each torrent, and the passkey is credited with the difference
-// (accounting.ts). Any thread can use this class to check whether an announce reports anything new. A read
-// that races with the writer may wrongly say yes, which only costs one extra commit.
+// Read side of per-passkey accounting. An account represents one client of a passkey in one swarm, and takes
+// a place under the passkey's peer limit (accounting.ts). Any thread can use this class to check whether an
+// announce reports anything new. A read that races with the writer may wrongly say yes, which only costs one
+// extra commit.
 //
 // The `trafficAccounts` buffer has three parts. First come the hash chain heads, keyed by passkey, torrent
 // and client, or only by passkey and torrent if the passkey has a peer limit. Then comes the table of recent
@@ -17,9 +17,13 @@
 //   14     client in the chain key, 0 if the key has none
 //   15     hash of address and port
 //
+// From cluster version 5 on, the byte totals are in sessions (ledger.ts). An account is converted at its next
+// announce: word 13 gets flags in its high half, and words 8-11 and 15 hold the key of a WebSocket peer.
+//
 // Offsets into a change record are relative to its info_hash, because from there on the ring and log formats
 // are the same.
 
+import { CREDENTIAL_MAX_PEERS_OFFSET, credentialOffsetOf } from '../credentials/credentials.ts'
 import { HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, hashPeerIdentity } from '../table/change.ts'
 import {
   ACCOUNT_WORDS,
@@ -30,10 +34,10 @@ import {
   TIME_BUCKET_MS,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
-import { CREDENTIAL_MAX_PEERS_OFFSET, credentialOffsetOf } from './credentials.ts'
 
 /** Word offsets of the fields of an announce's change record, relative to its info_hash. */
 export const ANNOUNCE_PEER_ID_OFFSET = 6
+export const ANNOUNCE_KEY_OFFSET = 11
 const ANNOUNCE_DOWNLOADED_OFFSET = 12
 const ANNOUNCE_LEFT_OFFSET = 14
 const ANNOUNCE_UPLOADED_OFFSET = 16
@@ -157,6 +161,8 @@ export const identityTagForPasskey = (client: number, passkey: number): number =
 
 export const readDownloadedBytes = (words: Int32Array, hash: number): number =>
   readUint64BigEndian(words, hash + ANNOUNCE_DOWNLOADED_OFFSET)
+export const readLeftBytes = (words: Int32Array, hash: number): number =>
+  readUint64BigEndian(words, hash + ANNOUNCE_LEFT_OFFSET)
 export const readUploadedBytes = (words: Int32Array, hash: number): number =>
   readUint64BigEndian(words, hash + ANNOUNCE_UPLOADED_OFFSET)
 

@@ -1,22 +1,43 @@
-// Write side of per-passkey traffic accounting, used only by the state machine. Each announce with a passkey
-// is counted once, in log order and identically on every member (docs/decisions/0020-credentials.md).
-// Repeated totals add nothing, whether they come from a retry, from both IPv4 and IPv6, or from both
-// info_hashes of a hybrid torrent (BEP 52). A restarted client counts from 0 again. Ignores physically
-// implausible amounts, and enforces a passkey's limit on peers per torrent.
+// Write side of per-passkey accounting, used only by the state machine. It enforces a passkey's limit on
+// peers per torrent, evicts the peers of revoked passkeys, and credits each announce to its passkey and to
+// the transfer feed, identically on every member. sessions.ts decides how many bytes an announce adds.
+// `addReportedBytes` has the rules of cluster version 4, which apply until the version is raised.
 
 import {
+  CREDENTIAL_ANNOUNCES_OFFSET,
+  CREDENTIAL_DOWNLOADED_OFFSET,
+  CREDENTIAL_KIND_OFFSET,
+  CREDENTIAL_LAST_SEEN_OFFSET,
+  CREDENTIAL_MAX_PEERS_OFFSET,
+  CREDENTIAL_NAME_OFFSET,
+  CREDENTIAL_PEER_COUNT_OFFSET,
+  CREDENTIAL_UPLOADED_OFFSET,
+  credentialOffsetOf,
+  KIND_API_TOKEN,
+  KIND_PASSKEY,
+  MAX_CREDENTIAL_NAME_BYTES,
+  PASSKEYS_OFF,
+  PASSKEYS_REQUIRED,
+  passkeyMode,
+} from '../credentials/credentials.ts'
+import {
+  COMPLETED_EVENT_FLAG,
   HAS_PASSKEY_FLAG,
   HAS_PEER_DETAILS_FLAG,
   hashPeerIdentity,
   IPV6_FLAG,
+  SEEDER_FLAG,
   STARTED_EVENT_FLAG,
+  WEBSOCKET_PEER_FLAG,
 } from '../table/change.ts'
+import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import {
   ACCOUNT_WORDS,
   CREDENTIAL_WORDS,
   CTRL_ACCOUNTS_OFFSET,
   CTRL_REVOCATION_BACKLOG_OFFSET,
   CTRL_TIME_BUCKET_OFFSET,
+  CTRL_TRANSFER_FEED_LENGTH_OFFSET,
   firstAccountOffset,
   RECENT_TRAFFIC_REPORT_SLOTS,
   RECENT_TRAFFIC_REPORT_WORDS,
@@ -34,28 +55,26 @@ import {
   ACCOUNT_TOTALS_HASH_OFFSET,
   ACCOUNT_UPLOADED_OFFSET,
   Accounts,
+  ANNOUNCE_KEY_OFFSET,
   ANNOUNCE_PASSKEY_OFFSET,
   ANNOUNCE_PEER_ID_OFFSET,
   hashAnnouncedTotals,
   hashPeerId,
   identityTagForPasskey,
   readDownloadedBytes,
+  readLeftBytes,
   readUploadedBytes,
 } from './accounts.ts'
-import {
-  CREDENTIAL_ANNOUNCES_OFFSET,
-  CREDENTIAL_DOWNLOADED_OFFSET,
-  CREDENTIAL_KIND_OFFSET,
-  CREDENTIAL_LAST_SEEN_OFFSET,
-  CREDENTIAL_MAX_PEERS_OFFSET,
-  CREDENTIAL_PEER_COUNT_OFFSET,
-  CREDENTIAL_UPLOADED_OFFSET,
-  credentialOffsetOf,
-  KIND_API_TOKEN,
-  PASSKEYS_OFF,
-  PASSKEYS_REQUIRED,
-  passkeyMode,
-} from './credentials.ts'
+import { TransferFeed } from './feed.ts'
+import { HybridPairs } from './hybrid-pairs.ts'
+import { SESSION_KEY_WORDS, SessionLedger } from './ledger.ts'
+import { newSession, type Report, type Session } from './sessions.ts'
+
+/** Flag in an account's timestamp word: the account has the format of cluster version 5. */
+const CONVERTED_ACCOUNT_FLAG = 1 << 16
+/** Flag in an account's timestamp word: the account holds the key of a WebSocket peer. */
+const WEB_PEER_ACCOUNT_FLAG = 1 << 17
+const ACCOUNT_WEB_KEY_OFFSET = ACCOUNT_DOWNLOADED_OFFSET
 
 const ACCOUNT_HIGH_WATER_OFFSET = CTRL_ACCOUNTS_OFFSET
 const FREE_LIST_HEAD_OFFSET = CTRL_ACCOUNTS_OFFSET + 1
@@ -96,13 +115,41 @@ const MAX_ACCOUNT_SHARE_PER_PASSKEY = 0.25
  */
 const NEW_PEER_ASSUMED_AGE_TIME_BUCKETS = 450
 
+/** Whether an announce comes from a stored peer's address and port, or only from its address (IPv6: /64). */
+export type EndpointMatch = 'endpoint' | 'address' | 'none'
+
+/**
+ * Access to the stored peers of a passkey's client. `infoHash` has five words, and `tag` is an identity tag.
+ */
+export type PasskeyPeers = {
+  hasPeer(infoHash: Int32Array, tag: number): boolean
+  /** `key` holds the last 18 bytes of the peer_id. */
+  hasWebPeer(infoHash: Int32Array, key: readonly number[]): boolean
+  /** Compares the stored peer with the sender of the change record at words[at]. */
+  matchEndpoint(infoHash: Int32Array, tag: number, words: Int32Array, at: number): EndpointMatch
+  evict(infoHash: Int32Array, tag: number): void
+}
+
 export class Accounting extends Accounts {
+  readonly hybridPairs: HybridPairs
+  private readonly peers: PasskeyPeers
+  private readonly ledger: SessionLedger
+  private readonly feed: TransferFeed
   private readonly credentialsAsFloat64: Float64Array<SharedArrayBuffer>
   private readonly reportHashScratch = new Int32Array(4)
+  private readonly sessionKey = new Int32Array(SESSION_KEY_WORDS)
 
-  constructor(store: Store) {
+  constructor(store: Store, peers: PasskeyPeers) {
     super(store)
+    this.peers = peers
+    this.hybridPairs = new HybridPairs(store)
+    this.ledger = new SessionLedger(store)
+    this.feed = new TransferFeed(store)
     this.credentialsAsFloat64 = new Float64Array(store.buffers.credentialRecords)
+  }
+
+  private get usesSessions(): boolean {
+    return this.store.clusterVersion >= PRIVATE_SITE_MIN_VERSION
   }
 
   /**
@@ -125,29 +172,73 @@ export class Accounting extends Accounts {
   }
 
   /**
-   * True if a passkey limited to `maxPeers` clients per torrent can admit one more. At the limit, a new
-   * client with the address and port of an existing one replaces it, because that client has restarted
-   * without announcing `stopped`.
+   * True if a passkey limited to `maxPeers` clients per torrent can admit one more. At the limit, a client
+   * that has restarted without announcing `stopped` replaces its old self.
    */
   private makeRoomUnderPeerLimit(words: Int32Array, at: number, hash: number, maxPeers: number): boolean {
     const A = this.accountWords
     const passkey = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
-    const endpoint = endpointHashOf(words, at)
-    let previousAccount = -1
-    let clients = 0
+    const clients: number[] = []
     for (
       let a = this.nextAccountOffsetInChain(this.hashChainHeadOffset(words, hash, passkey, 0));
       a >= 0;
       a = this.nextAccountOffsetInChain(a)
-    ) {
-      if (A[a + ACCOUNT_PASSKEY_OFFSET] !== passkey || A[a + ACCOUNT_INFO_HASH_OFFSET] !== words[hash])
-        continue
-      clients++
-      if (A[a + ACCOUNT_ENDPOINT_HASH_OFFSET] === endpoint) previousAccount = a
-    }
-    if (clients < maxPeers) return true
-    if (previousAccount >= 0) this.closeAccount(previousAccount)
-    return previousAccount >= 0
+    )
+      if (A[a + ACCOUNT_PASSKEY_OFFSET] === passkey && A[a + ACCOUNT_INFO_HASH_OFFSET] === words[hash])
+        clients.push(a)
+    if (clients.length < maxPeers) return true
+    const replaced = this.usesSessions
+      ? this.findReplaceableAccount(clients, words, at)
+      : clients.findLast((a) => A[a + ACCOUNT_ENDPOINT_HASH_OFFSET] === endpointHashOf(words, at))
+    if (replaced === undefined) return false
+    if (this.usesSessions) this.peers.evict(this.infoHashOf(replaced), this.identityTagOf(replaced))
+    this.closeAccount(replaced)
+    return true
+  }
+
+  /**
+   * Returns the account that the announcing client may take over: one whose peer has left the swarm, or is at
+   * the client's endpoint. A `started` also replaces the least recently updated client at the same address,
+   * because a client may choose a new port after a crash.
+   */
+  private findReplaceableAccount(accounts: number[], words: Int32Array, at: number): number | undefined {
+    const matchOf = (a: number): EndpointMatch =>
+      (words[at]! & WEBSOCKET_PEER_FLAG) !== 0
+        ? 'none'
+        : this.peers.matchEndpoint(this.infoHashOf(a), this.identityTagOf(a), words, at)
+    const vacant = accounts.find((a) => this.hasLeftSwarm(a) || matchOf(a) === 'endpoint')
+    if (vacant !== undefined || (words[at]! & STARTED_EVENT_FLAG) === 0) return vacant
+    const sameAddress = accounts.filter((a) => matchOf(a) === 'address').reverse()
+    return sameAddress.sort((a, b) => this.idleBucketsOf(b) - this.idleBucketsOf(a))[0]
+  }
+
+  /**
+   * True if the account's client is no longer in its swarm, for example after a `stopped` without the
+   * passkey. An account that is not converted yet may belong to a WebSocket peer that cannot be looked up.
+   */
+  private hasLeftSwarm(a: number): boolean {
+    const A = this.accountWords
+    const flags = A[a + ACCOUNT_TIMESTAMP_OFFSET]!
+    const infoHash = this.infoHashOf(a)
+    if ((flags & CONVERTED_ACCOUNT_FLAG) === 0 || this.peers.hasPeer(infoHash, this.identityTagOf(a)))
+      return false
+    if ((flags & WEB_PEER_ACCOUNT_FLAG) === 0) return true
+    const address = A.subarray(a + ACCOUNT_WEB_KEY_OFFSET, a + ACCOUNT_WEB_KEY_OFFSET + 4)
+    return !this.peers.hasWebPeer(infoHash, [...address, A[a + ACCOUNT_ENDPOINT_HASH_OFFSET]!])
+  }
+
+  private infoHashOf(a: number): Int32Array {
+    return this.accountWords.subarray(a + ACCOUNT_INFO_HASH_OFFSET, a + ACCOUNT_PEER_ID_HASH_OFFSET)
+  }
+
+  private identityTagOf(a: number): number {
+    const A = this.accountWords
+    return identityTagForPasskey(A[a + ACCOUNT_PEER_ID_HASH_OFFSET]!, A[a + ACCOUNT_PASSKEY_OFFSET]!)
+  }
+
+  /** Returns the number of 16-second time buckets since the account was last updated. */
+  private idleBucketsOf(a: number): number {
+    return (this.store.currentTimeBucket - this.accountWords[a + ACCOUNT_TIMESTAMP_OFFSET]!) & 0xffff
   }
 
   /**
@@ -176,6 +267,13 @@ export class Accounting extends Accounts {
     const client = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
     let a = this.findAccount(words, hash, client)
     const known = a >= 0
+    if (this.usesSessions) {
+      const isCredited = this.creditSession(words, at, hash, r, a, leaving)
+      if (leaving) this.releaseAccount(a, words, at, hash)
+      else
+        this.renewAccount(known ? a : this.openAccount(words, hash, client, r), words, at, hash, isCredited)
+      return
+    }
     if (!known && leaving) return
     if (!known) a = this.openAccount(words, hash, client, r)
     if (a < 0) {
@@ -186,6 +284,82 @@ export class Accounting extends Accounts {
     this.accountWords[a + ACCOUNT_ENDPOINT_HASH_OFFSET] = endpointHashOf(words, at)
     this.addReportedBytes(a, r, words, hash, known, (words[at]! & STARTED_EVENT_FLAG) !== 0)
     if (leaving) this.closeAccount(a)
+  }
+
+  /**
+   * Credits an announce to the credential at offset `r` and to the feed. `a` is the client's account, or -1.
+   * Returns false if its totals were ignored, so that the same totals must be committed again.
+   */
+  private creditSession(
+    words: Int32Array,
+    at: number,
+    hash: number,
+    r: number,
+    a: number,
+    leaving: boolean,
+  ): boolean {
+    const { store, sessionKey } = this
+    const infoHash = this.hybridPairs.v1HashOf(words, hash) ?? words.subarray(hash, hash + 5)
+    sessionKey[0] = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
+    sessionKey.set(infoHash, 1)
+    sessionKey[6] = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
+    const report = reportOf(words, at, hash, leaving, Math.floor(store.timeMs / 1000))
+    const credit = this.ledger.record(sessionKey, report, a >= 0, this.sessionOfVersion4Account(a, report))
+    if (credit.ignoredBecause === 'full') store.incrementCounter('accounts_refused_full')
+    if (credit.ignoredBecause === 'implausible') store.incrementCounter('implausible_byte_counts')
+    const hasCredit = credit.downloaded + credit.uploaded + credit.seedSeconds > 0 || credit.completed
+    const isRepeat =
+      a < 0
+        ? leaving
+        : this.accountWords[a + ACCOUNT_TOTALS_HASH_OFFSET] === hashAnnouncedTotals(words, hash) &&
+          this.idleBucketsOf(a) === 0
+    if (hasCredit || !isRepeat) this.addTrafficToPasskey(r, credit.downloaded, credit.uploaded)
+    const C = store.credentialRecords
+    if (hasCredit && (C[r + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_PASSKEY) {
+      const name = r + CREDENTIAL_NAME_OFFSET
+      this.feed.append(C.subarray(name, name + MAX_CREDENTIAL_NAME_BYTES / 4), infoHash, credit)
+    }
+    return credit.ignoredBecause === null
+  }
+
+  /** Returns a session that continues from the totals of an account that is not converted yet, or null. */
+  private sessionOfVersion4Account(a: number, report: Report): Session | null {
+    if (a < 0 || (this.accountWords[a + ACCOUNT_TIMESTAMP_OFFSET]! & CONVERTED_ACCOUNT_FLAG) !== 0)
+      return null
+    const idleSeconds = (Math.max(0, this.idleBucketsOf(a) - 1) * TIME_BUCKET_MS) / 1000
+    return newSession(
+      { ...report, now: report.now - idleSeconds },
+      {
+        downloaded: this.accountsAsFloat64[(a + ACCOUNT_DOWNLOADED_OFFSET) / 2]!,
+        uploaded: this.accountsAsFloat64[(a + ACCOUNT_UPLOADED_OFFSET) / 2]!,
+      },
+    )
+  }
+
+  /** Records the announce in the client's account. `a` is -1 if no account was free. */
+  private renewAccount(a: number, words: Int32Array, at: number, hash: number, isCredited: boolean): void {
+    const A = this.accountWords
+    if (a < 0) {
+      this.store.incrementCounter('accounts_refused_full')
+      return
+    }
+    this.copyAccountBeforeWrite(a)
+    let flags = CONVERTED_ACCOUNT_FLAG | (A[a + ACCOUNT_TIMESTAMP_OFFSET]! & WEB_PEER_ACCOUNT_FLAG)
+    if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
+      flags |= WEB_PEER_ACCOUNT_FLAG
+      A.set(words.subarray(at + 1, at + 5), a + ACCOUNT_WEB_KEY_OFFSET)
+      A[a + ACCOUNT_ENDPOINT_HASH_OFFSET] = words[at]! >>> 16
+    }
+    A[a + ACCOUNT_TIMESTAMP_OFFSET] = this.store.currentTimeBucket | flags
+    A[a + ACCOUNT_TOTALS_HASH_OFFSET] = isCredited ? hashAnnouncedTotals(words, hash) : 0
+  }
+
+  /** Closes the account `a` (or -1) of a client that has stopped, and evicts its peer in the other family. */
+  private releaseAccount(a: number, words: Int32Array, at: number, hash: number): void {
+    if (a < 0) return
+    this.renewAccount(a, words, at, hash, false)
+    if ((words[at]! & WEBSOCKET_PEER_FLAG) === 0) this.peers.evict(this.infoHashOf(a), this.identityTagOf(a))
+    if (this.hasLeftSwarm(a)) this.closeAccount(a)
   }
 
   private addReportedBytes(
@@ -352,14 +526,11 @@ export class Accounting extends Accounts {
   }
 
   /**
-   * Closes the accounts of expired peers and of revoked passkeys. If passkeys are enabled, calls `evict` with
-   * the info_hash and tag of each peer whose passkey was revoked.
+   * Closes the accounts of departed peers and of revoked passkeys, and drops expired sessions. If passkeys
+   * are enabled, it evicts the peers of revoked passkeys.
    */
-  closeStaleAccounts(
-    stepMs: number,
-    lifetimeBuckets: number,
-    evict: (hash: Int32Array, tag: number) => void,
-  ): void {
+  closeStaleAccounts(stepMs: number, lifetimeBuckets: number): void {
+    this.ledger.dropExpiredSessions(stepMs)
     const A = this.accountWords
     const c = this.store.controlWords
     const top = c[ACCOUNT_HIGH_WATER_OFFSET]!
@@ -371,6 +542,8 @@ export class Accounting extends Accounts {
       c[CTRL_REVOCATION_BACKLOG_OFFSET] === 0 ? share : Math.max(share, REVOCATION_SWEEP_ACCOUNTS_PER_SECOND),
     )
     let evictionsLeft = MAX_PEER_EVICTIONS_PER_SWEEP
+    // The faster sweep after a revocation does not look up more peers than a normal one.
+    let lookupsLeft = share
     let at = c[SWEEP_CURSOR_OFFSET]! % top
     for (; remaining > 0 && evictionsLeft > 0; remaining--, at = (at + 1) % top) {
       if (c[CTRL_REVOCATION_BACKLOG_OFFSET]! > 0) c[CTRL_REVOCATION_BACKLOG_OFFSET]!--
@@ -379,26 +552,27 @@ export class Accounting extends Accounts {
       if (passkey === 0) continue
       const revoked = credentialOffsetOf(this.store, passkey) < 0
       if (revoked && passkeysEnabled) {
-        evict(
-          A.subarray(a + ACCOUNT_INFO_HASH_OFFSET, a + ACCOUNT_PEER_ID_HASH_OFFSET),
-          identityTagForPasskey(A[a + ACCOUNT_PEER_ID_HASH_OFFSET]!, passkey),
-        )
+        this.peers.evict(this.infoHashOf(a), this.identityTagOf(a))
         evictionsLeft--
       }
-      if (
-        revoked ||
-        ((c[CTRL_TIME_BUCKET_OFFSET]! - A[a + ACCOUNT_TIMESTAMP_OFFSET]!) & 0xffff) > lifetimeBuckets
-      )
-        this.closeAccount(a)
+      const isStale =
+        (A[a + ACCOUNT_TIMESTAMP_OFFSET]! & CONVERTED_ACCOUNT_FLAG) === 0
+          ? this.idleBucketsOf(a) > lifetimeBuckets
+          : lookupsLeft-- > 0 && this.hasLeftSwarm(a)
+      if (revoked || isStale) this.closeAccount(a)
     }
     c[SWEEP_CURSOR_OFFSET] = at
   }
 
   /**
-   * Copies all accounts into a table that has no readers yet and uses another hash key
-   * (tracker/swarm/machine/copy.ts).
+   * Copies the accounts, sessions and hybrid torrents into a table that has no readers yet and uses another
+   * hash key (tracker/swarm/machine/copy.ts). The transfer feed starts empty, because it belongs to a
+   * cluster.
    */
-  copyAccountsFrom(from: Store): void {
+  copyFrom(from: Store): void {
+    this.ledger.table.copyFrom(new SessionLedger(from).table)
+    this.hybridPairs.table.copyFrom(new HybridPairs(from).table)
+    this.store.controlAsFloat64[CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2] = 0
     const theirs = new Int32Array(from.buffers.trafficAccounts)
     for (let number = 1; number <= from.controlWords[ACCOUNT_HIGH_WATER_OFFSET]!; number++) {
       const b = this.accountOffsetOf(number)
@@ -429,6 +603,24 @@ export class Accounting extends Accounts {
   private copyCredentialBeforeWrite(r: number): void {
     const { cow } = this.store
     if (cow.isSnapshotActive) cow.copyBeforeWrite(CREDENTIALS_BUFFER_INDEX, r * 4, (r + CREDENTIAL_WORDS) * 4)
+  }
+}
+
+/** Decodes the change record at words[at], whose info_hash is at words[hash]. `now` is in seconds. */
+function reportOf(words: Int32Array, at: number, hash: number, leaving: boolean, now: number): Report {
+  const word0 = words[at]!
+  const otherEvent = (word0 & COMPLETED_EVENT_FLAG) !== 0 ? 'completed' : 'none'
+  // The record of a WebSocket leecher does not contain `left`.
+  const minLeft = (word0 & (WEBSOCKET_PEER_FLAG | SEEDER_FLAG)) === WEBSOCKET_PEER_FLAG ? 1 : 0
+  return {
+    event: leaving ? 'stopped' : (word0 & STARTED_EVENT_FLAG) !== 0 ? 'started' : otherEvent,
+    downloaded: readDownloadedBytes(words, hash),
+    uploaded: readUploadedBytes(words, hash),
+    left: Math.max(minLeft, readLeftBytes(words, hash)),
+    key: words[hash + ANNOUNCE_KEY_OFFSET]!,
+    endpoint: endpointHashOf(words, at),
+    family: (word0 & IPV6_FLAG) !== 0 ? 1 : 0,
+    now,
   }
 }
 

@@ -4,6 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
+import { findCredentialByName } from '../credentials/credentials.ts'
 import { BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
@@ -21,8 +23,6 @@ import {
 import { allocateTableBuffers, maxTrafficAccounts, type TableLimits } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
-import { addCredentialEntry, revokeCredentialEntry } from './credential-entry.ts'
-import { findCredentialByName } from './credentials.ts'
 
 const LIMITS: TableLimits = {
   torrents: 256,

@@ -1,0 +1,130 @@
+// Control API handlers for passkey accounting: the transfer feed and the registry of hybrid torrents.
+//
+// A feed cursor is `CLUSTER-SEQUENCE-CHECKSUM` in hex: a prefix of the cluster ID, the sequence number of the
+// next record, and the checksum of the record before it (0 if unknown). The checksum detects a feed that was
+// cut short and rewritten, as after `skep ctl recover`.
+
+import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { TransferFeed } from '../../swarm/accounting/feed.ts'
+import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
+import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
+import { clusterIdOf } from '../../swarm/machine/apply.ts'
+import { PRIVATE_SITE_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { AdminChangeResult } from './changes.ts'
+import { clusterVersionTooLowMessage } from './credentials.ts'
+import { assertChangeSucceeded } from './errors.ts'
+
+const MAX_TRANSFERS_PER_PAGE = 1000
+export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
+const INFO_HASH_BYTES = 20
+const CURSOR_PATTERN = /^([\da-f]{8})-([\da-f]{1,13})-([\da-f]{1,8})$/
+
+export type AccountingDependencies = {
+  readonly store: Store
+  readonly runExclusively: <T>(change: () => Promise<T>) => Promise<T>
+  readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
+}
+
+/** Returns the handlers. `dependencies` throws the client-facing error if the replica is not a member yet. */
+export function accountingHandlers(
+  dependencies: () => AccountingDependencies,
+): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'changeHybridPairs'> {
+  const supported = (): AccountingDependencies => {
+    const { clusterVersion } = dependencies().store
+    if (clusterVersion >= PRIVATE_SITE_MIN_VERSION) return dependencies()
+    throw new ConnectError(clusterVersionTooLowMessage(clusterVersion), Code.Unavailable)
+  }
+  return {
+    readTransfers: ({ cursor, pageSize }) =>
+      readTransfers(
+        supported().store,
+        cursor,
+        Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE),
+      ),
+    changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(supported(), pairs, remove),
+  }
+}
+
+function readTransfers(store: Store, cursor: string, limit: number) {
+  const feed = new TransferFeed(store)
+  const cluster = clusterIdOf(store).slice(0, 8)
+  if (cluster === '') throw new ConnectError('the replica is loading a snapshot; try again', Code.Unavailable)
+  const formatCursor = (sequence: number, checksum: number): string =>
+    `${cluster}-${sequence.toString(16)}-${checksum.toString(16)}`
+  for (;;) {
+    const from = cursor === '' ? feed.oldestSequence : sequenceOfCursor(feed, cluster, cursor)
+    const records = from === null ? [] : feed.read(from, limit)
+    if (from !== null && records.length === 0 && from < feed.oldestSequence) {
+      if (cursor === '') continue
+      throw new ConnectError(
+        `the cursor ${cursor} is too old: ${feed.oldestSequence - from} transfers after it are no longer retained. ` +
+          'Correct the totals with skep ctl passkeys list, and read the feed again without a cursor',
+        Code.OutOfRange,
+      )
+    }
+    const transfers = records.map((record, i) => ({
+      ...record,
+      cursor: formatCursor(from! + i + 1, record.checksum),
+      uploadedBytes: BigInt(record.uploadedBytes),
+      downloadedBytes: BigInt(record.downloadedBytes),
+    }))
+    return { transfers, nextCursor: transfers.at(-1)?.cursor ?? (cursor || formatCursor(from!, 0)) }
+  }
+}
+
+/**
+ * Returns the sequence number at which a cursor resumes, or null if this replica has not applied that far.
+ * Throws a `ConnectError` if the cursor does not belong to this feed.
+ */
+function sequenceOfCursor(feed: TransferFeed, cluster: string, cursor: string): number | null {
+  const match = CURSOR_PATTERN.exec(cursor)
+  if (match === null)
+    throw new ConnectError(
+      `invalid cursor ${JSON.stringify(cursor.slice(0, 40))}: use the cursor of the last transfer that you processed`,
+      Code.InvalidArgument,
+    )
+  const [sequence, checksum] = [Number.parseInt(match[2]!, 16), Number.parseInt(match[3]!, 16)]
+  const isApplied = sequence <= feed.length
+  const [previous] = checksum === 0 ? [] : feed.read(sequence - 1, 1)
+  if (match[1] !== cluster || (previous !== undefined && previous.checksum !== checksum))
+    throw new ConnectError(
+      `the cursor ${cursor} belongs to another cluster, or to this one before it was restored or recovered. ` +
+        'Correct the totals with skep ctl passkeys list, and see the documentation of the transfer feed',
+      Code.FailedPrecondition,
+    )
+  return isApplied ? sequence : null
+}
+
+async function changeHybridPairs(
+  { store, runExclusively, commitEntry }: AccountingDependencies,
+  pairs: readonly { readonly infoHashV1: Uint8Array; readonly infoHashV2: Uint8Array }[],
+  remove: boolean,
+): Promise<{ total: number }> {
+  const invalid = (reason: string) => new ConnectError(reason, Code.InvalidArgument)
+  if (pairs.length > MAX_HYBRID_PAIRS_PER_CHANGE)
+    throw invalid(
+      `the request has ${pairs.length} pairs; send at most ${MAX_HYBRID_PAIRS_PER_CHANGE} at a time`,
+    )
+  const hashes = pairs.map(({ infoHashV1, infoHashV2 }) => {
+    if (infoHashV1.length !== INFO_HASH_BYTES || ![INFO_HASH_BYTES, 32].includes(infoHashV2.length))
+      throw invalid('info_hash_v1 must have 20 bytes, and info_hash_v2 must have 20 or 32')
+    return Uint8Array.of(...infoHashV1, ...infoHashV2.subarray(0, INFO_HASH_BYTES))
+  })
+  const registry = new HybridPairs(store)
+  const countUnregistered = (): number =>
+    hashes.filter((pair) => registry.v1HashOf(new Int32Array(pair.buffer), INFO_HASH_BYTES / 4) === null)
+      .length
+  return await runExclusively(async () => {
+    const { capacity } = registry.table.layout
+    if (!remove && registry.table.count + countUnregistered() > capacity)
+      throw new ConnectError(
+        `the limit of ${capacity} hybrid torrents is reached; remove unused ones with skep ctl hybrids remove`,
+        Code.ResourceExhausted,
+      )
+    if (hashes.length > 0)
+      assertChangeSucceeded(await commitEntry(hybridPairsEntry(remove, Buffer.concat(hashes))))
+    return { total: registry.table.count }
+  })
+}

@@ -1,0 +1,117 @@
+// The transfer feed: a replicated ring buffer of everything that was credited to passkeys. The state machine
+// appends to it, so every replica has the same record under the same sequence number. A full ring overwrites
+// its oldest record. Any thread can read it.
+//
+// A record in `transferFeed` has 20 words (TRANSFER_FEED_RECORD_WORDS):
+//   0      checksum of the other words and the sequence number
+//   1      1 if the download was completed
+//   2      seed time in seconds
+//   3-7    info_hash
+//   8-15   name of the passkey in UTF-8, zero-padded
+//   16-17  bytes downloaded (float64)
+//   18-19  bytes uploaded (float64)
+//
+// The checksum lets a reader detect a record that is being overwritten, or is not yet loaded from a snapshot.
+
+import {
+  CTRL_TRANSFER_FEED_LENGTH_OFFSET,
+  TRANSFER_FEED_RECORD_WORDS as RECORD_WORDS,
+  transferFeedCapacity,
+} from '../table/layout.ts'
+import { bufferIndexOf, type Store } from '../table/store.ts'
+import type { Credit } from './sessions.ts'
+
+const COMPLETED_OFFSET = 1
+const SEED_SECONDS_OFFSET = 2
+const INFO_HASH_OFFSET = 3
+const NAME_OFFSET = 8
+const DOWNLOADED_OFFSET = 16
+const UPLOADED_OFFSET = 18
+const FEED_BUFFER_INDEX = bufferIndexOf('transferFeed')
+
+/** What one announce added to a user's statistics for a torrent. */
+type Transfer = {
+  readonly name: string
+  readonly infoHash: Uint8Array
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+  readonly completed: boolean
+  readonly seedSeconds: number
+  /** An unsigned 32-bit checksum of the record and its sequence number. */
+  readonly checksum: number
+}
+
+export class TransferFeed {
+  private readonly store: Store
+  private readonly capacity: number
+  private readonly ring: Int32Array<SharedArrayBuffer>
+  private readonly record = new Int32Array(RECORD_WORDS)
+  private readonly recordAsFloat64 = new Float64Array(this.record.buffer)
+
+  constructor(store: Store) {
+    this.store = store
+    this.capacity = transferFeedCapacity(store.buffers.limits)
+    this.ring = new Int32Array(store.buffers.transferFeed)
+  }
+
+  /** Number of records ever appended, which is the sequence number of the next one. */
+  get length(): number {
+    return this.store.controlAsFloat64[CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2]!
+  }
+
+  /** Sequence number of the oldest retained record. */
+  get oldestSequence(): number {
+    return Math.max(0, this.length - this.capacity)
+  }
+
+  /** Appends a record. `name` has eight words and `infoHash` five. Replica thread only. */
+  append(name: Int32Array, infoHash: Int32Array, credit: Credit): void {
+    const { record, recordAsFloat64, length, store } = this
+    record[COMPLETED_OFFSET] = credit.completed ? 1 : 0
+    record[SEED_SECONDS_OFFSET] = credit.seedSeconds
+    record.set(infoHash, INFO_HASH_OFFSET)
+    record.set(name, NAME_OFFSET)
+    recordAsFloat64[DOWNLOADED_OFFSET / 2] = credit.downloaded
+    recordAsFloat64[UPLOADED_OFFSET / 2] = credit.uploaded
+    record[0] = this.checksumAt(length)
+    const at = (length % this.capacity) * RECORD_WORDS
+    if (store.cow.isSnapshotActive)
+      store.cow.copyBeforeWrite(FEED_BUFFER_INDEX, at * 4, (at + RECORD_WORDS) * 4)
+    this.ring.set(record, at)
+    store.controlAsFloat64[CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2] = length + 1
+  }
+
+  /**
+   * Returns up to `limit` consecutive records from sequence number `from` on. It ends at the first record
+   * that is not readable, so the result is empty if `from` is before `oldestSequence` or not yet applied.
+   */
+  read(from: number, limit: number): Transfer[] {
+    const { record, recordAsFloat64 } = this
+    const transfers: Transfer[] = []
+    const end = from < this.oldestSequence ? from : Math.min(this.length, from + limit)
+    for (let sequence = from; sequence < end; sequence++) {
+      const at = (sequence % this.capacity) * RECORD_WORDS
+      record.set(this.ring.subarray(at, at + RECORD_WORDS))
+      if (record[0] !== this.checksumAt(sequence)) break
+      const bytes = Buffer.from(record.buffer)
+      transfers.push({
+        name: bytes.toString('utf8', NAME_OFFSET * 4, DOWNLOADED_OFFSET * 4).replace(/\0+$/, ''),
+        infoHash: new Uint8Array(record.slice(INFO_HASH_OFFSET, NAME_OFFSET).buffer),
+        downloadedBytes: recordAsFloat64[DOWNLOADED_OFFSET / 2]!,
+        uploadedBytes: recordAsFloat64[UPLOADED_OFFSET / 2]!,
+        completed: record[COMPLETED_OFFSET] === 1,
+        seedSeconds: record[SEED_SECONDS_OFFSET]!,
+        checksum: record[0]! >>> 0,
+      })
+    }
+    return transfers
+  }
+
+  private checksumAt(sequence: number): number {
+    let hash = sequence ^ 0x9e3779b1
+    for (let i = 1; i < RECORD_WORDS; i++) {
+      hash = Math.imul(hash ^ (hash >>> 15), 0x85ebca6b) ^ this.record[i]!
+    }
+    return Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35)
+  }
+}

@@ -1,0 +1,209 @@
+// Tests byte accounting, peer limits and revocation through the state machine, with sequences of announces
+// that real clients produce. sessions.test.ts tests the accounting model with random sequences.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { revokeCredentialEntry } from '../credentials/credential-entry.ts'
+import { clusterVersionEntry, hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
+import { rehashTable } from '../machine/backup-conversion.ts'
+import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
+import { allocateTableBuffers, maxTrafficAccounts } from '../table/layout.ts'
+import { Store } from '../table/store.ts'
+import { TransferFeed } from './feed.ts'
+import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './site.case.ts'
+
+const START = { event: 'started' } as const
+const stop = (down: number): TestAnnounce => ({ event: 'stopped', down })
+const VPN = { address: '9.0.0.2', port: 7000 }
+/** Registers torrents 1 and 2 as the v1 and v2 info_hash of a hybrid torrent. */
+const HYBRID_PAIR_ENTRY = hybridPairsEntry(false, Buffer.concat([Buffer.alloc(20, 1), Buffer.alloc(20, 2)]))
+const onBothHashes = (announce: TestAnnounce): TestAnnounce[] => [announce, { ...announce, torrent: 2 }]
+const onTwoMachines = (keys: [number, number]): (TestAnnounce | number)[] => {
+  const [a, b] = [{ key: keys[0] }, { ...VPN, key: keys[1] }]
+  const rounds = [1, 2, 3].flatMap((n) => [200, { ...a, down: n * 100 }, { ...b, down: n * 50 }])
+  return [{ ...a, ...START }, { ...b, ...START }, ...rounds, { ...a, ...stop(400) }, { ...b, ...stop(300) }]
+}
+
+/** Each case has the true downloaded megabytes, and announces or waits in seconds. */
+const BYTE_CASES: Record<string, [number, (TestAnnounce | number)[]]> = {
+  'a client returns at a new address after its peer expired': [
+    4,
+    [START, { down: 4 }, 7400, { ...VPN, ...START, down: 4 }],
+  ],
+  'a client returns with more bytes after its peer expired': [9, [START, { down: 4 }, 7400, { down: 9 }]],
+  'a registered hybrid torrent loses one announce': [
+    400,
+    [
+      ...onBothHashes({ ...START, user: 'solo' }),
+      { down: 200, user: 'solo' },
+      ...onBothHashes({ ...stop(400), user: 'solo' }),
+    ],
+  ],
+  'two torrents of equal size finish together': [
+    200,
+    [START, { event: 'completed', down: 100, left: 0 } as const].flatMap((announce) =>
+      [3, 4].map((torrent) => ({ ...announce, torrent })),
+    ),
+  ],
+  'two machines share a peer ID': [700, onTwoMachines([1, 2])],
+  'two machines share a peer ID and send no key': [700, onTwoMachines([0, 0])],
+  '`stopped` arrives after the next `started`': [
+    200,
+    [START, { down: 100 }, START, stop(120), { down: 50 }, stop(80)],
+  ],
+  '`stopped` arrives after the next `started`, with no announce in between': [
+    180,
+    [START, START, stop(100), stop(80)],
+  ],
+  'a whole session is delivered twice': [
+    100,
+    [START, { down: 50 }, stop(100), START, { down: 50 }, stop(100)],
+  ],
+  'a session is delivered in reverse order': [100, [stop(100), { down: 50 }, START]],
+  'a client keeps its totals while it is paused': [
+    150,
+    [START, START, stop(100), { ...START, down: 100 }, stop(100), { down: 150 }],
+  ],
+  'a client restarts, and its `stopped` is lost': [
+    250,
+    [START, { down: 100 }, 200, START, 200, { down: 150 }],
+  ],
+  'a piece fails its hash check': [
+    300,
+    [START, START, { down: 100, left: 900 }, 200, { down: 99, left: 901 }, 200, { down: 300, left: 700 }],
+  ],
+}
+
+for (const [name, [expected, steps]] of Object.entries(BYTE_CASES))
+  test(`the totals and the feed are exact if ${name}`, () => {
+    const site = new TestSite()
+    site.applier.apply(HYBRID_PAIR_ENTRY)
+    for (const step of steps)
+      if (typeof step === 'number') site.advanceSeconds(step)
+      else site.announce(step)
+    assert.equal(site.totalsOf('ada').down + site.totalsOf('solo').down, expected)
+    const feed = new TransferFeed(site.store).read(0, 1000)
+    assert.equal(
+      feed.reduce((sum, { downloadedBytes }) => sum + downloadedBytes / MB, 0),
+      expected,
+    )
+  })
+
+test('an unregistered hybrid torrent is counted twice', () => {
+  const site = new TestSite()
+  site.announce({}, ...onBothHashes(START), ...onBothHashes(stop(100)))
+  assert.equal(site.totalsOf().down, 200)
+})
+
+test('the feed reports a completion once, and seed time only while the client is in the swarm', () => {
+  const site = new TestSite()
+  const seeder = { down: 10, left: 0 }
+  site.applier.apply(HYBRID_PAIR_ENTRY)
+  site.announce({}, ...onBothHashes(START))
+  site.advanceSeconds(50)
+  site.announce(seeder, ...onBothHashes({ event: 'completed' }), { event: 'completed', address: '2a00::1' })
+  site.advanceSeconds(300)
+  site.announce(seeder, ...onBothHashes({ up: 3 }))
+  site.advanceSeconds(7400)
+  site.announce(seeder, ...onBothHashes({ up: 3 }))
+  site.advanceSeconds(20)
+  site.announce(seeder, ...onBothHashes({ event: 'stopped', up: 3 }))
+  const feed = new TransferFeed(site.store).read(0, 1000)
+  assert.deepEqual(
+    feed.map((t) => [
+      t.name,
+      t.infoHash[0],
+      t.downloadedBytes / MB,
+      t.uploadedBytes / MB,
+      t.completed,
+      t.seedSeconds,
+    ]),
+    [
+      ['ada', 1, 10, 0, true, 0],
+      ['ada', 1, 0, 3, false, 300],
+      ['ada', 1, 0, 0, false, 20],
+    ],
+  )
+})
+
+test('one peer ID is listed once, wherever it announces from, and revocation removes it', () => {
+  for (const user of ['ada', 'solo']) {
+    const site = new TestSite()
+    for (let n = 1; n <= 20; n++) site.announce({ user, address: `8.0.0.${n}`, port: 7000 + n, key: n })
+    assert.deepEqual([site.store.peerCount, site.totalsOf(user).peers], [1, 1])
+    site.applier.apply(revokeCredentialEntry({ kind: 'passkey', name: user }))
+    site.advanceSeconds(1)
+    assert.equal(site.store.peerCount, 0)
+  }
+})
+
+test('`stopped` in one address family removes the client from both', () => {
+  const site = new TestSite()
+  site.announce({ user: 'solo' }, START, { ...START, address: '2a00::1' }, stop(0))
+  assert.deepEqual([site.store.peerCount, site.totalsOf('solo').peers], [0, 0])
+})
+
+test('a peer that leaves without its passkey frees its place', () => {
+  const site = new TestSite()
+  site.announce({ user: 'solo' }, START, { user: null, event: 'stopped' }, { ...START, ...VPN, peerId: 2 })
+  assert.deepEqual([site.store.peerCount, site.store.readCounter('peers_refused_by_passkey')], [1, 0])
+  site.announce({ ...VPN, user: null, event: 'stopped' })
+  site.advanceSeconds(1)
+  assert.equal(site.totalsOf('solo').peers, 0)
+})
+
+test('a crashed client replaces its old peer from a new port, but a client at another address does not', () => {
+  for (const [first, second, other] of [
+    ['8.0.0.1', '8.0.0.1', '8.0.0.2'],
+    ['2a00::1', '2a00::2', '2a00:0:0:1::1'],
+  ] as const) {
+    const site = new TestSite()
+    const refused = () => site.store.readCounter('peers_refused_by_passkey')
+    site.announce({ user: 'solo', ...START }, { address: first }, { address: second, port: 7000, peerId: 2 })
+    assert.deepEqual([site.store.peerCount, refused()], [1, 0])
+    site.announce({ user: 'solo' }, { ...START, address: other, peerId: 3 }, { address: first })
+    assert.deepEqual([site.store.peerCount, refused()], [1, 2])
+  }
+})
+
+test('a session continues across the raise to cluster version 5', () => {
+  const site = new TestSite(bootstrappedStore(4))
+  site.announce({}, START, { down: 100 })
+  assert.equal(new TransferFeed(site.store).length, 0)
+  site.applier.apply(clusterVersionEntry(5, [1, 2, 3, 4]))
+  site.announce({}, { down: 50 }, { down: 130 }, stop(150))
+  assert.deepEqual(site.totalsOf(), { down: 150, up: 0, peers: 0 })
+})
+
+test('a snapshot holds the state from when it began, and a backup keeps sessions and pairs but not the feed', () => {
+  const site = new TestSite()
+  site.applier.apply(HYBRID_PAIR_ENTRY)
+  site.announce({}, START, { down: 100 })
+  const checksum = tableChecksum(site.store)
+  const snapshot = takeSnapshot(site.store)
+  site.announce({}, { down: 110 }, { ...START, peerId: 2 })
+  site.applier.apply(hybridPairsEntry(true, new Uint8Array(40).fill(2)))
+  const copy = new Store(allocateTableBuffers(SMALL_LIMITS, true))
+  const restorer = new SnapshotRestorer(copy)
+  for (const chunk of snapshot.chunks()) restorer.addChunk(chunk)
+  restorer.finish()
+  assert.equal(tableChecksum(copy), checksum)
+  const restored = new TestSite(
+    rehashTable(copy, { clusterVersion: MAX_CLUSTER_VERSION, seed: 0, key: [5, 6, 7, 8] }),
+  )
+  restored.announce({ torrent: 2, down: 130 })
+  assert.deepEqual([restored.totalsOf().down, new TransferFeed(restored.store).length], [130, 1])
+})
+
+test('one passkey holds at most a quarter of the sessions, and a forgotten client is not credited again', () => {
+  const site = new TestSite()
+  const share = maxTrafficAccounts(SMALL_LIMITS) / 4
+  site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
+  for (let peerId = 1; peerId <= share + 10; peerId++) site.announce({ peerId }, START, { down: 1 })
+  site.announce({ user: 'solo' }, START, stop(5))
+  assert.deepEqual([site.totalsOf('ada').down, site.totalsOf('solo').down], [share, 5])
+  site.advanceSeconds(300)
+  site.announce({}, { ...START, down: 4 }, stop(6), START)
+  assert.equal(site.totalsOf('ada').down, share + 2)
+})

@@ -1,0 +1,217 @@
+// Stores the sessions of sessions.ts in the swarm table, and expires them. Only the state machine uses it.
+// Sessions outlive their peers, so that a client that returns continues from its last totals.
+//
+// A record in `transferSessions` (record-table.ts) has 26 words:
+//   1      passkey number
+//   2-6    info_hash; the v1 info_hash for a registered hybrid torrent
+//   7      hash of the peer_id
+//   8-9    key for IPv4 and IPv6
+//   10-11  endpoint hash for IPv4 and IPv6
+//   12-14  changedAt, seenAt and startedAt
+//   15     one bit for each of SESSION_FLAGS | spareStarts << 8
+//   16-25  downloaded, uploaded, their uncredited parts, and left (float64)
+//
+// The table's extra words are two arrays with one word per record of capacity. The first counts sessions by
+// a hash of the passkey number. The second is a Bloom filter of the clients whose unfinished session was
+// dropped. Neither depends on the cluster's hash key, so a backup can copy them.
+
+import { credentialOffsetOf } from '../credentials/credentials.ts'
+import { hashPeerIdentity } from '../table/change.ts'
+import {
+  CTRL_SESSION_SWEEP_CURSOR_OFFSET,
+  CTRL_SETTINGS_OFFSET,
+  sessionTableLayout,
+} from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
+import { RecordTable } from './record-table.ts'
+import { applyReport, type Credit, MAX_DELAY_SECONDS, type Report, type Session } from './sessions.ts'
+
+/** Words in the key of a session: the passkey number, the info_hash and the hash of the peer_id. */
+export const SESSION_KEY_WORDS = 7
+const KEYS_OFFSET = 8
+const ENDPOINTS_OFFSET = 10
+const CHANGED_AT_OFFSET = 12
+const SEEN_AT_OFFSET = 13
+const STARTED_AT_OFFSET = 14
+const FLAGS_OFFSET = 15
+const TOTALS_OFFSET = 16
+const SESSION_FLAGS = [
+  'isStopped',
+  'isSuperseded',
+  'hasProgressed',
+  'hasUncertainOwner',
+  'hasCompleted',
+] as const
+const STOPPED_OR_SUPERSEDED_MASK = 3
+
+/** How long the session of a silent client is retained. */
+const UNFINISHED_SESSION_RETENTION_SECONDS = 7 * 86_400
+/** How long a session is retained after it was stopped or superseded. */
+const ENDED_SESSION_RETENTION_SECONDS = 3600
+/**
+ * Maximum fraction of all sessions for one passkey, so that one user cannot stop accounting for the others.
+ */
+const MAX_SHARE_PER_PASSKEY = 0.25
+/** Above this fraction of the table or of a passkey's share, sessions are retained only as long as needed. */
+const SHORT_RETENTION_ABOVE_FILL = 0.5
+/** Approximate time to check every session once for expiry, in milliseconds of cluster time. */
+const FULL_SWEEP_DURATION_MS = 60_000
+const MIN_SESSIONS_CHECKED_PER_SWEEP = 1024
+
+export class SessionLedger {
+  readonly table: RecordTable
+  private readonly store: Store
+  private readonly floats: Float64Array<SharedArrayBuffer>
+
+  constructor(store: Store) {
+    this.store = store
+    this.table = new RecordTable(store, sessionTableLayout(store.buffers.limits), SESSION_KEY_WORDS)
+    this.floats = new Float64Array(store.buffers.transferSessions)
+  }
+
+  /**
+   * Applies a report to the sessions with this key and returns its credit. `wasInSwarm` is true if the client
+   * has been in the swarm since its previous announce. `inherited` is the session to start from if none is
+   * stored.
+   */
+  record(key: Int32Array, report: Report, wasInSwarm: boolean, inherited: Session | null): Credit {
+    const { table } = this
+    const { capacity } = table.layout
+    const records = table.find(key, 0)
+    const sessions = records.map((record) => this.readSession(record))
+    const room = Math.min(
+      capacity - table.count,
+      capacity * MAX_SHARE_PER_PASSKEY - table.words[this.sessionCountOffsetOf(key[0]!)]!,
+    )
+    if (inherited !== null && records.length === 0 && room > 0) sessions.push(inherited)
+    const bit = this.forgottenBitOf(key, 0)
+    const credit = applyReport(sessions, report, {
+      mayOpenSession: room > sessions.length - records.length,
+      mayHaveBeenForgotten: (table.words[bit >>> 5]! & (1 << bit)) !== 0,
+      maxSeedGapSeconds: wasInSwarm ? this.maxCommitGapSeconds : 0,
+    })
+    sessions.forEach((session, i) => {
+      if (i >= records.length) this.adjustSessionCount(key[0]!, 1)
+      this.writeSession(records[i] ?? table.insert(key, 0), session)
+    })
+    return credit
+  }
+
+  /**
+   * Drops expired sessions and those of revoked passkeys. `stepMs` is the cluster time since the last call.
+   */
+  dropExpiredSessions(stepMs: number): void {
+    const { table, store } = this
+    if (table.count === 0) return
+    const { words, highWaterMark } = table
+    const now = Math.floor(store.timeMs / 1000)
+    const share = Math.ceil((highWaterMark * stepMs) / FULL_SWEEP_DURATION_MS)
+    const checks = Math.min(highWaterMark, Math.max(MIN_SESSIONS_CHECKED_PER_SWEEP, share))
+    const first = store.controlWords[CTRL_SESSION_SWEEP_CURSOR_OFFSET]!
+    for (let i = 0; i < checks; i++) {
+      const record = table.offsetOf((first + i) % highWaterMark)
+      const passkey = words[record + 1]!
+      if (passkey === 0) continue
+      const idleSeconds = now - Math.max(words[record + SEEN_AT_OFFSET]!, words[record + CHANGED_AT_OFFSET]!)
+      if (idleSeconds <= MAX_DELAY_SECONDS) continue
+      if (idleSeconds > this.retentionSecondsOf(record) || credentialOffsetOf(store, passkey) < 0)
+        this.dropSession(record)
+    }
+    store.controlWords[CTRL_SESSION_SWEEP_CURSOR_OFFSET] = (first + checks) % highWaterMark
+  }
+
+  private retentionSecondsOf(record: number): number {
+    const { words, count, layout } = this.table
+    const passkeySessions = words[this.sessionCountOffsetOf(words[record + 1]!)]!
+    const isSpaceShort =
+      Math.max(count, passkeySessions / MAX_SHARE_PER_PASSKEY) > layout.capacity * SHORT_RETENTION_ABOVE_FILL
+    if ((words[record + FLAGS_OFFSET]! & STOPPED_OR_SUPERSEDED_MASK) !== 0)
+      return isSpaceShort ? MAX_DELAY_SECONDS : ENDED_SESSION_RETENTION_SECONDS
+    return isSpaceShort ? this.maxCommitGapSeconds : UNFINISHED_SESSION_RETENTION_SECONDS
+  }
+
+  private dropSession(record: number): void {
+    const { table } = this
+    const { isStopped, downloaded, uploaded } = this.readSession(record)
+    if (!isStopped && downloaded + uploaded > 0) {
+      const bit = this.forgottenBitOf(table.words, record + 1)
+      table.copyBeforeWrite(bit >>> 5, 1)
+      table.words[bit >>> 5]! |= 1 << bit
+    }
+    this.adjustSessionCount(table.words[record + 1]!, -1)
+    table.remove(record)
+  }
+
+  /**
+   * The longest time between two committed announces of a stored peer. Unchanged totals are not committed for
+   * 1.5 maximum intervals (accounts.ts), and a peer expires 2 intervals after its last announce.
+   */
+  private get maxCommitGapSeconds(): number {
+    return 3.5 * this.store.controlWords[CTRL_SETTINGS_OFFSET + 1]!
+  }
+
+  private sessionCountOffsetOf(passkey: number): number {
+    const { capacity } = this.table.layout
+    return capacity + (hashPeerIdentity(passkey, 0, 0, 0, 0, 1) & (capacity - 1))
+  }
+
+  private adjustSessionCount(passkey: number, by: number): void {
+    const at = this.sessionCountOffsetOf(passkey)
+    this.table.copyBeforeWrite(at, 1)
+    this.table.words[at]! += by
+  }
+
+  /** Returns the index, within the whole buffer, of the Bloom filter's bit for the key at key[at..]. */
+  private forgottenBitOf(key: Int32Array, at: number): number {
+    const { capacity } = this.table.layout
+    const hash = hashPeerIdentity(key[at]!, key[at + 1]!, key[at + 2]!, key[at + 3]!, key[at + 6]!, 1)
+    return 2 * capacity * 32 + (hash & (capacity * 32 - 1))
+  }
+
+  private readSession(record: number): Session {
+    const { floats } = this
+    const { words } = this.table
+    const flags = words[record + FLAGS_OFFSET]!
+    const totals = (record + TOTALS_OFFSET) / 2
+    return {
+      keys: [words[record + KEYS_OFFSET]!, words[record + KEYS_OFFSET + 1]!],
+      endpoints: [words[record + ENDPOINTS_OFFSET]!, words[record + ENDPOINTS_OFFSET + 1]!],
+      downloaded: floats[totals]!,
+      uploaded: floats[totals + 1]!,
+      uncredited: { downloaded: floats[totals + 2]!, uploaded: floats[totals + 3]! },
+      left: floats[totals + 4]!,
+      changedAt: words[record + CHANGED_AT_OFFSET]!,
+      seenAt: words[record + SEEN_AT_OFFSET]!,
+      startedAt: words[record + STARTED_AT_OFFSET]!,
+      spareStarts: flags >>> 8,
+      isStopped: (flags & 1) !== 0,
+      isSuperseded: (flags & 2) !== 0,
+      hasProgressed: (flags & 4) !== 0,
+      hasUncertainOwner: (flags & 8) !== 0,
+      hasCompleted: (flags & 16) !== 0,
+    }
+  }
+
+  private writeSession(record: number, session: Session): void {
+    const { floats, table } = this
+    const { words } = table
+    table.copyBeforeWrite(record, table.layout.recordWords)
+    for (let family = 0; family < 2; family++) {
+      words[record + KEYS_OFFSET + family] = session.keys[family]!
+      words[record + ENDPOINTS_OFFSET + family] = session.endpoints[family]!
+    }
+    words[record + CHANGED_AT_OFFSET] = session.changedAt
+    words[record + SEEN_AT_OFFSET] = session.seenAt
+    words[record + STARTED_AT_OFFSET] = session.startedAt
+    words[record + FLAGS_OFFSET] = SESSION_FLAGS.reduce(
+      (flags, name, bit) => (session[name] ? flags | (1 << bit) : flags),
+      session.spareStarts << 8,
+    )
+    const totals = (record + TOTALS_OFFSET) / 2
+    floats[totals] = session.downloaded
+    floats[totals + 1] = session.uploaded
+    floats[totals + 2] = session.uncredited.downloaded
+    floats[totals + 3] = session.uncredited.uploaded
+    floats[totals + 4] = session.left
+  }
+}
