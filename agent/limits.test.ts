@@ -175,7 +175,9 @@ test('an unhandled promise rejection is logged and does not end the agent proces
   const inject = `data:text/javascript,process.stdin.once('data', () => Promise.reject(new Error('injected')))`
   const skep = join(import.meta.dirname, '../skep.ts')
   const flags = '--dht=off --lsd=off --listen-host=127.0.0.1 --listen-port=0 --control-port=0'.split(' ')
-  const child = spawn(process.execPath, ['--import', inject, skep, 'agent', ...flags], { cwd: baseDir })
+  const child = spawn(process.execPath, ['--import', inject, skep, 'agent', '--port-mapping=off', ...flags], {
+    cwd: baseDir,
+  })
   t.after(() => child.kill('SIGKILL'))
   let log = ''
   for await (const line of createInterface({ input: child.stdout })) {

@@ -42,6 +42,7 @@ export type AgentConfig = {
   readonly allocation: 'sparse' | 'full'
   readonly listenHost: string
   readonly listenPort: number
+  readonly portMapping: boolean
   /** The only network interface that traffic to other machines may use, or null for any. */
   readonly bindInterface: string | null
   /** DNS servers that are queried through `bindInterface`. If empty, the system's servers are used. */
@@ -164,6 +165,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: PORT,
     default: 6881,
     description: 'Port for peers (TCP) and the DHT (UDP). If the default is in use, a free port is chosen.',
+  },
+  portMapping: {
+    flag: 'port-mapping',
+    group: 'peers',
+    type: SWITCH,
+    default: true,
+    defaultText: 'on, but off with --bind-interface or --proxy',
+    description: 'Ask the router to forward the listen port (PCP, NAT-PMP or UPnP).',
   },
   bindInterface: {
     flag: 'bind-interface',
@@ -403,6 +412,7 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
     'publishDir',
     'shareDirs',
     'listenPort',
+    'portMapping',
     'maxDown',
     'maxUp',
     'trackers',
@@ -419,7 +429,10 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
   ],
   section: 'agent',
   programs: 'skep agent',
-  derive: (config) => config,
+  derive: (config, isDefault) =>
+    isDefault('portMapping') && (config.bindInterface !== null || config.proxy !== null)
+      ? { ...config, portMapping: false }
+      : config,
   validate: ({ tlsCert, tlsKey, dnsServers, bindInterface }) => {
     if (dnsServers.length > 0 && bindInterface === null) return '--dns-server needs --bind-interface'
     return (tlsCert === null) === (tlsKey === null) ? null : '--tls-cert and --tls-key must be set together'

@@ -41,6 +41,7 @@ export async function startTestAgent(baseDir: string, configOverrides: Partial<A
       controlPort: 0,
       dht: 'off',
       lsd: false,
+      portMapping: false,
       ...configOverrides,
     },
     isOptionAtDefault: () => false,

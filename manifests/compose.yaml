@@ -24,7 +24,7 @@ x-tracker: &tracker
 x-agent: &agent
   <<: *skep
   restart: unless-stopped
-  command: [agent, --tracker=udp://tracker:6969/announce, --dht=off, --lsd=off]
+  command: [agent, --tracker=udp://tracker:6969/announce, --dht=off, --lsd=off, --port-mapping=off]
   # Set as environment variables so that commands run in the container also see them.
   environment:
     SKEP_AGENT_DATA_DIR: /data/agent

@@ -19,6 +19,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     kube: ['The operator, chart and image on a real Kubernetes cluster', 'e2e/kube/main.ts'],
     'kube-api': ['The chart, CRDs and operator against a real API server', 'e2e/kube-api/main.ts'],
     lan: ['Multicast discovery and failover', 'e2e/lan/main.ts'],
+    'port-mapping': ['The agent behind a router with miniupnpd', 'e2e/port-mapping/main.ts'],
     pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],
     services: [
       'The tracker API from Node.js, Python and a browser',

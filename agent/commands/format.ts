@@ -15,6 +15,7 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
+import { formatReachabilitySummary } from './reachability.ts'
 
 /** Terminals narrower than this show only a prefix of the info-hash. All commands accept such a prefix. */
 const FULL_INFO_HASH_MIN_COLUMNS = 120
@@ -104,6 +105,7 @@ export function formatAgentSummary({ agent, torrents }: ListResult): string {
     `down ${formatRate(downBytesPerSecond)}${limit(downLimit)}, up ${formatRate(upBytesPerSecond)}${limit(upLimit)}`,
     ...(alternative ? ['alternative limits'] : []),
     ...(freeBytes === null ? [] : [`${formatSize(freeBytes)} free`]),
+    ...(agent.reachability ? [formatReachabilitySummary(agent.reachability)] : []),
   ].join('; ')
 }
 

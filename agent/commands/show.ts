@@ -1,9 +1,11 @@
-// The read-only commands `skep agent list`, `show` and `media`.
+// The read-only commands `skep agent list`, `show`, `network` and `media`.
 
+import { UsageError } from '@skep/cli/command.ts'
 import { OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { ListResult } from '@skep/wire/agent/control.ts'
 import { AgentError } from './connection.ts'
 import { formatAgentSummary, formatProgressLine, formatTorrentDetails, formatTorrentTable } from './format.ts'
+import { formatReachability } from './reachability.ts'
 import { selectFiles, selectTorrent } from './selectors.ts'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 import { redrawOnStateUpdates, watchAgentState } from './watch.ts'
@@ -23,6 +25,11 @@ export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
     summary: 'Show the files, peers and trackers of a torrent.',
     positionalArguments: [['<torrent>', 'info-hash, info-hash prefix or name']],
     run: runShowCommand,
+  },
+  {
+    name: 'network',
+    summary: 'Show whether peers can connect to the agent, and what to do if not.',
+    run: runNetworkCommand,
   },
   {
     name: 'media',
@@ -81,6 +88,15 @@ async function runShowCommand(context: CommandContext, arg = ''): Promise<number
   // The peer list in `details` replaces the peer count in `torrent`.
   if (context.json) printJson(context, { ...torrent, ...details })
   else context.print(formatTorrentDetails(torrent, details))
+  return OK
+}
+
+async function runNetworkCommand(context: CommandContext): Promise<number> {
+  const { reachability, listenPort, version } = (await context.client.request({ command: 'list' })).agent
+  if (reachability === undefined)
+    throw new UsageError(`the agent (version ${version}) does not report its reachability; upgrade it`)
+  if (context.json) printJson(context, { ...reachability, listenPort })
+  else context.print(formatReachability(reachability, listenPort))
   return OK
 }
 

@@ -27,6 +27,8 @@ export type FetchLimits = {
   /** Restricts the request to IPv4 or IPv6. By default, both are tried. */
   readonly family?: 4 | 6
   readonly headers?: Readonly<Record<string, string>>
+  /** If set, the request is a POST with this body. */
+  readonly postBody?: string
   readonly signal?: AbortSignal
   /** Keep-alive agents from `Network.createHttpAgents`. Without them, each request opens a connection. */
   readonly httpAgentsByProtocol?: Readonly<Record<string, Agent>>
@@ -95,7 +97,7 @@ export const parseRetryAfterSeconds = ({ headers }: IncomingMessage): number | n
 
 export type HttpRequestOptions = Pick<
   FetchLimits,
-  'addressPolicy' | 'family' | 'headers' | 'httpAgentsByProtocol'
+  'addressPolicy' | 'family' | 'headers' | 'postBody' | 'httpAgentsByProtocol'
 > & {
   readonly signal: AbortSignal
 }
@@ -198,6 +200,7 @@ async function sendRequest(
     (secure ? requestHttps : requestHttp)({
       host: serverAddress,
       port: hostPort.port,
+      method: limits.postBody === undefined ? 'GET' : 'POST',
       path: url.pathname + url.search,
       signal: limits.signal,
       ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
@@ -218,7 +221,7 @@ async function sendRequest(
       socket.destroy()
       sent.emit('error', new FetchError(`${hostPort.host} switches to another protocol (HTTP status 101)`))
     })
-    sent.end()
+    sent.end(limits.postBody)
     try {
       const [response] = (await once(sent, 'response')) as [IncomingMessage]
       return { response, serverAddress }

@@ -3,7 +3,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
-import type { Network } from '../network/network.ts'
+import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import type { UdpPort } from '../network/udp-port.ts'
 import {
   type ConnectionLimits,
@@ -87,6 +87,7 @@ export class PeerManager {
         agentName,
         listenPort: 0,
         hasUtp: false,
+        network: options.network ?? DIRECT_NETWORK,
       },
       torrentLimits: options.torrentLimits ?? {},
       dht: null,

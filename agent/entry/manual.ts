@@ -33,6 +33,7 @@ const STUB_METRIC_SOURCES = {
     hashFailedPieceCount: 0,
     bannedPeerCount: 0,
   }),
+  getPortMappingRejections: () => 0,
   getDhtStatus: () => null,
   utp: null,
   network: DIRECT_NETWORK,

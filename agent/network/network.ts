@@ -8,6 +8,7 @@ import { once } from 'node:events'
 import { type AgentOptions, type ClientRequestArgs, Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
 import { BoundSocket, connect, isIP, type OnReadOpts, type Server, Socket } from 'node:net'
+import { scopeOf } from '@skep/wire/net/scope.ts'
 import type { Blocklist } from './blocklist.ts'
 import { type BoundInterface, isLoopback } from './bound-interface.ts'
 import { lookUpOverUdp } from './dns.ts'
@@ -55,6 +56,8 @@ export class Network {
   private readonly proxy: SocksProxy | null
   private readonly listeners = new Set<(change: NetworkChange) => void>()
   private readonly boundConnections = new Set<Socket>()
+  /** The router's port mapping, if its external port differs from the listen port. */
+  private portTranslation: { readonly listenPort: number; readonly externalPort: number } | null = null
 
   constructor(options: NetworkOptions = {}) {
     const { boundInterface = null, proxyUrl = null, warn = () => {} } = options
@@ -108,6 +111,22 @@ export class Network {
       for (const socket of this.boundConnections)
         socket.destroy(new Error(`the interface ${this.interfaceName} went down or changed`))
     for (const listener of this.listeners) listener(change)
+  }
+
+  /** Records the port that the router forwards to the listen port, and reports it if it is a change. */
+  setExternalPort(listenPort: number, externalPort = listenPort): void {
+    const old = this.portTranslation
+    this.portTranslation = externalPort === listenPort ? null : { listenPort, externalPort }
+    if (externalPort !== (old?.listenPort === listenPort ? old.externalPort : listenPort))
+      this.notifyChange('port')
+  }
+
+  /** Returns the port to announce to an address. The router's external port applies only to public IPv4. */
+  announcedPort(listenPort: number, address: string): number {
+    const translation = this.portTranslation
+    const isTranslated =
+      translation?.listenPort === listenPort && isIP(address) === 4 && scopeOf(address) === 'global'
+    return isTranslated ? translation.externalPort : listenPort
   }
 
   /** Resolves a host name. With a proxy it finds nothing: pass the name to `connect` or `send` instead. */

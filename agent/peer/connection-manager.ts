@@ -110,6 +110,8 @@ export class ConnectionManager {
   utp: UtpEndpoint | null = null
   /** Number of incoming connections rejected by a limit or the blocklist, for metrics. */
   rejectedIncomingCount = 0
+  /** Called with the remote address of each incoming TCP connection, before any limit applies. */
+  onTcpAccepted: (address: string) => void = () => {}
 
   constructor(
     limits: Partial<ConnectionLimits> = {},
@@ -134,9 +136,10 @@ export class ConnectionManager {
     if (this.network.isProxied) return port || PROXIED_ANNOUNCE_PORT
     const previous = this.server
     if ((previous?.address() as AddressInfo | null)?.port === port) previous?.close()
-    this.server = await listenTcp(this.network, host, port, (transport) =>
-      this.onIncomingConnection(transport),
-    )
+    this.server = await listenTcp(this.network, host, port, (transport) => {
+      this.onTcpAccepted(transport.address)
+      this.onIncomingConnection(transport)
+    })
     previous?.close()
     // The UDP port has moved too, which ends uTP connections. Close them now instead of at their timeout.
     for (const slot of [...this.openTransports]) if ('isUtp' in slot && slot.isUtp) slot.close()

@@ -10,6 +10,7 @@ import {
   type MetadataMessage,
 } from '@skep/wire/bittorrent/extensions.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
+import type { Network } from '../network/network.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { PeerConnection } from './peer-connection.ts'
 import { MAX_QUEUED_REQUESTS } from './upload-queue.ts'
@@ -26,6 +27,8 @@ export type LocalIdentity = {
   listenPort: number
   /** True if the agent uses uTP, which hole punching needs. */
   hasUtp: boolean
+  /** Translates the listen port for peers beyond the router. */
+  readonly network: Pick<Network, 'announcedPort'>
 }
 
 /**
@@ -34,7 +37,7 @@ export type LocalIdentity = {
  */
 export function sendExtendedHandshake(
   to: PeerConnection,
-  { clientVersion, agentName, listenPort, hasUtp }: LocalIdentity,
+  { clientVersion, agentName, listenPort, hasUtp, network }: LocalIdentity,
   contents: Contents | null,
   uploadOnly: boolean,
 ): void {
@@ -44,7 +47,7 @@ export function sendExtendedHandshake(
   const body = encodeExtendedHandshake({
     client: clientVersion,
     name: agentName,
-    port: listenPort,
+    port: network.announcedPort(listenPort, to.transport.address),
     uploadOnly,
     metadata: EXTENDED_MESSAGE_ID.metadata,
     pex: allowsPex ? EXTENDED_MESSAGE_ID.pex : 0,

@@ -10,6 +10,7 @@ import type { TrackerRequestSigner } from '../discovery/trackers/signer.ts'
 import type { TrackerClient } from '../discovery/trackers/trackers.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
 import type { Network } from '../network/network.ts'
+import type { PortMapper } from '../port-mapping/port-mapper.ts'
 import type { TorrentRecordStore } from './state/state-store.ts'
 
 export type SessionContext = {
@@ -18,6 +19,7 @@ export type SessionContext = {
   /** Opens every socket to other machines. */
   readonly network: Network
   readonly peerManager: PeerManager
+  readonly portMapper: PortMapper
   /** Moves the listen port. Rejects with a `CommandError` and changes nothing if it cannot be bound. */
   readonly setListenPort: (port: number) => Promise<void>
   readonly trackerClient: TrackerClient

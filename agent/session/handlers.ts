@@ -41,6 +41,7 @@ export type CommandHandlerOptions = {
   readonly sessionContext: Pick<
     SessionContext,
     | 'peerManager'
+    | 'portMapper'
     | 'dht'
     | 'recordStore'
     | 'extraTrackerUrls'
@@ -80,6 +81,7 @@ export class CommandHandler implements ControlledAgent {
       name: agentName,
       version: agentVersion,
       listenPort: peerManager.listenPort,
+      reachability: sessionContext.portMapper.getReachability(),
       freeBytes: freeSpaceMonitor.freeBytes(),
       cluster: hasLocalTrackerCluster,
       trackers: this.maskedTrackerUrls,

@@ -9,6 +9,7 @@ import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
+import { hostPortOf } from '../discovery/address-policy.ts'
 import type { SessionContext } from './context.ts'
 
 const TRACKER_API_PATH_PREFIX = '/skep.tracker.v1.Tracker/'
@@ -50,11 +51,16 @@ export function reportPublishedTorrent(
     pieceLengthBytes,
     filesCount,
     private: metainfo.private,
-    port: caller.peerManager.listenPort,
   }
-  for (const service of services)
+  const reportTo = async (service: ApiEndpoint): Promise<void> => {
+    const { network, peerManager } = caller
+    // `Publish` also registers the agent as a seeder, so it needs the same port as an announce.
+    const [address = ''] = await network.lookup(hostPortOf(service.origin)?.host ?? '').catch(() => [])
+    const port = network.announcedPort(peerManager.listenPort, address)
     for (const infoHash of swarmHashes(metainfo))
-      void callTrackerApi(caller, service, 'Publish', { ...request, infoHash: infoHash.toBase64() })
+      void callTrackerApi(caller, service, 'Publish', { ...request, port, infoHash: infoHash.toBase64() })
+  }
+  for (const service of services) void reportTo(service)
 }
 
 /**

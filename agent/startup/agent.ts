@@ -106,6 +106,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
       network: shared.network,
       getTransferTotals: () => shared.peerManager.transferTotals(),
       utp: shared.peerManager.connectionManager.utp,
+      getPortMappingRejections: () => shared.portMapper.rejectedMessageCount,
       getDhtStatus: () => shared.dht?.getStatus() ?? null,
     })
     return {

@@ -3,6 +3,7 @@
 
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
+import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
 import type { ControlledAgent } from '../api/agent.ts'
 import type { DhtStatus } from '../discovery/dht/dht.ts'
@@ -18,6 +19,7 @@ export type MetricSources = {
   readonly agent: Pick<ControlledAgent, 'listTorrentRows' | 'getAgentRow'>
   readonly network: Pick<Network, 'isUp' | 'dropCounts'>
   readonly getTransferTotals: () => TransferTotals
+  readonly getPortMappingRejections: () => number
   /** Returns the DHT's status, or null if the DHT is disabled. */
   readonly getDhtStatus: () => DhtStatus | null
   /** The uTP connections, or null if uTP is off. */
@@ -47,13 +49,8 @@ const TRANSFER_COUNTERS: readonly (readonly [name: string, help: string, total: 
 ]
 
 /** Returns the metrics registry. Values are collected at scrape time. */
-export function createAgentMetrics({
-  agent,
-  network,
-  getTransferTotals,
-  getDhtStatus,
-  utp,
-}: MetricSources): Registry {
+export function createAgentMetrics(sources: MetricSources): Registry {
+  const { agent, network, getTransferTotals, getDhtStatus, utp } = sources
   const registry = new Registry()
   const registers = [registry]
   new Gauge({
@@ -106,6 +103,7 @@ export function createAgentMetrics({
   })
   addNetworkMetrics(registry, network)
   addUtpMetrics(registry, utp)
+  addReachabilityMetrics(registry, sources)
   addProcessMetrics(registry)
   return registry
 }
@@ -148,6 +146,31 @@ function addUtpMetrics(registry: Registry, utp: MetricSources['utp']): void {
     collect() {
       this.reset()
       for (const [reason, count] of Object.entries(utp?.droppedCounts ?? {})) this.inc({ reason }, count)
+    },
+  })
+}
+
+function addReachabilityMetrics(
+  registry: Registry,
+  { agent, getPortMappingRejections }: MetricSources,
+): void {
+  new Gauge({
+    name: 'skep_agent_reachability',
+    help: 'Whether incoming connections work: 1 for the current state and 0 for the others; only `reachable` is proof',
+    labelNames: ['state'],
+    registers: [registry],
+    collect() {
+      const current = agent.getAgentRow().reachability?.state
+      for (const state of REACHABILITY_STATES) this.set({ state }, Number(state === current))
+    },
+  })
+  new Counter({
+    name: 'skep_agent_port_mapping_rejected_total',
+    help: 'PCP, NAT-PMP and UPnP messages that were malformed, unexpected or not from the router',
+    registers: [registry],
+    collect() {
+      this.reset()
+      this.inc(getPortMappingRejections())
     },
   })
 }

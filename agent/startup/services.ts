@@ -25,6 +25,7 @@ import { SharedDiskResources } from '../storage/io/disk.ts'
 import type { StartupContext } from './agent.ts'
 import { loadAnnounceSigner } from './client-key.ts'
 import { manageListenPort, openNetwork } from './network.ts'
+import { startPortMapper } from './port-mapping.ts'
 import { listenWithPortFallback } from './ports.ts'
 import { openTrackerCache } from './tracker-cache.ts'
 
@@ -60,6 +61,7 @@ export async function openSharedServices(
     () => udpPort?.close(),
     () => peerManager.stop(),
   )
+  const portMapper = await startPortMapper(context, network, peerManager, udpPort)
   const found = await openTrackerCache(config.dataDir, config.trackers, log)
   const names = createDnsCache({
     lookup: network.lookup,
@@ -88,6 +90,7 @@ export async function openSharedServices(
     log,
     network,
     peerManager,
+    portMapper,
     setListenPort: manageListenPort(network, peerManager, udpPort, log),
     trackerClient,
     signer,

@@ -31,6 +31,7 @@ import {
   proxyHeaderTarget,
 } from './targets/parsers.ts'
 import { peerTargets } from './targets/peers.ts'
+import { portMappingTargets } from './targets/port-mapping.ts'
 import { restoreChunkTarget } from './targets/restore-chunks.ts'
 import { rpcTargets } from './targets/rpc.ts'
 import { torrentTargets } from './targets/torrents.ts'
@@ -139,6 +140,7 @@ const PARSER_TARGETS: FuzzTarget[] = [
   ...lanTargets(),
   ...localDiscoveryTargets(),
   ...networkTargets(),
+  ...portMappingTargets(),
   ...peerTargets(),
   ...dhtTargets(),
   ...torrentTargets(),

@@ -258,7 +258,12 @@ describe('Helm chart', () => {
     )
     const stateful = findOnlyManifest(all, 'StatefulSet', 'hive-agents')
     const args = valueAtPath(stateful, 'spec.template.spec.containers.0.args') as string[]
-    for (const arg of ['--tracker=udp://hive-udp.ns:80/announce', '--max-up=5MB', '--dht=off'])
+    for (const arg of [
+      '--tracker=udp://hive-udp.ns:80/announce',
+      '--max-up=5MB',
+      '--dht=off',
+      '--port-mapping=off',
+    ])
       assert.ok(args.includes(arg), `${arg} in ${args}`)
     assert.deepEqual(valueAtPath(stateful, 'spec.volumeClaimTemplates.0.spec'), {
       accessModes: ['ReadWriteOnce'],

@@ -36,6 +36,17 @@ test('browser settings still work when the agent cannot access its settings file
   await expect(page.getByRole('heading', { name: 'Ajustes' })).toBeVisible()
 })
 
+test('the settings say why peers cannot connect, in both languages', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  const page = await testbed.openPage(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Settings' }).click()
+  await expect(page.getByRole('group', { name: 'Incoming connections' })).toContainText('only on loopback')
+  await page.getByLabel('Language').selectOption('Español')
+  await expect(page.getByRole('group', { name: 'Conexiones entrantes' })).toContainText(
+    'Cambia --listen-host',
+  )
+})
+
 test('the data saver requests fewer updates, loses none and survives a reload', async ({ testbed }) => {
   const agent = await testbed.startAgent()
   await agent.publishRandom('one.bin', 1 << 16)

@@ -22,6 +22,24 @@ export const lazyEn = {
   notificationsBlocked: 'Notifications are blocked. Allow them in the browser or device settings.',
   sendTest: 'Send a test notification',
   testSent: 'Test notification sent.',
+  incomingConnections: 'Incoming connections',
+  reachability: {
+    reachable: 'Working. A peer has connected from the Internet.',
+    mapped: 'The router forwards the port. No peer has connected from the Internet yet.',
+    'public-address':
+      'The agent has a public address, but no peer has connected yet. Check that its firewall allows the port.',
+    searching: 'Asking the router to forward the port.',
+    'mapping-failed':
+      'Probably blocked. Turn on UPnP or NAT-PMP on the router, or forward the port to the agent (TCP and UDP).',
+    'mapping-off':
+      'No peer has connected from the Internet yet. Forward the port on the router or VPN (TCP and UDP), or start the agent with --port-mapping on.',
+    'double-nat':
+      'Probably blocked, because the router is behind another NAT. Forward the port there too, or ask your provider for a public address.',
+    loopback: 'Blocked, because the agent listens only on loopback. Change --listen-host.',
+    proxied: 'Blocked, because the agent uses a proxy. It can only connect to other peers.',
+  },
+  listenPort: (port: number) => `Listen port: ${port}`,
+  forwardedPort: (port: number, protocol: string) => `External port: ${port} (${protocol})`,
   dataUsage: 'Data usage',
   dataSaver: 'Data saver',
   dataSaverText: 'Updates every five seconds instead of four times per second, and omits piece maps.',

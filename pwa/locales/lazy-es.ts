@@ -23,6 +23,24 @@ export const lazyEs: LazyMessages = {
     'Las notificaciones están bloqueadas. Permítelas en los ajustes del navegador o del dispositivo.',
   sendTest: 'Enviar una notificación de prueba',
   testSent: 'Notificación de prueba enviada.',
+  incomingConnections: 'Conexiones entrantes',
+  reachability: {
+    reachable: 'Funcionan. Un par se ha conectado desde Internet.',
+    mapped: 'El router redirige el puerto. Ningún par se ha conectado aún desde Internet.',
+    'public-address':
+      'El agente tiene una dirección pública, pero ningún par se ha conectado aún. Comprueba que su cortafuegos permite el puerto.',
+    searching: 'Pidiendo al router que redirija el puerto.',
+    'mapping-failed':
+      'Probablemente bloqueadas. Activa UPnP o NAT-PMP en el router, o redirige el puerto al agente (TCP y UDP).',
+    'mapping-off':
+      'Ningún par se ha conectado aún desde Internet. Redirige el puerto en el router o la VPN (TCP y UDP), o inicia el agente con --port-mapping on.',
+    'double-nat':
+      'Probablemente bloqueadas, porque el router está detrás de otro NAT. Redirige el puerto también allí, o pide una dirección pública a tu proveedor.',
+    loopback: 'Bloqueadas, porque el agente solo escucha en loopback. Cambia --listen-host.',
+    proxied: 'Bloqueadas, porque el agente usa un proxy. Solo puede iniciar conexiones a otros pares.',
+  },
+  listenPort: (port: number) => `Puerto de escucha: ${port}`,
+  forwardedPort: (port: number, protocol: string) => `Puerto externo: ${port} (${protocol})`,
   dataUsage: 'Uso de datos',
   dataSaver: 'Ahorro de datos',
   dataSaverText:

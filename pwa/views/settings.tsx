@@ -1,4 +1,4 @@
-// The settings screen: rate limits, seeding, notifications, appearance, devices and agents.
+// The settings screen: rate limits, seeding, reachability, notifications, appearance, devices and agents.
 
 import type { Settings as AgentSettings } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
@@ -85,6 +85,7 @@ export function Settings() {
           <SlowSeeding rule={settings.slowSeeding ?? null} onChange={(slowSeeding) => set({ slowSeeding })} />
         </fieldset>
       )}
+      <IncomingConnections />
       <Notifications />
       <fieldset>
         <legend>{lazy.dataUsage}</legend>
@@ -96,6 +97,21 @@ export function Settings() {
       <Lazy load={loadAgents} />
       <About />
     </section>
+  )
+}
+
+function IncomingConnections() {
+  const lazy = lazyMessages.value
+  const row = agent.value
+  if (!row?.reachability) return null
+  const { state, mapping } = row.reachability
+  return (
+    <fieldset>
+      <legend>{lazy.incomingConnections}</legend>
+      <p>{lazy.reachability[state]}</p>
+      {state === 'proxied' ? null : <p class="hint">{lazy.listenPort(row.listenPort)}</p>}
+      {mapping && <p class="hint">{lazy.forwardedPort(mapping.tcpPort, mapping.protocol)}</p>}
+    </fieldset>
   )
 }
 

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { AgentClient } from './agent-client.ts'
 import { freePort } from './ports.ts'
 import { type Flags, type Program, startProgram, toFlags } from './processes.ts'
+import { THIS_TREE } from './release.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
 
 const START_TIMEOUT_MS = 60_000
@@ -12,7 +13,7 @@ const START_TIMEOUT_MS = 60_000
 export type AgentOptions = SkepOptions & {
   /** Directory for the log file `log`, and by default for `data` and `downloads`. */
   readonly home: string
-  /** They override the defaults: free loopback ports, and no DHT or local service discovery. */
+  /** They override the defaults: free loopback ports, and no DHT, local service discovery or port mapping. */
   readonly flags?: Flags
   readonly extraFlags?: readonly string[]
   readonly env?: NodeJS.ProcessEnv
@@ -37,6 +38,8 @@ export async function startAgent(options: AgentOptions): Promise<RunningAgent> {
     'listen-port': 0,
     dht: 'off',
     lsd: 'off',
+    // Older releases reject this flag.
+    'port-mapping': (options.tree ?? THIS_TREE) === THIS_TREE ? 'off' : undefined,
     'log-format': 'json',
     ...options.flags,
   }

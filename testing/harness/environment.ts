@@ -4,13 +4,15 @@ const { NODE_COMPILE_CACHE } = process.env
 
 /**
  * Returns `PATH`, Node's compile cache setting (which halves startup time) and `overrides`. It sets
- * `SKEP_AGENT=off` by default, so that `skep start` runs no agent.
+ * `SKEP_AGENT=off` by default, so that `skep start` runs no agent. If a test enables the agent, it does not
+ * map ports on the real router.
  */
 export const bareEnvironment = (
   overrides: Readonly<Record<string, string>> = {},
 ): Record<string, string> => ({
   PATH: process.env.PATH!,
   SKEP_AGENT: 'off',
+  SKEP_AGENT_PORT_MAPPING: 'off',
   ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }),
   ...overrides,
 })

@@ -20,6 +20,7 @@ import {
   torrentSourceSchema,
   torrentVersionSchema,
 } from './control-fields.ts'
+import type { Reachability } from './reachability.ts'
 
 export type TorrentState = 'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed'
 /** `skip` means that the file is not downloaded. */
@@ -360,6 +361,8 @@ export type AgentRow = {
   readonly freeBytes: number | null
   /** Number of responsive DHT nodes, or null if the DHT is disabled. */
   readonly dhtNodes: number | null
+  /** Whether peers can connect to the agent. Agents up to 0.4.0 do not report it. */
+  readonly reachability?: Reachability
   /** True if the agent runs alongside a cluster and proxies its API. */
   readonly cluster: boolean
   /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */

@@ -201,6 +201,7 @@ class RunningDht implements Dht {
 
   private async searchAndAnnounceTorrent(torrent: ScheduledTorrent): Promise<void> {
     const { infoHash, port: announcePort } = torrent
+    const translatePort = (port: number, address: string) => this.options.network.announcedPort(port, address)
     let peers = 0
     const shouldContinue = () => this.lookupSchedule.shouldUseDhtFor(torrent)
     const onPeers = (found: Endpoint[]): void => {
@@ -210,7 +211,10 @@ class RunningDht implements Dht {
     const searches = this.nodePerAddressFamily.map(
       ({ node }) =>
         new Promise<number>((onEnd) =>
-          node.startPeerSearch({ infoHash, announcePort, shouldContinue, onPeers, onEnd }, performance.now()),
+          node.startPeerSearch(
+            { infoHash, announcePort, translatePort, shouldContinue, onPeers, onEnd },
+            performance.now(),
+          ),
         ),
     )
     await Promise.all(searches)

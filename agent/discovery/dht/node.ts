@@ -61,6 +61,8 @@ export type PeerSearch = {
   readonly infoHash: Uint8Array
   /** Port to announce to the closest nodes, or null to look up peers without announcing. */
   readonly announcePort: number | null
+  /** Returns the port that replaces `announcePort` for the node at this address, such as a mapped one. */
+  readonly translatePort?: (port: number, address: string) => number
   /** Returning false cancels the lookup. The torrent may stop or turn out to be private while it runs. */
   readonly shouldContinue: () => boolean
   readonly onPeers: (peers: Endpoint[]) => void
@@ -323,7 +325,7 @@ export class DhtProtocolNode {
     targets: readonly LookupCandidate[],
     now: number,
   ): void {
-    const { infoHash: target, announcePort, onEnd } = search
+    const { infoHash: target, announcePort, translatePort = (port) => port, onEnd } = search
     if (announcePort === null || targets.length === 0) {
       onEnd(0)
       return
@@ -332,7 +334,12 @@ export class DhtProtocolNode {
     let announced = 0
     for (const node of targets)
       this.sendQuery(
-        { method: 'announce_peer', target, port: announcePort, token: node.announceToken! },
+        {
+          method: 'announce_peer',
+          target,
+          port: translatePort(announcePort, node.address),
+          token: node.announceToken!,
+        },
         node,
         (response) => {
           if (response !== null) announced++

@@ -150,7 +150,8 @@ async function announceToUrl(
   const replies = params.infoHashes.flatMap((infoHash) =>
     families.map((family) => {
       const ofFamily = addresses.filter((address) => address.includes(':') === (family === 6))
-      return one(context, params, { infoHash, family, port: hostPort.port, addresses: ofFamily })
+      const port = context.addressPolicy.network.announcedPort(params.port, ofFamily[0]!)
+      return one(context, { ...params, port }, { infoHash, family, port: hostPort.port, addresses: ofFamily })
     }),
   )
   for (const reply of replies) params.onRequestSent(reply)

@@ -95,6 +95,8 @@ spec:
             - --lsd=off
             # The Service and the NetworkPolicy admit peers by TCP only.
             - --utp=off
+            # A pod's gateway is not a home router.
+            - --port-mapping=off
             {{- with .limits.down }}
             - --max-down={{ . }}
             {{- end }}

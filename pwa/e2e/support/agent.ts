@@ -75,7 +75,13 @@ export async function startCluster(testbed: Testbed, env: Record<string, string>
   })
   const program = startProgram(skepCommand(['start', ...LOCAL_FLAGS, ...flags]), {
     log: join(dataDir, 'log'),
-    env: { ...environmentWithoutSkepVariables(), SKEP_AGENT_DHT: 'off', SKEP_AGENT_LSD: 'off', ...env },
+    env: {
+      ...environmentWithoutSkepVariables(),
+      SKEP_AGENT_DHT: 'off',
+      SKEP_AGENT_LSD: 'off',
+      SKEP_AGENT_PORT_MAPPING: 'off',
+      ...env,
+    },
   })
   testbed.defer(() => program.stop())
   const rows = await program.until(

@@ -1,0 +1,43 @@
+// Formats the agent's reachability for the terminal.
+
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import type { Reachability, ReachabilityState } from '@skep/wire/agent/reachability.ts'
+
+const TEXTS: Readonly<Record<ReachabilityState, readonly [verdict: string, advice: string]>> = {
+  reachable: ['working', 'A peer has connected from the Internet.'],
+  mapped: ['forwarded', 'The router forwards the port. No peer has connected from the Internet yet.'],
+  'public-address': ['not confirmed', 'No peer has connected yet. Check that the firewall allows the port.'],
+  searching: ['not confirmed', 'The agent is asking the router to forward the port.'],
+  'mapping-failed': [
+    'probably blocked',
+    'Turn on UPnP or NAT-PMP on the router, or forward the listen port (TCP and UDP).',
+  ],
+  'mapping-off': [
+    'not confirmed',
+    'Forward the listen port (TCP and UDP) on the router or VPN, or set --port-mapping on.',
+  ],
+  'double-nat': [
+    'probably blocked',
+    'The router is behind another NAT. Forward the port there too, or ask your provider for a public address.',
+  ],
+  loopback: ['blocked', 'The agent listens only on loopback. Change --listen-host.'],
+  proxied: ['blocked', 'With --proxy, the agent can only connect to other peers.'],
+}
+
+export const formatReachabilitySummary = ({ state }: Reachability): string =>
+  `incoming connections ${TEXTS[state][0]}`
+
+/** Returns the output of `skep agent network`. */
+export function formatReachability(reachability: Reachability, listenPort: number): string {
+  const { state, localAddress, mapping, problem } = reachability
+  const lines = [
+    formatReachabilitySummary(reachability),
+    state !== 'proxied' && `  listen port ${listenPort}${localAddress ? ` on ${localAddress}` : ''}`,
+    mapping &&
+      `  mapped with ${mapping.protocol} to ${mapping.externalAddress ?? 'an unknown address'}: ` +
+        `TCP port ${mapping.tcpPort}, ${mapping.udpPort ? `UDP port ${mapping.udpPort}` : 'no UDP port'}`,
+    problem && `  ${problem}`,
+    TEXTS[state][1],
+  ]
+  return lines.flatMap((line) => (line ? sanitizeForTerminal(line) : [])).join('\n')
+}

@@ -1,0 +1,51 @@
+// Starts port mapping and connects it to the listener, the announces and the network's changes.
+
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { PCP_NONCE_BYTES } from '@skep/wire/net/pcp.ts'
+import { watchNetworkChanges } from '../discovery/network-changes.ts'
+import type { PeerManager } from '../engine/peer-manager.ts'
+import type { Network } from '../network/network.ts'
+import type { UdpPort } from '../network/udp-port.ts'
+import { PortMapper } from '../port-mapping/port-mapper.ts'
+import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import type { StartupContext } from './agent.ts'
+
+/** Maximum time that startup waits for the router, so that the first announces have the granted port. */
+const STARTUP_WAIT_MS = 300
+
+export async function startPortMapper(
+  { config, log, shutdownCleanups }: StartupContext,
+  network: Network,
+  peerManager: PeerManager,
+  udpPort: UdpPort | null,
+): Promise<PortMapper> {
+  const isEnabled = config.portMapping && !network.isProxied
+  if (config.portMapping && !isEnabled) log.warn('--port-mapping has no effect with --proxy: no port is open')
+  const mapper = new PortMapper({
+    isEnabled,
+    network,
+    log,
+    listenHost: config.listenHost,
+    pcpNonce: isEnabled ? await loadPcpNonce(config.dataDir) : new Uint8Array(),
+    getPorts: () => ({ tcp: peerManager.listenPort, udp: udpPort?.port ?? null }),
+    onMappingChange: (mapping) => network.setExternalPort(peerManager.listenPort, mapping?.tcpPort),
+  })
+  peerManager.connectionManager.onTcpAccepted = (address) => mapper.recordIncomingConnection(address)
+  const refresh = (): void => mapper.refreshNow()
+  shutdownCleanups.push(() => mapper.stop(), watchNetworkChanges(refresh), network.onChange(refresh))
+  await Promise.race([mapper.firstAttemptEnded, sleep(STARTUP_WAIT_MS, null, { ref: false })])
+  return mapper
+}
+
+/** Returns the stored nonce or a new one. With it, the agent can take over its mappings after a crash. */
+async function loadPcpNonce(dataDir: string): Promise<Uint8Array> {
+  const path = join(dataDir, 'pcp-nonce')
+  const stored = await readFileIfExists(path)
+  if (stored?.length === PCP_NONCE_BYTES) return stored
+  const nonce = randomBytes(PCP_NONCE_BYTES)
+  // Port mapping works without the file, as on a full disk.
+  await writeFileAtomic(path, nonce).catch(() => {})
+  return nonce
+}
