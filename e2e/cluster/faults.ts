@@ -63,7 +63,8 @@ function pauseFault(context: FaultContext, pick: TargetPicker): Fault | undefine
   if (target === undefined) return undefined
   return {
     text: `SIGSTOP ${describeReplicaRole(pick, target)}`,
-    holdMs: random.between(300, 8000),
+    // In a long freeze, clients give up, retry at other replicas and continue there.
+    holdMs: random.chance(0.5) ? random.between(300, 8000) : context.client.history.giveUpAfterMs + 4000,
     begin: async () => {
       target.fault = 'paused'
       target.program.kill('SIGSTOP')

@@ -17,8 +17,10 @@ import {
   seedOption,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
+import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 import { FAULT_KINDS } from './faults.ts'
 import { type ClusterRunResult, runCluster } from './run.ts'
+import { runSeedboxScenarios } from './seedbox.ts'
 
 /** Number of spare hosts for replicas that join later. */
 const SPARE_HOST_COUNT = 2
@@ -38,6 +40,7 @@ type Options = {
   rate: number
   keepalive: number
   certificates?: true
+  seedbox?: true
   only: string[]
   json?: string
   keep?: true
@@ -58,6 +61,7 @@ const command = suiteCommand(
   .option('--only <faults>', 'Inject only these faults.', nameListParser(FAULT_NAMES), FAULT_NAMES)
   .option('--keepalive <ms>', 'Heartbeat interval.', numberRangeParser(100, 5000), 1000)
   .option('--certificates', 'Authenticate replicas only with certificates, not with the network key.')
+  .option('--seedbox', 'Instead of injecting faults, start and stop 10,000 torrents with libtorrent.')
   .option('--json <file>', 'Write the measurements to this file.')
   .addOption(seedOption())
 
@@ -81,7 +85,11 @@ function reportClusterResult(
 
 await runSuite<Options>(command, {
   namespaces: 'preferred',
+  async prepare({ seedbox }) {
+    if (seedbox) await installLibtorrent()
+  },
   async run(suite, options) {
+    if (options.seedbox) return runSeedboxScenarios(suite)
     const size = options.replicas === undefined ? undefined : Number(options.replicas)
     const { hosts, sources } = await setUpTestNetwork(
       suite.isolated,

@@ -37,6 +37,12 @@ const MAX_REQUEST_ATTEMPTS = 4
 /** Number of concurrent requests during the check after each round. */
 const CONCURRENT_CHECK_REQUESTS = 24
 
+/**
+ * Returns the time after which clients give up on a request. It is libtorrent's 10 s with the default
+ * `--keepalive`, and grows with the tracker's default `--request-timeout`.
+ */
+const giveUpAfterMs = (keepaliveMs: number): number => 10_000 * Math.max(1, keepaliveMs / 1000)
+
 export type ClusterRunOptions = {
   readonly seed: number
   readonly replicas: number
@@ -86,7 +92,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
   const { seed, folder, print } = options
   mkdirSync(folder, { recursive: true })
   const leaseMs = leaseDurationMs(options.keepaliveMs)
-  const history = new History(TORRENT_COUNT, leaseMs)
+  const history = new History(TORRENT_COUNT, leaseMs, giveUpAfterMs(options.keepaliveMs))
   const client = new ClusterClient(history, seed)
   const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED_KEEPALIVES)]
   const usesCertificates = options.certificates

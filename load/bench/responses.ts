@@ -44,7 +44,7 @@ const packetHandler = new PacketHandler({
   seed: 1,
   maxResponseBytes: 1200,
   requestTimeoutMs: 1000,
-  rateLimiter: null,
+  admission: null,
 })
 const [inbox, outbox] = [new Inbox(4, BATCH_SIZE), new Outbox(4, BATCH_SIZE, 1200)]
 const writer = new BatchWriter(1 << 16)

@@ -227,7 +227,7 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     type: countOption('changes/s', 0, 10_000_000),
     default: 40_000,
     description:
-      'Joins, completions and leaves per second above which this replica applies rate limits. Changes from the busiest addresses, networks and torrents then get a response but are not stored. When datagrams queue up, heavy senders are served last. 0 disables both.',
+      'Joins, completions and leaves per second above which this replica applies rate limits. Short bursts are exempt. Anonymous joins from the busiest senders then get peers but are not stored, and their other changes get no response (UDP) or a 503 (HTTP). When datagrams queue up, heavy senders are served last. 0 disables both.',
   },
   udpWorkerCount: {
     flag: 'udp-workers',
@@ -287,7 +287,7 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     type: millisecondsOption(100, 60_000),
     default: 3500,
     description:
-      'How long a request waits for its change to commit, or for a leader. Unless set, it is --keepalive times --missed, plus 1.5s.',
+      'How long a request waits for its change to commit, or for a leader. A request that waited longer in a buffer is dropped. Unless set, it is --keepalive times --missed, plus 1.5s.',
   },
   intervalMinSeconds: {
     flag: 'interval-min',

@@ -50,7 +50,7 @@ function createSimulation(seed: number) {
         for (let n = Math.floor(due[name]! + random()); n > 0; n--) {
           const { ipv4Address: from, torrentId = 0 } = group[Math.floor(random() * group.length)]!
           outcomes[name]!.sentCount++
-          if (!limiter.admit(from, 0, false, torrentId, 1)) outcomes[name]!.rejectedCount++
+          if (!limiter.admitAddress(from, 0, false, torrentId, false)) outcomes[name]!.rejectedCount++
         }
       }
     }
@@ -105,31 +105,6 @@ for (const seed of RANDOM_SEEDS) {
   })
 }
 
-test('keeps admitting some announces from an address that stays over its limit of changes to one swarm', () => {
-  const limiter = new RateLimiter(Number.POSITIVE_INFINITY, 1)
-  let admitted = 0
-  for (let second = 0; second < 12 * 3600; second++) {
-    limiter.recalculateLimitIfDue(second * 1000, 0)
-    for (let i = 0; i < 2; i++)
-      if (limiter.admit(0x05060708, 0, false, 77, 1) && second > 11 * 3600) admitted++
-  }
-  assert.ok(admitted > 2000, `${admitted} of 7,200 in the last hour`)
-})
-
-test('rejects the peer changes of one address beyond the per-address limit, and serves other addresses', () => {
-  const { play, limiter } = createSimulation(1)
-  const one = makeClients(10, (torrent) => ({
-    ipv4Address: ipv4Word(60, 0, 0, 1),
-    requestsPerSecond: 20,
-    torrentId: 1 + torrent,
-  }))
-  assert.equal(play(20, { one, honest: honestClients }).one!.rejectedCount, 0)
-  limiter.maxPeerChangesPerAddress = 5000
-  const outcomes = play(20, { one, honest: honestClients })
-  assert.equal(outcomes.honest!.rejectedCount, 0)
-  assert.ok(Math.abs(outcomes.one!.sentCount - outcomes.one!.rejectedCount - 1000) < 100)
-})
-
 test('lets one address use all spare capacity, and lifts limits after a flood ends', () => {
   const { play, limiter } = createSimulation(1)
   const one = [{ ipv4Address: ipv4Word(60, 0, 0, 1), requestsPerSecond: CAPACITY_PER_SECOND * 0.9 }]
@@ -139,20 +114,6 @@ test('lets one address use all spare capacity, and lifts limits after a flood en
   play(30, { honest: honestClients })
   assert.ok(!limiter.isLimiting)
   assert.equal(play(1, { one }).one!.rejectedCount, 0)
-})
-
-test("caps one public address's share of a swarm without limiting a NAT with 500 users", () => {
-  const { play } = createSimulation(1)
-  const attacker = [{ ipv4Address: ipv4Word(60, 0, 0, 1), requestsPerSecond: 100, torrentId: 5 }]
-  // Each user starts, completes, stops and starts again within the hour.
-  const nat = [{ ipv4Address: ipv4Word(60, 0, 0, 2), requestsPerSecond: 20, torrentId: 5 }]
-  const lab = [{ ipv4Address: ipv4Word(192, 168, 0, 2), requestsPerSecond: 100, torrentId: 5 }]
-  const outcomes = play(100, { thief: attacker, nat, lab, honest: honestClients })
-  assert.ok(Math.abs(outcomes.thief!.sentCount - outcomes.thief!.rejectedCount - 4096) < 50)
-  assert.deepEqual(
-    [outcomes.nat!.rejectedCount, outcomes.lab!.rejectedCount, outcomes.honest!.rejectedCount],
-    [0, 0, 0],
-  )
 })
 
 test('limits a flood in its first second, before its addresses have accumulated high request counts', () => {
@@ -178,12 +139,12 @@ test('in a reconnect storm of clients with ten torrents each, no request is rate
     limiter.recalculateLimitIfDue(ms, 0)
     for (const end = client + 2; client < end; client++)
       for (let i = 0; i < 10; i++) {
-        const admitted = limiter.admit(
+        const admitted = limiter.admitAddress(
           ipv4Word(70, client >> 8, client & 255, 1),
           0,
           false,
           client * 10 + i,
-          1,
+          false,
         )
         assert.ok(admitted || ms < 1200, `rate-limited after ${ms} ms`)
       }

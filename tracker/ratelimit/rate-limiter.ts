@@ -1,5 +1,5 @@
-// Adaptive rate limiter. Under overload it rejects the addresses, networks and torrents with the most recent
-// requests. Without overload, only the caps on peers per address apply.
+// Adaptive rate limiter. Under overload it rejects the addresses, networks, torrents and passkeys with the
+// most recent requests, once they have used up the allowance for bursts (burst-allowance.ts).
 //
 // Each sender has a decaying count of its requests (decaying-counters.ts). The limiter keeps a histogram of
 // recent demand by that count. When demand exceeds capacity, it finds the highest count up to which demand
@@ -7,12 +7,10 @@
 // of heavy ones, and a flood is rejected for as long as it lasts. The caller supplies the time and the hash
 // seed.
 
-import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../swarm/table/address.ts'
+import { BurstAllowance } from './burst-allowance.ts'
 import { COUNT_HALVING_INTERVAL_MS, DecayingCounters } from './decaying-counters.ts'
 import { SenderCounters } from './senders.ts'
 
-/** Maximum announce interval, in seconds, for a client whose announce was rate-limited and not stored. */
-export const RATE_LIMITED_REANNOUNCE_SECONDS = 300
 /** Interval between recalculations of the rate limit, in milliseconds. */
 export const LIMIT_UPDATE_INTERVAL_MS = 20
 /** A longer gap between two recalculations means that the limiter was idle, in milliseconds. */
@@ -54,24 +52,9 @@ const LOG2_TORRENT_TO_IP_LIMIT_RATIO = 7
 /** If more admitted requests than this are waiting to be served, the limiter lowers its capacity estimate. */
 const MAX_BACKLOG_REQUESTS = 2048
 
-/** Approximate time until a peer that stops announcing expires, in milliseconds. */
-const PEER_LIFETIME_MS = 3_600_000
-
-/**
- * Maximum number of peer table changes (joins, completions, leaves) from one address for one torrent within a
- * peer lifetime. It lets 500 users behind a NAT each start, complete, stop and start again. It also bounds
- * the address's peers in the swarm, so one address cannot dominate a large swarm. Non-public addresses are
- * exempt, because test setups run many clients on them.
- */
-const MAX_PEER_CHANGES_PER_IP_AND_SWARM = 4096
-
-const ADDRESS_COUNTER_SLOTS = 1 << 15
+const PASSKEY_COUNTER_SLOTS = 1 << 12
 const BURST_COUNTER_SLOTS = 1 << 12
 const TORRENT_COUNTER_SLOTS = 1 << 12
-
-/** Creates a rate limiter. Returns null if `perSecond` is 0, which disables rate limiting. */
-export const createRateLimiter = (perSecond: number, seed: number): RateLimiter | null =>
-  perSecond === 0 ? null : new RateLimiter(perSecond, seed)
 
 export class RateLimiter {
   /**
@@ -87,48 +70,43 @@ export class RateLimiter {
   private readonly senderCounters: SenderCounters
   /** Very recent request counts per address, for burst detection. */
   private readonly burstRequestsByAddress: DecayingCounters
-  /**
-   * Number of peer table changes per address within a peer lifetime. This is an upper bound on the address's
-   * peers.
-   */
-  private readonly peerChangesByAddress: DecayingCounters
-  /**
-   * Maximum number of peer table changes per address within a peer lifetime. Infinity while the peer table
-   * has enough space.
-   */
-  maxPeerChangesPerAddress = Number.POSITIVE_INFINITY
-  /** Number of peer table changes per pair of address and torrent, within about one peer expiry time. */
-  private readonly peerChangesByAddressAndTorrent: DecayingCounters
+  private readonly requestsByPasskey: DecayingCounters
+  private readonly burstAllowance: BurstAllowance
+  private readonly maxBacklogForBursts: number
+  /** True if the backlog of admitted requests has room for bursts. */
+  private hasRoomForBursts = true
   private readonly requestsByTorrent: DecayingCounters
   /** Time at which the current overload began. */
   private overloadStartedAtMs = Number.NEGATIVE_INFINITY
   private lastOverloadedAtMs = Number.NEGATIVE_INFINITY
   private limitRecalculatedAtMs = -LIMIT_UPDATE_INTERVAL_MS
   /**
-   * Estimated total request cost that can be served between two recalculations of the rate limit.
+   * Estimated number of requests that can be served between two recalculations of the rate limit.
    */
   private estimatedCapacityPerInterval: number
   private readonly maxCapacityPerInterval: number
-  /** Total cost of the requests admitted since the rate limit was last recalculated. */
-  private admittedCostThisInterval = 0
+  /** Number of requests admitted since the rate limit was last recalculated. */
+  private admittedThisInterval = 0
   /**
-   * Histogram of the cost of recent requests, by the decaying request count of their sender.
+   * Histogram of recent requests, by the decaying request count of their sender.
    * `intervalsInDemandHistory` is the decayed number of recalculation intervals that it covers.
    */
   private readonly demandBySenderRequestCount = new Float64Array(DEMAND_HISTOGRAM_BUCKETS)
   private intervalsInDemandHistory = 0
   private halvingPeriodIndex = 0
-  /** Total number of rejected requests. */
-  rejectedCount = 0
 
-  /** `perSecond` is the maximum total cost per second over all senders. */
-  constructor(perSecond: number, seed: number) {
+  /**
+   * `perSecond` is the maximum number of requests per second over all senders. Bursts above it are admitted
+   * only while fewer than `maxBacklogForBursts` admitted requests wait to be served.
+   */
+  constructor(perSecond: number, seed: number, maxBacklogForBursts = Number.POSITIVE_INFINITY) {
+    this.maxBacklogForBursts = maxBacklogForBursts
+    this.burstAllowance = new BurstAllowance(perSecond)
     this.maxCapacityPerInterval = (perSecond * LIMIT_UPDATE_INTERVAL_MS) / 1000
     this.estimatedCapacityPerInterval = this.maxCapacityPerInterval
     this.senderCounters = new SenderCounters(seed, COUNT_HALVING_INTERVAL_MS)
     this.burstRequestsByAddress = new DecayingCounters(BURST_COUNTER_SLOTS, seed, BURST_WINDOW_MS)
-    this.peerChangesByAddress = new DecayingCounters(ADDRESS_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
-    this.peerChangesByAddressAndTorrent = new DecayingCounters(ADDRESS_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
+    this.requestsByPasskey = new DecayingCounters(PASSKEY_COUNTER_SLOTS, seed)
     this.requestsByTorrent = new DecayingCounters(TORRENT_COUNTER_SLOTS, seed)
   }
 
@@ -142,29 +120,29 @@ export class RateLimiter {
    * number of admitted requests that have not been served yet.
    */
   recalculateLimitIfDue(nowMs: number, backlogRequests: number): void {
+    this.hasRoomForBursts = backlogRequests < this.maxBacklogForBursts
     const elapsedMs = nowMs - this.limitRecalculatedAtMs
     if (elapsedMs < LIMIT_UPDATE_INTERVAL_MS) return
     this.limitRecalculatedAtMs = nowMs
     this.senderCounters.setTime(nowMs)
     this.burstRequestsByAddress.setTime(nowMs)
-    this.peerChangesByAddress.setTime(nowMs)
-    this.peerChangesByAddressAndTorrent.setTime(nowMs)
+    this.requestsByPasskey.setTime(nowMs)
     this.requestsByTorrent.setTime(nowMs)
-    // The cost admitted during an idle period says nothing about capacity, so it is discarded.
-    if (elapsedMs > MIN_UPDATE_GAP_MEANING_IDLE_MS) this.admittedCostThisInterval = 0
+    // The requests admitted during an idle period say nothing about capacity, so they are not counted.
+    if (elapsedMs > MIN_UPDATE_GAP_MEANING_IDLE_MS) this.admittedThisInterval = 0
     // A recalculation may be late, so scale by the number of intervals that actually passed.
     const intervals = Math.min(elapsedMs, MIN_UPDATE_GAP_MEANING_IDLE_MS) / LIMIT_UPDATE_INTERVAL_MS
     if (backlogRequests <= MAX_BACKLOG_REQUESTS)
       this.estimatedCapacityPerInterval = Math.min(
         this.maxCapacityPerInterval,
-        this.estimatedCapacityPerInterval * CAPACITY_GROWTH_PER_UPDATE,
+        this.estimatedCapacityPerInterval * CAPACITY_GROWTH_PER_UPDATE ** intervals,
       )
-    else if (this.admittedCostThisInterval > 0)
+    else if (this.admittedThisInterval > 0)
       this.estimatedCapacityPerInterval = Math.min(
         this.maxCapacityPerInterval,
-        Math.max(ALWAYS_ALLOWED_REQUEST_COUNT, this.admittedCostThisInterval / intervals / 2),
+        Math.max(ALWAYS_ALLOWED_REQUEST_COUNT, this.admittedThisInterval / intervals / 2),
       )
-    this.admittedCostThisInterval = 0
+    this.admittedThisInterval = 0
     this.rescaleDemandHistogramIfDue(nowMs)
     this.intervalsInDemandHistory += intervals
     const cutoff = this.perSenderCutoffForCapacity(
@@ -179,6 +157,7 @@ export class RateLimiter {
       if (nowMs - this.lastOverloadedAtMs > MIN_GAP_BETWEEN_OVERLOADS_MS) this.overloadStartedAtMs = nowMs
       this.lastOverloadedAtMs = nowMs
     }
+    this.burstAllowance.refill(elapsedMs, this.isLimiting && elapsedMs <= MIN_UPDATE_GAP_MEANING_IDLE_MS)
     this.intervalsInDemandHistory *= DEMAND_DECAY_PER_UPDATE
     for (let bucket = 0; bucket < DEMAND_HISTOGRAM_BUCKETS; bucket++)
       this.demandBySenderRequestCount[bucket]! *= DEMAND_DECAY_PER_UPDATE
@@ -219,52 +198,69 @@ export class RateLimiter {
     )
   }
 
-  /**
-   * Charges `cost` to the sender and returns true if the request is admitted. The address is given as words
-   * in network order; IPv4 uses only the first. `torrent` is a word derived from the info_hash that other
-   * clients cannot choose, or 0 for no torrent.
-   */
-  admit(addressWord0: number, addressWord1: number, isIpv6: boolean, torrent: number, cost: number): boolean {
-    const addressKey = isIpv6 ? this.senderCounters.hashTwoWords(addressWord0, addressWord1) : addressWord0
-    const sender = this.senderCounters.addToSenderCount(addressWord0, addressWord1, isIpv6, cost)
-    const bursts =
-      this.burstRequestsByAddress.addToCount(addressKey, cost) > MAX_BURST_REQUESTS &&
-      this.limitRecalculatedAtMs - this.overloadStartedAtMs < FLOOD_ONSET_DURATION_MS
-    const swarm = torrent === 0 ? 0 : this.requestsByTorrent.addToCount(torrent, cost)
-    if (torrent !== 0 && this.exceedsPeerCaps(addressKey, torrent, addressWord0, isIpv6)) {
-      this.rejectedCount++
-      return false
-    }
-    const requestCount = Math.max(sender, swarm >> LOG2_TORRENT_TO_IP_LIMIT_RATIO)
-    this.demandBySenderRequestCount[demandBucketOf(requestCount)]! += cost
-    if (requestCount > this.maxRecentRequestsPerSender || (bursts && this.lightSendersExceedCapacity)) {
-      this.rejectedCount++
-      return false
-    }
-    this.admittedCostThisInterval += cost
-    return true
+  /** Hashes two words into one. Clients cannot choose the result. */
+  hashTwoWords(a: number, b: number): number {
+    return this.senderCounters.hashTwoWords(a, b)
   }
 
-  private exceedsPeerCaps(
-    addressKey: number,
-    torrent: number,
+  /** Returns the word that identifies an IPv4 address or an IPv6 /64 in the counters. */
+  addressKeyOf(addressWord0: number, addressWord1: number, isIpv6: boolean): number {
+    return isIpv6 ? this.hashTwoWords(addressWord0, addressWord1) : addressWord0
+  }
+
+  /** Returns the word that identifies a passkey in the counters. */
+  passkeyKeyOf(passkeyNumber: number): number {
+    return this.hashTwoWords(passkeyNumber, -1)
+  }
+
+  /**
+   * Counts an anonymous request and returns true if it is admitted. The address is given as words in network
+   * order; IPv4 uses only the first. `torrent` is a word of the info_hash, or 0 for no torrent. `mustCommit`
+   * is true for a leave or a completion.
+   */
+  admitAddress(
     addressWord0: number,
+    addressWord1: number,
     isIpv6: boolean,
+    torrent: number,
+    mustCommit: boolean,
   ): boolean {
-    const pairKey = this.senderCounters.hashTwoWords(addressKey, torrent)
-    if (this.peerChangesByAddress.countOf(addressKey) >= this.maxPeerChangesPerAddress) return true
-    const full = this.peerChangesByAddressAndTorrent.countOf(pairKey) >= MAX_PEER_CHANGES_PER_IP_AND_SWARM
-    if (
-      full &&
-      (isIpv6 ? classifyIpv6Address(addressWord0, 0, 0, 1) : classifyIpv4Address(addressWord0)) ===
-        PUBLIC_ADDRESS
-    )
-      return true
-    // Count only requests within the per-address peer limits. Rejected clients retry, so counting them would
-    // lock the address out forever.
-    this.peerChangesByAddress.addToCount(addressKey, 1)
-    this.peerChangesByAddressAndTorrent.addToCount(pairKey, 1)
-    return false
+    const addressKey = this.addressKeyOf(addressWord0, addressWord1, isIpv6)
+    const sender = this.senderCounters.addToSenderCount(addressWord0, addressWord1, isIpv6, 1)
+    const isFloodOnset =
+      this.burstRequestsByAddress.addToCount(addressKey, 1) > MAX_BURST_REQUESTS &&
+      this.lightSendersExceedCapacity &&
+      this.limitRecalculatedAtMs - this.overloadStartedAtMs < FLOOD_ONSET_DURATION_MS
+    const swarm = torrent === 0 ? 0 : this.requestsByTorrent.addToCount(torrent, 1)
+    const requestCount = Math.max(sender, swarm >> LOG2_TORRENT_TO_IP_LIMIT_RATIO)
+    return this.admit(addressKey, requestCount, isFloodOnset, mustCommit)
+  }
+
+  /**
+   * Counts a request with a passkey and returns true if it is admitted. Other traffic from the same address
+   * or for the same torrent does not count against it.
+   */
+  admitPasskey(passkeyKey: number): boolean {
+    return this.admit(passkeyKey, this.requestsByPasskey.addToCount(passkeyKey, 1), false, true)
+  }
+
+  private admit(
+    senderKey: number,
+    requestCount: number,
+    isFloodOnset: boolean,
+    mustCommit: boolean,
+  ): boolean {
+    this.demandBySenderRequestCount[demandBucketOf(requestCount)]!++
+    if (requestCount > this.maxRecentRequestsPerSender || isFloodOnset) {
+      const isBurst =
+        this.hasRoomForBursts &&
+        (mustCommit
+          ? this.burstAllowance.takeMustCommitToken()
+          : this.burstAllowance.takeJoinToken(senderKey, this.limitRecalculatedAtMs))
+      if (!isBurst) return false
+    }
+    this.admittedThisInterval++
+    return true
   }
 }
 

@@ -68,7 +68,7 @@ export class DiskFailureHandler<T> {
     feed.rejectUnbatchedChanges()
     // Report the outcome of in-flight batches as unknown, because clients cannot wait for the disk to
     // recover.
-    forwarder.timeOutChangesBefore(Number.POSITIVE_INFINITY)
+    forwarder.timeOutChanges(Number.POSITIVE_INFINITY)
     feed.notifyFrontEndsOfOutcomes()
     if (nowMs < this.membersNotifiedAtMs + notifyIntervalMs) return
     if (status.role === 'leader' && nowMs < this.failingSinceMs! + LEADERSHIP_TRANSFER_DELAY_MS) return

@@ -114,6 +114,9 @@ export class FakeClientFeed implements ChangeFeed<Batch> {
       oldestChangeAtMs: taken[0]!.sinceMs,
     }
   }
+  encodeEmptyBatch(number: number): Uint8Array {
+    return encodeJson({ member: this.member, incarnation: this.incarnation, number, values: [] })
+  }
   reportOutcome(content: Batch, outcome: 'applied' | 'refused' | 'unknown'): void {
     if (!content.outcomeAlreadyReported) this.queueOutcomes(content.values, outcome)
     if (outcome === 'unknown') content.outcomeAlreadyReported = true

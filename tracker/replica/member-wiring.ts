@@ -172,6 +172,7 @@ function createBatchingComponents<T>(
     linger,
     sendBatch,
     resendAfterMs: keepaliveMs,
+    requestTimeoutMs: options.requestTimeoutMs,
     onOwnIdUsedByOtherProcess: (batchIncarnation, number) =>
       hooks.stopAsDuplicateOrStale(batchFromOtherProcessMessage(batchIncarnation, number)),
   })

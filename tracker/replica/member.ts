@@ -237,7 +237,8 @@ export class Member<T> {
       const batch = decodeBatch(frame.body)
       // Ignore batches from removed members. A late one would recreate the member's state in every table.
       if (batch === null || !this.memberIds.has(from)) this.batcher.invalidBatchCount++
-      else this.batcher.receiveBatch(frame.term, from, batch.incarnation, batch.number, batch.encodedBatch)
+      else if (!this.wasDelayedInTransit(frame))
+        this.batcher.receiveBatch(frame.term, from, batch.incarnation, batch.number, batch.encodedBatch)
     } else if (frame.kind === BATCH_VERDICT_FRAME) {
       const n = decodeBatchVerdict(frame.body)
       if (n?.verdict === VERDICT_BATCH_REJECTED && from === this.raftStatus.leader)
@@ -249,6 +250,15 @@ export class Member<T> {
         )
     }
     this.updateLeaseAndElectionTimer(frame)
+  }
+
+  /**
+   * True if the frame may have spent a long time in a socket buffer or on a stalled link, because it echoes
+   * an old timestamp of this member. A batch in it may have timed out since. Its sender resends it.
+   */
+  private wasDelayedInTransit({ echoedLocalTimeMs }: Frame): boolean {
+    const { keepaliveMs, maxMissedKeepalives, requestTimeoutMs } = this.options
+    return this.nowMs - echoedLocalTimeMs > Math.max(keepaliveMs * maxMissedKeepalives, requestTimeoutMs / 2)
   }
 
   /** Passes a received Raft message to the core. Returns false if it was ignored or handled elsewhere. */
@@ -415,7 +425,7 @@ export class Member<T> {
 
   /** Reports the outcome of timed-out changes as unknown. Must be called periodically. */
   timeOutWaitingChanges(nowMs: number): void {
-    this.forwarder.timeOutChangesBefore(nowMs - this.options.requestTimeoutMs)
+    this.forwarder.timeOutChanges(nowMs)
   }
 
   /**

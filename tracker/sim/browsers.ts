@@ -73,7 +73,7 @@ export class SimulatedBrowserPeers {
           infoHash,
         )
       }
-      changeRing.tail = (changeRing.tail + 1) | 0
+      changeRing.append(clock.now())
     }
     if (changeRing.readableCount() > 0 || canSubmit) {
       changeRing.publishToConsumer()

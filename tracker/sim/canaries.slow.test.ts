@@ -46,6 +46,12 @@ const EXPECTED_VIOLATIONS: Record<
   'records-copy-address': [/at the address of a copy/, ['duplicate'], { memberCount: 5, firstSeed: 41 }],
   'rejects-members': [/was notified of its removal but is still a member/],
   'skips-event-commit': [/lost update/],
+  'serves-expired-requests': [/after it arrived: a stale request/, ['pause']],
+  'resends-expired-changes': [
+    /submitted \d+ ms later: a stale change/,
+    ['isolate', 'pause'],
+    { faultPeriodTicks: 150 },
+  ],
 }
 
 for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[])

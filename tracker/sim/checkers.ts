@@ -1,12 +1,13 @@
 // The simulator's invariant checks. All members must apply one history and hold equal tables. Every response
-// must be consistent with that history and must not be stale. No change may be applied twice or out of order.
-// The first violation is recorded, and the caller decides when to stop.
+// must be consistent with that history and must not be stale. No change may be applied twice, out of
+// order or after its deadline. The first violation is recorded, and the caller decides when to stop.
 
 import { Announcer } from '../swarm/queries/announce.ts'
 import { tableChecksum, usedBytesPerBuffer } from '../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../swarm/table/change.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
+import { DeadlineChecker } from './deadlines.ts'
 import type { Trace } from './env/trace.ts'
 import { RAFT_ROLE_NAMES } from './env/trace.ts'
 import {
@@ -86,6 +87,7 @@ export class InvariantCheckers {
   rateLimitedAnnounceCount = 0
   /** Number of committed changes. */
   committedChangeCount = 0
+  readonly deadlines: DeadlineChecker
   private readonly options: CheckerOptions
   private readonly memberStates: MemberState[] = []
   private readonly historyEntryByIndex = new Map<number, HistoryEntry>()
@@ -112,6 +114,7 @@ export class InvariantCheckers {
 
   constructor(options: CheckerOptions) {
     this.options = options
+    this.deadlines = new DeadlineChecker(options.now, (what) => this.recordViolation(what))
   }
 
   private memberState(number: number): MemberState {
@@ -297,6 +300,7 @@ export class InvariantCheckers {
           'a stale proposal overwrites a newer change',
       )
     this.lastSequenceNumberByProcess.set(name, ringSequenceNumber)
+    this.deadlines.checkCommit(origin, ringSequenceNumber, entry.index)
     const operation =
       this.memberState(origin.nodeNumber).startCount === origin.startCount
         ? this.findOperationBySequence(origin, ringSequenceNumber)
@@ -437,6 +441,8 @@ export class InvariantCheckers {
           `m${number} submitted a change that differs from request #${operation.transactionId}`,
         )
       memberState.operationsBySequenceNumber.set(sequence, operation)
+      const process = { nodeNumber: number, startCount: memberState.startCount }
+      this.deadlines.checkSubmission(process, sequence, operation.transactionId)
     }
   }
 

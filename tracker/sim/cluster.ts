@@ -254,6 +254,7 @@ export class Cluster {
     if (frontEnd === null) return
     const view = new DataView(datagram.bytes.buffer, datagram.bytes.byteOffset)
     this.trace.recordEvent(to, 'request', client, view.getUint32(8), view.getUint32(12))
+    if (view.getUint32(8) === 1) this.checkers.deadlines.recordArrival(to, view.getUint32(12))
     this.runNowOrAfterResume(node, () => frontEnd.receive(datagram))
   }
 

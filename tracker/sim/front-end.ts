@@ -13,8 +13,8 @@ import {
 import { Inbox, Outbox, SOCKADDR_WORDS } from '../frontend/udp/socket/slots.ts'
 import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
+import { createChangeAdmission } from '../ratelimit/admission.ts'
 import { LonelyPeerIntervals } from '../ratelimit/lonely-peers.ts'
-import { createRateLimiter } from '../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../swarm/credentials/connection-id.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { OutcomeRing } from '../threads/outcome.ts'
@@ -23,7 +23,7 @@ import { ChangeRing, WordRing } from '../threads/ring.ts'
 import type { SharedReplicaState } from '../threads/state.ts'
 import { SimulatedBrowserPeers } from './browsers.ts'
 import { announcerWithInjectedBug } from './canaries.ts'
-import type { InjectedBug } from './host.ts'
+import { type InjectedBug, REQUEST_TIMEOUT_MS } from './host.ts'
 
 /** A client's address: one raw word for IPv4 or four for IPv6, and the port in network byte order. */
 export type Endpoint = { readonly family: 4 | 6; readonly address: readonly number[]; readonly port: number }
@@ -32,7 +32,6 @@ export type Datagram = { readonly from: Endpoint; readonly bytes: Uint8Array }
 const DATAGRAMS_PER_BATCH = 16
 const MAX_RESPONSE_BYTES = 1200
 const MAX_REQUESTS_AWAITING_LEASE = 64
-const COMMIT_TIMEOUT_MS = 3500
 /** Minimum sleep of an idle worker. It is 5 ms in production, and longer here to save events. */
 const MIN_IDLE_SLEEP_MS = 25
 /** Simulated delay between waking the UDP front end and its next loop iteration. */
@@ -157,8 +156,13 @@ export class FrontEnd {
       counts: udpEventCounts,
       seed: ~seed,
       maxResponseBytes: MAX_RESPONSE_BYTES,
-      requestTimeoutMs: COMMIT_TIMEOUT_MS,
-      rateLimiter: createRateLimiter(parts.rateLimitChangesPerSecond, seed | 1),
+      requestTimeoutMs: REQUEST_TIMEOUT_MS,
+      admission: createChangeAdmission({
+        store,
+        changesPerSecond: parts.rateLimitChangesPerSecond,
+        maxPendingChanges: changeRing.slotCount,
+        seed: seed | 1,
+      }),
     })
     this.udpWorkerLoop = new WorkerLoop({
       sockets: this.sockets,
@@ -170,7 +174,7 @@ export class FrontEnd {
       replicaStatus,
       counts: udpEventCounts,
       coalescer: new WakeupCoalescer(0),
-      requestTimeoutMs: COMMIT_TIMEOUT_MS,
+      requestTimeoutMs: parts.injectedBug === 'serves-expired-requests' ? Infinity : REQUEST_TIMEOUT_MS,
       maxAwaitingLeader: MAX_REQUESTS_AWAITING_LEASE,
       now: () => clock.now(),
     })

@@ -14,6 +14,8 @@ import type { EventKind } from './env/trace.ts'
 import type { SimulatedPasskey } from './passkeys.ts'
 import type { SimulatedBackupRestores } from './restores.ts'
 
+/** The default `--request-timeout`. */
+export const REQUEST_TIMEOUT_MS = 3500
 export const KEEPALIVE_INTERVAL_MS = 1000
 /** Number of missed keepalives after which the leader is considered dead. */
 export const MAX_MISSED_KEEPALIVES = 2
@@ -37,6 +39,8 @@ export const INJECTED_BUG_DESCRIPTIONS = {
   'skips-event-commit': 'an announce event that matches the local table is acknowledged without a commit',
   'records-copy-address': "a member's new address is recorded before the leader has confirmed its process",
   'admits-copies': 'a member that runs from a stale or duplicate disk is admitted',
+  'serves-expired-requests': 'a front end serves requests that waited past their deadline',
+  'resends-expired-changes': 'a member sends changes to the leader after their deadline',
 } as const
 export type InjectedBug = keyof typeof INJECTED_BUG_DESCRIPTIONS
 

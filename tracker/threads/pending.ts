@@ -54,7 +54,7 @@ export class PendingChanges<P extends PendingCommit> {
     if (this.usedSlotCount >= changeRing.slotCount) return false
     changeRing.words.set(record, changeRing.at(changeRing.tail))
     this.pendingChangeBySlot[changeRing.tail & changeRing.indexMask] = change
-    changeRing.tail = (changeRing.tail + 1) | 0
+    changeRing.append(change.submittedAtMs)
     this.hasUnpublishedChanges = true
     return true
   }

@@ -13,6 +13,9 @@ const SLEEP_FLAG_WORD_INDEX = 32
 /** Size of a swarm change record in 32-bit words. The layout is in swarm/table/change.ts. */
 export const WORDS_PER_CHANGE_RECORD = 24
 
+/** Bytes per slot of a `ChangeRing`: its record, and the time at which it was queued (a float64). */
+const BYTES_PER_CHANGE_SLOT = WORDS_PER_CHANGE_RECORD * 4 + 8
+
 export const allocateWordRingBuffer = (words: number): SharedArrayBuffer => {
   if ((words & (words - 1)) !== 0)
     throw new RangeError(`the ring size must be a power of two, got ${words} words`)
@@ -105,6 +108,7 @@ export class WordRing {
 export class ChangeRing {
   declare readonly controlWords: Int32Array<SharedArrayBuffer>
   declare readonly words: Int32Array<SharedArrayBuffer>
+  declare private readonly queuedAtMsBySlot: Float64Array<SharedArrayBuffer>
   /** Number of slots, a power of two. It limits this front end's pending changes. */
   declare readonly slotCount: number
   declare readonly indexMask: number
@@ -115,8 +119,9 @@ export class ChangeRing {
 
   constructor(buffer: SharedArrayBuffer) {
     this.controlWords = new Int32Array(buffer, 0, CONTROL_BLOCK_BYTES / 4)
-    this.words = new Int32Array(buffer, CONTROL_BLOCK_BYTES)
-    this.slotCount = Math.floor(this.words.length / WORDS_PER_CHANGE_RECORD)
+    this.slotCount = Math.floor((buffer.byteLength - CONTROL_BLOCK_BYTES) / BYTES_PER_CHANGE_SLOT)
+    this.words = new Int32Array(buffer, CONTROL_BLOCK_BYTES, this.slotCount * WORDS_PER_CHANGE_RECORD)
+    this.queuedAtMsBySlot = new Float64Array(buffer, CONTROL_BLOCK_BYTES + this.words.byteLength)
     if ((this.slotCount & (this.slotCount - 1)) !== 0)
       throw new RangeError(`the number of ring slots must be a power of two, got ${this.slotCount}`)
     this.indexMask = this.slotCount - 1
@@ -127,6 +132,20 @@ export class ChangeRing {
   /** Returns the word offset of record `sequence`. */
   at(sequence: number): number {
     return (sequence & this.indexMask) * WORDS_PER_CHANGE_RECORD
+  }
+
+  /**
+   * Producer: appends the record that was written at `tail`, without publishing it. `nowMs` is the time at
+   * which its request was checked against its deadline, so that a later freeze counts toward its age.
+   */
+  append(nowMs: number): void {
+    this.queuedAtMsBySlot[this.tail & this.indexMask] = nowMs
+    this.tail = (this.tail + 1) | 0
+  }
+
+  /** Returns the time with which record `sequence` was appended. */
+  queuedAtMs(sequence: number): number {
+    return this.queuedAtMsBySlot[sequence & this.indexMask]!
   }
 
   /** Producer: makes all records before `tail` visible to the consumer. */
@@ -148,4 +167,4 @@ export class ChangeRing {
 
 /** Allocates the buffer of a `ChangeRing`. `slots` must be a power of two. */
 export const allocateChangeRingBuffer = (slots: number): SharedArrayBuffer =>
-  new SharedArrayBuffer(CONTROL_BLOCK_BYTES + slots * WORDS_PER_CHANGE_RECORD * 4)
+  new SharedArrayBuffer(CONTROL_BLOCK_BYTES + slots * BYTES_PER_CHANGE_SLOT)

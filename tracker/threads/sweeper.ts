@@ -2,7 +2,7 @@
 // wakeups are the only cost of an idle front end.
 
 /** Sweep interval while idle, and the time without clients after which the sweeper becomes idle. */
-const IDLE_SWEEP_INTERVAL_MS = 1000
+export const IDLE_SWEEP_INTERVAL_MS = 1000
 
 export class PeriodicClientSweeper {
   private readonly activeIntervalMs: number

@@ -7,11 +7,12 @@ import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep
 import { type ClientRequest, type Counts, History, NUM_WANT_ALL, type Peer } from './history.ts'
 
 const STALENESS_BOUND_MS = 1000
+const GIVE_UP_AFTER_MS = 100_000
 const ADDRESS = '10.0.0.9'
 
 /** Builds a history step by step. */
 class HistoryBuilder {
-  readonly history = new History(1, STALENESS_BOUND_MS)
+  readonly history = new History(1, STALENESS_BOUND_MS, GIVE_UP_AFTER_MS)
   readonly peers: Peer[] = []
 
   addPeer(seeder = false): Peer {
@@ -210,4 +211,16 @@ test('a late response is checked but does not count as an acknowledgement', () =
   builder.recordAnnounceResponse(ask, { seeders: 0, leechers: 0 }, [], 30_000, true)
   builder.assertViolation(/omitted the peer/)
   assert.equal(requester.sinceMs, Infinity)
+})
+
+test('an unanswered request may undo an event that follows it closely, but not one sent after giving up', () => {
+  for (const retryAtMs of [GIVE_UP_AFTER_MS - 100, GIVE_UP_AFTER_MS]) {
+    const builder = new HistoryBuilder()
+    const peer = builder.addPeer()
+    builder.history.recordTimeout(builder.makeAnnounce(peer, EVENT_STARTED, 0))
+    builder.recordAcknowledgedAnnounce(peer, EVENT_STARTED, retryAtMs, 'r1')
+    builder.recordAcknowledgedAnnounce(peer, EVENT_COMPLETED, retryAtMs + 20, 'r1')
+    builder.recordScrape(2 * GIVE_UP_AFTER_MS, 0, 1, 1)
+    builder.assertViolation(retryAtMs < GIVE_UP_AFTER_MS ? undefined : /0 seeders, but at least 1/)
+  }
 })

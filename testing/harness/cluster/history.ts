@@ -1,9 +1,9 @@
 // Consistency checker for cluster tests. Records the clients' requests and checks each response against
 // everything that was acknowledged before its request was sent, allowing for bounded staleness. An unanswered
-// request may take effect at any later time, or never. The module does no I/O: times are passed in as
-// milliseconds of one clock.
+// request may or may not take effect, but must not undo an event that its client sent after giving up on it.
+// The module does no I/O: times are passed in as milliseconds of one clock.
 
-import { EVENT_COMPLETED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
+import { EVENT_COMPLETED, EVENT_NONE, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 
 /** Maximum number of peers in a swarm, small enough for one response to list them all. */
 export const MAX_SWARM_SIZE = 150
@@ -29,6 +29,8 @@ export type Peer = {
   hasAnnounced: boolean
   /** True if the outcome of one of its requests is unknown. That request may still take effect later. */
   outcomeUnknown: boolean
+  /** Time at which the last request with an unknown outcome was sent. */
+  unknownSentMs: number
   /** True if the request with an unknown outcome was `stopped`, so the peer may disappear at any time. */
   mayLeave: boolean
   /** Number of requests in flight. */
@@ -72,12 +74,19 @@ export class History {
    * Event loop lag of the test process. A response may have arrived this much earlier than it was recorded.
    */
   lagMs = 0
+  /** Time after which a client gives up on a request and repeats it at another replica. */
+  readonly giveUpAfterMs: number
   private readonly torrents: Torrent[]
   private readonly stalenessBoundMs: number
   private readonly partitionedReplicas = new Map<string, { fromMs: number; graceMs: number }>()
 
-  /** `boundMs` is the staleness bound: the maximum age of the state from which a replica may respond. */
-  constructor(torrents: number, boundMs: number) {
+  /**
+   * `boundMs` is the staleness bound: the maximum age of the state from which a replica may respond. Without
+   * `giveUpAfterMs`, an unanswered request may take effect at any later time. Omit it for older releases, and
+   * for networks that can delay a request on its way to a replica.
+   */
+  constructor(torrents: number, boundMs: number, giveUpAfterMs = Infinity) {
+    this.giveUpAfterMs = giveUpAfterMs
     this.stalenessBoundMs = boundMs
     this.torrents = Array.from({ length: torrents }, () => ({
       peers: [],
@@ -105,6 +114,7 @@ export class History {
       seeder,
       hasAnnounced: false,
       outcomeUnknown: false,
+      unknownSentMs: -Infinity,
       sinceMs: Infinity,
       by: '',
       leftMs: Infinity,
@@ -143,10 +153,11 @@ export class History {
   }
 
   /** Records that a request timed out. */
-  recordTimeout({ peer, event }: ClientRequest): void {
+  recordTimeout({ peer, event, sentMs }: ClientRequest): void {
     if (peer === undefined) return
     peer.waiting--
     peer.outcomeUnknown = true
+    peer.unknownSentMs = Math.max(peer.unknownSentMs, sentMs)
     if (event === EVENT_STOPPED) peer.mayLeave = true
   }
 
@@ -175,6 +186,7 @@ export class History {
       this.checkCounts(request, request.torrents[0]!, response.counts)
       this.checkPeers(request, response.peers)
       if (!late) this.acknowledge(request, atMs)
+      if (!late) this.resolveUnknownOutcome(request, atMs)
     }
   }
 
@@ -225,6 +237,14 @@ export class History {
     if (peer.sinceMs !== Infinity) return
     peer.sinceMs = atMs
     peer.by = replica
+  }
+
+  /** Marks a peer's state as known again if it has an acknowledged event from after it gave up. */
+  private resolveUnknownOutcome({ peer, event, replica, sentMs }: ClientRequest, atMs: number): void {
+    if (peer === undefined || !peer.outcomeUnknown || event === EVENT_NONE || peer.waiting > 0) return
+    if (!(sentMs >= peer.unknownSentMs + this.giveUpAfterMs)) return
+    if (peer.mayLeave && event !== EVENT_STOPPED) Object.assign(peer, { sinceMs: atMs, by: replica })
+    peer.outcomeUnknown = peer.mayLeave = false
   }
 
   /**

@@ -1,6 +1,7 @@
 // Seeded client load for cluster tests. Sends joins, refreshes, completions, leaves and scrapes at a fixed
 // rate to all replicas, over UDP and HTTP. Some peers "hop": as soon as one replica responds, they send their
-// next event to another replica. Hops come on top of the fixed rate.
+// next event to another replica. A peer that gets no response gives up after the history's `giveUpAfterMs`,
+// repeats its event at another replica and continues there. Hops and retries come on top of the fixed rate.
 
 import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Random } from '../../sim/random.ts'
@@ -117,26 +118,43 @@ export class Load {
       byHttp && target.httpPort !== undefined
         ? client.announceOverHttp(make, target, peer.address)
         : client.request(make, target, peer.address)
+    const sentMs = performance.now()
     void pending.then((response) => {
-      if (response?.kind === 'announce' && event !== EVENT_NONE && hopsLeft > 0)
-        this.switchReplica(target, peer, hopsLeft - 1)
+      if (event === EVENT_NONE) return
+      if (response === undefined) this.scheduleRetry(target, peer, event, sentMs)
+      else if (response.kind === 'announce' && hopsLeft > 0) {
+        // A peer that has retried always continues, so that its old request would undo a newer event.
+        const hops = hopsLeft > MAX_REPLICA_SWITCHES || this.switchRandom.chance(REPLICA_SWITCH_PROBABILITY)
+        if (hops) this.switchReplica(target, peer, hopsLeft - 1)
+      }
     })
   }
 
+  /** Repeats an unanswered event at another replica, unless the peer has sent another request meanwhile. */
+  private scheduleRetry(from: ReplicaEndpoint, peer: Peer, event: number, sentMs: number): void {
+    const { giveUpAfterMs } = this.history
+    if (giveUpAfterMs === Infinity) return
+    const retry = (): void => {
+      const others = this.healthyTargetsExcept(from)
+      const hasMovedOn = peer.waiting > 0 || peer.ackMs > sentMs || peer.unknownSentMs > sentMs
+      if (this.timer === undefined || !peer.outcomeUnknown || hasMovedOn || others.length === 0) return
+      this.sendAnnounce(this.switchRandom.pick(others), peer, event, 0, false, MAX_REPLICA_SWITCHES + 1)
+    }
+    setTimeout(retry, sentMs + giveUpAfterMs + TICK_MS - performance.now()).unref()
+  }
+
+  private healthyTargetsExcept(except: ReplicaEndpoint): ReplicaEndpoint[] {
+    return this.targets().filter(({ name, faultInjected }) => name !== except.name && !faultInjected)
+  }
+
   /**
-   * Possibly sends the peer's next event to another replica at once. That replica must order it after the
-   * acknowledged event, even if it has not applied that event yet.
+   * Sends the peer's next event to another replica at once. That replica must order it after the acknowledged
+   * event, even if it has not applied that event yet.
    */
   private switchReplica(from: ReplicaEndpoint, peer: Peer, hopsLeft: number): void {
     const { switchRandom } = this
-    if (
-      this.timer === undefined ||
-      peer.waiting > 0 ||
-      peer.outcomeUnknown ||
-      !switchRandom.chance(REPLICA_SWITCH_PROBABILITY)
-    )
-      return
-    const others = this.targets().filter(({ name, faultInjected }) => name !== from.name && !faultInjected)
+    if (this.timer === undefined || peer.waiting > 0 || peer.outcomeUnknown) return
+    const others = this.healthyTargetsExcept(from)
     if (others.length === 0) return
     const present = peer.sinceMs !== Infinity
     const leaves = present && (peer.seeder || switchRandom.chance(0.5))

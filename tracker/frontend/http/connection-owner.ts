@@ -2,6 +2,7 @@
 // shared limits. It is the same for HTTP/1.1 and HTTP/2.
 
 import type { Socket } from 'node:net'
+import type { StallDetector } from '../../threads/stall-detector.ts'
 import type { HttpTracker } from './announce/tracker.ts'
 import type { TrustedNetworks } from './common/address.ts'
 import type { HttpCounts } from './common/counters.ts'
@@ -27,6 +28,7 @@ export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
 
 export type ConnectionOwner = {
   readonly tracker: HttpTracker
+  readonly stallDetector: StallDetector
   readonly trustedProxyNetworks: TrustedNetworks
   readonly httpCounters: HttpCounts
   readonly workBudget: EventLoopWorkBudget

@@ -77,6 +77,8 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   private readingPaused = false
   /** Unprocessed input: pipelined requests or an incomplete one. */
   private unprocessedInput = ''
+  /** Time at which the oldest complete request in `unprocessedInput` arrived. */
+  private inputArrivedAtMs = 0
   /** Time at which the incomplete request started to arrive, or 0 if there is none. */
   private partialRequestStartedAtMs = 0
   private bufferedBytes = 0
@@ -115,10 +117,14 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
       return
     }
     const text = chunk.toString('latin1', 0, chunk.length)
-    if (this.responsePending || this.backpressured || this.waitingForTimeSlice) {
+    const now = monotonicMs()
+    const mustWait = this.responsePending || this.backpressured || this.waitingForTimeSlice
+    if (!mustWait || this.unprocessedInput === '')
+      this.inputArrivedAtMs = this.owner.stallDetector.arrivalTimeMs(now)
+    if (mustWait) {
       this.setUnprocessedInput(this.unprocessedInput + text)
       this.pauseReading()
-    } else this.processInput(this.unprocessedInput === '' ? text : this.unprocessedInput + text)
+    } else this.processInput(this.unprocessedInput === '' ? text : this.unprocessedInput + text, now)
   }
 
   private readonly onEnd = (): void => {
@@ -155,10 +161,9 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
    * Processes as many requests in `text` as this event loop iteration's work budget allows, and buffers the
    * rest.
    */
-  private processInput(text: string): void {
+  private processInput(text: string, now: number): void {
     const { owner, quota } = this
     const { tracker, fastPathParser, workBudget } = owner
-    const now = monotonicMs()
     this.lastActiveMs = now
     if (this.unprocessedInput !== '') this.setUnprocessedInput('')
     let units = MAX_CONNECTION_WORK_PER_ITERATION
@@ -203,6 +208,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
         client,
         this,
         now,
+        this.inputArrivedAtMs,
       )
       const response = this.responsePending
         ? ''
@@ -370,7 +376,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   private processBufferedInput(): void {
     if (this.responsePending || this.backpressured || this.waitingForTimeSlice || this.closing) return
     if (this.unprocessedInput === '') this.pauseResumeOrEndSocket()
-    else this.processInput(this.unprocessedInput)
+    else this.processInput(this.unprocessedInput, monotonicMs())
   }
 
   /**

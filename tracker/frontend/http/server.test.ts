@@ -260,6 +260,17 @@ test('omits the minimum interval when it is configured as 0', async (t) => {
   assert.equal((await scrape(setup.port, twentyBytesFilledWith(1))).minRequestIntervalSeconds, undefined)
 })
 
+test('responds with 503 to a rate-limited leave, and commits every leave that it acknowledges', async (t) => {
+  const setup = await setUp(t, { floodThreshold: 1 })
+  let acknowledged = 0
+  const path = `/announce?${testAnnounceQuery(1, { event: 'stopped' })}`
+  while ((await get(setup.port, path)).status === 200) {
+    acknowledged++
+    assert.equal(setup.frontEnd.counters().pending, acknowledged)
+  }
+  assert.equal(setup.frontEnd.counters().rateLimited, 1)
+})
+
 test('returns peers to a client with port 0 but does not store it', async (t) => {
   const setup = await setUp(t)
   await announce(setup, 1)

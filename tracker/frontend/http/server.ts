@@ -8,8 +8,9 @@ import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
+import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs, SharedReplicaState } from '../../threads/state.ts'
-import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
+import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
 import { type ClientAddress, parseAddress, TrustedNetworks } from './common/address.ts'
@@ -148,6 +149,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly trustedProxyNetworks: TrustedNetworks
   readonly fastPathParser = new FastPathParser()
   readonly workBudget = new EventLoopWorkBudget()
+  readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS)
   readonly listenerFailure: Promise<Error>
   readonly httpCounters = createHttpCounters()
   private readonly options: HttpOptions
@@ -193,6 +195,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       deniedNetworks: this.deniedNetworks,
       replicaStatus: this.replicaStatus,
       httpCounters: this.httpCounters,
+      stallDetector: this.stallDetector,
       randomSeed: (Math.random() * 2 ** 31) | 1,
     })
     const { tracker, httpCounters, trustedProxyNetworks, workBudget } = this
@@ -240,12 +243,14 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   async listen(): Promise<void> {
     await this.rpc.warmUp()
     await this.listeners.open((error) => this.reportListenerFailure(error))
+    this.stallDetector.tick(monotonicMs())
     this.timeoutCheckTimer = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>
       this.runTimeoutChecks(),
     )
   }
 
   private onConnection(socket: Socket): void {
+    this.stallDetector.noteQueuedInput()
     const remote = socket.remoteAddress
     const trusted = remote !== undefined && this.trustedProxyNetworks.has(remote)
     const client = remote === undefined ? null : parseAddress(remote)
@@ -469,6 +474,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   deferToNextIteration(task: Schedulable): void {
+    this.stallDetector.noteQueuedInput()
     this.deferredTasks.push(task)
   }
 
@@ -508,6 +514,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
 
   private runTimeoutChecks(): boolean {
     const now = monotonicMs()
+    this.stallDetector.tick(now)
     this.tracker.serveOrExpireWaitingRequests(now)
     if (this.tracker.announcesAwaitingCommit.hasUnpublishedChanges) this.scheduleIterationEnd()
     if (now - this.lastConnectionCheckMs >= 1000) this.closeTimedOutConnections(now)

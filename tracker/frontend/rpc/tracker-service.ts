@@ -2,7 +2,7 @@
 // follow the same rules as on the other transports. Swarm listings are authorized here and delegated to
 // another thread. Protocol handling is in service.ts.
 
-import { ConnectError, createContextKey, createContextValues, type HandlerContext } from '@connectrpc/connect'
+import { Code, ConnectError, createContextKey, createContextValues, type HandlerContext } from '@connectrpc/connect'
 import { KEY_HEADER, NONCE_HEADER, SIGNATURE_HEADER, TIME_HEADER } from '@skep/wire/crypto/signing.ts'
 import {
   type AnnounceRequest,
@@ -11,7 +11,7 @@ import {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { monotonicMs } from '../../threads/state.ts'
 import type { SignedRpcFields } from '../auth/presented-credential.ts'
-import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../http/announce/tracker.ts'
+import { ANNOUNCE_REQUEST, REQUEST_EXPIRED_MESSAGE, SCRAPE_REQUEST } from '../http/announce/tracker.ts'
 import { addressText, type ClientAddress } from '../http/common/address.ts'
 import type { RpcHandler } from '../http/common/messages.ts'
 import {
@@ -93,6 +93,8 @@ class TrackerService implements RpcHandler {
       })
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
+        if (options.tracker.countIfExpired(monotonicMs()))
+          throw new ConnectError(REQUEST_EXPIRED_MESSAGE, Code.Unavailable)
         return publisher.handle(
           request,
           values.get(CLIENT_ADDRESS_CONTEXT_KEY),

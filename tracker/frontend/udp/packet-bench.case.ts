@@ -1,8 +1,8 @@
 // Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
 // byte by byte. The caller decides whether each swarm change commits or fails.
 
+import type { ChangeAdmission } from '../../ratelimit/admission.ts'
 import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
-import type { RateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
@@ -48,8 +48,8 @@ export type PacketFixtureOptions = {
    * 32-bit words of proxy routing data saved per datagram (socket/slots.ts). It is 0 without a proxy port.
    */
   readonly routeWords?: number
-  /** The rate limiter. Null disables rate limiting. */
-  readonly rateLimiter?: RateLimiter | null
+  /** Null disables rate limiting. */
+  readonly admission?: ChangeAdmission | null
 }
 
 /** Creates a UDP packet handler without sockets that reads the swarm table in `buffers`. */
@@ -62,7 +62,7 @@ export function createPacketFixture(
     requestTimeoutMs = 3500,
     seed = 1,
     routeWords = 0,
-    rateLimiter = null,
+    admission = null,
   } = options
   const producer = options.changeRingBuffers ?? allocateFrontEndRings(1024, 1024)
   const store = new Store(buffers)
@@ -84,7 +84,7 @@ export function createPacketFixture(
     seed,
     maxResponseBytes,
     requestTimeoutMs,
-    rateLimiter,
+    admission,
   })
   packetHandler.beginBatch(0, 1800, 0, false)
   const boxes = { 4: new Inbox(4, 1), 6: new Inbox(6, 1) }

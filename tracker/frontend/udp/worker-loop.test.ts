@@ -25,7 +25,7 @@ import { allocateFrontEndRings } from '../../threads/producer.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
-import { ANNOUNCES, SWARM_READ_CONFLICTS } from './socket/counters.ts'
+import { ANNOUNCES, EXPIRED_REQUESTS, SWARM_READ_CONFLICTS } from './socket/counters.ts'
 import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
@@ -177,6 +177,38 @@ test('if the read lease expires while queued requests are handled, each gets one
   assert.equal(replica.processedChangeCount, 2)
 })
 
+test('after a freeze, drops all announces in the socket buffer but serves connects and later requests', () => {
+  const { replica, loop, arriving, clock, responses, exchange, counts } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
+  for (let n = 0; n < 3 * BATCH_SIZE; n++) arriving.push(startedAnnounce(id, 10 + n))
+  arriving.push(connectRequest(2))
+  clock[0] = 3501
+  while (arriving.length > 0) loop.runIteration()
+  assert.deepEqual(kindsAndTransactionIds(responses()), ['connect 2'])
+  exchange(startedAnnounce(id, 3))
+  replica.applyQueuedChanges()
+  assert.deepEqual([replica.processedChangeCount, counts[EXPIRED_REQUESTS]], [1, 3 * BATCH_SIZE])
+})
+
+test('the time in the socket buffer counts toward the wait for a leader', () => {
+  const { replica, replicaStatus, loop, clock, exchange } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
+  replicaStatus.setLeaseUntil(0)
+  clock[0] = 3000
+  exchange(startedAnnounce(id, 2))
+  replicaStatus.setLeaseUntil(Infinity)
+  clock[0] = 4000
+  loop.runIteration()
+  assert.equal(replica.applyQueuedChanges(), false)
+})
+
+test('keeps serving a socket that is never empty', () => {
+  const { clock, exchange } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
+  for (clock[0] = 0; clock[0] < 10_000; clock[0] += 10)
+    assert.equal(exchange(...Array(BATCH_SIZE).fill(scrapeRequest(id, 2))).length, BATCH_SIZE)
+})
+
 test('retries a re-announce while its swarm is being modified, and sends it through the Raft log after a timeout', () => {
   const { replica, loop, clock, responses, exchange, counts } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
@@ -317,8 +349,11 @@ test('a connection ID issued by a long-partitioned replica is still valid on tha
   for (let ms = 0; ms < 10 * CONNECTION_ID_WINDOW_MS; ms += 2000) replica.advanceClusterTime(2000)
   replicaStatus.setLeaseUntil(Infinity)
   clock[0] = 630_000
+  // Poll the empty socket, so that the jump of the clock does not look like a freeze.
+  exchange()
   assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id, 3))), ['scrape 3'])
   assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id + 1n, 4))), [])
   clock[0] = 600_000 + 2 * CONNECTION_ID_WINDOW_MS
+  exchange()
   assert.deepEqual(kindsAndTransactionIds(exchange(scrapeRequest(id, 5), scrapeRequest(old, 6))), [])
 })

@@ -1,7 +1,8 @@
 // One iteration of a UDP worker's loop. It responds to committed announces, turns received datagrams
 // into responses or pending changes, and then publishes all changes at once. worker.ts calls it until there
 // is nothing left to do and then sleeps. Without a lease only connect requests are served, and the lease is
-// checked again before each batch is sent. protocol/packet.ts handles the individual datagrams.
+// checked again before each batch is sent. Requests that have waited past their deadline are dropped.
+// protocol/packet.ts handles the individual datagrams.
 
 import { MAX_PREFETCH_BATCH } from '../../swarm/machine/prefetch.ts'
 import { APPLIED, type OutcomeRing } from '../../threads/outcome.ts'
@@ -15,12 +16,14 @@ import { isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
 import type { PacketHandler } from './protocol/packet.ts'
 import type { PendingCommits } from './protocol/pending.ts'
 import { looksLikeRequest, RequestQueue } from './protocol/request-queue.ts'
+import { ArrivalTimeEstimator } from './socket/arrival-time.ts'
 import {
   AWAITING_COMMIT_GAUGE,
   AWAITING_LEADER_GAUGE,
   DATAGRAMS_RECEIVED,
   DROPPED_LEADER_QUEUE_FULL,
   DROPPED_SEND_BUFFER_FULL,
+  EXPIRED_REQUESTS,
   LEADER_WAIT_TIMEOUTS,
   LSD_PEERS_REJECTED,
   MULTICAST_BEFORE_LEADERSHIP,
@@ -94,6 +97,7 @@ class SocketState {
    */
   readonly swarmBusyRetries: RequestQueue
   readonly heavySenderBacklog = new HeavySenderBacklog()
+  readonly arrivalTimes: ArrivalTimeEstimator
   /** True if the socket carries multicast requests. */
   readonly isMulticast: boolean
   /** Number of iterations for which the socket is skipped after it was empty. */
@@ -107,6 +111,7 @@ class SocketState {
   constructor(number: number, socket: UdpSocket, maxWaiting: number, isOnlySocket: boolean) {
     this.socketIndex = number
     this.socket = socket
+    this.arrivalTimes = new ArrivalTimeEstimator(socket)
     this.awaitingLease = new RequestQueue(socket.family, maxWaiting, socket.inbox.proxyRouteWords)
     this.swarmBusyRetries = new RequestQueue(
       socket.family,
@@ -252,8 +257,10 @@ export class WorkerLoop {
       socketState.iterationsLeftToSkip--
       return false
     }
-    const { socket, heavySenderBacklog } = socketState
+    const { socket, heavySenderBacklog, arrivalTimes } = socketState
     const received = socket.receive()
+    const more = received === socket.inbox.slotCount || socket.hasMoreQueued === true
+    arrivalTimes.recordReceive(this.nowMs, more)
     if (received === 0 && heavySenderBacklog.datagramCount === 0) {
       socketState.iterationsLeftToSkip = socketState.iterationsToSkipWhenEmpty
       return false
@@ -263,13 +270,29 @@ export class WorkerLoop {
     if (received > 0) counts[RECEIVED_BATCHES]!++
     this.datagramsInLastIteration += received
     this.options.coalescer.recordReceivedDatagrams(received)
-    const more = received === socket.inbox.slotCount || socket.hasMoreQueued === true
+    if (this.isPastDeadline(arrivalTimes.batchArrivedMs)) this.dropExpiredRequests(socket.inbox, received)
     const n =
       senderFilter?.filterBatch(socket.inbox, received, more, heavySenderBacklog, this.nowMs) ?? received
     if (socketState.isMulticast) this.receiveMulticast(socketState, n, serving)
     else if (serving) this.handleBatch(socketState, socket.inbox, 0, n)
     else this.handleWithoutLease(socketState, socket.inbox, n)
     return n >= MIN_BATCH_TO_KEEP_READING || heavySenderBacklog.datagramCount > 0
+  }
+
+  private isPastDeadline(arrivedMs: number): boolean {
+    return this.nowMs - arrivedMs > this.options.requestTimeoutMs
+  }
+
+  /**
+   * Marks the announces and scrapes among the first `n` datagrams as dropped. Their clients may have retried
+   * at another replica and moved on. Connects are kept, because a late response to one does no harm.
+   */
+  private dropExpiredRequests(inbox: Inbox, n: number): void {
+    for (let i = 0; i < n; i++) {
+      if (!looksLikeRequest(inbox, i) || looksLikeConnect(inbox, i)) continue
+      inbox.lengths[i * 16 + 14] = -1
+      this.options.counts[EXPIRED_REQUESTS]!++
+    }
   }
 
   private leaderSinceMs(): number {
@@ -298,10 +321,10 @@ export class WorkerLoop {
   }
 
   private handleMulticast(socketState: SocketState, inbox: Inbox, i: number, since: number): void {
-    const { counts, requestTimeoutMs, lsdPeerFilter } = this.options
+    const { counts, lsdPeerFilter } = this.options
     const arrivedMs = inbox.arrivedMs(i)
     if (arrivedMs < since) counts[MULTICAST_BEFORE_LEADERSHIP]!++
-    else if (this.nowMs - arrivedMs > requestTimeoutMs) counts[LEADER_WAIT_TIMEOUTS]!++
+    else if (this.isPastDeadline(arrivedMs)) counts[LEADER_WAIT_TIMEOUTS]!++
     else if (lsdPeerFilter?.isRejectedLsdDatagram(inbox, i) === true) counts[LSD_PEERS_REJECTED]!++
     else {
       const { outbox } = socketState.socket
@@ -378,8 +401,12 @@ export class WorkerLoop {
       const slot = swarmBusyRetries.slotOfNthOldest(0)
       const arrivedMs = swarmBusyRetries.oldestArrivalMs
       swarmBusyRetries.removeOldest(1)
+      if (this.isPastDeadline(arrivedMs)) {
+        this.options.counts[EXPIRED_REQUESTS]!++
+        continue
+      }
       if (!serving) {
-        this.queueUntilLease(socketState, swarmBusyRetries.queuedDatagrams, slot)
+        this.queueUntilLease(socketState, swarmBusyRetries.queuedDatagrams, slot, arrivedMs)
         continue
       }
       if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, socket.inbox)
@@ -413,10 +440,15 @@ export class WorkerLoop {
     this.sendOutboxAndCount(socketState.socket)
   }
 
-  private queueUntilLease(socketState: SocketState, inbox: Inbox, i: number): void {
+  private queueUntilLease(
+    socketState: SocketState,
+    inbox: Inbox,
+    i: number,
+    arrivedMs = socketState.arrivalTimes.batchArrivedMs,
+  ): void {
     const { counts } = this.options
     if (!looksLikeRequest(inbox, i)) return
-    const queued = socketState.awaitingLease.push(inbox, i, this.nowMs)
+    const queued = socketState.awaitingLease.push(inbox, i, arrivedMs)
     counts[queued ? WAITED_FOR_LEADER : DROPPED_LEADER_QUEUE_FULL]!++
     if (queued && looksLikeConnect(inbox, i)) socketState.mayHaveQueuedConnectRequests = true
   }
@@ -442,8 +474,8 @@ export class WorkerLoop {
   }
 
   private dropTimedOutRequests(socketState: SocketState): void {
-    const { counts, requestTimeoutMs } = this.options
-    while (this.nowMs - socketState.awaitingLease.oldestArrivalMs > requestTimeoutMs) {
+    const { counts } = this.options
+    while (this.isPastDeadline(socketState.awaitingLease.oldestArrivalMs)) {
       socketState.awaitingLease.removeOldest(1)
       counts[LEADER_WAIT_TIMEOUTS]!++
     }

@@ -4,6 +4,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
+import { createChangeAdmission } from '../../ratelimit/admission.ts'
 import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
@@ -56,7 +57,16 @@ function createWorkerLoop(
     const { unicastSocket, multicastSocket } = new ProxiedPort({ socket: proxied, ...parts })
     sockets.push(unicastSocket, multicastSocket)
   }
-  const senderFilter = new SenderFilter(counts, store, { ...limits, ...config })
+  const admission = createChangeAdmission({
+    store,
+    changesPerSecond: limits.floodChangesPerSecond,
+    maxPendingChanges: changeRing.slotCount,
+    seed: config.seed | 1,
+  })
+  const senderFilter = new SenderFilter(counts, store, {
+    ...config,
+    rateLimiter: admission?.rateLimiter ?? null,
+  })
   const pendingCommits = new PendingCommits(
     changeRing.slotCount,
     changeRing.tail,
@@ -75,7 +85,7 @@ function createWorkerLoop(
     seed: ~config.seed,
     maxResponseBytes: limits.maxResponseBytes,
     requestTimeoutMs: limits.requestTimeoutMs,
-    rateLimiter: senderFilter.rateLimiter,
+    admission,
   })
   return new WorkerLoop({
     sockets,

@@ -108,8 +108,8 @@ class FrontEnd implements WebFrontEnd {
       counts,
       maxMessageBytes: MAX_WEB_MESSAGE_BYTES,
       now: monotonicMs,
-      onMessage: (client, text, nowMs) => {
-        this.tracker.handleMessage(client, text, nowMs)
+      onMessage: (client, text, nowMs, arrivedAtMs) => {
+        this.tracker.handleMessage(client, text, nowMs, arrivedAtMs)
         this.scheduleChangeFlush()
       },
       onClientClosed: (client) => this.tracker.onClientClosed(client),

@@ -63,7 +63,7 @@ class Fixture {
       randomSeed: 5,
       localMember: { id: MEMBER_ID, incarnation: 1 },
       sendToReplica: (to, body) => this.relayedMessages.push({ to, body }),
-      floodChangesPerSecond: 1000,
+      floodChangesPerSecond: 100,
     })
   }
 
@@ -404,4 +404,31 @@ test('rate-limits a flood of peers from one address and serves other addresses',
     w.announce(new FakeClient(), 'f1', { event: 'stopped' }, '1'.padEnd(20, 'x'))[0]!['failure reason'],
     undefined,
   )
+})
+
+test('rejects a message past its deadline, and removes the peer of a late stopped announce', (t) => {
+  const w = new Fixture(t)
+  const client = new FakeClient()
+  w.announce(client, 'a', { left: 0 })
+  const sendLate = (event: string) => {
+    const message = { action: 'announce', info_hash: INFO_HASH, peer_id: 'a'.padEnd(20, '-'), left: 1, event }
+    w.tracker.handleMessage(client, JSON.stringify(message), w.nowMs, w.nowMs - 60_000)
+    w.advanceSeconds(1)
+    assert.match(String(client.takeReceived()[0]!['failure reason']), /in time/)
+  }
+  sendLate('started')
+  assert.deepEqual(w.swarmCounts, [1, 0])
+  sendLate('stopped')
+  assert.deepEqual(w.swarmCounts, [0, 0])
+})
+
+test('does not serve a message whose wait for a leader ended after its deadline', (t) => {
+  const w = new Fixture(t)
+  const client = new FakeClient()
+  w.replica.sharedState.setLeaseUntil(0)
+  w.announce(client, 'a')
+  w.replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
+  w.nowMs += 60_000
+  w.advanceSeconds(1)
+  assert.deepEqual([w.swarmCounts, w.counts.waitingTimedOut], [[0, 0], 1])
 })

@@ -12,6 +12,7 @@ import {
   scrapeReply,
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
+import { type ChangeAdmission, COMMIT_CHANGE, createChangeAdmission } from '../../ratelimit/admission.ts'
 import { memberOfOwnerBit, WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
 import {
   ANNOUNCE_DENIED,
@@ -33,7 +34,6 @@ import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
-import { SwarmChangeRateLimiter } from './change-limit.ts'
 import type { WebCounts } from './connection/counters.ts'
 import {
   type AnnouncedState,
@@ -48,6 +48,7 @@ import {
   COMMIT_TIMED_OUT,
   clusterVersionMessage,
   RATE_LIMITED_MESSAGE,
+  REQUEST_EXPIRED,
 } from './failure-messages.ts'
 import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
 import { WebPasskeys } from './passkeys.ts'
@@ -114,7 +115,7 @@ export class WebTracker {
   private readonly announcer: WebAnnouncer
   private readonly passkeys: WebPasskeys
   private readonly peerRefreshRing: WordRing
-  private readonly changeLimiter: SwarmChangeRateLimiter
+  private readonly admission: ChangeAdmission | null
   /** Scratch space for the change record of the peer that is being handled. */
   private readonly changeRecord = new Int32Array(WORDS_PER_CHANGE_RECORD)
   private readonly infoHashAndPeerIdBytes = Buffer.alloc(40)
@@ -134,18 +135,20 @@ export class WebTracker {
     this.passkeys = new WebPasskeys(options.store)
     this.pendingChanges = new PendingChanges<PendingPeerChange>(options.changeRingBuffers)
     this.peerRefreshRing = new WordRing(options.changeRingBuffers.peerRefreshRingBuffer)
-    this.changeLimiter = new SwarmChangeRateLimiter(
-      options.store,
-      options.floodChangesPerSecond ?? 0,
-      options.randomSeed,
-    )
+    this.admission = createChangeAdmission({
+      store: options.store,
+      changesPerSecond: options.floodChangesPerSecond ?? 0,
+      maxPendingChanges: this.pendingChanges.changeRing.slotCount,
+      seed: options.randomSeed,
+    })
   }
 
   get waitingRequestCount(): number {
     return this.requestsAwaitingLeader.length
   }
 
-  handleMessage(client: Client, text: string, nowMs: number): void {
+  /** Handles a message. It is rejected if `arrivedAtMs` is more than `requestTimeoutMs` ago. */
+  handleMessage(client: Client, text: string, nowMs: number, arrivedAtMs = nowMs): void {
     const { counts } = this.options
     this.nowMs = nowMs
     counts.messages++
@@ -158,24 +161,40 @@ export class WebTracker {
     if (request.kind === 'announce') counts.announces++
     else if (request.kind === 'scrape') counts.scrapes++
     else counts.answers++
-    this.handleRequest(client, request, nowMs)
+    this.handleRequest(client, request, nowMs, arrivedAtMs)
   }
 
-  private handleRequest(client: Client, request: WebRequest, nowMs: number): void {
+  private handleRequest(client: Client, request: WebRequest, nowMs: number, arrivedAtMs: number): void {
     const { replicaStatus, counts, maxAwaitingLeader } = this.options
     if (this.stopping || replicaStatus.state === STOPPING)
       this.sendFailure(client, request, 'tracker is stopping')
-    else if (replicaStatus.canServeReads(nowMs)) this.serveRequest(client, request, nowMs)
+    else if (nowMs - arrivedAtMs > this.options.requestTimeoutMs) {
+      counts.expired++
+      this.rejectUnservedRequest(client, request, REQUEST_EXPIRED)
+    } else if (replicaStatus.canServeReads(nowMs)) this.serveRequest(client, request, nowMs)
     else if (
       this.requestsAwaitingLeader.length >= maxAwaitingLeader ||
       !this.waitingOfferSizeBudget.tryReserve(offersOf(request))
     ) {
       counts.waitingFull++
-      this.sendFailure(client, request, 'tracker has no leader now')
+      this.rejectUnservedRequest(client, request, 'tracker has no leader now')
     } else {
       counts.waited++
-      this.requestsAwaitingLeader.push({ client, request, sinceMs: nowMs })
+      this.requestsAwaitingLeader.push({ client, request, sinceMs: arrivedAtMs })
     }
+  }
+
+  /**
+   * Sends a failure response. After a `stopped`, the peer is handled as if its socket had closed. It would
+   * otherwise be refreshed for as long as the socket stays open.
+   */
+  private rejectUnservedRequest(client: Client, request: WebRequest, reason: string): void {
+    const { registry } = this.options
+    if (request.kind === 'announce' && request.event === 'stopped') {
+      const peer = registry.get(request.infoHash + request.peerId)
+      if (peer !== undefined && registry.unregister(peer, client)) this.departedPeers.push(peer)
+    }
+    this.sendFailure(client, request, reason)
   }
 
   private serveRequest(client: Client, request: WebRequest, nowMs: number): void {
@@ -250,15 +269,7 @@ export class WebTracker {
       return
     }
     const changes = decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT
-    if (
-      changes &&
-      !this.changeLimiter.allowsSwarmChange(
-        client,
-        this.changeRecord,
-        this.pendingChanges.usedSlotCount,
-        nowMs,
-      )
-    ) {
+    if (changes && !this.isChangeAdmitted(client, nowMs)) {
       counts.refusedFlood++
       this.sendFailure(client, request, RATE_LIMITED_MESSAGE)
       return
@@ -270,6 +281,17 @@ export class WebTracker {
     }
     if (changes) this.queueChangeForCommit(client, key, false, offers, nowMs)
     else this.respondAndForwardOffers(client, key, offers)
+  }
+
+  /**
+   * True if the rate limit admits the current change record. A browser is never told that a change was stored
+   * when it was not, so a join that UDP would shed gets a failure response.
+   */
+  private isChangeAdmitted({ from: { v6, words } }: Client, nowMs: number): boolean {
+    const { admission } = this
+    if (admission === null) return true
+    admission.beginBatch(nowMs, this.pendingChanges.usedSlotCount)
+    return admission.decide(this.changeRecord, 0, words[0]!, words[1]!, v6) === COMMIT_CHANGE
   }
 
   private rejectDeniedTorrent(client: Client, request: Announce): void {
@@ -522,13 +544,8 @@ export class WebTracker {
   runPeriodicChecks(nowMs: number): void {
     this.nowMs = nowMs
     this.passkeys.reloadCredentials()
-    this.changeLimiter.updatePerAddressLimit()
+    this.admission?.reloadPeerLimit()
     const { replicaStatus, counts, requestTimeoutMs } = this.options
-    if (this.requestsAwaitingLeader.length > 0 && replicaStatus.canServeReads(nowMs))
-      for (const { client, request } of this.requestsAwaitingLeader.splice(0)) {
-        this.waitingOfferSizeBudget.release(offersOf(request))
-        if (!client.isClosed) this.serveRequest(client, request, nowMs)
-      }
     while (
       this.requestsAwaitingLeader[0] !== undefined &&
       nowMs - this.requestsAwaitingLeader[0].sinceMs > requestTimeoutMs
@@ -536,8 +553,13 @@ export class WebTracker {
       const { client, request } = this.requestsAwaitingLeader.shift()!
       this.waitingOfferSizeBudget.release(offersOf(request))
       counts.waitingTimedOut++
-      this.sendFailure(client, request, 'tracker has no leader now')
+      this.rejectUnservedRequest(client, request, 'tracker has no leader now')
     }
+    if (this.requestsAwaitingLeader.length > 0 && replicaStatus.canServeReads(nowMs))
+      for (const { client, request, sinceMs } of this.requestsAwaitingLeader.splice(0)) {
+        this.waitingOfferSizeBudget.release(offersOf(request))
+        if (!client.isClosed) this.handleRequest(client, request, nowMs, sinceMs)
+      }
     this.pendingChanges.abandonTimedOutChanges(nowMs, requestTimeoutMs, (change) => {
       const { client, infoHashAndPeerId } = change
       this.waitingOfferSizeBudget.release(change.offers)

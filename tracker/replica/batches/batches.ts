@@ -23,8 +23,8 @@ export type InFlightBatch<T> = {
   /** Start of the batch's timeout, in milliseconds on this member's clock. */
   readonly timeoutStartMs: number
   /**
-   * True once the batch has timed out and clients were told that its outcome is unknown. It is still resent
-   * until it is applied or rejected.
+   * True once the batch has timed out and clients were told that its outcome is unknown. Its number is
+   * still resent until it is applied or rejected.
    */
   hasTimedOut: boolean
 }

@@ -24,6 +24,8 @@ export interface ChangeFeed<T> {
    * Builds this member's batch `number` from as many waiting changes as fit. Returns null if there are none.
    */
   buildNextBatch(number: number, nowMs: number): FeedBatch<T> | null
+  /** Encodes this member's batch `number` without any changes. It replaces a batch that has timed out. */
+  encodeEmptyBatch(number: number): Uint8Array
   /**
    * Reports the outcome of a batch that the state machine did not apply here: `applied` if a received
    * snapshot contained it, `refused` if the leader rejected it, and `unknown` after a timeout. A batch can

@@ -1,7 +1,7 @@
 // Creates this member's batches, forwards them to the leader, resends them and resolves them. A leader's own
 // batches are tracked here too. Each is reported as applied, rejected, or unknown after `--request-timeout`.
-// An unknown batch is still resent to each new leader until it is resolved, because later batches can only be
-// applied after it.
+// An unknown batch is still resent until it is resolved, because later batches can only be applied after it.
+// It is resent without its changes, which could undo what their clients have since announced elsewhere.
 
 import { InFlightBatches, isLaterBatchNumber, nextBatchNumber, packEpochAndNumber } from './batches.ts'
 import type { ChangeFeed } from './feed.ts'
@@ -20,7 +20,7 @@ const MAX_OWN_UNAPPLIED_BATCHES = 64
 /** Retry delay after the transport did not accept a batch. */
 const SEND_RETRY_DELAY_MS = 10
 
-export type OwnBatch<T> = { readonly encodedBatch: Uint8Array; readonly content: T }
+export type OwnBatch<T> = { encodedBatch: Uint8Array; readonly content: T }
 
 export type BatchForwarderOptions<T> = {
   readonly memberId: number
@@ -31,6 +31,8 @@ export type BatchForwarderOptions<T> = {
   readonly sendBatch: (leaderId: number, wireNumber: number, section: Uint8Array) => boolean
   /** A batch that was neither applied nor rejected is resent to the same leader after this long. */
   readonly resendAfterMs: number
+  /** A change is not sent or proposed once it has waited for this long. */
+  readonly requestTimeoutMs: number
   /**
    * Called if the log contains a batch with this member's ID that neither this process nor an earlier one
    * created. Another process must be running from a copy of the data directory.
@@ -83,21 +85,20 @@ export class BatchForwarder<T> {
   createBatch(nowMs: number): { number: number; encodedBatch: Uint8Array } | null {
     const { inFlightBatches } = this
     if (!inFlightBatches.canAddBatch()) return null
+    this.timeOutChanges(nowMs)
     const feedBatch = this.options.feed.buildNextBatch(inFlightBatches.nextBatchNumber, nowMs)
     if (feedBatch === null) return null
     // Copy the encoded batch, because it may have to be resent to another leader.
-    const encodedBatch = Uint8Array.from(feedBatch.encodedBatch)
-    return {
-      encodedBatch,
-      number: inFlightBatches.add(
-        { encodedBatch, content: feedBatch.content },
-        Math.min(feedBatch.oldestChangeAtMs, nowMs),
-      ),
-    }
+    const batch = { encodedBatch: Uint8Array.from(feedBatch.encodedBatch), content: feedBatch.content }
+    const number = inFlightBatches.add(batch, Math.min(feedBatch.oldestChangeAtMs, nowMs))
+    // A front end that has just resumed from a freeze can publish an expired change after the check above.
+    if (feedBatch.oldestChangeAtMs < nowMs - this.options.requestTimeoutMs) this.timeOutChanges(nowMs)
+    return { number, encodedBatch: batch.encodedBatch }
   }
 
-  /** Returns this member's unapplied batches, in order. */
-  unresolvedBatches(): { number: number; encodedBatch: Uint8Array }[] {
+  /** Returns this member's unapplied batches, in order. Those that have timed out are empty. */
+  unresolvedBatches(nowMs: number): { number: number; encodedBatch: Uint8Array }[] {
+    this.timeOutChanges(nowMs)
     const last = this.options.feed.lastAppliedBatch(this.options.memberId)
     this.reportBatchIfFromOtherProcess(last.incarnation, last.number)
     return this.inFlightBatches
@@ -119,7 +120,7 @@ export class BatchForwarder<T> {
     )
       this.scheduleResendOfAllBatches()
     if (this.hasUnsentBatch && inFlightBatches.inFlightCount > 0)
-      for (const b of this.unresolvedBatches())
+      for (const b of this.unresolvedBatches(nowMs))
         if (this.lastSentBatchNumber === null || isLaterBatchNumber(b.number, this.lastSentBatchNumber)) {
           if (!this.sendBatch(b.number, b.encodedBatch, nowMs)) return
           this.resentBatchCount++
@@ -234,11 +235,17 @@ export class BatchForwarder<T> {
     this.options.feed.notifyFrontEndsOfOutcomes()
   }
 
-  /** Times out the changes that arrived before `beforeMs` and reports their outcome as unknown. */
-  timeOutChangesBefore(beforeMs: number): void {
+  /** Discards the changes that have waited for `requestTimeoutMs`, and reports their outcome as unknown. */
+  timeOutChanges(nowMs: number): void {
+    const { feed, requestTimeoutMs } = this.options
+    const beforeMs = nowMs - requestTimeoutMs
     const timedOut = this.inFlightBatches.markBatchesTimedOut(beforeMs)
-    for (const b of timedOut) this.options.feed.reportOutcome(b.content.content, 'unknown')
-    const dropped = this.options.feed.dropUnbatchedChanges(beforeMs)
-    if (timedOut.length > 0 || dropped > 0) this.options.feed.notifyFrontEndsOfOutcomes()
+    for (const { number, content: batch } of timedOut) {
+      feed.reportOutcome(batch.content, 'unknown')
+      // With `--consistency relaxed` the changes were already acknowledged, so they must not be discarded.
+      if (!feed.acknowledgesBeforeCommit) batch.encodedBatch = feed.encodeEmptyBatch(number)
+    }
+    const dropped = feed.dropUnbatchedChanges(beforeMs)
+    if (timedOut.length > 0 || dropped > 0) feed.notifyFrontEndsOfOutcomes()
   }
 }

@@ -20,6 +20,7 @@ test('batches of a removed member are not appended after its removal', () => {
     linger,
     sendBatch: () => true,
     resendAfterMs: 1000,
+    requestTimeoutMs: 3500,
     onOwnIdUsedByOtherProcess,
   })
   const leading = new LeaderBatcher({
@@ -60,6 +61,7 @@ test('a follower piggybacks a batch on its append acknowledgement, unless the pe
     feed,
     linger: { lingerMs: 2 },
     resendAfterMs: 1000,
+    requestTimeoutMs: 3500,
     onOwnIdUsedByOtherProcess: () => {},
     sendBatch: () => ++sent > 0,
   })

@@ -91,7 +91,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     this.isBootstrapEntryProposed = false
     this.proposalRetryAtMs = Number.NEGATIVE_INFINITY
     // Queue the batches that this member created before it became leader and that are not applied yet.
-    for (const { number, encodedBatch } of forwarder.unresolvedBatches())
+    for (const { number, encodedBatch } of forwarder.unresolvedBatches(nowMs))
       this.enqueueOwnBatch(number, encodedBatch)
     for (const { term, section } of this.batchesAwaitingLeadership.splice(0)) this.handleBatch(term, section)
     this.options.onLeadershipChange(true, nowMs)

@@ -15,7 +15,7 @@ import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ChangeRing } from '../../threads/ring.ts'
-import { allocateSharedStateBuffer, SharedReplicaState } from '../../threads/state.ts'
+import { allocateSharedStateBuffer, monotonicMs, SharedReplicaState } from '../../threads/state.ts'
 import type { ReplicaOptions } from './common/messages.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
 
@@ -43,7 +43,7 @@ export class FakeFrontEnd {
       w[at + 1] = 0x08000001 + ((first + i) << 8) // a public IPv4 address, in host byte order
       w.fill(hash, at + CHANGE_INFO_HASH_OFFSET, at + CHANGE_INFO_HASH_OFFSET + 5)
       w[at + CHANGE_IDENTITY_TAG_OFFSET] = first + i + 1
-      this.changeRing.tail++
+      this.changeRing.append(monotonicMs())
     }
     this.changeRing.publishToConsumer()
     this.control.wakeReplicaThread()

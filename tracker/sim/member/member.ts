@@ -36,6 +36,7 @@ import {
   MAX_MISSED_KEEPALIVES,
   type NodeEnvironment,
   nodeNumberOfAddress,
+  REQUEST_TIMEOUT_MS,
   type SimulatedMemberProcess,
 } from '../host.ts'
 import { runUpgradeRestoreAndPasskeyTasks } from '../restores.ts'
@@ -47,7 +48,6 @@ import {
 import { SimulatedNetwork } from './member-network.ts'
 import { stateMachineWithObserver } from './observed-machine.ts'
 
-const COMMIT_TIMEOUT_MS = 3500
 const BATCH_LINGER_MS = 2
 /** How long a graceful stop waits for work in progress. */
 const GRACEFUL_STOP_TIMEOUT_MS = 3000
@@ -325,7 +325,8 @@ class SimulatedMember implements SimulatedMemberProcess {
         keepaliveMs: KEEPALIVE_INTERVAL_MS,
         maxMissedKeepalives: MAX_MISSED_KEEPALIVES,
         lingerMs: BATCH_LINGER_MS,
-        requestTimeoutMs: COMMIT_TIMEOUT_MS,
+        requestTimeoutMs:
+          environment.injectedBug === 'resends-expired-changes' ? Infinity : REQUEST_TIMEOUT_MS,
         allowUnsyncedWrites: false,
         snapshotThresholdLogBytes: environment.snapshotLogBytes,
         transfersToHighestPriority: environment.preferHighest,

@@ -67,6 +67,8 @@ const MAX_MEMBER_LOSS_DETECTION_MS = 4000
  * timeout.
  */
 const ISOLATION_TO_REPLACE_LEADER_MS = 2400
+/** A long freeze outlasts the request timeout, so clients give up and continue at other members. */
+const LONG_FREEZE_RANGE_MS = [4000, 9000] as const
 /**
  * Duration of the `doubleElection` fault: long enough for two elections, and for the wait between them during
  * which restarted members do not vote.
@@ -165,9 +167,12 @@ export class FaultInjector {
     this.activeFaultCount++
     // Isolate the leader long enough for another to be elected while it still considers itself the leader.
     const leaderReplaced = kind === 'isolateLeader' && this.random.chance(0.5)
-    const durationMs = leaderReplaced
-      ? ISOLATION_TO_REPLACE_LEADER_MS + this.random.below(ISOLATION_TO_REPLACE_LEADER_MS)
-      : this.randomFaultDurationMs()
+    const isLongFreeze = kind === 'pause' && this.random.chance(0.5)
+    const durationMs = isLongFreeze
+      ? this.random.between(...LONG_FREEZE_RANGE_MS)
+      : leaderReplaced
+        ? ISOLATION_TO_REPLACE_LEADER_MS + this.random.below(ISOLATION_TO_REPLACE_LEADER_MS)
+        : this.randomFaultDurationMs()
     // The `doubleElection` and `earlyVote` faults have two phases, so they must last until the second.
     const ms =
       kind === 'doubleElection'

@@ -25,9 +25,13 @@ import {
 } from '../workload.ts'
 import { healAndAwaitRecovery, runUntil, sharedRaftCoreWithRandom } from './run.ts'
 
+/** The IPv4 address of the 500 legitimate peers, as a 32-bit word. */
+const SHARED_ADDRESS = 0x01010132
+
 /** For each kind of flood, a function that returns the n-th announce's IPv4 source as a 32-bit word. */
 export const FLOOD_ADDRESS_GENERATORS = {
   'one address': () => 0x01010128,
+  'the address of the 500 legitimate peers': () => SHARED_ADDRESS,
   'one network': (n: number) => 0x00010129 | ((1 + (n % 254)) << 24),
   'everywhere, at one torrent': (n: number) => 0x2a | (n << 8),
 } as const
@@ -197,7 +201,7 @@ export const simulateFlood = async (
 
   const neighbors = new MultiPeerClient(cluster, 1001, false)
   const peers = Array.from({ length: PEERS_BEHIND_ONE_ADDRESS }, (_, i) => ({
-    address: 0x01010132,
+    address: SHARED_ADDRESS,
     port: 1000 + i,
     peerId: random.bytes(20),
     left: 1000n,

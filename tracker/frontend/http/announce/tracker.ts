@@ -5,10 +5,12 @@
 
 import { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
 import {
-  createRateLimiter,
-  RATE_LIMITED_REANNOUNCE_SECONDS,
-  type RateLimiter,
-} from '../../../ratelimit/rate-limiter.ts'
+  type ChangeAdmission,
+  COMMIT_CHANGE,
+  createChangeAdmission,
+  REJECT_CHANGE,
+  SHED_REANNOUNCE_SECONDS,
+} from '../../../ratelimit/admission.ts'
 import {
   ACTION_RATE_LIMITED,
   ACTION_SERVED,
@@ -16,7 +18,6 @@ import {
   TopTalkersSampler,
 } from '../../../ratelimit/top-talkers.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
-import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
 import {
   ANNOUNCE_DENIED,
   ANNOUNCE_NEEDS_COMMIT,
@@ -30,6 +31,7 @@ import {
   PRIVATE_ADDRESS,
   PUBLIC_ADDRESS,
 } from '../../../swarm/table/address.ts'
+import { CHANGE_KIND_MASK, KIND_REMOVE_PEER } from '../../../swarm/table/change.ts'
 import type { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import type { Store } from '../../../swarm/table/store.ts'
@@ -37,6 +39,7 @@ import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
 import { PendingChanges } from '../../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
+import type { StallDetector } from '../../../threads/stall-detector.ts'
 import { type SharedReplicaState, STOPPING } from '../../../threads/state.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
@@ -72,6 +75,8 @@ const UNAVAILABLE_RETRY_SECONDS = 60
 const NO_FORWARDED_ADDRESS_MESSAGE =
   'the proxy in front of this tracker did not send the client address (X-Forwarded-For)'
 
+export const REQUEST_EXPIRED_MESSAGE = 'tracker did not read this request in time, try again'
+
 export const ANNOUNCE_REQUEST = 0
 export const SCRAPE_REQUEST = 1
 
@@ -93,6 +98,7 @@ export type HttpTrackerOptions = {
   readonly replicaStatus: SharedReplicaState
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly httpCounters: HttpCounts
+  readonly stallDetector: StallDetector
   /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
   readonly requestTimeoutMs: number
   /** Maximum number of requests that wait for a leader. */
@@ -112,7 +118,7 @@ type RequestAwaitingLeader = {
   readonly announceQuery: string
   readonly client: ClientAddress | null
   readonly responder: ResponseRecipient
-  readonly queuedAtMs: number
+  readonly arrivedAtMs: number
 }
 
 export class HttpTracker {
@@ -124,7 +130,7 @@ export class HttpTracker {
   private readonly announcer: Announcer
   private readonly authenticator: Authenticator
   private readonly peerExpiryRefreshRing: WordRing
-  private readonly rateLimiter: RateLimiter | null
+  private readonly admission: ChangeAdmission | null
   private readonly topTalkers: TopTalkersSampler | null
   readonly announcesAwaitingCommit: PendingChanges<AnnounceAwaitingCommit>
   private readonly announceQuery = new AnnounceQuery()
@@ -161,7 +167,12 @@ export class HttpTracker {
     this.lonelyPeers = new LonelyPeerIntervals(options.replicaStatus, options.randomSeed)
     this.deniedNetworks = options.deniedNetworks
     this.topTalkers = options.topTalkers === undefined ? null : new TopTalkersSampler(options.topTalkers)
-    this.rateLimiter = createRateLimiter(options.floodThreshold ?? 0, options.randomSeed)
+    this.admission = createChangeAdmission({
+      store: options.store,
+      changesPerSecond: options.floodThreshold ?? 0,
+      maxPendingChanges: this.announcesAwaitingCommit.changeRing.slotCount,
+      seed: options.randomSeed,
+    })
     this.settings = options.store.settings
   }
 
@@ -173,7 +184,8 @@ export class HttpTracker {
   /**
    * Handles one request, whose query is text[from..end). Returns true if the response is ready in
    * `lastResponseStatus` and `lastResponseBody`, and false if `responder` will get it later. The client
-   * address is null if a trusted proxy did not report it.
+   * address is null if a trusted proxy did not report it. A request is rejected if `arrivedAtMs` is more than
+   * `requestTimeoutMs` ago, because its client may have retried at another replica and moved on.
    */
   tryRespondNow(
     announceOrScrape: number,
@@ -183,6 +195,7 @@ export class HttpTracker {
     client: ClientAddress | null,
     responder: ResponseRecipient,
     nowMs: number,
+    arrivedAtMs = this.options.stallDetector.arrivalTimeMs(nowMs),
   ): boolean {
     const { replicaStatus, httpCounters } = this.options
     this.currentRequestCodec = responder.codec
@@ -190,6 +203,7 @@ export class HttpTracker {
     else httpCounters.scrapes++
     if (this.stopping || replicaStatus.state === STOPPING)
       return this.respondUnavailable('tracker is stopping')
+    if (this.countIfExpired(nowMs, arrivedAtMs)) return this.respondUnavailable(REQUEST_EXPIRED_MESSAGE)
     if (replicaStatus.canServeReads(nowMs))
       return announceOrScrape === ANNOUNCE_REQUEST
         ? this.tryRespondToAnnounce(text, from, end, client, responder, nowMs)
@@ -204,9 +218,16 @@ export class HttpTracker {
       announceQuery: text.slice(from, end),
       client,
       responder,
-      queuedAtMs: nowMs,
+      arrivedAtMs,
     })
     return false
+  }
+
+  /** True if a request is past its deadline. It is then counted, and the caller must reject it. */
+  countIfExpired(nowMs: number, arrivedAtMs = this.options.stallDetector.arrivalTimeMs(nowMs)): boolean {
+    const isExpired = nowMs - arrivedAtMs > this.options.requestTimeoutMs
+    if (isExpired) this.options.httpCounters.expired++
+    return isExpired
   }
 
   private tryRespondToAnnounce(
@@ -265,23 +286,44 @@ export class HttpTracker {
       options.httpCounters.refusedAccess++
       return this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
     }
-    if (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) {
-      // Clients with port 0 and rate-limited clients are not stored, but still get peers.
-      if (query.port === 0) options.httpCounters.portZero++
-      else if (this.rateLimitAllowsSwarmChange(peer, nowMs))
-        return this.queueAnnounceForCommit(peer, responder, numwant, nowMs)
-      if (!announcer.buildResponse(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles))
-        return this.respondUnavailable('tracker is busy')
-    }
+    if (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT)
+      return this.commitOrShedChange(peer, responder, numwant, nowMs)
     if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerExpiryRefresh(announcer.encodedPeerRefresh)
-    // A rate-limited client gets a short interval, so that it retries soon.
-    const rateLimited =
-      (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT) && query.port !== 0
+    this.respondToAnnounce(peer, query.compact, !query.noPeerId, this.intervalFor(record, 0))
+    return true
+  }
+
+  /** Handles the current announce, which changes its swarm. Returns true if its response is ready. */
+  private commitOrShedChange(
+    client: ClientAddress,
+    responder: ResponseRecipient,
+    numwant: number,
+    nowMs: number,
+  ): boolean {
+    const { announceQuery: query, announceEncodedForRaftLog: record, admission, announcer } = this
+    const { httpCounters } = this.options
+    // A client with port 0 is not stored, but may leave from the port that it announced earlier.
+    const isStorable = query.port !== 0 || (record[0]! & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+    if (isStorable) {
+      admission?.beginBatch(nowMs, this.announcesAwaitingCommit.usedSlotCount)
+      const verdict =
+        admission?.decide(record, 0, client.words[0]!, client.words[1]!, client.v6) ?? COMMIT_CHANGE
+      if (verdict === COMMIT_CHANGE) return this.queueAnnounceForCommit(client, responder, numwant, nowMs)
+      if (verdict === REJECT_CHANGE) {
+        httpCounters.rateLimited++
+        return this.respondUnavailable('too many announces, try again')
+      }
+      httpCounters.notStored++
+    } else httpCounters.portZero++
+    const handles = query.compact ? null : this.responsePeerTableHandles
+    const peers = this.responsePeersUint16View
+    if (!announcer.buildResponse(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles))
+      return this.respondUnavailable('tracker is busy')
     this.respondToAnnounce(
-      peer,
+      client,
       query.compact,
       !query.noPeerId,
-      rateLimited ? RATE_LIMITED_REANNOUNCE_SECONDS : this.intervalFor(record, 0),
+      isStorable ? SHED_REANNOUNCE_SECONDS : Infinity,
     )
     return true
   }
@@ -289,17 +331,9 @@ export class HttpTracker {
   private actionForTopTalkerStats({ v6, words }: ClientAddress, denied: boolean): number {
     return denied
       ? DENIED_NETWORK
-      : this.rateLimiter?.isAddressLimited(words[0]!, words[1]!, v6) === true
+      : this.admission?.rateLimiter.isAddressLimited(words[0]!, words[1]!, v6) === true
         ? ACTION_RATE_LIMITED
         : ACTION_SERVED
-  }
-
-  private rateLimitAllowsSwarmChange({ v6, words }: ClientAddress, nowMs: number): boolean {
-    this.rateLimiter?.recalculateLimitIfDue(nowMs, this.announcesAwaitingCommit.usedSlotCount)
-    if (this.rateLimiter?.admit(words[0]!, words[1]!, v6, this.announceQuery.infoHashWords[1]!, 1) !== false)
-      return true
-    this.options.httpCounters.notStored++
-    return false
   }
 
   /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
@@ -575,15 +609,14 @@ export class HttpTracker {
     this.settings = this.options.store.settings
     this.authenticator.refreshClock()
     this.topTalkers?.halveCountsIfDue(nowMs)
-    if (this.rateLimiter !== null)
-      this.rateLimiter.maxPeerChangesPerAddress = maxPeersPerAddress(this.options.store)
+    this.admission?.reloadPeerLimit()
     if (
       this.requestsAwaitingLeader.length > 0 &&
       (this.stopping || replicaStatus.state === STOPPING || replicaStatus.canServeReads(nowMs))
     ) {
       const waiting = this.requestsAwaitingLeader
       this.requestsAwaitingLeader = []
-      for (const { announceOrScrape, announceQuery, client, responder } of waiting) {
+      for (const { announceOrScrape, announceQuery, client, responder, arrivedAtMs } of waiting) {
         if (responder.disconnected) httpCounters.clientDisconnected++
         else {
           if (announceOrScrape === ANNOUNCE_REQUEST) httpCounters.announces--
@@ -597,6 +630,7 @@ export class HttpTracker {
               client,
               responder,
               nowMs,
+              arrivedAtMs,
             )
           )
             responder.respond(this.lastResponseStatus, this.lastResponseBody)
@@ -606,7 +640,7 @@ export class HttpTracker {
     let expired = 0
     while (
       expired < this.requestsAwaitingLeader.length &&
-      nowMs - this.requestsAwaitingLeader[expired]!.queuedAtMs > requestTimeoutMs
+      nowMs - this.requestsAwaitingLeader[expired]!.arrivedAtMs > requestTimeoutMs
     )
       expired++
     for (const { responder } of this.requestsAwaitingLeader.splice(0, expired)) {

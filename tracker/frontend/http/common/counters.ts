@@ -33,7 +33,8 @@ export const HTTP_COUNTER_HELP = {
   refusedQuery: 'Requests rejected for a malformed query',
   refusedAddress: 'Announces rejected because their address is not allowed as a peer',
   refusedForwarded: 'Announces rejected because a trusted proxy sent no client address',
-  notStored: 'Rate-limited announces, which got a response but were not stored',
+  notStored: 'Rate-limited anonymous joins, which got peers and a short interval but were not stored',
+  rateLimited: 'Rate-limited leaves, completions and announces with a passkey, which got a 503',
   portZero: 'Announces with port 0, which got a response but were not stored',
   privateAnnounces: 'Announces from private, loopback or unroutable addresses',
   refusedAccess: 'Announces rejected by the allow list or deny list',
@@ -46,6 +47,7 @@ export const HTTP_COUNTER_HELP = {
   waited: 'Requests that waited for a leader',
   waitingFull: 'Requests rejected because too many were waiting for a leader',
   waitingTimedOut: 'Requests that timed out waiting for a leader',
+  expired: 'Requests rejected because they may have waited in a buffer for longer than --request-timeout',
   clientDisconnected: 'Clients that disconnected before their response',
   refreshesDropped: 'Peer expiry extensions dropped because their queue was full; the next announce retries',
 } as const

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
+import { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import { createTopTalkersBuffer } from '../../../ratelimit/top-talkers.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../../swarm/table/layout.ts'
 import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
@@ -27,7 +28,7 @@ function setUp(family: 4 | 6, floodChangesPerSecond = 1000) {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))
   const counts = counterArrayOver(createCounterBuffer())
   const senderFilter = new SenderFilter(counts, store, {
-    floodChangesPerSecond,
+    rateLimiter: floodChangesPerSecond === 0 ? null : new RateLimiter(floodChangesPerSecond, 7),
     seed: 7,
     topTalkers: createTopTalkersBuffer(),
   })

@@ -3,7 +3,7 @@
 // Reading a datagram costs a fifth of responding to it, so this keeps the shared kernel queue short. While no
 // network is denied and nothing queues, datagrams are only sampled.
 
-import { createRateLimiter, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
+import type { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import { SenderCounters } from '../../../ratelimit/senders.ts'
 import {
   ACTION_DENIED,
@@ -60,19 +60,14 @@ const IPV4_MAPPED_MARKER_WORD = -65536
 const datagramCostOf = (bytes: number): number => 1 + (bytes >> 8)
 
 export type SenderFilterOptions = {
-  /**
-   * Swarm-changing announces per second above which the busiest senders are rate-limited. 0 disables that.
-   */
-  readonly floodChangesPerSecond: number
+  /** The worker's rate limiter. Null disables the deferral of heavy senders. */
+  readonly rateLimiter: RateLimiter | null
   readonly seed: number
   readonly topTalkers: SharedArrayBuffer
 }
 
 export class SenderFilter {
-  /**
-   * Limits announces that change a swarm. Null disables both that limit and the deferral of heavy senders.
-   */
-  readonly rateLimiter: RateLimiter | null
+  private readonly rateLimiter: RateLimiter | null
   private readonly topTalkers: TopTalkersSampler
   private readonly requestCountsBySender: SenderCounters
   private readonly deniedNetworks: DeniedNetworks
@@ -82,14 +77,10 @@ export class SenderFilter {
   private senderAddressWord1 = 0
   private topTalkerSampleCounter = 0
 
-  constructor(
-    counts: UdpCounterArray,
-    store: Store,
-    { floodChangesPerSecond, seed, topTalkers }: SenderFilterOptions,
-  ) {
+  constructor(counts: UdpCounterArray, store: Store, { rateLimiter, seed, topTalkers }: SenderFilterOptions) {
     this.counts = counts
     this.deniedNetworks = new DeniedNetworks(store)
-    this.rateLimiter = createRateLimiter(floodChangesPerSecond, seed | 1)
+    this.rateLimiter = rateLimiter
     this.requestCountsBySender = new SenderCounters(~seed | 1, REQUEST_COUNT_HALF_LIFE_MS)
     this.topTalkers = new TopTalkersSampler(topTalkers)
   }

@@ -11,7 +11,7 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
+import { ChangeAdmission } from '../../../ratelimit/admission.ts'
 import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
@@ -35,13 +35,21 @@ function setUpTracker(
     maxResponseBytes?: number
     pendingCount?: number
     storesPeerDetails?: boolean
-    rateLimiter?: RateLimiter
+    isOverloaded?: boolean
   } = {},
 ) {
   const replica = new LocalReplica(16 << 20, settings, options.storesPeerDetails)
   const changeRingBuffers = allocateFrontEndRings(options.pendingCount ?? 256, 256)
   replica.attachWorkerRings(changeRingBuffers)
+  const admission = new ChangeAdmission({
+    store: replica.store,
+    changesPerSecond: 1,
+    maxPendingChanges: 256,
+    seed: 1,
+  })
+  admission.rateLimiter.admitAddress = () => false
   const bench = createPacketFixture(replica.storeBuffers, {
+    admission: options.isOverloaded === true ? admission : null,
     changeRingBuffers,
     requestTimeoutMs: 3500,
     ...options,
@@ -120,7 +128,7 @@ test('returns peers to a client with port 0 but does not store it', () => {
   assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hashFromNumber(2) }), [])
   assert.equal(exchange('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
   assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
-  assert.equal(counterValue(bench, 'pending'), 1)
+  assert.equal(counterValue(bench, 'pending'), 2, 'the join with a port, and the leave')
 })
 
 test('treats unknown events and `paused` as regular announces', () => {
@@ -241,9 +249,15 @@ test('returns a random announce interval between 90 and 100 % of the configured 
   assert.ok(seen.size > 80, `${seen.size} distinct intervals`)
 })
 
-test('gives rate-limited clients a short, jittered interval', () => {
-  const rateLimiter = Object.assign(new RateLimiter(1, 1), { admit: () => false })
-  const { bench, bytes, decode } = setUpTracker({}, { rateLimiter })
+test('does not respond to a rate-limited leave or completion', () => {
+  const { bench, bytes } = setUpTracker({}, { isOverloaded: true })
+  for (const fields of [{ event: 1 }, { event: 3 }, { event: 3, port: 0 }])
+    assert.equal(bench.handle(bytes('5.6.7.8', fields), addressBytes('5.6.7.8'), 1), null)
+  assert.deepEqual([counterValue(bench, 'rateLimited'), bench.pendingCount], [3, 0])
+})
+
+test('gives a rate-limited join a short, jittered interval', () => {
+  const { bench, bytes, decode } = setUpTracker({}, { isOverloaded: true })
   const seen = new Set<number>()
   for (let port = 1; port <= 200; port++) {
     const response = decode('5.6.7.8', bench.handle(bytes('5.6.7.8', { port }), addressBytes('5.6.7.8'), 1))

@@ -4,11 +4,16 @@
 // enabled (passkeys.ts).
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
+import {
+  type ChangeAdmission,
+  COMMIT_CHANGE,
+  REJECT_CHANGE,
+  SHED_CHANGE,
+  SHED_REANNOUNCE_SECONDS,
+} from '../../../ratelimit/admission.ts'
 import type { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
-import { RATE_LIMITED_REANNOUNCE_SECONDS, type RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
 import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'
-import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
 import {
   ANNOUNCE_DENIED,
   ANNOUNCE_NO_UPDATE,
@@ -46,6 +51,7 @@ import {
   PEER_REFRESHES_DROPPED,
   PEER_REFRESHES_QUEUED,
   PRIVATE_IP_ANNOUNCES,
+  RATE_LIMITED_DROPPED,
   RATE_LIMITED_NOT_STORED,
   REJECTED_ADDRESS,
   REJECTED_CHANGES,
@@ -100,7 +106,7 @@ export type PacketHandlerOptions = {
   /** A request that waits for its commit gets no response after this many milliseconds. */
   readonly requestTimeoutMs: number
   /** Limits the announces that change a swarm. Null disables rate limiting. */
-  readonly rateLimiter: RateLimiter | null
+  readonly admission: ChangeAdmission | null
 }
 
 export class PacketHandler {
@@ -113,7 +119,7 @@ export class PacketHandler {
   declare private readonly counts: UdpCounterArray
   declare private readonly lonelyPeers: LonelyPeerIntervals
   declare private readonly requestTimeoutMs: number
-  declare private readonly rateLimiter: RateLimiter | null
+  declare private readonly admission: ChangeAdmission | null
   declare private readonly maxIpv4PeersPerResponse: number
   declare private readonly maxIpv6PeersPerResponse: number
   declare private readonly maxScrapeHashes: number
@@ -155,7 +161,7 @@ export class PacketHandler {
     this.counts = options.counts
     this.lonelyPeers = options.lonelyPeers
     this.requestTimeoutMs = options.requestTimeoutMs
-    this.rateLimiter = options.rateLimiter
+    this.admission = options.admission
     this.maxIpv4PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 6)
     this.maxIpv6PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 18)
     this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((options.maxResponseBytes - 8) / 12))
@@ -178,7 +184,7 @@ export class PacketHandler {
     // get peers.
     if (this.maxNumwantIpv4 === 0) this.reloadSettings()
     this.connectionIds.reloadKeysAndTime(graceWindows, nowMs)
-    this.rateLimiter?.recalculateLimitIfDue(nowMs, this.pendingCommits.slotsInUse)
+    this.admission?.beginBatch(nowMs, this.pendingCommits.slotsInUse)
   }
 
   /** Reloads the replicated settings. Call twice per second. */
@@ -191,7 +197,7 @@ export class PacketHandler {
     this.maxNumwantIpv4 = Math.min(numwantMax, this.maxIpv4PeersPerResponse)
     this.maxNumwantIpv6 = Math.min(numwantMax, this.maxIpv6PeersPerResponse)
     this.rejectPrivateIps = allowPrivate === 'off'
-    if (this.rateLimiter !== null) this.rateLimiter.maxPeerChangesPerAddress = maxPeersPerAddress(this.store)
+    this.admission?.reloadPeerLimit()
   }
 
   /**
@@ -354,12 +360,17 @@ export class PacketHandler {
     else if (decision !== ANNOUNCE_NO_UPDATE) {
       if (decision === ANNOUNCE_READ_CONFLICT && !this.isLastSwarmReadAttempt)
         return this.markDatagramForRetry()
-      if (port !== 0 && this.rateLimitAllowsChange(a0, a1, v6, words[w + 5]!))
+      // A client with port 0 is not stored, but may leave from the port that it announced earlier.
+      const isStorable = port !== 0 || event === EVENT_STOPPED
+      const verdict = isStorable
+        ? (this.admission?.decide(ring, at, a0, a1, v6) ?? COMMIT_CHANGE)
+        : SHED_CHANGE
+      if (verdict === COMMIT_CHANGE)
         return this.queueAnnounceForCommit(inbox, i, outbox, socket, transaction, want, families)
-      // Clients with port 0 and rate-limited clients are not stored, but still get peers.
+      if (verdict === REJECT_CHANGE) return this.dropRateLimited()
       if (!this.announcer.buildResponse(ring, at, want, families, outbox.payloadUint16, o * 2 + 10))
         return this.isLastSwarmReadAttempt ? 0 : this.markDatagramForRetry()
-      if (port !== 0) return this.respondRateLimited(outbox, o, transaction)
+      if (isStorable) return this.respondToShedJoin(outbox, o, transaction)
     }
     return this.writeAnnounceHeader(outbox, o, transaction, this.intervalFor(at))
   }
@@ -382,20 +393,18 @@ export class PacketHandler {
     return 0
   }
 
-  private rateLimitAllowsChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
-    return (
-      this.rateLimiter === null ||
-      this.rateLimiter.admit(a0, a1, v6, torrent, this.isRetryingDatagram ? 0 : 1)
-    )
+  private dropRateLimited(): number {
+    this.counts[RATE_LIMITED_DROPPED]!++
+    return 0
   }
 
-  private respondRateLimited(outbox: Outbox, o: number, transaction: number): number {
+  private respondToShedJoin(outbox: Outbox, o: number, transaction: number): number {
     this.counts[RATE_LIMITED_NOT_STORED]!++
     return this.writeAnnounceHeader(
       outbox,
       o,
       transaction,
-      Math.min(RATE_LIMITED_REANNOUNCE_SECONDS, this.announceIntervalSeconds),
+      Math.min(SHED_REANNOUNCE_SECONDS, this.announceIntervalSeconds),
     )
   }
 
@@ -431,7 +440,7 @@ export class PacketHandler {
     this.counts[COMMITS_AWAITED]!++
     const sequence = this.changeRing.tail
     this.pendingCommits.add(sequence, inbox, i, socket, transaction, want, families, this.nowMs)
-    this.changeRing.tail = (sequence + 1) | 0
+    this.changeRing.append(this.nowMs)
     return 0
   }
 

@@ -87,6 +87,10 @@ class VirtualSocket implements UdpSocket {
     this.outboxRouteBytes = new Uint8Array(proxyRoutes.buffer, proxyRoutes.byteOffset, proxyRoutes.byteLength)
   }
 
+  get hasMoreQueued(): boolean {
+    return this.proxiedPort.hasMoreQueued
+  }
+
   receive(): number {
     if (this.unreadDatagramCount === 0 && !this.isMulticast) this.proxiedPort.receive()
     const n = this.unreadDatagramCount
@@ -115,6 +119,8 @@ export class ProxiedPort {
    */
   readonly unicastSocket: UdpSocket
   readonly multicastSocket: UdpSocket
+  /** True if the last receive call may have left datagrams in the real socket. */
+  hasMoreQueued = false
   private readonly virtualSockets: readonly [VirtualSocket, VirtualSocket]
   private readonly options: ProxiedPortOptions
   private readonly trustedProxyNetworks: CidrSet
@@ -141,6 +147,7 @@ export class ProxiedPort {
     // more.
     if (this.virtualSockets[1].unreadDatagramCount > 0) return
     const n = this.socket.receive()
+    this.hasMoreQueued = n === this.socket.inbox.slotCount || this.socket.hasMoreQueued === true
     if (n === 0) return
     const now = this.options.now()
     for (let i = 0; i < n; i++) this.routeToVirtualSocket(i, now)

@@ -22,12 +22,12 @@ export class RequestQueue {
   }
 
   /** Queues a copy of datagram `i` of `source`. Returns false if the queue is full. */
-  push(source: Inbox, i: number, nowMs: number): boolean {
+  push(source: Inbox, i: number, arrivedMs: number): boolean {
     const { slotCount } = this.queuedDatagrams
     if (this.count === slotCount) return false
     const slot = (this.oldestSlot + this.count) % slotCount
     copyDatagram(source, i, this.queuedDatagrams, slot)
-    this.arrivedMs[slot] = nowMs
+    this.arrivedMs[slot] = arrivedMs
     this.count++
     return true
   }

@@ -33,6 +33,7 @@ export const UDP_COUNTER_HELP = {
   waited: 'Requests that waited for a leader',
   waitingFull: 'Requests dropped because too many were waiting for a leader',
   waitingTimedOut: 'Requests dropped because no leader appeared within --request-timeout',
+  expired: 'Requests dropped because they may have waited in a buffer for longer than --request-timeout',
   leaseLost: 'Responses dropped because the lease expired between building and sending them',
   busySwarms: 'Announces whose swarm changed during every read attempt. They are treated as changes',
   sendErrors: 'Responses that the kernel rejected with an error specific to that datagram',
@@ -53,7 +54,8 @@ export const UDP_COUNTER_HELP = {
   deprioritized: 'Datagrams from heavy senders that were deferred until other clients had been served',
   backlogDropped:
     'Datagrams from the heaviest senders that did not fit into the backlog or waited there for a second (dropped)',
-  notStored: 'Rate-limited changes. They get a response from the table but are not stored',
+  notStored: 'Rate-limited anonymous joins. They get peers and a short interval but are not stored',
+  rateLimited: 'Rate-limited leaves, completions and announces with a passkey (dropped)',
   xdpQueuesNow: 'Number of interface queues served by AF_XDP',
   pendingNow: 'Announces currently waiting for a commit',
   waitingNow: 'Requests currently waiting for a leader',
@@ -92,6 +94,7 @@ export const DROPPED_COMMIT_QUEUE_FULL = COUNTER_INDEX.pendingFull
 export const WAITED_FOR_LEADER = COUNTER_INDEX.waited
 export const DROPPED_LEADER_QUEUE_FULL = COUNTER_INDEX.waitingFull
 export const LEADER_WAIT_TIMEOUTS = COUNTER_INDEX.waitingTimedOut
+export const EXPIRED_REQUESTS = COUNTER_INDEX.expired
 export const RESPONSES_DROPPED_LEASE_LOST = COUNTER_INDEX.leaseLost
 export const SWARM_READ_CONFLICTS = COUNTER_INDEX.busySwarms
 export const SEND_ERRORS = COUNTER_INDEX.sendErrors
@@ -109,6 +112,7 @@ export const DENIED_NETWORK = COUNTER_INDEX.deniedNetwork
 export const HEAVY_SENDER_DEFERRED = COUNTER_INDEX.deprioritized
 export const HEAVY_SENDER_DROPPED = COUNTER_INDEX.backlogDropped
 export const RATE_LIMITED_NOT_STORED = COUNTER_INDEX.notStored
+export const RATE_LIMITED_DROPPED = COUNTER_INDEX.rateLimited
 export const XDP_QUEUES_GAUGE = COUNTER_INDEX.xdpQueuesNow
 export const AWAITING_COMMIT_GAUGE = COUNTER_INDEX.pendingNow
 export const AWAITING_LEADER_GAUGE = COUNTER_INDEX.waitingNow

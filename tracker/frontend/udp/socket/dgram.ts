@@ -5,6 +5,8 @@
 
 import { createSocket, type Socket } from 'node:dgram'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { StallDetector } from '../../../threads/stall-detector.ts'
+import { monotonicMs } from '../../../threads/state.ts'
 import { AF_INET, AF_INET6, Inbox, Outbox, SOCKADDR_WORDS } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
@@ -59,6 +61,8 @@ class DatagramSocket implements EventDrivenSocket {
   private readonly socket: Socket
   /** Zone names of link-local addresses. The address slot stores index + 1 as the scope ID. */
   private readonly ipv6ZoneNames: string[] = []
+  /** Ticks with each `receive`, which an idle worker calls more often than the shortest stall. */
+  private readonly stallDetector = new StallDetector(0)
   private onReadable: () => void = () => {}
   private unreadDatagramCount = 0
   private onReadableScheduled = false
@@ -96,6 +100,7 @@ class DatagramSocket implements EventDrivenSocket {
 
   private onMessage(data: Uint8Array, address: string, port: number): void {
     const { inbox } = this
+    this.stallDetector.noteQueuedInput()
     if (this.unreadDatagramCount === inbox.slotCount) this.onReadable()
     if (this.unreadDatagramCount === inbox.slotCount) return
     const i = this.unreadDatagramCount++
@@ -126,7 +131,13 @@ class DatagramSocket implements EventDrivenSocket {
     return known < 0 ? this.ipv6ZoneNames.push(name) : known + 1
   }
 
+  /** After a stall, the event loop reads the kernel's buffer over many iterations. */
+  get hasMoreQueued(): boolean {
+    return this.stallDetector.isDraining
+  }
+
   receive(): number {
+    this.stallDetector.tick(monotonicMs())
     const n = this.unreadDatagramCount
     this.unreadDatagramCount = 0
     return n

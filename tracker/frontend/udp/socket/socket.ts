@@ -41,7 +41,7 @@ export type UdpSocket = {
   readonly isMulticast?: boolean
   /** True if polling the socket needs no system call. */
   readonly pollsWithoutSyscall?: boolean
-  /** True if more datagrams are queued, although the last `receive` did not return a full batch. */
+  /** True if more datagrams may be queued, although the last `receive` did not return a full batch. */
   readonly hasMoreQueued?: boolean
   readonly port: number
   /** The receive buffer size that the kernel granted, in bytes. */

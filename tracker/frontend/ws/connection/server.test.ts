@@ -16,6 +16,7 @@ class Fixture {
   nowMs = 0
   readonly counts = createWebCounts()
   readonly receivedMessages: string[] = []
+  readonly arrivalTimesMs: number[] = []
   readonly clients: Client[] = []
   closedCount = 0
   /** Number of messages that may still be processed in this iteration. */
@@ -25,7 +26,8 @@ class Fixture {
     counts: this.counts,
     maxMessageBytes: 1024,
     now: () => this.nowMs,
-    onMessage: (client, text) => {
+    onMessage: (client, text, _nowMs, arrivedAtMs) => {
+      this.arrivalTimesMs.push(arrivedAtMs)
       if (!this.clients.includes(client)) this.clients.push(client)
       this.receivedMessages.push(text)
     },
@@ -95,6 +97,19 @@ test('responds with 400 to a handshake without Sec-WebSocket-Key', async (t) => 
   const socket = connect((w.server.address() as AddressInfo).port, '127.0.0.1')
   socket.write('GET /announce HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n')
   assert.match(Buffer.concat(await socket.toArray()).toString(), /^HTTP\/1\.1 400 .*Sec-WebSocket-Key/s)
+})
+
+test('messages that were sent during a stall count as having arrived at its start', async (t) => {
+  const w = new Fixture()
+  await w.listen(t)
+  const client = await w.connectClient()
+  const pinged = once(client, 'ping')
+  for (let i = 0; i < 40; i++) client.send('sent during the stall')
+  w.nowMs = 10_000
+  await pinged
+  client.send('sent after the pong')
+  await w.waitUntil(() => w.receivedMessages.length === 42)
+  assert.deepEqual(w.arrivalTimesMs, [...Array(41).fill(0), 10_000])
 })
 
 test('keeps clients that respond to pings, and closes unresponsive ones and those without torrents', async (t) => {

@@ -23,6 +23,11 @@ const SLOW_READER_TIMEOUT_MS = 30_000
  * Interval between pings, in milliseconds. A client that has not responded by the next one is disconnected.
  */
 const PING_INTERVAL_MS = 30_000
+/**
+ * A longer gap between two calls of `runPeriodicChecks` means that this process has stalled, in milliseconds.
+ * It is well above the time that it takes to ping all clients.
+ */
+const MIN_STALL_MS = 1500
 /** Idle timeout for a client without torrents, in milliseconds. */
 const IDLE_TIMEOUT_MS = 60_000
 /**
@@ -67,7 +72,8 @@ export type WebSocketsOptions = {
   /** Maximum message size in bytes. */
   readonly maxMessageBytes: number
   readonly now: () => number
-  readonly onMessage: (client: Client, text: string, nowMs: number) => void
+  /** `arrivedAtMs` is earlier than `nowMs` if the message may have waited in a buffer. */
+  readonly onMessage: (client: Client, text: string, nowMs: number, arrivedAtMs: number) => void
   readonly onClientClosed: (client: Client) => void
 }
 
@@ -163,7 +169,14 @@ class WebSocketClient implements Client {
   private readonly workBudget: AddressWorkBudget
   private readonly allClientsBufferTotals: BufferTotals
   /** Received messages that wait until the client's address has work budget again. */
-  private queuedInputMessages: Buffer[] = []
+  private queuedInputMessages: { readonly data: Buffer; readonly arrivedAtMs: number }[] = []
+  private lastCheckedMs: number
+  /**
+   * Start of a stall of this process whose buffered messages are still being read, or Infinity. They end with
+   * the pong that carries `stallPingPayload`.
+   */
+  private stalledAtMs = Number.POSITIVE_INFINITY
+  private stallPingPayload = ''
   /** Number of outgoing bytes that are still buffered for the client. */
   private unsentBytes = 0
   private lastSendProgressMs = 0
@@ -187,9 +200,10 @@ class WebSocketClient implements Client {
     this.from = share.clientAddress
     this.workBudget = share
     this.allClientsBufferTotals = totals
-    this.lastReceivedMs = this.lastPingMs = nowMs
+    this.lastReceivedMs = this.lastPingMs = this.lastCheckedMs = nowMs
     webSocket.on('message', (data: RawData) => this.onMessage(data))
-    webSocket.on('pong', () => {
+    webSocket.on('pong', (payload) => {
+      if (payload.toString() === this.stallPingPayload) this.stalledAtMs = Number.POSITIVE_INFINITY
       this.lastReceivedMs = options.now()
     })
     webSocket.on('error', () => {
@@ -200,14 +214,25 @@ class WebSocketClient implements Client {
   private onMessage(data: RawData): void {
     if (this.isTerminating) return
     this.lastReceivedMs = this.options.now()
+    this.detectStall(this.lastReceivedMs)
     this.messagesThisTick++
-    this.queuedInputMessages.push(data as Buffer)
+    const arrivedAtMs = Math.min(this.lastReceivedMs, this.stalledAtMs)
+    this.queuedInputMessages.push({ data: data as Buffer, arrivedAtMs })
     this.allClientsBufferTotals.queuedInputBytes += estimatedQueuedBytes(data as Buffer)
     if (this.queuedInputMessages.length === 1) this.runTimeSlice()
     else if (this.allClientsBufferTotals.queuedInputBytes > MAX_TOTAL_QUEUED_INPUT_BYTES) {
       this.options.counts.closedProtocolError++
       this.terminate()
     }
+  }
+
+  /** Sends a ping after a stall of this process. The client's pong follows all messages from the stall. */
+  private detectStall(nowMs: number): void {
+    if (nowMs - this.lastCheckedMs <= MIN_STALL_MS) return
+    this.stalledAtMs = Math.min(this.stalledAtMs, this.lastCheckedMs)
+    this.lastCheckedMs = this.lastPingMs = nowMs
+    this.stallPingPayload = String(Math.round(nowMs))
+    this.webSocket.ping(this.stallPingPayload)
   }
 
   /**
@@ -218,11 +243,11 @@ class WebSocketClient implements Client {
     const { queuedInputMessages, workBudget, options } = this
     let processed = 0
     while (processed < queuedInputMessages.length && !this.isClosed && workBudget.hasBudgetLeft()) {
-      const data = queuedInputMessages[processed++]!
+      const { data, arrivedAtMs } = queuedInputMessages[processed++]!
       this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
       const text = data.toString('utf8')
       const before = this.totalSentBytes
-      options.onMessage(this, text, options.now())
+      options.onMessage(this, text, options.now(), arrivedAtMs)
       workBudget.chargeForMessage(text.length, this.totalSentBytes - before)
     }
     this.queuedInputMessages = queuedInputMessages.slice(processed)
@@ -266,6 +291,8 @@ class WebSocketClient implements Client {
 
   runPeriodicChecks(nowMs: number): void {
     if (this.isTerminating) return
+    this.detectStall(nowMs)
+    this.lastCheckedMs = nowMs
     this.messagesThisTick = 0
     this.pauseOrResumeReading()
     const { counts } = this.options
@@ -281,6 +308,8 @@ class WebSocketClient implements Client {
         return
       }
       this.lastPingMs = nowMs
+      // A client that sends messages but no pongs must not stay marked after a stall.
+      this.stalledAtMs = Number.POSITIVE_INFINITY
       this.webSocket.ping()
     }
   }
@@ -295,7 +324,7 @@ class WebSocketClient implements Client {
     this.isClosed = true
     this.allClientsBufferTotals.unsentOutputBytes -= this.unsentBytes
     this.unsentBytes = 0
-    for (const data of this.queuedInputMessages)
+    for (const { data } of this.queuedInputMessages)
       this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
     this.queuedInputMessages = []
   }

@@ -6,7 +6,7 @@
 // changes are already waiting. Refreshes wait up to one second.
 
 import { writeSync } from 'node:fs'
-import { BatchWriter, batchEntry } from '../../../swarm/entries/entry.ts'
+import { BatchWriter, batchEntry, MEMBER_BATCH_HEADER_WORDS } from '../../../swarm/entries/entry.ts'
 import {
   APPLIED,
   type ChangeCommitResult,
@@ -32,8 +32,6 @@ const MAX_REFRESHES_PER_FRONT_END = 14_336
 /** Number of waiting peer refreshes at which a batch is sent immediately. */
 const FLUSH_THRESHOLD_REFRESHES = 16_384
 const MAX_REFRESH_DELAY_MS = 1000
-/** Changes that arrive within this time share one recorded arrival time. */
-const ARRIVAL_TIME_RESOLUTION_MS = 50
 
 type FrontEndChangeRange = {
   readonly frontEndIndex: number
@@ -50,14 +48,11 @@ export type PendingRingBatch = {
   readonly oldestChangeArrivedAtMs: number
   wasResultReported: boolean
 }
-type ChangeArrivalTime = { endSequenceNumber: number; readonly arrivedAtMs: number }
 type FrontEndRings = {
   readonly changeRing: ChangeRing
   readonly peerRefreshRing: WordRing
   readonly commitResultRing: OutcomeRing
   readonly wakeupEventFd: number
-  /** Arrival times of the waiting changes, each with the ring position up to which it applies. */
-  readonly changeArrivalTimes: ChangeArrivalTime[]
   hasUnpublishedResults: boolean
 }
 
@@ -107,7 +102,6 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       peerRefreshRing: new WordRing(p.peerRefreshRingBuffer),
       commitResultRing: new OutcomeRing(p.commitResultRingBuffer),
       wakeupEventFd: p.wakeupEventFd,
-      changeArrivalTimes: [],
       hasUnpublishedResults: false,
     }))
   }
@@ -140,9 +134,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     let changes = this.publicationQueue.queuedCount
     let refreshes = 0
     for (const p of this.frontEndRings) {
-      const waiting = p.changeRing.readableCount()
-      if (waiting > 0) this.recordChangeArrivalTime(p, waiting, nowMs)
-      changes += waiting
+      changes += p.changeRing.readableCount()
       refreshes += p.peerRefreshRing.readableCount()
     }
     if (changes >= FLUSH_THRESHOLD_CHANGES || refreshes >= FLUSH_THRESHOLD_REFRESHES) return nowMs
@@ -150,15 +142,6 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       this.refreshFlushDueAtMs = nowMs + MAX_REFRESH_DELAY_MS
     const lingerEndMs = changes > 0 ? this.lastBatchAtMs + lingerMs : Number.POSITIVE_INFINITY
     return Math.min(lingerEndMs, refreshes > 0 ? this.refreshFlushDueAtMs : Number.POSITIVE_INFINITY)
-  }
-
-  private recordChangeArrivalTime(p: FrontEndRings, waiting: number, nowMs: number): void {
-    const endSequenceNumber = (p.changeRing.head + waiting) | 0
-    const last = p.changeArrivalTimes.at(-1)
-    if (last !== undefined && nowMs < last.arrivedAtMs + ARRIVAL_TIME_RESOLUTION_MS)
-      last.endSequenceNumber = endSequenceNumber
-    else if (last?.endSequenceNumber !== endSequenceNumber)
-      p.changeArrivalTimes.push({ endSequenceNumber, arrivedAtMs: nowMs })
   }
 
   buildNextBatch(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
@@ -184,8 +167,8 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
         p.changeRing.readableCount(),
       )
       if (changeCount === 0) continue
-      oldestChangeAtMs = Math.min(oldestChangeAtMs, p.changeArrivalTimes[0]?.arrivedAtMs ?? nowMs)
-      this.markChangesConsumed(p, changeCount)
+      oldestChangeAtMs = Math.min(oldestChangeAtMs, p.changeRing.queuedAtMs(firstSequenceNumber))
+      p.changeRing.markRecordsRead(changeCount)
       this.batchedChangeCount += changeCount
       changeRanges.push({ frontEndIndex, firstSequenceNumber, changeCount })
     }
@@ -211,13 +194,10 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return { encodedBatch: batchWriter.bytes(), content, oldestChangeAtMs }
   }
 
-  private markChangesConsumed(p: FrontEndRings, count: number): void {
-    p.changeRing.markRecordsRead(count)
-    while (
-      p.changeArrivalTimes[0] !== undefined &&
-      ((p.changeArrivalTimes[0].endSequenceNumber - p.changeRing.head) | 0) <= 0
-    )
-      p.changeArrivalTimes.shift()
+  encodeEmptyBatch(number: number): Uint8Array {
+    const writer = new BatchWriter(MEMBER_BATCH_HEADER_WORDS * 4)
+    writer.beginBatch(this.options.member, this.options.incarnation, number)
+    return writer.bytes()
   }
 
   /**
@@ -258,7 +238,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       const count = p.changeRing.readableCount()
       if (count > 0) {
         this.queueCommitResult(number, p.changeRing.head, count, REFUSED)
-        this.markChangesConsumed(p, count)
+        p.changeRing.markRecordsRead(count)
         changes += count
       }
       while (p.peerRefreshRing.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
@@ -269,17 +249,14 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   dropUnbatchedChanges(beforeMs: number): number {
     let changes = this.publicationQueue.resolveQueued('unknown', beforeMs)
-    this.frontEndRings.forEach((p, number) => {
-      for (
-        let m = p.changeArrivalTimes[0];
-        m !== undefined && m.arrivedAtMs < beforeMs;
-        m = p.changeArrivalTimes[0]
-      ) {
-        const count = (m.endSequenceNumber - p.changeRing.head) | 0
-        this.queueCommitResult(number, p.changeRing.head, count, COMMIT_OUTCOME_UNKNOWN)
-        this.markChangesConsumed(p, count)
-        changes += count
-      }
+    this.frontEndRings.forEach(({ changeRing }, number) => {
+      const waiting = changeRing.readableCount()
+      let count = 0
+      while (count < waiting && changeRing.queuedAtMs(changeRing.head + count) < beforeMs) count++
+      if (count === 0) return
+      this.queueCommitResult(number, changeRing.head, count, COMMIT_OUTCOME_UNKNOWN)
+      changeRing.markRecordsRead(count)
+      changes += count
     })
     this.timedOutChangeCount += changes
     return changes

@@ -1,0 +1,146 @@
+// Decides for every front end whether an announce that changes a swarm is committed, shed or rejected. It
+// combines the rate limit with the limits on peers per sender. The sender is the passkey if the announce has
+// one, and otherwise the address. Nothing is allocated per announce, and the caller supplies the time.
+
+import { maxPeersPerAddress } from '../swarm/peers/address-limit.ts'
+import { Announcer } from '../swarm/queries/announce.ts'
+import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../swarm/table/address.ts'
+import * as change from '../swarm/table/change.ts'
+import type { Store } from '../swarm/table/store.ts'
+import { DecayingCounters } from './decaying-counters.ts'
+import { RateLimiter } from './rate-limiter.ts'
+
+const {
+  CHANGE_INFO_HASH_OFFSET,
+  CHANGE_KIND_MASK,
+  CHANGE_PASSKEY_OFFSET,
+  COMPLETED_EVENT_FLAG,
+  HAS_PASSKEY_FLAG,
+  KIND_REMOVE_PEER,
+} = change
+
+/** Admission result: queue the change for the Raft log, and respond after its commit. */
+export const COMMIT_CHANGE = 0
+/**
+ * Admission result: respond with peers and at most SHED_REANNOUNCE_SECONDS as the interval, but store
+ * nothing. The client's next announce repeats the change.
+ */
+export const SHED_CHANGE = 1
+/**
+ * Admission result: do not acknowledge the announce, because no later announce would repeat its change. It is
+ * a leave, a completion or an announce with a passkey.
+ */
+export const REJECT_CHANGE = 2
+
+/** Maximum announce interval, in seconds, for a client whose join was shed. */
+export const SHED_REANNOUNCE_SECONDS = 300
+
+/** Approximate time until a peer that stops announcing expires, in milliseconds. */
+const PEER_LIFETIME_MS = 3_600_000
+/**
+ * Maximum number of anonymous joins from one public address to one swarm within a peer lifetime. It applies
+ * only to swarms with at least this many peers, and keeps one address from dominating them.
+ */
+const MAX_JOINS_PER_ADDRESS_AND_SWARM = 4096
+const JOIN_COUNTER_SLOTS = 1 << 15
+/** Fraction of a front end's queue of uncommitted changes that bursts may fill. The rest is for others. */
+const MAX_QUEUE_SHARE_FOR_BURSTS = 3 / 4
+const NO_PEER_BUFFER = new Uint16Array(0)
+
+export type AdmissionOptions = {
+  readonly store: Store
+  /** Changes per second above which the busiest senders are limited. 0 disables all limits. */
+  readonly changesPerSecond: number
+  /** Capacity of the front end's queue of uncommitted changes. */
+  readonly maxPendingChanges: number
+  readonly seed: number
+}
+
+/** Returns a front end's admission control, or null if rate limiting is disabled. */
+export const createChangeAdmission = (options: AdmissionOptions): ChangeAdmission | null =>
+  options.changesPerSecond === 0 ? null : new ChangeAdmission(options)
+
+export class ChangeAdmission {
+  readonly rateLimiter: RateLimiter
+  private readonly store: Store
+  private readonly announcer: Announcer
+  /** Recent joins per sender, and per pair of address and torrent. They are upper bounds on stored peers. */
+  private readonly joinsBySender: DecayingCounters
+  private readonly joinsByAddressAndTorrent: DecayingCounters
+  /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */
+  maxJoinsPerSender = Number.POSITIVE_INFINITY
+
+  constructor({ store, changesPerSecond, maxPendingChanges, seed }: AdmissionOptions) {
+    this.store = store
+    this.announcer = new Announcer(store, seed)
+    this.rateLimiter = new RateLimiter(changesPerSecond, seed, maxPendingChanges * MAX_QUEUE_SHARE_FOR_BURSTS)
+    this.joinsBySender = new DecayingCounters(JOIN_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
+    this.joinsByAddressAndTorrent = new DecayingCounters(JOIN_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
+  }
+
+  /** Updates the limit on peers per sender, which depends on how full the table is. Call periodically. */
+  reloadPeerLimit(): void {
+    this.maxJoinsPerSender = maxPeersPerAddress(this.store)
+  }
+
+  /** Sets the time and the number of uncommitted changes. Call before each batch of announces. */
+  beginBatch(nowMs: number, pendingChanges: number): void {
+    this.joinsBySender.setTime(nowMs)
+    this.joinsByAddressAndTorrent.setTime(nowMs)
+    this.rateLimiter.recalculateLimitIfDue(nowMs, pendingChanges)
+  }
+
+  /**
+   * Returns COMMIT_CHANGE, SHED_CHANGE or REJECT_CHANGE for the change record at words[at..]. The client's
+   * address is given as words in network order; IPv4 uses only the first.
+   */
+  decide(words: Int32Array, at: number, address0: number, address1: number, isIpv6: boolean): number {
+    const { rateLimiter } = this
+    const word0 = words[at]!
+    const hasPasskey = (word0 & HAS_PASSKEY_FLAG) !== 0
+    const isLeave = (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+    // A leave or completion is not looked up in the table: the peer's join may not have been applied here.
+    const mustCommit = hasPasskey || isLeave || (word0 & COMPLETED_EVENT_FLAG) !== 0
+    const notAdmitted = mustCommit ? REJECT_CHANGE : SHED_CHANGE
+    const torrent = words[at + CHANGE_INFO_HASH_OFFSET + 1]!
+    const senderKey = hasPasskey
+      ? rateLimiter.passkeyKeyOf(words[at + CHANGE_PASSKEY_OFFSET]!)
+      : rateLimiter.addressKeyOf(address0, address1, isIpv6)
+    const isAdmitted = hasPasskey
+      ? rateLimiter.admitPasskey(senderKey)
+      : rateLimiter.admitAddress(address0, address1, isIpv6, torrent, mustCommit)
+    if (!isAdmitted) return notAdmitted
+    if (isLeave) return COMMIT_CHANGE
+    // Test setups run many clients on one private address, and a passkey has its own limit on peers.
+    const hasSwarmLimit =
+      !hasPasskey &&
+      (isIpv6 ? classifyIpv6Address(address0, 0, 0, 1) : classifyIpv4Address(address0)) === PUBLIC_ADDRESS
+    return this.admitWithinPeerLimits(words, at, senderKey, hasSwarmLimit) ? COMMIT_CHANGE : notAdmitted
+  }
+
+  /** Counts a possible join. Returns false if it would add a peer beyond one of its sender's limits. */
+  private admitWithinPeerLimits(
+    words: Int32Array,
+    at: number,
+    senderKey: number,
+    hasSwarmLimit: boolean,
+  ): boolean {
+    const { announcer, joinsBySender, joinsByAddressAndTorrent } = this
+    const pairKey = this.rateLimiter.hashTwoWords(senderKey, words[at + CHANGE_INFO_HASH_OFFSET + 1]!)
+    const isOverTableLimit = joinsBySender.countOf(senderKey) >= this.maxJoinsPerSender
+    if (
+      isOverTableLimit ||
+      (hasSwarmLimit && joinsByAddressAndTorrent.countOf(pairKey) >= MAX_JOINS_PER_ADDRESS_AND_SWARM)
+    ) {
+      // The counts include peers that have left and repeated announces, so consult the table.
+      const isConsistent = announcer.buildResponse(words, at, 0, 0, NO_PEER_BUFFER, 0)
+      if (!isConsistent || announcer.isClientInSwarm) return true
+      if (isOverTableLimit || announcer.seeders + announcer.leechers >= MAX_JOINS_PER_ADDRESS_AND_SWARM)
+        return false
+    }
+    // Only admitted joins count. Other clients retry, so counting them would lock the sender out forever.
+    joinsBySender.addToCount(senderKey, 1)
+    if (hasSwarmLimit) joinsByAddressAndTorrent.addToCount(pairKey, 1)
+    return true
+  }
+}
