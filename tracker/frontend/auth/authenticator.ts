@@ -12,6 +12,7 @@ import {
   PASSKEYS_REQUIRED,
   passkeyMode,
   readSigningKeys,
+  tryFindImportedPasskeyNumber,
 } from '../../swarm/credentials/credentials.ts'
 import { hashPasskeyWords, PASSKEY_HASH_WORDS } from '../../swarm/credentials/passkey-hash.ts'
 import {
@@ -97,8 +98,7 @@ export class Authenticator {
   ): number {
     const { credentialLookup } = this
     // An imported passkey can have the format of an issued one by chance.
-    if (!this.loadIssuedPasskey(credential) && !this.loadImportedPasskey(credential))
-      return INVALID_CREDENTIAL
+    if (!this.loadIssuedPasskey(credential)) return this.checkImportedPasskey(credential)
     if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= this.cachedUnixSeconds)
       return INVALID_CREDENTIAL
     if (!credentialLookup.isValidForAllTorrents && !this.passkeyCoversTorrents(words, at, count))
@@ -124,11 +124,16 @@ export class Authenticator {
     return (now === 0 || before === 0) && found
   }
 
-  /** Loads a passkey's record into `credentialLookup`. Returns true if a committed import has the passkey. */
-  private loadImportedPasskey({ passkeyWords, passkeyLength }: PresentedCredential): boolean {
-    if (committedImportCount(this.store) === 0) return false
-    hashPasskeyWords(passkeyWords, passkeyLength, this.passkeyHash)
-    return this.credentialLookup.loadByPasskeyHash(this.passkeyHash) && !this.credentialLookup.isStaged
+  /** Checks a passkey against the imported ones, which never expire and are valid for all torrents. */
+  private checkImportedPasskey({ passkeyWords, passkeyLength }: PresentedCredential): number {
+    const { store, passkeyHash, credentialLookup } = this
+    if (committedImportCount(store) === 0) return INVALID_CREDENTIAL
+    hashPasskeyWords(passkeyWords, passkeyLength, passkeyHash)
+    let number = tryFindImportedPasskeyNumber(store, passkeyHash)
+    if (number === 0 && credentialLookup.loadByPasskeyHash(passkeyHash) && !credentialLookup.isStaged)
+      number = credentialLookup.number
+    this.lastAdmittedCredentialId = number
+    return number === 0 ? INVALID_CREDENTIAL : AUTH_ACCEPTED
   }
 
   private passkeyCoversTorrents(words: Int32Array, at: number, count: number): boolean {

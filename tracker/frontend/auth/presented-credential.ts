@@ -19,12 +19,12 @@ for (const [value, digit] of [
   BASE64URL_VALUES[digit.charCodeAt(0)] = value
 
 const asciiBytes = (text: string): Uint8Array => new TextEncoder().encode(text)
-const PASSKEY_PATH_PREFIX = asciiBytes('/t/')
 const ANNOUNCE_SEGMENT = asciiBytes('announce')
 const ANNOUNCE_PHP_SEGMENT = asciiBytes('announce.php')
 const SHORT_PASSKEY_PARAMETER = asciiBytes('t=')
 const PASSKEY_PARAMETER = asciiBytes('passkey=')
 const SIGNATURE_PARAMETER = asciiBytes('k=')
+const LETTER_T = 0x74
 const AMPERSAND = 0x26
 const QUESTION_MARK = 0x3f
 const SLASH = 0x2f
@@ -96,14 +96,25 @@ export class PresentedCredential {
   }
 
   /**
-   * Parses BEP 41 URL data (path and query) in url[0..end). Accepts a passkey in the same places as the HTTP
-   * routes (../http/routes.ts), and `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of `announce`,
-   * starting at `from`.
+   * Parses BEP 41 URL data (path and query) in url[start..end). Accepts a passkey in the same places as the
+   * HTTP routes (../http/routes.ts), and `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of
+   * `announce`, starting at `from`.
    */
-  parseBep41UrlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
+  parseBep41UrlData(
+    url: Uint8Array,
+    end: number,
+    announce: Uint8Array,
+    from: number,
+    length: number,
+    start = 0,
+  ): void {
     this.kind = NO_CREDENTIAL
-    let at = indexOfByte(url, QUESTION_MARK, 0, end)
-    this.parsePasskeyInPath(url, at)
+    let firstSegmentEnd = start < end && url[start] === SLASH ? start + 1 : start
+    while (firstSegmentEnd < end && url[firstSegmentEnd] !== SLASH && url[firstSegmentEnd] !== QUESTION_MARK)
+      firstSegmentEnd++
+    let at = indexOfByte(url, QUESTION_MARK, firstSegmentEnd, end)
+    if (firstSegmentEnd < at && url[start] === SLASH)
+      this.parsePasskeyInPath(url, start + 1, firstSegmentEnd, at)
     while (at < end && this.kind === NO_CREDENTIAL) {
       const first = at + 1
       at = indexOfByte(url, AMPERSAND, first, end)
@@ -123,17 +134,17 @@ export class PresentedCredential {
       this.bytesCoveredBySignature = bytes.subarray(from, from + length)
   }
 
-  /** Parses `/t/PASSKEY/...`, `/PASSKEY/announce` and `/announce/PASSKEY` in url[0..end). */
-  private parsePasskeyInPath(url: Uint8Array, end: number): void {
-    if (end > PASSKEY_PATH_PREFIX.length && startsWith(url, 0, end, PASSKEY_PATH_PREFIX)) {
-      const from = PASSKEY_PATH_PREFIX.length
-      this.parsePasskey(url, from, indexOfByte(url, SLASH, from, end))
+  /**
+   * Parses `t/PASSKEY/...`, `PASSKEY/announce` and `announce/PASSKEY` in url[from..end). `slash` is the first
+   * slash.
+   */
+  private parsePasskeyInPath(url: Uint8Array, from: number, slash: number, end: number): void {
+    if (slash === from + 1 && url[from] === LETTER_T && end > slash + 1) {
+      this.parsePasskey(url, slash + 1, indexOfByte(url, SLASH, slash + 1, end))
       return
     }
-    const slash = indexOfByte(url, SLASH, 1, end)
-    if (slash >= end) return
-    if (isAnnounceSegment(url, slash + 1, end)) this.parsePasskey(url, 1, slash)
-    else if (isAnnounceSegment(url, 1, slash)) this.parsePasskey(url, slash + 1, end)
+    if (isAnnounceSegment(url, slash + 1, end)) this.parsePasskey(url, from, slash)
+    else if (isAnnounceSegment(url, from, slash)) this.parsePasskey(url, slash + 1, end)
     // Without the `/t/` prefix, a segment that cannot be a passkey is only part of the path.
     if (this.kind === MALFORMED_CREDENTIAL) this.kind = NO_CREDENTIAL
   }

@@ -259,6 +259,32 @@ export class CredentialLookup {
   }
 }
 
+/**
+ * Returns the number of the valid imported passkey with this hash, or 0 if it finds none. It is the fast path
+ * for announces and compares records in place. It can miss a passkey whose record or chain is being written,
+ * so confirm a miss with `CredentialLookup.loadByPasskeyHash`.
+ */
+export function tryFindImportedPasskeyNumber(store: Store, hash: Int32Array): number {
+  const { credentialIndex, credentialRecords: C } = store
+  // Weakly ordered CPUs need the fence in `tryReadCredentialRecord`.
+  if (!store.buffers.hasStrongMemoryOrder) return 0
+  let slot = credentialIndex[passkeyHashChainHeadOffset(hash, 0)]! - 1
+  for (let steps = 0; slot >= 0 && steps < MAX_CHAIN_STEPS; steps++) {
+    const k = slot * CREDENTIAL_WORDS
+    const h = k + CREDENTIAL_HASH_OFFSET
+    if (C[h] === hash[0]) {
+      const sequence = Atomics.load(C, k)
+      let difference = sequence & 1
+      for (let i = 0; i < 8; i++) difference |= C[h + i]! ^ hash[i]!
+      const isValid = (C[k + CREDENTIAL_KIND_OFFSET]! & IMPORTED_FLAG) !== 0 && !isStagedRecord(store, C, k)
+      const number = C[k + CREDENTIAL_NUMBER_OFFSET]!
+      return difference === 0 && isValid && Atomics.load(C, k) === sequence ? number >>> 0 : 0
+    }
+    slot = credentialIndex[linkOffsetOf(BY_PASSKEY_HASH, slot)]! - 1
+  }
+  return 0
+}
+
 /** The name that `loadByName` searches for, encoded as in a record. */
 const searchedName = new Int32Array(NAME_WORDS)
 const searchedNameBytes = Buffer.from(searchedName.buffer)

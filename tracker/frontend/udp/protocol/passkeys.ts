@@ -54,10 +54,20 @@ export class UdpPasskeyChecker {
   authenticate(inbox: Inbox, i: number): number {
     const { bytes, words, strideWords, lengths } = inbox
     const from = i * strideWords * 4
-    const end = this.collectUrlDataOptions(bytes, from + ANNOUNCE_BYTES, from + lengths[i * 16 + 14]!)
-    this.credential.parseBep41UrlData(this.urlDataBuffer, end, bytes, from, ANNOUNCE_BYTES)
+    const options = from + ANNOUNCE_BYTES
+    const datagramEnd = from + lengths[i * 16 + 14]!
+    // Clients send a short URL as a single option, which can be parsed without copying it.
+    const firstOptionEnd = options + 2 + bytes[options + 1]!
+    const isSingleOption =
+      bytes[options] === OPTION_URL_DATA &&
+      (firstOptionEnd === datagramEnd ||
+        (firstOptionEnd < datagramEnd && bytes[firstOptionEnd] === OPTION_END))
+    const start = isSingleOption ? options + 2 : 0
+    const end = isSingleOption ? firstOptionEnd : this.collectUrlDataOptions(bytes, options, datagramEnd)
+    const url = isSingleOption ? bytes : this.urlDataBuffer
+    this.credential.parseBep41UrlData(url, end, bytes, from, ANNOUNCE_BYTES, start)
     const reason = this.authenticator.authenticate(this.credential, words, i * strideWords + 4)
-    return reason === MISSING_CREDENTIAL && end === 0 ? PASSKEY_NOT_SENT_OVER_UDP : reason
+    return reason === MISSING_CREDENTIAL && end === start ? PASSKEY_NOT_SENT_OVER_UDP : reason
   }
 
   /**
