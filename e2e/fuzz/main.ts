@@ -21,7 +21,7 @@ import { credentialTargets } from './targets/credentials.ts'
 import { dhtTargets } from './targets/dht.ts'
 import { localDiscoveryTargets } from './targets/local-discovery.ts'
 import { lanTargets } from './targets/multicast.ts'
-import { networkTargets } from './targets/network.ts'
+import { networkTargets, portMappingTargets } from './targets/network.ts'
 import { pairingTargets } from './targets/pairing.ts'
 import {
   type FuzzTarget,
@@ -31,7 +31,6 @@ import {
   proxyHeaderTarget,
 } from './targets/parsers.ts'
 import { peerTargets } from './targets/peers.ts'
-import { portMappingTargets } from './targets/port-mapping.ts'
 import { restoreChunkTarget } from './targets/restore-chunks.ts'
 import { rpcTargets } from './targets/rpc.ts'
 import { torrentTargets } from './targets/torrents.ts'

@@ -1,7 +1,14 @@
-// Fuzz targets for blocklists and for the datagrams that a SOCKS5 proxy relays.
+// Fuzz targets for blocklists, the datagrams that a SOCKS5 proxy relays, and port mapping responses.
 
 import { Blocklist } from '@skep/agent/network/blocklist.ts'
 import { decodeUdpFrame } from '@skep/agent/network/socks.ts'
+import { decodePcpResponse, encodeNatPmpMap, encodePcpMap } from '@skep/wire/net/pcp.ts'
+import {
+  decodeConnectionServices,
+  decodeSsdpLocation,
+  elementNumber,
+  encodeSoapRequest,
+} from '@skep/wire/net/upnp.ts'
 import { mutateBytes } from './mutate.ts'
 import { defineTarget, type FuzzTarget } from './parsers.ts'
 
@@ -27,5 +34,43 @@ export const networkTargets = (): FuzzTarget[] => [
     const datagram = decodeUdpFrame(frame)
     if (datagram !== null && !frame.subarray(frame.length - datagram.bytes.length).equals(datagram.bytes))
       throw new Error('the data is not the end of the frame')
+  }),
+]
+
+const ROUTER = '192.168.1.1'
+const LOCATION = `http://${ROUTER}:5000/root.xml`
+const SERVICE_TYPE = 'urn:schemas-upnp-org:service:WANIPConnection:1'
+const MAPPING = { transport: 'TCP', internalPort: 6881, externalPort: 6881, lifetimeSeconds: 60 } as const
+
+/** A response has nearly the layout of its request, with the high bit of the opcode set. */
+const PCP_RESPONSES = [
+  encodePcpMap(MAPPING, '192.168.1.2', new Uint8Array(12)).with(1, 129),
+  Uint8Array.of(0, 130, 0, 0, ...encodeNatPmpMap(MAPPING)),
+  Uint8Array.of(0, 128, 0, 0, 0, 0, 0, 1, 11, 0, 0, 2),
+]
+const UPNP_RESPONSES = [
+  `HTTP/1.1 200 OK\r\nST: urn:schemas-upnp-org:device:InternetGatewayDevice:1\r\nLOCATION: ${LOCATION}\r\n\r\n`,
+  `<root><URLBase>${LOCATION}</URLBase><service><serviceType>${SERVICE_TYPE}</serviceType>` +
+    `<controlURL>//${ROUTER}/ctl</controlURL></service></root>`,
+  encodeSoapRequest(SERVICE_TYPE, 'AddAnyPortMappingResponse', { NewReservedPort: 40_000 }),
+].map((text) => new TextEncoder().encode(text))
+
+/** Responses of a router. No accepted URL may point to another host. */
+export const portMappingTargets = (): FuzzTarget[] => [
+  defineTarget('PCP and NAT-PMP responses', (random, keep) => {
+    const bytes = mutateBytes(random, random.pick(PCP_RESPONSES), 1100)
+    keep(bytes)
+    const response = decodePcpResponse(bytes)
+    if (response?.error && response.mapping) throw new Error('an error response grants a mapping')
+  }),
+  defineTarget('UPnP responses', (random, keep) => {
+    const bytes = mutateBytes(random, random.pick(UPNP_RESPONSES), 4000)
+    keep(bytes)
+    const text = new TextDecoder().decode(bytes)
+    const controlUrls = decodeConnectionServices(text, LOCATION).map(({ controlUrl }) => controlUrl)
+    for (const url of [decodeSsdpLocation(bytes, ROUTER) ?? LOCATION, ...controlUrls])
+      if (!url.startsWith('http://') || new URL(url).hostname !== ROUTER) throw new Error(`accepted ${url}`)
+    if (!(elementNumber(text, 'NewReservedPort', 65_535) <= 65_535))
+      throw new Error('accepted an invalid port')
   }),
 ]
