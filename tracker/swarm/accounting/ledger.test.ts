@@ -69,6 +69,10 @@ const BYTE_CASES: Record<string, [number, (TestAnnounce | number)[]]> = {
     250,
     [START, { down: 100 }, 200, START, 200, { down: 150 }],
   ],
+  '`stopped` is retried after five minutes, followed by the next `started`': [
+    130,
+    [START, START, stop(100), 300, stop(100), START, 200, stop(30)],
+  ],
   'a piece fails its hash check': [
     300,
     [START, START, { down: 100, left: 900 }, 200, { down: 99, left: 901 }, 200, { down: 300, left: 700 }],

@@ -48,6 +48,8 @@ const STOPPED_OR_SUPERSEDED_MASK = 3
 const UNFINISHED_SESSION_RETENTION_SECONDS = 7 * 86_400
 /** How long a session is retained after it was stopped or superseded. */
 const ENDED_SESSION_RETENTION_SECONDS = 3600
+/** The same when space is short. It covers Transmission's first two retries of `stopped`. */
+const SHORT_ENDED_SESSION_RETENTION_SECONDS = 600
 /**
  * Maximum fraction of all sessions for one passkey, so that one user cannot stop accounting for the others.
  */
@@ -126,7 +128,7 @@ export class SessionLedger {
     const isSpaceShort =
       Math.max(count, passkeySessions / MAX_SHARE_PER_PASSKEY) > layout.capacity * SHORT_RETENTION_ABOVE_FILL
     if ((words[record + FLAGS_OFFSET]! & STOPPED_OR_SUPERSEDED_MASK) !== 0)
-      return isSpaceShort ? MAX_DELAY_SECONDS : ENDED_SESSION_RETENTION_SECONDS
+      return isSpaceShort ? SHORT_ENDED_SESSION_RETENTION_SECONDS : ENDED_SESSION_RETENTION_SECONDS
     return isSpaceShort ? this.maxCommitGapSeconds : UNFINISHED_SESSION_RETENTION_SECONDS
   }
 

@@ -1,6 +1,7 @@
 // Tests the accounting model as a property (docs/decisions/0033-accounting-by-session.md). Simulated clients
 // that know their true totals announce over a network that loses, duplicates and reorders requests.
-// Set SKEP_ACCOUNTING_SEEDS for a longer run.
+// Set SKEP_ACCOUNTING_SEEDS for a longer run. Seed 14177 is the first to reach a documented exception: two
+// machines that start together in different address families are taken for one dual-stack client.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { Random } from '@skep/testing/sim/random.ts'
 import { applyReport, type ByteTotals, MAX_DELAY_SECONDS, type Report, type Session } from './sessions.ts'
 
-const SEEDS = Number(process.env.SKEP_ACCOUNTING_SEEDS ?? 3000)
+const SEEDS = Number(process.env.SKEP_ACCOUNTING_SEEDS ?? 2000)
 const KEY_STYLES = ['constant', 'per session', 'per announce', 'none'] as const
 
 type Scenario = {

@@ -234,7 +234,10 @@ class SessionUpdate {
     // A client that keeps its totals while it is paused resumes with exactly the totals of its `stopped`.
     if (report.event === 'started') for (const session of same) session.isStopped = false
     const isRepeat = report.event !== 'stopped' && same.some(isActive)
-    if (!isRepeat && own.some((session) => this.mayBeDelayedFrom(session))) {
+    // Transmission retries `stopped` for minutes. Without a newer session, such a retry is recognized at any
+    // age.
+    const isRetry = same.length > 0 && !own.some(isActive) && same.every((session) => session.isStopped)
+    if (isRetry || (!isRepeat && own.some((session) => this.mayBeDelayedFrom(session)))) {
       this.credit.ignoredBecause = 'stale'
       return
     }
