@@ -66,6 +66,7 @@ function createWorkerLoop(
   const senderFilter = new SenderFilter(counts, store, {
     ...config,
     rateLimiter: admission?.rateLimiter ?? null,
+    requestTimeoutMs: limits.requestTimeoutMs,
   })
   const pendingCommits = new PendingCommits(
     changeRing.slotCount,

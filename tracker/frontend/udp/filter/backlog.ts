@@ -17,8 +17,18 @@ const BACKLOG_CAPACITY_WORDS = 1 << 20
  * words. At one million requests, it may use half of the backlog.
  */
 const QUOTA_WORDS_CUT_PER_RATE_DOUBLING = BACKLOG_CAPACITY_WORDS / 40
+/** Log2 of the number of senders whose newest deferred datagram is remembered. */
+const LOG2_SENDER_SLOTS = 14
+
+/** Returns the word offset of a sender's slot in `newestBySender`. */
+const senderSlotOf = (senderKey: number): number =>
+  (Math.imul(senderKey, 0x9e3779b1) >>> (32 - LOG2_SENDER_SLOTS)) * 2
 
 export class HeavySenderBacklog {
+  /** Two words per slot: a sender's key, and `pushCount` after its newest datagram was queued. */
+  private readonly newestBySender = new Int32Array(2 << LOG2_SENDER_SLOTS)
+  /** Number of datagrams ever queued (mod 2^32). */
+  private pushCount = 0
   /** Storage of the ring of deferred datagrams. It is allocated on first use. */
   private ringStorage = new Int32Array(0)
   private oldestWordOffset = 0
@@ -45,7 +55,24 @@ export class HeavySenderBacklog {
     this.appendWords(inbox.proxyRoutes, i * proxyRouteWords, proxyRouteWords)
     this.appendWords(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
     this.datagramCount++
+    this.pushCount = (this.pushCount + 1) | 0
     return true
+  }
+
+  /** Records the sender of the datagram that was just queued. It replaces another sender in the same slot. */
+  noteSenderOfNewest(senderKey: number): void {
+    const at = senderSlotOf(senderKey)
+    this.newestBySender[at] = senderKey
+    this.newestBySender[at + 1] = this.pushCount
+  }
+
+  /** True if a datagram of this sender is known to be queued. */
+  hasDatagramFrom(senderKey: number): boolean {
+    const at = senderSlotOf(senderKey)
+    return (
+      this.newestBySender[at] === senderKey &&
+      (this.pushCount - this.newestBySender[at + 1]!) >>> 0 < this.datagramCount
+    )
   }
 
   /**

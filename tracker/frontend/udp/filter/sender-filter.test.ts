@@ -8,7 +8,7 @@ import { createTopTalkersBuffer } from '../../../ratelimit/top-talkers.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../../swarm/table/layout.ts'
 import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
 import { Store } from '../../../swarm/table/store.ts'
-import { ACTION_ANNOUNCE, EVENT_STOPPED } from '../protocol/constants.ts'
+import { ACTION_ANNOUNCE, EVENT_STARTED, EVENT_STOPPED } from '../protocol/constants.ts'
 import {
   counterArrayOver,
   createCounterBuffer,
@@ -29,6 +29,7 @@ function setUp(family: 4 | 6, floodChangesPerSecond = 1000) {
   const counts = counterArrayOver(createCounterBuffer())
   const senderFilter = new SenderFilter(counts, store, {
     rateLimiter: floodChangesPerSecond === 0 ? null : new RateLimiter(floodChangesPerSecond, 7),
+    requestTimeoutMs: 3500,
     seed: 7,
     topTalkers: createTopTalkersBuffer(),
   })
@@ -119,6 +120,16 @@ test("a stopped announce queues behind its sender's deferred announces, and data
   assert.ok(!iterate([client], 600, EVENT_STOPPED).includes(client))
   assert.deepEqual(iterate([], 5000), [])
   assert.ok(counts[HEAVY_SENDER_DROPPED]! > 0)
+})
+
+test('a slow worker serves a burst until its deadline, and a later event does not overtake it', () => {
+  const { iterate, counts } = setUp(4)
+  const seedbox = '198.51.100.1'
+  for (let n = 0; n < 3; n++) iterate(arrayOfLength(BATCH_SIZE, () => seedbox))
+  const deferred = counts[HEAVY_SENDER_DEFERRED]!
+  // By now the sender's request count has decayed to that of a light sender.
+  iterate([seedbox], 3500, EVENT_STARTED)
+  assert.deepEqual([counts[HEAVY_SENDER_DEFERRED], counts[HEAVY_SENDER_DROPPED]], [deferred + 1, 0])
 })
 
 test('serves a whole batch from one flooding sender at once when rate limiting is disabled', () => {

@@ -13,7 +13,7 @@ import {
 } from '../../../ratelimit/top-talkers.ts'
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { ACTION_ANNOUNCE, isNonStartEventAnnounce } from '../protocol/constants.ts'
+import { ACTION_ANNOUNCE, isEventAnnounce, isNonStartEventAnnounce } from '../protocol/constants.ts'
 import {
   DENIED_NETWORK,
   HEAVY_SENDER_DEFERRED,
@@ -44,11 +44,6 @@ const HEAVY_SENDER_BATCH_SIZE_IDLE = 32
 /** Number of small datagrams from heavy senders served per iteration while the socket has more queued. */
 const HEAVY_SENDER_BATCH_SIZE_BUSY = 4
 /**
- * A deferred datagram is dropped after this many milliseconds. That is before its sender's request count can
- * decay to 0.
- */
-const MAX_BACKLOG_WAIT_MS = 2 * REQUEST_COUNT_HALF_LIFE_MS
-/**
  * Negative datagram lengths that mark an inbox slot as dropped or deferred. The packet handler skips such
  * slots.
  */
@@ -62,12 +57,15 @@ const datagramCostOf = (bytes: number): number => 1 + (bytes >> 8)
 export type SenderFilterOptions = {
   /** The worker's rate limiter. Null disables the deferral of heavy senders. */
   readonly rateLimiter: RateLimiter | null
+  /** A deferred datagram is dropped after this many milliseconds. */
+  readonly requestTimeoutMs: number
   readonly seed: number
   readonly topTalkers: SharedArrayBuffer
 }
 
 export class SenderFilter {
   private readonly rateLimiter: RateLimiter | null
+  private readonly requestTimeoutMs: number
   private readonly topTalkers: TopTalkersSampler
   private readonly requestCountsBySender: SenderCounters
   private readonly deniedNetworks: DeniedNetworks
@@ -77,10 +75,15 @@ export class SenderFilter {
   private senderAddressWord1 = 0
   private topTalkerSampleCounter = 0
 
-  constructor(counts: UdpCounterArray, store: Store, { rateLimiter, seed, topTalkers }: SenderFilterOptions) {
+  constructor(
+    counts: UdpCounterArray,
+    store: Store,
+    { rateLimiter, requestTimeoutMs, seed, topTalkers }: SenderFilterOptions,
+  ) {
     this.counts = counts
     this.deniedNetworks = new DeniedNetworks(store)
     this.rateLimiter = rateLimiter
+    this.requestTimeoutMs = requestTimeoutMs
     this.requestCountsBySender = new SenderCounters(~seed | 1, REQUEST_COUNT_HALF_LIFE_MS)
     this.topTalkers = new TopTalkersSampler(topTalkers)
   }
@@ -109,7 +112,7 @@ export class SenderFilter {
     let i = 0
     for (; quota > 0 && backlog.datagramCount > 0 && i < slotCount; i++) {
       if (i < n && lengths[i * 16 + 14]! >= 0) continue
-      if (backlog.moveOldestToInbox(inbox, i, nowMs) <= MAX_BACKLOG_WAIT_MS)
+      if (backlog.moveOldestToInbox(inbox, i, nowMs) <= this.requestTimeoutMs)
         quota -= datagramCostOf(lengths[i * 16 + 14]!)
       else {
         lengths[i * 16 + 14] = LENGTH_MARKING_DROPPED_DATAGRAM
@@ -150,15 +153,20 @@ export class SenderFilter {
         v6,
         cost,
       )
-      // Defer a `stopped` or `completed` announce if its sender may have an older deferred announce, which
-      // would otherwise be served later and undo it.
-      const overtakes = score > cost && backlog.datagramCount > 0 && isNonStartEventAnnounce(inbox, i)
+      const senderKey = this.senderAddressWord0 ^ Math.imul(this.senderAddressWord1, 0x85ebca6b)
+      // Defer an announce event if its sender may have an older deferred announce, which would otherwise be
+      // served later and undo it. The score covers senders that the backlog has forgotten.
+      const overtakes =
+        backlog.datagramCount > 0 &&
+        isEventAnnounce(inbox, i) &&
+        (backlog.hasDatagramFrom(senderKey) || (score > cost && isNonStartEventAnnounce(inbox, i)))
       if (score <= MAX_LIGHT_SENDER_REQUESTS && !overtakes) continue
       if (left > 0 && backlog.datagramCount === 0) {
         left -= cost
         continue
       }
       const queued = backlog.tryPush(inbox, i, score, nowMs)
+      if (queued) backlog.noteSenderOfNewest(senderKey)
       lengths[i * 16 + 14] = queued ? LENGTH_MARKING_DEFERRED_DATAGRAM : LENGTH_MARKING_DROPPED_DATAGRAM
       this.counts[queued ? HEAVY_SENDER_DEFERRED : HEAVY_SENDER_DROPPED]!++
     }

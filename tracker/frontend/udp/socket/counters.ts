@@ -53,7 +53,7 @@ export const UDP_COUNTER_HELP = {
   deniedNetwork: 'Datagrams from denied networks (dropped)',
   deprioritized: 'Datagrams from heavy senders that were deferred until other clients had been served',
   backlogDropped:
-    'Datagrams from the heaviest senders that did not fit into the backlog or waited there for a second (dropped)',
+    'Datagrams from the heaviest senders that did not fit into the backlog or waited there for --request-timeout (dropped)',
   notStored: 'Rate-limited anonymous joins. They get peers and a short interval but are not stored',
   rateLimited: 'Rate-limited leaves, completions and announces with a passkey (dropped)',
   xdpQueuesNow: 'Number of interface queues served by AF_XDP',
