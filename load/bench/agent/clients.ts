@@ -1,7 +1,6 @@
 // The BitTorrent clients in the agent benchmark, each configured for its best performance over plain TCP with
 // a tracker. A client that is unavailable is reported with the reason.
 
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
@@ -11,6 +10,7 @@ import {
   installLibtorrent,
   webTorrentPackages,
 } from '@skep/testing/tools/packages.ts'
+import { isSkepCheckout, nodeExecutableForCheckout } from '../common/checkout.ts'
 
 export const SKEP = 'skep'
 export const LIBTORRENT = 'libtorrent'
@@ -48,7 +48,7 @@ export const CONTROL_PORT_OFFSET = 10_000
 const skepClientAt = (name: string, root: string): BenchClient => ({
   name,
   buildCommandLine: ({ address, port, stateDir, contentDir }) => [
-    ...[join(root, 'node_modules/.bin/node'), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
+    ...[nodeExecutableForCheckout(root), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
     ...['--data-dir', join(stateDir, 'data'), '--download-dir', contentDir, '--listen-port', String(port)],
     ...['--control-host', address, '--control-port', String(port + CONTROL_PORT_OFFSET)],
     ...['--dht', 'off', '--lsd', 'off'],
@@ -61,7 +61,7 @@ const skepClientAt = (name: string, root: string): BenchClient => ({
 })
 
 async function findOtherCheckout(root: string): Promise<BenchClient> {
-  if (!existsSync(join(root, 'node_modules/.bin/node')))
+  if (!isSkepCheckout(root))
     throw new Error(`${root} is not a Skep checkout with installed packages; run npm ci there`)
   return skepClientAt(`${SKEP}-beside`, root)
 }

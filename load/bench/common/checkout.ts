@@ -1,8 +1,25 @@
 // Inspects another checkout of Skep that a benchmark compares with this one.
 
+import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { ALIASES, deprecatedName } from '@skep/cli/options/aliases.ts'
+
+const installedNodePath = (root: string): string => resolve(root, 'node_modules/.bin/node')
+
+/** True if `root` is a checkout of Skep with installed packages. */
+export const isSkepCheckout = (root: string): boolean =>
+  existsSync(installedNodePath(root)) && existsSync(join(root, 'skep.ts'))
+
+/**
+ * Returns the Node.js executable for the checkout at `root`. Checkouts that pin the same version share one
+ * file, so that its placement in memory cannot favor one of them (see docs/performance/benchmarks.md).
+ */
+export function nodeExecutableForCheckout(root: string): string {
+  const installed = installedNodePath(root)
+  const version = execFileSync(installed, ['--version'], { encoding: 'utf8' }).trim()
+  return version === process.version ? process.execPath : installed
+}
 
 /** Returns the configuration reference of the checkout at `root`, which lists the flags that it accepts. */
 function readConfigurationReference(root: string): string {

@@ -13,11 +13,12 @@ import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { measureWorkload } from '../../generator/measure.ts'
 import { buildModel } from '../../generator/model.ts'
 import { formatWithSuffix } from '../../stats/table.ts'
+import { isSkepCheckout } from '../common/checkout.ts'
 import { describeMachine, saveResult } from '../common/results.ts'
 import { baseWorkload } from '../rivals/setup.ts'
 import { FLOOD_FACTOR, NUMWANT } from './kernel-load.ts'
 import { costTable, floodTable, type Series } from './report.ts'
-import { isSkepCheckout, listBuilds, type MeasuredServer, startMeasuredServer } from './trackers.ts'
+import { listBuilds, type MeasuredServer, startMeasuredServer } from './trackers.ts'
 import { runInClientNamespace, vethPairOf } from './veth.ts'
 
 const MEASUREMENT_NAMES = ['card', 'clients', 'flood']

@@ -2,14 +2,14 @@
 // with sockets. Each has its own veth pair and the same peers. It is an error if AF_XDP falls back to
 // sockets.
 
-import { existsSync, readFileSync } from 'node:fs'
-import { basename, join, resolve } from 'node:path'
+import { readFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { Program } from '@skep/testing/harness/processes.ts'
 import { Generator } from '../../generator/generator.ts'
 import type { PeerPopulation } from '../../generator/model.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
-import { trackerFlagsForCheckout } from '../common/checkout.ts'
+import { nodeExecutableForCheckout, trackerFlagsForCheckout } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 import { baseWorkload } from '../rivals/setup.ts'
 import { KernelLoad, NUMWANT } from './kernel-load.ts'
@@ -48,10 +48,6 @@ export type MeasuredServer = {
   readonly pids: readonly number[]
 }
 
-const nodeBinaryPath = (tree: string): string => resolve(tree, 'node_modules/.bin/node')
-export const isSkepCheckout = (tree: string): boolean =>
-  existsSync(nodeBinaryPath(tree)) && existsSync(join(tree, 'skep.ts'))
-
 /**
  * Returns the builds to compare, AF_XDP first. Other checkouts are named after their folders and use their
  * own Node.js.
@@ -62,7 +58,7 @@ export const listBuilds = (trees: readonly string[]): Build[] => [
   ...trees.map((checkoutDir) => ({
     name: `sockets of ${basename(resolve(checkoutDir))}`,
     checkoutDir,
-    nodeExecutable: nodeBinaryPath(checkoutDir),
+    nodeExecutable: nodeExecutableForCheckout(checkoutDir),
     usesXdp: false,
   })),
 ]

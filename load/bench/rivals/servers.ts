@@ -12,7 +12,7 @@ import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { PeerPopulation } from '../../generator/model.ts'
 import type { LoadSockets } from '../../generator/sockets.ts'
-import { trackerFlagsForCheckout } from '../common/checkout.ts'
+import { isSkepCheckout, nodeExecutableForCheckout, trackerFlagsForCheckout } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 
 export const ECHO = 'echo'
@@ -106,9 +106,12 @@ const thisCheckoutServer = skepServerAt(
  * versions are not unique.
  */
 function findOtherCheckout(root: string): BenchServer | string {
-  const node = join(root, 'node_modules/.bin/node')
-  if (!existsSync(node)) return `${root} is not a Skep checkout with installed packages; run npm ci there`
-  return skepServerAt(`${SKEP}-${basename(root).replace(`${SKEP}-`, '')}`, root, node)
+  if (!isSkepCheckout(root)) return `${root} is not a Skep checkout with installed packages; run npm ci there`
+  return skepServerAt(
+    `${SKEP}-${basename(root).replace(`${SKEP}-`, '')}`,
+    root,
+    nodeExecutableForCheckout(root),
+  )
 }
 
 function findEcho(): BenchServer | string {
