@@ -120,7 +120,7 @@ function Configuration({ name }: { name: string }) {
     [t.torrents, formatNumber(Number(status.table?.torrents ?? 0))],
     [t.peers, formatNumber(Number(status.table?.peers ?? 0))],
     [t.freeSpace, formatBytes(Number(status.disk?.freeBytes ?? 0), locale)],
-    ['ID', instance.id],
+    [t.memberId, instance.id],
     [t.clusterId, status.raft?.clusterId ?? ''],
   ]
   return (
