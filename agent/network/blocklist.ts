@@ -10,6 +10,8 @@ import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 /** An address as 8 (IPv4) or 32 (IPv6) hex digits. Keys of one length sort like their addresses. */
 type Key = string
 
+const MAX_CACHED_RESULTS = 4096
+
 export class Blocklist {
   /** Number of lines with a valid entry. */
   readonly entryCount: number
@@ -17,6 +19,8 @@ export class Blocklist {
   readonly invalidLines: number[] = []
   /** By key length, the first and last keys of all ranges in one string. They are sorted and disjoint. */
   private readonly rangesByKeyLength = new Map<number, string>()
+  /** Recent results, because every uTP packet is checked. */
+  private readonly resultsByAddress = new Map<string, boolean>()
 
   constructor(text: string) {
     const ranges: string[] = []
@@ -41,6 +45,11 @@ export class Blocklist {
 
   /** True if a range contains the address. An IPv4-mapped address counts as IPv4. */
   contains(address: string): boolean {
+    if (this.resultsByAddress.size >= MAX_CACHED_RESULTS) this.resultsByAddress.clear()
+    return this.resultsByAddress.getOrInsertComputed(address, () => this.search(address))
+  }
+
+  private search(address: string): boolean {
     const key = keyOf(address.split('%')[0]!)?.replace(/^0{20}ffff/, '')
     const ranges = this.rangesByKeyLength.get(key?.length ?? 0)
     if (key === undefined || ranges === undefined) return false
