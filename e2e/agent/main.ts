@@ -40,7 +40,7 @@ const command = suiteCommand(
 await runSuite<Options>(command, {
   namespaces: 'required',
   async prepare({ install, quick }) {
-    await installDante()
+    if (install && !quick) await installDante()
     if (install) await installClients(print)
     if (install && !quick) await installWebTorrent()
   },

@@ -236,7 +236,6 @@ function assertOnlyProxyTraffic(packets: readonly string[], { address4 }: Host):
 
 const proxyScenario: Scenario = {
   name: 'vpn-proxy',
-  quick: true,
   async run(fixture) {
     await using services = await startServicesFor(fixture)
     const proxy = fixture.hosts[PROXY_HOST]!
