@@ -1,6 +1,9 @@
 // An HTTP server for probes and Prometheus: /livez, /readyz and /metrics.
 
 import { createServer, type Server } from 'node:http'
+import { limitUnauthenticatedConnections } from './limits/server-connections.ts'
+
+const MAX_CONNECTIONS = 256
 
 export type ProbeHandlers = {
   /** Each probe returns an empty string if healthy, otherwise the reason. */
@@ -31,6 +34,7 @@ export const startProbeServer = (host: string, port: number, handlers: ProbeHand
     else respond(404, 'not found; the endpoints are /livez, /readyz and /metrics\n')
   })
   server.requestTimeout = 10_000
+  limitUnauthenticatedConnections(server, MAX_CONNECTIONS)
   return new Promise((resolve, reject) => {
     server.once('error', reject)
     server.listen(port, host, () => resolve(server))

@@ -207,7 +207,9 @@ const createQueueKeyReconciler =
         record('done', null)
         return requeueAfterMs
       }
-      const outcome = await reconcileCluster(context, namespace, name)
+      const outcome = await reconcileCluster(context, namespace, name, (step, result) =>
+        metrics.recordStep(cluster, step, result),
+      )
       record('done', outcome)
       if (outcome === null) metrics.removeClusterGauges(cluster)
       else if (outcome.plan.step.kind !== 'none')

@@ -1,8 +1,10 @@
-// Tests the operator's condition gauges.
+// Tests the operator's condition gauges and step counters.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ReconcilePlan } from './api/steps.ts'
+import { createDemoCluster, createTestContext } from './controller/context.case.ts'
+import { reconcileCluster } from './controller/reconcile.ts'
 import { createOperatorMetrics } from './metrics.ts'
 
 test('the CertificatesReady condition is exported as a gauge, which is removed when the cluster is deleted', async () => {
@@ -19,4 +21,22 @@ test('the CertificatesReady condition is exported as a gauge, which is removed w
   )
   metrics.removeClusterGauges('n/t')
   assert.doesNotMatch(await metrics.renderPrometheusText(), /CertificatesReady/)
+})
+
+test('a step that fails is counted with the result "failed"', async () => {
+  const metrics = createOperatorMetrics(
+    () => [],
+    () => 0,
+  )
+  const context = createTestContext()
+  createDemoCluster(context)
+  const reject = () => Promise.reject(new Error('the API server is unavailable'))
+  const api = { ...context.api, patchMetadata: reject, serverSideApply: reject }
+  await assert.rejects(
+    reconcileCluster({ ...context, api }, 'ns', 'demo', (step, result) =>
+      metrics.recordStep('ns/demo', step, result),
+    ),
+    /unavailable/,
+  )
+  assert.match(await metrics.renderPrometheusText(), /^skep_operator_steps_total\{.*result="failed"\} 1$/m)
 })

@@ -19,6 +19,7 @@ export type OperatorMetrics = {
     plan: ReconcilePlan | null,
     wroteStatus: boolean,
   ): void
+  recordStep(cluster: string, step: string, result: 'done' | 'failed'): void
   setLeaderGauge(isLeader: boolean): void
   removeClusterGauges(cluster: string): void
   renderPrometheusText(): Promise<string>
@@ -82,13 +83,13 @@ export const createOperatorMetrics = (
       reconcileDuration.observe({ kind, result }, seconds)
       if (wroteStatus) writes.inc({ cluster })
       if (plan === null) return
-      if (plan.step.kind !== 'none') steps.inc({ cluster, step: plan.step.kind, result })
       if (plan.step.kind !== 'none' && (plan.status.lastStep?.count ?? 0) > 1) repeatedSteps.inc({ cluster })
       setConditionGauges(condition, cluster, plan.conditions)
       const { desiredReplicas, replicas, readyReplicas, voters } = plan.status
       const counts = { desired: desiredReplicas, current: replicas, ready: readyReplicas, voters }
       for (const [state, n] of Object.entries(counts)) size.set({ cluster, state }, n ?? 0)
     },
+    recordStep: (cluster, step, result) => steps.inc({ cluster, step, result }),
     setLeaderGauge: (isLeader) => leader.set(isLeader ? 1 : 0),
     removeClusterGauges(cluster) {
       for (const type of CONDITION_TYPES) condition.remove({ cluster, type })

@@ -5,11 +5,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
 import type { FileChunk, Media as MediaUrl } from '@skep/wire/agent/control.ts'
 import type { ControlledAgent, MediaFile } from './agent.ts'
 import type { AccessControl } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
-import type { Principal } from './auth/devices.ts'
+import { type Principal, slotOwnerOf } from './auth/devices.ts'
 
 /** Media types by file extension. SVG, HTML and PDF are excluded because they can contain scripts. */
 const MEDIA_TYPES_BY_EXTENSION: Readonly<Record<string, string>> = {
@@ -63,7 +64,9 @@ export class MediaServer {
   private readonly accessControl: AccessControl
   private readonly now: () => number
   private readonly stopController = new AbortController()
-  private activeStreamCount = 0
+  private readonly streamSlots = new FairSlots<ServerResponse>(MAX_CONCURRENT_STREAMS, (response) =>
+    response.destroy(),
+  )
 
   constructor(agent: ControlledAgent, access: AccessControl, now: () => number) {
     this.agent = agent
@@ -110,8 +113,15 @@ export class MediaServer {
     return { bytes: bytes.toString('base64'), sizeBytes, type: mediaTypeOf(name) ?? ATTACHMENT_CONTENT_TYPE }
   }
 
-  /** Serves an HTTP request under `/media/` and returns true. Returns false for any other path. */
-  async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
+  /**
+   * Serves an HTTP request under `/media/` and returns true. Returns false for any other path. `admit` is
+   * called for a valid signature, and returns false if it has closed the connection.
+   */
+  async handleRequest(
+    request: IncomingMessage,
+    response: ServerResponse,
+    admit: (principal: Principal) => boolean,
+  ): Promise<boolean> {
     const path = request.url ?? ''
     if (!path.startsWith('/media/')) return false
     const [, infoHash = '', file = '', expiresAt = '', signature = ''] = MEDIA_PATH_PATTERN.exec(path) ?? []
@@ -128,6 +138,7 @@ export class MediaServer {
         403,
         'the signature of this URL is invalid or has expired; request a new URL',
       )
+    if (!admit(principal)) return true
     const found = this.findMediaFile(infoHash, Number(file))
     if (found instanceof CommandError) return sendError(response, 409, found.message)
     if (found === null) return sendError(response, 404, 'the torrent was removed')
@@ -154,7 +165,7 @@ export class MediaServer {
       'content-type': type ?? ATTACHMENT_CONTENT_TYPE,
     })
     if (request.method === 'HEAD' || from === to) response.end()
-    else if (this.activeStreamCount >= MAX_CONCURRENT_STREAMS) response.destroy()
+    else if (!this.streamSlots.tryAcquire(response, slotOwnerOf(principal))) response.destroy()
     else await this.streamBody(found.read(from, to, this.streamAbortSignal(response, principal)), response)
     return true
   }
@@ -179,7 +190,6 @@ export class MediaServer {
   }
 
   private async streamBody(bytes: AsyncIterable<Uint8Array>, response: ServerResponse): Promise<void> {
-    this.activeStreamCount++
     try {
       await pipeline(Readable.from(bytes, { objectMode: false }), response)
     } catch {
@@ -187,7 +197,7 @@ export class MediaServer {
       // `Content-Length`.
       response.destroy()
     } finally {
-      this.activeStreamCount--
+      this.streamSlots.release(response)
     }
   }
 }

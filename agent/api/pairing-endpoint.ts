@@ -2,6 +2,7 @@
 // oversized requests. A failed attempt reveals only a one-word reason.
 
 import type { IncomingMessage } from 'node:http'
+import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
 import { readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from './auth/command-error.ts'
 import type { DeviceRegistry } from './auth/devices.ts'
@@ -20,11 +21,12 @@ export async function handlePairingRequest(
   devices: DeviceRegistry,
   nowMs: number,
 ): Promise<PairingHttpResponse> {
+  const network = ipNetworkKeyOf(request.socket.remoteAddress ?? '')
   const body = await readRequestBody(request, MAX_REQUEST_BYTES)
   const parsed = body === null ? null : readPairingRequest(String(body))
   if (parsed === null) return { code: 400, text: 'a pairing request must be JSON with code and name\n' }
   try {
-    const reply = await devices.pair(parsed, nowMs)
+    const reply = await devices.pair(parsed, { route: 'direct', network }, nowMs)
     return { code: 200, text: JSON.stringify(reply), type: 'application/json' }
   } catch (error) {
     if (error instanceof CommandError) return { code: 503, text: `${error.message}\n` }

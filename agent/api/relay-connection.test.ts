@@ -10,6 +10,7 @@ import { newSecret, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { DIRECT_NETWORK } from '../network/network.ts'
 import { DeviceRegistry } from './auth/devices.ts'
+import { PAIRING_CODE_TTL_MS } from './auth/pairing.ts'
 import { RelayClient } from './relay-connection.ts'
 
 /** Fake replica that accepts the agent once it has proven possession of its key. */
@@ -46,7 +47,7 @@ class FakeReplica {
   }
 }
 
-test('connects to the next replica when the current one fails, and re-registers the pairing code', async (t) => {
+test('connects to the next replica when the current one fails, and registers the pairing code until it expires', async (t) => {
   const [first, second] = [new FakeReplica(), new FakeReplica()]
   const urls = [await first.listenAndGetUrl(t), await second.listenAndGetUrl(t)]
   const connectionStates: boolean[] = []
@@ -65,11 +66,21 @@ test('connects to the next replica when the current one fails, and re-registers 
   })
   t.after(() => relayClient.stop())
   const socket = await first.registeredAgentSocket
+  const timers = t.mock.method(globalThis, 'setTimeout')
+  const cleared = t.mock.method(globalThis, 'clearTimeout')
   relayClient.registerPairingCode('K3QX9M2P')
+  const expiry = timers.mock.calls.find((call) => call.arguments[1] === PAIRING_CODE_TTL_MS)!
   first.shutDown()
   await once(socket, 'close')
   const next = await second.registeredAgentSocket
   await once(next, 'message')
   assert.deepEqual(second.receivedCodePrefixes, ['K3'])
   assert.deepEqual(connectionStates, [true, false, true])
+  assert.ok(
+    !cleared.mock.calls.some((call) => call.arguments[0] === expiry.result),
+    'the expiry is still pending',
+  )
+  ;(expiry.arguments[0] as () => void)()
+  await once(next, 'message')
+  assert.deepEqual(second.receivedCodePrefixes, ['K3', ''])
 })

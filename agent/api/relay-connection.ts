@@ -47,6 +47,8 @@ export class RelayClient {
   /** Public prefix (nameplate) of the current pairing code, or empty if there is none. */
   private pairingCodePrefix = ''
   private codePrefixExpiryTimer: NodeJS.Timeout | undefined
+  /** The most recent `network` frame, which describes the client of the next `open` frame. */
+  private nextClient = { channel: 0, network: '' }
   private nextUrlIndex = 0
   private reconnectDelayMs = 0
   private heartbeatOrReconnectTimer: NodeJS.Timeout | undefined
@@ -123,6 +125,7 @@ export class RelayClient {
       this.options.onConnectionStatus(true, '')
       this.sendPairingCodePrefix()
     }
+    if (kind === FRAME_KIND.network) this.nextClient = { channel, network: new TextDecoder().decode(body) }
     const session = this.sessionsByChannel.get(channel)
     if (
       kind === FRAME_KIND.open &&
@@ -139,7 +142,8 @@ export class RelayClient {
       this.sendFrame(kind, channel, body)
       if (kind === FRAME_KIND.end) this.sessionsByChannel.delete(channel)
     }
-    const session = new RelaySession(handshakeBytes, this.options.sessionOptions, sendFrame)
+    const network = this.nextClient.channel === channel ? this.nextClient.network : ''
+    const session = new RelaySession(handshakeBytes, network, this.options.sessionOptions, sendFrame)
     if (!session.isEnded) this.sessionsByChannel.set(channel, session)
   }
 
@@ -147,7 +151,6 @@ export class RelayClient {
     if (socket !== this.socket || this.isStopped) return
     this.socket = null
     clearTimeout(this.heartbeatOrReconnectTimer)
-    clearTimeout(this.codePrefixExpiryTimer)
     for (const session of this.sessionsByChannel.values()) session.closeWithoutEndFrame()
     this.sessionsByChannel.clear()
     // Reconnect immediately the first time, then back off. An authorization failure waits the maximum delay.
@@ -166,6 +169,7 @@ export class RelayClient {
 
   stop(): void {
     this.isStopped = true
+    clearTimeout(this.codePrefixExpiryTimer)
     clearTimeout(this.heartbeatOrReconnectTimer)
     for (const session of this.sessionsByChannel.values()) session.closeWithoutEndFrame()
     this.socket?.close()

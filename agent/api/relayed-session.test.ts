@@ -29,6 +29,7 @@ const AGENT_PRIVATE_KEY = newSecret()
 
 class RelaySessionFixture {
   nowMs = 0
+  clientNetwork = 'a'
   readonly attachedDeviceNames: (string | null)[] = []
   readonly devices = new DeviceRegistry({ stored: [], saveDevices: async () => {}, onDeviceChange: () => {} })
   private readonly options: RelaySessionOptions = {
@@ -60,7 +61,7 @@ class RelaySessionFixture {
     let end: [number, string] | null = null
     let encryptedChannel: EncryptedChannel | null = null
     const waiting: Uint8Array[] = []
-    const session = new RelaySession(first, this.options, (kind, body) => {
+    const session = new RelaySession(first, this.clientNetwork, this.options, (kind, body) => {
       if (kind === FRAME_KIND.end) {
         const { code, reason } = decodeEndBody(body)
         end ??= [code, reason]
@@ -120,7 +121,7 @@ test('exchanges a pairing code for a token that works until the device is revoke
   assert.deepEqual([third.received, third.end?.[0]], [[], CLOSE.unauthorized])
 })
 
-test('a pairing code is single-use, allows five attempts and expires after two minutes', async () => {
+test('a pairing code is single-use, allows five attempts per client and expires after two minutes', async () => {
   const fixture = new RelaySessionFixture()
   const used = fixture.issuePairingCode()
   await fixture.runSessionWithPairingCode(used)
@@ -132,9 +133,21 @@ test('a pairing code is single-use, allows five attempts and expires after two m
       'wrong',
     ])
   assert.deepEqual((await fixture.runSessionWithPairingCode(guessed)).end, [RELAY_CLOSE.code, 'tries'])
+  fixture.clientNetwork = 'b'
+  assert.ok(JSON.parse((await fixture.runSessionWithPairingCode(guessed)).received[0]!).token)
   const expired = fixture.issuePairingCode()
   fixture.nowMs += 2 * MINUTE_MS
   assert.deepEqual((await fixture.runSessionWithPairingCode(expired)).end, [RELAY_CLOSE.code, 'late'])
+})
+
+test('unfinished handshakes count as attempts, and many networks cannot disable the other routes', () => {
+  const { devices } = new RelaySessionFixture()
+  devices.issuePairingCode(LOCAL_USER_PRINCIPAL, 0)
+  const results = Array.from({ length: 1000 }, (_, i) =>
+    devices.beginPairingHandshake({ route: 'relayPrefix', network: String(i) }, 0),
+  )
+  assert.equal(results.filter((result) => 'code' in result).length, 300)
+  assert.ok('code' in devices.beginPairingHandshake({ route: 'relayKey', network: '0' }, 0))
 })
 
 test("pairing by QR code requires both the agent's key and the correct code", async () => {

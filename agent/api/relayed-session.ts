@@ -46,6 +46,7 @@ export type RelaySessionOptions = {
 
 export class RelaySession {
   private readonly options: RelaySessionOptions
+  private readonly clientNetwork: string
   private readonly sendFrame: (kind: number, body: Uint8Array) => void
   private encryptedChannel: EncryptedChannel | null = null
   private connectionHandlers: ConnectionHandlers | null = null
@@ -55,13 +56,18 @@ export class RelaySession {
   isEnded = false
   private readonly firstMessageTimer: NodeJS.Timeout
 
-  /** `first` is a `TARGET_KIND` byte followed by the client's handshake message. */
+  /**
+   * `first` is a `TARGET_KIND` byte followed by the client's handshake message. `clientNetwork` is the
+   * relay's key for the client's network, or ''.
+   */
   constructor(
     first: Uint8Array,
+    clientNetwork: string,
     options: RelaySessionOptions,
     send: (kind: number, body: Uint8Array) => void,
   ) {
     this.options = options
+    this.clientNetwork = clientNetwork
     this.sendFrame = send
     this.firstMessageTimer = setTimeout(
       () => this.sendEndFrameAndClose(CLOSE.unauthorized, 'handshake timed out'),
@@ -82,7 +88,10 @@ export class RelaySession {
   }
 
   private handshakeWithPairingCode(payload: Uint8Array): void {
-    const offered = this.options.devices.currentPairingCode(this.options.now())
+    const offered = this.options.devices.beginPairingHandshake(
+      { route: 'relayPrefix', network: this.clientNetwork },
+      this.options.now(),
+    )
     if ('refused' in offered) {
       this.sendEndFrameAndClose(RELAY_CLOSE.code, offered.refused)
       return
@@ -113,11 +122,7 @@ export class RelaySession {
           this.pairingCode !== null &&
           !this.hasReceivedFirstMessage &&
           !this.isEnded
-        if (isWrongCode)
-          this.sendEndFrameAndClose(
-            RELAY_CLOSE.code,
-            this.options.devices.recordFailedPairing(this.options.now()),
-          )
+        if (isWrongCode) this.sendEndFrameAndClose(RELAY_CLOSE.code, 'wrong')
         else this.sendEndFrameAndClose(code === CLOSE_ABNORMAL ? CLOSE.malformed : code, reason)
       },
     })
@@ -147,7 +152,12 @@ export class RelaySession {
   private async pairDeviceAndClose(request: Parameters<DeviceRegistry['pair']>[0]): Promise<void> {
     const { devices, now, agentName, agentPrivateKey } = this.options
     try {
-      const reply: PairingReply = await devices.pair(request, now())
+      const client = { route: 'relayKey', network: this.clientNetwork } as const
+      const reply: PairingReply = await devices.pair(
+        request,
+        this.pairingCode === null ? client : null,
+        now(),
+      )
       this.encryptedChannel!.send(
         JSON.stringify({ ...reply, agent: agentName, key: encodeKey(publicKeyOf(agentPrivateKey)) }),
       )

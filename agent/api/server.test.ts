@@ -324,15 +324,15 @@ test('a pairing code pairs one device once, and the device token is not stored i
   assert.equal((await pairDevice(port)).name, 'Phone 2')
 })
 
-test('a pairing code expires after two minutes or five wrong attempts', async (t) => {
+test('a pairing code expires after two minutes, and a client has five attempts', async (t) => {
   const { port, clock } = await startControlServer(t)
   assert.deepEqual(await redeemPairingCode(port, '00000000'), { refused: 'wrong' })
   const expired = await requestPairingCode(port)
   clock.now += 2 * 60_000
   assert.deepEqual(await redeemPairingCode(port, expired), { refused: 'late' })
   const code = await requestPairingCode(port)
-  for (let i = 0; i < 5; i++)
-    assert.deepEqual(await redeemPairingCode(port, 'WRONGWRONG'), { refused: 'wrong' })
+  const guess = `${code.slice(0, 7)}${code.endsWith('7') ? '8' : '7'}`
+  for (let i = 0; i < 5; i++) assert.deepEqual(await redeemPairingCode(port, guess), { refused: 'wrong' })
   assert.deepEqual(await redeemPairingCode(port, code), { refused: 'tries' })
   assert.ok('token' in (await redeemPairingCode(port, await requestPairingCode(port))))
 })

@@ -1,10 +1,12 @@
 // The control port's HTTP server. It serves commands over WebSocket, media, the web UI, probes and metrics,
 // and is the agent's only user of the `ws` package. Rejects cross-origin requests (see auth/access.ts), slow
-// or oversized requests, and connections over the limit.
+// or oversized requests, and connections over a client's share (docs/decisions/0034-fair-shares.md).
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
+import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
 import { WEB_UI_PROTOCOL } from '@skep/wire/agent/agent-relay.ts'
 import type { Media as MediaPlaced, PairingOffer } from '@skep/wire/agent/control.ts'
 import {
@@ -21,7 +23,7 @@ import { WebUiFiles } from '../../pwa/files.ts'
 import type { ControlledAgent, PushApi } from './agent.ts'
 import type { AccessControl } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
-import type { DeviceRegistry, Principal } from './auth/devices.ts'
+import { type DeviceRegistry, type Principal, slotOwnerOf } from './auth/devices.ts'
 import { type ClusterProxy, isClusterApiPath, sendConnectError } from './cluster-proxy.ts'
 import { type CommandResult, ControlConnection, type ControlSocket, type DeviceApi } from './connection.ts'
 import { DATA_SAVER_INTERVAL_MS, StateFeed } from './feed.ts'
@@ -31,7 +33,7 @@ import { IdempotencyCache } from './result-cache.ts'
 
 /** Maximum number of control WebSockets. */
 const MAX_WEBSOCKETS = 64
-/** Maximum number of TCP connections. */
+/** Maximum number of authenticated TCP connections, and also of unauthenticated ones. */
 const MAX_TCP_CONNECTIONS = 256
 /**
  * A connection is terminated if more than this many bytes are buffered. A full snapshot of many torrents fits
@@ -89,6 +91,12 @@ export class ControlServer {
     handleProtocols: () => PROTOCOL,
   })
   private readonly pingStateByWebSocket = new Map<WebSocket, { hasRespondedToPing: boolean }>()
+  private readonly webSocketSlots = new FairSlots<Socket>(MAX_WEBSOCKETS, (socket) => socket.destroy())
+  private readonly authenticatedSlots = new FairSlots<Socket>(MAX_TCP_CONNECTIONS, (socket) =>
+    socket.destroy(),
+  )
+  private readonly authenticatedSockets = new WeakSet<Socket>()
+  private readonly markAuthenticated: (socket: Socket) => void
   private readonly stateFeed: StateFeed
   private readonly dataSaverFeed: StateFeed
   private readonly mediaServer: MediaServer
@@ -103,11 +111,11 @@ export class ControlServer {
     this.dataSaverFeed = new StateFeed(options.agent, DATA_SAVER_INTERVAL_MS)
     this.mediaServer = new MediaServer(options.agent, options.accessControl, options.now)
     this.httpServer = createServer((request, response) => void this.handleRequest(request, response))
-    this.httpServer.maxConnections = MAX_TCP_CONNECTIONS
     this.httpServer.headersTimeout = 10_000
     this.httpServer.requestTimeout = 10_000
     this.closeAllSockets =
       options.enableTls?.(this.httpServer) ?? (() => this.httpServer.closeAllConnections())
+    this.markAuthenticated = limitUnauthenticatedConnections(this.httpServer, MAX_TCP_CONNECTIONS)
     this.httpServer.on('upgrade', (request, socket, head) => this.handleUpgrade(request, socket, head))
   }
 
@@ -140,6 +148,25 @@ export class ControlServer {
     clearTimeout(timeout)
   }
 
+  /**
+   * Charges an authenticated connection to its user or device. If that has no share left, closes the
+   * connection and returns false.
+   */
+  private admitOrClose(socket: Socket, principal: Principal): boolean {
+    if (socket.destroyed || !this.authenticatedSlots.tryAcquire(socket, slotOwnerOf(principal))) {
+      socket.destroy()
+      return false
+    }
+    if (this.authenticatedSockets.has(socket)) return true
+    this.authenticatedSockets.add(socket)
+    this.markAuthenticated(socket)
+    socket.once('close', () => {
+      this.authenticatedSlots.release(socket)
+      this.webSocketSlots.release(socket)
+    })
+    return true
+  }
+
   private async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { method = '', headers, url = '' } = request
     response.setHeader('x-content-type-options', 'nosniff')
@@ -160,7 +187,8 @@ export class ControlServer {
     try {
       if (isPairingRequest)
         return respond(await handlePairingRequest(request, this.options.devices, this.options.now()))
-      if (await this.mediaServer.handleRequest(request, response)) return
+      const admit = (principal: Principal): boolean => this.admitOrClose(request.socket, principal)
+      if (await this.mediaServer.handleRequest(request, response, admit)) return
       if (this.tryServeWebUiFile(request, response)) return
       respond(
         (await this.options.handleProbeOrMetrics(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' },
@@ -182,6 +210,7 @@ export class ControlServer {
         'unauthenticated',
         'a valid token is required (authorization: Bearer ...)',
       )
+    if (!this.admitOrClose(request.socket, principal)) return
     if (clusterProxy === null)
       return sendConnectError(response, 404, 'unimplemented', 'this agent has no local tracker cluster')
     const revoked = (): void => void response.destroy()
@@ -229,14 +258,15 @@ export class ControlServer {
         rejection === null
           ? ['404 Not Found', `the WebSocket endpoint is ${CONTROL_PATH}`]
           : ['403 Forbidden', rejection]
-      socket.end(`HTTP/1.1 ${code}\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n${text}\n`)
+      rejectUpgrade(socket, code, text)
       return
     }
     const principal = accessControl.authenticateWebSocket(headers['sec-websocket-protocol'])
+    if (principal !== null && !this.admitOrClose(request.socket, principal)) return
     const [code, reason] =
       principal === null
         ? [CLOSE.unauthorized, 'invalid token; pair this device with skep agent pair']
-        : this.pingStateByWebSocket.size >= MAX_WEBSOCKETS
+        : !this.webSocketSlots.tryAcquire(request.socket, slotOwnerOf(principal))
           ? [CLOSE.busy, `too many connections (limit ${MAX_WEBSOCKETS})`]
           : [null, '']
     // Browsers do not expose why a handshake failed, so accept it and send a close code instead.
@@ -255,9 +285,10 @@ export class ControlServer {
       WEB_UI_PROTOCOL,
     )
     if (principal === null) {
-      socket.end('HTTP/1.1 401 Unauthorized\r\nconnection: close\r\n\r\n')
+      rejectUpgrade(socket, '401 Unauthorized', 'a valid token is required')
       return
     }
+    if (!this.admitOrClose(request.socket, principal)) return
     const revoked = (): void => void socket.destroy()
     principal.revokedSignal.addEventListener('abort', revoked)
     socket.once('close', () => principal.revokedSignal.removeEventListener('abort', revoked))
@@ -351,6 +382,15 @@ export class ControlServer {
         webSocket.ping()
       }
   }
+}
+
+/**
+ * Responds to an upgrade request with an error. It destroys the socket afterwards, because the timeouts of
+ * node:http no longer apply to it.
+ */
+function rejectUpgrade(socket: Duplex, status: string, text: string): void {
+  const head = `HTTP/1.1 ${status}\r\nconnection: close\r\ncontent-type: text/plain`
+  socket.end(`${head}\r\n\r\n${text}\n`, () => socket.destroy())
 }
 
 /** Closes a WebSocket with a code and reason, and terminates it if the client does not respond in time. */

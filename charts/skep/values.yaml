@@ -209,7 +209,7 @@ networkPolicy:
   enabled: true
   # -- CIDR ranges of the nodes, such as 10.0.0.0/16. Replicas with hostNetwork or multicast connect from these addresses. Set this before you enable or disable either.
   nodes: []
-  # -- NetworkPolicy peers that may scrape the operator's metrics. If empty, all sources are allowed.
+  # -- NetworkPolicy peers that may scrape the metrics of the operator, the replicas and the agents. If empty, all sources are allowed.
   metricsFrom: []
   # -- NetworkPolicy peers that may announce. If empty, all sources are allowed.
   clientsFrom: []

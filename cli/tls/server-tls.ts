@@ -5,6 +5,7 @@
 import type { Server as HttpServer } from 'node:http'
 import type { Socket } from 'node:net'
 import { createServer, type Server, type TLSSocket } from 'node:tls'
+import { connectionKey } from '../limits/server-connections.ts'
 import type { Certificate } from './certificates.ts'
 
 /** The first byte of a TLS connection: the handshake record type (RFC 8446, section 5.1). */
@@ -66,9 +67,6 @@ export class TlsAcceptor {
     return this.server
   }
 }
-
-const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
-  `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
 
 /**
  * Makes an HTTP server accept both TLS and plaintext. Call it before `listen`. A request's `socket.encrypted`

@@ -453,6 +453,7 @@ describe('Helm chart', () => {
         [['udp', 'http'], 'all'],
         [[5560, 5561], 1],
         [[8169], 2],
+        [[8167], 'all'],
       ],
     )
     // Pods on the host network can be matched only by node CIDR. Without one, the rules must allow all
@@ -465,10 +466,10 @@ describe('Helm chart', () => {
         ) as Manifest[]
       ).map((rule) => (rule as unknown as { from?: unknown[] }).from?.length ?? 'all')
     const multicast = toSetFlags({ 'cluster.multicast.enabled': true })
-    assert.deepEqual(await senders(...multicast), ['all', 'all', 'all'])
+    assert.deepEqual(await senders(...multicast), ['all', 'all', 'all', 'all'])
     const nodes = toSetFlags({ 'networkPolicy.nodes[0]': '10.0.0.0/16' })
-    assert.deepEqual(await senders(...multicast, ...nodes), ['all', 2, 3])
-    assert.deepEqual(await senders(...nodes), ['all', 2, 3])
+    assert.deepEqual(await senders(...multicast, ...nodes), ['all', 2, 3, 'all'])
+    assert.deepEqual(await senders(...nodes), ['all', 2, 3, 'all'])
     const without = await renderManifests(...toSetFlags({ 'networkPolicy.enabled': false }))
     assert.equal(without.filter((o) => o.kind === 'NetworkPolicy').length, 0)
   })

@@ -49,6 +49,8 @@ export const DESIRED_STATE_HASH_ANNOTATION = 'skep.dev/desired'
 export const REPLICA_COUNT_ANNOTATION = 'skep.dev/size'
 /** Pod annotation with a hash of the replica's startup options. Changing it triggers a rolling update. */
 export const CONFIG_HASH_ANNOTATION = 'skep.dev/config'
+/** Pod annotation with the port that serves /metrics, if that is not the HTTP port. Prometheus reads it. */
+export const METRICS_PORT_ANNOTATION = 'skep.dev/metrics-port'
 /**
  * Annotation on the network key Secret that holds the skep.dev/rotate-key value of its latest rotation.
  * `KEY_ROTATION_PHASE_ANNOTATION` holds the phase of that rotation.

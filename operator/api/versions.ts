@@ -2,7 +2,12 @@
 // replicas reject unknown options. A tag that does not start with a version is assumed to be new enough.
 
 /** First version that supports each feature. */
-export const MIN_VERSION_BY_FEATURE = { multicast: [0, 3, 0], tls: [0, 4, 0], xdp: [0, 5, 0] } as const
+export const MIN_VERSION_BY_FEATURE = {
+  multicast: [0, 3, 0],
+  tls: [0, 4, 0],
+  xdp: [0, 5, 0],
+  statsPort: [0, 5, 0],
+} as const
 
 type MajorMinorPatch = readonly number[]
 

@@ -120,6 +120,16 @@ test('a scheduled backup creates a CronJob, updates it when the cluster is resiz
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(formatReadyCondition(w), 'False Failed: backup failed on every replica: connection refused')
   assert.match(backupStatus(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: backup failed/)
+  w.apiServer.create({
+    apiVersion: 'batch/v1',
+    kind: 'Job',
+    metadata: { name: 'b-backup-2', namespace: 'ns', labels: { 'skep.dev/backup': 'b' } },
+    spec: {},
+  })
+  markJobFinished(w, 'b-backup-2', 'Complete', '2026-01-05T03:00:00Z', '{"file":"demo.skep","bytes":1}')
+  await reconcileBackup(w, 'ns', 'b')
+  assert.match(formatReadyCondition(w), /^True Saved/)
+  assert.equal(backupStatus(w).lastFailure, undefined, 'a later success clears the failure')
 })
 
 test('backup files are named by time, and listing skips partial files and other clusters', () => {

@@ -177,23 +177,25 @@ const backupStatusOf = (
   const lastSuccess = good?.timestamp ?? before.lastSuccess
   const lastFile = good?.file ?? before.lastFile
   const lastBytes = good?.bytes ?? before.lastBytes
-  const lastFailure = bad === undefined ? before.lastFailure : `${bad.timestamp}: ${bad.message}`
-  const failedLast = bad !== undefined && (good === undefined || bad.timestamp > good.timestamp)
-  const readyCondition = failedLast
-    ? { status: 'False' as const, reason: 'Failed', message: bad.message }
-    : lastSuccess !== undefined
-      ? {
-          status: 'True' as const,
-          reason: 'Saved',
-          message: `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`,
-        }
-      : orphan
+  // `lastFailure` starts with the time of the failure, so it can be compared with `lastSuccess`.
+  const newestFailure = bad === undefined ? before.lastFailure : `${bad.timestamp}: ${bad.message}`
+  const lastFailure = (newestFailure ?? '') > (lastSuccess ?? '') ? newestFailure : undefined
+  const readyCondition =
+    lastFailure !== undefined
+      ? { status: 'False' as const, reason: 'Failed', message: lastFailure.replace(/^\S*: /, '') }
+      : lastSuccess !== undefined
         ? {
-            status: 'Unknown' as const,
-            reason: 'NoCluster',
-            message: `TrackerCluster ${backup.spec.clusterName} not found`,
+            status: 'True' as const,
+            reason: 'Saved',
+            message: `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`,
           }
-        : { status: 'Unknown' as const, reason: 'Waiting', message: 'no backup has completed yet' }
+        : orphan
+          ? {
+              status: 'Unknown' as const,
+              reason: 'NoCluster',
+              message: `TrackerCluster ${backup.spec.clusterName} not found`,
+            }
+          : { status: 'Unknown' as const, reason: 'Waiting', message: 'no backup has completed yet' }
   const old = before.conditions?.find((c) => c.type === 'Ready')
   return {
     observedGeneration: backup.metadata.generation,

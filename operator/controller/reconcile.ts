@@ -15,12 +15,13 @@ export type ReconcileResult = { readonly plan: ReconcilePlan; readonly wroteStat
 
 /**
  * Reconciles one TrackerCluster. Rejects if the step or the status write fails, so that the work queue
- * retries with backoff.
+ * retries with backoff. `onStep` is called with the result of the step, if there is one.
  */
 export const reconcileCluster = async (
   context: ReconcileContext,
   namespace: string,
   name: string,
+  onStep: (step: string, result: 'done' | 'failed') => void = () => {},
 ): Promise<ReconcileResult> => {
   const found = context.api.getCached('TrackerCluster', namespace, name)
   if (found === null) {
@@ -49,6 +50,7 @@ export const reconcileCluster = async (
       })
     }
   }
+  if (planned.step.kind !== 'none') onStep(planned.step.kind, failure === null ? 'done' : 'failed')
   // Write the TrackerCluster's status only if the watch caches that it was computed from were up to date.
   const wroteStatus =
     seen.staleCacheReason === null && (await writeClusterStatusIfChanged(context, resource, planned.status))

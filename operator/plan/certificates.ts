@@ -150,7 +150,8 @@ const certificateExpiryCondition = (
   { purpose, expiresAtMs }: LoadedCertificateStatus,
 ): ConditionState => {
   const { secretName, isOperatorGenerated } = v.observed.certificates.find((c) => c.purpose === purpose) ?? {}
-  const until = `the certificate in Secret ${secretName ?? '?'} expires at ${formatRfc3339(expiresAtMs)}`
+  const verb = expiresAtMs <= v.nowMs ? 'expired' : 'expires'
+  const until = `the certificate in Secret ${secretName ?? '?'} ${verb} at ${formatRfc3339(expiresAtMs)}`
   const hint =
     isOperatorGenerated === true
       ? ''

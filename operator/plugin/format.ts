@@ -1,11 +1,13 @@
 // Formats the human-readable output of `kubectl skep`.
 
 import { formatCount } from '@skep/wire/format.ts'
+import { isPublicUrl, publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { migrateOldStatusNames } from '../api/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
 import { COMPONENT_LABEL, POD_NAME_LABEL, REPLICA_ORDINAL_LABEL, URL_SCHEME_LABEL } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
+import { DEFAULT_TRACKER_HTTP_PORT, DEFAULT_TRACKER_UDP_PORT } from '../resources/config.ts'
 import type { DoctorFinding } from './doctor.ts'
 
 export type EventEntry = {
@@ -56,7 +58,7 @@ export function formatClusterStatus(
     m.detail ?? '',
   ])
   lines.push('', ...formatTable(members).map((l) => `  ${l}`), '')
-  lines.push(...formatAnnounceUrls(services).map((l) => `  ${l}`))
+  lines.push(...(formatPublicUrls(cluster) ?? formatAnnounceUrls(services)).map((l) => `  ${l}`))
   if (status.conditions?.some((c) => c.type === 'MulticastReady' && c.status === 'True'))
     lines.push(
       '',
@@ -80,6 +82,24 @@ type ServicePorts = {
 }
 type LoadBalancerStatus = {
   readonly loadBalancer?: { readonly ingress?: readonly { ip?: string; hostname?: string }[] }
+}
+
+/** Lists the announce URLs that follow from the option `public-url`. Returns null if it is not set. */
+function formatPublicUrls({ spec }: TrackerCluster): string[] | null {
+  const { options, services, tls } = withSpecDefaults(spec, '')
+  const values = String(options['public-url'] ?? '')
+    .split(/\s*,\s*/)
+    .filter(isPublicUrl)
+  if (values.length === 0) return null
+  const ports = {
+    udpPort: services.udp.port ?? DEFAULT_TRACKER_UDP_PORT,
+    httpPort: services.http.port ?? DEFAULT_TRACKER_HTTP_PORT,
+    requiresTls: tls.mode === 'required',
+  }
+  return [
+    'announce URLs (use one tier per URL)',
+    ...publicAnnounceUrls(values, [ports]).map((url) => `  ${url}`),
+  ]
 }
 
 /**

@@ -6,6 +6,7 @@
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import {
   CONFIG_HASH_ANNOTATION,
+  METRICS_PORT_ANNOTATION,
   selectorLabels,
   standardLabels,
   USER_ACTION_ANNOTATIONS,
@@ -22,6 +23,7 @@ import {
 import type { TrackerCluster } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
 import { REPLICA_MEMORY_OVERHEAD_BYTES } from '../api/validate.ts'
+import { imageLacksFeature } from '../api/versions.ts'
 import { certificateMounts, certificateVolumes, trackerTlsFlags } from './certificates.ts'
 import {
   CONFIG_MOUNT_PATH,
@@ -59,6 +61,13 @@ const DEFAULT_CPU_REQUEST = '100m'
 
 export const imageReferenceOf = ({ image }: SpecWithDefaults): string => `${image.repository}:${image.tag}`
 
+/**
+ * True if /stats and /metrics move to the health port, which no Service exposes. This is the default unless
+ * the spec names an older image. Without a tag in the spec, the replicas run the operator's own version.
+ */
+const servesStatsOnHealthPort = ({ spec }: TrackerCluster): boolean =>
+  spec.options?.['stats-port'] !== 'http' && !imageLacksFeature('statsPort', spec.image?.tag ?? '', '')
+
 /** Returns the StatefulSet's pod template, with `sidecars` as additional containers. */
 export const buildPodTemplate = (
   resource: TrackerCluster,
@@ -67,6 +76,7 @@ export const buildPodTemplate = (
 ): object => {
   const { name, annotations } = resource.metadata
   const restart = annotations?.[USER_ACTION_ANNOTATIONS.rollingRestart]
+  const hidesStats = servesStatsOnHealthPort(resource)
   return {
     metadata: {
       // The operator's labels come last so that user labels cannot remove a pod from its Services.
@@ -76,6 +86,7 @@ export const buildPodTemplate = (
         'cluster-autoscaler.kubernetes.io/safe-to-evict': 'false',
         ...s.pod.annotations,
         [CONFIG_HASH_ANNOTATION]: hashOptionsNeedingRestart(s),
+        ...(hidesStats ? { [METRICS_PORT_ANNOTATION]: String(HEALTH_PROBE_PORT) } : {}),
         ...(restart === undefined ? {} : { [USER_ACTION_ANNOTATIONS.rollingRestart]: restart }),
       },
     },
@@ -99,7 +110,7 @@ export const buildPodTemplate = (
       ...(s.image.pullSecrets.length === 0
         ? {}
         : { imagePullSecrets: s.image.pullSecrets.map((secret) => ({ name: secret })) }),
-      containers: [buildTrackerContainer(s), ...sidecars],
+      containers: [buildTrackerContainer(s, hidesStats), ...sidecars],
       volumes: [
         { name: 'config', configMap: { name: configMapName(name) } },
         {
@@ -118,7 +129,7 @@ export const buildPodTemplate = (
   }
 }
 
-const buildTrackerContainer = (s: SpecWithDefaults): object => {
+const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object => {
   const { udp, http } = containerPorts(s)
   const xdp = xdpContainerAdditions(s, CONTAINER_UID)
   return {
@@ -131,6 +142,8 @@ const buildTrackerContainer = (s: SpecWithDefaults): object => {
       `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
       ...trackerTlsFlags(s),
       ...xdp.trackerFlags,
+      // This is a flag because an older image may read the shared ConfigMap during an upgrade.
+      ...(hidesStats ? ['--stats-port=health'] : []),
     ],
     env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }, ...xdp.env],
     ports: [

@@ -19,6 +19,7 @@ import {
   type StateToPreserve,
   withHashAnnotation,
 } from './objects.ts'
+import { buildPodTemplate } from './pod.ts'
 import { readNetworkKeys } from './secret.ts'
 import { volumeSizeAndClassOf } from './statefulset.ts'
 
@@ -319,4 +320,19 @@ test('drift detection ignores server defaults and normalized quantities, but rep
     firstDriftedFieldPath(withHashAnnotation({ ...desired, spec: {} }), stored) ?? '',
     /skep\.dev\/desired/,
   )
+})
+
+test('statistics move off the HTTP port, unless the image is too old or the spec opts out', () => {
+  for (const [spec, isHidden] of [
+    [{}, true],
+    [{ image: { tag: '0.5.0' } }, true],
+    [{ image: { tag: '0.4.0' } }, false],
+    [{ options: { 'stats-port': 'http' } }, false],
+  ] as const) {
+    const pod = JSON.stringify(
+      buildPodTemplate(fakeTrackerCluster(spec), withSpecDefaults(spec, '0.5.0'), []),
+    )
+    assert.equal(pod.includes('"--stats-port=health"'), isHidden)
+    assert.equal(pod.includes('"skep.dev/metrics-port":"8167"'), isHidden)
+  }
 })

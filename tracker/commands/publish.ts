@@ -97,7 +97,7 @@ export async function publishCommand(args: string[]): Promise<number> {
 function warnIfOnlyLoopbackTrackers(urls: readonly string[]): void {
   if (urls.every((url) => /^(localhost|127\..*|\[::1\])$/.test(new URL(url).hostname)))
     printErrorLines(
-      "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address",
+      "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address, or start the tracker with --public-url",
     )
 }
 

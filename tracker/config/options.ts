@@ -9,6 +9,8 @@ import {
   choiceOption,
   countOption,
   HOST,
+  HOST_NAMES,
+  listOption,
   millisecondsOption,
   NAME,
   NETWORKS,
@@ -19,6 +21,7 @@ import {
   SWITCH,
   secondsOption,
 } from '@skep/cli/options/values.ts'
+import { isPublicUrl } from '@skep/wire/tracker/public-urls.ts'
 import { REPLICA_OPTIONS } from './replica-options.ts'
 import type { ConfigKey, OptionDefinitions } from './types.ts'
 
@@ -87,6 +90,27 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     description:
       'Dedicated TCP port for the /livez and /readyz probes. Skipped if the default port is in use.',
   },
+  statsPort: {
+    flag: 'stats-port',
+    group: 'addresses',
+    type: choiceOption('http', 'health'),
+    default: 'http',
+    description:
+      'Which port serves /stats and /metrics: http is --http-port, and health is --health-port, which hides them from tracker clients.',
+  },
+  publicUrls: {
+    flag: 'public-url',
+    group: 'addresses',
+    type: listOption(
+      'url,...',
+      'host names or URLs such as https://tracker.example.org or udp://tracker.example.org:6969',
+      0,
+      isPublicUrl,
+    ),
+    default: [],
+    description:
+      "The address at which clients reach the cluster, used in every printed announce URL. A URL such as https://tracker.example.org sets the scheme and port too, and a host name keeps the replica's ports. List one per replica for failover.",
+  },
   proxiedUdpHost: {
     flag: 'proxied-udp-host',
     group: 'addresses',
@@ -115,6 +139,14 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     type: PORT,
     default: 8169,
     description: 'TCP port of the control API, which skep ctl uses.',
+  },
+  controlNames: {
+    flag: 'control-names',
+    group: 'addresses',
+    type: HOST_NAMES,
+    default: [],
+    description:
+      "More host names under which the control API may be called. It always accepts IP addresses, this machine's name, --replica-address and the names in --tls-cert.",
   },
   ...REPLICA_OPTIONS,
   memoryBytes: {

@@ -13,8 +13,11 @@ export type TrackerConfig = {
   readonly proxiedUdpHost: string
   readonly proxiedUdpPort: number
   readonly healthPort: number
+  readonly statsPort: 'http' | 'health'
+  readonly publicUrls: readonly string[]
   readonly controlHost: string
   readonly controlPort: number
+  readonly controlNames: readonly string[]
   readonly replicaPort: number
   readonly replicaHost: string
   readonly replicaAddress: string | null

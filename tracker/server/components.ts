@@ -197,7 +197,7 @@ export const clusterOptionsOf = (
 /** Returns the host names that the control API accepts in addition to the machine's own. */
 export const controlApiHostNamesOf = (config: TrackerConfig): string[] => {
   const address = parseMemberAddress(advertisedReplicaAddressOf(config) ?? '')
-  return [config.name, ...(address === null ? [] : [address.host])]
+  return [config.name, ...config.controlNames, ...(address === null ? [] : [address.host])]
 }
 
 const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)

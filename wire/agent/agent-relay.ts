@@ -6,6 +6,7 @@
 // The agent connects with the subprotocol `AGENT_PROTOCOL` and sends its public key. The replica starts a
 // Noise handshake to that key (wire/crypto/noise.ts), and the agent's response proves possession. Each later
 // message is a frame of u8 type, u32 channel and body:
+//   network    to the agent, before `open`: an opaque key for the client's IPv4 address or IPv6 /64. Optional
 //   open       to the agent: a new client. The body is the client's first message
 //   data       both directions
 //   end        both directions: u16 code and reason text, as in a WebSocket close frame
@@ -31,7 +32,7 @@ export const SESSION_PROLOGUE = 'skep relay talk v1'
 /** CPace channel identifier, also used to derive the session keys. */
 export const PAIRING_CHANNEL = 'skep relay pair v1'
 
-export const FRAME_KIND = { open: 1, data: 2, end: 3, nameplate: 4, heartbeat: 5 } as const
+export const FRAME_KIND = { open: 1, data: 2, end: 3, nameplate: 4, heartbeat: 5, network: 6 } as const
 export const TARGET_KIND = { key: 1, nameplate: 2 } as const
 /** Length of the nameplate. It reveals 10 of the code's 40 bits to the cluster. */
 export const NAMEPLATE_LENGTH = 2

@@ -21,7 +21,7 @@ export type PairingRequest = {
 }
 
 /**
- * `wrong`: no such code. `late`: expired. `used`: already redeemed. `tries`: disabled after too many wrong
+ * `wrong`: no such code. `late`: expired. `used`: already redeemed. `tries`: this client has made too many
  * attempts.
  */
 export type PairingRefusal = 'wrong' | 'late' | 'used' | 'tries'

@@ -3,10 +3,11 @@
 // also revokes the devices paired through it, because a stolen device could have paired others.
 
 import { randomBytes } from 'node:crypto'
+import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
 import type { PairingRefusal, PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from './command-error.ts'
-import { PairingCodeState } from './pairing.ts'
+import { type PairingClient, PairingCodeState } from './pairing.ts'
 import { hashSecret } from './secrets.ts'
 
 const MAX_DEVICES = 100
@@ -32,6 +33,13 @@ export type Principal = {
   /** This signal is aborted when the device's access is revoked. */
   readonly revokedSignal: AbortSignal
 }
+
+/** Returns the client that a principal's connections are charged to. The local user is the administrator. */
+export const slotOwnerOf = ({ deviceName }: Principal): SlotOwner => ({
+  identity: deviceName === null ? 'local user' : `device ${deviceName}`,
+  network: '',
+  isAdmin: deviceName === null,
+})
 
 export type DeviceRegistryOptions = {
   readonly stored: readonly StoredDevice[]
@@ -90,23 +98,24 @@ export class DeviceRegistry {
     return { code, expiresAt }
   }
 
-  /** Returns the currently valid pairing code, or the reason why there is none. */
-  currentPairingCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
-    return this.pairingCodeState.currentCode(nowMs)
-  }
-
-  /** Counts a failed pairing attempt and returns the refusal reason for the client. */
-  recordFailedPairing(nowMs: number): PairingRefusal {
-    const result = this.pairingCodeState.redeemCode('', nowMs)
-    return typeof result === 'string' ? result : 'wrong'
+  /** Counts an attempt by `client` and returns the pairing code, or the reason why it may not try. */
+  beginPairingHandshake(
+    client: PairingClient,
+    nowMs: number,
+  ): { readonly code: string } | { readonly refused: PairingRefusal } {
+    return this.pairingCodeState.beginHandshake(client, nowMs)
   }
 
   /**
-   * Redeems a pairing code and registers the device. Rejects with a command error if the device limit is
-   * reached or saving fails.
+   * Redeems a pairing code and registers the device. `client` is null if `beginPairingHandshake` has counted
+   * the attempt. Rejects with a command error if the device limit is reached or saving fails.
    */
-  async pair({ code, name, token }: PairingRequest, nowMs: number): Promise<PairingReply> {
-    const redeemed = this.pairingCodeState.redeemCode(code, nowMs)
+  async pair(
+    { code, name, token }: PairingRequest,
+    client: PairingClient | null,
+    nowMs: number,
+  ): Promise<PairingReply> {
+    const redeemed = this.pairingCodeState.redeemCode(code, client, nowMs)
     if (typeof redeemed === 'string') return { refused: redeemed }
     const known = token === null ? null : this.findByToken(token)
     if (known !== null) return { token: token!, name: known.deviceName }

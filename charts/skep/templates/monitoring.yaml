@@ -53,6 +53,15 @@ spec:
         - sourceLabels: [__meta_kubernetes_service_label_skep_dev_scheme]
           regex: (.+)
           targetLabel: __scheme__
+        # A pod with this annotation serves /metrics only on its health port, without TLS.
+        - sourceLabels: [__address__, __meta_kubernetes_pod_annotation_skep_dev_metrics_port]
+          regex: (.+):\d+;(\d+)
+          replacement: $1:$2
+          targetLabel: __address__
+        - sourceLabels: [__meta_kubernetes_pod_annotation_skep_dev_metrics_port]
+          regex: .+
+          replacement: http
+          targetLabel: __scheme__
         - sourceLabels: [__meta_kubernetes_service_label_skep_dev_cluster]
           targetLabel: skep_cluster
 ---

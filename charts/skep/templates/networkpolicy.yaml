@@ -99,6 +99,14 @@ spec:
             matchLabels:
               {{- include "skep.selector" . | nindent 14 }}
       {{- end }}
+    # The health port serves /metrics and /stats.
+    - ports:
+        - protocol: TCP
+          port: 8167
+      {{- with .Values.networkPolicy.metricsFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
   egress:
     - ports:
         - protocol: TCP

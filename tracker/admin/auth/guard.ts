@@ -29,15 +29,15 @@ export type AuthResult =
 /**
  * Protects against DNS rebinding, in which a page on evil.example resolves its own name to 127.0.0.1 and
  * reaches this port with `Host: evil.example`. Allows only IP addresses, localhost, `names`, and those names
- * followed by a domain (`r0` also allows `r0.skep.default.svc`).
+ * in the domains `local` and `cluster.local`, which nobody can register. A name such as `*.example.org`
+ * matches one label.
  */
 export function isHostAllowed(host: string | undefined, names: readonly string[]): boolean {
   const name = hostNameOfHeader(host)
   if (name === null) return false
   if (isIP(name) !== 0 || name === 'localhost') return true
-  return names.some(
-    (allowed) => name === allowed.toLowerCase() || name.startsWith(`${allowed.toLowerCase()}.`),
-  )
+  const candidates = [name, name.replace(/(\.cluster)?\.local$/, ''), name.replace(/^[^.]+/, '*')]
+  return names.some((allowed) => candidates.includes(allowed.toLowerCase()))
 }
 
 /**
@@ -54,7 +54,7 @@ export function authenticate(
     return authRejection(
       403,
       'permission_denied',
-      "the Host header does not name this replica; use the replica's IP address",
+      "the Host header does not name this replica; use the replica's IP address, or add the name to its --control-names",
     )
   if (headers.origin !== undefined && !isHostAllowed(headers.origin.replace(/^\w+:\/\//, ''), names))
     return authRejection(403, 'permission_denied', 'cross-origin requests to the control API are not allowed')
@@ -94,5 +94,5 @@ export const parseBearerToken = (authorization: string | undefined): string | nu
 /** Returns the host name of a Host header without port or brackets, or null if it is malformed. */
 function hostNameOfHeader(host: string | undefined): string | null {
   const match = /^(?:\[([0-9a-f:.]+)\]|([^:/\s[\]]+))(?::\d{1,5})?$/i.exec(host ?? '')
-  return match === null ? null : (match[1] ?? match[2]!).toLowerCase()
+  return match === null ? null : (match[1] ?? match[2]!).toLowerCase().replace(/\.$/, '')
 }

@@ -3,6 +3,8 @@
 
 import type { DescMethod } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
 /** Roles in ascending order. Each includes the permissions of the previous ones. */
@@ -15,6 +17,13 @@ export type Caller = {
   readonly name: string
   readonly role: Role
 }
+
+/** Returns the client that a caller's connections and streams from `address` are charged to. */
+export const slotOwnerOf = ({ name, role }: Caller, address: string): SlotOwner => ({
+  identity: name,
+  network: ipNetworkKeyOf(address),
+  isAdmin: role === 'admin',
+})
 
 type MethodAccessRule = {
   readonly requiredRole: Role

@@ -205,27 +205,34 @@ test('a Host or Origin header that names another site is rejected even with a va
 })
 
 test('only IP addresses, localhost and configured names are allowed as Host', () => {
+  const names = ['r0', 'r0.skep.default.svc', '*.tracker.example']
   for (const host of [
     '127.0.0.1',
     '10.1.2.3:8169',
     '[::1]:8169',
     'localhost:1',
     'r0',
+    'r0.local',
     'R0.skep.default.svc:8169',
+    'r0.skep.default.svc.cluster.local.',
+    'r1.tracker.example',
   ])
-    assert.ok(isHostAllowed(host, ['r0']), host)
+    assert.ok(isHostAllowed(host, names), host)
   for (const host of [
     undefined,
     '',
     'evil.example',
     'r00',
+    'r0.evil.example',
+    'r0.skep.default.svc.evil.example',
+    'r0.local.evil.example',
     'xr0.example',
     'localhost.evil.example',
     '127.0.0.1.evil.example',
     'a b',
     'r0:x',
   ])
-    assert.ok(!isHostAllowed(host, ['r0']), String(host))
+    assert.ok(!isHostAllowed(host, names), String(host))
 })
 
 test('the single control API port serves Connect, gRPC-Web and gRPC', async (t) => {

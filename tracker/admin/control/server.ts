@@ -1,7 +1,7 @@
 // The control API server. It serves HTTP/1.1 and HTTP/2, with or without TLS, on one port and detects the
 // protocol from the first bytes. Unauthenticated connections are limited in number and lifetime
-// (handshake-limits.ts) and authenticated ones have their own slots, so a client with a token can always
-// connect.
+// (cli/limits/handshake-limits.ts). Authenticated ones have their own slots, which tokens share fairly
+// (cli/limits/fair-slots.ts).
 //
 // Requests need a valid token (tracker/admin/auth/guard.ts) with a sufficient role
 // (tracker/admin/auth/roles.ts). Body size and duration are limited, and a connection with a request in
@@ -14,14 +14,16 @@ import { hostname } from 'node:os'
 import { pipeline } from 'node:stream'
 import { type ConnectRouter, createContextValues } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
+import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
+import { HandshakeLimiter, KnownNetworks } from '@skep/cli/limits/handshake-limits.ts'
 import type { Certificate } from '@skep/cli/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { acceptDeprecatedNames } from '../../frontend/rpc/aliases.ts'
-import { HandshakeLimiter, KnownNetworks } from '../../replica/transport/handshake-limits.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { type AuthRejection, authenticate } from '../auth/guard.ts'
+import { slotOwnerOf } from '../auth/roles.ts'
 import { InvalidTokenLimiter } from '../auth/token-rate-limit.ts'
 import type { TokenAuthenticator, VerifiedToken } from '../auth/tokens.ts'
 import {
@@ -45,6 +47,7 @@ const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 /** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
 const REQUEST_BODY_TIMEOUT_MS = 60_000
 const RESTORE_RPC_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
+const BACKUP_RPC_PATH = '/skep.cluster.v1.Cluster/SaveSnapshot'
 /** URL paths of the per-passkey metrics. /metrics/tickets is a deprecated alias. */
 const PASSKEY_METRICS_PATHS = ['/metrics/passkeys', '/metrics/tickets']
 /** Idle timeout between requests, including the next request's headers. */
@@ -63,7 +66,7 @@ export type ControlServerOptions = {
   readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'isStillValid'>
   /** Called with each audit record. */
   readonly onAuditRecord: (audited: AuditRecord) => void
-  /** Allowed host names, in addition to the machine's own. */
+  /** Allowed host names, in addition to the machine's own and those of the certificate. */
   readonly allowedHostNames?: readonly string[]
   readonly registerRoutes: (router: ConnectRouter) => void
   /**
@@ -154,13 +157,18 @@ class ControlApiServer {
   readonly invalidTokenLimiter = new InvalidTokenLimiter(monotonicMs)
   readonly server = createServer((socket) => this.onConnection(socket))
   private readonly options: ControlServerOptions
+  private isOperatorBackupRunning = false
   private readonly allowedHostNames: readonly string[]
   private readonly tlsAcceptor: TlsAcceptor | null
   private readonly handleRpc: ReturnType<typeof connectNodeAdapter>
   private readonly connectionsBySocketOrSession = new Map<object, Connection>()
   /** The authenticated caller of each request. */
   private readonly callersByRequest = new WeakMap<object, CallerWithAddress>()
-  private readonly authenticatedConnections = new Set<Connection>()
+  private readonly authenticatedConnections = new FairSlots<Connection>(
+    MAX_AUTHENTICATED_CONNECTIONS,
+    ({ socket }) => socket.destroy(),
+    ({ activeRequestCount }) => activeRequestCount === 0,
+  )
   private readonly previouslyAuthenticatedNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
   private readonly unauthenticatedConnections = new HandshakeLimiter<Connection>(
     UNAUTHENTICATED_CONNECTION_LIMITS,
@@ -224,7 +232,7 @@ class ControlApiServer {
     socket.once('close', () => {
       clearTimeout(connection.idleTimer)
       this.unauthenticatedConnections.remove(connection)
-      this.authenticatedConnections.delete(connection)
+      this.authenticatedConnections.release(connection)
       this.connectionsBySocketOrSession.delete(socket)
     })
     socket.on('error', () => socket.destroy())
@@ -276,7 +284,9 @@ class ControlApiServer {
       request.destroy()
       return
     }
-    const direct = this.authenticateOrGetEarlyResponse(connection, request)
+    const direct =
+      this.authenticateOrGetEarlyResponse(connection, request) ??
+      this.reserveBackupOrGetError(request, response)
     if (direct !== null) {
       if (direct.responseDelayMs === undefined) this.sendNonRpcResponse(connection, request, response, direct)
       else
@@ -314,7 +324,7 @@ class ControlApiServer {
     const result = authenticate(
       headers,
       (token) => this.options.tokens.authenticate(token),
-      this.allowedHostNames,
+      [...this.allowedHostNames, ...dnsNamesOf(this.options.tls?.certificate.value)],
       isPublic,
     )
     if (result.kind === 'refused') return this.authFailureResponse(connection, result)
@@ -330,6 +340,25 @@ class ControlApiServer {
     }
     const message = `the limit of ${MAX_AUTHENTICATED_CONNECTIONS} authenticated connections is reached; close unused connections`
     return { status: 503, body: { code: 'unavailable', message } }
+  }
+
+  /**
+   * Lets only one backup run with an operator token. A replica runs at most two, so the other one is reserved
+   * for administrators. Returns null if the request may proceed.
+   */
+  private reserveBackupOrGetError(request: Request, response: Response): NonRpcResponse | null {
+    const isBackup = request.url?.split('?')[0] === BACKUP_RPC_PATH
+    if (!isBackup || this.callersByRequest.get(request)?.caller.role !== 'operator') return null
+    if (this.isOperatorBackupRunning) {
+      const message =
+        'another backup with an operator token is in progress; try again later or use an admin token'
+      return { status: 429, body: { code: 'resource_exhausted', message } }
+    }
+    this.isOperatorBackupRunning = true
+    response.once('close', () => {
+      this.isOperatorBackupRunning = false
+    })
+    return null
   }
 
   private authFailureResponse(
@@ -351,23 +380,16 @@ class ControlApiServer {
   }
 
   /**
-   * Marks a connection as authenticated, evicting an idle one if necessary. Returns false if no slot is free.
+   * Marks a connection as authenticated, evicting another one if necessary. Returns false if the token has no
+   * share left.
    */
   private tryMarkAuthenticated(connection: Connection, token: VerifiedToken): boolean {
     this.previouslyAuthenticatedNetworks.add(connection.address)
-    if (
-      connection.presentedTokensByDigest.size === 0 &&
-      this.authenticatedConnections.size >= MAX_AUTHENTICATED_CONNECTIONS
-    ) {
-      const idle = [...this.authenticatedConnections].find((each) => each.activeRequestCount === 0)
-      if (idle === undefined) return false
-      this.authenticatedConnections.delete(idle)
-      idle.socket.destroy()
-    }
+    if (!this.authenticatedConnections.tryAcquire(connection, slotOwnerOf(token.caller, connection.address)))
+      return false
     connection.presentedTokensByDigest.set(Buffer.from(token.tokenDigest).toString('base64'), token)
     this.unauthenticatedConnections.remove(connection)
     this.tokenRecheckTimer.resumeNormalRate()
-    this.authenticatedConnections.add(connection)
     return true
   }
 
@@ -431,8 +453,11 @@ class ControlApiServer {
    */
   private closeRevokedConnections(): void {
     const { tokens } = this.options
-    for (const { presentedTokensByDigest: token, socket, activeRequestCount } of this
-      .authenticatedConnections)
+    for (const {
+      presentedTokensByDigest: token,
+      socket,
+      activeRequestCount,
+    } of this.authenticatedConnections.holders())
       for (const [digest, each] of token)
         if (!tokens.isStillValid(each)) {
           token.delete(digest)
@@ -440,6 +465,10 @@ class ControlApiServer {
         }
   }
 }
+
+/** Returns the DNS names that a certificate is valid for. */
+const dnsNamesOf = (certificate: Certificate | undefined): string[] =>
+  (certificate?.names ?? '').split(', ').flatMap((name) => (name.startsWith('DNS:') ? [name.slice(4)] : []))
 
 /** Destroys the socket if no bytes arrive during one timeout interval. */
 function destroyWhenIdle(socket: Socket): NodeJS.Timeout {

@@ -37,14 +37,20 @@ test('each host name gets one DNS TXT record (BEP 34) with all of its ports', ()
     (text) => parseAnnounceEndpoint(text, DEFAULT_ANNOUNCE_PORTS),
   )
   assert.deepEqual(
-    [...dnsTxtRecordsByHost(endpoints)],
+    [...dnsTxtRecordsByHost(announceTiersOf(endpoints).flat())],
     [
       ['t.example', 'BITTORRENT UDP:6969 UDP:7000 TCP:8168'],
       ['u.example', 'BITTORRENT UDP:6969 TCP:8168'],
     ],
   )
-  assert.equal(dnsTxtRecordsByHost(endpoints, 'udp').get('u.example'), 'BITTORRENT UDP:6969')
-  assert.equal(dnsTxtRecordsByHost(endpoints, 'http').get('u.example'), 'BITTORRENT TCP:8168')
+  assert.equal(
+    dnsTxtRecordsByHost(announceTiersOf(endpoints, 'udp').flat()).get('u.example'),
+    'BITTORRENT UDP:6969',
+  )
+  assert.equal(
+    dnsTxtRecordsByHost(announceTiersOf(endpoints, 'http').flat()).get('u.example'),
+    'BITTORRENT TCP:8168',
+  )
 })
 
 test('replicas on one host get the same distinct announce ports, whichever replica reports the member list', () => {

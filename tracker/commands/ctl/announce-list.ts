@@ -1,17 +1,18 @@
 // Implements `skep ctl announce-list`, which prints announce URLs for a torrent or client, one tier per
 // replica and protocol (BEP 12). Clients keep the address they first resolved, and most UDP clients never try
 // a host name's second address, so failover needs a separate URL for each replica. Without host arguments,
-// the replicas' internal addresses are used.
+// the replica's `--public-url` or else the members' internal addresses are used.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
+import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { formatTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
-import type { AnnounceEndpoint, AnnouncePorts, AnnounceProtocol } from './common/endpoints.ts'
+import type { AnnounceEndpoint, AnnounceProtocol } from './common/endpoints.ts'
 import {
   ANNOUNCE_PROTOCOLS,
   announcePortsOf,
   announceTiersOf,
-  memberAnnounceEndpoints,
+  clusterAnnounceTiers,
 } from './common/endpoints.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
 
@@ -22,7 +23,7 @@ export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
     positionalArgs: [
       [
         '[host...]',
-        'public addresses of the replicas, as host or host:UDP-port:HTTP-port; default: their advertised addresses',
+        'public addresses of the replicas, as host or host:UDP-port:HTTP-port; default: --public-url of the replica, or their advertised addresses',
       ],
     ],
     options: [
@@ -50,21 +51,24 @@ async function runAnnounceList(
   const only = options.only as AnnounceProtocol | undefined
   if (only !== undefined && !ANNOUNCE_PROTOCOLS.includes(only))
     throw new UsageError(`--only must be udp, http or ws, not "${only}"`)
-  let endpoints = hosts.map((host) => parseAnnounceEndpoint(host, ports))
+  let tiers = announceTiersOf(
+    hosts.map((host) => parseAnnounceEndpoint(host, ports)),
+    only,
+  )
   if (hosts.length === 0) {
     const status = await client.status({})
     // Use the announce ports that the replica reports, or the configured ones if an older replica reports
     // none.
-    endpoints = memberAnnounceEndpoints(status.raft, status.udpPort === 0 ? ports : announcePortsOf(status))
-    if (endpoints.length === 0) {
+    tiers = clusterAnnounceTiers(status, status.udpPort === 0 ? ports : announcePortsOf(status), only)
+    if (tiers.length === 0) {
       printToStderr(
-        'this replica has no advertised address; give the public host names with skep ctl announce-list HOST...',
+        'this replica has no advertised address; give the public host names with skep ctl announce-list HOST..., or start it with --public-url',
       )
       return FAILURE
     }
   }
   if (options.dns === true) {
-    const records = dnsTxtRecordsByHost(endpoints, only)
+    const records = dnsTxtRecordsByHost(tiers.flat())
     if (records.size === 0)
       throw new UsageError('--dns needs host names, because IP addresses have no TXT records')
     const lines = [...records].map(
@@ -76,14 +80,13 @@ async function runAnnounceList(
     )
     return undefined
   }
-  const tiers = announceTiersOf(endpoints, only)
   // Clients treat a blank line between URLs as a tier separator.
   print(
     wantsJson
       ? JSON.stringify({ announce: tiers[0]![0], 'announce-list': tiers }, null, 2)
       : tiers.join('\n\n'),
   )
-  for (const line of announceUrlAdviceLines(endpoints)) printToStderr(line)
+  for (const line of announceUrlAdviceLines(tiers.flat())) printToStderr(line)
   return undefined
 }
 
@@ -112,45 +115,32 @@ function normalizeHost(text: string): string | undefined {
   return url === null || (/^[\d.]+$/.test(text) && url.hostname !== text) ? undefined : url.hostname
 }
 
-/** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
-export function dnsTxtRecordsByHost(
-  endpoints: readonly AnnounceEndpoint[],
-  only?: AnnounceProtocol,
-): Map<string, string> {
-  const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
-  const ports = (protocol: TrackerPort['protocol'], numbers: readonly number[]): TrackerPort[] =>
-    [...new Set(numbers)].map((port) => ({ protocol, port }))
+/** Returns the BEP 34 TXT record for each host name in the announce URLs. IP addresses are skipped. */
+export function dnsTxtRecordsByHost(urls: readonly string[]): Map<string, string> {
+  const named = urls.map((url) => new URL(url)).filter(({ hostname }) => !/^\[|^[\d.]+$/.test(hostname))
+  const portOf = ({ protocol, port }: URL): TrackerPort => ({
+    protocol: protocol === 'udp:' ? 'UDP' : 'TCP',
+    port: Number(port || (protocol.endsWith('s:') ? 443 : 80)),
+  })
   return new Map(
-    [...Map.groupBy(named, ({ host }) => host)].map(([host, local]) => [
-      host,
-      formatTrackerRecord([
-        ...(only === undefined || only === 'udp'
-          ? ports(
-              'UDP',
-              local.map(({ udpPort }) => udpPort),
-            )
-          : []),
-        ...(only === 'udp'
-          ? []
-          : ports(
-              'TCP',
-              local.map(({ httpPort }) => httpPort),
-            )),
-      ]),
-    ]),
+    [...Map.groupBy(named, ({ hostname }) => hostname)].map(([host, own]) => {
+      const distinctPorts = new Map(own.map(portOf).map((port) => [`${port.protocol}:${port.port}`, port]))
+      return [host, formatTrackerRecord([...distinctPorts.values()])]
+    }),
   )
 }
 
 const NON_PUBLIC_HOST_PATTERN =
   /^(localhost|127\.|10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|169\.254\.|.*\.(svc|local|internal)$|\[::1\]|\[f[cde])/
 
-function announceUrlAdviceLines(endpoints: readonly AnnounceEndpoint[]): string[] {
-  const localEndpoint = endpoints.find(({ host }) => NON_PUBLIC_HOST_PATTERN.test(host) || !/[.:]/.test(host))
+function announceUrlAdviceLines(urls: readonly string[]): string[] {
+  const hosts = urls.map((url) => new URL(url).hostname)
+  const localHost = hosts.find((host) => NON_PUBLIC_HOST_PATTERN.test(host) || !/[.:]/.test(host))
   return [
-    ...(localEndpoint === undefined
+    ...(localHost === undefined
       ? []
       : [
-          `${localEndpoint.host} is a local address. For public URLs, give the public host names: skep ctl announce-list tracker0.example.org tracker1.example.org`,
+          `${localHost} is a local address. For public URLs, give the public host names: skep ctl announce-list tracker0.example.org tracker1.example.org`,
         ]),
     'Each URL is a separate tier, so a client that gets no response tries the next. One host name with several addresses gives no UDP failover. Add AAAA records only if IPv6 is as reliable as IPv4.',
     'Transmission, rTorrent and qBittorrent announce to every tier; --only udp halves their announces.',

@@ -84,7 +84,7 @@ function registerSubcommand(program: Command, subcommand: CtlSubcommand): Comman
   for (const [syntax, text, defaultValue] of subcommand.positionalArgs ?? [])
     command.argument(syntax, text, defaultValue)
   for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
-  if (subcommand.configKeys === undefined) command.option(...CA_OPTION)
+  if (subcommand.configKeys?.includes('controlHost') !== false) command.option(...CA_OPTION)
   return addFlagAliases(command, ALIASES.ctl)
     .option(...TOKEN_FILE_OPTION)
     .option('--json', 'Print JSON instead of a table.')

@@ -55,6 +55,7 @@ export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
   },
   {
     name: 'fault',
+    targetsOneReplica: () => true,
     helpSummary: 'Inject a network fault, pause or slow disk, for testing. Requires --allow-faults.',
     positionalArgs: [['[member]', 'name or ID of the member whose link is affected']],
     options: [

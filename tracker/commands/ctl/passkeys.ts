@@ -10,7 +10,7 @@ import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
 import { FEED_OPTIONS, printTransferFeed } from './accounting/feed.ts'
-import { announcePortsOf, announceTiersOf, memberAnnounceEndpoints } from './common/endpoints.ts'
+import { announcePortsOf, announceTiersOf, clusterAnnounceTiers } from './common/endpoints.ts'
 import { formatColumns } from './common/format.ts'
 import {
   EXPIRES_OPTION,
@@ -161,11 +161,12 @@ async function printPasskeyUrls(
     return FAILURE
   }
   const status = await client.status({})
-  const endpoints = memberAnnounceEndpoints(status.raft, announcePortsOf(status))
+  const ports = announcePortsOf(status)
+  const known = clusterAnnounceTiers(status, ports)
   // A standalone replica has no advertised address, so fall back to loopback.
-  const known = endpoints.length > 0 ? endpoints : [{ ...announcePortsOf(status), host: '127.0.0.1' }]
+  const urls = (known.length > 0 ? known : announceTiersOf([{ ...ports, host: '127.0.0.1' }])).flat()
   const tiers = ['http', 'udp'].flatMap((protocol) =>
-    announceTiersOf(known, protocol as 'http' | 'udp').map(([url]) => [addPasskeyToAnnounceUrl(url!, text)]),
+    urls.filter((url) => url.startsWith(protocol)).map((url) => [addPasskeyToAnnounceUrl(url, text)]),
   )
   if (wantsJson)
     print(
@@ -177,7 +178,8 @@ async function printPasskeyUrls(
     )
   else print(tiers.join('\n\n'))
   printToStderr(`keep these URLs private: anyone who has one can announce as ${sanitizeForTerminal(name)}`)
-  if (endpoints.length === 0) printToStderr('replace 127.0.0.1 with the public host name of this replica')
+  if (known.length === 0)
+    printToStderr('replace 127.0.0.1 with the public host name, or start the replica with --public-url')
   printToStderr(
     'only libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://',
   )

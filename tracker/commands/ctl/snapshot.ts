@@ -45,6 +45,7 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
     ],
     configKeys: [...CONNECTION_CONFIG_KEYS, 'name', 'replicaAddress'],
     runsWithoutNetworkKey: ([action]) => action === 'check' || action === 'restore',
+    targetsOneReplica: ([action]) => action !== 'save',
     run: runSnapshot,
   },
 ]

@@ -10,6 +10,7 @@ import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'drain',
+    targetsOneReplica: () => true,
     helpSummary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
     options: [
       ['--for <duration>', 'How long to wait before the command returns. Default: 5s.'],
@@ -19,6 +20,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   },
   {
     name: 'stop',
+    targetsOneReplica: () => true,
     helpSummary: 'Shut down the replica cleanly.',
     options: [
       ['--drain', 'Drain the replica first.'],
@@ -33,6 +35,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   },
   {
     name: 'start',
+    targetsOneReplica: () => true,
     helpSummary: 'Restart a replica that was stopped with --standby.',
     run: startReplica,
   },

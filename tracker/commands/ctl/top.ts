@@ -9,6 +9,7 @@ import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 export const TOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'top',
+    targetsOneReplica: () => true,
     helpSummary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
     options: [['--once', 'Print once and exit.']],
     run: runTop,

@@ -8,6 +8,7 @@ import { createConnectTransport } from '@connectrpc/connect-node'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { bearerInterceptor } from '../ctl/common/client.ts'
+import { networkErrorCode } from '../ctl/common/failover.ts'
 import { explainTlsError } from '../ctl/common/tls-options.ts'
 
 export type TrackerClient = Client<typeof Tracker>
@@ -32,6 +33,8 @@ export class CallError extends Error {
 
 export type TrackerApiTarget = {
   readonly baseUrls: readonly string[]
+  /** Base URLs that are tried after `baseUrls`. */
+  readonly fallbackUrls?: readonly string[]
   /** TLS trust options for HTTPS. */
   readonly tlsOptions?: AgentOptions | null
 }
@@ -45,7 +48,11 @@ export class FailoverClient {
    * `baseUrls` are URLs such as `http://127.0.0.1:8168`. `tokens` lists the active token first; if it is
    * empty, calls are unauthenticated.
    */
-  constructor({ baseUrls, tlsOptions = null }: TrackerApiTarget, tokens: readonly string[] = []) {
+  constructor(
+    { baseUrls: selected, fallbackUrls = [], tlsOptions = null }: TrackerApiTarget,
+    tokens: readonly string[] = [],
+  ) {
+    const baseUrls = [...selected, ...fallbackUrls]
     const interceptors = tokens.length === 0 ? [] : [bearerInterceptor(tokens)]
     this.callTimeoutMs =
       baseUrls.length > 1 ? CALL_TIMEOUT_BEFORE_FAILOVER_MS : SINGLE_REPLICA_CALL_TIMEOUT_MS
@@ -129,15 +136,6 @@ export class FailoverClient {
  * out.
  */
 const FAILOVER_ERROR_CODES: readonly Code[] = [Code.Unavailable, Code.DeadlineExceeded]
-
-/** Returns the network error's code if the server could not be reached, or null otherwise. */
-function networkErrorCode(error: unknown): string | null {
-  if (!(error instanceof ConnectError)) return null
-  const text = `${String(error.cause)} ${(error.cause as NodeJS.ErrnoException)?.code} ${error.message}`
-  const found =
-    /ECONNREFUSED|ENOTFOUND|EAI_AGAIN|ECONNRESET|E(HOST|NET)UNREACH|ETIMEDOUT|socket hang up/.exec(text)
-  return found === null ? null : found[0]
-}
 
 const TRANSIENT_ERROR_CODES: readonly Code[] = [
   Code.Unavailable,

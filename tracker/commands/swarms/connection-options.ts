@@ -13,6 +13,7 @@ import {
   readNetworkKeys,
 } from '../../admin/keys/network-key.ts'
 import { TOKEN_FILE_OPTION, tokenSourceOf } from '../../admin/keys/token-file.ts'
+import { otherReplicaUrls } from '../../config/known-replicas.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
 import { CA_OPTION, httpsOptionsForCa } from '../ctl/common/tls-options.ts'
 import { CallError, FailoverClient } from './api-client.ts'
@@ -26,13 +27,15 @@ export const addConnectionFlags = (command: Command): Command =>
   addConfigFlags(command, ['dataDir', 'networkKeyFile'])
     .option(
       '--http <host:port,...>',
-      'HTTP address of the tracker, or of several replicas to try in order. Default: the tracker on this machine.',
+      'HTTP address of the tracker, or of several replicas to try in order. Default: the tracker on this machine. If one address is given, the other members known in --data-dir are tried after it.',
     )
     .option(...TOKEN_FILE_OPTION)
     .option(...CA_OPTION)
 
 export type ConnectionOptions = {
   readonly baseUrls: readonly string[]
+  /** Base URLs of the cluster's other known members. */
+  readonly fallbackUrls: readonly string[]
   /** TLS trust options for HTTPS, or null if none were given. */
   readonly tlsOptions: AgentOptions | null
   /** Returns the tokens for a permission. Rejects with `CallError` if there is none. */
@@ -48,10 +51,12 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
   const tlsOptions = httpsOptionsForCa(ca)
   const baseUrls = parseEndpoints(http ?? '127.0.0.1', config.httpPort)
   const urls = tlsOptions === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
+  const fallbackUrls = urls.length === 1 ? otherReplicaUrls(config.dataDir, 'http', urls[0]!) : []
   const provider = tokenSourceOf(tokenFile, environment)
   if (provider !== null)
     return {
       baseUrls: urls,
+      fallbackUrls,
       tlsOptions,
       tokenSourceDescription: provider.sourceDescription,
       loadTokens: async () => [await provider.read()],
@@ -62,6 +67,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
     "set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"
   return {
     baseUrls: urls,
+    fallbackUrls,
     tlsOptions,
     tokenSourceDescription: `${path}; ${hint}`,
     loadTokens: async (permission) => {

@@ -62,8 +62,8 @@ export type ConnectionOwner = {
   deferToNextIteration(task: Schedulable): void
   /**
    * Adjusts the total of bytes buffered for clients by `bytes`, which may be negative. Returns false if the
-   * total exceeds the limit.
+   * total exceeds the limit and `connectionBytes`, the connection's own total, exceeds an equal share of it.
    */
-  tryAddBufferedBytes(bytes: number): boolean
+  tryAddBufferedBytes(bytes: number, connectionBytes?: number): boolean
   onClosed(connection: TrackedConnection): void
 }

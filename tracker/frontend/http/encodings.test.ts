@@ -182,7 +182,7 @@ const formatRejection = (reason: string, code: string) => `${reason}: ${code}`
 const NO_LEADER_REJECTION = formatRejection('tracker has no leader now', 'unavailable')
 const CANNOT_STORE_REJECTION = formatRejection('tracker cannot store this now, try again', 'unavailable')
 const BUSY_REJECTION = formatRejection('tracker is busy', 'unavailable')
-const DENIED_TORRENT_REJECTION = formatRejection('info_hash not allowed', 'permission_denied')
+const DENIED_TORRENT_REJECTION = formatRejection('unregistered torrent', 'permission_denied')
 const announceDistinctPeers = async (client: TestClient, setup: HttpTestSetup, count: number) => {
   for (let n = 1; n <= count; n++) await client.announce(n)
   return setup

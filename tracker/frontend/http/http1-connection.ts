@@ -451,7 +451,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     const bufferedBytes = this.disconnected ? 0 : requestBytes + unsentBytes
     const delta = bufferedBytes - this.bufferedBytes
     this.bufferedBytes = bufferedBytes
-    if (delta === 0 || this.owner.tryAddBufferedBytes(delta) || delta < 0) return
+    if (delta === 0 || this.owner.tryAddBufferedBytes(delta, bufferedBytes) || delta < 0) return
     this.owner.httpCounters.bufferLimitExceeded++
     this.socket.destroy()
   }
@@ -508,5 +508,6 @@ const ERROR_MESSAGES: { readonly [status: number]: string } = {
   400: 'Malformed HTTP request',
   408: `The request was not complete within ${REQUEST_ARRIVAL_TIMEOUT_MS / 1000} s`,
   431: `The request headers exceed ${MAX_REQUEST_HEAD_BYTES} bytes`,
+  501: 'The only supported Transfer-Encoding is chunked',
   505: 'Unsupported HTTP version',
 }

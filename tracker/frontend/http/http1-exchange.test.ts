@@ -108,6 +108,16 @@ test('node:http gives the same result for every request that the fast path accep
   assert(compared > 500, `only ${compared} requests were compared`)
 })
 
+test('a transfer coding other than chunked gives status 501', async () => {
+  for (const codings of ['gzip, chunked', 'gzip\r\nTransfer-Encoding: chunked', 'identity, chunked']) {
+    const request = `${SCRAPE_RPC_HEAD}Transfer-Encoding: ${codings}\r\n\r\n2\r\n{}\r\n0\r\n\r\n`
+    assert.match(
+      await sendRaw(port, request, 1),
+      /^HTTP\/1\.1 501 Not Implemented.*Transfer-Encoding is chunked/s,
+    )
+  }
+})
+
 test('parsing random bytes as a request gives status 400 and throws no exception', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {

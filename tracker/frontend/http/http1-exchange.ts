@@ -109,6 +109,9 @@ export class Http1Exchange {
     )
       this.errorStatus = 400
     else if (this.request.httpVersionMajor !== 1) this.errorStatus = 505
+    // Node removes only the chunked coding, so any other one would reach the handler (RFC 9112, section 6.1).
+    else if (!/^chunked$/i.test(this.request.headers['transfer-encoding'] ?? 'chunked'))
+      this.errorStatus = 501
     else {
       this.head = requestHeadOf(this.request)
       if (this.head === null) this.errorStatus = 400

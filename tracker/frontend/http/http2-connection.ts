@@ -231,7 +231,9 @@ export class Http2Connection {
    */
   private countBufferedBytesOrClose(exchange: Http2Exchange, bytes: number): boolean {
     exchange.bufferedBytes = bytes
-    if (this.owner.tryAddBufferedBytes(bytes)) return true
+    let connectionBytes = 0
+    for (const { bufferedBytes } of this.openExchanges) connectionBytes += bufferedBytes
+    if (this.owner.tryAddBufferedBytes(bytes, connectionBytes)) return true
     this.owner.httpCounters.bufferLimitExceeded++
     this.session.destroy()
     return false

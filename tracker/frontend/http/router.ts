@@ -30,7 +30,7 @@ const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
 export type RouterOptions = {
   readonly tracker: HttpTracker
   readonly rpc: RpcHandler
-  readonly pageDataSources: PageDataSources
+  readonly pageDataSources: PageDataSources & { readonly httpPort: () => number }
   readonly httpCounters: HttpCounts
   readonly trustedProxyNetworks: TrustedNetworks
   readonly workBudget: EventLoopWorkBudget

@@ -145,7 +145,7 @@ test('rejects an announce for a denied torrent and tells the client when to retr
     setup.port,
     `/announce?${testAnnounceQuery(1, { infoHash: twentyBytesFilledWith(5) })}`,
   )
-  assert.equal(reply.reason, 'info_hash not allowed')
+  assert.equal(reply.reason, 'unregistered torrent')
   assert.equal(reply.retryIn, 60)
   await announce(setup, 1, { infoHash: twentyBytesFilledWith(6) })
 })
@@ -161,12 +161,12 @@ test('after a torrent is put on the deny list, rejects an announce that awaited 
   replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
   replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
-  assert.equal((await pending).reason, 'info_hash not allowed')
+  assert.equal((await pending).reason, 'unregistered torrent')
   const left = await expectAnnounceFailure(
     port,
     `/announce?${testAnnounceQuery(1, { ...overrides, event: 'stopped' })}`,
   )
-  assert.equal(left.reason, 'info_hash not allowed')
+  assert.equal(left.reason, 'unregistered torrent')
   assert.equal(replica.store.readCounter('leaves'), 1)
 })
 

@@ -21,6 +21,7 @@ import {
   AddressQuotas,
   type ConnectionSource,
   EventLoopWorkBudget,
+  fitsBufferLimit,
   type Schedulable,
   WEBSOCKET_MESSAGE_WORK_UNITS,
   workUnitsOf,
@@ -208,6 +209,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     })
     const pageDataSources = {
       ...options,
+      httpPort: () => this.port,
       stats: singleFlight(async () => options.stats()),
       metricsText: singleFlight(options.metricsText),
     }
@@ -468,9 +470,14 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       void this.listeners.resumeListening()
   }
 
-  tryAddBufferedBytes(bytes: number): boolean {
+  tryAddBufferedBytes(bytes: number, connectionBytes = 0): boolean {
     this.bufferedBytes += bytes
-    return this.bufferedBytes <= MAX_TOTAL_BUFFERED_BYTES
+    return fitsBufferLimit(
+      connectionBytes,
+      this.bufferedBytes,
+      MAX_TOTAL_BUFFERED_BYTES,
+      this.connections.size,
+    )
   }
 
   deferToNextIteration(task: Schedulable): void {

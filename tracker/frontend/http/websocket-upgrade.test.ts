@@ -43,6 +43,11 @@ test('passes the bytes that follow an upgrade request to the WebSocket handler, 
   await waitUntil(() => front.counters().connectionsNow! < before)
 })
 
+test('accepts a WebTorrent client at the root path', async (t) => {
+  const { sendAndRead } = await setUpWebSockets(t)
+  assert.match((await sendAndRead(upgradeRequest('', '/'))).reply, /^HTTP\/1\.1 101/)
+})
+
 test('treats an upgrade as an ordinary request without a WebSocket handler or on another path', async (t) => {
   const { port } = await setUp(t)
   assert.match(await sendRaw(port, upgradeRequest(), 1), /^HTTP\/1\.1 200 .*failure reason/s)

@@ -27,9 +27,11 @@ export type WebSocketHandler = (
   share: WebSocketWorkBudget,
 ) => void
 
-/** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on the announce path or an agent relay path. */
+/**
+ * True for a WebSocket upgrade (RFC 6455, section 4.2.1) on `/`, the announce path or an agent relay path.
+ */
 export const isWebSocketUpgrade = ({ path, headerFields }: RequestHead): boolean =>
-  (matchTrackerRoute(path)?.name === 'announce' || matchAgentRelayRoute(path) !== null) &&
+  (path === '/' || matchTrackerRoute(path)?.name === 'announce' || matchAgentRelayRoute(path) !== null) &&
   headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
 
 /** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */

@@ -1,5 +1,6 @@
 // Messages between the main thread and the listing thread.
 
+import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 
 type HeaderFields = readonly (readonly [string, string])[]
@@ -16,8 +17,8 @@ export type ListingCommand =
       readonly path: string
       readonly headerFields: HeaderFields
       readonly body: Uint8Array<ArrayBuffer>
-      /** A key derived from the client's IP address, used to limit its streams. */
-      readonly clientAddressKey: string
+      /** The client that the call's stream is charged to. */
+      readonly owner: SlotOwner
     }
   /** Requests a stream's next chunk after the previous one was consumed. */
   | { readonly kind: 'next'; readonly callId: number }

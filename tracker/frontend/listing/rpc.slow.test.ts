@@ -26,7 +26,8 @@ async function startService(t: TestContext, transport: string, local: LocalRepli
   const errors: unknown[] = []
   let listing: ReturnType<typeof startListing> | null = null
   const setup = await setUpService(t, transport, local, {
-    serveSwarmListing: (request) => listing!.call(request),
+    serveSwarmListing: (request) =>
+      listing!.call(request, { identity: '', network: String(request.client?.words), isAdmin: false }),
   })
   listing = startListing(setup.replica.storeBuffers, (error) => errors.push(error))
   t.after(async () => {
@@ -162,18 +163,15 @@ test('an idle stream ends when the client closes its side', async (t) => {
   await waitUntil(() => frontEnd.counters().connectionsNow === 0)
 })
 
-test('streams are limited per address, and a closed stream frees its slot immediately', async (t) => {
+test('streams are shared between addresses, and a closed stream frees its slot immediately', async (t) => {
   const { client, from, frontEnd } = await startService(t, 'Connect in JSON over HTTP/1.1')
   const abort = new AbortController()
   const begin = (n: number) => {
     const options = { headers: { ...READ_TOKEN_HEADERS, ...from(n) }, signal: abort.signal }
     return client.watchSwarms({}, options)[Symbol.asyncIterator]().next()
   }
-  await Promise.all(Array.from({ length: 16 }, () => begin(1)))
-  assert.match(
-    await rpcErrorOf(begin(1)),
-    /^ResourceExhausted: too many watch streams: the limit is 64 in total and 16 per address/,
-  )
+  await Promise.all(Array.from({ length: 64 }, () => begin(1)))
+  assert.match(await rpcErrorOf(begin(1)), /^ResourceExhausted: too many watch streams: all 64 are in use/)
   assert.equal((await begin(2)).value?.reset, true)
   abort.abort()
   await waitUntil(() => frontEnd.counters().connectionsNow === 0)

@@ -4,13 +4,13 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
+import { FairSlots, type SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { type CallResponse, connectErrorResponse, type RpcRequest } from '../http/common/messages.ts'
-import { addressKeyOf } from '../http/common/scheduling.ts'
 import type { ListingCommand, ListingEvent, ListingWorkerData } from './messages.ts'
 
-/** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */
+/** Maximum number of concurrent calls, including streams. A call over its client's share gets Unavailable. */
 const MAX_CONCURRENT_CALLS = 128
 /** Time allowed for WatchSwarms streams to end gracefully at shutdown. */
 const STREAM_SHUTDOWN_TIMEOUT_MS = 1000
@@ -18,8 +18,8 @@ const STREAM_SHUTDOWN_TIMEOUT_MS = 1000
 const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
 
 export type ListingThreadHandle = {
-  /** Handles a ListSwarms or WatchSwarms call. Never rejects. */
-  call(request: RpcRequest): Promise<CallResponse>
+  /** Handles a ListSwarms or WatchSwarms call, which is charged to `owner`. Never rejects. */
+  call(request: RpcRequest, owner: SlotOwner): Promise<CallResponse>
   /** Ends all streams gracefully, so that their clients reconnect to another replica. */
   endWatchStreams(): Promise<void>
   stop(): Promise<void>
@@ -45,6 +45,8 @@ class ListingThread implements ListingThreadHandle {
    * client disconnects.
    */
   private readonly eventCallbacksByCallId = new Map<number, EventCallback>()
+  /** Each slot is held by the function that cancels its call. */
+  private readonly callSlots = new FairSlots<() => void>(MAX_CONCURRENT_CALLS, (cancel) => cancel())
   private runningWorker: RunningWorker | null = null
   private isStopping = false
   private lastCallId = 0
@@ -54,24 +56,25 @@ class ListingThread implements ListingThreadHandle {
     this.onThreadError = onEnd
   }
 
-  async call({ signal, client: address, ...request }: RpcRequest): Promise<CallResponse> {
+  async call({ signal, client: _, ...request }: RpcRequest, owner: SlotOwner): Promise<CallResponse> {
     if (this.isStopping) return connectErrorResponse(503, 'unavailable', 'tracker is stopping')
-    if (this.eventCallbacksByCallId.size >= MAX_CONCURRENT_CALLS)
-      return connectErrorResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
     this.runningWorker ??= this.spawn()
     const { worker } = this.runningWorker
     const callId = ++this.lastCallId
     const onDisconnect = (): void => {
+      this.callSlots.release(onDisconnect)
       worker.postMessage({ kind: 'disconnected', callId } satisfies ListingCommand)
       this.eventCallbacksByCallId.get(callId)?.(null)
     }
+    if (!this.callSlots.tryAcquire(onDisconnect, owner))
+      return connectErrorResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
     const end = (): void => {
+      this.callSlots.release(onDisconnect)
       signal.removeEventListener('abort', onDisconnect)
       this.eventCallbacksByCallId.delete(callId)
     }
     signal.addEventListener('abort', onDisconnect)
-    const clientAddressKey = address === null ? '' : addressKeyOf(address)
-    const event = await this.sendAndAwaitEvent(worker, { kind: 'call', callId, clientAddressKey, ...request })
+    const event = await this.sendAndAwaitEvent(worker, { kind: 'call', callId, owner, ...request })
     if (event?.kind !== 'response') {
       end()
       return connectErrorResponse(503, 'unavailable', 'listing the swarms failed; try again')

@@ -5,6 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import { parentPort, workerData } from 'node:worker_threads'
 import { createContextKey, createContextValues } from '@connectrpc/connect'
+import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { Store } from '../../swarm/table/store.ts'
 import { RpcDispatcher } from '../rpc/service.ts'
@@ -21,7 +22,7 @@ type Call = {
   trailer: Headers | null
 }
 
-const CLIENT_CONTEXT_KEY = createContextKey('')
+const CLIENT_CONTEXT_KEY = createContextKey<SlotOwner>({ identity: '', network: '', isAdmin: false })
 const store = new Store((workerData as ListingWorkerData).store)
 const paginator = new Paginator(store, randomBytes(6).toString('hex'))
 const watchers = new SwarmWatchStreams(store)
@@ -35,12 +36,12 @@ const service = new RpcDispatcher((router) => {
 
 async function handleCall({
   callId,
-  clientAddressKey,
+  owner,
   ...request
 }: Extract<ListingCommand, { kind: 'call' }>): Promise<void> {
   const call: Call = { abortController: new AbortController(), stream: null, trailer: null }
   activeCallsById.set(callId, call)
-  const context = createContextValues().set(CLIENT_CONTEXT_KEY, clientAddressKey)
+  const context = createContextValues().set(CLIENT_CONTEXT_KEY, owner)
   const callRequest = { ...request, client: null, signal: call.abortController.signal }
   const { status, header, body, trailer } = await service.handle(callRequest, context)
   const unaryBody = body instanceof Uint8Array ? body : null
@@ -62,7 +63,9 @@ async function handleCall({
 
 async function sendNextChunk(callId: number): Promise<void> {
   const call = activeCallsById.get(callId)
-  if (call === undefined || call.stream === null) return
+  // A call that was evicted between two chunks no longer exists, so end its stream.
+  if (call === undefined || call.stream === null)
+    return postToMainThread({ kind: 'chunk', callId, bytes: null, trailer: null })
   const { value, done } = await call.stream.next()
   if (done === true) activeCallsById.delete(callId)
   const trailer = done === true ? headerEntriesOf(call.trailer) : null

@@ -4,6 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { FairSlots, type SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import type {
   ListedSwarmSchema,
@@ -19,9 +20,7 @@ import { SwarmFilter } from './filter.ts'
 import { listedSwarmOf } from './list.ts'
 import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch, type WatchUpdate } from './watch.ts'
 
-/** Maximum number of streams in total and per address (per /64 for IPv6). */
 const MAX_STREAMS = 64
-const MAX_STREAMS_PER_ADDRESS = 16
 /** Time after which the server ends a WatchSwarms stream. The client then opens a new one. */
 const STREAM_LIFETIME_MS = 3_600_000
 /** Interval between the messages of a WatchSwarms stream if the request sets none. */
@@ -35,11 +34,17 @@ const MIN_PAUSE_PER_SCAN_DURATION = 20
 type ListedSwarmMessage = MessageInitShape<typeof ListedSwarmSchema>
 type WatchResponseMessage = MessageInitShape<typeof WatchSwarmsResponseSchema>
 
+const streamLimitError = (): ConnectError =>
+  new ConnectError(
+    `too many watch streams: all ${MAX_STREAMS} are in use and this client has used up its share; close some of them`,
+    Code.ResourceExhausted,
+  )
+
 export class SwarmWatchStreams {
   private readonly store: Store
-  /** Number of open WatchSwarms streams by client address. */
-  private readonly streamCountsByAddress = new Map<string, number>()
-  private streamCount = 0
+  private readonly streamSlots = new FairSlots<AbortController>(MAX_STREAMS, (stream) =>
+    stream.abort(streamLimitError()),
+  )
   /** The table scanner shared by the streams that watch all swarms. Null while there are none. */
   private changeScanner: SwarmChangeScanner | null = null
   private allSwarmsWatchCount = 0
@@ -51,27 +56,20 @@ export class SwarmWatchStreams {
   }
 
   /**
-   * Streams updates until `signal` aborts or the stream's lifetime ends. Throws `ConnectError` if a stream
-   * limit is reached.
+   * Streams updates until `signal` aborts or the stream's lifetime ends. Throws `ConnectError` if the
+   * client exceeds its share of the streams.
    */
   async *watch(
     request: WatchSwarmsRequest,
-    client: string,
+    client: SlotOwner,
     signal: AbortSignal,
   ): AsyncGenerator<WatchResponseMessage> {
-    const { streamCountsByAddress } = this
-    const clientStreams = streamCountsByAddress.get(client) ?? 0
-    if (this.streamCount >= MAX_STREAMS || clientStreams >= MAX_STREAMS_PER_ADDRESS)
-      throw new ConnectError(
-        `too many watch streams: the limit is ${MAX_STREAMS} in total and ${MAX_STREAMS_PER_ADDRESS} per address`,
-        Code.ResourceExhausted,
-      )
+    const eviction = new AbortController()
+    if (!this.streamSlots.tryAcquire(eviction, client)) throw streamLimitError()
     const all = request.infoHashes.length === 0
-    this.streamCount++
     this.allSwarmsWatchCount += all ? 1 : 0
-    streamCountsByAddress.set(client, clientStreams + 1)
     try {
-      const either = AbortSignal.any([signal, this.shutdownAbortController.signal])
+      const either = AbortSignal.any([signal, eviction.signal, this.shutdownAbortController.signal])
       yield* this.streamUpdates(
         this.createWatch(request),
         request.periodMs || DEFAULT_UPDATE_INTERVAL_MS,
@@ -79,13 +77,11 @@ export class SwarmWatchStreams {
       )
       // If the call's deadline has passed, end with that error, even if the client has not noticed it yet.
       signal.throwIfAborted()
+      eviction.signal.throwIfAborted()
     } finally {
-      this.streamCount--
+      this.streamSlots.release(eviction)
       this.allSwarmsWatchCount -= all ? 1 : 0
       if (this.allSwarmsWatchCount === 0) this.changeScanner = null
-      const left = streamCountsByAddress.get(client)! - 1
-      if (left === 0) streamCountsByAddress.delete(client)
-      else streamCountsByAddress.set(client, left)
     }
   }
 

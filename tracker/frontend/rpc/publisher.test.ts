@@ -47,7 +47,7 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
     )
     replica.applyEntry(settingsEntry({ publish: 'anyone' }))
     replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
-    assert.match(await rpcErrorOf(publish(5, 'a')), /^PermissionDenied: info_hash not allowed/)
+    assert.match(await rpcErrorOf(publish(5, 'a')), /^PermissionDenied: unregistered torrent/)
     const bogon = { 'x-forwarded-for': '0.1.2.3' }
     assert.match(await rpcErrorOf(publish(6, 'a', bogon)), /^PermissionDenied: 0.1.2.3 is not a valid/)
     assert.match(

@@ -119,6 +119,7 @@ class FrontEnd implements WebFrontEnd {
       counts,
       now: monotonicMs,
       agentRejectionReason: (request) => this.agentAdmission.rejectionReason(request),
+      admittedCredentialNumber: () => this.agentAdmission.lastCredentialNumber,
       createNotRevokedCheck: () => this.agentAdmission.createNotRevokedCheck(),
       sendToReplica: (to, body) => replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
     })

@@ -248,7 +248,7 @@ test('rejects a denied torrent and removes its connected peers', (t) => {
   const ann = new FakeClient()
   w.announce(ann, 'ann')
   w.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, Buffer.from(INFO_HASH)))
-  assert.equal(w.announce(ann, 'ann')[0]!['failure reason'], 'info_hash not allowed')
+  assert.equal(w.announce(ann, 'ann')[0]!['failure reason'], 'unregistered torrent')
   w.advanceSeconds(5)
   assert.deepEqual([w.swarmCounts, ann.announcedPeers.size, w.counts.restored], [[0, 0], 0, 0])
 })

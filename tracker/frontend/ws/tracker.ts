@@ -299,7 +299,7 @@ export class WebTracker {
     counts.refusedAccess++
     const peer = registry.get(request.infoHash + request.peerId)
     if (peer !== undefined) registry.removePeer(peer)
-    this.sendFailure(client, request, 'info_hash not allowed')
+    this.sendFailure(client, request, 'unregistered torrent')
   }
 
   /**
@@ -518,7 +518,7 @@ export class WebTracker {
     const want = offers.length === 0 ? 0 : offers.length + SPARE_OFFER_RECIPIENTS
     if (!change.isLeave && announcer.isTorrentDenied(changeRing.words, changeRing.at(sequence))) {
       this.options.counts.refusedAccess++
-      this.sendAnnounceFailure(client, infoHashAndPeerId, 'info_hash not allowed')
+      this.sendAnnounceFailure(client, infoHashAndPeerId, 'unregistered torrent')
     } else if (announcer.buildWebResponse(changeRing.words, changeRing.at(sequence), want)) {
       const reason = this.passkeys.rejectionReasonAfterCommit(
         changeRing.words,

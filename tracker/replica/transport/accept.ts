@@ -4,6 +4,7 @@
 // member's new connection closes its old one, whose frames would be stale.
 
 import type { Server, Socket } from 'node:net'
+import { ipNetworkKeyOf, KnownNetworks } from '@skep/cli/limits/handshake-limits.ts'
 import { dnsNamesMatchMember, type MemberNameAndHost, nameMismatchMessage } from './auth/certificates.ts'
 import { CA_REMOVAL_GRACE_MS, isCredentialActive, type TransportSecurity } from './auth/security.ts'
 import { FramedConnection, newTrafficCounters, type TrafficCounters } from './connection.ts'
@@ -32,7 +33,6 @@ import {
   type Rejection,
 } from './frames/frame-body.ts'
 import { CHANNELS, type ProcessWithSameMemberId, type StreamBegin, type StreamSink } from './frames/types.ts'
-import { ipNetworkKeyOf, KnownNetworks } from './handshake-limits.ts'
 import { type ConnectionAuth, createListener, type PortAuth } from './listener.ts'
 import type { RejectionLog } from './rejections.ts'
 import { IncomingStreams } from './stream.ts'

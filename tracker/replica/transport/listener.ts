@@ -3,6 +3,7 @@
 
 import { createServer, type Server, type Socket } from 'node:net'
 import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from 'node:tls'
+import { HandshakeLimiter } from '@skep/cli/limits/handshake-limits.ts'
 import {
   type CertificatePems,
   certificateServerOptions,
@@ -20,7 +21,6 @@ import {
 import type { CredentialId, DialFailure } from './auth/security.ts'
 import { errorCodeOf, HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import { encodeRejectionFrame } from './frames/frame-body.ts'
-import { HandshakeLimiter } from './handshake-limits.ts'
 
 /**
  * Maximum number of authenticated connections: three per member, plus queries and old connections that are

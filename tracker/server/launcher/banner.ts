@@ -4,6 +4,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { addressesForHost } from '@skep/cli/addresses.ts'
 import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { parseAddress } from '../../frontend/http/common/address.ts'
@@ -29,13 +30,17 @@ export function singleReplicaBanner(running: RunningReplica, id: number, config:
     names.map((host) => announceUrlLine(kind, host, kind === 'udp' ? ports.udp : ports.http, allowPrivate)),
   )
   urls.push(webSocketUrlLine(tlsSuffix, names[0]!, ports.http))
+  const statistics =
+    config.statsPort === 'http'
+      ? `http${tlsSuffix}://${names[0]}:${ports.http}/stats   (also /, /metrics, /readyz)`
+      : `http://${names[0]}:${ports.health}/stats   (also /metrics, /readyz)`
   return `
   Skep ${skepVersion()} is running: one tracker replica, ${config.name} (ID ${id}).
 
   Announce URLs (paste into a client or a .torrent):
-${urls.join('\n')}
+${publicUrlLines(config, [{ udpPort: ports.udp, httpPort: ports.http }]) ?? urls.join('\n')}
 
-  Statistics   http${tlsSuffix}://${names[0]}:${ports.http}/stats   (also /, /metrics, /readyz)
+  Statistics   ${statistics}
   Control API  ${config.controlHost} port ${ports.control}: ${ctl}
   Data         ${config.dataDir}${networkKey.wasGenerated ? `  (new network key: ${networkKey.path})` : ''}
 ${multicastSidecarLine(ports, config)}
@@ -92,6 +97,18 @@ export const startingMessage = (config: TrackerConfig): string =>
   existsSync(join(config.dataDir, 'replica'))
     ? `skep: starting ${config.name} with the existing data in ${config.dataDir}\n`
     : `skep: starting ${config.name} as a new single-replica tracker in ${config.dataDir}${config.restoreFrom === null ? '' : `, restored from ${config.restoreFrom}`}\n`
+
+/** Returns the lines with the announce URLs that follow from `--public-url`, or null if it is not set. */
+function publicUrlLines(
+  { publicUrls, tls }: TrackerConfig,
+  replicas: readonly { readonly udpPort: number; readonly httpPort: number }[],
+): string | null {
+  if (publicUrls.length === 0) return null
+  const ports = replicas.map((replica) => ({ ...replica, requiresTls: tls === 'required' }))
+  return publicAnnounceUrls(publicUrls, ports)
+    .map((url) => `    ${url}`)
+    .join('\n')
+}
 
 const announceUrlLine = (
   kind: string,
@@ -170,7 +187,7 @@ export function clusterBanner(
 ${[REPLICA_COLUMN_TITLES, ...cells].map(line).join('\n')}
 
   Announce URLs, one per tier (paste them with a blank line between tiers):
-${urls.join('\n')}
+${publicUrlLines(config, rows) ?? urls.join('\n')}
   Every replica knows all peers, and a client that gets no response tries the next tier${extraListenAddressesNote(names, rows[0]!.allowPrivate)}.
 
   Members      ${ctlCommandLine('members', rows[0]!.controlPort, config, keyFile)}   (shows the leader; any control port works)

@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT_MS = 40_000
 type ReplicaBannerRow = { name: string; pid: number; udpPort: number; httpPort: number; controlPort: number }
 
 /** Runs `skep start --replicas 3` on free ports. Resolves once it has printed its banner. */
-async function startCluster(t: TestContext) {
+async function startCluster(t: TestContext, ...extraFlags: string[]) {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))
   const replicaPort = await freePortSeries()
   const own = [
@@ -38,6 +38,7 @@ async function startCluster(t: TestContext) {
     // heartbeats after bootstrap.
     '--prefer-highest=off',
     '--allow-faults',
+    ...extraFlags,
   ]
   // Register this cleanup first, so that `skep start` can stop its replicas before it is killed.
   t.after(async () => {
@@ -246,4 +247,30 @@ test('a replica that waits to bootstrap names the missing members and stops clea
   const [empty, absent] = [await recover('r0'), await recover('r7')]
   assert.deepEqual([empty.code, absent.code], [1, 1])
   assert.match(empty.text + absent.text, /does not belong to a cluster.*contains no replica data/s)
+})
+
+test('commands use --public-url, and try the other replicas when the selected one is frozen or down', async (t) => {
+  const { dataDir, rows, text, ctl } = await startCluster(t, '--public-url=tracker.example')
+  const [first] = rows as [ReplicaBannerRow]
+  for (const { udpPort } of rows) assert.ok(text().includes(`udp://tracker.example:${udpPort}/announce`))
+  process.kill(first.pid, 'SIGSTOP')
+  const whileFrozen = await ctl(first, 'status').finally(() => process.kill(first.pid, 'SIGKILL'))
+  assert.match(whileFrozen.err, /does not respond; using the replica at/)
+  assert.match(whileFrozen.out, /^replica +r[12] /m)
+  await until(
+    'a change succeeds',
+    RESPONSE_TIMEOUT_MS,
+    async () => (await ctl(first, 'settings', 'set', 'interval=20m')).code === 0,
+  )
+  const swarms = spawnSkep(t, [
+    'swarms',
+    'list',
+    '--json',
+    `--data-dir=${dataDir}`,
+    `--http=127.0.0.1:${first.httpPort}`,
+  ])
+  assert.equal((await swarms.ended).code, 0, swarms.text())
+  // Neither a command for one replica nor an address outside the cluster is redirected.
+  assert.match((await ctl(first, 'stop')).err, /cannot connect/)
+  assert.match((await ctl({ ...first, controlPort: 1 }, 'status')).err, /cannot connect/)
 })

@@ -8,7 +8,15 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { announcePath, createTempDir, INFO_HASH_HEX, spawnSkep, startServingTracker } from './process.case.ts'
+import {
+  announcePath,
+  createTempDir,
+  ctl,
+  httpGet,
+  INFO_HASH_HEX,
+  spawnSkep,
+  startServingTracker,
+} from './process.case.ts'
 
 /** Runs skep until it exits. */
 const runSkepToExit = (
@@ -167,4 +175,33 @@ test('commands print help and version, and suggest corrections for typos', async
   assert.match(typo.err, /did you mean tracker/)
   assert.match(flag.err, /did you mean --memory/)
   assert.match(variable.err, /did you mean SKEP_UDP_PORT/)
+})
+
+test('--public-url appears in every announce URL, and --stats-port health hides the statistics', async (t) => {
+  const tracker = await startServingTracker(
+    t,
+    createTempDir(t),
+    '--public-url=https://tracker.example',
+    '--stats-port=health',
+  )
+  const printed = [
+    ...[await tracker.ctl('status'), await tracker.ctl('announce-list')].map(({ out }) => out),
+    (await tracker.ctl('passkeys', 'add', 'ada')).out,
+    ...[await tracker.get('/'), await tracker.get('/stats')].map(({ text }) => text),
+  ]
+  for (const text of printed) {
+    assert.match(text, /https:\/\/tracker\.example\/(t\/[\w-]+\/)?announce/)
+    assert.ok(text.includes(`udp://tracker.example:${tracker.udp}/announce`), text)
+    assert.doesNotMatch(text, /:\/\/127\.0\.0\.1|Current activity/)
+  }
+  for (const path of ['/stats', '/metrics']) {
+    const [hidden, shown] = [await tracker.get(path), await httpGet(tracker.ports.health, path)]
+    assert.deepEqual([hidden.status, shown.status], [403, 200])
+    assert.deepEqual([hidden.text.includes('torrents'), shown.text.includes('torrents')], [false, true])
+  }
+})
+
+test('every ctl subcommand that calls the control API accepts --ca', async () => {
+  for (const args of [['snapshot'], ['announce-list'], ['status']])
+    assert.match((await ctl(...args, '--ca=/nonexistent')).err, /^--ca: /)
 })

@@ -2,11 +2,14 @@
 // (change published torrents). Invalid tokens are rate-limited per address (see
 // admin/auth/token-rate-limit.ts).
 
+import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
-import { isRoleAtLeast } from '../../admin/auth/roles.ts'
+import { isRoleAtLeast, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { InvalidTokenLimiter } from '../../admin/auth/token-rate-limit.ts'
 import { includesDigest, type TokenAuthenticator, tokenDigestOf } from '../../admin/auth/tokens.ts'
 import { deriveSwarmListingToken } from '../../admin/keys/network-key.ts'
+import { addressText } from '../../frontend/http/common/address.ts'
+import { headerValue, type RpcRequest } from '../../frontend/http/common/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
@@ -46,6 +49,15 @@ export class ApiAuthenticator {
     if (token !== null) return isRoleAtLeast(token.caller.role, 'operator') ? 'write' : 'read'
     if (isListingToken) return 'read'
     return this.invalidTokenLimiter.recordFailure(address).retryAfterSeconds === 0 ? 'invalid' : 'rateLimited'
+  }
+
+  /** Returns the client that an authorized call is charged to. All listing tokens share one identity. */
+  slotOwnerOf({ headerFields, client }: RpcRequest): SlotOwner {
+    const token = this.tokens.authenticate(parseBearerToken(headerValue(headerFields, 'authorization')) ?? '')
+    return slotOwnerOf(
+      token?.caller ?? { name: '', role: 'reader' },
+      client === null ? '' : addressText(client),
+    )
   }
 
   /** Returns human-readable warnings about invalid tokens. */

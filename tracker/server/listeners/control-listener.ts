@@ -28,7 +28,7 @@ import {
   type WatchedNetworkKeys,
 } from '../../admin/keys/network-key.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
-import type { ProbeResult } from '../../frontend/http/health/health.ts'
+import type { ProbeResult, StatsPath } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { controlApiHostNamesOf } from '../components.ts'
 import type { CertificateState } from '../stats/metrics.ts'
@@ -37,6 +37,8 @@ import type { PublicTlsSettings } from './tls.ts'
 /** The operations of a replica that is a running cluster member. The control API delegates to them. */
 export type RunningMember = JoinedReplicaOperations & {
   status(): Promise<StatusMessage>
+  readonly stats: () => Promise<object>
+  readonly metricsText: () => Promise<string>
   readonly live: () => ProbeResult
   readonly ready: () => ProbeResult
   readonly replica: Pick<ReplicaHandle, 'setDraining' | 'recordAuditEvent'>
@@ -183,6 +185,15 @@ class ControlListener implements ControlledReplica {
 
   membershipPendingReason(): string {
     return this.runningMember === null ? this.notMemberReason : ''
+  }
+
+  /** Returns the body of /stats or /metrics for the health port, or null if the replica is not running. */
+  async renderStats(path: StatsPath): Promise<string | null> {
+    const { runningMember: member } = this
+    if (member === null) return null
+    return path === '/metrics'
+      ? await member.metricsText()
+      : `${JSON.stringify(await member.stats(), null, 2)}\n`
   }
 
   checkLiveness(): ProbeResult {

@@ -4,10 +4,12 @@
 
 import { Agent, type IncomingMessage, request as requestPlain } from 'node:http'
 import { request as requestSecure } from 'node:https'
+import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
 import type { WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
+import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import { addressText } from '../../frontend/http/common/address.ts'
 import {
@@ -48,7 +50,7 @@ export class ControlRelay {
   private readonly options: ControlRelayOptions
   private readonly plainHttpAgent = new Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
   private readonly pinnedHttpsAgent: Agent | null
-  private callsInFlight = 0
+  private readonly callSlots = new FairSlots<AbortController>(MAX_CONCURRENT_CALLS, (call) => call.abort())
 
   constructor(options: ControlRelayOptions) {
     this.options = options
@@ -61,19 +63,21 @@ export class ControlRelay {
 
   /** Forwards one call. Failures become error responses, so it never rejects. */
   async relayCall(request: RpcRequest): Promise<CallResponse> {
-    const rejection = this.accessErrorResponse(request)
-    if (rejection !== null) return rejection
-    if (this.callsInFlight >= MAX_CONCURRENT_CALLS)
+    const address = request.client === null ? '' : addressText(request.client)
+    const caller = this.callerOrErrorResponse(request, address)
+    if ('status' in caller) return caller
+    const name = headerOf(request, MEMBER_HEADER)
+    const endpoint = name === '' ? this.options.localControlEndpoint : await this.memberEndpointOrError(name)
+    if (typeof endpoint !== 'string') return endpoint
+    const call = new AbortController()
+    if (!this.callSlots.tryAcquire(call, slotOwnerOf(caller, address)))
       return connectErrorResponse(
         429,
         'resource_exhausted',
         `the limit of ${MAX_CONCURRENT_CALLS} concurrent calls is reached; try again`,
       )
-    const name = headerOf(request, MEMBER_HEADER)
-    const endpoint = name === '' ? this.options.localControlEndpoint : await this.memberEndpointOrError(name)
-    if (typeof endpoint !== 'string') return endpoint
-    this.callsInFlight++
-    return await this.forward(endpoint, request, () => this.callsInFlight--)
+    const signal = AbortSignal.any([request.signal, call.signal])
+    return await this.forward(endpoint, { ...request, signal }, () => this.callSlots.release(call))
   }
 
   stop(): void {
@@ -81,9 +85,8 @@ export class ControlRelay {
     this.pinnedHttpsAgent?.destroy()
   }
 
-  /** Returns an error response if the call is not allowed, or null if it may be forwarded. */
-  private accessErrorResponse(request: RpcRequest): CallResponse | null {
-    const address = request.client === null ? '' : addressText(request.client)
+  /** Returns the caller if the call may be forwarded, or else an error response. */
+  private callerOrErrorResponse(request: RpcRequest, address: string): Caller | CallResponse {
     // A proxied request counts as remote even if it comes from loopback, because its client may be anywhere.
     const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
     if (request.usesTls !== true && (proxied || !LOOPBACK_ADDRESS_PATTERN.test(address)))
@@ -107,7 +110,7 @@ export class ControlRelay {
       return permissionDeniedResponse(
         'tokens derived from the network key are not accepted here, because they have full access and never expire; create a personal token with skep ctl token add',
       )
-    if (request.method === 'POST') return null
+    if (request.method === 'POST') return token.caller
     return connectErrorResponse(405, 'unimplemented', 'calls must use POST')
   }
 

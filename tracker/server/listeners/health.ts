@@ -1,5 +1,6 @@
-// Opens the dedicated port for health probes. An explicit `--health-port` must be available. The default port
-// is skipped with a warning if it is in use or equals another port of this replica.
+// Opens the dedicated port for health probes. It must be available if `--health-port` or `--stats-port
+// health` is set. The default port is skipped with a warning if it is in use or equals another port of this
+// replica.
 
 import type { Source } from '@skep/cli/options/layers.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
@@ -7,6 +8,7 @@ import { ListenError } from '../../frontend/http/common/listen-error.ts'
 import {
   type HealthServer,
   type LivenessAndReadiness,
+  type StatsPath,
   startHealthServer,
 } from '../../frontend/http/health/health.ts'
 
@@ -26,16 +28,18 @@ export async function openHealthListener(
   sources: ReadonlyMap<ConfigKey, Source>,
   hosts: readonly string[],
   probes: () => LivenessAndReadiness,
+  renderStats: (path: StatsPath) => Promise<string | null>,
 ): Promise<HealthListener> {
   const { healthPort: port } = config
-  const explicit = sources.get('healthPort') !== 'default'
+  const servesStats = config.statsPort === 'health'
+  const explicit = servesStats || sources.get('healthPort') !== 'default'
   const own = [config.httpPort, config.controlPort, config.replicaPort]
   if (!explicit && own.includes(port))
     return disabledHealthListener(
       `the default probe port ${port} is used by another listener of this replica; choose another port with --health-port`,
     )
   try {
-    return { ...(await startHealthServer({ hosts, port }, probes)), warnings: [] }
+    return { ...(await startHealthServer({ hosts, port, servesStats }, probes, renderStats)), warnings: [] }
   } catch (error) {
     if (explicit || !(error instanceof ListenError)) throw error
     return disabledHealthListener(error.message)

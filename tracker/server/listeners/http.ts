@@ -63,7 +63,7 @@ export function createControlRelay(
     listMembers,
     localControlEndpoint: formatEndpoint({ host: connectAddressForBindHost(controlHost), port }),
   })
-  return { relay, permissionOf, warnings: () => authenticator.warnings() }
+  return { relay, permissionOf, authenticator }
 }
 
 /** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
@@ -72,7 +72,7 @@ export async function openHttp(
   controlAccess: ControlApiAccess,
   replica: ReplicaHandle,
 ): Promise<HttpAndWebSocketFrontEnds> {
-  const { relay, permissionOf, warnings } = createControlRelay(
+  const { relay, permissionOf, authenticator } = createControlRelay(
     options,
     controlAccess,
     async () => (await replica.status()).members,
@@ -85,7 +85,7 @@ export async function openHttp(
     ...options,
     rpc: trackerRpcHandlerFactory({
       publish: replica.publishTorrent,
-      serveSwarmListing: (request) => listing.call(request),
+      serveSwarmListing: (request) => listing.call(request, authenticator.slotOwnerOf(request)),
       serveControlApi: (request) => relay.relayCall(request),
       permissionOf,
       peerNames: options.namedPeers,
@@ -99,7 +99,7 @@ export async function openHttp(
     listenerFailure: http.listenerFailure,
     counters: () => http.counters(),
     webSocketCounters: () => web.counters(),
-    warnings,
+    warnings: () => authenticator.warnings(),
     stop: async () => {
       await web.stop()
       await listing.endWatchStreams()
@@ -111,5 +111,5 @@ export async function openHttp(
 }
 
 /** Returns the local address at which a server bound to `host` can be reached. */
-const connectAddressForBindHost = (host: string): string =>
+export const connectAddressForBindHost = (host: string): string =>
   host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host

@@ -4,6 +4,7 @@
 
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
 
 /** Delay before the temporary HTTP server opens. It never opens if the replica starts faster than this. */
@@ -81,7 +82,7 @@ async function openServers(
       { headersTimeout: REQUEST_TIMEOUT_MS, requestTimeout: REQUEST_TIMEOUT_MS },
       handleRequest,
     )
-    server.maxConnections = MAX_CONNECTIONS
+    limitUnauthenticatedConnections(server, MAX_CONNECTIONS)
     // Respond even to clients that have half-closed the connection.
     Object.assign(server, { httpAllowHalfOpen: true })
     const at = portOf(servers) || port

@@ -57,10 +57,16 @@ export async function openBaseServices(options: ReplicaRunOptions): Promise<Base
     stops.push(() => controlListener.close())
 
     // Health probes have their own port and thread, so work on this thread cannot delay them.
-    const healthListener = await openHealthListener(config, sources, hosts, () => ({
-      live: controlListener.checkLiveness(),
-      ready: controlListener.checkReadiness(),
-    }))
+    const healthListener = await openHealthListener(
+      config,
+      sources,
+      hosts,
+      () => ({
+        live: controlListener.checkLiveness(),
+        ready: controlListener.checkReadiness(),
+      }),
+      (path) => controlListener.renderStats(path),
+    )
     stops.push(healthListener.close)
 
     const native = await import('../../native/release-memory.ts').catch(() => null)

@@ -6,6 +6,7 @@ import { createClusterStateEditor } from '../../admin/control/changes.ts'
 import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
 import { leaderRedirectMessage } from '../../admin/control/membership-handlers.ts'
 import { topTalkersReportOf } from '../../admin/control/top.ts'
+import { isMultiReplica } from '../../config/validation.ts'
 import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
 import { createTopTalkersBuffer } from '../../ratelimit/top-talkers.ts'
@@ -25,6 +26,7 @@ import { openHttp } from '../listeners/http.ts'
 import { type StatusReporter, startStatusReporter } from '../stats/report.ts'
 import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './base-services.ts'
 import { ownShortId, startReplicaAndAwaitMembership } from './member.ts'
+import { startRecordingReplicas } from './record-replicas.ts'
 import { enterStandby, type StandbyReplica } from './standby.ts'
 
 export type RunningReplica = {
@@ -245,5 +247,9 @@ async function openHttpAndEnableControlApi(
     takeSnapshot,
     streamBackup: startBackup,
   })
+  if (isMultiReplica(config))
+    stops.push(
+      await startRecordingReplicas(config, { control: controlListener.port, http: http.port }, replica, log),
+    )
   return http
 }

@@ -112,7 +112,12 @@ export function startStatusReporter(options: StatusReporterOptions): StatusRepor
       live: ticker.checkLiveness,
       onError: (err) => log.error({ err }, 'an HTTP request failed'),
     },
-    status: async () => ({ ...(await statusMessageOf(sources)), ...ports, httpsOnly }),
+    status: async () => ({
+      ...(await statusMessageOf(sources)),
+      ...ports,
+      httpsOnly,
+      publicUrls: [...config.publicUrls],
+    }),
     live: ticker.checkLiveness,
     attachHttp(http, udpPort) {
       httpCounts = () => http.counters()

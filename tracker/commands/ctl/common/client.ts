@@ -7,6 +7,7 @@ import { type Client, Code, ConnectError, createClient, type Interceptor } from 
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { DEPRECATED_METHODS } from '@skep/wire/proto/aliases.ts'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type FailoverOptions, failoverInterceptor } from './failover.ts'
 import { leaderForwardingInterceptor } from './leader.ts'
 
 export type ClusterClient = Client<typeof Cluster>
@@ -19,8 +20,12 @@ export function clusterClient(
   url: string,
   tokens: readonly string[],
   secure: AgentOptions | null = null,
+  failover: FailoverOptions | null = null,
 ): ClusterClient {
+  const getStatus = (at: string, timeoutMs: number) =>
+    clusterClient(at, tokens, secure).status({}, { timeoutMs })
   const interceptors: Interceptor[] = [
+    ...(failover === null ? [] : [failoverInterceptor(url, failover, getStatus)]),
     leaderForwardingInterceptor(() => client.status({})),
     retryWithDeprecatedRpcName,
     bearerInterceptor(tokens),

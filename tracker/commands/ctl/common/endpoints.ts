@@ -1,13 +1,7 @@
 // Derives the announce endpoints and tiers (BEP 12) of a cluster from its members.
 
 import type { StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-
-/** A replica's announce ports. `requiresTls` means that HTTP and WebSocket require TLS. */
-export type AnnouncePorts = {
-  readonly udpPort: number
-  readonly httpPort: number
-  readonly requiresTls?: boolean
-}
+import { type AnnouncePorts, publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 
 export type AnnounceEndpoint = AnnouncePorts & { readonly host: string }
 
@@ -64,3 +58,19 @@ export const announceTiersOf = (
         : `${protocol}${requiresTls ? 's' : ''}://${host}:${httpPort}/announce`,
     ]),
   )
+
+/**
+ * Returns one tier for each announce URL that follows from the replica's `--public-url`, or else from the
+ * members' addresses. Returns none if neither is known.
+ */
+export function clusterAnnounceTiers(
+  { raft, publicUrls }: Pick<StatusResponse, 'raft' | 'publicUrls'>,
+  ports: AnnouncePorts,
+  only?: AnnounceProtocol,
+): string[][] {
+  const members = memberAnnounceEndpoints(raft, ports)
+  if (publicUrls.length === 0) return announceTiersOf(members, only)
+  return publicAnnounceUrls(publicUrls, members.length > 0 ? members : [ports])
+    .filter((url) => url.startsWith(only ?? ''))
+    .map((url) => [url])
+}

@@ -20,7 +20,8 @@ import {
   StatusResponseSchema,
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type AnnouncePorts, announcePortsOf, announceTiersOf, memberAnnounceEndpoints } from './endpoints.ts'
+import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
+import { announcePortsOf, clusterAnnounceTiers } from './endpoints.ts'
 
 const PROTO_SCHEMAS_BY_OUTPUT_KIND = {
   status: StatusResponseSchema,
@@ -68,6 +69,7 @@ export function formatStatusTable({
   udpPort,
   httpPort,
   httpsOnly,
+  publicUrls,
   passkeys,
 }: StatusResponse): string {
   const share = (used = 0n, capacity = 0n): string => `${formatNumber(used)} of ${formatNumber(capacity)}`
@@ -115,7 +117,7 @@ export function formatStatusTable({
         ...memberRoleAndHealthPhrases(member, raft?.leaderId ?? 0n),
       ].join(', '),
     ]),
-    ...announceTierRows(raft, announcePortsOf({ udpPort, httpPort, httpsOnly })),
+    ...announceTierRows({ raft, publicUrls }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
   )
   return formatKeyValueTable(rows)
 }
@@ -131,21 +133,24 @@ const formatMemberIdSuffix = (member: Member | undefined): string =>
   member === undefined || member.number === 0 ? '' : ` (ID ${member.number})`
 
 /**
- * Returns a row for each announce URL tier, using the replicas' internal addresses. If there are none, points
- * to `announce-list`.
+ * Returns a row for each announce URL tier, using --public-url or the replicas' internal addresses. If there
+ * are none, points to `announce-list`.
  */
-function announceTierRows(raft: StatusResponse['raft'], ports: AnnouncePorts): [string, string][] {
+function announceTierRows(
+  status: Pick<StatusResponse, 'raft' | 'publicUrls'>,
+  ports: AnnouncePorts,
+): [string, string][] {
   // Older versions do not report their announce ports.
-  if (raft === undefined || ports.udpPort === 0) return []
-  const endpoints = memberAnnounceEndpoints(raft, ports)
-  if (endpoints.length === 0)
+  if (status.raft === undefined || ports.udpPort === 0) return []
+  const tiers = clusterAnnounceTiers(status, ports)
+  if (tiers.length === 0)
     return [
       [
         'announce',
         `UDP port ${ports.udpPort}, HTTP port ${ports.httpPort}; for URLs, run skep ctl announce-list HOST`,
       ],
     ]
-  return announceTiersOf(endpoints).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
+  return tiers.map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
 }
 
 /** Returns phrases that describe a member's role and health. */

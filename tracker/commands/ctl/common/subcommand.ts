@@ -12,6 +12,7 @@ import {
   readNetworkKeys,
 } from '../../../admin/keys/network-key.ts'
 import { tokenSourceOf } from '../../../admin/keys/token-file.ts'
+import { otherReplicaUrls } from '../../../config/known-replicas.ts'
 import { type ResolvedTrackerConfig, resolveTrackerConfig } from '../../../config/table.ts'
 import type { ConfigKey } from '../../../config/types.ts'
 import { type ClusterClient, clusterClient } from './client.ts'
@@ -43,6 +44,8 @@ export type CtlSubcommand = {
   readonly configKeys?: readonly ConfigKey[]
   /** Returns true if the subcommand can run without a network key. */
   readonly runsWithoutNetworkKey?: (args: readonly string[]) => boolean
+  /** Returns true if the subcommand acts on the selected replica, so that no other one may be tried. */
+  readonly targetsOneReplica?: (args: readonly string[]) => boolean
   /** Runs the subcommand and returns its exit code. Undefined means success. */
   run(context: CtlContext, ...args: string[]): Promise<number | undefined>
 }
@@ -65,7 +68,7 @@ export async function runSubcommand(
   const { config } = resolvedConfig
   const options = command.opts()
   const secure = httpsOptionsForCa(options.ca as string | undefined)
-  const url = `http${secure === null ? '' : 's'}://${config.controlHost.includes(':') ? `[${config.controlHost}]` : config.controlHost}:${config.controlPort}`
+  let url = `http${secure === null ? '' : 's'}://${config.controlHost.includes(':') ? `[${config.controlHost}]` : config.controlHost}:${config.controlPort}`
   const keyPath = networkKeyPath(config.dataDir, config.networkKeyFile)
   const tokenSource = tokenSourceOf(options.tokenFile as string | undefined, io.environment)
   const print = (text: string): void => io.writeStdout(text.endsWith('\n') ? text : `${text}\n`)
@@ -75,7 +78,13 @@ export async function runSubcommand(
       tokenSource === null
         ? await readControlTokens(keyPath, subcommand.runsWithoutNetworkKey?.(args) === true)
         : [await tokenSource.read()]
-    const client = clusterClient(url, tokens, secure)
+    const client = clusterClient(url, tokens, secure, {
+      otherUrls: subcommand.targetsOneReplica?.(args) ? [] : otherReplicaUrls(config.dataDir, 'control', url),
+      onFailover: (other) => {
+        printToStderr(`${url} does not respond; using the replica at ${other}`)
+        url = other
+      },
+    })
     return await subcommand.run(
       { client, resolvedConfig, wantsJson: options.json === true, options, print, printToStderr },
       ...args,

@@ -34,6 +34,7 @@ import {
 export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'doctor',
+    targetsOneReplica: () => true,
     helpSummary: 'Check this machine and the replica for problems.',
     runsWithoutNetworkKey: () => true,
     run: runDoctor,

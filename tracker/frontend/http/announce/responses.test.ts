@@ -87,11 +87,11 @@ test('compact and dictionary announce responses match the encoder in wire/', () 
 
 test('failure responses match the encoder in wire/', () => {
   assert.equal(
-    bencodedFailureResponse('info_hash not allowed', 1800, 60),
+    bencodedFailureResponse('unregistered torrent', 1800, 60),
     latin1(
       encodeFailureReply({
         kind: 'failure',
-        reason: 'info_hash not allowed',
+        reason: 'unregistered torrent',
         intervalSeconds: 1800,
         retryIn: 60,
       }),

@@ -284,7 +284,7 @@ export class HttpTracker {
     const decision = announcer.announce(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles)
     if (decision === ANNOUNCE_DENIED) {
       options.httpCounters.refusedAccess++
-      return this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
+      return this.respondWithFailure('unregistered torrent', 60, 'forbidden')
     }
     if (decision === ANNOUNCE_NEEDS_COMMIT || decision === ANNOUNCE_READ_CONFLICT)
       return this.commitOrShedChange(peer, responder, numwant, nowMs)
@@ -558,7 +558,7 @@ export class HttpTracker {
     const at = changeRing.at(sequence)
     if (this.announcer.isTorrentDenied(changeRing.words, at)) {
       this.options.httpCounters.refusedAccess++
-      this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
+      this.respondWithFailure('unregistered torrent', 60, 'forbidden')
     } else if (
       this.announcer.buildResponse(
         changeRing.words,

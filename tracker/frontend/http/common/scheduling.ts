@@ -130,5 +130,17 @@ export class AddressQuotas {
   }
 }
 
-export const addressKeyOf = ({ v6, words }: ClientAddress): string =>
+/** Returns a key for per-client limits that identifies an IPv4 address or an IPv6 /64. */
+export const addressKeyOf = ({ v6, words }: Pick<ClientAddress, 'v6' | 'words'>): string =>
   v6 ? `${words[0]}:${words[1]}` : String(words[0])
+
+/**
+ * True if a connection may keep `ownBytes` buffered. While all connections together exceed `maxTotalBytes`,
+ * only those above an equal share of it are closed, so that one client cannot get the others disconnected.
+ */
+export const fitsBufferLimit = (
+  ownBytes: number,
+  totalBytes: number,
+  maxTotalBytes: number,
+  connectionCount: number,
+): boolean => totalBytes <= maxTotalBytes || ownBytes * connectionCount <= maxTotalBytes

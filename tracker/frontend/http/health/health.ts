@@ -12,12 +12,19 @@ export type HealthOptions = {
   readonly hosts: readonly string[]
   /** TCP port. 0 picks a free port, the same on all hosts. */
   readonly port: number
+  /** If true, the port also serves /stats and /metrics. */
+  readonly servesStats?: boolean
 }
 
 export type HealthThreadMessage =
   | { readonly kind: 'open'; readonly port: number }
   | { readonly kind: 'error'; readonly code: string; readonly host: string; readonly port: number }
   | { readonly kind: 'statusRequest' }
+  | { readonly kind: 'statsRequest'; readonly path: StatsPath }
+
+export type StatsPath = '/stats' | '/metrics'
+/** The main thread's reply to a `statsRequest`. `body` is null if the replica is not running. */
+export type StatsReply = { readonly path: StatsPath; readonly body: string | null }
 
 export type HealthServer = {
   readonly port: number
@@ -33,12 +40,13 @@ export type HealthServer = {
 const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
 
 /**
- * Starts the health thread. `probes` is called for each probe and once per second. Rejects with a
- * ListenError if the port cannot be opened.
+ * Starts the health thread. `probes` is called for each probe and once per second. `renderStats` returns the
+ * body of /stats or /metrics. Rejects with a ListenError if the port cannot be opened.
  */
 export async function startHealthServer(
   options: HealthOptions,
   probes: () => LivenessAndReadiness,
+  renderStats: (path: StatsPath) => Promise<string | null> = async () => null,
 ): Promise<HealthServer> {
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
     workerData: options,
@@ -57,6 +65,10 @@ export async function startHealthServer(
   const opened = new Promise<number>((resolve, reject) => {
     worker.on('message', (message: HealthThreadMessage) => {
       if (message.kind === 'statusRequest') worker.postMessage(probes())
+      else if (message.kind === 'statsRequest')
+        void renderStats(message.path)
+          .catch(() => null)
+          .then((body) => worker.postMessage({ path: message.path, body } satisfies StatsReply))
       else if (message.kind === 'open') resolve(message.port)
       else reject(new ListenError(message.code, message.host, message.port, 'health-port'))
     })

@@ -1,13 +1,21 @@
 // Worker thread that serves /livez and /readyz on a separate port, even while the main thread is busy. Each
 // probe requests the status from the main thread. If that does not reply in time, the last known status is
-// used, and after a longer silence the probe fails. At the connection limit the oldest connection is closed,
+// used, and after a longer silence the probe fails. At the connection limit an old connection is closed,
 // so idle clients cannot lock out a probe.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import type { AddressInfo, Socket } from 'node:net'
+import type { AddressInfo } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
+import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
 import { monotonicMs } from '../../../threads/state.ts'
-import type { HealthOptions, HealthThreadMessage, LivenessAndReadiness, ProbeResult } from './health.ts'
+import type {
+  HealthOptions,
+  HealthThreadMessage,
+  LivenessAndReadiness,
+  ProbeResult,
+  StatsPath,
+  StatsReply,
+} from './health.ts'
 
 /**
  * How long a probe waits for the main thread, in milliseconds. The default probe timeout in Kubernetes is one
@@ -25,9 +33,11 @@ const UNREADY_AFTER_MAIN_THREAD_STALL_MS = 10_000
 const DEAD_AFTER_MAIN_THREAD_STALL_MS = 30_000
 /** Timeout for idle connections and for receiving a request, in milliseconds. */
 const CONNECTION_TIMEOUT_MS = 2000
+/** How long a request for /stats or /metrics may wait for the main thread, in milliseconds. */
+const STATS_TIMEOUT_MS = 30_000
 const MAX_CONNECTIONS = 256
 
-const { hosts, port } = workerData as HealthOptions
+const { hosts, port, servesStats } = workerData as HealthOptions
 let lastProbeResults: LivenessAndReadiness = {
   live: { ok: true, reason: 'alive' },
   ready: { ok: false, reason: 'starting' },
@@ -48,8 +58,9 @@ function postToMainThread(message: HealthThreadMessage): void {
   parentPort!.postMessage(message)
 }
 
-parentPort!.on('message', (probes: LivenessAndReadiness) => {
-  lastProbeResults = probes
+parentPort!.on('message', (message: LivenessAndReadiness | StatsReply) => {
+  if ('path' in message) return sendStats(message)
+  lastProbeResults = message
   statusRequestedAtMs = 0
   for (const callback of statusReplyCallbacks.splice(0)) callback()
 })
@@ -79,8 +90,34 @@ function probeResult(path: string): ProbeResult {
   return { ok: false, reason: `the main thread has not responded for ${Math.round(unresponsiveMs / 1000)} s` }
 }
 
+/** The responses that wait for the main thread. Concurrent requests for a path share one reply. */
+const pendingStatsResponses = new Map<StatsPath, Set<ServerResponse>>()
+
+function requestStats(path: StatsPath, response: ServerResponse): void {
+  if (!pendingStatsResponses.has(path)) postToMainThread({ kind: 'statsRequest', path })
+  const waiting = pendingStatsResponses.get(path) ?? new Set()
+  pendingStatsResponses.set(path, waiting.add(response))
+  response.socket?.setTimeout(STATS_TIMEOUT_MS)
+  response.once('close', () => waiting.delete(response))
+}
+
+function sendStats({ path, body }: StatsReply): void {
+  const type =
+    path === '/stats' && body !== null ? 'application/json' : 'text/plain; version=0.0.4; charset=utf-8'
+  for (const response of pendingStatsResponses.get(path) ?? [])
+    response
+      .writeHead(body === null ? 503 : 200, {
+        'Content-Type': type,
+        'Cache-Control': 'no-store',
+        Connection: 'close',
+      })
+      .end(body ?? 'the replica is not running\n')
+  pendingStatsResponses.delete(path)
+}
+
 async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
   const path = (request.url ?? '').replace(/\?.*$/, '')
+  if (servesStats && (path === '/stats' || path === '/metrics')) return requestStats(path, response)
   const known = path === '/livez' || path === '/readyz'
   if (known) await refreshStatus()
   const {
@@ -89,7 +126,10 @@ async function handleRequest(request: IncomingMessage, response: ServerResponse)
     note = '',
   }: ProbeResult = known
     ? probeResult(path)
-    : { ok: false, reason: 'Not found. The health port serves only /livez and /readyz' }
+    : {
+        ok: false,
+        reason: `Not found. The health port serves only ${servesStats ? '/stats, /metrics, ' : ''}/livez and /readyz`,
+      }
   response.writeHead(ok ? 200 : known ? 503 : 404, {
     'Content-Type': 'text/plain; charset=utf-8',
     'Cache-Control': 'no-store',
@@ -99,17 +139,6 @@ async function handleRequest(request: IncomingMessage, response: ServerResponse)
 }
 
 const servers: Server[] = []
-/** Open connections, oldest first. */
-const sockets = new Set<Socket>()
-
-function onConnection(socket: Socket): void {
-  sockets.add(socket)
-  socket.setTimeout(CONNECTION_TIMEOUT_MS, () => socket.destroy())
-  socket.once('close', () => sockets.delete(socket))
-  if (sockets.size <= MAX_CONNECTIONS) return
-  const [oldest] = sockets
-  oldest!.destroy()
-}
 
 async function listen(): Promise<void> {
   let bound = port
@@ -122,7 +151,8 @@ async function listen(): Promise<void> {
       },
       (request, response) => void handleRequest(request, response),
     )
-    server.on('connection', onConnection)
+    server.on('connection', (socket) => socket.setTimeout(CONNECTION_TIMEOUT_MS, () => socket.destroy()))
+    limitUnauthenticatedConnections(server, MAX_CONNECTIONS)
     // Respond even if the client has closed its sending side.
     Object.assign(server, { httpAllowHalfOpen: true })
     try {

@@ -1,6 +1,7 @@
 // Routes the non-tracker pages: the start page, statistics, metrics, probes and the web UI. Their data comes
 // from `PageDataSources`.
 
+import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { headerValue, type RequestHead } from '../common/messages.ts'
 import type { ProbeResult } from '../health/health.ts'
 import { announceUrls, CONTENT_SECURITY_POLICY, type Stats, startPage, statsPage } from './html.ts'
@@ -9,6 +10,10 @@ export type PageDataSources = {
   readonly version: string
   /** The UDP tracker port, or 0 if UDP is disabled. */
   readonly udpPort: number
+  /** The values of `--public-url`. Without them, announce URLs use the request's Host header. */
+  readonly publicUrls?: readonly string[]
+  /** With `health`, the health port serves the statistics and metrics instead of this port. */
+  readonly statsPort?: 'http' | 'health'
   /** Returns a file of the web UI, or null if there is none at `path`. */
   readonly webUiFile: (path: string, encodings: string) => Page | null
   /** Returns the tracker's statistics, which /stats serves as JSON or HTML. */
@@ -68,20 +73,30 @@ const PATHS_LISTED_IN_404 = [
 export async function renderPage(
   { path, host, headerFields }: RequestHead,
   secure: boolean,
-  sources: PageDataSources,
+  sources: PageDataSources & { readonly httpPort: () => number },
 ): Promise<Page> {
-  const { version, udpPort, ready } = sources
+  const { version, udpPort, ready, publicUrls = [] } = sources
+  const announce =
+    publicUrls.length === 0
+      ? announceUrls(host, udpPort, secure)
+      : publicAnnounceUrls(publicUrls, [{ udpPort, httpPort: sources.httpPort(), requiresTls: secure }])
+  const hidesStats = sources.statsPort === 'health'
+  if (hidesStats && (path === '/stats' || path === '/metrics')) {
+    // The announce URLs are public, and `skep publish` reads them from /stats.
+    const error = `${path} is served only on the health port (--stats-port health)`
+    return { status: 403, contentType: 'application/json', body: `${JSON.stringify({ error, announce })}\n` }
+  }
   switch (path) {
     case '/': {
       // If the statistics fail, the start page still shows the announce URLs.
       const figures = (await Promise.resolve(sources.stats()).catch(() => ({}))) as Stats
-      return htmlPage(startPage(announceUrls(host, udpPort, secure), version, ready(), figures))
+      const shown = hidesStats ? { passkeys: figures.passkeys } : figures
+      return htmlPage(startPage(announce, version, ready(), shown))
     }
     case '/stats': {
       const stats = await sources.stats()
       if (acceptsHtml(headerValue(headerFields, 'accept')))
         return htmlPage(statsPage(version, ready(), stats as Stats))
-      const announce = announceUrls(host, udpPort, secure)
       return {
         status: 200,
         contentType: 'application/json',

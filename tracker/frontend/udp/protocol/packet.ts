@@ -87,7 +87,7 @@ const IPV6_PEERS_MASK = 2
 const encodeMessage = (text: string): Uint8Array => new TextEncoder().encode(text)
 const TRUNCATED_MESSAGE = encodeMessage('truncated announce or scrape request')
 const UNKNOWN_ACTION_MESSAGE = encodeMessage('unknown action')
-const NOT_ALLOWED_MESSAGE = encodeMessage('info_hash not allowed')
+const NOT_ALLOWED_MESSAGE = encodeMessage('unregistered torrent')
 const TRY_AGAIN_MESSAGE = encodeMessage('tracker cannot store this now, try again')
 
 export type PacketHandlerOptions = {

@@ -3,9 +3,12 @@
 // evicted, the one that announced last receives offers, and all of them receive answers.
 
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
+import { addressKeyOf } from '../../http/common/scheduling.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
 const MAX_PEERS_PER_REPLICA = 262_144
+/** Maximum number of peers that one IPv4 address or IPv6 /64 may create. */
+const MAX_PEERS_PER_ADDRESS = MAX_PEERS_PER_REPLICA / 4
 /** Maximum number of torrents per connection. */
 const MAX_TORRENTS_PER_CLIENT = 1024
 /** Maximum number of connections per peer. */
@@ -42,6 +45,8 @@ export type AnnouncedState = {
 export type WebPeer = {
   /** The info_hash followed by the peer_id: 40 characters. */
   readonly infoHashAndPeerId: string
+  /** The key of the address that created the peer. The peer counts against that address's limit. */
+  readonly creatorAddressKey: string
   /** The peer's connections, oldest first. */
   connections: Client[]
   /** The peer's connection that announced most recently. WebRTC offers are sent to it. */
@@ -68,6 +73,7 @@ export const hasRecentSignalFrom = (peer: WebPeer, from: string, nowMs: number):
 
 export class PeerRegistry {
   private readonly peersByKey = new Map<string, WebPeer>()
+  private readonly peerCountsByAddress = new Map<string, number>()
   private roundRobinIterator: Iterator<WebPeer> = this.peersByKey.values()
 
   get size(): number {
@@ -92,9 +98,13 @@ export class PeerRegistry {
     }
     if (client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT) return false
     if (peer === undefined) {
-      if (this.peersByKey.size >= MAX_PEERS_PER_REPLICA) return false
+      const creatorAddressKey = addressKeyOf(client.from)
+      const ownCount = this.peerCountsByAddress.get(creatorAddressKey) ?? 0
+      if (this.peersByKey.size >= MAX_PEERS_PER_REPLICA || ownCount >= MAX_PEERS_PER_ADDRESS) return false
+      this.peerCountsByAddress.set(creatorAddressKey, ownCount + 1)
       peer = {
         infoHashAndPeerId,
+        creatorAddressKey,
         connections: [],
         lastAnnouncingClient: client,
         announcedState,
@@ -123,13 +133,23 @@ export class PeerRegistry {
       if (peer.lastAnnouncingClient === client) peer.lastAnnouncingClient = last
       return false
     }
-    return this.peersByKey.delete(peer.infoHashAndPeerId)
+    return this.deleteByKey(peer.infoHashAndPeerId)
+  }
+
+  /** Deletes a peer and frees its place in its creator's limit. Returns false if there is no such peer. */
+  private deleteByKey(key: string): boolean {
+    const address = this.peersByKey.get(key)?.creatorAddressKey
+    if (address === undefined) return false
+    const remaining = this.peerCountsByAddress.get(address)! - 1
+    if (remaining === 0) this.peerCountsByAddress.delete(address)
+    else this.peerCountsByAddress.set(address, remaining)
+    return this.peersByKey.delete(key)
   }
 
   /** Removes a peer with all its connections, for example when its torrent is denied. */
   removePeer(peer: WebPeer): void {
     for (const client of peer.connections) client.announcedPeers.delete(peer)
-    this.peersByKey.delete(peer.infoHashAndPeerId)
+    this.deleteByKey(peer.infoHashAndPeerId)
   }
 
   /** Yields the next `count` peers in round-robin order, or fewer at the end of a round. */

@@ -119,6 +119,7 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
   for (const client of w.clients)
     client.announcedPeers.add({
       infoHashAndPeerId: '',
+      creatorAddressKey: '',
       connections: [],
       lastAnnouncingClient: client,
       announcedState: ZERO_TRAFFIC_LEECHER_STATE,
@@ -138,6 +139,20 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
   await w.waitUntil(() => w.closedCount === 2)
   assert.equal(w.counts.closedIdle, 2)
   dead.terminate()
+})
+
+test('closes a client without torrents after the idle timeout, although it responds to pings', async (t) => {
+  const w = new Fixture()
+  await w.listen(t)
+  const socket = await w.connectClient()
+  const pinged = once(socket, 'ping')
+  w.advanceSeconds(31)
+  await pinged
+  // Once the server has responded to this ping, it has also received the automatic pong.
+  socket.ping()
+  await once(socket, 'pong')
+  w.advanceSeconds(30)
+  assert.equal(w.counts.closedIdle, 1)
 })
 
 test('stops sending to a client that does not read, and closes it after a timeout', async (t) => {

@@ -7,6 +7,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
+import { fitsBufferLimit } from '../../http/common/scheduling.ts'
 import type { WebCounts } from './counters.ts'
 import type { Client, ClientIpAddress, WebPeer } from './peer-registry.ts'
 
@@ -36,7 +37,8 @@ const IDLE_TIMEOUT_MS = 60_000
  */
 const MAX_CLIENT_MESSAGES_PER_TICK = 64
 /**
- * Maximum number of bytes of unprocessed messages over all clients. A client that exceeds it is disconnected.
+ * Maximum number of bytes of unprocessed messages over all clients. Above it, clients with more than an
+ * equal share are disconnected.
  */
 const MAX_TOTAL_QUEUED_INPUT_BYTES = 64 * 1024 * 1024
 /** Estimated memory overhead per queued message, in bytes. */
@@ -78,13 +80,13 @@ export type WebSocketsOptions = {
 }
 
 /** Bytes of output and of unprocessed input that are buffered for all WebSocket clients together. */
-type BufferTotals = { unsentOutputBytes: number; queuedInputBytes: number }
+type BufferTotals = { clientCount: number; unsentOutputBytes: number; queuedInputBytes: number }
 
 export class WebSockets {
   private readonly options: WebSocketsOptions
   private readonly server: WebSocketServer
   private readonly clients = new Set<WebSocketClient>()
-  private readonly bufferTotals: BufferTotals = { unsentOutputBytes: 0, queuedInputBytes: 0 }
+  private readonly bufferTotals: BufferTotals = { clientCount: 0, unsentOutputBytes: 0, queuedInputBytes: 0 }
   private stopping = false
 
   constructor(options: WebSocketsOptions) {
@@ -170,6 +172,7 @@ class WebSocketClient implements Client {
   private readonly allClientsBufferTotals: BufferTotals
   /** Received messages that wait until the client's address has work budget again. */
   private queuedInputMessages: { readonly data: Buffer; readonly arrivedAtMs: number }[] = []
+  private queuedInputBytes = 0
   private lastCheckedMs: number
   /**
    * Start of a stall of this process whose buffered messages are still being read, or Infinity. They end with
@@ -180,7 +183,10 @@ class WebSocketClient implements Client {
   /** Number of outgoing bytes that are still buffered for the client. */
   private unsentBytes = 0
   private lastSendProgressMs = 0
+  /** When the last message or pong arrived. */
   private lastReceivedMs: number
+  /** When the last message arrived. Pongs do not count, because browsers send them automatically. */
+  private lastMessageMs: number
   private lastPingMs: number
   private messagesThisTick = 0
   /** Total number of bytes sent to the client. */
@@ -200,7 +206,8 @@ class WebSocketClient implements Client {
     this.from = share.clientAddress
     this.workBudget = share
     this.allClientsBufferTotals = totals
-    this.lastReceivedMs = this.lastPingMs = this.lastCheckedMs = nowMs
+    totals.clientCount++
+    this.lastReceivedMs = this.lastMessageMs = this.lastPingMs = this.lastCheckedMs = nowMs
     webSocket.on('message', (data: RawData) => this.onMessage(data))
     webSocket.on('pong', (payload) => {
       if (payload.toString() === this.stallPingPayload) this.stalledAtMs = Number.POSITIVE_INFINITY
@@ -213,17 +220,25 @@ class WebSocketClient implements Client {
 
   private onMessage(data: RawData): void {
     if (this.isTerminating) return
-    this.lastReceivedMs = this.options.now()
+    this.lastReceivedMs = this.lastMessageMs = this.options.now()
     this.detectStall(this.lastReceivedMs)
     this.messagesThisTick++
     const arrivedAtMs = Math.min(this.lastReceivedMs, this.stalledAtMs)
     this.queuedInputMessages.push({ data: data as Buffer, arrivedAtMs })
-    this.allClientsBufferTotals.queuedInputBytes += estimatedQueuedBytes(data as Buffer)
+    this.countQueuedInput(estimatedQueuedBytes(data as Buffer))
+    const { queuedInputBytes, clientCount } = this.allClientsBufferTotals
     if (this.queuedInputMessages.length === 1) this.runTimeSlice()
-    else if (this.allClientsBufferTotals.queuedInputBytes > MAX_TOTAL_QUEUED_INPUT_BYTES) {
+    else if (
+      !fitsBufferLimit(this.queuedInputBytes, queuedInputBytes, MAX_TOTAL_QUEUED_INPUT_BYTES, clientCount)
+    ) {
       this.options.counts.closedProtocolError++
       this.terminate()
     }
+  }
+
+  private countQueuedInput(bytes: number): void {
+    this.queuedInputBytes += bytes
+    this.allClientsBufferTotals.queuedInputBytes += bytes
   }
 
   /** Sends a ping after a stall of this process. The client's pong follows all messages from the stall. */
@@ -244,7 +259,7 @@ class WebSocketClient implements Client {
     let processed = 0
     while (processed < queuedInputMessages.length && !this.isClosed && workBudget.hasBudgetLeft()) {
       const { data, arrivedAtMs } = queuedInputMessages[processed++]!
-      this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
+      this.countQueuedInput(-estimatedQueuedBytes(data))
       const text = data.toString('utf8')
       const before = this.totalSentBytes
       options.onMessage(this, text, options.now(), arrivedAtMs)
@@ -271,7 +286,8 @@ class WebSocketClient implements Client {
 
   send(text: string): boolean {
     if (this.isClosed || this.isTerminating || this.unsentBytes > MAX_UNSENT_BYTES_PER_CLIENT) return false
-    if (this.unsentBytes > 0 && this.allClientsBufferTotals.unsentOutputBytes > MAX_TOTAL_UNSENT_BYTES) {
+    const { unsentOutputBytes, clientCount } = this.allClientsBufferTotals
+    if (!fitsBufferLimit(this.unsentBytes, unsentOutputBytes, MAX_TOTAL_UNSENT_BYTES, clientCount)) {
       this.closeSlowReader()
       return false
     }
@@ -298,7 +314,7 @@ class WebSocketClient implements Client {
     const { counts } = this.options
     if (this.unsentBytes > 0 && nowMs - this.lastSendProgressMs > SLOW_READER_TIMEOUT_MS)
       this.closeSlowReader()
-    else if (this.announcedPeers.size === 0 && nowMs - this.lastReceivedMs > IDLE_TIMEOUT_MS) {
+    else if (this.announcedPeers.size === 0 && nowMs - this.lastMessageMs > IDLE_TIMEOUT_MS) {
       counts.closedIdle++
       this.terminate()
     } else if (nowMs - this.lastPingMs > PING_INTERVAL_MS) {
@@ -322,10 +338,10 @@ class WebSocketClient implements Client {
   /** Releases the client's buffers after its socket has closed. */
   onClosed(): void {
     this.isClosed = true
+    this.allClientsBufferTotals.clientCount--
     this.allClientsBufferTotals.unsentOutputBytes -= this.unsentBytes
     this.unsentBytes = 0
-    for (const { data } of this.queuedInputMessages)
-      this.allClientsBufferTotals.queuedInputBytes -= estimatedQueuedBytes(data)
+    this.countQueuedInput(-this.queuedInputBytes)
     this.queuedInputMessages = []
   }
 

@@ -18,7 +18,7 @@ export class AgentAdmission {
   private readonly policy: AgentRelayPolicy
   private readonly store: Store
   /** Number of the most recently checked passkey or key, or 0 for none. */
-  private lastCredentialNumber = 0
+  lastCredentialNumber = 0
 
   constructor(store: Store, policy: AgentRelayPolicy) {
     this.authenticator = new Authenticator(store)

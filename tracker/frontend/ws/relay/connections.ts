@@ -1,6 +1,7 @@
 // Tracks the agents connected to this replica and multiplexes web UI calls onto their connections, with one
 // channel per call. It does not handle sockets or inspect the relayed data.
 
+import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
 import {
   decodeEndBody,
   encodeEndBody,
@@ -20,9 +21,12 @@ const MAX_UI_CONNECTIONS_PER_AGENT = 64
  */
 const SERVICE_RESTART = 1012
 const INTERNAL_ERROR = 1011
+const UI_LIMIT_MESSAGE = `this agent has reached its limit of ${MAX_UI_CONNECTIONS_PER_AGENT} web UI connections`
 
 /** A web UI client, on this or another replica. */
 export type WebUiEndpoint = {
+  /** A key for the client's IPv4 address or IPv6 /64, or '' if its replica does not report it. */
+  readonly network: string
   deliver(bytes: Uint8Array): void
   /** Closes the web UI's connection with a WebSocket close code and reason. */
   close(code: number, reason: string): void
@@ -102,6 +106,9 @@ export class ConnectedAgent {
   readonly onReplacedByNewConnection: () => void
   private readonly send: (frame: Uint8Array) => void
   private readonly webUisByChannel = new Map<number, WebUiEndpoint>()
+  private readonly channelSlots = new FairSlots<number>(MAX_UI_CONNECTIONS_PER_AGENT, (channel) =>
+    this.endChannel(channel)?.close(CLOSE.busy, UI_LIMIT_MESSAGE),
+  )
   private lastChannelNumber = 0
 
   constructor(identifier: string, send: (frame: Uint8Array) => void, onReplaced: () => void) {
@@ -112,24 +119,28 @@ export class ConnectedAgent {
 
   connectWebUi(first: Uint8Array, caller: WebUiEndpoint): AgentEndpoint {
     const channel = ++this.lastChannelNumber
-    if (this.webUisByChannel.size >= MAX_UI_CONNECTIONS_PER_AGENT) {
-      caller.close(
-        CLOSE.busy,
-        `this agent has reached its limit of ${MAX_UI_CONNECTIONS_PER_AGENT} web UI connections`,
-      )
+    if (!this.channelSlots.tryAcquire(channel, { identity: '', network: caller.network, isAdmin: false })) {
+      caller.close(CLOSE.busy, UI_LIMIT_MESSAGE)
       return { deliver() {}, close() {} }
     }
     this.webUisByChannel.set(channel, caller)
+    this.send(encodeFrame(FRAME_KIND.network, channel, Buffer.from(caller.network)))
     this.send(encodeFrame(FRAME_KIND.open, channel, first))
     return {
       deliver: (bytes) => {
         if (this.webUisByChannel.has(channel)) this.send(encodeFrame(FRAME_KIND.data, channel, bytes))
       },
-      close: () => {
-        if (this.webUisByChannel.delete(channel))
-          this.send(encodeFrame(FRAME_KIND.end, channel, encodeEndBody(SERVICE_RESTART, '')))
-      },
+      close: () => void this.endChannel(channel),
     }
+  }
+
+  /** Tells the agent that a channel has ended. Returns its web UI, or undefined if it had ended before. */
+  private endChannel(channel: number): WebUiEndpoint | undefined {
+    const caller = this.webUisByChannel.get(channel)
+    this.channelSlots.release(channel)
+    if (this.webUisByChannel.delete(channel))
+      this.send(encodeFrame(FRAME_KIND.end, channel, encodeEndBody(SERVICE_RESTART, '')))
+    return caller
   }
 
   /** Handles a frame from the agent. Returns false if the frame is invalid. */
@@ -142,6 +153,7 @@ export class ConnectedAgent {
         return true
       case FRAME_KIND.end: {
         this.webUisByChannel.delete(channel)
+        this.channelSlots.release(channel)
         const { code, reason } = decodeEndBody(body)
         caller?.close(code >= 4000 && code < 5000 ? code : INTERNAL_ERROR, reason)
         return true

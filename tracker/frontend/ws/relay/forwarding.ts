@@ -31,10 +31,13 @@ const MESSAGE_DATA_TO_WEB_UI = 3
 const MESSAGE_DATA_TO_AGENT = 4
 const MESSAGE_CLOSE_WEB_UI_SIDE = 5
 const MESSAGE_CLOSE_AGENT_SIDE = 6
+/**
+ * Message type that precedes a lookup. The body is the key of the web UI's network. It is sent on channel 0,
+ * which is never in use, so that version 0.4.0 ignores it.
+ */
+const MESSAGE_CLIENT_NETWORK = 7
 /** How long to wait for another replica to report that it has the agent, in milliseconds. */
 const AGENT_LOOKUP_TIMEOUT_MS = 3000
-/** Maximum number of concurrent lookups and calls from this replica's web UI clients. */
-const MAX_FORWARDED_UI_CONNECTIONS = 1000
 const SERVICE_RESTART = 1012
 
 export const isAgentRelayMessage = (body: Uint8Array): boolean =>
@@ -63,6 +66,8 @@ export class CrossReplicaAgentRelay {
     string,
     { readonly fromMember: number; readonly agent: AgentEndpoint }
   >()
+  /** The network of the client in each member's next lookup, by member ID. */
+  private readonly nextClientNetworkByMember = new Map<number, string>()
   private lastChannelNumber = 0
 
   constructor(agents: ConnectedAgents, relay: (to: number, body: Uint8Array) => void) {
@@ -76,7 +81,7 @@ export class CrossReplicaAgentRelay {
    */
   connectToRemoteAgent(message: Uint8Array, webUi: WebUiEndpoint, nowMs: number): AgentEndpoint {
     const noAgent = { deliver() {}, close() {} }
-    if (this.reachableMembers.size === 0 || this.outgoingByChannel.size >= MAX_FORWARDED_UI_CONNECTIONS) {
+    if (this.reachableMembers.size === 0) {
       webUi.close(RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return noAgent
     }
@@ -88,7 +93,10 @@ export class CrossReplicaAgentRelay {
       agentMemberId: 0,
     }
     this.outgoingByChannel.set(channel, outgoing)
-    for (const member of this.reachableMembers) this.sendTo(member, MESSAGE_LOOKUP_AGENT, channel, message)
+    for (const member of this.reachableMembers) {
+      this.sendTo(member, MESSAGE_CLIENT_NETWORK, 0, Buffer.from(webUi.network))
+      this.sendTo(member, MESSAGE_LOOKUP_AGENT, channel, message)
+    }
     return {
       // Drop data that the web UI sends before the agent has replied, because their encrypted channel does
       // not exist yet.
@@ -117,6 +125,9 @@ export class CrossReplicaAgentRelay {
     const channel = new DataView(bytes.buffer, bytes.byteOffset).getUint32(RELAY_PREFIX.length + 1)
     const body = bytes.subarray(MESSAGE_HEADER_BYTES)
     switch (bytes[RELAY_PREFIX.length]) {
+      case MESSAGE_CLIENT_NETWORK:
+        this.nextClientNetworkByMember.set(from, new TextDecoder().decode(body))
+        return
       case MESSAGE_LOOKUP_AGENT:
         this.handleLookup(from, channel, body)
         return
@@ -134,9 +145,14 @@ export class CrossReplicaAgentRelay {
   private handleLookup(fromMember: number, channel: number, message: Uint8Array): void {
     const target = parseTargetAgent(message)
     const key = `${fromMember}/${channel}`
+    const network = this.nextClientNetworkByMember.get(fromMember) ?? ''
+    this.nextClientNetworkByMember.delete(fromMember)
+    let isClosed = false
     const caller: WebUiEndpoint = {
+      network,
       deliver: (bytes) => this.sendTo(fromMember, MESSAGE_DATA_TO_WEB_UI, channel, bytes),
       close: (code, reason) => {
+        isClosed = true
         this.incomingByMemberAndChannel.delete(key)
         this.sendTo(fromMember, MESSAGE_CLOSE_WEB_UI_SIDE, channel, encodeEndBody(code, reason))
       },
@@ -144,7 +160,7 @@ export class CrossReplicaAgentRelay {
     const agent =
       target === null ? null : this.agents.connectWebUi(target.agentIdentifier, target.firstPayload, caller)
     if (agent === null) this.sendTo(fromMember, MESSAGE_AGENT_NOT_FOUND, channel)
-    else this.incomingByMemberAndChannel.set(key, { fromMember, agent })
+    else if (!isClosed) this.incomingByMemberAndChannel.set(key, { fromMember, agent })
   }
 
   private handleReply(from: number, kind: number, channel: number, body: Uint8Array): void {

@@ -36,6 +36,7 @@ class Replica {
       counts: this.counts,
       now: () => this.nowMs,
       agentRejectionReason: () => this.agentRejectionReason,
+      admittedCredentialNumber: () => 0,
       createNotRevokedCheck: () => () => this.isCredentialValid,
       sendToReplica: (to, body) =>
         setImmediate(() => all.get(to)?.sockets.crossReplicaRelay.handleReplicaMessage(id, body)),
@@ -45,7 +46,7 @@ class Replica {
   async listen(t: TestContext): Promise<void> {
     this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
       const headerFields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
-      const from = { v6: false, words: new Int32Array(4) }
+      const from = { v6: false, words: Int32Array.of(Number(headers['test-address'] ?? 0)) }
       const share = {
         clientAddress: from,
         hasBudgetLeft: () => true,
@@ -144,6 +145,34 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
     webUi.send(Buffer.from('long-reason'))
     assert.deepEqual(await waitForClose(webUi), [1011, 'é'.repeat(61)])
   }
+})
+
+test("tells the agent each web UI's network, also across replicas", async (t) => {
+  const [first, other] = await startTwoReplicas(t)
+  const secret = newSecret()
+  const agent = await first.connectEchoAgent(secret)
+  const networks: string[] = []
+  agent.on('message', (data: Buffer) => {
+    const { kind, body } = decodeFrame(data)!
+    if (kind === FRAME_KIND.network) networks.push(String(body))
+  })
+  const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
+  await nextMessage(await first.connectWebUi(identifier, { headers: { 'test-address': '7' } }))
+  await nextMessage(await other.connectWebUi(identifier, { headers: { 'test-address': '8' } }))
+  assert.deepEqual(networks, ['7', '8'])
+})
+
+test('an agent from another address takes a slot from the address that holds all of them', async (t) => {
+  const [first] = await startTwoReplicas(t)
+  const dialFromOneAddress = () => first.dial(AGENT_PROTOCOL, { headers: { 'test-address': '7' } })
+  for (let i = 0; i < 999; i += 37)
+    await Promise.all(Array.from({ length: 37 }, () => once(dialFromOneAddress(), 'open')))
+  const newest = dialFromOneAddress()
+  await once(newest, 'open')
+  assert.equal((await waitForClose(dialFromOneAddress()))[0], CLOSE.busy)
+  const evicted = waitForClose(newest)
+  await first.connectEchoAgent(newSecret())
+  assert.deepEqual([first.sockets.agentCount, (await evicted)[0]], [1, CLOSE.busy])
 })
 
 test('disconnects an agent whose passkey or key is revoked', async (t) => {

@@ -4,6 +4,7 @@
 
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
+import { FairSlots } from '@skep/cli/limits/fair-slots.ts'
 import {
   AGENT_PROTOCOL,
   decodeFrame,
@@ -18,6 +19,7 @@ import {
 import { CLOSE, encodeCloseReason } from '@skep/wire/agent/control-socket.ts'
 import { KEY_BYTES, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
+import { addressKeyOf } from '../../http/common/scheduling.ts'
 import type { WebCounts } from '../connection/counters.ts'
 import type { AddressWorkBudget, Handshake } from '../connection/server.ts'
 import { type AgentEndpoint, type ConnectedAgent, ConnectedAgents, parseTargetAgent } from './connections.ts'
@@ -37,6 +39,8 @@ const IDENTIFY_TIMEOUT_MS = 10_000
 /** WebSocket close codes for an internal error and for a service restart. */
 const INTERNAL_ERROR = 1011
 const SERVICE_RESTART = 1012
+const AGENT_LIMIT_MESSAGE = `this replica has reached its limit of ${MAX_AGENTS} relayed agents`
+const UI_LIMIT_MESSAGE = `this replica has reached its limit of ${MAX_UI_CLIENTS} web UI connections`
 const EMPTY = new Uint8Array(0)
 
 export type AgentSocketsOptions = {
@@ -44,6 +48,8 @@ export type AgentSocketsOptions = {
   readonly now: () => number
   /** Returns the reason for rejecting an agent, or '' if it is admitted. */
   readonly agentRejectionReason: (request: Handshake) => string
+  /** Returns the number of the most recently admitted passkey or client key, or 0 for none. */
+  readonly admittedCredentialNumber: () => number
   /** Returns a function that is true as long as the most recently admitted credential is valid. */
   readonly createNotRevokedCheck: () => () => boolean
   /** Sends a message to another replica. */
@@ -72,7 +78,9 @@ export class AgentSockets {
   private readonly agents = new ConnectedAgents()
   readonly crossReplicaRelay: CrossReplicaAgentRelay
   private readonly clients = new Set<RelayClient>()
-  private webUiClientCount = 0
+  /** Each slot is held by the function that disconnects its client. */
+  private readonly agentSlots = new FairSlots<() => void>(MAX_AGENTS, (disconnect) => disconnect())
+  private readonly webUiSlots = new FairSlots<() => void>(MAX_UI_CLIENTS, (disconnect) => disconnect())
   private lastHeartbeatMs = 0
 
   constructor(options: AgentSocketsOptions) {
@@ -90,7 +98,7 @@ export class AgentSockets {
   }
 
   get webUiCount(): number {
-    return this.webUiClientCount
+    return this.webUiSlots.size
   }
 
   upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: AddressWorkBudget): void {
@@ -121,10 +129,19 @@ export class AgentSockets {
     const { counts } = this.options
     const { webSocket } = client
     const rejection = this.options.agentRejectionReason(handshake)
-    if (rejection !== '' || this.agents.size >= MAX_AGENTS) {
+    let connected: ConnectedAgent | null = null
+    const unregister = (): void => {
+      if (connected !== null) this.agents.unregister(connected)
+    }
+    const disconnectAsBusy = (): void => {
+      unregister()
+      webSocket.close(CLOSE.busy, AGENT_LIMIT_MESSAGE)
+    }
+    const identity = String(this.options.admittedCredentialNumber() || '')
+    const owner = { identity, network: addressKeyOf(share.clientAddress), isAdmin: false }
+    if (rejection !== '' || !this.agentSlots.tryAcquire(disconnectAsBusy, owner)) {
       counts.agentsRefused++
-      if (rejection === '')
-        webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_AGENTS} relayed agents`)
+      if (rejection === '') disconnectAsBusy()
       else closeWithSanitizedReason(webSocket, CLOSE.unauthorized, rejection)
       return
     }
@@ -132,7 +149,6 @@ export class AgentSockets {
     const send = (frame: Uint8Array): void => this.send(webSocket, frame, MAX_UNSENT_BYTES_PER_AGENT)
     let proof: { readonly key: Uint8Array; readonly finish: (answer: Uint8Array) => object | null } | null =
       null
-    let connected: ConnectedAgent | null = null
     this.receiveWithinBudget(webSocket, share, (bytes) => {
       const frame = connected === null ? null : decodeFrame(bytes)
       if (connected !== null) {
@@ -153,7 +169,8 @@ export class AgentSockets {
       }
     })
     webSocket.once('close', () => {
-      if (connected !== null) this.agents.unregister(connected)
+      this.agentSlots.release(disconnectAsBusy)
+      unregister()
     })
   }
 
@@ -165,22 +182,24 @@ export class AgentSockets {
       webSocket.close(CLOSE.unauthorized, 'cross-origin connections are not allowed')
       return
     }
-    if (this.webUiClientCount >= MAX_UI_CLIENTS) {
-      webSocket.close(
-        CLOSE.busy,
-        `this replica has reached its limit of ${MAX_UI_CLIENTS} web UI connections`,
-      )
+    let callee: AgentEndpoint | null = null
+    const disconnectAsBusy = (): void => {
+      callee?.close()
+      webSocket.close(CLOSE.busy, UI_LIMIT_MESSAGE)
+    }
+    const network = addressKeyOf(share.clientAddress)
+    if (!this.webUiSlots.tryAcquire(disconnectAsBusy, { identity: '', network, isAdmin: false })) {
+      disconnectAsBusy()
       return
     }
-    this.webUiClientCount++
     const caller = {
+      network,
       deliver: (bytes: Uint8Array) => this.send(webSocket, bytes, MAX_UNSENT_BYTES_PER_UI),
       close: (code: number, reason: string) => {
         if (code === RELAY_CLOSE.agentNotFound) counts.agentNotConnected++
         closeWithSanitizedReason(webSocket, code, reason)
       },
     }
-    let callee: AgentEndpoint | null = null
     this.receiveWithinBudget(webSocket, share, (bytes) => {
       if (callee !== null) return callee.deliver(bytes)
       const target = parseTargetAgent(bytes)
@@ -192,7 +211,7 @@ export class AgentSockets {
         this.crossReplicaRelay.connectToRemoteAgent(bytes, caller, now())
     })
     webSocket.once('close', () => {
-      this.webUiClientCount--
+      this.webUiSlots.release(disconnectAsBusy)
       callee?.close()
     })
   }

@@ -161,6 +161,13 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
    * @generated from field: bool https_only = 21;
    */
   httpsOnly: boolean;
+
+  /**
+   * The values of --public-url: the host names or base URLs at which clients reach the cluster.
+   *
+   * @generated from field: repeated string public_urls = 22;
+   */
+  publicUrls: string[];
 };
 
 /**

@@ -1,0 +1,230 @@
+// Tests that one client cannot lock out another. Each row fills a bounded resource of a real tracker or agent
+// and then uses it as another client. The rows are named as in the table in docs/concepts/security.md.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { type IncomingMessage, request } from 'node:http'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { startAgent } from '@skep/testing/harness/agent.ts'
+import { AgentClient } from '@skep/testing/harness/agent-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import {
+  AGENT_PROTOCOL,
+  decodeKey,
+  RELAY_CLOSE,
+  SESSION_PROLOGUE,
+  TARGET_KIND,
+  WEB_UI_PROTOCOL,
+} from '@skep/wire/agent/agent-relay.ts'
+import { PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
+import { newSecret, noiseInitiate, publicKeyOf } from '@skep/wire/crypto/noise.ts'
+import { WebSocket } from 'ws'
+import { createTempDir, httpGet, startServingTracker } from './process.case.ts'
+
+const HOST = '127.0.0.1'
+/** A second loopback address, for resources that are shared between addresses. */
+const OTHER_HOST = '127.0.0.2'
+const CLUSTER_RPC = '/skep.cluster.v1.Cluster/'
+const WATCH_SWARMS_RPC = '/skep.tracker.v1.Tracker/WatchSwarms'
+const WRONG_PATH_UPGRADE = `GET /x HTTP/1.1\r\nhost: ${HOST}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n`
+/** The request `{}` in the envelope of a Connect stream. */
+const EMPTY_STREAM_REQUEST = '\0\0\0\0\x02{}'
+
+/** Calls `open` `count` times. It works in batches, which fit into the kernel's accept queue. */
+async function repeat(count: number, open: (index: number) => Promise<unknown>): Promise<void> {
+  for (let done = 0; done < count; done += 20)
+    await Promise.all(Array.from({ length: Math.min(20, count - done) }, (_, i) => open(done + i)))
+}
+
+/** Opens a TCP connection that sends `text` and is never closed by the client. */
+async function openTcp(t: TestContext, port: unknown, text = ''): Promise<void> {
+  const socket = connect({ host: HOST, port: Number(port), allowHalfOpen: true }).on('error', () => {})
+  t.after(() => socket.destroy())
+  await once(socket, 'connect')
+  socket.write(text)
+}
+
+async function openWebSocket(t: TestContext, url: string, protocols: string[], localAddress = HOST) {
+  const socket = new WebSocket(url, protocols, { localAddress })
+  t.after(() => socket.terminate())
+  const outcome = new Promise<'message' | number>((resolve) => {
+    socket.once('message', () => resolve('message')).once('close', resolve)
+  })
+  await once(socket, 'open')
+  return { socket: socket.on('error', () => {}), outcome }
+}
+
+/** Sends a POST and resolves with the first chunk of the response. A streaming response stays open. */
+async function post(
+  t: TestContext,
+  port: unknown,
+  path: string,
+  body: string,
+  token = '',
+  localAddress = HOST,
+) {
+  const type = body === EMPTY_STREAM_REQUEST ? 'application/connect+json' : 'application/json'
+  const headers = { authorization: `Bearer ${token}`, 'content-type': type }
+  const call = request({
+    host: HOST,
+    port: Number(port),
+    path,
+    method: 'POST',
+    headers,
+    localAddress,
+    agent: false,
+  })
+  t.after(() => call.destroy())
+  const [response] = (await once(call.end(body), 'response')) as [IncomingMessage]
+  call.on('error', () => {})
+  return String(
+    await once(
+      response.on('error', () => {}),
+      'data',
+    ),
+  )
+}
+
+async function startTrackerAndAgent(t: TestContext) {
+  let stopAgent = async (): Promise<void> => {}
+  t.after(() => stopAgent())
+  const home = createTempDir(t)
+  const tracker = await startServingTracker(t, join(home, 'tracker'), '--relay-agents=anyone')
+  const agent = await startAgent({ home, flags: { relay: `http://${HOST}:${tracker.ports.http}` } })
+  stopAgent = async () => void (await agent.program.stop())
+  await until('the agent uses the relay', 60_000, async () =>
+    /"agentsNow": 1/.test((await tracker.get('/stats')).text),
+  )
+  const addToken = async (role: string): Promise<string> =>
+    (await tracker.ctl('token', 'add', role, `--role=${role}`)).out.trim()
+  const tokens = {
+    reader: await addToken('reader'),
+    operator: await addToken('operator'),
+    admin: await addToken('admin'),
+  }
+  /** Connects to the relay, sends `message` and resolves with 'message' or the close code. */
+  const callRelay = async (row: TestContext, protocol: string, from: string, message?: Uint8Array) => {
+    const { socket, outcome } = await openWebSocket(
+      row,
+      `ws://${HOST}:${tracker.ports.http}/relay`,
+      [protocol],
+      from,
+    )
+    if (message === undefined) return null
+    socket.send(message)
+    return await outcome
+  }
+  const pair = async (row: TestContext, code: string, from = HOST): Promise<{ token?: string }> =>
+    JSON.parse(await post(row, agent.controlPort, '/pair', JSON.stringify({ code, name: 'phone' }), '', from))
+  const connectAsLocalUser = async (): Promise<void> => {
+    const client = await AgentClient.connect(HOST, agent.controlPort, agent.dataDir)
+    await client.list()
+    client.close()
+  }
+  return { home, tracker, ports: tracker.ports, agent, tokens, callRelay, pair, connectAsLocalUser }
+}
+
+const sessionRequestFor = (key: Uint8Array): Uint8Array =>
+  Uint8Array.of(TARGET_KIND.key, ...key, ...noiseInitiate(key, SESSION_PROLOGUE).message)
+
+type Row = (t: TestContext, world: Awaited<ReturnType<typeof startTrackerAndAgent>>) => Promise<void>
+
+const ROWS_BY_RESOURCE: Readonly<Record<string, Row>> = {
+  async 'Health port connections'(t, { ports }) {
+    await repeat(300, () => openTcp(t, ports.health))
+    assert.equal((await httpGet(ports.health, '/livez')).status, 200)
+  },
+  async 'Unauthenticated control API connections'(t, { tracker, ports }) {
+    await repeat(200, () => openTcp(t, ports.control))
+    assert.equal((await tracker.ctl('status')).code, 0)
+  },
+  async 'Authenticated control API connections'(t, { tracker, ports, tokens }) {
+    await repeat(70, () => post(t, ports.control, `${CLUSTER_RPC}Watch`, EMPTY_STREAM_REQUEST, tokens.reader))
+    assert.match(
+      await post(t, ports.control, `${CLUSTER_RPC}Watch`, EMPTY_STREAM_REQUEST, tokens.operator),
+      /"r0"/,
+    )
+    assert.equal((await tracker.ctl('token', 'add', 'another', '--role=reader')).code, 0)
+  },
+  async 'Control API calls through the HTTP port'(t, { ports, tokens }) {
+    await repeat(45, () => post(t, ports.http, `${CLUSTER_RPC}Watch`, EMPTY_STREAM_REQUEST, tokens.reader))
+    assert.match(await post(t, ports.http, `${CLUSTER_RPC}Status`, '{}', tokens.admin), /"r0"/)
+  },
+  async Backups(t, { home, ports, tokens, tracker }) {
+    const head = `POST ${CLUSTER_RPC}SaveSnapshot HTTP/1.1\r\nhost: ${HOST}\r\ncontent-type: application/connect+json\r\n`
+    await openTcp(
+      t,
+      ports.control,
+      `${head}authorization: Bearer ${tokens.operator}\r\ncontent-length: 7\r\n\r\n`,
+    )
+    const second = await post(
+      t,
+      ports.control,
+      `${CLUSTER_RPC}SaveSnapshot`,
+      EMPTY_STREAM_REQUEST,
+      tokens.operator,
+    )
+    assert.match(second, /another backup with an operator token/)
+    assert.equal((await tracker.ctl('snapshot', 'save', join(home, 'backup.skep'))).code, 0)
+  },
+  async 'Swarm watch streams'(t, { ports, tokens }) {
+    await repeat(64, (i) =>
+      post(t, ports.http, WATCH_SWARMS_RPC, EMPTY_STREAM_REQUEST, tokens.reader, `127.0.0.${1 + (i % 4)}`),
+    )
+    assert.match(
+      await post(t, ports.http, WATCH_SWARMS_RPC, EMPTY_STREAM_REQUEST, tokens.admin),
+      /"reset":true/,
+    )
+  },
+  async 'Relayed browsers of one agent'(t, { agent, callRelay }) {
+    const message = sessionRequestFor(
+      decodeKey((await agent.client.request({ command: 'pair' })).relay!.key)!,
+    )
+    await repeat(64, () => callRelay(t, WEB_UI_PROTOCOL, OTHER_HOST, message))
+    assert.equal(await callRelay(t, WEB_UI_PROTOCOL, HOST, message), 'message')
+  },
+  async 'Relayed browsers'(t, { callRelay }) {
+    await repeat(1000, () => callRelay(t, WEB_UI_PROTOCOL, OTHER_HOST))
+    const outcome = await callRelay(t, WEB_UI_PROTOCOL, HOST, sessionRequestFor(publicKeyOf(newSecret())))
+    assert.equal(outcome, RELAY_CLOSE.agentNotFound)
+  },
+  async 'Relayed agents'(t, { callRelay }) {
+    await repeat(1000, () => callRelay(t, AGENT_PROTOCOL, OTHER_HOST))
+    assert.equal(await callRelay(t, AGENT_PROTOCOL, HOST, publicKeyOf(newSecret())), 'message')
+  },
+  async 'Pairing attempts'(t, { agent, pair }) {
+    const { code } = await agent.client.request({ command: 'pair' })
+    const guess = `${code.slice(0, 7)}${code.endsWith('7') ? '8' : '7'}`
+    await repeat(10, () => pair(t, guess, OTHER_HOST))
+    assert.deepEqual(await pair(t, code, OTHER_HOST), { refused: 'tries' })
+    // Input with another prefix does not count, even from the same address.
+    await repeat(10, () => pair(t, `${code.startsWith('7') ? '8' : '7'}${code.slice(1)}`))
+    assert.ok((await pair(t, code)).token)
+  },
+  async 'Control WebSockets'(t, { agent, pair, connectAsLocalUser }) {
+    const { token } = await pair(t, (await agent.client.request({ command: 'pair' })).code)
+    await repeat(70, () =>
+      openWebSocket(t, `ws://${HOST}:${agent.controlPort}/control`, [PROTOCOL, tokenSubprotocol(token!)]),
+    )
+    await connectAsLocalUser()
+  },
+  async 'Unauthenticated control port connections'(t, { agent, connectAsLocalUser }) {
+    await repeat(300, () => openTcp(t, agent.controlPort, WRONG_PATH_UPGRADE))
+    await repeat(300, () => openTcp(t, agent.controlPort))
+    await connectAsLocalUser()
+    await agent.client.list()
+  },
+}
+
+test('a client that fills a bounded resource does not lock out another client', async (t) => {
+  const docs = readFileSync(new URL('../../../docs/concepts/security.md', import.meta.url), 'utf8')
+  const world = await startTrackerAndAgent(t)
+  for (const [resource, run] of Object.entries(ROWS_BY_RESOURCE))
+    await t.test(resource, { timeout: 120_000 }, async (row) => {
+      await run(row, world)
+      assert.ok(docs.includes(`| ${resource} |`), `the security model does not list "${resource}"`)
+    })
+})
