@@ -4,18 +4,25 @@
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { loadNatRules } from '@skep/testing/harness/router.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
+import { hasContent } from '../clients/drivers/pairs.ts'
 import { type Client, transmissionCommand } from '../clients/drivers/programs.ts'
 import { Fixture, PEER_PORT, type SharedTorrent, TRACKER_URL, UDP_PORT } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
 const CONTENT_BYTES = 4 << 20
 const ANNOUNCE_TIMEOUT_MS = 60_000
-const LIBTORRENT_UTP_SETTINGS = { enable_outgoing_utp: true, enable_incoming_utp: true }
+const FIRST_PEX_WAIT_MS = 7000
+const LIBTORRENT_UTP_SETTINGS = {
+  enable_outgoing_utp: true,
+  enable_incoming_utp: true,
+  enable_outgoing_tcp: false,
+}
 const AGENT_FLAGS = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER_URL]
 
 type PeerKind = 'skep' | 'libtorrent' | 'transmission'
@@ -143,7 +150,14 @@ const holePunchScenario = (seeder: PeerKind, relay: PeerKind, leecher: PeerKind)
       const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
       await startPeer(fixture, relay, shared, { host: 2, seeds: false, downloadLimit: 8192 })
       await startPeer(fixture, seeder, shared, { host: 0, seeds: true })
-      return await timeDownload(await startPeer(fixture, leecher, shared, { host: 1, seeds: false }))
+      // The seeder must not learn of the leecher from the tracker or the relay's first PEX message. It would
+      // then dial too, which can open both routers without a rendezvous.
+      runOn(routers[0]!, `nft add rule inet filter forward ip daddr ${HUB_IPV4_ADDRESS} drop`)
+      await sleep(FIRST_PEX_WAIT_MS)
+      const elapsed = await timeDownload(await startPeer(fixture, leecher, shared, { host: 1, seeds: false }))
+      if (await hasContent(join(fixture.folder, 'downloads-2', shared.name), shared))
+        throw new Error('the relay has the whole file, so the leecher may not have reached the seeder')
+      return elapsed
     } catch (error) {
       throw new Error(`${(error as Error).message}\n${fixture.logTails()}`)
     } finally {
