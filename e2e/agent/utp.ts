@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
+import { connectHost, disconnectHost, type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { loadNatRules } from '@skep/testing/harness/router.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
@@ -100,7 +100,8 @@ const transferScenario = (caller: PeerKind, callee: PeerKind, callerSeeds: boole
     const [callerHost, calleeHost] = fixture.hosts as [Host, Host]
     // Only long packets are lost, because real clients take many seconds to recover from a lost handshake.
     const loss = `udp dport ${PEER_PORT} udp length > 1000 numgen random mod 100 < 3 drop`
-    filterInput(callerHost, `meta l4proto { tcp, udp } th dport ${PEER_PORT} ct state new drop`, loss)
+    // The first byte of an ST_SYN is 0x41.
+    filterInput(callerHost, `tcp dport ${PEER_PORT} drop`, `udp dport ${PEER_PORT} @th,64,8 0x41 drop`, loss)
     filterInput(calleeHost, `tcp dport ${PEER_PORT} reject with tcp reset`, loss)
     try {
       const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
@@ -163,6 +164,9 @@ const holePunchScenario = (seeder: PeerKind, relay: PeerKind, leecher: PeerKind)
     } finally {
       await fixture.stopAll()
       for (const [n, router] of routers.entries()) {
+        // Deleting the interface removes its NAT mappings, which would stay open for the next scenario.
+        disconnectHost(router)
+        connectHost(router)
         runOn(router, 'nft flush ruleset; ip link del lan')
         runOn(hosts[n]!, `ip link del control${n}`)
       }
