@@ -147,6 +147,9 @@ const holePunchScenario = (seeder: PeerKind, relay: PeerKind, leecher: PeerKind)
       outer.hosts[2]!,
     ]
     const fixture = new Fixture(join(outer.folder, 'peers'), hosts, outer.seed)
+    // A libtorrent relay knows a peer only by its source port, which is the listen port only over uTP. Agents
+    // dial an Internet relay by uTP, but would prefer TCP for this private address.
+    if (relay === 'libtorrent') filterInput(hosts[2]!, `tcp dport ${PEER_PORT} reject with tcp reset`)
     try {
       const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
       await startPeer(fixture, relay, shared, { host: 2, seeds: false, downloadLimit: 8192 })
@@ -163,6 +166,7 @@ const holePunchScenario = (seeder: PeerKind, relay: PeerKind, leecher: PeerKind)
       throw new Error(`${(error as Error).message}\n${fixture.logTails()}`)
     } finally {
       await fixture.stopAll()
+      runOn(hosts[2]!, 'nft flush ruleset')
       for (const [n, router] of routers.entries()) {
         // Deleting the interface removes its NAT mappings, which would stay open for the next scenario.
         disconnectHost(router)
