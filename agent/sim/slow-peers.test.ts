@@ -1,6 +1,7 @@
-// Tests downloads from very slow peers, and redialing, in simulated time.
+// Tests downloads from very slow peers, a flash crowd on a slow seeder, and redialing, in simulated time.
 
 import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { SimulatedAgent, SimulatedAgentOptions } from './member.ts'
@@ -74,6 +75,21 @@ test("keeps one request less outstanding than the peer's reqq", () => {
     maxOutstanding = Math.max(maxOutstanding, peer.outstandingRequests)
   }
   assert.equal(maxOutstanding, 19)
+})
+
+test('in a flash crowd, the seeder suggests few pieces at a time and sends little more than one copy', () => {
+  const { world, join, copyMs } = newWorld(1)
+  const torrentSettings = { sha1: (bytes: Uint8Array) => hash('sha1', bytes, 'buffer') }
+  const seeder = join(1.2e6, { ...SEEDER, torrentSettings })
+  const leechers = Array.from({ length: 8 }, () => join(2.4e6, { torrentSettings }))
+  for (const [i, leecher] of leechers.entries())
+    for (const other of [seeder, ...leechers.slice(0, i)]) world.connect(leecher, other)
+  world.clock.advance(5000)
+  for (const { torrent } of leechers)
+    for (const peer of torrent.peers.values()) assert.ok(peer.piecesSuggestedByPeer.length <= 2)
+  world.clock.advance(1.08 * copyMs(1.2e6) - 5000)
+  assert.ok(leechers.every(({ torrent }) => torrent.hasAllWantedPieces))
+  assert.ok(seeder.torrent.uploadedBytes < 1.08 * world.contents.lengthBytes)
 })
 
 test('a seeder dials a former seeder again when the tracker reports it', () => {

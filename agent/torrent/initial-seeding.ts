@@ -7,8 +7,14 @@ import type { TorrentEffects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
 import type { InitialSeedingState, Torrent } from './state/torrent.ts'
 
-/** Number of pieces suggested when a peer is unchoked. */
-const PIECES_SUGGESTED_ON_UNCHOKE = 8
+/**
+ * A peer is kept this many suggestions ahead: enough to refill its request queue. A slow peer must not hold
+ * more, because its pieces are suggested to others too once all pieces have been suggested.
+ */
+const MIN_SUGGESTIONS_AHEAD = 2
+const MAX_SUGGESTIONS_AHEAD = 8
+/** The request queue that a newly unchoked peer is assumed to have. */
+const MIN_ASSUMED_QUEUE_BLOCKS = 16
 /** Maximum number of pieces scanned per suggestion. */
 const MAX_SCANNED_PER_SUGGESTION = 256
 
@@ -22,7 +28,8 @@ export function sendInitialSuggestions(t: Torrent, peer: Peer, effects: TorrentE
     undistributedPieceCount: piecesCount,
     nextPieceToSuggest,
   }
-  for (let i = 0; i < PIECES_SUGGESTED_ON_UNCHOKE; i++) suggestNextPiece(t, t.initialSeeding, peer, effects)
+  peer.suggestionsAhead = 0
+  topUpSuggestions(t, t.initialSeeding, peer, effects)
 }
 
 /** Records that a peer requested a piece's first block, and suggests another piece. */
@@ -35,7 +42,16 @@ export function recordUploadAndSuggestNext(
   const { initialSeeding: state } = t
   if (state === null || state.undistributedPieceCount === 0) return
   markPieceDistributed(state, piece)
-  if (peer.supportsFastExtension) suggestNextPiece(t, state, peer, effects)
+  if (!peer.supportsFastExtension) return
+  peer.suggestionsAhead = Math.max(0, peer.suggestionsAhead - 1)
+  topUpSuggestions(t, state, peer, effects)
+}
+
+function topUpSuggestions(t: Torrent, state: InitialSeedingState, peer: Peer, effects: TorrentEffects): void {
+  const queuedBlocks = Math.max(MIN_ASSUMED_QUEUE_BLOCKS, peer.queuedUploadBlockCount)
+  const queuedPieces = Math.floor(queuedBlocks / t.inFlightPieces.blocksPerPiece)
+  const target = Math.max(MIN_SUGGESTIONS_AHEAD, Math.min(queuedPieces, MAX_SUGGESTIONS_AHEAD))
+  for (; peer.suggestionsAhead < target; peer.suggestionsAhead++) suggestNextPiece(t, state, peer, effects)
 }
 
 function markPieceDistributed(state: InitialSeedingState, piece: number): void {

@@ -82,6 +82,8 @@ export class Peer {
   /** Rejects minus received blocks since the last tick. */
   rejectsMinusBlocksThisTick = 0
   readonly piecesSuggestedByPeer: number[] = []
+  /** Number of pieces that we suggested to the peer, less the number that it has begun to request since. */
+  suggestionsAhead = 0
 
   /** True if the peer supports PEX (BEP 11). */
   supportsPex = false
