@@ -54,6 +54,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     rivals: ['UDP throughput, compared with other trackers', 'load/bench/rivals/main.ts'],
     transfer: ['Snapshot transfer to a new member', 'load/bench/transfer.ts'],
     transport: ['CPU time and bytes of the replica transport', 'load/bench/transport.ts'],
+    wan: ['The agent beside libtorrent on emulated home connections', 'load/bench/wan/main.ts'],
   },
   generate: {
     docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/entry/manual.ts'],

@@ -1,0 +1,123 @@
+// Starts the Skep agent, libtorrent and Transmission on an emulated host, behind one interface. All use their
+// default settings, without the DHT and local discovery.
+
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { AgentClient } from '@skep/testing/harness/agent-client.ts'
+import { startJsonProcess, startProgram, toFlags } from '@skep/testing/harness/processes.ts'
+import { skepCommand } from '@skep/testing/harness/skep.ts'
+import { httpGet } from '@skep/testing/harness/tracker.ts'
+import { installLibtorrent } from '@skep/testing/tools/packages.ts'
+import type { Defer, Host } from './internet.ts'
+
+const START_TIMEOUT_MS = 120_000
+
+/**
+ * The state of a client's only torrent. Byte counts cover payload, and are NaN if the client reports none.
+ */
+export type Status = {
+  readonly isComplete: boolean
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+}
+
+export type Client = {
+  readonly host: Host
+  /** Adds a .torrent file. Its content is in the host's `files` folder. */
+  add(torrentPath: string): Promise<unknown>
+  status(): Promise<Status>
+  /** Returns the number of bytes that the client received twice. */
+  wastedBytes(): Promise<number>
+}
+
+type StartClient = (host: Host, defer: Defer, mapsPorts: boolean) => Promise<Client>
+
+/** Every agent gets its own control port, because `fetch` reuses connections by address and port. */
+let lastControlPort = 20_000
+
+const startSkep: StartClient = async (host, defer, mapsPorts) => {
+  const [dataDir, controlPort] = [join(host.folder, 'data'), ++lastControlPort]
+  const flags = toFlags({
+    'data-dir': dataDir,
+    'download-dir': join(host.folder, 'files'),
+    'control-port': controlPort,
+    'port-mapping': mapsPorts ? 'on' : undefined,
+    dht: 'off',
+    lsd: 'off',
+  })
+  const command = skepCommand(['agent', ...flags], { commandPrefix: host.enter })
+  const program = startProgram(command, { log: join(host.folder, 'log'), detached: false })
+  defer(() => {
+    program.kill('SIGKILL')
+    return program.exited
+  })
+  const client = await program.until('the agent accepts a connection', START_TIMEOUT_MS, () =>
+    host.inside(() => AgentClient.connect('127.0.0.1', controlPort, dataDir)).catch(() => undefined),
+  )
+  return {
+    host,
+    add: (torrentPath) => client.add(torrentPath),
+    async status() {
+      const { state, downloadedBytes, uploadedBytes } = (await client.list()).torrents[0]!
+      return { isComplete: state === 'seeding', downloadedBytes, uploadedBytes }
+    },
+    async wastedBytes() {
+      const metrics = await host.inside(() => httpGet(`http://127.0.0.1:${controlPort}/metrics`))
+      return Number(/^skep_agent_wasted_bytes_total (\d+)/m.exec(metrics ?? '')?.[1])
+    },
+  }
+}
+
+let libtorrentFolder: Promise<string> | undefined
+
+const startLibtorrent =
+  (utp: 'on' | 'off'): StartClient =>
+  async (host, defer, mapsPorts) => {
+    libtorrentFolder ??= installLibtorrent()
+    const script = join(import.meta.dirname, 'libtorrent-peer.py')
+    const peer = startJsonProcess<Status & { wastedBytes: number }>(
+      [...host.enter, 'python3', script, join(host.folder, 'files'), utp, mapsPorts ? 'on' : 'off'],
+      { ...process.env, PYTHONPATH: await libtorrentFolder },
+    )
+    defer(peer.stop)
+    await peer.request('', START_TIMEOUT_MS)
+    return {
+      host,
+      add: (torrentPath) => peer.request(torrentPath),
+      status: () => peer.request(),
+      wastedBytes: async () => (await peer.request()).wastedBytes,
+    }
+  }
+
+/** Transmission starts when its torrent is added, and can only download. */
+const startTransmission: StartClient = async (host, defer) => {
+  const [config, files] = [join(host.folder, 'config'), join(host.folder, 'files')]
+  mkdirSync(config)
+  writeFileSync(join(config, 'settings.json'), JSON.stringify({ 'dht-enabled': false, 'lpd-enabled': false }))
+  // On a busy machine, transmission-cli can exit with status 0 before its torrent starts.
+  const restartLoop = ['sh', '-c', 'while transmission-cli "$@"; do :; done', 'sh']
+  return {
+    host,
+    async add(torrentPath) {
+      const command = [...host.enter, ...restartLoop, '-g', config, '-w', files, '-M', torrentPath]
+      const program = startProgram(command, { log: join(host.folder, 'log') })
+      defer(() => program.kill('SIGKILL'))
+    },
+    status: async () => ({
+      // An incomplete file has the suffix `.part`.
+      isComplete: readdirSync(files).some((name) => !name.endsWith('.part')),
+      downloadedBytes: Number.NaN,
+      uploadedBytes: Number.NaN,
+    }),
+    wastedBytes: async () => Number.NaN,
+  }
+}
+
+export const CLIENTS = {
+  skep: startSkep,
+  libtorrent: startLibtorrent('on'),
+  'libtorrent-tcp': startLibtorrent('off'),
+  transmission: startTransmission,
+}
+
+export type ClientName = keyof typeof CLIENTS

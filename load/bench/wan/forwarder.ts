@@ -1,0 +1,81 @@
+// The worker thread that carries IPv4 packets between the hosts' TUN interfaces. A packet passes the sender's
+// uplink and then the receiver's downlink. A packet for an unknown address is dropped. This runs in user
+// space because many kernels lack the netem queueing discipline.
+
+import { closeSync, writeSync } from 'node:fs'
+import { setPriority } from 'node:os'
+import { parentPort, receiveMessageOnPort } from 'node:worker_threads'
+import { Line, type LineOptions } from './line.ts'
+import { poll, read } from './system-calls.ts'
+
+/** Connects a TUN interface. `address` is its IPv4 address as a big-endian number. */
+export type AttachMessage = {
+  readonly fd: number
+  readonly address: number
+  readonly up: LineOptions
+  readonly down: LineOptions
+}
+
+const POLLIN = 1
+const POLLERR = 8
+const MAX_POLL_MS = 20
+const MAX_PACKETS_PER_READ_BURST = 512
+const IPV4_DESTINATION_OFFSET = 16
+
+type Attachment = { readonly fd: number; readonly up: Line; readonly down: Line }
+
+const attachments = new Map<number, Attachment>()
+const readBuffer = Buffer.alloc(2048)
+const pauseWord = new Int32Array(new SharedArrayBuffer(4))
+
+function readPackets({ fd, up }: Attachment): void {
+  for (let i = 0; i < MAX_PACKETS_PER_READ_BURST; i++) {
+    const length = Number(read(fd, readBuffer, readBuffer.length))
+    if (length <= 0) return
+    if (readBuffer[0]! >> 4 === 4) up.send(Buffer.from(readBuffer.subarray(0, length)), performance.now())
+  }
+}
+
+const route = (packet: Buffer, atMs: number): void =>
+  attachments.get(packet.readUInt32BE(IPV4_DESTINATION_OFFSET))?.down.send(packet, atMs)
+
+function writePacket(fd: number, packet: Buffer): void {
+  try {
+    writeSync(fd, packet)
+  } catch {
+    // The interface is not up yet, or its host has been removed.
+  }
+}
+
+function forwardOnce(): void {
+  const list = [...attachments]
+  const entries = Int32Array.from(list.flatMap(([, { fd }]) => [fd, POLLIN]))
+  const nextMs = Math.min(...list.map(([, { up, down }]) => Math.min(up.nextArrivalMs, down.nextArrivalMs)))
+  poll(entries, list.length, Math.max(0, Math.min(MAX_POLL_MS, Math.ceil(nextMs - performance.now()))))
+  for (const [i, [address, attachment]] of list.entries()) {
+    const events = entries[2 * i + 1]! >>> 16
+    // The kernel reports an error once the interface has been deleted.
+    if (events & POLLERR) {
+      attachments.delete(address)
+      closeSync(attachment.fd)
+    } else if (events & POLLIN) readPackets(attachment)
+  }
+  const nowMs = performance.now()
+  for (const { up } of attachments.values()) up.deliver(nowMs, route)
+  for (const { fd, down } of attachments.values()) down.deliver(nowMs, (packet) => writePacket(fd, packet))
+  // Handling packets in batches takes a fraction of the CPU, for half a millisecond of jitter.
+  Atomics.wait(pauseWord, 0, 0, 0.5)
+}
+
+// On Linux, this applies only to the calling thread. Busy clients must not delay the network.
+setPriority(-10)
+for (;;) {
+  const message = receiveMessageOnPort(parentPort!)?.message as AttachMessage | undefined
+  if (message === undefined) forwardOnce()
+  else
+    attachments.set(message.address, {
+      fd: message.fd,
+      up: new Line(message.up),
+      down: new Line(message.down),
+    })
+}
