@@ -143,7 +143,9 @@ async function flashCrowd(trial: Trial): Promise<number[]> {
   const bytes = await trial.createTorrent(isQuick ? 2 : 32)
   const seeder = await trial.start(subject, { ...HOME, upMegabits })
   await trial.seed(seeder)
-  const leechers = await Promise.all(Array.from({ length: isQuick ? 2 : 8 }, () => trial.start(subject, HOME)))
+  const leechers = await Promise.all(
+    Array.from({ length: isQuick ? 2 : 8 }, () => trial.start(subject, HOME)),
+  )
   const seconds = await download(trial, leechers)
   // libtorrent updates its totals once per second.
   await sleep(1200)
@@ -157,7 +159,7 @@ async function flashCrowd(trial: Trial): Promise<number[]> {
  */
 async function holePunching(trial: Trial): Promise<number[]> {
   const { subject } = trial.options
-  const bytes = await trial.createTorrent(16)
+  const bytes = await trial.createTorrent(trial.options.isQuick ? 8 : 16)
   const relay = await trial.start(subject, {
     upMegabits: 0.25,
     downMegabits: 0.25,
