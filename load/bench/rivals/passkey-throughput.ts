@@ -23,6 +23,8 @@ const PASSKEY_CHARS = 32
 const PRIVATE_SERVER_NAME = `${SKEP}-passkeys`
 const POPULATION = { torrents: 10_000, peers: 100_000, skew: 3, seeders: 0.3, seed: 1 }
 const NUMWANT = 30
+/** The workload has no scrapes, because a UDP scrape cannot carry a passkey. */
+const WORKLOAD = { ...baseWorkload(NUMWANT), mix: [1000, 0, 1] } as const
 /** Lowest accepted throughput with passkeys, as a fraction of that without. */
 const MIN_THROUGHPUT_RATIO = 0.8
 const CHECKOUT_ROOT = fileURLToPath(new URL('../../..', import.meta.url))
@@ -36,21 +38,33 @@ function withPasskeys(sockets: LoadSockets, passkeys: Uint8Array): LoadSockets {
   const size = SEGMENT_BYTES + option.length
   const out = sockets.segmentSendBuffer
   const announces = new Uint8Array(out.length)
-  const view = new DataView(announces.buffer)
   const maxSegments = Math.floor(out.length / size)
-  for (let i = 0; i < maxSegments; i++) out.set(option, i * size + SEGMENT_BYTES)
+  /** Appends the option with the peer's passkey to the announce at bytes[at]. */
+  const appendOption = (bytes: Uint8Array, at: number): void => {
+    const h = at + PEER_HASH_OFFSET
+    const peerHash = ((bytes[h]! << 24) | (bytes[h + 1]! << 16) | (bytes[h + 2]! << 8) | bytes[h + 3]!) >>> 0
+    const from = (peerHash % PASSKEY_COUNT) * PASSKEY_CHARS
+    bytes.set(option, at + SEGMENT_BYTES)
+    for (let j = 0; j < PASSKEY_CHARS; j++) bytes[at + SEGMENT_BYTES + 3 + j] = passkeys[from + j]!
+  }
   return {
     ...sockets,
     segmentSendBuffer: announces,
     maxSegments,
     sendSegments(k, count) {
       for (let i = 0; i < count; i++) {
-        const from = i * SEGMENT_BYTES
-        const passkey = (view.getUint32(from + PEER_HASH_OFFSET) % PASSKEY_COUNT) * PASSKEY_CHARS
-        for (let j = 0; j < SEGMENT_BYTES; j++) out[i * size + j] = announces[from + j]!
-        for (let j = 0; j < PASSKEY_CHARS; j++) out[i * size + SEGMENT_BYTES + 3 + j] = passkeys[passkey + j]!
+        for (let j = 0; j < SEGMENT_BYTES; j++) out[i * size + j] = announces[i * SEGMENT_BYTES + j]!
+        appendOption(out, i * size)
       }
       return sockets.sendSegments(k, count, size)
+    },
+    sendSlots(k, count, lengths) {
+      for (let i = 0; i < count; i++) {
+        if (lengths[i] !== SEGMENT_BYTES) continue
+        appendOption(sockets.slotSendBuffer, i * sockets.slotBytes)
+        lengths[i] = size
+      }
+      return sockets.sendSlots(k, count, lengths)
     },
   }
 }
@@ -111,6 +125,7 @@ export async function comparePasskeyThroughput(
     folder,
     print,
     cores: pinInPlace(),
+    workload: WORKLOAD,
     workerCount: 1,
     storePeerDetails: false,
     skepMaxTableSize: '256MiB',
@@ -123,7 +138,7 @@ export async function comparePasskeyThroughput(
   )
   try {
     const timing = { rounds, warmUpMs: 300, durationMs: 1000, seed: 1, print }
-    const results = await runRounds(servers, baseWorkload(NUMWANT), timing)
+    const results = await runRounds(servers, WORKLOAD, timing)
     const [withKeys, open] = results as [ServerResult, ServerResult]
     print(
       '| Tracker | Responses per second | CPU per response | Relative to skep | Note |\n| --- | --- | --- | --- | --- |',

@@ -106,6 +106,8 @@ export type ServerSetOptions = Omit<StartOptions, 'model' | 'peersPerEchoRespons
    * OS.
    */
   readonly measuresMemory?: boolean
+  /** The requests that verify each server. Defaults to `baseWorkload`. */
+  readonly workload?: Workload
 }
 
 /** Starts, loads and verifies the servers one after another. */
@@ -172,7 +174,7 @@ async function loadAndVerify(
   generator: Generator,
   expected: number,
   numwant: number,
-  { print, measuresMemory }: ServerSetOptions,
+  { print, measuresMemory, workload }: ServerSetOptions,
 ): Promise<MeasuredServer> {
   const { server, name } = runningServer
   const none = {
@@ -186,7 +188,7 @@ async function loadAndVerify(
   const missing = await Promise.race([generator.connect(READY_TIMEOUT_MS), gone])
   if (typeof missing === 'object') return { ...none, failureReason: missing.reason }
   if (missing > 0) return { ...none, failureReason: 'the server did not respond to connect requests' }
-  const work = { ...baseWorkload(numwant), verify: name !== ECHO }
+  const work = { ...(workload ?? baseWorkload(numwant)), verify: name !== ECHO }
   if (name === ECHO) {
     generator.expectedSwarms.markPopulationPreloaded()
     return { ...none, failureReason: undefined }
