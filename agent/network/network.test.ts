@@ -72,6 +72,13 @@ test('the listen port moves at run time and is announced, and stays if the new p
   await assert.rejects(once(connect(listenPort, HOST), 'connect'), { code: 'ECONNREFUSED' })
 })
 
+test('the agent opens no UDP port if the DHT and uTP are off', async (t) => {
+  const listenPort = await freePort()
+  await startTestAgent(await makeTempDir(t), { listenPort, dht: 'off', utp: false })
+  await using socket = createSocket('udp4')
+  socket.bindSync({ address: HOST, port: listenPort })
+})
+
 test('the agent neither dials nor accepts a peer on the blocklist', async (t) => {
   const folder = await makeTempDir(t)
   const blocklist = join(folder, 'blocklist.gz')

@@ -49,6 +49,8 @@ export class PortMapper {
   private wakeUp = new AbortController()
   private readonly loopEnded: Promise<void>
   private isStopped = false
+  /** True while `onMappingChange` runs. */
+  private isReportingChange = false
   /** The route and listen ports that the other fields refer to. */
   private target: { route: Route | null; tcp: number; udp: number | null } | null = null
   /** The mappings that the router has granted, by transport. They are kept after a failed renewal. */
@@ -93,7 +95,8 @@ export class PortMapper {
 
   /** Checks the mapping at once. Call it when the network or the listen port has changed. */
   refreshNow(): void {
-    this.wakeUp.abort()
+    // Ignore the mapper's own change. A router that grants another port each time would cause a busy loop.
+    if (!this.isReportingChange) this.wakeUp.abort()
   }
 
   /** Deletes the mappings on the router. */
@@ -204,7 +207,12 @@ export class PortMapper {
     if (this.mapping !== null) this.lastIncomingAtMs = Number.NEGATIVE_INFINITY
     this.mapping = mapping
     if (mapping !== null) this.options.log.info(mapping, 'the router forwards the listen port')
-    this.options.onMappingChange(mapping)
+    this.isReportingChange = true
+    try {
+      this.options.onMappingChange(mapping)
+    } finally {
+      this.isReportingChange = false
+    }
   }
 
   private async releaseLeases(): Promise<void> {

@@ -145,8 +145,12 @@ async function openPeerListener(options: PeerManagerOptions, listenHost: string)
   }
 }
 
-/** Opens the UDP port with the number of the peer port, or else a free one. Returns null if neither works. */
+/**
+ * Opens the UDP port with the number of the peer port, or else a free one. Returns null if neither works, or
+ * if the DHT and uTP are both off.
+ */
 function openUdpPort({ config, log }: StartupContext, network: Network, listenPort: number): UdpPort | null {
+  if (config.dht === 'off' && !config.utp) return null
   for (const port of [listenPort, 0])
     try {
       return new UdpPort(network, config.listenHost, port, (message) => log.warn(message))
