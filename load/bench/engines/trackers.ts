@@ -3,7 +3,7 @@
 // sockets.
 
 import { readFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { Program } from '@skep/testing/harness/processes.ts'
 import { Generator } from '../../generator/generator.ts'
