@@ -1,4 +1,4 @@
-// Tests readiness timing, peer counts, startup warnings and the age of the connection ID key.
+// Tests readiness timing, peer counts, table capacity, startup warnings and the age of the connection ID key.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,13 +6,15 @@ import { mergeLayers, type Source } from '@skep/cli/options/layers.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { OPTION_TABLE } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
-import { batchEntry, bootstrapEntry, connectionIdKeyEntry } from '../../swarm/entries/entry.ts'
+import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
+import { batchEntry, bootstrapEntry, connectionIdKeyEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../../swarm/machine/apply.ts'
 import { KIND_PUT_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { clusterSettingWarnings, udpWarnings } from '../components.ts'
+import { tableCapacityBytes } from './stats.ts'
 import { createPeerTotalsScanner } from './table-scan.ts'
 import { CONNECTION_ID_KEY_MAX_AGE_MS, isConnectionIdKeyExpired, readinessGraceMsOf } from './tick.ts'
 
@@ -111,4 +113,15 @@ test('the key that signs UDP connection IDs expires after a day on the replicate
   assert.equal(isConnectionIdKeyExpired(store), true)
   log.apply(connectionIdKeyEntry([3, 4]))
   assert.equal(isConnectionIdKeyExpired(store), false)
+})
+
+test('the capacity of the table includes the accounting tables only while passkeys are enabled', () => {
+  const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
+  const withoutPasskeys = tableCapacityBytes(store)
+  apply.apply(settingsEntry({ passkeys: 'required' }))
+  const { trafficAccounts, transferSessions, transferFeed } = store.buffers
+  assert.equal(
+    tableCapacityBytes(store) - withoutPasskeys,
+    trafficAccounts.byteLength + transferSessions.byteLength + transferFeed.byteLength,
+  )
 })

@@ -15,6 +15,7 @@ import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
+import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
@@ -338,12 +339,16 @@ function protobufServingStateOf(state: number): State {
 }
 
 /**
- * Returns the size of the table when it is full. Only administrators add credentials, so those count as used.
+ * Returns the size of the table when clients have filled it. Buffers that clients cannot fill count with
+ * their used size: those that only administrators write, and the accounting tables while passkeys are off.
  */
-function tableCapacityBytes(store: Store): number {
+export function tableCapacityBytes(store: Store): number {
   const used = usedBytesPerBuffer(store)
+  const notFilledByClients: (typeof BUFFER_NAMES)[number][] = ['credentialRecords', 'hybridPairs']
+  if (passkeyMode(store) === PASSKEYS_OFF)
+    notFilledByClients.push('trafficAccounts', 'transferSessions', 'transferFeed')
   return BUFFER_NAMES.reduce(
-    (sum, name, i) => sum + (name === 'credentialRecords' ? used[i]! : store.buffers[name].byteLength),
+    (sum, name, i) => sum + (notFilledByClients.includes(name) ? used[i]! : store.buffers[name].byteLength),
     0,
   )
 }
