@@ -2,7 +2,13 @@
 // follow the same rules as on the other transports. Swarm listings are authorized here and delegated to
 // another thread. Protocol handling is in service.ts.
 
-import { Code, ConnectError, createContextKey, createContextValues, type HandlerContext } from '@connectrpc/connect'
+import {
+  Code,
+  ConnectError,
+  createContextKey,
+  createContextValues,
+  type HandlerContext,
+} from '@connectrpc/connect'
 import { KEY_HEADER, NONCE_HEADER, SIGNATURE_HEADER, TIME_HEADER } from '@skep/wire/crypto/signing.ts'
 import {
   type AnnounceRequest,

@@ -3,7 +3,6 @@
 // read lease, all requests wait in a bounded queue. This module has no sockets or timers; server.ts drives
 // it.
 
-import { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
 import {
   type ChangeAdmission,
   COMMIT_CHANGE,
@@ -11,6 +10,7 @@ import {
   REJECT_CHANGE,
   SHED_REANNOUNCE_SECONDS,
 } from '../../../ratelimit/admission.ts'
+import { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
 import {
   ACTION_RATE_LIMITED,
   ACTION_SERVED,
