@@ -26,7 +26,7 @@ test('warns if a full swarm table does not fit in the cgroup memory limit', () =
   assert.equal(memoryFinding(GIB, null, 8 * GIB).verdict, 'good')
   const tight = memoryFinding(GIB, GIB, 8 * GIB)
   assert.deepEqual(
-    [tight.verdict, /need 1280 MiB; the cgroup allows 1024 MiB/.test(tight.message)],
+    [tight.verdict, /needs 1280 MiB; the cgroup allows 1024 MiB/.test(tight.message)],
     ['fair', true],
   )
   assert.match(memoryFinding(null, null, GIB).message, /the machine has 1024 MiB/)
