@@ -1,11 +1,11 @@
 // Runs Debian's dante-server, a SOCKS5 proxy, with password authentication. It needs root.
 
-import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readdirSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
-import { cacheFolder, getOrCreateCachedFolder } from '@skep/testing/tools/cache.ts'
+import { cacheFolder } from '@skep/testing/tools/cache.ts'
+import { unpackDebianPackages } from '@skep/testing/tools/packages.ts'
 
 const CACHE_ENTRY = 'dante-server'
 const START_TIMEOUT_MS = 30_000
@@ -21,17 +21,7 @@ const PASSWORD_HASH =
  * the test's namespaces, because it may download.
  */
 export const installDante = (): Promise<string> =>
-  getOrCreateCachedFolder(CACHE_ENTRY, async (folder) => {
-    const run = (file: string, ...args: string[]) => execFileSync(file, args, { cwd: folder, stdio: 'pipe' })
-    const download = () => run('apt-get', 'download', 'dante-server', 'libwrap0', 'libnsl2')
-    try {
-      download()
-    } catch {
-      run('apt-get', 'update', '-qq')
-      download()
-    }
-    for (const file of readdirSync(folder)) run('dpkg-deb', '--extract', file, '.')
-  })
+  unpackDebianPackages(CACHE_ENTRY, ['dante-server', 'libwrap0', 'libnsl2'])
 
 /** Returns a command prefix under which a program sees these contents in files of /etc. */
 export function withEtcFiles(folder: string, contentsByName: Readonly<Record<string, string>>): string[] {

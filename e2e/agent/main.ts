@@ -6,8 +6,9 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { nameSubstringParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { installClients } from '../clients/drivers/install.ts'
+import { installClients, installPackages } from '../clients/drivers/install.ts'
 import { startClientTracker } from '../clients/drivers/pairs.ts'
 import { availableClients, CLIENTS } from '../clients/drivers/programs.ts'
 import { installDante } from './dante.ts'
@@ -42,6 +43,7 @@ await runSuite<Options>(command, {
   async prepare({ install, quick }) {
     if (install && !quick) await installDante()
     if (install) await installClients(print)
+    if (install && !hasProgram('nft')) installPackages(['nftables'], print)
     if (install && !quick) await installWebTorrent()
   },
   async run(suite, { only = '', quick, keep }) {

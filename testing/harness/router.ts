@@ -2,9 +2,10 @@
 // miniupnpd for port mapping. It needs root and nftables.
 
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { cacheFolder, getOrCreateCachedFolder } from '../tools/cache.ts'
+import { cacheFolder } from '../tools/cache.ts'
+import { unpackDebianPackages } from '../tools/packages.ts'
 import { type Program, startProgram } from './processes.ts'
 
 const CACHE_ENTRY = 'miniupnpd-nftables'
@@ -33,17 +34,7 @@ export type MiniupnpdOptions = NatOptions & {
  * it outside the test's namespaces, because it may download.
  */
 export const installMiniupnpd = (): Promise<string> =>
-  getOrCreateCachedFolder(CACHE_ENTRY, async (folder) => {
-    const run = (file: string, ...args: string[]) => execFileSync(file, args, { cwd: folder, stdio: 'pipe' })
-    const download = () => run('apt-get', 'download', 'miniupnpd-nftables')
-    try {
-      download()
-    } catch {
-      run('apt-get', 'update', '-qq')
-      download()
-    }
-    run('dpkg-deb', '--extract', readdirSync(folder)[0]!, '.')
-  })
+  unpackDebianPackages(CACHE_ENTRY, ['miniupnpd-nftables'])
 
 /**
  * Replaces the namespace's firewall with that of a NAT router, which also deletes all port mappings.

@@ -1,8 +1,8 @@
 // Installs pinned versions of third-party BitTorrent clients and libraries into the tool cache, for tests and
 // benchmarks. System packages are not modified.
 
-import { spawnSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { readdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { getOrCreateCachedFolder, keyOf } from './cache.ts'
 
@@ -93,3 +93,19 @@ export function installLibtorrent(): Promise<string> {
     run('-c', `import sys; sys.path.insert(0, ${JSON.stringify(folder)}); import libtorrent`)
   })
 }
+
+/**
+ * Downloads Debian packages and unpacks them into the cache entry `name`, so that none of their services
+ * starts. Returns the folder. Their dependencies are not downloaded.
+ */
+export const unpackDebianPackages = (name: string, packages: readonly string[]): Promise<string> =>
+  getOrCreateCachedFolder(name, async (folder) => {
+    const run = (file: string, ...args: string[]) => execFileSync(file, args, { cwd: folder, stdio: 'pipe' })
+    try {
+      run('apt-get', 'download', ...packages)
+    } catch {
+      run('apt-get', 'update', '-qq')
+      run('apt-get', 'download', ...packages)
+    }
+    for (const file of readdirSync(folder)) run('dpkg-deb', '--extract', file, '.')
+  })

@@ -189,7 +189,10 @@ test('after a torrent is put on the deny list, rejects an announce that awaited 
   assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), addressBytes('5.6.7.9'), 1), null)
   replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, hashFromNumber(1)))
   commit()
-  assert.match(errorMessageOf(decode('5.6.7.9', bench.completeOldestPendingCommit(APPLIED))), /unregistered torrent/)
+  assert.match(
+    errorMessageOf(decode('5.6.7.9', bench.completeOldestPendingCommit(APPLIED))),
+    /unregistered torrent/,
+  )
   assert.match(errorMessageOf(exchange('5.6.7.9', { port: 2 })), /unregistered torrent/)
   assert.equal(counterValue(bench, 'pending'), 2)
   assert.match(errorMessageOf(exchange('5.6.7.8', { event: 3 })), /unregistered torrent/)
