@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { environmentWithoutSkepVariables } from '@skep/testing/harness/environment.ts'
-import { freePorts } from '@skep/testing/harness/ports.ts'
+import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
 import { startProgram, toFlags } from '@skep/testing/harness/processes.ts'
 import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet, LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
@@ -62,12 +62,12 @@ export type Cluster = {
 export async function startCluster(testbed: Testbed, env: Record<string, string> = {}): Promise<Cluster> {
   const dataDir = join(testbed.folder, 'cluster')
   mkdirSync(dataDir)
-  const [controlPort, peerPort, replicaPort] = await freePorts(3)
+  const [controlPort, peerPort] = await freePorts(2)
   const agent = new Agent(join(dataDir, 'agent'), join(dataDir, 'downloads'), controlPort!, peerPort!)
   const flags = toFlags({
     replicas: 3,
     'data-dir': dataDir,
-    'replica-port': replicaPort,
+    'replica-port': await freePortSeries(),
     'prefer-highest': 'off',
     'agent-control-port': controlPort,
     'agent-listen-port': peerPort,
