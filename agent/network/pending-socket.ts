@@ -1,4 +1,4 @@
-// A stand-in for a TCP socket that exists only after a DNS lookup or a SOCKS handshake. HTTP connection pools
+// A wrapper for a TCP socket that exists only after a DNS lookup or a SOCKS handshake. HTTP connection pools
 // need a socket at once: without one they neither count the connection nor can abort it.
 
 import type { Socket } from 'node:net'

@@ -274,7 +274,7 @@ class TorrentAnnouncer implements TorrentTrackers {
   }
 
   /**
-   * Re-announces after a suspend or a network change. A new port is announced at once, because nobody can
+   * Re-announces after a suspend or a network change. A new port is announced at once, because no peer can
    * connect until then. Otherwise the announce waits until the trackers allow it.
    */
   reannounce(change?: NetworkChange): void {
