@@ -15,7 +15,16 @@ export const REFUSED = 2
  * clients get a 503.
  */
 export const COMMIT_OUTCOME_UNKNOWN = 3
-export type ChangeCommitResult = typeof APPLIED | typeof REFUSED | typeof COMMIT_OUTCOME_UNKNOWN
+/**
+ * The change was committed but ignored, because this shard did not serve its slot at that point of the log.
+ * The front end must route the request again.
+ */
+export const MOVED = 4
+export type ChangeCommitResult =
+  | typeof APPLIED
+  | typeof REFUSED
+  | typeof COMMIT_OUTCOME_UNKNOWN
+  | typeof MOVED
 
 const INT32_WORDS_PER_RECORD = 4
 

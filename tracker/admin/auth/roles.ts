@@ -45,6 +45,8 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   listPasskeys: unauditedRule('reader'),
   listKeys: unauditedRule('reader'),
   readTransfers: unauditedRule('reader'),
+  listShards: unauditedRule('reader'),
+  locateTorrent: unauditedRule('reader'),
 
   // The Top call needs the operator role, because it reveals the busiest client networks and torrents.
   top: unauditedRule('operator'),
@@ -70,6 +72,10 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   promoteMembers: auditedRule('admin'),
   demoteMembers: auditedRule('admin'),
   removeMember: auditedRule('admin'),
+  addShards: auditedRule('admin'),
+  removeShards: auditedRule('admin'),
+  rebalanceShards: auditedRule('admin'),
+  cancelMigrations: auditedRule('admin'),
   restoreSwarms: auditedRule('admin'),
   injectFault: auditedRule('admin'),
   stop: auditedRule('admin'),

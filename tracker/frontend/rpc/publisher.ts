@@ -33,7 +33,9 @@ const PUBLISH_TOKEN_REFILL_INTERVAL_MS = 60_000
  * Proposes a torrent's metadata record to the Raft log and returns the result. 'early' means that the cluster
  * version is too old.
  */
-export type ProposePublication = (record: Int32Array) => Promise<'applied' | 'refused' | 'unknown' | 'early'>
+export type ProposePublication = (
+  record: Int32Array,
+) => Promise<'applied' | 'refused' | 'unknown' | 'early' | 'moved'>
 type PublishResult = MessageInitShape<typeof PublishResponseSchema>
 
 export type PublisherOptions = {
@@ -112,7 +114,7 @@ export class Publisher {
     ])
     clearTimeout(timer)
     if (outcome === 'early') throw clusterVersionError(store.clusterVersion)
-    if (outcome === 'refused')
+    if (outcome === 'refused' || outcome === 'moved')
       throw new ConnectError('tracker cannot store this now, try again', Code.Unavailable)
     if (outcome === 'unknown')
       throw new ConnectError('tracker could not store this in time', Code.DeadlineExceeded)

@@ -2,6 +2,7 @@
 // it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
 // based on the time in the entries.
 
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
 import { CredentialIssuer } from '../credentials/issuer.ts'
@@ -88,9 +89,17 @@ export type ApplierEvents = {
   /**
    * Called after `count` peer changes or publications were applied. They came from the front-end thread
    * `producer` of `member`, and their sequence numbers start at `first`. `incarnation` identifies the run of
-   * the member's process.
+   * the member's process. `wasMoved` is true if they were ignored because this shard does not serve their
+   * slots.
    */
-  onChangesApplied(member: number, incarnation: number, producer: number, first: number, count: number): void
+  onChangesApplied(
+    member: number,
+    incarnation: number,
+    producer: number,
+    first: number,
+    count: number,
+    wasMoved: boolean,
+  ): void
   /**
    * Called for each batch of changes. `accepted` is false if it was ignored as a duplicate or out of order.
    */
@@ -106,6 +115,7 @@ export class EntryApplier {
   private readonly restoreStaging: RestoreStaging
   private readonly credentialIssuer: CredentialIssuer
   private readonly prefetcher: Prefetcher
+  private readonly routes: ShardRoutes
   private currentEntryWords = new Int32Array(1 << 18)
   /** A byte view of the log entry that is being applied. */
   private currentEntryBytes = new Uint8Array(this.currentEntryWords.buffer)
@@ -120,6 +130,7 @@ export class EntryApplier {
     this.tableWriter = new TableWriter(store)
     this.credentialIssuer = new CredentialIssuer(store)
     this.prefetcher = new Prefetcher(store)
+    this.routes = new ShardRoutes(store)
     this.events = events
     if (store.controlWords[CTRL_MAGIC_OFFSET] === 0) initializeTable(store)
   }
@@ -232,17 +243,15 @@ export class EntryApplier {
     for (let part = 0; part < parts; part++) {
       const count = w[at + 2]!
       const end = at + BATCH_PART_HEADER_WORDS + w[at + 3]!
-      if (w[at]! >>> 16 === PART_TYPE_PEER_CHANGES) {
-        for (let o = at + BATCH_PART_HEADER_WORDS, i = 0; i < count; i += MAX_PREFETCH_BATCH)
-          o = this.applyPeerChanges(w, o, Math.min(count - i, MAX_PREFETCH_BATCH))
-        this.events.onChangesApplied(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
-      } else if (w[at]! >>> 16 === PART_TYPE_PUBLICATIONS) {
+      if (w[at]! >>> 16 === PART_TYPE_PEER_CHANGES) this.applyServedPeerChanges(w, at)
+      else if (w[at]! >>> 16 === PART_TYPE_PUBLICATIONS)
         for (let o = at + BATCH_PART_HEADER_WORDS, i = 0; i < count; i++) {
-          table.applyPublication(w, o)
+          const isServed = this.routes.servesInfoHash(w, o + 1)
+          if (isServed) table.applyPublication(w, o)
           o += publicationRecordWordCount(w[o]!)
+          this.reportChanges(w, at, i, 1, !isServed)
         }
-        this.events.onChangesApplied(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
-      } else
+      else
         unpackRefreshes(
           this.currentEntryBytes,
           (at + BATCH_PART_HEADER_WORDS) * 4,
@@ -252,6 +261,55 @@ export class EntryApplier {
         )
       at = end
     }
+  }
+
+  /**
+   * Applies the peer changes of the batch part at w[part], except those of slots that this shard does not
+   * serve.
+   */
+  private applyServedPeerChanges(w: Int32Array, part: number): void {
+    const count = w[part + 2]!
+    for (let o = part + BATCH_PART_HEADER_WORDS, done = 0; done < count; ) {
+      const served = this.routes.isSharded ? this.countServedRecords(w, o, count - done) : count
+      for (let i = 0; i < served; i += MAX_PREFETCH_BATCH)
+        o = this.applyPeerChanges(w, o, Math.min(served - i, MAX_PREFETCH_BATCH))
+      if (served > 0) this.reportChanges(w, part, done, served, false)
+      done += served
+      if (done === count) return
+      o += loggedRecordWordCount(w[o]!)
+      this.reportChanges(w, part, done++, 1, true)
+    }
+  }
+
+  /**
+   * Returns how many consecutive records from w[from] on, up to `max`, are for slots that this shard serves.
+   */
+  private countServedRecords(w: Int32Array, from: number, max: number): number {
+    for (let o = from, i = 0; i < max; i++, o += loggedRecordWordCount(w[o]!)) {
+      const hasInfoHash = (w[o]! & CHANGE_KIND_MASK) !== KIND_REMOVE_MEMBER_WEB_PEERS
+      if (hasInfoHash && !this.routes.servesInfoHash(w, o + ((w[o]! & IPV6_FLAG) !== 0 ? 5 : 2))) return i
+    }
+    return max
+  }
+
+  /** Reports the outcome of `count` changes of the batch part at w[part], after its first `skipped` ones. */
+  private reportChanges(
+    w: Int32Array,
+    part: number,
+    skipped: number,
+    count: number,
+    wasMoved: boolean,
+  ): void {
+    const { batchMemberId, batchMemberIncarnation } = this.tableWriter
+    const first = (w[part + 1]! + skipped) | 0
+    this.events.onChangesApplied(
+      batchMemberId,
+      batchMemberIncarnation,
+      w[part]! & 0xffff,
+      first,
+      count,
+      wasMoved,
+    )
   }
 
   private readonly applyPeerRefreshes = (words: Int32Array, count: number): void => {

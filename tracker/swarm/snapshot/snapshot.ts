@@ -22,6 +22,7 @@ import {
   CTRL_EXTENSION_HIGH_WATER_OFFSET,
   CTRL_INDEX_LOG2_SIZE_OFFSET,
   CTRL_METADATA_HIGH_WATER_OFFSET,
+  CTRL_SHARD_SEQLOCK_OFFSET,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   DENIED_NETWORK_WORDS,
   firstAccountOffset,
@@ -276,7 +277,8 @@ export class SnapshotRestorer {
     const words = new Int32Array(Uint8Array.from(data).buffer)
     const level = words[CTRL_CLUSTER_VERSION_OFFSET]!
     words[CTRL_CLUSTER_VERSION_OFFSET] = 0
-    this.store.controlWords.set(words)
+    this.store.controlWords.set(words.subarray(0, CTRL_SHARD_SEQLOCK_OFFSET))
+    Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, words[CTRL_SHARD_SEQLOCK_OFFSET] ?? 0)
     Atomics.store(this.store.controlWords, CTRL_CLUSTER_VERSION_OFFSET, level)
   }
 
@@ -288,6 +290,7 @@ export class SnapshotRestorer {
           `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof TableLimits]}`,
         )
     clearCredentialIndexes(this.store)
+    Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, 0)
     // Do not clear the memory of earlier, smaller torrent indexes. It is already zero, and writing it would
     // make it resident again.
     const outgrown = retiredTorrentIndexMemory(this.store).byteLength

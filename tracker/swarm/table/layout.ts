@@ -243,7 +243,29 @@ export const CTRL_SESSION_SWEEP_CURSOR_OFFSET = 754
 /** Offsets of the three state words of the session table and of the table of hybrid torrents. */
 const CTRL_SESSIONS_OFFSET = 756
 const CTRL_HYBRID_PAIRS_OFFSET = 760
+/** Size of the part of the control block that backups copy. */
 export const CONTROL_BLOCK_WORDS = 1024
+
+/**
+ * The state of a shard (tracker/shard/) follows, from cluster version 6 on. It is all zero in a cluster that
+ * is not sharded. Snapshots include it, but backups do not.
+ */
+export const CTRL_IS_SHARDED_OFFSET = 1024
+export const CTRL_LOCAL_SHARD_OFFSET = 1025
+/** Offset of the version of the configuration that shard 0 has, or that another shard has copied from it. */
+export const CTRL_CONFIG_VERSION_OFFSET = 1026
+/** Offset of the milliseconds (float64) by which the deployment's shared clock is ahead of cluster time. */
+export const CTRL_SHARED_CLOCK_LEAD_OFFSET = 1028
+/** Offset of one word per slot of the ring (tracker/shard/ring/routes.ts). */
+export const CTRL_SLOTS_OFFSET = 2048
+/** Offset of the configuration version at which each of 1,024 pages of hybrid torrents last changed. */
+export const CTRL_HYBRID_PAGE_VERSIONS_OFFSET = 3072
+/** Offset of the length in bytes of the shard's state as JSON, which follows it. */
+export const CTRL_SHARD_STATE_OFFSET = 4096
+/** Offset of the seqlock of the slots and the JSON. It is last, so that loading a snapshot writes it last. */
+export const CTRL_SHARD_SEQLOCK_OFFSET = 16_383
+/** Number of recent requests whose info_hash is kept in `slotRequests`. A power of two. */
+export const REQUEST_SAMPLES = 1024
 
 export const TABLE_MAGIC = 0x534b4531 // "SKE1"
 
@@ -310,6 +332,8 @@ export type StoreBuffers = {
   readonly countsBeforeWrite: SharedArrayBuffer
   /** Indexes of `credentialRecords` (tracker/swarm/credentials/credential-index.ts). Not in snapshots. */
   readonly credentialIndex: SharedArrayBuffer
+  /** This replica's request counts per slot (tracker/shard/ring/routes.ts). Not in snapshots. */
+  readonly slotRequests: SharedArrayBuffer
 }
 
 /**
@@ -461,7 +485,7 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
   return {
     limits,
     hasStrongMemoryOrder,
-    controlWords: shared(CONTROL_BLOCK_WORDS * 4),
+    controlWords: shared((CTRL_SHARD_SEQLOCK_OFFSET + 1) * 4),
     torrentIndex: shared(2 ** (indexLog2SizeFor(limits.torrents) + 1) * 4),
     torrentRecords: shared(limits.torrents * TORRENT_RECORD_WORDS * 4),
     extensionRecords: shared(limits.extensions * TORRENT_RECORD_WORDS * 4),
@@ -486,5 +510,6 @@ export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: 
     transferFeed: shared(transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS * 4),
     countsBeforeWrite: shared(3 * 4),
     credentialIndex: shared(2 * CREDENTIAL_INDEX_WORDS * 4),
+    slotRequests: shared(REQUEST_SAMPLES * 8 * 4),
   }
 }

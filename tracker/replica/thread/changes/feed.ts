@@ -11,6 +11,7 @@ import {
   APPLIED,
   type ChangeCommitResult,
   COMMIT_OUTCOME_UNKNOWN,
+  MOVED,
   OutcomeRing,
   REFUSED,
 } from '../../../threads/outcome.ts'
@@ -204,11 +205,18 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
    * Called when the state machine has applied one front end's changes in a batch. The next
    * `notifyFrontEndsOfOutcomes` tells that front end.
    */
-  onPartApplied(member: number, incarnation: number, producer: number, first: number, count: number): void {
+  onPartApplied(
+    member: number,
+    incarnation: number,
+    producer: number,
+    first: number,
+    count: number,
+    wasMoved = false,
+  ): void {
     if (member !== this.options.member || incarnation !== this.options.incarnation) return
     // Batches are applied in order, so these changes belong to the oldest pending batch.
     if (this.pendingBatches[0]?.wasResultReported === false)
-      this.queueCommitResult(producer, first, count, APPLIED)
+      this.queueCommitResult(producer, first, count, wasMoved ? MOVED : APPLIED)
   }
 
   /** Called when the state machine has applied a whole batch. */

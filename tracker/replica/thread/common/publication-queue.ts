@@ -6,6 +6,7 @@ import {
   APPLIED,
   type ChangeCommitResult,
   COMMIT_OUTCOME_UNKNOWN,
+  MOVED,
   REFUSED,
 } from '../../../threads/outcome.ts'
 
@@ -17,7 +18,7 @@ export const PUBLICATIONS_FRONT_END_INDEX = 0xffff
 /** Maximum number of torrent publications that are queued or in flight. */
 const MAX_PENDING_PUBLICATIONS = 1024
 
-export type PublishOutcome = 'applied' | 'refused' | 'unknown'
+export type PublishOutcome = 'applied' | 'refused' | 'unknown' | 'moved'
 type PendingPublication = {
   readonly encodedRecord: Int32Array
   readonly queuedSinceMs: number
@@ -28,6 +29,7 @@ const COMMIT_RESULT_NAMES = {
   [APPLIED]: 'applied',
   [REFUSED]: 'refused',
   [COMMIT_OUTCOME_UNKNOWN]: 'unknown',
+  [MOVED]: 'moved',
 } as const
 
 export class PublicationQueue {

@@ -168,6 +168,13 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
    * @generated from field: repeated string public_urls = 22;
    */
   publicUrls: string[];
+
+  /**
+   * This replica's shard. Absent in a cluster that no other shard has joined.
+   *
+   * @generated from field: skep.cluster.v1.LocalShard shard = 30;
+   */
+  shard?: LocalShard | undefined;
 };
 
 /**
@@ -2691,6 +2698,487 @@ export declare type RevokeTokenResponse = Message<"skep.cluster.v1.RevokeTokenRe
 export declare const RevokeTokenResponseSchema: GenMessage<RevokeTokenResponse>;
 
 /**
+ * @generated from message skep.cluster.v1.LocalShard
+ */
+export declare type LocalShard = Message<"skep.cluster.v1.LocalShard"> & {
+  /**
+   * @generated from field: uint32 id = 1;
+   */
+  id: number;
+
+  /**
+   * The number of slots that this shard owns, of 1,024.
+   *
+   * @generated from field: uint32 slots = 2;
+   */
+  slots: number;
+
+  /**
+   * The number of shards in the deployment, without removed ones.
+   *
+   * @generated from field: uint32 shard_count = 3;
+   */
+  shardCount: number;
+
+  /**
+   * The number of slots in the deployment that still have to move.
+   *
+   * @generated from field: uint32 pending_slots = 4;
+   */
+  pendingSlots: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.LocalShard.
+ * Use `create(LocalShardSchema)` to create a new message.
+ */
+export declare const LocalShardSchema: GenMessage<LocalShard>;
+
+/**
+ * @generated from message skep.cluster.v1.Shard
+ */
+export declare type Shard = Message<"skep.cluster.v1.Shard"> & {
+  /**
+   * @generated from field: uint32 id = 1;
+   */
+  id: number;
+
+  /**
+   * @generated from field: skep.cluster.v1.ShardPhase phase = 2;
+   */
+  phase: ShardPhase;
+
+  /**
+   * @generated from field: string cluster_id = 3;
+   */
+  clusterId: string;
+
+  /**
+   * @generated from field: uint32 slots = 4;
+   */
+  slots: number;
+
+  /**
+   * The name of the shard's leader. Empty if none responded, in which case the sizes are unknown and 0.
+   *
+   * @generated from field: string leader = 5;
+   */
+  leader: string;
+
+  /**
+   * @generated from field: uint64 torrents = 6;
+   */
+  torrents: bigint;
+
+  /**
+   * @generated from field: uint64 peers = 7;
+   */
+  peers: bigint;
+
+  /**
+   * Announces per second over the last few seconds, on all of the shard's replicas together.
+   *
+   * @generated from field: double requests_per_second = 8;
+   */
+  requestsPerSecond: number;
+
+  /**
+   * @generated from field: repeated skep.cluster.v1.ShardReplica replicas = 9;
+   */
+  replicas: ShardReplica[];
+
+  /**
+   * The number of learners that the shard should have because it carries a hot torrent.
+   *
+   * @generated from field: uint32 read_replicas = 10;
+   */
+  readReplicas: number;
+
+  /**
+   * The used fraction of the fullest part of the shard's table, from 0 to 1.
+   *
+   * @generated from field: double fill = 11;
+   */
+  fill: number;
+
+  /**
+   * Why the shard's last step of a migration failed. Empty after a success.
+   *
+   * @generated from field: string last_error = 12;
+   */
+  lastError: string;
+};
+
+/**
+ * Describes the message skep.cluster.v1.Shard.
+ * Use `create(ShardSchema)` to create a new message.
+ */
+export declare const ShardSchema: GenMessage<Shard>;
+
+/**
+ * @generated from message skep.cluster.v1.ShardReplica
+ */
+export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
+  /**
+   * The address for traffic between replicas.
+   *
+   * @generated from field: string address = 1;
+   */
+  address: string;
+
+  /**
+   * The name and the address of the control API. Both are empty if the replica did not respond.
+   *
+   * @generated from field: string name = 2;
+   */
+  name: string;
+
+  /**
+   * @generated from field: string control_address = 3;
+   */
+  controlAddress: string;
+
+  /**
+   * @generated from field: bool is_leader = 4;
+   */
+  isLeader: boolean;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ShardReplica.
+ * Use `create(ShardReplicaSchema)` to create a new message.
+ */
+export declare const ShardReplicaSchema: GenMessage<ShardReplica>;
+
+/**
+ * Slots that move from one shard to another.
+ *
+ * @generated from message skep.cluster.v1.SlotMove
+ */
+export declare type SlotMove = Message<"skep.cluster.v1.SlotMove"> & {
+  /**
+   * @generated from field: uint32 from = 1;
+   */
+  from: number;
+
+  /**
+   * @generated from field: uint32 to = 2;
+   */
+  to: number;
+
+  /**
+   * @generated from field: repeated uint32 slots = 3;
+   */
+  slots: number[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.SlotMove.
+ * Use `create(SlotMoveSchema)` to create a new message.
+ */
+export declare const SlotMoveSchema: GenMessage<SlotMove>;
+
+/**
+ * @generated from message skep.cluster.v1.HotTorrent
+ */
+export declare type HotTorrent = Message<"skep.cluster.v1.HotTorrent"> & {
+  /**
+   * @generated from field: bytes info_hash = 1;
+   */
+  infoHash: Uint8Array;
+
+  /**
+   * @generated from field: uint32 slot = 2;
+   */
+  slot: number;
+
+  /**
+   * @generated from field: uint32 shard = 3;
+   */
+  shard: number;
+
+  /**
+   * Estimated from a sample of the announces.
+   *
+   * @generated from field: double requests_per_second = 4;
+   */
+  requestsPerSecond: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.HotTorrent.
+ * Use `create(HotTorrentSchema)` to create a new message.
+ */
+export declare const HotTorrentSchema: GenMessage<HotTorrent>;
+
+/**
+ * @generated from message skep.cluster.v1.ListShardsRequest
+ */
+export declare type ListShardsRequest = Message<"skep.cluster.v1.ListShardsRequest"> & {
+};
+
+/**
+ * Describes the message skep.cluster.v1.ListShardsRequest.
+ * Use `create(ListShardsRequestSchema)` to create a new message.
+ */
+export declare const ListShardsRequestSchema: GenMessage<ListShardsRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.ListShardsResponse
+ */
+export declare type ListShardsResponse = Message<"skep.cluster.v1.ListShardsResponse"> & {
+  /**
+   * @generated from field: repeated skep.cluster.v1.Shard shards = 1;
+   */
+  shards: Shard[];
+
+  /**
+   * The shard that owns each of the 1,024 slots, in the order of the ring.
+   *
+   * @generated from field: repeated uint32 slot_owners = 2;
+   */
+  slotOwners: number[];
+
+  /**
+   * The announces per second for each slot.
+   *
+   * @generated from field: repeated float slot_requests_per_second = 3;
+   */
+  slotRequestsPerSecond: number[];
+
+  /**
+   * The planned moves that are not done yet.
+   *
+   * @generated from field: repeated skep.cluster.v1.SlotMove pending_moves = 4;
+   */
+  pendingMoves: SlotMove[];
+
+  /**
+   * The number of slots in pending_moves.
+   *
+   * @generated from field: uint32 pending_slots = 5;
+   */
+  pendingSlots: number;
+
+  /**
+   * The slots that are being copied at this moment.
+   *
+   * @generated from field: repeated skep.cluster.v1.SlotMove migrations = 6;
+   */
+  migrations: SlotMove[];
+
+  /**
+   * Why automatic rebalancing is paused, for example after CancelMigrations. Empty if it is not.
+   *
+   * @generated from field: string pause_reason = 7;
+   */
+  pauseReason: string;
+
+  /**
+   * The busiest torrents, busiest first. Empty for the reader role.
+   *
+   * @generated from field: repeated skep.cluster.v1.HotTorrent top_torrents = 8;
+   */
+  topTorrents: HotTorrent[];
+
+  /**
+   * The shard of the replica that responded.
+   *
+   * @generated from field: uint32 local_shard = 9;
+   */
+  localShard: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ListShardsResponse.
+ * Use `create(ListShardsResponseSchema)` to create a new message.
+ */
+export declare const ListShardsResponseSchema: GenMessage<ListShardsResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.AddShardsRequest
+ */
+export declare type AddShardsRequest = Message<"skep.cluster.v1.AddShardsRequest"> & {
+  /**
+   * @generated from field: repeated uint32 shards = 1;
+   */
+  shards: number[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.AddShardsRequest.
+ * Use `create(AddShardsRequestSchema)` to create a new message.
+ */
+export declare const AddShardsRequestSchema: GenMessage<AddShardsRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.AddShardsResponse
+ */
+export declare type AddShardsResponse = Message<"skep.cluster.v1.AddShardsResponse"> & {
+  /**
+   * @generated from field: repeated skep.cluster.v1.SlotMove moves = 1;
+   */
+  moves: SlotMove[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.AddShardsResponse.
+ * Use `create(AddShardsResponseSchema)` to create a new message.
+ */
+export declare const AddShardsResponseSchema: GenMessage<AddShardsResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.RemoveShardsRequest
+ */
+export declare type RemoveShardsRequest = Message<"skep.cluster.v1.RemoveShardsRequest"> & {
+  /**
+   * @generated from field: repeated uint32 shards = 1;
+   */
+  shards: number[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.RemoveShardsRequest.
+ * Use `create(RemoveShardsRequestSchema)` to create a new message.
+ */
+export declare const RemoveShardsRequestSchema: GenMessage<RemoveShardsRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.RemoveShardsResponse
+ */
+export declare type RemoveShardsResponse = Message<"skep.cluster.v1.RemoveShardsResponse"> & {
+  /**
+   * @generated from field: repeated skep.cluster.v1.SlotMove moves = 1;
+   */
+  moves: SlotMove[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.RemoveShardsResponse.
+ * Use `create(RemoveShardsResponseSchema)` to create a new message.
+ */
+export declare const RemoveShardsResponseSchema: GenMessage<RemoveShardsResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.RebalanceShardsRequest
+ */
+export declare type RebalanceShardsRequest = Message<"skep.cluster.v1.RebalanceShardsRequest"> & {
+  /**
+   * Returns the moves without starting them.
+   *
+   * @generated from field: bool dry_run = 1;
+   */
+  dryRun: boolean;
+};
+
+/**
+ * Describes the message skep.cluster.v1.RebalanceShardsRequest.
+ * Use `create(RebalanceShardsRequestSchema)` to create a new message.
+ */
+export declare const RebalanceShardsRequestSchema: GenMessage<RebalanceShardsRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.RebalanceShardsResponse
+ */
+export declare type RebalanceShardsResponse = Message<"skep.cluster.v1.RebalanceShardsResponse"> & {
+  /**
+   * @generated from field: repeated skep.cluster.v1.SlotMove moves = 1;
+   */
+  moves: SlotMove[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.RebalanceShardsResponse.
+ * Use `create(RebalanceShardsResponseSchema)` to create a new message.
+ */
+export declare const RebalanceShardsResponseSchema: GenMessage<RebalanceShardsResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.CancelMigrationsRequest
+ */
+export declare type CancelMigrationsRequest = Message<"skep.cluster.v1.CancelMigrationsRequest"> & {
+};
+
+/**
+ * Describes the message skep.cluster.v1.CancelMigrationsRequest.
+ * Use `create(CancelMigrationsRequestSchema)` to create a new message.
+ */
+export declare const CancelMigrationsRequestSchema: GenMessage<CancelMigrationsRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.CancelMigrationsResponse
+ */
+export declare type CancelMigrationsResponse = Message<"skep.cluster.v1.CancelMigrationsResponse"> & {
+  /**
+   * The moves that were dropped.
+   *
+   * @generated from field: repeated skep.cluster.v1.SlotMove moves = 1;
+   */
+  moves: SlotMove[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.CancelMigrationsResponse.
+ * Use `create(CancelMigrationsResponseSchema)` to create a new message.
+ */
+export declare const CancelMigrationsResponseSchema: GenMessage<CancelMigrationsResponse>;
+
+/**
+ * @generated from message skep.cluster.v1.LocateTorrentRequest
+ */
+export declare type LocateTorrentRequest = Message<"skep.cluster.v1.LocateTorrentRequest"> & {
+  /**
+   * 20 bytes.
+   *
+   * @generated from field: bytes info_hash = 1;
+   */
+  infoHash: Uint8Array;
+};
+
+/**
+ * Describes the message skep.cluster.v1.LocateTorrentRequest.
+ * Use `create(LocateTorrentRequestSchema)` to create a new message.
+ */
+export declare const LocateTorrentRequestSchema: GenMessage<LocateTorrentRequest>;
+
+/**
+ * @generated from message skep.cluster.v1.LocateTorrentResponse
+ */
+export declare type LocateTorrentResponse = Message<"skep.cluster.v1.LocateTorrentResponse"> & {
+  /**
+   * Absent in a cluster that no other shard has joined, because it has no ring yet.
+   *
+   * @generated from field: optional uint32 slot = 1;
+   */
+  slot?: number | undefined;
+
+  /**
+   * @generated from field: uint32 shard = 2;
+   */
+  shard: number;
+
+  /**
+   * The shard to which the slot is planned to move, if any.
+   *
+   * @generated from field: optional uint32 moving_to = 3;
+   */
+  movingTo?: number | undefined;
+
+  /**
+   * The replica addresses of the shard.
+   *
+   * @generated from field: repeated string addresses = 4;
+   */
+  addresses: string[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.LocateTorrentResponse.
+ * Use `create(LocateTorrentResponseSchema)` to create a new message.
+ */
+export declare const LocateTorrentResponseSchema: GenMessage<LocateTorrentResponse>;
+
+/**
  * @generated from enum skep.cluster.v1.Role
  */
 export enum Role {
@@ -3077,6 +3565,54 @@ export enum TokenRole {
 export declare const TokenRoleSchema: GenEnum<TokenRole>;
 
 /**
+ * @generated from enum skep.cluster.v1.ShardPhase
+ */
+export enum ShardPhase {
+  /**
+   * @generated from enum value: SHARD_PHASE_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * The shard has registered, but gets no slots until AddShards.
+   *
+   * @generated from enum value: SHARD_PHASE_STANDBY = 1;
+   */
+  STANDBY = 1,
+
+  /**
+   * @generated from enum value: SHARD_PHASE_ACTIVE = 2;
+   */
+  ACTIVE = 2,
+
+  /**
+   * The shard's slots are moving to other shards.
+   *
+   * @generated from enum value: SHARD_PHASE_DRAINING = 3;
+   */
+  DRAINING = 3,
+
+  /**
+   * The shard owns no slots and hands its passkey totals and transfer feed over to shard 0.
+   *
+   * @generated from enum value: SHARD_PHASE_RETIRING = 4;
+   */
+  RETIRING = 4,
+
+  /**
+   * The shard's replicas can be deleted. A new cluster may then register with the same number.
+   *
+   * @generated from enum value: SHARD_PHASE_REMOVED = 5;
+   */
+  REMOVED = 5,
+}
+
+/**
+ * Describes the enum skep.cluster.v1.ShardPhase.
+ */
+export declare const ShardPhaseSchema: GenEnum<ShardPhase>;
+
+/**
  * @generated from service skep.cluster.v1.Cluster
  */
 export declare const Cluster: GenService<{
@@ -3449,6 +3985,72 @@ export declare const Cluster: GenService<{
     methodKind: "unary";
     input: typeof RevokeTokenRequestSchema;
     output: typeof RevokeTokenResponseSchema;
+  },
+  /**
+   * Returns the shards with their slots, size and load, and the migrations in progress. A cluster that no
+   * other shard has joined is reported as shard 0 with all slots. Any replica serves the calls about shards.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.ListShards
+   */
+  listShards: {
+    methodKind: "unary";
+    input: typeof ListShardsRequestSchema;
+    output: typeof ListShardsResponseSchema;
+  },
+  /**
+   * Gives running shards their share of the slots. Responds once the plan is committed; ListShards shows the
+   * progress. The call is idempotent. Fails with FAILED_PRECONDITION if a shard has not registered yet, and
+   * with RESOURCE_EXHAUSTED if its slots do not fit.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.AddShards
+   */
+  addShards: {
+    methodKind: "unary";
+    input: typeof AddShardsRequestSchema;
+    output: typeof AddShardsResponseSchema;
+  },
+  /**
+   * Moves all slots of shards to the others. Their replicas may be deleted once their phase is REMOVED. The
+   * call is idempotent. Fails with INVALID_ARGUMENT for shard 0, and with RESOURCE_EXHAUSTED if the slots do
+   * not fit.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.RemoveShards
+   */
+  removeShards: {
+    methodKind: "unary";
+    input: typeof RemoveShardsRequestSchema;
+    output: typeof RemoveShardsResponseSchema;
+  },
+  /**
+   * Evens out the request load, or the slot counts if there is little load, and resumes automatic rebalancing.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.RebalanceShards
+   */
+  rebalanceShards: {
+    methodKind: "unary";
+    input: typeof RebalanceShardsRequestSchema;
+    output: typeof RebalanceShardsResponseSchema;
+  },
+  /**
+   * Drops the plan and pauses automatic rebalancing. Slots stay where they are, and draining shards become
+   * active again.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.CancelMigrations
+   */
+  cancelMigrations: {
+    methodKind: "unary";
+    input: typeof CancelMigrationsRequestSchema;
+    output: typeof CancelMigrationsResponseSchema;
+  },
+  /**
+   * Returns the slot and the shard of a torrent.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.LocateTorrent
+   */
+  locateTorrent: {
+    methodKind: "unary";
+    input: typeof LocateTorrentRequestSchema;
+    output: typeof LocateTorrentResponseSchema;
   },
 }>;
 

@@ -1,0 +1,164 @@
+// One thread's view of the routing table, which is part of the swarm table's control block. Only the state
+// machine writes it (tracker/shard/state/applier.ts).
+//
+// Each slot has one word: owner | FROZEN_FLAG | epoch << EPOCH_SHIFT. Only the log of a slot's owner can
+// start the next epoch, and a shard keeps the highest epoch that it has seen. Two shards therefore never
+// serve the same slot, however stale their tables are.
+
+import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
+import { Hashing, KEYED_HASH_MIN_VERSION } from '../../swarm/table/hashing.ts'
+import * as layout from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { ALL_SLOTS, SLOT_COUNT, slotAtPosition } from './ring.ts'
+import { INITIAL_SHARD_STATE, type ShardInfo, type ShardState, type Topology } from './topology.ts'
+
+const { CTRL_IS_SHARDED_OFFSET, CTRL_LOCAL_SHARD_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET, CTRL_SLOTS_OFFSET } =
+  layout
+const { CTRL_SHARD_STATE_OFFSET, REQUEST_SAMPLES } = layout
+
+export const OWNER_MASK = 0xff
+/** Flag in a slot's word: this shard owns the slot but is copying it to another. It is never sent. */
+export const FROZEN_FLAG = 0x100
+export const EPOCH_SHIFT = 9
+/** One request in this many is sampled. It is prime, so that periodic load does not skew the sample. */
+const SAMPLE_PERIOD = 13
+/** Word offsets in `slotRequests`, after the counter of each slot. */
+const SAMPLE_COUNT_OFFSET = SLOT_COUNT
+const SAMPLES_OFFSET = SLOT_COUNT + 1
+
+export class ShardRoutes {
+  private readonly controlWords: Int32Array
+  private readonly hybridPairs: HybridPairs
+  private readonly slotRequests: Int32Array
+  private ringHashing: Hashing | null = null
+  private requestsUntilSample = SAMPLE_PERIOD
+  private cachedState = INITIAL_SHARD_STATE
+  private cachedVersion = 0
+
+  constructor(store: Store) {
+    this.controlWords = store.controlWords
+    this.hybridPairs = new HybridPairs(store)
+    this.slotRequests = new Int32Array(store.buffers.slotRequests)
+  }
+
+  /** False in a cluster that no other shard has joined. It serves every slot, so callers can skip routing. */
+  get isSharded(): boolean {
+    return this.controlWords[CTRL_IS_SHARDED_OFFSET] !== 0
+  }
+
+  get localShard(): number {
+    return this.controlWords[CTRL_LOCAL_SHARD_OFFSET]!
+  }
+
+  /** A local counter that changes whenever the owners, the served slots or the topology change. */
+  get version(): number {
+    return Atomics.load(this.controlWords, CTRL_SHARD_SEQLOCK_OFFSET)
+  }
+
+  /**
+   * Returns the slot of the info_hash at words[at]. A registered hybrid torrent has the slot of its v1
+   * info_hash. Returns 0 while there is no topology.
+   */
+  slotOf(words: Int32Array, at: number): number {
+    const hashing = this.ringHashing ?? this.loadRingKey()
+    if (hashing === null) return 0
+    const v1Hash = this.hybridPairs.v1HashOf(words, at)
+    return slotAtPosition(v1Hash === null ? hashing.hashInfoHash(words, at) : hashing.hashInfoHash(v1Hash, 0))
+  }
+
+  /** Returns the slot's owner as far as this shard knows. It is this shard while the slot is frozen. */
+  ownerOf(slot: number): number {
+    return this.controlWords[CTRL_SLOTS_OFFSET + slot]! & OWNER_MASK
+  }
+
+  /** True if this shard's log says that it owns the slot and has not frozen it. */
+  serves(slot: number): boolean {
+    const word = Atomics.load(this.controlWords, CTRL_SLOTS_OFFSET + slot)
+    return (word & (OWNER_MASK | FROZEN_FLAG)) === this.controlWords[CTRL_LOCAL_SHARD_OFFSET]
+  }
+
+  /** True if this shard serves the info_hash at words[at]. */
+  servesInfoHash(words: Int32Array, at: number): boolean {
+    return !this.isSharded || this.serves(this.slotOf(words, at))
+  }
+
+  owners(): number[] {
+    return ALL_SLOTS.map((slot) => this.ownerOf(slot))
+  }
+
+  /** Returns the owner and epoch of each slot, in the form in which shards exchange them. */
+  slotWords(): number[] {
+    return ALL_SLOTS.map((slot) => this.controlWords[CTRL_SLOTS_OFFSET + slot]! & ~FROZEN_FLAG)
+  }
+
+  /** Returns the shard's replicated state. The object is shared until the state changes. */
+  state(): ShardState {
+    const c = this.controlWords
+    for (let version = this.version; version !== this.cachedVersion; version = this.version) {
+      if ((version & 1) === 1) continue
+      const json = new Uint8Array(
+        c.buffer,
+        (CTRL_SHARD_STATE_OFFSET + 1) * 4,
+        c[CTRL_SHARD_STATE_OFFSET],
+      ).slice()
+      if (this.version !== version) continue
+      this.cachedState =
+        json.length === 0 ? INITIAL_SHARD_STATE : JSON.parse(Buffer.from(json.buffer).toString())
+      this.cachedVersion = version
+    }
+    return this.cachedState
+  }
+
+  /** Returns null if the cluster is not sharded, or is a new shard that has not reached shard 0 yet. */
+  topology(): Topology | null {
+    return this.state().topology
+  }
+
+  /** Returns the shards that are not removed, in ascending order. */
+  shards(): readonly ShardInfo[] {
+    return this.topology()?.shards.filter(({ phase }) => phase !== 'removed') ?? []
+  }
+
+  get deploymentId(): string {
+    return this.topology()?.deploymentId ?? ''
+  }
+
+  /**
+   * Counts a request for the info_hash at words[at], which is in `slot`. The counters are not atomic, because
+   * an occasional lost increment does not matter.
+   */
+  countRequest(slot: number, words: Int32Array, at: number): void {
+    const { slotRequests } = this
+    slotRequests[slot]!++
+    if (--this.requestsUntilSample > 0) return
+    this.requestsUntilSample = SAMPLE_PERIOD
+    const sample = SAMPLES_OFFSET + (slotRequests[SAMPLE_COUNT_OFFSET]!++ & (REQUEST_SAMPLES - 1)) * 5
+    for (let i = 0; i < 5; i++) slotRequests[sample + i] = words[at + i]!
+  }
+
+  /** Returns the number of requests that this replica has counted for each slot, modulo 2^32. */
+  requestCounts(): Int32Array {
+    return this.slotRequests.slice(0, SLOT_COUNT)
+  }
+
+  /** Returns the info_hashes (hex) of the sampled requests among the last `requests` ones. */
+  recentSamples(requests: number): string[] {
+    const { slotRequests } = this
+    const count = Math.min(REQUEST_SAMPLES, Math.floor(requests / SAMPLE_PERIOD))
+    return Array.from({ length: count }, (_, age) => {
+      const sample = (slotRequests[SAMPLE_COUNT_OFFSET]! - 1 - age) & (REQUEST_SAMPLES - 1)
+      return Buffer.from(slotRequests.buffer, (SAMPLES_OFFSET + sample * 5) * 4, 20).toString('hex')
+    })
+  }
+
+  /** Creates the ring's hash function. `Hashing` reads its key from a control block, so it gets its own. */
+  private loadRingKey(): Hashing | null {
+    const ringKey = this.topology()?.ringKey
+    if (ringKey === undefined) return null
+    const words = new Int32Array(layout.CONTROL_BLOCK_WORDS)
+    words[layout.CTRL_CLUSTER_VERSION_OFFSET] = KEYED_HASH_MIN_VERSION
+    words.set(ringKey, layout.CTRL_HASH_KEY_OFFSET)
+    this.ringHashing = new Hashing(words)
+    return this.ringHashing
+  }
+}

@@ -1,0 +1,84 @@
+// The types of a sharded deployment's replicated state. They are stored as JSON in each shard's table, so
+// their field names are part of the stored format.
+
+/**
+ * - `standby`: the shard has registered and follows the configuration, but gets no slots.
+ * - `active`: it gets its share of the slots.
+ * - `draining`: its slots are moving to other shards.
+ * - `retiring`: it owns no slots and hands its accounting over to shard 0.
+ * - `removed`: its replicas can be deleted. A new cluster may then register with the same number.
+ */
+export type ShardPhase = 'standby' | 'active' | 'draining' | 'retiring' | 'removed'
+
+export type ShardInfo = {
+  readonly id: number
+  /** The ID of the shard's Raft group. */
+  readonly clusterId: string
+  /** The topology version at which the shard registered. It tells apart shards that had the same number. */
+  readonly serial: number
+  readonly phase: ShardPhase
+  /** The replica addresses (`host:port`) of its members, including learners. */
+  readonly addresses: readonly string[]
+  /** Number of learners that the coordinator requests for the shard because it has a hot torrent. */
+  readonly readReplicas: number
+  /** Number of hybrid torrents that the shard's table can hold. */
+  readonly hybridCapacity: number
+}
+
+/** Slots that are to move to the shard `to`. A slot that this shard already owns is done. */
+export type PlannedMove = { readonly to: number; readonly slots: readonly number[] }
+
+/** The shards and the plan. Only shard 0 changes it, and the other shards keep the highest version. */
+export type Topology = {
+  /** The cluster ID of shard 0. */
+  readonly deploymentId: string
+  readonly version: number
+  /** The secret key of the hash that maps an info_hash to a position on the circle: four words. */
+  readonly ringKey: readonly number[]
+  readonly shards: readonly ShardInfo[]
+  readonly plan: readonly PlannedMove[]
+  /** Why automatic rebalancing is paused, or '' if it is not. */
+  readonly pauseReason: string
+}
+
+/** One attempt to move slots. The source numbers its attempts in ascending order. */
+export type Migration = {
+  readonly from: number
+  readonly to: number
+  readonly attempt: number
+  readonly slots: readonly number[]
+}
+
+/** What a shard stores besides the owner of each slot. */
+export type ShardState = {
+  /** Null until a new shard has reached shard 0. */
+  readonly topology: Topology | null
+  /** The migration whose slots this shard has frozen. */
+  readonly outgoing: Migration | null
+  /** The number of this shard's latest outgoing attempt. */
+  readonly lastAttempt: number
+  /** The migration whose slots this shard is importing, and the number of chunks that it has stored. */
+  readonly incoming: (Migration & { readonly chunks: number; readonly isOverCapacity: boolean }) | null
+  /** The record number at which the deletion of other shards' data continues, or null if there is none. */
+  readonly purgeCursor: number | null
+  /** On shard 0: the number of hand-over chunks stored for each retiring shard, by its serial. */
+  readonly handOvers: Readonly<Record<number, number>>
+}
+
+export const INITIAL_SHARD_STATE: ShardState = {
+  topology: null,
+  outgoing: null,
+  lastAttempt: 0,
+  incoming: null,
+  purgeCursor: null,
+  handOvers: {},
+}
+
+export const findShard = (topology: Topology | null, id: number): ShardInfo | undefined =>
+  topology?.shards.find((shard) => shard.id === id)
+
+/** Returns the part of the plan that is not done yet, given the owner of each slot. */
+export const pendingMoves = (plan: readonly PlannedMove[], owners: readonly number[]): PlannedMove[] =>
+  plan
+    .map(({ to, slots }) => ({ to, slots: slots.filter((slot) => owners[slot] !== to) }))
+    .filter(({ slots }) => slots.length > 0)
