@@ -12,6 +12,8 @@ import { createEventFd, hasNativeUdp, type UdpWorkers } from '../frontend/udp/st
 import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
 import type { CertificatePems } from '../replica/transport/auth/certificates.ts'
+import { allocateForwardQueues } from '../shard/forward/queue.ts'
+import { ShardChannels } from '../shard/transport/channels.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../swarm/credentials/connection-id.ts'
 import type { Settings } from '../swarm/table/settings.ts'
 import type { Store } from '../swarm/table/store.ts'
@@ -43,7 +45,7 @@ const MAX_QUEUED_WS_PEER_REFRESHES = 16_384
 
 /**
  * Allocates what the threads share: a buffer with the replica's serving state, three ring buffers per front
- * end, and a message channel for WebRTC signaling.
+ * end, a message channel for WebRTC signaling, and the queues and channels to other shards.
  */
 export async function allocateSharedMemory(config: TrackerConfig) {
   if (config.udpEngine === 'mmsg' && !(await hasNativeUdp()))
@@ -69,6 +71,8 @@ export async function allocateSharedMemory(config: TrackerConfig) {
   const changeRingBuffers = allocateFrontEndRings(MAX_UNCOMMITTED_PEER_CHANGES, MAX_QUEUED_PEER_REFRESHES)
   const web = allocateFrontEndRings(MAX_UNCOMMITTED_WS_PEER_CHANGES, MAX_QUEUED_WS_PEER_REFRESHES)
   const { port1, port2 } = new MessageChannel()
+  const channelPorts = new MessageChannel()
+  const { floodThreshold } = config
   const close = (): void => {
     for (const { wakeupEventFd } of workers) if (wakeupEventFd >= 0) closeSync(wakeupEventFd)
   }
@@ -78,6 +82,12 @@ export async function allocateSharedMemory(config: TrackerConfig) {
     workers,
     main: { changeRingBuffers, webSocketRingBuffers: web, replicaRelayPort: port1 },
     relays: port2,
+    shardFrontEnds: {
+      queues: allocateForwardQueues(workers),
+      channelPort: channelPorts.port2,
+      floodThreshold,
+    },
+    shardChannels: ShardChannels.overPort(channelPorts.port1),
     useDgram,
     close,
   }

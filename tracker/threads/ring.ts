@@ -61,6 +61,13 @@ export class WordRing {
     this.tail = (this.tail + 1) | 0
   }
 
+  /** Producer: appends source[at..at + count) without publishing it. Check `freeWordCount` first. */
+  pushAll(source: Int32Array, at: number, count: number): void {
+    const { words, indexMask, tail } = this
+    for (let i = 0; i < count; i++) words[(tail + i) & indexMask] = source[at + i]!
+    this.tail = (tail + count) | 0
+  }
+
   /** Producer: makes all pushed words visible to the consumer. */
   publishToConsumer(): void {
     Atomics.store(this.controlWords, TAIL_WORD_INDEX, this.tail)
@@ -79,9 +86,14 @@ export class WordRing {
     const first = Math.min(n, this.words.length - from)
     target.set(this.words.subarray(from, from + first), at)
     if (n > first) target.set(this.words.subarray(0, n - first), at + first)
+    this.markWordsRead(n)
+    return n
+  }
+
+  /** Consumer: frees `n` words that were read in place. */
+  markWordsRead(n: number): void {
     this.head = (this.head + n) | 0
     Atomics.store(this.controlWords, HEAD_WORD_INDEX, this.head)
-    return n
   }
 
   /** Consumer: sets or clears the sleep flag. After setting it, check `readableCount` again. */

@@ -9,6 +9,7 @@ import {
   CredentialLookup,
   committedImportCount,
   KIND_PASSKEY as PASSKEY_RECORD,
+  PASSKEYS_OFF,
   PASSKEYS_REQUIRED,
   passkeyMode,
   readSigningKeys,
@@ -184,6 +185,21 @@ export class Authenticator {
     }
     expectedPasskeyMacCache[k] = generation
     expectedPasskeyMacCache[k + 1] = passkeyNumber
+  }
+
+  /**
+   * Checks the change record at words[at..], which another replica has authenticated, against this replica's
+   * state. Returns a rejection code if its credential was revoked or one is now required.
+   */
+  reauthenticateChange(words: Int32Array, at: number): number {
+    const word0 = words[at]!
+    if (this.passkeyMode === PASSKEYS_OFF || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER)
+      return AUTH_ACCEPTED
+    if ((word0 & HAS_PASSKEY_FLAG) === 0)
+      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
+    return this.credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)
+      ? AUTH_ACCEPTED
+      : INVALID_CREDENTIAL
   }
 
   /**

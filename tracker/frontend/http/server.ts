@@ -4,6 +4,7 @@
 import type { Socket } from 'node:net'
 import type { Certificate } from '@skep/cli/tls/certificates.ts'
 import { TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
+import type { ShardClient } from '../../shard/forward/client.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -99,6 +100,8 @@ export type HttpOptions = PageDataSources & {
   readonly onError?: (error: unknown) => void
   /** If absent, WebSockets are not supported. */
   readonly webSockets?: WebSocketHandler
+  /** Access to the other shards. If absent, this shard must own every torrent. */
+  readonly shards?: ShardClient
   /** If absent or null, TLS is disabled. */
   readonly tls?: TlsOptions | null
 }
@@ -561,7 +564,10 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.announcesAwaitingCommit.publishToReplicaThread(this.replicaStatus)
     const deadline = monotonicMs() + this.options.requestTimeoutMs + 4 * TIMEOUT_CHECK_INTERVAL_MS
     while (
-      (this.tracker.announcesAwaitingCommit.usedSlotCount > 0 || this.rpc.callsInFlight > 0) &&
+      this.tracker.announcesAwaitingCommit.usedSlotCount +
+        this.tracker.forwardedCount +
+        this.rpc.callsInFlight >
+        0 &&
       monotonicMs() < deadline
     )
       await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))

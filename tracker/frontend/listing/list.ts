@@ -12,6 +12,7 @@ import type { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { decodePublication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { torrentMetadataToProto } from '../rpc/message-codec.ts'
+import type { ListQuery } from './order.ts'
 import { InvalidPageTokenError, type Paginator } from './pages.ts'
 
 const SORT_ORDER_BY_PROTO_ENUM = {
@@ -22,31 +23,37 @@ const SORT_ORDER_BY_PROTO_ENUM = {
   [ListOrder.ORDER_AGE]: 'age',
 } as const
 /** Number of swarms per page if the request does not set a page size. */
-const DEFAULT_PAGE_SIZE = 100
+export const DEFAULT_PAGE_SIZE = 100
+
+export const listQueryOf = ({ filter, order, reverse }: ListSwarmsRequest): ListQuery => ({
+  order: SORT_ORDER_BY_PROTO_ENUM[order as keyof typeof SORT_ORDER_BY_PROTO_ENUM],
+  reverse,
+  filter,
+})
+
+export const invalidPageTokenError = (): ConnectError =>
+  new ConnectError(
+    'page_token does not match this filter and order; start again with an empty page_token',
+    Code.InvalidArgument,
+  )
 
 /** Returns the requested page. Throws `ConnectError` for an invalid page token. */
 export function listSwarms(
   store: Store,
   pages: Paginator,
-  { pageSize, pageToken, filter, order, reverse }: ListSwarmsRequest,
+  request: ListSwarmsRequest,
 ): MessageInitShape<typeof ListSwarmsResponseSchema> {
-  const query = {
-    order: SORT_ORDER_BY_PROTO_ENUM[order as keyof typeof SORT_ORDER_BY_PROTO_ENUM],
-    reverse,
-    filter,
-  }
+  const { pageSize, pageToken } = request
   try {
     const { rows, nextPageToken, totalRows } = pages.readPage(
-      query,
+      listQueryOf(request),
       pageSize || DEFAULT_PAGE_SIZE,
       pageToken,
       (row) => listedSwarmOf(row, store.timeMs),
     )
     return { swarms: [...rows], nextPageToken, totalCount: totalRows }
   } catch (error) {
-    if (!(error instanceof InvalidPageTokenError)) throw error
-    const message = 'page_token does not match this filter and order; start again with an empty page_token'
-    throw new ConnectError(message, Code.InvalidArgument)
+    throw error instanceof InvalidPageTokenError ? invalidPageTokenError() : error
   }
 }
 

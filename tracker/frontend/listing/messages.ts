@@ -1,11 +1,20 @@
 // Messages between the main thread and the listing thread.
 
+import type { MessagePort } from 'node:worker_threads'
 import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 
 type HeaderFields = readonly (readonly [string, string])[]
 
-export type ListingWorkerData = { readonly store: StoreBuffers }
+/** The services through which a listing thread reads the swarms of other shards. */
+export const LIST_SERVICE = 'list-swarms'
+export const WATCH_SERVICE = 'watch-swarms'
+
+export type ListingWorkerData = {
+  readonly store: StoreBuffers
+  /** Carries the thread's channels to and from other shards. */
+  readonly channelPort: MessagePort
+}
 
 /** A command from the main thread. `callId` identifies a call and is assigned by the main thread. */
 export type ListingCommand =

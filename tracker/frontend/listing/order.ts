@@ -51,13 +51,12 @@ export function sortSwarms(
 }
 
 /** Calls `visit` for each torrent that matches the filter. `row` is reused between calls. */
-function forEachTorrentMatchingFilter(
+export function forEachTorrentMatchingFilter(
   store: Store,
-  { filter }: ListQuery,
+  matcher: SwarmFilter,
   visit: (row: SwarmRowReader, torrentSlot: number) => void,
 ): void {
   const row = new SwarmRowReader(store)
-  const matcher = new SwarmFilter(filter)
   const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
   for (let torrentSlot = 0; torrentSlot < top; torrentSlot++)
     if (row.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS) && matcher.matches(row))
@@ -68,7 +67,7 @@ function forEachTorrentMatchingFilter(
 function sortByNumericKey(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
   let words = new Uint32Array(2 * 1024)
   let count = 0
-  forEachTorrentMatchingFilter(store, query, (row, torrentSlot) => {
+  forEachTorrentMatchingFilter(store, new SwarmFilter(query.filter), (row, torrentSlot) => {
     if (2 * count === words.length) {
       const more = new Uint32Array(4 * count)
       more.set(words)
@@ -90,7 +89,7 @@ function sortByNumericKey(store: Store, query: ListQuery, wasShown: WasOnEarlier
 
 function sortByName(store: Store, query: ListQuery, wasShown: WasOnEarlierPage): SortedSwarms {
   const all: { readonly name: string; readonly torrentSlot: number }[] = []
-  forEachTorrentMatchingFilter(store, query, (row, torrentSlot) =>
+  forEachTorrentMatchingFilter(store, new SwarmFilter(query.filter), (row, torrentSlot) =>
     all.push({ name: sortKeyOf(row, 'name') as string, torrentSlot }),
   )
   all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.torrentSlot - b.torrentSlot))

@@ -147,7 +147,7 @@ function isOnEarlierPage(
   return (key === last && number === cursor.lastTorrentSlot) || before !== reverse
 }
 
-function truncateSortKey(key: string): {
+export function truncateSortKey(key: string): {
   readonly lastSortKey: string
   readonly isSortKeyTruncated: boolean
 } {
@@ -158,7 +158,7 @@ function truncateSortKey(key: string): {
   }
 }
 
-const queryHashOf = ({ order, reverse, filter }: ListQuery): string =>
+export const queryHashOf = ({ order, reverse, filter }: ListQuery): string =>
   createHash('sha256')
     .update(JSON.stringify([order, reverse, filter]))
     .digest('base64url')

@@ -5,10 +5,17 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { FairSlots, type SlotOwner } from '@skep/cli/limits/fair-slots.ts'
+import { Multiplexer, ShardChannels } from '../../shard/transport/channels.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { type CallResponse, connectErrorResponse, type RpcRequest } from '../http/common/messages.ts'
-import type { ListingCommand, ListingEvent, ListingWorkerData } from './messages.ts'
+import {
+  LIST_SERVICE,
+  type ListingCommand,
+  type ListingEvent,
+  type ListingWorkerData,
+  WATCH_SERVICE,
+} from './messages.ts'
 
 /** Maximum number of concurrent calls, including streams. A call over its client's share gets Unavailable. */
 const MAX_CONCURRENT_CALLS = 128
@@ -27,18 +34,27 @@ export type ListingThreadHandle = {
 
 /**
  * Creates the handle to the listing thread, which starts on first use. `onEnd` is called with the error if
- * the thread crashes.
+ * the thread crashes. `channels` leads to the other shards.
  */
-export function startListing(store: StoreBuffers, onEnd: (error: unknown) => void): ListingThreadHandle {
-  return new ListingThread(store, onEnd)
+export function startListing(
+  store: StoreBuffers,
+  onEnd: (error: unknown) => void,
+  channels = new ShardChannels((_, channel) => channel.close()),
+): ListingThreadHandle {
+  return new ListingThread(store, onEnd, channels)
 }
 
-type RunningWorker = { readonly worker: Worker; readonly exited: Promise<void> }
+type RunningWorker = {
+  readonly worker: Worker
+  readonly exited: Promise<void>
+  readonly multiplexer: Multiplexer
+}
 type EventCallback = (event: ListingEvent | null) => void
 type ChunkEvent = Extract<ListingEvent, { kind: 'chunk' }>
 
 class ListingThread implements ListingThreadHandle {
   private readonly store: StoreBuffers
+  private readonly channels: ShardChannels
   private readonly onThreadError: (error: unknown) => void
   /**
    * Callbacks that wait for the thread's next event, by call ID. They get null if the thread exits or the
@@ -51,9 +67,16 @@ class ListingThread implements ListingThreadHandle {
   private isStopping = false
   private lastCallId = 0
 
-  constructor(store: StoreBuffers, onEnd: (error: unknown) => void) {
+  constructor(store: StoreBuffers, onEnd: (error: unknown) => void, channels: ShardChannels) {
     this.store = store
     this.onThreadError = onEnd
+    this.channels = channels
+    for (const service of [LIST_SERVICE, WATCH_SERVICE])
+      channels.listen(service, (channel, address) => {
+        if (this.isStopping) return channel.close('its replica is stopping')
+        this.runningWorker ??= this.spawn()
+        this.runningWorker.multiplexer.route(address, channel)
+      })
   }
 
   async call({ signal, client: _, ...request }: RpcRequest, owner: SlotOwner): Promise<CallResponse> {
@@ -118,8 +141,14 @@ class ListingThread implements ListingThreadHandle {
   }
 
   private spawn(): RunningWorker {
-    const workerData: ListingWorkerData = { store: this.store }
-    const options = { workerData, name: 'listing', resourceLimits: WORKER_HEAP_LIMITS }
+    const { port1, port2: channelPort } = new MessageChannel()
+    const workerData: ListingWorkerData = { store: this.store, channelPort }
+    const options = {
+      workerData,
+      transferList: [channelPort],
+      name: 'listing',
+      resourceLimits: WORKER_HEAP_LIMITS,
+    }
     const worker = new Worker(new URL('./thread.ts', import.meta.url), options)
     worker.on('message', (event: ListingEvent) => this.eventCallbacksByCallId.get(event.callId)?.(event))
     const exited = new Promise<void>((resolve) => {
@@ -130,7 +159,7 @@ class ListingThread implements ListingThreadHandle {
         resolve()
       })
     })
-    return { worker, exited }
+    return { worker, exited, multiplexer: Multiplexer.overPort(port1, this.channels.route) }
   }
 
   async endWatchStreams(): Promise<void> {

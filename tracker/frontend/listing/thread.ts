@@ -7,11 +7,15 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { createContextKey, createContextValues } from '@connectrpc/connect'
 import type { SlotOwner } from '@skep/cli/limits/fair-slots.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
+import { ShardChannels } from '../../shard/transport/channels.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { RpcDispatcher } from '../rpc/service.ts'
 import { listSwarms } from './list.ts'
 import type { ListingCommand, ListingEvent, ListingWorkerData } from './messages.ts'
 import { Paginator } from './pages.ts'
+import { ShardedList } from './sharded-list.ts'
+import { ShardedWatch } from './sharded-watch.ts'
 import { SwarmWatchStreams } from './watchers.ts'
 
 type ResponseChunkStream = AsyncIterator<Uint8Array<ArrayBuffer>>
@@ -26,11 +30,17 @@ const CLIENT_CONTEXT_KEY = createContextKey<SlotOwner>({ identity: '', network: 
 const store = new Store((workerData as ListingWorkerData).store)
 const paginator = new Paginator(store, randomBytes(6).toString('hex'))
 const watchers = new SwarmWatchStreams(store)
+const routes = new ShardRoutes(store)
+const channels = ShardChannels.overPort((workerData as ListingWorkerData).channelPort)
+const shardedList = new ShardedList(store, routes, channels)
+const shardedWatch = new ShardedWatch(routes, channels, watchers)
 const activeCallsById = new Map<number, Call>()
 const service = new RpcDispatcher((router) => {
-  router.rpc(Tracker.method.listSwarms, (request) => listSwarms(store, paginator, request))
+  router.rpc(Tracker.method.listSwarms, (request) =>
+    routes.isSharded ? shardedList.listSwarms(request) : listSwarms(store, paginator, request),
+  )
   router.rpc(Tracker.method.watchSwarms, (request, { signal, values }) =>
-    watchers.watch(request, values.get(CLIENT_CONTEXT_KEY), signal),
+    watchers.watch(request, values.get(CLIENT_CONTEXT_KEY), signal, shardedWatch.watchAllShards),
   )
 })
 

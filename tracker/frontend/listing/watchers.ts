@@ -12,6 +12,8 @@ import type {
   WatchSwarmsRequest,
   WatchSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { servedSlotsOf } from '../../shard/forward/fan-out.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import type { SwarmPeer } from '../../swarm/queries/peers-row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
@@ -34,6 +36,16 @@ const MIN_PAUSE_PER_SCAN_DURATION = 20
 type ListedSwarmMessage = MessageInitShape<typeof ListedSwarmSchema>
 type WatchResponseMessage = MessageInitShape<typeof WatchSwarmsResponseSchema>
 
+/** Streams the updates of all shards until `endMs` or until `signal` aborts. */
+export type ShardedWatcher = (
+  request: WatchSwarmsRequest,
+  endMs: number,
+  signal: AbortSignal,
+) => AsyncGenerator<WatchResponseMessage>
+
+export const periodMsOf = ({ periodMs }: WatchSwarmsRequest): number =>
+  Math.max(MIN_UPDATE_INTERVAL_MS, periodMs || DEFAULT_UPDATE_INTERVAL_MS)
+
 const streamLimitError = (): ConnectError =>
   new ConnectError(
     `too many watch streams: all ${MAX_STREAMS} are in use and this client has used up its share; close some of them`,
@@ -42,6 +54,7 @@ const streamLimitError = (): ConnectError =>
 
 export class SwarmWatchStreams {
   private readonly store: Store
+  private readonly routes: ShardRoutes
   private readonly streamSlots = new FairSlots<AbortController>(MAX_STREAMS, (stream) =>
     stream.abort(streamLimitError()),
   )
@@ -53,6 +66,7 @@ export class SwarmWatchStreams {
 
   constructor(store: Store) {
     this.store = store
+    this.routes = new ShardRoutes(store)
   }
 
   /**
@@ -63,23 +77,36 @@ export class SwarmWatchStreams {
     request: WatchSwarmsRequest,
     client: SlotOwner,
     signal: AbortSignal,
+    watchAllShards?: ShardedWatcher,
   ): AsyncGenerator<WatchResponseMessage> {
     const eviction = new AbortController()
     if (!this.streamSlots.tryAcquire(eviction, client)) throw streamLimitError()
-    const all = request.infoHashes.length === 0
-    this.allSwarmsWatchCount += all ? 1 : 0
+    const endMs = monotonicMs() + STREAM_LIFETIME_MS
     try {
       const either = AbortSignal.any([signal, eviction.signal, this.shutdownAbortController.signal])
-      yield* this.streamUpdates(
-        this.createWatch(request),
-        request.periodMs || DEFAULT_UPDATE_INTERVAL_MS,
-        either,
-      )
+      if (!this.routes.isSharded) yield* this.watchThisShard(request, either)
+      if (this.routes.isSharded && watchAllShards !== undefined) yield* watchAllShards(request, endMs, either)
       // If the call's deadline has passed, end with that error, even if the client has not noticed it yet.
       signal.throwIfAborted()
       eviction.signal.throwIfAborted()
     } finally {
       this.streamSlots.release(eviction)
+    }
+  }
+
+  /** Streams the updates of the swarms that this shard serves. Ends early if its slots change. */
+  async *watchThisShard(
+    request: WatchSwarmsRequest,
+    signal: AbortSignal,
+  ): AsyncGenerator<WatchResponseMessage> {
+    const { routes } = this
+    const slots = servedSlotsOf(routes).join()
+    const hasSameSlots = (): boolean => !routes.isSharded || servedSlotsOf(routes).join() === slots
+    const all = request.infoHashes.length === 0
+    this.allSwarmsWatchCount += all ? 1 : 0
+    try {
+      yield* this.streamUpdates(this.createWatch(request), periodMsOf(request), signal, hasSameSlots)
+    } finally {
       this.allSwarmsWatchCount -= all ? 1 : 0
       if (this.allSwarmsWatchCount === 0) this.changeScanner = null
     }
@@ -93,17 +120,24 @@ export class SwarmWatchStreams {
   private createWatch(request: WatchSwarmsRequest): Watch<ListedSwarmMessage> {
     const { infoHashes, filter, peersFrom: firstPeerIndex, maxPeers } = request
     const peers = request.peers ? { firstPeerIndex, maxPeers } : null
-    const { store } = this
+    const { store, routes } = this
+    const isServed = (hash: Uint8Array): boolean =>
+      routes.servesInfoHash(new Int32Array(Uint8Array.from(hash).buffer), 0)
     const convertRow = (row: Parameters<typeof listedSwarmOf>[0]): ListedSwarmMessage =>
       listedSwarmOf(row, store.timeMs)
     if (infoHashes.length > 0)
-      return new SelectedSwarmsWatch(store, infoHashes as Uint8Array<ArrayBuffer>[], peers, convertRow)
+      return new SelectedSwarmsWatch(
+        store,
+        infoHashes.filter(isServed) as Uint8Array<ArrayBuffer>[],
+        peers,
+        convertRow,
+      )
     if (this.changeScanner === null) {
       this.changeScanner = new SwarmChangeScanner(store)
       this.nextScanAtMs = 0
       this.scanTableIfDue()
     }
-    return new AllSwarmsWatch(store, this.changeScanner, new SwarmFilter(filter), convertRow)
+    return new AllSwarmsWatch(store, this.changeScanner, new SwarmFilter(filter, routes), convertRow)
   }
 
   /** Scans the table, unless the pause after the previous scan is still running. */
@@ -118,15 +152,16 @@ export class SwarmWatchStreams {
 
   private async *streamUpdates(
     watch: Watch<ListedSwarmMessage>,
-    period: number,
+    periodMs: number,
     signal: AbortSignal,
+    isStillValid: () => boolean,
   ): AsyncGenerator<WatchResponseMessage> {
-    const periodMs = Math.max(MIN_UPDATE_INTERVAL_MS, period)
     const endMs = monotonicMs() + STREAM_LIFETIME_MS
     let lastSentMs = monotonicMs()
     for (let dueMs = lastSentMs; dueMs < endMs; ) {
       this.scanTableIfDue()
       const update = watch.nextUpdate()
+      if (!isStillValid()) return
       const now = monotonicMs()
       if (update !== null || now - lastSentMs >= KEEPALIVE_MESSAGE_INTERVAL_MS) {
         lastSentMs = now
@@ -142,7 +177,7 @@ export class SwarmWatchStreams {
 }
 
 /** Sleeps for `ms`. Resolves with false if it was aborted. */
-const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
+export const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
   sleep(Math.max(0, ms), true, { signal }).catch(() => false)
 
 const toWatchResponse = ({

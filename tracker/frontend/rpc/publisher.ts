@@ -3,12 +3,15 @@
 // the `publish` setting does not allow, addresses over their rate limit, and all calls if the cluster version
 // is too old.
 
-import type { MessageInitShape } from '@bufbuild/protobuf'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { create, fromJson, type JsonValue, type MessageInitShape, toJson } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
-import type {
-  PublishRequest,
+import {
+  type PublishRequest,
+  PublishRequestSchema,
   PublishResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import type { ShardClient } from '../../shard/forward/client.ts'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import {
   decodePublication,
@@ -18,7 +21,7 @@ import {
 } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import type { ClientAddress } from '../http/common/address.ts'
+import { addressText, type ClientAddress, parseAddress } from '../http/common/address.ts'
 import type { HttpCounts } from '../http/common/counters.ts'
 import { type AnnounceResponseInit, type RpcAnnounce, torrentMetadataToProto } from './message-codec.ts'
 import { assertMayPublish, type RpcPermission } from './permissions.ts'
@@ -28,6 +31,9 @@ import { AddressTokenBuckets } from './token-buckets.ts'
 const MAX_PUBLISH_BURST_PER_ADDRESS = 1000
 /** After its burst, an address may publish one more torrent per this interval, in milliseconds. */
 const PUBLISH_TOKEN_REFILL_INTERVAL_MS = 60_000
+const PUBLISH_SERVICE = 'publish'
+/** Delay before a publication is routed again because its torrent is moving to another shard. */
+const MOVED_RETRY_DELAY_MS = 25
 
 /**
  * Proposes a torrent's metadata record to the Raft log and returns the result. 'early' means that the cluster
@@ -37,8 +43,20 @@ export type ProposePublication = (
   record: Int32Array,
 ) => Promise<'applied' | 'refused' | 'unknown' | 'early' | 'moved'>
 type PublishResult = MessageInitShape<typeof PublishResponseSchema>
+/** The part of the response that the torrent's shard supplies. */
+type Registration = Pick<PublishResult, 'publication' | 'known'>
+type ForwardedPublication = {
+  readonly request: JsonValue
+  readonly address: string
+  readonly permission: RpcPermission
+}
+type ForwardedResult =
+  | { readonly registration: JsonValue }
+  | { readonly code: Code; readonly message: string }
+  | null
 
 export type PublisherOptions = {
+  readonly shards?: ShardClient
   readonly store: Store
   readonly publish: ProposePublication
   readonly httpCounters: HttpCounts
@@ -57,6 +75,7 @@ export class Publisher {
   constructor(options: PublisherOptions) {
     this.options = options
     this.rowReader = new SwarmRowReader(options.store)
+    options.shards?.channels.handleJsonCalls(PUBLISH_SERVICE, this.registerForOtherReplica)
   }
 
   /** Handles one Publish call. `announce` registers the caller as a seeder. Rejects with a ConnectError. */
@@ -71,11 +90,76 @@ export class Publisher {
     assertMayPublish(permission, store.settings.publish)
     if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) throw clusterVersionError(store.clusterVersion)
     const announced = await announce(seederAnnounceOf(request))
+    const deadlineMs = monotonicMs() + this.options.requestTimeoutMs
+    do {
+      const registration = await (this.servesTorrent(request)
+        ? this.register(request, client!, permission)
+        : this.registerInOtherShard(request, client!, permission))
+      if (registration !== null) return buildResponse(announced, registration)
+      await sleep(MOVED_RETRY_DELAY_MS)
+    } while (monotonicMs() < deadlineMs)
+    throw new ConnectError('the torrent is moving to another shard, try again', Code.Unavailable)
+  }
+
+  private servesTorrent({ infoHash }: PublishRequest): boolean {
+    return this.options.shards?.queue.servesTorrent(wordsOf(infoHash), 0) ?? true
+  }
+
+  private async registerInOtherShard(
+    request: PublishRequest,
+    client: ClientAddress,
+    permission: RpcPermission,
+  ): Promise<Registration | null> {
+    const shards = this.options.shards!
+    const forwarded: ForwardedPublication = {
+      request: toJson(PublishRequestSchema, { ...request, passkey: '' }),
+      address: addressText(client),
+      permission,
+    }
+    const result = await shards.channels
+      .callJson<ForwardedResult>(shards.ownerOf(wordsOf(request.infoHash)), PUBLISH_SERVICE, forwarded)
+      .catch(({ message }: Error) => ({ code: Code.Unavailable, message }))
+    if (result !== null && 'code' in result) throw new ConnectError(result.message, result.code)
+    return result && fromJson(PublishResponseSchema, result.registration, { ignoreUnknownFields: true })
+  }
+
+  private readonly registerForOtherReplica = async (
+    forwarded: ForwardedPublication,
+  ): Promise<ForwardedResult> => {
+    const request = fromJson(PublishRequestSchema, forwarded.request, { ignoreUnknownFields: true })
+    try {
+      const registration = await this.register(
+        request,
+        parseAddress(forwarded.address)!,
+        forwarded.permission,
+      )
+      return (
+        registration && {
+          registration: toJson(
+            PublishResponseSchema,
+            create(PublishResponseSchema, registration as PublishResult),
+          ),
+        }
+      )
+    } catch (error) {
+      const { code, rawMessage } = ConnectError.from(error)
+      return { code, message: rawMessage }
+    }
+  }
+
+  /** Stores the metadata unless it is known. Resolves with null if this shard does not serve the torrent. */
+  private async register(
+    request: PublishRequest,
+    client: ClientAddress,
+    permission: RpcPermission,
+  ): Promise<Registration | null> {
+    const { store, httpCounters } = this.options
     const byToken = permission === 'write'
     const before = this.publishedMetadataOf(request.infoHash)
+    if (!this.servesTorrent(request)) return null
     if (before !== null && (!byToken || hasSameMetadata(before, request)))
-      return this.buildResponse(announced, before, true)
-    if (!byToken && !this.rateLimit.tryTakeToken(client!, monotonicMs())) {
+      return { publication: torrentMetadataToProto(before, store.timeMs), known: true }
+    if (!byToken && !this.rateLimit.tryTakeToken(client, monotonicMs())) {
       httpCounters.publishesLimited++
       throw new ConnectError(
         `publish rate limit exceeded: an address may publish ${MAX_PUBLISH_BURST_PER_ADDRESS} torrents, then one per minute; ` +
@@ -83,8 +167,9 @@ export class Publisher {
         Code.ResourceExhausted,
       )
     }
-    await this.commitTorrentMetadataToRaft(request, byToken)
+    const wasApplied = await this.commitTorrentMetadataToRaft(request, byToken)
     const now = this.publishedMetadataOf(request.infoHash)
+    if (!wasApplied || !this.servesTorrent(request)) return null
     if (now === null) {
       assertMayPublish(permission, store.settings.publish)
       throw new ConnectError(
@@ -92,10 +177,14 @@ export class Publisher {
         Code.Unavailable,
       )
     }
-    return this.buildResponse(announced, now, !hasSameMetadata(now, request))
+    return { publication: torrentMetadataToProto(now, store.timeMs), known: !hasSameMetadata(now, request) }
   }
 
-  private async commitTorrentMetadataToRaft(request: PublishRequest, hadWriteToken: boolean): Promise<void> {
+  /** Resolves with false if the torrent moved to another shard before the metadata was applied. */
+  private async commitTorrentMetadataToRaft(
+    request: PublishRequest,
+    hadWriteToken: boolean,
+  ): Promise<boolean> {
     const { publish, requestTimeoutMs, store } = this.options
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
     const metadata = {
@@ -118,32 +207,30 @@ export class Publisher {
       throw new ConnectError('tracker cannot store this now, try again', Code.Unavailable)
     if (outcome === 'unknown')
       throw new ConnectError('tracker could not store this in time', Code.DeadlineExceeded)
+    return outcome === 'applied'
   }
 
   private publishedMetadataOf(infoHash: Uint8Array): Publication | null {
     const { rowReader } = this
-    const words = new Int32Array(Uint8Array.from(infoHash).buffer)
-    const k = rowReader.findTorrentOffset(words, 0)
+    const k = rowReader.findTorrentOffset(wordsOf(infoHash), 0)
     return k >= 0 && rowReader.tryReadTorrent(k) && rowReader.isPublished
       ? decodePublication(rowReader.publishedMetadataWords)
       : null
   }
+}
 
-  private buildResponse(
-    announced: AnnounceResponseInit,
-    publication: Publication,
-    known: boolean,
-  ): PublishResult {
-    const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
-    const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
-    return {
-      publication: torrentMetadataToProto(publication, this.options.store.timeMs),
-      known,
-      ...counts,
-      intervalSeconds: intervalSeconds!,
-      externalAddress: externalAddress!,
-    }
-  }
+const wordsOf = (infoHash: Uint8Array): Int32Array => new Int32Array(Uint8Array.from(infoHash).buffer)
+
+function buildResponse(announced: AnnounceResponseInit, { publication, known }: Registration): PublishResult {
+  const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
+  const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
+  return {
+    publication,
+    known,
+    ...counts,
+    intervalSeconds: intervalSeconds!,
+    externalAddress: externalAddress!,
+  } as PublishResult
 }
 
 const clusterVersionError = (level: number): ConnectError =>

@@ -15,6 +15,7 @@ import {
   AnnounceRequest_Event as Event,
   Tracker,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import type { ShardClient } from '../../shard/forward/client.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { SignedRpcFields } from '../auth/presented-credential.ts'
 import { ANNOUNCE_REQUEST, REQUEST_EXPIRED_MESSAGE, SCRAPE_REQUEST } from '../http/announce/tracker.ts'
@@ -51,6 +52,8 @@ const SWARM_LISTING_RPC_PATHS: readonly string[] = [
 export type TrackerServiceOptions = {
   /** Proposes a torrent's published metadata to the Raft log. */
   readonly publish: ProposePublication
+  /** Access to the other shards. If absent, this shard must own every torrent. */
+  readonly shards?: ShardClient
   /** Records the peer names from successful announces. If absent, names are not recorded. */
   readonly peerNames?: NamedPeers
   /** Serves the RPCs in `SWARM_LISTING_RPC_PATHS`, which are already authorized. Never rejects. */

@@ -7,6 +7,7 @@ import { writeSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
 import { PacketLossWarning } from '../../ratelimit/loss-warning.ts'
 import { createTopTalkersBuffer, readTopTalkers } from '../../ratelimit/top-talkers.ts'
+import type { ForwardQueueBuffers } from '../../shard/forward/queue.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
@@ -57,6 +58,8 @@ export type UdpOptions = {
    * with `createEventFd`.
    */
   readonly ringBuffersByWorker: readonly FrontEndRingBuffers[]
+  /** Each worker's queue of requests for other shards. If absent, this shard must own every torrent. */
+  readonly forwardQueues?: readonly ForwardQueueBuffers[]
   readonly limits?: Partial<WorkerLimits>
   /**
    * An AF_XDP interface whose queues are divided among the workers. The regular sockets receive all other
@@ -213,6 +216,7 @@ const workerConfigFor = (
   store: options.storeBuffers,
   replicaStatus: options.replicaStatus,
   changeRingBuffers: options.ringBuffersByWorker[i]!,
+  forwardQueue: options.forwardQueues?.[i] ?? null,
   counters: createCounterBuffer(),
   topTalkers: createTopTalkersBuffer(),
 })

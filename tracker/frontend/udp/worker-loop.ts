@@ -9,10 +9,10 @@ import { APPLIED, type OutcomeRing } from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import { HeavySenderBacklog } from './filter/backlog.ts'
-import type { LsdPeerFilter } from './filter/local-peers.ts'
+import { isLsdDatagram, type LsdPeerFilter } from './filter/local-peers.ts'
 import type { SenderFilter } from './filter/sender-filter.ts'
 import type { WakeupCoalescer } from './poll-delay.ts'
-import { isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
+import { ACTION_ANNOUNCE, isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
 import type { PacketHandler } from './protocol/packet.ts'
 import type { PendingCommits } from './protocol/pending.ts'
 import { looksLikeRequest, RequestQueue } from './protocol/request-queue.ts'
@@ -28,6 +28,7 @@ import {
   LSD_PEERS_REJECTED,
   MULTICAST_BEFORE_LEADERSHIP,
   MULTICAST_DROPPED_BY_FOLLOWER,
+  MULTICAST_FOR_OTHER_SHARD,
   RECEIVE_BUFFER_DROPS,
   RECEIVED_BATCHES,
   RESPONSES,
@@ -177,6 +178,7 @@ export class WorkerLoop {
     this.datagramsInLastIteration = 0
     this.shouldYieldToReplicaThread = false
     this.suggestedSleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : MAX_SLEEP_MS
+    if (this.hasForwardedResponse) this.sendForwardedResponses()
     if (replicaStatus.canRespondAfterCommit(now)) busy = this.processCommitResults()
     else if (this.options.commitResultRing.hasUnreadOutcome()) this.suggestedSleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
@@ -203,10 +205,32 @@ export class WorkerLoop {
     return busy
   }
 
-  /** True if no request waits for its commit or for a retry. */
+  /** True if a response from another shard is ready to be sent. */
+  get hasForwardedResponse(): boolean {
+    return this.options.packetHandler.forwarded?.queue.hasUnreadResponse === true
+  }
+
+  /**
+   * Sends the responses from other shards, whose replicas have checked their own leases. The outboxes must be
+   * empty.
+   */
+  private sendForwardedResponses(): void {
+    const { packetHandler } = this.options
+    const forwarded = packetHandler.forwarded!
+    for (let index = forwarded.readNextResponse(); index >= 0; index = forwarded.readNextResponse()) {
+      const { socket } = this.socketStates[index]!
+      packetHandler.respondToForwardedRequest(socket.outbox)
+      if (socket.outbox.queuedCount === socket.outbox.slotCount) this.sendOutboxAndCount(socket)
+    }
+    for (const { socket } of this.socketStates)
+      if (socket.outbox.queuedCount > 0) this.sendOutboxAndCount(socket)
+  }
+
+  /** True if no request waits for its commit, for a retry or for another shard. */
   get hasNoPendingAnnounces(): boolean {
     return (
       this.options.pendingCommits.slotsInUse === 0 &&
+      (this.options.packetHandler.forwarded?.queue.pendingCount ?? 0) === 0 &&
       this.socketStates.every((socketState) => socketState.swarmBusyRetries.count === 0)
     )
   }
@@ -325,12 +349,28 @@ export class WorkerLoop {
     const arrivedMs = inbox.arrivedMs(i)
     if (arrivedMs < since) counts[MULTICAST_BEFORE_LEADERSHIP]!++
     else if (this.isPastDeadline(arrivedMs)) counts[LEADER_WAIT_TIMEOUTS]!++
+    else if (!this.isMulticastForThisShard(inbox, i)) counts[MULTICAST_FOR_OTHER_SHARD]!++
     else if (lsdPeerFilter?.isRejectedLsdDatagram(inbox, i) === true) counts[LSD_PEERS_REJECTED]!++
     else {
       const { outbox } = socketState.socket
       if (outbox.queuedCount === outbox.slotCount) this.sendIfLeaseHeld(socketState, null)
       this.handleDatagram(socketState, inbox, i)
     }
+  }
+
+  /**
+   * True if this shard responds to multicast datagram `i`, which every shard receives. An announce belongs to
+   * the shard that serves its torrent, and any other request to the lowest live shard.
+   */
+  private isMulticastForThisShard(inbox: Inbox, i: number): boolean {
+    const { packetHandler } = this.options
+    if (!packetHandler.isSharded) return true
+    const { queue } = packetHandler.forwarded!
+    const w = i * inbox.strideWords
+    const hasInfoHash = inbox.words[w + 2] === ACTION_ANNOUNCE && inbox.lengths[i * 16 + 14]! >= 36
+    if (hasInfoHash) return queue.servesTorrent(inbox.words, w + 4)
+    // A sidecar sends its requests for LSD peers to its own replica only.
+    return queue.isLowestLiveShard || isLsdDatagram(inbox, i)
   }
 
   /** Serves or drops the queued multicast requests once there is a leader again. */
@@ -422,18 +462,22 @@ export class WorkerLoop {
   /**
    * Handles a batch while this replica has no read lease: serves connects and queues all other requests. A
    * lost connect delays some clients by minutes, and a connection ID reveals no state that needs a lease.
+   * In a sharded cluster, the other requests are forwarded instead.
    */
   private handleWithoutLease(socketState: SocketState, inbox: Inbox, n: number): void {
     const { packetHandler } = this.options
     if (socketState.socket.outbox.queuedCount > 0) this.sendIfLeaseHeld(socketState, inbox)
+    packetHandler.forwardsAllRequests = packetHandler.isSharded && packetHandler.hasConnectionIdKey
     for (let i = 0; i < n; i++) {
-      if (packetHandler.canServeAsConnectRequest(inbox, i)) this.handleDatagram(socketState, inbox, i)
+      if (packetHandler.forwardsAllRequests || packetHandler.canServeAsConnectRequest(inbox, i))
+        this.handleDatagram(socketState, inbox, i)
       else this.queueUntilLease(socketState, inbox, i)
     }
+    packetHandler.forwardsAllRequests = false
     this.sendConnectResponses(socketState)
   }
 
-  /** Sends the outbox without checking the read lease. It must contain only connect responses. */
+  /** Sends the outbox without checking the read lease. It must contain nothing that was read from a swarm. */
   private sendConnectResponses(socketState: SocketState): void {
     if (socketState.socket.outbox.queuedCount === 0) return
     this.options.packetHandler.noteIdsIssuedWithoutLease()
@@ -557,6 +601,7 @@ export class WorkerLoop {
    */
   private publishRingsToReplicaThread(): void {
     const { changeRing, peerRefreshRing, replicaStatus } = this.options
+    this.options.packetHandler.forwarded?.queue.publish()
     peerRefreshRing.publishToConsumer()
     if (changeRing.tail !== this.publishedChangeRingTail) {
       this.publishedChangeRingTail = changeRing.tail

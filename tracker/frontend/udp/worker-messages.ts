@@ -1,5 +1,6 @@
 // Types of the configuration that a UDP worker starts with, and of its startup reply.
 
+import type { ForwardQueueBuffers } from '../../shard/forward/queue.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import type { ProxyPortOptions } from './socket/open.ts'
@@ -48,6 +49,7 @@ export type UdpWorkerConfig = {
   readonly store: StoreBuffers
   readonly replicaStatus: SharedArrayBuffer
   readonly changeRingBuffers: FrontEndRingBuffers
+  readonly forwardQueue: ForwardQueueBuffers | null
   readonly counters: SharedArrayBuffer
   readonly topTalkers: SharedArrayBuffer
   /** A shared flag. Once its first word is nonzero, the worker completes its pending requests and exits. */

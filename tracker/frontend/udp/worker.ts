@@ -6,6 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
 import { createChangeAdmission } from '../../ratelimit/admission.ts'
 import { LonelyPeerIntervals } from '../../ratelimit/lonely-peers.ts'
+import { ForwardQueue } from '../../shard/forward/queue.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -15,6 +16,7 @@ import { monotonicMs, SharedReplicaState, STOPPING } from '../../threads/state.t
 import { LsdPeerFilter } from './filter/local-peers.ts'
 import { SenderFilter } from './filter/sender-filter.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
+import { ForwardedRequests } from './protocol/forwarded.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
@@ -87,6 +89,7 @@ function createWorkerLoop(
     maxResponseBytes: limits.maxResponseBytes,
     requestTimeoutMs: limits.requestTimeoutMs,
     admission,
+    forwarded: createForwardedRequests(config, store, pendingCommits),
   })
   return new WorkerLoop({
     sockets,
@@ -105,6 +108,18 @@ function createWorkerLoop(
     now: monotonicMs,
   })
 }
+
+const createForwardedRequests = (
+  { forwardQueue, limits }: UdpWorkerConfig,
+  store: Store,
+  { wordsPerReplyAddress }: PendingCommits,
+): ForwardedRequests | null =>
+  forwardQueue === null
+    ? null
+    : new ForwardedRequests(
+        new ForwardQueue(forwardQueue, store, limits.requestTimeoutMs),
+        wordsPerReplyAddress,
+      )
 
 /**
  * Returns a function that is true once the main thread or the replica has requested shutdown. The worker then
@@ -155,7 +170,10 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
     outcomes.setFrontEndSleeping(true)
     // Sleep, unless commit results have just arrived from the replica thread. If the loop asked for a short
     // sleep, it waits for a read lease or a retry and sleeps regardless.
-    if (loop.suggestedSleepMs < MAX_SLEEP_MS || !outcomes.hasUnreadOutcome()) {
+    if (
+      !loop.hasForwardedResponse &&
+      (loop.suggestedSleepMs < MAX_SLEEP_MS || !outcomes.hasUnreadOutcome())
+    ) {
       counts[WORKER_SLEEPS]!++
       const from = monotonicMs()
       poller.wait(endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs)
@@ -189,7 +207,8 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
       if (loop.hasNoPendingAnnounces || monotonicMs() >= endMs) break
     }
     outcomes.setFrontEndSleeping(true)
-    if (loop.suggestedSleepMs === MAX_SLEEP_MS && outcomes.hasUnreadOutcome()) continue
+    if (loop.hasForwardedResponse || (loop.suggestedSleepMs === MAX_SLEEP_MS && outcomes.hasUnreadOutcome()))
+      continue
     counts[WORKER_SLEEPS]!++
     const timeout = endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs
     const sleep = Atomics.waitAsync(outcomes.controlWords, 32, 1, timeout)

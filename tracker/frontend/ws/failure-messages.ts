@@ -10,3 +10,4 @@ export const COMMIT_TIMED_OUT = 'tracker could not store this in time'
 export const clusterVersionMessage = (clusterVersion: number): string =>
   `WebTorrent requires cluster version ${WEBSOCKET_MIN_VERSION}, but the cluster is at version ${clusterVersion}; it is raised ` +
   'automatically some time after all replicas are upgraded (see skep ctl status)'
+export const SHARD_UNAVAILABLE = 'the shard of this torrent is unavailable, try again'

@@ -6,6 +6,7 @@ import type { Duplex } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
 import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
 import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/tracker/web-tracker.ts'
+import type { ShardClient } from '../../shard/forward/client.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
@@ -18,6 +19,7 @@ import { type AddressWorkBudget, type Handshake, WebSockets } from './connection
 import { AgentAdmission, type AgentRelayPolicy } from './relay/admission.ts'
 import { isAgentRelayMessage } from './relay/forwarding.ts'
 import { AgentSockets } from './relay/sockets.ts'
+import { ShardProxy } from './shard-proxy.ts'
 import { WebTracker } from './tracker.ts'
 
 /** Interval between the checks for timed-out requests and connections, in milliseconds. */
@@ -44,6 +46,8 @@ export type WebOptions = {
    * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
    */
   readonly floodThreshold?: number
+  /** Access to the other shards. If absent, this shard must own every torrent. */
+  readonly shards?: ShardClient
 }
 
 export type WebFrontEnd = {
@@ -93,6 +97,7 @@ class FrontEnd implements WebFrontEnd {
       localMember,
       counts,
       registry,
+      shardProxy: options.shards && this.createShardProxy(options.shards),
       replicaStatus: this.replicaStatus,
       store: new Store(options.store),
       // Do not forward a WebTorrent message that other replicas would mistake for an agent relay message. A
@@ -138,6 +143,21 @@ class FrontEnd implements WebFrontEnd {
       this.tracker.refreshPeers(monotonicMs())
       this.scheduleChangeFlush()
     }, PEER_REFRESH_INTERVAL_MS)
+  }
+
+  private createShardProxy(shards: ShardClient): ShardProxy {
+    return new ShardProxy({
+      shards,
+      counts: this.counts,
+      requestTimeoutMs: this.requestTimeoutMs,
+      now: monotonicMs,
+      handleRequest: (client, request, arrivedAtMs) => {
+        this.sweeper.resumeNormalRate()
+        this.tracker.handleRequest(client, request, monotonicMs(), arrivedAtMs)
+        this.scheduleChangeFlush()
+      },
+      onClientClosed: (client) => this.tracker.onClientClosed(client),
+    })
   }
 
   readonly upgrade: WebFrontEnd['upgrade'] = (socket, handshake, rest, share) => {

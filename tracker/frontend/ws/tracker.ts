@@ -29,7 +29,7 @@ import {
   STARTED_EVENT_FLAG,
 } from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { APPLIED, REFUSED } from '../../threads/outcome.ts'
+import { APPLIED, MOVED, REFUSED } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
@@ -52,6 +52,7 @@ import {
 } from './failure-messages.ts'
 import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
 import { WebPasskeys } from './passkeys.ts'
+import type { ShardProxy } from './shard-proxy.ts'
 
 /**
  * Maximum announce interval in seconds. It is short because a browser meets other peers only through
@@ -91,6 +92,8 @@ export type WebTrackerOptions = {
    * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
    */
   readonly floodChangesPerSecond?: number
+  /** Takes the requests for other shards. If absent, this shard must own every torrent. */
+  readonly shardProxy?: ShardProxy | undefined
 }
 
 type Announce = Extract<WebRequest, { kind: 'announce' }>
@@ -105,6 +108,8 @@ type PendingPeerChange = PendingCommit & {
   readonly client: Client | null
   readonly infoHashAndPeerId: string
   readonly isLeave: boolean
+  /** The client's request without its offers. It is null if there is no client. */
+  readonly request: Announce | null
   offers: readonly Offer[]
   responseAttempts: number
 }
@@ -128,6 +133,8 @@ export class WebTracker {
   private readonly waitingOfferSizeBudget = new WaitingOfferSizeBudget()
   private nowMs = 0
   private stopping = false
+  private checkedRoutesVersion = 0
+  private lastLeaseMs = 0
 
   constructor(options: WebTrackerOptions) {
     this.options = options
@@ -164,14 +171,23 @@ export class WebTracker {
     this.handleRequest(client, request, nowMs, arrivedAtMs)
   }
 
-  private handleRequest(client: Client, request: WebRequest, nowMs: number, arrivedAtMs: number): void {
-    const { replicaStatus, counts, maxAwaitingLeader } = this.options
+  /** Handles a parsed message, which may come from a client of another shard's replica. */
+  handleRequest(client: Client, request: WebRequest, nowMs: number, arrivedAtMs: number): void {
+    const { replicaStatus, counts, maxAwaitingLeader, shardProxy } = this.options
+    this.nowMs = nowMs
+    this.handOverMovedPeers()
     if (this.stopping || replicaStatus.state === STOPPING)
       this.sendFailure(client, request, 'tracker is stopping')
     else if (nowMs - arrivedAtMs > this.options.requestTimeoutMs) {
       counts.expired++
       this.rejectUnservedRequest(client, request, REQUEST_EXPIRED)
-    } else if (replicaStatus.canServeReads(nowMs)) this.serveRequest(client, request, nowMs)
+    } else if (request.kind !== 'scrape' && shardProxy?.tryProxy(client, request, arrivedAtMs) === true)
+      return
+    else if (
+      replicaStatus.canServeReads(nowMs) ||
+      (request.kind === 'scrape' && shardProxy?.isSharded === true)
+    )
+      this.serveRequest(client, request, nowMs)
     else if (
       this.requestsAwaitingLeader.length >= maxAwaitingLeader ||
       !this.waitingOfferSizeBudget.tryReserve(offersOf(request))
@@ -226,6 +242,9 @@ export class WebTracker {
 
   private scrape(client: Client, infoHashes: readonly string[]): void {
     const { announcer, changeRecord, infoHashAndPeerIdBytes } = this
+    const { shardProxy } = this.options
+    if (shardProxy?.isSharded === true)
+      return void shardProxy.scrape(client, infoHashes, this.intervalSeconds)
     const files = new Map<string, { seeders: number; leechers: number; completed: number }>()
     for (const infoHash of infoHashes) {
       infoHashAndPeerIdBytes.write(infoHash, 0, 'latin1')
@@ -253,7 +272,7 @@ export class WebTracker {
       // A stopped peer stays in the swarm if it has another WebSocket connection.
       const hasOtherConnection = peer !== undefined && !registry.unregister(peer, client)
       this.writeChangeRecord(KIND_REMOVE_PEER, seeder ? SEEDER_FLAG : 0, key, request)
-      if (!hasOtherConnection) this.queueChangeForCommit(client, key, true, NO_OFFERS, nowMs)
+      if (!hasOtherConnection) this.queueChangeForCommit(client, key, true, request, nowMs)
       else if (this.announcer.buildWebResponse(this.changeRecord, 0, 0))
         this.respondAndForwardOffers(client, key, NO_OFFERS)
       return
@@ -279,7 +298,7 @@ export class WebTracker {
       this.sendFailure(client, request, 'too many WebTorrent peers on this replica or connection')
       return
     }
-    if (changes) this.queueChangeForCommit(client, key, false, offers, nowMs)
+    if (changes) this.queueChangeForCommit(client, key, false, request, nowMs)
     else this.respondAndForwardOffers(client, key, offers)
   }
 
@@ -329,14 +348,16 @@ export class WebTracker {
     client: Client | null,
     infoHashAndPeerId: string,
     isLeave: boolean,
-    offers: readonly Offer[],
+    request: Announce | null,
     nowMs: number,
   ): boolean {
     const { replicaStatus, counts } = this.options
+    const offers = request === null || isLeave ? NO_OFFERS : request.offers
     const change: PendingPeerChange = {
       client,
       infoHashAndPeerId,
       isLeave,
+      request: request && { ...request, offers: NO_OFFERS },
       offers,
       submittedAtMs: nowMs,
       timedOut: false,
@@ -450,7 +471,20 @@ export class WebTracker {
     this.reachableMembers = new Set(members)
   }
 
+  /** Gives up the peers whose torrents this shard no longer serves. They are announced at the new owner. */
+  private handOverMovedPeers(): void {
+    const { shardProxy, registry } = this.options
+    if (shardProxy === undefined || shardProxy.routesVersion === this.checkedRoutesVersion) return
+    this.checkedRoutesVersion = shardProxy.routesVersion
+    for (const peer of registry.peers()) {
+      if (shardProxy.serves(peer.infoHashAndPeerId)) continue
+      registry.removePeer(peer)
+      shardProxy.handOverPeer(peer)
+    }
+  }
+
   onClientClosed(client: Client): void {
+    this.options.shardProxy?.onClientClosed(client)
     for (const peer of [...client.announcedPeers])
       if (this.options.registry.unregister(peer, client)) this.departedPeers.push(peer)
   }
@@ -467,12 +501,13 @@ export class WebTracker {
     const left: DepartedPeer[] = []
     for (const [i, departed] of this.departedPeers.entries()) {
       const { infoHashAndPeerId, lastAnnouncingClient, announcedState = null } = departed
+      if (this.options.shardProxy?.serves(infoHashAndPeerId) === false) continue
       if (i >= capacity) left.push(departed)
       else if (this.options.registry.get(infoHashAndPeerId) === undefined) {
         if (lastAnnouncingClient !== undefined)
           this.passkeys.rejectionReason(lastAnnouncingClient.credential, [infoHashAndPeerId.slice(0, 20)])
         this.writeChangeRecord(KIND_REMOVE_PEER, 0, infoHashAndPeerId, announcedState)
-        if (!this.queueChangeForCommit(null, infoHashAndPeerId, true, NO_OFFERS, nowMs)) left.push(departed)
+        if (!this.queueChangeForCommit(null, infoHashAndPeerId, true, null, nowMs)) left.push(departed)
       }
     }
     this.departedPeers = left
@@ -496,7 +531,8 @@ export class WebTracker {
     const { client, infoHashAndPeerId, isLeave, timedOut } = change
     const { counts } = this.options
     if (outcome !== APPLIED && isLeave) this.departedPeers.push({ infoHashAndPeerId })
-    if (outcome === APPLIED && client !== null && !client.isClosed && !timedOut) {
+    if (outcome === MOVED) this.proxyPendingAnnounce(change)
+    else if (outcome === APPLIED && client !== null && !client.isClosed && !timedOut) {
       if (!this.respondAfterCommit(sequence, change, client)) return
     } else if (client !== null && !timedOut) {
       if (outcome === REFUSED) counts.refusedFullDisk++
@@ -509,6 +545,18 @@ export class WebTracker {
     }
     this.waitingOfferSizeBudget.release(change.offers)
     this.pendingChanges.releaseSlot(sequence)
+  }
+
+  /** Routes an announce again, because its torrent has moved to another shard since it arrived. */
+  private proxyPendingAnnounce({
+    client,
+    request,
+    offers,
+    timedOut,
+    submittedAtMs,
+  }: PendingPeerChange): void {
+    if (client !== null && !client.isClosed && !timedOut)
+      this.options.shardProxy?.proxy(client, { ...request!, offers }, submittedAtMs)
   }
 
   private respondAfterCommit(sequence: number, change: PendingPeerChange, client: Client): boolean {
@@ -525,7 +573,8 @@ export class WebTracker {
         changeRing.at(sequence),
         announcer.isClientInSwarm,
       )
-      if (reason === '') this.respondAndForwardOffers(client, infoHashAndPeerId, offers)
+      if (this.options.shardProxy?.serves(infoHashAndPeerId) === false) this.proxyPendingAnnounce(change)
+      else if (reason === '') this.respondAndForwardOffers(client, infoHashAndPeerId, offers)
       else {
         this.unregisterUnauthorizedPeer(client, infoHashAndPeerId)
         this.sendAnnounceFailure(client, infoHashAndPeerId, reason)
@@ -545,7 +594,12 @@ export class WebTracker {
     this.nowMs = nowMs
     this.passkeys.reloadCredentials()
     this.admission?.reloadPeerLimit()
-    const { replicaStatus, counts, requestTimeoutMs } = this.options
+    const { replicaStatus, counts, requestTimeoutMs, shardProxy } = this.options
+    this.handOverMovedPeers()
+    shardProxy?.runPeriodicChecks(nowMs)
+    if (replicaStatus.canServeReads(nowMs)) this.lastLeaseMs = nowMs
+    else if (nowMs - this.lastLeaseMs > requestTimeoutMs)
+      shardProxy?.closeRemoteClients('its replica has no leader')
     while (
       this.requestsAwaitingLeader[0] !== undefined &&
       nowMs - this.requestsAwaitingLeader[0].sinceMs > requestTimeoutMs
@@ -610,7 +664,7 @@ export class WebTracker {
 
   private storeMissingPeerAgain(peer: WebPeer, nowMs: number): void {
     if (this.announcer.isTorrentDenied(this.changeRecord, 0)) this.options.registry.removePeer(peer)
-    else if (this.queueChangeForCommit(null, peer.infoHashAndPeerId, false, NO_OFFERS, nowMs))
+    else if (this.queueChangeForCommit(null, peer.infoHashAndPeerId, false, null, nowMs))
       this.options.counts.restored++
   }
 
@@ -628,11 +682,13 @@ export class WebTracker {
     this.stopping = true
     for (const { client, request } of this.requestsAwaitingLeader.splice(0))
       this.sendFailure(client, request, 'tracker is stopping')
+    const hasPeers = this.options.registry.size > 0
+    this.options.shardProxy?.closeRemoteClients('its replica is stopping')
     this.departedPeers = []
-    if (this.options.registry.size === 0) return
+    if (!hasPeers) return
     this.changeRecord.fill(0)
     this.changeRecord[0] = KIND_REMOVE_MEMBER_WEB_PEERS
-    this.queueChangeForCommit(null, '', false, NO_OFFERS, nowMs)
+    this.queueChangeForCommit(null, '', false, null, nowMs)
   }
 
   private get intervalSeconds(): number {

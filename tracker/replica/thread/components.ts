@@ -4,11 +4,13 @@
 
 import { randomBytes } from 'node:crypto'
 import type { ConfState, Core, Entry } from '@skep/raft'
+import { allocateExecutorRings, ShardNetwork } from '../../shard/forward/network.ts'
 import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { Store } from '../../swarm/table/store.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { monotonicMs, SharedReplicaState } from '../../threads/state.ts'
 import {
   type Directory,
@@ -95,6 +97,8 @@ export type ReplicaComponents = ReplicaStartupResources & {
   /** Null for a standalone replica. */
   readonly snapshotTransfers: SnapshotTransfers | null
   readonly webSocketRelay: WebSocketRelay
+  /** Null for a standalone replica. */
+  readonly shardNetwork: ShardNetwork | null
   /** Returns true once the bootstrap entry has been applied. */
   readonly isBootstrapped: () => boolean
 }
@@ -132,7 +136,8 @@ export async function createComponents(
   await restoreSnapshot(log, directoryStateMachine)
   const incarnation = await log.incrementStartCount()
   const incarnations = createIncarnationRegistry(opened, incarnation)
-  const changeFeed = createChangeFeed(opened, incarnation, swarmStateMachine, isBootstrapped)
+  const executorRings = allocateExecutorRings()
+  const changeFeed = createChangeFeed(opened, executorRings, incarnation, swarmStateMachine, isBootstrapped)
   const statusReports = createMemberStatusReports(opened, incarnations, () => member)
   const roster = createMemberRoster(opened, directoryStateMachine, swarmTable, statusReports)
   const keepaliveMs = options.cluster?.keepaliveMs ?? DEFAULT_KEEPALIVE_MS
@@ -167,6 +172,7 @@ export async function createComponents(
     membershipController,
     snapshotTransfers,
     webSocketRelay,
+    shardNetwork: createShardNetwork(opened, swarmTable, executorRings),
     isBootstrapped,
   }
   if (network !== null) routeNetworkEventsToMember(parts, network)
@@ -182,6 +188,7 @@ function createRaftMember(
     | 'membershipController'
     | 'snapshotTransfers'
     | 'webSocketRelay'
+    | 'shardNetwork'
     | 'isBootstrapped'
   >,
   parts: () => ReplicaComponents,
@@ -237,8 +244,26 @@ function createRaftMember(
   )
 }
 
+const createShardNetwork = (
+  { options, network }: ReplicaStartupResources,
+  store: Store,
+  rings: FrontEndRingBuffers,
+): ShardNetwork | null =>
+  network === null || options.shardFrontEnds === undefined
+    ? null
+    : new ShardNetwork({
+        ...options.shardFrontEnds,
+        store,
+        rings,
+        replicaStatus: new SharedReplicaState(options.servingStateBuffer),
+        transport: network.transport,
+        security: network.credentials,
+        requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
+      })
+
 const createChangeFeed = (
   { options, identity }: ReplicaStartupResources,
+  executorRings: FrontEndRingBuffers,
   incarnation: number,
   swarm: SwarmMachine,
   isBootstrapped: () => boolean,
@@ -246,7 +271,7 @@ const createChangeFeed = (
   new RingFeed({
     member: identity.memberId,
     incarnation,
-    frontEndRings: options.frontEndRingBuffers,
+    frontEndRings: [...options.frontEndRingBuffers, executorRings],
     acknowledgesBeforeCommit: options.consistency === 'relaxed',
     now: monotonicMs,
     timeMs: () => swarm.timeMs,

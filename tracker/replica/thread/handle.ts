@@ -154,7 +154,9 @@ export const openReplica = ({
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
     name: 'replica',
     workerData: options,
-    transferList: options.webSocketRelayPort ? [options.webSocketRelayPort] : [],
+    transferList: [options.webSocketRelayPort, options.shardFrontEnds?.channelPort].filter(
+      (port) => port !== undefined,
+    ),
     resourceLimits: { maxYoungGenerationSizeMb: V8_YOUNG_GENERATION_MIB },
   })
   const control = new SharedReplicaState(options.servingStateBuffer)

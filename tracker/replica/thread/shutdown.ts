@@ -107,6 +107,7 @@ export class ReplicaShutdown {
     changeFeed.notifyFrontEndsOfOutcomes()
     this.backups.endAllBackups()
     await snapshotTransfers?.stop()
+    this.components.shardNetwork?.close()
     await network?.transport.close()
     await member.replica.snapshots.snapshotInProgress
     await (stop.purge && stop.leaveClusterError === '' ? log.closeAndDeleteData() : log.close())

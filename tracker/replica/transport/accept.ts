@@ -72,6 +72,8 @@ export type AcceptOptions = {
   readonly onIncomingRejected: (from: string, message: string) => void
   readonly onStreamBegin: (begin: StreamBegin) => StreamSink | Rejection
   readonly onQuery: (query: Uint8Array) => Promise<Uint8Array>
+  /** Returns true if the query begins another protocol, whose handler now reads and writes the connection. */
+  readonly tryTakeOver: (query: Uint8Array, connection: FramedConnection) => boolean
 }
 
 type AcceptedConnection = {
@@ -80,6 +82,7 @@ type AcceptedConnection = {
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
   untrustedSinceMs: number
   acceptedHello: Hello | null
+  isTakenOver: boolean
   incomingStreams: IncomingStreams | null
   /**
    * Nonce of the process that last caused a ping on this connection by connecting with the same member ID. A
@@ -192,21 +195,23 @@ export class Acceptor {
       auth,
       untrustedSinceMs: Number.POSITIVE_INFINITY,
       acceptedHello: null,
+      isTakenOver: false,
       incomingStreams: null,
       duplicateNonceAtLastPing: '',
       duplicateNonceAtLastPong: '',
     }
     const timer = setTimeout(() => {
-      if (accepted.acceptedHello === null) connection.close('timed out waiting for the HELLO frame')
+      if (accepted.acceptedHello === null && !accepted.isTakenOver)
+        connection.close('timed out waiting for the HELLO frame')
     }, HANDSHAKE_TIMEOUT_MS)
     this.acceptedConnections.add(accepted)
   }
 
   private receive(a: AcceptedConnection, frame: Frame, from: string): Promise<void> | undefined {
     if (a.acceptedHello === null) {
-      if (frame.kind === QUERY_FRAME) return this.handleQuery(a, frame)
-      this.handleHello(a, frame, from)
-      return
+      if (frame.kind !== QUERY_FRAME) return void this.handleHello(a, frame, from)
+      a.isTakenOver = this.options.tryTakeOver(frame.body, a.connection)
+      return a.isTakenOver ? undefined : this.handleQuery(a, frame)
     }
     const { localIdentity } = this.options.frameWriter
     if (frame.from !== a.acceptedHello.from || frame.to !== localIdentity.id) {

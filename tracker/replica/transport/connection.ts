@@ -62,6 +62,7 @@ export class FramedConnection {
   private isFlushingBeforeClose = false
   private isSocketPaused = false
   private closeReason = ''
+  private onRawInput: ((bytes: Buffer) => void) | null = null
 
   constructor(
     socket: Socket,
@@ -95,6 +96,11 @@ export class FramedConnection {
   /** Raises the maximum body size once the other side has identified itself. */
   setMaxBodyBytes(bodyBytes: number): void {
     this.decoder.maxBodyBytes = bodyBytes
+  }
+
+  /** Passes all further input to `onInput` without decoding it, for a connection that changes protocol. */
+  takeOverInput(onInput: (bytes: Buffer) => void): void {
+    this.onRawInput = onInput
   }
 
   /** Queues a frame for the next `flush`. Returns false if the connection is closed or the queue is full. */
@@ -169,6 +175,7 @@ export class FramedConnection {
     this.counters.receivedBytes += piece.length
     this.lastReceivedAtMs = this.now()
     if (this.isFlushingBeforeClose) return
+    if (this.onRawInput !== null) return void this.onRawInput(piece)
     this.decoder.push(piece)
     this.dispatchFrames()
     this.decoder.freeInputBufferIfUnused()

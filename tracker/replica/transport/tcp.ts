@@ -2,7 +2,7 @@
 // dead ones. A network key is required, except in plaintext mode for benchmarks.
 
 import type { AddressInfo, LookupFunction, Server } from 'node:net'
-import { Acceptor } from './accept.ts'
+import { type AcceptOptions, Acceptor } from './accept.ts'
 import type { DialFailure, DialRoute, TransportSecurity } from './auth/security.ts'
 import { formatAddress } from './dial.ts'
 import { FrameWriter } from './frame-writer.ts'
@@ -60,6 +60,8 @@ export class TcpTransport implements ClusterTransport {
   private closed = false
   /** Number of received frames with a wrong cluster ID. */
   wrongClusterFrameCount = 0
+  /** Takes over the connections from other shards. */
+  tryTakeOver: AcceptOptions['tryTakeOver'] = () => false
 
   constructor(options: TcpOptions) {
     const { localIdentity, security, callbacks, now, random } = options
@@ -97,6 +99,7 @@ export class TcpTransport implements ClusterTransport {
       onReadFinished: () => callbacks.onReadFinished(),
       onIncomingRejected: (from, message) => callbacks.onIncomingRejected(from, message),
       onStreamBegin: (begin) => callbacks.onStreamBegin(begin),
+      tryTakeOver: (query, connection) => this.tryTakeOver(query, connection),
       onQuery: async (query) =>
         isIdentityQuery(query) ? identityResponse(this.frameWriter.localIdentity) : callbacks.onQuery(query),
     })

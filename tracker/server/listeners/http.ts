@@ -15,6 +15,7 @@ import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { trackerRpcHandlerFactory } from '../../frontend/rpc/tracker-service.ts'
 import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ShardClient } from '../../shard/forward/client.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
 import { ControlRelay, type ControlRelayOptions } from './control-relay.ts'
@@ -23,6 +24,7 @@ import { webUiFile } from './web-ui.ts'
 
 type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets' | 'tls'> & {
   readonly namedPeers: NamedPeers
+  readonly shards: ShardClient
   readonly tls: PublicTlsSettings | null
   readonly controlHost: string
   readonly log: Logger
@@ -77,14 +79,18 @@ export async function openHttp(
     controlAccess,
     async () => (await replica.status()).members,
   )
-  const listing = startListing(replica.swarmTableBuffers, (error) =>
-    log.error({ err: error }, 'the swarm listing thread failed; the next listing request restarts it'),
+  const listing = startListing(
+    replica.swarmTableBuffers,
+    (error) =>
+      log.error({ err: error }, 'the swarm listing thread failed; the next listing request restarts it'),
+    options.shards.channels,
   )
   const web = await startWebFrontEnd({ ...options, changeRingBuffers: options.webSocketRingBuffers })
   const http = await startHttp({
     ...options,
     rpc: trackerRpcHandlerFactory({
       publish: replica.publishTorrent,
+      shards: options.shards,
       serveSwarmListing: (request) => listing.call(request, authenticator.slotOwnerOf(request)),
       serveControlApi: (request) => relay.relayCall(request),
       permissionOf,

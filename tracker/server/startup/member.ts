@@ -6,6 +6,7 @@ import type { Logger } from '@skep/cli/log.ts'
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ShardFrontEnds } from '../../shard/forward/network.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import {
   advertisedControlAddressOf,
@@ -29,6 +30,7 @@ export type MemberStartupOptions = {
   readonly frontEndRingBuffers: readonly FrontEndRingBuffers[]
   /** Message port to the WebSocket front end. */
   readonly webRtcSignalingPort: MessagePort
+  readonly shardFrontEnds: ShardFrontEnds
   /** Access lists, which are applied before any client is served. */
   readonly accessFiles: AccessFileWatchers
 }
@@ -87,6 +89,7 @@ export async function startReplicaAndAwaitMembership(
     servingStateBuffer,
     frontEndRingBuffers,
     webSocketRelayPort: webRtcSignalingPort,
+    shardFrontEnds: options.shardFrontEnds,
     cluster,
   }
   const storage = {

@@ -10,6 +10,8 @@ import { isMultiReplica } from '../../config/validation.ts'
 import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
 import { createTopTalkersBuffer } from '../../ratelimit/top-talkers.ts'
+import { ShardClient } from '../../shard/forward/client.ts'
+import { ForwardQueue } from '../../shard/forward/queue.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
@@ -133,7 +135,8 @@ async function startReplicaThreadAndUdp(
 
   // Memory shared by all threads: a buffer with the replica's serving state, and three ring buffers for each
   // front end.
-  const { buffer, control, workers, main, relays, useDgram, close } = await allocateSharedMemory(config)
+  const { buffer, control, workers, main, relays, useDgram, close, shardFrontEnds, shardChannels } =
+    await allocateSharedMemory(config)
   stops.push(close)
 
   // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
@@ -148,13 +151,18 @@ async function startReplicaThreadAndUdp(
     servingStateBuffer: buffer,
     frontEndRingBuffers: producers,
     webRtcSignalingPort: relays,
+    shardFrontEnds,
     accessFiles,
   }
   const { replica, httpPort } = await startReplicaAndAwaitMembership(opening)
   stops.push((purge) => replica.stop({ purge }))
   const store = new Store(replica.swarmTableBuffers)
   const topTalkers = createTopTalkersBuffer()
+  const forwardQueues = shardFrontEnds.queues
+  const mainQueue = new ForwardQueue(forwardQueues.at(-1)!, store, config.requestTimeoutMs)
   const shared = {
+    forwardQueues,
+    shards: new ShardClient(mainQueue, shardChannels),
     topTalkers,
     store: replica.swarmTableBuffers,
     storeBuffers: replica.swarmTableBuffers,

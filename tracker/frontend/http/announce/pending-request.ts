@@ -16,11 +16,13 @@ export interface ResponseRecipient {
   respond(status: number, body: string): void
 }
 
-export type AnnounceAwaitingCommit = PendingCommit & {
+/** What is needed to respond to an announce later. */
+export type DeferredAnnounce = {
   readonly responder: ResponseRecipient
   readonly client: ClientAddress
   readonly numwant: number
   readonly wantsCompactPeers: boolean
   readonly wantsPeerIds: boolean
-  responseBuildAttempts: number
 }
+
+export type AnnounceAwaitingCommit = PendingCommit & DeferredAnnounce & { responseBuildAttempts: number }

@@ -11,7 +11,7 @@ import type { ScrapeQuery } from './query.ts'
 import type { SwarmCounts } from './responses.ts'
 
 /** Maximum number of torrents in a full scrape. That many take about 8 MiB and 0.1 s. */
-const MAX_FULL_SCRAPE_TORRENTS = 100_000
+export const MAX_FULL_SCRAPE_TORRENTS = 100_000
 
 function swarmCountsForInfoHashAt(announcer: Announcer, hashes: Int32Array, at: number): SwarmCounts {
   announcer.scrape(hashes, at)
@@ -29,25 +29,35 @@ export const swarmCountsInRequestOrder = (
 ): SwarmCounts[] =>
   Array.from({ length: infoHashCount }, (_, i) => swarmCountsForInfoHashAt(announcer, infoHashWords, i * 5))
 
-/** Returns the counts of the requested torrents, keyed by info_hash with one character per byte. */
-export function scrapeRequestedTorrents(announcer: Announcer, scrape: ScrapeQuery): Map<string, SwarmCounts> {
+/**
+ * Keys the counts of consecutive info_hashes by info_hash, with one character per byte. Omits null counts.
+ */
+export function countsByInfoHash(
+  infoHashBytes: Uint8Array,
+  all: readonly (SwarmCounts | null)[],
+): Map<string, SwarmCounts> {
   const files = new Map<string, SwarmCounts>()
-  for (const [i, counts] of swarmCountsInRequestOrder(announcer, scrape).entries())
-    files.set(infoHashAsLatin1At(scrape.infoHashBytes, i * 5), counts)
+  for (const [i, counts] of all.entries())
+    if (counts !== null) files.set(infoHashAsLatin1At(infoHashBytes, i * 5), counts)
   return files
 }
 
 /**
  * Returns the counts of all torrents by info_hash, or null if there are more than MAX_FULL_SCRAPE_TORRENTS.
+ * `isIncluded` selects torrents by the info_hash at words[at].
  */
-export function scrapeAllTorrents(announcer: Announcer, store: Store): Map<string, SwarmCounts> | null {
+export function scrapeAllTorrents(
+  announcer: Announcer,
+  store: Store,
+  isIncluded: (words: Int32Array, at: number) => boolean = () => true,
+): Map<string, SwarmCounts> | null {
   if (store.torrentCount > MAX_FULL_SCRAPE_TORRENTS) return null
   const { torrentRecords } = store
   const bytes = new Uint8Array(torrentRecords.buffer)
   const files = new Map<string, SwarmCounts>()
   const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS
   for (let k = 0; k < top; k += TORRENT_RECORD_WORDS)
-    if (torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1)
+    if (torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1 && isIncluded(torrentRecords, k))
       files.set(infoHashAsLatin1At(bytes, k), swarmCountsForInfoHashAt(announcer, torrentRecords, k))
   return files
 }

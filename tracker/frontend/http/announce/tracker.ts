@@ -17,6 +17,8 @@ import {
   ACTION_DENIED as DENIED_NETWORK,
   TopTalkersSampler,
 } from '../../../ratelimit/top-talkers.ts'
+import { type ShardClient, swarmCountsOf } from '../../../shard/forward/client.ts'
+import * as records from '../../../shard/forward/records.ts'
 import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
 import {
   ANNOUNCE_DENIED,
@@ -31,11 +33,11 @@ import {
   PRIVATE_ADDRESS,
   PUBLIC_ADDRESS,
 } from '../../../swarm/table/address.ts'
-import { CHANGE_KIND_MASK, KIND_REMOVE_PEER } from '../../../swarm/table/change.ts'
+import { CHANGE_INFO_HASH_OFFSET, CHANGE_KIND_MASK, KIND_REMOVE_PEER } from '../../../swarm/table/change.ts'
 import type { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
+import { APPLIED, MOVED, REFUSED } from '../../../threads/outcome.ts'
 import { PendingChanges } from '../../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
@@ -49,7 +51,7 @@ import type { HttpCounts } from '../common/counters.ts'
 import { writeAnnounceChangeRecord } from './change-record.ts'
 import type { FailureKind, RequestCodec } from './codec.ts'
 import { IntervalJitter } from './interval-jitter.ts'
-import type { AnnounceAwaitingCommit, ResponseRecipient } from './pending-request.ts'
+import type { AnnounceAwaitingCommit, DeferredAnnounce, ResponseRecipient } from './pending-request.ts'
 import { AnnounceQuery, FULL_SCRAPE_DISABLED, type QueryError, ScrapeQuery } from './query.ts'
 import {
   bencodedFailureResponse,
@@ -60,7 +62,8 @@ import {
   type SwarmCounts,
   scrapeResponse,
 } from './responses.ts'
-import { scrapeAllTorrents, scrapeRequestedTorrents, swarmCountsInRequestOrder } from './scrape.ts'
+import { countsByInfoHash, scrapeAllTorrents, swarmCountsInRequestOrder } from './scrape.ts'
+import { SHARD_UNAVAILABLE_MESSAGE, ShardedFullScrape, UNAVAILABLE_MESSAGES_BY_STATUS } from './shards.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
 const PERMANENT_FAILURE_RETRY_SECONDS = 1800
@@ -111,6 +114,8 @@ export type HttpTrackerOptions = {
   readonly topTalkers?: SharedArrayBuffer
   readonly deniedNetworks: DeniedNetworks
   readonly randomSeed: number
+  /** Access to the other shards. If absent, this shard must own every torrent. */
+  readonly shards?: ShardClient
 }
 
 type RequestAwaitingLeader = {
@@ -156,6 +161,10 @@ export class HttpTracker {
   private readonly intervalJitter: IntervalJitter
   private readonly lonelyPeers: LonelyPeerIntervals
   private readonly deniedNetworks: DeniedNetworks
+  private readonly shardedFullScrape: ShardedFullScrape | undefined
+  /** False while a replica of a sharded cluster handles a request without a lease. It is then forwarded. */
+  private hasLease = true
+  private currentArrivedAtMs = 0
 
   constructor(options: HttpTrackerOptions) {
     this.options = options
@@ -174,6 +183,18 @@ export class HttpTracker {
       seed: options.randomSeed,
     })
     this.settings = options.store.settings
+    this.shardedFullScrape =
+      options.shards &&
+      new ShardedFullScrape(options.shards, options.store, this.announcer, options.minIntervalSeconds)
+  }
+
+  private get isSharded(): boolean {
+    return this.options.shards?.queue.routes.isSharded === true
+  }
+
+  /** Number of announces and scraped torrents that wait for another shard. */
+  get forwardedCount(): number {
+    return this.options.shards?.queue.pendingCount ?? 0
   }
 
   /** Number of requests that wait for a leader. */
@@ -204,10 +225,12 @@ export class HttpTracker {
     if (this.stopping || replicaStatus.state === STOPPING)
       return this.respondUnavailable('tracker is stopping')
     if (this.countIfExpired(nowMs, arrivedAtMs)) return this.respondUnavailable(REQUEST_EXPIRED_MESSAGE)
-    if (replicaStatus.canServeReads(nowMs))
+    this.hasLease = replicaStatus.canServeReads(nowMs)
+    this.currentArrivedAtMs = arrivedAtMs
+    if (this.hasLease || this.isSharded)
       return announceOrScrape === ANNOUNCE_REQUEST
         ? this.tryRespondToAnnounce(text, from, end, client, responder, nowMs)
-        : this.respondToScrape(text, from, end)
+        : this.tryRespondToScrape(text, from, end, responder)
     if (this.requestsAwaitingLeader.length >= this.options.maxAwaitingLeader) {
       httpCounters.waitingFull++
       return this.respondUnavailable('tracker has no leader now')
@@ -238,8 +261,7 @@ export class HttpTracker {
     responder: ResponseRecipient,
     nowMs: number,
   ): boolean {
-    const { announceQuery: query, announceEncodedForRaftLog: record, announcer, options } = this
-    const { responsePeersUint16View: peers } = this
+    const { announceQuery: query, announceEncodedForRaftLog: record, options } = this
     const queryError =
       this.currentRequestCodec === null
         ? query.parse(text, from, end)
@@ -280,8 +302,24 @@ export class HttpTracker {
     writeAnnounceChangeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
     const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
     const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS_PER_RESPONSE)
+    return this.executeAnnounce(peer, responder, numwant, nowMs)
+  }
+
+  /** Executes or forwards the current announce. Returns true if its response is ready. */
+  private executeAnnounce(
+    peer: ClientAddress,
+    responder: ResponseRecipient,
+    numwant: number,
+    nowMs: number,
+  ): boolean {
+    const { announceQuery: query, announceEncodedForRaftLog: record, announcer, options } = this
+    const { responsePeersUint16View: peers } = this
+    const queue = options.shards?.queue
+    if (!this.hasLease || queue?.admitLocalAnnounce(record, CHANGE_INFO_HASH_OFFSET) === false)
+      return this.forwardCurrentAnnounce(peer, responder, numwant)
     const handles = query.compact ? null : this.responsePeerTableHandles
     const decision = announcer.announce(record, 0, numwant, BOTH_ADDRESS_FAMILIES_MASK, peers, 0, handles)
+    if (queue?.servesAdmittedAnnounce === false) return this.forwardCurrentAnnounce(peer, responder, numwant)
     if (decision === ANNOUNCE_DENIED) {
       options.httpCounters.refusedAccess++
       return this.respondWithFailure('unregistered torrent', 60, 'forbidden')
@@ -291,6 +329,74 @@ export class HttpTracker {
     if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerExpiryRefresh(announcer.encodedPeerRefresh)
     this.respondToAnnounce(peer, query.compact, !query.noPeerId, this.intervalFor(record, 0))
     return true
+  }
+
+  private forwardCurrentAnnounce(
+    client: ClientAddress,
+    responder: ResponseRecipient,
+    numwant: number,
+  ): boolean {
+    const { compact, noPeerId } = this.announceQuery
+    const announce = { responder, client, numwant, wantsCompactPeers: compact, wantsPeerIds: !noPeerId }
+    return this.forwardAnnounce(this.announceEncodedForRaftLog, 0, announce, this.currentArrivedAtMs)
+  }
+
+  /** Forwards the announce whose change record is at words[at]. Returns true if it has failed already. */
+  private forwardAnnounce(
+    words: Int32Array,
+    at: number,
+    announce: DeferredAnnounce,
+    arrivedAtMs: number,
+  ): boolean {
+    const { shards, httpCounters } = this.options
+    const { responder, numwant, wantsCompactPeers, wantsPeerIds } = announce
+    const idsFlag = wantsPeerIds && !wantsCompactPeers ? records.WANTS_PEER_IDS_FLAG : 0
+    const options = (numwant << records.NUMWANT_SHIFT) | idsFlag | BOTH_ADDRESS_FAMILIES_MASK
+    const done = (response: Int32Array): void =>
+      this.respondLater(responder, () => this.respondToForwardedAnnounce(announce, response))
+    httpCounters.forwarded++
+    return (
+      shards?.announce(words, at, options, arrivedAtMs, done) !== true &&
+      this.failForwarded('tracker is busy')
+    )
+  }
+
+  private respondToForwardedAnnounce(announce: DeferredAnnounce, response: Int32Array): boolean {
+    const status = response[records.RESPONSE_STATUS]!
+    const detail = response[records.RESPONSE_DETAIL]!
+    if (status === records.STATUS_UNAUTHORIZED) return this.rejectIfUnauthorized(detail)
+    if (status === records.STATUS_DENIED) {
+      this.options.httpCounters.refusedAccess++
+      return this.respondWithFailure('unregistered torrent', 60, 'forbidden')
+    }
+    if (status !== records.STATUS_OK) {
+      const message = UNAVAILABLE_MESSAGES_BY_STATUS[status] ?? SHARD_UNAVAILABLE_MESSAGE
+      return this.failForwarded(message, status === records.STATUS_UNKNOWN ? 'unknown' : 'unavailable')
+    }
+    const peerCounts = response[records.RESPONSE_PEER_COUNTS]!
+    const [ipv4PeersWritten, ipv6PeersWritten] = [peerCounts & 0xffff, peerCounts >>> 16]
+    const body = Buffer.from(response.buffer, 0, response[0]! * 4).subarray(records.RESPONSE_HEADER_WORDS * 4)
+    const idsAt = records.peerWordCount(ipv4PeersWritten, ipv6PeersWritten) * 4
+    const ids = body.length > idsAt ? body.toString('latin1', idsAt).match(/.{20}/gs) : null
+    body.copy(this.compactResponsePeerBytes, 0, 0, idsAt)
+    Object.assign(this.announcer, swarmCountsOf(response), { ipv4PeersWritten, ipv6PeersWritten })
+    this.respondToAnnounce(announce.client, announce.wantsCompactPeers, ids ?? false, detail)
+    return true
+  }
+
+  private failForwarded(reason: string, cause: FailureKind = 'unavailable'): boolean {
+    this.options.httpCounters.forwardFailed++
+    return this.respondUnavailable(reason, cause)
+  }
+
+  /** Sends the deferred response that `build` sets, unless the client has disconnected. */
+  private respondLater(responder: ResponseRecipient, build: () => unknown): void {
+    if (responder.disconnected) this.options.httpCounters.clientDisconnected++
+    else {
+      this.currentRequestCodec = responder.codec
+      build()
+      responder.respond(this.lastResponseStatus, this.lastResponseBody)
+    }
   }
 
   /** Handles the current announce, which changes its swarm. Returns true if its response is ready. */
@@ -343,7 +449,11 @@ export class HttpTracker {
     count: number,
   ): boolean {
     this.currentRequestCodec?.copyCredentialInto(credential)
-    return this.rejectIfUnauthorized(this.authenticator.authenticate(credential, hashes, 0, count))
+    const verdict = this.authenticator.authenticate(credential, hashes, 0, count)
+    // Without a lease, this replica may not know the newest passkeys.
+    if (verdict !== AUTH_ACCEPTED && !this.hasLease)
+      return this.respondUnavailable('tracker has no leader now')
+    return this.rejectIfUnauthorized(verdict)
   }
 
   private rejectIfUnauthorized(verdict: number): boolean {
@@ -398,10 +508,11 @@ export class HttpTracker {
       : intervalSeconds
   }
 
+  /** `peerIds` is the IDs of the selected peers, or true to read them from the table, or false for none. */
   private respondToAnnounce(
     client: ClientAddress,
     compact: boolean,
-    peerIds: boolean,
+    peerIds: boolean | readonly string[],
     maxIntervalSeconds: number,
   ): void {
     const { announcer, compactResponsePeerBytes, options } = this
@@ -439,10 +550,11 @@ export class HttpTracker {
       )
       return
     }
-    const ids =
-      peerIds && options.store.buffers.limits.details
+    const storedIds =
+      peerIds === true && options.store.buffers.limits.details
         ? this.selectedPeerIds(ipv4PeersWritten + ipv6PeersWritten)
         : null
+    const ids = typeof peerIds === 'boolean' ? storedIds : peerIds
     this.lastResponseBody = nonCompactAnnounceResponse(
       announcer,
       client.bencodedExternalIp,
@@ -470,7 +582,7 @@ export class HttpTracker {
     return ids
   }
 
-  private respondToScrape(text: string, from: number, end: number): boolean {
+  private tryRespondToScrape(text: string, from: number, end: number, responder: ResponseRecipient): boolean {
     const { scrapeQuery, options } = this
     const queryError =
       this.currentRequestCodec === null
@@ -487,26 +599,67 @@ export class HttpTracker {
       )
     )
       return true
-    if (this.currentRequestCodec !== null) {
-      options.httpCounters.responses++
-      this.currentRequestCodec.onScraped(swarmCountsInRequestOrder(this.announcer, scrapeQuery))
-      return true
-    }
-    if (!all) return this.respondWithScrapeCounts(scrapeRequestedTorrents(this.announcer, scrapeQuery))
+    if (this.isSharded) return this.forwardScrape(responder, all)
+    if (!all)
+      return this.respondWithScrapeCounts(
+        scrapeQuery.infoHashBytes,
+        swarmCountsInRequestOrder(this.announcer, scrapeQuery),
+      )
     const files = scrapeAllTorrents(this.announcer, options.store)
-    if (files !== null) return this.respondWithScrapeCounts(files)
-    options.httpCounters.refusedQuery++
-    return this.respondWithFailure(
-      'too many torrents for a full scrape: specify each info_hash',
-      0,
-      'invalid',
-    )
+    return this.respondWithScrapeBody(files && scrapeResponse(files, options.minIntervalSeconds))
   }
 
-  private respondWithScrapeCounts(files: Map<string, SwarmCounts>): boolean {
+  /** Forwards the current scrape to the shards that own its torrents. Returns false. */
+  private forwardScrape(responder: ResponseRecipient, isFullScrape: boolean): boolean {
+    const { infoHashWords, infoHashBytes, infoHashCount } = this.scrapeQuery
+    const hashes = infoHashBytes.slice(0, infoHashCount * 20)
+    this.options.httpCounters.forwarded++
+    if (isFullScrape)
+      this.shardedFullScrape!.body().then(
+        (body) => this.respondLater(responder, () => this.respondWithScrapeBody(body)),
+        () => this.respondLater(responder, () => this.failForwarded('a shard is unavailable, try again')),
+      )
+    else
+      void this.options
+        .shards!.scrape(infoHashWords, infoHashCount, this.currentArrivedAtMs)
+        .then((counts) => this.respondLater(responder, () => this.respondWithScrapeCounts(hashes, counts)))
+    return false
+  }
+
+  /**
+   * Null counts belong to an unavailable shard. A BEP 48 response omits those torrents. A codec's response
+   * is a list in request order, so it fails.
+   */
+  private respondWithScrapeCounts(
+    infoHashBytes: Uint8Array,
+    counts: readonly (SwarmCounts | null)[],
+  ): boolean {
+    const codec = this.currentRequestCodec
+    const available = counts.filter((swarm) => swarm !== null)
+    if (available.length < counts.length && (codec !== null || available.length === 0))
+      return this.failForwarded(SHARD_UNAVAILABLE_MESSAGE)
+    if (codec === null)
+      return this.respondWithScrapeBody(
+        scrapeResponse(countsByInfoHash(infoHashBytes, counts), this.options.minIntervalSeconds),
+      )
+    this.options.httpCounters.responses++
+    codec.onScraped(available)
+    return true
+  }
+
+  /** `body` is null if a full scrape has too many torrents. */
+  private respondWithScrapeBody(body: string | null): boolean {
+    if (body === null) {
+      this.options.httpCounters.refusedQuery++
+      return this.respondWithFailure(
+        'too many torrents for a full scrape: specify each info_hash',
+        0,
+        'invalid',
+      )
+    }
     this.options.httpCounters.responses++
     this.lastResponseStatus = HTTP_OK
-    this.lastResponseBody = scrapeResponse(files, this.options.minIntervalSeconds)
+    this.lastResponseBody = body
     return true
   }
 
@@ -537,6 +690,8 @@ export class HttpTracker {
     this.currentRequestCodec = change.responder.codec
     if (outcome === APPLIED) {
       if (!this.tryRespondAfterCommit(sequence, change)) return
+    } else if (outcome === MOVED) {
+      if (!this.forwardPendingAnnounce(sequence, change)) return
     } else if (outcome === REFUSED) {
       options.httpCounters.refusedFullDisk++
       this.respondUnavailable('tracker cannot store this now, try again')
@@ -548,9 +703,16 @@ export class HttpTracker {
     change.responder.respond(this.lastResponseStatus, this.lastResponseBody)
   }
 
+  /** Forwards an announce whose torrent has moved since it arrived. Returns true if it has failed already. */
+  private forwardPendingAnnounce(sequence: number, change: AnnounceAwaitingCommit): boolean {
+    const { changeRing } = this.announcesAwaitingCommit
+    this.announcesAwaitingCommit.releaseSlot(sequence)
+    return this.forwardAnnounce(changeRing.words, changeRing.at(sequence), change, change.submittedAtMs)
+  }
+
   /**
-   * Builds the response to a committed announce. Returns false if the replica thread kept modifying the swarm
-   * during the read; the next event loop iteration then retries.
+   * Builds the response to a committed announce. Returns false if it was forwarded, or if the replica thread
+   * kept modifying the swarm during the read; the next event loop iteration then retries.
    */
   private tryRespondAfterCommit(sequence: number, change: AnnounceAwaitingCommit): boolean {
     const { changeRing } = this.announcesAwaitingCommit
@@ -570,6 +732,8 @@ export class HttpTracker {
         handles,
       )
     ) {
+      if (this.options.shards?.queue.servesTorrent(changeRing.words, at + CHANGE_INFO_HASH_OFFSET) === false)
+        return this.forwardPendingAnnounce(sequence, change)
       const verdict =
         this.authenticator.passkeyMode === PASSKEYS_OFF
           ? AUTH_ACCEPTED

@@ -48,6 +48,9 @@ export const HTTP_COUNTER_HELP = {
   waitingFull: 'Requests rejected because too many were waiting for a leader',
   waitingTimedOut: 'Requests that timed out waiting for a leader',
   expired: 'Requests rejected because they may have waited in a buffer for longer than --request-timeout',
+  forwarded: 'Announces and scrapes passed to the shard that owns their torrent',
+  forwardFailed:
+    'Forwarded requests that got a 503, because their shard was unavailable, busy or rate-limited them',
   clientDisconnected: 'Clients that disconnected before their response',
   refreshesDropped: 'Peer expiry extensions dropped because their queue was full; the next announce retries',
 } as const

@@ -27,6 +27,10 @@ const IPV4_MAPPED_MARKER_WORD = -65536
 const LSD_GROUP_4_WORDS = new Int32Array(mappedAddress(LSD_GROUP_4)!.buffer)
 const LSD_GROUP_6_WORDS = new Int32Array(mappedAddress(LSD_GROUP_6)!.buffer)
 
+/** True if the sidecar sent datagram `i` for a peer found by Local Service Discovery. */
+export const isLsdDatagram = (inbox: Inbox, i: number): boolean =>
+  wasSentTo(inbox, i, LSD_GROUP_4_WORDS, LSD_PORT) || wasSentTo(inbox, i, LSD_GROUP_6_WORDS, LSD_PORT)
+
 export class LsdPeerFilter {
   private readonly store: Store
   private readonly announcer: Announcer
@@ -39,11 +43,7 @@ export class LsdPeerFilter {
 
   /** True if datagram `i` was sent for a peer found by Local Service Discovery and must be rejected. */
   isRejectedLsdDatagram(inbox: Inbox, i: number): boolean {
-    if (
-      !wasSentTo(inbox, i, LSD_GROUP_4_WORDS, LSD_PORT) &&
-      !wasSentTo(inbox, i, LSD_GROUP_6_WORDS, LSD_PORT)
-    )
-      return false
+    if (!isLsdDatagram(inbox, i)) return false
     const { lsd, passkeys } = this.store.settings
     if (!lsd || passkeys === 'required') return true
     if (looksLikeConnect(inbox, i)) return false

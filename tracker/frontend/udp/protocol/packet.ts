@@ -12,6 +12,7 @@ import {
   SHED_REANNOUNCE_SECONDS,
 } from '../../../ratelimit/admission.ts'
 import type { LonelyPeerIntervals } from '../../../ratelimit/lonely-peers.ts'
+import * as records from '../../../shard/forward/records.ts'
 import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
 import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'
 import {
@@ -31,7 +32,7 @@ import {
 } from '../../../swarm/table/address.ts'
 import * as change from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
+import { APPLIED, MOVED, REFUSED } from '../../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../../threads/ring.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
 import { AUTH_ACCEPTED, MISSING_CREDENTIAL, PASSKEY_NOT_SENT_OVER_UDP } from '../../auth/rejections.ts'
@@ -48,6 +49,8 @@ import {
   DENIED_TORRENT_ANNOUNCES,
   DROPPED_COMMIT_QUEUE_FULL,
   ERRORS,
+  FORWARD_FAILURES,
+  FORWARDED,
   PEER_REFRESHES_DROPPED,
   PEER_REFRESHES_QUEUED,
   PRIVATE_IP_ANNOUNCES,
@@ -64,11 +67,13 @@ import {
 } from '../socket/counters.ts'
 import { type Inbox, type Outbox, SOCKADDR_WORDS } from '../socket/slots.ts'
 import * as bep15 from './constants.ts'
+import type { ForwardedRequests } from './forwarded.ts'
 import { ENCODED_AUTH_FAILURE_MESSAGES, UdpPasskeyChecker } from './passkeys.ts'
 import type { PendingCommits } from './pending.ts'
 import { UdpPrefetcher } from './prefetch.ts'
 
 const {
+  CHANGE_INFO_HASH_OFFSET,
   COMPLETED_EVENT_FLAG,
   IPV6_FLAG,
   KIND_REMOVE_PEER,
@@ -107,6 +112,8 @@ export type PacketHandlerOptions = {
   readonly requestTimeoutMs: number
   /** Limits the announces that change a swarm. Null disables rate limiting. */
   readonly admission: ChangeAdmission | null
+  /** The requests for other shards. If absent, this shard must own every torrent. */
+  readonly forwarded?: ForwardedRequests | null
 }
 
 export class PacketHandler {
@@ -120,6 +127,7 @@ export class PacketHandler {
   declare private readonly lonelyPeers: LonelyPeerIntervals
   declare private readonly requestTimeoutMs: number
   declare private readonly admission: ChangeAdmission | null
+  declare readonly forwarded: ForwardedRequests | null
   declare private readonly maxIpv4PeersPerResponse: number
   declare private readonly maxIpv6PeersPerResponse: number
   declare private readonly maxScrapeHashes: number
@@ -141,6 +149,13 @@ export class PacketHandler {
    * announce goes through the Raft log.
    */
   isLastSwarmReadAttempt = false
+  /**
+   * Set by the caller while a replica of a sharded cluster has no lease. Every request is then forwarded, so
+   * that the torrents of other shards stay available.
+   */
+  forwardsAllRequests = false
+  /** UNAUTHENTICATED_LEAVE_FLAG if it applies to the current announce, otherwise 0. */
+  private forwardingFlags = 0
   declare readonly prefetcher: UdpPrefetcher
   declare private jitterRandomState: number
   private nowMs = 0
@@ -162,6 +177,7 @@ export class PacketHandler {
     this.lonelyPeers = options.lonelyPeers
     this.requestTimeoutMs = options.requestTimeoutMs
     this.admission = options.admission
+    this.forwarded = options.forwarded ?? null
     this.maxIpv4PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 6)
     this.maxIpv6PeersPerResponse = Math.floor((options.maxResponseBytes - 20) / 18)
     this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((options.maxResponseBytes - 8) / 12))
@@ -206,6 +222,10 @@ export class PacketHandler {
    */
   canServeAsConnectRequest(inbox: Inbox, i: number): boolean {
     return this.connectionIds.hasKey && looksLikeConnect(inbox, i)
+  }
+
+  get isSharded(): boolean {
+    return this.forwarded?.queue.routes.isSharded === true
   }
 
   get hasConnectionIdKey(): boolean {
@@ -278,18 +298,20 @@ export class PacketHandler {
       this.prefetcher.passPrefetchedToAnnouncer(i)
       if (length < ANNOUNCE_BYTES)
         return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, TRUNCATED_REQUESTS)
+      this.forwardingFlags = 0
       if (this.currentPasskeyMode !== PASSKEYS_OFF) {
         const reason = this.passkeys.authenticate(inbox, i)
         // BiglyBT joins over HTTP with its passkey, but may leave over UDP, where it cannot send one.
         const mayLeave =
           (reason === PASSKEY_NOT_SENT_OVER_UDP || reason === MISSING_CREDENTIAL) &&
           words[w + 20] === EVENT_STOPPED &&
-          this.passkeys.isSenderInSwarm(inbox, i, a0, a1, a2, a3, v6)
+          (this.isSharded || this.passkeys.isSenderInSwarm(inbox, i, a0, a1, a2, a3, v6))
+        if (mayLeave) this.forwardingFlags = records.UNAUTHENTICATED_LEAVE_FLAG
         if (reason !== AUTH_ACCEPTED && !mayLeave) return this.writeAuthError(outbox, words[w + 3]!, reason)
       }
       return this.handleAnnounce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }
-    if (action === ACTION_SCRAPE) return this.handleScrape(words, w, length, outbox)
+    if (action === ACTION_SCRAPE) return this.handleScrape(inbox, i, length, outbox, socket)
     return this.writeError(outbox, words[w + 3]!, UNKNOWN_ACTION_MESSAGE, BAD_ACTION)
   }
 
@@ -351,9 +373,24 @@ export class PacketHandler {
     if (this.storesPeerDetails) word0 |= this.passkeys.copyPeerDetailsToRecord(ring, at, words, w)
     ring[at] = word0
 
+    return this.executeAnnounce(inbox, i, outbox, socket, want)
+  }
+
+  /** Executes or forwards the announce in the next slot of the change ring. Returns like `handle`. */
+  private executeAnnounce(inbox: Inbox, i: number, outbox: Outbox, socket: number, want: number): number {
+    const transaction = inbox.words[i * inbox.strideWords + 3]!
+    const ring = this.changeRing.words
+    const at = this.changeRing.at(this.changeRing.tail)
+    const word0 = ring[at]!
+    const v6 = (word0 & IPV6_FLAG) !== 0
     const families = v6 ? IPV6_PEERS_MASK : IPV4_PEERS_MASK
     const o = outbox.queuedCount * outbox.strideWords
+    const { isSharded } = this
+    if (isSharded && !this.admitLocalAnnounce(at))
+      return this.forwardAnnounce(inbox, i, socket, want, families)
     const decision = this.announcer.announce(ring, at, want, families, outbox.payloadUint16, o * 2 + 10)
+    if (isSharded && !this.forwarded!.queue.servesAdmittedAnnounce)
+      return this.forwardAnnounce(inbox, i, socket, want, families)
     if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerExpiryRefresh()
     else if (decision === ANNOUNCE_DENIED)
       return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIED_TORRENT_ANNOUNCES)
@@ -361,9 +398,9 @@ export class PacketHandler {
       if (decision === ANNOUNCE_READ_CONFLICT && !this.isLastSwarmReadAttempt)
         return this.markDatagramForRetry()
       // A client with port 0 is not stored, but may leave from the port that it announced earlier.
-      const isStorable = port !== 0 || event === EVENT_STOPPED
+      const isStorable = word0 >>> 16 !== 0 || (word0 & change.CHANGE_KIND_MASK) === KIND_REMOVE_PEER
       const verdict = isStorable
-        ? (this.admission?.decide(ring, at, a0, a1, v6) ?? COMMIT_CHANGE)
+        ? (this.admission?.decide(ring, at, ring[at + 1]!, v6 ? ring[at + 2]! : 0, v6) ?? COMMIT_CHANGE)
         : SHED_CHANGE
       if (verdict === COMMIT_CHANGE)
         return this.queueAnnounceForCommit(inbox, i, outbox, socket, transaction, want, families)
@@ -373,6 +410,81 @@ export class PacketHandler {
       if (isStorable) return this.respondToShedJoin(outbox, o, transaction)
     }
     return this.writeAnnounceHeader(outbox, o, transaction, this.intervalFor(at))
+  }
+
+  private admitLocalAnnounce(at: number): boolean {
+    return (
+      !this.forwardsAllRequests &&
+      this.forwardingFlags === 0 &&
+      this.forwarded!.queue.admitLocalAnnounce(this.changeRing.words, at + CHANGE_INFO_HASH_OFFSET)
+    )
+  }
+
+  /** Forwards the announce in the next slot of the change ring. Returns 0, as there is no response yet. */
+  private forwardAnnounce(inbox: Inbox, i: number, socket: number, want: number, families: number): number {
+    const { changeRing, forwarded } = this
+    if (!this.tryReserveForwarding(1)) return 0
+    const options = (want << records.NUMWANT_SHIFT) | this.forwardingFlags | families
+    const entry = forwarded!.queue.queueAnnounce(
+      changeRing.words,
+      changeRing.at(changeRing.tail),
+      options,
+      this.nowMs,
+    )
+    forwarded!.setRecipient(entry, inbox, i, socket)
+    return 0
+  }
+
+  /** Forwards a pending announce whose torrent has moved to another shard since it arrived. */
+  private forwardPendingAnnounce(slot: number): void {
+    const { changeRing, forwarded, pendingCommits } = this
+    if (!this.tryReserveForwarding(1)) return
+    const options =
+      (pendingCommits.numwants[slot]! << records.NUMWANT_SHIFT) | pendingCommits.peerFamilyMasks[slot]!
+    const arrivedMs = pendingCommits.arrivedMs[slot]!
+    const entry = forwarded!.queue.queueAnnounce(changeRing.words, changeRing.at(slot), options, arrivedMs)
+    forwarded!.setRecipientOfCommit(entry, pendingCommits, slot)
+  }
+
+  /** Counts a request to forward. Returns false if the queue has fewer than `entries` free entries. */
+  private tryReserveForwarding(entries: number): boolean {
+    this.counts[FORWARDED]!++
+    if (this.forwarded !== null && this.forwarded.queue.freeEntryCount >= entries) return true
+    this.counts[FORWARD_FAILURES]!++
+    return false
+  }
+
+  /** Queues the response that `forwarded.readNextResponse` has read, unless the client gets none. */
+  respondToForwardedRequest(outbox: Outbox): void {
+    const forwarded = this.forwarded!
+    const length =
+      forwarded.completedScrape === null
+        ? this.writeForwardedAnnounceResponse(forwarded.queue.response, forwarded.transactionId, outbox)
+        : forwarded.writeScrapeResponse(outbox)
+    if (length > 0) forwarded.queueResponse(outbox, length)
+    else this.counts[FORWARD_FAILURES]!++
+  }
+
+  private writeForwardedAnnounceResponse(response: Int32Array, transaction: number, outbox: Outbox): number {
+    const status = response[records.RESPONSE_STATUS]!
+    const detail = response[records.RESPONSE_DETAIL]!
+    if (status === records.STATUS_DENIED)
+      return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIED_TORRENT_ANNOUNCES)
+    if (status === records.STATUS_REFUSED)
+      return this.writeError(outbox, transaction, TRY_AGAIN_MESSAGE, REJECTED_CHANGES)
+    if (status === records.STATUS_UNAUTHORIZED) return this.writeAuthError(outbox, transaction, detail)
+    if (status !== records.STATUS_OK) return 0
+    const { announcer } = this
+    const o = outbox.queuedCount * outbox.strideWords
+    announcer.seeders = response[records.RESPONSE_SEEDERS]!
+    announcer.leechers = response[records.RESPONSE_LEECHERS]!
+    announcer.ipv4PeersWritten = response[records.RESPONSE_PEER_COUNTS]! & 0xffff
+    announcer.ipv6PeersWritten = response[records.RESPONSE_PEER_COUNTS]! >>> 16
+    const peerWords = records.peerWordCount(announcer.ipv4PeersWritten, announcer.ipv6PeersWritten)
+    if (5 + peerWords > outbox.strideWords) return 0
+    const out = outbox.words
+    for (let j = 0; j < peerWords; j++) out[o + 5 + j] = response[records.RESPONSE_HEADER_WORDS + j]!
+    return this.writeAnnounceHeader(outbox, o, transaction, detail)
   }
 
   /** Returns the interval, before jitter, for the announce at word `at` of the change ring. */
@@ -466,13 +578,19 @@ export class PacketHandler {
     return 20 + announcer.ipv4PeersWritten * 6 + announcer.ipv6PeersWritten * 18
   }
 
-  private handleScrape(words: Int32Array, w: number, length: number, outbox: Outbox): number {
+  private handleScrape(inbox: Inbox, i: number, length: number, outbox: Outbox, socket: number): number {
+    const { words } = inbox
+    const w = i * inbox.strideWords
     let n = ((length - 16) / 20) | 0
     if (n === 0) return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, TRUNCATED_REQUESTS)
     if (n > this.maxScrapeHashes) n = this.maxScrapeHashes
     this.counts[SCRAPES]!++
     if (this.currentPasskeyMode === PASSKEYS_REQUIRED)
       return this.writeAuthError(outbox, words[w + 3]!, PASSKEY_NOT_SENT_OVER_UDP)
+    if (this.isSharded) {
+      if (this.tryReserveForwarding(n)) this.forwarded!.forwardScrape(inbox, i, n, socket, this.nowMs)
+      return 0
+    }
     const { announcer } = this
     const out = outbox.words
     let o = outbox.queuedCount * outbox.strideWords
@@ -496,6 +614,8 @@ export class PacketHandler {
   }
 
   private writeAuthError(outbox: Outbox, transaction: number, reason: number): number {
+    // Without a lease, this replica may not know the newest passkeys.
+    if (this.forwardsAllRequests) return 0
     return this.writeError(outbox, transaction, ENCODED_AUTH_FAILURE_MESSAGES[reason]!, REJECTED_PASSKEY)
   }
 
@@ -519,8 +639,12 @@ export class PacketHandler {
     const transaction = pendingCommits.transactionIds[slot]!
     let length = 0
     if (this.nowMs - pendingCommits.arrivedMs[slot]! > this.requestTimeoutMs) counts[COMMIT_TIMEOUTS]!++
+    else if (outcome === MOVED) this.forwardPendingAnnounce(slot)
     else if (outcome === APPLIED) {
       length = this.writeCommittedAnnounceResponse(slot, transaction, outbox)
+      const infoHashAt = this.changeRing.at(slot) + CHANGE_INFO_HASH_OFFSET
+      if (this.forwarded?.queue.servesTorrent(this.changeRing.words, infoHashAt) === false)
+        return this.respondToCommitResult(slot, MOVED, outbox)
       if (length === 0) {
         counts[SWARM_READ_CONFLICTS]!++
         pendingCommits.slotsAwaitingResponseRetry[pendingCommits.responseRetryCount++] = slot

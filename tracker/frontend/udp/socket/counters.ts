@@ -56,6 +56,10 @@ export const UDP_COUNTER_HELP = {
     'Datagrams from the heaviest senders that did not fit into the backlog or waited there for --request-timeout (dropped)',
   notStored: 'Rate-limited anonymous joins. They get peers and a short interval but are not stored',
   rateLimited: 'Rate-limited leaves, completions and announces with a passkey (dropped)',
+  forwarded: 'Announces and scrapes passed to the shard that owns their torrent',
+  forwardFailed:
+    'Forwarded requests without a response, because their shard was unavailable, busy or rate-limited them',
+  multicastOtherShard: 'Datagrams to the multicast group to which another shard responds (dropped)',
   xdpQueuesNow: 'Number of interface queues served by AF_XDP',
   pendingNow: 'Announces currently waiting for a commit',
   waitingNow: 'Requests currently waiting for a leader',
@@ -113,6 +117,9 @@ export const HEAVY_SENDER_DEFERRED = COUNTER_INDEX.deprioritized
 export const HEAVY_SENDER_DROPPED = COUNTER_INDEX.backlogDropped
 export const RATE_LIMITED_NOT_STORED = COUNTER_INDEX.notStored
 export const RATE_LIMITED_DROPPED = COUNTER_INDEX.rateLimited
+export const FORWARDED = COUNTER_INDEX.forwarded
+export const FORWARD_FAILURES = COUNTER_INDEX.forwardFailed
+export const MULTICAST_FOR_OTHER_SHARD = COUNTER_INDEX.multicastOtherShard
 export const XDP_QUEUES_GAUGE = COUNTER_INDEX.xdpQueuesNow
 export const AWAITING_COMMIT_GAUGE = COUNTER_INDEX.pendingNow
 export const AWAITING_LEADER_GAUGE = COUNTER_INDEX.waitingNow

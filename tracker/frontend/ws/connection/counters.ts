@@ -26,6 +26,8 @@ export const WEB_COUNTERS = {
   waitingFull: 'Requests rejected because too many were waiting for a leader',
   waitingTimedOut: 'Requests that timed out waiting for a leader',
   expired: 'Messages rejected because they may have waited in a buffer for longer than --request-timeout',
+  forwarded: 'Messages passed to the shard that owns their torrent',
+  forwardFailed: 'Requests rejected because the shard that owns their torrent was unavailable',
   offers: 'WebRTC offers received',
   answers: 'WebRTC answers received',
   deliveredLocally: 'Offers and answers delivered to a browser on this replica',

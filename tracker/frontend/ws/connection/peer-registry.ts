@@ -6,11 +6,11 @@ import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import { addressKeyOf } from '../../http/common/scheduling.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
-const MAX_PEERS_PER_REPLICA = 262_144
+export const MAX_PEERS_PER_REPLICA = 262_144
 /** Maximum number of peers that one IPv4 address or IPv6 /64 may create. */
 const MAX_PEERS_PER_ADDRESS = MAX_PEERS_PER_REPLICA / 4
 /** Maximum number of torrents per connection. */
-const MAX_TORRENTS_PER_CLIENT = 1024
+export const MAX_TORRENTS_PER_CLIENT = 1024
 /** Maximum number of connections per peer. */
 const MAX_CONNECTIONS_PER_PEER = 4
 /** Maximum number of recent senders of WebRTC offers and answers that are remembered per peer. */
@@ -30,7 +30,11 @@ export interface Client {
   readonly isClosed: boolean
   /** The passkey from the connection's URL, if any. */
   readonly credential: PresentedCredential
+  /** The text of that passkey, which other shards need. */
+  readonly passkey?: string | null
   readonly announcedPeers: Set<WebPeer>
+  /** True if the connection has peers in other shards. */
+  hasRemotePeers?: boolean
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean
 }
@@ -78,6 +82,10 @@ export class PeerRegistry {
 
   get size(): number {
     return this.peersByKey.size
+  }
+
+  peers(): Iterable<WebPeer> {
+    return this.peersByKey.values()
   }
 
   get(key: string): WebPeer | undefined {

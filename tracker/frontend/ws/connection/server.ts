@@ -126,6 +126,7 @@ export class WebSockets {
     counts.sockets++
     const client = new WebSocketClient(webSocket, this.options, share, this.bufferTotals, now())
     if (passkey !== null) {
+      client.passkey = passkey
       client.credential = new PresentedCredential()
       client.credential.parsePasskeyText(passkey, 0, passkey.length)
     }
@@ -164,6 +165,8 @@ const NO_PASSKEY = new PresentedCredential()
 class WebSocketClient implements Client {
   isClosed = false
   credential = NO_PASSKEY
+  passkey: string | null = null
+  hasRemotePeers = false
   readonly announcedPeers = new Set<WebPeer>()
   private readonly webSocket: WebSocket
   private readonly options: WebSocketsOptions
@@ -314,7 +317,11 @@ class WebSocketClient implements Client {
     const { counts } = this.options
     if (this.unsentBytes > 0 && nowMs - this.lastSendProgressMs > SLOW_READER_TIMEOUT_MS)
       this.closeSlowReader()
-    else if (this.announcedPeers.size === 0 && nowMs - this.lastMessageMs > IDLE_TIMEOUT_MS) {
+    else if (
+      this.announcedPeers.size === 0 &&
+      !this.hasRemotePeers &&
+      nowMs - this.lastMessageMs > IDLE_TIMEOUT_MS
+    ) {
       counts.closedIdle++
       this.terminate()
     } else if (nowMs - this.lastPingMs > PING_INTERVAL_MS) {

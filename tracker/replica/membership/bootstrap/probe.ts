@@ -99,6 +99,14 @@ const NON_MEMBER_IDENTITY: LocalIdentity = {
   incarnation: 0,
 }
 
+/** Sends the query with which a non-member begins a connection. */
+export function sendQueryFrame(connection: FramedConnection, query: Uint8Array, now: () => number): void {
+  const writer = new FrameWriter(NON_MEMBER_IDENTITY, new WireClock(now(), 0), now, {
+    fillRaftHeaderFields: () => {},
+  })
+  writer.writeWithoutRaftState(connection, QUERY_FRAME, 0, query)
+}
+
 const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
   const { security, lookup, now, name = '', timeoutMs = QUERY_TIMEOUT_MS } = o
@@ -126,10 +134,7 @@ const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOpti
       },
     )
     wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
-    const writer = new FrameWriter(NON_MEMBER_IDENTITY, new WireClock(now(), 0), now, {
-      fillRaftHeaderFields: () => {},
-    })
-    writer.writeWithoutRaftState(wire, QUERY_FRAME, 0, query)
+    sendQueryFrame(wire, query, now)
   }
   const socket = dial({ route, security, lookup, name }, opened, failed)
   const timer = setTimeout(() => fail(`no response within ${timeoutMs} ms`), timeoutMs)

@@ -2,6 +2,7 @@
 // responses, and the events that the replica thread emits.
 
 import type { MessagePort } from 'node:worker_threads'
+import type { ShardFrontEnds } from '../../../shard/forward/network.ts'
 import type { StoreBuffers } from '../../../swarm/table/layout.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
@@ -37,6 +38,10 @@ export type ReplicaOptions = {
   readonly frontEndRingBuffers: readonly FrontEndRingBuffers[]
   /** Message port to the WebSocket front end (see threads/relay.ts). */
   readonly webSocketRelayPort?: MessagePort
+  /**
+   * The front ends' queues of requests for other shards. If absent, the replica cannot be part of a shard.
+   */
+  readonly shardFrontEnds?: ShardFrontEnds
   /** How long the replica collects swarm changes before it proposes them to Raft as one batch. */
   readonly batchLingerMs: number
   /** Log size at which a snapshot is taken and the log is compacted. */

@@ -63,7 +63,7 @@ const NOT_A_MEMBER_YET_REJECTION: Rejection = {
 
 export class Network {
   private readonly options: ClusterOptions
-  private readonly credentials: Credentials
+  readonly credentials: Credentials
   private readonly seedAddresses: () => readonly string[]
   private readonly identityBeforeMembership: LocalIdentity
   private clusterAndMemberId = { clusterId: '', id: 0 }

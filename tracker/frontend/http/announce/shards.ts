@@ -1,0 +1,62 @@
+// The parts of the HTTP front end that involve other shards: the failures of forwarded announces, and the
+// full scrape over all shards.
+
+import type { ShardClient } from '../../../shard/forward/client.ts'
+import { callAllShards, servedSlotsOf } from '../../../shard/forward/fan-out.ts'
+import * as records from '../../../shard/forward/records.ts'
+import type { Announcer } from '../../../swarm/queries/announce.ts'
+import type { Store } from '../../../swarm/table/store.ts'
+import { type SwarmCounts, scrapeResponse } from './responses.ts'
+import { MAX_FULL_SCRAPE_TORRENTS, scrapeAllTorrents } from './scrape.ts'
+
+const FULL_SCRAPE_SERVICE = 'full-scrape'
+
+export const SHARD_UNAVAILABLE_MESSAGE = 'the shard of this torrent is unavailable, try again'
+
+/** The message of each status that gets a 503. */
+export const UNAVAILABLE_MESSAGES_BY_STATUS: Readonly<Record<number, string>> = {
+  [records.STATUS_REFUSED]: 'tracker cannot store this now, try again',
+  [records.STATUS_RATE_LIMITED]: 'too many announces, try again',
+  [records.STATUS_BUSY]: 'tracker is busy',
+  [records.STATUS_UNAVAILABLE]: SHARD_UNAVAILABLE_MESSAGE,
+  [records.STATUS_UNKNOWN]: 'tracker could not store this in time',
+}
+
+/** One shard's part: the slots that it serves, and their torrents. `files` is null if there are too many. */
+type FullScrapePart = { readonly slots: number[]; readonly files: [string, SwarmCounts][] | null }
+
+export class ShardedFullScrape {
+  private readonly shards: ShardClient
+  private readonly minIntervalSeconds: number
+  private pendingBody: Promise<string | null> | null = null
+
+  constructor(shards: ShardClient, store: Store, announcer: Announcer, minIntervalSeconds: number) {
+    this.shards = shards
+    this.minIntervalSeconds = minIntervalSeconds
+    const { routes } = shards.queue
+    shards.channels.handleJsonCalls(FULL_SCRAPE_SERVICE, (): FullScrapePart => {
+      const slotsBefore = servedSlotsOf(routes)
+      const files = scrapeAllTorrents(announcer, store, (words, at) => routes.servesInfoHash(words, at))
+      return { slots: slotsBefore.filter((slot) => routes.serves(slot)), files: files && [...files] }
+    })
+  }
+
+  /**
+   * Resolves with the response body, or with null if there are too many torrents. Rejects if a shard is
+   * unavailable. Concurrent requests share one result.
+   */
+  body(): Promise<string | null> {
+    this.pendingBody ??= this.mergeParts().finally(() => {
+      this.pendingBody = null
+    })
+    return this.pendingBody
+  }
+
+  private async mergeParts(): Promise<string | null> {
+    const { routes } = this.shards.queue
+    const parts = await callAllShards<FullScrapePart>(routes, this.shards.channels, FULL_SCRAPE_SERVICE, {})
+    if (parts.some(({ files }) => files === null)) return null
+    const files = new Map(parts.flatMap((part) => part.files!))
+    return files.size > MAX_FULL_SCRAPE_TORRENTS ? null : scrapeResponse(files, this.minIntervalSeconds)
+  }
+}

@@ -1,0 +1,91 @@
+// The main thread's access to other shards, which the HTTP, gRPC and WebSocket front ends share. It adds
+// callbacks and event loop scheduling to a forward queue.
+
+import type { ShardChannels } from '../transport/channels.ts'
+import type { ForwardQueue } from './queue.ts'
+import * as records from './records.ts'
+
+const SLEEP_FLAG_WORD_INDEX = 32
+
+export type SwarmCounts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
+
+/** Takes a response record (records.ts), which is valid only during the call. */
+type ResponseCallback = (response: Int32Array) => void
+
+export const swarmCountsOf = (response: Int32Array): SwarmCounts => ({
+  seeders: response[records.RESPONSE_SEEDERS]!,
+  leechers: response[records.RESPONSE_LEECHERS]!,
+  completed: response[records.RESPONSE_COMPLETED]!,
+})
+
+export class ShardClient {
+  readonly queue: ForwardQueue
+  readonly channels: ShardChannels
+  private readonly callbacksByEntry: (ResponseCallback | undefined)[] = []
+  private isPublishScheduled = false
+  private isWaitingForResponses = false
+
+  constructor(queue: ForwardQueue, channels: ShardChannels) {
+    this.queue = queue
+    this.channels = channels
+  }
+
+  /** Returns the shard that owns a torrent according to the routing table. */
+  ownerOf(infoHash: Int32Array): number {
+    const { routes } = this.queue
+    return routes.ownerOf(routes.slotOf(infoHash, 0))
+  }
+
+  /** Forwards the announce whose change record is at words[at]. Returns false if the queue is full. */
+  announce(
+    words: Int32Array,
+    at: number,
+    options: number,
+    arrivedMs: number,
+    done: ResponseCallback,
+  ): boolean {
+    if (this.queue.freeEntryCount === 0) return false
+    this.awaitResponse(this.queue.queueAnnounce(words, at, options, arrivedMs), done)
+    return true
+  }
+
+  /** Resolves with the counts of `count` consecutive info_hashes, or null for those that are unavailable. */
+  scrape(infoHashes: Int32Array, count: number, arrivedMs: number): Promise<(SwarmCounts | null)[]> {
+    const scrapeOne = (_: unknown, i: number): Promise<SwarmCounts | null> =>
+      new Promise((resolve) => {
+        if (this.queue.freeEntryCount === 0) return resolve(null)
+        this.awaitResponse(this.queue.queueScrape(infoHashes, i * 5, arrivedMs), (response) =>
+          resolve(response[records.RESPONSE_STATUS] === records.STATUS_OK ? swarmCountsOf(response) : null),
+        )
+      })
+    return Promise.all(Array.from({ length: count }, scrapeOne))
+  }
+
+  private awaitResponse(entry: number, done: ResponseCallback): void {
+    this.callbacksByEntry[entry] = done
+    if (this.isPublishScheduled) return
+    this.isPublishScheduled = true
+    setImmediate(() => {
+      this.isPublishScheduled = false
+      this.queue.publish()
+      if (!this.isWaitingForResponses) this.deliverResponses()
+    })
+  }
+
+  private readonly deliverResponses = (): void => {
+    const { queue, callbacksByEntry } = this
+    for (let entry = queue.readResponse(); entry >= 0; entry = queue.readResponse()) {
+      const done = callbacksByEntry[entry]!
+      callbacksByEntry[entry] = undefined
+      done(queue.response)
+    }
+    this.isWaitingForResponses = queue.pendingCount > 0
+    if (!this.isWaitingForResponses) return
+    queue.responseRing.setConsumerSleeping(true)
+    // The forwarder sends no wakeup for a response that it published before the flag was set.
+    if (queue.hasUnreadResponse) queue.responseRing.setConsumerSleeping(false)
+    const sleep = Atomics.waitAsync(queue.responseRing.controlWords, SLEEP_FLAG_WORD_INDEX, 1)
+    if (sleep.async) void sleep.value.then(this.deliverResponses)
+    else setImmediate(this.deliverResponses)
+  }
+}

@@ -1,0 +1,37 @@
+// Calls to every shard, for results that cover all torrents. A result is complete only if each slot was read
+// in exactly one shard, which a migration can prevent for a moment.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ALL_SLOTS, SLOT_COUNT } from '../ring/ring.ts'
+import type { ShardRoutes } from '../ring/routes.ts'
+import { ShardCallFailed, type ShardChannels } from '../transport/channels.ts'
+
+const MAX_ATTEMPTS = 8
+const RETRY_DELAY_MS = 100
+
+export const servedSlotsOf = (routes: ShardRoutes): number[] =>
+  ALL_SLOTS.filter((slot) => routes.serves(slot))
+
+/** Returns the shards that own slots, in ascending order. */
+export const owningShardsOf = (routes: ShardRoutes): number[] =>
+  [...new Set(routes.owners())].sort((a, b) => a - b)
+
+/**
+ * Makes the same JSON call to every shard that owns slots, including this one. Each response lists the slots
+ * that it covers. Rejects with ShardCallFailed if a shard is unavailable or slots keep moving.
+ */
+export async function callAllShards<Response extends { readonly slots: readonly number[] }>(
+  routes: ShardRoutes,
+  channels: ShardChannels,
+  service: string,
+  request: unknown,
+): Promise<Response[]> {
+  for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
+    const calls = owningShardsOf(routes).map((shard) => channels.callJson<Response>(shard, service, request))
+    const responses = await Promise.all(calls)
+    const slots = responses.flatMap((response) => response.slots)
+    if (slots.length === SLOT_COUNT && new Set(slots).size === SLOT_COUNT) return responses
+    await sleep(RETRY_DELAY_MS * attempt * Math.random())
+  }
+  throw new ShardCallFailed('some torrents are moving between shards')
+}

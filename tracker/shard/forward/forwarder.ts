@@ -1,0 +1,320 @@
+// The forwarder takes the front ends' requests for torrents of other shards, sends them to the owners in
+// batches, and gives each request exactly one response. It runs on the replica thread.
+//
+// Only the replica that received a request from its client ever forwards it, so there are no loops. If the
+// recipient responds `moved`, the request is retried once at the owner that it names. Otherwise the request
+// is parked here until its deadline and routed again at growing intervals. That covers a frozen slot, an
+// election and a lost link.
+
+import { writeSync } from 'node:fs'
+import { CHANGE_INFO_HASH_OFFSET } from '../../swarm/table/change.ts'
+import { WordRing } from '../../threads/ring.ts'
+import { ENTRY_WORDS, type ForwardQueueBuffers, QUEUE_ENTRIES } from './queue.ts'
+import * as records from './records.ts'
+
+const { REQUEST_ATTEMPT, REQUEST_DEADLINE, REQUEST_ID, REQUEST_OPTIONS, REQUEST_WORDS, SCRAPE_FLAG } = records
+const { RESPONSE_ATTEMPT, RESPONSE_DETAIL, RESPONSE_HEADER_WORDS, RESPONSE_ID, RESPONSE_STATUS } = records
+const { STATUS_BUSY, STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT, STATUS_UNAVAILABLE, STATUS_UNKNOWN } = records
+
+// The forwarder's words of an entry, after the request.
+/** The number of the link on which the request is in flight, or 0. */
+const LINK_NUMBER = 28
+/** The shard whose share of the queue the request uses. */
+const CHARGED_SHARD = 29
+/** The shard to which the request was last sent. */
+const ADDRESSED_SHARD = 30
+const FLAGS = 31
+const FIRST_SEEN_MS = 32
+const RETRY_AT_MS = 33
+
+const FOLLOWED_MOVED_FLAG = 1
+const MAY_HAVE_BEEN_APPLIED_FLAG = 2
+
+const MIN_PARK_MS = 2
+const MAX_PARK_MS = 100
+const MAX_BATCH_REQUESTS = 512
+const SLEEP_FLAG_WORD_INDEX = 32
+const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)
+
+/** A replica that takes batches of requests. */
+export type Recipient = {
+  /** Identifies the connection. It is not 0. */
+  readonly linkNumber: number
+  /** The recipient's monotonic clock minus this replica's, in milliseconds. */
+  readonly clockOffsetMs: number
+  /** Sends words[0..count), which are valid only during the call. */
+  readonly send: (words: Int32Array, count: number) => void
+}
+
+export type ForwarderOptions = {
+  readonly queues: readonly ForwardQueueBuffers[]
+  readonly routes: {
+    slotOf(words: Int32Array, at: number): number
+    ownerOf(slot: number): number
+  }
+  readonly shardCount: () => number
+  /** Returns a replica of the shard that serves requests, or null. `turn` selects among several. */
+  readonly recipientOf: (shard: number, turn: number, nowMs: number) => Recipient | null
+}
+
+class FrontEndQueue {
+  readonly entries: Int32Array
+  readonly requestRing: WordRing
+  readonly responseRing: WordRing
+  readonly sleepFlagRing: WordRing
+  readonly wakeupEventFd: number
+  /** One more than the highest entry that was ever used. */
+  usedEntryCount = 0
+  hasUnpublishedResponses = false
+
+  constructor(buffers: ForwardQueueBuffers) {
+    this.entries = new Int32Array(buffers.entries)
+    this.requestRing = new WordRing(buffers.requestRing)
+    this.responseRing = new WordRing(buffers.responseRing)
+    this.sleepFlagRing = new WordRing(buffers.sleepFlagRing)
+    this.wakeupEventFd = buffers.wakeupEventFd
+  }
+}
+
+class Destination {
+  /** The IDs of the requests to send with the next batch. */
+  unsentIds: number[] = []
+  pendingCount = 0
+  batchCount = 0
+}
+
+const entryOffsetOf = (id: number): number => (id & (QUEUE_ENTRIES - 1)) * ENTRY_WORDS
+
+/**
+ * A request's ID is its front end's index times QUEUE_ENTRIES, plus its entry. The caller supplies the time.
+ */
+export class Forwarder {
+  /** Number of requests that have no response yet. */
+  pendingCount = 0
+  private readonly options: ForwarderOptions
+  private readonly queues: readonly FrontEndQueue[]
+  private readonly destinationsByShard = new Map<number, Destination>()
+  private parkedIds: number[] = []
+  private readonly batch = new Int32Array(MAX_BATCH_REQUESTS * REQUEST_WORDS)
+  private readonly failure = new Int32Array(RESPONSE_HEADER_WORDS)
+
+  constructor(options: ForwarderOptions) {
+    this.options = options
+    this.queues = options.queues.map((buffers) => new FrontEndQueue(buffers))
+  }
+
+  get hasNewRequests(): boolean {
+    return this.queues.some(({ requestRing }) => requestRing.readableCount() > 0)
+  }
+
+  get hasParkedRequests(): boolean {
+    return this.parkedIds.length > 0
+  }
+
+  /** Sends the new requests and the parked ones that are due. Returns the number of batches sent. */
+  forward(nowMs: number): number {
+    this.routeParkedRequests(nowMs)
+    for (let i = 0; i < this.queues.length; i++) this.routeNewRequests(i, nowMs)
+    const batchCount = this.sendBatches(nowMs)
+    this.publishResponses()
+    return batchCount
+  }
+
+  private routeNewRequests(queueIndex: number, nowMs: number): void {
+    const queue = this.queues[queueIndex]!
+    const { requestRing, entries } = queue
+    const count = requestRing.readableCount()
+    if (count === 0) return
+    // Each shard has an equal share of the entries, so that one without a quorum cannot take them all.
+    const share = QUEUE_ENTRIES / Math.max(2, this.options.shardCount())
+    for (let i = 0; i < count; i++) {
+      const entry = requestRing.words[(requestRing.head + i) & requestRing.indexMask]!
+      const id = queueIndex * QUEUE_ENTRIES + entry
+      const at = entry * ENTRY_WORDS
+      if (entry >= queue.usedEntryCount) queue.usedEntryCount = entry + 1
+      const shard = this.ownerOf(entries, at)
+      const destination = this.destinationOf(shard)
+      entries[at + REQUEST_ID] = id
+      entries[at + CHARGED_SHARD] = shard
+      entries[at + FLAGS] = 0
+      entries[at + FIRST_SEEN_MS] = nowMs
+      this.pendingCount++
+      // Scrapes have many entries each, and may use only half of the share.
+      const limit = (entries[at + REQUEST_OPTIONS]! & SCRAPE_FLAG) === 0 ? share : share / 2
+      if (++destination.pendingCount > limit) this.fail(id, STATUS_BUSY)
+      else destination.unsentIds.push(id)
+    }
+    requestRing.markWordsRead(count)
+  }
+
+  private routeParkedRequests(nowMs: number): void {
+    const { parkedIds } = this
+    let stillParked = 0
+    for (const id of parkedIds) {
+      const { entries } = this.queueOf(id)
+      const at = entryOffsetOf(id)
+      if (((entries[at + RETRY_AT_MS]! - nowMs) | 0) > 0) parkedIds[stillParked++] = id
+      else this.destinationOf(this.ownerOf(entries, at)).unsentIds.push(id)
+    }
+    parkedIds.length = stillParked
+  }
+
+  private sendBatches(nowMs: number): number {
+    let batchCount = 0
+    for (const [shard, destination] of this.destinationsByShard) {
+      const ids = destination.unsentIds
+      if (ids.length === 0) continue
+      destination.unsentIds = []
+      const recipient = this.options.recipientOf(shard, destination.batchCount++ & 0xffffff, nowMs)
+      if (recipient !== null) batchCount++
+      this.sendTo(recipient, shard, ids, nowMs)
+    }
+    return batchCount
+  }
+
+  private sendTo(recipient: Recipient | null, shard: number, ids: readonly number[], nowMs: number): void {
+    const { batch } = this
+    let words = 0
+    for (let n = 0; n < ids.length; n++) {
+      const id = ids[n]!
+      const { entries } = this.queueOf(id)
+      const at = entryOffsetOf(id)
+      const mayHaveBeenApplied = (entries[at + FLAGS]! & MAY_HAVE_BEEN_APPLIED_FLAG) !== 0
+      if (isPastDeadline(entries, at, nowMs))
+        this.fail(id, mayHaveBeenApplied ? STATUS_UNKNOWN : STATUS_UNAVAILABLE)
+      else if (recipient === null) this.park(id, nowMs)
+      else {
+        entries[at + REQUEST_ATTEMPT]!++
+        entries[at + LINK_NUMBER] = recipient.linkNumber
+        entries[at + ADDRESSED_SHARD] = shard
+        for (let i = 0; i < REQUEST_WORDS; i++) batch[words + i] = entries[at + i]!
+        batch[words + REQUEST_DEADLINE]! += recipient.clockOffsetMs
+        words += REQUEST_WORDS
+      }
+      if (words === 0 || (words < batch.length && n < ids.length - 1)) continue
+      recipient!.send(batch, words)
+      words = 0
+    }
+  }
+
+  /**
+   * Handles the response records in words[from..end). Requests that they redirect are sent by the next
+   * `forward`. Returns true if there are any.
+   */
+  receiveResponses(words: Int32Array, from: number, end: number, nowMs: number): boolean {
+    let hasRedirects = false
+    for (let at = from; at + RESPONSE_HEADER_WORDS <= end; at += words[at]!) {
+      const length = words[at]!
+      if (length < RESPONSE_HEADER_WORDS || length > records.MAX_RESPONSE_WORDS || at + length > end) break
+      const id = words[at + RESPONSE_ID]!
+      if (id < 0 || id >= this.queues.length * QUEUE_ENTRIES) break
+      const { entries } = this.queueOf(id)
+      const entry = entryOffsetOf(id)
+      // A response that comes after the deadline must not be taken for that of the entry's next request.
+      const isAwaited =
+        entries[entry + LINK_NUMBER] !== 0 &&
+        entries[entry + REQUEST_ATTEMPT] === words[at + RESPONSE_ATTEMPT]
+      if (!isAwaited) continue
+      const status = words[at + RESPONSE_STATUS]!
+      if (status === STATUS_MOVED_AFTER_COMMIT) entries[entry + FLAGS]! |= MAY_HAVE_BEEN_APPLIED_FLAG
+      if (status === STATUS_MOVED || status === STATUS_MOVED_AFTER_COMMIT) {
+        this.redirect(id, words[at + RESPONSE_DETAIL]!, nowMs)
+        hasRedirects = true
+      } else this.respond(id, words, at)
+    }
+    this.publishResponses()
+    return hasRedirects
+  }
+
+  private redirect(id: number, owner: number, nowMs: number): void {
+    const { entries } = this.queueOf(id)
+    const at = entryOffsetOf(id)
+    entries[at + LINK_NUMBER] = 0
+    if (owner === entries[at + ADDRESSED_SHARD] || (entries[at + FLAGS]! & FOLLOWED_MOVED_FLAG) !== 0)
+      return void this.park(id, nowMs)
+    entries[at + FLAGS]! |= FOLLOWED_MOVED_FLAG
+    this.destinationOf(owner).unsentIds.push(id)
+  }
+
+  private park(id: number, nowMs: number): void {
+    const { entries } = this.queueOf(id)
+    const at = entryOffsetOf(id)
+    const waitedMs = (nowMs - entries[at + FIRST_SEEN_MS]!) | 0
+    entries[at + LINK_NUMBER] = 0
+    entries[at + FLAGS]! &= ~FOLLOWED_MOVED_FLAG
+    entries[at + RETRY_AT_MS] = nowMs + Math.min(MAX_PARK_MS, Math.max(MIN_PARK_MS, waitedMs / 8))
+    this.parkedIds.push(id)
+  }
+
+  /**
+   * Fails the requests in flight whose deadline has passed. Those on the link `lostLinkNumber` are parked,
+   * because repeating an announce does no harm.
+   */
+  checkRequestsInFlight(nowMs: number, lostLinkNumber = 0): void {
+    for (const { entries, usedEntryCount } of this.queues)
+      for (let at = 0; at < usedEntryCount * ENTRY_WORDS; at += ENTRY_WORDS) {
+        if (entries[at + LINK_NUMBER] === 0) continue
+        if (isPastDeadline(entries, at, nowMs)) this.fail(entries[at + REQUEST_ID]!, STATUS_UNKNOWN)
+        else if (entries[at + LINK_NUMBER] === lostLinkNumber) {
+          entries[at + FLAGS]! |= MAY_HAVE_BEEN_APPLIED_FLAG
+          this.park(entries[at + REQUEST_ID]!, nowMs)
+        }
+      }
+    this.publishResponses()
+  }
+
+  private fail(id: number, status: number): void {
+    const { failure } = this
+    failure[0] = RESPONSE_HEADER_WORDS
+    failure[RESPONSE_ID] = id
+    failure[RESPONSE_STATUS] = status
+    this.respond(id, failure, 0)
+  }
+
+  private respond(id: number, words: Int32Array, at: number): void {
+    const queue = this.queueOf(id)
+    const { responseRing, entries } = queue
+    const length = words[at]!
+    // The ring always keeps room for one header per entry, because only a response frees an entry.
+    const neededWords = length + QUEUE_ENTRIES * RESPONSE_HEADER_WORDS
+    if (length > RESPONSE_HEADER_WORDS && responseRing.freeWordCount(neededWords) < neededWords)
+      return void this.fail(id, STATUS_UNKNOWN)
+    responseRing.pushAll(words, at, length)
+    queue.hasUnpublishedResponses = true
+    entries[entryOffsetOf(id) + LINK_NUMBER] = 0
+    this.destinationOf(entries[entryOffsetOf(id) + CHARGED_SHARD]!).pendingCount--
+    this.pendingCount--
+  }
+
+  private publishResponses(): void {
+    for (const queue of this.queues) {
+      if (!queue.hasUnpublishedResponses) continue
+      queue.hasUnpublishedResponses = false
+      queue.responseRing.publishToConsumer()
+      if (!queue.sleepFlagRing.clearSleepFlag()) continue
+      if (queue.wakeupEventFd >= 0) writeSync(queue.wakeupEventFd, EVENTFD_INCREMENT)
+      else Atomics.notify(queue.sleepFlagRing.controlWords, SLEEP_FLAG_WORD_INDEX)
+    }
+  }
+
+  private queueOf(id: number): FrontEndQueue {
+    return this.queues[(id / QUEUE_ENTRIES) | 0]!
+  }
+
+  private ownerOf(entries: Int32Array, at: number): number {
+    const { routes } = this.options
+    return routes.ownerOf(routes.slotOf(entries, at + CHANGE_INFO_HASH_OFFSET))
+  }
+
+  private destinationOf(shard: number): Destination {
+    let destination = this.destinationsByShard.get(shard)
+    if (destination === undefined) {
+      destination = new Destination()
+      this.destinationsByShard.set(shard, destination)
+    }
+    return destination
+  }
+}
+
+const isPastDeadline = (words: Int32Array, at: number, nowMs: number): boolean =>
+  ((words[at + REQUEST_DEADLINE]! - nowMs) | 0) < 0

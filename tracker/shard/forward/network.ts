@@ -1,0 +1,186 @@
+// Connects the links, the forwarder and the executor on the replica thread, and schedules them.
+
+import type { MessagePort } from 'node:worker_threads'
+import type { TransportSecurity } from '../../replica/transport/auth/security.ts'
+import type { TcpTransport } from '../../replica/transport/tcp.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { FrontEndRingBuffers } from '../../threads/producer.ts'
+import { allocateChangeRingBuffer, allocateWordRingBuffer } from '../../threads/ring.ts'
+import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
+import { ShardRoutes } from '../ring/routes.ts'
+import { Multiplexer, ShardChannels } from '../transport/channels.ts'
+import { type Link, REQUESTS, RESPONSES } from '../transport/link.ts'
+import { ShardLinks } from '../transport/links.ts'
+import { Executor, type ResponseSink } from './executor.ts'
+import { Forwarder, type Recipient } from './forwarder.ts'
+import { FORWARDER_SLEEPING_WORD, type ForwardQueueBuffers, IS_LOWEST_LIVE_SHARD_WORD } from './queue.ts'
+
+const MAX_UNCOMMITTED_CHANGES = 32_768
+const MAX_QUEUED_REFRESHES = 65_536
+/**
+ * A batch has a fixed cost on both replicas, so the forwarder pauses for this long per batch that it has
+ * sent. A request that finds it idle is sent at once.
+ */
+const PAUSE_PER_BATCH_MS = 3
+const MAX_PAUSE_MS = 12
+const DEADLINE_CHECK_INTERVAL_MS = 100
+/** A replica that has just started assumes for this long that the shards with lower numbers are live. */
+const STARTUP_GRACE_MS = 3000
+const LOCAL_LINK_NUMBER = -1
+
+/** What the main thread passes to the replica thread for forwarding. */
+export type ShardFrontEnds = {
+  readonly queues: readonly ForwardQueueBuffers[]
+  /** Carries the main thread's channels. */
+  readonly channelPort: MessagePort
+  readonly floodThreshold: number
+}
+
+export type ShardNetworkOptions = ShardFrontEnds & {
+  readonly store: Store
+  readonly replicaStatus: SharedReplicaState
+  /** The rings through which the executor's changes enter the log. */
+  readonly rings: FrontEndRingBuffers
+  readonly transport: Pick<TcpTransport, 'tryTakeOver'>
+  readonly security: TransportSecurity
+  readonly requestTimeoutMs: number
+}
+
+/** Allocates the executor's rings. They take no RAM until there is a second shard. */
+export const allocateExecutorRings = (): FrontEndRingBuffers => ({
+  changeRingBuffer: allocateChangeRingBuffer(MAX_UNCOMMITTED_CHANGES),
+  peerRefreshRingBuffer: allocateWordRingBuffer(MAX_QUEUED_REFRESHES),
+  commitResultRingBuffer: allocateWordRingBuffer(MAX_UNCOMMITTED_CHANGES * 4),
+  wakeupEventFd: -1,
+})
+
+export class ShardNetwork {
+  /** The replica thread's channels. Those for services that it does not offer go on to the main thread. */
+  readonly channels: ShardChannels
+  private readonly options: ShardNetworkOptions
+  private readonly routes: ShardRoutes
+  private readonly links: ShardLinks
+  private readonly forwarder: Forwarder
+  private readonly commonWords: Int32Array<SharedArrayBuffer>
+  private readonly sinksByLink = new WeakMap<Link, ResponseSink>()
+  private readonly startedMs = monotonicMs()
+  private executor: Executor | null = null
+  private nextDeadlineCheckMs = 0
+  private isClosed = false
+
+  constructor(options: ShardNetworkOptions) {
+    const { queues, security } = options
+    const routes = new ShardRoutes(options.store)
+    this.options = options
+    this.routes = routes
+    this.commonWords = new Int32Array(queues[0]!.common)
+    this.links = new ShardLinks({
+      security,
+      routes,
+      isServing: () => options.replicaStatus.canServeReads(monotonicMs()),
+      onChannel: (address, channel) => this.channels.accept(address, channel),
+      onRequests: (link, words, at, end) => this.execute(words, at, end, this.sinkOf(link)),
+      onResponses: (words, at, end) => this.receiveResponses(words, at, end),
+      onLinkLost: (linkNumber) => {
+        this.forwarder.checkRequestsInFlight(monotonicMs(), linkNumber)
+        this.wakeForwarder()
+      },
+      onLinksChecked: (nowMs) => this.publishWhetherLowestLiveShard(nowMs),
+    })
+    options.transport.tryTakeOver = this.links.tryAccept
+    const toMainThread = Multiplexer.overPort(options.channelPort, this.links.route)
+    this.channels = new ShardChannels(this.links.route, toMainThread.route)
+    this.forwarder = new Forwarder({
+      queues,
+      routes,
+      shardCount: () => this.links.otherShards.length + 1,
+      recipientOf: (shard, turn, nowMs) => this.recipientOf(shard, turn, nowMs),
+    })
+    this.runForwarder()
+  }
+
+  private readonly runForwarder = (): void => {
+    if (this.isClosed) return
+    const { forwarder, commonWords } = this
+    const nowMs = monotonicMs()
+    if (nowMs >= this.nextDeadlineCheckMs) {
+      this.nextDeadlineCheckMs = nowMs + DEADLINE_CHECK_INTERVAL_MS
+      forwarder.checkRequestsInFlight(nowMs)
+    }
+    const batchCount = forwarder.forward(nowMs)
+    if (batchCount > 0 || forwarder.hasParkedRequests) {
+      setTimeout(this.runForwarder, Math.min(MAX_PAUSE_MS, Math.max(1, batchCount) * PAUSE_PER_BATCH_MS))
+      return
+    }
+    Atomics.store(commonWords, FORWARDER_SLEEPING_WORD, 1)
+    // A front end that published a request before the flag was set has sent no wakeup.
+    if (forwarder.hasNewRequests) Atomics.store(commonWords, FORWARDER_SLEEPING_WORD, 0)
+    const timeoutMs = forwarder.pendingCount > 0 ? DEADLINE_CHECK_INTERVAL_MS : Number.POSITIVE_INFINITY
+    const sleep = Atomics.waitAsync(commonWords, FORWARDER_SLEEPING_WORD, 1, timeoutMs)
+    if (sleep.async) void sleep.value.then(this.runForwarder)
+    else setImmediate(this.runForwarder)
+  }
+
+  private wakeForwarder(): void {
+    if (Atomics.exchange(this.commonWords, FORWARDER_SLEEPING_WORD, 0) === 1)
+      Atomics.notify(this.commonWords, FORWARDER_SLEEPING_WORD)
+  }
+
+  private receiveResponses(words: Int32Array, at: number, end: number): void {
+    if (this.forwarder.receiveResponses(words, at, end, monotonicMs())) this.wakeForwarder()
+  }
+
+  private recipientOf(shard: number, turn: number, nowMs: number): Recipient | null {
+    if (shard === this.routes.localShard)
+      return this.options.replicaStatus.canServeReads(nowMs) ? this.localRecipient : null
+    const replica = this.links.servingReplicaOf(shard, turn, nowMs)
+    if (replica === null) return null
+    const { link, linkNumber, clockOffsetMs } = replica
+    return { linkNumber, clockOffsetMs, send: (words, count) => link!.sendWords(REQUESTS, words, count) }
+  }
+
+  private readonly localRecipient: Recipient = {
+    linkNumber: LOCAL_LINK_NUMBER,
+    clockOffsetMs: 0,
+    send: (words, count) => this.execute(words, 0, count, this.localSink),
+  }
+
+  private readonly localSink: ResponseSink = (words, count) => this.receiveResponses(words, 0, count)
+
+  private sinkOf(link: Link): ResponseSink {
+    let sink = this.sinksByLink.get(link)
+    if (sink === undefined) {
+      sink = (words, count) => link.sendWords(RESPONSES, words, count)
+      this.sinksByLink.set(link, sink)
+    }
+    return sink
+  }
+
+  private execute(words: Int32Array, at: number, end: number, sink: ResponseSink): void {
+    const { routes } = this
+    this.executor ??= new Executor({ ...this.options, routes, seed: (Math.random() * 2 ** 31) | 1 })
+    this.executor.execute(words, at, end, sink, monotonicMs())
+    this.executor.pendingChanges.watchCommitResults(this.respondAfterCommits)
+  }
+
+  private readonly respondAfterCommits = (): boolean => {
+    this.executor?.respondAfterCommits(monotonicMs())
+    return false
+  }
+
+  private publishWhetherLowestLiveShard(nowMs: number): void {
+    const { links, routes } = this
+    const isLowest =
+      nowMs - this.startedMs > STARTUP_GRACE_MS &&
+      links.otherShards.every((id) => id > routes.localShard || links.servingReplicaOf(id, 0, nowMs) === null)
+    Atomics.store(this.commonWords, IS_LOWEST_LIVE_SHARD_WORD, isLowest ? 1 : 0)
+  }
+
+  close(): void {
+    this.isClosed = true
+    this.respondAfterCommits()
+    this.wakeForwarder()
+    this.links.close()
+    this.options.channelPort.close()
+  }
+}
