@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url'
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const IMPORT_PATTERN = /(?:\bfrom\s+|\bimport\s*\(\s*|^import\s+)'((?:\.|@skep\/)[^'\n]+)'/gm
 const PURE_MODULE_PATTERN =
-  /^(wire|tracker\/(swarm|ratelimit)|agent\/(torrent|peer\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
+  /^(wire|tracker\/(swarm|ratelimit|shard\/(ring|state))|agent\/(torrent|peer\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
 
 const sourceFiles = execFileSync('git', ['ls-files', '-co', '--exclude-standard', '*.ts', '*.tsx'], {
   cwd: ROOT,

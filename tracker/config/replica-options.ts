@@ -16,6 +16,7 @@ import {
   PORT,
   SWITCH,
 } from '@skep/cli/options/values.ts'
+import { MAX_SHARDS } from '../shard/ring/ring.ts'
 import type { OptionDefinitions } from './types.ts'
 
 const DAY_MS = 86_400_000
@@ -26,6 +27,9 @@ export const REPLICA_OPTIONS: OptionDefinitions<
   | 'initialMembers'
   | 'join'
   | 'peersFile'
+  | 'shard'
+  | 'shardJoin'
+  | 'hotTorrentRate'
   | 'replicaPort'
   | 'replicaHost'
   | 'replicaAddress'
@@ -78,6 +82,29 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     default: null,
     description:
       'JSON file with addresses of other replicas, as ["host:port", ...]. A new replica uses it like --join, and a member uses it to find replicas that have moved. Reloaded on change.',
+  },
+  shard: {
+    flag: 'shard',
+    group: 'replicas',
+    type: countOption('number', 0, MAX_SHARDS - 1),
+    default: 0,
+    description:
+      'The shard that this replica belongs to. A shard other than 0 is a cluster of its own that takes over a share of the torrents.',
+  },
+  shardJoin: {
+    flag: 'shard-join',
+    group: 'replicas',
+    type: HOST_PORTS,
+    default: [],
+    description: 'With --shard: replicas of shard 0, which must have the same network key.',
+  },
+  hotTorrentRate: {
+    flag: 'hot-torrent-rate',
+    group: 'replicas',
+    type: countOption('requests', 1, 10_000_000),
+    default: 20_000,
+    description:
+      'With several shards: announces per second for one torrent at which its shard should get a read replica. Only shard 0 uses it.',
   },
   replicaPort: {
     flag: 'replica-port',

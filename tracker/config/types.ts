@@ -29,6 +29,9 @@ export type TrackerConfig = {
   readonly initialMembers: readonly NamedMemberAddress[]
   readonly join: readonly string[]
   readonly peersFile: string | null
+  readonly shard: number
+  readonly shardJoin: readonly string[]
+  readonly hotTorrentRate: number
   readonly learner: boolean
   readonly maxVoters: number
   readonly preferHighest: boolean

@@ -11,6 +11,7 @@ export function optionConflictError(config: TrackerConfig): string | null {
     udpEngineError,
     tlsError,
     membershipOptionsError,
+    shardOptionsError,
     replicaTlsError,
   ]
   return checks.reduce<string | null>((found, next) => found ?? next(config), null)
@@ -107,6 +108,16 @@ function membershipOptionsError(config: TrackerConfig): string | null {
   if (networkKeyFile === null)
     return `${option} needs --network-key-file, because all replicas share one key. Generate it with (umask 077; openssl rand -hex 32 > network.key) and copy it to each replica`
   return null
+}
+
+function shardOptionsError(config: TrackerConfig): string | null {
+  const { shard, shardJoin, restoreFrom } = config
+  if (shard === 0) return null
+  if (shardJoin.length === 0)
+    return `--shard ${shard} needs --shard-join HOST:PORT, the replica address of a replica of shard 0`
+  if (!isMultiReplica(config))
+    return `--shard ${shard} needs --initial-members or --join, which open the replica port; a shard of one replica lists only itself`
+  return restoreFrom === null ? null : '--restore-from works only on shard 0; add the other shards afterwards'
 }
 
 function replicaTlsError(config: TrackerConfig): string | null {

@@ -49,7 +49,10 @@ export class InvalidListError extends Error {
 
 export type AccessListName = 'allow' | 'deny' | 'networks'
 
-type AccessListConfig = Pick<TrackerConfig, 'allowListFile' | 'denyListFile' | 'denyNetworksFile' | 'dataDir'>
+type AccessListConfig = Pick<
+  TrackerConfig,
+  'allowListFile' | 'denyListFile' | 'denyNetworksFile' | 'dataDir'
+> & { readonly shard?: number }
 type StartupListFile = {
   readonly path: string
   readonly listName: AccessListName
@@ -92,7 +95,9 @@ export async function loadAccessListFiles(
     ['deny', config.denyListFile, DENY_LIST],
     ['networks', config.denyNetworksFile, DENIED_NETWORKS_LIST],
   ] as const)
-    if (path !== null) initialLists.push(await readStartupListFile(name, path, list, signal))
+    if (path !== null && (config.shard ?? 0) !== 0)
+      log.info({ file: path }, 'ignoring the list file, because shard 0 provides the lists')
+    else if (path !== null) initialLists.push(await readStartupListFile(name, path, list, signal))
   const watched = new Map<AccessListName, AccessFileWatcher>()
   const errorOf = (name: AccessListName): string => watched.get(name)?.loadError() ?? ''
   return {

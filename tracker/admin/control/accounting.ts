@@ -6,6 +6,8 @@
 
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { FeedPage, ShardAccounting } from '../../shard/api/accounting.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
@@ -30,6 +32,7 @@ export type AccountingDependencies = {
 /** Returns the handlers. `dependencies` throws the client-facing error if the replica is not a member yet. */
 export function accountingHandlers(
   dependencies: () => AccountingDependencies,
+  allShards: () => ShardAccounting,
 ): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'changeHybridPairs'> {
   const supported = (): AccountingDependencies => {
     const { clusterVersion } = dependencies().store
@@ -37,17 +40,25 @@ export function accountingHandlers(
     throw new ConnectError(clusterVersionTooLowMessage(clusterVersion), Code.Unavailable)
   }
   return {
-    readTransfers: ({ cursor, pageSize }) =>
-      readTransfers(
-        supported().store,
-        cursor,
-        Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE),
-      ),
+    async readTransfers({ cursor, pageSize }) {
+      supported()
+      const limit = Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
+      const { transfers, nextCursor } = await allShards().readTransfers(cursor, limit)
+      return {
+        nextCursor,
+        transfers: transfers.map((each) => ({
+          ...each,
+          uploadedBytes: BigInt(each.uploadedBytes),
+          downloadedBytes: BigInt(each.downloadedBytes),
+        })),
+      }
+    },
     changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(supported(), pairs, remove),
   }
 }
 
-function readTransfers(store: Store, cursor: string, limit: number) {
+/** Reads the feed of this replica's shard. */
+export function readOwnTransfers(store: Store, cursor: string, limit: number): FeedPage {
   const feed = new TransferFeed(store)
   const cluster = clusterIdOf(store).slice(0, 8)
   if (cluster === '') throw new ConnectError('the replica is loading a snapshot; try again', Code.Unavailable)
@@ -67,10 +78,8 @@ function readTransfers(store: Store, cursor: string, limit: number) {
     const transfers = records.map((record, i) => ({
       ...record,
       cursor: formatCursor(from! + i + 1, record.checksum),
-      uploadedBytes: BigInt(record.uploadedBytes),
-      downloadedBytes: BigInt(record.downloadedBytes),
     }))
-    return { transfers, nextCursor: transfers.at(-1)?.cursor ?? (cursor || formatCursor(from!, 0)) }
+    return { transfers, startCursor: cursor || formatCursor(from!, 0) }
   }
 }
 
@@ -117,7 +126,8 @@ async function changeHybridPairs(
     hashes.filter((pair) => registry.v1HashOf(new Int32Array(pair.buffer), INFO_HASH_BYTES / 4) === null)
       .length
   return await runExclusively(async () => {
-    const { capacity } = registry.table.layout
+    const shards = new ShardRoutes(store).shards()
+    const capacity = Math.min(registry.table.layout.capacity, ...shards.map((shard) => shard.hybridCapacity))
     if (!remove && registry.table.count + countUnregistered() > capacity)
       throw new ConnectError(
         `the limit of ${capacity} hybrid torrents is reached; remove unused ones with skep ctl hybrids remove`,

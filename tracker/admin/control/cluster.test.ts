@@ -16,6 +16,7 @@ import {
   State,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
+import { ShardChannels } from '../../shard/transport/channels.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ALLOW_LIST } from '../../swarm/table/access.ts'
@@ -29,6 +30,7 @@ import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
 import { clusterServiceRoutes } from './cluster.ts'
 import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixture.case.ts'
 import { startControlServer } from './server.ts'
+import { createShardOperations } from './shards.ts'
 
 const ROOT_TOKEN = deriveControlApiToken('0123456789abcdef0123456789abcdef')
 const INFO_HASH = Buffer.alloc(20, 7)
@@ -91,7 +93,12 @@ async function startControlApi(t: TestContext) {
   }
   const streamBackup = async () => ({ totalBytes: 6, chunks: chunksOf('abc', 'def') })
   const topTalkers = () => ({ networks: [], torrents: [], named: [] })
-  const member = { topTalkers, members, stateEditor, takeSnapshot: async () => 42, streamBackup }
+  const shards = createShardOperations(
+    stateEditor.accounting.store,
+    new ShardChannels(() => {}),
+    async () => ({}),
+  )
+  const member = { ...shards, topTalkers, members, stateEditor, takeSnapshot: async () => 42, streamBackup }
   const registerRoutes = clusterServiceRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
     memberOperations: () => (recorded.isMember ? member : null),

@@ -12,6 +12,8 @@ import {
   type StatusResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { OverridableConfig } from '../../config/overrides.ts'
+import type { ShardAccounting } from '../../shard/api/accounting.ts'
+import type { ShardAdmin } from '../../shard/api/admin.ts'
 import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import type { Caller } from '../auth/roles.ts'
@@ -22,6 +24,7 @@ import { credentialHandlers } from './credential-handlers.ts'
 import { assertChangeSucceeded } from './errors.ts'
 import { type MembershipOperations, membershipHandlers } from './membership-handlers.ts'
 import { settingsChangedByRequest, toSettingsMessage } from './settings.ts'
+import { shardHandlers } from './shards.ts'
 import { type TopTalkersReport, toTopResponse } from './top.ts'
 
 export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
@@ -30,6 +33,8 @@ export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 export type JoinedReplicaOperations = {
   readonly stateEditor: ClusterStateEditor
   readonly members: MembershipOperations
+  readonly shardAdmin: ShardAdmin
+  readonly shardAccounting: ShardAccounting
   /** Returns the client networks and torrents that currently have the most requests. */
   topTalkers(): TopTalkersReport
   /** Takes a snapshot. Resolves with its index once it is on disk. */
@@ -135,9 +140,16 @@ export const clusterServiceRoutes =
         return stateEditor.accessListSummary(number)
       },
       top: () => toTopResponse(requireMember().topTalkers()),
-      ...accountingHandlers(() => requireMember().stateEditor.accounting),
+      ...accountingHandlers(
+        () => requireMember().stateEditor.accounting,
+        () => requireMember().shardAccounting,
+      ),
+      ...shardHandlers(() => requireMember().shardAdmin),
       ...membershipHandlers(() => requireMember().members),
-      ...credentialHandlers(() => requireMember().stateEditor.credentials),
+      ...credentialHandlers(
+        () => requireMember().stateEditor.credentials,
+        (found) => requireMember().shardAccounting.withTotals(found),
+      ),
       snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().takeSnapshot()) }),
       saveSnapshot: ({ includeCredentials }, { values }) =>
         backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),

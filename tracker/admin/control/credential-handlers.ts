@@ -32,6 +32,9 @@ type CredentialHandlers = Pick<
   | 'revokeToken'
 >
 
+/** Adds the usage on the other shards to credentials. */
+type WithTotals = (credentials: readonly Credential[]) => Promise<readonly Credential[]>
+
 export const PROTO_ROLE_BY_NAME: { readonly [R in Role]: TokenRole } = {
   reader: TokenRole.READER,
   operator: TokenRole.OPERATOR,
@@ -42,17 +45,20 @@ export const PROTO_ROLE_BY_NAME: { readonly [R in Role]: TokenRole } = {
  * Returns the control API handlers for passkeys, client keys and tokens. `cluster` throws the client-facing
  * error if the replica is not a member yet.
  */
-export function credentialHandlers(cluster: () => CredentialManager): CredentialHandlers {
+export function credentialHandlers(
+  cluster: () => CredentialManager,
+  withTotals: WithTotals,
+): CredentialHandlers {
   const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
     assertChangeSucceeded(await cluster().revoke(kind, name))
     return {}
   }
   return {
-    listPasskeys(request) {
+    async listPasskeys(request) {
       const { found, nextPageToken } = readPage(cluster(), 'passkey', request)
-      return { passkeys: found.map(toPasskeyProto), nextPageToken }
+      return { passkeys: (await withTotals(found)).map(toPasskeyProto), nextPageToken }
     },
-    getPasskey: ({ name }) => getPasskeyWithText(cluster(), name),
+    getPasskey: ({ name }) => getPasskeyWithText(cluster(), name, withTotals),
     async stagePasskeys({ importId, rows }) {
       const progress = await cluster().importPasskeys({ importId, rows, isLast: false })
       assertChangeSucceeded(progress)
@@ -75,9 +81,9 @@ export function credentialHandlers(cluster: () => CredentialManager): Credential
       assertChangeSucceeded(await cluster().rotatePasskeyKey())
       return { generation: cluster().passkeySigningKeyGeneration }
     },
-    listKeys(request) {
+    async listKeys(request) {
       const { found, nextPageToken } = readPage(cluster(), 'key', request)
-      return { keys: found.map(toClientKeyProto), nextPageToken }
+      return { keys: (await withTotals(found)).map(toClientKeyProto), nextPageToken }
     },
     async addKey({ name, lifetimeSeconds }) {
       const added = await cluster().add({ kind: 'key', name, lifetimeSeconds: Number(lifetimeSeconds) })
@@ -119,11 +125,11 @@ function readPage(
   return { found, nextPageToken: nextPageSlot === 0 ? '' : String(nextPageSlot) }
 }
 
-function getPasskeyWithText(credentials: CredentialManager, name: string) {
+async function getPasskeyWithText(credentials: CredentialManager, name: string, withTotals: WithTotals) {
   const passkey = credentials.findByName('passkey', name)
   if (passkey === null) throw new ConnectError(notFoundFailure('passkey', name).reason, Code.NotFound)
   const text = passkey.isImported ? '' : credentials.secretOf(passkey)
-  if (text !== null) return { passkey: toPasskeyProto(passkey), text }
+  if (text !== null) return { passkey: toPasskeyProto((await withTotals([passkey]))[0]!), text }
   throw new ConnectError(
     'this cluster was restored from a backup and has no passkey signing key yet; create one with skep ctl passkeys rotate',
     Code.FailedPrecondition,

@@ -4,6 +4,7 @@
 import type { TestContext } from 'node:test'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ACTION_RATE_LIMITED } from '../../ratelimit/top-talkers.ts'
+import { ShardChannels } from '../../shard/transport/channels.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -16,6 +17,7 @@ import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
 import { clusterServiceRoutes, type StatusMessage } from './cluster.ts'
 import { renderPasskeyMetrics } from './passkey-metrics.ts'
 import { startControlServer } from './server.ts'
+import { createShardOperations } from './shards.ts'
 
 /** Stubs of the standby and reconfiguration operations, for a fake replica that is always running. */
 export const ALWAYS_RUNNING_REPLICA_STUBS = {
@@ -62,6 +64,7 @@ export async function startControlApiFixture(
   }
   const topTalkers = () => ({ networks: [talker], torrents: [], named: [] })
   const member = {
+    ...createShardOperations(store, new ShardChannels(() => {}), async () => status),
     topTalkers,
     stateEditor,
     members: null as never,

@@ -43,12 +43,14 @@ export const PASSKEY_METRICS: readonly PasskeyMetric[] = [
  * Yields the metrics in Prometheus text format 0.0.4, returning to the event loop between pages. `page`
  * returns the passkeys from an index of the credential table onward.
  */
-export async function* renderPasskeyMetrics(page: (slot: number) => CredentialPage): AsyncGenerator<string> {
+export async function* renderPasskeyMetrics(
+  page: (slot: number) => CredentialPage | Promise<CredentialPage>,
+): AsyncGenerator<string> {
   for (const { name, help, kind, readValue } of PASSKEY_METRICS) {
     yield `# HELP ${name} ${help}\n# TYPE ${name} ${kind}\n`
     let slot = 0
     do {
-      const { credentials, nextPageSlot } = page(slot)
+      const { credentials, nextPageSlot } = await page(slot)
       yield credentials
         .map((passkey) => `${name}{passkey="${escapeLabelValue(passkey.name)}"} ${readValue(passkey)}\n`)
         .join('')

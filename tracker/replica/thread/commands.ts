@@ -1,6 +1,7 @@
 // Dispatches commands from the main thread to the replica's components, and tags each response with the
 // command's ID.
 
+import { isConfigEntry } from '../../swarm/entries/entry.ts'
 import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { BackupStreams } from './backup.ts'
@@ -56,7 +57,10 @@ function executeCommand(
     case 'snapshot':
       return takeSnapshotNow(components)
     case 'propose':
-      return proposeEntry(o, command.entry)
+      // Only shard 0 changes the configuration. The other shards copy it.
+      return isConfigEntry(command.entry) && (components.options.cluster?.shard ?? 0) !== 0
+        ? 'refused'
+        : proposeEntry(o, command.entry)
     case 'publish':
       return publishTorrent(o, command.publicationRecord)
     case 'members':
@@ -110,8 +114,8 @@ function listDisplayEvents(
   }))
 }
 
-async function proposeEntry(
-  { components, shutdown }: CommandHandlerOptions,
+export async function proposeEntry(
+  { components, shutdown }: Pick<CommandHandlerOptions, 'components' | 'shutdown'>,
   entry: Uint8Array,
 ): Promise<ResponseByCommandKind['propose']> {
   const { log, member, options } = components

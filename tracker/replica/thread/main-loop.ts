@@ -2,6 +2,7 @@
 // publishes the serving state to the front ends.
 
 import type { MessagePort } from 'node:worker_threads'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { retiredTorrentIndexMemory } from '../../swarm/peers/torrent-index.ts'
 import { monotonicMs, SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
@@ -11,6 +12,7 @@ import { BackupStreams } from './backup.ts'
 import { createCommandHandler } from './commands.ts'
 import { createComponents, type ReplicaComponents, type ReplicaStartupResources } from './components.ts'
 import { transferLeadershipForDrain } from './drain.ts'
+import { createShardController } from './shard.ts'
 import { ReplicaShutdown } from './shutdown.ts'
 import { Sleeper } from './sleeper.ts'
 import type { MainLoopState } from './status.ts'
@@ -55,6 +57,7 @@ class MainLoop {
   private readonly loopStats: EventLoopStats = newEventLoopStats()
   private readonly backups: BackupStreams
   private readonly shutdown: ReplicaShutdown
+  private readonly shardRoutes: ShardRoutes
   private diskErrorMessage = ''
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   private removalReason = ''
@@ -70,6 +73,7 @@ class MainLoop {
     this.components = parts
     this.storedClusterVersion = parts.identity.version
     this.sleeper = sleeper
+    this.shardRoutes = new ShardRoutes(parts.swarmTable)
     this.backups = new BackupStreams(parts)
     this.shutdown = new ReplicaShutdown(parts, this.backups)
   }
@@ -90,10 +94,11 @@ class MainLoop {
     })
     emitToMainThread({ kind: 'open', store: swarmTable.buffers })
     const flushing = setInterval(() => this.flushLogAndReleaseMemory(), LOG_FLUSH_INTERVAL_MS)
-    const housekeeping = setInterval(
-      () => member.timeOutWaitingChanges(monotonicMs()),
-      COMMIT_TIMEOUT_CHECK_INTERVAL_MS,
-    )
+    const shardController = createShardController(components, shutdown)
+    const housekeeping = setInterval(() => {
+      member.timeOutWaitingChanges(monotonicMs())
+      shardController?.tick()
+    }, COMMIT_TIMEOUT_CHECK_INTERVAL_MS)
     await runEventLoop(
       {
         member,
@@ -197,7 +202,11 @@ class MainLoop {
     sharedReplicaState.setLeaseUntil(member.leaseUntilMs)
     const full = member.lacksWritableMajority || this.diskErrorMessage !== ''
     if (sharedReplicaState.diskFull !== full) sharedReplicaState.setDiskFull(full)
-    const serving = isBootstrapped() && !this.shutdown.isShuttingDown && member.canServeReads(monotonicMs())
+    const serving =
+      isBootstrapped() &&
+      this.shardRoutes.unavailableReason === '' &&
+      !this.shutdown.isShuttingDown &&
+      member.canServeReads(monotonicMs())
     if (!serving) {
       if (sharedReplicaState.state === SERVING) sharedReplicaState.setState(WAITING_FOR_LEADER_OR_LEASE)
       return

@@ -124,7 +124,9 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     randomUint32: () => randomBytes(4).readInt32LE(),
     maxClusterVersion: MAX_CLUSTER_VERSION,
     createBootstrapRecord: newBootstrapRecord,
-    findIncompatibility: (record) => findMemoryCapacityError((record as BootstrapRecord).limits),
+    findIncompatibility: (record) =>
+      findShardMismatch(record as BootstrapRecord) ??
+      findMemoryCapacityError((record as BootstrapRecord).limits),
     restore: options.restoreFrom
       ? createRestoreStep(options.restoreFrom, options, log, findMemoryCapacityError, (message) =>
           emitToMainThread({ kind: 'warning', message }),
@@ -171,8 +173,17 @@ const newBootstrapRecord = (clusterId: string, clusterVersion: number): Bootstra
     limits: tableLimitsForMemory(options.memoryBytes, options.storesPeerDetails),
     settings: options.bootstrapSettings,
     level: clusterVersion,
+    ...(ownShard === 0 ? {} : { shard: ownShard }),
   }
 }
+
+const ownShard = options.cluster?.shard ?? 0
+
+/** Returns an error message if the cluster was bootstrapped as another shard than `--shard`, or null. */
+const findShardMismatch = ({ shard = 0 }: BootstrapRecord): string | null =>
+  shard === ownShard
+    ? null
+    : `this cluster is shard ${shard}, but --shard is ${ownShard}: use --shard ${shard}, or start a new cluster in an empty data directory`
 
 /**
  * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All

@@ -281,13 +281,12 @@ export async function openControlListener(
     registerRoutes: clusterServiceRoutes(listener),
     checkLiveness: () => listener.checkLiveness(),
     renderPasskeyMetrics: () =>
-      renderPasskeyMetrics(
-        (slot) =>
-          listener.memberOperations()?.stateEditor.credentials.readPage('passkey', slot) ?? {
-            credentials: [],
-            nextPageSlot: 0,
-          },
-      ),
+      renderPasskeyMetrics(async (slot) => {
+        const member = listener.memberOperations()
+        if (member === null) return { credentials: [], nextPageSlot: 0 }
+        const page = member.stateEditor.credentials.readPage('passkey', slot)
+        return { ...page, credentials: [...(await member.shardAccounting.withTotals(page.credentials))] }
+      }),
   })
   listener.server = server
   const close = (): Promise<void> => {

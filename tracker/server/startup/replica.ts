@@ -5,6 +5,7 @@ import { loadAccessListFiles } from '../../admin/access/lists.ts'
 import { createClusterStateEditor } from '../../admin/control/changes.ts'
 import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
 import { leaderRedirectMessage } from '../../admin/control/membership-handlers.ts'
+import { createShardOperations } from '../../admin/control/shards.ts'
 import { topTalkersReportOf } from '../../admin/control/top.ts'
 import { isMultiReplica } from '../../config/validation.ts'
 import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
@@ -238,7 +239,10 @@ async function openHttpAndEnableControlApi(
   stops.push(() => http.stop())
 
   // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
-  const stateEditor = createClusterStateEditor(store, replica.propose, () => leaderRedirectMessage(replica))
+  const shardOperations = createShardOperations(store, shared.shards.channels, report.status)
+  const redirect = async () =>
+    (await shardOperations.shardAdmin.configRedirectMessage()) || leaderRedirectMessage(replica)
+  const stateEditor = createClusterStateEditor(store, replica.propose, redirect)
   const top = () => topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
   const { takeSnapshot, startBackup } = replica
   const reporting = {
@@ -249,6 +253,7 @@ async function openHttpAndEnableControlApi(
   }
   controlListener.attachMember({
     ...reporting,
+    ...shardOperations,
     stateEditor,
     members: replica,
     replica,

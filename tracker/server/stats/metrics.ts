@@ -59,11 +59,15 @@ export type TableStats = {
  */
 export type CertificateState = { readonly expiresAt: number; readonly error: string }
 
+type ShardStats = Readonly<Record<'id' | 'slots' | 'pendingSlots' | 'frozenSlots' | 'readReplicas', number>>
+
 export type MetricSources = {
   readonly version: string
   readonly announceIntervalSeconds: () => number
   readonly shortIntervalsExhaustedSeconds: () => number
   readonly tableStats: () => TableStats
+  /** Returns the state of this replica's shard, or null if there are no other shards. */
+  readonly shardStats?: () => ShardStats | null
   readonly udpCounters: () => Record<string, number>
   readonly httpCounters: () => Record<string, number>
   readonly webSocketCounters: () => Record<string, number>
@@ -88,6 +92,7 @@ type MetricValues = {
   readonly shortIntervalsExhaustedSeconds: number
   readonly uptimeSeconds: number
   readonly tableStats: TableStats
+  readonly shardStats: ShardStats | null
   readonly udpCounters: Record<string, number>
   readonly httpCounters: Record<string, number>
   readonly webSocketCounters: Record<string, number>
@@ -409,6 +414,21 @@ export const METRICS: readonly Metric[] = [
     (f) => f.memory.heapUsed,
   ),
   ...PROCESS_METRICS,
+  ...(
+    [
+      ['id', "Number of this replica's shard"],
+      ['slots', 'Slots that this shard owns, of 1,024'],
+      ['pendingSlots', 'Slots in all shards that still have to move'],
+      ['frozenSlots', 'Slots of this shard whose requests wait while they are copied to another shard'],
+      ['readReplicas', 'Learners that this shard should have because it carries a hot torrent'],
+    ] as const
+  ).map(([name, help]) =>
+    defineGauge(
+      `skep_shard_${snakeCase(name)}`,
+      `${help}; absent with one shard`,
+      (f) => f.shardStats?.[name] ?? null,
+    ),
+  ),
 ]
 
 /** Creates the metrics. `text` renders /metrics, and `stop` ends the event loop monitoring. */
@@ -437,6 +457,7 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
         shortIntervalsExhaustedSeconds: sources.shortIntervalsExhaustedSeconds(),
         uptimeSeconds: Math.round(process.uptime()),
         tableStats: sources.tableStats(),
+        shardStats: sources.shardStats?.() ?? null,
         udpCounters: sources.udpCounters(),
         httpCounters: sources.httpCounters(),
         webSocketCounters: sources.webSocketCounters(),

@@ -6,6 +6,8 @@ import type { StatusMessage } from '../../admin/control/cluster.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import type { ProbeResult } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import { localShardStatusOf } from '../../shard/api/admin.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { SharedReplicaState } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
@@ -103,6 +105,7 @@ export function startStatusReporter(options: StatusReporterOptions): StatusRepor
     checkReadiness: ticker.checkReadiness,
   }
   const metrics = createMetrics(metricSourcesOf(sources))
+  const shardRoutes = new ShardRoutes(store)
   const httpsOnly = config.tls === 'required' && 'public' in options.certificates()
   return {
     httpStatusHandlers: {
@@ -115,6 +118,7 @@ export function startStatusReporter(options: StatusReporterOptions): StatusRepor
     status: async () => ({
       ...(await statusMessageOf(sources)),
       ...ports,
+      ...localShardStatusOf(shardRoutes),
       httpsOnly,
       publicUrls: [...config.publicUrls],
     }),

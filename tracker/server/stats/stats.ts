@@ -15,6 +15,8 @@ import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
+import { localShardStatusOf } from '../../shard/api/admin.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
@@ -271,6 +273,7 @@ export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   announceIntervalSeconds: () => sources.sharedServingState.intervalSeconds,
   shortIntervalsExhaustedSeconds: () => sources.sharedServingState.budgetExhaustedSeconds,
   tableStats: () => tableStatsOf(sources),
+  shardStats: () => localShardStatusOf(new ShardRoutes(sources.store)).shard ?? null,
   udpCounters: sources.udpCounters,
   httpCounters: sources.httpCounters,
   webSocketCounters: sources.webSocketCounters,

@@ -8,6 +8,7 @@ import type { ProbeResult } from '../../frontend/http/health/health.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, connectionIdKeyEntry, type HashKey } from '../../swarm/entries/entry.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
@@ -179,6 +180,7 @@ export function startTicker(options: TickerOptions): Ticker {
 
   const timer = setInterval(tick, SECOND_MS)
   refillShortIntervalBudget(options)
+  const shardRoutes = new ShardRoutes(options.store)
   return {
     responsesPerSecond: () => rate,
     checkReadiness() {
@@ -186,6 +188,7 @@ export function startTicker(options: TickerOptions): Ticker {
       if (sharedServingState.canServeReads(now)) lastServingAtMs = now
       if (options.isDraining()) return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
+      if (shardRoutes.unavailableReason !== '') return { ok: false, reason: shardRoutes.unavailableReason }
       if (now - lastServingAtMs < readyGraceMs)
         return { ok: true, reason: 'serving', note: readinessNotes(options) }
       return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
@@ -215,7 +218,7 @@ function createDuplicateMemberWarner(log: Logger): (status: ReplicaStatus) => vo
 
 /** True if the current connection ID key has been in use for a day on the replicated clock. */
 export const isConnectionIdKeyExpired = (store: Store): boolean =>
-  store.timeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
+  store.sharedTimeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
   CONNECTION_ID_KEY_MAX_AGE_MS
 
 type ProposalDependencies = Pick<TickerOptions, 'store' | 'replica' | 'log'>

@@ -34,6 +34,7 @@ export class ShardRoutes {
   private requestsUntilSample = SAMPLE_PERIOD
   private cachedState = INITIAL_SHARD_STATE
   private cachedVersion = 0
+  private cachedSlots = { version: -1, words: ALL_SLOTS, owners: ALL_SLOTS }
 
   constructor(store: Store) {
     this.controlWords = store.controlWords
@@ -48,6 +49,19 @@ export class ShardRoutes {
 
   get localShard(): number {
     return this.controlWords[CTRL_LOCAL_SHARD_OFFSET]!
+  }
+
+  /** The version of shard 0's configuration that this shard has, or 0 for none. */
+  get configVersion(): number {
+    return this.controlWords[layout.CTRL_CONFIG_VERSION_OFFSET]!
+  }
+
+  /** Returns why this replica must not serve clients, or '' if it may. */
+  get unavailableReason(): string {
+    if (!this.isSharded) return ''
+    if (this.configVersion === 0)
+      return `shard ${this.localShard} is waiting for the configuration from shard 0`
+    return this.state().isRemoved ? `shard ${this.localShard} was removed from its deployment` : ''
   }
 
   /** A local counter that changes whenever the owners, the served slots or the topology change. */
@@ -82,13 +96,13 @@ export class ShardRoutes {
     return !this.isSharded || this.serves(this.slotOf(words, at))
   }
 
-  owners(): number[] {
-    return ALL_SLOTS.map((slot) => this.ownerOf(slot))
+  owners(): readonly number[] {
+    return this.readSlots().owners
   }
 
   /** Returns the owner and epoch of each slot, in the form in which shards exchange them. */
-  slotWords(): number[] {
-    return ALL_SLOTS.map((slot) => this.controlWords[CTRL_SLOTS_OFFSET + slot]! & ~FROZEN_FLAG)
+  slotWords(): readonly number[] {
+    return this.readSlots().words
   }
 
   /** Returns the shard's replicated state. The object is shared until the state changes. */
@@ -149,6 +163,15 @@ export class ShardRoutes {
       const sample = (slotRequests[SAMPLE_COUNT_OFFSET]! - 1 - age) & (REQUEST_SAMPLES - 1)
       return Buffer.from(slotRequests.buffer, (SAMPLES_OFFSET + sample * 5) * 4, 20).toString('hex')
     })
+  }
+
+  private readSlots(): ShardRoutes['cachedSlots'] {
+    const { version } = this
+    if (version !== this.cachedSlots.version) {
+      const words = ALL_SLOTS.map((slot) => this.controlWords[CTRL_SLOTS_OFFSET + slot]! & ~FROZEN_FLAG)
+      this.cachedSlots = { version, words, owners: words.map((word) => word & OWNER_MASK) }
+    }
+    return this.cachedSlots
   }
 
   /** Creates the ring's hash function. `Hashing` reads its key from a control block, so it gets its own. */

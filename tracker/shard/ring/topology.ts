@@ -14,7 +14,7 @@ export type ShardInfo = {
   readonly id: number
   /** The ID of the shard's Raft group. */
   readonly clusterId: string
-  /** The topology version at which the shard registered. It tells apart shards that had the same number. */
+  /** Counts the registrations, from 0 for shard 0. It tells apart shards that had the same number. */
   readonly serial: number
   readonly phase: ShardPhase
   /** The replica addresses (`host:port`) of its members, including learners. */
@@ -44,8 +44,12 @@ export type Topology = {
 /** One attempt to move slots. The source numbers its attempts in ascending order. */
 export type Migration = {
   readonly from: number
+  readonly fromSerial: number
   readonly to: number
+  readonly toSerial: number
   readonly attempt: number
+  /** The Raft term of the source's leader that runs the attempt. No other leader may continue it. */
+  readonly term: number
   readonly slots: readonly number[]
 }
 
@@ -53,6 +57,8 @@ export type Migration = {
 export type ShardState = {
   /** Null until a new shard has reached shard 0. */
   readonly topology: Topology | null
+  /** True once this shard has learned of its removal. It then serves nothing. */
+  readonly isRemoved: boolean
   /** The migration whose slots this shard has frozen. */
   readonly outgoing: Migration | null
   /** The number of this shard's latest outgoing attempt. */
@@ -61,12 +67,13 @@ export type ShardState = {
   readonly incoming: (Migration & { readonly chunks: number; readonly isOverCapacity: boolean }) | null
   /** The record number at which the deletion of other shards' data continues, or null if there is none. */
   readonly purgeCursor: number | null
-  /** On shard 0: the number of hand-over chunks stored for each retiring shard, by its serial. */
+  /** On shard 0: the position that the hand-over has reached for each retiring shard, by its serial. */
   readonly handOvers: Readonly<Record<number, number>>
 }
 
 export const INITIAL_SHARD_STATE: ShardState = {
   topology: null,
+  isRemoved: false,
   outgoing: null,
   lastAttempt: 0,
   incoming: null,
@@ -77,8 +84,26 @@ export const INITIAL_SHARD_STATE: ShardState = {
 export const findShard = (topology: Topology | null, id: number): ShardInfo | undefined =>
   topology?.shards.find((shard) => shard.id === id)
 
+/** True if the shard with this number is still the one with this serial, and is not removed. */
+export const isCurrentShard = (topology: Topology | null, id: number, serial: number): boolean =>
+  findShard(topology, id)?.serial === serial && findShard(topology, id)?.phase !== 'removed'
+
 /** Returns the part of the plan that is not done yet, given the owner of each slot. */
 export const pendingMoves = (plan: readonly PlannedMove[], owners: readonly number[]): PlannedMove[] =>
   plan
     .map(({ to, slots }) => ({ to, slots: slots.filter((slot) => owners[slot] !== to) }))
     .filter(({ slots }) => slots.length > 0)
+
+export type SlotMove = { readonly from: number; readonly to: number; readonly slots: number[] }
+
+/** Groups planned slots by their current owner and their target. */
+export function slotMovesOf(plan: readonly PlannedMove[], owners: readonly number[]): SlotMove[] {
+  return pendingMoves(plan, owners)
+    .flatMap(({ to, slots }) =>
+      Array.from(
+        Map.groupBy(slots, (slot) => owners[slot]!),
+        ([from, each]) => ({ from, to, slots: each }),
+      ),
+    )
+    .sort((a, b) => a.from - b.from || a.to - b.to)
+}

@@ -67,7 +67,7 @@ import {
 } from './accounts.ts'
 import { TransferFeed } from './feed.ts'
 import { HybridPairs } from './hybrid-pairs.ts'
-import { SESSION_KEY_WORDS, SessionLedger } from './ledger.ts'
+import { type InfoHashFilter, SESSION_KEY_WORDS, SessionLedger } from './ledger.ts'
 import { newSession, type Report, type Session } from './sessions.ts'
 
 /** Flag in an account's timestamp word: the account has the format of cluster version 5. */
@@ -133,7 +133,7 @@ export type PasskeyPeers = {
 export class Accounting extends Accounts {
   readonly hybridPairs: HybridPairs
   private readonly peers: PasskeyPeers
-  private readonly ledger: SessionLedger
+  readonly ledger: SessionLedger
   private readonly feed: TransferFeed
   private readonly credentialsAsFloat64: Float64Array<SharedArrayBuffer>
   private readonly reportHashScratch = new Int32Array(4)
@@ -585,6 +585,44 @@ export class Accounting extends Accounts {
       this.accountWords.set(theirs.subarray(b + 1, b + ACCOUNT_WORDS), a + 1)
       this.linkIntoHashChain(a)
     }
+  }
+
+  /** Number of accounts that have ever been used. */
+  get accountHighWaterMark(): number {
+    return this.store.controlWords[ACCOUNT_HIGH_WATER_OFFSET]!
+  }
+
+  /**
+   * Returns a copy of the account with this 0-based number for another shard, with its age in word 0. Returns
+   * null if it is free or `isSelected` rejects its info_hash.
+   */
+  exportAccount(number: number, isSelected: InfoHashFilter): Int32Array | null {
+    const A = this.accountWords
+    const a = this.accountOffsetOf(number + 1)
+    if (A[a + ACCOUNT_PASSKEY_OFFSET] === 0 || !isSelected(A, a + ACCOUNT_INFO_HASH_OFFSET)) return null
+    return A.slice(a, a + ACCOUNT_WORDS).fill(this.idleBucketsOf(a), 0, 1)
+  }
+
+  /** Stores accounts from `exportAccount`. Returns false if they do not fit. */
+  importAccounts(accounts: Int32Array): boolean {
+    const A = this.accountWords
+    for (let at = 0; at < accounts.length; at += ACCOUNT_WORDS) {
+      const a = this.allocateAccount()
+      if (a < 0) return false
+      A.set(accounts.subarray(at + 1, at + ACCOUNT_WORDS), a + 1)
+      const timestamp = (this.store.currentTimeBucket - accounts[at]!) & 0xffff
+      A[a + ACCOUNT_TIMESTAMP_OFFSET] = (A[a + ACCOUNT_TIMESTAMP_OFFSET]! & ~0xffff) | timestamp
+      this.linkIntoHashChain(a)
+      const r = credentialOffsetOf(this.store, A[a + ACCOUNT_PASSKEY_OFFSET]!)
+      if (r >= 0) this.adjustPasskeyPeerCount(r, 1)
+    }
+    return true
+  }
+
+  /** Closes the selected accounts with 0-based numbers from `first` up to, but not including, `end`. */
+  deleteAccounts(first: number, end: number, isSelected: InfoHashFilter): void {
+    for (let number = first; number < Math.min(end, this.accountHighWaterMark); number++)
+      if (this.exportAccount(number, isSelected) !== null) this.closeAccount(this.accountOffsetOf(number + 1))
   }
 
   private accountNumberOf(a: number): number {

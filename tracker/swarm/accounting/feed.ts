@@ -4,12 +4,14 @@
 //
 // A record in `transferFeed` has 20 words (TRANSFER_FEED_RECORD_WORDS):
 //   0      checksum of the other words and the sequence number
-//   1      1 if the download was completed
-//   2      seed time in seconds
+//   1      1 if the download was completed | the sequence number at its origin << 1
+//   2      seed time in seconds | the serial of its origin << 19
 //   3-7    info_hash
 //   8-15   name of the passkey in UTF-8, zero-padded
 //   16-17  bytes downloaded (float64)
 //   18-19  bytes uploaded (float64)
+//
+// Only a record that a removed shard handed over has an origin (tracker/shard/state/hand-over.ts).
 //
 // The checksum lets a reader detect a record that is being overwritten, or is not yet loaded from a snapshot.
 
@@ -27,10 +29,17 @@ const INFO_HASH_OFFSET = 3
 const NAME_OFFSET = 8
 const DOWNLOADED_OFFSET = 16
 const UPLOADED_OFFSET = 18
+const SEED_SECONDS_BITS = 19
+/** A record stores the serial and the sequence number of its origin modulo these numbers. */
+const ORIGIN_SERIAL_MODULUS = 2 ** (32 - SEED_SECONDS_BITS) - 1
+const ORIGIN_SEQUENCE_MODULUS = 2 ** 31
 const FEED_BUFFER_INDEX = bufferIndexOf('transferFeed')
 
+/** The removed shard that credited a transfer, and the transfer's sequence number in that shard's feed. */
+type TransferOrigin = { readonly serial: number; readonly sequence: number }
+
 /** What one announce added to a user's statistics for a torrent. */
-type Transfer = {
+export type Transfer = {
   readonly name: string
   readonly infoHash: Uint8Array
   readonly downloadedBytes: number
@@ -39,6 +48,7 @@ type Transfer = {
   readonly seedSeconds: number
   /** An unsigned 32-bit checksum of the record and its sequence number. */
   readonly checksum: number
+  readonly origin?: TransferOrigin
 }
 
 export class TransferFeed {
@@ -66,13 +76,39 @@ export class TransferFeed {
 
   /** Appends a record. `name` has eight words and `infoHash` five. Replica thread only. */
   append(name: Int32Array, infoHash: Int32Array, credit: Credit): void {
-    const { record, recordAsFloat64, length, store } = this
+    const { record, recordAsFloat64 } = this
     record[COMPLETED_OFFSET] = credit.completed ? 1 : 0
     record[SEED_SECONDS_OFFSET] = credit.seedSeconds
     record.set(infoHash, INFO_HASH_OFFSET)
     record.set(name, NAME_OFFSET)
     recordAsFloat64[DOWNLOADED_OFFSET / 2] = credit.downloaded
     recordAsFloat64[UPLOADED_OFFSET / 2] = credit.uploaded
+    this.appendRecord()
+  }
+
+  /** Returns a copy of the retained records from sequence number `first` up to, but not including, `end`. */
+  copyRecords(first: number, end: number): Int32Array {
+    const words = new Int32Array((end - first) * RECORD_WORDS)
+    for (let sequence = first; sequence < end; sequence++) {
+      const at = (sequence % this.capacity) * RECORD_WORDS
+      words.set(this.ring.subarray(at, at + RECORD_WORDS), (sequence - first) * RECORD_WORDS)
+    }
+    return words
+  }
+
+  /**
+   * Appends the record at the start of `words`, which comes from another shard's feed. Replica thread only.
+   */
+  appendHandedOver(words: Int32Array, { serial, sequence }: TransferOrigin): void {
+    const { record } = this
+    record.set(words.subarray(0, RECORD_WORDS))
+    record[COMPLETED_OFFSET]! |= (sequence % ORIGIN_SEQUENCE_MODULUS) << 1
+    record[SEED_SECONDS_OFFSET]! |= ((serial % ORIGIN_SERIAL_MODULUS) + 1) << SEED_SECONDS_BITS
+    this.appendRecord()
+  }
+
+  private appendRecord(): void {
+    const { record, length, store } = this
     record[0] = this.checksumAt(length)
     const at = (length % this.capacity) * RECORD_WORDS
     if (store.cow.isSnapshotActive)
@@ -94,13 +130,15 @@ export class TransferFeed {
       record.set(this.ring.subarray(at, at + RECORD_WORDS))
       if (record[0] !== this.checksumAt(sequence)) break
       const bytes = Buffer.from(record.buffer)
+      const serial = (record[SEED_SECONDS_OFFSET]! >>> SEED_SECONDS_BITS) - 1
       transfers.push({
         name: bytes.toString('utf8', NAME_OFFSET * 4, DOWNLOADED_OFFSET * 4).replace(/\0+$/, ''),
         infoHash: new Uint8Array(record.slice(INFO_HASH_OFFSET, NAME_OFFSET).buffer),
         downloadedBytes: recordAsFloat64[DOWNLOADED_OFFSET / 2]!,
         uploadedBytes: recordAsFloat64[UPLOADED_OFFSET / 2]!,
-        completed: record[COMPLETED_OFFSET] === 1,
-        seedSeconds: record[SEED_SECONDS_OFFSET]!,
+        completed: (record[COMPLETED_OFFSET]! & 1) === 1,
+        seedSeconds: record[SEED_SECONDS_OFFSET]! & (2 ** SEED_SECONDS_BITS - 1),
+        ...(serial < 0 ? {} : { origin: { serial, sequence: record[COMPLETED_OFFSET]! >>> 1 } }),
         checksum: record[0]! >>> 0,
       })
     }

@@ -6,12 +6,19 @@
 // 6-10. The v2 info_hash is truncated to 20 bytes, as in announces.
 
 import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
-import { hybridPairTableLayout } from '../table/layout.ts'
+import {
+  CTRL_CONFIG_VERSION_OFFSET,
+  CTRL_HYBRID_PAGE_VERSIONS_OFFSET,
+  hybridPairTableLayout,
+} from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { RecordTable } from './record-table.ts'
 
 const INFO_HASH_WORDS = 5
 const V1_HASH_OFFSET = 6
+
+/** Number of records that are copied to other shards together (tracker/shard/state/config.ts). */
+export const HYBRID_PAIRS_PER_PAGE = 1024
 
 export class HybridPairs {
   readonly table: RecordTable
@@ -40,9 +47,40 @@ export class HybridPairs {
     if (this.store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return
     for (let v1 = 0; v1 < pairs.length; v1 += 2 * INFO_HASH_WORDS) {
       const v2 = v1 + INFO_HASH_WORDS
-      for (const record of table.find(pairs, v2)) table.remove(record)
+      for (const record of table.find(pairs, v2)) {
+        table.remove(record)
+        this.stampPageOf(record)
+      }
       const record = isRemoval ? -1 : table.insert(pairs, v2)
-      if (record >= 0) table.words.set(pairs.subarray(v1, v2), record + V1_HASH_OFFSET)
+      if (record < 0) continue
+      table.words.set(pairs.subarray(v1, v2), record + V1_HASH_OFFSET)
+      this.stampPageOf(record)
     }
+  }
+
+  /** Returns a copy of the used records of a page, for other shards. */
+  readPage(page: number): Int32Array {
+    const { table } = this
+    const end = Math.min(table.highWaterMark, (page + 1) * HYBRID_PAIRS_PER_PAGE)
+    return table.words.slice(table.offsetOf(page * HYBRID_PAIRS_PER_PAGE), table.offsetOf(end))
+  }
+
+  /** Stores a page that `readPage` returned on shard 0. Shard 0 checks that its pairs fit every shard. */
+  replacePage(page: number, records: Int32Array): void {
+    const { recordWords, capacity } = this.table.layout
+    for (
+      let at = 0, number = page * HYBRID_PAIRS_PER_PAGE;
+      at < records.length && number < capacity;
+      at += recordWords
+    )
+      this.table.overwrite(number++, records.subarray(at + 1, at + recordWords))
+  }
+
+  /** Records the configuration version at which a record's page changed. It is 0 without other shards. */
+  private stampPageOf(record: number): void {
+    const { table } = this
+    const c = this.store.controlWords
+    const page = Math.floor((record - table.offsetOf(0)) / table.layout.recordWords / HYBRID_PAIRS_PER_PAGE)
+    c[CTRL_HYBRID_PAGE_VERSIONS_OFFSET + page] = c[CTRL_CONFIG_VERSION_OFFSET]!
   }
 }

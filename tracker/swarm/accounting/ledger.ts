@@ -60,6 +60,9 @@ const SHORT_RETENTION_ABOVE_FILL = 0.5
 const FULL_SWEEP_DURATION_MS = 60_000
 const MIN_SESSIONS_CHECKED_PER_SWEEP = 1024
 
+/** Selects records by the info_hash at words[at]. */
+export type InfoHashFilter = (words: Int32Array, at: number) => boolean
+
 export class SessionLedger {
   readonly table: RecordTable
   private readonly store: Store
@@ -120,6 +123,72 @@ export class SessionLedger {
         this.dropSession(record)
     }
     store.controlWords[CTRL_SESSION_SWEEP_CURSOR_OFFSET] = (first + checks) % highWaterMark
+  }
+
+  /**
+   * Returns copies of the sessions that share the key of the record with this 0-based number, for another
+   * shard. They are in order, and word 0 of each holds the current time. Returns null unless the record is
+   * the first of them and `isSelected` accepts its info_hash.
+   */
+  exportSessions(number: number, isSelected: InfoHashFilter): number[] | null {
+    const { table } = this
+    const record = table.offsetOf(number)
+    if (table.words[record + 1] === 0 || !isSelected(table.words, record + 2)) return null
+    const records = table.find(table.words, record + 1)
+    const now = Math.floor(this.store.timeMs / 1000)
+    if (records[0] !== record) return null
+    return records.flatMap((at) => [now, ...table.words.subarray(at + 1, at + table.layout.recordWords)])
+  }
+
+  /**
+   * Stores sessions from `exportSessions` with times on this cluster's clock. Returns false if they do not
+   * fit.
+   */
+  importSessions(sessions: Int32Array): boolean {
+    const { table } = this
+    const { recordWords } = table.layout
+    for (let at = 0; at < sessions.length; at += recordWords) {
+      const record = table.insert(sessions, at + 1)
+      if (record < 0) return false
+      table.words.set(sessions.subarray(at + 1, at + recordWords), record + 1)
+      for (const time of [CHANGED_AT_OFFSET, SEEN_AT_OFFSET, STARTED_AT_OFFSET])
+        table.words[record + time]! += Math.floor(this.store.timeMs / 1000) - sessions[at]!
+      this.adjustSessionCount(sessions[at + 1]!, 1)
+    }
+    return true
+  }
+
+  /** Removes the selected sessions with 0-based numbers from `first` up to, but not including, `end`. */
+  deleteSessions(first: number, end: number, isSelected: InfoHashFilter): void {
+    const { table } = this
+    for (let number = first; number < Math.min(end, table.highWaterMark); number++) {
+      const record = table.offsetOf(number)
+      if (table.words[record + 1] === 0 || !isSelected(table.words, record + 2)) continue
+      this.adjustSessionCount(table.words[record + 1]!, -1)
+      table.remove(record)
+    }
+  }
+
+  /**
+   * Returns one word of the Bloom filter for another shard as [filter size, index, word], or null if it is 0.
+   */
+  exportForgottenWord(index: number): number[] | null {
+    const { capacity } = this.table.layout
+    const word = this.table.words[2 * capacity + index]!
+    return word === 0 ? null : [capacity, index, word]
+  }
+
+  /** Adds words from `exportForgottenWord` to the Bloom filter. Both filter sizes are powers of two. */
+  importForgottenWords(words: Int32Array): void {
+    const { table } = this
+    const { capacity } = table.layout
+    // Snapshots leave out a table that has never had a record.
+    if (table.highWaterMark === 0) table.remove(table.insert(new Int32Array(SESSION_KEY_WORDS), 0))
+    for (let at = 0; at < words.length; at += 3)
+      for (let index = words[at + 1]! % capacity; index < capacity; index += words[at]!) {
+        table.copyBeforeWrite(2 * capacity + index, 1)
+        table.words[2 * capacity + index]! |= words[at + 2]!
+      }
   }
 
   private retentionSecondsOf(record: number): number {

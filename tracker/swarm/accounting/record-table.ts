@@ -94,6 +94,23 @@ export class RecordTable {
   }
 
   /**
+   * Gives the record with this 0-based number the content that it has in another table: all its words except
+   * the link. A table that is written this way has no free list.
+   */
+  overwrite(number: number, content: Int32Array): void {
+    const { words, layout } = this
+    const c = this.store.controlWords
+    const record = this.offsetOf(number)
+    const old = words.subarray(record + 1, record + layout.recordWords)
+    if (old.every((word, i) => word === content[i])) return
+    if (old.some((word) => word !== 0)) this.remove(record)
+    c[layout.controlOffset + HIGH_WATER_OFFSET] = Math.max(this.highWaterMark, number + 1)
+    c[layout.controlOffset + FREE_LIST_OFFSET] = number + 1
+    if (content.some((word) => word !== 0)) words.set(content, this.insert(content, 0) + 1)
+    c[layout.controlOffset + FREE_LIST_OFFSET] = 0
+  }
+
+  /**
    * Copies the records and extra words of a table with the same layout and another hash key into this empty
    * table. It does not need the hash key of `from`.
    */

@@ -6,7 +6,7 @@
 // An ID is two words in packet order. The first is the HalfSipHash-1-3 (Aumasson and Bernstein) of address
 // and window. The second holds 24 more bits of the same hash state and the low 8 bits of the window.
 
-import { CTRL_CLUSTER_TIME_OFFSET, CTRL_CONNECTION_ID_KEYS_OFFSET } from '../table/layout.ts'
+import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
 /** Length of the time window that a connection ID is bound to, in milliseconds of cluster time. */
@@ -56,9 +56,7 @@ export class ConnectionIds {
   reloadKeysAndTime(graceWindows: number, nowMs = 0): void {
     const c = this.store.controlWords
     this.nowMs = nowMs
-    this.currentTimeWindow = Math.floor(
-      this.store.controlAsFloat64[CTRL_CLUSTER_TIME_OFFSET / 2]! / CONNECTION_ID_WINDOW_MS,
-    )
+    this.currentTimeWindow = Math.floor(this.store.sharedTimeMs / CONNECTION_ID_WINDOW_MS)
     this.extraAcceptedTimeWindows = Math.min(200, graceWindows)
     this.currentKeyWord0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET]!
     this.currentKeyWord1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1]!

@@ -19,6 +19,7 @@
 //   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its hash
 //   22-29  name in UTF-8, zero-padded
 //   30     free list link
+//   31     in a sharded deployment, the configuration version of the last change (tracker/shard/state/config.ts)
 //
 // A reused slot gets a new generation, so an old passkey matches no record. Up to cluster version 4, the
 // table had one group of 65,536 slots, and the generation had 16 bits. Such numbers stay valid.
@@ -74,6 +75,7 @@ export const CREDENTIAL_IMPORT_SERIAL_OFFSET = 13
 export const CREDENTIAL_HASH_OFFSET = 14
 export const CREDENTIAL_NAME_OFFSET = 22
 export const CREDENTIAL_NEXT_FREE_OFFSET = 30
+export const CREDENTIAL_CONFIG_VERSION_OFFSET = 31
 const INFO_HASH_WORDS = 5
 /** Flag in the kind word: the passkey was imported from another tracker, and the record holds its hash. */
 export const IMPORTED_FLAG = 1 << 16

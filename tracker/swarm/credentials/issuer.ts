@@ -15,6 +15,7 @@ import {
 import type { Store } from '../table/store.ts'
 import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
 import {
+  CREDENTIAL_CONFIG_VERSION_OFFSET,
   CREDENTIAL_CREATED_AT_OFFSET,
   CREDENTIAL_EXPIRY_OFFSET,
   CREDENTIAL_HASH_OFFSET,
@@ -131,9 +132,11 @@ export function copyCredentials(from: Store, to: Store): void {
   const usedWords = to.controlWords[CREDENTIAL_HIGH_WATER_OFFSET]! * CREDENTIAL_WORDS
   C.set(from.credentialRecords.subarray(0, usedWords))
   buildCredentialIndexes(to)
-  for (let k = 0; k < usedWords; k += CREDENTIAL_WORDS)
+  for (let k = 0; k < usedWords; k += CREDENTIAL_WORDS) {
+    C[k + CREDENTIAL_CONFIG_VERSION_OFFSET] = 0
     if ((C[k + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_API_TOKEN && !hasStoredHash(C, k))
       removeRecord(to, k)
+  }
 }
 
 /** Returns a copy of credential records with the hashes of API tokens and imported passkeys zeroed. */

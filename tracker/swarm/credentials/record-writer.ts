@@ -5,6 +5,7 @@ import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import {
   CREDENTIAL_WORDS,
   CTRL_ACCOUNTS_OFFSET,
+  CTRL_CONFIG_VERSION_OFFSET,
   CTRL_CREDENTIALS_OFFSET,
   CTRL_REVOCATION_BACKLOG_OFFSET,
   MAX_CREDENTIALS,
@@ -19,6 +20,7 @@ import {
   removeFromChain,
 } from './credential-index.ts'
 import {
+  CREDENTIAL_CONFIG_VERSION_OFFSET,
   CREDENTIAL_HASH_OFFSET,
   CREDENTIAL_KIND_OFFSET,
   CREDENTIAL_NAME_OFFSET,
@@ -45,6 +47,7 @@ export const credentialCapacityOf = (store: Store): number =>
 
 /** Runs a change of the credential table. The table's revision is odd while it runs. */
 export function changeCredentials(store: Store, change: () => void): void {
+  store.countConfigChange()
   Atomics.add(store.controlWords, CTRL_CREDENTIALS_OFFSET, 1)
   change()
   Atomics.add(store.controlWords, CTRL_CREDENTIALS_OFFSET, 1)
@@ -113,16 +116,29 @@ export function removeRecord(store: Store, k: number): void {
 /** Removes a credential that may have peers, and starts the sweep that evicts them (accounting.ts). */
 export function revokeRecord(store: Store, k: number): void {
   removeRecord(store, k)
+  startRevocationSweep(store)
+}
+
+export function startRevocationSweep(store: Store): void {
   store.controlWords[CTRL_REVOCATION_BACKLOG_OFFSET] = store.controlWords[CTRL_ACCOUNTS_OFFSET]!
 }
 
-/** Overwrites a record under its seqlock. Word 0 of `words` is ignored. */
-export function replaceRecord(store: Store, k: number, words: Int32Array): void {
+/**
+ * Overwrites a record under its seqlock. Word 0 of `words` is ignored. `configVersion` is the version of
+ * shard 0's configuration at which the record changed.
+ */
+export function replaceRecord(
+  store: Store,
+  k: number,
+  words: Int32Array,
+  configVersion = store.controlWords[CTRL_CONFIG_VERSION_OFFSET]!,
+): void {
   const { credentialRecords, cow } = store
   forEachChainOf(store, k, removeFromChain)
   if (cow.isSnapshotActive) cow.copyBeforeWrite(CREDENTIALS_BUFFER_INDEX, k * 4, (k + CREDENTIAL_WORDS) * 4)
   Atomics.add(credentialRecords, k, 1)
   for (let i = 1; i < CREDENTIAL_WORDS; i++) credentialRecords[k + i] = words[i]!
+  credentialRecords[k + CREDENTIAL_CONFIG_VERSION_OFFSET] = configVersion
   Atomics.add(credentialRecords, k, 1)
   forEachChainOf(store, k, addToChain)
 }

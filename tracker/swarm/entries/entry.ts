@@ -15,6 +15,7 @@
 //   access list      word 3: list | operation << 8; word 4: revision; then five words per info_hash
 //   denied networks  word 3: operation; word 4: revision; then five words per network
 //   hybrid pairs     word 3: 1 to remove, 0 to register; then a v1 and a v2 info_hash per pair (version 5)
+//   shard            JSON like the other kinds, then a payload (tracker/shard/state/commands.ts, version 6)
 //   other kinds      word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
 //
 // The two kinds that restore a backup require cluster version 3. Credential entries are built in
@@ -38,6 +39,7 @@ export const CREDENTIAL_ENTRY_KIND = 9
 export const DENIED_NETWORKS_ENTRY_KIND = 10
 export const AUDIT_EVENT_ENTRY_KIND = 11
 export const HYBRID_PAIRS_ENTRY_KIND = 14
+export const SHARD_ENTRY_KIND = 15
 const ENTRY_FORMAT_VERSION = 1
 
 export const LOG_ENTRY_HEADER_WORDS = 4
@@ -72,6 +74,8 @@ export type BootstrapRecord = {
   readonly settings: Settings
   /** The cluster version at bootstrap. */
   readonly level: number
+  /** The number of the shard, if the cluster was bootstrapped to join another. Requires cluster version 6. */
+  readonly shard?: number
 }
 
 /**
@@ -337,6 +341,18 @@ export function replaceSwarmsEntry(
 }
 
 const entryKind = (data: Uint8Array): number => (data.length >= 16 ? data[0]! : 0)
+
+const CONFIG_ENTRY_KINDS = new Set([
+  SETTINGS_ENTRY_KIND,
+  ACCESS_LIST_ENTRY_KIND,
+  CONNECTION_ID_KEY_ENTRY_KIND,
+  CREDENTIAL_ENTRY_KIND,
+  DENIED_NETWORKS_ENTRY_KIND,
+  HYBRID_PAIRS_ENTRY_KIND,
+])
+
+/** True if an entry changes the configuration, which all shards take from shard 0. */
+export const isConfigEntry = (data: Uint8Array): boolean => CONFIG_ENTRY_KINDS.has(entryKind(data))
 
 /** Parses the JSON payload of an entry. */
 export function decodeJsonEntry(words: Int32Array): unknown {

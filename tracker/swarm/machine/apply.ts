@@ -3,6 +3,8 @@
 // based on the time in the entries.
 
 import { ShardRoutes } from '../../shard/ring/routes.ts'
+import { ShardApplier } from '../../shard/state/applier.ts'
+import { decodeShardEntry } from '../../shard/state/commands.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
 import { CredentialIssuer } from '../credentials/issuer.ts'
@@ -24,6 +26,7 @@ import {
   decodeSettingsEntry,
   type HashKey,
   HYBRID_PAIRS_ENTRY_KIND,
+  isConfigEntry,
   LOG_ENTRY_HEADER_WORDS,
   MEMBER_BATCH_HEADER_WORDS,
   PART_TYPE_PEER_CHANGES,
@@ -31,6 +34,7 @@ import {
   REPLACE_SWARMS_ENTRY_KIND,
   RESTORE_CHUNK_ENTRY_KIND,
   SETTINGS_ENTRY_KIND,
+  SHARD_ENTRY_KIND,
 } from '../entries/entry.ts'
 import { unpackRefreshes } from '../entries/refreshes.ts'
 import { sweepExpiredPeers } from '../peers/expiry.ts'
@@ -116,6 +120,7 @@ export class EntryApplier {
   private readonly credentialIssuer: CredentialIssuer
   private readonly prefetcher: Prefetcher
   private readonly routes: ShardRoutes
+  private readonly shardApplier: ShardApplier
   private currentEntryWords = new Int32Array(1 << 18)
   /** A byte view of the log entry that is being applied. */
   private currentEntryBytes = new Uint8Array(this.currentEntryWords.buffer)
@@ -131,6 +136,7 @@ export class EntryApplier {
     this.credentialIssuer = new CredentialIssuer(store)
     this.prefetcher = new Prefetcher(store)
     this.routes = new ShardRoutes(store)
+    this.shardApplier = new ShardApplier(this.tableWriter, this.routes)
     this.events = events
     if (store.controlWords[CTRL_MAGIC_OFFSET] === 0) initializeTable(store)
   }
@@ -149,6 +155,7 @@ export class EntryApplier {
     this.currentEntryBytes.set(data)
     const w = this.currentEntryWords
     this.advanceClusterTime((w[1]! >>> 0) + w[2]! * 2 ** 32)
+    if (isConfigEntry(data)) this.store.countConfigChange()
     switch (w[0]! & 0xff) {
       case BATCH_ENTRY_KIND:
         this.applyBatch(w)
@@ -184,6 +191,9 @@ export class EntryApplier {
         break
       case HYBRID_PAIRS_ENTRY_KIND:
         this.tableWriter.accounting.hybridPairs.applyChange(w[3] === 1, w.subarray(LOG_ENTRY_HEADER_WORDS, n))
+        break
+      case SHARD_ENTRY_KIND:
+        this.shardApplier.apply(...decodeShardEntry(w.subarray(0, n)))
         break
       case AUDIT_EVENT_ENTRY_KIND:
         this.events.onAuditEvent?.(decodeJsonEntry(w) as AuditEvent)
@@ -410,6 +420,7 @@ export class EntryApplier {
     c[CTRL_BOOTSTRAP_OFFSET + 5] = bootstrap.hashSeed
     c[CTRL_BOOTSTRAP_OFFSET + 6] = 1
     if (bootstrap.level > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(bootstrap.level)
+    if (bootstrap.shard !== undefined) this.shardApplier.bootstrapAsShard(bootstrap.shard)
     // Write the hash key first, because readers use it as soon as they see the cluster version.
     if (bootstrap.hashKey !== undefined) c.set(bootstrap.hashKey, CTRL_HASH_KEY_OFFSET)
     Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, bootstrap.level)
@@ -460,7 +471,7 @@ export class EntryApplier {
     c[CTRL_CONNECTION_ID_KEYS_OFFSET + 3] = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1]!
     c[CTRL_CONNECTION_ID_KEYS_OFFSET] = key[0]
     c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1] = key[1]
-    c[CTRL_CONNECTION_ID_KEYS_OFFSET + 4] = Math.floor(this.store.timeMs / CONNECTION_ID_WINDOW_MS) + 1
+    c[CTRL_CONNECTION_ID_KEYS_OFFSET + 4] = Math.floor(this.store.sharedTimeMs / CONNECTION_ID_WINDOW_MS) + 1
   }
 }
 
@@ -471,10 +482,4 @@ export function initializeTable(store: Store): void {
 }
 
 /** Returns the cluster ID as 32 hex digits, or '' before bootstrap. */
-export function clusterIdOf(store: Store): string {
-  if (store.controlWords[CTRL_BOOTSTRAP_OFFSET + 6] === 0) return ''
-  let id = ''
-  for (let i = 0; i < 4; i++)
-    id += (store.controlWords[CTRL_BOOTSTRAP_OFFSET + i]! >>> 0).toString(16).padStart(8, '0')
-  return id
-}
+export const clusterIdOf = (store: Store): string => store.clusterId

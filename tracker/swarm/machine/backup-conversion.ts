@@ -16,6 +16,7 @@ import {
 import {
   ALL_SIGNING_KEYS_WORDS,
   allocateTableBuffers,
+  CONTROL_BLOCK_WORDS,
   CTRL_BOOTSTRAP_OFFSET,
   CTRL_CONNECTION_ID_KEYS_OFFSET,
   CTRL_HASH_KEY_OFFSET,
@@ -47,6 +48,7 @@ export function chunkWithoutSecrets(chunk: Uint8Array, { keepCredentials = false
       CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
     )
     words.fill(0, CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + HASH_KEY_WORDS)
+    words.fill(0, CONTROL_BLOCK_WORDS)
     if (!keepCredentials)
       words.fill(0, CTRL_SIGNING_KEYS_OFFSET, CTRL_SIGNING_KEYS_OFFSET + ALL_SIGNING_KEYS_WORDS)
   })
@@ -153,14 +155,10 @@ export function newRestoredClusterIdentity(
   const hashKey = [words[7]!, words[8]!, words[9]!, words[10]!] as const
   return {
     clusterId,
-    convertBootstrapRecord: (original) => ({
-      ...(original as BootstrapRecord),
-      clusterId,
-      idKey,
-      hashSeed,
-      hashKey,
-      level: clusterVersion,
-    }),
+    convertBootstrapRecord: (original) => {
+      const { shard: _shard, ...unsharded } = original as BootstrapRecord
+      return { ...unsharded, clusterId, idKey, hashSeed, hashKey, level: clusterVersion }
+    },
     convertChunks: (chunks) =>
       snapshotWithNewClusterId(
         rehashSnapshot(chunks, { clusterVersion, seed: hashSeed, key: hashKey }),

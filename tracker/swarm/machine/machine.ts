@@ -1,6 +1,7 @@
 // Exposes the swarm table as a Raft state machine with apply, snapshot and restore. It matches the interface
 // that replica/ expects structurally, so neither imports the other.
 
+import type { TableWriter } from '../peers/table.ts'
 import { isPendingRestoreChunk, SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { type ReadLog, RestoreStaging } from '../snapshot/staging.ts'
 import type { Store } from '../table/store.ts'
@@ -57,6 +58,10 @@ export class SwarmMachine {
       if (isPendingRestoreChunk(chunk)) this.restoreStaging.stageFromSnapshotChunk(chunk)
       else restorer.addChunk(chunk)
     restorer.finish()
+  }
+
+  get tableWriter(): TableWriter {
+    return this.applier.tableWriter
   }
 
   /** Cluster time in milliseconds. */

@@ -176,6 +176,24 @@ export class TableWriter {
     this.dropTorrentIfUnused(k)
   }
 
+  /**
+   * Stores a peer that comes from another shard in the torrent `k`, whose seqlock the caller holds. `record`
+   * is a change record in the log's format, and `age` is in time buckets. Returns false if the table is full.
+   */
+  importPeer(k: number, record: Int32Array, age: number): boolean {
+    const s = this.store
+    const v6 = (record[0]! & IPV6_FLAG) !== 0
+    const joins = s.readCounter('joins')
+    if (!this.putPeer(k, record, 0, v6 ? 5 : 2)) return false
+    // The peer's join was counted by its previous shard.
+    s.incrementCounter('joins', joins - s.readCounter('joins'))
+    const family = this.loadEndpointAsLookupKey(record, 0)
+    const set = this.peerSetOffset(v6 ? s.extensionOffsetOf(k) : k, v6, (record[0]! & SEEDER_FLAG) !== 0)
+    const unit = family.findByLookupKey(v6 ? s.extensionRecords : s.torrentRecords, set)
+    family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey] = s.currentTimeBucket - age
+    return true
+  }
+
   private putPeer(k: number, words: Int32Array, at: number, hash: number): boolean {
     const s = this.store
     if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {

@@ -4,6 +4,7 @@
 // that have expired under its settings and torrents that its access lists deny are skipped. No other state is
 // changed.
 
+import { ShardRoutes } from '../../shard/ring/routes.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
 import { peerLifetimeInTimeBuckets } from '../peers/expiry.ts'
 import type { TableWriter } from '../peers/table.ts'
@@ -29,6 +30,7 @@ import {
   UNITS_PER_PAGE,
 } from '../table/layout.ts'
 import { freePublication, writePublication } from '../table/publications.ts'
+import type { Store } from '../table/store.ts'
 import {
   CONTINUES_TORRENT_FLAG,
   HAS_DETAILS_FLAG,
@@ -94,17 +96,24 @@ class RestorePlan {
   private readonly restoredPeerCountsPlusOne: Uint32Array
   private readonly addedPeersByAddressFamily = [0, 0]
   private lastTorrentNumber = -1
+  private readonly routes: ShardRoutes
 
   constructor(table: TableWriter) {
+    this.routes = new ShardRoutes(table.store)
     this.table = table
     this.restoredPeerCountsPlusOne = new Uint32Array(
       table.store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!,
     )
   }
 
+  /** False for a torrent that the access lists deny, or that belongs to another shard. */
+  private isRestored(chunk: Int32Array, at: number): boolean {
+    return isTorrentAllowed(this.table.store, chunk, at + 1) && this.routes.servesInfoHash(chunk, at + 1)
+  }
+
   countPeersOfBackupRecord(chunk: Int32Array, at: number): void {
     const { store } = this.table
-    if (store.hasActiveAccessList && !isTorrentAllowed(store, chunk, at + 1)) return
+    if (!this.isRestored(chunk, at)) return
     this.addedPeersByAddressFamily[0]! += chunk[at + 8]!
     this.addedPeersByAddressFamily[1]! += chunk[at + 9]!
     if ((chunk[at]! & CONTINUES_TORRENT_FLAG) === 0) {
@@ -143,7 +152,7 @@ class RestorePlan {
    */
   claimTorrentForThisPass(chunk: Int32Array, at: number, growing: boolean | null): boolean {
     const { store } = this.table
-    if (store.hasActiveAccessList && !isTorrentAllowed(store, chunk, at + 1)) return false
+    if (!this.isRestored(chunk, at)) return false
     const k = store.findTorrentOffset(chunk, at + 1)
     if (k < 0) return growing !== false
     const number = k / TORRENT_RECORD_WORDS
@@ -265,7 +274,7 @@ class SwarmBuilder {
     // If all its peers have expired under this cluster's settings, the swarm counts as empty from now on.
     const since = store.controlWords[CTRL_TIME_BUCKET_OFFSET]! - Math.max(0, torrentHeaderWords[7]! - 1)
     torrentRecords[torrentOffset + TORRENT_EMPTY_SINCE_OFFSET] = empty ? (since & 0xffff) | 0x10000 : 0
-    this.restorePublication(torrentOffset)
+    restorePublication(store, torrentOffset, torrentHeaderWords)
     rebuildDualStackState(store, torrentOffset)
     table.endSwarmWrite(torrentOffset)
     for (let at = 0; at < PEER_SET_DESCRIPTORS_WORDS; at += 2)
@@ -299,20 +308,19 @@ class SwarmBuilder {
     for (const word of [EXT_DUAL_STACK_LEECHERS_OFFSET, EXT_DUAL_STACK_SEEDERS_OFFSET])
       extensionRecords[e + word] = 0
   }
+}
 
-  private restorePublication(k: number): void {
-    const { torrentHeaderWords } = this
-    const { store } = this.table
-    if (torrentHeaderWords[10] === 0) freePublication(store, k)
-    else if (writePublication(store, k, torrentHeaderWords, RECORD_HEADER_WORDS)) {
-      const at = (store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS
-      store.publicationBlocks[at + 6] = Math.max(
-        0,
-        store.publicationBlocks[at + 6]! - torrentHeaderWords[11]!,
-      )
-    } else {
-      freePublication(store, k)
-      store.incrementCounter('publications_refused_full')
-    }
+/**
+ * Gives the torrent `k` the publication of the restore record at the start of `record`, or none. Returns
+ * false if it did not fit. The caller must hold the swarm's seqlock.
+ */
+export function restorePublication(store: Store, k: number, record: Int32Array): boolean {
+  if (record[10] !== 0 && writePublication(store, k, record, RECORD_HEADER_WORDS)) {
+    const at = (store.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS
+    store.publicationBlocks[at + 6] = Math.max(0, store.publicationBlocks[at + 6]! - record[11]!)
+    return true
   }
+  freePublication(store, k)
+  if (record[10] !== 0) store.incrementCounter('publications_refused_full')
+  return record[10] === 0
 }

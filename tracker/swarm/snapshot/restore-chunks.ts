@@ -42,7 +42,7 @@ import type { Store } from '../table/store.ts'
 /**
  * Maximum size of a chunk in words. It fits into one Raft message and does not delay other entries for long.
  */
-const MAX_CHUNK_WORDS = 32 * 1024
+export const MAX_CHUNK_WORDS = 32 * 1024
 
 export const RECORD_HEADER_WORDS = 12
 export const CONTINUES_TORRENT_FLAG = 1
@@ -86,7 +86,7 @@ function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): nu
 const toBigEndian = (word: number): number =>
   ((word << 24) | ((word & 0xff00) << 8) | ((word >>> 8) & 0xff00) | (word >>> 24)) >>> 0
 
-class RestoreChunkWriter {
+export class RestoreChunkWriter {
   private readonly store: Store
   private readonly hasPeerDetails: boolean
   private chunk = new Int32Array(MAX_CHUNK_WORDS)

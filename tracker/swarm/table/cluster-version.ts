@@ -10,12 +10,16 @@
 //      WebSocket peers (../peers/web-peers.ts)
 //   4  credentials and their accounting (../credentials/); denied networks
 //   5  accounting by session, and the transfer feed (../accounting/); imported passkeys (../credentials/)
+//   6  shards (tracker/shard/)
 
 /** The highest cluster version that this release supports. */
-export const MAX_CLUSTER_VERSION = 5
+export const MAX_CLUSTER_VERSION = 6
 
 /** First cluster version with accounting by session, the transfer feed and imported passkeys. */
 export const PRIVATE_SITE_MIN_VERSION = 5
+
+/** First cluster version that other shards can join. */
+export const SHARDING_MIN_VERSION = 6
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

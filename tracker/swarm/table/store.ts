@@ -334,6 +334,28 @@ export class Store {
     return this.controlAsFloat64[CTRL_CLUSTER_TIME_OFFSET / 2]!
   }
 
+  /**
+   * The clock of connection IDs, in milliseconds. It is cluster time, set forward to that of other shards.
+   */
+  get sharedTimeMs(): number {
+    return this.timeMs + this.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2]!
+  }
+
+  /** The cluster ID as 32 hex digits, or '' before bootstrap. */
+  get clusterId(): string {
+    const at = layout.CTRL_BOOTSTRAP_OFFSET
+    if (this.controlWords[at + 6] === 0) return ''
+    const toHex = (word: number): string => (word >>> 0).toString(16).padStart(8, '0')
+    return Array.from(this.controlWords.subarray(at, at + 4), toHex).join('')
+  }
+
+  /** Counts a change of the configuration, if this is shard 0 of several. Replica thread only. */
+  countConfigChange(): void {
+    const c = this.controlWords
+    if (c[layout.CTRL_IS_SHARDED_OFFSET] !== 0 && c[layout.CTRL_LOCAL_SHARD_OFFSET] === 0)
+      c[layout.CTRL_CONFIG_VERSION_OFFSET]!++
+  }
+
   get currentTimeBucket(): number {
     return this.controlWords[CTRL_TIME_BUCKET_OFFSET]!
   }

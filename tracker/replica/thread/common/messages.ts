@@ -81,6 +81,10 @@ export type ClusterOptions = {
   readonly joinAddresses: readonly string[] | null
   /** Initial replica addresses from `--peers-file`, or null if there is no such file. */
   readonly seedAddresses?: readonly string[] | null
+  /** `--shard`, `--shard-join` and `--hot-torrent-rate`. If absent, the replica belongs to shard 0. */
+  readonly shard?: number
+  readonly shardJoin?: readonly string[]
+  readonly hotTorrentRate?: number
   /** If true, joins as a permanent learner. */
   readonly joinAsLearner: boolean
   /**

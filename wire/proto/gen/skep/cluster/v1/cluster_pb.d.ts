@@ -2726,6 +2726,20 @@ export declare type LocalShard = Message<"skep.cluster.v1.LocalShard"> & {
    * @generated from field: uint32 pending_slots = 4;
    */
   pendingSlots: number;
+
+  /**
+   * The number of this shard's slots that are being copied to another shard and wait meanwhile.
+   *
+   * @generated from field: uint32 frozen_slots = 5;
+   */
+  frozenSlots: number;
+
+  /**
+   * The number of learners that this shard should have because it carries a hot torrent.
+   *
+   * @generated from field: uint32 read_replicas = 6;
+   */
+  readReplicas: number;
 };
 
 /**
@@ -3035,6 +3049,14 @@ export declare type RemoveShardsRequest = Message<"skep.cluster.v1.RemoveShardsR
    * @generated from field: repeated uint32 shards = 1;
    */
   shards: number[];
+
+  /**
+   * Removes shards whose data is lost for good, without their peers and accounting. Their slots start empty on
+   * the other shards. Fails if a shard is running. Its replicas must never start again.
+   *
+   * @generated from field: bool force = 2;
+   */
+  force: boolean;
 };
 
 /**

@@ -1,0 +1,198 @@
+// Reads passkey accounting across shards. Totals and transfers stay on the shard that credited them, so a
+// credential's totals are the sum over all shards, and a feed cursor has one position per shard:
+// `CURSOR.SERIAL_CURSOR.SERIAL_CURSOR`, starting with shard 0's. Shard 0's feed also holds the transfers of
+// removed shards. They advance the position of their origin, so no transfer is delivered twice.
+
+import { Code, ConnectError } from '@connectrpc/connect'
+import type { Transfer } from '../../swarm/accounting/feed.ts'
+import { type Credential, findCredentialByNumber } from '../../swarm/credentials/credentials.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { ShardRoutes } from '../ring/routes.ts'
+import type { ShardInfo } from '../ring/topology.ts'
+import type { ShardChannels } from '../transport/channels.ts'
+
+/** One shard's transfers, each with the cursor after it, and the cursor before the first. */
+export type FeedPage = {
+  readonly startCursor: string
+  readonly transfers: readonly (Transfer & { readonly cursor: string })[]
+}
+/** Reads one shard's feed. A cursor is `CLUSTER-SEQUENCE-CHECKSUM` in hex, or ''. Throws a `ConnectError`. */
+export type ReadFeed = (store: Store, cursor: string, limit: number) => FeedPage
+
+type Usage = Pick<Credential, 'peers' | 'announces' | 'downloadedBytes' | 'uploadedBytes' | 'seenSecondsAgo'>
+type UsageRequest = { readonly serials: string; readonly numbers: readonly number[] }
+type FeedRequest = { readonly cursor: string; readonly limit: number }
+type FeedResponse =
+  | {
+      readonly startCursor: string
+      readonly transfers: (Omit<FeedPage['transfers'][number], 'infoHash'> & { infoHash: string })[]
+    }
+  | { readonly code: Code; readonly message: string }
+
+const USAGE_SERVICE = 'credential-usage'
+const FEED_SERVICE = 'transfer-feed'
+const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8}-[\da-f]{1,13}-[\da-f]{1,8})?$/
+
+const cursorAt = (clusterId: string, sequence: number): string =>
+  `${clusterId.slice(0, 8)}-${sequence.toString(16)}-0`
+
+export class ShardAccounting {
+  private readonly store: Store
+  private readonly routes: ShardRoutes
+  private readonly channels: Pick<ShardChannels, 'callJson' | 'handleJsonCalls'>
+  private readonly readFeed: ReadFeed
+
+  constructor(store: Store, channels: ShardAccounting['channels'], readFeed: ReadFeed) {
+    this.store = store
+    this.routes = new ShardRoutes(store)
+    this.channels = channels
+    this.readFeed = readFeed
+    channels.handleJsonCalls(USAGE_SERVICE, (request: UsageRequest) => this.readOwnUsage(request))
+    channels.handleJsonCalls(FEED_SERVICE, (request: FeedRequest) => this.readOwnFeed(request))
+  }
+
+  /**
+   * Returns the credentials with the totals of all shards. Fails rather than report too little or too much.
+   */
+  async withTotals(credentials: readonly Credential[]): Promise<readonly Credential[]> {
+    if (!this.routes.isSharded) return credentials
+    const request = { serials: this.countedSerials(), numbers: credentials.map(({ number }) => number) }
+    const byShard = await Promise.all(
+      this.routes
+        .shards()
+        .map(({ id }) => this.channels.callJson<(Usage | null)[]>(id, USAGE_SERVICE, request)),
+    ).catch((error: Error) => {
+      throw new ConnectError(`cannot sum the totals of all shards: ${error.message}`, Code.Unavailable)
+    })
+    return credentials.map((credential, i) => {
+      const usages = byShard.flatMap((each) => each[i] ?? [])
+      const sum = (field: keyof Usage): number => usages.reduce((total, usage) => total + usage[field]!, 0)
+      const seen = usages.flatMap(({ seenSecondsAgo }) => seenSecondsAgo ?? [])
+      return {
+        ...credential,
+        peers: sum('peers'),
+        announces: sum('announces'),
+        downloadedBytes: sum('downloadedBytes'),
+        uploadedBytes: sum('uploadedBytes'),
+        seenSecondsAgo: seen.length === 0 ? null : Math.min(...seen),
+      }
+    })
+  }
+
+  /** Reads the feeds of all shards. A shard that is unreachable keeps its position for a later call. */
+  async readTransfers(
+    cursor: string,
+    limit: number,
+  ): Promise<{ transfers: FeedPage['transfers']; nextCursor: string }> {
+    if (!this.routes.isSharded) {
+      const { transfers, startCursor } = this.readFeed(this.store, cursor, limit)
+      return { transfers, nextCursor: transfers.at(-1)?.cursor ?? startCursor }
+    }
+    const positions = this.positionsOf(cursor)
+    const format = (): string =>
+      Array.from(positions, ([serial, at]) => (serial === 0 ? at : `${serial}_${at}`)).join('.')
+    const shards = this.routes.shards()
+    const transfers: FeedPage['transfers'][number][] = []
+    // A page can consist of transfers that were already delivered by their origin, so read on after it.
+    for (let hasAdvanced = true; hasAdvanced && transfers.length === 0; ) {
+      const share = Math.ceil(limit / shards.length)
+      const pages = await Promise.all(
+        shards.map((shard) => this.readShardFeed(shard, positions.get(shard.serial)!, share)),
+      )
+      for (const [i, page] of pages.entries()) positions.set(shards[i]!.serial, page.startCursor)
+      hasAdvanced = pages.some((page) => page.transfers.length > 0)
+      // Shard 0 comes last, so that its copies of a retiring shard's transfers are the ones that are skipped.
+      for (const [i, page] of [...pages.entries()].reverse())
+        for (const transfer of page.transfers) {
+          if (transfers.length === limit) break
+          positions.set(shards[i]!.serial, transfer.cursor)
+          if (this.advanceOrigin(positions, transfer)) transfers.push({ ...transfer, cursor: format() })
+        }
+    }
+    return { transfers, nextCursor: format() }
+  }
+
+  /** Returns the position in each shard's feed by the shard's serial. '' is the oldest retained transfer. */
+  private positionsOf(cursor: string): Map<number, string> {
+    const topology = this.routes.topology()
+    if (topology === null) throw new ConnectError(this.routes.unavailableReason, Code.Unavailable)
+    const [first, ...others] = cursor.split('.')
+    const positions = new Map([[0, first!]])
+    for (const other of others) {
+      const match = OTHER_SHARD_POSITION.exec(other)
+      if (match === null)
+        throw new ConnectError(
+          'invalid cursor: use the cursor of the last transfer that you processed',
+          Code.InvalidArgument,
+        )
+      positions.set(Number(match[1]), match[2] ?? '')
+    }
+    // A shard that is newer than the cursor is read from its start.
+    for (const { serial, clusterId } of topology.shards)
+      if (!positions.has(serial)) positions.set(serial, cursor === '' ? '' : cursorAt(clusterId, 0))
+    return positions
+  }
+
+  /** Advances the position of a handed-over transfer's origin. Returns false if it was already delivered. */
+  private advanceOrigin(positions: Map<number, string>, { origin }: Transfer): boolean {
+    if (origin === undefined) return true
+    const position = positions.get(origin.serial) || cursorAt('0'.repeat(8), origin.sequence)
+    const next = Number.parseInt(position.split('-')[1]!, 16)
+    // The transfer has its sequence number modulo 2^31.
+    const missed = ((origin.sequence - next) << 1) >> 1
+    if (missed > 0)
+      throw new ConnectError(
+        `the cursor is too old: ${missed} transfers of a removed shard are no longer retained. ` +
+          'Correct the totals with skep ctl passkeys list, and read the feed again without a cursor',
+        Code.OutOfRange,
+      )
+    if (missed === 0) positions.set(origin.serial, cursorAt(position, next + 1))
+    return missed === 0
+  }
+
+  private async readShardFeed({ id }: ShardInfo, cursor: string, limit: number): Promise<FeedPage> {
+    const response = await this.channels
+      .callJson<FeedResponse>(id, FEED_SERVICE, { cursor, limit })
+      .catch((error: Error) =>
+        cursor === ''
+          ? { code: Code.Unavailable, message: error.message }
+          : { startCursor: cursor, transfers: [] },
+      )
+    if ('code' in response) throw new ConnectError(`shard ${id}: ${response.message}`, response.code)
+    return {
+      ...response,
+      transfers: response.transfers.map((each) => ({ ...each, infoHash: Uint8Array.fromHex(each.infoHash) })),
+    }
+  }
+
+  private readOwnFeed({ cursor, limit }: FeedRequest): FeedResponse {
+    try {
+      const page = this.readFeed(this.store, cursor, limit)
+      return {
+        ...page,
+        transfers: page.transfers.map((each) => ({ ...each, infoHash: each.infoHash.toHex() })),
+      }
+    } catch (error) {
+      const { code, rawMessage } = ConnectError.from(error)
+      return { code, message: rawMessage }
+    }
+  }
+
+  private readOwnUsage({ serials, numbers }: UsageRequest): (Usage | null)[] {
+    const usages = numbers.map((number) => {
+      const credential = findCredentialByNumber(this.store, number)
+      return credential && { ...credential, infoHash: null, tokenHash: null }
+    })
+    // During a hand-over, the same totals are on two shards.
+    if (serials !== this.countedSerials() || this.routes.shards().some(({ phase }) => phase === 'retiring'))
+      throw new Error('a shard is being added or removed; try again')
+    return usages
+  }
+
+  private countedSerials(): string {
+    return this.routes
+      .shards()
+      .map(({ serial }) => serial)
+      .join()
+  }
+}

@@ -1,0 +1,211 @@
+// The control API's calls about shards. Any replica serves them: it collects the reports of all replicas
+// itself, and passes changes on to the coordinator.
+
+import { setTimeout } from 'node:timers/promises'
+import { create, type MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { Store } from '../../swarm/table/store.ts'
+import { type AdminRequest, ShardCaller } from '../control/calls.ts'
+import { handleRequestWithoutShards } from '../control/coordinator.ts'
+import { sendCallsOver } from '../control/encoding.ts'
+import { collectLoad, type DeploymentLoad } from '../control/load.ts'
+import { ShardRequestError } from '../control/plan.ts'
+import { ALL_SLOTS, CONFIG_SHARD, SLOT_COUNT } from '../ring/ring.ts'
+import { ShardRoutes } from '../ring/routes.ts'
+import { findShard, type ShardInfo, type SlotMove, slotMovesOf } from '../ring/topology.ts'
+import { toWords } from '../state/commands.ts'
+import { fillOf } from '../state/slot-data.ts'
+import type { ShardChannels } from '../transport/channels.ts'
+
+const { ShardPhase } = proto
+const PROTO_PHASES = {
+  standby: ShardPhase.STANDBY,
+  active: ShardPhase.ACTIVE,
+  draining: ShardPhase.DRAINING,
+  retiring: ShardPhase.RETIRING,
+  removed: ShardPhase.REMOVED,
+}
+const ERROR_CODES = {
+  invalid: Code.InvalidArgument,
+  precondition: Code.FailedPrecondition,
+  full: Code.ResourceExhausted,
+}
+const TOP_TORRENT_COUNT = 10
+
+type ShardListing = MessageInitShape<typeof proto.ListShardsResponseSchema>
+type ShardMessage = MessageInitShape<typeof proto.ShardSchema>
+
+export type ReadStatus = () => Promise<MessageInitShape<typeof proto.StatusResponseSchema>>
+
+const countSlots = (moves: readonly SlotMove[]): number =>
+  moves.reduce((sum, { slots }) => sum + slots.length, 0)
+
+/** Returns the `shard` field of a replica's status, which is absent without other shards. */
+export function localShardStatusOf(routes: ShardRoutes) {
+  if (!routes.isSharded) return {}
+  const { topology, outgoing } = routes.state()
+  const id = routes.localShard
+  const shard = {
+    id,
+    slots: routes.owners().filter((owner) => owner === id).length,
+    shardCount: routes.shards().length,
+    pendingSlots: countSlots(slotMovesOf(topology?.plan ?? [], routes.owners())),
+    frozenSlots: outgoing?.slots.length ?? 0,
+    readReplicas: findShard(topology, id)?.readReplicas ?? 0,
+  }
+  return { shard: create(proto.LocalShardSchema, shard) }
+}
+
+export class ShardAdmin {
+  private readonly store: Store
+  private readonly routes: ShardRoutes
+  private readonly caller: ShardCaller
+  private readonly readStatus: ReadStatus
+  /** The collection in progress. Concurrent listings share it. */
+  private pendingLoad: Promise<DeploymentLoad> | null = null
+
+  constructor(store: Store, channels: ShardChannels, readStatus: ReadStatus) {
+    this.store = store
+    this.routes = new ShardRoutes(store)
+    this.caller = new ShardCaller(this.routes, sendCallsOver(channels))
+    this.readStatus = readStatus
+  }
+
+  async list(includesTorrents: boolean): Promise<ShardListing> {
+    const { routes } = this
+    if (!routes.isSharded)
+      return { shards: [await this.describeOnlyShard()], slotOwners: [...routes.owners()] }
+    this.requireTopology()
+    const load = await this.collectLoad()
+    const [topology, owners] = [this.requireTopology(), routes.owners()]
+    const pendingMoves = slotMovesOf(topology.plan, owners)
+    const outgoing = load.replicas.flatMap(({ report }) => (report?.isLeader && report.outgoing) || [])
+    return {
+      shards: topology.shards.map((shard) => shardMessageOf(shard, owners, load)),
+      slotOwners: [...owners],
+      slotRequestsPerSecond: [...load.slotRates],
+      pendingMoves,
+      pendingSlots: countSlots(pendingMoves),
+      migrations: outgoing.map(({ from, to, slots }) => ({ from, to, slots: [...slots] })),
+      pauseReason: topology.pauseReason,
+      topTorrents: load.torrents
+        .slice(0, includesTorrents ? TOP_TORRENT_COUNT : 0)
+        .map(({ infoHash, slot, rate }) => ({
+          infoHash: Uint8Array.fromHex(infoHash),
+          slot,
+          shard: owners[slot]!,
+          requestsPerSecond: rate,
+        })),
+      localShard: routes.localShard,
+    }
+  }
+
+  /**
+   * Sends a request to the coordinator, and resolves with its moves once this replica has the new topology.
+   */
+  async change(request: AdminRequest): Promise<{ moves: SlotMove[] }> {
+    try {
+      if (!this.routes.isSharded) return { moves: handleRequestWithoutShards(request) }
+      this.requireTopology()
+      const { moves, topologyVersion } = await this.caller.callLeader(CONFIG_SHARD, 'admin', request)
+      await this.awaitTopology(topologyVersion)
+      return { moves }
+    } catch (error) {
+      if (error instanceof ShardRequestError) throw new ConnectError(error.message, ERROR_CODES[error.kind])
+      throw ConnectError.from(error, Code.Unavailable)
+    }
+  }
+
+  locate(infoHash: Uint8Array): MessageInitShape<typeof proto.LocateTorrentResponseSchema> {
+    const { routes } = this
+    if (infoHash.length !== INFO_HASH_BYTES)
+      throw new ConnectError(
+        `info_hash must have ${INFO_HASH_BYTES} bytes, not ${infoHash.length}`,
+        Code.InvalidArgument,
+      )
+    if (!routes.isSharded) return { shard: CONFIG_SHARD }
+    const topology = this.requireTopology()
+    const slot = routes.slotOf(toWords(infoHash), 0)
+    const shard = routes.ownerOf(slot)
+    const move = topology.plan.find(({ to, slots }) => to !== shard && slots.includes(slot))
+    const addresses = [...(findShard(topology, shard)?.addresses ?? [])]
+    return { slot, shard, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
+  }
+
+  /** Returns a message that says where to change the configuration, or '' if this replica is in shard 0. */
+  async configRedirectMessage(): Promise<string> {
+    if (this.routes.localShard === CONFIG_SHARD) return ''
+    const { replicas } = await this.collectLoad()
+    const leader = replicas.find(({ shard, report }) => shard === CONFIG_SHARD && report?.isLeader)?.report
+    const where = leader?.controlAddress ? ` through its control API at ${leader.controlAddress}` : ''
+    const advice = leader ? `send the request to ${leader.name}${where}` : 'retry there once it has a leader'
+    return `only shard 0 changes the configuration: ${advice}`
+  }
+
+  private async describeOnlyShard(): Promise<ShardMessage> {
+    const { store } = this
+    const { raft, load } = create(proto.StatusResponseSchema, await this.readStatus())
+    const replicas = (raft?.members ?? []).map(({ id, address, name, controlAddress }) => ({
+      address,
+      name,
+      controlAddress,
+      isLeader: id === raft?.leaderId,
+    }))
+    return {
+      phase: ShardPhase.ACTIVE,
+      clusterId: store.clusterId,
+      slots: SLOT_COUNT,
+      leader: replicas.find(({ isLeader }) => isLeader)?.name ?? '',
+      torrents: BigInt(store.torrentCount),
+      peers: BigInt(store.peerCount),
+      requestsPerSecond: load?.responsesPerSecond ?? 0,
+      replicas,
+      fill: fillOf(store),
+    }
+  }
+
+  private collectLoad(): Promise<DeploymentLoad> {
+    this.pendingLoad ??= collectLoad(this.caller).finally(() => {
+      this.pendingLoad = null
+    })
+    return this.pendingLoad
+  }
+
+  /** Waits a moment for a topology, so that a listing after a change shows the change. */
+  private async awaitTopology(version: number): Promise<void> {
+    for (let tries = 0; tries < 100 && this.requireTopology().version < version; tries++) await setTimeout(20)
+  }
+
+  private requireTopology() {
+    const topology = this.routes.topology()
+    if (topology === null) throw new ConnectError(this.routes.unavailableReason, Code.Unavailable)
+    return topology
+  }
+}
+
+function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: DeploymentLoad): ShardMessage {
+  const replicas = load.replicas.filter((replica) => replica.shard === shard.id)
+  const leader = replicas.find(({ report }) => report?.isLeader)?.report
+  const slots = ALL_SLOTS.filter((slot) => owners[slot] === shard.id)
+  return {
+    id: shard.id,
+    phase: PROTO_PHASES[shard.phase],
+    clusterId: shard.clusterId,
+    slots: slots.length,
+    leader: leader?.name ?? '',
+    torrents: BigInt(leader?.torrents ?? 0),
+    peers: BigInt(leader?.peers ?? 0),
+    requestsPerSecond: slots.reduce((sum, slot) => sum + load.slotRates[slot]!, 0),
+    replicas: replicas.map(({ address, report }) => ({
+      address,
+      name: report?.name ?? '',
+      controlAddress: report?.controlAddress ?? '',
+      isLeader: report?.isLeader ?? false,
+    })),
+    readReplicas: shard.readReplicas,
+    fill: leader?.fill ?? 0,
+    lastError: leader?.lastError ?? '',
+  }
+}

@@ -1,0 +1,188 @@
+// The shard logic of one replica. Every replica reports its load. A shard's leader also gossips with the
+// other leaders and moves its slots, and shard 0's leader coordinates and distributes the configuration. Each
+// of these tasks starts from the replicated state, so any of them may fail or be interrupted at any point.
+
+import { CONFIG_SHARD } from '../ring/ring.ts'
+import { findShard } from '../ring/topology.ts'
+import { configEntriesFor, configProgressOf, isConfigBehind } from '../state/config.ts'
+import { capacityOf, fillOf, measureSlots } from '../state/slot-data.ts'
+import type { ReplicaReport, ShardCall, ShardResponse } from './calls.ts'
+import { Coordinator } from './coordinator.ts'
+import { LoadMeter } from './load.ts'
+import { handOverAccounting, migrateSlots, nextOwnMove, TargetFull } from './migration.ts'
+import { type ShardHost, ShardNode } from './node.ts'
+import { ShardRequestError } from './plan.ts'
+
+const GOSSIP_INTERVAL_MS = 1000
+const LOAD_REVIEW_INTERVAL_MS = 5000
+const RETRY_DELAY_MS = 500
+/** Minimum time between two log messages about the failures of one task. */
+const FAILURE_LOG_INTERVAL_MS = 60_000
+
+type Task = { dueAtMs: number; loggedAtMs: number; error: string }
+
+export class ShardController {
+  readonly node: ShardNode
+  private readonly coordinator: Coordinator
+  private readonly loadMeter: LoadMeter
+  private readonly tasksByName = new Map<string, Task>()
+  private gossipedTopologyVersion = 0
+
+  constructor(host: ShardHost) {
+    this.node = new ShardNode(host)
+    this.coordinator = new Coordinator(this.node)
+    this.loadMeter = new LoadMeter(this.node.routes, host.nowMs())
+  }
+
+  /** Starts the tasks that are due. Call it about every 100 ms. It does nothing without other shards. */
+  tick(): void {
+    const { node, coordinator } = this
+    const { routes, host } = node
+    if (!routes.isSharded) return
+    this.loadMeter.updateIfDue(host.nowMs())
+    const { topology, isRemoved } = routes.state()
+    if (host.leaderTerm() === 0 || isRemoved) return
+    const isCoordinator = routes.localShard === CONFIG_SHARD
+    // The coordinator spreads a new topology at once.
+    const isUrgent = isCoordinator && topology?.version !== this.gossipedTopologyVersion
+    this.gossipedTopologyVersion = topology?.version ?? 0
+    for (const id of topology === null ? [CONFIG_SHARD] : routes.shards().map((shard) => shard.id)) {
+      if (id === routes.localShard) continue
+      this.startIfDue(`gossip with shard ${id}`, GOSSIP_INTERVAL_MS, () => node.gossipWith(id), isUrgent)
+      const gossip = isCoordinator ? node.recentGossipOf(id) : null
+      if (gossip !== null && isConfigBehind(gossip.config, configProgressOf(host.table.store)))
+        this.startIfDue(`copying the configuration to shard ${id}`, 0, () => this.copyConfigTo(id))
+    }
+    if (topology === null) return
+    this.startIfDue('migration', 0, () => this.moveData())
+    if (!isCoordinator) return
+    this.startIfDue('coordination', RETRY_DELAY_MS, () => coordinator.advance())
+    this.startIfDue('load review', LOAD_REVIEW_INTERVAL_MS, () => coordinator.reviewLoad())
+  }
+
+  /** Serves a call from another replica. Rejects if the call was meant for another cluster, or fails. */
+  async handleCall(call: ShardCall, payload: Uint8Array): Promise<ShardResponse> {
+    const { routes, host } = this.node
+    const { clusterId } = host.table.store
+    if (call.shard !== routes.localShard || clusterId === '' || !['', clusterId].includes(call.clusterId))
+      throw new Error(`${host.name} is not a replica of shard ${call.shard}`)
+    if (call.method === 'report') return { result: this.ownReport() }
+    if (host.leaderTerm() === 0) return { leaderAddress: host.leaderAddress() }
+    try {
+      return { result: await this.handleLeaderCall(call, payload) }
+    } catch (error) {
+      if (error instanceof ShardRequestError) return { rejected: error.kind, message: error.message }
+      throw error
+    }
+  }
+
+  private async handleLeaderCall(
+    call: Exclude<ShardCall, { method: 'report' }>,
+    payload: Uint8Array,
+  ): Promise<unknown> {
+    const { node } = this
+    const { routes, host } = node
+    switch (call.method) {
+      case 'gossip':
+        await node.mergeGossip(call.body)
+        if (routes.localShard === CONFIG_SHARD) await this.coordinator.register(call.body)
+        return node.ownGossip()
+      case 'commit': {
+        await node.commitEntry(payload)
+        const { incoming, handOvers } = routes.state()
+        return { incoming, handOvers }
+      }
+      case 'measure': {
+        const slots: number[][] = []
+        for (const _ of measureSlots(host.table.store, routes, slots)) await host.pause(0)
+        return { slots, capacity: capacityOf(host.table.store) }
+      }
+      case 'admin':
+        return {
+          moves: await this.coordinator.handleAdminRequest(call.body),
+          topologyVersion: routes.topology()?.version ?? 0,
+        }
+    }
+  }
+
+  private ownReport(): ReplicaReport {
+    const { routes, host } = this.node
+    const { store } = host.table
+    const isLeader = host.leaderTerm() !== 0
+    return {
+      name: host.name,
+      controlAddress: host.controlAddress,
+      isLeader,
+      torrents: store.torrentCount,
+      peers: store.peerCount,
+      fill: fillOf(store),
+      ...this.loadMeter.rates(),
+      outgoing: routes.state().outgoing,
+      lastError: isLeader ? (this.tasksByName.get('migration')?.error ?? '') : '',
+    }
+  }
+
+  private async copyConfigTo(shard: number): Promise<void> {
+    const { node } = this
+    const term = node.host.leaderTerm()
+    const { config } = await node.gossipWith(shard)
+    node.assertLeader(term)
+    for (const entry of configEntriesFor(node.host.table, config)) {
+      await node.callLeader(shard, 'commit', null, entry)
+      node.assertLeader(term)
+    }
+    await node.gossipWith(shard)
+  }
+
+  /** Cleans up after earlier migrations, and runs the next ones. */
+  private async moveData(): Promise<void> {
+    const { node } = this
+    const { routes, host } = node
+    while (host.leaderTerm() !== 0) {
+      const { topology, outgoing, purgeCursor, isRemoved } = routes.state()
+      const move = nextOwnMove(node)
+      if (isRemoved) return
+      if (outgoing !== null) await node.commit({ do: 'abort', attempt: outgoing.attempt })
+      else if (purgeCursor !== null) await node.commit({ do: 'purge' })
+      else if (findShard(topology, routes.localShard)?.phase === 'retiring')
+        return await handOverAccounting(node)
+      else if (move === null) return
+      else if (
+        !(await migrateSlots(node, move, this.loadMeter.currentRate).catch((error) =>
+          this.abortMigration(error),
+        ))
+      )
+        return
+    }
+  }
+
+  /** Serves the frozen slots again after a failure, and rethrows it. A full target also cancels the plan. */
+  private async abortMigration(error: Error): Promise<never> {
+    const { node } = this
+    const { outgoing } = node.routes.state()
+    if (outgoing !== null) await node.commit({ do: 'abort', attempt: outgoing.attempt })
+    if (error instanceof TargetFull) {
+      const reason = `${error.message}; add a shard, or use shards with more --memory`
+      await node.callLeader(CONFIG_SHARD, 'admin', { action: 'cancel', reason }).catch(() => {})
+    }
+    throw error
+  }
+
+  /** Starts a task unless it is running, or ended less than `intervalMs` ago and is not urgent. */
+  private startIfDue(name: string, intervalMs: number, run: () => Promise<unknown>, isUrgent = false): void {
+    const { host } = this.node
+    const task = this.tasksByName.get(name) ?? { dueAtMs: 0, loggedAtMs: Number.NEGATIVE_INFINITY, error: '' }
+    this.tasksByName.set(name, task)
+    if (task.dueAtMs === Number.POSITIVE_INFINITY || (host.nowMs() < task.dueAtMs && !isUrgent)) return
+    task.dueAtMs = Number.POSITIVE_INFINITY
+    run().then(
+      () => Object.assign(task, { dueAtMs: host.nowMs() + intervalMs, error: '' }),
+      ({ message }: Error) => {
+        Object.assign(task, { dueAtMs: host.nowMs() + RETRY_DELAY_MS, error: message })
+        if (host.nowMs() < task.loggedAtMs + FAILURE_LOG_INTERVAL_MS) return
+        task.loggedAtMs = host.nowMs()
+        host.log('warning', `${name} failed and will be retried: ${message}`)
+      },
+    )
+  }
+}

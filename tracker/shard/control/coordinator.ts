@@ -1,0 +1,246 @@
+// The coordinator, which runs on the leader of shard 0. It registers shards, serves administrative requests,
+// balances the load, and commits the resulting topologies (plan.ts). The other shards learn the plan by
+// gossip and carry it out themselves. All progress is in the logs, so a new leader simply continues.
+
+import { SHARDING_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
+import { CONFIG_SHARD } from '../ring/ring.ts'
+import { EPOCH_SHIFT } from '../ring/routes.ts'
+import { findShard, pendingMoves, type SlotMove, slotMovesOf, type Topology } from '../ring/topology.ts'
+import { MAX_TOPOLOGY_BYTES } from '../state/applier.ts'
+import { HAND_OVER_DONE } from '../state/hand-over.ts'
+import type { AdminRequest, Gossip } from './calls.ts'
+import { collectLoad } from './load.ts'
+import type { ShardNode } from './node.ts'
+import * as plan from './plan.ts'
+
+const { ShardRequestError } = plan
+
+/** How long a shard must be overloaded before it sheds slots. */
+const SHED_AFTER_MS = 30_000
+/** How long a shard must need more, or fewer, read replicas before their number changes. */
+const ADD_READ_REPLICA_AFTER_MS = 10_000
+const DROP_READ_REPLICA_AFTER_MS = 300_000
+
+export class Coordinator {
+  private readonly node: ShardNode
+  private lastChange: Promise<unknown> = Promise.resolve()
+  /** The time since which each condition of the load review has held. */
+  private conditionsSinceMs = new Map<string, number>()
+
+  constructor(node: ShardNode) {
+    this.node = node
+  }
+
+  /** Records a new shard, or the addresses of a known one. The first new shard makes this cluster shard 0. */
+  async register(gossip: Gossip): Promise<void> {
+    const { host, routes } = this.node
+    const { store, accounting } = host.table
+    const known = findShard(routes.topology(), gossip.id)
+    const isKnown = known?.clusterId === gossip.clusterId
+    // A shard that has a topology and is not in this one was removed, and must not register again.
+    if (
+      isKnown
+        ? known.phase === 'removed' || `${known.addresses}` === `${gossip.addresses}`
+        : gossip.report !== null
+    )
+      return
+    if (store.clusterVersion < SHARDING_MIN_VERSION)
+      throw new ShardRequestError(
+        'precondition',
+        `shard 0 is at cluster version ${store.clusterVersion}, but sharding needs ${SHARDING_MIN_VERSION}; upgrade all its replicas`,
+      )
+    if (!isKnown && gossip.hybridCapacity < accounting.hybridPairs.table.highWaterMark)
+      throw new ShardRequestError(
+        'full',
+        `shard ${gossip.id} has no room for the registered hybrid torrents; give it more --memory`,
+      )
+    await this.changeTopology((topology) => plan.withRegistration(topology, gossip))
+    if (!isKnown) host.log('note', `shard ${gossip.id} registered`)
+  }
+
+  /** Serves an administrative request. Resolves with the moves that it planned, or that it dropped. */
+  async handleAdminRequest(request: AdminRequest): Promise<SlotMove[]> {
+    const { routes } = this.node
+    if (routes.topology() === null) return handleRequestWithoutShards(request)
+    if (request.action === 'remove' && request.force) return await this.removeByForce(request.shards)
+    const slotRates = request.action === 'rebalance' ? (await collectLoad(this.node)).slotRates : []
+    let moves: SlotMove[] = []
+    await this.changeTopology(async (topology) => {
+      const owners = routes.owners()
+      const next = topologyAfter(request, topology, owners, slotRates)
+      moves = slotMovesOf(request.action === 'cancel' ? topology.plan : next.plan, owners)
+      if (next.plan !== topology.plan) await this.assertPlanFits(next, owners)
+      return request.action === 'rebalance' && request.isDryRun ? topology : next
+    })
+    return moves
+  }
+
+  /** Ends finished plans, and takes removed shards through their phases. */
+  async advance(): Promise<void> {
+    const { node } = this
+    await this.register(node.ownGossip())
+    await this.changeTopology((topology) => {
+      const owners = node.routes.owners()
+      const draining = plan.shardsInPhase(topology, 'draining')
+      // A shard that knows that it is draining begins no import, so once it is empty it stays empty.
+      const drained = draining.filter((id) => {
+        const gossip = node.recentGossipOf(id)
+        return (
+          gossip?.report?.topology.version === topology.version && !gossip.isMigrating && !owners.includes(id)
+        )
+      })
+      const retired = plan
+        .shardsInPhase(topology, 'retiring')
+        .filter((id) => node.routes.state().handOvers[findShard(topology, id)!.serial] === HAND_OVER_DONE)
+      const next = plan.withShards(plan.withShards(topology, drained, { phase: 'retiring' }), retired, {
+        phase: 'removed',
+      })
+      if (pendingMoves(next.plan, owners).length > 0) return next
+      // A migration from an earlier plan may have given slots to a draining shard.
+      return draining.some((id) => owners.includes(id))
+        ? plan.withEvenPlacement(next, owners)
+        : { ...next, plan: [] }
+    })
+  }
+
+  /** Sheds slots from overloaded shards, and adjusts the read replicas of shards with a hot torrent. */
+  async reviewLoad(): Promise<void> {
+    const { host, routes } = this.node
+    const { replicas, slotRates, torrents } = await collectLoad(this.node)
+    const before = this.conditionsSinceMs
+    this.conditionsSinceMs = new Map()
+    const hasHeld = (condition: string, forMs: number): boolean => {
+      this.conditionsSinceMs.set(condition, before.get(condition) ?? host.nowMs())
+      return host.nowMs() - this.conditionsSinceMs.get(condition)! >= forMs
+    }
+    // A shard that does not report would look idle.
+    if (
+      !routes
+        .shards()
+        .every(({ id }) => replicas.some(({ shard, report }) => shard === id && report?.isLeader))
+    )
+      return
+    await this.changeTopology(async (topology) => {
+      const owners = routes.owners()
+      let next = topology
+      for (const { id, readReplicas: current } of topology.shards) {
+        const rate = torrents.find(({ slot }) => owners[slot] === id)?.rate ?? 0
+        const readReplicas = plan.readReplicasFor(current, rate, host.hotTorrentRate)
+        const delayMs = readReplicas > current ? ADD_READ_REPLICA_AFTER_MS : DROP_READ_REPLICA_AFTER_MS
+        if (readReplicas !== current && hasHeld(`${id} ${current} ${readReplicas > current}`, delayMs))
+          next = plan.withShards(next, [id], { readReplicas })
+      }
+      const isIdle = topology.plan.length === 0 && topology.pauseReason === ''
+      if (!isIdle || (plan.imbalanceOf(topology, owners, slotRates) ?? 0) <= plan.OVERLOAD_RATIO) return next
+      if (!hasHeld('overload', SHED_AFTER_MS)) return next
+      this.conditionsSinceMs.delete('overload')
+      const shed = plan.withColdSlotsShed(next, owners, slotRates)
+      return await this.assertPlanFits(shed, owners).then(
+        () => shed,
+        () => next,
+      )
+    })
+  }
+
+  /** Gives the slots of lost shards to the others at once, without their data. */
+  private async removeByForce(ids: readonly number[]): Promise<SlotMove[]> {
+    const { node } = this
+    const lost = plan.removableShards(node.routes.topology(), ids)
+    for (const id of lost)
+      if (
+        await node.gossipWith(id).then(
+          () => true,
+          () => false,
+        )
+      )
+        throw new ShardRequestError(
+          'precondition',
+          `shard ${id} is running, so remove it without --force to keep its data`,
+        )
+    let moves: SlotMove[] = []
+    const slotWords: number[] = []
+    await this.changeTopology((topology) => {
+      const owners = node.routes.owners()
+      const next = plan.withEvenPlacement(plan.withShards(topology, lost, { phase: 'removed' }), owners)
+      moves = slotMovesOf(next.plan, owners).filter(({ from }) => lost.includes(from))
+      slotWords.push(...node.routes.slotWords())
+      // The new epoch skips one, which the lost shard may have started without telling anyone.
+      for (const { to, slots } of moves)
+        for (const slot of slots)
+          slotWords[slot] = (((slotWords[slot]! >> EPOCH_SHIFT) + 2) << EPOCH_SHIFT) | to
+      return lost.length === 0 ? topology : next
+    }, slotWords)
+    return moves
+  }
+
+  private async assertPlanFits(topology: Topology, owners: readonly number[]): Promise<void> {
+    const involved = new Set(slotMovesOf(topology.plan, owners).flatMap(({ from, to }) => [from, to]))
+    const measure = async (id: number) => [id, await this.node.callLeader(id, 'measure', null)] as const
+    plan.assertPlanFits(topology.plan, owners, new Map(await Promise.all(Array.from(involved, measure))))
+  }
+
+  /** Commits the topology that `change` returns, if it differs. Changes run one at a time. */
+  private changeTopology(
+    change: (topology: Topology) => Topology | Promise<Topology>,
+    slotWords: readonly number[] = [],
+  ): Promise<void> {
+    const { node } = this
+    const run = async (): Promise<void> => {
+      const current = node.routes.topology() ?? this.firstTopology()
+      const changed = await change(current)
+      if (JSON.stringify(changed) === JSON.stringify(current)) return
+      const topology = { ...changed, version: current.version + 1 }
+      const json = JSON.stringify(topology)
+      if (Buffer.byteLength(json) > MAX_TOPOLOGY_BYTES)
+        throw new ShardRequestError(
+          'full',
+          `the routing table would exceed ${MAX_TOPOLOGY_BYTES} bytes; use fewer replicas or shorter addresses`,
+        )
+      await node.commit({
+        do: 'merge',
+        report: { shard: CONFIG_SHARD, topology, slotWords, finishedAttempt: 0, sharedTimeMs: 0 },
+      })
+      if (JSON.stringify(node.routes.topology()) !== json)
+        throw new Error('the routing table changed meanwhile; try again')
+    }
+    const result = this.lastChange.then(run)
+    this.lastChange = result.catch(() => {})
+    return result
+  }
+
+  private firstTopology(): Topology {
+    const own = this.node.ownGossip()
+    const empty = {
+      deploymentId: own.clusterId,
+      version: 0,
+      ringKey: this.node.host.randomKey(),
+      shards: [],
+      plan: [],
+      pauseReason: '',
+    }
+    return plan.withRegistration(empty, own)
+  }
+}
+
+function topologyAfter(
+  request: AdminRequest,
+  topology: Topology,
+  owners: readonly number[],
+  slotRates: readonly number[],
+): Topology {
+  if (request.action === 'add') return plan.withShardsAdded(topology, owners, request.shards)
+  if (request.action === 'remove') return plan.withShardsDraining(topology, owners, request.shards)
+  if (request.action === 'cancel') return plan.withPlanCanceled(topology, owners, request.reason)
+  if (pendingMoves(topology.plan, owners).length > 0) return topology
+  return plan.imbalanceOf(topology, owners, slotRates) === null
+    ? plan.withEvenPlacement(topology, owners)
+    : plan.withColdSlotsShed(topology, owners, slotRates)
+}
+
+/** Serves an administrative request in a cluster that no other shard has joined. */
+export function handleRequestWithoutShards(request: AdminRequest): SlotMove[] {
+  if (request.action === 'remove') plan.removableShards(null, request.shards)
+  const unknown = request.action === 'add' ? request.shards.find((id) => id !== CONFIG_SHARD) : undefined
+  if (unknown !== undefined) throw plan.notRegisteredError(unknown)
+  return []
+}

@@ -1,0 +1,115 @@
+// The work of a shard's leader that moves data to other shards: its part of the plan, and the hand-over of
+// its accounting when it retires. tracker/shard/state/applier.ts describes the entries of a migration.
+
+import { CONFIG_SHARD } from '../ring/ring.ts'
+import { findShard, type Migration, type SlotMove, slotMovesOf } from '../ring/topology.ts'
+import { isSameAttempt } from '../state/applier.ts'
+import { NO_PAYLOAD, shardEntry } from '../state/commands.ts'
+import { HAND_OVER_DONE, readHandOverChunk } from '../state/hand-over.ts'
+import { exportSlots, type SlotChunk } from '../state/slot-data.ts'
+import type { ShardNode } from './node.ts'
+
+/** Above this many requests per second on the leader, migrations are small and leave pauses. */
+const BUSY_REQUEST_RATE = 100
+const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 128 }
+const MAX_PEERS_PER_MIGRATION = 20_000
+/** A busy shard pauses after a migration for this multiple of the time for which its slots were frozen. */
+const PAUSE_FACTOR = 4
+const MAX_PAUSE_MS = 1000
+
+/**
+ * Returns the move that this shard should work on, or null. One migration runs at a time: the first of the
+ * plan whose two shards are reachable. Shards that disagree about this merely waste an attempt.
+ */
+export function nextOwnMove(node: ShardNode): SlotMove | null {
+  const { routes } = node
+  const isReachable = (shard: number): boolean =>
+    shard === routes.localShard || node.recentGossipOf(shard) !== null
+  const next = slotMovesOf(routes.topology()?.plan ?? [], routes.owners()).find(
+    ({ from, to }) => isReachable(from) && isReachable(to),
+  )
+  return next?.from === routes.localShard ? next : null
+}
+
+/**
+ * Moves the first slots of `move`. Resolves with false if the target is not ready. After a rejection the
+ * slots may still be frozen, and the caller must abort the migration.
+ */
+export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate: number): Promise<boolean> {
+  const { routes, host } = node
+  const term = host.leaderTerm()
+  const target = await node.gossipWith(move.to)
+  if (target.importBlocker !== '' || target.config.version < routes.configVersion) return false
+  const isBusy = requestRate > BUSY_REQUEST_RATE
+  const peersPerSlot =
+    host.table.store.peerCount / routes.owners().filter((owner) => owner === move.from).length
+  const count = Math.min(
+    MAX_SLOTS_PER_MIGRATION[isBusy ? 'busy' : 'idle'],
+    Math.ceil(MAX_PEERS_PER_MIGRATION / peersPerSlot),
+  )
+  const { topology, lastAttempt } = routes.state()
+  const serials = {
+    fromSerial: findShard(topology, move.from)!.serial,
+    toSerial: findShard(topology, move.to)!.serial,
+  }
+  const frozenAtMs = host.nowMs()
+  await node.commit({
+    do: 'freeze',
+    migration: { ...move, ...serials, slots: move.slots.slice(0, count), attempt: lastAttempt + 1, term },
+  })
+  const migration = routes.state().outgoing
+  if (migration?.term !== term) return false
+  await copySlots(node, migration)
+  node.assertLeader(term)
+  const planned = new Set(routes.topology()!.plan.find(({ to }) => to === migration.to)?.slots)
+  const isStillPlanned = migration.slots.every((slot) => planned.has(slot))
+  await node.commit({ do: isStillPlanned ? 'release' : 'abort', attempt: migration.attempt })
+  // The target learns first, because requests for the slots wait until it has.
+  await node.gossipWith(migration.to)
+  const frozenMs = host.nowMs() - frozenAtMs
+  for (const { id } of routes.shards())
+    if (id !== migration.from && id !== migration.to) node.gossipWith(id).catch(() => {})
+  if (isBusy) await host.pause(Math.min(MAX_PAUSE_MS, frozenMs * PAUSE_FACTOR))
+  return true
+}
+
+/** Resolves once the target has committed all data of the frozen slots. */
+async function copySlots(node: ShardNode, migration: Migration): Promise<void> {
+  const { routes, host } = node
+  const { configVersion } = routes
+  const slots = new Set(migration.slots)
+  let index = 0
+  const send = async ({ kind, words }: SlotChunk): Promise<void> => {
+    const entry = shardEntry({ do: 'import', migration, index: index++, kind, configVersion }, words)
+    const { incoming } = await node.callLeader(migration.to, 'commit', null, entry)
+    if (incoming === null || !isSameAttempt(incoming, migration) || incoming.chunks !== index)
+      throw new Error(`shard ${migration.to} was not ready to import slots`)
+    if (incoming.isOverCapacity) throw new TargetFull(`shard ${migration.to} has no room for more slots`)
+  }
+  for (const chunk of exportSlots(host.table, (words, at) => slots.has(routes.slotOf(words, at)))) {
+    await (chunk === null ? host.pause(0) : send(chunk))
+    // A former leader's table may be in the middle of loading a snapshot.
+    node.assertLeader(migration.term)
+  }
+  // Even empty slots need an import, because a shard with an import in progress is not removed.
+  if (index === 0) await send({ kind: 'swarms', words: NO_PAYLOAD })
+}
+
+export class TargetFull extends Error {}
+
+/** Hands this retiring shard's accounting over to shard 0, from the position that shard 0 has reached. */
+export async function handOverAccounting(node: ShardNode): Promise<void> {
+  const { routes, host } = node
+  const term = host.leaderTerm()
+  const { serial } = findShard(routes.topology(), routes.localShard)!
+  // The handed-over transfers overwrite at most half of shard 0's feed, which is as large as its hybrid
+  // table.
+  const maxTransfers = findShard(routes.topology(), CONFIG_SHARD)!.hybridCapacity / 2
+  await node.gossipWith(CONFIG_SHARD)
+  for (let from: number | undefined = 0; from !== undefined && from !== HAND_OVER_DONE; ) {
+    node.assertLeader(term)
+    const { to, payload } = readHandOverChunk(host.table.store, from, maxTransfers)
+    const entry = shardEntry({ do: 'hand over', serial, from, to }, payload)
+    from = (await node.callLeader(CONFIG_SHARD, 'commit', null, entry)).handOvers[serial]
+  }
+}

@@ -1,0 +1,126 @@
+// What the shard logic of one replica has in common: its access to the replica, and gossip with
+// other shards. Time, the log and the network come from a `ShardHost`, so the
+// simulator runs the same code as a real replica.
+
+import type { TableWriter } from '../../swarm/peers/table.ts'
+import { EPOCH_SHIFT, ShardRoutes } from '../ring/routes.ts'
+import { findShard } from '../ring/topology.ts'
+import { hasFinished, importBlocker, MAX_SHARED_CLOCK_LAG_MS } from '../state/applier.ts'
+import { type RoutingReport, type ShardCommand, shardEntry } from '../state/commands.ts'
+import { configProgressOf } from '../state/config.ts'
+import { type Gossip, type SendCall, ShardCaller } from './calls.ts'
+import { ShardRequestError } from './plan.ts'
+
+export type ShardHost = {
+  readonly table: TableWriter
+  readonly name: string
+  readonly controlAddress: string
+  /** The addresses of shard 0 from `--shard-join`. */
+  readonly joinAddresses: readonly string[]
+  /** Requests per second for one torrent at which its shard should get a read replica. */
+  readonly hotTorrentRate: number
+  /** Returns the Raft term if this replica is the leader, otherwise 0. */
+  leaderTerm(): number
+  /** Returns the replica address of this shard's leader, or '' if it is unknown. */
+  leaderAddress(): string
+  memberAddresses(): string[]
+  /** Resolves with true once the entry is applied. After false, it may still be applied. */
+  propose(entry: Uint8Array): Promise<boolean>
+  readonly call: SendCall
+  nowMs(): number
+  pause(ms: number): Promise<void>
+  randomKey(): number[]
+  log(level: 'note' | 'warning', message: string): void
+}
+
+/** A shard counts as reachable for this long after it has gossiped. */
+const REACHABLE_FOR_MS = 3000
+
+export class ShardNode extends ShardCaller {
+  readonly host: ShardHost
+  private readonly lastGossipByShard = new Map<number, { readonly gossip: Gossip; readonly atMs: number }>()
+
+  constructor(host: ShardHost) {
+    super(new ShardRoutes(host.table.store), host.call, host.joinAddresses)
+    this.host = host
+  }
+
+  /** Commits a command to this shard's log. Rejects if that fails or the outcome is unknown. */
+  commit(command: ShardCommand): Promise<void> {
+    return this.commitEntry(shardEntry(command))
+  }
+
+  async commitEntry(entry: Uint8Array): Promise<void> {
+    if (!(await this.host.propose(entry)))
+      throw new Error(`shard ${this.routes.localShard} could not commit an entry`)
+  }
+
+  /** Throws unless this replica has been the leader without interruption since it was in `term`. */
+  assertLeader(term: number): void {
+    if (term === 0 || this.host.leaderTerm() !== term) throw new Error('this replica is no longer the leader')
+  }
+
+  routingReport(): RoutingReport | null {
+    const { routes } = this
+    const { topology, outgoing, lastAttempt } = routes.state()
+    if (topology === null) return null
+    const finishedAttempt = outgoing === null ? lastAttempt : outgoing.attempt - 1
+    const { sharedTimeMs } = this.host.table.store
+    return {
+      shard: routes.localShard,
+      topology,
+      slotWords: routes.slotWords(),
+      finishedAttempt,
+      sharedTimeMs,
+    }
+  }
+
+  ownGossip(): Gossip {
+    const { routes, host } = this
+    const { incoming, outgoing } = routes.state()
+    return {
+      id: routes.localShard,
+      clusterId: host.table.store.clusterId,
+      addresses: host.memberAddresses(),
+      hybridCapacity: host.table.accounting.hybridPairs.table.layout.capacity,
+      report: this.routingReport(),
+      config: configProgressOf(host.table.store),
+      isMigrating: incoming !== null || outgoing !== null,
+      importBlocker: importBlocker(routes, 0, []),
+    }
+  }
+
+  /** Exchanges gossip with a shard's leader, and resolves with that leader's gossip once both have merged. */
+  async gossipWith(shard: number): Promise<Gossip> {
+    const gossip = await this.callLeader(shard, 'gossip', this.ownGossip())
+    await this.mergeGossip(gossip)
+    return gossip
+  }
+
+  /** Commits another shard's report if it contains anything new. */
+  async mergeGossip(gossip: Gossip): Promise<void> {
+    const { report } = gossip
+    const { topology, incoming } = this.routes.state()
+    if (report === null) return
+    if (topology !== null && topology.deploymentId !== report.topology.deploymentId)
+      throw new ShardRequestError(
+        'precondition',
+        `shard ${gossip.id} belongs to another deployment; check --shard-join`,
+      )
+    const known = this.routes.slotWords()
+    const isNews =
+      report.topology.version > (topology?.version ?? 0) ||
+      report.slotWords.some((word, slot) => word >> EPOCH_SHIFT > known[slot]! >> EPOCH_SHIFT) ||
+      (incoming !== null && hasFinished(report, incoming)) ||
+      report.sharedTimeMs > this.host.table.store.sharedTimeMs + MAX_SHARED_CLOCK_LAG_MS
+    if (isNews) await this.commit({ do: 'merge', report })
+    if (findShard(this.routes.topology(), gossip.id)?.clusterId === gossip.clusterId)
+      this.lastGossipByShard.set(gossip.id, { gossip, atMs: this.host.nowMs() })
+  }
+
+  /** Returns the latest gossip of a shard, or null if it has not been reachable lately. */
+  recentGossipOf(shard: number): Gossip | null {
+    const last = this.lastGossipByShard.get(shard)
+    return last !== undefined && this.host.nowMs() - last.atMs < REACHABLE_FOR_MS ? last.gossip : null
+  }
+}

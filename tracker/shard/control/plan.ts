@@ -1,0 +1,230 @@
+// The coordinator's decisions, as pure functions from a topology to the next one.
+
+import { ALL_SLOTS, CONFIG_SHARD, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../ring/ring.ts'
+import {
+  findShard,
+  type PlannedMove,
+  pendingMoves,
+  type ShardInfo,
+  type ShardPhase,
+  type Topology,
+} from '../ring/topology.ts'
+import { MAX_FILL_AFTER_MIGRATION, type TableUsage, USAGE_NAMES } from '../state/slot-data.ts'
+
+/** A shard is overloaded above this multiple of the mean load, and then sheds slots down to the next one. */
+export const OVERLOAD_RATIO = 1.12
+export const BALANCED_RATIO = 1.03
+/** Below this mean rate per shard, in requests per second, differences are noise and do no harm. */
+const MIN_RATE_FOR_BALANCING = 100
+/** A slot is cold if it carries at most this fraction of a shard's mean load. */
+const MAX_COLD_SLOT_SHARE = 0.1
+/** Shedding leaves a shard at least this fraction of an equal share of the slots. */
+const MIN_SLOT_SHARE = 0.25
+const MAX_READ_REPLICAS = 8
+
+/** A request that the coordinator rejects. The kinds are those of other administrative changes. */
+export class ShardRequestError extends Error {
+  readonly kind: 'invalid' | 'precondition' | 'full'
+  constructor(kind: ShardRequestError['kind'], message: string) {
+    super(message)
+    this.kind = kind
+  }
+}
+
+export const shardsInPhase = ({ shards }: Topology, phase: ShardPhase): number[] =>
+  shards.filter((shard) => shard.phase === phase).map(({ id }) => id)
+
+export const withShards = (
+  topology: Topology,
+  ids: readonly number[],
+  change: Partial<ShardInfo>,
+): Topology => ({
+  ...topology,
+  shards: topology.shards.map((shard) => (ids.includes(shard.id) ? { ...shard, ...change } : shard)),
+})
+
+/** Returns the topology with the plan that leads from the owners `from` to the owners `to`. */
+function withPlan(topology: Topology, from: readonly number[], to: readonly number[]): Topology {
+  const moved = Map.groupBy(
+    ALL_SLOTS.filter((slot) => from[slot] !== to[slot]),
+    (slot) => to[slot]!,
+  )
+  return { ...topology, pauseReason: '', plan: Array.from(moved, ([shard, slots]) => ({ to: shard, slots })) }
+}
+
+/** Plans to spread the slots evenly over the active shards. */
+export const withEvenPlacement = (topology: Topology, owners: readonly number[]): Topology =>
+  withPlan(topology, owners, placeSlots(owners, shardsInPhase(topology, 'active')))
+
+export type Registration = Pick<ShardInfo, 'id' | 'clusterId' | 'addresses' | 'hybridCapacity'>
+
+/** Records a new shard as `standby`, or the current addresses of a known one. */
+export function withRegistration(topology: Topology, shard: Registration): Topology {
+  const { id, clusterId, addresses, hybridCapacity } = shard
+  const known = findShard(topology, id)
+  if (known?.clusterId === clusterId)
+    return known.phase === 'removed' ? topology : withShards(topology, [id], { addresses })
+  if (known !== undefined && known.phase !== 'removed')
+    throw new ShardRequestError(
+      'precondition',
+      `shard ${id} is already the cluster ${known.clusterId}. Join that cluster with --join, choose another --shard, ` +
+        `or run skep ctl shards remove ${id} --force if its data is lost`,
+    )
+  const serial = Math.max(-1, ...topology.shards.map((each) => each.serial)) + 1
+  const phase = id === CONFIG_SHARD ? 'active' : 'standby'
+  const added: ShardInfo = { id, clusterId, serial, phase, addresses, readReplicas: 0, hybridCapacity }
+  return {
+    ...topology,
+    shards: [...topology.shards.filter((each) => each !== known), added].sort((a, b) => a.id - b.id),
+  }
+}
+
+export function withShardsAdded(
+  topology: Topology,
+  owners: readonly number[],
+  ids: readonly number[],
+): Topology {
+  for (const id of ids) {
+    const phase = findShard(topology, id)?.phase ?? 'removed'
+    if (phase === 'removed') throw notRegisteredError(id)
+    if (phase === 'retiring')
+      throw new ShardRequestError(
+        'precondition',
+        `shard ${id} is being removed; start a new shard ${id} afterwards`,
+      )
+  }
+  const isDone = topology.pauseReason === '' && ids.every((id) => findShard(topology, id)!.phase === 'active')
+  return isDone ? topology : withEvenPlacement(withShards(topology, ids, { phase: 'active' }), owners)
+}
+
+export const notRegisteredError = (id: number): ShardRequestError =>
+  new ShardRequestError(
+    'precondition',
+    `shard ${id} has not registered; start its replicas with --shard ${id} --shard-join HOST:PORT and try again`,
+  )
+
+/** Returns those of the shards to remove that are not removed yet. Throws if one cannot be removed. */
+export function removableShards(topology: Topology | null, ids: readonly number[]): number[] {
+  if (ids.includes(CONFIG_SHARD))
+    throw new ShardRequestError(
+      'invalid',
+      'shard 0 cannot be removed, because it holds the configuration of all shards',
+    )
+  const unknown = ids.find((id) => findShard(topology, id) === undefined)
+  if (unknown !== undefined) throw new ShardRequestError('invalid', `there is no shard ${unknown}`)
+  return ids.filter((id) => findShard(topology, id)!.phase !== 'removed')
+}
+
+export function withShardsDraining(
+  topology: Topology,
+  owners: readonly number[],
+  ids: readonly number[],
+): Topology {
+  const due = removableShards(topology, ids).filter((id) =>
+    ['standby', 'active'].includes(findShard(topology, id)!.phase),
+  )
+  if (due.length === 0) return topology
+  const next = withShards(topology, due, { phase: 'draining', readReplicas: 0 })
+  return due.some((id) => findShard(topology, id)!.phase === 'active')
+    ? withEvenPlacement(next, owners)
+    : next
+}
+
+/** Drops the plan. Draining shards become active again, or standby if they own no slots. */
+export function withPlanCanceled(
+  topology: Topology,
+  owners: readonly number[],
+  pauseReason: string,
+): Topology {
+  const shards = topology.shards.map(
+    (shard): ShardInfo =>
+      shard.phase === 'draining'
+        ? { ...shard, phase: owners.includes(shard.id) ? 'active' : 'standby' }
+        : shard,
+  )
+  return { ...topology, shards, plan: [], pauseReason }
+}
+
+/** Returns the request rate of each shard, and the mean over the active shards. */
+function loadsOf(topology: Topology, owners: readonly number[], slotRates: readonly number[]) {
+  const loads = new Array<number>(MAX_SHARDS).fill(0)
+  for (const slot of ALL_SLOTS) loads[owners[slot]!]! += slotRates[slot]!
+  const active = shardsInPhase(topology, 'active')
+  return { loads, active, mean: loads.reduce((a, b) => a + b) / active.length }
+}
+
+/**
+ * Returns the busiest shard's load as a multiple of the mean, or null if there is too little load to tell.
+ */
+export function imbalanceOf(
+  topology: Topology,
+  owners: readonly number[],
+  slotRates: readonly number[],
+): number | null {
+  const { loads, mean } = loadsOf(topology, owners, slotRates)
+  return mean < MIN_RATE_FOR_BALANCING ? null : Math.max(...loads) / mean
+}
+
+/**
+ * Plans to move cold slots from the busiest shards to the least loaded ones. No move takes either shard past
+ * the mean, so a later plan has no reason to undo it.
+ */
+export function withColdSlotsShed(
+  topology: Topology,
+  owners: readonly number[],
+  slotRates: readonly number[],
+): Topology {
+  const { loads, active, mean } = loadsOf(topology, owners, slotRates)
+  const placed = [...owners]
+  const busiestSlotsFirst = ALL_SLOTS.toSorted((a, b) => slotRates[b]! - slotRates[a]!)
+  for (const from of active.toSorted((a, b) => loads[b]! - loads[a]!)) {
+    const slots = busiestSlotsFirst.filter((slot) => owners[slot] === from)
+    let spareSlots = slots.length - Math.ceil((SLOT_COUNT / active.length) * MIN_SLOT_SHARE)
+    for (const slot of slots) {
+      const rate = slotRates[slot]!
+      if (spareSlots <= 0 || rate === 0 || loads[from]! <= mean * BALANCED_RATIO) break
+      const to = active.reduce((a, b) => (loads[b]! < loads[a]! ? b : a))
+      if (rate > Math.min(mean * MAX_COLD_SLOT_SHARE, loads[from]! - mean, mean - loads[to]!)) continue
+      placed[slot] = to
+      loads[from]! -= rate
+      loads[to]! += rate
+      spareSlots--
+    }
+  }
+  return withPlan(topology, owners, placed)
+}
+
+/**
+ * Returns the number of read replicas for a shard whose hottest torrent has `rate` requests per second. It
+ * gets one for each multiple of `hotRate`, and loses one only at half the rate that added it.
+ */
+export function readReplicasFor(current: number, rate: number, hotRate: number): number {
+  const needed = Math.min(MAX_READ_REPLICAS, Math.floor(rate / hotRate))
+  if (needed > current) return needed
+  return rate < (current * hotRate) / 2 ? current - 1 : current
+}
+
+/** The size of each slot in a shard's table, and the capacity of the table. */
+export type ShardSize = { readonly slots: readonly TableUsage[]; readonly capacity: TableUsage }
+
+/** Throws if a shard would be too full after the plan. `sizes` must cover the plan's sources and targets. */
+export function assertPlanFits(
+  plan: readonly PlannedMove[],
+  owners: readonly number[],
+  sizes: ReadonlyMap<number, ShardSize>,
+): void {
+  const placed = [...owners]
+  for (const { to, slots } of plan) for (const slot of slots) placed[slot] = to
+  for (const { to } of pendingMoves(plan, owners))
+    for (const [part, name] of USAGE_NAMES.entries()) {
+      const sizeOf = (slot: number): number => sizes.get(owners[slot]!)!.slots[slot]![part]!
+      const total = ALL_SLOTS.reduce((sum, slot) => (placed[slot] === to ? sum + sizeOf(slot) : sum), 0)
+      const limit = Math.floor(sizes.get(to)!.capacity[part]! * MAX_FILL_AFTER_MIGRATION)
+      if (total > limit)
+        throw new ShardRequestError(
+          'full',
+          `shard ${to} would hold ${total} ${name}, but a migration may fill it only up to ${limit}; ` +
+            'add a shard, or use shards with more --memory',
+        )
+    }
+}

@@ -1,0 +1,85 @@
+// The log entries that change a shard's state, from cluster version 6 on. Such an entry is a JSON entry
+// (tracker/swarm/entries/entry.ts) that is followed by a payload of 32-bit words.
+
+import {
+  decodeJsonEntry,
+  jsonEntry,
+  LOG_ENTRY_HEADER_WORDS,
+  SHARD_ENTRY_KIND,
+} from '../../swarm/entries/entry.ts'
+import type { Migration, Topology } from '../ring/topology.ts'
+
+export const NO_PAYLOAD = new Int32Array(0)
+
+/**
+ * The committed state of one shard, as it reports it to another. Its parts are read at the same log index.
+ */
+export type RoutingReport = {
+  readonly shard: number
+  readonly topology: Topology
+  /** The owner and epoch of each slot. */
+  readonly slotWords: readonly number[]
+  /** The shard has released the slots of this and all earlier attempts, or never will. */
+  readonly finishedAttempt: number
+  /** The clock from which connection IDs take their window. */
+  readonly sharedTimeMs: number
+}
+
+/** What the payload of an imported chunk holds (slot-data.ts). */
+export type ChunkKind = 'swarms' | 'accounts' | 'sessions' | 'forgotten'
+
+export type ImportCommand = {
+  readonly do: 'import'
+  readonly migration: Migration
+  /** The number of the chunk, from 0. */
+  readonly index: number
+  readonly kind: ChunkKind
+  /**
+   * The source's configuration version. The target needs it to know the passkeys of the imported accounts.
+   */
+  readonly configVersion: number
+}
+
+/** A part of shard 0's configuration at `version` (config.ts). */
+export type ConfigCommand = { readonly version: number } & (
+  | { readonly do: 'credentials' }
+  | { readonly do: 'hybrids'; readonly page: number }
+  | { readonly do: 'config'; readonly controlWords: readonly (readonly number[])[] }
+)
+
+/** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
+export type HandOverCommand = {
+  readonly do: 'hand over'
+  readonly serial: number
+  readonly from: number
+  readonly to: number
+}
+
+export type ShardCommand =
+  /** Merges a report. The coordinator also commits its own changes of the topology this way. */
+  | { readonly do: 'merge'; readonly report: RoutingReport }
+  | { readonly do: 'freeze'; readonly migration: Migration }
+  /** Gives the frozen slots to the target. This is the point from which a migration cannot be undone. */
+  | { readonly do: 'release'; readonly attempt: number }
+  | { readonly do: 'abort'; readonly attempt: number }
+  /** Deletes the next part of the data of slots that the shard does not own. */
+  | { readonly do: 'purge' }
+  | ImportCommand
+  | ConfigCommand
+  | HandOverCommand
+
+export const shardEntry = (command: ShardCommand, payload: Int32Array = NO_PAYLOAD): Uint8Array =>
+  Buffer.concat([
+    jsonEntry(SHARD_ENTRY_KIND, 0, command),
+    new Uint8Array(payload.buffer, payload.byteOffset, payload.byteLength),
+  ])
+
+/** Returns an entry's command and a view of its payload. */
+export const decodeShardEntry = (words: Int32Array): [ShardCommand, Int32Array] => [
+  decodeJsonEntry(words) as ShardCommand,
+  words.subarray(LOG_ENTRY_HEADER_WORDS + Math.ceil(words[3]! / 4)),
+]
+
+/** Returns a copy of `bytes` as words. */
+export const toWords = (bytes: Uint8Array): Int32Array =>
+  new Int32Array(new Uint8Array(bytes).buffer, 0, bytes.length >>> 2)
