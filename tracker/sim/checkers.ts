@@ -19,7 +19,8 @@ import {
   ReferenceModel,
 } from './history.ts'
 import type { MemberObserver } from './host.ts'
-import type { ByteTotals } from './passkeys.ts'
+import type { SimulatedPasskey } from './passkeys.ts'
+import { findImportViolation } from './passkeys.ts'
 
 /** One logical client request, across all its retransmissions and recipients. */
 export type ClientOperation = {
@@ -353,9 +354,11 @@ export class InvariantCheckers {
       if (mismatch !== null)
         this.recordViolation(`m${number} at entry ${memberState.referenceModel.index}: ${mismatch}`)
     }
-    const mismatch = this.options.silentPeersExpire
-      ? null
-      : memberState.referenceModel.passkeyAccount.findMismatchWithTable(memberState.store!)
+    const mismatch =
+      findImportViolation(memberState.store!, false) ??
+      (this.options.silentPeersExpire
+        ? null
+        : memberState.referenceModel.passkeyAccount.findMismatchWithTable(memberState.store!))
     if (mismatch !== null)
       this.recordViolation(`m${number} at entry ${memberState.referenceModel.index}: ${mismatch}`)
   }
@@ -588,9 +591,10 @@ export class InvariantCheckers {
 
   /**
    * The final check after all faults are cleared: the nodes in `numbers` have applied every entry and hold
-   * identical tables. The passkey's byte totals must be at least those `acknowledged` to clients.
+   * identical tables. They must contain all acknowledged bytes and imported passkeys.
    */
-  checkFinalState(numbers: readonly number[], acknowledged: ByteTotals): void {
+  checkFinalState(numbers: readonly number[], passkey: SimulatedPasskey): void {
+    const acknowledged = passkey.acknowledgedTotals
     const { downloadedBytes, uploadedBytes } = this.latestReferenceModel.passkeyAccount.accountedTotals
     if (
       !this.options.silentPeersExpire &&
@@ -606,6 +610,8 @@ export class InvariantCheckers {
           `m${number} has applied ${memberState.appliedEntryCount} of ${this.appliedLogIndexesInOrder.length} entries`,
         )
       this.compareSwarmsWithModel(number, memberState)
+      const lostImport = findImportViolation(memberState.store!, passkey.import?.isAcknowledged ?? false)
+      if (lostImport !== null) this.recordViolation(`m${number} at the end: ${lostImport}`)
       const first = this.memberState(numbers[0]!).store!
       if (tableChecksum(memberState.store!) !== tableChecksum(first))
         this.recordViolation(

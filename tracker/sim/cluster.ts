@@ -70,6 +70,8 @@ export class Cluster {
   hasPendingAsyncWork = false
   /** If true, nodes that are due for a version upgrade wait before they restart. */
   postponeUpgrades = false
+  /** The highest cluster version that nodes support before their upgrade. */
+  versionBeforeUpgrade = 1
   private readonly options: ClusterOptions
   private readonly bootstrapRecord: BootstrapRecord
   private readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
@@ -364,7 +366,7 @@ export class Cluster {
       initialMembers: node.joinsExistingCluster ? [] : this.initialMembers,
       joinAddresses: node.joinsExistingCluster ? this.memberAddressesExcept(nodeNumber) : null,
       maxVoters: options.maxVoters,
-      maxClusterVersion: maxClusterVersionAt(node.upgradeAtMs, this.clock.now()),
+      maxClusterVersion: maxClusterVersionAt(node.upgradeAtMs, this.clock.now(), this.versionBeforeUpgrade),
       createBootstrapRecord: (clusterId, clusterVersion) =>
         bootstrapRecordForVersion(this.bootstrapRecord, clusterId, clusterVersion),
       onRaftIdAssigned: (id) =>

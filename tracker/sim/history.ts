@@ -28,6 +28,7 @@ import {
   STARTED_EVENT_FLAG,
   WEBSOCKET_PEER_FLAG,
 } from '../swarm/table/change.ts'
+import { PRIVATE_SITE_MIN_VERSION } from '../swarm/table/cluster-version.ts'
 import { TIME_BUCKET_MS } from '../swarm/table/layout.ts'
 import { PasskeyAccountModel, type ReportedTotals } from './passkeys.ts'
 
@@ -191,8 +192,10 @@ export class ReferenceModel {
   ): void {
     this.index = entry.index
     this.swarmModel.clusterVersion = Math.max(this.swarmModel.clusterVersion, entry.clusterVersion)
+    const previousSecond = Math.floor(this.clusterTimeMs / 1000)
     if (entry.clusterTimeMs > this.clusterTimeMs)
       this.clusterTimeMs = Math.min(entry.clusterTimeMs, this.clusterTimeMs + 2000)
+    if (Math.floor(this.clusterTimeMs / 1000) > previousSecond) this.passkeyAccount.dropDepartedPeers()
     if (
       this.restoreInProgress !== null &&
       this.clusterTimeMs - this.restoreInProgress.clusterTimeMs > UNFINISHED_RESTORE_TIMEOUT_MS
@@ -276,14 +279,28 @@ export class ReferenceModel {
     return next
   }
 
+  private applyPasskeyChange(swarm: string, change: DecodedPeerChange, totals: ReportedTotals): void {
+    const { swarmModel, passkeyAccount } = this
+    const { clusterVersion } = swarmModel
+    const findPeer = () =>
+      swarmModel.swarms
+        .get(swarm)
+        ?.peers.values()
+        .find((peer) => peer.identityTag === change.peerIdentityTag)
+    // A leave also evicts the client's entry at any other endpoint.
+    const evicts = change.isStoppedEvent && clusterVersion >= PRIVATE_SITE_MIN_VERSION
+    const evicted = evicts && passkeyAccount.hasPeer(totals.clientKey) ? findPeer() : undefined
+    if (evicted !== undefined) swarmModel.swarms.get(swarm)!.peers.delete(evicted.address)
+    passkeyAccount.applyReportedTotals(
+      totals,
+      change.isStoppedEvent,
+      clusterVersion,
+      () => findPeer() !== undefined,
+    )
+  }
+
   private applyChange(c: DecodedPeerChange): void {
     const swarm = String(c.infoHashFirstWord)
-    if (c.reportedTotals !== null)
-      this.passkeyAccount.applyReportedTotals(
-        c.reportedTotals,
-        c.isStoppedEvent,
-        this.swarmModel.clusterVersion,
-      )
     if (c.isStoppedEvent) this.swarmModel.removePeer(swarm, c.peerAddressKey, c.isIpv6, c.peerIdentityTag)
     else
       this.swarmModel.putPeer(
@@ -294,6 +311,7 @@ export class ReferenceModel {
         c.peerIdentityTag,
         c.isCompletedEvent,
       )
+    if (c.reportedTotals !== null) this.applyPasskeyChange(swarm, c, c.reportedTotals)
     const left = this.swarmModel.swarms.get(swarm)
     // The table drops an empty swarm that has no completed downloads.
     if (left?.peers.size === 0 && left.completed === 0) this.swarmModel.swarms.delete(swarm)

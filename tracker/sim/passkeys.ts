@@ -1,9 +1,11 @@
-// Passkey accounting in a simulated cluster. The leader issues one passkey, and some clients announce with it
-// and track the totals that they report. The checkers compute the expected totals from the history,
-// independently of swarm/accounting/accounting.ts.
+// Passkey accounting in a simulated cluster. The leader issues or imports one passkey, and some clients
+// announce with it and track the totals that they report. The checkers compute the expected totals from the
+// history, independently of swarm/accounting/accounting.ts.
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
+import type { AdminChangeResult } from '../admin/control/changes.ts'
+import { importPasskeyBatch } from '../admin/control/passkey-import.ts'
 import { encodePasskey } from '../frontend/auth/passkey.ts'
 import type { Member } from '../replica/member.ts'
 import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
@@ -29,6 +31,8 @@ export type ByteTotals = { downloadedBytes: number; uploadedBytes: number }
 export class SimulatedPasskey {
   /** If false, this simulation uses no passkey. */
   enabled = false
+  /** The import that creates the passkey, or null if the leader issues it. */
+  import: SimulatedImport | null = null
   /**
    * Sum of the byte totals in acknowledged announces. The tracker must account at least this much to the
    * passkey.
@@ -42,10 +46,8 @@ export class SimulatedPasskey {
   private availableSinceMs = Number.POSITIVE_INFINITY
 
   /** The leader's periodic task: enables passkeys and creates one. */
-  enableAndCreatePasskey(
-    { store, injectedBug, random }: NodeEnvironment,
-    member: Pick<Member<unknown>, 'propose'>,
-  ): void {
+  enableAndCreatePasskey(environment: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): void {
+    const { store, injectedBug, random } = environment
     if (
       !this.enabled ||
       injectedBug !== null ||
@@ -56,6 +58,11 @@ export class SimulatedPasskey {
     if (passkeyMode(store) === PASSKEYS_OFF) {
       this.wasEnabledAfterBootstrap = true
       void member.propose(settingsEntry({ passkeys: 'optional' }))
+      return
+    }
+    if (this.import !== null) {
+      if (this.import.isAcknowledged) this.passkeyText = IMPORTED_PASSKEY.text
+      else void this.import.sendNextBatch(environment, member)
       return
     }
     const passkey = findCredentialByName(store, 'passkey', PASSKEY_NAME)
@@ -145,13 +152,36 @@ export type ReportedTotals = ByteTotals & { readonly clientKey: string; readonly
 /** Reference model of the passkey's account, computed from the history. */
 export class PasskeyAccountModel {
   readonly accountedTotals: ByteTotals = { downloadedBytes: 0, uploadedBytes: 0 }
-  readonly lastTotalsByClientKey = new Map<string, ByteTotals>()
+  /**
+   * The clients that count as the passkey's peers. From cluster version 5 on, the value tells whether the
+   * client is still in its swarm. It is null if the client last announced before that version.
+   */
+  private readonly peersByClientKey = new Map<string, (() => boolean) | null>()
+  private readonly lastTotalsByClientKey = new Map<string, ByteTotals>()
   /** Totals from before a client's first known report. They count if its `started` arrives later. */
   private readonly baselinesByClientKey = new Map<string, ByteTotals>()
 
+  /** Applies the periodic sweep, which finds the clients that were replaced or removed by a restore. */
+  dropDepartedPeers(): void {
+    for (const [clientKey, isInSwarm] of this.peersByClientKey)
+      if (isInSwarm?.() === false) this.peersByClientKey.delete(clientKey)
+  }
+
+  hasPeer(clientKey: string): boolean {
+    return this.peersByClientKey.has(clientKey)
+  }
+
   /** Applies a report. Each simulated session has its own peer ID, so its highest totals are its bytes. */
-  applyReportedTotals(report: ReportedTotals, leave: boolean, clusterVersion: number): void {
-    if (clusterVersion < PRIVATE_SITE_MIN_VERSION) {
+  applyReportedTotals(
+    report: ReportedTotals,
+    leave: boolean,
+    clusterVersion: number,
+    isInSwarm: () => boolean,
+  ): void {
+    const usesSessions = clusterVersion >= PRIVATE_SITE_MIN_VERSION
+    if (leave) this.peersByClientKey.delete(report.clientKey)
+    else this.peersByClientKey.set(report.clientKey, usesSessions ? isInSwarm : null)
+    if (!usesSessions) {
       this.applyByVersion4Rules(report, leave)
       return
     }
@@ -194,14 +224,66 @@ export class PasskeyAccountModel {
 
   /** Compares the account with a table's. Returns the difference, or null if they agree. */
   findMismatchWithTable(store: Store): string | null {
-    const passkey = findCredentialByName(store, 'passkey', PASSKEY_NAME)
+    const passkey =
+      findCredentialByName(store, 'passkey', PASSKEY_NAME) ??
+      findCredentialByName(store, 'passkey', IMPORTED_PASSKEY.name)
     const { downloadedBytes, uploadedBytes } = this.accountedTotals
     const actual = [passkey?.downloadedBytes ?? 0, passkey?.uploadedBytes ?? 0, passkey?.peers ?? 0]
-    // From version 5 on, a periodic sweep closes the accounts of departed peers, which is not modeled.
-    const clients = this.lastTotalsByClientKey.size
-    const peers = store.clusterVersion < PRIVATE_SITE_MIN_VERSION ? clients : Math.min(clients, actual[2]!)
-    const expected = [downloadedBytes, uploadedBytes, peers]
+    const expected = [downloadedBytes, uploadedBytes, this.peersByClientKey.size]
     if (actual.every((n, i) => n === expected[i])) return null
     return `the passkey's bytes downloaded, bytes uploaded and peers are ${actual.join(', ')}, expected ${expected.join(', ')}`
   }
+}
+
+const ROWS_PER_BATCH = 2
+const IMPORTED_NAMES = ['ada', 'bob', 'cleo', 'dan', 'eve']
+/** The name and text of the imported passkey that clients use. Its row is in the first batch. */
+const IMPORTED_PASSKEY = { name: 'ada', text: 'imported-passkey-ada' }
+
+/**
+ * A passkey import. The leader runs the production code with one batch per maintenance round, so that the
+ * import spans crashes and leader changes.
+ */
+export class SimulatedImport {
+  isAcknowledged = false
+  private importId = 0
+  private sentRowCount = 0
+  /** The process that handles the current batch. A batch at another process may never get a response. */
+  private busyProcess: NodeEnvironment | null = null
+
+  /** The leader's periodic task: sends the next batch, or starts again after a failure. */
+  async sendNextBatch(environment: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): Promise<void> {
+    const { store, random } = environment
+    if (this.isAcknowledged || this.busyProcess === environment) return
+    if (store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return
+    this.busyProcess = environment
+    const end = this.sentRowCount + ROWS_PER_BATCH
+    const rows = IMPORTED_NAMES.slice(this.sentRowCount, end).map((name) => ({
+      name,
+      passkey: `imported-passkey-${name}`,
+      line: 0,
+    }))
+    const batch = { importId: this.importId, rows, isLast: end >= IMPORTED_NAMES.length }
+    const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
+      const outcome = await member.propose(entry)
+      return outcome === 'committed' ? { kind: 'done' } : { kind: outcome, reason: '' }
+    }
+    const result = await importPasskeyBatch(store, commitEntry, batch, 0, 1 + random.below(2 ** 31))
+    if (result.kind === 'done' && batch.isLast) {
+      this.isAcknowledged = true
+      environment.recordTraceEvent('imported')
+    }
+    if (this.busyProcess !== environment) return
+    this.busyProcess = null
+    if (result.kind === 'refused' || result.kind === 'unknown') return
+    this.importId = result.kind === 'done' ? result.importId : 0
+    this.sentRowCount = result.kind === 'done' ? end : 0
+  }
+}
+
+/** Returns a violation if only some imported passkeys are valid, or none although `isAcknowledged`. */
+export function findImportViolation(store: Store, isAcknowledged: boolean): string | null {
+  const valid = IMPORTED_NAMES.filter((name) => findCredentialByName(store, 'passkey', name) !== null)
+  if (valid.length === IMPORTED_NAMES.length || (valid.length === 0 && !isAcknowledged)) return null
+  return `${valid.length} of ${IMPORTED_NAMES.length} imported passkeys are valid`
 }

@@ -21,8 +21,8 @@ export const randomUpgradeTimeMs = (random: Random, upgrades: boolean, joins: bo
   upgrades && !joins ? random.between(0, UPGRADE_START_DEADLINE_MS) : 0
 
 /** Returns the highest cluster version that a replica supports at `nowMs`. */
-export const maxClusterVersionAt = (upgradedMs: number, nowMs: number): number =>
-  nowMs >= upgradedMs ? MAX_CLUSTER_VERSION : 1
+export const maxClusterVersionAt = (upgradedMs: number, nowMs: number, oldVersion: number): number =>
+  nowMs >= upgradedMs ? MAX_CLUSTER_VERSION : oldVersion
 
 /** The leader's periodic task: proposes a higher cluster version once all members support it. */
 export const proposeClusterVersionIfReady = (

@@ -57,9 +57,10 @@ export async function importPasskeyBatch(
   commitEntry: CommitEntry,
   { importId, rows, isLast }: ImportBatch,
   createdAtSeconds: number,
+  newImportId = randomInt(1, 2 ** 32),
 ): Promise<ImportProgress | AdminChangeFailure> {
   const isFirst = importId === 0
-  const id = isFirst ? randomInt(1, 2 ** 32) : importId
+  const id = isFirst ? newImportId : importId
   const status = () => passkeyImportStatusOf(store)
   const stage = (names: readonly string[], hashes: string, opens: boolean) =>
     commitEntry(passkeyImportEntry({ do: 'stage', id, isFirst: opens, names, hashes, createdAtSeconds }))

@@ -53,6 +53,7 @@ const EVENT_FORMATTERS = {
   connected: (to: number, channel: number) => `connection ${channel} to ${memberLabel(to)} reestablished`,
   change: (what: number) => `receives a request to ${MEMBERSHIP_CHANGE_NAMES[what]} members`,
   raise: (clusterVersion: number) => `proposes cluster version ${clusterVersion}`,
+  imported: () => 'acknowledges a passkey import',
   restore: (chunks: number) => `restores a backup of ${chunks} torrents`,
   members: (...voters: number[]) => `voters are now ${voters.map(memberLabel).join(' ')}`,
   joins: (attempt: number) => `requests to join as a new replica${attempt > 1 ? ' again' : ''}`,

@@ -175,6 +175,7 @@ const SUMMARY_LABEL_BY_EVENT: readonly (readonly [EventKind, string])[] = [
   ['installed', 'installed snapshots'],
   ['members', 'observed membership changes'],
   ['raise', 'cluster version upgrades'],
+  ['imported', 'passkey imports'],
   ['broken', 'broken connections'],
   ['lost', 'lost messages'],
 ]

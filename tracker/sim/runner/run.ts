@@ -3,10 +3,12 @@
 
 import { type Core, loadCore, RaftPanic } from '@skep/raft'
 import { Random } from '@skep/testing/sim/random.ts'
+import { CREDENTIALS_MIN_VERSION } from '../../swarm/credentials/credentials.ts'
 import { Cluster } from '../cluster.ts'
 import type { EventKind } from '../env/trace.ts'
 import type { InjectedBug } from '../host.ts'
 import { startMember } from '../member/member.ts'
+import { SimulatedImport } from '../passkeys.ts'
 import { describePlan, type Fault, FaultInjector, randomFaultPlan } from './faults.ts'
 
 export type RunOptions = {
@@ -94,8 +96,11 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
     printTraceLine: options.printTraceLine,
   })
   const { checkers, trace, clock } = cluster
-  // Enable passkeys with a separate random generator, so that this does not shift the run's other draws.
-  cluster.sharedPasskey.enabled = new Random(~options.seed).chance(0.6)
+  // Use a separate random generator, so that these choices do not shift the run's other draws.
+  const features = new Random(~options.seed)
+  cluster.sharedPasskey.enabled = features.chance(0.6)
+  cluster.sharedPasskey.import = features.chance(0.4) ? new SimulatedImport() : null
+  cluster.versionBeforeUpgrade = features.pick([1, CREDENTIALS_MIN_VERSION])
   cluster.startNodesAndClients()
   // In 80% of the runs, wait for the first leader before injecting faults.
   if (random.chance(0.8))
@@ -180,7 +185,7 @@ export const healAndAwaitRecovery = async (cluster: Cluster): Promise<number> =>
     if (runsFromCopiedDisk && !isPermanentlyGone)
       checkers.recordViolation(`m${nodeNumber} restarted from an older copy of its disk and was admitted`)
   if (checkers.firstViolation === null)
-    checkers.checkFinalState(cluster.memberNodeNumbers(), cluster.sharedPasskey.acknowledgedTotals)
+    checkers.checkFinalState(cluster.memberNodeNumbers(), cluster.sharedPasskey)
   cluster.trace.recordEvent(0, 'recovered')
   return clock.now() - from
 }

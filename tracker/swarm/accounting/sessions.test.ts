@@ -1,13 +1,19 @@
 // Tests the accounting model as a property (docs/decisions/0033-accounting-by-session.md). Simulated clients
 // that know their true totals announce over a network that loses, duplicates and reorders requests.
-// Set SKEP_ACCOUNTING_SEEDS for a longer run. Seed 14177 is the first to reach a documented exception: two
-// machines that start together in different address families are taken for one dual-stack client.
+// Set SKEP_ACCOUNTING_SEEDS for a longer run.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { Random } from '@skep/testing/sim/random.ts'
-import { applyReport, type ByteTotals, MAX_DELAY_SECONDS, type Report, type Session } from './sessions.ts'
+import {
+  applyReport,
+  type ByteTotals,
+  DUAL_STACK_START_SECONDS,
+  MAX_DELAY_SECONDS,
+  type Report,
+  type Session,
+} from './sessions.ts'
 
 const SEEDS = Number(process.env.SKEP_ACCOUNTING_SEEDS ?? 2000)
 const KEY_STYLES = ['constant', 'per session', 'per announce', 'none'] as const
@@ -126,8 +132,47 @@ function runScenario(seed: number, scenario: Scenario) {
         arrivals.map((r) => [r.now, r.event, r.downloaded, r.uploaded, r.left, r.key, r.endpoint].join(' ')),
       )
       .join('\n')
-  return { transferred, credited, trace }
+  return { transferred, credited, trace, arrivals }
 }
+
+/** True if the first announces of two machines arrive together over different address families. */
+function looksLikeOneDualStackClient(arrivals: Sent[]): boolean {
+  const starts = arrivals.filter((report) => report.isFirstOrLast && report.event === 'started')
+  return starts.some((a) =>
+    starts.some(
+      (b) =>
+        a.machine !== b.machine &&
+        a.family !== b.family &&
+        Math.abs(a.now - b.now) <= DUAL_STACK_START_SECONDS,
+    ),
+  )
+}
+
+// Both explanations produce the same announces, so no tracker can be exact for both. Crediting both machines
+// would exceed the bytes of the dual-stack client. The exactness property therefore excludes this case.
+test('two machines that start together in different address families count as one dual-stack client', () => {
+  const limits = { mayOpenSession: true, mayHaveBeenForgotten: false, maxSeedGapSeconds: 0 }
+  const sessions: Session[] = []
+  let credited = 0
+  for (const [event, uploaded, now] of [
+    ['started', 0, 0],
+    ['stopped', 100, 600],
+  ] as const)
+    for (const family of [0, 1] as const) {
+      const report = {
+        event,
+        uploaded,
+        now,
+        family,
+        downloaded: 0,
+        left: 0,
+        key: 1 + family,
+        endpoint: 1 + family,
+      }
+      credited += applyReport(sessions, report, limits).uploaded
+    }
+  assert.equal(credited, 100)
+})
 
 const ANYTHING: Scenario = {
   machines: 1,
@@ -163,8 +208,11 @@ for (const [name, variant] of Object.entries({
 
   test(`${name}: credited bytes are exact if the first and last announce of each session arrive`, () => {
     for (let seed = 1; seed <= SEEDS; seed++) {
-      const { transferred, credited, trace } = runScenario(seed, { ...COMPLETE, ...variant })
-      if (!isDeepStrictEqual(credited, transferred)) assert.fail(trace())
+      const { transferred, credited, trace, arrivals } = runScenario(seed, { ...COMPLETE, ...variant })
+      if (isDeepStrictEqual(credited, transferred)) continue
+      const isTooHigh =
+        credited.downloaded > transferred.downloaded || credited.uploaded > transferred.uploaded
+      if (isTooHigh || !looksLikeOneDualStackClient(arrivals)) assert.fail(trace())
     }
   })
 }

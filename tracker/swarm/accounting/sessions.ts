@@ -12,7 +12,7 @@ export const MAX_DELAY_SECONDS = 120
 const MAX_SESSIONS_PER_PEER_ID = 32
 const MAX_SPARE_STARTS = 15
 /** Maximum time between the IPv4 and the IPv6 `started` of a client that uses a key per address family. */
-const DUAL_STACK_START_SECONDS = 2
+export const DUAL_STACK_START_SECONDS = 2
 /** Bytes per second on a 100 Gbit/s link. Faster growth of a total is ignored. */
 const MAX_BYTES_PER_SECOND = 12.5e9
 /** Added to the time between two announces when their transfer rate is checked. */
