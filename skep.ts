@@ -7,6 +7,7 @@ import { readFileSync } from 'node:fs'
 import { newCommand, rewriteHelpCommand } from './cli/command.ts'
 import { reportError } from './cli/errors.ts'
 import { exitCodesText, OK, USAGE } from './cli/exit-codes.ts'
+import { avoidLoadingUndici } from './cli/http/without-undici.ts'
 import { flushOutput, ignoreOutputErrors } from './cli/process-setup.ts'
 import { catchSignals } from './cli/signals.ts'
 
@@ -93,7 +94,7 @@ async function bench(args: string[]): Promise<number> {
 async function completions(args: string[]): Promise<number> {
   const { completionCommand } = await import('./cli/options/completion.ts')
   const { OPTION_TABLE } = await import('./tracker/config/table.ts')
-  const { CTL_SHELL_COMPLETIONS } = await import('./tracker/commands/ctl/main.ts')
+  const { ctlShellCompletions } = await import('./tracker/commands/ctl/main.ts')
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
   const { AGENT_FLAG_NAMES } = await import('./agent/options.ts')
   const { PUBLISH_SHELL_COMPLETIONS } = await import('./tracker/commands/publish.ts')
@@ -108,7 +109,7 @@ async function completions(args: string[]): Promise<number> {
     table: OPTION_TABLE,
     extraFlags: { start: startCommandExtraFlags() },
     subcommands: {
-      ctl: CTL_SHELL_COMPLETIONS,
+      ctl: await ctlShellCompletions(),
       bench: ['udp', 'bridge'],
       publish: PUBLISH_SHELL_COMPLETIONS,
       swarms: SWARMS_SHELL_COMPLETIONS,
@@ -161,6 +162,8 @@ const args = rewriteHelpCommand(process.argv.slice(2), GROUPS)
 const [first, second = '-'] = args
 // `skep agent <subcommand>` is a client of a running agent, not a server.
 const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
+// The operator's Kubernetes client needs undici.
+if (first !== 'operator') avoidLoadingUndici()
 if (serves) ignoreOutputErrors()
 if (serves && ['start', 'tracker', 'agent'].includes(first!)) catchSignals()
 const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))

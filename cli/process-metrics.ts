@@ -1,6 +1,6 @@
 // Process metrics under their standard Prometheus names, so that stock dashboards find them.
 
-import { Counter, Gauge, type Registry } from 'prom-client'
+import { Counter, Gauge, type Registry } from './prometheus.ts'
 
 export const PROCESS_METRICS = [
   {

@@ -4,9 +4,8 @@
 
 import { lookup } from 'node:dns'
 import { type Agent, request } from 'node:https'
+import { createRequire } from 'node:module'
 import { isIP, type LookupFunction } from 'node:net'
-// biome-ignore lint/style/noRestrictedImports: this file wraps the package
-import { generateRequestDetails, generateVAPIDKeys } from 'web-push'
 
 /** A VAPID key pair in base64url. */
 export type PushKeys = { readonly publicKey: string; readonly privateKey: string }
@@ -47,7 +46,10 @@ const EXPIRED_STATUSES = [404, 410]
 /** The host name resolves only to forbidden addresses. */
 class ForbiddenAddressError extends Error {}
 
-export const newPushKeys = (): PushKeys => generateVAPIDKeys()
+/** Loads web-push and its 40 modules on demand, because most agents have no subscribers. */
+const loadWebPush = (): typeof import('web-push') => createRequire(import.meta.url)('web-push')
+
+export const newPushKeys = (): PushKeys => loadWebPush().generateVAPIDKeys()
 
 /**
  * Sends one message. Never rejects. `topic` has at most 32 base64url characters, and a message replaces
@@ -66,7 +68,7 @@ export async function sendPushMessage(
   const rejection = isIP(host) === 0 ? null : checkAddress(host, host, port)
   if (rejection !== null) return failureResult(`${host} ${rejection}`)
   try {
-    const { headers, body } = generateRequestDetails(subscription, text, {
+    const { headers, body } = loadWebPush().generateRequestDetails(subscription, text, {
       TTL: TTL_SECONDS,
       urgency: 'normal',
       topic,

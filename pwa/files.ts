@@ -32,7 +32,8 @@ export type WebUiResponse = {
 type StaticFile = {
   readonly headers: Readonly<Record<string, string>>
   readonly plain: Buffer
-  readonly gzip: Buffer
+  /** Set when the file is first requested with gzip. */
+  gzip?: Buffer
 }
 
 const EMPTY_BODY = Buffer.alloc(0)
@@ -56,7 +57,7 @@ export class WebUiFiles {
       const plain = REFERENCES_ASSETS.test(name)
         ? Buffer.from(String(content).replaceAll(ASSETS_DIR, versionedDir))
         : content
-      const file = { headers: responseHeadersFor(name, plain), plain, gzip: gzipSync(plain, { level: 9 }) }
+      const file = { headers: responseHeadersFor(name, plain), plain }
       this.files.set(`/${name.replace(ASSETS_DIR, versionedDir)}`, file)
       if (name === 'index.html') this.files.set('/', file)
     }
@@ -68,6 +69,7 @@ export class WebUiFiles {
     if (file === undefined) return null
     if (request.etag === file.headers.etag) return { code: 304, headers: file.headers, body: EMPTY_BODY }
     if (!/\bgzip\b/.test(request.encoding)) return { code: 200, headers: file.headers, body: file.plain }
+    file.gzip ??= gzipSync(file.plain)
     return { code: 200, headers: { ...file.headers, 'content-encoding': 'gzip' }, body: file.gzip }
   }
 }

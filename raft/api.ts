@@ -32,11 +32,6 @@ export type CoreOptions = {
    * host. Defaults to `memoryLimitBytes`.
    */
   readonly reserveBytes?: number
-  /**
-   * If true, pre-faults the reserved memory so that the resident set does not grow under load. Defaults to
-   * false.
-   */
-  readonly touch?: boolean
   /** Module from `compileCore`, so that threads can share one compilation. */
   readonly module?: WasmModule
 }
@@ -145,7 +140,7 @@ export type Core = {
   /** Returns the size of the linear memory in bytes. */
   readonly size: () => number
   /**
-   * Runs `proposals` (default 1000) through a temporary group, so that the code is compiled before the first
+   * Runs `proposals` (default 3) through a temporary group, so that the code is compiled before the first
    * real proposal.
    */
   readonly warmUp: (proposals?: number) => void

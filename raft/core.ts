@@ -44,7 +44,6 @@ export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
   // memory is expensive for the host.
   instance.call('collect_by', -1, limit)
   instance.call('reserve', options.reserveBytes ?? limit)
-  if (options.touch === true) prefaultPages(instance.linear().buffer)
   const binding = bindInstance(instance)
   const core: Core = {
     ...createGroupMethods(binding),
@@ -52,15 +51,9 @@ export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
     ...createReadyMethods(binding),
     ...createLeaderMethods(binding),
     ...createStatusMethods(binding),
-    warmUp: (proposals = 1000) => warmUp(core, proposals),
+    warmUp: (proposals = 3) => warmUp(core, proposals),
   }
   return core
-}
-
-/** Writes to every page without changing it, so that the whole memory becomes resident now. */
-const prefaultPages = (memory: ArrayBuffer): void => {
-  const bytes = new Uint8Array(memory)
-  for (let at = 0; at < bytes.length; at += 4096) Atomics.or(bytes, at, 0)
 }
 
 const createSecureRandom = (): (() => number) => {

@@ -4,6 +4,7 @@
 import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import type { CommandInput, ErrorCode, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
+import { WebSocket } from 'ws'
 
 /** Time to wait for the agent's `welcome` message. */
 const CONNECT_TIMEOUT_MS = 10_000
@@ -57,6 +58,8 @@ export class AgentClient {
     this.agentHostPort = address
     this.httpOrigin = `${secure ? 'https' : 'http'}://${address}`
     this.socket = socket
+    // An error is always followed by a `close` event, which reports it.
+    socket.on('error', () => {})
   }
 
   /** True if the agent is on a loopback address, so that it shares the CLI's file system paths. */
@@ -141,7 +144,7 @@ export class AgentClient {
   }
 }
 
-/** Returns the error for a failed connection. The WebSocket API hides the cause, so it suggests a fix. */
+/** Returns the error for a failed connection, with the most likely fix. */
 const unreachableError = (address: string, secure: boolean): AgentError =>
   new AgentError(
     secure

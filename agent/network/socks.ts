@@ -3,11 +3,17 @@
 
 import type { Socket as DgramSocket } from 'node:dgram'
 import { EventEmitter, once } from 'node:events'
+import { createRequire } from 'node:module'
 import type { Socket } from 'node:net'
 import { unescape as percentDecode } from 'node:querystring'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
-import { SocksClient, type SocksRemoteHost } from 'socks'
+import type { SocksRemoteHost } from 'socks'
+
+let socksPackage: typeof import('socks') | undefined
+/** Loads the package on demand, because most agents use no proxy. */
+const loadSocksClient = () =>
+  (socksPackage ??= createRequire(import.meta.url)('socks') as typeof import('socks')).SocksClient
 
 const DEFAULT_PROXY_PORT = 1080
 const MAX_HOST_NAME_BYTES = 255
@@ -70,7 +76,10 @@ export class SocksProxy {
       await once(socket, 'connect', { signal })
       isConnected = true
       // Keep a listener for errors, because the client also emits one when an aborted socket closes.
-      const client = new SocksClient({ proxy: this.server, command, destination }).on('error', () => {})
+      const client = new (loadSocksClient())({ proxy: this.server, command, destination }).on(
+        'error',
+        () => {},
+      )
       client.connect(socket)
       const [reply] = (await once(client, 'established', { signal })) as [{ remoteHost?: SocksRemoteHost }]
       if (reply.remoteHost === undefined) throw new Error('invalid address type in the reply')
@@ -120,7 +129,7 @@ export class SocksProxy {
         current
           .finally(() => waitingCount--)
           .then(({ udp }) =>
-            udp.send(SocksClient.createUDPFrame({ remoteHost: { host, port }, data }), onSent),
+            udp.send(loadSocksClient().createUDPFrame({ remoteHost: { host, port }, data }), onSent),
           )
           .catch(onSent)
       },
@@ -166,7 +175,7 @@ export function decodeUdpFrame(
 ): { bytes: Buffer; from: { address: string; port: number } } | null {
   const addressBytes = frame[3] === 1 ? 4 : frame[3] === 4 ? 16 : frame[3] === 3 ? 1 + (frame[4] ?? 0) : null
   if (addressBytes === null || frame[2] !== 0 || frame.length < 4 + addressBytes + 2) return null
-  const { remoteHost, data } = SocksClient.parseUDPFrame(frame)
+  const { remoteHost, data } = loadSocksClient().parseUDPFrame(frame)
   const ipv6 = parseIPv6(remoteHost.host)
   return {
     bytes: data,

@@ -2,9 +2,9 @@
 // from torrents or peers.
 
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
+import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
-import { Counter, Gauge, Registry } from 'prom-client'
 import type { ControlledAgent } from '../api/agent.ts'
 import type { DhtStatus } from '../discovery/dht/dht.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'

@@ -7,9 +7,8 @@ import type { Logger } from '@skep/cli/log.ts'
 import { decodeKey, encodeKey } from '@skep/wire/agent/agent-relay.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
-import { newSecret, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
-import { RelayClient } from '../api/relay-connection.ts'
+import type { RelayClient } from '../api/relay-connection.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
 import type { Network } from '../network/network.ts'
 import type { AgentConfig } from '../options.ts'
@@ -33,7 +32,10 @@ export async function connectToRelayIfConfigured(
   log: Logger,
 ): Promise<RunningRelay | null> {
   if (relays.length === 0) return null
-  const agentPrivateKey = await loadOrCreateRelayPrivateKey(join(dataDir, 'relay-key'))
+  // Only an agent with a relay needs these modules and their cryptography.
+  const { RelayClient } = await import('../api/relay-connection.ts')
+  const { newSecret, publicKeyOf } = await import('@skep/wire/crypto/noise.ts')
+  const agentPrivateKey = await loadOrCreateRelayPrivateKey(join(dataDir, 'relay-key'), newSecret)
   const signer = await loadAnnounceSigner(clientKeyFile, true)
   const relayUrlFactories = relays.map((relayUrl) => {
     const { origin } = new URL(relayUrl)
@@ -58,7 +60,7 @@ export async function connectToRelayIfConfigured(
   return { pairingInfo: { origin, key: encodeKey(publicKeyOf(agentPrivateKey)) }, client }
 }
 
-async function loadOrCreateRelayPrivateKey(path: string): Promise<Uint8Array> {
+async function loadOrCreateRelayPrivateKey(path: string, newSecret: () => Uint8Array): Promise<Uint8Array> {
   const text = (await readFileIfExists(path))?.toString().trim()
   if (text === undefined) {
     const secret = newSecret()

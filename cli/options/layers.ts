@@ -3,10 +3,10 @@
 // values. All errors are reported together.
 
 import * as v from 'valibot'
-import { parse } from 'yaml'
 import { formatSuggestion } from '../suggest.ts'
 import { currentName, deprecationWarning, removalWarning } from './aliases.ts'
 import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
+import { loadYaml } from './yaml.ts'
 
 /** The source of an option's value. `page` means that it was set in the web UI. */
 export type Source = 'page' | 'flag' | 'environment' | 'file' | 'default'
@@ -103,7 +103,7 @@ function readFileLayer<C>(
   }
   let document: unknown
   try {
-    document = parse(text, { maxAliasCount: 0 })
+    document = loadYaml().parse(text, { maxAliasCount: 0 })
   } catch (cause) {
     errors.push(`${path}: ${cause instanceof Error ? cause.message.trim() : String(cause)}`)
     return []

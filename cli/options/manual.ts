@@ -1,10 +1,10 @@
 // Generates documentation from an option table: commented YAML with the effective values (`--print-config`),
 // and Markdown tables.
 
-import { stringify } from 'yaml'
 import type { Sources } from './layers.ts'
 import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
 import type { PlainValue } from './values.ts'
+import { loadYaml } from './yaml.ts'
 
 /** Returns an option's effective value in configuration file form. */
 export function formatOptionValue<C>(table: OptionTable<C>, config: C, key: Key<C>): PlainValue {
@@ -52,10 +52,11 @@ export function printConfig<C>(
       )
       lines.push(
         indent +
-          stringify(
-            { [flag]: formatOptionValue(table, config, key) },
-            { lineWidth: 0, flowCollectionPadding: false, collectionStyle: 'flow' },
-          )
+          loadYaml()
+            .stringify(
+              { [flag]: formatOptionValue(table, config, key) },
+              { lineWidth: 0, flowCollectionPadding: false, collectionStyle: 'flow' },
+            )
             .trim()
             .replace(/^\{(.*)\}$/s, '$1'),
       )

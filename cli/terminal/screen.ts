@@ -1,11 +1,18 @@
 // Sanitizes and truncates untrusted text for a terminal. This is the only module that imports string-width.
 
-// biome-ignore lint/style/noRestrictedImports: this file wraps the package
-import stringWidth from 'string-width'
+import { createRequire } from 'node:module'
 
 /** Control, invisible and bidirectional characters. The joiners used in emoji and Persian are allowed. */
 const UNSAFE_CHARACTERS = /(?![\u200c\u200d])[\p{C}\p{Zl}\p{Zp}]/gu
-const graphemeSegmenter = new Intl.Segmenter('en', { granularity: 'grapheme' })
+let graphemeSegmenter: Intl.Segmenter | undefined
+let unicodeWidth: typeof import('string-width').default | undefined
+
+/** Returns the width in terminal columns. ASCII text needs no Unicode tables, which are slow to load. */
+function stringWidth(text: string): number {
+  if (/^[ -~]*$/.test(text)) return text.length
+  unicodeWidth ??= createRequire(import.meta.url)('string-width').default
+  return unicodeWidth!(text)
+}
 
 /** Replaces line breaks and control characters with U+FFFD. */
 export const sanitizeForTerminal = (text: string): string => text.replaceAll(UNSAFE_CHARACTERS, '\ufffd')
@@ -13,6 +20,7 @@ export const sanitizeForTerminal = (text: string): string => text.replaceAll(UNS
 /** Truncates text to `columns` terminal columns, with an ellipsis. */
 export function truncateToColumns(text: string, columns: number): string {
   if (stringWidth(text) <= columns) return text
+  graphemeSegmenter ??= new Intl.Segmenter('en', { granularity: 'grapheme' })
   let prefix = ''
   let used = 0
   for (const { segment } of graphemeSegmenter.segment(text)) {

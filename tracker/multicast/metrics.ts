@@ -2,7 +2,7 @@
 // from the network.
 
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
-import { Counter, Gauge, Registry } from 'prom-client'
+import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import type { SidecarEventCounts } from './common/counters.ts'
 

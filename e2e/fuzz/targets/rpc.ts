@@ -2,12 +2,12 @@
 // messages with their validation rules, and page tokens. A decoder that rejects its input is not a failure.
 
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
-import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { MAX_RPC_BODY_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
 import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
 import { formatSwarmRow, SwarmModel } from '@skep/tracker/frontend/listing/swarm-model.case.ts'
+import { compileValidator } from '@skep/tracker/frontend/rpc/validation.ts'
 import {
   AnnounceRequestSchema,
   ListSwarmsRequestSchema,
@@ -72,7 +72,6 @@ function randomRequest(random: Random): string {
 }
 
 export function rpcTargets(): FuzzTarget[] {
-  const validator = createValidator()
   const context = new SwarmModel()
   for (let n = 0; n < 5; n++) context.announcePeer(n, 1, 'seeder')
   const pages = new Paginator(context.store, 'fuzz')
@@ -80,6 +79,7 @@ export function rpcTargets(): FuzzTarget[] {
     ...[AnnounceRequestSchema, ScrapeRequestSchema, PublishRequestSchema],
     ...[ListSwarmsRequestSchema, WatchSwarmsRequestSchema],
   ]
+  const validators = new Map(schemas.map((schema) => [schema, compileValidator(schema)]))
   /** Checks that the validator can evaluate every message that the decoder accepts. */
   const validateAll = (decode: (schema: (typeof schemas)[number]) => ReturnType<typeof fromBinary>): void => {
     for (const schema of schemas) {
@@ -89,8 +89,7 @@ export function rpcTargets(): FuzzTarget[] {
       } catch {
         continue
       }
-      const result = validator.validate(schema, message as never)
-      if (result.kind === 'error') throw result.error
+      validators.get(schema)!(message)
     }
   }
   return [

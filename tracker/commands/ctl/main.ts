@@ -10,45 +10,42 @@ import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
 import { forceExitIfFileReadHangs } from '../../server/startup/exit.ts'
-import { ACCESS_COMMANDS } from './access.ts'
-import { HYBRIDS_COMMANDS } from './accounting/hybrids.ts'
-import { ANNOUNCE_LIST_COMMANDS } from './announce-list.ts'
-import { CERTS_COMMANDS } from './certs.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlIo, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
 import { CA_OPTION } from './common/tls-options.ts'
-import { DOCTOR_COMMANDS } from './doctor/doctor.ts'
-import { KEYS_COMMANDS } from './keys.ts'
-import { MEMBERS_COMMANDS } from './members.ts'
-import { PASSKEY_COMMANDS } from './passkeys.ts'
-import { RECOVER_COMMANDS } from './recover.ts'
-import { SETTINGS_COMMANDS } from './settings.ts'
-import { SNAPSHOT_COMMANDS } from './snapshot.ts'
-import { STATUS_COMMANDS } from './status.ts'
-import { STOP_COMMANDS } from './stop.ts'
-import { TOKEN_COMMANDS } from './token.ts'
-import { TOP_COMMANDS } from './top.ts'
 
-const SUBCOMMANDS: readonly CtlSubcommand[] = [
-  ...STATUS_COMMANDS,
-  ...TOP_COMMANDS,
-  ...SETTINGS_COMMANDS,
-  ...ACCESS_COMMANDS,
-  ...PASSKEY_COMMANDS,
-  ...HYBRIDS_COMMANDS,
-  ...KEYS_COMMANDS,
-  ...TOKEN_COMMANDS,
-  ...MEMBERS_COMMANDS,
-  ...ANNOUNCE_LIST_COMMANDS,
-  ...RECOVER_COMMANDS,
-  ...SNAPSHOT_COMMANDS,
-  ...STOP_COMMANDS,
-  ...DOCTOR_COMMANDS,
-  ...CERTS_COMMANDS,
+/** Loaders of the subcommands, in the order of the help text. */
+const SUBCOMMAND_LOADERS: readonly (() => Promise<readonly CtlSubcommand[]>)[] = [
+  async () => (await import('./status.ts')).STATUS_COMMANDS,
+  async () => (await import('./top.ts')).TOP_COMMANDS,
+  async () => (await import('./settings.ts')).SETTINGS_COMMANDS,
+  async () => (await import('./access.ts')).ACCESS_COMMANDS,
+  async () => (await import('./passkeys.ts')).PASSKEY_COMMANDS,
+  async () => (await import('./accounting/hybrids.ts')).HYBRIDS_COMMANDS,
+  async () => (await import('./keys.ts')).KEYS_COMMANDS,
+  async () => (await import('./token.ts')).TOKEN_COMMANDS,
+  async () => (await import('./members.ts')).MEMBERS_COMMANDS,
+  async () => (await import('./announce-list.ts')).ANNOUNCE_LIST_COMMANDS,
+  async () => (await import('./recover.ts')).RECOVER_COMMANDS,
+  async () => (await import('./snapshot.ts')).SNAPSHOT_COMMANDS,
+  async () => (await import('./stop.ts')).STOP_COMMANDS,
+  async () => (await import('./doctor/doctor.ts')).DOCTOR_COMMANDS,
+  async () => (await import('./certs.ts')).CERTS_COMMANDS,
 ]
 
-/** Subcommands and flags of `skep ctl`, for shell completion. */
-export const CTL_SHELL_COMPLETIONS: readonly string[] = [
-  ...SUBCOMMANDS.map(({ name }) => name),
+/** Loads subcommands until it finds `name`. Without that name, as for help or a typo, it loads them all. */
+async function loadSubcommands(name?: string): Promise<CtlSubcommand[]> {
+  const all: CtlSubcommand[] = []
+  for (const load of SUBCOMMAND_LOADERS) {
+    const loaded = await load()
+    if (loaded.some((subcommand) => subcommand.name === name)) return [...loaded]
+    all.push(...loaded)
+  }
+  return all
+}
+
+/** Returns the subcommands and flags of `skep ctl`, for shell completion. */
+export const ctlShellCompletions = async (): Promise<string[]> => [
+  ...(await loadSubcommands()).map(({ name }) => name),
   ...['--json', '--token-file', '--ca', ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`)],
 ]
 
@@ -63,7 +60,8 @@ export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promis
   const warn = (message: string): void => printErrorLines(message, io.writeStderr)
   const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
   program.usage('[options] <command>').enablePositionalOptions(false)
-  for (const subcommand of SUBCOMMANDS) {
+  const current = replaceDeprecatedCommand(args, ALIASES.ctl, warn)
+  for (const subcommand of await loadSubcommands(current[0])) {
     const command = registerSubcommand(program, subcommand)
     command.action(async (...provided: unknown[]) => {
       const args = provided.slice(0, -2).flat() as string[]
@@ -71,7 +69,6 @@ export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promis
       code = (await runSubcommand(subcommand, command, args, io)) ?? OK
     })
   }
-  const current = replaceDeprecatedCommand(args, ALIASES.ctl, warn)
   await program.parseAsync(args.length === 0 ? ['--help'] : current, { from: 'user' })
   return await forceExitIfFileReadHangs(code)
 }

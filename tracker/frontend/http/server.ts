@@ -243,7 +243,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   async listen(): Promise<void> {
-    await this.rpc.warmUp()
     await this.listeners.open((error) => this.reportListenerFailure(error))
     this.stallDetector.tick(monotonicMs())
     this.timeoutCheckTimer = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>

@@ -3,8 +3,7 @@
 // handlers are in tracker-service.ts.
 
 import { type DescMessage, fromBinary, type Message } from '@bufbuild/protobuf'
-// biome-ignore lint/style/noRestrictedImports: this file wraps the package
-import { createValidator, violationsToProto } from '@bufbuild/protovalidate'
+import { ViolationsSchema } from '@bufbuild/protovalidate/gen/buf/validate/validate_pb.js'
 import {
   Code,
   ConnectError,
@@ -24,6 +23,7 @@ import {
   type RpcRequest,
 } from '../http/common/messages.ts'
 import { acceptDeprecatedNames } from './aliases.ts'
+import { compileValidator, formatViolation } from './validation.ts'
 
 /** Path prefix of the Tracker service's RPCs. */
 export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
@@ -135,19 +135,17 @@ function decodeHexId(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
  * with its field path.
  */
 function validationInterceptor(): Interceptor {
-  const validator = createValidator()
+  const validators = new Map(Tracker.methods.map(({ input }) => [input, compileValidator(input)]))
   return (next) => (request) => {
     const { input } = request.method
     const json = /json/i.test(request.header.get('content-type') ?? '')
     const validate = (message: Message): void => {
       if (json) decodeHexIds(message as HexDecodableIdFields)
-      const result = validator.validate(input, message)
-      if (result.kind === 'valid') return
-      if (result.kind === 'error') throw new ConnectError(String(result.error), Code.Internal)
-      const [value, desc] = violationsToProto(result.violations)
-      const [first, ...more] = result.violations
-      const summary = `${first}${more.length === 0 ? '' : ` and ${more.length} more`}`
-      throw new ConnectError(summary, Code.InvalidArgument, undefined, [{ desc, value }])
+      const violations = validators.get(input)?.(message) ?? []
+      if (violations.length === 0) return
+      const more = violations.length === 1 ? '' : ` and ${violations.length - 1} more`
+      const details = [{ desc: ViolationsSchema, value: { violations } }]
+      throw new ConnectError(formatViolation(violations[0]!) + more, Code.InvalidArgument, undefined, details)
     }
     if (request.stream) return next({ ...request, message: validateEachMessage(request.message, validate) })
     validate(request.message)

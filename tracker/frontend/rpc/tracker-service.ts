@@ -184,24 +184,6 @@ class TrackerService implements RpcHandler {
     if (permission === 'invalid' || permission === 'rateLimited') this.options.httpCounters.wrongTokens++
     return permission
   }
-
-  /**
-   * Runs the validation rules once before the first client arrives, because their first use takes about 50
-   * ms.
-   */
-  async warmUp(): Promise<void> {
-    const body = JSON.stringify({ infoHash: '', peerId: '', port: 70_000 })
-    for (const name of ['Announce', 'Scrape', 'Publish'])
-      await this.handle({
-        httpVersion: '1.1',
-        method: 'POST',
-        path: TRACKER_RPC_PREFIX + name,
-        headerFields: [['content-type', 'application/json']],
-        body: Buffer.from(body),
-        client: null,
-        signal: new AbortController().signal,
-      })
-  }
 }
 
 const credentialOf = (passkey: string, { values }: HandlerContext): RpcCredential => ({

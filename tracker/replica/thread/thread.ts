@@ -58,7 +58,7 @@ const main = async (): Promise<void> => {
   })
   throwIfStopped()
   const { identity, network } = await establishIdentity(log)
-  const raftCore = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES, touch: true })
+  const raftCore = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES })
   raftCore.warmUp()
   throwIfStopped()
   const swarmTableBuffers = allocateTableBuffers(

@@ -4,7 +4,7 @@
 
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { PROCESS_METRICS } from '@skep/cli/process-metrics.ts'
-import { Counter, Gauge, Registry } from 'prom-client'
+import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
 import { HTTP_COUNTER_HELP } from '../../frontend/http/common/counters.ts'
 import { UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'

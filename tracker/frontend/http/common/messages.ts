@@ -94,9 +94,4 @@ export type RpcHandler = {
   /** True if `path` belongs to the API. */
   handlesPath(path: string): boolean
   handle(request: RpcRequest): Promise<CallResponse>
-  /**
-   * Runs slow first-use initialization, so that no client has to wait for it. Called once, before the server
-   * listens.
-   */
-  warmUp(): Promise<void>
 }

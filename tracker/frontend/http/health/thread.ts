@@ -3,7 +3,7 @@
 // used, and after a longer silence the probe fails. At the connection limit an old connection is closed,
 // so idle clients cannot lock out a probe.
 
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
@@ -16,6 +16,9 @@ import type {
   StatsPath,
   StatsReply,
 } from './health.ts'
+
+// An `import` of this module would also load undici (see cli/http/without-undici.ts).
+const { createServer } = process.getBuiltinModule('node:http')
 
 /**
  * How long a probe waits for the main thread, in milliseconds. The default probe timeout in Kubernetes is one

@@ -1,0 +1,14 @@
+// The parts of prom-client that the tracker and the agent use. The package's entry point would load 80 more
+// modules, for default metrics, summaries and OpenTelemetry.
+
+import { createRequire } from 'node:module'
+import type * as prometheus from 'prom-client'
+
+const require = createRequire(import.meta.url)
+
+export const Counter: typeof prometheus.Counter = require('prom-client/lib/counter.js')
+export type Counter = prometheus.Counter
+export const Gauge: typeof prometheus.Gauge = require('prom-client/lib/gauge.js')
+export type Gauge = prometheus.Gauge
+export const Registry: typeof prometheus.Registry = require('prom-client/lib/registry.js')
+export type Registry = prometheus.Registry
