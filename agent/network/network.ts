@@ -259,8 +259,10 @@ export const LOOPBACK_ADDRESSES = { 4: '127.0.0.1', 6: '::1' } as const
 /** The network without an interface, a proxy or a blocklist. It is the default in tests. */
 export const DIRECT_NETWORK = new Network()
 
-/** Returns a UDP socket's file descriptor, which Node keeps in private state. Throws if it is not there. */
-function fileDescriptorOf(socket: DgramSocket): number {
+/**
+ * Returns a UDP socket's file descriptor, which Node keeps in private state. Returns -1 if it is not there.
+ */
+export function fileDescriptorOf(socket: DgramSocket): number {
   const key = Object.getOwnPropertySymbols(socket).find(({ description }) => description === 'state symbol')
-  return (Reflect.get(socket, key!) as { handle: { fd: number } }).handle.fd
+  return (Reflect.get(socket, key!) as { handle?: { fd?: number } } | undefined)?.handle?.fd ?? -1
 }

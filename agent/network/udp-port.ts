@@ -3,13 +3,17 @@
 
 import { Socket } from 'node:dgram'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
-import type { Network } from './network.ts'
+import { type BatchReader, createBatchReader } from './datagram-batch.ts'
+import { fileDescriptorOf, type Network } from './network.ts'
 import type { UdpSocket } from './socks.ts'
 
 /** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
 const MAX_BIND_ATTEMPTS = 8
 
-/** Receives a datagram. Returns false to pass it to the next handler. `address` is in canonical form. */
+/**
+ * Receives a datagram. Returns false to pass it to the next handler. `bytes` is valid only during the call.
+ * `address` is in canonical form.
+ */
 export type DatagramHandler = (bytes: Buffer, address: string, port: number) => boolean
 
 export class UdpPort {
@@ -22,6 +26,7 @@ export class UdpPort {
   private readonly stopWatchingNetwork: () => void
   private socketsByFamily = new Map<4 | 6, UdpSocket>()
   private bufferBytes: number | null = null
+  private readBatch: BatchReader | null = null
 
   /**
    * Binds the port, or an ephemeral one if it is 0. The host `::` means all addresses of both families. An
@@ -64,8 +69,9 @@ export class UdpPort {
       this.socketsByFamily.get(address.includes(':') ? 6 : 4)?.send(bytes, port, address)
   }
 
-  /** Requests this size for the send and receive buffers of the current and all future sockets. */
-  setBufferSizes(bytes: number): void {
+  /** Reads datagrams in batches, and requests this size for the sockets' send and receive buffers. */
+  prepareForBulkTraffic(bytes: number): void {
+    this.readBatch ??= createBatchReader()
     this.bufferBytes = bytes
     for (const socket of this.sockets) requestBufferSizes(socket, bytes)
   }
@@ -103,7 +109,12 @@ export class UdpPort {
       try {
         const address = this.host === '::' && family === 4 ? '0.0.0.0' : this.host
         const socket = this.network.openUdp(family, { address, port: boundPort })
-        socket.on('message', (bytes, from) => this.receive(bytes, from.address, from.port))
+        socket.on('message', (bytes, { address, port }) => {
+          this.receive(bytes, address.includes(':') ? canonicalIPv6(address) : address, port)
+          // A handler may have closed the socket.
+          if (socket instanceof Socket && this.socketsByFamily.get(family) === socket)
+            this.readBatch?.(fileDescriptorOf(socket), this.receive)
+        })
         opened.set(family, socket)
         if (socket instanceof Socket) boundPort = socket.address().port
       } catch (error) {
@@ -114,13 +125,12 @@ export class UdpPort {
       this.closeSockets()
       this.socketsByFamily = opened
       this.port = boundPort
-      if (this.bufferBytes !== null) this.setBufferSizes(this.bufferBytes)
+      if (this.bufferBytes !== null) this.prepareForBulkTraffic(this.bufferBytes)
     }
     return errors
   }
 
-  private receive(bytes: Buffer, from: string, port: number): void {
-    const address = from.includes(':') ? canonicalIPv6(from) : from
+  private readonly receive = (bytes: Buffer, address: string | null, port: number): void => {
     if (address === null || this.network.isBlocked(address)) return
     for (const handler of this.handlers) if (handler(bytes, address, port)) return
   }

@@ -153,7 +153,7 @@ export class ConnectionManager {
       shouldRefuse: (address, syn) => this.isStopped || this.tcpPreference.shouldRefuse(address, syn),
       accept: (transport) => this.onIncomingConnection(transport),
     })
-    udpPort.setBufferSizes(UDP_BUFFER_BYTES)
+    udpPort.prepareForBulkTraffic(UDP_BUFFER_BYTES)
     udpPort.onMessage((bytes, address, port) => utp.receiveDatagram(bytes, address, port))
     this.utp = utp
   }

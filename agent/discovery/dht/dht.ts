@@ -110,7 +110,8 @@ class RunningDht implements Dht {
     // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
     this.nextBootstrapAtMs = known === 0 ? now : now + INITIAL_BOOTSTRAP_RETRY_MS
     options.udpPort.onMessage((bytes, address, port) => {
-      if (!this.isClosed) this.receive(bytes, { address, port })
+      // Decoded messages refer to the datagram, whose memory the port reuses.
+      if (!this.isClosed) this.receive(Buffer.from(bytes), { address, port })
       return true
     })
     this.stopWatchingNetwork = options.network.onChange(() => {

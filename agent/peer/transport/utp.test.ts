@@ -26,6 +26,7 @@ const IGNORE_ALL = { onData: () => {}, onClose: () => {} }
 function openEndpoint(t: TestContext, host: string, accept: (transport: PeerTransport) => void) {
   const udp = new UdpPort(DIRECT_NETWORK, host, 0)
   const endpoint = new UtpEndpoint({ send: udp.send.bind(udp), shouldRefuse: () => false, accept })
+  udp.prepareForBulkTraffic(1 << 20)
   udp.onMessage((bytes, address, port) => endpoint.receiveDatagram(bytes, address, port))
   t.after(() => {
     endpoint.stop()
@@ -58,7 +59,10 @@ function scriptedEndpoint(t: TestContext) {
       selectiveAck: null,
       ...fields,
     })
-    endpoint.receiveDatagram(Buffer.concat([header, Buffer.from(payload)]), address, 1)
+    const datagram = Buffer.concat([header, Buffer.from(payload)])
+    endpoint.receiveDatagram(datagram, address, 1)
+    // The UDP port reuses the memory of a datagram.
+    datagram.fill(0)
   }
   return { endpoint, sent, accepted, preference, receive }
 }
@@ -68,14 +72,14 @@ for (const host of ['127.0.0.1', '::1'])
     const closed = Promise.withResolvers<string>()
     const { port } = openEndpoint(t, host, (transport) => {
       transport.listener = {
-        onData: (bytes, from, to) => transport.write(bytes.subarray(from, to)),
+        onData: (bytes, from, to) => transport.write(Buffer.from(bytes.subarray(from, to))),
         onClose: closed.resolve,
       }
     })
     const [data, chunks] = [randomBytes(500_000), [] as Buffer[]]
     let receivedBytes = 0
     const onData = (bytes: Buffer, from: number, to: number): void => {
-      chunks.push(bytes.subarray(from, to))
+      chunks.push(Buffer.from(bytes.subarray(from, to)))
       receivedBytes += to - from
       if (receivedBytes === data.length) caller.close()
     }
@@ -132,6 +136,41 @@ test('limits half-open connections, counts malformed packets and leaves DHT mess
   assert.ok(endpoint.receiveDatagram(Buffer.from(`1101${'00'.repeat(18)}000400`, 'hex'), '1.0.0.1', 1))
   assert.ok(!endpoint.receiveDatagram(Buffer.from('d1:ad2:id20:'), '1.0.0.1', 1))
   assert.deepEqual(endpoint.droppedCounts, { malformed: 1, unknown_connection: 0, half_open_limit: 4 + 104 })
+})
+
+for (const [kind, addressOf] of [
+  ['one address', () => '2.0.0.1'],
+  ['many addresses', (i: number) => `2.0.0.${i}`],
+  ['one IPv6 network', (i: number) => `2a00::${i + 1}`],
+] as const)
+  test(`a peer can still send packets out of order while peers at ${kind} fill the receive budget`, (t) => {
+    const { endpoint, sent, accepted, receive } = scriptedEndpoint(t)
+    const connectFrom = (address: string, connectionId: number) => {
+      receive({ connectionId }, '', address)
+      const data = { type: UTP_TYPE.data, connectionId: connectionId + 1, ackNr: sent.at(-1)!.seqNr - 1 }
+      return (seqNr: number, payload: string) => receive({ ...data, seqNr }, payload, address)
+    }
+    const filler = 'x'.repeat(60_000)
+    for (let i = 0; i < 40; i++) {
+      const send = connectFrom(addressOf(i), 2 * i)
+      for (let seqNr = 102; seqNr < 180; seqNr++) send(seqNr, filler)
+      assert.ok(endpoint.receiveBudget.freeBytes > -2 * filler.length)
+    }
+    const send = connectFrom('1.0.0.1', 0)
+    for (let seqNr = 102; seqNr < 122; seqNr++) send(seqNr, filler)
+    let text = ''
+    accepted.at(-1)!.listener = {
+      ...IGNORE_ALL,
+      onData: (bytes, from, to) => (text += bytes.toString('utf8', from, to)),
+    }
+    send(101, 'first')
+    assert.ok(text === `first${filler.repeat(20)}`, `${text.length} bytes arrived`)
+  })
+
+test('limits the half-open connections of one IPv6 network', (t) => {
+  const { sent, receive } = scriptedEndpoint(t)
+  for (let i = 1; i <= 20; i++) receive({}, '', `2a00::${i}`)
+  assert.equal(sent.length, 16)
 })
 
 test('sends a local libtorrent to TCP, but accepts it if it does not use TCP', (t) => {

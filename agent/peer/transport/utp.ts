@@ -2,6 +2,7 @@
 // uses, and routes each packet by address, port and connection ID.
 
 import { randomInt } from 'node:crypto'
+import { ipNetworkKeyOf } from '@skep/cli/limits/handshake-limits.ts'
 import {
   decodeUtpPacket,
   isUtpDatagram,
@@ -18,7 +19,7 @@ const BUSY_TICK_INTERVAL_MS = 25
 const IDLE_TICK_INTERVAL_MS = 1000
 /** Maximum number of incoming connections whose address is not yet proven. The oldest is dropped first. */
 const MAX_HALF_OPEN = 512
-const MAX_HALF_OPEN_PER_IP = 16
+const MAX_HALF_OPEN_PER_CLIENT = 16
 const HALF_OPEN_TIMEOUT_MS = 10_000
 /** Maximum number of closed connections that wait for the ACK of their ST_FIN. */
 const MAX_CLOSING = 512
@@ -35,6 +36,14 @@ export type UtpEndpointOptions = {
 
 const keyOf = (address: string, port: number, receiveId: number): string =>
   `${address} ${port} ${receiveId & 0xffff}`
+
+const maxBy = <T>(items: readonly T[], sizeOf: (item: T) => number): T => {
+  const sizes = items.map(sizeOf)
+  return items[sizes.indexOf(Math.max(...sizes))]!
+}
+
+const asBuffer = (bytes: Uint8Array): Buffer =>
+  bytes instanceof Buffer ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
 
 /** All uTP connections on one UDP port. */
 export class UtpEndpoint {
@@ -84,6 +93,7 @@ export class UtpEndpoint {
     else if (transport !== undefined) {
       transport.connection.receive(packet, performance.now())
       this.flushAfterReads(transport)
+      if (this.receiveBudget.freeBytes <= 0) this.evictLargestBuffer()
     } else if (packet.type === UTP_TYPE.syn) this.onSyn(packet, address, port)
     else {
       this.droppedCounts.unknown_connection++
@@ -128,10 +138,25 @@ export class UtpEndpoint {
     return find(0) ?? [find(1), find(-1)].find((found) => found?.connection.sendId === connectionId)
   }
 
+  /**
+   * Closes the connection with the largest buffer of the client that uses most of the receive budget. Every
+   * client can therefore get an equal share. Dropping only the packets is impossible, because they are
+   * acknowledged.
+   */
+  private evictLargestBuffer(): void {
+    const bytesOf = ({ connection }: UtpTransport): number => connection.budgetedBytes
+    const clients = Map.groupBy(this.transportsByKey.values(), ({ client }) => client).values()
+    const largestClient = maxBy([...clients], (all) => all.reduce((sum, one) => sum + bytesOf(one), 0))
+    const transport = maxBy(largestClient, bytesOf)
+    transport.connection.close(performance.now(), 'its buffered packets use too much memory')
+    this.flushAfterReads(transport)
+  }
+
   private onSyn(syn: UtpPacket, address: string, port: number): void {
-    let sameAddressCount = 0
-    for (const other of this.halfOpenTransports) sameAddressCount += Number(other.address === address)
-    if (sameAddressCount >= MAX_HALF_OPEN_PER_IP) this.droppedCounts.half_open_limit++
+    const client = ipNetworkKeyOf(address)
+    let sameClientCount = 0
+    for (const other of this.halfOpenTransports) sameClientCount += Number(other.client === client)
+    if (sameClientCount >= MAX_HALF_OPEN_PER_CLIENT) this.droppedCounts.half_open_limit++
     else if (this.options.shouldRefuse(address, syn)) this.sendReset(syn, address, port)
     else {
       const transport: UtpTransport = new UtpTransport(this, address, port, syn, () => {
@@ -201,6 +226,8 @@ class UtpTransport implements PeerTransport {
   readonly isEncrypted = false
   readonly isUtp = true
   readonly key: string
+  /** The peer's IPv4 address or IPv6 /64, to which limits apply. */
+  readonly client: string
   readonly connection: UtpConnection
   listener: TransportListener = { onData: () => {}, onClose: () => {} }
   private readonly endpoint: UtpEndpoint
@@ -216,6 +243,7 @@ class UtpTransport implements PeerTransport {
     this.endpoint = endpoint
     this.address = address
     this.port = port
+    this.client = ipNetworkKeyOf(address)
     this.isIncoming = typeof synOrReceiveId !== 'number'
     this.key = keyOf(
       address,
@@ -230,7 +258,7 @@ class UtpTransport implements PeerTransport {
         allocate: Buffer.allocUnsafe,
         sendDatagram: (bytes) => endpoint.options.send(bytes, port, address),
         onConnected,
-        onData: (bytes, from) => this.listener.onData(bytes as Buffer, from, bytes.length),
+        onData: (bytes, from) => this.listener.onData(asBuffer(bytes), from, bytes.length),
         onClose: (reason) => process.nextTick(() => this.listener.onClose(reason)),
       },
     })

@@ -70,6 +70,11 @@ export class UtpConnection {
     return this.sender.unsentBytes
   }
 
+  /** The part of the receive budget that this connection uses. */
+  get budgetedBytes(): number {
+    return this.receiver.budgetedBytes
+  }
+
   /** True if a packet may need to be retransmitted soon, so that `tick` should be called often. */
   get hasUnackedPackets(): boolean {
     return this.sender.hasUnackedPackets

@@ -37,6 +37,11 @@ export class UtpReceiver {
     return this.bufferedPackets.size > 0
   }
 
+  /** The part of the budget that this connection uses. */
+  get budgetedBytes(): number {
+    return this.bufferedBytes + this.bufferedPackets.size * PACKET_OVERHEAD_BYTES
+  }
+
   startAfter(seqNr: number): void {
     this.ackNr = this.deliveredSeqNr = seqNr & 0xffff
   }
@@ -49,7 +54,8 @@ export class UtpReceiver {
       this.startAfter(seqNr)
       this.deliver(packet)
     } else if (this.bufferedBytes < RECEIVE_WINDOW_BYTES && this.budget.freeBytes > 0) {
-      this.bufferedPackets.set(seqNr, packet)
+      // The caller reuses the packet's memory.
+      this.bufferedPackets.set(seqNr, { ...packet, selectiveAck: null, bytes: new Uint8Array(packet.bytes) })
       this.accountFor(packet, 1)
     }
     this.deliverBufferedPackets()
