@@ -4,7 +4,7 @@
 //
 // Rejects loopback, link-local, private and reserved addresses. The exceptions are a host and port that the
 // user configured, and a private network that this machine is on. With a proxy, a host name is passed on
-// unresolved, so its addresses cannot be checked.
+// unresolved, so its addresses cannot be checked. Only names that are local by their form are rejected.
 
 import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
@@ -16,6 +16,8 @@ const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address
 
 /** Matches a host name. Its last label starts with a letter, which excludes addresses such as `127.1`. */
 const HOST_NAME_PATTERN = /^(?=.{1,253}$)([\w-]+\.)*[a-z][\w-]*\.?$/i
+/** Matches a name that only a local network resolves: one label, or a suffix for private use. */
+const LOCAL_NAME_PATTERN = /^[^.]+\.?$|\.(local|localdomain|internal|lan|home|home\.arpa|svc)\.?$/i
 
 const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
   global: 0,
@@ -29,11 +31,12 @@ const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
 /**
  * True if a tracker or peer at `source` may refer us to `peer`. The peer's scope must not be more local than
  * the source's. A LAN host can therefore name its neighbors, but an Internet host cannot make us connect to
- * them. A source that a proxy reached by host name counts as a LAN host, because its address is unknown.
+ * them. A source that a proxy reached by host name counts as an Internet host, because its address is
+ * unknown.
  */
 export const maySourceAdvertisePeer = (source: string, peer: string): boolean => {
   const locality = LOCALITY_RANK_BY_SCOPE[scopeOf(peer)]
-  const sourceScope = HOST_NAME_PATTERN.test(source) ? 'private' : scopeOf(source.split('%')[0]!)
+  const sourceScope = HOST_NAME_PATTERN.test(source) ? 'global' : scopeOf(source.split('%')[0]!)
   return locality <= LOCALITY_RANK_BY_SCOPE[sourceScope] && locality < LOCALITY_RANK_BY_SCOPE.multicast
 }
 
@@ -164,7 +167,10 @@ export function newAddressPolicy(
       const host = isLocalhost && !network.isDirect ? '127.0.0.1' : hostPort.host
       if (!network.isUp && scopeOf(host) !== 'loopback')
         return { ok: false, reason: `the interface ${network.interfaceName} is down` }
-      if (network.isProxied && HOST_NAME_PATTERN.test(host)) return { ok: true, addresses: [host] }
+      if (network.isProxied && HOST_NAME_PATTERN.test(host))
+        return LOCAL_NAME_PATTERN.test(host) && !isAllowlisted(hostPort)
+          ? { ok: false, reason: `${host} is a name in the proxy's local network; allow it with --tracker` }
+          : { ok: true, addresses: [host] }
       const found = parseIpAddress(host) === null ? await names(host) : [host]
       const addresses = new Set(found.filter((address) => rejectionReason(address, hostPort) === null))
       if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES_PER_NAME) }

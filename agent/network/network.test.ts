@@ -137,13 +137,46 @@ test("the blocklist applies to datagrams and to a torrent's URLs, but not to the
   })
 })
 
+for (const host of [HOST, '::1'])
+  test(`a UDP port that reads in batches keeps the order, size and sender of datagrams, over ${host}`, async (t) => {
+    const network = new Network()
+    const udpPort = new UdpPort(network, host, 0)
+    t.after(() => udpPort.close())
+    udpPort.prepareForBulkTraffic(1 << 20)
+    await using first = network.bindUdp(host === HOST ? 4 : 6, { address: host })
+    await using second = network.bindUdp(host === HOST ? 4 : 6, {
+      address: host === HOST ? '127.0.0.2' : host,
+    })
+    const [expected, received, done] = [[] as unknown[], [] as unknown[], Promise.withResolvers<void>()]
+    udpPort.onMessage((bytes, address, port) => {
+      if (received.push([bytes.toString(), address, port]) === expected.length) done.resolve()
+      return true
+    })
+    for (let i = 0; i < 80; i++) {
+      const [sender, text] = [i % 3 === 0 ? second : first, `${i}`.repeat(i === 5 ? 9000 : i)]
+      sender.send(text, udpPort.port, host)
+      expected.push([text, sender.address().address, sender.address().port])
+    }
+    await done.promise
+    assert.deepEqual(received, expected)
+  })
+
 test('with a proxy, host names stay unresolved, and local addresses in any spelling stay forbidden', async () => {
   const network = new Network({ proxyUrl: `socks5://${HOST}:9` })
   const resolve = (host: string) => newAddressPolicy([], network).resolveAllowedAddresses({ host, port: 80 })
   assert.deepEqual(await resolve('tracker.example'), { ok: true, addresses: ['tracker.example'] })
   for (const host of ['localhost', 'a.localhost.', HOST, '127.1', '0x7f000001', '::1', 'a'.repeat(300)])
     assert.equal((await resolve(host)).ok, false, host)
-  assert.equal(maySourceAdvertisePeer('tracker.example', HOST), false)
+  for (const host of ['router', 'nas.local', 'metadata.google.internal.', 'fritz.LAN', 'a.home.arpa']) {
+    assert.equal((await resolve(host)).ok, false, host)
+    const policy = newAddressPolicy([`http://${host}`], network)
+    assert.equal((await policy.resolveAllowedAddresses({ host, port: 80 })).ok, true, host)
+  }
+  const peers = [HOST, '192.168.1.1', 'fd00::1', '8.8.8.8']
+  assert.deepEqual(
+    peers.filter((peer) => maySourceAdvertisePeer('tracker.example', peer)),
+    ['8.8.8.8'],
+  )
   assert.throws(() => network.bindUdp(4), /around the proxy/)
 })
 
