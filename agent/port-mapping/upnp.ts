@@ -53,10 +53,20 @@ export const discoverUpnp: DiscoverRouter = async (link, signal) => {
   for (const other of services.slice(1))
     if (!(await getExternalAddress(actionCaller(searchLink, service)).catch(() => {}))) service = other
   const call = actionCaller(link, service)
+  const unmap = (mapping: MappingRequest) => call('DeletePortMapping', mappingKey(mapping))
   return {
     protocol: 'UPnP',
-    map: (request) => addMapping(call, request, link.localAddress, service.type.endsWith(':2')),
-    unmap: (granted) => call('DeletePortMapping', mappingKey(granted)),
+    async map(request) {
+      const granted = await addMapping(call, request, link.localAddress, service.type.endsWith(':2'))
+      // Some routers report a conflict when a mapping is renewed, and keep it beside the new one.
+      if (
+        granted.externalPort !== request.externalPort &&
+        (await isOwnMapping(call, request, link.localAddress))
+      )
+        await unmap(request).catch(() => {})
+      return granted
+    },
+    unmap,
     getExternalAddress: () => getExternalAddress(call),
   }
 }
@@ -71,6 +81,13 @@ const mappingKey = ({ externalPort, transport }: MappingRequest): SoapArguments 
   NewExternalPort: externalPort,
   NewProtocol: transport,
 })
+
+/** True if the router forwards the mapping's external port to its internal port on `client`. */
+async function isOwnMapping(call: CallAction, mapping: MappingRequest, client: string): Promise<boolean> {
+  const entry = await call('GetSpecificPortMappingEntry', mappingKey(mapping)).catch(() => '')
+  const internalPort = elementNumber(entry, 'NewInternalPort', 65_535)
+  return elementText(entry, 'NewInternalClient') === client && internalPort === mapping.internalPort
+}
 
 /** Adds a mapping. If the port is taken, a version 2 router chooses another. Version 1 gets random ones. */
 async function addMapping(

@@ -90,6 +90,20 @@ export const SCRIPTED_SCENARIOS: Readonly<Record<string, () => Promise<void>>> =
     })
     assert.deepEqual(granted, { ...REQUEST, lifetimeSeconds: 20 })
   },
+  async 'UPnP deletes its old mapping if a renewal gets another port, but not that of another host'() {
+    for (const owner of ['127.0.0.1', OTHER_HOST]) {
+      const deletedPorts: unknown[] = []
+      const respond: Script['respond'] = (action, body) => {
+        const port = elementText(body, 'NewExternalPort')
+        if (action === 'DeletePortMapping') deletedPorts.push(port)
+        if (action === 'AddPortMapping' && port === '6881') return 718
+        return `<NewInternalPort>6881</NewInternalPort><NewInternalClient>${owner}</NewInternalClient>`
+      }
+      const granted = await mapOn({ description: service('WANIPConnection', '/ip'), respond })
+      assert.notEqual(granted.externalPort, 6881)
+      assert.deepEqual(deletedPorts, owner === OTHER_HOST ? [] : ['6881'])
+    }
+  },
   async 'UPnP falls back to a permanent lease'() {
     const respond: Script['respond'] = (action, body) =>
       action === 'AddPortMapping' && elementText(body, 'NewLeaseDuration') !== '0' ? 725 : ''
