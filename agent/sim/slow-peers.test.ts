@@ -4,6 +4,8 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { requestEndgame } from '../torrent/picking/endgame.ts'
+import { peerHasPiece } from '../torrent/picking/interest.ts'
 import type { SimulatedAgent, SimulatedAgentOptions } from './member.ts'
 import { SimulatedPeerNetwork } from './world.ts'
 
@@ -59,6 +61,23 @@ test('a fast seeder that arrives in the endgame takes over blocks that two slow 
   world.connect(leecher, join(FAST_BYTES_PER_SECOND, SEEDER))
   world.clock.advance(3000)
   assert.equal(leecher.torrent.hasAllWantedPieces, true)
+})
+
+test('a web seed takes over blocks in ascending order, so that one HTTP response covers them', () => {
+  const { world, join } = newWorld(1)
+  const leecher = join(1e6, { initialBitfield: SEEDER.initialBitfield.slice().fill(0b0111_1111, 0, 1) })
+  for (let i = 0; i < 12; i++) world.connect(leecher, join(100, SEEDER))
+  world.clock.advance(4000)
+  world.connect(leecher, join(FAST_BYTES_PER_SECOND, SEEDER))
+  const { torrent } = leecher
+  const newestPeer = () => [...torrent.peers.values()][12]
+  while (newestPeer() === undefined || !peerHasPiece(newestPeer()!, 0)) world.clock.advance(1)
+  torrent.nowMs += 5000
+  const webSeed = Object.assign(newestPeer()!, { isWebSeed: true, lastProgressAtMs: torrent.nowMs })
+  const offsets: number[] = []
+  const sendRequest = (_peer: number, _piece: number, begin: number) => void offsets.push(begin / 16_384)
+  requestEndgame(torrent, webSeed, 4, { sendRequest, sendCancel: () => {} } as never)
+  assert.deepEqual(offsets, [0, 1, 2, 3])
 })
 
 test("keeps one request less outstanding than the peer's reqq", () => {

@@ -74,7 +74,7 @@ const LEAVING_AGENT_FRACTION = 0.5
 const MEAN_SEEDING_TIME_MS = 30_000
 /** The run fails if not all agents are complete after this many simulated seconds. */
 const TIME_LIMIT_SECONDS = 1800
-const MAX_WASTED_FRACTION = 0.03
+const MAX_WASTED_FRACTION = 0.02
 /** The run fails as unfair if any agent uploads more than this many times the torrent's size. */
 const MAX_COPIES_UPLOADED_PER_AGENT = 8
 const MIN_MEDIAN_COPIES_UPLOADED = 0.3

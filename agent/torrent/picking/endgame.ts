@@ -12,7 +12,7 @@ import { pieceAwaitedByReader } from './sequential.ts'
 /** The delay before searching again after finding no block to request a second time. */
 const ENDGAME_RETRY_MS = 250
 /** A block is requested from a second peer only if that should be this many times faster, plus a margin. */
-const MIN_SPEEDUP_FACTOR = 2
+const MIN_SPEEDUP_FACTOR = 4
 const MIN_TIME_SAVED_MS = 1000
 /** Maximum number of duplicate requests for streaming readers in one refill. */
 const MAX_STREAMING_DUPLICATES = 8
@@ -54,8 +54,10 @@ function sendDuplicateRequests(
   effects: TorrentEffects,
 ): number {
   let count = 0
-  // Start with the last block, which the slow peer would send last, so that the cancel arrives in time.
-  for (let block = partial.blockCount - 1; block >= 0 && count < limit; block--) {
+  for (let i = 0; i < partial.blockCount && count < limit; i++) {
+    // Start with the last block, which the slow peer would send last, so that the cancel arrives in time. A
+    // web seed would need one HTTP request per block in that order.
+    const block = peer.isWebSeed ? i : partial.blockCount - 1 - i
     const first = partial.requestedPeerByBlock[block]!
     const second = partial.duplicatePeerByBlock[block]!
     if ((first === 0 && second === 0) || partial.isRequestedFrom(peer.peerNumber, block)) continue
