@@ -31,6 +31,8 @@ const FAKE_AGENT_ROW = {
   alternative: false,
 }
 const FILE_NAMES_BY_INDEX: Readonly<Record<number, string>> = { 0: 'film.mp4', 1: 'page.html', 2: 'draw.svg' }
+/** A file whose first byte is there, and whose other bytes never arrive. */
+const STALLED_FILE = 9
 
 /** Returns a fake agent that has one torrent with three files and records the commands it runs. */
 function fakeAgent(): ControlledAgent & { runs: string[] } {
@@ -47,11 +49,12 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
       return null
     },
     openMediaFile(infoHash, file) {
-      const name = infoHash === INFO_HASH ? FILE_NAMES_BY_INDEX[file] : undefined
+      const name = infoHash === INFO_HASH ? FILE_NAMES_BY_INDEX[file === STALLED_FILE ? 0 : file] : undefined
       if (name === undefined) return null
       const bytes = Buffer.from('0123456789')
-      async function* read(from: number, to: number): AsyncGenerator<Uint8Array> {
-        yield bytes.subarray(from, to)
+      async function* read(from: number, to: number, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+        yield bytes.subarray(from, file === STALLED_FILE ? 1 : to)
+        if (file === STALLED_FILE && !signal.aborted) await once(signal, 'abort')
       }
       return { name, sizeBytes: bytes.length, read }
     },
@@ -359,6 +362,21 @@ test('revoking a device closes its connections, invalidates its media URLs and r
     saved.at(-1)!.map(({ name }) => name),
     [other.name],
   )
+})
+
+test('a device that holds all media streams loses its newest one to another device', async (t) => {
+  const { port } = await startControlServer(t)
+  const [greedy, other] = [await pairDevice(port), await pairDevice(port)]
+  const stalled = await requestMediaUrl(port, STALLED_FILE, greedy.token)
+  const openStream = () => fetch(`http://127.0.0.1:${port}${stalled.path}`)
+  const streams: Response[] = []
+  for (let i = 0; i < 32; i++) streams.push(await openStream())
+  await assert.rejects(openStream())
+  const closed = streams.map((stream, i) => stream.text().catch(() => i))
+  assert.equal((await httpGet(port, (await requestMediaUrl(port, 0, other.token)).path)).text, '0123456789')
+  assert.equal(await Promise.race(closed), 31)
+  // The other device's stream has ended, so its slot is free again.
+  assert.equal((await openStream()).status, 200)
 })
 
 test('rejects cross-origin pairing requests without consuming the code', async (t) => {

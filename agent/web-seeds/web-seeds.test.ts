@@ -9,7 +9,6 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { setTimeout } from 'node:timers/promises'
 import { Random } from '@skep/testing/sim/random.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
@@ -92,6 +91,22 @@ async function startDownload(
   return { run, complete: promise, folder }
 }
 
+/** Waits until the condition holds. It is checked after each event of the torrent. */
+async function waitForState(run: TorrentRun, condition: () => boolean): Promise<void> {
+  const { handleEvent } = run
+  while (!condition())
+    await new Promise((resolve) => {
+      run.handleEvent = (event) => {
+        handleEvent.call(run, event)
+        setImmediate(resolve)
+      }
+    })
+  run.handleEvent = handleEvent
+}
+
+const waitForProblem = (run: TorrentRun): Promise<void> =>
+  waitForState(run, () => run.webSeeds!.statusRows[0]!.problem !== null)
+
 async function assertDownloaded({ complete, folder }: Download): Promise<void> {
   await complete
   for (const [i, path] of TEST_FILE_PATHS.entries())
@@ -125,7 +140,7 @@ test('waits for `Retry-After` before retrying a server that responds with 503', 
   })
   const result = await startDownload(t, [url])
   const seeds = result.run.webSeeds!
-  while (seeds.statusRows[0]!.problem === null) await new Promise(setImmediate)
+  await waitForProblem(result.run)
   assert.equal(seeds.statusRows[0]!.problem, '127.0.0.1 responded with HTTP status 503')
   seeds.tick(performance.now() + 50_000)
   assert.equal(result.run.connections.size, 0)
@@ -143,7 +158,7 @@ test('disconnects from a server that sends more than the requested range', async
   })
   const { run } = await startDownload(t, [url])
   const seeds = run.webSeeds!
-  while (seeds.statusRows[0]!.problem === null) await new Promise(setImmediate)
+  await waitForProblem(run)
   assert.equal(seeds.statusRows[0]!.problem, '127.0.0.1 sent more than the requested range')
 })
 
@@ -151,17 +166,16 @@ test('does not contact a web seed on a loopback address unless the user has allo
   const url = await startHttpServer(t, '127.0.0.1', () => assert.fail('the web seed received a request'))
   const { run } = await startDownload(t, [url], [])
   const seeds = run.webSeeds!
-  while (seeds.statusRows[0]!.problem === null) await new Promise(setImmediate)
+  await waitForProblem(run)
   assert.match(seeds.statusRows[0]!.problem!, /is a loopback address; allow it with --tracker/)
 })
 
 /** Waits until the torrent has `count` pieces and no request is outstanding. */
-async function waitForPiecesAndIdle({ torrent }: TorrentRun, count: number): Promise<void> {
-  while (
-    torrent.verifiedPieceCount < count ||
-    [...torrent.peers.values()].some(({ outstandingRequests }) => outstandingRequests > 0)
-  )
-    await setTimeout(5)
+async function waitForPiecesAndIdle(run: TorrentRun, count: number): Promise<void> {
+  const { torrent } = run
+  const isIdle = () =>
+    [...torrent.peers.values()].every(({ outstandingRequests }) => outstandingRequests === 0)
+  await waitForState(run, () => torrent.verifiedPieceCount >= count && isIdle())
   assert.equal(torrent.verifiedPieceCount, count)
 }
 
@@ -182,7 +196,7 @@ for (const [failureKind, handler, problem] of [
     })
     const { run } = await startDownload(t, [url])
     await waitForPiecesAndIdle(run, PIECE_COUNT - 1)
-    while (run.webSeeds!.statusRows[0]!.failedFilesCount === 0) await setTimeout(5)
+    await waitForState(run, () => run.webSeeds!.statusRows[0]!.failedFilesCount > 0)
     const [seed] = run.webSeeds!.statusRows
     assert.match(seed!.failedFiles.find(({ path }) => path === 'sub/zwölf.bin')!.problem, problem)
     assert.deepEqual([seed!.problem, run.torrent.anomalyCounts.banned], [null, 0])
@@ -209,7 +223,7 @@ test('if the server drops the connection for one file, the other files are still
     isRequestForSmallFile(request) ? response.destroy() : serveWithRanges(request, response),
   )
   const { run } = await startDownload(t, [url])
-  while (run.webSeeds!.statusRows[0]!.problem === null) await setTimeout(5)
+  await waitForProblem(run)
   run.webSeeds!.tick(performance.now() + 11_000)
   await waitForPiecesAndIdle(run, PIECE_COUNT - 1)
 })
