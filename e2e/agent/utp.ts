@@ -5,12 +5,18 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { connectHost, disconnectHost, type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
+import {
+  connectHost,
+  disconnectHost,
+  type Host,
+  HUB_IPV4_ADDRESS,
+  HUB_IPV6_ADDRESS,
+} from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { loadNatRules } from '@skep/testing/harness/router.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { hasContent } from '../clients/drivers/pairs.ts'
+import { HTTP_PORT, hasContent } from '../clients/drivers/pairs.ts'
 import { type Client, transmissionCommand } from '../clients/drivers/programs.ts'
 import { Fixture, PEER_PORT, type SharedTorrent, TRACKER_URL, UDP_PORT } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
@@ -23,10 +29,18 @@ const LIBTORRENT_UTP_SETTINGS = {
   enable_incoming_utp: true,
   enable_outgoing_tcp: false,
 }
-const AGENT_FLAGS = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER_URL]
+/** Transmission 3.00 reaches UDP trackers only over IPv4. */
+const IPV6_TRACKER_URL = `http://[${HUB_IPV6_ADDRESS}]:${HTTP_PORT}/announce`
 
 type PeerKind = 'skep' | 'libtorrent' | 'transmission'
-type PeerOptions = { readonly host: number; readonly seeds: boolean; readonly downloadLimit?: number }
+type PeerOptions = {
+  readonly host: number
+  readonly seeds: boolean
+  readonly downloadLimit?: number
+  readonly family?: 4 | 6
+}
+
+const trackerUrlFor = (family: 4 | 6): string => (family === 4 ? TRACKER_URL : IPV6_TRACKER_URL)
 
 const runOn = ({ enter }: Pick<Host, 'enter'>, script: string): void =>
   void execFileSync(enter[0]!, [...enter.slice(1), 'sh', '-ec', script])
@@ -44,7 +58,7 @@ async function startPeer(
   shared: SharedTorrent,
   options: PeerOptions,
 ): Promise<() => Promise<unknown>> {
-  const { host, seeds, downloadLimit } = options
+  const { host, seeds, downloadLimit, family = 4 } = options
   const folder = seeds ? shared.folder : join(fixture.folder, `downloads-${host}`)
   const countPeers = async (): Promise<number> => {
     const counts = await scrape(HUB_IPV4_ADDRESS, UDP_PORT, shared.infoHash)
@@ -53,7 +67,8 @@ async function startPeer(
   const countBefore = await countPeers()
   let program: Program
   if (kind === 'skep') {
-    const extraFlags = [...AGENT_FLAGS, ...(downloadLimit ? ['--max-down', String(downloadLimit)] : [])]
+    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', trackerUrlFor(family)]
+    if (downloadLimit) extraFlags.push('--max-down', String(downloadLimit))
     const agent = await fixture.startAgent(`agent-${host}`, host, { downloads: folder, extraFlags })
     await agent.client.add(shared.torrentPath)
     program = agent.program
@@ -61,7 +76,10 @@ async function startPeer(
     program = fixture.startLibtorrent(host, {
       folder,
       sources: [shared.torrentPath],
-      settings: { ...LIBTORRENT_UTP_SETTINGS, listen_interfaces: `0.0.0.0:${PEER_PORT}` },
+      settings: {
+        ...LIBTORRENT_UTP_SETTINGS,
+        listen_interfaces: `${family === 4 ? '0.0.0.0' : '[::]'}:${PEER_PORT}`,
+      },
       ...(downloadLimit && { downloadLimit }),
     })
   else {
@@ -93,20 +111,36 @@ async function timeDownload(waitForDownload: () => Promise<unknown>): Promise<st
 }
 
 /** The caller dials the callee, which is reachable only by UDP. Both sides lose 3% of their packets. */
-const transferScenario = (caller: PeerKind, callee: PeerKind, callerSeeds: boolean): Scenario => ({
-  name: `utp ${caller} dials ${callee} and ${callerSeeds ? 'seeds' : 'downloads'}`,
-  ...([caller, callee].includes('libtorrent') && !callerSeeds && { quick: true }),
+const transferScenario = (
+  caller: PeerKind,
+  callee: PeerKind,
+  callerSeeds: boolean,
+  family: 4 | 6,
+): Scenario => ({
+  name: `utp over IPv${family}: ${caller} dials ${callee} and ${callerSeeds ? 'seeds' : 'downloads'}`,
+  ...([caller, callee].includes('libtorrent') && !callerSeeds && family === 4 && { quick: true }),
   async run(fixture) {
     const [callerHost, calleeHost] = fixture.hosts as [Host, Host]
     // Only long packets are lost, because real clients take many seconds to recover from a lost handshake.
     const loss = `udp dport ${PEER_PORT} udp length > 1000 numgen random mod 100 < 3 drop`
+    const otherFamily = `meta nfproto ipv${family === 4 ? 6 : 4} udp dport ${PEER_PORT} drop`
     // The first byte of an ST_SYN is 0x41.
-    filterInput(callerHost, `tcp dport ${PEER_PORT} drop`, `udp dport ${PEER_PORT} @th,64,8 0x41 drop`, loss)
-    filterInput(calleeHost, `tcp dport ${PEER_PORT} reject with tcp reset`, loss)
+    filterInput(
+      callerHost,
+      `tcp dport ${PEER_PORT} drop`,
+      `udp dport ${PEER_PORT} @th,64,8 0x41 drop`,
+      otherFamily,
+      loss,
+    )
+    filterInput(calleeHost, `tcp dport ${PEER_PORT} reject with tcp reset`, otherFamily, loss)
     try {
-      const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
-      const calleeDownload = await startPeer(fixture, callee, shared, { host: 1, seeds: !callerSeeds })
-      const callerDownload = await startPeer(fixture, caller, shared, { host: 0, seeds: callerSeeds })
+      const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES, [trackerUrlFor(family)])
+      const calleeDownload = await startPeer(fixture, callee, shared, {
+        host: 1,
+        seeds: !callerSeeds,
+        family,
+      })
+      const callerDownload = await startPeer(fixture, caller, shared, { host: 0, seeds: callerSeeds, family })
       return await timeDownload(callerSeeds ? calleeDownload : callerDownload)
     } finally {
       for (const host of [callerHost, calleeHost]) runOn(host, 'nft delete table inet utp')
@@ -182,10 +216,12 @@ export const utpScenarios = (clients: readonly Client[]): Scenario[] => [
   ...(['libtorrent', 'transmission'] as const)
     .filter((kind) => clients.some(({ name }) => name === kind))
     .flatMap((kind) =>
-      [false, true].flatMap((callerSeeds) => [
-        transferScenario(kind, 'skep', callerSeeds),
-        transferScenario('skep', kind, callerSeeds),
-      ]),
+      [false, true].flatMap((callerSeeds) =>
+        ([4, 6] as const).flatMap((family) => [
+          transferScenario(kind, 'skep', callerSeeds, family),
+          transferScenario('skep', kind, callerSeeds, family),
+        ]),
+      ),
     ),
   holePunchScenario('skep', 'skep', 'skep'),
   holePunchScenario('skep', 'libtorrent', 'skep'),

@@ -15,10 +15,10 @@ import { runSkep } from '@skep/testing/harness/skep.ts'
 import { nameSubstringParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { httpGet, startTracker } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
+import { installPackages } from '@skep/testing/tools/packages.ts'
 import type { ListResult } from '@skep/wire/agent/control.ts'
 import type { ReachabilityState } from '@skep/wire/agent/reachability.ts'
 import { decodeAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { installPackages } from '../clients/drivers/install.ts'
 import {
   buildHomeNetwork,
   EXTERNAL_ADDRESS,

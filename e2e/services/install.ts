@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
-import { installPackages } from '../clients/drivers/install.ts'
+import { installPackages } from '@skep/testing/tools/packages.ts'
 
 const PINNED_NPM_PACKAGES = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
 const PINNED_PYPI_PACKAGES = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio-tools==1.86.0']

@@ -24,7 +24,7 @@ export type MiniupnpdOptions = NatOptions & {
   /** The address of `wanInterface`. miniupnpd refuses private and documentation addresses. */
   readonly externalAddress: string
   /** The protocols to which the router responds. */
-  readonly protocol: 'pcp' | 'nat-pmp' | 'upnp-v1' | 'upnp-v2' | 'all'
+  readonly protocol: 'pcp' | 'nat-pmp' | 'pcp-and-nat-pmp' | 'upnp-v1' | 'upnp-v2' | 'all'
   /** Further lines of miniupnpd.conf, such as `max_lifetime=2`. */
   readonly extraConfig?: readonly string[]
 }
@@ -84,7 +84,7 @@ export async function startMiniupnpd(options: MiniupnpdOptions): Promise<Program
     `listening_ip=${options.lanInterface}`,
     `ext_ip=${options.externalAddress}`,
     `enable_natpmp=${yesIf(!protocol.startsWith('upnp'))}`,
-    `enable_upnp=${yesIf(droppedVersion === null)}`,
+    `enable_upnp=${yesIf(protocol === 'all' || protocol.startsWith('upnp'))}`,
     `force_igd_desc_v1=${yesIf(protocol === 'upnp-v1')}`,
     'secure_mode=yes',
     'uuid=5f0c3f5e-8a53-4c1d-9d0e-000000000001',

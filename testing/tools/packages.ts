@@ -1,5 +1,5 @@
 // Installs pinned versions of third-party BitTorrent clients and libraries into the tool cache, for tests and
-// benchmarks. System packages are not modified.
+// benchmarks. Only `installPackages` modifies the system.
 
 import { execFileSync, spawnSync } from 'node:child_process'
 import { readdirSync, writeFileSync } from 'node:fs'
@@ -92,6 +92,22 @@ export function installLibtorrent(): Promise<string> {
     run('-m', 'pip', 'install', ...quiet, '--target', folder, `libtorrent==${LIBTORRENT_VERSION}`)
     run('-c', `import sys; sys.path.insert(0, ${JSON.stringify(folder)}); import libtorrent`)
   })
+}
+
+/**
+ * Installs Debian packages. Does nothing without root or apt-get, and the tests that need them are then
+ * skipped.
+ */
+export function installPackages(packages: readonly string[], print: (line: string) => void): void {
+  if (packages.length === 0 || process.getuid?.() !== 0) return
+  if (spawnSync('apt-get', ['update', '-qq'], { stdio: 'ignore' }).error) return
+  print(`installing ${packages.join(', ')}`)
+  const done = spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...packages], {
+    env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
+    encoding: 'utf8',
+  })
+  if (done.status !== 0)
+    print(`apt-get could not install ${packages.join(', ')}: ${done.stderr.trim().split('\n').at(-1)}`)
 }
 
 /**

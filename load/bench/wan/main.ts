@@ -1,7 +1,6 @@
 // The WAN benchmark: the agent beside libtorrent on emulated home connections, with delay, queues and NAT
 // routers. It prints medians and compares them with the goals. `--quick` checks only that transfers happen.
 
-import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { integerArgumentParser } from '@skep/cli/command.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
@@ -9,7 +8,7 @@ import { installMiniupnpd } from '@skep/testing/harness/router.ts'
 import { nameListParser, print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { httpGet, startTracker } from '@skep/testing/harness/tracker.ts'
 import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
-import { installLibtorrent, LIBTORRENT_VERSION } from '@skep/testing/tools/packages.ts'
+import { installLibtorrent, installPackages, LIBTORRENT_VERSION } from '@skep/testing/tools/packages.ts'
 import { median } from '../../stats/statistics.ts'
 import { formatTable } from '../../stats/table.ts'
 import { describeMachine } from '../common/results.ts'
@@ -19,7 +18,9 @@ import { Trial, type TrialOptions } from './trial.ts'
 
 type Options = { only?: string[]; runs: number; quick?: true; skepOnly?: true }
 type Setup = Pick<TrialOptions, 'internet' | 'folder' | 'announceUrl'>
+type Subject = TrialOptions['subject']
 
+const MAX_CONCURRENT_RUNS = 3
 /** Longer than libtorrent's minimum announce interval of 300 s. */
 const TIME_LIMIT_SECONDS = 330
 const QUICK_TIME_LIMIT_SECONDS = 120
@@ -29,14 +30,10 @@ const DEBIAN_PACKAGE_BY_PROGRAM = { 'transmission-cli': 'transmission-cli', nft:
 
 async function installTools(): Promise<void> {
   const missing = Object.entries(DEBIAN_PACKAGE_BY_PROGRAM).filter(([program]) => !hasProgram(program))
-  if (missing.length > 0) {
-    const packages = missing.map(([, name]) => name)
-    print(`installing ${packages.join(', ')}`)
-    execFileSync('apt-get', ['update', '-qq'])
-    execFileSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...packages], {
-      env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
-    })
-  }
+  installPackages(
+    missing.map(([, name]) => name),
+    print,
+  )
   await installLibtorrent()
   await installMiniupnpd()
 }
@@ -90,34 +87,50 @@ async function checkOutcomes(suite: Suite, setup: Setup, scenes: readonly Scene[
 const formatValue = (value: number): string =>
   Number.isFinite(value) ? value.toFixed(value < 100 ? 2 : 0) : Number.isNaN(value) ? '-' : 'never'
 
-/** Runs a scene with both subjects in alternation. Returns its rows of the table. */
-async function measure(setup: Setup, scene: Scene, { runs, skepOnly }: Options): Promise<string[][]> {
-  const subjects = skepOnly ? (['skep'] as const) : (['skep', 'libtorrent'] as const)
-  const results = { skep: [] as number[][], libtorrent: [] as number[][] }
-  const trials = Array.from({ length: runs }, () => subjects).flat()
-  await forEachConcurrent(trials, scene.isMostlyIdle ? trials.length : 1, async (subject) => {
-    const values = await runTrial(scene, {
-      ...setup,
-      subject,
-      isQuick: false,
-      timeLimitSeconds: TIME_LIMIT_SECONDS,
-    })
-    results[subject].push(values)
+/** Runs a scene with one subject, and prints each result. Returns the median of each measure. */
+async function measure(setup: Setup, scene: Scene, subject: Subject, runs: number): Promise<number[]> {
+  const options = { ...setup, subject, isQuick: false, timeLimitSeconds: TIME_LIMIT_SECONDS }
+  const results: number[][] = []
+  await forEachConcurrent(Array(runs).fill(options), scene.isCpuHeavy ? 1 : MAX_CONCURRENT_RUNS, async () => {
+    const values = await runTrial(scene, options)
+    results.push(values)
     print(`        ${scene.name}, ${subject}: ${values.map(formatValue).join(', ')}`)
   })
-  return scene.measures.map(({ label, goal }, i) => {
-    const skep = median(results.skep.map((values) => values[i]!))
-    const libtorrent = skepOnly ? Number.NaN : median(results.libtorrent.map((values) => values[i]!))
-    const isMet = Number.isFinite(skep) && goal.isMet(skep, libtorrent)
-    return [
-      scene.name,
-      label,
-      formatValue(skep),
-      formatValue(libtorrent),
-      goal.text,
-      skepOnly ? '-' : isMet ? 'yes' : 'NO',
-    ]
+  return scene.measures.map((_, i) => median(results.map((values) => values[i]!)))
+}
+
+/** Returns a scene's rows of the table. `libtorrent` is null if it was not measured. */
+const formatRows = (
+  scene: Scene,
+  skep: readonly number[],
+  libtorrent: readonly number[] | null,
+): string[][] =>
+  scene.measures.map(({ label, goal }, i) => {
+    const [ours, theirs] = [skep[i]!, libtorrent?.[i] ?? Number.NaN]
+    const isMet = Number.isFinite(ours) && goal.isMet(ours, theirs)
+    const verdict = libtorrent === null ? '-' : isMet ? 'yes' : 'NO'
+    return [scene.name, label, formatValue(ours), formatValue(theirs), goal.text, verdict]
   })
+
+/** Measures the scenes in turn, and prints the rows of each as soon as they are known. */
+async function measureAll(suite: Suite, setup: Setup, scenes: readonly Scene[], options: Options) {
+  const rowsByScene = new Map<Scene, string[][]>()
+  const pending: Promise<unknown>[] = []
+  // The scenes in which libtorrent waits start first, so that they end before the others.
+  for (const scene of scenes.toSorted((a, b) => Number(!a.libtorrentWaits) - Number(!b.libtorrentWaits))) {
+    const skep = measure(setup, scene, 'skep', options.runs)
+    const finished = suite.scenario(`measured ${scene.name}`, async () => {
+      const ours = await skep
+      const theirs = options.skepOnly ? null : await measure(setup, scene, 'libtorrent', options.runs)
+      const rows = formatRows(scene, ours, theirs)
+      rowsByScene.set(scene, rows)
+      for (const row of rows) print(`        median: ${row.join(' | ')}`)
+    })
+    pending.push(finished)
+    await Promise.allSettled([scene.libtorrentWaits ? skep : finished])
+  }
+  await Promise.all(pending)
+  return scenes.flatMap((scene) => rowsByScene.get(scene) ?? [])
 }
 
 async function run(suite: Suite, options: Options): Promise<void> {
@@ -126,11 +139,7 @@ async function run(suite: Suite, options: Options): Promise<void> {
     ({ name }) => options.only?.includes(name) ?? !(options.quick && NOT_IN_QUICK_RUN.includes(name)),
   )
   if (options.quick) return checkOutcomes(suite, setup, scenes)
-  const rows: string[][] = []
-  for (const scene of scenes)
-    await suite.scenario(`measured ${scene.name}`, async () =>
-      rows.push(...(await measure(setup, scene, options))),
-    )
+  const rows = await measureAll(suite, setup, scenes, options)
   const head = ['scene', 'measure', 'Skep', `libtorrent ${LIBTORRENT_VERSION}`, 'goal', 'met']
   print(`\n${formatTable(head, rows, ['left', 'left', 'right', 'right', 'left', 'left'])}\n`)
   print(

@@ -15,8 +15,10 @@ export type Measure = { readonly label: string; readonly goal: Goal }
 export type Scene = {
   readonly name: string
   readonly measures: readonly Measure[]
-  /** True if the scene mostly waits, so that its runs can share the machine. */
-  readonly isMostlyIdle?: true
+  /** True if one run needs much of the CPU, so that the runs cannot share the machine. */
+  readonly isCpuHeavy?: true
+  /** True if libtorrent idles for minutes, so that the next scenes can run meanwhile. */
+  readonly libtorrentWaits?: true
   /** Returns one value per measure. Infinity means that the transfer did not happen within the time limit. */
   run(trial: Trial): Promise<number[]>
 }
@@ -175,7 +177,7 @@ async function holePunching(trial: Trial): Promise<number[]> {
   return [seconds]
 }
 
-const portMappingScene = (name: string, router: 'upnp-v2' | 'nat-pmp'): Scene => ({
+const portMappingScene = (name: string, router: 'upnp-v2' | 'pcp-and-nat-pmp'): Scene => ({
   name,
   measures: [{ label: FIRST_BYTE, goal: atMostLibtorrentPlus(1) }],
   run: meet({
@@ -200,17 +202,18 @@ export const SCENES: readonly Scene[] = [
   {
     name: 'closed-leecher-waits',
     measures: [{ label: FIRST_BYTE, goal: atMost(120) }],
-    isMostlyIdle: true,
+    libtorrentWaits: true,
     run: meet({ first: 'leecher', seederHost: HOME, leecherHost: CLOSED_HOME }),
   },
   {
     name: 'closed-seeder-waits',
     measures: [{ label: FIRST_BYTE, goal: atMost(120) }],
-    isMostlyIdle: true,
+    libtorrentWaits: true,
     run: meet({ first: 'seeder', seederHost: CLOSED_HOME, leecherHost: HOME }),
   },
   portMappingScene('upnp', 'upnp-v2'),
-  portMappingScene('nat-pmp', 'nat-pmp'),
+  // libtorrent asks by PCP first, and maps nothing if a router ignores that request.
+  portMappingScene('nat-pmp', 'pcp-and-nat-pmp'),
   {
     name: 'libtorrent-dials',
     measures: [{ label: FIRST_BYTE, goal: atMostLibtorrentPlus(0.3) }],
@@ -219,6 +222,7 @@ export const SCENES: readonly Scene[] = [
   {
     name: 'transmission-dials',
     measures: [{ label: 'complete, s', goal: atMostLibtorrentTimes(1.2) }],
+    isCpuHeavy: true,
     run: transmissionDials,
   },
   {
@@ -227,6 +231,7 @@ export const SCENES: readonly Scene[] = [
       { label: 'complete, s', goal: atMostLibtorrentTimes(0.65) },
       { label: 'wasted, %', goal: atMost(5) },
     ],
+    isCpuHeavy: true,
     run: slowSeeders,
   },
   {
@@ -243,12 +248,13 @@ export const SCENES: readonly Scene[] = [
       { label: 'time / ideal', goal: atMost(1.2) },
       { label: 'copies sent', goal: atMost(1.15) },
     ],
+    isCpuHeavy: true,
     run: flashCrowd,
   },
   {
     name: 'hole-punching',
     measures: [{ label: 'complete, s', goal: { text: 'completes', isMet: Number.isFinite } }],
-    isMostlyIdle: true,
+    libtorrentWaits: true,
     run: holePunching,
   },
 ]
