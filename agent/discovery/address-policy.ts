@@ -31,12 +31,13 @@ const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
 /**
  * True if a tracker or peer at `source` may refer us to `peer`. The peer's scope must not be more local than
  * the source's. A LAN host can therefore name its neighbors, but an Internet host cannot make us connect to
- * them. A source that a proxy reached by host name counts as an Internet host, because its address is
- * unknown.
+ * them. The address of a source that a proxy reached by host name is unknown. It counts as a LAN host if the
+ * user has configured it, and otherwise as an Internet host.
  */
-export const maySourceAdvertisePeer = (source: string, peer: string): boolean => {
+export const maySourceAdvertisePeer = (source: string, peer: string, isConfigured = false): boolean => {
+  const scopeOfName = isConfigured ? 'private' : 'global'
   const locality = LOCALITY_RANK_BY_SCOPE[scopeOf(peer)]
-  const sourceScope = HOST_NAME_PATTERN.test(source) ? 'global' : scopeOf(source.split('%')[0]!)
+  const sourceScope = HOST_NAME_PATTERN.test(source) ? scopeOfName : scopeOf(source.split('%')[0]!)
   return locality <= LOCALITY_RANK_BY_SCOPE[sourceScope] && locality < LOCALITY_RANK_BY_SCOPE.multicast
 }
 

@@ -177,6 +177,10 @@ test('with a proxy, host names stay unresolved, and local addresses in any spell
     peers.filter((peer) => maySourceAdvertisePeer('tracker.example', peer)),
     ['8.8.8.8'],
   )
+  assert.deepEqual(
+    peers.filter((peer) => maySourceAdvertisePeer('tracker.example', peer, true)),
+    peers.slice(1),
+  )
   assert.throws(() => network.bindUdp(4), /around the proxy/)
 })
 

@@ -214,7 +214,12 @@ function announceUdp(
         })
       else {
         const { intervalSeconds, seeders, leechers, peers } = outcome.response
-        const returnedPeerCount = deliverAndCountUsablePeers(params, peers, outcome.from.address)
+        const isConfigured = context.addressPolicy.isAllowlisted(hostPortOf(params.url)!)
+        const returnedPeerCount = deliverAndCountUsablePeers(
+          { ...params, isConfigured },
+          peers,
+          outcome.from.address,
+        )
         resolve({
           kind: 'success',
           intervalSeconds,
@@ -293,6 +298,7 @@ async function announceHttp(
   return interpretHttpResponse(fetched, {
     ...params,
     trackerEndpoint,
+    isConfigured: context.addressPolicy.isAllowlisted(hostPortOf(url)!),
     onTrackerId: (trackerId) => trackerIds.set(targetKey, trackerId),
     resolvePeerHostNames: (peers) =>
       event === 'stopped'
@@ -304,6 +310,8 @@ async function announceHttp(
 type HttpReplyContext = Pick<AnnounceParams, 'event' | 'onPeers' | 'onExternalAddress'> & {
   /** The `ADDRESS:PORT` of the tracker that responded. */
   readonly trackerEndpoint: string
+  /** True if the user has specified this tracker. */
+  readonly isConfigured?: boolean
   onTrackerId(id: string): void
   /** Starts to resolve the peers that have a host name, and returns their number. */
   resolvePeerHostNames(peers: readonly Peer[]): number
@@ -350,11 +358,13 @@ export function interpretHttpResponse(
 
 /** Passes the tracker's peers that the address policy allows to `onPeers`, and returns their number. */
 function deliverAndCountUsablePeers(
-  params: Pick<AnnounceParams, 'event' | 'onPeers'>,
+  params: Pick<HttpReplyContext, 'event' | 'onPeers' | 'isConfigured'>,
   peers: readonly Peer[],
   from: string,
 ): number {
-  const usable = peers.filter(({ address, port }) => port > 0 && maySourceAdvertisePeer(from, address))
+  const usable = peers.filter(
+    ({ address, port }) => port > 0 && maySourceAdvertisePeer(from, address, params.isConfigured),
+  )
   if (usable.length > 0 && params.event !== 'stopped')
     params.onPeers(usable.map(({ address, port }) => ({ address, port })))
   return usable.length
