@@ -57,7 +57,8 @@ const JOB_SUBCOMMAND_LOADERS: Readonly<Record<string, () => Promise<(args: strin
   'restore-run': async () => (await import('./jobs/backup.ts')).runRestoreJob,
   'purge-run': async () => (await import('./jobs/purge.ts')).runPurgeJob,
   crds: async () => (await import('./jobs/hooks.ts')).applyCrdsCommand,
-  'delete-cluster': async () => (await import('./jobs/hooks.ts')).deleteClusterCommand,
+  'expand-claims': async () => (await import('./jobs/hooks.ts')).expandClaimsCommand,
+  'await-rollout': async () => (await import('./jobs/hooks.ts')).awaitRolloutCommand,
 }
 
 async function runOperator(config: OperatorConfig): Promise<number> {

@@ -10,14 +10,25 @@ commonLabels: {}
 image:
   # -- Image repository for the operator and the replicas. Required, because no public image exists.
   repository: ""
-  # -- Image tag. Defaults to the chart's appVersion. Changing it starts a rolling update: followers first, the leader last.
+  # -- Image tag. Defaults to the chart's appVersion, and must not be an older minor version. Changing it starts a rolling update: followers first, the leader last.
   tag: ""
   # -- Image pull policy: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
   # -- Names of Secrets with registry credentials.
   pullSecrets: []
 
+# -- Security context of all pods, including the replicas. It replaces the default, which runs as user and group 10001. On OpenShift, the default sets no IDs.
+podSecurityContext: {}
+# -- Security context of all containers. It replaces the default, which drops all capabilities and makes the root file system read-only.
+containerSecurityContext: {}
+# -- Resource requests and limits of the chart's hook, test and rollout containers. By default they request 20m CPU and 64Mi, and are limited to 500m and 256Mi.
+jobResources: {}
+# -- With Helm 3, run a small pod that makes --wait wait for the cluster's rollout. Helm 4 does not need it.
+helm3Wait: true
+
 operator:
+  # -- Install the operator with this release. Set it to false if the skep-operator chart or another release provides one.
+  enabled: true
   # -- Number of operator pods. One is active, and the others are on standby.
   replicas: 2
   # -- Either cluster (watch all namespaces) or namespace (watch only operator.namespaces, with Roles instead of a ClusterRole).
@@ -69,7 +80,7 @@ rbac:
   aggregate: true
 
 crds:
-  # -- Update the CRDs with a pre-upgrade Job. Helm itself installs CRDs but never upgrades them.
+  # -- Update the CRDs with a Job before an install or upgrade, if they differ. Helm itself installs CRDs but never upgrades them.
   upgrade: true
 
 cluster:
@@ -81,11 +92,9 @@ cluster:
   labels: {}
   # -- Annotations for the TrackerCluster.
   annotations: {}
-  # -- On uninstall, run a Job that deletes the TrackerCluster and waits for the operator to finalize it.
-  deleteFirst: true
   # The remaining values are copied to the TrackerCluster spec. Any spec field can be set here: kubectl explain tc.spec
 
-  # -- Number of tracker pods.
+  # -- Number of tracker pods, or external to keep the current number and leave it to `kubectl scale` or an autoscaler.
   replicas: 3
   # -- How to treat peers with private IP addresses: auto (return them only to clients with private addresses), on (allow) or off (reject).
   allowPrivate: auto
@@ -97,6 +106,10 @@ cluster:
       nodePort: null
       # -- Service port.
       port: 6969
+      # -- SingleStack, PreferDualStack or RequireDualStack. If unset, the Service has one IP family.
+      ipFamilyPolicy: null
+      # -- Labels for the Service.
+      labels: {}
       # -- Annotations for the Service, typically to configure the load balancer.
       annotations: {}
     http:
@@ -106,6 +119,10 @@ cluster:
       nodePort: null
       # -- Service port.
       port: 8168
+      # -- SingleStack, PreferDualStack or RequireDualStack. If unset, the Service has one IP family.
+      ipFamilyPolicy: null
+      # -- Labels for the Service.
+      labels: {}
       # -- Annotations for the Service.
       annotations: {}
       # -- CIDR ranges of proxies whose X-Forwarded-For header is trusted. Required behind an Ingress or Gateway.
@@ -155,7 +172,7 @@ agents:
   # -- Number of agent pods (BitTorrent clients) that use this cluster as their tracker.
   replicas: 0
   storage:
-    # -- Size of each agent's volume, which holds its files and state.
+    # -- Size of each agent's volume, which holds its files and state. It can be increased if the StorageClass allows volume expansion.
     size: 20Gi
     # -- StorageClass of the volumes. If empty, the default StorageClass is used.
     className: ""
@@ -177,6 +194,25 @@ agents:
       memory: 256Mi
     limits:
       memory: 1Gi
+  # -- Additional flags for `skep agent`.
+  extraArgs: []
+  # -- Node selector for the agent pods.
+  nodeSelector: {}
+  # -- Tolerations for the agent pods.
+  tolerations: []
+  # -- Affinity rules for the agent pods.
+  affinity: {}
+  service:
+    # -- Create a Service for each agent's peer port, for peers outside the pod network.
+    enabled: false
+    # -- Service type: ClusterIP, NodePort or LoadBalancer.
+    type: LoadBalancer
+    # -- SingleStack, PreferDualStack or RequireDualStack. If empty, each Service has one IP family.
+    ipFamilyPolicy: ""
+    # -- Labels for the Services.
+    labels: {}
+    # -- Annotations for the Services. $(ORDINAL) expands to the agent's ordinal.
+    annotations: {}
 
 ingress:
   # -- Create an Ingress for HTTP announces.
@@ -215,7 +251,7 @@ networkPolicy:
   clientsFrom: []
 
 serviceMonitor:
-  # -- Create Prometheus Operator monitors for the operator and the trackers.
+  # -- Create Prometheus Operator monitors for the operator, all trackers that it watches, and the agents.
   enabled: false
   # -- Scrape interval.
   interval: 30s
@@ -255,3 +291,5 @@ tests:
     seconds: 60
     # -- Operations per second. For most scenarios, an operation is an announce.
     rate: 2000
+    # -- Resource requests and limits of each container of the load test. By default they request 100m CPU and 256Mi, and are limited to 2 CPUs and 1Gi.
+    resources: {}

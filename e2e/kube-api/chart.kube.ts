@@ -11,6 +11,7 @@ import { requireKubeTools } from '@skep/testing/tools/kube.ts'
 import {
   CHART_DIR,
   findOutdatedFiles,
+  OPERATOR_CHART_DIR,
   RENDERED_FOLDERS,
   ROOT,
   renderFilesWithHelm,
@@ -42,13 +43,29 @@ const isHook = (o: Manifest): boolean => o.metadata.annotations?.['helm.sh/hook'
 
 describe('Helm chart', () => {
   let standard: Manifest[]
+  /** An upgrade with Helm 3, which has every hook and helper pod that needs no live objects. */
+  let upgrade: Manifest[]
   before(async () => {
     standard = await renderManifests()
+    const flags = [
+      '--is-upgrade',
+      '--namespace',
+      'ns',
+      ...toSetFlags({ 'agents.replicas': 2, 'tests.k6.enabled': true }),
+    ]
+    upgrade = parseYamlDocuments(await renderChart(helm3, CHART_DIR, [...IMAGE_FLAGS, ...flags]))
   })
 
   test('passes strict lint and renders identically with Helm 3 and Helm 4', async () => {
     for (const helm of [helm4, helm3])
-      await execFileAsync(helm, ['lint', '--strict', '--kube-version', '1.35.0', CHART_DIR])
+      await execFileAsync(helm, [
+        'lint',
+        '--strict',
+        '--kube-version',
+        '1.35.0',
+        CHART_DIR,
+        OPERATOR_CHART_DIR,
+      ])
     const everything = [
       ...toSetFlags({ 'ingress.enabled': true, 'ingress.hosts[0]': 'a.example', 'gateway.enabled': true }),
       ...toSetFlags({
@@ -204,16 +221,16 @@ describe('Helm chart', () => {
       )
   })
 
-  test('every pod has a restricted security context', async () => {
-    const all = await renderManifests(...toSetFlags({ 'agents.replicas': 2 }))
-    const pods = all.flatMap((o) => {
+  test('every pod has a restricted security context, and every container requests resources', () => {
+    const pods = upgrade.flatMap((o) => {
       const spec = o.kind === 'Pod' ? o.spec : valueAtPath(o, 'spec.template.spec')
       return spec === undefined ? [] : [{ name: `${o.kind} ${o.metadata.name}`, spec }]
     })
     assert.deepEqual(pods.map((p) => p.name).sort(), [
       'Deployment skep-operator',
+      'Deployment skep-rollout',
       'Job skep-crds',
-      'Job skep-delete',
+      'Job skep-k6',
       'Pod skep-announce',
       'StatefulSet skep-agents',
     ])
@@ -221,7 +238,13 @@ describe('Helm chart', () => {
       const text = JSON.stringify(spec)
       assert.equal(valueAtPath(spec, 'securityContext.runAsNonRoot'), true, name)
       assert.equal(valueAtPath(spec, 'securityContext.seccompProfile.type'), 'RuntimeDefault', name)
-      for (const c of valueAtPath(spec, 'containers') as unknown[])
+      const containers = ['initContainers', 'containers'].flatMap(
+        (list) => (valueAtPath(spec, list) ?? []) as unknown[],
+      )
+      for (const c of containers)
+        for (const path of ['requests.cpu', 'requests.memory', 'limits.memory'])
+          assert.ok(valueAtPath(c, `resources.${path}`), `${name} has no ${path}`)
+      for (const c of containers)
         assert.deepEqual(
           valueAtPath(c, 'securityContext'),
           {
@@ -317,7 +340,7 @@ describe('Helm chart', () => {
 
   test('every RBAC rule is documented in docs/kubernetes/rbac.md', () => {
     const docs = readFileSync(join(ROOT, 'docs/kubernetes/rbac.md'), 'utf8')
-    const roles = standard.filter((o) => o.kind === 'ClusterRole' || o.kind === 'Role')
+    const roles = upgrade.filter((o) => o.kind === 'ClusterRole' || o.kind === 'Role')
     const rules = roles.flatMap((o) =>
       (o.rules as RbacRule[]).map((rule) => ({ of: o.metadata.name, ...rule })),
     )
@@ -379,24 +402,25 @@ describe('Helm chart', () => {
       })
   })
 
-  test('hooks update the CRDs before an upgrade and delete the cluster before an uninstall', () => {
-    const files = valueAtPath(findOnlyManifest(standard, 'ConfigMap', 'skep-crds'), 'data') as Record<
+  test('a hook updates the CRDs before an upgrade, none runs on uninstall, and a plain rendering has no Job', () => {
+    const files = valueAtPath(findOnlyManifest(upgrade, 'ConfigMap', 'skep-crds'), 'data') as Record<
       string,
       string
     >
     const names = Object.values(files).map((text) => (JSON.parse(text) as Manifest).metadata.name)
-    const rule = (findOnlyManifest(standard, 'ClusterRole', 'ns-skep-crds').rules as RbacRule[]).find((r) =>
+    const rule = (findOnlyManifest(upgrade, 'ClusterRole', 'ns-skep-crds').rules as RbacRule[]).find((r) =>
       r.verbs.includes('patch'),
     )
     assert.deepEqual([...names].sort(), [...(rule?.resourceNames ?? [])].sort())
-    const hooks = standard.filter(isHook).map((o) => [o.kind, o.metadata.annotations?.['helm.sh/hook']])
     assert.deepEqual(
-      hooks.filter(([kind]) => kind === 'Job'),
-      [
-        ['Job', 'pre-upgrade'],
-        ['Job', 'pre-delete'],
-      ],
+      standard.filter(isHook).map((o) => o.metadata.name),
+      ['skep-announce'],
     )
+    assert.deepEqual(
+      standard.filter((o) => o.kind === 'Job'),
+      [],
+    )
+    assert.doesNotMatch(JSON.stringify(upgrade), /(pre|post)-delete/)
   })
 
   test('the Ingress and the Gateway route only /announce and /scrape', async () => {
@@ -544,8 +568,7 @@ describe('Helm chart', () => {
     const own = await notes(
       ...toSetFlags({ 'cluster.services.perReplica.enabled': true, 'cluster.replicas': 2 }),
     )
-    for (const name of ['skep-udp-0', 'skep-udp-1', 'skep-http-0', 'skep-http-1'])
-      assert.match(own, new RegExp(`get service ${name} `))
+    assert.match(own, /get services -l 'skep.dev\/cluster=skep,skep.dev\/ordinal'/)
     assert.match(await notes(...toSetFlags({ 'cluster.create': false })), /does not create a TrackerCluster/)
     const closed = await notes(
       ...toSetFlags({ 'cluster.tls.mode': 'required', 'cluster.passkeys': 'required' }),

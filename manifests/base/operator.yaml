@@ -41,8 +41,8 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.4.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.4.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -178,8 +178,15 @@ rules:
     resources:
       - events
     verbs:
+      - list
       - create
       - patch
+  - apiGroups:
+      - coordination.k8s.io
+    resources:
+      - leases
+    verbs:
+      - get
   - apiGroups:
       - ""
     resources:
@@ -347,6 +354,8 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       containers:

@@ -118,7 +118,8 @@ spec:
               type: object
               properties:
                 observedGeneration:
-                  description: The metadata.generation that this status is based on.
+                  description: The metadata.generation that this status is based on. It is -1 until an operator has reconciled
+                    the resource.
                   type: integer
                   format: int64
                 entries:
@@ -173,3 +174,5 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
+              default:
+                observedGeneration: -1

@@ -90,6 +90,12 @@ spec:
                   maximum: 1000
                   format: int32
                   default: 7
+                withCredentials:
+                  description: Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict
+                    access to the backup volume if you enable this. Requires replicas of version 0.5.0 or
+                    later. Defaults to false.
+                  type: boolean
+                  default: false
                 storage:
                   description: Volume that stores the backup files.
                   type: object
@@ -119,7 +125,8 @@ spec:
               type: object
               properties:
                 observedGeneration:
-                  description: The metadata.generation that this status is based on.
+                  description: The metadata.generation that this status is based on. It is -1 until an operator has reconciled
+                    the resource.
                   type: integer
                   format: int64
                 lastSuccess:
@@ -173,3 +180,5 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
+              default:
+                observedGeneration: -1

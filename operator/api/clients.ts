@@ -125,6 +125,11 @@ export interface KubernetesApi {
   ): Promise<void>
   /** Evicts a pod. Fails with 429 if a disruption budget forbids it. */
   evictPod(namespace: string, pod: string, uid: string): Promise<void>
+  /**
+   * Returns the message of the latest FailedCreate Event of a StatefulSet or Job. Returns '' if there is
+   * none, if a creation has succeeded since, or if the Events cannot be read.
+   */
+  readCreationError(controller: KubeObject): Promise<string>
   /** Records an Event. Never rejects. */
   recordEvent(note: KubeEventToRecord): Promise<void>
 }

@@ -144,6 +144,14 @@ const serviceSchema = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', en
         {},
         'Annotations for the Service, typically used to configure the load balancer.',
       ),
+      labels: optionalField(
+        STRING_MAP_SCHEMA,
+        'Additional labels for the Service and its per-replica Services.',
+      ),
+      ipFamilyPolicy: optionalField(
+        v.picklist(['SingleStack', 'PreferDualStack', 'RequireDualStack']),
+        'IP family policy of the Service and its per-replica Services. If unset, they have one IP family.',
+      ),
       externalTrafficPolicy: fieldWithCrdDefault(
         v.picklist(['Local', 'Cluster']),
         'Local',
@@ -204,11 +212,7 @@ const PER_REPLICA_SERVICES_SCHEMA = v.object({
 
 const SERVICES_SCHEMA = v.object({
   udp: fieldWithCrdDefault(UDP_SERVICE_SCHEMA, {}, 'Service for UDP (BEP 15).'),
-  http: fieldWithCrdDefault(
-    HTTP_SERVICE_SCHEMA,
-    {},
-    'Service for HTTP: announce, scrape, stats and metrics.',
-  ),
+  http: fieldWithCrdDefault(HTTP_SERVICE_SCHEMA, {}, 'Service for HTTP: announce, scrape and the web UI.'),
   perReplica: fieldWithOperatorDefault(
     PER_REPLICA_SERVICES_SCHEMA,
     {},
@@ -443,6 +447,16 @@ const POD_SETTINGS_SCHEMA = withCelRules(
       ANY_OBJECT_SCHEMA,
       'Affinity rules for the pods. They replace the anti-affinity that the operator generates.',
     ),
+    securityContext: optionalField(
+      ANY_OBJECT_SCHEMA,
+      'Security context of the replica and Job pods. It replaces the default, which runs as user and ' +
+        'group 10001. On OpenShift, set it without runAsUser, runAsGroup and fsGroup.',
+    ),
+    containerSecurityContext: optionalField(
+      ANY_OBJECT_SCHEMA,
+      'Security context of their containers. It replaces the default, which drops all capabilities and ' +
+        'makes the root file system read-only.',
+    ),
     priorityClassName: optionalField(STRING_SCHEMA, COPIED_FIELD_DESCRIPTION),
     runtimeClassName: optionalField(STRING_SCHEMA, COPIED_FIELD_DESCRIPTION),
     serviceAccountName: optionalField(
@@ -638,7 +652,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
       'Resource limits of the tracker container. The memory limit must be at least spec.memory plus 256Mi.',
     ),
     'Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory ' +
-      'plus 256Mi of memory.',
+      'plus 256Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.',
   ),
   topologySpread: fieldWithCrdDefault(
     TOPOLOGY_SPREAD_SCHEMA,

@@ -27,7 +27,10 @@ export const CONDITION_SCHEMA = v.object({
   observedGeneration: requiredField(INT64_SCHEMA, GENERATION_DESCRIPTION),
 })
 
-export const OBSERVED_GENERATION_FIELD = optionalField(INT64_SCHEMA, GENERATION_DESCRIPTION)
+export const OBSERVED_GENERATION_FIELD = optionalField(
+  INT64_SCHEMA,
+  `${GENERATION_DESCRIPTION} It is -1 until an operator has reconciled the resource.`,
+)
 export const CONDITIONS_FIELD = optionalField(
   listKeyedByField(CONDITION_SCHEMA, 'type'),
   'Current conditions of the resource.',
@@ -140,6 +143,16 @@ export const CLUSTER_STATUS_SCHEMA = v.object({
   torrents: optionalField(INT64_SCHEMA, 'Number of torrents in the swarm table.'),
   peers: optionalField(INT64_SCHEMA, 'Number of peers in the swarm table.'),
   version: optionalField(STRING_SCHEMA, 'Oldest version among the running replicas.'),
+  announceURLs: optionalField(
+    v.array(STRING_SCHEMA),
+    'Announce URLs for clients outside Kubernetes. They follow from the option public-url if it is set, ' +
+      "and otherwise from the addresses of the load balancers or of the replicas' nodes.",
+  ),
+  operator: optionalField(
+    STRING_SCHEMA,
+    'The operator that manages the cluster, as the namespace and name of its Lease. Other operators ' +
+      'ignore the cluster.',
+  ),
   members: optionalField(
     listKeyedByField(MEMBER_STATUS_SCHEMA, 'name'),
     'State of each replica and its Raft membership.',

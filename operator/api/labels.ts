@@ -22,6 +22,10 @@ export const USER_ACTION_ANNOTATIONS = {
 
 /** Confirmation text that must follow the cluster ID and a space in the `skep.dev/recover` annotation. */
 export const DATA_LOSS_CONFIRMATION_TEXT = 'I accept losing what only the lost replicas had'
+/** TrackerCluster annotation that assigns the cluster to one operator, as `NAMESPACE/LEASE`. */
+export const OPERATOR_ANNOTATION = 'skep.dev/operator'
+/** TrackerCluster annotation with a hash of the spec that a Helm 3 release applied. */
+export const RELEASE_SPEC_ANNOTATION = 'skep.dev/release-spec'
 export const CLUSTER_FINALIZER = 'skep.dev/cluster'
 
 /**

@@ -24,6 +24,8 @@ export type ObservedCluster = {
   readonly certificates: readonly ObservedCertificate[]
   readonly statefulSet: ObservedStatefulSet | null
   readonly pods: readonly ObservedPod[]
+  /** Why the StatefulSet or a Job cannot create a pod, such as an exceeded quota. Empty if nothing failed. */
+  readonly podCreationError: string
   readonly volumeClaims: readonly ObservedVolumeClaim[]
   /** The observed multicast prerequisites, or null if the spec does not enable multicast. */
   readonly multicast: ObservedMulticast | null
@@ -151,6 +153,8 @@ export type ObservedVolumeClaim = {
   readonly isTerminating: boolean
   /** Storage size that the PersistentVolumeClaim requests, in bytes, or 0 if unknown. */
   readonly requestedStorageBytes: number
+  /** True if the claim has an owner reference to a TrackerCluster, so that it is deleted with the cluster. */
+  readonly isOwnedByCluster: boolean
 }
 
 export type ObservedService = {
@@ -170,6 +174,8 @@ export type ObservedPerReplicaService = {
   readonly ordinal: number
   /** Ordinal of the pod that the Service selects, or null if its selector names no replica pod. */
   readonly selectedPodOrdinal: number | null
+  /** The Service's type and addresses. */
+  readonly exposure?: ObservedService
 }
 
 /** Observed state that determines whether multicast discovery can work. */

@@ -77,6 +77,8 @@ export type ReconcileStep =
     }
   /** Deletes a PersistentVolumeClaim whose Raft member was removed or whose cluster is being deleted. */
   | { readonly kind: 'delete-claim'; readonly claimName: string; readonly uid: string }
+  /** Adds or removes the owner reference by which Kubernetes deletes these claims with the cluster. */
+  | { readonly kind: 'set-claim-owner'; readonly claimNames: readonly string[]; readonly isOwned: boolean }
   /**
    * Raises a claim's requested size to the quantity `storageSize`. The storage class must allow volume
    * expansion.

@@ -143,6 +143,12 @@ export const BACKUP_SPEC_SCHEMA = v.object({
     7,
     'Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful backup.',
   ),
+  withCredentials: fieldWithCrdDefault(
+    BOOLEAN_SCHEMA,
+    false,
+    'Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict ' +
+      'access to the backup volume if you enable this. Requires replicas of version 0.5.0 or later.',
+  ),
   storage: fieldWithCrdDefault(BACKUP_STORAGE_SCHEMA, {}, 'Volume that stores the backup files.'),
 })
 
@@ -224,6 +230,7 @@ export type QuorumRecoveryStatus = NonNullable<TrackerClusterStatus['recovery']>
 export const CONDITION_TYPES = [
   'Ready',
   'Progressing',
+  'Reconciling',
   'Degraded',
   'QuorumAtRisk',
   'Stalled',

@@ -13,7 +13,7 @@ import {
   type WatchedKind,
 } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
-import { CLUSTER_FINALIZER, standardLabels } from '../api/labels.ts'
+import { CLUSTER_FINALIZER, ownerReferencesTo, standardLabels } from '../api/labels.ts'
 import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
@@ -61,6 +61,9 @@ export const executeStep = async (
       return observed.trackerCluster
     case 'delete-claim':
       await deleteClaimAndFinishedJobs(writer, observed, step.claimName, step.uid)
+      return observed.trackerCluster
+    case 'set-claim-owner':
+      await setClaimOwner(writer, step)
       return observed.trackerCluster
     case 'grow-claim':
       await expandVolumeClaim(writer, step)
@@ -238,6 +241,27 @@ const evictOrDeletePod = async (
       writer.context.nowMs(),
     )
   } else await writer.deleteObject('Pod', step.podName, step.uid, step.force)
+}
+
+const setClaimOwner = async (
+  { context, trackerCluster }: ClusterObjectWriter,
+  { claimNames, isOwned }: StepOfKind<'set-claim-owner'>,
+): Promise<void> => {
+  const { api } = context
+  const { namespace } = trackerCluster.metadata
+  // The StatefulSet controller reports a conflict for a claim that has another controller.
+  const own = isOwned ? ownerReferencesTo(trackerCluster).map((o) => ({ ...o, controller: false })) : []
+  for (const name of claimNames) {
+    const claim = await api.getFromServer('PersistentVolumeClaim', namespace, name)
+    if (claim === null) continue
+    const { ownerReferences = [], resourceVersion } = claim.metadata
+    const done = await api.patchMetadata('PersistentVolumeClaim', namespace, name, {
+      resourceVersion,
+      ownerReferences: [...ownerReferences.filter((o) => o.kind !== 'TrackerCluster'), ...own],
+    })
+    const { recentWrites } = getOrCreateClusterState(context, trackerCluster)
+    recentWrites.recordWrite({ ...done, kind: 'PersistentVolumeClaim' }, context.nowMs())
+  }
 }
 
 /**

@@ -10,7 +10,7 @@ import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from '../resources/ba
 import { firstDriftedFieldPath } from '../resources/drift.ts'
 import { withHashAnnotation } from '../resources/objects.ts'
 import type { ReconcileContext } from './context.ts'
-import { toObservedStatefulSet } from './observe-objects.ts'
+import { isJobWithoutPod, toObservedStatefulSet } from './observe-objects.ts'
 import { writeStatusIfChanged } from './status.ts'
 
 const REQUEUE_WHILE_JOB_RUNS_MS = 10_000
@@ -33,7 +33,11 @@ export const reconcileBackup = async (
       withDefaultImageRepository(cluster as unknown as TrackerCluster, context.defaultImageRepository),
     )
   const runs = backupRunsOf(context, backup)
-  const status = backupStatusOf(context, backup, cluster === null, runs)
+  const podless = context.api
+    .listCached('Job', namespace, { [BACKUP_NAME_LABEL]: name })
+    .find(isJobWithoutPod)
+  const creationError = podless === undefined ? '' : await context.api.readCreationError(podless)
+  const status = backupStatusOf(context, backup, cluster === null, runs, creationError)
   const [condition] = status.conditions
   const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
   if (condition !== undefined && before?.reason !== condition.reason)
@@ -169,6 +173,7 @@ const backupStatusOf = (
   backup: TrackerBackup,
   orphan: boolean,
   runs: readonly BackupJobRun[],
+  creationError: string,
 ): BackupStatus => {
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')
@@ -181,21 +186,23 @@ const backupStatusOf = (
   const newestFailure = bad === undefined ? before.lastFailure : `${bad.timestamp}: ${bad.message}`
   const lastFailure = (newestFailure ?? '') > (lastSuccess ?? '') ? newestFailure : undefined
   const readyCondition =
-    lastFailure !== undefined
-      ? { status: 'False' as const, reason: 'Failed', message: lastFailure.replace(/^\S*: /, '') }
-      : lastSuccess !== undefined
-        ? {
-            status: 'True' as const,
-            reason: 'Saved',
-            message: `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`,
-          }
-        : orphan
+    creationError !== ''
+      ? { status: 'False' as const, reason: 'PodCreationFailed', message: creationError }
+      : lastFailure !== undefined
+        ? { status: 'False' as const, reason: 'Failed', message: lastFailure.replace(/^\S*: /, '') }
+        : lastSuccess !== undefined
           ? {
-              status: 'Unknown' as const,
-              reason: 'NoCluster',
-              message: `TrackerCluster ${backup.spec.clusterName} not found`,
+              status: 'True' as const,
+              reason: 'Saved',
+              message: `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`,
             }
-          : { status: 'Unknown' as const, reason: 'Waiting', message: 'no backup has completed yet' }
+          : orphan
+            ? {
+                status: 'Unknown' as const,
+                reason: 'NoCluster',
+                message: `TrackerCluster ${backup.spec.clusterName} not found`,
+              }
+            : { status: 'Unknown' as const, reason: 'Waiting', message: 'no backup has completed yet' }
   const old = before.conditions?.find((c) => c.type === 'Ready')
   return {
     observedGeneration: backup.metadata.generation,

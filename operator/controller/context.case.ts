@@ -21,6 +21,8 @@ export type TestContext = ReconcileContext & {
   clusterScopedObjects: Record<ClusterScopedKind, readonly KubeObject[] | null>
   /** If true, evictions are rejected as by a disruption budget. */
   areEvictionsBlocked: boolean
+  /** The FailedCreate message of every StatefulSet and Job. */
+  creationError: string
   currentTimeMs: number
 }
 
@@ -54,6 +56,7 @@ export const createTestContext = (): TestContext => {
       writeAndEventLog.push(`evict ${pod}`)
       apiServer.delete('Pod', namespace, pod, { uid })
     },
+    readCreationError: async () => context.creationError,
     async recordEvent({ reason, message }) {
       writeAndEventLog.push(`${reason}: ${message}`)
     },
@@ -86,6 +89,7 @@ export const createTestContext = (): TestContext => {
     apiServer,
     writeAndEventLog,
     areEvictionsBlocked: false,
+    creationError: '',
     clusterScopedObjects: { Node: null, Namespace: null },
     currentTimeMs: Date.parse('2026-01-03T12:00:00Z'),
   }

@@ -3,6 +3,7 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import {
+  COMPONENT_LABEL,
   JOB_PURPOSE_LABEL,
   POD_NAME_LABEL,
   REPLICA_COUNT_ANNOTATION,
@@ -119,8 +120,12 @@ const containerWaitingStateOf = (
 }
 
 /** Converts a PersistentVolumeClaim to its observed state. Returns null unless it is a replica's volume. */
-export const toObservedVolumeClaim = (cluster: string, object: KubeObject): ObservedVolumeClaim | null => {
-  const ordinal = parseOrdinalSuffix(`data-${cluster}`, object.metadata.name)
+export const toObservedVolumeClaim = (
+  cluster: { readonly name: string; readonly uid: string },
+  object: KubeObject,
+): ObservedVolumeClaim | null => {
+  const owner = object.metadata.ownerReferences?.find((o) => o.kind === 'TrackerCluster')
+  const ordinal = parseOrdinalSuffix(`data-${cluster.name}`, object.metadata.name)
   if (ordinal === null) return null
   const spec = object.spec as { resources?: { requests?: { storage?: string } } } | undefined
   return {
@@ -129,8 +134,11 @@ export const toObservedVolumeClaim = (cluster: string, object: KubeObject): Obse
     uid: object.metadata.uid ?? '',
     phase: ((object.status as { phase?: ObservedVolumeClaim['phase'] } | undefined)?.phase ??
       'Pending') as ObservedVolumeClaim['phase'],
-    isTerminating: object.metadata.deletionTimestamp !== undefined,
+    // The garbage collector is about to delete a claim that belongs to an earlier cluster of the same name.
+    isTerminating:
+      object.metadata.deletionTimestamp !== undefined || (owner !== undefined && owner.uid !== cluster.uid),
     requestedStorageBytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
+    isOwnedByCluster: owner?.uid === cluster.uid,
   }
 }
 
@@ -166,6 +174,10 @@ export const toObservedPerReplicaService = (
     uid: object.metadata.uid ?? '',
     ordinal,
     selectedPodOrdinal: parseOrdinalSuffix(cluster, selector[POD_NAME_LABEL] ?? ''),
+    exposure: toObservedService(
+      object,
+      object.metadata.labels?.[COMPONENT_LABEL] === 'own-udp' ? 'udp' : 'http',
+    ),
   }
 }
 
@@ -188,6 +200,15 @@ export const toObservedJob = (object: KubeObject): ObservedJob | null => {
     state: holds('Complete') !== undefined ? 'succeeded' : failed !== undefined ? 'failed' : 'running',
     failureMessage: failed === undefined ? '' : `${failed.reason ?? ''}: ${failed.message ?? ''}`,
   }
+}
+
+/** True if a Job is unfinished but has no pod, which may mean that its pod was rejected. */
+export const isJobWithoutPod = ({ status }: KubeObject): boolean => {
+  const { active = 0, conditions = [] } = (status ?? {}) as {
+    active?: number
+    conditions?: readonly KubeCondition[]
+  }
+  return active === 0 && !conditions.some((c) => c.status === 'True')
 }
 
 type EndpointSlice = {

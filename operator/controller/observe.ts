@@ -29,6 +29,7 @@ import { type ClusterReconcileState, getOrCreateClusterState, type ReconcileCont
 import { observeMulticast } from './observe-multicast.ts'
 import {
   countReadyEndpoints,
+  isJobWithoutPod,
   toObservedJob,
   toObservedPerReplicaService,
   toObservedPod,
@@ -74,7 +75,7 @@ export const observeCluster = async (
     pods: observedPods,
     volumeClaims: api
       .listCached('PersistentVolumeClaim', namespace, replicas)
-      .flatMap((c) => toObservedVolumeClaim(name, c) ?? []),
+      .flatMap((c) => toObservedVolumeClaim(trackerCluster.metadata, c) ?? []),
     services: (['udp', 'http'] as const).flatMap((part) =>
       api.listCached('Service', namespace, selectorLabels(name, part)).map((s) => toObservedService(s, part)),
     ),
@@ -88,23 +89,37 @@ export const observeCluster = async (
       .listCached('Job', namespace, selectorLabels(name, 'job'))
       .flatMap((j) => toObservedJob(j) ?? []),
   }
-  const [members, multicast] = await Promise.all([
+  const [members, multicast, podCreationError] = await Promise.all([
     fetchAllReplicaStatuses(context, trackerCluster, pods, observedPods, state),
     observeMulticast(context, trackerCluster, observedSet, placed),
+    readPodCreationError(api, trackerCluster, pods.length < (observedSet?.replicas ?? 0) ? set : null),
   ])
   const seen: Omit<ObservedCluster, 'driftedObjects'> = {
     ...read,
     members,
     multicast,
-    readyUdpEndpointCount: countReadyEndpoints(
-      api.listCached('EndpointSlice', namespace, {
-        [CLUSTER_NAME_LABEL]: name,
-        [SERVICE_NAME_LABEL]: udpServiceName(name),
-      }),
-    ),
+    podCreationError,
+    readyUdpEndpointCount: countReadyEndpoints(udpEndpointSlicesOf(api, trackerCluster)),
     operatorVersion,
   }
   return { ...seen, driftedObjects: findDriftedObjects(context, trackerCluster, decideOwnedObjects(seen)) }
+}
+
+const udpEndpointSlicesOf = (api: KubernetesApi, { metadata }: TrackerCluster): readonly KubeObject[] =>
+  api.listCached('EndpointSlice', metadata.namespace, {
+    [CLUSTER_NAME_LABEL]: metadata.name,
+    [SERVICE_NAME_LABEL]: udpServiceName(metadata.name),
+  })
+
+/** Returns why a Job of the cluster, or else the StatefulSet that lacks pods, cannot create one. */
+const readPodCreationError = async (
+  api: KubernetesApi,
+  { metadata }: TrackerCluster,
+  incompleteSet: KubeObject | null,
+): Promise<string> => {
+  const jobs = api.listCached('Job', metadata.namespace, selectorLabels(metadata.name, 'job'))
+  const controller = jobs.find(isJobWithoutPod) ?? incompleteSet
+  return controller === null ? '' : await api.readCreationError(controller)
 }
 
 const staleCacheReason = (context: ReconcileContext, state: ClusterReconcileState): string | null => {

@@ -42,6 +42,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
       'control-port': { type: 'string', default: '8169' },
       'network-key-file': { type: 'string' },
       ca: { type: 'string' },
+      'with-credentials': { type: 'boolean' },
     },
   })
   const { folder, cluster, replica = [], keep, 'control-port': port, 'network-key-file': key } = values
@@ -51,6 +52,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
       '--folder, --cluster, --network-key-file and --replica are required',
     )
   const trust = values.ca === undefined ? [] : ['--ca', values.ca]
+  const credentials = values['with-credentials'] === true ? ['--with-credentials'] : []
   mkdirSync(folder, { recursive: true })
   const name = backupFileName(cluster, Date.now())
   const part = join(folder, `.${name}.part`)
@@ -65,7 +67,14 @@ export async function runBackupJob(args: string[]): Promise<number> {
       key,
       ...trust,
     ]
-    const { code, text } = await runSkepSubcommand(['ctl', 'snapshot', 'save', part, ...connectionArgs])
+    const { code, text } = await runSkepSubcommand([
+      'ctl',
+      'snapshot',
+      'save',
+      part,
+      ...credentials,
+      ...connectionArgs,
+    ])
     if (code === OK) {
       const bytes = statSync(part).size
       // Give the file its final name only now, so that a partial download is never mistaken for a backup.

@@ -1,21 +1,26 @@
-// Commands for the chart's Helm hooks, which run as Jobs with their own RBAC permissions. One updates the
-// CRDs before an upgrade. The other deletes a cluster on uninstall, while the operator is still there to
-// finalize it. CRDs are never deleted, because that would delete all clusters.
+// Commands that the chart runs in pods with their own RBAC permissions: they update the CRDs, expand the
+// agents' volumes, and wait for a rollout on behalf of Helm 3. None of them deletes anything.
 
+import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
-import { ApiError, HTTP_NOT_FOUND } from '../api/clients.ts'
+import { type OpenApiSchema, openApiFieldPaths } from '../api/field-paths.ts'
+import { RELEASE_SPEC_ANNOTATION } from '../api/labels.ts'
 import { API_GROUP, type TrackerCluster } from '../api/types.ts'
+import { parseByteQuantity } from '../api/units.ts'
+import { getObjectOrNull } from '../kube/api.ts'
 import { createKubeClient, type KubeClient } from '../kube/client.ts'
 import { apiPathOf } from '../kube/kinds.ts'
 
 /** How long to wait for an applied CRD to get the Established condition. */
 const CRD_ESTABLISHED_TIMEOUT_MS = 30_000
-const CLUSTER_DELETION_TIMEOUT_MS = 240_000
+/** How long to wait for a new claim to be bound, which it must be before it can be expanded. */
+const CLAIM_BOUND_TIMEOUT_MS = 90_000
 const POLL_INTERVAL_MS = 500
 
 /** The hooks' API client, output and timer. Tests replace them. */
@@ -48,10 +53,15 @@ export async function applyCrdsCommand(args: string[]): Promise<number> {
 export type CrdManifest = {
   readonly kind: string
   readonly metadata: { readonly name: string }
+  readonly spec?: {
+    readonly versions: readonly { readonly schema: { readonly openAPIV3Schema: OpenApiSchema } }[]
+  }
   readonly status?: { readonly conditions?: readonly { readonly type: string; readonly status: string }[] }
 }
 
-/** Applies each CRD with server-side apply and waits until it is established. Returns an exit code. */
+/**
+ * Applies each CRD, unless a newer one is installed, and waits until it is established. Returns an exit code.
+ */
 export async function applyCrds(
   definitions: readonly CrdManifest[],
   { kubeClient, printLine, sleep }: HelmHookDependencies,
@@ -66,6 +76,10 @@ export async function applyCrds(
   for (const definition of definitions) {
     const { name } = definition.metadata
     const path = `/apis/apiextensions.k8s.io/v1/customresourcedefinitions/${name}`
+    if (isNewerCrd((await getObjectOrNull(kubeClient, path)) as CrdManifest | null, definition)) {
+      printLine(`${name}: a newer version is installed, which is kept`)
+      continue
+    }
     await kubeClient.request({
       method: 'PATCH',
       // Apply the CRD as the field manager "helm". With any other field manager, a later Helm release that
@@ -92,54 +106,87 @@ const isCrdEstablished = (definition: unknown): boolean =>
     (c) => c.type === 'Established' && c.status === 'True',
   ) === true
 
-export async function deleteClusterCommand(args: string[]): Promise<number> {
-  const { values } = parseArgs({ args, options: { namespace: { type: 'string' }, name: { type: 'string' } } })
-  if (values.namespace === undefined || values.name === undefined) {
-    printErrorLines('operator delete-cluster requires --namespace and --name')
-    return USAGE
-  }
-  return await deleteCluster(values.namespace, values.name, defaultDependencies())
+/**
+ * True if `installed` has all fields of `own` and more. Replacing it would remove them from every resource.
+ */
+function isNewerCrd(installed: CrdManifest | null, own: CrdManifest): boolean {
+  const fieldsOf = (crd: CrdManifest | null): Set<string> =>
+    new Set(crd?.spec?.versions.flatMap(({ schema }) => openApiFieldPaths(schema.openAPIV3Schema)))
+  const [theirs, ours] = [fieldsOf(installed), fieldsOf(own)]
+  return theirs.size > ours.size && theirs.isSupersetOf(ours)
 }
 
-/**
- * Deletes a TrackerCluster and waits until it is gone, printing the operator's progress. Returns an exit
- * code.
- */
-export async function deleteCluster(
+export async function expandClaimsCommand(args: string[]): Promise<number> {
+  const options = { namespace: { type: 'string' }, size: { type: 'string' } } as const
+  const { values, positionals } = parseArgs({ args, options, allowPositionals: true })
+  if (values.namespace === undefined || values.size === undefined) {
+    printErrorLines('operator expand-claims requires --namespace and --size')
+    return USAGE
+  }
+  return await expandClaims(values.namespace, positionals, values.size, defaultDependencies())
+}
+
+/** Raises the requested size of each PersistentVolumeClaim to the quantity `size`. Returns an exit code. */
+export async function expandClaims(
   namespace: string,
-  name: string,
-  hook: HelmHookDependencies,
+  names: readonly string[],
+  size: string,
+  { kubeClient, printLine, sleep }: HelmHookDependencies,
 ): Promise<number> {
-  const { kubeClient, printLine, sleep } = hook
-  const path = apiPathOf('TrackerCluster', namespace, name)
-  const read = (method: 'GET' | 'DELETE'): Promise<TrackerCluster | null> =>
-    kubeClient.request({ method, path }).then(
-      (response) => response as TrackerCluster,
-      (error) => {
-        if (error instanceof ApiError && error.code === HTTP_NOT_FOUND) return null
-        throw error
-      },
-    )
-  if ((await read('DELETE')) === null) {
-    printLine(`${namespace}/${name} not found`)
-    return OK
+  for (const name of names) {
+    const path = apiPathOf('PersistentVolumeClaim', namespace, name)
+    const read = () => getObjectOrNull(kubeClient, path)
+    await pollUntil(CLAIM_BOUND_TIMEOUT_MS, sleep, async () => (await read())?.status?.phase === 'Bound')
+    try {
+      const { resources } = ((await read())?.spec ?? {}) as { resources?: { requests: { storage: string } } }
+      const current = resources?.requests.storage ?? '0'
+      if ((parseByteQuantity(current) ?? 0) > (parseByteQuantity(size) ?? Number.POSITIVE_INFINITY))
+        throw new Error(`it has ${current}, and volumes cannot shrink`)
+      const body = { spec: { resources: { requests: { storage: size } } } }
+      await kubeClient.request({ method: 'PATCH', path, contentType: 'application/merge-patch+json', body })
+    } catch (error) {
+      printLine(`cannot resize ${name} to ${size}: ${(error as Error).message}`)
+      return FAILURE
+    }
+    printLine(`${name}: requested ${size}`)
   }
-  let lastPrinted = ''
-  const gone = await pollUntil(CLUSTER_DELETION_TIMEOUT_MS, sleep, async () => {
-    const left = await read('GET')
-    const doing = left?.status?.lastStep?.message ?? 'waiting for the operator'
-    if (left !== null && doing !== lastPrinted) printLine((lastPrinted = doing))
-    return left === null
+  return OK
+}
+
+/** Waits until the cluster is reconciled, and then listens on `--port` for the pod's readiness probe. */
+export async function awaitRolloutCommand(args: string[]): Promise<number> {
+  const text = { type: 'string' } as const
+  const { values } = parseArgs({
+    args,
+    options: { namespace: text, name: text, 'release-spec': text, port: text },
   })
-  if (gone) {
-    printLine(`${namespace}/${name} deleted`)
-    return OK
+  const { namespace, name, 'release-spec': releaseSpec, port } = values
+  if (namespace === undefined || name === undefined || releaseSpec === undefined || port === undefined) {
+    printErrorLines('operator await-rollout requires --namespace, --name, --release-spec and --port')
+    return USAGE
   }
-  printLine(
-    `${namespace}/${name} still exists after ${CLUSTER_DELETION_TIMEOUT_MS / 1000} s. Check that the operator is running. ` +
-      `To delete it without the operator: kubectl -n ${namespace} patch tc ${name} --type=merge -p '{"metadata":{"finalizers":null}}'`,
-  )
-  return FAILURE
+  const { kubeClient, printLine, sleep } = defaultDependencies()
+  let printed = ''
+  await pollUntil(Number.POSITIVE_INFINITY, sleep, async () => {
+    const reason = await getObjectOrNull(kubeClient, apiPathOf('TrackerCluster', namespace, name)).then(
+      (cluster) => whyRolloutIsPending(cluster as TrackerCluster | null, releaseSpec),
+      (error: Error) => error.message,
+    )
+    if (reason !== printed) printLine(reason || 'the rollout is complete')
+    printed = reason
+    return reason === ''
+  })
+  await once(createServer((socket) => socket.destroy()).listen(Number(port)), 'close')
+  return OK
+}
+
+/** Returns why the cluster has not reached the spec with the hash `releaseSpec`, or '' if it has. */
+export function whyRolloutIsPending(cluster: TrackerCluster | null, releaseSpec: string): string {
+  if (cluster?.metadata.annotations?.[RELEASE_SPEC_ANNOTATION] !== releaseSpec)
+    return 'waiting for Helm to apply the TrackerCluster'
+  const reconciling = cluster.status?.conditions?.find((c) => c.type === 'Reconciling')
+  if (reconciling?.observedGeneration !== cluster.metadata.generation) return 'waiting for the operator'
+  return reconciling.status === 'False' ? '' : reconciling.message
 }
 
 async function pollUntil(

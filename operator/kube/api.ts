@@ -16,7 +16,7 @@ import {
 import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
 import type { KubeClient, KubeRequest } from './client.ts'
 import type { Clock } from './clock.ts'
-import { createEventRecorder } from './events.ts'
+import { createEventRecorder, readCreationError } from './events.ts'
 import { apiPathOf } from './kinds.ts'
 import { CACHE_STALE_AFTER_MS, type CacheChange, WatchCache } from './watch.ts'
 
@@ -114,6 +114,7 @@ export const createCachingKubernetesApi = (
     readClusterScoped: (kind, name) => readClusterScoped(kube, kind, name),
     getFromServer: (kind, namespace, name) => getObjectOrNull(kube, apiPathOf(kind, namespace, name)),
     ...createApiWriteMethods(kube),
+    readCreationError: (controller) => readCreationError(kube, controller),
     recordEvent: (note: KubeEventToRecord) => events.record(note),
   })
 }
@@ -148,7 +149,10 @@ const createApiWriteMethods = (
     putStatus: ({ apiVersion, kind, metadata }, status) => {
       const { name, namespace, resourceVersion } = metadata
       const object = { apiVersion, kind, metadata: { name, namespace, resourceVersion }, status }
-      return write('PUT', apiPathOf(kind as WatchedKind, namespace!, name, 'status'), object)
+      // With an outdated CRD, any write would remove the newer spec fields from storage. Strict validation
+      // rejects the write if the status has a newer field too.
+      const path = `${apiPathOf(kind as WatchedKind, namespace!, name, 'status')}?fieldValidation=Strict`
+      return write('PUT', path, object)
     },
     delete: (kind, namespace, name, { uid, force = false }) =>
       ignoreNotFound(

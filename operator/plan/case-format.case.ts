@@ -6,7 +6,7 @@
 //   pods     0:ready 1:lost(12m) 2:ready,old           flags for each pod
 //   raft     0:voter,leader 1:voter 2:learner,lag=900  the leader's member list; omit for no leader
 //   reports  1:joining 2:removed 0:cluster=other       overrides for the replicas' reports
-//   claims   0 1 2:deleting                            default: one per pod
+//   claims   0 1:unowned 2:deleting                    default: one per pod, owned as the spec requires
 //   sts      replicas=3 size=3 revision=new            default: one replica per pod; none: no StatefulSet
 //   status   clusterID=none voters=5 new               default: formed cluster c1, voters as in raft
 //   config   join | create | none
@@ -20,6 +20,7 @@
 //   certificates tls=(does not exist) expires=480h error=()   Secret problems, replicas' reports
 //   targets  0:0 1:2 2:-                               per-replica Service targets; - for a foreign one
 //   failure  disk full                                 error of the last step
+//   rejected exceeded quota                            why a pod cannot be created
 //   version  1.2.0                                     of all replicas, or 0:1.1.0 1:1.2.0
 
 import { withSpecDefaults } from '../api/defaults.ts'
@@ -78,7 +79,7 @@ export type CaseLinesByKeyword = ReadonlyMap<string, string>
 
 export const parseCaseLinesByKeyword = (input: string): Map<string, string> => {
   const known =
-    /^(spec|meta|pods|raft|reports|claims|sts|status|config|drift|jobs|key|load|private|services|multicast|certificates|targets|version|stale|table|failure)$/
+    /^(spec|meta|pods|raft|reports|claims|sts|status|config|drift|jobs|key|load|private|services|multicast|certificates|targets|version|stale|table|failure|rejected)$/
   return new Map(
     input.split('\n').map((line) => {
       const [, head, rest] = /^(\S+)\s*(.*)$/.exec(line)!
@@ -137,6 +138,7 @@ export const observedClusterFromCase = (
     certificates: observedCertificatesFromCase(lines),
     statefulSet: parseStatefulSetLine(lines, pods),
     pods,
+    podCreationError: lines.get('rejected') ?? '',
     volumeClaims: parseVolumeClaimsLine(lines, pods),
     multicast: parseMulticastLine(lines),
     services: parseTokens(lines.get('services') ?? '').map((w) => ({
@@ -264,9 +266,10 @@ const statusReportFromCase = (
   const me = raft.find((m) => m.ordinal === ordinal)
   const leader = raft.find((m) => m.isLeader)
   const joining = of('joining') !== undefined
-  const versions = parseTokensByPodOrdinal(lines.get('version') ?? '')
-  const version =
-    versions.get(ordinal)?.[0]?.key ?? (versions.size > 0 ? '1.2.0' : (lines.get('version') ?? '1.2.0'))
+  const versionLine = lines.get('version') ?? '1.2.0'
+  const version = versionLine.includes(':')
+    ? (parseTokensByPodOrdinal(versionLine).get(ordinal)?.[0]?.key ?? '1.2.0')
+    : versionLine
   const share = Number(lines.get('private') ?? 0)
   const reportedVoters = Number(of('voters') ?? 0)
   const others = Array.from({ length: reportedVoters }, (_, i) => ({
@@ -410,6 +413,7 @@ const parseVolumeClaimsLine = (
   pods: readonly ObservedPod[],
 ): ObservedVolumeClaim[] => {
   const line = lines.get('claims')
+  const deletesVolumes = (lines.get('spec') ?? '').includes('storage.retention=Delete')
   const all =
     line === undefined ? pods.map((p) => [p.ordinal, []] as const) : [...parseTokensByPodOrdinal(line)]
   return all.map(([ordinal, flags]) => ({
@@ -419,6 +423,9 @@ const parseVolumeClaimsLine = (
     phase: flags.some((w: KeyValueToken) => w.key === 'pending') ? 'Pending' : 'Bound',
     isTerminating: flags.some((w: KeyValueToken) => w.key === 'deleting'),
     requestedStorageBytes: 2 ** 31,
+    isOwnedByCluster:
+      flags.some((w: KeyValueToken) => w.key === 'owned') ||
+      (deletesVolumes && !flags.some((w: KeyValueToken) => w.key === 'unowned')),
   }))
 }
 
@@ -498,7 +505,7 @@ export const formatPlan = (p: ReconcilePlan, withEvents: boolean): string => {
     `step     ${formatStep(p.step)}`,
     `reason   ${p.reason}: ${p.message}`,
     ...p.conditions
-      .filter((c) => c.status !== normalStatus[c.type] && c.type !== 'Progressing')
+      .filter((c) => c.status !== normalStatus[c.type] && !/^(Progressing|Reconciling)$/.test(c.type))
       .map((c) => `status   ${c.type}=${c.status} ${c.reason} "${c.message}"`),
     ...(p.status.recovery === undefined ? [] : [`recovery ${p.status.recovery.phase}`]),
     ...(withEvents ? p.events.map((e) => `event    ${e.type} ${e.reason}`) : []),

@@ -5,6 +5,7 @@ import { replicaPodLabelSelector } from '../api/labels.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
 import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus } from '../api/types.ts'
 import { formatRfc3339, majorityOf, parseTimestampToEpochMs } from '../api/units.ts'
+import { externalAnnounceUrls } from './announce-urls.ts'
 import { certificatesReadyCondition } from './certificates.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
@@ -67,6 +68,12 @@ export const computeClusterConditions = (
           decision.reason,
           decision.message,
         ),
+    // Helm 4, Flux and other users of kstatus wait while this condition is True.
+    Reconciling: conditionState(
+      isAtRest(decision, settled) ? 'False' : 'True',
+      decision.reason,
+      decision.message,
+    ),
     Degraded: degradedCondition(v, decision),
     QuorumAtRisk: quorumAtRiskCondition(v),
     Stalled: stalledCondition(v, decision, settled, repeated),
@@ -77,6 +84,10 @@ export const computeClusterConditions = (
   }
   return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : withTransitionTime(v, type, s)))
 }
+
+/** True if the operator has nothing more to do for the current spec. */
+const isAtRest = ({ reason }: PlannerDecision, settled: boolean): boolean =>
+  settled || reason === 'Paused' || reason === 'Hibernated'
 
 const withTransitionTime = (v: PlannerView, type: string, s: ConditionState): Condition => {
   const before = v.status.conditions?.find((c) => c.type === type)
@@ -148,6 +159,8 @@ const isQuorumLost = (v: PlannerView): boolean => {
 }
 
 const degradedCondition = (v: PlannerView, decision: PlannerDecision): ConditionState => {
+  if (v.observed.podCreationError !== '')
+    return conditionState('True', 'PodCreationFailed', v.observed.podCreationError)
   if (DEGRADED_REASON_PATTERN.test(decision.reason))
     return conditionState('True', decision.reason, decision.message)
   const silent = [...v.unreachableSinceMsByOrdinal].filter(
@@ -188,6 +201,11 @@ const degradedCondition = (v: PlannerView, decision: PlannerDecision): Condition
     )
       return conditionState('True', 'PodCannotStart', why)
   }
+  return capacityCondition(v)
+}
+
+/** Computes the Degraded condition of a cluster whose replicas all run. */
+const capacityCondition = (v: PlannerView): ConditionState => {
   const disk =
     v.raftMembers.find((m) => m.isDiskFailing)?.name ?? nameOfFirstMatchingReplica(v, (r) => r.isDiskFull)
   if (disk !== undefined)
@@ -270,7 +288,7 @@ const stalledCondition = (
   if (repeated >= STALLED_AFTER_REPEATED_STEPS)
     return conditionState('True', 'NoProgress', `step repeated without effect: ${decision.message}`)
   const since = waitStartTimeMs(v, decision, settled)
-  if (since !== null && v.nowMs - since >= STALLED_AFTER_WAITING_MS)
+  if (since !== null && !isAtRest(decision, settled) && v.nowMs - since >= STALLED_AFTER_WAITING_MS)
     return conditionState(
       'True',
       'ProgressDeadlineExceeded',
@@ -336,6 +354,7 @@ export const computeClusterStatus = (
   const version = reports.map((r) => r.skepVersion).sort(compareVersions)[0] ?? before.version
   const voting = leader === null ? before.voters : votersOf(v).length
   const term = leader?.term ?? before.term
+  const announceURLs = externalAnnounceUrls(v)
   const rotating =
     observed.networkKey?.isOperatorGenerated === true && observed.networkKey.rotateKeyAnnotationValue !== ''
   return {
@@ -361,6 +380,8 @@ export const computeClusterStatus = (
     ),
     peers: roundOrKeepPreviousValue(before.peers, leader?.statusReport.peerCount ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
+    ...(announceURLs.length === 0 ? {} : { announceURLs }),
+    ...(before.operator === undefined ? {} : { operator: before.operator }),
     members: memberStatusEntriesOf(v),
     ...(v.desiredScale.autoscalingState === null ? {} : { autoscaling: v.desiredScale.autoscalingState }),
     ...(rotating

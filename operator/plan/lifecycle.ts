@@ -16,17 +16,13 @@ import {
   waitDecision,
 } from './view.ts'
 
-/** A finalizer is needed only if volumes must be purged or deleted with the cluster. */
-const needsFinalizer = (v: PlannerView): boolean =>
-  v.spec.purgeOnDelete || v.spec.storage.retention === 'Delete'
-
 export const planClusterDeletion = (v: PlannerView): PlannerDecision | null => {
   const { metadata } = v.observed.trackerCluster
   if (metadata.deletionTimestamp === undefined) return null
   if (!(metadata.finalizers ?? []).includes(CLUSTER_FINALIZER))
     return waitDecision(
       'Deleting',
-      'the cluster is being deleted; Kubernetes removes its objects, and its volumes are retained',
+      `the cluster is being deleted; Kubernetes removes its objects, and its volumes are ${v.spec.storage.retention === 'Delete' ? 'deleted' : 'retained'}`,
     )
   const { statefulSet } = v.observed
   if (statefulSet !== null && statefulSet.replicas > 0)
@@ -104,20 +100,53 @@ export const waitForFreshCache = (v: PlannerView): PlannerDecision | null =>
     ? null
     : waitDecision('StaleCache', `waiting for the cache to catch up: ${v.observed.staleCacheReason}`, 200)
 
+/**
+ * Makes the cluster own its claims if spec.storage.retention is Delete. Kubernetes then deletes them with the
+ * cluster, even if no operator is running.
+ */
+export const planClaimAdoption = (v: PlannerView): PlannerDecision | null =>
+  v.spec.storage.retention === 'Delete' ? planClaimOwnerChange(v, true) : null
+
+/** Removes the cluster's ownership of its claims if spec.storage.retention is Retain. */
+export const planClaimRelease = (v: PlannerView): PlannerDecision | null =>
+  v.spec.storage.retention === 'Retain' ? planClaimOwnerChange(v, false) : null
+
+const planClaimOwnerChange = (v: PlannerView, isOwned: boolean): PlannerDecision | null => {
+  const claimNames = v.observed.volumeClaims
+    .filter((claim) => !claim.isTerminating && claim.isOwnedByCluster !== isOwned)
+    .map((claim) => claim.name)
+  if (claimNames.length === 0) return null
+  return {
+    step: { kind: 'set-claim-owner', claimNames, isOwned },
+    reason: 'ApplyingRetention',
+    message: `marking ${claimNames.join(', ')} to be ${isOwned ? 'deleted with' : 'retained after the deletion of'} the cluster`,
+  }
+}
+
+/** A finalizer is needed only to purge the volumes, because that takes a running operator. */
 export const planFinalizerChange = (v: PlannerView): PlannerDecision | null => {
   const has = (v.observed.trackerCluster.metadata.finalizers ?? []).includes(CLUSTER_FINALIZER)
-  if (needsFinalizer(v) === has) return null
+  if (v.spec.purgeOnDelete === has) return null
   return has
     ? {
         step: { kind: 'remove-finalizer' },
         reason: 'RemovingFinalizer',
-        message: 'removing the finalizer, because volumes are retained when the cluster is deleted',
+        message: 'removing the finalizer, because spec.purgeOnDelete is not set',
       }
     : {
         step: { kind: 'add-finalizer' },
         reason: 'AddingFinalizer',
-        message: 'adding a finalizer, so that volumes are purged or deleted when the cluster is deleted',
+        message: 'adding a finalizer, so that volumes are purged when the cluster is deleted',
       }
+}
+
+/**
+ * Delays a new cluster while the volumes of its predecessor are deleted, because it would try to join them.
+ */
+export const waitForOldVolumeDeletion = (v: PlannerView): PlannerDecision | null => {
+  const claim = v.observed.volumeClaims.find((c) => c.isTerminating)
+  if (claim === undefined || v.clusterID !== null || v.observed.bootstrapConfig !== null) return null
+  return waitDecision('WaitingForOldVolumes', `waiting for ${claim.name} of an earlier cluster to be deleted`)
 }
 
 export const planApplyOfDriftedObjects = (v: PlannerView): PlannerDecision | null => {
@@ -176,6 +205,9 @@ export const planBootstrap = (v: PlannerView): PlannerDecision | null => {
 /** Returns why a pod cannot start, or null if it is running or starting normally. */
 export const whyPodCannotStart = (v: PlannerView, ordinal: number): string | null => {
   const pod = v.podsByOrdinal.get(ordinal)
+  const { podCreationError, statefulSet } = v.observed
+  if (pod === undefined && podCreationError !== '' && ordinal < (statefulSet?.replicas ?? 0))
+    return `${podNameOfOrdinal(v, ordinal)} cannot be created: ${podCreationError}`
   if (pod === undefined || pod.containerWaitingReason === '') return null
   const message = pod.containerWaitingMessage === undefined ? '' : `: ${pod.containerWaitingMessage}`
   const code = pod.lastExitCode === null ? '' : ` (exit code ${pod.lastExitCode})`

@@ -41,11 +41,15 @@ export type PlannerCheck = {
  */
 const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   { name: 'cache', findDecision: lifecycle.waitForFreshCache },
+  // This precedes `paused` and `deletion`, so that volumes that the spec retains are never deleted.
+  { name: 'claim release', findDecision: lifecycle.planClaimRelease },
   { name: 'deletion', findDecision: lifecycle.planClusterDeletion },
   { name: 'paused', findDecision: lifecycle.waitWhilePaused },
   { name: 'specification', findDecision: lifecycle.waitIfSpecInvalid },
   { name: 'version skew', findDecision: waitIfVersionSkewTooLarge },
+  { name: 'claim adoption', findDecision: lifecycle.planClaimAdoption },
   { name: 'finalizer', findDecision: lifecycle.planFinalizerChange },
+  { name: 'old volumes', findDecision: lifecycle.waitForOldVolumeDeletion },
   { name: 'network key', findDecision: waitIfNetworkKeyMissing },
   { name: 'service failover', findDecision: planServiceFailover },
   { name: 'objects', findDecision: lifecycle.planApplyOfDriftedObjects },
@@ -210,7 +214,7 @@ const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
     p.podTemplateRevision,
     p.containerWaitingReason,
   ]),
-  v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating]),
+  v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating, c.isOwnedByCluster]),
   v.leader?.memberID,
   v.raftMembers.map((m) => [m.id, m.isVoter, m.isReachableFromLeader, m.isCaughtUp]),
 ]
@@ -245,7 +249,7 @@ const kubeEventsToRecord = (
     const before = v.status.conditions?.find((b) => b.type === c.type)
     const bad = c.status === (HEALTHY_WHEN_TRUE_TYPE_PATTERN.test(c.type) ? 'False' : 'True')
     const unchanged = before?.status === c.status && before.reason === c.reason
-    if (c.type === 'Progressing' || unchanged) continue
+    if (c.type === 'Progressing' || c.type === 'Reconciling' || unchanged) continue
     if (bad && !(c.type === 'Ready' && /^(Bootstrapping|Forming)$/.test(c.reason)))
       events.push({ type: 'Warning', reason: c.reason, message: `${c.type} is ${c.status}: ${c.message}` })
     else if (/Ready$/.test(c.type) && c.status === 'True' && before?.status !== 'True')

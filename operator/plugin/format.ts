@@ -1,13 +1,12 @@
 // Formats the human-readable output of `kubectl skep`.
 
 import { formatCount } from '@skep/wire/format.ts'
-import { isPublicUrl, publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import { migrateOldStatusNames } from '../api/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
 import { COMPONENT_LABEL, POD_NAME_LABEL, REPLICA_ORDINAL_LABEL, URL_SCHEME_LABEL } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { DEFAULT_TRACKER_HTTP_PORT, DEFAULT_TRACKER_UDP_PORT } from '../resources/config.ts'
+import { configuredAnnounceUrls } from '../plan/announce-urls.ts'
 import type { DoctorFinding } from './doctor.ts'
 
 export type EventEntry = {
@@ -30,7 +29,9 @@ export function formatClusterStatus(
   const lines = [
     `${metadata.namespace}/${metadata.name}${spec.paused ? ' (paused)' : ''}${spec.hibernated ? ' (hibernated)' : ''}`,
   ]
-  if (status === undefined) return `${lines[0]}\n  not reconciled by an operator yet\n`
+  if (status?.conditions === undefined) return `${lines[0]}\n  not reconciled by an operator yet\n`
+  if (status.observedGeneration !== metadata.generation)
+    lines.push('  no operator has reconciled the latest spec yet; see kubectl skep events')
   const facts = [
     `${status.readyReplicas ?? 0} of ${formatCount(migrateOldStatusNames(status).desiredReplicas ?? spec.replicas ?? 3, 'replica')} ready`,
     `${formatCount(status.voters ?? 0, 'voter')}`,
@@ -58,7 +59,7 @@ export function formatClusterStatus(
     m.detail ?? '',
   ])
   lines.push('', ...formatTable(members).map((l) => `  ${l}`), '')
-  lines.push(...(formatPublicUrls(cluster) ?? formatAnnounceUrls(services)).map((l) => `  ${l}`))
+  lines.push(...formatAnnounceUrls(cluster, services).map((l) => `  ${l}`))
   if (status.conditions?.some((c) => c.type === 'MulticastReady' && c.status === 'True'))
     lines.push(
       '',
@@ -84,29 +85,25 @@ type LoadBalancerStatus = {
   readonly loadBalancer?: { readonly ingress?: readonly { ip?: string; hostname?: string }[] }
 }
 
-/** Lists the announce URLs that follow from the option `public-url`. Returns null if it is not set. */
-function formatPublicUrls({ spec }: TrackerCluster): string[] | null {
-  const { options, services, tls } = withSpecDefaults(spec, '')
-  const values = String(options['public-url'] ?? '')
-    .split(/\s*,\s*/)
-    .filter(isPublicUrl)
-  if (values.length === 0) return null
-  const ports = {
-    udpPort: services.udp.port ?? DEFAULT_TRACKER_UDP_PORT,
-    httpPort: services.http.port ?? DEFAULT_TRACKER_HTTP_PORT,
-    requiresTls: tls.mode === 'required',
-  }
-  return [
-    'announce URLs (use one tier per URL)',
-    ...publicAnnounceUrls(values, [ports]).map((url) => `  ${url}`),
-  ]
-}
-
 /**
  * Lists the announce URLs to put in torrents or clients. They are shown as separate tiers because clients
  * keep the address they first resolved, and most UDP clients never try a host name's second address.
  */
-function formatAnnounceUrls(services: readonly KubeObject[]): string[] {
+function formatAnnounceUrls({ spec, status }: TrackerCluster, services: readonly KubeObject[]): string[] {
+  const list = (urls: readonly string[]): string[] => [
+    'public announce URLs (use one tier per URL)',
+    ...urls.map((url) => `  ${url}`),
+  ]
+  const configured = configuredAnnounceUrls(withSpecDefaults(spec, ''))
+  if (configured.length > 0) return list(configured)
+  return [
+    ...(status?.announceURLs === undefined ? [] : [...list(status.announceURLs), '']),
+    ...formatServiceUrls(services),
+  ]
+}
+
+/** Lists each Service's type and URL, including Services that have no external address. */
+function formatServiceUrls(services: readonly KubeObject[]): string[] {
   const of = (...parts: string[]): string[][] =>
     parts.flatMap((part) =>
       services
@@ -143,7 +140,7 @@ function announceUrlRowsOf({ metadata, spec, status }: KubeObject): string[][] {
     ((status ?? {}) as LoadBalancerStatus).loadBalancer?.ingress?.map((i) => i.hostname ?? i.ip ?? '?') ?? []
   const where =
     type === 'LoadBalancer' && at.length > 0
-      ? at.map((a) => `${scheme}://${a}:${port?.port}/announce`)
+      ? at.map((a) => `${scheme}://${a.includes(':') ? `[${a}]` : a}:${port?.port}/announce`)
       : type === 'ClusterIP'
         ? [`${scheme}://${metadata.name}.${metadata.namespace}:${port?.port}/announce`]
         : [`${scheme}://NODE:${port?.nodePort ?? '?'}/announce`]

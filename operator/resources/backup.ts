@@ -92,7 +92,7 @@ export const buildBackupJobOrCronJob = (
 }
 
 const backupArgsOf = (backup: TrackerBackup, s: SpecWithDefaults, size: number): readonly string[] => {
-  const { clusterName: cluster, keep } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
+  const { clusterName: cluster, keep, withCredentials } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
   const { namespace } = backup.metadata
   const hosts = Array.from(
     { length: Math.max(1, size) },
@@ -112,6 +112,7 @@ const backupArgsOf = (backup: TrackerBackup, s: SpecWithDefaults, size: number):
     String(CONTROL_API_PORT),
     '--network-key-file',
     `${NETWORK_KEY_MOUNT_PATH}/network.key`,
+    ...(withCredentials ? ['--with-credentials'] : []),
     // The backup Job trusts the replicas' own certificate as its CA, because the certificate may list only
     // the host names that external clients use.
     ...(s.tls.mode === 'off' ? [] : ['--ca', SERVER_CERTIFICATE_PATH]),

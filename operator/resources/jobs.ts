@@ -16,13 +16,15 @@ import type { JobPurpose } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import type { VolumeAndMount } from './certificates.ts'
 import { DATA_MOUNT_PATH, NETWORK_KEY_MOUNT_PATH } from './config.ts'
-import { CONTAINER_SECURITY_CONTEXT, imageReferenceOf, POD_SECURITY_CONTEXT, SKEP_COMMAND } from './pod.ts'
+import { containerSecurityContextOf, imageReferenceOf, podSecurityContextOf, SKEP_COMMAND } from './pod.ts'
 
 /** Mount path of the backup volume. */
 export const BACKUP_MOUNT_PATH = '/backup'
 /** Time limit for a Job. */
 const JOB_DEADLINE_SECONDS = 1800
 const MAX_JOB_ATTEMPTS = 3
+/** A ResourceQuota rejects containers without requests. These are below any usable limit of a replica. */
+const JOB_RESOURCE_REQUESTS = { cpu: '20m', memory: '128Mi' } as const
 
 /** The claim and file to restore from. Without `file`, the newest backup is used. */
 export type BackupToRestore = { readonly claimName: string; readonly file?: string }
@@ -117,7 +119,7 @@ export const buildJobPodSpec = (
   serviceAccountName,
   automountServiceAccountToken: false,
   enableServiceLinks: false,
-  securityContext: POD_SECURITY_CONTEXT,
+  securityContext: podSecurityContextOf(s),
   ...(s.image.pullSecrets.length === 0
     ? {}
     : { imagePullSecrets: s.image.pullSecrets.map((name) => ({ name })) }),
@@ -130,7 +132,11 @@ export const buildJobPodSpec = (
       imagePullPolicy: s.image.pullPolicy,
       command: [...SKEP_COMMAND],
       args,
-      securityContext: CONTAINER_SECURITY_CONTEXT,
+      resources: {
+        requests: JOB_RESOURCE_REQUESTS,
+        ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),
+      },
+      securityContext: containerSecurityContextOf(s),
       terminationMessagePolicy: 'FallbackToLogsOnError',
       volumeMounts: [
         ...volumeClaimMounts.map(({ name, path }) => ({ name, mountPath: path })),

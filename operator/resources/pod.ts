@@ -40,14 +40,14 @@ const CONTAINER_UID = 10001
 /** Command that runs Skep in the image. */
 export const SKEP_COMMAND = ['node', '/app/skep.ts'] as const
 
-export const CONTAINER_SECURITY_CONTEXT = {
+const CONTAINER_SECURITY_CONTEXT = {
   allowPrivilegeEscalation: false,
   readOnlyRootFilesystem: true,
   runAsNonRoot: true,
   capabilities: { drop: ['ALL'] },
 } as const
 
-export const POD_SECURITY_CONTEXT = {
+const POD_SECURITY_CONTEXT = {
   runAsNonRoot: true,
   runAsUser: CONTAINER_UID,
   runAsGroup: CONTAINER_UID,
@@ -56,6 +56,12 @@ export const POD_SECURITY_CONTEXT = {
   fsGroupChangePolicy: 'OnRootMismatch',
   seccompProfile: { type: 'RuntimeDefault' },
 } as const
+
+export const podSecurityContextOf = ({ pod }: SpecWithDefaults): object =>
+  pod.securityContext ?? POD_SECURITY_CONTEXT
+
+export const containerSecurityContextOf = ({ pod }: SpecWithDefaults): object =>
+  pod.containerSecurityContext ?? CONTAINER_SECURITY_CONTEXT
 
 const DEFAULT_CPU_REQUEST = '100m'
 
@@ -106,7 +112,7 @@ export const buildPodTemplate = (
         ],
       },
       terminationGracePeriodSeconds: s.pod.terminationGracePeriodSeconds,
-      securityContext: POD_SECURITY_CONTEXT,
+      securityContext: podSecurityContextOf(s),
       ...(s.image.pullSecrets.length === 0
         ? {}
         : { imagePullSecrets: s.image.pullSecrets.map((secret) => ({ name: secret })) }),
@@ -131,7 +137,7 @@ export const buildPodTemplate = (
 
 const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object => {
   const { udp, http } = containerPorts(s)
-  const xdp = xdpContainerAdditions(s, CONTAINER_UID)
+  const xdp = xdpContainerAdditions(s, Number(s.pod.securityContext?.runAsUser ?? CONTAINER_UID))
   return {
     name: 'tracker',
     image: imageReferenceOf(s),
@@ -159,7 +165,7 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
       { name: 'control', containerPort: CONTROL_API_PORT, protocol: 'TCP' },
     ],
     resources: containerResources(s),
-    securityContext: { ...CONTAINER_SECURITY_CONTEXT, ...xdp.securityContext },
+    securityContext: { ...containerSecurityContextOf(s), ...xdp.securityContext },
     // /livez succeeds while the replica waits to join, so that a waiting pod is not killed. The long startup
     // probe allows for log replay. Probes use a dedicated port, which an HTTP flood cannot delay.
     startupProbe: httpProbe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),

@@ -9,6 +9,7 @@
 import type { KubeObject } from '../api/clients.ts'
 import type { ServiceSpecWithDefaults, SpecWithDefaults } from '../api/defaults.ts'
 import {
+  type ClusterComponent,
   ownedObjectMetadata,
   POD_NAME_LABEL,
   REPLICA_ORDINAL_LABEL,
@@ -103,7 +104,7 @@ export const buildPerReplicaServices = (
       service,
       defaultPort,
     )
-    const metadata = ownedObjectMetadata(resource, base.metadata.name, `own-${part}`, service.annotations)
+    const metadata = serviceMetadata(resource, base.metadata.name, `own-${part}`, service)
     const selector = { ...selectorLabels(name, 'replica'), [POD_NAME_LABEL]: replicaPodName(name, target) }
     return {
       ...base,
@@ -136,9 +137,10 @@ const buildClientFacingService = (
 ): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Service',
-  metadata: ownedObjectMetadata(resource, name, part, service.annotations),
+  metadata: serviceMetadata(resource, name, part, service),
   spec: {
     type: service.type,
+    ...(service.ipFamilyPolicy === undefined ? {} : { ipFamilyPolicy: service.ipFamilyPolicy }),
     selector: selectorLabels(resource.metadata.name, 'replica'),
     ports: [
       {
@@ -158,6 +160,17 @@ const buildClientFacingService = (
     ...(service.type === 'LoadBalancer' ? loadBalancerFields(service) : {}),
   },
 })
+
+/** The operator's labels come last, so that user labels cannot hide a Service from it. */
+const serviceMetadata = (
+  resource: TrackerCluster,
+  name: string,
+  part: ClusterComponent,
+  { labels, annotations }: ServiceSpecWithDefaults,
+): KubeObject['metadata'] => {
+  const metadata = ownedObjectMetadata(resource, name, part, annotations)
+  return { ...metadata, labels: { ...labels, ...metadata.labels } }
+}
 
 const loadBalancerFields = (service: ServiceSpecWithDefaults): object => ({
   ...(service.loadBalancerClass === undefined ? {} : { loadBalancerClass: service.loadBalancerClass }),

@@ -7,7 +7,7 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import { CONTROL_API_PORT, SIDECAR_HEALTH_PORT, SIDECAR_TO_REPLICA_UDP_PORT } from '../api/names.ts'
 import { multicastGroupPort } from '../api/units.ts'
 import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
-import { CONTAINER_SECURITY_CONTEXT, imageReferenceOf } from './pod.ts'
+import { containerSecurityContextOf, imageReferenceOf } from './pod.ts'
 
 export const SIDECAR_CONTAINER_NAME = 'multicast'
 
@@ -61,7 +61,7 @@ export const buildMulticastSidecar = (s: SpecWithDefaults): object => {
       requests: { ...SIDECAR_RESOURCE_REQUESTS, ...resources?.requests },
       ...(resources?.limits === undefined ? {} : { limits: resources.limits }),
     },
-    securityContext: CONTAINER_SECURITY_CONTEXT,
+    securityContext: containerSecurityContextOf(s),
     livenessProbe: {
       httpGet: { path: '/livez', port: 'sidecar' },
       periodSeconds: 10,

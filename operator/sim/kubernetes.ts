@@ -400,8 +400,8 @@ export class SimulatedKubernetes {
   private deleteOrphanedObjects(): void {
     const uids = new Set([...this.apiServer.objectsByKey.values()].map((o) => o.metadata.uid))
     for (const object of [...this.apiServer.objectsByKey.values()]) {
-      const { ownerReferences: owners, deletionTimestamp, name } = object.metadata
-      if (owners === undefined || deletionTimestamp !== undefined) continue
+      const { ownerReferences: owners = [], deletionTimestamp, name } = object.metadata
+      if (owners.length === 0 || deletionTimestamp !== undefined) continue
       if (!owners.some((o) => uids.has(o.uid as string))) this.apiServer.delete(object.kind, 'n', name, {})
     }
   }

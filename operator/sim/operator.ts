@@ -155,6 +155,7 @@ const faultInjectingKubernetesApi = (s: SimEnvironment, cache: OperatorWatchCach
         invariants.checkBeforeDelete('Pod', pod, { uid })
         apiServer.delete('Pod', namespace, pod, { uid })
       }),
+    readCreationError: () => Promise.resolve(''),
     recordEvent: () => Promise.resolve(),
   }
 }

@@ -257,6 +257,9 @@ export class Simulation {
       (overlap || this.kubernetes.listReplicaPods().length === 0)
     if (!(await this.runUntil(gone)))
       return this.invariants.reportViolation('the deleted resource still exists')
+    // The garbage collector deletes the volumes after the resource.
+    if (storage?.retention === 'Delete')
+      await this.runUntil(() => apiServer.list('PersistentVolumeClaim').length === 0)
     const left = apiServer.list('PersistentVolumeClaim').length
     if (storage?.retention === 'Delete') {
       if (left > 0)

@@ -15,10 +15,10 @@ import {
   STRING_SCHEMA,
 } from '../../operator/api/schema.ts'
 import { structuralSchema } from './crd.ts'
-import { findOutdatedFiles, generateFilesWithoutHelm } from './generate.ts'
+import { findOutdatedFiles, GENERATED_FOLDERS, generateFilesWithoutHelm } from './generate.ts'
 
 test('generated files are up to date (run `npm run generate -- manifests` to update them)', () => {
-  assert.deepEqual(findOutdatedFiles(generateFilesWithoutHelm()), [])
+  assert.deepEqual(findOutdatedFiles(generateFilesWithoutHelm(), GENERATED_FOLDERS), [])
 })
 
 const LIMITS_SCHEMA = v.object({

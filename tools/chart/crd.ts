@@ -122,11 +122,14 @@ export function buildCrds(): Crd[] {
 
 function rootSchema(kind: keyof typeof SCHEMAS_BY_RESOURCE_KIND): Schema {
   const schema = structuralSchema(SCHEMAS_BY_RESOURCE_KIND[kind])
+  const { status, ...others } = schema.properties as Record<string, Schema>
   const properties = {
     apiVersion: { type: 'string', description: 'Version of the schema of this object.' },
     kind: { type: 'string', description: `Always ${kind}.` },
     metadata: { type: 'object' },
-    ...(schema.properties as Schema),
+    ...others,
+    // Tools that wait for a resource, such as Helm 4 and Flux, treat one without a status as ready.
+    status: { ...status, default: { observedGeneration: -1 } },
   }
   return { ...schema, properties }
 }

@@ -21,6 +21,8 @@ const CONSTRAINTS: Readonly<Record<string, Schema>> = {
   'cluster.name': { maxLength: 50 },
   'agents.replicas': { minimum: 0, maximum: 1000 },
   'agents.storage.retention': { enum: ['Retain', 'Delete'] },
+  'agents.service.type': { enum: ['ClusterIP', 'NodePort', 'LoadBalancer'] },
+  'agents.service.ipFamilyPolicy': { enum: ['', 'SingleStack', 'PreferDualStack', 'RequireDualStack'] },
   'tests.timeoutSeconds': { minimum: 1, maximum: 600 },
   'tests.k6.scenario': { enum: ['steady', 'flash-crowd', 'churn', 'life', 'scrape-storm', 'abuse'] },
   'tests.k6.seconds': { minimum: 1, maximum: 86_400 },
@@ -28,6 +30,7 @@ const CONSTRAINTS: Readonly<Record<string, Schema>> = {
 /** Values that are lists of objects. All other lists hold strings. */
 const OBJECT_LIST_KEYS = [
   'operator.tolerations',
+  'agents.tolerations',
   'gateway.parentRefs',
   'networkPolicy.metricsFrom',
   'networkPolicy.clientsFrom',
@@ -35,7 +38,7 @@ const OBJECT_LIST_KEYS = [
 /** Matches the names of string maps. Other free-form objects accept any values. */
 const STRING_MAP_KEY_PATTERN = /(labels|annotations|Labels|Annotations|nodeSelector)$/
 /** Keys under `cluster:` that belong to the chart, not to the TrackerCluster spec. */
-const CHART_ONLY_KEYS = ['create', 'name', 'labels', 'annotations', 'deleteFirst']
+const CHART_ONLY_KEYS = ['create', 'name', 'labels', 'annotations']
 
 /** Returns every value with its description, in file order. Throws if a value has no description. */
 export function readValues(text: string): ChartValue[] {
@@ -67,10 +70,10 @@ const isObject = (x: unknown): x is Record<string, unknown> =>
 const isNestedInValue = (values: readonly ChartValue[], path: readonly string[]): boolean =>
   values.some((v) => v.path.length < path.length && v.path.every((name, i) => name === path[i]))
 
-export function valuesSchema(text: string, crd: Record<string, unknown>): Schema {
+export function valuesSchema(chart: string, text: string, crd: Record<string, unknown>): Schema {
   const root: Schema = {
     $schema: 'http://json-schema.org/draft-07/schema#',
-    title: 'Values of the skep chart',
+    title: `Values of the ${chart} chart`,
     ...closedObjectSchema({ global: { type: 'object' } }),
   }
   for (const value of readValues(text)) {
@@ -84,8 +87,10 @@ export function valuesSchema(text: string, crd: Record<string, unknown>): Schema
           ...inferValueSchema(value),
         })
   }
-  const cluster = (root.properties as Record<string, Schema>).cluster!
-  Object.assign(cluster.properties as Schema, specProperties(crd))
+  const cluster = (root.properties as Record<string, Schema>).cluster
+  // An upgrade with --reuse-values passes the former default of `deleteFirst`.
+  const deleteFirst = { description: 'Deprecated: it has no effect.', type: 'boolean' }
+  if (cluster !== undefined) Object.assign(cluster.properties as Schema, { deleteFirst }, specProperties(crd))
   return root
 }
 
@@ -123,6 +128,8 @@ function specProperties(crd: Record<string, unknown>): Schema {
   const versions = (crd.spec as { versions: { schema: { openAPIV3Schema: Schema } }[] }).versions
   const root = versions[0]!.schema.openAPIV3Schema.properties as Record<string, Schema>
   const spec = toJsonSchema(root.spec!).properties as Record<string, Schema>
+  const { description, ...count } = spec.replicas!
+  spec.replicas = { description, anyOf: [count, { const: 'external' }] }
   // YAML parses an unquoted on or off as a boolean. The template converts it back to a string.
   spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
   spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }

@@ -218,6 +218,18 @@ spec:
                           type: object
                           additionalProperties:
                             type: string
+                        labels:
+                          description: Additional labels for the Service and its per-replica Services.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        ipFamilyPolicy:
+                          description: IP family policy of the Service and its per-replica Services. If unset, they have one IP family.
+                          type: string
+                          enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
                         externalTrafficPolicy:
                           description: External traffic policy of the Service. Local preserves client IP addresses, which the tracker
                             returns to other peers. Cluster hides them. Defaults to Local.
@@ -255,7 +267,7 @@ spec:
                         externalTrafficPolicy: Local
                         port: 6969
                     http:
-                      description: "Service for HTTP: announce, scrape, stats and metrics."
+                      description: "Service for HTTP: announce, scrape and the web UI."
                       type: object
                       properties:
                         type:
@@ -278,6 +290,18 @@ spec:
                           type: object
                           additionalProperties:
                             type: string
+                        labels:
+                          description: Additional labels for the Service and its per-replica Services.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        ipFamilyPolicy:
+                          description: IP family policy of the Service and its per-replica Services. If unset, they have one IP family.
+                          type: string
+                          enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
                         externalTrafficPolicy:
                           description: External traffic policy of the Service. Local preserves client IP addresses, which the tracker
                             returns to other peers. Cluster hides them. Defaults to Local.
@@ -654,7 +678,7 @@ spec:
                       fieldPath: .min
                 resources:
                   description: Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory plus
-                    256Mi of memory.
+                    256Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.
                   type: object
                   properties:
                     requests:
@@ -723,6 +747,16 @@ spec:
                       maxItems: 64
                     affinity:
                       description: Affinity rules for the pods. They replace the anti-affinity that the operator generates.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    securityContext:
+                      description: Security context of the replica and Job pods. It replaces the default, which runs as user and
+                        group 10001. On OpenShift, set it without runAsUser, runAsGroup and fsGroup.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    containerSecurityContext:
+                      description: Security context of their containers. It replaces the default, which drops all capabilities and
+                        makes the root file system read-only.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     priorityClassName:
@@ -886,7 +920,8 @@ spec:
               type: object
               properties:
                 observedGeneration:
-                  description: The metadata.generation that this status is based on.
+                  description: The metadata.generation that this status is based on. It is -1 until an operator has reconciled
+                    the resource.
                   type: integer
                   format: int64
                 conditions:
@@ -974,6 +1009,17 @@ spec:
                   format: int64
                 version:
                   description: Oldest version among the running replicas.
+                  type: string
+                announceURLs:
+                  description: Announce URLs for clients outside Kubernetes. They follow from the option public-url if it is
+                    set, and otherwise from the addresses of the load balancers or of the replicas' nodes.
+                  type: array
+                  items:
+                    type: string
+                  x-kubernetes-list-type: atomic
+                operator:
+                  description: The operator that manages the cluster, as the namespace and name of its Lease. Other operators
+                    ignore the cluster.
                   type: string
                 members:
                   description: State of each replica and its Raft membership.
@@ -1137,6 +1183,8 @@ spec:
                     since:
                       description: Start time (RFC 3339).
                       type: string
+              default:
+                observedGeneration: -1
           x-kubernetes-validations:
             - rule: self.metadata.name.size() <= 50
               message: metadata.name must have at most 50 characters

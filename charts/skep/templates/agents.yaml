@@ -68,8 +68,12 @@ spec:
       {{- end }}
       securityContext:
         {{- include "skep.podSecurity" $ | nindent 8 }}
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
+      {{- range $field, $value := pick . "nodeSelector" "tolerations" "affinity" }}
+      {{- with $value }}
+      {{ $field }}:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- end }}
       containers:
         - name: agent
           image: {{ include "skep.image" $ | quote }}
@@ -105,6 +109,9 @@ spec:
             {{- end }}
             - --health-port=8170
             - --log-format=json
+            {{- range .extraArgs }}
+            - {{ . | quote }}
+            {{- end }}
           env:
             - name: SKEP_AGENT_NAME
               valueFrom:
@@ -202,7 +209,7 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .storage.size }}
+            storage: {{ include "skep.agentClaimTemplateSize" $ }}
 {{- if $.Values.networkPolicy.enabled }}
 ---
 # Peers may connect from anywhere. /metrics is restricted like the operator's metrics.

@@ -16,9 +16,10 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- end -}}
 {{- toYaml $pruned -}}
 {{- end -}}
-{{- if .Values.cluster.create }}
+{{- /* The spec as YAML, with cluster.replicas as the user set it. */ -}}
+{{- define "skep.clusterSpec" -}}
 {{- $namespaces := include "skep.namespaces" . }}
-{{- if and $namespaces (not (has .Release.Namespace (splitList "," $namespaces))) }}
+{{- if and (include "skep.hasOperator" .) $namespaces (not (has .Release.Namespace (splitList "," $namespaces))) }}
 {{- fail (printf "cluster.create: the operator does not watch the namespace %s; add it to operator.namespaces" .Release.Namespace) }}
 {{- end }}
 {{- $values := omit .Values.cluster "create" "name" "labels" "annotations" "deleteFirst" }}
@@ -41,6 +42,30 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- if ($spec.replicaTls).secretName }}{{ fail "certManager.replicaIssuerRef and cluster.replicaTls.secretName are mutually exclusive: set only one of them" }}{{ end }}
 {{- $_ := set $spec "replicaTls" (mergeOverwrite (dict "secretName" (include "skep.replicaCertificate" .)) ($spec.replicaTls | default dict)) }}
 {{- end }}
+{{- $security := dict "securityContext" (include "skep.customPodSecurity" . | fromYaml) "containerSecurityContext" .Values.containerSecurityContext }}
+{{- range $field, $value := $security }}
+{{- if and $value (not (hasKey ($spec.pod | default dict) $field)) }}
+{{- $_ := set $spec "pod" (set ($spec.pod | default dict) $field $value) }}
+{{- end }}
+{{- end }}
+{{- toYaml $spec }}
+{{- end -}}
+{{- if .Values.cluster.create }}
+{{- $spec := include "skep.clusterSpec" . | fromYaml }}
+{{- /* Helm would reset a field that disappears from the manifest to its default, so repeat the current value. */ -}}
+{{- if eq (toString ($spec.replicas | default "external")) "external" }}
+{{- $_ := unset $spec "replicas" }}
+{{- if .Release.IsUpgrade }}
+{{- with lookup "skep.dev/v1alpha1" "TrackerCluster" .Release.Namespace (include "skep.cluster" .) }}
+{{- $_ := set $spec "replicas" .spec.replicas }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $annotations := deepCopy (.Values.cluster.annotations | default dict) }}
+{{- if include "skep.hasOperator" . }}
+{{- $annotations = merge $annotations (dict "skep.dev/operator" (printf "%s/%s" .Release.Namespace .Values.operator.leaseName)) }}
+{{- end }}
+{{- with include "skep.rolloutHash" . }}{{ $_ := set $annotations "skep.dev/release-spec" . }}{{ end }}
 apiVersion: skep.dev/v1alpha1
 kind: TrackerCluster
 metadata:
@@ -53,7 +78,7 @@ metadata:
     {{- with .Values.cluster.labels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
-  {{- with .Values.cluster.annotations }}
+  {{- with $annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

@@ -1,27 +1,4 @@
-{{- if .Values.networkPolicy.enabled }}
-# The operator accepts connections only on its metrics port, from networkPolicy.metricsFrom or, if that is empty, from anywhere.
-# Egress is unrestricted because the API server's address is unknown.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: {{ include "skep.operator" . }}
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "skep.labels" . | nindent 4 }}
-spec:
-  podSelector:
-    matchLabels:
-      {{- include "skep.selector" . | nindent 6 }}
-  policyTypes: [Ingress]
-  ingress:
-    - ports:
-        - protocol: TCP
-          port: {{ .Values.operator.metricsPort }}
-      {{- with .Values.networkPolicy.metricsFrom }}
-      from:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-{{- if .Values.cluster.create }}
+{{- if and .Values.networkPolicy.enabled .Values.cluster.create }}
 {{- $cluster := include "skep.cluster" . }}
 {{- /*
 NetworkPolicies do not apply to host-network pods, and see their traffic as coming from the node. While a cluster migrates to or
@@ -92,12 +69,16 @@ spec:
         - podSelector:
             matchLabels:
               skep.dev/cluster: {{ $cluster }}
+        {{- /* Releases in one namespace share a Lease, so any of their operators may be the active one. */}}
         - namespaceSelector:
+            {{- if include "skep.hasOperator" . }}
             matchLabels:
               kubernetes.io/metadata.name: {{ .Release.Namespace }}
+            {{- else }} {}
+            {{- end }}
           podSelector:
             matchLabels:
-              {{- include "skep.selector" . | nindent 14 }}
+              app.kubernetes.io/name: skep-operator
       {{- end }}
     # The health port serves /metrics and /stats.
     - ports:
@@ -131,5 +112,4 @@ spec:
           port: 53
         - protocol: TCP
           port: 53
-{{- end }}
 {{- end }}

@@ -19,13 +19,13 @@ metadata:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
+  restartPolicy: Never
   {{- include "skep.smallPod" . | nindent 2 }}
   automountServiceAccountToken: false
   activeDeadlineSeconds: {{ add (int $timeout) 120 }}
   containers:
     - name: announce
       image: {{ include "skep.image" . | quote }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
       args:
         - announce
         - --timeout={{ $timeout }}
@@ -33,8 +33,7 @@ spec:
         {{- if or (not $https) $caSecret }}
         - {{ ternary "https" "http" (ne $https "") }}://{{ $cluster }}-http.{{ .Release.Namespace }}:{{ $services.http.port | default 8168 }}/announce
         {{- end }}
-      securityContext:
-        {{- include "skep.containerSecurity" . | nindent 8 }}
+      {{- include "skep.smallContainer" . | nindent 6 }}
       {{- if and $https $caSecret }}
       env:
         - name: NODE_EXTRA_CA_CERTS

@@ -2,6 +2,8 @@
 # helm test: runs a k6 load test over UDP. Skep containers provide the scripts and a bridge that sends their UDP requests.
 {{- $cluster := include "skep.cluster" . }}
 {{- $k6 := .Values.tests.k6 }}
+{{- $resources := $k6.resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi") "limits" (dict "cpu" "2" "memory" "1Gi")) }}
+{{- $container := set (include "skep.smallContainer" . | fromYaml) "resources" $resources | toYaml }}
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -23,33 +25,29 @@ spec:
         app.kubernetes.io/name: skep-test
         app.kubernetes.io/instance: {{ .Release.Name }}
     spec:
+      restartPolicy: Never
       {{- include "skep.smallPod" . | nindent 6 }}
       automountServiceAccountToken: false
       initContainers:
         - name: scripts
           image: {{ include "skep.image" . | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [bench, bridge, --scripts=/k6, --file=/k6/bridge, --port=6970]
-          securityContext:
-            {{- include "skep.containerSecurity" . | nindent 12 }}
+          {{- $container | nindent 10 }}
           volumeMounts:
             - name: k6
               mountPath: /k6
         # Sidecar that runs until k6 exits.
         - name: bridge
           image: {{ include "skep.image" . | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           restartPolicy: Always
           args: [bench, bridge, --file=/k6/bridge, --i-own-this-tracker]
-          securityContext:
-            {{- include "skep.containerSecurity" . | nindent 12 }}
+          {{- $container | nindent 10 }}
           volumeMounts:
             - name: k6
               mountPath: /k6
       containers:
         - name: k6
           image: {{ $k6.image | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [run, --quiet, --address=, {{ printf "/k6/scenarios/%s.ts" $k6.scenario | quote }}]
           env:
             - name: BRIDGE
@@ -60,8 +58,7 @@ spec:
               value: {{ int $k6.seconds | quote }}
             - name: RATE
               value: {{ int $k6.rate | quote }}
-          securityContext:
-            {{- include "skep.containerSecurity" . | nindent 12 }}
+          {{- $container | nindent 10 }}
           volumeMounts:
             - name: k6
               mountPath: /k6

@@ -5,7 +5,7 @@
 {{- end }}
 {{- end -}}
 {{- with .Values.serviceMonitor }}
-{{- if .enabled }}
+{{- if and .enabled (include "skep.hasOperator" $) }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -92,24 +92,6 @@ spec:
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_label_skep_dev_cluster]
           targetLabel: skep_cluster
-{{- if gt (int $.Values.agents.replicas) 0 }}
----
-apiVersion: monitoring.coreos.com/v1
-kind: PodMonitor
-metadata:
-  name: {{ include "skep.agents" $ }}
-  namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
-spec:
-  selector:
-    matchLabels:
-      {{- include "skep.agentSelector" $ | nindent 6 }}
-  podMetricsEndpoints:
-    - port: health
-      path: /metrics
-      interval: {{ .interval }}
-{{- end }}
 {{- end }}
 {{- end }}
 {{- with .Values.prometheusRule }}

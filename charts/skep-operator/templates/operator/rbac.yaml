@@ -55,18 +55,23 @@ Roles in the watched namespaces only.
 - apiGroups: [batch]
   resources: [jobs, cronjobs]
   verbs: [get, list, watch, create, patch, delete]
+# Record events, and read why a pod cannot be created.
 - apiGroups: [events.k8s.io]
   resources: [events]
-  verbs: [create, patch]
+  verbs: [list, create, patch]
+# Check whether the operator that manages a cluster still runs.
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  verbs: [get]
 # Check whether Pod Security allows host networking, which multicast requires.
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get]
 {{- end -}}
-{{- if .Values.rbac.create }}
+{{- if and (include "skep.hasOperator" .) .Values.rbac.create }}
 {{- $operator := include "skep.operator" . }}
 {{- $account := include "skep.serviceAccount" . }}
-{{- $labels := include "skep.labels" . }}
+{{- $metadata := include "skep.operatorMeta" . }}
 {{- $rules := include "skep.rules" . }}
 {{- if eq .Values.operator.scope "cluster" }}
 apiVersion: rbac.authorization.k8s.io/v1
@@ -74,8 +79,7 @@ kind: ClusterRole
 metadata:
   # Cluster-scoped, so the name must be unique among releases with the same name.
   name: {{ .Release.Namespace }}-{{ $operator }}
-  labels:
-    {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   {{- $rules | nindent 2 }}
   # Check that there is one node per replica, which multicast requires.
@@ -87,8 +91,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ .Release.Namespace }}-{{ $operator }}
-  labels:
-    {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -106,8 +109,7 @@ kind: Role
 metadata:
   name: {{ $operator }}
   namespace: {{ . }}
-  labels:
-    {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   {{- $rules | nindent 2 }}
 ---
@@ -116,8 +118,7 @@ kind: RoleBinding
 metadata:
   name: {{ $operator }}
   namespace: {{ . }}
-  labels:
-    {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -135,8 +136,7 @@ kind: Role
 metadata:
   name: {{ $operator }}-election
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -151,8 +151,7 @@ kind: RoleBinding
 metadata:
   name: {{ $operator }}-election
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -162,7 +161,7 @@ subjects:
     name: {{ $account }}
     namespace: {{ .Release.Namespace }}
 {{- end }}
-{{- if .Values.rbac.aggregate }}
+{{- if and (include "skep.hasOperator" .) .Values.rbac.aggregate }}
 ---
 # Extend the built-in edit and view roles to Skep's custom resources. These grant nothing to the operator.
 apiVersion: rbac.authorization.k8s.io/v1

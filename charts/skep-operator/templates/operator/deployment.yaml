@@ -1,10 +1,10 @@
+{{- if include "skep.hasOperator" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "skep.operator" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "skep.labels" . | nindent 4 }}
+  {{- include "skep.operatorMeta" . | nindent 2 }}
 spec:
   # The pod that holds the Lease is active. The others are on standby.
   replicas: {{ .Values.operator.replicas }}
@@ -132,3 +132,4 @@ spec:
       protocol: TCP
       port: {{ .Values.operator.metricsPort }}
       targetPort: metrics
+{{- end }}

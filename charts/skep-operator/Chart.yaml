@@ -1,0 +1,39 @@
+# Generated from charts/skep by `npm run generate -- manifests`. Do not edit.
+apiVersion: v2
+name: skep-operator
+description: The Kubernetes operator and CRDs of the Skep BitTorrent tracker
+type: application
+version: 0.4.0
+appVersion: 0.4.0
+# The CRDs use the CEL quantity library.
+kubeVersion: ">=1.30.0-0"
+keywords: [bittorrent, tracker, udp, raft, operator]
+annotations:
+  artifacthub.io/category: networking
+  artifacthub.io/license: MIT
+  artifacthub.io/operator: "true"
+  artifacthub.io/operatorCapabilities: Full Lifecycle
+  artifacthub.io/prerelease: "true"
+  artifacthub.io/crds: |
+    - kind: TrackerCluster
+      version: v1alpha1
+      name: trackerclusters.skep.dev
+      displayName: Tracker cluster
+      description: A BitTorrent tracker whose swarm table is replicated to each of its pods
+    - kind: TorrentPolicy
+      version: v1alpha1
+      name: torrentpolicies.skep.dev
+      displayName: Torrent policy
+      description: An allow list or deny list of torrents, applied to every replica
+    - kind: TrackerBackup
+      version: v1alpha1
+      name: trackerbackups.skep.dev
+      displayName: Tracker backup
+      description: A one-time or scheduled backup of a cluster to a volume
+  artifacthub.io/crdsExamples: |
+    - apiVersion: skep.dev/v1alpha1
+      kind: TrackerCluster
+      metadata:
+        name: tracker
+      spec:
+        replicas: 3

@@ -1,0 +1,1202 @@
+# Generated: npm run generate -- manifests
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: trackerclusters.skep.dev
+  labels:
+    app.kubernetes.io/name: skep
+spec:
+  group: skep.dev
+  scope: Namespaced
+  names:
+    kind: TrackerCluster
+    listKind: TrackerClusterList
+    plural: trackerclusters
+    singular: trackercluster
+    shortNames:
+      - tc
+    categories:
+      - skep
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      additionalPrinterColumns:
+        - name: Ready
+          type: string
+          jsonPath: .status.conditions[?(@.type=="Ready")].status
+          description: Whether the cluster is serving clients
+        - name: Leader
+          type: string
+          jsonPath: .status.leader
+          description: Pod of the Raft leader
+        - name: Term
+          type: integer
+          jsonPath: .status.term
+          description: Current Raft term
+        - name: Voters
+          type: integer
+          jsonPath: .status.voters
+          description: Number of Raft voters
+        - name: Replicas
+          type: integer
+          jsonPath: .status.readyReplicas
+          description: Number of ready replicas
+        - name: Announces/s
+          type: number
+          jsonPath: .status.announcesPerSecond
+          description: Announces per second
+        - name: Age
+          type: date
+          jsonPath: .metadata.creationTimestamp
+          description: Time since creation
+        - name: Desired
+          type: integer
+          jsonPath: .status.desiredReplicas
+          description: Desired number of replicas
+          priority: 1
+        - name: Torrents
+          type: integer
+          jsonPath: .status.torrents
+          description: Torrents in the swarm table
+          priority: 1
+        - name: Peers
+          type: integer
+          jsonPath: .status.peers
+          description: Peers in the swarm table
+          priority: 1
+        - name: Version
+          type: string
+          jsonPath: .status.version
+          description: Oldest running version
+          priority: 1
+        - name: Step
+          type: string
+          jsonPath: .status.lastStep.kind
+          description: Most recent operator step
+          priority: 1
+      subresources:
+        status: {}
+        scale:
+          specReplicasPath: .spec.replicas
+          statusReplicasPath: .status.replicas
+          labelSelectorPath: .status.selector
+      schema:
+        openAPIV3Schema:
+          description: A BitTorrent tracker whose swarm table is replicated to each of its pods by Raft.
+          type: object
+          properties:
+            apiVersion:
+              type: string
+              description: Version of the schema of this object.
+            kind:
+              type: string
+              description: Always TrackerCluster.
+            metadata:
+              type: object
+            spec:
+              description: Desired state of the cluster. All fields are optional.
+              type: object
+              properties:
+                replicas:
+                  description: Number of tracker pods, from 1 to 32. All replicas serve clients. The largest odd number of them
+                    that does not exceed maxVoters are Raft voters, and the rest are learners. Defaults to 3.
+                  type: integer
+                  minimum: 1
+                  maximum: 32
+                  format: int32
+                  default: 3
+                maxVoters:
+                  description: "Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase
+                    write latency. Defaults to 5."
+                  type: integer
+                  minimum: 1
+                  maximum: 7
+                  format: int32
+                  x-kubernetes-validations:
+                    - rule: self % 2 == 1
+                      message: "spec.maxVoters must be odd: an even number of voters adds no fault tolerance"
+                  default: 5
+                tolerateFailures:
+                  description: Number of simultaneous replica failures that the cluster must tolerate, from 0 to 3. A value of n
+                    requires at least 2n+1 replicas and voters. If unset, no minimum is enforced.
+                  type: integer
+                  minimum: 0
+                  maximum: 3
+                  format: int32
+                image:
+                  description: Container image of the replicas. The tag determines their version.
+                  type: object
+                  properties:
+                    repository:
+                      description: Image repository. Defaults to the operator's repository.
+                      type: string
+                    tag:
+                      description: Image tag, which determines the version. Defaults to the operator's version.
+                      type: string
+                    pullPolicy:
+                      description: Image pull policy. Defaults to IfNotPresent.
+                      type: string
+                      enum:
+                        - Always
+                        - IfNotPresent
+                        - Never
+                      default: IfNotPresent
+                    pullSecrets:
+                      description: Names of image pull Secrets in the same namespace.
+                      type: array
+                      items:
+                        type: string
+                        pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                        maxLength: 253
+                      x-kubernetes-list-type: atomic
+                  default:
+                    pullPolicy: IfNotPresent
+                storage:
+                  description: Persistent volume of each replica.
+                  type: object
+                  properties:
+                    size:
+                      description: Size of each replica's volume. It can be increased if the StorageClass allows volume expansion,
+                        but never decreased. Defaults to 2Gi.
+                      type: string
+                      pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                      maxLength: 32
+                      x-kubernetes-validations:
+                        - rule: quantity(self).compareTo(quantity('256Mi')) >= 0
+                          message: spec.storage.size must be at least 256Mi
+                      default: 2Gi
+                    className:
+                      description: StorageClass of the volumes. Immutable. Defaults to the default StorageClass.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                      maxLength: 253
+                    retention:
+                      description: Whether volumes are kept (Retain) or deleted (Delete) when the TrackerCluster is deleted or
+                        scaled down. Defaults to Retain.
+                      type: string
+                      enum:
+                        - Retain
+                        - Delete
+                      default: Retain
+                  x-kubernetes-validations:
+                    - rule: quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0
+                      message: "spec.storage.size cannot be decreased: volumes cannot shrink"
+                      fieldPath: .size
+                    - rule: has(self.className) == has(oldSelf.className) && (!has(self.className) || self.className ==
+                        oldSelf.className)
+                      message: "spec.storage.className is immutable: back up, and restore into a new cluster"
+                      fieldPath: .className
+                  default:
+                    size: 2Gi
+                    retention: Retain
+                services:
+                  description: Services through which clients reach the cluster. UDP and HTTP have separate Services.
+                  type: object
+                  properties:
+                    udp:
+                      description: Service for UDP (BEP 15).
+                      type: object
+                      properties:
+                        type:
+                          description: Service type. Defaults to LoadBalancer.
+                          type: string
+                          enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                          default: LoadBalancer
+                        nodePort:
+                          description: Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range.
+                            If unset, the API server allocates one.
+                          type: integer
+                          minimum: 1
+                          maximum: 65535
+                          format: int32
+                        annotations:
+                          description: Annotations for the Service, typically used to configure the load balancer.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        labels:
+                          description: Additional labels for the Service and its per-replica Services.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        ipFamilyPolicy:
+                          description: IP family policy of the Service and its per-replica Services. If unset, they have one IP family.
+                          type: string
+                          enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                        externalTrafficPolicy:
+                          description: External traffic policy of the Service. Local preserves client IP addresses, which the tracker
+                            returns to other peers. Cluster hides them. Defaults to Local.
+                          type: string
+                          enum:
+                            - Local
+                            - Cluster
+                          default: Local
+                        loadBalancerClass:
+                          description: Load balancer class of the Service. Kubernetes does not allow changing it later.
+                          type: string
+                        loadBalancerSourceRanges:
+                          description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
+                            all are admitted.
+                          type: array
+                          items:
+                            type: string
+                            pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
+                            maxLength: 50
+                          x-kubernetes-list-type: atomic
+                          maxItems: 64
+                        port:
+                          description: Port of the Service, and of the node if hostNetwork is set. Defaults to 6969.
+                          type: integer
+                          minimum: 1
+                          maximum: 65535
+                          format: int32
+                          default: 6969
+                      x-kubernetes-validations:
+                        - rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
+                          message: spec.services.udp.nodePort cannot be set for a Service of type ClusterIP
+                          fieldPath: .nodePort
+                      default:
+                        type: LoadBalancer
+                        externalTrafficPolicy: Local
+                        port: 6969
+                    http:
+                      description: "Service for HTTP: announce, scrape and the web UI."
+                      type: object
+                      properties:
+                        type:
+                          description: Service type. Defaults to LoadBalancer.
+                          type: string
+                          enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                          default: LoadBalancer
+                        nodePort:
+                          description: Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range.
+                            If unset, the API server allocates one.
+                          type: integer
+                          minimum: 1
+                          maximum: 65535
+                          format: int32
+                        annotations:
+                          description: Annotations for the Service, typically used to configure the load balancer.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        labels:
+                          description: Additional labels for the Service and its per-replica Services.
+                          type: object
+                          additionalProperties:
+                            type: string
+                        ipFamilyPolicy:
+                          description: IP family policy of the Service and its per-replica Services. If unset, they have one IP family.
+                          type: string
+                          enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                        externalTrafficPolicy:
+                          description: External traffic policy of the Service. Local preserves client IP addresses, which the tracker
+                            returns to other peers. Cluster hides them. Defaults to Local.
+                          type: string
+                          enum:
+                            - Local
+                            - Cluster
+                          default: Local
+                        loadBalancerClass:
+                          description: Load balancer class of the Service. Kubernetes does not allow changing it later.
+                          type: string
+                        loadBalancerSourceRanges:
+                          description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
+                            all are admitted.
+                          type: array
+                          items:
+                            type: string
+                            pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
+                            maxLength: 50
+                          x-kubernetes-list-type: atomic
+                          maxItems: 64
+                        port:
+                          description: Port of the Service, and of the node if hostNetwork is set. Defaults to 8168.
+                          type: integer
+                          minimum: 1
+                          maximum: 65535
+                          format: int32
+                          x-kubernetes-validations:
+                            - rule: self != 5560 && self != 8169
+                              message: "spec.services.http.port cannot be 5560 or 8169: the replicas use these ports internally"
+                          default: 8168
+                        trustedProxies:
+                          description: Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the
+                            Ingress controller's pod network. By default no proxy is trusted.
+                          type: array
+                          items:
+                            type: string
+                            pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
+                            maxLength: 50
+                          x-kubernetes-list-type: atomic
+                          maxItems: 64
+                      x-kubernetes-validations:
+                        - rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
+                          message: spec.services.http.nodePort cannot be set for a Service of type ClusterIP
+                          fieldPath: .nodePort
+                      default:
+                        type: LoadBalancer
+                        externalTrafficPolicy: Local
+                        port: 8168
+                    perReplica:
+                      description: Additional Services that give each replica its own address, for use as announce URL tiers (BEP
+                        12).
+                      type: object
+                      properties:
+                        enabled:
+                          description: Create a UDP and an HTTP Service for each replica, of the same types as the shared Services.
+                            While a replica is unavailable, its Services fail over to another replica.
+                            Defaults to false, because each LoadBalancer Service may incur a cost.
+                          type: boolean
+                          default: false
+                        annotations:
+                          description: Annotations for each per-replica Service. $(ORDINAL) in a value is replaced with the replica's
+                            ordinal, for example to assign addresses or host names.
+                          type: object
+                          additionalProperties:
+                            type: string
+                          maxProperties: 32
+                  default:
+                    udp:
+                      type: LoadBalancer
+                      externalTrafficPolicy: Local
+                      port: 6969
+                    http:
+                      type: LoadBalancer
+                      externalTrafficPolicy: Local
+                      port: 8168
+                hostNetwork:
+                  description: Run the pods in the host's network namespace, which avoids all address translation. Each replica
+                    then needs its own node. Defaults to false.
+                  type: boolean
+                  default: false
+                xdp:
+                  description: Serve UDP announces with AF_XDP (experimental) for higher throughput per core. This traffic
+                    bypasses the node's firewall, connection tracking and NetworkPolicies.
+                  type: object
+                  properties:
+                    interface:
+                      description: Node network interface on which to receive announces with AF_XDP, such as eth0. Requires
+                        hostNetwork, and the container starts as root. If unset, regular sockets are used.
+                      type: string
+                      pattern: ^[A-Za-z0-9_][A-Za-z0-9_.@-]*$
+                      maxLength: 15
+                      x-kubernetes-validations:
+                        - rule: self != 'lo'
+                          message: "spec.xdp.interface cannot be lo: other hosts cannot reach the loopback interface"
+                multicast:
+                  description: Lets clients on the nodes' local network discover and query the cluster by multicast, without
+                    knowing its address.
+                  type: object
+                  properties:
+                    enabled:
+                      description: Run a multicast sidecar next to each replica. This implies hostNetwork and one node per replica.
+                        Defaults to false.
+                      type: boolean
+                      default: false
+                    interface:
+                      description: Node network interface to listen on, such as eth1. It must have the same name on every node.
+                        Defaults to the interface of the default route.
+                      type: string
+                      pattern: ^[A-Za-z0-9_][A-Za-z0-9_.@-]*$
+                      maxLength: 15
+                      x-kubernetes-validations:
+                        - rule: self != 'lo'
+                          message: "spec.multicast.interface cannot be lo: other hosts cannot reach the loopback interface"
+                    group:
+                      description: "IPv4 multicast group and port. Each cluster on a network link needs its own. The IPv6 group is
+                        ff15:: followed by the same four bytes. Defaults to 239.192.69.69:5556."
+                      type: string
+                      pattern: ^(22[4-9]|23[0-9])(\.[0-9]{1,3}){3}:[0-9]{1,5}$
+                      maxLength: 21
+                      default: 239.192.69.69:5556
+                    resources:
+                      description: Compute resources of the sidecar container. By default it requests 20m CPU and 96Mi of memory.
+                      type: object
+                      properties:
+                        requests:
+                          description: "Resource requests of the sidecar container, such as memory: 128Mi."
+                          type: object
+                          additionalProperties:
+                            x-kubernetes-int-or-string: true
+                        limits:
+                          description: Resource limits of the sidecar container.
+                          type: object
+                          additionalProperties:
+                            x-kubernetes-int-or-string: true
+                  default:
+                    enabled: false
+                    group: 239.192.69.69:5556
+                networkKey:
+                  description: Shared secret from which the keys that encrypt traffic between replicas are derived. If unset,
+                    the operator generates one.
+                  type: object
+                  properties:
+                    secretName:
+                      description: Name of a Secret in the same namespace. If unset, the operator creates <name>-network-key.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                      maxLength: 253
+                    key:
+                      description: Entry of the Secret that holds the network key. Defaults to network.key.
+                      type: string
+                      maxLength: 253
+                tls:
+                  description: "TLS for client connections: HTTPS, secure WebSocket and the control API."
+                  type: object
+                  properties:
+                    mode:
+                      description: 'TLS mode: "optional" (plaintext connections are also served), "required" (plaintext is allowed
+                        only for probes and from within the pod) or "off". Quote "off", or YAML parses it as a
+                        boolean. Defaults to "optional" if secretName is set, and to "off" otherwise.'
+                      type: string
+                      enum:
+                        - "off"
+                        - optional
+                        - required
+                    secretName:
+                      description: Name of a kubernetes.io/tls Secret in the same namespace. Changes to it take effect without a
+                        restart. If unset, the operator creates and renews the Secret <name>-tls, using its
+                        own CA.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                      maxLength: 253
+                    dnsNames:
+                      description: Additional DNS names and IP addresses for the operator-generated certificate. At most 32 entries.
+                      type: array
+                      items:
+                        type: string
+                        pattern: ^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$|^[0-9a-fA-F:.]+$
+                        maxLength: 253
+                      x-kubernetes-list-type: atomic
+                      maxItems: 32
+                    hsts:
+                      description: Send the Strict-Transport-Security (HSTS) header, which tells browsers to use only HTTPS.
+                        Defaults to false.
+                      type: boolean
+                      default: false
+                  x-kubernetes-validations:
+                    - rule: "!has(self.secretName) || !has(self.dnsNames)"
+                      message: spec.tls.dnsNames applies only to operator-issued certificates and cannot be combined with
+                        spec.tls.secretName
+                      fieldPath: .dnsNames
+                    - rule: "!self.hsts || (has(self.mode) ? self.mode != 'off' : has(self.secretName))"
+                      message: "spec.tls.hsts requires TLS: it would lock browsers out while spec.tls.mode is off"
+                      fieldPath: .hsts
+                replicaTls:
+                  description: Mutual TLS between replicas, as an alternative to authentication with the network key.
+                  type: object
+                  properties:
+                    mode:
+                      description: 'Replica TLS mode: "optional" (replicas authenticate with a certificate or the network key),
+                        "required" (with a certificate only) or "off". Quote "off", or YAML parses it as a
+                        boolean. A change between "off" and "required" goes through "optional" and takes two
+                        rolling updates. Defaults to "optional" if secretName is set, and to "off" otherwise.'
+                      type: string
+                      enum:
+                        - "off"
+                        - optional
+                        - required
+                    secretName:
+                      description: Name of a Secret in the same namespace with ca.crt, tls.crt and tls.key. The certificate must be
+                        valid for *.<name>-replicas.<namespace>.svc. If unset, the operator creates and renews
+                        the Secret <name>-replica-tls.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                      maxLength: 253
+                passkeys:
+                  description: 'Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is
+                    rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value
+                    set with `skep ctl settings` applies, which is initially "off".'
+                  type: string
+                  enum:
+                    - "off"
+                    - optional
+                    - required
+                tickets:
+                  description: "Deprecated: use passkeys, which takes precedence."
+                  type: string
+                  enum:
+                    - "off"
+                    - optional
+                    - required
+                denyNetworks:
+                  description: Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most
+                    1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access
+                    networks`, so removing this field leaves the current list active.
+                  type: array
+                  items:
+                    type: string
+                    pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
+                    maxLength: 50
+                  x-kubernetes-list-type: atomic
+                  maxItems: 1000
+                consistency:
+                  description: 'When the tracker responds to a request that changes state: "committed" (after a majority of
+                    voters has written it to disk) or "relaxed" (without waiting for the commit). Defaults to
+                    "committed".'
+                  type: string
+                  enum:
+                    - committed
+                    - relaxed
+                  default: committed
+                keepalive:
+                  description: Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. Defaults to 1s.
+                  type: string
+                  pattern: ^([0-9]+(ms|s|m))+$
+                  maxLength: 16
+                  x-kubernetes-validations:
+                    - rule: duration(self) >= duration('50ms') && duration(self) <= duration('1m')
+                      message: spec.keepalive must be a duration from 50ms to 1m
+                  default: 1s
+                missed:
+                  description: Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together
+                    with keepalive, it determines the election timeout. Defaults to 2.
+                  type: integer
+                  minimum: 2
+                  maximum: 100
+                  format: int32
+                  default: 2
+                memory:
+                  description: Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster
+                    has bootstrapped. Defaults to 512Mi.
+                  type: string
+                  pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                  maxLength: 32
+                  x-kubernetes-validations:
+                    - rule: quantity(self).compareTo(quantity('16Mi')) >= 0
+                      message: spec.memory must be at least 16Mi
+                  default: 512Mi
+                allowPrivate:
+                  description: 'How to treat peers with private IP addresses: "auto" (return them only to clients that also have
+                    private addresses), "on" (treat them like any other peer) or "off" (reject them). Quote
+                    "on" and "off", or YAML parses them as booleans. Defaults to "auto".'
+                  type: string
+                  enum:
+                    - auto
+                    - "on"
+                    - "off"
+                  default: auto
+                preferHighest:
+                  description: Transfer leadership back to the highest-ranked replica once it has caught up. Defaults to false,
+                    which leaves leadership where it is.
+                  type: boolean
+                  default: false
+                options:
+                  description: Additional `skep tracker` options, keyed by flag name without the leading dashes. Options that
+                    the operator manages are rejected.
+                  type: object
+                  additionalProperties:
+                    type: string
+                    pattern: ^[^\n\x00]*$
+                    maxLength: 4096
+                    minLength: 1
+                  maxProperties: 64
+                  x-kubernetes-validations:
+                    - rule: self.all(name, name.matches('^[a-z][a-z0-9-]*$'))
+                      message: spec.options keys must be option names from skep tracker --help-all, without the leading dashes
+                    - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'udp-interface', 'http-port',
+                        'health-port', 'control-host', 'control-port', 'initial-members', 'join',
+                        'peers-file', 'replica-port', 'replica-host', 'replica-address', 'learner',
+                        'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
+                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'allow-private-ips',
+                        'tickets', 'passkeys', 'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts',
+                        'replica-tls', 'replica-tls-port', 'replica-tls-cert', 'replica-tls-key',
+                        'replica-tls-ca', 'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
+                      message: spec.options contains an option that the operator manages; most such options have their own spec
+                        field
+                purgeOnDelete:
+                  description: Erase each replica's Raft log and snapshots from its volume when the TrackerCluster is deleted.
+                    Defaults to false.
+                  type: boolean
+                  default: false
+                autoscaling:
+                  description: Scales the number of replicas with the announce rate. If unset, the cluster has the fixed size
+                    given by replicas.
+                  type: object
+                  properties:
+                    min:
+                      description: Minimum number of replicas. Defaults to 3.
+                      type: integer
+                      minimum: 1
+                      maximum: 32
+                      format: int32
+                      default: 3
+                    max:
+                      description: Maximum number of replicas. Defaults to 9.
+                      type: integer
+                      minimum: 1
+                      maximum: 32
+                      format: int32
+                      default: 9
+                    announcesPerSecondPerReplica:
+                      description: Target announce rate per replica. The cluster scales up when the rate is above the target and
+                        down when it is well below. Defaults to 20000.
+                      type: integer
+                      minimum: 1
+                      maximum: 100000000
+                      format: int32
+                      default: 20000
+                    memoryPercent:
+                      description: Swarm table usage, in percent, above which the status warns that the cluster needs more memory
+                        rather than more replicas. Defaults to 85.
+                      type: integer
+                      minimum: 1
+                      maximum: 100
+                      format: int32
+                      default: 85
+                    upAfterSeconds:
+                      description: Seconds that the load must stay high before scaling up. Defaults to 30.
+                      type: integer
+                      minimum: 0
+                      maximum: 86400
+                      format: int32
+                      default: 30
+                    downAfterSeconds:
+                      description: Seconds that the load must stay low before scaling down. Defaults to 300.
+                      type: integer
+                      minimum: 0
+                      maximum: 86400
+                      format: int32
+                      default: 300
+                  x-kubernetes-validations:
+                    - rule: self.min <= self.max
+                      message: spec.autoscaling.min must not exceed spec.autoscaling.max
+                      fieldPath: .min
+                resources:
+                  description: Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory plus
+                    256Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.
+                  type: object
+                  properties:
+                    requests:
+                      description: "Resource requests of the tracker container, such as cpu: 2."
+                      type: object
+                      additionalProperties:
+                        x-kubernetes-int-or-string: true
+                    limits:
+                      description: Resource limits of the tracker container. The memory limit must be at least spec.memory plus
+                        256Mi.
+                      type: object
+                      additionalProperties:
+                        x-kubernetes-int-or-string: true
+                topologySpread:
+                  description: How replicas are spread across nodes and zones.
+                  type: object
+                  properties:
+                    nodes:
+                      description: "Spreading across nodes: Required (at most one replica per node), Preferred (best effort) or Off.
+                        Defaults to Preferred."
+                      type: string
+                      enum:
+                        - Required
+                        - Preferred
+                        - "Off"
+                      default: Preferred
+                    zones:
+                      description: Spreads replicas evenly across zones (maxSkew 1), so a zone can hold several replicas. Required
+                        leaves a pod pending if it would exceed the skew, Preferred schedules it anyway, and
+                        Off disables spreading. Defaults to Preferred.
+                      type: string
+                      enum:
+                        - Required
+                        - Preferred
+                        - "Off"
+                      default: Preferred
+                  default:
+                    nodes: Preferred
+                    zones: Preferred
+                pod:
+                  description: Additional settings for the replica pods.
+                  type: object
+                  properties:
+                    labels:
+                      description: Additional labels for the pods.
+                      type: object
+                      additionalProperties:
+                        type: string
+                    annotations:
+                      description: Additional annotations for the pods.
+                      type: object
+                      additionalProperties:
+                        type: string
+                    nodeSelector:
+                      description: Copied to the field of the same name in the pod spec.
+                      type: object
+                      additionalProperties:
+                        type: string
+                    tolerations:
+                      description: Tolerations for the pods.
+                      type: array
+                      items:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-list-type: atomic
+                      maxItems: 64
+                    affinity:
+                      description: Affinity rules for the pods. They replace the anti-affinity that the operator generates.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    securityContext:
+                      description: Security context of the replica and Job pods. It replaces the default, which runs as user and
+                        group 10001. On OpenShift, set it without runAsUser, runAsGroup and fsGroup.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    containerSecurityContext:
+                      description: Security context of their containers. It replaces the default, which drops all capabilities and
+                        makes the root file system read-only.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    priorityClassName:
+                      description: Copied to the field of the same name in the pod spec.
+                      type: string
+                    runtimeClassName:
+                      description: Copied to the field of the same name in the pod spec.
+                      type: string
+                    serviceAccountName:
+                      description: ServiceAccount of the pods. Replicas never call the Kubernetes API. If unset, the operator
+                        creates one.
+                      type: string
+                    terminationGracePeriodSeconds:
+                      description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.
+                        Defaults to 60.
+                      type: integer
+                      minimum: 10
+                      maximum: 3600
+                      format: int32
+                      default: 60
+                    drainSeconds:
+                      description: Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0
+                        to 600. Defaults to 5.
+                      type: integer
+                      minimum: 0
+                      maximum: 600
+                      format: int32
+                      default: 5
+                  x-kubernetes-validations:
+                    - rule: self.terminationGracePeriodSeconds >= self.drainSeconds + 10
+                      message: spec.pod.terminationGracePeriodSeconds must be at least spec.pod.drainSeconds + 10
+                      fieldPath: .terminationGracePeriodSeconds
+                  default:
+                    terminationGracePeriodSeconds: 60
+                    drainSeconds: 5
+                paused:
+                  description: Pause reconciliation. The operator only updates the status. Defaults to false.
+                  type: boolean
+                  default: false
+                hibernated:
+                  description: Stop all pods but keep their volumes. Defaults to false.
+                  type: boolean
+                  default: false
+                rollout:
+                  description: Rolling update settings.
+                  type: object
+                  properties:
+                    surge:
+                      description: Run one extra replica during a rolling update. Defaults to false.
+                      type: boolean
+                      default: false
+                    settleSeconds:
+                      description: Seconds that an updated pod must be ready before the next pod is replaced, from 0 to 3600.
+                        Defaults to 5.
+                      type: integer
+                      minimum: 0
+                      maximum: 3600
+                      format: int32
+                      default: 5
+                  default:
+                    surge: false
+                    settleSeconds: 5
+                replaceAfterSeconds:
+                  description: Seconds that a replica may be unreachable before the operator recreates it with an empty volume,
+                    from 30 to 86400. Defaults to 300.
+                  type: integer
+                  minimum: 30
+                  maximum: 86400
+                  format: int32
+                  default: 300
+                restoreFrom:
+                  description: Backup to initialize a new cluster from. Used only at bootstrap and immutable afterwards.
+                  type: object
+                  properties:
+                    backup:
+                      description: Name of a TrackerBackup in the same namespace. Its latest successful backup is restored unless
+                        file is set.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                      maxLength: 253
+                    claimName:
+                      description: Name of a PersistentVolumeClaim that holds backup files. Mutually exclusive with backup.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                      maxLength: 253
+                    file:
+                      description: Path of the backup file within the volume. Defaults to the newest file.
+                      type: string
+                      maxLength: 1024
+                  x-kubernetes-validations:
+                    - rule: has(self.backup) != has(self.claimName)
+                      message: spec.restoreFrom requires exactly one of backup and claimName
+              x-kubernetes-validations:
+                - rule: "!has(self.tolerateFailures) || (has(self.autoscaling) ? self.autoscaling.min : self.replicas) >= 2 *
+                    self.tolerateFailures + 1"
+                  message: "spec.replicas (with autoscaling: spec.autoscaling.min) must be at least 2 * spec.tolerateFailures +
+                    1"
+                  fieldPath: .tolerateFailures
+                - rule: "!has(self.tolerateFailures) || self.maxVoters >= 2 * self.tolerateFailures + 1"
+                  message: spec.maxVoters must be at least 2 * spec.tolerateFailures + 1
+                  fieldPath: .maxVoters
+                - rule: "!self.hostNetwork || self.topologySpread.nodes != 'Off'"
+                  message: "spec.topologySpread.nodes cannot be Off with spec.hostNetwork: replicas on the same node would need
+                    the same ports"
+                  fieldPath: .topologySpread.nodes
+                - rule: self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)
+                  message: "spec.xdp.interface requires spec.hostNetwork: traffic to a pod network has already passed through
+                    the node's network stack"
+                  fieldPath: .xdp.interface
+                - rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'"
+                  message: "spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need
+                    the same ports"
+                  fieldPath: .topologySpread.nodes
+                - rule: "!has(self.tls) || !has(self.tls.secretName) || !has(self.replicaTls) ||
+                    !has(self.replicaTls.secretName) || self.tls.secretName != self.replicaTls.secretName"
+                  message: "spec.replicaTls.secretName must differ from spec.tls.secretName: otherwise a client-facing
+                    certificate could authenticate as a replica"
+                  fieldPath: .replicaTls.secretName
+              default:
+                replicas: 3
+                maxVoters: 5
+                image:
+                  pullPolicy: IfNotPresent
+                storage:
+                  size: 2Gi
+                  retention: Retain
+                services:
+                  udp:
+                    type: LoadBalancer
+                    externalTrafficPolicy: Local
+                    port: 6969
+                  http:
+                    type: LoadBalancer
+                    externalTrafficPolicy: Local
+                    port: 8168
+                hostNetwork: false
+                multicast:
+                  enabled: false
+                  group: 239.192.69.69:5556
+                consistency: committed
+                keepalive: 1s
+                missed: 2
+                memory: 512Mi
+                allowPrivate: auto
+                preferHighest: false
+                purgeOnDelete: false
+                topologySpread:
+                  nodes: Preferred
+                  zones: Preferred
+                pod:
+                  terminationGracePeriodSeconds: 60
+                  drainSeconds: 5
+                paused: false
+                hibernated: false
+                rollout:
+                  surge: false
+                  settleSeconds: 5
+                replaceAfterSeconds: 300
+            status:
+              description: Most recently observed state of the cluster.
+              type: object
+              properties:
+                observedGeneration:
+                  description: The metadata.generation that this status is based on. It is -1 until an operator has reconciled
+                    the resource.
+                  type: integer
+                  format: int64
+                conditions:
+                  description: Current conditions of the resource.
+                  type: array
+                  items:
+                    type: object
+                    required:
+                      - type
+                      - reason
+                      - message
+                      - lastTransitionTime
+                      - observedGeneration
+                    properties:
+                      type:
+                        description: Type of the condition.
+                        type: string
+                      status:
+                        description: True, False or Unknown.
+                        type: string
+                        enum:
+                          - "True"
+                          - "False"
+                          - Unknown
+                      reason:
+                        description: Machine-readable reason for the condition, in CamelCase.
+                        type: string
+                      message:
+                        description: Human-readable details about the condition.
+                        type: string
+                      lastTransitionTime:
+                        description: Time at which the condition's status last changed, in RFC 3339 format.
+                        type: string
+                      observedGeneration:
+                        description: The metadata.generation that this status is based on.
+                        type: integer
+                        format: int64
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - type
+                clusterID:
+                  description: Cluster ID of 32 hexadecimal digits, assigned at bootstrap. While it is set, no pod can bootstrap
+                    a new cluster.
+                  type: string
+                leader:
+                  description: Name of the pod that is the Raft leader. Absent if no leader is known.
+                  type: string
+                term:
+                  description: Current Raft term.
+                  type: integer
+                  format: int64
+                replicas:
+                  description: Current number of pods. Used by the scale subresource.
+                  type: integer
+                  format: int64
+                readyReplicas:
+                  description: Number of pods that are ready to serve clients.
+                  type: integer
+                  format: int64
+                voters:
+                  description: Number of Raft voters. A majority of them forms a quorum.
+                  type: integer
+                  format: int64
+                desiredReplicas:
+                  description: Desired number of replicas. With autoscaling, the operator chooses it.
+                  type: integer
+                  format: int64
+                wishedReplicas:
+                  description: "Deprecated: use desiredReplicas, which has the same value."
+                  type: integer
+                  format: int64
+                selector:
+                  description: Label selector for the pods. Used by the scale subresource.
+                  type: string
+                announcesPerSecond:
+                  description: Recent announces per second, summed over all replicas.
+                  type: number
+                torrents:
+                  description: Number of torrents in the swarm table.
+                  type: integer
+                  format: int64
+                peers:
+                  description: Number of peers in the swarm table.
+                  type: integer
+                  format: int64
+                version:
+                  description: Oldest version among the running replicas.
+                  type: string
+                announceURLs:
+                  description: Announce URLs for clients outside Kubernetes. They follow from the option public-url if it is
+                    set, and otherwise from the addresses of the load balancers or of the replicas' nodes.
+                  type: array
+                  items:
+                    type: string
+                  x-kubernetes-list-type: atomic
+                operator:
+                  description: The operator that manages the cluster, as the namespace and name of its Lease. Other operators
+                    ignore the cluster.
+                  type: string
+                members:
+                  description: State of each replica and its Raft membership.
+                  type: array
+                  items:
+                    type: object
+                    required:
+                      - name
+                      - role
+                      - ready
+                    properties:
+                      name:
+                        description: Name of the member, which is also the name of its pod.
+                        type: string
+                      id:
+                        description: Raft member ID. It is a decimal string because it may exceed the precision of a JSON number.
+                        type: string
+                      role:
+                        description: Role of the replica in the Raft group. Silent is the deprecated name of Unreachable.
+                        type: string
+                        enum:
+                          - Leader
+                          - Voter
+                          - Learner
+                          - Joining
+                          - Removed
+                          - Unreachable
+                          - Silent
+                          - Stopped
+                      ready:
+                        description: True if the replica is ready to serve clients.
+                        type: boolean
+                      lag:
+                        description: Number of log entries that the member is behind the leader. Absent if unknown.
+                        type: integer
+                        format: int64
+                      version:
+                        description: Skep version that the replica runs.
+                        type: string
+                      node:
+                        description: Node of the pod.
+                        type: string
+                      silentSince:
+                        description: Time since which neither the operator nor the leader has heard from the member, in RFC 3339
+                          format.
+                        type: string
+                      detail:
+                        description: Explanation of why the member is not healthy.
+                        type: string
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - name
+                lastStep:
+                  description: The operator's most recent step and its reason.
+                  type: object
+                  required:
+                    - kind
+                    - reason
+                    - message
+                    - fingerprint
+                    - count
+                    - at
+                  properties:
+                    kind:
+                      description: Kind of the step.
+                      type: string
+                    reason:
+                      description: Machine-readable reason in CamelCase.
+                      type: string
+                    message:
+                      description: Human-readable details.
+                      type: string
+                    fingerprint:
+                      description: Hash of the step and of the observed state in which it was chosen.
+                      type: string
+                    count:
+                      description: Number of consecutive times that the step was chosen without any observable change.
+                      type: integer
+                      format: int64
+                    at:
+                      description: Time of the step, in RFC 3339 format.
+                      type: string
+                autoscaling:
+                  description: State of the autoscaler.
+                  type: object
+                  properties:
+                    highSince:
+                      description: Time since which the load has been above the scale-up threshold, in RFC 3339 format. Absent if it
+                        is not.
+                      type: string
+                    lowSince:
+                      description: Time since which the load has been below the scale-down threshold (RFC 3339). Absent if it is
+                        not.
+                      type: string
+                    lastChange:
+                      description: Time at which the autoscaler last changed the replica count (RFC 3339).
+                      type: string
+                networkKey:
+                  description: Progress of the network key rotation.
+                  type: object
+                  properties:
+                    rotation:
+                      description: Value of the skep.dev/rotate-key annotation for the current or last rotation.
+                      type: string
+                    phase:
+                      description: Current phase.
+                      type: string
+                      enum:
+                        - Adding
+                        - Swapping
+                        - Dropping
+                        - Done
+                recovery:
+                  description: Progress of the recovery from quorum loss.
+                  type: object
+                  required:
+                    - phase
+                    - accepted
+                    - size
+                    - message
+                  properties:
+                    phase:
+                      description: Current phase.
+                      type: string
+                      enum:
+                        - Stopping
+                        - Rewriting
+                        - Wiping
+                        - Starting
+                        - Done
+                        - Refused
+                    accepted:
+                      description: Value of the skep.dev/recover annotation that requested the recovery.
+                      type: string
+                    survivor:
+                      description: Ordinal of the replica that the cluster is recovered from. Absent if no replica has data, in
+                        which case an empty cluster is bootstrapped.
+                      type: integer
+                      format: int64
+                    size:
+                      description: Number of pods before the recovery.
+                      type: integer
+                      format: int64
+                    message:
+                      description: Human-readable details.
+                      type: string
+                surge:
+                  description: True while an extra replica is running for a rolling update.
+                  type: boolean
+                waiting:
+                  description: What the operator is waiting for, and since when. Waiting too long for the same reason sets the
+                    Stalled condition.
+                  type: object
+                  required:
+                    - reason
+                    - since
+                  properties:
+                    reason:
+                      description: Machine-readable reason in CamelCase.
+                      type: string
+                    since:
+                      description: Start time (RFC 3339).
+                      type: string
+              default:
+                observedGeneration: -1
+          x-kubernetes-validations:
+            - rule: self.metadata.name.size() <= 50
+              message: metadata.name must have at most 50 characters
+            - rule: self.metadata.name.matches('^[a-z]([a-z0-9-]*[a-z0-9])?$')
+              message: metadata.name must be lower-case letters, digits and hyphens, and begin with a letter
+            - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) ||
+                quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0"
+              message: "spec.memory is immutable after the cluster has bootstrapped: back up, and restore into a new
+                cluster"
+              fieldPath: .spec.memory
+            - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) || (has(self.spec.restoreFrom) ==
+                has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom ==
+                oldSelf.spec.restoreFrom))"
+              message: spec.restoreFrom is immutable after the cluster has bootstrapped
+              fieldPath: .spec.restoreFrom

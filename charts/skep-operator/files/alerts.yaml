@@ -1,0 +1,216 @@
+# Prometheus alerting rules. The chart replaces RUNBOOKS with the URL of the runbook page.
+groups:
+  - name: skep-trackers
+    rules:
+      - alert: SkepNotServing
+        expr: max by (namespace, skep_cluster) (skep_serving) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: No replica of {{ $labels.namespace }}/{{ $labels.skep_cluster }} is serving announces
+          description: The cluster has no leader or no lease, so requests wait and then fail. If a majority of the voters is permanently lost, run a recovery.
+          runbook_url: RUNBOOKS#skepnotserving
+      - alert: SkepReplicaNotServing
+        expr: skep_serving == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Replica {{ $labels.pod }} has not served announces for 5 minutes
+          description: The other replicas handle its traffic. One more failure may lose quorum.
+          runbook_url: RUNBOOKS#skepreplicanotserving
+      - alert: SkepDiskFull
+        expr: skep_disk_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of {{ $labels.pod }} is full
+          description: New peers are rejected with an error, and known peers are still served. Free disk space, or increase spec.storage.size.
+          runbook_url: RUNBOOKS#skepdiskfull
+      - alert: SkepCertificateExpiring
+        expr: skep_tls_certificate_expiry_seconds - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate of {{ $labels.pod }} ({{ $labels.use }}) expires in {{ $value | humanizeDuration }}
+          description: The certificate has not been renewed. After it expires, clients that verify certificates cannot announce, and replicas that require mutual TLS cannot connect to each other.
+          runbook_url: RUNBOOKS#skepcertificateexpiring
+      - alert: SkepCertificateUnusable
+        expr: skep_tls_certificate_error == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.pod }} cannot use the new certificate ({{ $labels.use }})"
+          description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
+          runbook_url: RUNBOOKS#skepcertificateunusable
+      - alert: SkepTableAlmostFull
+        expr: sum by (namespace, skep_cluster, pod) (skep_peers) / sum by (namespace, skep_cluster, pod) (skep_peers_capacity) > 0.9
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The swarm table of {{ $labels.namespace }}/{{ $labels.skep_cluster }} is {{ $value | humanizePercentage }} full
+          description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
+          runbook_url: RUNBOOKS#skeptablealmostfull
+      - alert: SkepTorrentsUnseeded
+        expr: min by (namespace, skep_cluster) (min_over_time(skep_torrents_unseeded[5m])) > max by (namespace, skep_cluster) (max_over_time(skep_torrents_unseeded[1d] offset 1h))
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $value }} torrents of {{ $labels.namespace }}/{{ $labels.skep_cluster }} have leechers but no seeder"
+          description: For 5 minutes, more torrents have had no seeder than at any time in the day before. Their leechers may be unable to finish.
+          runbook_url: RUNBOOKS#skeptorrentsunseeded
+      - alert: SkepDatagramsDropped
+        expr: rate(skep_udp_events_total{event="socket_drops"}[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The kernel is dropping UDP datagrams for {{ $labels.pod }}
+          description: Raise net.core.rmem_max on the nodes, or add replicas.
+          runbook_url: RUNBOOKS#skepdatagramsdropped
+      - alert: SkepConnectionsRefused
+        expr: increase(skep_http_events_total{event="connections_refused"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.pod }} has reached its HTTP connection limit"
+          description: Add replicas, or raise max-http-connections in spec.options.
+          runbook_url: RUNBOOKS#skepconnectionsrefused
+      - alert: SkepPerIPConnectionLimit
+        expr: increase(skep_http_events_total{event="connections_over_ip_limit"}[10m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.pod }} is rejecting HTTP connections over the per-IP limit"
+          description: Either one address is flooding the tracker, or a proxy is missing from the trusted proxies, so all of its clients share one limit.
+          runbook_url: RUNBOOKS#skepperipconnectionlimit
+      - alert: SkepHTTPBufferLimit
+        expr: increase(skep_http_events_total{event="buffer_limit_exceeded"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.pod }} is closing HTTP connections because clients do not read their responses"
+          description: Unsent responses and unread requests have reached the shared buffer limit of 64 MiB. Connections that would exceed it are closed, so memory use stays bounded.
+          runbook_url: RUNBOOKS#skephttpbufferlimit
+      - alert: SkepCopiedReplicaRejected
+        expr: increase(skep_refused_copies_total[10m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.pod }} rejected a replica that runs from a copied data directory"
+          description: A volume was rolled back to an older copy, or a replica is running twice. That replica neither votes nor serves clients. One more failure may lose quorum.
+          runbook_url: RUNBOOKS#skepcopiedreplicarejected
+      - alert: SkepDiskSlow
+        expr: rate(skep_log_sync_seconds_total[5m]) / rate(skep_log_syncs_total[5m]) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Log writes on {{ $labels.pod }} take {{ $value | humanizeDuration }} on average"
+          description: Every new peer waits for a disk write on a majority of the voters. Use a faster StorageClass.
+          runbook_url: RUNBOOKS#skepdiskslow
+      - alert: SkepElections
+        expr: max by (namespace, skep_cluster) (increase(skep_raft_term[15m])) > 4
+        labels:
+          severity: warning
+        annotations:
+          summary: The leader of {{ $labels.namespace }}/{{ $labels.skep_cluster }} changes often
+          description: "{{ $value | humanize }} elections in 15 minutes. Check for restarts, CPU saturation and network partitions. A longer spec.keepalive (heartbeat interval) tolerates longer delays."
+          runbook_url: RUNBOOKS#skepelections
+      - alert: SkepApplyLag
+        expr: skep_raft_commit_index - skep_raft_applied_index > 10000
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.pod }} is {{ $value | humanize }} log entries behind"
+          description: The replica's responses are stale. Give it more CPU, or reduce the announce rate.
+          runbook_url: RUNBOOKS#skepapplylag
+  - name: skep-operator
+    rules:
+      - alert: SkepClusterNotReady
+        expr: skep_cluster_condition{type="Ready"} == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: TrackerCluster {{ $labels.cluster }} is not Ready
+          description: See the message of the Ready condition. The remaining replicas may still be serving clients.
+          runbook_url: RUNBOOKS#skepclusternotready
+      - alert: SkepQuorumAtRisk
+        expr: skep_cluster_condition{type="QuorumAtRisk"} == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: TrackerCluster {{ $labels.cluster }} loses quorum if one more voter fails
+          description: Do not drain nodes or delete the cluster's pods until the QuorumAtRisk condition is False.
+          runbook_url: RUNBOOKS#skepquorumatrisk
+      - alert: SkepDegraded
+        expr: skep_cluster_condition{type="Degraded"} == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: TrackerCluster {{ $labels.cluster }} has been degraded for 15 minutes
+          description: See the message of the Degraded condition. The operator replaces lost replicas automatically.
+          runbook_url: RUNBOOKS#skepdegraded
+      - alert: SkepStalled
+        expr: skep_cluster_condition{type="Stalled"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The operator is making no progress on TrackerCluster {{ $labels.cluster }}
+          description: A step keeps repeating, or a wait has exceeded its deadline. See the message of the Stalled condition.
+          runbook_url: RUNBOOKS#skepstalled
+      - alert: SkepClientAddressesLost
+        expr: skep_cluster_condition{type="ClientIPPreserved"} == 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: TrackerCluster {{ $labels.cluster }} does not see client IP addresses
+          description: Announces arrive from node or gateway addresses, which the tracker then returns as peer addresses. Peers cannot connect to each other.
+          runbook_url: RUNBOOKS#skepclientaddresseslost
+      - alert: SkepMulticastNotReady
+        expr: skep_cluster_condition{type="MulticastReady"} == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: TrackerCluster {{ $labels.cluster }} is not responding to multicast requests
+          description: See the message of the MulticastReady condition. Clients that use an announce URL are not affected.
+          runbook_url: RUNBOOKS#skepmulticastnotready
+      - alert: SkepNoOperator
+        expr: absent(skep_operator_leader == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: No Skep operator is active
+          description: Clusters keep serving, but failed replicas are not replaced, and scaling and upgrades are suspended.
+          runbook_url: RUNBOOKS#skepnooperator
+      - alert: SkepOperatorNoProgress
+        expr: increase(skep_operator_repeated_steps_total[15m]) > 20
+        labels:
+          severity: warning
+        annotations:
+          summary: The operator keeps repeating a step on {{ $labels.cluster }} without effect
+          description: Another controller or tool that manages the same objects may be reverting the operator's changes.
+          runbook_url: RUNBOOKS#skepoperatornoprogress
+      - alert: SkepWatchStalled
+        expr: max by (kind) (skep_operator_watch_age_seconds) > 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The operator's watch of {{ $labels.kind }} objects has been stalled for 10 minutes
+          description: The operator does not act on a stale cache. Check the API server and the operator's log.
+          runbook_url: RUNBOOKS#skepwatchstalled

@@ -1,0 +1,163 @@
+{{/*
+Helpers that the skep and skep-operator charts share. Selectors use only skep.selector, because version and chart labels change
+on upgrade. A value that is newer than the last release may be nil, because --reuse-values ignores new defaults.
+*/}}
+
+{{- define "skep.fullname" -}}
+{{- if .Values.fullnameOverride -}}
+{{- .Values.fullnameOverride | trunc 40 | trimSuffix "-" -}}
+{{- else -}}
+{{- $name := .Values.nameOverride | default .Chart.Name -}}
+{{- if contains $name .Release.Name -}}
+{{- .Release.Name | trunc 40 | trimSuffix "-" -}}
+{{- else -}}
+{{- printf "%s-%s" .Release.Name $name | trunc 40 | trimSuffix "-" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "skep.operator" -}}
+{{- include "skep.fullname" . -}}{{- if ne .Chart.Name "skep-operator" -}}-operator{{- end -}}
+{{- end -}}
+
+{{/* Non-empty if the release includes the operator. */}}
+{{- define "skep.hasOperator" -}}{{ if ne (toString .Values.operator.enabled) "false" }}true{{ end }}{{- end -}}
+
+{{/* Non-empty if the release's operator must purge the release's volumes after an uninstall. */}}
+{{- define "skep.keepsOperator" -}}
+{{- if and (include "skep.hasOperator" .) (.Values.cluster).create (.Values.cluster).purgeOnDelete }}true{{ end -}}
+{{- end -}}
+
+{{/* Labels and annotations of the objects that the operator needs to run. */}}
+{{- define "skep.operatorMeta" -}}
+labels:
+  {{- include "skep.labels" . | nindent 2 }}
+{{- if include "skep.keepsOperator" . }}
+annotations:
+  helm.sh/resource-policy: keep
+{{- end }}
+{{- end -}}
+
+{{- define "skep.selector" -}}
+app.kubernetes.io/name: skep-operator
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
+
+{{- define "skep.labels" -}}
+{{ include "skep.selector" . }}
+{{ include "skep.commonLabels" . }}
+{{- end -}}
+
+{{/* Labels for resources of the release other than the operator. */}}
+{{- define "skep.commonLabels" -}}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+app.kubernetes.io/part-of: skep
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- define "skep.repository" -}}
+{{- if not .Values.image.repository -}}
+{{- fail "image.repository is empty: no public Skep image exists. Build one, push it to a registry that your nodes can reach, and pass --set image.repository=REGISTRY/skep (docs/kubernetes/install.md, 'Build the image')" -}}
+{{- end -}}
+{{- .Values.image.repository -}}
+{{- end -}}
+
+{{/* Image of the operator, the agents, the hooks and the tests. An older minor version would reject the chart's flags. */}}
+{{- define "skep.image" -}}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+{{- $version := regexFind "^v?[0-9]+\\.[0-9]+\\.[0-9]+" $tag -}}
+{{- $own := semver .Chart.AppVersion -}}
+{{- if and $version (semverCompare (printf "<%d.%d.0" $own.Major $own.Minor) $version) -}}
+{{- fail (printf "image.tag is %s, but this chart needs version %d.%d or later. Set image.tag=%s, or use the chart of version %s. To keep only the trackers on the older version, set cluster.image.tag=%s in the skep chart" $tag $own.Major $own.Minor .Chart.AppVersion $version $tag) -}}
+{{- end -}}
+{{ include "skep.repository" . }}:{{ $tag }}
+{{- end -}}
+
+{{- define "skep.serviceAccount" -}}
+{{- if .Values.serviceAccount.create -}}
+{{ .Values.serviceAccount.name | default (include "skep.operator" .) }}
+{{- else -}}
+{{ required "serviceAccount.name is required when serviceAccount.create is false" .Values.serviceAccount.name }}
+{{- end -}}
+{{- end -}}
+
+{{/* Comma-separated namespaces that the operator watches. Empty means all. */}}
+{{- define "skep.namespaces" -}}
+{{- if eq .Values.operator.scope "namespace" -}}
+{{- .Values.operator.namespaces | default (list .Release.Namespace) | uniq | join "," -}}
+{{- else if .Values.operator.namespaces -}}
+{{- fail "operator.namespaces requires operator.scope: namespace" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The pod security context that replaces the default, as YAML. Empty if there is none. OpenShift assigns its own IDs. */}}
+{{- define "skep.customPodSecurity" -}}
+{{- if .Values.podSecurityContext -}}
+{{ toYaml .Values.podSecurityContext }}
+{{- else if .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+runAsNonRoot: true
+seccompProfile:
+  type: RuntimeDefault
+{{- end -}}
+{{- end -}}
+
+{{/* Security contexts. The defaults are restricted: non-root, no capabilities, read-only root file system. */}}
+{{- define "skep.podSecurity" -}}
+{{- with include "skep.customPodSecurity" . -}}
+{{ . }}
+{{- else -}}
+runAsNonRoot: true
+runAsUser: 10001
+runAsGroup: 10001
+fsGroup: 10001
+fsGroupChangePolicy: OnRootMismatch
+seccompProfile:
+  type: RuntimeDefault
+{{- end -}}
+{{- end -}}
+{{- define "skep.containerSecurity" -}}
+{{- with .Values.containerSecurityContext -}}
+{{ toYaml . }}
+{{- else -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+runAsNonRoot: true
+capabilities:
+  drop: [ALL]
+{{- end -}}
+{{- end -}}
+
+{{/* Container settings shared by hooks and tests. A ResourceQuota rejects containers without requests and limits. */}}
+{{- define "skep.smallContainer" -}}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+resources:
+  {{- .Values.jobResources | default (dict "requests" (dict "cpu" "20m" "memory" "64Mi") "limits" (dict "cpu" "500m" "memory" "256Mi")) | toYaml | nindent 2 }}
+securityContext:
+  {{- include "skep.containerSecurity" . | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end -}}
+
+{{/* Pod settings shared by hooks and tests. */}}
+{{- define "skep.smallPod" -}}
+enableServiceLinks: false
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . }}
+  {{- end }}
+{{- end }}
+securityContext:
+  {{- include "skep.podSecurity" . | nindent 2 }}
+{{- with .Values.operator.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.operator.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,129 @@
+{{- define "skep.prometheusLabels" -}}
+{{ include "skep.labels" .root }}
+{{- with .labels }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+{{- with .Values.serviceMonitor }}
+{{- if and .enabled (include "skep.hasOperator" $) }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "skep.operator" $ }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "skep.selector" $ | nindent 6 }}
+  endpoints:
+    - port: metrics
+      interval: {{ .interval }}
+---
+# Selects the Services of every cluster that the operator manages, in any namespace.
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "skep.fullname" $ }}-trackers
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: skep
+      skep.dev/part: http
+  namespaceSelector:
+    {{- $namespaces := include "skep.namespaces" $ }}
+    {{- if $namespaces }}
+    matchNames:
+      {{- splitList "," $namespaces | toYaml | nindent 6 }}
+    {{- else }}
+    any: true
+    {{- end }}
+  endpoints:
+    - port: http
+      path: /metrics
+      interval: {{ .interval }}
+      # Pods are scraped by IP address, which the certificate does not cover. The requests contain no secrets.
+      tlsConfig:
+        insecureSkipVerify: true
+      relabelings:
+        - sourceLabels: [__meta_kubernetes_service_label_skep_dev_scheme]
+          regex: (.+)
+          targetLabel: __scheme__
+        # A pod with this annotation serves /metrics only on its health port, without TLS.
+        - sourceLabels: [__address__, __meta_kubernetes_pod_annotation_skep_dev_metrics_port]
+          regex: (.+):\d+;(\d+)
+          replacement: $1:$2
+          targetLabel: __address__
+        - sourceLabels: [__meta_kubernetes_pod_annotation_skep_dev_metrics_port]
+          regex: .+
+          replacement: http
+          targetLabel: __scheme__
+        - sourceLabels: [__meta_kubernetes_service_label_skep_dev_cluster]
+          targetLabel: skep_cluster
+---
+# Scrapes the multicast sidecars, which have no Service.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ include "skep.fullname" $ }}-sidecars
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: skep
+      skep.dev/part: replica
+  namespaceSelector:
+    {{- if $namespaces }}
+    matchNames:
+      {{- splitList "," $namespaces | toYaml | nindent 6 }}
+    {{- else }}
+    any: true
+    {{- end }}
+  podMetricsEndpoints:
+    - port: sidecar
+      path: /metrics
+      interval: {{ .interval }}
+      relabelings:
+        - sourceLabels: [__meta_kubernetes_pod_label_skep_dev_cluster]
+          targetLabel: skep_cluster
+{{- end }}
+{{- end }}
+{{- with .Values.prometheusRule }}
+{{- if .enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ include "skep.fullname" $ }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+spec:
+  {{- $.Files.Get "files/alerts.yaml" | replace "RUNBOOKS" .runbooks | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- with .Values.dashboard }}
+{{- if .enabled }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "skep.fullname" $ }}-dashboard
+  namespace: {{ .namespace | default $.Release.Namespace }}
+  labels:
+    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+  {{- with .annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+data:
+  skep.json: |
+    {{- $.Files.Get "files/dashboard.json" | nindent 4 }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,10 @@
+{{- if and (include "skep.hasOperator" .) .Values.serviceAccount.create }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ include "skep.serviceAccount" . }}
+  namespace: {{ .Release.Namespace }}
+  {{- $metadata := include "skep.operatorMeta" . | fromYaml }}
+  {{- with .Values.serviceAccount.annotations }}{{ $metadata = merge $metadata (dict "annotations" .) }}{{ end }}
+  {{- toYaml $metadata | nindent 2 }}
+{{- end }}
