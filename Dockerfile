@@ -36,7 +36,7 @@ ENV NODE_ENV=production SKEP_DATA_DIR=/data
 RUN mkdir /data && chown 10001:10001 /data
 WORKDIR /app
 COPY --from=packages /app/node_modules node_modules
-COPY LICENSE package.json skep.ts ./
+COPY LICENSE package.json skep.ts main.ts ./
 COPY pwa/files.ts pwa/
 COPY pwa/built pwa/built
 COPY cli cli

@@ -7,7 +7,11 @@ import { test } from 'node:test'
 
 const ROOT = resolve(import.meta.dirname, '..')
 /** Source files that ship. `UNSHIPPED_FILE_PATTERN` excludes tests, simulators and benchmarks among them. */
-const SHIPPED_FILE_GLOBS = ['skep.ts', 'pwa/files.ts', '{agent,cli,operator,raft,tracker,wire}/**/*.ts']
+const SHIPPED_FILE_GLOBS = [
+  '{skep,main}.ts',
+  'pwa/files.ts',
+  '{agent,cli,operator,raft,tracker,wire}/**/*.ts',
+]
 const UNSHIPPED_FILE_PATTERN =
   /\.(test|case)\.ts$|\/(sim|bench|testdata|node_modules)\/|bench\.ts$|^operator\/sim/
 /** Matches imports of packages, except `import type`, which is erased. */

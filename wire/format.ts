@@ -1,8 +1,16 @@
 // Formats numbers for English messages.
 
+/**
+ * Formats a number with thousands separators. Integers avoid `toLocaleString`, whose first call takes 30 ms.
+ */
+export const formatNumber = (n: number | bigint): string =>
+  typeof n === 'bigint' || Number.isSafeInteger(n)
+    ? String(n).replace(/\B(?=(\d{3})+$)/g, ',')
+    : n.toLocaleString('en')
+
 /** Formats a count with its noun: `1 entry`, `2,000 entries`. */
 export const formatCount = (n: number | bigint, singular: string, plural = `${singular}s`): string =>
-  `${n.toLocaleString('en')} ${Number(n) === 1 ? singular : plural}`
+  `${formatNumber(n)} ${Number(n) === 1 ? singular : plural}`
 
 /** Rounds to an integer from 100 upward, and to one decimal below that. */
 export const formatRounded = (n: number): string =>

@@ -14,7 +14,7 @@ import type {
   WebSeedRow,
 } from '@skep/wire/agent/control.ts'
 import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
-import { formatCount, formatSize } from '@skep/wire/format.ts'
+import { formatCount, formatNumber, formatSize } from '@skep/wire/format.ts'
 import { formatReachabilitySummary } from './reachability.ts'
 
 /** Terminals narrower than this show only a prefix of the info-hash. All commands accept such a prefix. */
@@ -54,7 +54,7 @@ const torrentTableColumns = (infoHashDigits: number): readonly TorrentTableColum
     width: 8,
     formatCell: ({ secondsLeft }) => (secondsLeft === null ? '-' : formatDuration(secondsLeft)),
   },
-  { title: 'peers', width: 6, formatCell: ({ peers }) => peers.toLocaleString('en') },
+  { title: 'peers', width: 6, formatCell: ({ peers }) => formatNumber(peers) },
   {
     title: 'info-hash',
     width: Math.max(infoHashDigits, 9) + 2,

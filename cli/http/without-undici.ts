@@ -10,9 +10,7 @@ export function avoidLoadingUndici(): void {
   const http = process.getBuiltinModule('node:http')
   for (const name of ['WebSocket', 'CloseEvent', 'MessageEvent']) Reflect.deleteProperty(http, name)
   // ConnectRPC uses the global `Headers`, but nothing else of undici.
-  Object.defineProperty(globalThis, 'Headers', {
-    value: StandaloneHeaders,
-    writable: true,
-    configurable: true,
-  })
+  // Overwriting the global without deleting it first would load undici too.
+  Reflect.deleteProperty(globalThis, 'Headers')
+  Object.assign(globalThis, { Headers: StandaloneHeaders })
 }

@@ -15,7 +15,14 @@ export const DATA_DIR = '/data'
 export const USER_ID = 10001
 
 /** Files and directories that are copied unchanged, in addition to the workspaces. */
-export const INCLUDED_PATHS = ['LICENSE', 'package.json', 'skep.ts', 'pwa/files.ts', 'pwa/built'] as const
+export const INCLUDED_PATHS = [
+  'LICENSE',
+  'package.json',
+  'skep.ts',
+  'main.ts',
+  'pwa/files.ts',
+  'pwa/built',
+] as const
 export const WORKSPACES = ['cli', 'wire', 'raft', 'tracker', 'operator', 'load', 'agent'] as const
 /** Paths excluded from the workspaces, as .dockerignore patterns. */
 export const EXCLUDED_PATTERNS = [

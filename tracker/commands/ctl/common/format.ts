@@ -2,7 +2,7 @@
 
 import { type JsonValue, toJson as messageToJson } from '@bufbuild/protobuf'
 import { formatMilliseconds } from '@skep/cli/options/values.ts'
-import { formatCount, formatRounded, formatSize } from '@skep/wire/format.ts'
+import { formatCount, formatNumber, formatRounded, formatSize } from '@skep/wire/format.ts'
 import {
   AllowPrivateIps,
   ChangeAccessResponseSchema,
@@ -50,8 +50,6 @@ function formatKeyValueTable(rows: readonly (readonly [string, string])[]): stri
   const width = Math.max(...rows.map(([name]) => name.length)) + 2
   return rows.map(([name, value]) => `${name.padEnd(width)}${value}`).join('\n')
 }
-
-const formatNumber = (n: bigint | number): string => n.toLocaleString('en')
 
 export function formatStatusTable({
   name,

@@ -5,5 +5,5 @@ import { enableCompileCache } from 'node:module'
 import { join } from 'node:path'
 
 // Worker threads and child processes inherit the cache only through the environment variable.
-process.env.NODE_COMPILE_CACHE ??= join(import.meta.dirname, '../node_modules/.cache/skep')
+process.env.NODE_COMPILE_CACHE ??= join(import.meta.dirname, '../../node_modules/.cache/skep')
 enableCompileCache()

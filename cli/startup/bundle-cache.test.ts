@@ -1,0 +1,58 @@
+// Tests the bundle cache with the real entry point and bundler, on a small program in a temporary checkout.
+
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  realpathSync,
+  rmSync,
+  symlinkSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+const ROOT = join(import.meta.dirname, '../..')
+
+test('the bundle is used only while it matches the sources', (t) => {
+  const root = realpathSync(mkdtempSync(join(tmpdir(), 'skep bundle #')))
+  t.after(() => rmSync(root, { recursive: true }))
+  for (const path of ['skep.ts', 'package.json', 'cli/startup', 'tools/bundle.ts'])
+    cpSync(join(ROOT, path), join(root, path), { recursive: true })
+  mkdirSync(join(root, 'node_modules'))
+  symlinkSync(join(ROOT, 'node_modules/rolldown'), join(root, 'node_modules/rolldown'), 'junction')
+  writeFileSync(
+    join(root, 'main.ts'),
+    `import { value } from './value.ts'
+    export const main = () =>
+      console.log(value, /skep-bundle/.test(new Error().stack!) ? 'bundle' : 'sources', import.meta.dirname)`,
+  )
+  const setValue = (code: string): void =>
+    writeFileSync(join(root, 'value.ts'), `export const value = ${code}`)
+  const run = (env = {}): string => {
+    const { stdout, stderr } = spawnSync(process.execPath, [join(root, 'skep.ts')], { env, encoding: 'utf8' })
+    return (stdout + stderr).trim()
+  }
+  setValue('1')
+  assert.equal(run(), `1 bundle ${root}`)
+  assert.equal(run({ NODE_DISABLE_COMPILE_CACHE: '1' }), `1 sources ${root}`)
+
+  // The lock of another build does not block a current bundle, and never leads to an outdated one.
+  const lock = join(root, 'node_modules/.cache/skep-bundle/lock')
+  mkdirSync(lock)
+  assert.equal(run(), `1 bundle ${root}`)
+  setValue('2')
+  assert.equal(run(), `2 sources ${root}`)
+  utimesSync(lock, 0, 0)
+  assert.equal(run(), `2 bundle ${root}`)
+
+  setValue('(')
+  assert.match(run(), /value\.ts.*SyntaxError/s)
+  setValue('3')
+  rmSync(join(root, 'node_modules/rolldown'))
+  assert.equal(run(), `3 sources ${root}`)
+})

@@ -1,0 +1,172 @@
+// The `skep` command. Loads the requested subcommand, and converts errors to messages and exit codes.
+
+import { readFileSync } from 'node:fs'
+import { newCommand, rewriteHelpCommand } from './cli/command.ts'
+import { reportError } from './cli/errors.ts'
+import { exitCodesText, OK, USAGE } from './cli/exit-codes.ts'
+import { avoidLoadingUndici } from './cli/http/without-undici.ts'
+import { flushOutput, ignoreOutputErrors } from './cli/process-setup.ts'
+import { catchSignals } from './cli/signals.ts'
+
+type Run = (args: string[]) => Promise<number>
+
+/** Subcommands are loaded lazily to keep help and completion fast. */
+const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
+  [
+    'start',
+    'Run a tracker in this terminal, with human-readable output.',
+    async () => (await import('./tracker/server/launcher/main.ts')).startCommand,
+  ],
+  [
+    'tracker',
+    'Run one tracker replica as a service.',
+    async () => (await import('./tracker/server/launcher/main.ts')).trackerCommand,
+  ],
+  [
+    'ctl',
+    'Inspect and administer a running replica through its control API.',
+    async () => (await import('./tracker/commands/ctl/main.ts')).ctlCommand,
+  ],
+  [
+    'agent',
+    'Download and seed torrents: run an agent, or control a running one.',
+    async () => (await import('./agent/entry/command.ts')).agentCommand,
+  ],
+  [
+    'multicast',
+    'Run the sidecar that serves the local network by multicast.',
+    async () => (await import('./tracker/multicast/main.ts')).multicastCommand,
+  ],
+  [
+    'discover',
+    'Find trackers on the local network, by multicast.',
+    async () => (await import('./tracker/commands/discover.ts')).discoverCommand,
+  ],
+  [
+    'announce',
+    'Test a tracker: announce two peers and check that each is returned to the other.',
+    async () => (await import('./load/announce/command.ts')).announceCommand,
+  ],
+  [
+    'publish',
+    'Register the names, sizes and seeders of torrents with a tracker.',
+    async () => (await import('./tracker/commands/publish.ts')).publishCommand,
+  ],
+  [
+    'swarms',
+    'List, show or watch swarms. Requires a cluster token.',
+    async () => (await import('./tracker/commands/swarms/main.ts')).swarmsCommand,
+  ],
+  [
+    'operator',
+    'Run tracker clusters on Kubernetes.',
+    async () => (await import('./operator/main.ts')).operatorCommand,
+  ],
+  ['bench', 'Benchmark a tracker: skep bench udp, skep bench bridge.', async () => bench],
+  ['completion', 'Print completions for bash, zsh or fish.', async () => completions],
+]
+
+/**
+ * Long-running commands. They survive a closed output pipe, and some catch stop signals while still loading.
+ */
+const SERVERS: readonly (string | undefined)[] = ['start', 'tracker', 'agent', 'multicast', 'operator']
+/** Commands that have subcommands. */
+const GROUPS = ['ctl', 'swarms', 'agent']
+
+async function bench(args: string[]): Promise<number> {
+  const [what, ...rest] = args
+  if (what === 'udp') return (await import('./load/generator/command.ts')).benchUdp(rest)
+  if (what === 'bridge') return (await import('./load/bridge/command.ts')).benchBridge(rest)
+  const command = newCommand('skep bench', 'Benchmark a tracker.').usage('udp|bridge [options]')
+  const descriptions = {
+    udp: 'Generate UDP load and verify the responses.',
+    bridge: 'Run a UDP bridge for k6 scripts.',
+  }
+  for (const [name, does] of Object.entries(descriptions))
+    command.command(name).description(does).helpOption(false)
+  await command.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
+  return USAGE
+}
+
+async function completions(args: string[]): Promise<number> {
+  const { completionCommand } = await import('./cli/options/completion.ts')
+  const { OPTION_TABLE } = await import('./tracker/config/table.ts')
+  const { ctlShellCompletions } = await import('./tracker/commands/ctl/main.ts')
+  const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
+  const { AGENT_FLAG_NAMES } = await import('./agent/options.ts')
+  const { PUBLISH_SHELL_COMPLETIONS } = await import('./tracker/commands/publish.ts')
+  const { startCommandExtraFlags } = await import('./tracker/server/launcher/flags.ts')
+  const { SWARMS_SHELL_COMPLETIONS } = await import('./tracker/commands/swarms/main.ts')
+  const { DISCOVER_SHELL_COMPLETIONS, MULTICAST_SHELL_COMPLETIONS } = await import(
+    './tracker/multicast/common/options.ts'
+  )
+  return await completionCommand(args, {
+    commands: COMMANDS.map(([name, note]) => [name, note]),
+    commandsWithOptions: ['start', 'tracker'],
+    table: OPTION_TABLE,
+    extraFlags: { start: startCommandExtraFlags() },
+    subcommands: {
+      ctl: await ctlShellCompletions(),
+      bench: ['udp', 'bridge'],
+      publish: PUBLISH_SHELL_COMPLETIONS,
+      swarms: SWARMS_SHELL_COMPLETIONS,
+
+      agent: [...AGENT_WORDS, ...AGENT_FLAG_NAMES],
+      multicast: MULTICAST_SHELL_COMPLETIONS,
+      discover: DISCOVER_SHELL_COMPLETIONS,
+    },
+  })
+}
+
+async function run(args: string[]): Promise<number> {
+  if (process.env.XDP_USER)
+    (await import('./tracker/frontend/udp/xdp/capabilities.ts')).switchFromRootToXdpUser(
+      args[0] === 'tracker',
+    )
+  const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
+  if (args[1] === '--version' || args[1] === '-V') args = ['--version']
+  const program = newCommand('skep', 'A highly available BitTorrent tracker, replicated with Raft.')
+  program.version(version, '-V, --version', 'Show the version.').enablePositionalOptions()
+  program.addHelpText('after', exitCodesText())
+  let code = OK
+  for (const [name, summary, load] of COMMANDS)
+    program
+      .command(name)
+      .description(summary)
+      .argument('[args...]')
+      .usage('[options]')
+      .helpOption(false)
+      .allowUnknownOption()
+      .passThroughOptions()
+      .exitOverride()
+      .action(async (rest: string[]) => {
+        code = await (await load())(rest)
+      })
+  await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
+  return code
+}
+
+/** Returns the command whose help is most relevant to an error in these arguments. */
+function commandNameFor([first = '', second = '']: readonly string[], error: unknown): string {
+  if (!COMMANDS.some(([name]) => name === first)) return 'skep'
+  const known = (error as { code?: string }).code !== 'commander.unknownCommand'
+  return known && GROUPS.includes(first) && /^[a-z]/.test(second)
+    ? `skep ${first} ${second}`
+    : `skep ${first}`
+}
+
+/** Runs the command line of this process, and exits. */
+export async function main(): Promise<never> {
+  const args = rewriteHelpCommand(process.argv.slice(2), GROUPS)
+  const [first, second = '-'] = args
+  // `skep agent <subcommand>` is a client of a running agent, not a server.
+  const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
+  // The operator's Kubernetes client needs undici.
+  if (first !== 'operator') avoidLoadingUndici()
+  if (serves) ignoreOutputErrors()
+  if (serves && ['start', 'tracker', 'agent'].includes(first!)) catchSignals()
+  const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))
+  await flushOutput()
+  // Exit explicitly, because the worker threads of a failed replica may still be running.
+  process.exit(code)
+}

@@ -1,0 +1,76 @@
+// Bundles main.ts and everything that it imports into a few JavaScript files, for
+// cli/startup/bundle-cache.ts. Names are kept, so that stack traces stay readable. Worker threads are not
+// bundled: in the bundle, `import.meta.url` and `import.meta.dirname` still refer to the source file.
+//
+// Usage: node bundle.ts ROOT OUTPUT_FOLDER. Prints the stamps of the inputs as JSON.
+
+import { closeSync, fsyncSync, openSync, statSync } from 'node:fs'
+import { isAbsolute, join, relative, sep } from 'node:path'
+import { type Plugin, rolldown } from 'rolldown'
+import { fileStamp } from '../cli/startup/bundle-cache.ts'
+
+/** Packages that load native code, or that only the operator needs. They are imported from node_modules. */
+const EXTERNAL_PACKAGES = [
+  'koffi',
+  'classic-level',
+  'bufferutil',
+  'utf-8-validate',
+  '@kubernetes/client-node',
+]
+/** Inputs besides the project's modules. The lock files stand for all installed packages. */
+const OTHER_INPUTS = ['tools/bundle.ts', 'package-lock.json', 'node_modules/.package-lock.json']
+
+const [root, output] = process.argv.slice(2) as [string, string]
+const startedAtMs = Date.now()
+const inputs = new Set(OTHER_INPUTS)
+
+/** Returns an expression for the URL of `path`, relative to the bundle so that the checkout can be moved. */
+const urlExpression = (path: string): string =>
+  `new URL(${JSON.stringify(relative(output, path).split(sep).map(encodeURIComponent).join('/'))}, import.meta.url)`
+
+const sourceLocations: Plugin = {
+  name: 'source-locations',
+  transform: {
+    filter: { code: 'import.meta.' },
+    handler: (code, path) =>
+      code.replace(/import\.meta\.(url|dirname|filename|main)\b/g, (_, property) => {
+        if (property === 'main') return 'false'
+        if (property === 'url') return `(${urlExpression(path)}.href)`
+        const file = `process.getBuiltinModule('node:url').fileURLToPath(${urlExpression(path)})`
+        return property === 'filename' ? file : `process.getBuiltinModule('node:path').dirname(${file})`
+      }),
+  },
+  buildEnd() {
+    for (const path of [...this.getModuleIds()].filter(isAbsolute).map((id) => relative(root, id)))
+      if (!path.includes('node_modules')) inputs.add(path)
+  },
+}
+
+const bundle = await rolldown({
+  input: join(root, 'main.ts'),
+  cwd: root,
+  platform: 'node',
+  external: EXTERNAL_PACKAGES,
+  plugins: [sourceLocations],
+})
+const written = await bundle.write({
+  dir: output,
+  entryFileNames: '[name].mjs',
+  chunkFileNames: '_[name].mjs',
+  // V8 keeps the source text in memory, at two bytes per character unless it is all Latin-1.
+  comments: false,
+  minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
+})
+// After a power failure, the manifest must not refer to files that were lost.
+for (const { fileName } of written.output) {
+  const file = openSync(join(output, fileName), 'r+')
+  fsyncSync(file)
+  closeSync(file)
+}
+const stamps = Object.fromEntries([...inputs].map((path) => [path, fileStamp(join(root, path))]))
+for (const path of inputs) {
+  const modifiedAtMs = statSync(join(root, path), { throwIfNoEntry: false })?.mtimeMs ?? 0
+  if (modifiedAtMs >= startedAtMs && modifiedAtMs <= Date.now() + 1)
+    throw new Error(`${path} changed during the build`)
+}
+console.log(JSON.stringify(stamps))
