@@ -12,7 +12,7 @@ import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LocalCluster } from '@skep/testing/harness/cluster/local.ts'
-import { trackerStats } from '@skep/testing/harness/tracker.ts'
+import { callControl, trackerStats } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 
@@ -32,7 +32,7 @@ function announceOverHttp1(socket: Socket, n: number): Promise<string> {
   return text(socket)
 }
 
-test('a tracker that resumes after a freeze applies no announce from its socket buffers', async (t) => {
+test('a tracker that resumes after a freeze applies no announce or change from its socket buffers', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-freeze-'))
   const cluster = await LocalCluster.start(folder, 1, {
     extraFlags: [`--request-timeout=${REQUEST_TIMEOUT_MS}ms`],
@@ -60,6 +60,19 @@ test('a tracker that resumes after a freeze applies no announce from its socket 
     async () => (await udp.tryScrape([hashFromNumber(1)], 100)) === undefined,
   )
   const pending = [announceOverHttp1(established, 0)]
+  const rpcAnnounce = { infoHash: 'ab'.repeat(20), peerId: 'cd'.repeat(20), port: 1, event: 'EVENT_STARTED' }
+  pending.push(
+    fetch(`http://${HOST}:${httpPort}/skep.tracker.v1.Tracker/Announce`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify(rpcAnnounce),
+    }).then((response) => response.text()),
+    replica.control('AddPasskey', { name: 'late' }).then(JSON.stringify, String),
+    callControl(`${HOST}:${httpPort}`, cluster.token, 'AddPasskey', { name: 'relayed' }).then(
+      JSON.stringify,
+      String,
+    ),
+  )
   for (let n = 1; n <= ANNOUNCE_COUNT; n++) {
     void udp.announce({ infoHash: hashFromNumber(n) })
     pending.push(announceOverHttp1(connect(httpPort, HOST), n))

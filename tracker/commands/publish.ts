@@ -4,7 +4,7 @@
 
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { Code } from '@connectrpc/connect'
+import { Code, ConnectError } from '@connectrpc/connect'
 import { integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
 import { describeFileError, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
@@ -14,6 +14,8 @@ import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import { MAX_HYBRID_PAIRS_PER_CHANGE } from '../admin/control/accounting.ts'
+import { clusterClient } from './ctl/common/client.ts'
 import { fetchAnnounceUrls } from './swarms/announce-urls.ts'
 import { CallError, FailoverClient } from './swarms/api-client.ts'
 import {
@@ -28,6 +30,7 @@ import { buildPublishRequest, formatPublishResult, matchesRegisteredMetadata } f
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
 const MAX_TORRENT_FILE_ARGS = 10_000
+const REGISTER_TIMEOUT_MS = 30_000
 
 /** The flags of `skep publish`, for shell completion. */
 export const PUBLISH_SHELL_COMPLETIONS = [
@@ -46,7 +49,12 @@ type PublishFlags = {
   readonly replace?: true
   readonly json?: true
 }
-type PublishFileResult = { readonly exitCode: number; readonly jsonRecords: readonly object[] }
+type HybridPair = { readonly infoHashV1: Uint8Array; readonly infoHashV2: Uint8Array }
+type PublishFileResult = {
+  readonly exitCode: number
+  readonly jsonRecords: readonly object[]
+  readonly hybridPair?: HybridPair
+}
 
 export async function publishCommand(args: string[]): Promise<number> {
   const command = addConnectionFlags(
@@ -74,8 +82,17 @@ export async function publishCommand(args: string[]): Promise<number> {
     throw new UsageError(`at most ${MAX_TORRENT_FILE_ARGS} files can be published at once`)
   const outcomes: PublishFileResult[] = []
   try {
-    const publisher = await createTorrentPublisher(connectionOptionsOf(command, process.env), options)
+    const connection = connectionOptionsOf(command, process.env)
+    const publisher = await createTorrentPublisher(connection, options)
     for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
+    const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
+    // Without a sign that the tracker is private or the user's own, do not send it a token.
+    const mayUseToken =
+      options.passkey !== '' ||
+      options.replace ||
+      command.opts().tokenFile !== undefined ||
+      connection.baseUrls.every(isLoopbackUrl)
+    if (pairs.length > 0 && mayUseToken) await registerHybridPairs(connection, pairs)
     if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
   } catch (error) {
     if (!(error instanceof CallError)) throw error
@@ -93,9 +110,12 @@ export async function publishCommand(args: string[]): Promise<number> {
   return outcomes.find(({ exitCode }) => exitCode !== OK)?.exitCode ?? OK
 }
 
+const isLoopbackUrl = (url: string): boolean =>
+  /^(localhost|127(\.\d+){3}|\[::1\])$/.test(new URL(url).hostname)
+
 /** Warns if the magnet link lists only loopback trackers, which other machines cannot use. */
 function warnIfOnlyLoopbackTrackers(urls: readonly string[]): void {
-  if (urls.every((url) => /^(localhost|127\..*|\[::1\])$/.test(new URL(url).hostname)))
+  if (urls.every(isLoopbackUrl))
     printErrorLines(
       "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address, or start the tracker with --public-url",
     )
@@ -106,6 +126,32 @@ type PublishCall = (
   request: ReturnType<typeof buildPublishRequest> & { readonly passkey: string },
 ) => Promise<PublishResponse>
 type TorrentPublisher = { readonly publish: PublishCall; readonly announceUrls: readonly string[] }
+
+/**
+ * Registers the info-hashes of hybrid torrents as pairs, so that passkeys are credited once for both. That
+ * needs an operator token. A failure is only a warning, because the torrents are already published.
+ */
+async function registerHybridPairs(
+  connection: ConnectionOptions,
+  pairs: readonly HybridPair[],
+): Promise<void> {
+  try {
+    const [url, ...otherUrls] = [...connection.baseUrls, ...connection.fallbackUrls]
+    const tokens = await connection.loadTokens('control')
+    const client = clusterClient(url!, tokens, connection.tlsOptions, { otherUrls, onFailover: () => {} })
+    for (let from = 0; from < pairs.length; from += MAX_HYBRID_PAIRS_PER_CHANGE)
+      await client.changeHybridPairs(
+        { pairs: pairs.slice(from, from + MAX_HYBRID_PAIRS_PER_CHANGE) },
+        { timeoutMs: REGISTER_TIMEOUT_MS },
+      )
+  } catch (error) {
+    if (!(error instanceof CallError || error instanceof ConnectError)) throw error
+    printErrorLines(
+      `cannot register the two info-hashes of a hybrid torrent as a pair (${error.message}). If the tracker uses passkeys, ` +
+        'it counts their bytes twice until an operator runs skep ctl hybrids add',
+    )
+  }
+}
 
 async function createTorrentPublisher(
   connection: ConnectionOptions,
@@ -190,7 +236,12 @@ async function publishFile(
       printErrorLines(
         `${file} lists no tracker, so clients will announce to this one only if they use the magnet link`,
       )
-    return { exitCode: OK, jsonRecords: results }
+    const [v1, v2] = swarmHashes(metainfo)
+    return {
+      exitCode: OK,
+      jsonRecords: results,
+      ...(v2 && { hybridPair: { infoHashV1: v1!, infoHashV2: v2 } }),
+    }
   } catch (error) {
     if (!(error instanceof CallError)) throw error
     printErrorLines(`${file}: ${error.message}`)

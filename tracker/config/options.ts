@@ -350,7 +350,7 @@ export const OPTIONS: OptionDefinitions<ConfigKey> = {
     group: 'http',
     type: countOption('connections', 1, 1_000_000),
     default: 10_000,
-    description: 'Maximum number of open HTTP connections. One IP address may use a quarter of them.',
+    description: 'Maximum number of open HTTP connections. One IP address may use up to a quarter of them.',
   },
   relayAgents: {
     flag: 'relay-agents',

@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SMALL_LIMITS, TestSite } from '../swarm/accounting/site.case.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
 import { EntryApplier } from '../swarm/machine/apply.ts'
 import * as change from '../swarm/table/change.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from '../swarm/table/layout.ts'
+import { allocateTableBuffers, tableLimitsForMemory, transferFeedCapacity } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
 import { WORDS_PER_CHANGE_RECORD } from '../threads/ring.ts'
 import { ChangeAdmission, COMMIT_CHANGE, REJECT_CHANGE, SHED_CHANGE } from './admission.ts'
@@ -115,25 +116,39 @@ test('bursts leave a quarter of the queue of uncommitted changes to other client
   )
 })
 
-test("limits one public address's share of a large swarm, but commits the changes of its stored peers", () => {
-  const { send, announce, state } = setUp()
+test('commits all joins of a large swarm behind one public SNAT address', () => {
+  const { send, state } = setUp()
   state.storesChanges = true
   assert.deepEqual(
-    send(5000, 100, (n) => ({ port: 1 + n })),
-    [4096, 904, 0],
+    send(10_000, 100, (n) => ({ port: 1 + n })),
+    [10_000, 0, 0],
   )
-  assert.equal(announce({ kind: COMPLETION, port: 9000 }), REJECT_CHANGE)
-  for (const stored of [{ kind: JOIN }, { kind: COMPLETION }, { kind: LEAVE }])
-    assert.equal(announce(stored), COMMIT_CHANGE)
-  assert.deepEqual(
-    send(5000, 100, (n) => ({ address: PRIVATE_IP, port: 1 + n })),
-    [5000, 0, 0],
-  )
-  assert.equal(announce({ port: 9000 }), SHED_CHANGE)
-  state.storesChanges = false
-  assert.equal(announce({ port: 9000, passkey: 7 }), COMMIT_CHANGE)
-  state.nowMs += 3_600_000
-  assert.equal(announce({ port: 9000 }), COMMIT_CHANGE, 'the limit ends after a peer lifetime')
+})
+
+test("commits a seedbox's burst with a passkey during an anonymous flood of leaves", () => {
+  const { send } = setUp()
+  send(100_000, 50_000, () => ({ kind: LEAVE }))
+  const counts = send(20_000, 100_000, (n) => (n % 2 === 0 ? { kind: LEAVE } : { torrent: n, passkey: 7 }))
+  assert.ok(counts[COMMIT_CHANGE]! >= 10_000, `${counts}`)
+})
+
+test('rejects a passkey that has written a quarter of the transfer feed, until the next hour', () => {
+  const site = new TestSite()
+  const admission = new ChangeAdmission({
+    store: site.store,
+    changesPerSecond: 5000,
+    maxPendingChanges: 1024,
+    seed: 1,
+  })
+  const verdictOf = (user: string) => admission.decide(site.changeRecordOf({ user }), 0, PUBLIC_IP, 0, false)
+  site.announce({ event: 'started' })
+  for (let up = 1; up <= transferFeedCapacity(SMALL_LIMITS) / 4; up++) {
+    assert.equal(verdictOf('ada'), COMMIT_CHANGE)
+    site.announce({ up })
+  }
+  assert.deepEqual([verdictOf('ada'), verdictOf('solo')], [REJECT_CHANGE, COMMIT_CHANGE])
+  site.advanceSeconds(3600)
+  assert.equal(verdictOf('ada'), COMMIT_CHANGE)
 })
 
 test('500 clients behind one public address can join and leave one swarm any number of times', () => {

@@ -1,10 +1,11 @@
 // Decides for every front end whether an announce that changes a swarm is committed, shed or rejected. It
-// combines the rate limit with the limits on peers per sender. The sender is the passkey if the announce has
-// one, and otherwise the address. Nothing is allocated per announce, and the caller supplies the time.
+// combines the rate limit with each sender's share of the table and of the transfer feed. The sender is the
+// passkey if the announce has one, and otherwise the address. Nothing is allocated per announce, and the
+// caller supplies the time.
 
+import { SessionLedger } from '../swarm/accounting/ledger.ts'
 import { maxPeersPerAddress } from '../swarm/peers/address-limit.ts'
 import { Announcer } from '../swarm/queries/announce.ts'
-import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../swarm/table/address.ts'
 import * as change from '../swarm/table/change.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { DecayingCounters } from './decaying-counters.ts'
@@ -37,11 +38,6 @@ export const SHED_REANNOUNCE_SECONDS = 300
 
 /** Approximate time until a peer that stops announcing expires, in milliseconds. */
 const PEER_LIFETIME_MS = 3_600_000
-/**
- * Maximum number of anonymous joins from one public address to one swarm within a peer lifetime. It applies
- * only to swarms with at least this many peers, and keeps one address from dominating them.
- */
-const MAX_JOINS_PER_ADDRESS_AND_SWARM = 4096
 const JOIN_COUNTER_SLOTS = 1 << 15
 /** Fraction of a front end's queue of uncommitted changes that bursts may fill. The rest is for others. */
 const MAX_QUEUE_SHARE_FOR_BURSTS = 3 / 4
@@ -64,18 +60,18 @@ export class ChangeAdmission {
   readonly rateLimiter: RateLimiter
   private readonly store: Store
   private readonly announcer: Announcer
-  /** Recent joins per sender, and per pair of address and torrent. They are upper bounds on stored peers. */
+  private readonly ledger: SessionLedger
+  /** Recent joins per sender. They are an upper bound on its stored peers. */
   private readonly joinsBySender: DecayingCounters
-  private readonly joinsByAddressAndTorrent: DecayingCounters
   /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */
   maxJoinsPerSender = Number.POSITIVE_INFINITY
 
   constructor({ store, changesPerSecond, maxPendingChanges, seed }: AdmissionOptions) {
     this.store = store
     this.announcer = new Announcer(store, seed)
+    this.ledger = new SessionLedger(store)
     this.rateLimiter = new RateLimiter(changesPerSecond, seed, maxPendingChanges * MAX_QUEUE_SHARE_FOR_BURSTS)
     this.joinsBySender = new DecayingCounters(JOIN_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
-    this.joinsByAddressAndTorrent = new DecayingCounters(JOIN_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
   }
 
   /** Updates the limit on peers per sender, which depends on how full the table is. Call periodically. */
@@ -86,7 +82,6 @@ export class ChangeAdmission {
   /** Sets the time and the number of uncommitted changes. Call before each batch of announces. */
   beginBatch(nowMs: number, pendingChanges: number): void {
     this.joinsBySender.setTime(nowMs)
-    this.joinsByAddressAndTorrent.setTime(nowMs)
     this.rateLimiter.recalculateLimitIfDue(nowMs, pendingChanges)
   }
 
@@ -98,6 +93,7 @@ export class ChangeAdmission {
     const { rateLimiter } = this
     const word0 = words[at]!
     const hasPasskey = (word0 & HAS_PASSKEY_FLAG) !== 0
+    if (hasPasskey && this.ledger.hasUsedFeedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) return REJECT_CHANGE
     const isLeave = (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
     // A leave or completion is not looked up in the table: the peer's join may not have been applied here.
     const mustCommit = hasPasskey || isLeave || (word0 & COMPLETED_EVENT_FLAG) !== 0
@@ -111,36 +107,17 @@ export class ChangeAdmission {
       : rateLimiter.admitAddress(address0, address1, isIpv6, torrent, mustCommit)
     if (!isAdmitted) return notAdmitted
     if (isLeave) return COMMIT_CHANGE
-    // Test setups run many clients on one private address, and a passkey has its own limit on peers.
-    const hasSwarmLimit =
-      !hasPasskey &&
-      (isIpv6 ? classifyIpv6Address(address0, 0, 0, 1) : classifyIpv4Address(address0)) === PUBLIC_ADDRESS
-    return this.admitWithinPeerLimits(words, at, senderKey, hasSwarmLimit) ? COMMIT_CHANGE : notAdmitted
+    return this.admitWithinPeerLimit(words, at, senderKey) ? COMMIT_CHANGE : notAdmitted
   }
 
-  /** Counts a possible join. Returns false if it would add a peer beyond one of its sender's limits. */
-  private admitWithinPeerLimits(
-    words: Int32Array,
-    at: number,
-    senderKey: number,
-    hasSwarmLimit: boolean,
-  ): boolean {
-    const { announcer, joinsBySender, joinsByAddressAndTorrent } = this
-    const pairKey = this.rateLimiter.hashTwoWords(senderKey, words[at + CHANGE_INFO_HASH_OFFSET + 1]!)
-    const isOverTableLimit = joinsBySender.countOf(senderKey) >= this.maxJoinsPerSender
-    if (
-      isOverTableLimit ||
-      (hasSwarmLimit && joinsByAddressAndTorrent.countOf(pairKey) >= MAX_JOINS_PER_ADDRESS_AND_SWARM)
-    ) {
-      // The counts include peers that have left and repeated announces, so consult the table.
-      const isConsistent = announcer.buildResponse(words, at, 0, 0, NO_PEER_BUFFER, 0)
-      if (!isConsistent || announcer.isClientInSwarm) return true
-      if (isOverTableLimit || announcer.seeders + announcer.leechers >= MAX_JOINS_PER_ADDRESS_AND_SWARM)
-        return false
-    }
+  /** Counts a possible join. Returns false if it would add a peer beyond its sender's limit. */
+  private admitWithinPeerLimit(words: Int32Array, at: number, senderKey: number): boolean {
+    const { announcer, joinsBySender } = this
+    // The count includes peers that have left and repeated announces, so consult the table.
+    if (joinsBySender.countOf(senderKey) >= this.maxJoinsPerSender)
+      return !announcer.buildResponse(words, at, 0, 0, NO_PEER_BUFFER, 0) || announcer.isClientInSwarm
     // Only admitted joins count. Other clients retry, so counting them would lock the sender out forever.
     joinsBySender.addToCount(senderKey, 1)
-    if (hasSwarmLimit) joinsByAddressAndTorrent.addToCount(pairKey, 1)
     return true
   }
 }

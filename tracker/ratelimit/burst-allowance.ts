@@ -12,15 +12,18 @@ const MAX_BURST_CHANGES = 65_536
 const MAX_BURSTING_SENDERS = 8
 /** A sender's burst ends after this long without a join above the rate limit, in milliseconds. */
 const BURST_END_MS = 1000
-/** Fraction of the capacity at which the bucket for changes that must be committed refills. */
+/** Fraction of the capacity at which each bucket for changes that must be committed refills. */
 const MUST_COMMIT_REFILL_FRACTION = 1 / 2
 
 export class BurstAllowance {
   private readonly capacityPerMs: number
   private readonly bucketSize: number
   private joinTokens: number
-  /** A separate bucket, so that a flood of joins cannot use up the tokens for leaves and passkeys. */
-  private mustCommitTokens: number
+  /**
+   * Separate buckets for anonymous leaves and completions, and for changes with a passkey. No kind of flood
+   * can use up the tokens of another kind.
+   */
+  private readonly mustCommitTokens = new Float64Array(2)
   private readonly burstingSenderKeys = new Int32Array(MAX_BURSTING_SENDERS)
   private readonly burstEndsAtMs = new Float64Array(MAX_BURSTING_SENDERS).fill(Number.NEGATIVE_INFINITY)
 
@@ -28,23 +31,26 @@ export class BurstAllowance {
   constructor(perSecond: number) {
     this.capacityPerMs = perSecond / 1000
     this.bucketSize = Math.min(perSecond * BURST_SECONDS, MAX_BURST_CHANGES)
-    this.joinTokens = this.mustCommitTokens = this.bucketSize
+    this.joinTokens = this.bucketSize
+    this.mustCommitTokens.fill(this.bucketSize)
   }
 
   /** Adds the tokens for `elapsedMs`. Joins get none during an overload, so that a flood gets one burst. */
   refill(elapsedMs: number, isOverloaded: boolean): void {
     const tokens = elapsedMs * this.capacityPerMs
     if (!isOverloaded) this.joinTokens = Math.min(this.bucketSize, this.joinTokens + tokens)
-    this.mustCommitTokens = Math.min(
-      this.bucketSize,
-      this.mustCommitTokens + tokens * MUST_COMMIT_REFILL_FRACTION,
-    )
+    for (let i = 0; i < this.mustCommitTokens.length; i++)
+      this.mustCommitTokens[i] = Math.min(
+        this.bucketSize,
+        this.mustCommitTokens[i]! + tokens * MUST_COMMIT_REFILL_FRACTION,
+      )
   }
 
   /** Takes a token for a leave, a completion or a change with a passkey. Returns false if none is left. */
-  takeMustCommitToken(): boolean {
-    if (this.mustCommitTokens < 1) return false
-    this.mustCommitTokens--
+  takeMustCommitToken(hasPasskey: boolean): boolean {
+    const bucket = hasPasskey ? 1 : 0
+    if (this.mustCommitTokens[bucket]! < 1) return false
+    this.mustCommitTokens[bucket]!--
     return true
   }
 

@@ -233,7 +233,7 @@ export class RateLimiter {
       this.limitRecalculatedAtMs - this.overloadStartedAtMs < FLOOD_ONSET_DURATION_MS
     const swarm = torrent === 0 ? 0 : this.requestsByTorrent.addToCount(torrent, 1)
     const requestCount = Math.max(sender, swarm >> LOG2_TORRENT_TO_IP_LIMIT_RATIO)
-    return this.admit(addressKey, requestCount, isFloodOnset, mustCommit)
+    return this.admit(addressKey, requestCount, isFloodOnset, mustCommit, false)
   }
 
   /**
@@ -241,7 +241,7 @@ export class RateLimiter {
    * or for the same torrent does not count against it.
    */
   admitPasskey(passkeyKey: number): boolean {
-    return this.admit(passkeyKey, this.requestsByPasskey.addToCount(passkeyKey, 1), false, true)
+    return this.admit(passkeyKey, this.requestsByPasskey.addToCount(passkeyKey, 1), false, true, true)
   }
 
   private admit(
@@ -249,13 +249,14 @@ export class RateLimiter {
     requestCount: number,
     isFloodOnset: boolean,
     mustCommit: boolean,
+    hasPasskey: boolean,
   ): boolean {
     this.demandBySenderRequestCount[demandBucketOf(requestCount)]!++
     if (requestCount > this.maxRecentRequestsPerSender || isFloodOnset) {
       const isBurst =
         this.hasRoomForBursts &&
         (mustCommit
-          ? this.burstAllowance.takeMustCommitToken()
+          ? this.burstAllowance.takeMustCommitToken(hasPasskey)
           : this.burstAllowance.takeJoinToken(senderKey, this.limitRecalculatedAtMs))
       if (!isBurst) return false
     }

@@ -30,8 +30,11 @@ export type LocalReplica = { -readonly [K in keyof Tracker]: Tracker[K] } & {
 
 export class LocalCluster {
   readonly replicas: readonly LocalReplica[]
+  /** The control API token that is derived from the network key. */
+  readonly token: string
 
-  private constructor(replicas: readonly LocalReplica[]) {
+  private constructor(replicas: readonly LocalReplica[], token: string) {
+    this.token = token
     this.replicas = replicas
   }
 
@@ -75,7 +78,7 @@ export class LocalCluster {
       }
       return replica
     })
-    const cluster = new LocalCluster(replicas)
+    const cluster = new LocalCluster(replicas, token)
     await cluster.waitUntilReady().catch(async (error: Error) => {
       await cluster.stop()
       throw error

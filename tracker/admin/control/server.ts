@@ -20,10 +20,11 @@ import type { Certificate } from '@skep/cli/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { acceptDeprecatedNames } from '../../frontend/rpc/aliases.ts'
+import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
+import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { type AuthRejection, authenticate } from '../auth/guard.ts'
-import { slotOwnerOf } from '../auth/roles.ts'
+import { METHOD_ACCESS_RULES, slotOwnerOf } from '../auth/roles.ts'
 import { InvalidTokenLimiter } from '../auth/token-rate-limit.ts'
 import type { TokenAuthenticator, VerifiedToken } from '../auth/tokens.ts'
 import {
@@ -50,6 +51,10 @@ const RESTORE_RPC_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
 const BACKUP_RPC_PATH = '/skep.cluster.v1.Cluster/SaveSnapshot'
 /** URL paths of the per-passkey metrics. /metrics/tickets is a deprecated alias. */
 const PASSKEY_METRICS_PATHS = ['/metrics/passkeys', '/metrics/tickets']
+/** The lowercase names of the RPCs that have no deadline, because they change nothing by themselves. */
+const RPC_NAMES_WITHOUT_DEADLINE = Object.entries(METHOD_ACCESS_RULES).flatMap(([name, { isAudited }]) =>
+  isAudited ? [] : name.toLowerCase(),
+)
 /** Idle timeout between requests, including the next request's headers. */
 const IDLE_TIMEOUT_MS = 60_000
 const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
@@ -59,6 +64,8 @@ const TOKEN_RECHECK_INTERVAL_MS = 100
 export type ControlServerOptions = {
   readonly controlHost: string
   readonly controlPort: number
+  /** A change that waited this long during a freeze is rejected, in milliseconds. Default: no limit. */
+  readonly requestTimeoutMs?: number
   /**
    * Validates bearer tokens. It is called for every request, because tokens can be revoked and keys rotated
    * at runtime.
@@ -186,7 +193,9 @@ class ControlApiServer {
     (request, response) =>
       this.onRequest(this.connectionsBySocketOrSession.get(request.stream.session!), request, response),
   )
+  private readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS)
   private readonly tokenRecheckTimer = new PeriodicClientSweeper(TOKEN_RECHECK_INTERVAL_MS, () => {
+    this.stallDetector.tick(monotonicMs())
     this.closeRevokedConnections()
     return this.authenticatedConnections.size > 0
   })
@@ -219,6 +228,7 @@ class ControlApiServer {
   }
 
   private onConnection(socket: Socket): void {
+    this.stallDetector.noteQueuedInput()
     const address = socket.remoteAddress ?? ''
     const connection: Connection = {
       socket,
@@ -286,6 +296,7 @@ class ControlApiServer {
     }
     const direct =
       this.authenticateOrGetEarlyResponse(connection, request) ??
+      this.errorIfExpired(request) ??
       this.reserveBackupOrGetError(request, response)
     if (direct !== null) {
       if (direct.responseDelayMs === undefined) this.sendNonRpcResponse(connection, request, response, direct)
@@ -339,6 +350,17 @@ class ControlApiServer {
       return null
     }
     const message = `the limit of ${MAX_AUTHENTICATED_CONNECTIONS} authenticated connections is reached; close unused connections`
+    return { status: 503, body: { code: 'unavailable', message } }
+  }
+
+  /** Rejects a change that is past its deadline, because its caller may have moved on at another replica. */
+  private errorIfExpired({ method, url = '' }: Request): NonRpcResponse | null {
+    const nowMs = monotonicMs()
+    const waitedMs = nowMs - this.stallDetector.arrivalTimeMs(nowMs)
+    if (method !== 'POST' || waitedMs <= (this.options.requestTimeoutMs ?? Number.POSITIVE_INFINITY))
+      return null
+    if (RPC_NAMES_WITHOUT_DEADLINE.includes(url.slice(url.lastIndexOf('/') + 1).toLowerCase())) return null
+    const message = 'the replica did not read this request in time and changed nothing; try again'
     return { status: 503, body: { code: 'unavailable', message } }
   }
 

@@ -10,6 +10,7 @@ import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
 import { forceExitIfFileReadHangs } from '../../server/startup/exit.ts'
+import { FALLBACK_OPTION } from './common/failover.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlIo, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
 import { CA_OPTION } from './common/tls-options.ts'
 
@@ -46,7 +47,13 @@ async function loadSubcommands(name?: string): Promise<CtlSubcommand[]> {
 /** Returns the subcommands and flags of `skep ctl`, for shell completion. */
 export const ctlShellCompletions = async (): Promise<string[]> => [
   ...(await loadSubcommands()).map(({ name }) => name),
-  ...['--json', '--token-file', '--ca', ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`)],
+  ...[
+    '--json',
+    '--token-file',
+    '--ca',
+    '--fallback',
+    ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`),
+  ],
 ]
 
 const PROCESS_IO: CtlIo = {
@@ -81,7 +88,8 @@ function registerSubcommand(program: Command, subcommand: CtlSubcommand): Comman
   for (const [syntax, text, defaultValue] of subcommand.positionalArgs ?? [])
     command.argument(syntax, text, defaultValue)
   for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
-  if (subcommand.configKeys?.includes('controlHost') !== false) command.option(...CA_OPTION)
+  if (subcommand.configKeys?.includes('controlHost') !== false)
+    command.option(...CA_OPTION).option(...FALLBACK_OPTION)
   return addFlagAliases(command, ALIASES.ctl)
     .option(...TOKEN_FILE_OPTION)
     .option('--json', 'Print JSON instead of a table.')

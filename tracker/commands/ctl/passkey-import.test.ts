@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { freePorts } from '@skep/testing/harness/ports.ts'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
 import { Authenticator } from '../../frontend/auth/authenticator.ts'
 import { PresentedCredential } from '../../frontend/auth/presented-credential.ts'
@@ -54,6 +55,25 @@ test('imported passkeys are valid, are never stored or logged in plain text, and
   await run('passkeys', 'revoke', 'user1')
   assert.deepEqual([0, 1].map(passkeyOf).map(isValid), [true, false])
   assert.match((await importLines(csvRows(2501))).text, /^imported 2 passkeys; 2499 already existed\n/)
+})
+
+test('uses a replica from --fallback if the selected one is down, without a data directory', async (t) => {
+  const { port } = await setUp(t)
+  const [closedPort] = await freePorts(1)
+  let text = ''
+  const write = (more: string): void => {
+    text += more
+  }
+  const io = { environment: { SKEP_TOKEN: ROOT_TOKEN }, writeStdout: write, writeStderr: write }
+  const args = [
+    'passkeys',
+    'add',
+    'ada',
+    `--control-port=${closedPort}`,
+    `--fallback=127.0.0.1,127.0.0.1:${port}`,
+  ]
+  assert.equal(await ctlCommand(args, io), 0, text)
+  assert.match(text, new RegExp(`using the replica at http://127.0.0.1:${port}`))
 })
 
 test('a bad row is reported by line without its passkey, and nothing is imported', async (t) => {

@@ -19,6 +19,7 @@ import {
   CHANGE_KIND_MASK,
   CHANGE_PASSKEY_OFFSET,
   HAS_PASSKEY_FLAG,
+  hasPortZero,
   KIND_REMOVE_PEER,
 } from '../../swarm/table/change.ts'
 import { CTRL_SIGNING_KEY_GENERATION_OFFSET } from '../../swarm/table/layout.ts'
@@ -197,7 +198,9 @@ export class Authenticator {
       return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     const { credentialLookup } = this
     if (!credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)) return INVALID_CREDENTIAL
-    return credentialLookup.maxPeers !== 0 && credentialLookup.peers >= credentialLookup.maxPeers
+    return !hasPortZero(word0) &&
+      credentialLookup.maxPeers !== 0 &&
+      credentialLookup.peers >= credentialLookup.maxPeers
       ? PASSKEY_PEER_LIMIT_REACHED
       : AUTH_ACCEPTED
   }

@@ -4,6 +4,7 @@
 // is full. Each key may use only a share of the cache, so it cannot lock out the others.
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
+import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
 import { SIGNED_WINDOW_SECONDS } from '@skep/wire/crypto/signing.ts'
 import {
   type CredentialLookup,
@@ -29,8 +30,6 @@ const MAX_CACHED_SECRETS = 4096
  * Maximum number of remembered nonces, at about 100 bytes each. Enough for 1,000 signed requests per second.
  */
 const MAX_REMEMBERED_NONCES = 262_144
-/** One client key may fill at most a quarter (1 divided by this) of the cache of nonces. */
-const PER_KEY_NONCE_LIMIT_DIVISOR = 4
 
 export class SignatureVerifier {
   private readonly store: Store
@@ -104,7 +103,8 @@ export class SignatureVerifier {
     const usedByKey = this.nonceCountsByClientKey.get(clientKeyNumber) ?? 0
     if (
       expirySecondsByNonce.size >= maxRememberedNonces ||
-      usedByKey >= maxRememberedNonces / PER_KEY_NONCE_LIMIT_DIVISOR
+      usedByKey >=
+        shrinkingShareOf(maxRememberedNonces, this.expirySecondsByNonce.size, maxRememberedNonces / 4096)
     )
       return TOO_MANY_SIGNED_REQUESTS
     // Remember the nonce for twice the allowed clock skew, because a request whose timestamp is in the future

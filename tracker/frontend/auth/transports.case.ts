@@ -27,6 +27,8 @@ export type TestClientRequest = {
   /** The passkey, or null to send none. */
   readonly passkey: string | null
   readonly event?: 'stopped'
+  /** If set, the client announces port 0 and this many uploaded bytes. HTTP and UDP only. */
+  readonly uploadedWithoutPort?: number
 }
 export type TransportFixture = {
   readonly replica: LocalReplica
@@ -59,9 +61,11 @@ const httpTransport =
     return {
       ...replicaWithSettingsSetter(replica),
       async announce(caller) {
-        const { clientNumber, infoHash, event } = caller
+        const { clientNumber, infoHash, event, uploadedWithoutPort } = caller
+        const port =
+          uploadedWithoutPort === undefined ? 7000 + clientNumber : `0&uploaded=${uploadedWithoutPort}`
         const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(clientNumber))}`
-        const query = `${ids}&port=${7000 + clientNumber}&left=1${event === undefined ? '' : `&event=${event}`}`
+        const query = `${ids}&port=${port}&left=1${event === undefined ? '' : `&event=${event}`}`
         const reply = strictAnnounceReply((await send('announce', caller, query)).body)
         return reply.kind === 'announce' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
       },
@@ -219,16 +223,21 @@ const udpTransport =
     }
     return {
       ...replicaWithSettingsSetter(replica),
-      async announce({ clientNumber, infoHash, passkey, event }) {
+      async announce({ clientNumber, infoHash, passkey, event, uploadedWithoutPort }) {
         const peer = {
           infoHash,
           peerId: peerId(clientNumber),
-          port: 7000 + clientNumber,
+          port: uploadedWithoutPort === undefined ? 7000 + clientNumber : 0,
           key: clientNumber,
           ip: 0,
           numWant: -1,
         }
-        const amounts = { downloaded: 0n, left: 1n, uploaded: 0n, event: event === undefined ? 0 : 3 }
+        const amounts = {
+          downloaded: 0n,
+          left: 1n,
+          uploaded: BigInt(uploadedWithoutPort ?? 0),
+          event: event === undefined ? 0 : 3,
+        }
         const urlData = Buffer.from(passkey === null ? '/announce' : url(passkey))
         const ids = { kind: 'announce', connectionId: connected(clientNumber), transactionId: 2 } as const
         return send({ ...ids, ...peer, ...amounts, urlData }, clientNumber)

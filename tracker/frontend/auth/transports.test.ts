@@ -206,3 +206,20 @@ test('a stored peer may leave over UDP without its passkey, as BiglyBT does', as
   assert.equal(await fixture.announce(leave), '')
   assert.equal(fixture.replica.store.peerCount, 0)
 })
+
+test("credits a passkey's bytes from announces with port 0 over HTTP and UDP, even at its peer limit", async (t) => {
+  for (const pattern of [/http/i, /udp/i]) {
+    const fixture = await Object.entries(TEST_TRANSPORTS).find(([name]) => pattern.test(name))![1](t)
+    const { store } = fixture.replica
+    fixture.applySettings({ passkeys: 'required' })
+    const client = { infoHash: INFO_HASH, passkey: issuePasskeys(fixture).two! }
+    for (const clientNumber of [1, 2]) await fixture.announce({ ...client, clientNumber })
+    for (const uploadedWithoutPort of [100, 600])
+      assert.equal(await fixture.announce({ ...client, clientNumber: 3, uploadedWithoutPort }), '')
+    // The first announce is not `started`, so it only sets the baseline.
+    assert.deepEqual(
+      [findCredentialByName(store, 'passkey', 'two')?.uploadedBytes, store.peerCount],
+      [500, 2],
+    )
+  }
+})

@@ -48,10 +48,6 @@ import {
 const TIMEOUT_CHECK_INTERVAL_MS = 50
 /** Maximum number of bytes buffered for all clients together: unread responses and unprocessed requests. */
 const MAX_TOTAL_BUFFERED_BYTES = 64 * 1024 * 1024
-/** One client address may use at most a quarter (1 divided by this) of the allowed connections. */
-const PER_IP_CONNECTION_LIMIT_DIVISOR = 4
-/** Lower bound on the per-address connection limit. */
-const MIN_PER_IP_CONNECTION_LIMIT = 16
 /** Above this percentage of the connection limit, idle connections time out sooner. */
 const NEAR_CONNECTION_LIMIT_PERCENT = 75
 /**
@@ -178,12 +174,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.replicaStatus = new SharedReplicaState(options.replicaStatus)
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.trustedProxyNetworks = new TrustedNetworks(options.trustedProxies)
-    this.addressQuotas = new AddressQuotas(
-      Math.max(
-        MIN_PER_IP_CONNECTION_LIMIT,
-        Math.ceil(options.maxConnections / PER_IP_CONNECTION_LIMIT_DIVISOR),
-      ),
-    )
+    this.addressQuotas = new AddressQuotas(options.maxConnections)
     this.listeners = new Listeners(options.hosts, options.port, (socket) => this.onConnection(socket))
     this.listenerFailure = new Promise((resolve) => {
       this.reportListenerFailure = resolve
@@ -310,7 +301,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       return
     }
     const quota = this.addressQuotas.get(client, isTrustedProxy)
-    if (quota.openConnections >= quota.maxConnections) {
+    if (quota.openConnections >= this.addressQuotas.connectionLimitOf(quota, this.connections.size)) {
       this.rejectOverPerIpLimit(socket)
       return
     }
@@ -422,7 +413,11 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     else if (isTrustedProxy && forwardedQuota === null) {
       this.tracker.setNoClientAddressResponse()
       this.sendFailureAndClose(socket)
-    } else if (forwardedQuota !== null && forwardedQuota.openConnections > forwardedQuota.maxConnections)
+    } else if (
+      forwardedQuota !== null &&
+      forwardedQuota.openConnections >
+        this.addressQuotas.connectionLimitOf(forwardedQuota, this.connections.size - 1)
+    )
       this.rejectOverPerIpLimit(socket)
     else {
       this.httpCounters.webSockets++

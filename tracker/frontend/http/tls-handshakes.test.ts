@@ -7,7 +7,7 @@ import { TlsHandshakeQueue } from './tls-handshakes.ts'
 
 test('limits TLS handshakes per event loop iteration and alternates between addresses', () => {
   const handshakes = new TlsHandshakeQueue()
-  const [flood, honest] = [new AddressQuota(100, 100), new AddressQuota(100, 100)]
+  const [flood, honest] = [new AddressQuota(100), new AddressQuota(100)]
   const started: string[] = []
   for (let n = 0; n < 10; n++) handshakes.schedule(flood, () => started.push('f'))
   handshakes.schedule(honest, () => started.push('h'))

@@ -22,6 +22,7 @@ import { addressText, type ClientAddress } from '../http/common/address.ts'
 import type { RpcHandler } from '../http/common/messages.ts'
 import {
   type CallResponse,
+  connectErrorResponse,
   isStreamingResponse,
   type RpcRequest,
   type StreamCallResponse,
@@ -144,7 +145,10 @@ class TrackerService implements RpcHandler {
   async handle(request: RpcRequest): Promise<CallResponse> {
     this.callsInFlight++
     try {
-      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.options.serveControlApi(request)
+      if (request.path.startsWith(CLUSTER_RPC_PREFIX))
+        return this.options.tracker.countIfExpired(monotonicMs())
+          ? connectErrorResponse(503, 'unavailable', REQUEST_EXPIRED_MESSAGE)
+          : await this.options.serveControlApi(request)
       const permission = this.permissionOf(request)
       if (SWARM_LISTING_RPC_PATHS.includes(request.path) && mayRead(permission)) {
         this.options.httpCounters.lists++

@@ -67,7 +67,7 @@ import {
 } from './accounts.ts'
 import { TransferFeed } from './feed.ts'
 import { HybridPairs } from './hybrid-pairs.ts'
-import { SESSION_KEY_WORDS, SessionLedger } from './ledger.ts'
+import { SESSION_KEY_WORDS, SessionLedger, shareOfPasskey } from './ledger.ts'
 import { newSession, type Report, type Session } from './sessions.ts'
 
 /** Flag in an account's timestamp word: the account has the format of cluster version 5. */
@@ -105,10 +105,8 @@ const REVOCATION_SWEEP_ACCOUNTS_PER_SECOND = 65_536
 const MAX_PEER_EVICTIONS_PER_SWEEP = 1024
 const ACCOUNTS_BUFFER_INDEX = bufferIndexOf('trafficAccounts')
 const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
-/**
- * Maximum fraction of all accounts for one passkey, so that one user cannot stop accounting for the others.
- */
-const MAX_ACCOUNT_SHARE_PER_PASSKEY = 0.25
+/** Maximum fraction of all accounts for one passkey, below cluster version 5. */
+const VERSION_4_ACCOUNT_SHARE_PER_PASSKEY = 0.25
 /**
  * A peer's first announce may plausibly report the traffic of this many 16-second time buckets, which is two
  * hours.
@@ -286,6 +284,12 @@ export class Accounting extends Accounts {
     if (leaving) this.closeAccount(a)
   }
 
+  /** Credits the announce of a client with port 0, which has no peer and no account. */
+  recordAnnounceWithoutPeer(words: Int32Array, at: number, hash: number): void {
+    const r = this.credentialOffsetOfAnnounce(words, at, hash)
+    if (r >= 0) this.creditSession(words, at, hash, r, -1, false)
+  }
+
   /**
    * Credits an announce to the credential at offset `r` and to the feed. `a` is the client's account, or -1.
    * Returns false if its totals were ignored, so that the same totals must be committed again.
@@ -318,6 +322,7 @@ export class Accounting extends Accounts {
     if (hasCredit && (C[r + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_PASSKEY) {
       const name = r + CREDENTIAL_NAME_OFFSET
       this.feed.append(C.subarray(name, name + MAX_CREDENTIAL_NAME_BYTES / 4), infoHash, credit)
+      this.ledger.countFeedLine(sessionKey[0]!)
     }
     return credit.ignoredBecause === null
   }
@@ -456,9 +461,10 @@ export class Accounting extends Accounts {
    * table is full or the passkey already holds its maximum share of all accounts.
    */
   private openAccount(words: Int32Array, hash: number, client: number, r: number): number {
-    const isWithinShare =
-      this.store.credentialRecords[r + CREDENTIAL_PEER_COUNT_OFFSET]! <
-      this.hashChainCount * MAX_ACCOUNT_SHARE_PER_PASSKEY
+    const share = this.usesSessions
+      ? shareOfPasskey(this.hashChainCount, this.store.controlWords[IN_USE_COUNT_OFFSET]!)
+      : this.hashChainCount * VERSION_4_ACCOUNT_SHARE_PER_PASSKEY
+    const isWithinShare = this.store.credentialRecords[r + CREDENTIAL_PEER_COUNT_OFFSET]! < share
     const a = isWithinShare ? this.allocateAccount() : -1
     if (a < 0) return -1
     const A = this.accountWords

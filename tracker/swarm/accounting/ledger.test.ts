@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { revokeCredentialEntry } from '../credentials/credential-entry.ts'
+import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
 import { clusterVersionEntry, hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
@@ -210,4 +210,45 @@ test('one passkey holds at most a quarter of the sessions, and a forgotten clien
   site.advanceSeconds(300)
   site.announce({}, { ...START, down: 4 }, stop(6), START)
   assert.equal(site.totalsOf('ada').down, share + 2)
+})
+
+test('eight passkeys that open all the sessions they can do not stop accounting for another', () => {
+  const site = new TestSite()
+  for (let n = 0; n < 8; n++) {
+    const user = `user${n}`
+    const initialSigningKeyBytes = new Uint8Array(64)
+    site.applier.apply(
+      addCredentialEntry({
+        kind: 'passkey',
+        name: user,
+        createdAtSeconds: 0,
+        proposalId: 0,
+        initialSigningKeyBytes,
+      }),
+    )
+    for (let peerId = 1; peerId <= maxTrafficAccounts(SMALL_LIMITS) / 4; peerId++)
+      site.announce({ user, peerId, port: peerId, torrent: 10 + n }, START)
+  }
+  site.announce({}, START, { down: 5 })
+  assert.deepEqual(site.totalsOf(), { down: 5, up: 0, peers: 1 })
+})
+
+test('a new client is rarely taken for a forgotten one, however many were forgotten', () => {
+  const site = new TestSite()
+  site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
+  let peerId = 0
+  for (let round = 0; round < 60; round++) {
+    for (let n = 0; n < 125; n++) site.announce({ peerId: ++peerId }, START, { down: 1 })
+    site.advanceSeconds(220)
+  }
+  // A client whose `started` arrives late is credited only if it is not taken for a forgotten one.
+  const before = site.totalsOf().down
+  for (let n = 0; n < 100; n++) site.announce({ peerId: ++peerId }, stop(1), START)
+  assert.ok(site.totalsOf().down - before >= 99, `${site.totalsOf().down - before} of 100 were credited`)
+})
+
+test('a client with port 0 is credited, but has no peer', () => {
+  const site = new TestSite()
+  site.announce({ port: 0 }, START, { down: 5, up: 2 })
+  assert.deepEqual([site.totalsOf(), site.store.peerCount], [{ down: 5, up: 2, peers: 0 }, 0])
 })

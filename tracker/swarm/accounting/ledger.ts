@@ -1,4 +1,4 @@
-// Stores the sessions of sessions.ts in the swarm table, and expires them. Only the state machine uses it.
+// Stores the sessions of sessions.ts in the swarm table, and expires them. Only the state machine writes.
 // Sessions outlive their peers, so that a client that returns continues from its last totals.
 //
 // A record in `transferSessions` (record-table.ts) has 26 words:
@@ -11,16 +11,23 @@
 //   15     one bit for each of SESSION_FLAGS | spareStarts << 8
 //   16-25  downloaded, uploaded, their uncredited parts, and left (float64)
 //
-// The table's extra words are two arrays with one word per record of capacity. The first counts sessions by
-// a hash of the passkey number. The second is a Bloom filter of the clients whose unfinished session was
-// dropped. Neither depends on the cluster's hash key, so a backup can copy them.
+// The table's extra words are three arrays with one word per record of capacity. None depends on the
+// cluster's hash key, so a backup can copy them:
+//   1. The number of sessions, by a hash of the passkey number.
+//   2. Two Bloom filters of the clients whose unfinished session was dropped. When one is full, the other is
+//      cleared and takes over, so that false positives stay rare.
+//   3. The hour of cluster time << 21 | the number of feed lines in that hour, by the same hash.
+// The next word counts the clients that were added to the Bloom filters, modulo the capacity of both. The
+// last one is 1 if any client was added.
 
+import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
 import { credentialOffsetOf } from '../credentials/credentials.ts'
 import { hashPeerIdentity } from '../table/change.ts'
 import {
   CTRL_SESSION_SWEEP_CURSOR_OFFSET,
   CTRL_SETTINGS_OFFSET,
   sessionTableLayout,
+  transferFeedCapacity,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { RecordTable } from './record-table.ts'
@@ -50,15 +57,26 @@ const UNFINISHED_SESSION_RETENTION_SECONDS = 7 * 86_400
 const ENDED_SESSION_RETENTION_SECONDS = 3600
 /** The same when space is short. It covers Transmission's first two retries of `stopped`. */
 const SHORT_ENDED_SESSION_RETENTION_SECONDS = 600
-/**
- * Maximum fraction of all sessions for one passkey, so that one user cannot stop accounting for the others.
- */
+/** Maximum fraction of all sessions for one passkey, and of the feed's lines for one passkey and hour. */
 const MAX_SHARE_PER_PASSKEY = 0.25
+const FEED_LINE_COUNT_BITS = 21
+const HOUR_MS = 3_600_000
+/**
+ * Number of clients in one full Bloom filter, as a fraction of the session capacity. It has 64 bits for each.
+ */
+const BLOOM_FILTER_CLIENTS_PER_SESSION = 1 / 4
 /** Above this fraction of the table or of a passkey's share, sessions are retained only as long as needed. */
 const SHORT_RETENTION_ABOVE_FILL = 0.5
 /** Approximate time to check every session once for expiry, in milliseconds of cluster time. */
 const FULL_SWEEP_DURATION_MS = 60_000
 const MIN_SESSIONS_CHECKED_PER_SWEEP = 1024
+
+/**
+ * Returns the number of sessions or accounts up to which one passkey may open more. At least 512 passkeys are
+ * needed to fill a table of 16,384 or more.
+ */
+export const shareOfPasskey = (capacity: number, usedCount: number): number =>
+  shrinkingShareOf(capacity, usedCount, Math.max(4, capacity / 4096))
 
 export class SessionLedger {
   readonly table: RecordTable
@@ -83,13 +101,16 @@ export class SessionLedger {
     const sessions = records.map((record) => this.readSession(record))
     const room = Math.min(
       capacity - table.count,
-      capacity * MAX_SHARE_PER_PASSKEY - table.words[this.sessionCountOffsetOf(key[0]!)]!,
+      shareOfPasskey(capacity, table.count) - table.words[this.sessionCountOffsetOf(key[0]!)]!,
     )
     if (inherited !== null && records.length === 0 && room > 0) sessions.push(inherited)
-    const bit = this.forgottenBitOf(key, 0)
     const credit = applyReport(sessions, report, {
       mayOpenSession: room > sessions.length - records.length,
-      mayHaveBeenForgotten: (table.words[bit >>> 5]! & (1 << bit)) !== 0,
+      mayHaveBeenForgotten:
+        table.words[4 * capacity + 1] !== 0 &&
+        [0, 1].some((filter) =>
+          this.forgottenBitsOf(filter, key, 0).every((bit) => (table.words[bit >>> 5]! & (1 << bit)) !== 0),
+        ),
       maxSeedGapSeconds: wasInSwarm ? this.maxCommitGapSeconds : 0,
     })
     sessions.forEach((session, i) => {
@@ -135,13 +156,59 @@ export class SessionLedger {
   private dropSession(record: number): void {
     const { table } = this
     const { isStopped, downloaded, uploaded } = this.readSession(record)
-    if (!isStopped && downloaded + uploaded > 0) {
-      const bit = this.forgottenBitOf(table.words, record + 1)
-      table.copyBeforeWrite(bit >>> 5, 1)
-      table.words[bit >>> 5]! |= 1 << bit
-    }
+    if (!isStopped && downloaded + uploaded > 0) this.addForgottenClient(record)
     this.adjustSessionCount(table.words[record + 1]!, -1)
     table.remove(record)
+  }
+
+  private addForgottenClient(record: number): void {
+    const { table } = this
+    const { words } = table
+    const { capacity } = table.layout
+    const clientsPerFilter = capacity * BLOOM_FILTER_CLIENTS_PER_SESSION
+    const count = words[4 * capacity]!
+    const filter = Math.floor(count / clientsPerFilter)
+    if (count % clientsPerFilter === 0) {
+      const from = 2 * capacity + (filter * capacity) / 2
+      table.copyBeforeWrite(from, capacity / 2)
+      words.fill(0, from, from + capacity / 2)
+    }
+    for (const bit of this.forgottenBitsOf(filter, words, record + 1)) {
+      table.copyBeforeWrite(bit >>> 5, 1)
+      words[bit >>> 5]! |= 1 << bit
+    }
+    table.copyBeforeWrite(4 * capacity, 2)
+    words[4 * capacity + 1] = 1
+    words[4 * capacity] = (count + 1) % (2 * clientsPerFilter)
+  }
+
+  /** Counts a line of the transfer feed against its passkey's share of the current hour. */
+  countFeedLine(passkey: number): void {
+    if (this.hasUsedFeedShare(passkey)) return
+    const at = this.feedLineCountOffsetOf(passkey)
+    this.table.copyBeforeWrite(at, 1)
+    this.table.words[at] = this.currentHourBits | (this.feedLinesThisHourOf(passkey) + 1)
+  }
+
+  /** True if the passkey has used its share of the transfer feed for this hour. Any thread may call it. */
+  hasUsedFeedShare(passkey: number): boolean {
+    return (
+      this.feedLinesThisHourOf(passkey) >=
+      transferFeedCapacity(this.store.buffers.limits) * MAX_SHARE_PER_PASSKEY
+    )
+  }
+
+  private feedLinesThisHourOf(passkey: number): number {
+    const lines = this.table.words[this.feedLineCountOffsetOf(passkey)]! ^ this.currentHourBits
+    return lines >>> FEED_LINE_COUNT_BITS === 0 ? lines : 0
+  }
+
+  private get currentHourBits(): number {
+    return (this.store.timeMs / HOUR_MS) << FEED_LINE_COUNT_BITS
+  }
+
+  private feedLineCountOffsetOf(passkey: number): number {
+    return this.sessionCountOffsetOf(passkey) + 2 * this.table.layout.capacity
   }
 
   /**
@@ -163,11 +230,13 @@ export class SessionLedger {
     this.table.words[at]! += by
   }
 
-  /** Returns the index, within the whole buffer, of the Bloom filter's bit for the key at key[at..]. */
-  private forgottenBitOf(key: Int32Array, at: number): number {
-    const { capacity } = this.table.layout
-    const hash = hashPeerIdentity(key[at]!, key[at + 1]!, key[at + 2]!, key[at + 3]!, key[at + 6]!, 1)
-    return 2 * capacity * 32 + (hash & (capacity * 32 - 1))
+  /** Returns the indexes, within the whole buffer, of the bits for key[at..] in Bloom filter 0 or 1. */
+  private forgottenBitsOf(filter: number, key: Int32Array, at: number): number[] {
+    const filterBits = this.table.layout.capacity * 16
+    return [1, 2, 3].map((seed) => {
+      const hash = hashPeerIdentity(key[at]!, key[at + 1]!, key[at + 2]!, key[at + 3]!, key[at + 6]!, seed)
+      return (4 + filter) * filterBits + (hash & (filterBits - 1))
+    })
   }
 
   private readSession(record: number): Session {

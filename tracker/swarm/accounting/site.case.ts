@@ -87,7 +87,7 @@ export class TestSite {
     return { down: downloadedBytes / MB, up: uploadedBytes / MB, peers }
   }
 
-  private changeRecordOf(announce: TestAnnounce): Int32Array {
+  changeRecordOf(announce: TestAnnounce): Int32Array {
     const { user = 'ada', torrent = 1, peerId = 1, key = 1, address = '8.0.0.1', port = 6881 } = announce
     const { event, down = 0, up = 0, left = 1000 } = announce
     const words = new Int32Array(24)

@@ -114,6 +114,10 @@ export class TableWriter {
       return
     }
     const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
+    if (change.hasPortZero(word0) && this.isIdentifiedByPasskey(word0)) {
+      if (passkeysEnabled) this.accounting.recordAnnounceWithoutPeer(words, at, hash)
+      return
+    }
     if (passkeysEnabled && !this.accounting.doesPasskeyAdmitPeer(words, at, hash)) {
       s.incrementCounter('peers_refused_by_passkey')
       return

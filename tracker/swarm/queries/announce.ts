@@ -3,12 +3,13 @@
 // that it has no effect. Readers run concurrently with the writer under a per-swarm seqlock: a read is valid
 // only if the swarm's sequence number was even and did not change.
 
-import { Accounts } from '../accounting/accounts.ts'
+import { Accounts, readDownloadedBytes, readUploadedBytes } from '../accounting/accounts.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
 import { isOnAllowList, isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
+import { PRIVATE_SITE_MIN_VERSION } from '../table/cluster-version.ts'
 import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { PUBLISHED_PUBLIC, publicationStatusOf, UNPUBLISHED } from '../table/publications.ts'
@@ -148,6 +149,19 @@ export class Announcer {
       if (this.validateSeqlockRead(k)) return decision
     }
     return ANNOUNCE_READ_CONFLICT
+  }
+
+  /**
+   * True if an announce with port 0 must be committed, although it stores no peer. A client may leave from
+   * the port that it announced earlier, and a passkey's bytes are credited. Without an event and bytes, the
+   * announce is only a query for peers.
+   */
+  needsCommitWithoutPort(words: Int32Array, at: number): boolean {
+    const word0 = words[at]!
+    if ((word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return true
+    if ((word0 & HAS_PASSKEY_FLAG) === 0 || this.store.clusterVersion < PRIVATE_SITE_MIN_VERSION) return false
+    const hash = at + CHANGE_INFO_HASH_OFFSET
+    return hasAnnounceEvent(word0) || readDownloadedBytes(words, hash) + readUploadedBytes(words, hash) > 0
   }
 
   /**

@@ -72,6 +72,10 @@ export const hasAnnounceEvent = (word0: number): boolean =>
   (word0 & (COMPLETED_EVENT_FLAG | STARTED_EVENT_FLAG)) !== 0 ||
   (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
 
+/** True if the announce has port 0, so that nobody can connect to its client and no peer is stored. */
+export const hasPortZero = (word0: number): boolean =>
+  word0 >>> 16 === 0 && (word0 & WEBSOCKET_PEER_FLAG) === 0
+
 /**
  * Returns the size of a change record in the Raft log, in 32-bit words: word 0, address (1 or 4), info_hash
  * (5), identity tag (1), peer details (0 or 12) and passkey number (0 or 1).

@@ -433,7 +433,7 @@ export const sessionTableLayout = (limits: TableLimits): RecordTableLayout => ({
   controlOffset: CTRL_SESSIONS_OFFSET,
   capacity: maxTrafficAccounts(limits),
   recordWords: 26,
-  extraWords: 2 * maxTrafficAccounts(limits),
+  extraWords: 3 * maxTrafficAccounts(limits) + 2,
 })
 
 /** Returns the layout of the table of hybrid torrents (tracker/swarm/accounting/hybrid-pairs.ts). */

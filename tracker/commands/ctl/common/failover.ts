@@ -2,6 +2,22 @@
 // before the first call, so a request that may have taken effect is never repeated.
 
 import { Code, ConnectError, type Interceptor } from '@connectrpc/connect'
+import { UsageError } from '@skep/cli/command.ts'
+
+export const FALLBACK_OPTION = [
+  '--fallback <host:port,...>',
+  'Control API addresses to try if the selected replica is down. Default: the members known in --data-dir.',
+] as const
+
+/** Returns the base URLs for the value of `--fallback`. The scheme and default port are those of `url`. */
+export const parseFallbackUrls = (text: string, url: string): string[] =>
+  text.split(',').map((address) => {
+    const { protocol, port } = new URL(url)
+    const parsed = URL.parse(`${protocol}//${address}${/:\d+$/.test(address) ? '' : `:${port}`}`)
+    if (parsed === null || parsed.href !== `${parsed.origin}/`)
+      throw new UsageError(`--fallback ${address}: expected a host and control port, such as 10.0.0.2:8169`)
+    return parsed.origin
+  })
 
 /** A replica that does not send its status within this time is skipped. A frozen one accepts connections. */
 const PROBE_TIMEOUT_MS = 3000

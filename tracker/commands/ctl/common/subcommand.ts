@@ -16,6 +16,7 @@ import { otherReplicaUrls } from '../../../config/known-replicas.ts'
 import { type ResolvedTrackerConfig, resolveTrackerConfig } from '../../../config/table.ts'
 import type { ConfigKey } from '../../../config/types.ts'
 import { type ClusterClient, clusterClient } from './client.ts'
+import { parseFallbackUrls } from './failover.ts'
 import { explainTlsError, httpsOptionsForCa } from './tls-options.ts'
 
 /** The configuration keys that every subcommand needs to contact a running replica. */
@@ -69,6 +70,10 @@ export async function runSubcommand(
   const options = command.opts()
   const secure = httpsOptionsForCa(options.ca as string | undefined)
   let url = `http${secure === null ? '' : 's'}://${config.controlHost.includes(':') ? `[${config.controlHost}]` : config.controlHost}:${config.controlPort}`
+  const otherUrls =
+    options.fallback === undefined
+      ? otherReplicaUrls(config.dataDir, 'control', url)
+      : parseFallbackUrls(options.fallback, url)
   const keyPath = networkKeyPath(config.dataDir, config.networkKeyFile)
   const tokenSource = tokenSourceOf(options.tokenFile as string | undefined, io.environment)
   const print = (text: string): void => io.writeStdout(text.endsWith('\n') ? text : `${text}\n`)
@@ -79,7 +84,7 @@ export async function runSubcommand(
         ? await readControlTokens(keyPath, subcommand.runsWithoutNetworkKey?.(args) === true)
         : [await tokenSource.read()]
     const client = clusterClient(url, tokens, secure, {
-      otherUrls: subcommand.targetsOneReplica?.(args) ? [] : otherReplicaUrls(config.dataDir, 'control', url),
+      otherUrls: subcommand.targetsOneReplica?.(args) ? [] : otherUrls,
       onFailover: (other) => {
         printToStderr(`${url} does not respond; using the replica at ${other}`)
         url = other

@@ -31,7 +31,6 @@ import {
   PRIVATE_ADDRESS,
   PUBLIC_ADDRESS,
 } from '../../../swarm/table/address.ts'
-import { CHANGE_KIND_MASK, KIND_REMOVE_PEER } from '../../../swarm/table/change.ts'
 import type { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import type { Store } from '../../../swarm/table/store.ts'
@@ -302,8 +301,7 @@ export class HttpTracker {
   ): boolean {
     const { announceQuery: query, announceEncodedForRaftLog: record, admission, announcer } = this
     const { httpCounters } = this.options
-    // A client with port 0 is not stored, but may leave from the port that it announced earlier.
-    const isStorable = query.port !== 0 || (record[0]! & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+    const isStorable = query.port !== 0 || announcer.needsCommitWithoutPort(record, 0)
     if (isStorable) {
       admission?.beginBatch(nowMs, this.announcesAwaitingCommit.usedSlotCount)
       const verdict =

@@ -35,7 +35,7 @@ export const HTTP_COUNTER_HELP = {
   refusedForwarded: 'Announces rejected because a trusted proxy sent no client address',
   notStored: 'Rate-limited anonymous joins, which got peers and a short interval but were not stored',
   rateLimited: 'Rate-limited leaves, completions and announces with a passkey, which got a 503',
-  portZero: 'Announces with port 0, which got a response but were not stored',
+  portZero: 'Announces with port 0 that got a response without a commit',
   privateAnnounces: 'Announces from private, loopback or unroutable addresses',
   refusedAccess: 'Announces rejected by the allow list or deny list',
   refusedPasskey: 'Announces and scrapes rejected for a missing or invalid passkey',

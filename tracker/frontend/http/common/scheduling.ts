@@ -2,8 +2,11 @@
 // address, and the connections per address. This keeps probes, the control API and other clients responsive
 // whatever one client sends. Work is measured in units rather than time: one small request is one unit.
 
+import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
 import type { ClientAddress } from './address.ts'
 
+/** An address can open this many connections until the port is full. */
+const MIN_CONNECTIONS_PER_ADDRESS = 16
 /** Work budget of all connections per event loop iteration, about 10 ms. An announce costs 1 unit. */
 const MAX_WORK_PER_LOOP_ITERATION = 1024
 /** Work budget of one client address per event loop iteration. An announce costs 1 unit. */
@@ -25,14 +28,11 @@ export const workUnitsOf = (requestBytes: number, responseBytes: number): number
 export class AddressQuota {
   /** Number of open connections from this client address. */
   openConnections = 0
-  /** Maximum number of open connections from this client address. */
-  readonly maxConnections: number
   private readonly workUnitsPerIteration: number
   private usedWorkUnits = 0
   private eventLoopIteration = -1
 
-  constructor(maxConnections: number, units: number) {
-    this.maxConnections = maxConnections
+  constructor(units: number) {
     this.workUnitsPerIteration = units
   }
 
@@ -100,9 +100,9 @@ export class AddressQuotas {
   private readonly quotasByAddress = new Map<string, AddressQuota>()
   private readonly maxConnections: number
   /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
-  private readonly unlimitedProxyQuota = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
+  private readonly unlimitedProxyQuota = new AddressQuota(Number.POSITIVE_INFINITY)
 
-  /** `maxConnections` is the connection limit of one client address. */
+  /** `maxConnections` is the connection limit of all addresses together. */
   constructor(maxConnections: number) {
     this.maxConnections = maxConnections
   }
@@ -113,10 +113,14 @@ export class AddressQuotas {
    */
   get(client: ClientAddress, trusted: boolean): AddressQuota {
     if (trusted) return this.unlimitedProxyQuota
-    return (
-      this.quotasByAddress.get(addressKeyOf(client)) ??
-      new AddressQuota(this.maxConnections, MAX_ADDRESS_WORK_PER_ITERATION)
-    )
+    return this.quotasByAddress.get(addressKeyOf(client)) ?? new AddressQuota(MAX_ADDRESS_WORK_PER_ITERATION)
+  }
+
+  /** Returns the number of connections up to which an address may open more while `totalCount` are open. */
+  connectionLimitOf(quota: AddressQuota, totalCount: number): number {
+    return quota === this.unlimitedProxyQuota
+      ? Number.POSITIVE_INFINITY
+      : shrinkingShareOf(this.maxConnections, totalCount, MIN_CONNECTIONS_PER_ADDRESS)
   }
 
   countOpenedConnection(quota: AddressQuota, client: ClientAddress): void {

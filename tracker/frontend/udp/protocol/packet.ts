@@ -360,8 +360,7 @@ export class PacketHandler {
     else if (decision !== ANNOUNCE_NO_UPDATE) {
       if (decision === ANNOUNCE_READ_CONFLICT && !this.isLastSwarmReadAttempt)
         return this.markDatagramForRetry()
-      // A client with port 0 is not stored, but may leave from the port that it announced earlier.
-      const isStorable = port !== 0 || event === EVENT_STOPPED
+      const isStorable = port !== 0 || this.announcer.needsCommitWithoutPort(ring, at)
       const verdict = isStorable
         ? (this.admission?.decide(ring, at, a0, a1, v6) ?? COMMIT_CHANGE)
         : SHED_CHANGE

@@ -2,13 +2,14 @@
 // knows the others' peer IDs, so it must resist impersonation. The first connection of a peer is never
 // evicted, the one that announced last receives offers, and all of them receive answers.
 
+import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import { addressKeyOf } from '../../http/common/scheduling.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
 const MAX_PEERS_PER_REPLICA = 262_144
-/** Maximum number of peers that one IPv4 address or IPv6 /64 may create. */
-const MAX_PEERS_PER_ADDRESS = MAX_PEERS_PER_REPLICA / 4
+/** An IPv4 address or IPv6 /64 can create this many peers until the registry is full. */
+const MIN_PEERS_PER_ADDRESS = 64
 /** Maximum number of torrents per connection. */
 const MAX_TORRENTS_PER_CLIENT = 1024
 /** Maximum number of connections per peer. */
@@ -100,7 +101,8 @@ export class PeerRegistry {
     if (peer === undefined) {
       const creatorAddressKey = addressKeyOf(client.from)
       const ownCount = this.peerCountsByAddress.get(creatorAddressKey) ?? 0
-      if (this.peersByKey.size >= MAX_PEERS_PER_REPLICA || ownCount >= MAX_PEERS_PER_ADDRESS) return false
+      const share = shrinkingShareOf(MAX_PEERS_PER_REPLICA, this.size, MIN_PEERS_PER_ADDRESS)
+      if (this.size >= MAX_PEERS_PER_REPLICA || ownCount >= share) return false
       this.peerCountsByAddress.set(creatorAddressKey, ownCount + 1)
       peer = {
         infoHashAndPeerId,
