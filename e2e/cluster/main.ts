@@ -19,6 +19,7 @@ import {
 } from '@skep/testing/harness/suite.ts'
 import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 import { FAULT_KINDS } from './faults.ts'
+import { runPrivateSiteScenarios } from './private-site.ts'
 import { type ClusterRunResult, runCluster } from './run.ts'
 import { runSeedboxScenarios } from './seedbox.ts'
 
@@ -41,6 +42,7 @@ type Options = {
   keepalive: number
   certificates?: true
   seedbox?: true
+  privateSite?: true
   only: string[]
   json?: string
   keep?: true
@@ -62,6 +64,7 @@ const command = suiteCommand(
   .option('--keepalive <ms>', 'Heartbeat interval.', numberRangeParser(100, 5000), 1000)
   .option('--certificates', 'Authenticate replicas only with certificates, not with the network key.')
   .option('--seedbox', 'Instead of injecting faults, start and stop 10,000 torrents with libtorrent.')
+  .option('--private-site', 'Check passkey imports, the transfer feed and backups under kills and freezes.')
   .option('--json <file>', 'Write the measurements to this file.')
   .addOption(seedOption())
 
@@ -89,7 +92,10 @@ await runSuite<Options>(command, {
     if (seedbox) await installLibtorrent()
   },
   async run(suite, options) {
+    // These scenarios use only the loopback interface, which is down in a new network namespace.
+    if (options.seedbox || options.privateSite) await setUpTestNetwork(suite.isolated, 0, 0)
     if (options.seedbox) return runSeedboxScenarios(suite)
+    if (options.privateSite) return runPrivateSiteScenarios(suite, options.seed, options.minutes)
     const size = options.replicas === undefined ? undefined : Number(options.replicas)
     const { hosts, sources } = await setUpTestNetwork(
       suite.isolated,

@@ -1,12 +1,16 @@
 // A seedbox scenario: one libtorrent session resumes and then pauses 10,000 torrents at once. A tracker with
-// the default flood protection must store every join and every leave.
+// the default flood protection must store every join and every leave, and credit exactly the bytes that the
+// session uploaded to a second one.
 
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { LocalCluster, type LocalReplica } from '@skep/testing/harness/cluster/local.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import type { Suite } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { installLibtorrent } from '@skep/testing/tools/packages.ts'
+import { FeedConsumer } from './feed-consumer.ts'
 
 const TORRENT_COUNT = 10_000
 const START_TIMEOUT_MS = 300_000
@@ -57,7 +61,15 @@ async function runSeedbox(folder: string, seedboxCase: SeedboxCase): Promise<str
     await waitForPeers(TORRENT_COUNT)
     client.kill('SIGUSR1')
     await waitForPeers(0)
-    return `${TORRENT_COUNT} joins and ${TORRENT_COUNT} leaves stored`
+    const stored = `${TORRENT_COUNT} joins and ${TORRENT_COUNT} leaves stored`
+    if (!seedboxCase.usesPasskey) return stored
+    const uploaded = Number(
+      /^uploaded (\d+)$/m.exec(readFileSync(join(folder, 'libtorrent.log'), 'utf8'))![1],
+    )
+    const feed = new FeedConsumer()
+    await feed.tryRead(replica)
+    assert.deepEqual([feed.sumOf('uploaded'), feed.sumOf('downloaded')], [uploaded, 0])
+    return `${stored}, exactly ${uploaded} uploaded bytes credited`
   } finally {
     client.kill('SIGKILL')
     await cluster.stop()
