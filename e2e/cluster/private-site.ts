@@ -174,8 +174,12 @@ async function importUsers(cluster: LocalCluster, folder: string): Promise<strin
 /** Publishes a hybrid torrent at a follower, which must register its pair of info-hashes. */
 async function publishHybrid(cluster: LocalCluster, folder: string): Promise<string> {
   const leader = await cluster.waitForLeader()
-  const { httpPort } = cluster.replicas.find((replica) => replica !== leader)!
-  const flags = [`--http=${HOST}:${httpPort}`, `--network-key-file=${join(folder, 'network.key')}`]
+  const { name, httpPort } = cluster.replicas.find((replica) => replica !== leader)!
+  const flags = [
+    `--http=${HOST}:${httpPort}`,
+    `--data-dir=${join(folder, name)}`,
+    `--network-key-file=${join(folder, 'network.key')}`,
+  ]
   await runSkep(['publish', HYBRID_TORRENT, `--passkey=${rowOf(0).passkey}`, ...flags])
   assert.deepEqual(await leader.control('ChangeHybridPairs', {}), { total: 1 })
   return 'its pair of info-hashes is registered'

@@ -136,9 +136,8 @@ async function registerHybridPairs(
   pairs: readonly HybridPair[],
 ): Promise<void> {
   try {
-    const [url, ...otherUrls] = [...connection.baseUrls, ...connection.fallbackUrls]
     const tokens = await connection.loadTokens('control')
-    const client = clusterClient(url!, tokens, connection.tlsOptions, { otherUrls, onFailover: () => {} })
+    const client = clusterClient(connection.controlUrl, tokens, connection.tlsOptions)
     for (let from = 0; from < pairs.length; from += MAX_HYBRID_PAIRS_PER_CHANGE)
       await client.changeHybridPairs(
         { pairs: pairs.slice(from, from + MAX_HYBRID_PAIRS_PER_CHANGE) },

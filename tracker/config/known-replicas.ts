@@ -38,6 +38,20 @@ function localClusterDataDirs(dataDir: string): string[] {
   }
 }
 
+const isLoopbackHost = (hostname: string): boolean => /^(127\.|localhost$|\[::1\]$)/.test(hostname)
+
+/** Returns the control API URL of the local replica that has the HTTP port `httpUrl`, or null. */
+export function localControlUrlOf(dataDir: string, httpUrl: string): string | null {
+  const { protocol, hostname, host, port } = new URL(httpUrl)
+  const replica = [dataDir, ...localClusterDataDirs(dataDir)]
+    .flatMap(readKnownReplicas)
+    .find(
+      ({ isLocal, http }) =>
+        isLocal && (http === host || (isLoopbackHost(hostname) && http.endsWith(`:${port}`))),
+    )
+  return replica?.control ? `${protocol}//${replica.control}` : null
+}
+
 /**
  * Returns the base URLs of the other members of the cluster that `url` belongs to, with the scheme of `url`.
  * Returns none if `url` is not a known member, so that a command never acts on another cluster.
@@ -45,7 +59,7 @@ function localClusterDataDirs(dataDir: string): string[] {
 export function otherReplicaUrls(dataDir: string, port: 'control' | 'http', url: string): string[] {
   const target = URL.parse(url)
   if (target === null) return []
-  const isTargetLoopback = /^(127\.|localhost$|\[::1\]$)/.test(target.hostname)
+  const isTargetLoopback = isLoopbackHost(target.hostname)
   const urlOf = (replica: KnownReplica): URL | null => URL.parse(`${target.protocol}//${replica[port]}`)
   const isTarget = (replica: KnownReplica): boolean =>
     urlOf(replica)?.host === target.host ||

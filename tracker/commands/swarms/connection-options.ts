@@ -13,7 +13,7 @@ import {
   readNetworkKeys,
 } from '../../admin/keys/network-key.ts'
 import { TOKEN_FILE_OPTION, tokenSourceOf } from '../../admin/keys/token-file.ts'
-import { otherReplicaUrls } from '../../config/known-replicas.ts'
+import { localControlUrlOf, otherReplicaUrls } from '../../config/known-replicas.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
 import { CA_OPTION, httpsOptionsForCa } from '../ctl/common/tls-options.ts'
 import { CallError, FailoverClient } from './api-client.ts'
@@ -36,6 +36,8 @@ export type ConnectionOptions = {
   readonly baseUrls: readonly string[]
   /** Base URLs of the cluster's other known members. */
   readonly fallbackUrls: readonly string[]
+  /** Base URL for control API calls. The HTTP port relays them, but not with the network key's token. */
+  readonly controlUrl: string
   /** TLS trust options for HTTPS, or null if none were given. */
   readonly tlsOptions: AgentOptions | null
   /** Returns the tokens for a permission. Rejects with `CallError` if there is none. */
@@ -57,6 +59,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
     return {
       baseUrls: urls,
       fallbackUrls,
+      controlUrl: urls[0]!,
       tlsOptions,
       tokenSourceDescription: provider.sourceDescription,
       loadTokens: async () => [await provider.read()],
@@ -68,6 +71,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
   return {
     baseUrls: urls,
     fallbackUrls,
+    controlUrl: localControlUrlOf(config.dataDir, urls[0]!) ?? urls[0]!,
     tlsOptions,
     tokenSourceDescription: `${path}; ${hint}`,
     loadTokens: async (permission) => {

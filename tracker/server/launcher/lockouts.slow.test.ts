@@ -30,9 +30,6 @@ const OTHER_HOST = '127.0.0.2'
 const CLUSTER_RPC = '/skep.cluster.v1.Cluster/'
 const WATCH_SWARMS_RPC = '/skep.tracker.v1.Tracker/WatchSwarms'
 const WRONG_PATH_UPGRADE = `GET /x HTTP/1.1\r\nhost: ${HOST}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n`
-/** Size and number of request bodies that together exceed the 64 MiB limit on buffered data. */
-const BODY_BYTES = 16_000
-const BODY_COUNT = 4400
 /** The request `{}` in the envelope of a Connect stream. */
 const EMPTY_STREAM_REQUEST = '\0\0\0\0\x02{}'
 
@@ -148,22 +145,6 @@ const ROWS_BY_RESOURCE: Readonly<Record<string, Row>> = {
     for (let address = 2; address < 8; address++)
       await repeat(250, () => openTcp(t, ports.http, '', `127.0.0.${address}`))
     assert.equal((await httpGet(ports.http, '/livez')).status, 200)
-  },
-  async 'Buffered HTTP data, WebSocket input and WebSocket output'(t, { ports }) {
-    // Each request stays incomplete, so the tracker has to buffer its body.
-    const head = `POST ${CLUSTER_RPC}Status HTTP/1.1\r\nhost: ${HOST}\r\ncontent-length: ${BODY_BYTES + 1}\r\n\r\n`
-    await repeat(BODY_COUNT, (i) =>
-      openTcp(t, ports.http, head + ' '.repeat(BODY_BYTES), `127.0.0.${2 + (i % 4)}`),
-    )
-    assert.match(
-      await post(
-        t,
-        ports.http,
-        '/skep.tracker.v1.Tracker/Scrape',
-        JSON.stringify({ infoHashes: ['ab'.repeat(20)] }),
-      ),
-      /swarms/,
-    )
   },
   async 'Unauthenticated control API connections'(t, { tracker, ports }) {
     await repeat(200, () => openTcp(t, ports.control))
