@@ -67,7 +67,7 @@ import {
 } from './accounts.ts'
 import { TransferFeed } from './feed.ts'
 import { HybridPairs } from './hybrid-pairs.ts'
-import { SESSION_KEY_WORDS, SessionLedger, shareOfPasskey } from './ledger.ts'
+import { roomForPasskey, SESSION_KEY_WORDS, SessionLedger } from './ledger.ts'
 import { newSession, type Report, type Session } from './sessions.ts'
 
 /** Flag in an account's timestamp word: the account has the format of cluster version 5. */
@@ -461,10 +461,10 @@ export class Accounting extends Accounts {
    * table is full or the passkey already holds its maximum share of all accounts.
    */
   private openAccount(words: Int32Array, hash: number, client: number, r: number): number {
-    const share = this.usesSessions
-      ? shareOfPasskey(this.hashChainCount, this.store.controlWords[IN_USE_COUNT_OFFSET]!)
-      : this.hashChainCount * VERSION_4_ACCOUNT_SHARE_PER_PASSKEY
-    const isWithinShare = this.store.credentialRecords[r + CREDENTIAL_PEER_COUNT_OFFSET]! < share
+    const ownCount = this.store.credentialRecords[r + CREDENTIAL_PEER_COUNT_OFFSET]!
+    const isWithinShare = this.usesSessions
+      ? roomForPasskey(this.store, this.store.controlWords[IN_USE_COUNT_OFFSET]!, ownCount) > 0
+      : ownCount < this.hashChainCount * VERSION_4_ACCOUNT_SHARE_PER_PASSKEY
     const a = isWithinShare ? this.allocateAccount() : -1
     if (a < 0) return -1
     const A = this.accountWords

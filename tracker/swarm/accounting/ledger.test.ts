@@ -8,7 +8,7 @@ import { clusterVersionEntry, hybridPairsEntry, settingsEntry } from '../entries
 import { rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, maxTrafficAccounts } from '../table/layout.ts'
+import { allocateTableBuffers, maxTrafficAccounts, tableLimitsForMemory } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
 import { TransferFeed } from './feed.ts'
 import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './site.case.ts'
@@ -251,4 +251,13 @@ test('a client with port 0 is credited, but has no peer', () => {
   const site = new TestSite()
   site.announce({ port: 0 }, START, { down: 5, up: 2 })
   assert.deepEqual([site.totalsOf(), site.store.peerCount], [{ down: 5, up: 2, peers: 0 }, 0])
+})
+
+test("a passkey's share of the sessions is a share of the memory limit", () => {
+  const memoryBytes = 16 << 20
+  const site = new TestSite(bootstrappedStore(MAX_CLUSTER_VERSION, tableLimitsForMemory(memoryBytes, false)))
+  for (let peerId = 1; site.store.readCounter('accounts_refused_full') === 0; peerId++)
+    site.announce({ peerId, port: peerId }, START)
+  assert.ok(site.totalsOf().peers > 5000)
+  assert.ok(site.store.bytesInUse < memoryBytes / 4, `${site.store.bytesInUse} bytes`)
 })

@@ -24,6 +24,7 @@ import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
 import { credentialOffsetOf } from '../credentials/credentials.ts'
 import { hashPeerIdentity } from '../table/change.ts'
 import {
+  accountsThatFitInMemory,
   CTRL_SESSION_SWEEP_CURSOR_OFFSET,
   CTRL_SETTINGS_OFFSET,
   sessionTableLayout,
@@ -71,12 +72,18 @@ const SHORT_RETENTION_ABOVE_FILL = 0.5
 const FULL_SWEEP_DURATION_MS = 60_000
 const MIN_SESSIONS_CHECKED_PER_SWEEP = 1024
 
+const usableCapacityOf = (store: Store): number =>
+  accountsThatFitInMemory(store.buffers.limits, store.swarmBytesInUse)
+
 /**
- * Returns the number of sessions or accounts up to which one passkey may open more. At least 512 passkeys are
- * needed to fill a table of 16,384 or more.
+ * Returns how many more sessions or accounts a passkey may open, if it has `ownCount` of all `usedCount`. At
+ * least 512 passkeys are needed to fill a table of 16,384 or more.
  */
-export const shareOfPasskey = (capacity: number, usedCount: number): number =>
-  shrinkingShareOf(capacity, usedCount, Math.max(4, capacity / 4096))
+export function roomForPasskey(store: Store, usedCount: number, ownCount: number): number {
+  const capacity = usableCapacityOf(store)
+  const share = shrinkingShareOf(capacity, usedCount, Math.max(4, capacity / 4096))
+  return Math.min(capacity - usedCount, share - ownCount)
+}
 
 export class SessionLedger {
   readonly table: RecordTable
@@ -99,10 +106,7 @@ export class SessionLedger {
     const { capacity } = table.layout
     const records = table.find(key, 0)
     const sessions = records.map((record) => this.readSession(record))
-    const room = Math.min(
-      capacity - table.count,
-      shareOfPasskey(capacity, table.count) - table.words[this.sessionCountOffsetOf(key[0]!)]!,
-    )
+    const room = roomForPasskey(this.store, table.count, table.words[this.sessionCountOffsetOf(key[0]!)]!)
     if (inherited !== null && records.length === 0 && room > 0) sessions.push(inherited)
     const credit = applyReport(sessions, report, {
       mayOpenSession: room > sessions.length - records.length,
@@ -131,23 +135,24 @@ export class SessionLedger {
     const share = Math.ceil((highWaterMark * stepMs) / FULL_SWEEP_DURATION_MS)
     const checks = Math.min(highWaterMark, Math.max(MIN_SESSIONS_CHECKED_PER_SWEEP, share))
     const first = store.controlWords[CTRL_SESSION_SWEEP_CURSOR_OFFSET]!
+    const capacity = usableCapacityOf(store)
     for (let i = 0; i < checks; i++) {
       const record = table.offsetOf((first + i) % highWaterMark)
       const passkey = words[record + 1]!
       if (passkey === 0) continue
       const idleSeconds = now - Math.max(words[record + SEEN_AT_OFFSET]!, words[record + CHANGED_AT_OFFSET]!)
       if (idleSeconds <= MAX_DELAY_SECONDS) continue
-      if (idleSeconds > this.retentionSecondsOf(record) || credentialOffsetOf(store, passkey) < 0)
+      if (idleSeconds > this.retentionSecondsOf(record, capacity) || credentialOffsetOf(store, passkey) < 0)
         this.dropSession(record)
     }
     store.controlWords[CTRL_SESSION_SWEEP_CURSOR_OFFSET] = (first + checks) % highWaterMark
   }
 
-  private retentionSecondsOf(record: number): number {
-    const { words, count, layout } = this.table
+  private retentionSecondsOf(record: number, capacity: number): number {
+    const { words, count } = this.table
     const passkeySessions = words[this.sessionCountOffsetOf(words[record + 1]!)]!
     const isSpaceShort =
-      Math.max(count, passkeySessions / MAX_SHARE_PER_PASSKEY) > layout.capacity * SHORT_RETENTION_ABOVE_FILL
+      Math.max(count, passkeySessions / MAX_SHARE_PER_PASSKEY) > capacity * SHORT_RETENTION_ABOVE_FILL
     if ((words[record + FLAGS_OFFSET]! & STOPPED_OR_SUPERSEDED_MASK) !== 0)
       return isSpaceShort ? SHORT_ENDED_SESSION_RETENTION_SECONDS : ENDED_SESSION_RETENTION_SECONDS
     return isSpaceShort ? this.maxCommitGapSeconds : UNFINISHED_SESSION_RETENTION_SECONDS

@@ -403,8 +403,8 @@ export const publicationBlockCapacity = ({ publications, torrents }: TableLimits
 
 /**
  * Returns the maximum number of passkey traffic accounts, which is also the number of their hash chains. It
- * is a quarter to a half of the IPv4 peer capacity. If all are used, a full table exceeds its memory limit by
- * up to a fifth.
+ * is a quarter to a half of the IPv4 peer capacity. From cluster version 5 on, `accountsThatFitInMemory`
+ * limits how many are used.
  */
 export const maxTrafficAccounts = ({ pages4 }: TableLimits): number =>
   2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
@@ -452,6 +452,27 @@ export const recordTableWordCount = (layout: RecordTableLayout, records = layout
 export const TRANSFER_FEED_RECORD_WORDS = 20
 /** Returns the number of records that the transfer feed retains (tracker/swarm/accounting/feed.ts). */
 export const transferFeedCapacity = (limits: TableLimits): number => maxTrafficAccounts(limits) / 4
+
+/** The lowest value of `--memory`, in bytes. */
+const MIN_TABLE_MEMORY_BYTES = 16 << 20
+
+/**
+ * Returns the number of accounts, and of sessions, that fit into the part of `--memory` that the swarms leave
+ * free. They always get an eighth of it, so that anonymous peers cannot stop accounting.
+ */
+export function accountsThatFitInMemory(limits: TableLimits, swarmBytes: number): number {
+  const sessions = sessionTableLayout(limits)
+  const memoryBytes = Math.max(
+    MIN_TABLE_MEMORY_BYTES,
+    (limits.torrents * 80) / MEMORY_FRACTIONS_BY_TABLE_PART[0],
+  )
+  const fixedWords =
+    firstAccountOffset(sessions.capacity) +
+    recordTableWordCount(sessions, 0) +
+    transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS
+  const freeBytes = Math.max(memoryBytes / 8, memoryBytes - swarmBytes - fixedWords * 4)
+  return Math.min(sessions.capacity, Math.floor(freeBytes / (4 * (ACCOUNT_WORDS + sessions.recordWords))))
+}
 
 /** Allocates all buffers. The OS commits their pages only when they are first written. */
 export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: boolean): StoreBuffers {

@@ -383,8 +383,8 @@ export class Store {
     >
   }
 
-  /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
-  get bytesInUse(): number {
+  /** Approximate memory used by torrents, peers and publications, in bytes. */
+  get swarmBytesInUse(): number {
     const unit = this.buffers.limits.details ? 48 : 0
     return (
       this.controlWords[CTRL_TORRENT_COUNT_OFFSET]! * TORRENT_RECORD_WORDS * 4 +
@@ -392,7 +392,14 @@ export class Store {
       this.peers4.pageAllocator.pageHighWaterMark * 64 * (12 + unit) +
       this.peers6.pageAllocator.pageHighWaterMark * 64 * (24 + unit) +
       this.identityTags.pageAllocator.pageHighWaterMark * 64 * 8 +
-      this.controlWords[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4 +
+      this.controlWords[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4
+    )
+  }
+
+  /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
+  get bytesInUse(): number {
+    return (
+      this.swarmBytesInUse +
       this.controlWords[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4 +
       this.controlWords[CTRL_ACCOUNTS_OFFSET]! * ACCOUNT_WORDS * 4 +
       [layout.sessionTableLayout, layout.hybridPairTableLayout]
