@@ -16,6 +16,7 @@ import {
   OPTIONAL_ADDRESSES,
   OPTIONAL_FILE,
   OPTIONAL_FOLDER,
+  OPTIONAL_HOOK,
   OPTIONAL_INTERFACE,
   OPTIONAL_NAME,
   OPTIONAL_PROXY,
@@ -35,6 +36,10 @@ export type AgentConfig = {
   readonly name: string | null
   readonly dataDir: string
   readonly downloadDir: string
+  readonly incompleteDir: string | null
+  /** The hooks: a command line or a webhook URL. They may contain a secret, so they must not be logged. */
+  readonly onComplete: string | null
+  readonly onError: string | null
   readonly watchDir: string | null
   readonly publishDir: string | null
   readonly shareDirs: readonly string[]
@@ -113,6 +118,28 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: FOLDER,
     default: './downloads',
     description: 'Default directory for downloaded files.',
+  },
+  incompleteDir: {
+    flag: 'incomplete-dir',
+    group: 'agent',
+    type: OPTIONAL_FOLDER,
+    default: null,
+    description: 'Directory that holds new downloads until they are complete.',
+  },
+  onComplete: {
+    flag: 'on-complete',
+    group: 'agent',
+    type: OPTIONAL_HOOK,
+    default: null,
+    description:
+      'Hook for each finished download: a command, run without a shell and with SKEP_TORRENT_* variables, or a URL that gets a JSON POST.',
+  },
+  onError: {
+    flag: 'on-error',
+    group: 'agent',
+    type: OPTIONAL_HOOK,
+    default: null,
+    description: 'Hook for each torrent that fails or has a disk error, in the form of --on-complete.',
   },
   watchDir: {
     flag: 'watch-dir',

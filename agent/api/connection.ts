@@ -32,7 +32,7 @@ const DETAILS_POLL_INTERVAL_MS = 1000
 /** The WebSocket close code for an internal server error (RFC 6455, section 7.4.1). */
 const CLOSE_INTERNAL_ERROR = 1011
 
-const DATA_SAVER_DETAILS_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
+const DATA_SAVER_DETAILS_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log', 'info']
 const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 'pieces']
 
 /** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */

@@ -44,6 +44,10 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly Subcommand[] = [
       ['--folder <folder>', "Download directory, on the agent's machine."],
       ['--tracker <url...>', 'Announce URL of an additional tracker.'],
       ['--label <label...>', 'Label to assign to the added torrents.'],
+      [
+        '--category <name>',
+        "Category of the added torrents. Without --folder, they go to the category's directory.",
+      ],
       ['--paused', 'Add the torrent without starting it.'],
       ['--choose', 'Download only the file list; continue with prioritize and resume.'],
       ['--sequential', 'Download pieces in order, for streaming.'],
@@ -198,7 +202,7 @@ async function sendAddRequest(
   context: CommandContext,
   source: TorrentSource,
 ): Promise<AddResult | AgentError> {
-  const { folder, tracker, label, paused, choose, sequential, overwrite } = context.options
+  const { folder, tracker, label, category, paused, choose, sequential, overwrite } = context.options
   return await context.client
     .request({
       command: 'add',
@@ -207,6 +211,7 @@ async function sendAddRequest(
       ...(folder === undefined ? {} : { folder: resolvePathForAgent(context, String(folder)) }),
       ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
       ...(label === undefined ? {} : { labels: label as string[] }),
+      ...(category === undefined ? {} : { category: String(category) }),
       sequential: sequential === true,
       ...(overwrite === true && { overwrite }),
     })

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
-import { AgentStateMirror } from './agent-state.ts'
 import { formatPercent, formatSchedule, formatTorrentTable } from './format.ts'
 import { parseSchedule } from './limit.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
+import { AgentStateMirror } from './watch.ts'
 
 const makeTorrentRow = (infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow => ({
   infoHash: infoHash.padEnd(40, '0'),
@@ -31,6 +31,21 @@ const makeTorrentRow = (infoHash: string, name: string, more: Partial<TorrentRow
   upLimit: null,
   folder: '/d',
   slowed: false,
+  path: null,
+  finalFolder: null,
+  category: null,
+  infoHashV2: null,
+  totalBytes: 1000,
+  leftBytes: 0,
+  connectedSeeds: 0,
+  tracker: null,
+  queuePosition: null,
+  forced: false,
+  goal: {},
+  goalReached: false,
+  seedingSeconds: 0,
+  seedingSince: null,
+  lastActiveAt: null,
   labels: [],
   ...more,
 })

@@ -10,6 +10,7 @@ import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import { type AgentClient, AgentError } from './connection.ts'
 import { addConnectionOptions, connectToAgent } from './connection-options.ts'
 import { LIMIT_COMMANDS } from './limit.ts'
+import { MANAGE_COMMANDS } from './manage.ts'
 import { MODIFY_COMMANDS } from './modify.ts'
 import { PAIRING_COMMANDS } from './pair.ts'
 import { READ_ONLY_SUBCOMMANDS } from './show.ts'
@@ -20,6 +21,7 @@ export const SUBCOMMANDS: readonly Subcommand[] = [
   ...READ_ONLY_SUBCOMMANDS,
   ...MODIFY_COMMANDS,
   ...LIMIT_COMMANDS,
+  ...MANAGE_COMMANDS,
   ...PAIRING_COMMANDS,
 ]
 

@@ -13,7 +13,8 @@ import type {
   TorrentRow,
   WebSeedRow,
 } from '@skep/wire/agent/control.ts'
-import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
+import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
+import { isOnlySeed, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import { formatCount, formatNumber, formatSize } from '@skep/wire/format.ts'
 import { formatReachabilitySummary } from './reachability.ts'
 
@@ -64,7 +65,7 @@ const torrentTableColumns = (infoHashDigits: number): readonly TorrentTableColum
 ]
 
 /** Formats a duration with at most two units, such as `3h20m` or `45s`. */
-function formatDuration(seconds: number): string {
+export function formatDuration(seconds: number): string {
   const s = Math.ceil(seconds)
   return formatMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
 }
@@ -134,12 +135,13 @@ export function formatTorrentDetails(
     formatProgressLine(torrent),
     `  info-hash ${infoHash}${torrent.private ? ', private' : ''}`,
     `  in ${sanitizeForTerminal(folder)}`,
+    ...formatPlacementLines(torrent),
     `  downloaded ${formatSize(downloadedBytes)}, uploaded ${formatSize(uploadedBytes)}; ${swarm}`,
     ...(isOnlySeed(torrent) ? ['  only seed: other peers need this agent to finish'] : []),
     ...(torrent.downLimit === null && torrent.upLimit === null
       ? []
       : [`  limits ${formatRateLimits(torrent)}`]),
-    ...(torrent.slowed ? ['  share ratio reached, upload is limited (skep agent limit --slow-after)'] : []),
+    ...formatSeedingLines(torrent),
     ...(torrent.labels.length === 0 ? [] : [`  labels ${sanitizeForTerminal(torrent.labels.join(', '))}`]),
     ...(pieces === undefined
       ? []
@@ -161,6 +163,41 @@ export function formatTorrentDetails(
     ...(peers ?? []).map(formatPeerLine),
     ...(log ?? []).map(formatLogLine),
   ].join('\n')
+}
+
+function formatPlacementLines({ path, finalFolder, category, queuePosition, forced }: TorrentRow): string[] {
+  return [
+    path && `path ${path}`,
+    finalFolder && `moves to ${finalFolder} when it is complete`,
+    category && `category ${category}`,
+    queuePosition && `queue position ${queuePosition}`,
+    forced && 'forced: ignores the queue and the seeding goal',
+  ].flatMap((line) => (line ? `  ${sanitizeForTerminal(line)}` : []))
+}
+
+function formatSeedingLines(torrent: TorrentRow): string[] {
+  const { goal = {}, goalReached, slowed } = torrent
+  const seconds = seedingSecondsOf(torrent, Date.now())
+  return [
+    seconds > 0 && `ratio ${shareRatioOf(torrent).toFixed(2)} after seeding for ${formatDuration(seconds)}`,
+    Object.keys(goal).length > 0 && `own seeding goal: ${formatGoal(goal)}`,
+    goalReached && `seeding goal reached${slowed ? ', upload is limited' : ''} (skep agent goal)`,
+    slowed && !goalReached && 'share ratio reached, upload is limited (skep agent limit --slow-after)',
+  ].flatMap((line) => (line ? `  ${line}` : []))
+}
+
+/** Formats the fields that a seeding goal has, such as `ratio 2, idle time none, then stop`. */
+export function formatGoal({ ratio, seedingSeconds, idleSeconds, action, up }: GoalOverrides): string {
+  const time = (seconds: number | null): string => (seconds === null ? 'none' : formatDuration(seconds))
+  return [
+    ratio !== undefined && `ratio ${ratio ?? 'none'}`,
+    seedingSeconds !== undefined && `seeding time ${time(seedingSeconds)}`,
+    idleSeconds !== undefined && `idle time ${time(idleSeconds)}`,
+    action !== undefined && `then ${action}`,
+    up !== undefined && (action ?? 'slow') === 'slow' && `slow rate ${formatRate(up)}`,
+  ]
+    .filter(Boolean)
+    .join(', ')
 }
 
 const formatRateLimit = (limit: number | null): string => (limit === null ? 'none' : formatRate(limit))
@@ -192,6 +229,9 @@ const LOG_LABEL_BY_EVENT_KIND: Readonly<Record<LogRow['kind'], string>> = {
   failed: 'failed:',
   moved: 'moved to',
   conflict: 'name conflict:',
+  queued: 'queued',
+  'goal-reached': 'seeding goal reached',
+  'hook-error': 'hook failed:',
   'disk-error': 'disk error:',
   'disk-ready': 'disk available again',
   'hash-failed': 'a piece failed the hash check and will be downloaded again',

@@ -19,8 +19,8 @@ import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
 import { waitForTorrentsToFinish } from './watch.ts'
 
-const TORRENTS_ARGUMENT = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
-const TORRENT_ARGUMENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
+export const TORRENTS_ARGUMENT = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
+export const TORRENT_ARGUMENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
 
 export const MODIFY_COMMANDS: readonly Subcommand[] = [
   {
@@ -33,6 +33,7 @@ export const MODIFY_COMMANDS: readonly Subcommand[] = [
     name: 'resume',
     summary: 'Resume paused torrents.',
     positionalArguments: [TORRENTS_ARGUMENT],
+    options: [['--force', 'Ignore the queue and the seeding goal until the next pause or resume.']],
     run: createStateCommandAction('resume'),
   },
   {
@@ -127,7 +128,14 @@ function createStateCommandAction(command: TorrentStateCommand) {
       await client.request(
         command === 'verify' && options.overwrite === true
           ? { command, torrents, overwrite: true }
-          : { command, torrents },
+          : command === 'resume' && options.force === true
+            ? { command, torrents, force: true }
+            : { command, torrents },
+      )
+    const finished = selected.filter(({ state, goalReached }) => state === 'paused' && goalReached)
+    if (command === 'resume' && options.force !== true && finished.length > 0)
+      context.printToStderr(
+        `${formatNameOrTorrentCount(finished)}: the seeding goal still applies; to seed past it, use --force or skep agent goal`,
       )
     if (options.wait === true && torrents.length > 0) return await waitForTorrentsToFinish(context, torrents)
     if (json) printJson(context, torrents)
@@ -165,7 +173,7 @@ const KEPT_FILE_REASON_TEXTS: Readonly<Record<KeptFile['reason'], string>> = {
   duplicate: 'the target already had the same file',
 }
 
-function printUndeletedFiles({ json, print }: CommandContext, result: KeptFiles | null): void {
+export function printUndeletedFiles({ json, print }: CommandContext, result: KeptFiles | null): void {
   if (json || result === null) return
   const { kept, keptCount } = result
   for (const { path, reason } of kept)
@@ -173,7 +181,7 @@ function printUndeletedFiles({ json, print }: CommandContext, result: KeptFiles 
   if (keptCount > kept.length) print(`kept: ${formatCount(keptCount - kept.length, 'more file')}`)
 }
 
-const formatNameOrTorrentCount = (torrents: readonly TorrentRow[]): string =>
+export const formatNameOrTorrentCount = (torrents: readonly TorrentRow[]): string =>
   torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : formatCount(torrents.length, 'torrent')
 
 async function runLabelCommand(context: CommandContext, ...args: string[]): Promise<number> {

@@ -16,6 +16,7 @@ export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
     summary: 'List torrents with their state, progress, rates and peers.',
     options: [
       ['--label <label>', 'List only torrents with this label.'],
+      ['--category <name>', 'List only torrents in this category.'],
       ['--watch', 'Keep updating until Ctrl-C. With --json, print one line per update.'],
     ],
     run: runListCommand,
@@ -44,14 +45,18 @@ export const READ_ONLY_SUBCOMMANDS: readonly Subcommand[] = [
 
 async function runListCommand(context: CommandContext): Promise<number> {
   const { client, json, print, options, interruptSignal } = context
-  const label = options.label as string | undefined
-  const filterByLabel = ({ agent, torrents }: ListResult): ListResult => ({
+  const { label, category } = options as { label?: string; category?: string }
+  const filterTorrents = ({ agent, torrents }: ListResult): ListResult => ({
     agent,
-    torrents: label === undefined ? torrents : torrents.filter(({ labels }) => labels.includes(label)),
+    torrents: torrents.filter(
+      (row) =>
+        (label === undefined || row.labels.includes(label)) &&
+        (category === undefined || row.category === category),
+    ),
   })
   const columns = process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
   if (options.watch !== true) {
-    const listed = filterByLabel(await client.request({ command: 'list' }))
+    const listed = filterTorrents(await client.request({ command: 'list' }))
     if (json) printJson(context, listed.torrents)
     else
       for (const line of [...formatTorrentTable(listed.torrents, columns), formatAgentSummary(listed)])
@@ -60,7 +65,7 @@ async function runListCommand(context: CommandContext): Promise<number> {
     // Print only torrent lines that changed, so that a change in, say, free disk space produces no output.
     let last = new Set<string>()
     await watchAgentState(client, interruptSignal, (listed) => {
-      const { torrents } = filterByLabel(listed)
+      const { torrents } = filterTorrents(listed)
       const lines = new Set(json ? [JSON.stringify(torrents)] : torrents.map(formatProgressLine))
       for (const line of lines) if (!last.has(line)) print(line)
       last = lines
@@ -68,7 +73,7 @@ async function runListCommand(context: CommandContext): Promise<number> {
     })
   } else
     await redrawOnStateUpdates(context, (listed, width) => {
-      const { torrents } = filterByLabel(listed)
+      const { torrents } = filterTorrents(listed)
       return [formatAgentSummary(listed), ...formatTorrentTable(torrents, width)]
     })
   return OK
@@ -79,12 +84,14 @@ async function runShowCommand(context: CommandContext, arg = ''): Promise<number
   const torrent = selectTorrent(arg, torrents)
   const show = { command: 'show', torrent: torrent.infoHash } as const
   const parts = ['files', 'peers', 'pieces', 'trackers'] as const
-  const details = await context.client.request({ ...show, parts: [...parts, 'log'] }).catch((error) => {
-    // Agents up to 0.4.0 have no event log and reject a request for it, so retry without `log`.
-    if (error instanceof AgentError && error.exitCode === USAGE)
-      return context.client.request({ ...show, parts: [...parts] })
-    throw error
-  })
+  const details = await context.client
+    .request({ ...show, parts: [...parts, 'log', 'info'] })
+    .catch((error) => {
+      // Agents up to 0.4.0 have no event log and reject a request for it, so retry without the newer parts.
+      if (error instanceof AgentError && error.exitCode === USAGE)
+        return context.client.request({ ...show, parts: [...parts] })
+      throw error
+    })
   // The peer list in `details` replaces the peer count in `torrent`.
   if (context.json) printJson(context, { ...torrent, ...details })
   else context.print(formatTorrentDetails(torrent, details))

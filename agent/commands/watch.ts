@@ -4,14 +4,53 @@
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
-import type { ListResult, TorrentRow } from '@skep/wire/agent/control.ts'
-import { AgentStateMirror } from './agent-state.ts'
+import type { ListResult, MessageFromAgent, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
+import { hasAllWantedData } from '@skep/wire/agent/seeding.ts'
 import type { AgentClient, AgentError } from './connection.ts'
 import { formatProgressLine, formatTorrentTable } from './format.ts'
 import type { CommandContext } from './subcommand.ts'
 
 /** Minimum interval between progress lines when there is no live terminal view, in milliseconds. */
 const PROGRESS_LINE_INTERVAL_MS = 5000
+
+/** A subscriber's copy of the agent's state, built from a snapshot and a numbered sequence of patches. */
+export class AgentStateMirror {
+  private state: State | null = null
+  private readonly torrentsByInfoHash = new Map<string, TorrentRow>()
+
+  /**
+   * Applies a state snapshot or patch from the agent. Returns false if a patch was missed; the caller must
+   * then request the full state again.
+   */
+  applyMessage(message: MessageFromAgent): boolean {
+    if (message.kind === 'state') {
+      this.state = message
+      this.torrentsByInfoHash.clear()
+      for (const torrent of message.torrents) this.torrentsByInfoHash.set(torrent.infoHash, torrent)
+    } else if (message.kind === 'patch') return this.applyPatch(message)
+    return true
+  }
+
+  private applyPatch({ number, agent, torrents = [], removed = [] }: Patch): boolean {
+    if (this.state === null) return true
+    if (number !== this.state.number + 1) return false
+    this.state = { ...this.state, number, agent: { ...this.state.agent, ...agent } }
+    for (const infoHash of removed) this.torrentsByInfoHash.delete(infoHash)
+    for (const changed of torrents)
+      this.torrentsByInfoHash.set(changed.infoHash, {
+        ...this.torrentsByInfoHash.get(changed.infoHash)!,
+        ...changed,
+      })
+    return true
+  }
+
+  /** The current state, or null until the first snapshot arrives. */
+  get currentState(): ListResult | null {
+    return this.state === null
+      ? null
+      : { agent: this.state.agent, torrents: [...this.torrentsByInfoHash.values()] }
+  }
+}
 
 /**
  * Calls the callback on every state update until it returns true or `signal` aborts. Rejects with an
@@ -63,9 +102,15 @@ export async function redrawOnStateUpdates(
   }
 }
 
+/** True if the torrent is seeding, or would be without the queue and its seeding goal. */
+const isComplete = (row: TorrentRow): boolean =>
+  row.state === 'seeding' ||
+  (row.state === 'queued' && hasAllWantedData(row)) ||
+  (row.state === 'paused' && row.goalReached && hasAllWantedData(row))
+
 /** True if the torrent is complete or cannot progress without user action. */
-const isCompleteOrStopped = ({ state }: TorrentRow): boolean =>
-  state === 'seeding' || state === 'failed' || state === 'paused'
+const isCompleteOrStopped = (row: TorrentRow): boolean =>
+  isComplete(row) || row.state === 'failed' || row.state === 'paused'
 
 /** Tells the user about files that were saved under another name. */
 async function printFileNameConflicts(
@@ -80,7 +125,10 @@ async function printFileNameConflicts(
   if (conflicts.length > 0) printToStderr('to replace such files instead, add the torrent with --overwrite')
 }
 
-/** Shows progress until every torrent is seeding, failed or paused. Returns `OK` only if all are seeding. */
+/**
+ * Shows progress until every torrent is complete, failed or paused. Returns `OK` only if all are complete at
+ * their final path.
+ */
 export async function waitForTorrentsToFinish(
   context: CommandContext,
   infoHashes: readonly string[],
@@ -113,5 +161,7 @@ export async function waitForTorrentsToFinish(
   }
   if (!context.json) for (const torrent of last) context.print(formatProgressLine(torrent))
   if (!context.json) for (const { infoHash } of last) await printFileNameConflicts(context, infoHash)
-  return last.length === infoHashes.length && last.every(({ state }) => state === 'seeding') ? OK : FAILURE
+  return last.length === infoHashes.length && last.every((row) => isComplete(row) && !row.finalFolder)
+    ? OK
+    : FAILURE
 }

@@ -157,9 +157,9 @@ export class PeerManager {
 
   /**
    * Enables DHT `port` messages (BEP 5) for torrents opened from now on. Peers learn the port of the agent's
-   * DHT node, and their own DHT nodes are added to its routing table.
+   * DHT node, and their own DHT nodes are added to its routing table. Null turns the messages off.
    */
-  enableDhtPortMessages(node: DhtNode): void {
+  enableDhtPortMessages(node: DhtNode | null): void {
     this.sharedResources.dht = node
   }
 

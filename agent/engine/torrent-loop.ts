@@ -413,8 +413,9 @@ export class TorrentRun extends Swarm implements PeerOwner {
       this.torrent.hasAllWantedPieces,
     )
     this.hashExchange?.sendDueHashRequests(performance.now())
-    if (this.localHandshake.dht && to.remoteHandshake.dht)
-      to.sendMessage(MESSAGE.port, this.sharedResources.dht!.port)
+    const { dht } = this.sharedResources
+    if (dht !== null && this.localHandshake.dht && to.remoteHandshake.dht)
+      to.sendMessage(MESSAGE.port, dht.port)
   }
 
   private onWantedPiecesDownloaded(): void {

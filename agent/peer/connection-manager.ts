@@ -91,7 +91,8 @@ type PendingIncomingHandshake = { readonly transport: PeerTransport; readonly ha
 
 export class ConnectionManager {
   private readonly limits: ConnectionLimits
-  private readonly encryption: EncryptionPolicy
+  /** The policy for new connections. */
+  encryption: EncryptionPolicy
   private readonly network: Network
   private readonly stopWatchingNetwork: () => void
   private readonly torrentsByInfoHash = new Map<string, ConnectableTorrent>()

@@ -1,6 +1,7 @@
 // The type of the services that all torrents in a session share.
 
 import type { Logger } from '@skep/cli/log.ts'
+import type { Settings } from '@skep/wire/agent/control.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
@@ -11,6 +12,7 @@ import type { TrackerClient } from '../discovery/trackers/trackers.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
 import type { Network } from '../network/network.ts'
 import type { PortMapper } from '../port-mapping/port-mapper.ts'
+import type { Hooks } from './hooks.ts'
 import type { TorrentRecordStore } from './state/state-store.ts'
 
 export type SessionContext = {
@@ -31,8 +33,11 @@ export type SessionContext = {
   readonly userAgent: string
   /** Limits the concurrent downloads from the `xs` URLs of all magnet links. */
   readonly magnetXsDownloadLimit: ConcurrencyLimit
-  /** The DHT node, or null if the DHT is disabled. */
+  /** The DHT node, or null if there is no UDP port. It is silent while its mode is `off`. */
   readonly dht: Dht | null
+  /** Changes the DHT mode. Without a UDP port, it does nothing. */
+  readonly setDhtMode: (mode: Settings['dht']) => void
+  readonly hooks: Hooks
   /** Local service discovery (BEP 14), or null if it is disabled. */
   readonly localServiceDiscovery: LocalServiceDiscovery | null
   /** Discovery of trackers on the local network, or null if it is disabled. */

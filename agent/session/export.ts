@@ -6,7 +6,7 @@ import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/benco
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { STORED_TORRENT_PARSE_LIMITS } from './sources.ts'
+import { readTorrent, STORED_TORRENT_PARSE_LIMITS } from './sources.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 const TRACKER_BENCODE_KEYS = ['announce', 'announce-list']
@@ -62,7 +62,13 @@ export function exportForSharing(
         (field) => !CONTENT_BENCODE_KEYS.includes(field) && !TRACKER_BENCODE_KEYS.includes(field),
       )
     : []
-  const isUnchanged = omittedTrackersCount === 0 && !isPersonal && urls.every((url) => inFile.includes(url))
+  const isUnchanged =
+    omittedTrackersCount === 0 &&
+    !isPersonal &&
+    urls.every((url) => inFile.includes(url)) &&
+    readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS)
+      .tiers.flat()
+      .every((url) => urls.includes(url))
   for (const field of [...leftOut, ...TRACKER_BENCODE_KEYS]) fields.delete(field)
   if (urls.length > 0) fields.set('announce', encode(urls[0]!))
   if (urls.length > 1) fields.set('announce-list', encode(sharedTiers))

@@ -16,8 +16,10 @@ import { CommandError } from '../api/auth/command-error.ts'
 import { createTorrent } from '../create/create.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
+import { makeFolder } from '../storage/fs/state-files.ts'
 import type { SessionContext } from './context.ts'
 import { exportForSharing } from './export.ts'
+import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
 import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
 import { readTorrent, resolveTorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
@@ -28,13 +30,15 @@ import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
 
 type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
+type OrganizingCommandName =
+  | ('queue' | 'set-goal' | 'save-category' | 'remove-category' | 'set-category')
+  | ('trackers' | 'reannounce' | 'replace-passkey')
 type CommandResult = Results[keyof Results] | null
 
 export type CommandHandlerOptions = {
   readonly session: Session
   readonly allowedPaths: AllowedPaths
-  readonly downloadDir: string
-  /** Free space monitor for the disk of `downloadDir`. */
+  /** Free space monitor for the disk of the default download directory. */
   readonly freeSpaceMonitor: FreeSpaceMonitor
   /** Returns the network access policy for a user-supplied URL. */
   readonly addressPolicyForUrl: (url: string) => AddressPolicy
@@ -76,7 +80,7 @@ export class CommandHandler implements ControlledAgent {
     const { session, agentName, agentVersion, freeSpaceMonitor, sessionContext, hasLocalTrackerCluster } =
       this.options
     const { peerManager, dht } = sessionContext
-    const nodes = dht?.getStatus()
+    const nodes = dht?.isEnabled ? dht.getStatus() : undefined
     return {
       name: agentName,
       version: agentVersion,
@@ -85,6 +89,7 @@ export class CommandHandler implements ControlledAgent {
       freeBytes: freeSpaceMonitor.freeBytes(),
       cluster: hasLocalTrackerCluster,
       trackers: this.maskedTrackerUrls,
+      categories: session.settingsStore.categories,
       dhtNodes: nodes === undefined ? null : (nodes[4]?.nodes.good ?? 0) + (nodes[6]?.nodes.good ?? 0),
       ...session.transferSummary(),
     }
@@ -124,7 +129,7 @@ export class CommandHandler implements ControlledAgent {
         await session.pause(session.requireTorrents(command.torrents))
         return null
       case 'resume':
-        await session.resume(session.requireTorrents(command.torrents))
+        await session.resume(session.requireTorrents(command.torrents), command.force)
         return null
       case 'remove':
         if (command.adopted && !command.data)
@@ -138,10 +143,8 @@ export class CommandHandler implements ControlledAgent {
       case 'set-listen-port':
         await this.options.sessionContext.setListenPort(command.port)
         return null
-      case 'settings': {
-        const { down, up, alternative, slowSeeding } = command
-        return await session.updateSettings({ down, up, alternative, slowSeeding })
-      }
+      case 'settings':
+        return await this.updateSettings(command)
       case 'list':
         return { agent: this.getAgentRow(), torrents: [...this.listTorrentRows()] }
       case 'show':
@@ -173,27 +176,83 @@ export class CommandHandler implements ControlledAgent {
         return summarizeKeptFiles(
           await session.requireTorrents([command.torrent])[0]!.rename(command.file, command.name),
         )
+      default:
+        return await this.dispatchOrganizingCommand(command)
     }
   }
 
-  private async addTorrent({
-    source,
-    start,
-    folder,
-    trackers = [],
-    sequential,
-    labels,
-    overwrite,
-  }: CommandOf<'add'>): Promise<CommandResult> {
-    const { session, allowedPaths, downloadDir, addressPolicyForUrl } = this.options
-    const outputPath = await allowedPaths.resolveAllowedPath(folder ?? downloadDir)
+  private async dispatchOrganizingCommand(command: CommandOf<OrganizingCommandName>): Promise<CommandResult> {
+    const { session, allowedPaths, sessionContext } = this.options
+    const entries = session.requireTorrents('torrents' in command ? command.torrents : [])
+    switch (command.command) {
+      case 'queue':
+        await session.scheduler.moveInQueue(entries, command.to)
+        return null
+      case 'set-goal':
+        await Promise.all(entries.map((entry) => entry.updateRecord({ goal: command.goal })))
+        return null
+      case 'save-category': {
+        const folder = command.folder === null ? null : await allowedPaths.resolveAllowedPath(command.folder)
+        await session.settingsStore.saveCategory({ name: command.name, folder })
+        return null
+      }
+      case 'remove-category':
+        await removeCategory(session, command.name)
+        return null
+      case 'set-category':
+        return await assignCategory(session, allowedPaths, entries, command)
+      case 'trackers':
+        return await editTrackers(session.requireTorrents([command.torrent])[0]!, command, sessionContext)
+      case 'reannounce':
+        return {
+          torrents: entries.filter((entry) => entry.announceNow()).map(({ record }) => record.infoHash),
+        }
+      case 'replace-passkey':
+        return await replacePasskey(session, command, sessionContext)
+    }
+  }
+
+  private async updateSettings({
+    command,
+    id,
+    key,
+    ...changed
+  }: CommandOf<'settings'>): Promise<CommandResult> {
+    const { session, allowedPaths, freeSpaceMonitor } = this.options
+    for (const name of ['downloadDir', 'incompleteDir'] as const) {
+      const path = changed[name]
+      if (typeof path !== 'string') continue
+      changed[name] = await allowedPaths.resolveAllowedPath(path)
+      await makeFolder(changed[name])
+    }
+    const settings = await session.updateSettings(changed)
+    if (changed.downloadDir !== undefined) await freeSpaceMonitor.setFolder(changed.downloadDir)
+    return settings
+  }
+
+  private async addTorrent(command: CommandOf<'add'>): Promise<CommandResult> {
+    const { session, allowedPaths, addressPolicyForUrl } = this.options
+    const { source, start, folder, trackers = [], sequential, labels, overwrite } = command
+    const {
+      category = null,
+      goal = {},
+      incompleteDir = session.settingsStore.settings.incompleteDir,
+    } = command
+    const outputPath = await allowedPaths.resolveAllowedPath(folder ?? defaultFolderOf(session, category))
+    // `overwrite` refers to the files at the destination, so it must not apply in the incomplete directory.
+    const incompletePath =
+      incompleteDir === null || overwrite ? null : await allowedPaths.resolveAllowedPath(incompleteDir)
     const found = await resolveTorrentSource(
       source,
       addressPolicyForUrl,
       this.options.sessionContext.userAgent,
     )
+    if (category !== null) await session.settingsStore.ensureCategory(category)
     const added = await session.add(found, {
       folder: outputPath,
+      incompleteDir: incompletePath,
+      keepsExisting: command.merge === false,
+      initialFields: { category, goal, forced: start === 'forced' },
       sequential,
       trackers,
       labels,
@@ -202,7 +261,8 @@ export class CommandHandler implements ControlledAgent {
       paused: start === 'paused',
       pauseAfterMetadata: start === 'metadata',
     })
-    const actual = session.torrentsByInfoHash.get(added.infoHash)?.record.folder ?? outputPath
+    const record = session.torrentsByInfoHash.get(added.infoHash)?.record
+    const actual = record?.finalFolder ?? record?.folder ?? outputPath
     return folder === undefined || actual === outputPath ? added : { ...added, existingFolder: actual }
   }
 

@@ -75,7 +75,9 @@ export type PeerDiscoveryOptions = {
 export type PeerDiscovery = {
   readonly infoHashes: readonly Uint8Array[]
   readonly isPrivate: boolean
-  trackerStatuses(): readonly TrackerStatus[]
+  trackerStatuses(withWholeUrls?: boolean): readonly TrackerStatus[]
+  /** Announces to the trackers at once. Returns false if the torrent is stopped or has no tracker. */
+  announceNow(): boolean
   /** Announces that the download has just completed. */
   completed(): void
   /** Replaces the tracker list. Trackers that were already listed get no extra announce. */
@@ -109,7 +111,8 @@ export function startPeriodicScrape(
   return {
     infoHashes: [],
     isPrivate,
-    trackerStatuses: () => views,
+    trackerStatuses: (withWholeUrls) => (withWholeUrls ? [] : views),
+    announceNow: () => false,
     completed: () => {},
     updateTrackers: () => {},
     stop,
@@ -123,7 +126,7 @@ export function addDhtNodes(
   { dht, addressPolicy }: SessionContext,
   torrent: Pick<Metainfo, 'private'> & Partial<Pick<Metainfo, 'nodes'>>,
 ): void {
-  if (dht === null || !isSourceAllowed('dht', torrent.private)) return
+  if (!dht?.isEnabled || !isSourceAllowed('dht', torrent.private)) return
   for (const node of torrent.nodes?.slice(0, MAX_DHT_NODES_FROM_TORRENT) ?? [])
     void addressPolicy.resolveAllowedAddresses(node).then((resolved) => {
       for (const address of resolved.ok ? resolved.addresses.slice(0, 2) : []) dht.addNode(address, node.port)
@@ -191,7 +194,11 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
   return {
     infoHashes,
     isPrivate,
-    trackerStatuses: () => announced.listTrackerStatuses(),
+    trackerStatuses: (withWholeUrls) => announced.listTrackerStatuses(withWholeUrls),
+    announceNow() {
+      announced.announceNow()
+      return announced.listTrackerStatuses().length > 0
+    },
     completed: () => announced.completed(),
     updateTrackers(now) {
       // Announce again to the trackers that the user has just added. The address policy may have blocked

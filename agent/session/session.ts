@@ -1,7 +1,6 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
-import { join } from 'node:path'
 import type {
   AddResult,
   AgentRow,
@@ -10,16 +9,15 @@ import type {
   Settings,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
-import { slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { exists } from '../storage/fs/file-state.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
+import { TorrentScheduler } from './scheduler.ts'
 import { readTorrent, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from './sources.ts'
 import { agentStoppingError } from './state/errors.ts'
-import type { RateLimitsUpdate } from './state/priorities.ts'
+import type { SettingsStore, SettingsUpdate } from './state/settings.ts'
 import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
 import {
   mergeNewTrackers,
@@ -30,8 +28,8 @@ import {
 import { summarizeKeptFiles } from './status.ts'
 import { TorrentHandle } from './torrent-handle.ts'
 
-/** Interval at which the alternative limit schedule and slow seeding are reevaluated, in milliseconds. */
-const LIMITS_CHECK_INTERVAL_MS = 10_000
+/** Interval at which the rate limits, the queue and the seeding goals are reevaluated, in milliseconds. */
+const TICK_INTERVAL_MS = 1000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
 /**
@@ -42,19 +40,6 @@ const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
 const MAX_TORRENTS = 100_000
 const MAX_LABELS_PER_TORRENT = 20
-
-const UNLIMITED_SETTINGS: Settings = {
-  down: null,
-  up: null,
-  alternative: { down: null, up: null, on: false, schedule: null },
-  slowSeeding: null,
-}
-
-/** A settings update. Undefined fields stay unchanged. */
-type SettingsUpdate = RateLimitsUpdate & {
-  readonly alternative?: Settings['alternative'] | undefined
-  readonly slowSeeding?: Settings['slowSeeding'] | undefined
-}
 
 export type AddOptions = {
   readonly folder: string
@@ -72,6 +57,12 @@ export type AddOptions = {
   readonly overwrite?: boolean
   readonly customPathsByFileIndex?: TorrentRecord['names'] & {}
   readonly publishDirOrigin?: TorrentRecord['origin']
+  /** The directory that holds the torrent until it is complete. By default, it downloads into `folder`. */
+  readonly incompleteDir?: string | null
+  /** If true, a torrent that already exists gets only missing metadata. */
+  readonly keepsExisting?: boolean
+  /** Further fields of a new torrent's record. They do not change a torrent that already exists. */
+  readonly initialFields?: Partial<TorrentRecord>
 }
 
 /** Default options: start immediately, with no overrides. */
@@ -84,18 +75,13 @@ export const DEFAULT_ADD_OPTIONS: Omit<AddOptions, 'folder'> = {
   isCreatedFromLocalFiles: false,
 }
 
-export type SessionOptions = {
-  readonly context: SessionContext
-  readonly dataDir: string
-  /** Limits from the startup options. They apply until limits are set at runtime. */
-  readonly initialRateLimits: Pick<Settings, 'down' | 'up'>
-}
+export type SessionOptions = { readonly context: SessionContext; readonly settingsStore: SettingsStore }
 
 export class Session {
   readonly torrentsByInfoHash = new Map<string, TorrentHandle>()
-  settings: Settings
+  readonly settingsStore: SettingsStore
+  readonly scheduler: TorrentScheduler
   private readonly context: SessionContext
-  private readonly settingsPath: string
   private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly pendingRemovals = new Map<string, Promise<unknown>>()
@@ -110,19 +96,22 @@ export class Session {
   private fileScanTimer: NodeJS.Timeout | undefined
   private isStopped = false
 
-  constructor({ context, dataDir, initialRateLimits }: SessionOptions) {
+  constructor({ context, settingsStore }: SessionOptions) {
     this.context = context
-    this.settingsPath = join(dataDir, 'settings.json')
-    this.settings = { ...UNLIMITED_SETTINGS, ...initialRateLimits }
-    this.activeRateLimits = activeLimitsAt(this.settings, new Date(context.now()))
+    this.settingsStore = settingsStore
+    this.activeRateLimits = activeLimitsAt(settingsStore.settings, new Date(context.now()))
+    this.scheduler = new TorrentScheduler({
+      context,
+      settingsStore,
+      torrents: this.torrentsByInfoHash,
+      remove: (entry, data) => this.remove([entry], data),
+    })
   }
 
-  /** Loads the settings and all torrents. The torrents then start one at a time in the background. */
+  /** Loads all torrents. They then start one at a time in the background. */
   async loadAndStartTorrents(): Promise<void> {
     const { log, recordStore } = this.context
-    const saved = await readFileIfExists(this.settingsPath)
-    if (saved !== null) this.settings = { ...this.settings, ...(JSON.parse(String(saved)) as Settings) }
-    this.applyRateLimits()
+    this.tick()
     const all = await recordStore.loadAll((path, reason) =>
       log.error({ path, reason }, 'cannot load a torrent'),
     )
@@ -138,7 +127,8 @@ export class Session {
         log.error({ torrent: record.name, reason: (error as Error).message }, 'cannot load a torrent')
       }
     }
-    this.intervalTimers.push(setInterval(() => this.applyRateLimits(), LIMITS_CHECK_INTERVAL_MS))
+    this.scheduler.planQueue()
+    this.intervalTimers.push(setInterval(() => this.tick(), TICK_INTERVAL_MS))
     this.intervalTimers.push(setInterval(() => void this.saveTransferCounters(), SAVE_COUNTERS_INTERVAL_MS))
     // Finish removals that a crash interrupted. They delete only files that the agent created, even if
     // `--adopted` was given, because the user may have added files since.
@@ -180,14 +170,8 @@ export class Session {
     if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, options)
     if (this.torrentsByInfoHash.size >= MAX_TORRENTS)
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
-    const {
-      folder,
-      pauseAfterMetadata,
-      sequential,
-      isCreatedFromLocalFiles,
-      customPathsByFileIndex = {},
-      publishDirOrigin = null,
-    } = options
+    const { folder, pauseAfterMetadata, sequential, isCreatedFromLocalFiles } = options
+    const currentFolder = options.incompleteDir ?? folder
     // `pauseAfterMetadata` pauses a torrent once it has its metadata, which for a .torrent file is
     // immediately.
     const paused = options.paused || (pauseAfterMetadata && file !== null)
@@ -201,16 +185,19 @@ export class Session {
       webSeeds,
       trackers: options.trackers,
       addedAt: this.context.now(),
-      folder,
+      folder: currentFolder,
+      finalFolder: currentFolder === folder ? null : folder,
+      queueOrder: this.scheduler.nextQueueOrder(),
       paused,
       untilMetadata: pauseAfterMetadata,
       sequential,
       whole: isCreatedFromLocalFiles,
-      origin: publishDirOrigin,
-      names: customPathsByFileIndex,
+      origin: options.publishDirOrigin ?? null,
+      names: options.customPathsByFileIndex ?? {},
       labels: options.labels,
       overwrite: options.overwrite ?? false,
       hasLedger: true,
+      ...options.initialFields,
     }
     const entry = new TorrentHandle(record, file?.contents ?? null, this.context)
     entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
@@ -221,9 +208,11 @@ export class Session {
       await this.context.recordStore.save(record)
     } catch (error) {
       this.torrentsByInfoHash.delete(infoHash)
+      await entry.stopPermanently()
       await entry.fileManager?.releaseOwnership().catch(() => {})
       throw error
     }
+    this.scheduler.applyQueue()
     void entry.startOrStopAsConfigured()
     return { infoHash, name, known: false }
   }
@@ -258,6 +247,7 @@ export class Session {
         // Published files are seeded from where they are.
         ...(isCreatedFromLocalFiles && {
           folder,
+          finalFolder: null,
           whole: isCreatedFromLocalFiles,
           names: customPathsByFileIndex,
           origin: publishDirOrigin,
@@ -265,6 +255,9 @@ export class Session {
         }),
         ...(options.overwrite && { overwrite: true }),
       }))
+    const { infoHash, name } = entry.record
+    const result = { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
+    if (options.keepsExisting) return result
     // A private torrent accepts new trackers only from the user.
     const urls = entry.contents?.private === true ? RECORD_DEFAULTS : found
     const more = mergeNewTrackers(entry.record, options.trackers, urls.tiers)
@@ -272,8 +265,7 @@ export class Session {
     const webSeeds = mergeNewWebSeeds(entry.record, found.webSeeds)
     if (webSeeds !== null) await entry.updateRecord({ webSeeds })
     if (options.labels.length > 0) await this.updateLabels([entry], options.labels, [])
-    const { infoHash, name } = entry.record
-    return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
+    return result
   }
 
   /** Returns the torrents with these info-hashes. Throws a `CommandError` if one does not exist. */
@@ -300,17 +292,15 @@ export class Session {
 
   async pause(entries: readonly TorrentHandle[]): Promise<void> {
     await Promise.all(entries.map((entry) => entry.pause()))
+    this.scheduler.applyQueue()
   }
 
   /** Resumes torrents. Resolves once the change is saved, without waiting for them to start. */
-  async resume(entries: readonly TorrentHandle[]): Promise<void> {
-    await Promise.all(
-      entries.map((entry) => {
-        const saved = entry.updateRecord({ paused: false, untilMetadata: false })
-        void entry.startOrStopAsConfigured()
-        return saved
-      }),
-    )
+  async resume(entries: readonly TorrentHandle[], forced = false): Promise<void> {
+    const saved = entries.map((entry) => entry.markResumed(forced))
+    this.scheduler.applyQueue()
+    for (const entry of entries) void entry.startOrStopAsConfigured()
+    await Promise.all(saved)
   }
 
   /**
@@ -337,24 +327,32 @@ export class Session {
     return await combineDeletionResults((await Promise.all(removals)).filter((deletion) => deletion !== null))
   }
 
+  /**
+   * Applies and saves settings. Rejects and changes nothing if the port cannot be bound or the DHT cannot
+   * run. The caller checks the directories.
+   */
   async updateSettings(changed: SettingsUpdate): Promise<Settings> {
-    const { down, up, alternative, slowSeeding } = this.settings
-    this.settings = {
-      down: changed.down === undefined ? down : changed.down,
-      up: changed.up === undefined ? up : changed.up,
-      alternative: changed.alternative ?? alternative,
-      slowSeeding: changed.slowSeeding === undefined ? slowSeeding : changed.slowSeeding,
-    }
-    this.applyRateLimits()
-    await writeFileAtomic(this.settingsPath, JSON.stringify(this.settings))
-    return this.settings
+    const { dht, peerManager, setListenPort, setDhtMode } = this.context
+    if (dht === null && (changed.dht ?? 'off') !== 'off' && changed.dht !== this.settingsStore.settings.dht)
+      throw new CommandError(
+        'impossible',
+        'cannot turn on the DHT: the agent has no UDP port; restart it with --dht on or --utp on',
+      )
+    if (changed.listenPort !== undefined) await setListenPort(changed.listenPort)
+    const saved = this.settingsStore.update(changed)
+    const { settings } = this.settingsStore
+    if (changed.dht !== undefined) setDhtMode(changed.dht)
+    peerManager.connectionManager.encryption = settings.encryption
+    this.tick()
+    await saved
+    return { ...settings, listenPort: peerManager.listenPort }
   }
 
-  private applyRateLimits(): void {
-    this.activeRateLimits = activeLimitsAt(this.settings, new Date(this.context.now()))
+  private tick(): void {
+    if (this.isStopped) return
+    this.activeRateLimits = activeLimitsAt(this.settingsStore.settings, new Date(this.context.now()))
     this.context.peerManager.setGlobalRateLimits(this.activeRateLimits)
-    for (const entry of this.torrentsByInfoHash.values())
-      entry.setSlowSeedingLimit(slowSeedingLimit(this.settings.slowSeeding, entry.toStatusRow()))
+    this.scheduler.tick()
   }
 
   /** Returns the total transfer rates and the active limits for an `AgentRow`. */
@@ -384,6 +382,7 @@ export class Session {
   /** Stops all torrents and saves their transfer counters. */
   async stop(): Promise<void> {
     this.isStopped = true
+    this.context.hooks.stop()
     for (const timer of this.intervalTimers) clearInterval(timer)
     clearTimeout(this.fileScanTimer)
     await Promise.all([...this.torrentsByInfoHash.values()].map((entry) => entry.stopPermanently()))

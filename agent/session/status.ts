@@ -13,12 +13,13 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { displayName } from '@skep/wire/bittorrent/magnet.ts'
-import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
+import { type TrackerStatus, trackerOrigin } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
+import type { TorrentActivity } from './policy/activity.ts'
 import { nonPadFileIndexes, numericFilePriorities, unskippedFilesBytes } from './state/priorities.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
@@ -80,6 +81,10 @@ export type TorrentRowInput = {
   readonly checkProgress: number
   readonly errorMessage: string | null
   readonly isSlowSeeding: boolean
+  readonly isSlowedByGoal: boolean
+  readonly activity: TorrentActivity
+  readonly contentPath: string | null
+  readonly queuePosition: number | null
   readonly trackerStatuses: readonly TrackerStatus[]
   /** Number of connected peers. */
   readonly peerCount: number
@@ -88,22 +93,12 @@ export type TorrentRowInput = {
 }
 
 export function torrentRow(input: TorrentRowInput): TorrentRow {
-  const {
-    record,
-    contents,
-    runningTorrent,
-    state,
-    checkProgress,
-    errorMessage,
-    trackerStatuses,
-    downloadedBytes,
-    uploadedBytes,
-  } = input
-  let [down, up] = [0, 0]
-  for (const { downloadBytesPerSecond, uploadBytesPerSecond } of runningTorrent?.torrent.peers.values() ??
-    []) {
-    down += downloadBytesPerSecond
-    up += uploadBytesPerSecond
+  const { record, contents, runningTorrent, state, trackerStatuses, activity } = input
+  let [down, up, connectedSeeds] = [0, 0, 0]
+  for (const peer of runningTorrent?.torrent.peers.values() ?? []) {
+    down += peer.downloadBytesPerSecond
+    up += peer.uploadBytesPerSecond
+    if (peer.bitfield === null) connectedSeeds++
   }
   const sizeBytes = contents === null ? 0 : unskippedFilesBytes(contents, record.files)
   const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingWantedBytes(contents, input))
@@ -113,16 +108,17 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     : sizeBytes === 0
       ? 1
       : 1 - bytesLeft / sizeBytes
+  const firstTrackerUrl = record.tiers[0]?.[0] ?? record.trackers[0]
   const working = trackerStatuses.filter((tracker) => tracker.state === 'working')
   return {
     name: displayName(record.name),
     infoHash: record.infoHash,
     state,
     sizeBytes,
-    downloadedBytes,
-    uploadedBytes,
-    problem: errorMessage ?? runningTorrent?.torrent.diskError ?? null,
-    progress: state === 'checking' ? checkProgress : progress,
+    downloadedBytes: input.downloadedBytes,
+    uploadedBytes: input.uploadedBytes,
+    problem: input.errorMessage ?? runningTorrent?.torrent.diskError ?? null,
+    progress: state === 'checking' ? input.checkProgress : progress,
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
     peers: input.peerCount,
@@ -138,6 +134,21 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     downLimit: record.downLimit,
     upLimit: record.upLimit,
     folder: record.folder,
+    path: input.contentPath,
+    finalFolder: record.finalFolder,
+    category: record.category,
+    infoHashV2: record.infoHashV2,
+    totalBytes: contents?.lengthBytes ?? null,
+    leftBytes: known || record.whole || record.completedAt !== null ? bytesLeft : sizeBytes,
+    tracker: firstTrackerUrl === undefined ? null : trackerOrigin(firstTrackerUrl),
+    connectedSeeds,
+    queuePosition: input.queuePosition,
+    forced: record.forced,
+    goal: record.goal,
+    goalReached: record.stoppedByGoal || input.isSlowedByGoal,
+    seedingSeconds: activity.seedingSeconds,
+    seedingSince: activity.seedingSince,
+    lastActiveAt: activity.lastActiveAt,
   }
 }
 

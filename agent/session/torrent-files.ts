@@ -1,14 +1,15 @@
 // Connects a torrent of the session to its files. It loads the ownership ledger, and moves, renames and
 // deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
-import { sep } from 'node:path'
+import { join, sep } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
-import { directoryDeviceAndInode, statRegularFile } from '../storage/fs/file-state.ts'
+import { directoryDeviceAndInode, exists, statRegularFile } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
+import { firstPathComponent } from '../storage/guard/registry.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import type { SharedDiskResources } from '../storage/io/disk.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
@@ -131,13 +132,32 @@ export class TorrentFiles {
     return path?.replaceAll(sep, '/')
   }
 
+  /** The path of the torrent's only file, or else of its directory. Null until the paths are final. */
+  get contentPath(): string | null {
+    const { hasFinalPaths, files, contents } = this.ledger
+    const visible = hasFinalPaths ? files.filter((_, file) => contents.files[file]?.padding === false) : []
+    if (visible.length === 0) return null
+    const { root, path } = visible[0]!
+    if (visible.length === 1) return join(root, path)
+    const top = firstPathComponent(path)
+    return visible.every((file) => file.path.startsWith(top + sep)) ? join(root, top) : root
+  }
+
+  /** True if the directory `root` has an entry with the name of the torrent's file or top-level directory. */
+  async isNameTakenIn(root: string): Promise<boolean> {
+    if (!(await exists(root))) return false
+    const [first] = await preferredFilePaths(this.ledger.contents, root, this.customPathsByFileIndex)
+    return await exists(join(root, firstPathComponent(first!)))
+  }
+
   /** Moves the files to the directory `root`, and returns those that also remain at the old location. */
   async move(
     root: string,
     operation: FileOperationControls,
     onPlanned: () => Promise<void>,
+    keepsPreexistingFiles: boolean,
   ): Promise<KeptFile[]> {
-    return await moveFiles(await this.loadTorrentData(operation), root, onPlanned)
+    return await moveFiles(await this.loadTorrentData(operation), root, onPlanned, keepsPreexistingFiles)
   }
 
   /** Renames a file. For a torrent that has no files yet, it calls `onPlanned` with the path to use later. */

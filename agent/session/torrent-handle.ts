@@ -15,6 +15,7 @@ import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { MediaFile } from '../api/agent.ts'
 import { CommandError } from '../api/auth/command-error.ts'
+import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
@@ -29,6 +30,8 @@ import {
   startPeerDiscovery,
   startPeriodicScrape,
 } from './peer-sources.ts'
+import { TorrentActivity } from './policy/activity.ts'
+import { NOT_IN_QUEUE, type QueueStatus } from './policy/queue.ts'
 import {
   buildTorrentFile,
   fetchTorrentFromMagnetXs,
@@ -65,7 +68,11 @@ import { type FileOperationControls, fileMetadataFingerprint, TorrentFiles } fro
 type PriorityChanges = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
 
 /** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
-type KnownMetadata = Contents & Partial<Pick<Metainfo, 'pieceLayers' | 'nodes'>>
+type KnownMetadata = Contents &
+  Partial<Pick<Metainfo, 'pieceLayers' | 'nodes' | 'comment' | 'createdBy' | 'createdAtMs'>>
+
+/** The saved seeding time of an idle torrent is at most this many seconds behind. */
+const SAVE_SEEDING_TIME_AFTER_SECONDS = 3600
 
 export class TorrentHandle {
   record: TorrentRecord
@@ -78,8 +85,16 @@ export class TorrentHandle {
    * torrent's first start does not hash them again.
    */
   hashingStartedAtMs: number | null = null
+  readonly eventLog: EventLog
+  readonly activity: TorrentActivity
   private readonly sessionContext: SessionContext
-  private readonly eventLog: EventLog
+  private queueStatus: QueueStatus = NOT_IN_QUEUE
+  /** Why the move out of the incomplete directory failed, or null. The torrent seeds where it is. */
+  private finalMoveError: string | null = null
+  /** True while the move out of the incomplete directory or the completion hook is in progress. */
+  private isFinishingDownload = false
+  private isSlowedByGoal = false
+  private lastSavedSeedingSeconds: number
   private runningTorrent: TorrentRun | null = null
   /** The metadata download, which runs while only the info-hash is known. */
   private metadataDownload: MetadataDownload | null = null
@@ -122,6 +137,8 @@ export class TorrentHandle {
     this.contents = contents
     this.sessionContext = shared
     this.eventLog = new EventLog(shared.now)
+    this.activity = new TorrentActivity(record)
+    this.lastSavedSeedingSeconds = record.seedingSeconds
     // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
     this.pendingRecheck = record.verifying ? { overwrite: false } : null
     this.needsReopen = contents !== null && record.from.length > 0
@@ -167,7 +184,7 @@ export class TorrentHandle {
         await this.closeRunningTorrent(this.runningTorrent)
       if (this.contents === null && this.shouldRun) this.startMetadataDownload()
       else if (
-        (this.shouldRun || (this.needsReopen && !this.isStoppedPermanently)) &&
+        (this.shouldRun || ((this.needsReopen || this.needsFirstCheck) && !this.isStoppedPermanently)) &&
         this.runningTorrent === null
       )
         await this.checkFilesAndStart(this.contents!)
@@ -178,11 +195,87 @@ export class TorrentHandle {
   }
 
   /**
+   * True for a queued torrent whose files are unchecked. They may be complete, so that it needs no download
+   * slot.
+   */
+  private get needsFirstCheck(): boolean {
+    return (
+      this.queueStatus.isQueued && !this.record.paused && this.fileManager?.ledger.hasFinalPaths === false
+    )
+  }
+
+  /** Stores the queue's decision. Returns true if the caller must now call `startOrStopAsConfigured`. */
+  setQueueStatus(status: QueueStatus): boolean {
+    const { isQueued, isStalled, position } = this.queueStatus
+    if (status.isQueued === isQueued && status.isStalled === isStalled && status.position === position)
+      return false
+    this.queueStatus = status
+    this.cachedStatusRow = null
+    return status.isQueued !== isQueued
+  }
+
+  /** Updates the activity times, and continues the work that follows a download. */
+  tick(nowMs: number): void {
+    const run = this.runningTorrent
+    const hasChanged = this.activity.update(nowMs, {
+      isRunning: run !== null || this.metadataDownload !== null,
+      isSeeding: run?.isComplete === true,
+      downloadedBytes: this.record.downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
+      uploadedBytes: this.record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+    })
+    if (hasChanged) this.cachedStatusRow = null
+    const { finalFolder, completionHookDue } = this.record
+    if (finalFolder === null ? completionHookDue : run?.isComplete) void this.finishDownload()
+  }
+
+  /** True while the torrent still has to leave the incomplete directory or to run the completion hook. */
+  get hasWorkAfterDownload(): boolean {
+    return this.record.finalFolder !== null || this.record.completionHookDue
+  }
+
+  /** True while a move out of the incomplete directory is to come, and has not failed. */
+  get awaitsFinalMove(): boolean {
+    return this.record.finalFolder !== null && this.finalMoveError === null
+  }
+
+  /** Moves a complete torrent out of the incomplete directory, and then runs the completion hook. */
+  private async finishDownload(): Promise<void> {
+    if (this.isFinishingDownload || this.finalMoveError !== null) return
+    this.isFinishingDownload = true
+    try {
+      if (this.record.finalFolder !== null)
+        await this.runWithTorrentClosed(async (files, operation) => {
+          // A `move` command may have come first.
+          if (this.record.finalFolder !== null)
+            await this.moveFiles(files, this.record.finalFolder, operation, true)
+        })
+      const { hooks } = this.sessionContext
+      if (this.record.completionHookDue && (await hooks.run('complete', this)))
+        await this.updateRecordOrLogError({ completionHookDue: false })
+    } catch (error) {
+      if (!this.shouldRun || this.record.finalFolder === null) return
+      this.finalMoveError = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
+      this.cachedStatusRow = null
+      this.eventLog.add('failed', this.finalMoveError)
+      this.sessionContext.log.warn({ torrent: this.record.name }, this.finalMoveError)
+    } finally {
+      this.isFinishingDownload = false
+    }
+  }
+
+  /** Marks the torrent as resumed, and resolves once that is saved. The caller starts it. */
+  markResumed(forced: boolean): Promise<void> {
+    this.finalMoveError = null
+    if (this.record.paused) this.activity.resetIdleTime(this.sessionContext.now())
+    return this.updateRecord({ paused: false, untilMetadata: false, stoppedByGoal: false, forced })
+  }
+
+  /**
    * Pauses the torrent, and resolves once it has stopped and the change is saved. It interrupts a running
    * file check or move.
    */
-  async pause(): Promise<void> {
-    const saved = this.updateRecord({ paused: true })
+  async pause(stoppedByGoal = this.record.stoppedByGoal): Promise<void> {
+    const saved = this.updateRecord({ paused: true, forced: false, stoppedByGoal })
     if (!this.needsReopen) this.fileOperationAborter?.abort()
     if (this.unavailableFiles !== null) this.errorMessage = null
     this.unavailableFiles = null
@@ -245,12 +338,23 @@ export class TorrentHandle {
   async move(folder: string): Promise<KeptFile[]> {
     this.throwIfInPublishDir('move')
     if (this.fileManager === null) {
-      await this.updateRecord({ folder })
+      await this.updateRecord({ folder, finalFolder: null })
       return []
     }
-    if (folder === this.record.folder && this.record.from.length === 0 && this.fileOperationAborter === null)
+    const { folder: current, from, finalFolder } = this.record
+    if (folder === current && from.length === 0 && finalFolder === null && this.fileOperationAborter === null)
       return []
-    return await this.runWithTorrentClosed((files, operation) => this.moveFiles(files, folder, operation))
+    return await this.runWithTorrentClosed((files, operation) =>
+      this.moveFiles(files, folder, operation, false),
+    )
+  }
+
+  /** Like `move`, but a download in the incomplete directory stays there until it is complete. */
+  async setDestination(folder: string): Promise<KeptFile[]> {
+    if (!this.awaitsFinalMove || this.isFinishingDownload || this.record.from.length > 0)
+      return await this.move(folder)
+    await this.updateRecord({ finalFolder: folder })
+    return []
   }
 
   /**
@@ -279,15 +383,19 @@ export class TorrentHandle {
 
   /**
    * Saves the new directory before moving the first file, so that a restart can finish an interrupted move.
+   * `isAutomatic` is true for the move out of the incomplete directory, which leaves the user's files there.
    */
   private async moveFiles(
     files: TorrentFiles,
     folder: string,
     operation: FileOperationControls,
+    isAutomatic: boolean,
   ): Promise<KeptFile[]> {
     const from = [...new Set([...this.record.from, this.record.folder])]
-    const kept = await files.move(folder, operation, () => this.updateRecord({ folder, from }))
-    await this.updateRecord({ from: [] })
+    const onPlanned = () => this.updateRecord({ folder, from, finalFolder: isAutomatic ? folder : null })
+    const kept = await files.move(folder, operation, onPlanned, isAutomatic)
+    this.finalMoveError = null
+    await this.updateRecord({ from: [], finalFolder: null })
     this.eventLog.add('moved', folder)
     return kept
   }
@@ -339,7 +447,7 @@ export class TorrentHandle {
   }
 
   private get shouldRun(): boolean {
-    return !this.isStoppedPermanently && !this.record.paused
+    return !this.isStoppedPermanently && !this.record.paused && !this.queueStatus.isQueued
   }
 
   /** Starts to fetch the metadata from peers (BEP 9) and from the link's `xs` URL. */
@@ -459,7 +567,7 @@ export class TorrentHandle {
     this.metadataDownload = null
     if (this.runningTorrent !== null) await this.closeRunningTorrent(this.runningTorrent)
     if (this.isStoppedPermanently) return
-    this.eventLog.add('paused')
+    this.eventLog.add(this.record.paused ? 'paused' : 'queued')
     this.bitfieldWhenStopped ??= (await this.fileManager?.loadSavedBitfield()) ?? null
     this.peerDiscovery = startPeriodicScrape(this.sessionContext, {
       infoHashes: this.infoHashes,
@@ -479,8 +587,16 @@ export class TorrentHandle {
     this.needsReopen = false
     this.filesChangedExternally = false
     try {
-      if (this.record.from.length > 0) await this.moveFiles(files, this.record.folder, operation)
-      if (this.shouldRun || pendingRecheck !== null)
+      const { from, folder, finalFolder } = this.record
+      if (from.length > 0) await this.moveFiles(files, folder, operation, finalFolder !== null)
+      // Files that are already at the destination are checked and used there, not downloaded again.
+      else if (
+        finalFolder !== null &&
+        !files.ledger.hasFinalPaths &&
+        (await files.isNameTakenIn(finalFolder))
+      )
+        await this.updateRecord({ folder: finalFolder, finalFolder: null })
+      if (this.shouldRun || pendingRecheck !== null || this.needsFirstCheck)
         await this.startRunningTorrent(contents, operation, pendingRecheck)
     } catch (error) {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []
@@ -520,6 +636,7 @@ export class TorrentHandle {
   private onFileNameConflict(from: string, to: string): void {
     const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
     this.eventLog.add('conflict', message)
+    this.cachedStatusRow = null
     this.sessionContext.log.warn({ torrent: this.record.name }, message)
   }
 
@@ -574,7 +691,7 @@ export class TorrentHandle {
         completedEvent: 'done',
         ...(found && { completedAt: this.sessionContext.now() }),
       })
-    else if (found) await this.updateRecordOrLogError({ completedAt: this.sessionContext.now() })
+    else if (found) await this.onDownloadComplete()
   }
 
   private markFailed({ message }: Error): void {
@@ -589,27 +706,33 @@ export class TorrentHandle {
     this.runningTorrent = null
     // Copy the verified pieces and transfer totals before closing, so that the status never shows a decrease.
     this.bitfieldWhenStopped = run.torrent.have
+    const [totals, nowMs] = [transferTotalsOf(this.record, run), this.sessionContext.now()]
+    this.activity.update(nowMs, { ...totals, isRunning: false, isSeeding: false })
     const saved = this.updateRecordOrLogError({
-      ...transferTotalsOf(this.record, run),
+      ...totals,
+      ...this.activity.fieldsToSave(nowMs),
       met: peersToSaveForNextStart(run),
     })
     await this.sessionContext.peerManager.closeTorrent(run)
     await saved
   }
 
-  /** Saves the downloaded and uploaded byte totals and the connected peers, to limit the loss in a crash. */
+  /** Saves the byte totals, the seeding time and the connected peers, to limit the loss in a crash. */
   async saveTransferCounters(): Promise<void> {
     const { runningTorrent } = this
+    if (runningTorrent === null) return
+    const transferBytes = runningTorrent.torrent.downloadedBytes + runningTorrent.torrent.uploadedBytes
+    const times = this.activity.fieldsToSave(this.sessionContext.now())
     if (
-      runningTorrent === null ||
-      runningTorrent.torrent.downloadedBytes + runningTorrent.torrent.uploadedBytes ===
-        this.lastSavedTransferBytes
+      transferBytes === this.lastSavedTransferBytes &&
+      times.seedingSeconds < this.lastSavedSeedingSeconds + SAVE_SEEDING_TIME_AFTER_SECONDS
     )
       return
-    this.lastSavedTransferBytes =
-      runningTorrent.torrent.downloadedBytes + runningTorrent.torrent.uploadedBytes
+    this.lastSavedTransferBytes = transferBytes
+    this.lastSavedSeedingSeconds = times.seedingSeconds
     const counted = {
       ...transferTotalsOf(this.record, runningTorrent),
+      ...times,
       met: peersToSaveForNextStart(runningTorrent),
     }
     await this.sessionContext.recordStore.save({ ...this.record, ...counted }).catch(() => {})
@@ -645,9 +768,13 @@ export class TorrentHandle {
     await saved
   }
 
-  /** Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies. */
-  setSlowSeedingLimit(up: number | null): void {
-    if (up === this.slowSeedingBytesPerSecond) return
+  /**
+   * Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies.
+   * `isDueToGoal` is true if the torrent has reached a seeding goal with the action `slow`.
+   */
+  setSlowSeedingLimit(up: number | null, isDueToGoal: boolean): void {
+    if (up === this.slowSeedingBytesPerSecond && isDueToGoal === this.isSlowedByGoal) return
+    this.isSlowedByGoal = isDueToGoal
     this.slowSeedingBytesPerSecond = up
     this.cachedStatusRow = null
     this.applyRateLimits()
@@ -748,6 +875,30 @@ export class TorrentHandle {
     })
   }
 
+  trackerStatuses(withWholeUrls = false): readonly TrackerStatus[] {
+    return this.peerDiscovery?.trackerStatuses(withWholeUrls) ?? []
+  }
+
+  /** Announces to the trackers at once. Returns false if the torrent is not running or has no tracker. */
+  announceNow(): boolean {
+    return this.peerDiscovery?.announceNow() ?? false
+  }
+
+  /**
+   * Applies an edit that removes or replaces URLs. A running torrent restarts: the old trackers get
+   * `stopped`, and the new ones are not sent transfer counts that were already reported.
+   */
+  async replaceUrls(changed: Partial<Pick<TorrentRecord, 'tiers' | 'trackers' | 'webSeeds'>>): Promise<void> {
+    const hadDiscovery = this.peerDiscovery !== null
+    this.peerDiscovery?.stop()
+    this.peerDiscovery = null
+    const saved = this.updateRecord(changed)
+    if (this.runningTorrent !== null) this.restart()
+    else if (this.metadataDownload !== null) this.startDiscovery(this.contents?.private ?? false)
+    else if (hadDiscovery) void this.startOrStopAsConfigured()
+    await saved
+  }
+
   private addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
     const target = this.runningTorrent ?? this.metadataDownload
     target?.addPeerCandidates(source, peers)
@@ -762,17 +913,26 @@ export class TorrentHandle {
     if (this.record.completedAt !== null) return
     this.sessionContext.log.info({ torrent: this.record.name }, 'complete')
     this.eventLog.add('complete')
-    await this.updateRecordOrLogError({ completedAt: this.sessionContext.now() })
+    const { now, hooks } = this.sessionContext
+    const wasDownloaded = transferTotalsOf(this.record, this.runningTorrent).downloadedBytes > 0
+    await this.updateRecordOrLogError({
+      completedAt: now(),
+      completionHookDue: wasDownloaded && hooks.has('complete'),
+    })
   }
 
   private get state(): TorrentState {
     if (this.fileOperationAborter !== null || this.needsReopen) return 'checking'
     if (this.errorMessage !== null) return 'failed'
     if (this.record.paused) return 'paused'
-    if (this.contents === null) return 'metadata'
+    if (this.queueStatus.isQueued) return 'queued'
+    const { isStalled } = this.queueStatus
+    if (this.contents === null) return isStalled ? 'stalled' : 'metadata'
     if (this.runningTorrent === null) return this.shouldRun ? 'checking' : 'paused'
     if (this.runningTorrent.finalCheckProgress !== null) return 'checking'
-    return this.runningTorrent.torrent.hasAllWantedPieces ? 'seeding' : 'downloading'
+    if (!this.runningTorrent.torrent.hasAllWantedPieces) return isStalled ? 'stalled' : 'downloading'
+    // Programs that wait for `seeding` expect the files at their final path.
+    return this.awaitsFinalMove ? 'checking' : 'seeding'
   }
 
   /** True if the torrent is idle, so that the cached row is still accurate. */
@@ -785,7 +945,7 @@ export class TorrentHandle {
     return (
       torrent.peers.size === 0 &&
       torrent.hasAllWantedPieces === (state === 'seeding') &&
-      torrent.diskError === problem
+      (this.finalMoveError ?? torrent.diskError) === problem
     )
   }
 
@@ -801,7 +961,7 @@ export class TorrentHandle {
     )
       return cachedStatusRow
     this.pieceCountOfCachedRow = pieces
-    const { record, contents, bitfieldWhenStopped, state, errorMessage } = this
+    const { record, contents, bitfieldWhenStopped, state, activity, isSlowedByGoal } = this
     const checkProgress = runningTorrent?.finalCheckProgress ?? this.checkProgress
     const trackerStatuses = this.peerDiscovery?.trackerStatuses() ?? []
     const peerCount = runningTorrent?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
@@ -812,7 +972,11 @@ export class TorrentHandle {
       bitfieldWhenStopped,
       state,
       checkProgress,
-      errorMessage,
+      errorMessage: this.errorMessage ?? this.finalMoveError,
+      activity,
+      isSlowedByGoal,
+      contentPath: this.fileManager?.contentPath ?? null,
+      queuePosition: this.queueStatus.position,
       trackerStatuses,
       peerCount,
       ...transferTotalsOf(record, runningTorrent),
@@ -837,6 +1001,17 @@ export class TorrentHandle {
         trackers: trackerRows(this.peerDiscovery?.trackerStatuses() ?? [], this.sessionContext.now()),
       }),
       ...(isRequested('trackers') && { webSeeds: runningTorrent?.webSeeds?.statusRows ?? [] }),
+      ...(isRequested('info') &&
+        contents !== null && {
+          info: {
+            comment: contents.comment ?? '',
+            createdBy: contents.createdBy ?? '',
+            createdAt: contents.createdAtMs ?? null,
+            hasFolder: contents.folder,
+            pieceLengthBytes: contents.pieceLengthBytes,
+            piecesCount: contents.piecesCount,
+          },
+        }),
       ...(isRequested('log') && { log: this.eventLog.entries }),
       ...(isRequested('pieces') &&
         contents !== null &&

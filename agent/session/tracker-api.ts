@@ -98,7 +98,7 @@ export function startReportingAgentName(
 }
 
 const isActivePublicTorrent = (row: TorrentRow): boolean =>
-  !row.private && (row.state === 'downloading' || row.state === 'seeding')
+  !row.private && (row.state === 'downloading' || row.state === 'stalled' || row.state === 'seeding')
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
 async function callTrackerApi(

@@ -12,6 +12,7 @@ import { DEFAULT_ADD_OPTIONS, Session } from '../session/session.ts'
 import type { TorrentSource } from '../session/sources.ts'
 import { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { agentStoppingError } from '../session/state/errors.ts'
+import { SettingsStore } from '../session/state/settings.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../session/tracker-api.ts'
 import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
@@ -68,22 +69,27 @@ function directoryBoundaryOf({ config, colocatedCluster }: StartupContext): Writ
 export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'>): Promise<RunningAgent> {
   const context: StartupContext = { ...options, shutdownCleanups: [] }
   const { config, shutdownCleanups } = context
-  const { dataDir, maxDown, maxUp } = config
-  const downloadDir = resolve(config.downloadDir)
+  const { dataDir } = config
   const stop = async (): Promise<void> => {
     for (const end of shutdownCleanups.splice(0).reverse()) await end()
   }
   try {
     await makePrivateFolder(dataDir)
-    await makeFolder(downloadDir)
+    await makeFolder(resolve(config.downloadDir))
     const unlock = lockDataDir(dataDir)
     if (unlock === null)
       throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
     shutdownCleanups.push(unlock)
 
     const boundary = directoryBoundaryOf(context)
-    const shared = await openSharedServices(context, boundary)
-    const session = new Session({ context: shared, dataDir, initialRateLimits: { down: maxDown, up: maxUp } })
+    const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
+    const settingsStore = await SettingsStore.load(config, options.log)
+    const { listenPort, dht, encryption } = settingsStore.settings
+    const shared = await openSharedServices(
+      { ...context, config: { ...config, listenPort, dht, encryption } },
+      boundary,
+    )
+    const session = new Session({ context: shared, settingsStore })
     await session.loadAndStartTorrents()
     shutdownCleanups.push(() => session.stop())
     const services = distinctApiEndpoints(context.trackerApiUrls ?? [], shared.extraTrackerUrls)
@@ -92,28 +98,21 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
         startReportingAgentName(shared, services, config.name, () => session.torrentRows()),
       )
 
-    if (config.watchDir !== null) {
-      const addTorrent = (found: TorrentSource): Promise<unknown> =>
-        session.add(found, { ...DEFAULT_ADD_OPTIONS, folder: downloadDir })
-      shutdownCleanups.push(
-        await startWatchDirPolling({ folder: config.watchDir, addTorrent, log: options.log }),
-      )
-    }
-
-    const commands = await openCommandHandler(context, shared, session, boundary)
+    await startWatchDir(context, session, allowedPaths)
+    const commands = await openCommandHandler(context, shared, session, allowedPaths)
     const control = await openControlApi(context, {
       agent: commands,
       network: shared.network,
       getTransferTotals: () => shared.peerManager.transferTotals(),
       utp: shared.peerManager.connectionManager.utp,
       getPortMappingRejections: () => shared.portMapper.rejectedMessageCount,
-      getDhtStatus: () => shared.dht?.getStatus() ?? null,
+      getDhtStatus: () => (shared.dht?.isEnabled ? shared.dht.getStatus() : null),
     })
     return {
       control: control.address,
       issuePairingOffer: control.issuePairingOffer,
       listenPort: shared.peerManager.listenPort,
-      downloadDir,
+      downloadDir: settingsStore.settings.downloadDir,
       stop,
     }
   } catch (error) {
@@ -122,18 +121,33 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
   }
 }
 
+async function startWatchDir(
+  { config, log, shutdownCleanups }: StartupContext,
+  session: Session,
+  allowedPaths: AllowedPaths,
+): Promise<void> {
+  if (config.watchDir === null) return
+  const addTorrent = async (found: TorrentSource): Promise<unknown> => {
+    const { downloadDir, incompleteDir } = session.settingsStore.settings
+    return await session.add(found, {
+      ...DEFAULT_ADD_OPTIONS,
+      folder: await allowedPaths.resolveAllowedPath(downloadDir),
+      incompleteDir: incompleteDir === null ? null : await allowedPaths.resolveAllowedPath(incompleteDir),
+    })
+  }
+  shutdownCleanups.push(await startWatchDirPolling({ folder: config.watchDir, addTorrent, log }))
+}
+
 /** Creates the handler of control commands, and starts publishing `--publish-dir` through it. */
 async function openCommandHandler(
   context: StartupContext,
   shared: SessionContext,
   session: Session,
-  boundary: WriteBoundary,
+  allowedPaths: AllowedPaths,
 ): Promise<CommandHandler> {
   const { config, shutdownCleanups } = context
-  const downloadDir = resolve(config.downloadDir)
   const folder = config.publishDir === null ? null : await createAndCheckPublishDir(config.publishDir, config)
-  const allowedPaths = new AllowedPaths(allowedDirectories(config), boundary)
-  const freeSpaceMonitor = new FreeSpaceMonitor(downloadDir)
+  const freeSpaceMonitor = new FreeSpaceMonitor(session.settingsStore.settings.downloadDir)
   await freeSpaceMonitor.refresh()
   const stopping = new AbortController()
   let publishing = Promise.resolve()
@@ -147,7 +161,6 @@ async function openCommandHandler(
     sessionContext: shared,
     session,
     allowedPaths,
-    downloadDir,
     agentName: config.name ?? 'agent',
     agentVersion: context.version,
     trackerApiUrls: context.trackerApiUrls ?? [],
@@ -171,8 +184,8 @@ async function openCommandHandler(
   return commands
 }
 
-const allowedDirectories = ({ downloadDir, shareDirs, publishDir }: AgentConfig): string[] => [
+const allowedDirectories = ({ downloadDir, shareDirs, publishDir, incompleteDir }: AgentConfig): string[] => [
   downloadDir,
   ...shareDirs,
-  ...(publishDir === null ? [] : [publishDir]),
+  ...[publishDir, incompleteDir].filter((path) => path !== null),
 ]

@@ -13,6 +13,7 @@ import type { UtpEndpoint } from '../peer/transport/utp.ts'
 
 const TORRENT_STATES: readonly TorrentState[] = [
   ...(['metadata', 'checking', 'downloading', 'seeding', 'paused', 'failed'] as const),
+  ...(['queued', 'stalled'] as const),
 ]
 
 export type MetricSources = {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
-import { DEFAULT_BOOTSTRAP_NODES, type Dht, openDht } from '../discovery/dht/dht.ts'
+import { DEFAULT_BOOTSTRAP_NODES, openDht } from '../discovery/dht/dht.ts'
 import { openLanTrackerDiscovery } from '../discovery/local/clusters.ts'
 import { openLocalDiscovery } from '../discovery/local/local.ts'
 import { createDnsCache } from '../discovery/resolver.ts'
@@ -16,6 +16,7 @@ import type { Network } from '../network/network.ts'
 import { UdpPort } from '../network/udp-port.ts'
 import { colocatedClientKeyFile } from '../options.ts'
 import type { SessionContext } from '../session/context.ts'
+import { Hooks } from '../session/hooks.ts'
 import { MAX_CONCURRENT_XS_DOWNLOADS } from '../session/sources.ts'
 import { TorrentRecordStore } from '../session/state/state-store.ts'
 import { createPreallocator } from '../storage/fs/preallocate.ts'
@@ -86,6 +87,12 @@ export async function openSharedServices(
     ? openLanTrackerDiscovery({ network, savedTiers: found.tiers, onTiersChanged: found.saveDiscoveredTiers })
     : null
   shutdownCleanups.push(() => lanTrackerDiscovery?.stop())
+  const hooks = new Hooks({
+    targets: { complete: config.onComplete, error: config.onError },
+    network,
+    userAgent,
+    log,
+  })
   return {
     log,
     network,
@@ -100,7 +107,8 @@ export async function openSharedServices(
     addressPolicy: newAddressPolicy(config.trackers, network),
     userAgent,
     magnetXsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
-    dht: udpPort === null ? null : await startDht(context, network, udpPort, peerManager),
+    ...(await startDht(context, network, udpPort, peerManager)),
+    hooks,
     recordStore: new TorrentRecordStore(config.dataDir),
     extraTrackerUrls: config.trackers,
   }
@@ -163,15 +171,15 @@ function openUdpPort({ config, log }: StartupContext, network: Network, listenPo
   return null
 }
 
-/** Starts the DHT. Returns null if it is disabled. */
+/** Opens the DHT if there is a UDP port, even in the mode `off`, so that it can be turned on at run time. */
 async function startDht(
   { config, log, shutdownCleanups }: StartupContext,
   network: Network,
-  udpPort: UdpPort,
+  udpPort: UdpPort | null,
   peers: PeerManager,
-): Promise<Dht | null> {
+): Promise<Pick<SessionContext, 'dht' | 'setDhtMode'>> {
   const { dht: mode, dhtBootstrap, dataDir } = config
-  if (mode === 'off') return null
+  if (udpPort === null) return { dht: null, setDhtMode: () => {} }
   const path = join(dataDir, 'dht')
   const dht = openDht({
     network,
@@ -182,16 +190,22 @@ async function startDht(
     readOnly: config.dhtReadOnly || network.isProxied,
     bootstrapHostPorts: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
   })
-  peers.enableDhtPortMessages(dht)
-  const save = (): Promise<void> =>
-    writeFileAtomic(path, dht.encodeState()).catch((error: Error) =>
+  const setDhtMode: SessionContext['setDhtMode'] = (mode) => {
+    dht.setMode(mode)
+    peers.enableDhtPortMessages(dht.isEnabled ? dht : null)
+  }
+  setDhtMode(mode)
+  const save = async (): Promise<void> => {
+    if (!dht.isEnabled) return
+    await writeFileAtomic(path, dht.encodeState()).catch((error: Error) =>
       log.warn({ reason: error.message }, 'cannot save the DHT routing table'),
     )
+  }
   const timer = setInterval(() => void save(), DHT_SAVE_INTERVAL_MS)
   shutdownCleanups.push(async () => {
     clearInterval(timer)
     await save()
     dht.close()
   })
-  return dht
+  return { dht, setDhtMode }
 }

@@ -312,6 +312,25 @@ export const OPTIONAL_PROXY: OptionType<string | null> = {
   secret: true,
 }
 
+/** An HTTP(S) URL or a command line, or null. */
+export const OPTIONAL_HOOK: OptionType<string | null> = {
+  placeholder: 'command|url',
+  limits: 'a program with its arguments, with balanced quotes, or an http:// or https:// URL',
+  schema: v.nullable(
+    v.pipe(
+      v.string(),
+      v.maxLength(4096),
+      v.check((text) =>
+        /^https?:/i.test(text)
+          ? URL.canParse(text)
+          : text.trim() !== '' && !/["']/.test(text.replaceAll(/"[^"]*"|'[^']*'/g, '')),
+      ),
+    ),
+  ),
+  format: (value) => value,
+  secret: true,
+}
+
 /** HTTPS origins: scheme, host and port. */
 export const ORIGINS = listOption(
   'url,...',

@@ -70,6 +70,8 @@ export const en = {
     seeding: 'Seeding',
     paused: 'Paused',
     failed: 'Error',
+    queued: 'Queued',
+    stalled: 'Stalled',
   },
   partOfTotal: (part: string, total: string) => `${part} of ${total}`,
   timeLeft: (time: string) => `${time} left`,

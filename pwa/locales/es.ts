@@ -73,6 +73,8 @@ export const es: Messages = {
     seeding: 'Compartiendo',
     paused: 'En pausa',
     failed: 'Error',
+    queued: 'En cola',
+    stalled: 'Estancado',
   },
   partOfTotal: (part, total) => `${part} de ${total}`,
   timeLeft: (time) => `faltan ${time}`,

@@ -49,6 +49,26 @@ const labelSchema = v.pipe(
   ),
 )
 export const labelListSchema = v.pipe(v.array(labelSchema), v.maxLength(20))
+export const categoryNameSchema = v.pipe(
+  v.string(),
+  v.regex(
+    /^[^\s\p{C}](?:\P{C}{0,98}[^\s\p{C}])?$/u,
+    'a category must have 1 to 100 characters, and no leading or trailing space',
+  ),
+)
+export const trackerUrlSchema = v.pipe(
+  v.string(),
+  v.maxLength(MAX_TEXT_LENGTH),
+  v.check(
+    (url) => /^(https?:\/\/[^\s/]|udp:\/\/[^\s/]+:\d)\S*$/i.test(url) && URL.canParse(url),
+    'a tracker URL must start with http://HOST, https://HOST or udp://HOST:PORT',
+  ),
+)
+export const passkeySchema = v.pipe(
+  v.string(),
+  v.regex(/^[\w-]{8,128}$/, 'a passkey must have 8 to 128 letters, digits, hyphens or underscores'),
+)
+export const portSchema = v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(65_535))
 /** The JSON form of a browser's `PushSubscription`: the endpoint and base64url keys (RFC 8291). */
 export const pushSubscriptionSchema = v.object({
   endpoint: v.pipe(v.string(), v.maxLength(2048), v.url(), v.startsWith('https://')),
@@ -91,6 +111,22 @@ const scheduleSchema = v.strictObject({
   ),
 })
 
+/** When seeding ends. The goal is reached as soon as one of its limits is. Null turns a limit off. */
+const seedingGoalSchema = v.strictObject({
+  ratio: v.nullable(v.pipe(v.number(), v.minValue(0), v.maxValue(10_000))),
+  seedingSeconds: v.nullable(nonNegativeIntegerSchema),
+  /** Seeding time since the last upload. */
+  idleSeconds: v.nullable(nonNegativeIntegerSchema),
+  /** `remove` keeps the files. `remove-data` deletes the files that the agent created. */
+  action: v.picklist(['stop', 'slow', 'remove', 'remove-data']),
+  /** The upload limit of the action `slow`, in bytes per second. */
+  up: rateLimitSchema.wrapped,
+})
+export type SeedingGoal = v.InferOutput<typeof seedingGoalSchema>
+/** A torrent's own seeding goal. Each omitted field is taken from the global goal. */
+export const goalOverridesSchema = v.partial(seedingGoalSchema)
+export type GoalOverrides = v.InferOutput<typeof goalOverridesSchema>
+
 /** Settings that can be changed at run time. They persist across restarts. */
 export const settingsFields = {
   down: rateLimitSchema,
@@ -114,4 +150,20 @@ export const settingsFields = {
       ),
     }),
   ),
+  seedingGoal: seedingGoalSchema,
+  /** The maximum numbers of active downloads and seeds. Null means no limit, which is the default. */
+  queue: v.strictObject({
+    maxDownloads: v.nullable(nonNegativeIntegerSchema),
+    maxSeeds: v.nullable(nonNegativeIntegerSchema),
+    /** A torrent that has transferred no data for this long does not count against a limit. */
+    stalledAfterSeconds: v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(86_400)),
+  }),
+  listenPort: portSchema,
+  /** The default directory of new torrents. It must be an allowed directory or inside one (see `browse`). */
+  downloadDir: textSchema,
+  /** The directory that holds new torrents until they are complete, or null for none. */
+  incompleteDir: v.nullable(textSchema),
+  dht: v.picklist(['off', 'on', 'fallback']),
+  /** The encryption policy for new peer connections. */
+  encryption: v.picklist(['allow', 'prefer', 'require']),
 }

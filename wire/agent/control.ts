@@ -7,22 +7,34 @@
 
 import * as v from 'valibot'
 import {
+  categoryNameSchema,
+  type GoalOverrides,
+  goalOverridesSchema,
   infoHashListSchema,
   infoHashSchema,
   labelListSchema,
   MAX_FILES_PER_COMMAND,
   nonNegativeIntegerSchema,
+  passkeySchema,
   peerEndpointSchema,
+  portSchema,
   pushSubscriptionSchema,
   rateLimitSchema,
   settingsFields,
   textSchema,
   torrentSourceSchema,
   torrentVersionSchema,
+  trackerUrlSchema,
 } from './control-fields.ts'
 import type { Reachability } from './reachability.ts'
 
-export type TorrentState = 'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed'
+/**
+ * `queued`: the torrent waits for a slot. `stalled`: a download runs but receives no data, so it holds no
+ * slot. Both occur only if `Settings.queue` sets a limit. `checking` includes moving files.
+ */
+export type TorrentState =
+  | ('metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed')
+  | ('queued' | 'stalled')
 /** `skip` means that the file is not downloaded. */
 export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
 /** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
@@ -34,9 +46,9 @@ const commonFields = {
 }
 
 /** The parts of a torrent's details. They are requested individually because some are large. */
-const detailsPartSchema = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log'])
+const detailsPartSchema = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log', 'info'])
 export type DetailsPart = v.InferOutput<typeof detailsPartSchema>
-const detailsPartsSchema = v.pipe(v.array(detailsPartSchema), v.minLength(1), v.maxLength(5))
+const detailsPartsSchema = v.pipe(v.array(detailsPartSchema), v.minLength(1), v.maxLength(6))
 
 /** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
 const dataSaverSchema = v.optional(v.boolean(), false)
@@ -55,22 +67,92 @@ const overwriteSchema = v.optional(v.boolean(), false)
 export const Command = v.variant('command', [
   /**
    * Adds a torrent. With `start: 'metadata'` it fetches the file list and then waits, so that files can be
-   * selected. `folder` is the download folder. Adding an existing torrent succeeds with `known` set. Result:
-   * `AddResult`.
+   * selected. `forced` is as in `resume`. `folder` is the download folder; the default is the folder of
+   * `category`, or else `Settings.downloadDir`. An unknown category is created. Adding an existing torrent
+   * succeeds with `known` set. Result: `AddResult`.
    */
   v.strictObject({
     ...commonFields,
     command: v.literal('add'),
     source: torrentSourceSchema,
-    start: v.optional(v.picklist(['now', 'metadata', 'paused']), 'now'),
+    start: v.optional(v.picklist(['now', 'metadata', 'paused', 'forced']), 'now'),
     folder: v.optional(textSchema),
     trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
     sequential: v.optional(v.boolean(), false),
     labels: v.optional(labelListSchema, []),
+    category: v.optional(categoryNameSchema),
+    goal: v.optional(goalOverridesSchema),
+    /** Replaces `Settings.incompleteDir` for this torrent. */
+    incompleteDir: v.optional(settingsFields.incompleteDir),
     overwrite: overwriteSchema,
+    /** With false, an existing torrent gets no trackers, web seeds or labels from this command. */
+    merge: v.optional(v.boolean()),
   }),
   v.strictObject({ ...commonFields, command: v.literal('pause'), torrents: infoHashListSchema }),
-  v.strictObject({ ...commonFields, command: v.literal('resume'), torrents: infoHashListSchema }),
+  /**
+   * With `force`, the torrents ignore the queue and their seeding goals until the next `pause` or `resume`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('resume'),
+    torrents: infoHashListSchema,
+    force: v.optional(v.boolean()),
+  }),
+  /** Changes the position of torrents in the queue. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('queue'),
+    torrents: infoHashListSchema,
+    to: v.picklist(['top', 'up', 'down', 'bottom']),
+  }),
+  /** Replaces the torrents' own seeding goal. With `{}`, the global goal applies again. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('set-goal'),
+    torrents: infoHashListSchema,
+    goal: goalOverridesSchema,
+  }),
+  /** Creates a category or changes its folder. It moves no files. `AgentRow.categories` lists all. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('save-category'),
+    name: categoryNameSchema,
+    folder: v.nullable(textSchema),
+  }),
+  /** Removes a category. Its torrents and their files stay. */
+  v.strictObject({ ...commonFields, command: v.literal('remove-category'), name: categoryNameSchema }),
+  /**
+   * Puts torrents in a category, which is created if it is unknown. Null means no category. With `move`,
+   * their files move to the category's folder. Result: `KeptFiles`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('set-category'),
+    torrents: infoHashListSchema,
+    category: v.nullable(categoryNameSchema),
+    move: v.optional(v.boolean()),
+  }),
+  /**
+   * Edits a torrent's trackers, or only lists them. `remove` and `from` are whole URLs from an earlier
+   * result. Result: `TrackerList`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('trackers'),
+    torrent: infoHashSchema,
+    add: v.optional(v.pipe(v.array(trackerUrlSchema), v.maxLength(100))),
+    remove: v.optional(v.pipe(v.array(textSchema), v.maxLength(500))),
+    replace: v.optional(v.strictObject({ from: textSchema, to: trackerUrlSchema })),
+  }),
+  /** Announces now. Torrents that are not running are left out. Result: `AffectedTorrents`. */
+  v.strictObject({ ...commonFields, command: v.literal('reannounce'), torrents: infoHashListSchema }),
+  /** Replaces a passkey in the tracker and web seed URLs of all torrents. Result: `PasskeyReplaced`. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('replace-passkey'),
+    from: passkeySchema,
+    to: passkeySchema,
+  }),
   /**
    * `data` also deletes the files that the agent created. With `adopted`, it deletes the torrent's other
    * files too. Result: `Removed`.
@@ -192,7 +274,7 @@ export const Command = v.variant('command', [
   v.strictObject({
     ...commonFields,
     command: v.literal('set-listen-port'),
-    port: v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(65_535)),
+    port: portSchema,
   }),
   /** Changes the given settings. Result: the complete `Settings`. */
   v.strictObject({
@@ -307,7 +389,10 @@ export function readCommand(message: string): ReadCommandResult {
 
 export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settingsFields, undefined>>
 
-/** Summary of one torrent. Rates are averages over the last few seconds. */
+/**
+ * Summary of one torrent. Rates are averages over the last few seconds. Agents up to 0.4.0 do not send the
+ * fields after `folder`.
+ */
 export type TorrentRow = {
   /** 40 hex digits: the v1 infohash if there is one, otherwise the truncated v2 infohash. */
   readonly infoHash: string
@@ -338,12 +423,45 @@ export type TorrentRow = {
   /** The torrent's own limits in bytes per second, or null for none. */
   readonly downLimit: number | null
   readonly upLimit: number | null
-  /** True if it has reached the share ratio of `Settings.slowSeeding`. */
+  /** True if `Settings.slowSeeding` or its seeding goal limits its upload rate. */
   readonly slowed: boolean
   readonly labels: readonly string[]
   /** The folder that contains its file or its own folder. */
   readonly folder: string
+  /**
+   * The real path of its only file, or else of its directory. Null until it has started for the first time.
+   */
+  readonly path: string | null
+  /** While it is in the incomplete directory: the folder that it moves to when it is complete. */
+  readonly finalFolder: string | null
+  readonly category: string | null
+  /** The v2 info-hash as 64 hex digits, or null if it has none. */
+  readonly infoHashV2: string | null
+  /** Size of all files, including skipped and pad files. Null until the metadata is known. */
+  readonly totalBytes: number | null
+  /** Size of the wanted data that is missing. */
+  readonly leftBytes: number
+  /** Number of connected peers that have all pieces. */
+  readonly connectedSeeds: number
+  /** Protocol, host and port of its first tracker, or null if it has none of its own. */
+  readonly tracker: string | null
+  /** Its position among the downloads or among the seeds, from 1. Null if the queue does not limit those. */
+  readonly queuePosition: number | null
+  /** True if it ignores the queue and its seeding goal. */
+  readonly forced: boolean
+  readonly goal: GoalOverrides
+  /** True if it was stopped or slowed down because it has reached its seeding goal. */
+  readonly goalReached: boolean
+  /** Seeding time before `seedingSince`. `seedingSecondsOf` in seeding.ts returns the total. */
+  readonly seedingSeconds: number
+  /** When the current period of seeding began, in Unix milliseconds. Null unless it is seeding. */
+  readonly seedingSince: number | null
+  /** When it last transferred data, in Unix milliseconds, or null if it never has. */
+  readonly lastActiveAt: number | null
 }
+
+/** A group of torrents. If `folder` is null, its new torrents go to `Settings.downloadDir`. */
+export type Category = { readonly name: string; readonly folder: string | null }
 
 export type AgentRow = {
   readonly name: string
@@ -367,6 +485,8 @@ export type AgentRow = {
   readonly cluster: boolean
   /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */
   readonly trackers: readonly string[]
+  /** The categories, sorted by name. Agents up to 0.4.0 have none. */
+  readonly categories?: readonly Category[]
 }
 
 export type FileRow = {
@@ -457,6 +577,24 @@ export type TrackerRow = {
   readonly nextAt: number | null
 }
 
+/** A torrent's trackers with their whole URLs, which can contain a passkey. */
+export type TrackerList = {
+  /** `editable` is false for a tracker that comes from `--tracker` or from the local network. */
+  readonly trackers: readonly (TrackerRow & { readonly editable: boolean })[]
+}
+
+/** Fields of the .torrent file. The texts are untrusted, and empty if the file does not have them. */
+export type TorrentInfo = {
+  readonly comment: string
+  readonly createdBy: string
+  /** Unix time in milliseconds, or null if unknown. */
+  readonly createdAt: number | null
+  /** True if the paths of `FileRow` are below a folder with the torrent's name. */
+  readonly hasFolder: boolean
+  readonly pieceLengthBytes: number
+  readonly piecesCount: number
+}
+
 /** An HTTP server that has the torrent's files (BEP 19). */
 export type WebSeedRow = {
   readonly url: string
@@ -496,6 +634,7 @@ export type LogRow = {
   readonly at: number
   readonly kind:
     | ('started' | 'paused' | 'metadata' | 'complete' | 'failed' | 'moved' | 'conflict')
+    | ('queued' | 'goal-reached' | 'hook-error')
     | (
         | 'disk-error'
         | 'disk-ready'
@@ -520,6 +659,8 @@ export type Details = {
   /** Sent with the `trackers` part. Empty unless the torrent is running. */
   readonly webSeeds?: readonly WebSeedRow[]
   readonly pieces?: PieceMap
+  /** Omitted until the metadata is known. */
+  readonly info?: TorrentInfo
   /** The most recent entries, oldest first. */
   readonly log?: readonly LogRow[]
 }
@@ -534,6 +675,10 @@ export type AddResult = {
   /** The folder of a known torrent, if the command named another one. `add` never moves files. */
   readonly existingFolder?: string
 }
+/** The info-hashes of the torrents that a command has applied to. */
+export type AffectedTorrents = { readonly torrents: readonly string[] }
+/** `inOptions` is true if a URL of `--tracker` has the old passkey. The command cannot change that URL. */
+export type PasskeyReplaced = AffectedTorrents & { readonly inOptions: boolean }
 type SharedTorrent = {
   readonly magnet: string
   readonly torrent: string
@@ -598,6 +743,10 @@ export type Results = {
   remove: Removed
   move: KeptFiles
   rename: KeptFiles
+  'set-category': KeptFiles
+  trackers: TrackerList
+  reannounce: AffectedTorrents
+  'replace-passkey': PasskeyReplaced
   publish: PublishResult
   export: ExportResult
   settings: Settings

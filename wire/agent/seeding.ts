@@ -1,7 +1,8 @@
-// Share ratio and slow seeding rules, shared by the agent, the CLI and the web UI. A swarm's only seeder is
-// never slowed down.
+// Share ratio, slow seeding and seeding goals, shared by the agent, the CLI and the web UI. A swarm's only
+// seeder is never slowed down.
 
 import type { Settings, TorrentRow } from './control.ts'
+import type { GoalOverrides, SeedingGoal } from './control-fields.ts'
 
 type RatioFields = Pick<TorrentRow, 'uploadedBytes' | 'downloadedBytes' | 'sizeBytes' | 'progress'>
 
@@ -25,3 +26,34 @@ export const slowSeedingLimit = (rule: Settings['slowSeeding'], row: TorrentRow)
   rule !== null && row.state === 'seeding' && shareRatioOf(row) >= rule.ratio && !isOnlySeed(row)
     ? rule.up
     : null
+
+/** True if the torrent has its metadata and all wanted data, whether or not it is running. */
+export const hasAllWantedData = ({ totalBytes, leftBytes }: TorrentRow): boolean =>
+  totalBytes !== null && leftBytes === 0
+
+/** Returns the total seeding time in whole seconds. `nowMs` is Unix time in milliseconds. */
+export const seedingSecondsOf = (
+  { seedingSeconds, seedingSince }: Pick<TorrentRow, 'seedingSeconds' | 'seedingSince'>,
+  nowMs: number,
+): number =>
+  seedingSeconds + (seedingSince === null ? 0 : Math.max(0, Math.floor((nowMs - seedingSince) / 1000)))
+
+/** Returns the goal that applies to a torrent: the global one with the torrent's own fields. */
+export const effectiveGoal = (global: SeedingGoal, own: GoalOverrides): SeedingGoal => ({
+  ratio: own.ratio === undefined ? global.ratio : own.ratio,
+  seedingSeconds: own.seedingSeconds === undefined ? global.seedingSeconds : own.seedingSeconds,
+  idleSeconds: own.idleSeconds === undefined ? global.idleSeconds : own.idleSeconds,
+  action: own.action ?? global.action,
+  up: own.up ?? global.up,
+})
+
+/** True if a torrent has reached one of the goal's limits. */
+export const isGoalReached = (
+  goal: SeedingGoal,
+  row: TorrentRow,
+  idleSeconds: number,
+  nowMs: number,
+): boolean =>
+  (goal.ratio !== null && shareRatioOf(row) >= goal.ratio) ||
+  (goal.seedingSeconds !== null && seedingSecondsOf(row, nowMs) >= goal.seedingSeconds) ||
+  (goal.idleSeconds !== null && idleSeconds >= goal.idleSeconds)

@@ -30,6 +30,11 @@ export type Metainfo = Contents & {
    * root` as a Latin-1 string. Single-piece files have no entry.
    */
   readonly pieceLayers: ReadonlyMap<string, Uint8Array>
+  /** The first 4096 bytes of `comment` and of `created by`, or empty. */
+  readonly comment: string
+  readonly createdBy: string
+  /** `creation date` as Unix time in milliseconds, or null if it is missing or out of range. */
+  readonly createdAtMs: number | null
 }
 
 export type ReadMetainfoResult =
@@ -39,6 +44,7 @@ export type ReadMetainfoResult =
 /** Maximum number of tracker URLs, and of web seeds. Further ones are ignored. */
 const MAX_URLS = 256
 const MAX_URL_BYTES = 4096
+const MAX_TEXT_BYTES = 4096
 
 /** Parses a .torrent file. Never throws. The result contains views into `bytes`. */
 export function readMetainfo(bytes: Uint8Array, hash: Hash, limits = METAINFO_LIMITS): ReadMetainfoResult {
@@ -92,6 +98,7 @@ function parseMetainfoMembers(members: ReadonlyMap<string, DictionaryMember>, ha
     throw invalidFieldError('info', info?.value, 'a dictionary')
   const [list, single] = [members.get('announce-list')?.value, members.get('announce')?.value]
   const contents = contentsOf(info.value, info.raw, hash, readEncodingLabel(members.get('encoding')?.value))
+  const date = members.get('creation date')?.value
   return {
     ...contents,
     ...sizeOf(contents),
@@ -99,8 +106,14 @@ function parseMetainfoMembers(members: ReadonlyMap<string, DictionaryMember>, ha
     webSeeds: webSeedsOf(members.get('url-list')?.value),
     nodes: readDhtNodes(members.get('nodes')?.value),
     pieceLayers: readPieceLayers(members.get('piece layers')?.value),
+    comment: readText(members.get('comment')?.value),
+    createdBy: readText(members.get('created by')?.value),
+    createdAtMs: typeof date === 'number' && date > 0 && date < 2 ** 34 ? date * 1000 : null,
   }
 }
+
+const readText = (value: Bencode | undefined): string =>
+  value instanceof Uint8Array ? new TextDecoder().decode(value.subarray(0, MAX_TEXT_BYTES)) : ''
 
 /** Trims whitespace and control characters, and percent-encodes bytes that are not UTF-8. */
 function readUrl(value: Bencode | undefined): string | undefined {

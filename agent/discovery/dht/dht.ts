@@ -47,6 +47,9 @@ export type DhtSubscription = {
 
 export type Dht = {
   readonly port: number
+  /** False while the mode is `off`. The DHT then sends nothing and ignores all datagrams. */
+  readonly isEnabled: boolean
+  setMode(mode: DhtMode): void
   subscribe(torrent: {
     readonly infoHash: Uint8Array
     readonly port: number
@@ -75,13 +78,16 @@ type AddressFamilyNode = { readonly family: Family; readonly node: DhtProtocolNo
 export function openDht(options: DhtOptions): Dht {
   const { udpPort, readOnly } = options
   const now = performance.now()
-  const sendDatagram = (bytes: Uint8Array, to: Endpoint): void => udpPort.send(bytes, to.port, to.address)
+  const schedule = new DhtLookupSchedule(options.mode)
+  const sendDatagram = (bytes: Uint8Array, to: Endpoint): void => {
+    if (schedule.mode !== 'off') udpPort.send(bytes, to.port, to.address)
+  }
   const open = udpPort.families.map((family): AddressFamilyNode => {
     const id = decodeSavedState(options.savedState, family).id ?? randomBytes(20)
     return { family, node: new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, now) }
   })
   if (open.length === 2) for (const [i, { node }] of open.entries()) node.otherFamilyNode = open[1 - i]!.node
-  return new RunningDht(options, open)
+  return new RunningDht(options, open, schedule)
 }
 
 class RunningDht implements Dht {
@@ -89,29 +95,23 @@ class RunningDht implements Dht {
   private readonly nodePerAddressFamily: readonly AddressFamilyNode[]
   private readonly lookupSchedule: DhtLookupSchedule
   private tickTimer: NodeJS.Timeout | undefined
-  private nextBootstrapAtMs: number
+  private nextBootstrapAtMs = 0
+  /** The saved state whose nodes have not been pinged yet, because the DHT has been off since the start. */
+  private unusedSavedState: Uint8Array | null
   private bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
   private isClosed = false
   private readonly stopWatchingNetwork: () => void
   /** The transaction IDs of the unanswered pings that were sent to bootstrap nodes by host name. */
   private pingsByHostName: Buffer[] = []
 
-  constructor(options: DhtOptions, open: readonly AddressFamilyNode[]) {
+  constructor(options: DhtOptions, open: readonly AddressFamilyNode[], schedule: DhtLookupSchedule) {
     this.options = options
     this.nodePerAddressFamily = open
-    this.lookupSchedule = new DhtLookupSchedule(options.mode)
-    const now = performance.now()
-    let known = 0
-    for (const { family, node } of open) {
-      const { nodes } = decodeSavedState(options.savedState, family)
-      node.pingSavedNodes(nodes, now)
-      known += nodes.length
-    }
-    // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
-    this.nextBootstrapAtMs = known === 0 ? now : now + INITIAL_BOOTSTRAP_RETRY_MS
+    this.lookupSchedule = schedule
+    this.unusedSavedState = options.savedState
     options.udpPort.onMessage((bytes, address, port) => {
       // Decoded messages refer to the datagram, whose memory the port reuses.
-      if (!this.isClosed) this.receive(Buffer.from(bytes), { address, port })
+      if (this.isEnabled) this.receive(Buffer.from(bytes), { address, port })
       return true
     })
     this.stopWatchingNetwork = options.network.onChange(() => {
@@ -121,6 +121,25 @@ class RunningDht implements Dht {
       this.scheduleImmediateTick()
     })
     this.tick()
+  }
+
+  get isEnabled(): boolean {
+    return !this.isClosed && this.lookupSchedule.mode !== 'off'
+  }
+
+  setMode(mode: DhtMode): void {
+    this.lookupSchedule.mode = mode
+    this.scheduleImmediateTick()
+  }
+
+  private pingSavedNodes(savedState: Uint8Array, now: number): void {
+    this.unusedSavedState = null
+    for (const { family, node } of this.nodePerAddressFamily) {
+      const { nodes } = decodeSavedState(savedState, family)
+      node.pingSavedNodes(nodes, now)
+      // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
+      if (nodes.length > 0) this.nextBootstrapAtMs = now + INITIAL_BOOTSTRAP_RETRY_MS
+    }
   }
 
   get port(): number {
@@ -144,8 +163,9 @@ class RunningDht implements Dht {
 
   private tick(): void {
     // Pause while the bound interface is down, so that the known nodes are not marked as unresponsive.
-    if (!this.options.network.isUp) return
+    if (!this.options.network.isUp || !this.isEnabled) return
     const now = performance.now()
+    if (this.unusedSavedState !== null) this.pingSavedNodes(this.unusedSavedState, now)
     for (const { node } of this.nodePerAddressFamily) node.tick(now)
     if (now >= this.nextBootstrapAtMs) void this.bootstrapIfNeeded(now)
     // Start no lookups while the routing tables are empty: they would fail at once and increase the backoff.
@@ -236,13 +256,13 @@ class RunningDht implements Dht {
 
   /** Schedules a tick asynchronously, so that no callback fires before the caller has its return value. */
   private scheduleImmediateTick(): void {
-    if (this.isClosed) return
+    if (!this.isEnabled) return
     clearTimeout(this.tickTimer)
     this.tickTimer = setTimeout(() => this.tick(), 0)
   }
 
   addNode(address: string, port: number): void {
-    if (!this.isClosed && isIP(address) !== 0)
+    if (this.isEnabled && isIP(address) !== 0)
       this.nodeFor(address)?.pingToAddNode({ address, port }, performance.now())
   }
 
@@ -256,6 +276,7 @@ class RunningDht implements Dht {
   }
 
   encodeState(): Uint8Array {
+    if (this.unusedSavedState !== null) return this.unusedSavedState
     const now = performance.now()
     const viewOf = (family: Family) => {
       const node = this.nodePerAddressFamily.find((familyNode) => familyNode.family === family)?.node

@@ -6,7 +6,7 @@
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 
 /** `fallback` uses the DHT only while a torrent's trackers fail or it has none. */
-export type DhtMode = 'on' | 'fallback'
+export type DhtMode = 'off' | 'on' | 'fallback'
 
 /** Interval between a torrent's DHT announces, in milliseconds. Other clients use the same. */
 const ANNOUNCE_INTERVAL_MS = 15 * 60_000
@@ -27,7 +27,7 @@ export type ScheduledTorrent = {
 }
 
 export class DhtLookupSchedule {
-  private readonly mode: DhtMode
+  mode: DhtMode
   private readonly torrents = new Set<ScheduledTorrent>()
   private activeLookupCount = 0
 
@@ -66,7 +66,9 @@ export class DhtLookupSchedule {
   }
 
   shouldUseDhtFor(torrent: ScheduledTorrent): boolean {
-    return this.torrents.has(torrent) && (this.mode === 'on' || torrent.trackersFail)
+    return (
+      this.torrents.has(torrent) && (this.mode === 'on' || (this.mode === 'fallback' && torrent.trackersFail))
+    )
   }
 
   /** Returns the next torrent that is due, or null. The caller must call `onLookupEnd` after the lookup. */

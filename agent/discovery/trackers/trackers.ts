@@ -114,7 +114,10 @@ export type TorrentTrackers = {
   setTiers(tiers: TieredUrls, extraTiers?: TieredUrls, reset?: readonly string[]): void
   /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
   needsOtherPeerSources(): boolean
-  listTrackerStatuses(): TrackerStatus[]
+  /** Announces at once, even if the tracker's `min interval` has not passed. */
+  announceNow(): void
+  /** With `withWholeUrls`, `tracker` is the whole announce URL, which must not be logged. */
+  listTrackerStatuses(withWholeUrls?: boolean): TrackerStatus[]
   /** Stops announcing. Resolves when each tracker has responded to `stopped` or timed out. */
   stop(): Promise<void>
 }
@@ -283,6 +286,11 @@ class TorrentAnnouncer implements TorrentTrackers {
     this.tick()
   }
 
+  announceNow(): void {
+    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), true)
+    this.tick()
+  }
+
   stop(): Promise<void> {
     this.stopPromise ??= this.sendStoppedToAllTrackers()
     return this.stopPromise
@@ -413,14 +421,14 @@ class TorrentAnnouncer implements TorrentTrackers {
     return used.length === 0 || used.some((tiers) => tiers.areAllFailingOrEmpty(this.options.stats()))
   }
 
-  listTrackerStatuses(): TrackerStatus[] {
+  listTrackerStatuses(withWholeUrls = false): TrackerStatus[] {
     const nowMs = performance.now()
     const [ownTiers, extraTiers] = this.ownAndExtraTiers as [TrackerTiers, TrackerTiers]
     const firstExtraTier = Math.max(-1, ...ownTiers.trackers.map(({ tier }) => tier)) + 1
     return [...ownTiers.trackers, ...extraTiers.trackers].map((tracker, i) => {
       const { url, tier, state, warningOrError, lastEndpoint, seeders, leechers, nextAnnounceAtMs } = tracker
       return {
-        tracker: trackerOrigin(url),
+        tracker: withWholeUrls ? url : trackerOrigin(url),
         tier: i < ownTiers.trackers.length ? tier : firstExtraTier + tier,
         state,
         message: warningOrError,
@@ -534,7 +542,8 @@ function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | undefin
   return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
 }
 
-const trackerOrigin = (url: string): string => {
+/** Returns the protocol, host and port of an announce URL. */
+export const trackerOrigin = (url: string): string => {
   const parsed = URL.parse(url)
   return parsed === null ? 'no URL' : `${parsed.protocol}//${parsed.host}`
 }

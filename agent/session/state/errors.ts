@@ -6,7 +6,10 @@ export const metadataUnknownError = (): CommandError =>
   new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')
 
 export const notRunningError = (): CommandError =>
-  new CommandError('impossible', 'the torrent is not running; start it with skep agent resume')
+  new CommandError(
+    'impossible',
+    'the torrent is not running; start it with skep agent resume, and add --force if it is queued',
+  )
 
 export const agentStoppingError = (): CommandError =>
   new CommandError('impossible', 'the agent is shutting down')

@@ -44,7 +44,7 @@ test('while alternative limits are switched on or scheduled, the lower of the tw
   ] as const)
     for (const schedule of [null, always]) {
       const alternative = { down: other, up: other, on: schedule === null, schedule }
-      const active = activeLimitsAt({ down: normal, up: normal, alternative, slowSeeding: null }, new Date())
+      const active = activeLimitsAt({ down: normal, up: normal, alternative }, new Date())
       assert.deepEqual(active, { down: expected, up: expected, alternative: true })
     }
 })

@@ -37,7 +37,10 @@ const lowerLimit = (a: number | null, b: number | null): number | null =>
   a === null || b === null ? (a ?? b) : Math.min(a, b)
 
 /** Returns the active rate limits. The alternative limits can only lower the normal ones. */
-export function activeLimitsAt({ down, up, alternative }: Settings, now: Date): ActiveRateLimits {
+export function activeLimitsAt(
+  { down, up, alternative }: Pick<Settings, 'down' | 'up' | 'alternative'>,
+  now: Date,
+): ActiveRateLimits {
   const { schedule, on } = alternative
   const minute = now.getHours() * 60 + now.getMinutes()
   if (on || (schedule !== null && isWithinSchedule(schedule, now.getDay(), minute)))

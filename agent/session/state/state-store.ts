@@ -5,6 +5,7 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
+import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
 import {
@@ -84,6 +85,27 @@ export type TorrentRecord = {
    * starts. After that, the ownership ledger stores all paths.
    */
   readonly names: Readonly<Record<number, string>>
+  readonly category: string | null
+  /**
+   * For a torrent in the incomplete directory: the folder that it moves to when it is complete. It stays set
+   * until that move has finished.
+   */
+  readonly finalFolder: string | null
+  /** The sort key in the queue, lowest first. If null, `addedAt` is used. */
+  readonly queueOrder: number | null
+  /** True if the torrent ignores the queue and its seeding goal. */
+  readonly forced: boolean
+  readonly goal: GoalOverrides
+  /** True if the torrent is paused because it has reached its seeding goal. */
+  readonly stoppedByGoal: boolean
+  /** Total seeding time, across restarts. */
+  readonly seedingSeconds: number
+  /** The part of `seedingSeconds` since the last transfer. */
+  readonly idleSeconds: number
+  /** When the torrent last transferred data, as Unix time in milliseconds. */
+  readonly lastActiveAt: number | null
+  /** True from the end of the download until the completion hook has run. */
+  readonly completionHookDue: boolean
 }
 
 /** Default field values, for new torrents and for files written by earlier versions. */
@@ -114,6 +136,16 @@ export const RECORD_DEFAULTS = {
   hasLedger: false,
   removing: false,
   verifying: false,
+  category: null,
+  finalFolder: null,
+  queueOrder: null,
+  forced: false,
+  goal: {},
+  stoppedByGoal: false,
+  seedingSeconds: 0,
+  idleSeconds: 0,
+  lastActiveAt: null,
+  completionHookDue: false,
 } satisfies Partial<TorrentRecord>
 
 /** Returns the 20-byte handshake info-hashes of a torrent whose metadata is not known yet. */
@@ -125,7 +157,7 @@ export function handshakeInfoHashes({ infoHash, infoHashV2 }: TorrentRecord): Ui
 /**
  * Maximum number of URLs per torrent, applied separately to its own trackers, user trackers and web seeds.
  */
-const MAX_URLS_PER_LIST = 100
+export const MAX_URLS_PER_LIST = 100
 
 /** Merges the trackers of a duplicate `add` into the existing ones. Returns null if none is new. */
 export function mergeNewTrackers(
@@ -270,7 +302,7 @@ export class TorrentRecordStore {
 }
 
 /** Writes a file, and reports a failure such as a full disk as a command error rather than a bug. */
-const writeStateFile = (path: string, bytes: string | Uint8Array): Promise<void> =>
+export const writeStateFile = (path: string, bytes: string | Uint8Array): Promise<void> =>
   writeFileAtomic(path, bytes).catch(({ message }: Error) => {
     throw new CommandError('impossible', `cannot save the state: ${message}`)
   })

@@ -11,7 +11,7 @@ const MIN_REFRESH_INTERVAL_MS = 2000
 const ROUNDING_STEP_BYTES = 1024 * 1024
 
 export class FreeSpaceMonitor {
-  private readonly folder: string
+  private folder: string
   private cachedFreeBytes: number | null = null
   private isRefreshing = false
   private refreshedAtMs = Number.NEGATIVE_INFINITY
@@ -28,6 +28,11 @@ export class FreeSpaceMonitor {
     if (!this.isRefreshing && performance.now() - this.refreshedAtMs > MIN_REFRESH_INTERVAL_MS)
       void this.refresh()
     return this.cachedFreeBytes
+  }
+
+  setFolder(folder: string): Promise<void> {
+    this.folder = folder
+    return this.refresh()
   }
 
   async refresh(): Promise<void> {

@@ -72,12 +72,13 @@ const STAT_BLOCK_BYTES = 512
 /**
  * Moves the files of a closed torrent below `root`, and returns the files that also stay at the old location.
  * `onPlanned` is called once the move is known to be possible, before the first file is touched. Calling this
- * function again finishes an interrupted move.
+ * function again finishes an interrupted move. With `keepsPreexistingFiles`, adopted files also stay.
  */
 export async function moveFiles(
   data: TorrentFilesContext,
   root: string,
   onPlanned: () => Promise<void>,
+  keepsPreexistingFiles = false,
 ): Promise<KeptFile[]> {
   const { ledger } = data
   const { registry } = data.disk
@@ -96,7 +97,7 @@ export async function moveFiles(
     registry.reserveMoveTargets(ledger, root, paths)
     // Moves to one directory run one at a time, so that torrents that share files see each other's results.
     return await registry.runWithLock(`move to ${root}`, () =>
-      relocateFiles(data, root, new Map(paths.entries()), onPlanned),
+      relocateFiles(data, root, new Map(paths.entries()), onPlanned, keepsPreexistingFiles),
     )
   } finally {
     registry.releaseMoveTargets(ledger)
@@ -157,10 +158,18 @@ async function relocateFiles(
   root: string,
   targets: ReadonlyMap<number, string>,
   onPlanned: () => Promise<void>,
+  keepsPreexistingFiles = false,
 ): Promise<KeptFile[]> {
   const { ledger } = data
   const inspection = await inspectTorrentFiles(data)
-  const steps = await planFileMoves(data, inspection, root, targets)
+  const steps = (await planFileMoves(data, inspection, root, targets)).map(
+    (step): FileMoveStep =>
+      keepsPreexistingFiles &&
+      step.action === 'move' &&
+      inspection.ownershipVerdictByFile[step.file] === 'adopted'
+        ? { ...step, action: 'duplicate', reason: 'adopted' }
+        : step,
+  )
   await throwIfTargetLacksSpace(ledger, inspection, steps, root)
   await onPlanned()
   ledger.setDownloadDir(root)

@@ -1,0 +1,98 @@
+// The commands that change the categories and trackers of torrents.
+
+import type { Command, KeptFile, KeptFiles, PasskeyReplaced, TrackerList } from '@skep/wire/agent/control.ts'
+import { CommandError } from '../api/auth/command-error.ts'
+import { limitConcurrency } from '../discovery/concurrency.ts'
+import { isSourceAllowed } from '../torrent/state/private-sources.ts'
+import type { SessionContext } from './context.ts'
+import {
+  applyTrackerEdit,
+  type TrackerEdit,
+  tiersByAnnounceUrl,
+  withReplacedPasskey,
+} from './policy/tracker-edits.ts'
+import type { Session } from './session.ts'
+import type { AllowedPaths } from './state/allowed-paths.ts'
+import { summarizeKeptFiles, trackerRows } from './status.ts'
+import type { TorrentHandle } from './torrent-handle.ts'
+
+/** Number of torrents whose passkey is replaced concurrently. */
+const CONCURRENT_REPLACEMENTS = 16
+
+/** Returns the folder for new torrents of a category, or for those without one. */
+export const defaultFolderOf = ({ settingsStore }: Session, category: string | null): string =>
+  settingsStore.findCategory(category)?.folder ?? settingsStore.settings.downloadDir
+
+/** Sets the category of torrents. If a move fails, that torrent and the later ones keep their category. */
+export async function assignCategory(
+  session: Session,
+  allowedPaths: AllowedPaths,
+  entries: readonly TorrentHandle[],
+  { category, move }: Extract<Command, { command: 'set-category' }>,
+): Promise<KeptFiles> {
+  if (move) for (const entry of entries) entry.throwIfInPublishDir('move')
+  const folder = move ? await allowedPaths.resolveAllowedPath(defaultFolderOf(session, category)) : null
+  if (category !== null) await session.settingsStore.ensureCategory(category)
+  const kept: KeptFile[][] = []
+  for (const entry of entries) {
+    if (folder !== null) kept.push(await entry.setDestination(folder))
+    if (entry.record.category !== category) await entry.updateRecord({ category })
+  }
+  return summarizeKeptFiles(kept.flat())
+}
+
+export async function removeCategory(session: Session, name: string): Promise<void> {
+  if (session.settingsStore.findCategory(name) === undefined)
+    throw new CommandError('unknown', `unknown category ${name}`)
+  for (const entry of session.torrentsByInfoHash.values())
+    if (entry.record.category === name) await entry.updateRecord({ category: null })
+  await session.settingsStore.removeCategory(name)
+}
+
+/** Applies an edit, which may be empty, and returns the torrent's trackers. */
+export async function editTrackers(
+  entry: TorrentHandle,
+  edit: TrackerEdit,
+  { extraTrackerUrls, now }: Pick<SessionContext, 'extraTrackerUrls' | 'now'>,
+): Promise<TrackerList> {
+  const lists = applyTrackerEdit(entry.record, extraTrackerUrls, edit)
+  if (edit.replace !== undefined || edit.remove?.length) await entry.replaceUrls(lists)
+  else if (edit.add?.length) await entry.updateRecord(lists)
+  const own = tiersByAnnounceUrl(entry.record, extraTrackerUrls)
+  const shared = isSourceAllowed('other-trackers', entry.contents?.private ?? false) ? extraTrackerUrls : []
+  const running = new Map(trackerRows(entry.trackerStatuses(true), now()).map((row) => [row.url, row]))
+  const unknown = { problem: null, lastEndpoint: null, seeders: null, leechers: null, nextAt: null }
+  return {
+    trackers: Array.from(new Set([...own.keys(), ...shared, ...running.keys()]), (url, i) => ({
+      ...(running.get(url) ?? { ...unknown, url, state: 'waiting' as const }),
+      tier: own.get(url) ?? i,
+      editable: own.has(url),
+    })),
+  }
+}
+
+export async function replacePasskey(
+  session: Session,
+  { from, to }: Extract<Command, { command: 'replace-passkey' }>,
+  { extraTrackerUrls }: Pick<SessionContext, 'extraTrackerUrls'>,
+): Promise<PasskeyReplaced> {
+  const replace = (url: string): string => withReplacedPasskey(url, from, to)
+  const hasPasskey = (url: string): boolean => url.includes(from) && replace(url) !== url
+  const entries = [...session.torrentsByInfoHash.values()].filter(({ record }) =>
+    [...record.tiers.flat(), ...record.trackers, ...record.webSeeds].some(hasPasskey),
+  )
+  const update = (entry: TorrentHandle): Promise<void> => {
+    const { tiers, trackers, webSeeds } = entry.record
+    return entry.replaceUrls({
+      tiers: tiers.map((urls) => urls.map(replace)),
+      trackers: [...new Set(trackers.map(replace))],
+      webSeeds: webSeeds.map(replace),
+    })
+  }
+  const limit = limitConcurrency(CONCURRENT_REPLACEMENTS)
+  await Promise.all(entries.map((entry) => limit(() => update(entry))))
+  return {
+    torrents: entries.map(({ record }) => record.infoHash),
+    inOptions: extraTrackerUrls.some(hasPasskey),
+  }
+}

@@ -1,0 +1,77 @@
+// A torrent's seeding time, idle time and time of the last transfer. The time is an argument.
+
+import { seedingSecondsOf } from '@skep/wire/agent/seeding.ts'
+import type { TorrentRecord } from '../state/state-store.ts'
+
+type SavedTimes = Pick<TorrentRecord, 'seedingSeconds' | 'idleSeconds' | 'lastActiveAt'>
+type TransferTotals = Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'>
+export type ActivitySample = TransferTotals & { readonly isRunning: boolean; readonly isSeeding: boolean }
+
+/** A longer gap between two samples means that the machine was suspended or that its clock was set. */
+const MAX_SAMPLE_GAP_MS = 30_000
+
+export class TorrentActivity {
+  /** Seeding time before `seedingSince`. */
+  seedingSeconds: number
+  /** When the current period of seeding began, or null if the torrent is not seeding. */
+  seedingSince: number | null = null
+  lastActiveAt: number | null
+  /** How long the running torrent has downloaded nothing, or, if it is seeding, uploaded nothing. */
+  inactiveMs = 0
+  /** The total seeding time at the last transfer. */
+  private seedingSecondsWhenActive: number
+  private downloadedBytes: number
+  private uploadedBytes: number
+  private sampledAtMs: number | null = null
+
+  constructor(record: SavedTimes & TransferTotals) {
+    this.seedingSeconds = record.seedingSeconds
+    this.seedingSecondsWhenActive = record.seedingSeconds - record.idleSeconds
+    this.lastActiveAt = record.lastActiveAt
+    this.downloadedBytes = record.downloadedBytes
+    this.uploadedBytes = record.uploadedBytes
+  }
+
+  /** Takes a sample. Returns true if a field of the torrent's status row has changed. */
+  update(nowMs: number, { isRunning, isSeeding, downloadedBytes, uploadedBytes }: ActivitySample): boolean {
+    const { seedingSince: sinceBefore } = this
+    const gapMs = nowMs - (this.sampledAtMs ?? nowMs)
+    const isClockJump = gapMs < 0 || gapMs > MAX_SAMPLE_GAP_MS
+    this.sampledAtMs = nowMs
+    if (isClockJump && this.seedingSince !== null) this.seedingSince += gapMs
+    const hasSwitched = isSeeding !== (sinceBefore !== null)
+    if (hasSwitched) {
+      this.seedingSeconds = seedingSecondsOf(this, nowMs)
+      this.seedingSince = isSeeding ? nowMs : null
+    }
+    const hasDownloaded = downloadedBytes > this.downloadedBytes
+    const hasUploaded = uploadedBytes > this.uploadedBytes
+    this.downloadedBytes = downloadedBytes
+    this.uploadedBytes = uploadedBytes
+    if (hasDownloaded || hasUploaded) {
+      this.lastActiveAt = nowMs
+      this.resetIdleTime(nowMs)
+    }
+    if (!isRunning || hasSwitched || (isSeeding ? hasUploaded : hasDownloaded)) this.inactiveMs = 0
+    else if (!isClockJump) this.inactiveMs += gapMs
+    return hasDownloaded || hasUploaded || this.seedingSince !== sinceBefore
+  }
+
+  resetIdleTime(nowMs: number): void {
+    this.seedingSecondsWhenActive = seedingSecondsOf(this, nowMs)
+  }
+
+  /** Returns the seeding time since the last transfer. */
+  idleSeconds(nowMs: number): number {
+    return seedingSecondsOf(this, nowMs) - this.seedingSecondsWhenActive
+  }
+
+  fieldsToSave(nowMs: number): SavedTimes {
+    const { lastActiveAt } = this
+    return {
+      seedingSeconds: seedingSecondsOf(this, nowMs),
+      idleSeconds: this.idleSeconds(nowMs),
+      lastActiveAt,
+    }
+  }
+}

@@ -1,0 +1,159 @@
+// Applies the queue, the seeding goals and slow seeding to the session's torrents, and reports their errors
+// to the error hook. The rules are in policy/queue.ts and wire/agent/seeding.ts.
+
+import type { Command, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
+import {
+  effectiveGoal,
+  hasAllWantedData,
+  isGoalReached,
+  isOnlySeed,
+  slowSeedingLimit,
+} from '@skep/wire/agent/seeding.ts'
+import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
+import type { SessionContext } from './context.ts'
+import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
+import type { SettingsStore } from './state/settings.ts'
+import type { TorrentHandle } from './torrent-handle.ts'
+
+export type SchedulerOptions = {
+  readonly context: Pick<SessionContext, 'now' | 'log' | 'hooks'>
+  readonly settingsStore: SettingsStore
+  readonly torrents: ReadonlyMap<string, TorrentHandle>
+  readonly remove: (entry: TorrentHandle, data: boolean) => Promise<unknown>
+}
+
+const queueOrderOf = ({ record }: TorrentHandle): number => record.queueOrder ?? record.addedAt
+
+export class TorrentScheduler {
+  private readonly options: SchedulerOptions
+  private lastQueueOrder = 0
+  /** True if the queue had a limit when it was last planned. */
+  private wasQueueLimited = false
+
+  constructor(options: SchedulerOptions) {
+    this.options = options
+  }
+
+  tick(): void {
+    const { context, torrents } = this.options
+    const nowMs = context.now()
+    for (const entry of torrents.values()) {
+      entry.tick(nowMs)
+      const row = entry.toStatusRow()
+      context.hooks.reportProblem(entry, row.problem, nowMs)
+      this.applySeedingRules(entry, row, nowMs)
+    }
+    this.applyQueue()
+  }
+
+  private applySeedingRules(entry: TorrentHandle, row: TorrentRow, nowMs: number): void {
+    const { seedingGoal, slowSeeding } = this.options.settingsStore.settings
+    const goal = effectiveGoal(seedingGoal, row.goal)
+    const isReached =
+      row.state === 'seeding' &&
+      isGoalReached(goal, row, entry.activity.idleSeconds(nowMs), nowMs) &&
+      !row.forced &&
+      row.sizeBytes > 0 &&
+      !entry.hasWorkAfterDownload &&
+      !mayBeOnlySeed(entry.trackerStatuses())
+    const isSlowed = isReached && goal.action === 'slow'
+    const limit = slowSeedingLimit(slowSeeding, row)
+    entry.setSlowSeedingLimit(isSlowed ? Math.min(goal.up, limit ?? goal.up) : limit, isSlowed)
+    if (isReached && !(isSlowed && row.goalReached)) this.onGoalReached(entry, goal)
+  }
+
+  private onGoalReached(entry: TorrentHandle, goal: SeedingGoal): void {
+    const { context, remove } = this.options
+    const { name: torrent, origin } = entry.record
+    // A torrent from --publish-dir would be published again after its removal.
+    const action = origin !== null && goal.action !== 'slow' ? 'stop' : goal.action
+    entry.eventLog.add('goal-reached')
+    context.log.info({ torrent, action }, 'seeding goal reached')
+    if (action === 'slow') return
+    const done = action === 'stop' ? entry.pause(true) : remove(entry, action === 'remove-data')
+    done.catch(({ message }: Error) => context.log.warn({ torrent }, message))
+  }
+
+  /** Starts and stops torrents, so that the first ones in the queue have the slots. */
+  applyQueue(): void {
+    for (const entry of this.planQueue()) void entry.startOrStopAsConfigured()
+  }
+
+  /** Gives each torrent its queue status. Returns the torrents that must start or stop as a result. */
+  planQueue(): TorrentHandle[] {
+    const { queue } = this.options.settingsStore.settings
+    const isLimited = queue.maxDownloads !== null || queue.maxSeeds !== null
+    if (!isLimited && !this.wasQueueLimited) return []
+    this.wasQueueLimited = isLimited
+    const entries = this.listInQueueOrder()
+    const statuses = assignSlots(entries.map(queueEntryOf), queue)
+    return entries.filter((entry, i) => entry.setQueueStatus(statuses[i]!))
+  }
+
+  /** Returns a sort key that puts a torrent at the end of the queue. */
+  nextQueueOrder(): number {
+    this.lastQueueOrder = Math.max(this.lastQueueOrder + 1, this.options.context.now())
+    return this.lastQueueOrder
+  }
+
+  /** Moves torrents in the queue, and resolves once the new order is saved. */
+  async moveInQueue(
+    entries: readonly TorrentHandle[],
+    to: Extract<Command, { command: 'queue' }>['to'],
+  ): Promise<void> {
+    const [all, selected] = [this.listInQueueOrder(), new Set(entries)]
+    const orders = new Map<TorrentHandle, number>()
+    if (to === 'top' || to === 'bottom') {
+      const first = to === 'top' ? queueOrderOf(all[0]!) - selected.size : queueOrderOf(all.at(-1)!) + 1
+      for (const entry of all) if (selected.has(entry)) orders.set(entry, first + orders.size)
+    } else
+      for (const group of Map.groupBy(all, (entry) => hasAllWantedData(entry.toStatusRow())).values()) {
+        // Torrents from earlier versions can have equal keys, which a swap would not reorder.
+        let order = Number.NEGATIVE_INFINITY
+        for (const [i, entry] of moveByOnePlace(group, selected, to).entries()) {
+          order = Math.max(order + 1, queueOrderOf(group[i]!))
+          if (order !== queueOrderOf(entry)) orders.set(entry, order)
+        }
+      }
+    for (const order of orders.values()) this.lastQueueOrder = Math.max(this.lastQueueOrder, order)
+    const saved = Array.from(orders, ([entry, queueOrder]) => entry.updateRecord({ queueOrder }))
+    this.applyQueue()
+    await Promise.all(saved)
+  }
+
+  private listInQueueOrder(): TorrentHandle[] {
+    return [...this.options.torrents.values()].sort((a, b) => queueOrderOf(a) - queueOrderOf(b))
+  }
+}
+
+function queueEntryOf(entry: TorrentHandle): QueueEntry {
+  const row = entry.toStatusRow()
+  const isSeed = hasAllWantedData(row)
+  const { paused, forced, completedAt, whole: isPublished } = entry.record
+  // A download runs until its final check has ended and it has left the incomplete directory.
+  const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && row.state === 'checking'))
+  const isProtected =
+    isPublished || (row.state === 'seeding' && isOnlySeedAtLastResponse(entry.trackerStatuses()))
+  return {
+    isSeed,
+    needsSlot: !paused && !forced && row.state !== 'failed' && !isFinishing && !isProtected,
+    inactiveMs: entry.activity.inactiveMs,
+  }
+}
+
+const hasResponded = ({ lastEndpoint }: TrackerStatus): boolean => lastEndpoint !== ''
+
+/** Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. */
+function isOnlySeedAtLastResponse(trackers: readonly TrackerStatus[]): boolean {
+  const responses = trackers.filter(hasResponded)
+  const seeders = Math.max(0, ...responses.map(({ seeders }) => seeders))
+  const leechers = Math.max(0, ...responses.map(({ leechers }) => leechers))
+  return isOnlySeed({ state: 'seeding', seeders, leechers })
+}
+
+/** True if the torrent is the only seeder of a swarm with leechers, or still waits for its first counts. */
+const mayBeOnlySeed = (trackers: readonly TrackerStatus[]): boolean =>
+  trackers.some(hasResponded)
+    ? isOnlySeedAtLastResponse(trackers)
+    : trackers.some(({ state }) => state === 'queued' || state === 'announcing')
