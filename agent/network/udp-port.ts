@@ -3,7 +3,7 @@
 
 import { Socket } from 'node:dgram'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { type BatchReader, createBatchReader } from './datagram-batch.ts'
+import { loadNativeUdp, type NativeUdp } from './native-udp.ts'
 import { fileDescriptorOf, type Network } from './network.ts'
 import type { UdpSocket } from './socks.ts'
 
@@ -26,7 +26,9 @@ export class UdpPort {
   private readonly stopWatchingNetwork: () => void
   private socketsByFamily = new Map<4 | 6, UdpSocket>()
   private bufferBytes: number | null = null
-  private readBatch: BatchReader | null = null
+  private native: NativeUdp | null = null
+  /** The file descriptors of the open sockets, except a proxied one. */
+  private readonly descriptors = new Map<UdpSocket, number>()
 
   /**
    * Binds the port, or an ephemeral one if it is 0. The host `::` means all addresses of both families. An
@@ -63,15 +65,22 @@ export class UdpPort {
     this.handlers.push(handler)
   }
 
-  /** Sends a datagram, unless the address is on the blocklist. Errors are treated as packet loss. */
+  /**
+   * Sends a datagram, unless the address is on the blocklist. Errors are treated as packet loss. The caller
+   * may reuse `bytes` at once.
+   */
   send(bytes: Uint8Array, port: number, address: string): void {
-    if (!this.network.isBlocked(address))
-      this.socketsByFamily.get(address.includes(':') ? 6 : 4)?.send(bytes, port, address)
+    const socket = this.socketsByFamily.get(address.includes(':') ? 6 : 4)
+    if (this.network.isBlocked(address) || socket === undefined) return
+    const fd = this.descriptors.get(socket)
+    // Node queues the datagram if the send buffer is full.
+    if (fd === undefined || !this.native?.trySend(fd, bytes, port, address))
+      socket.send(Buffer.from(bytes), port, address)
   }
 
-  /** Reads datagrams in batches, and requests this size for the sockets' send and receive buffers. */
+  /** Switches to direct system calls, and requests this size for the sockets' send and receive buffers. */
   prepareForBulkTraffic(bytes: number): void {
-    this.readBatch ??= createBatchReader()
+    this.native ??= loadNativeUdp()
     this.bufferBytes = bytes
     for (const socket of this.sockets) requestBufferSizes(socket, bytes)
   }
@@ -91,6 +100,7 @@ export class UdpPort {
   private closeSockets(): void {
     for (const socket of this.socketsByFamily.values()) socket.close()
     this.socketsByFamily.clear()
+    this.descriptors.clear()
   }
 
   /**
@@ -112,8 +122,8 @@ export class UdpPort {
         socket.on('message', (bytes, { address, port }) => {
           this.receive(bytes, address.includes(':') ? canonicalIPv6(address) : address, port)
           // A handler may have closed the socket.
-          if (socket instanceof Socket && this.socketsByFamily.get(family) === socket)
-            this.readBatch?.(fileDescriptorOf(socket), this.receive)
+          const fd = this.descriptors.get(socket)
+          if (fd !== undefined) this.native?.readBatch(fd, this.receive)
         })
         opened.set(family, socket)
         if (socket instanceof Socket) boundPort = socket.address().port
@@ -124,6 +134,7 @@ export class UdpPort {
     else {
       this.closeSockets()
       this.socketsByFamily = opened
+      for (const socket of this.sockets) this.descriptors.set(socket, fileDescriptorOf(socket))
       this.port = boundPort
       if (this.bufferBytes !== null) this.prepareForBulkTraffic(this.bufferBytes)
     }

@@ -12,11 +12,16 @@ import {
   writeUtpHeader,
 } from '@skep/wire/bittorrent/utp.ts'
 import { UtpConnection } from '../utp/connection.ts'
+import { MAX_PACKET_BYTES } from '../utp/sender.ts'
 import type { PeerTransport, TransportListener } from './transport.ts'
 
 /** The timer interval while any packet is unacknowledged, and otherwise. */
 const BUSY_TICK_INTERVAL_MS = 25
 const IDLE_TICK_INTERVAL_MS = 1000
+/**
+ * The minimum time between responses to received packets. On a fast line, it saves most ACKs and wake-ups.
+ */
+const MIN_FLUSH_INTERVAL_MS = 2
 /** Maximum number of incoming connections whose address is not yet proven. The oldest is dropped first. */
 const MAX_HALF_OPEN = 512
 const MAX_HALF_OPEN_PER_CLIENT = 16
@@ -27,6 +32,7 @@ const MAX_CLOSING = 512
 const RECEIVE_BUDGET_BYTES = 64 * 1024 * 1024
 
 export type UtpEndpointOptions = {
+  /** Sends a datagram. `bytes` is valid only during the call. */
   send(bytes: Uint8Array, port: number, address: string): void
   /** True to respond to this ST_SYN with a reset. */
   shouldRefuse(address: string, syn: UtpPacket): boolean
@@ -36,6 +42,19 @@ export type UtpEndpointOptions = {
 
 const keyOf = (address: string, port: number, receiveId: number): string =>
   `${address} ${port} ${receiveId & 0xffff}`
+
+/**
+ * Buffers for packets of the full size. Allocating each one would cause constant major garbage collections.
+ */
+const freePackets: Uint8Array[] = []
+const MAX_FREE_PACKETS = 1024
+
+const allocatePacket = (length: number): Uint8Array =>
+  length === MAX_PACKET_BYTES ? (freePackets.pop() ?? new Uint8Array(length)) : Buffer.allocUnsafe(length)
+
+function releasePacket(bytes: Uint8Array): void {
+  if (bytes.length === MAX_PACKET_BYTES && freePackets.length < MAX_FREE_PACKETS) freePackets.push(bytes)
+}
 
 const maxBy = <T>(items: readonly T[], sizeOf: (item: T) => number): T => {
   const sizes = items.map(sizeOf)
@@ -55,6 +74,9 @@ export class UtpEndpoint {
   private readonly halfOpenTransports = new Set<UtpTransport>()
   private readonly closingTransports = new Set<UtpTransport>()
   private readonly transportsToFlush = new Set<UtpTransport>()
+  /** Packets arrive in bursts, so this saves building a key for most of them. */
+  private lastFoundTransport: UtpTransport | undefined
+  private lastFlushAtMs = Number.NEGATIVE_INFINITY
   private tickTimer: NodeJS.Timeout | undefined
   private tickIntervalMs = Number.POSITIVE_INFINITY
 
@@ -113,7 +135,10 @@ export class UtpEndpoint {
 
   /** Flushes a connection once all waiting datagrams have been read, so that one ACK covers them. */
   flushAfterReads(transport: UtpTransport): void {
-    if (this.transportsToFlush.size === 0) setImmediate(this.flushAll)
+    if (this.transportsToFlush.size === 0) {
+      if (performance.now() - this.lastFlushAtMs >= MIN_FLUSH_INTERVAL_MS) setImmediate(this.flushAll)
+      else setTimeout(this.flushAll, MIN_FLUSH_INTERVAL_MS)
+    }
     this.transportsToFlush.add(transport)
   }
 
@@ -123,6 +148,7 @@ export class UtpEndpoint {
   }
 
   private readonly flushAll = (): void => {
+    this.lastFlushAtMs = performance.now()
     for (const transport of this.transportsToFlush) this.flush(transport)
     this.transportsToFlush.clear()
   }
@@ -132,8 +158,14 @@ export class UtpEndpoint {
     address: string,
     port: number,
   ): UtpTransport | undefined {
+    const last = this.lastFoundTransport
+    const isLast = last?.receiveId === connectionId && last.port === port && last.address === address
+    if (isLast && type !== UTP_TYPE.syn && !last.connection.isClosed) return last
     const find = (offset: number) => this.transportsByKey.get(keyOf(address, port, connectionId + offset))
-    if (type !== UTP_TYPE.reset) return find(type === UTP_TYPE.syn ? 1 : 0)
+    if (type !== UTP_TYPE.reset) {
+      this.lastFoundTransport = find(type === UTP_TYPE.syn ? 1 : 0)
+      return this.lastFoundTransport
+    }
     // Transmission resets a connection with the ID of our packets instead of its own.
     return find(0) ?? [find(1), find(-1)].find((found) => found?.connection.sendId === connectionId)
   }
@@ -225,6 +257,7 @@ class UtpTransport implements PeerTransport {
   readonly isIncoming: boolean
   readonly isEncrypted = false
   readonly isUtp = true
+  readonly receiveId: number
   readonly key: string
   /** The peer's IPv4 address or IPv6 /64, to which limits apply. */
   readonly client: string
@@ -245,17 +278,16 @@ class UtpTransport implements PeerTransport {
     this.port = port
     this.client = ipNetworkKeyOf(address)
     this.isIncoming = typeof synOrReceiveId !== 'number'
-    this.key = keyOf(
-      address,
-      port,
-      typeof synOrReceiveId === 'number' ? synOrReceiveId : synOrReceiveId.connectionId + 1,
-    )
+    this.receiveId =
+      typeof synOrReceiveId === 'number' ? synOrReceiveId : (synOrReceiveId.connectionId + 1) & 0xffff
+    this.key = keyOf(address, port, this.receiveId)
     this.connection = new UtpConnection({
       synOrReceiveId,
       firstSeqNr: randomInt(0x10000),
       budget: endpoint.receiveBudget,
       effects: {
-        allocate: Buffer.allocUnsafe,
+        allocate: allocatePacket,
+        release: releasePacket,
         sendDatagram: (bytes) => endpoint.options.send(bytes, port, address),
         onConnected,
         onData: (bytes, from) => this.listener.onData(asBuffer(bytes), from, bytes.length),

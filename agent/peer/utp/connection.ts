@@ -9,16 +9,15 @@ import {
   writeUtpHeader,
 } from '@skep/wire/bittorrent/utp.ts'
 import { type ReceiveBudget, UtpReceiver } from './receiver.ts'
-import { type OutgoingPacket, UtpSender } from './sender.ts'
+import { type OutgoingPacket, type SenderEffects, UtpSender } from './sender.ts'
 
 /** The time that a closed connection waits for the ACK of its ST_FIN. */
 const FIN_TIMEOUT_MS = 5000
 /** An idle connection sends an ACK at this interval, because routers forget UDP flows after 30 s. */
 const KEEP_ALIVE_INTERVAL_MS = 25_000
 
-export type UtpEffects = {
-  /** Returns a buffer of this length. Its contents do not matter. */
-  allocate(length: number): Uint8Array
+export type UtpEffects = Pick<SenderEffects, 'allocate' | 'release'> & {
+  /** Sends a datagram. `bytes` is valid only during the call. */
   sendDatagram(bytes: Uint8Array): void
   /** Called when the peer has acknowledged our first sequence number, which proves its address. */
   onConnected(): void
@@ -54,6 +53,7 @@ export class UtpConnection {
     this.effects = effects
     this.sender = new UtpSender(firstSeqNr, {
       allocate: effects.allocate,
+      release: effects.release,
       transmit: (packet, nowMs) => this.transmit(packet, nowMs),
     })
     this.receiver = new UtpReceiver(budget, (packet) => this.deliver(packet))

@@ -6,11 +6,12 @@ import { Ledbat } from './ledbat.ts'
 
 /** The UDP payload that fits every path: the 576 bytes of RFC 791 minus the IP and UDP headers. */
 const MIN_PACKET_BYTES = 548
+export const MAX_PACKET_BYTES = 1372
 /**
  * The packet sizes to probe for, in order. They fit IPv6 with the MTU of WireGuard (1420) and with the
  * minimum MTU (1280). Each is tried several times, because a probe can also be lost to congestion.
  */
-const PROBE_SIZES = [1372, 1232, 1372, 1232, 1372, 1232]
+const PROBE_SIZES = [MAX_PACKET_BYTES, 1232, MAX_PACKET_BYTES, 1232, MAX_PACKET_BYTES, 1232]
 const MAX_UNACKED_PACKETS = 3072
 /** The connection fails after this many consecutive timeouts, which take at least 31 s. */
 const MAX_TIMEOUTS = 6
@@ -30,6 +31,8 @@ export type OutgoingPacket = {
 export type SenderEffects = {
   /** Returns a buffer of this length. Its contents do not matter. */
   allocate(length: number): Uint8Array
+  /** Takes back the buffer of an acknowledged packet. */
+  readonly release?: ((bytes: Uint8Array) => void) | undefined
   transmit(packet: OutgoingPacket, nowMs: number): void
 }
 
@@ -117,7 +120,11 @@ export class UtpSender {
     if (windowBytes < this.packetBytes) this.consecutiveTimeouts = Math.min(this.consecutiveTimeouts, 2)
     const newestBefore = this.newestAckedSentAtMs
     let ackedBytes = 0
-    for (let i = 0; i < ackedCount; i++) ackedBytes += this.markAcked(this.unacked.shift()!, nowMs)
+    for (let i = 0; i < ackedCount; i++) {
+      const packet = this.unacked.shift()!
+      ackedBytes += this.markAcked(packet, nowMs)
+      this.effects.release?.(packet.bytes)
+    }
     this.overtakenCount = Math.max(0, this.overtakenCount - ackedCount)
     const bitCount = Math.min(8 * (selectiveAck?.length ?? 0), remainingCount - 1)
     for (let bit = 0; bit < bitCount; bit++) {

@@ -8,6 +8,7 @@ import { startJsonProcess, startProgram, toFlags } from '@skep/testing/harness/p
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { installLibtorrent } from '@skep/testing/tools/packages.ts'
+import { processCpuSeconds } from '../../stats/process-cost.ts'
 import type { Defer, Host } from './internet.ts'
 
 const START_TIMEOUT_MS = 120_000
@@ -28,6 +29,8 @@ export type Client = {
   status(): Promise<Status>
   /** Returns the number of bytes that the client received twice. */
   wastedBytes(): Promise<number>
+  /** Returns the user and system CPU time that the client has used. */
+  cpuSeconds(): Promise<number>
 }
 
 type StartClient = (host: Host, defer: Defer, mapsPorts: boolean) => Promise<Client>
@@ -61,6 +64,7 @@ const startSkep: StartClient = async (host, defer, mapsPorts) => {
       const { state, downloadedBytes, uploadedBytes } = (await client.list()).torrents[0]!
       return { isComplete: state === 'seeding', downloadedBytes, uploadedBytes }
     },
+    cpuSeconds: async () => processCpuSeconds(program.pid),
     async wastedBytes() {
       const metrics = await host.inside(() => httpGet(`http://127.0.0.1:${controlPort}/metrics`))
       return Number(/^skep_agent_wasted_bytes_total (\d+)/m.exec(metrics ?? '')?.[1])
@@ -71,12 +75,12 @@ const startSkep: StartClient = async (host, defer, mapsPorts) => {
 let libtorrentFolder: Promise<string> | undefined
 
 const startLibtorrent =
-  (utp: 'on' | 'off'): StartClient =>
+  (transports: 'both' | 'tcp' | 'utp'): StartClient =>
   async (host, defer, mapsPorts) => {
     libtorrentFolder ??= installLibtorrent()
     const script = join(import.meta.dirname, 'libtorrent-peer.py')
-    const peer = startJsonProcess<Status & { wastedBytes: number }>(
-      [...host.enter, 'python3', script, join(host.folder, 'files'), utp, mapsPorts ? 'on' : 'off'],
+    const peer = startJsonProcess<Status & { wastedBytes: number; cpuSeconds: number }>(
+      [...host.enter, 'python3', script, join(host.folder, 'files'), transports, mapsPorts ? 'on' : 'off'],
       { ...process.env, PYTHONPATH: await libtorrentFolder },
     )
     defer(peer.stop)
@@ -86,6 +90,7 @@ const startLibtorrent =
       add: (torrentPath) => peer.request(torrentPath),
       status: () => peer.request(),
       wastedBytes: async () => (await peer.request()).wastedBytes,
+      cpuSeconds: async () => (await peer.request()).cpuSeconds,
     }
   }
 
@@ -110,13 +115,15 @@ const startTransmission: StartClient = async (host, defer) => {
       uploadedBytes: Number.NaN,
     }),
     wastedBytes: async () => Number.NaN,
+    cpuSeconds: async () => Number.NaN,
   }
 }
 
 export const CLIENTS = {
   skep: startSkep,
-  libtorrent: startLibtorrent('on'),
-  'libtorrent-tcp': startLibtorrent('off'),
+  libtorrent: startLibtorrent('both'),
+  'libtorrent-tcp': startLibtorrent('tcp'),
+  'libtorrent-utp': startLibtorrent('utp'),
   transmission: startTransmission,
 }
 

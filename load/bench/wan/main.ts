@@ -25,7 +25,14 @@ const MAX_CONCURRENT_RUNS = 3
 const TIME_LIMIT_SECONDS = 330
 const QUICK_TIME_LIMIT_SECONDS = 120
 /** The scenes that `--quick` leaves out, because another scene covers the same behavior. */
-const NOT_IN_QUICK_RUN = ['late-seeder', 'closed-leecher-waits', 'nat-pmp', 'libtorrent-dials']
+const NOT_IN_QUICK_RUN = [
+  'late-seeder',
+  'closed-leecher-waits',
+  'nat-pmp',
+  'libtorrent-dials',
+  'utp-download-cpu',
+  'utp-upload-cpu',
+]
 const DEBIAN_PACKAGE_BY_PROGRAM = { 'transmission-cli': 'transmission-cli', nft: 'nftables' }
 
 async function installTools(): Promise<void> {

@@ -177,6 +177,24 @@ async function holePunching(trial: Trial): Promise<number[]> {
   return [seconds]
 }
 
+/** The subject exchanges 256 MiB at up to 200 Mbit/s with a libtorrent peer that has only uTP. */
+const utpCpuScene = (direction: 'download' | 'upload'): Scene => ({
+  name: `utp-${direction}-cpu`,
+  measures: [{ label: 'CPU, s/GB', goal: atMostLibtorrentTimes(1.5) }],
+  isCpuHeavy: true,
+  async run(trial) {
+    const bytes = await trial.createTorrent(trial.options.isQuick ? 4 : 256)
+    const host = { upMegabits: 200, downMegabits: 200, delayMs: 2 }
+    const subject = await trial.start(trial.options.subject, host)
+    const other = await trial.start('libtorrent-utp', host)
+    const [seeder, leecher] = direction === 'upload' ? [subject, other] : [other, subject]
+    await trial.seed(seeder)
+    const before = await subject.cpuSeconds()
+    if (!Number.isFinite(await download(trial, [leecher]))) return [Number.POSITIVE_INFINITY]
+    return [((await subject.cpuSeconds()) - before) / (bytes / 1e9)]
+  },
+})
+
 const portMappingScene = (name: string, router: 'upnp-v2' | 'pcp-and-nat-pmp'): Scene => ({
   name,
   measures: [{ label: FIRST_BYTE, goal: atMostLibtorrentPlus(1) }],
@@ -257,4 +275,6 @@ export const SCENES: readonly Scene[] = [
     libtorrentWaits: true,
     run: holePunching,
   },
+  utpCpuScene('download'),
+  utpCpuScene('upload'),
 ]
