@@ -3,13 +3,17 @@
 
 import { Socket } from 'node:dgram'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
-import type { Network } from './network.ts'
+import { loadNativeUdp, type NativeUdp } from './native-udp.ts'
+import { fileDescriptorOf, type Network } from './network.ts'
 import type { UdpSocket } from './socks.ts'
 
 /** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
 const MAX_BIND_ATTEMPTS = 8
 
-/** Receives a datagram. Returns false to pass it to the next handler. `address` is in canonical form. */
+/**
+ * Receives a datagram. Returns false to pass it to the next handler. `bytes` is valid only during the call.
+ * `address` is in canonical form.
+ */
 export type DatagramHandler = (bytes: Buffer, address: string, port: number) => boolean
 
 export class UdpPort {
@@ -22,6 +26,9 @@ export class UdpPort {
   private readonly stopWatchingNetwork: () => void
   private socketsByFamily = new Map<4 | 6, UdpSocket>()
   private bufferBytes: number | null = null
+  private native: NativeUdp | null = null
+  /** The file descriptors of the open sockets, except a proxied one. */
+  private readonly descriptors = new Map<UdpSocket, number>()
 
   /**
    * Binds the port, or an ephemeral one if it is 0. The host `::` means all addresses of both families. An
@@ -58,14 +65,22 @@ export class UdpPort {
     this.handlers.push(handler)
   }
 
-  /** Sends a datagram, unless the address is on the blocklist. Errors are treated as packet loss. */
+  /**
+   * Sends a datagram, unless the address is on the blocklist. Errors are treated as packet loss. The caller
+   * may reuse `bytes` at once.
+   */
   send(bytes: Uint8Array, port: number, address: string): void {
-    if (!this.network.isBlocked(address))
-      this.socketsByFamily.get(address.includes(':') ? 6 : 4)?.send(bytes, port, address)
+    const socket = this.socketsByFamily.get(address.includes(':') ? 6 : 4)
+    if (this.network.isBlocked(address) || socket === undefined) return
+    const fd = this.descriptors.get(socket)
+    // Node queues the datagram if the send buffer is full.
+    if (fd === undefined || !this.native?.trySend(fd, bytes, port, address))
+      socket.send(Buffer.from(bytes), port, address)
   }
 
-  /** Requests this size for the send and receive buffers of the current and all future sockets. */
-  setBufferSizes(bytes: number): void {
+  /** Switches to direct system calls, and requests this size for the sockets' send and receive buffers. */
+  prepareForBulkTraffic(bytes: number): void {
+    this.native ??= loadNativeUdp()
     this.bufferBytes = bytes
     for (const socket of this.sockets) requestBufferSizes(socket, bytes)
   }
@@ -85,6 +100,7 @@ export class UdpPort {
   private closeSockets(): void {
     for (const socket of this.socketsByFamily.values()) socket.close()
     this.socketsByFamily.clear()
+    this.descriptors.clear()
   }
 
   /**
@@ -103,7 +119,12 @@ export class UdpPort {
       try {
         const address = this.host === '::' && family === 4 ? '0.0.0.0' : this.host
         const socket = this.network.openUdp(family, { address, port: boundPort })
-        socket.on('message', (bytes, from) => this.receive(bytes, from.address, from.port))
+        socket.on('message', (bytes, { address, port }) => {
+          this.receive(bytes, address.includes(':') ? canonicalIPv6(address) : address, port)
+          // A handler may have closed the socket.
+          const fd = this.descriptors.get(socket)
+          if (fd !== undefined) this.native?.readBatch(fd, this.receive)
+        })
         opened.set(family, socket)
         if (socket instanceof Socket) boundPort = socket.address().port
       } catch (error) {
@@ -113,14 +134,14 @@ export class UdpPort {
     else {
       this.closeSockets()
       this.socketsByFamily = opened
+      for (const socket of this.sockets) this.descriptors.set(socket, fileDescriptorOf(socket))
       this.port = boundPort
-      if (this.bufferBytes !== null) this.setBufferSizes(this.bufferBytes)
+      if (this.bufferBytes !== null) this.prepareForBulkTraffic(this.bufferBytes)
     }
     return errors
   }
 
-  private receive(bytes: Buffer, from: string, port: number): void {
-    const address = from.includes(':') ? canonicalIPv6(from) : from
+  private readonly receive = (bytes: Buffer, address: string | null, port: number): void => {
     if (address === null || this.network.isBlocked(address)) return
     for (const handler of this.handlers) if (handler(bytes, address, port)) return
   }

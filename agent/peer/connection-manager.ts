@@ -91,7 +91,8 @@ type PendingIncomingHandshake = { readonly transport: PeerTransport; readonly ha
 
 export class ConnectionManager {
   private readonly limits: ConnectionLimits
-  private readonly encryption: EncryptionPolicy
+  /** The policy for new connections. */
+  encryption: EncryptionPolicy
   private readonly network: Network
   private readonly stopWatchingNetwork: () => void
   private readonly torrentsByInfoHash = new Map<string, ConnectableTorrent>()
@@ -153,7 +154,7 @@ export class ConnectionManager {
       shouldRefuse: (address, syn) => this.isStopped || this.tcpPreference.shouldRefuse(address, syn),
       accept: (transport) => this.onIncomingConnection(transport),
     })
-    udpPort.setBufferSizes(UDP_BUFFER_BYTES)
+    udpPort.prepareForBulkTraffic(UDP_BUFFER_BYTES)
     udpPort.onMessage((bytes, address, port) => utp.receiveDatagram(bytes, address, port))
     this.utp = utp
   }

@@ -23,6 +23,7 @@ import { addressText, type ClientAddress } from '../http/common/address.ts'
 import type { RpcHandler } from '../http/common/messages.ts'
 import {
   type CallResponse,
+  connectErrorResponse,
   isStreamingResponse,
   type RpcRequest,
   type StreamCallResponse,
@@ -147,7 +148,10 @@ class TrackerService implements RpcHandler {
   async handle(request: RpcRequest): Promise<CallResponse> {
     this.callsInFlight++
     try {
-      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.options.serveControlApi(request)
+      if (request.path.startsWith(CLUSTER_RPC_PREFIX))
+        return this.options.tracker.countIfExpired(monotonicMs())
+          ? connectErrorResponse(503, 'unavailable', REQUEST_EXPIRED_MESSAGE)
+          : await this.options.serveControlApi(request)
       const permission = this.permissionOf(request)
       if (SWARM_LISTING_RPC_PATHS.includes(request.path) && mayRead(permission)) {
         this.options.httpCounters.lists++
@@ -186,24 +190,6 @@ class TrackerService implements RpcHandler {
     const permission = this.options.permissionOf(credential, client === null ? '' : addressText(client))
     if (permission === 'invalid' || permission === 'rateLimited') this.options.httpCounters.wrongTokens++
     return permission
-  }
-
-  /**
-   * Runs the validation rules once before the first client arrives, because their first use takes about 50
-   * ms.
-   */
-  async warmUp(): Promise<void> {
-    const body = JSON.stringify({ infoHash: '', peerId: '', port: 70_000 })
-    for (const name of ['Announce', 'Scrape', 'Publish'])
-      await this.handle({
-        httpVersion: '1.1',
-        method: 'POST',
-        path: TRACKER_RPC_PREFIX + name,
-        headerFields: [['content-type', 'application/json']],
-        body: Buffer.from(body),
-        client: null,
-        signal: new AbortController().signal,
-      })
   }
 }
 

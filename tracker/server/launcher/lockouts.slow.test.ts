@@ -40,8 +40,11 @@ async function repeat(count: number, open: (index: number) => Promise<unknown>):
 }
 
 /** Opens a TCP connection that sends `text` and is never closed by the client. */
-async function openTcp(t: TestContext, port: unknown, text = ''): Promise<void> {
-  const socket = connect({ host: HOST, port: Number(port), allowHalfOpen: true }).on('error', () => {})
+async function openTcp(t: TestContext, port: unknown, text = '', localAddress = HOST): Promise<void> {
+  const socket = connect({ host: HOST, port: Number(port), localAddress, allowHalfOpen: true }).on(
+    'error',
+    () => {},
+  )
   t.after(() => socket.destroy())
   await once(socket, 'connect')
   socket.write(text)
@@ -136,6 +139,12 @@ const ROWS_BY_RESOURCE: Readonly<Record<string, Row>> = {
   async 'Health port connections'(t, { ports }) {
     await repeat(300, () => openTcp(t, ports.health))
     assert.equal((await httpGet(ports.health, '/livez')).status, 200)
+  },
+  async 'HTTP connections'(t) {
+    const { ports } = await startServingTracker(t, createTempDir(t), '--max-http-connections=1000')
+    for (let address = 2; address < 8; address++)
+      await repeat(250, () => openTcp(t, ports.http, '', `127.0.0.${address}`))
+    assert.equal((await httpGet(ports.http, '/livez')).status, 200)
   },
   async 'Unauthenticated control API connections'(t, { tracker, ports }) {
     await repeat(200, () => openTcp(t, ports.control))

@@ -146,7 +146,7 @@ export class Executor {
     const word0 = words[at]!
     const options = words[at + records.REQUEST_OPTIONS]!
     // A client with port 0 is not stored, but may leave from the port that it announced earlier.
-    const isStorable = word0 >>> 16 !== 0 || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+    const isStorable = word0 >>> 16 !== 0 || this.announcer.needsCommitWithoutPort(words, at)
     const isIpv6 = (word0 & IPV6_FLAG) !== 0
     const verdict = isStorable
       ? (this.admission?.decide(words, at, words[at + 1]!, isIpv6 ? words[at + 2]! : 0, isIpv6) ??

@@ -26,7 +26,7 @@ export type RoutingReport = {
 }
 
 /** What the payload of an imported chunk holds (slot-data.ts). */
-export type ChunkKind = 'swarms' | 'accounts' | 'sessions' | 'forgotten'
+export type ChunkKind = 'swarms' | 'accounts' | 'sessions'
 
 export type ImportCommand = {
   readonly do: 'import'

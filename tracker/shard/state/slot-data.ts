@@ -95,11 +95,6 @@ export function* exportSlots(
   const parts = [
     ['accounts', accounting.accountHighWaterMark, (n: number) => accounting.exportAccount(n, isSelected)],
     ['sessions', ledger.table.highWaterMark, (n: number) => ledger.exportSessions(n, isSelected)],
-    [
-      'forgotten',
-      ledger.table.highWaterMark === 0 ? 0 : ledger.table.layout.capacity,
-      (n: number) => ledger.exportForgottenWord(n),
-    ],
   ] as const
   for (const [kind, count, exportRecord] of parts) {
     const words: number[] = []
@@ -117,10 +112,6 @@ export function* exportSlots(
 export function importChunk(table: TableWriter, kind: ChunkKind, words: Int32Array): boolean {
   if (kind === 'accounts') return table.accounting.importAccounts(words)
   if (kind === 'sessions') return table.accounting.ledger.importSessions(words)
-  if (kind === 'forgotten') {
-    table.accounting.ledger.importForgottenWords(words)
-    return true
-  }
   for (let at = 0; at < words.length; at += chunks.torrentRecordWordCount(words, at))
     if (!importTorrentRecord(table, words, at)) return false
   return words.length === 0 || fillOf(table.store) <= MAX_FILL_AFTER_MIGRATION

@@ -397,8 +397,7 @@ export class PacketHandler {
     else if (decision !== ANNOUNCE_NO_UPDATE) {
       if (decision === ANNOUNCE_READ_CONFLICT && !this.isLastSwarmReadAttempt)
         return this.markDatagramForRetry()
-      // A client with port 0 is not stored, but may leave from the port that it announced earlier.
-      const isStorable = word0 >>> 16 !== 0 || (word0 & change.CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+      const isStorable = word0 >>> 16 !== 0 || this.announcer.needsCommitWithoutPort(ring, at)
       const verdict = isStorable
         ? (this.admission?.decide(ring, at, ring[at + 1]!, v6 ? ring[at + 2]! : 0, v6) ?? COMMIT_CHANGE)
         : SHED_CHANGE
