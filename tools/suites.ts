@@ -31,6 +31,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
   sim: {
     agent: ['Swarms of agents', 'agent/sim/sim.ts'],
     operator: ['The operator against a simulated Kubernetes', 'operator/sim/sim.ts'],
+    shards: [
+      'Migrations between shards under injected faults',
+      '--max-semi-space-size=32 tracker/sim/shards/sim.ts',
+    ],
     tracker: ['Tracker clusters under injected faults', '--max-semi-space-size=32 tracker/sim/runner/sim.ts'],
   },
   bench: {

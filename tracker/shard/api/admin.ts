@@ -14,7 +14,7 @@ import { collectLoad, type DeploymentLoad } from '../control/load.ts'
 import { ShardRequestError } from '../control/plan.ts'
 import { ALL_SLOTS, CONFIG_SHARD, SLOT_COUNT } from '../ring/ring.ts'
 import { ShardRoutes } from '../ring/routes.ts'
-import { findShard, type ShardInfo, type SlotMove, slotMovesOf } from '../ring/topology.ts'
+import { findShard, type ShardInfo, type SlotMove } from '../ring/topology.ts'
 import { toWords } from '../state/commands.ts'
 import { fillOf } from '../state/slot-data.ts'
 import type { ShardChannels } from '../transport/channels.ts'
@@ -31,6 +31,7 @@ const ERROR_CODES = {
   invalid: Code.InvalidArgument,
   precondition: Code.FailedPrecondition,
   full: Code.ResourceExhausted,
+  unavailable: Code.Unavailable,
 }
 const TOP_TORRENT_COUNT = 10
 
@@ -51,7 +52,7 @@ export function localShardStatusOf(routes: ShardRoutes) {
     id,
     slots: routes.owners().filter((owner) => owner === id).length,
     shardCount: routes.shards().length,
-    pendingSlots: countSlots(slotMovesOf(topology?.plan ?? [], routes.owners())),
+    pendingSlots: countSlots(routes.pendingMoves()),
     frozenSlots: outgoing?.slots.length ?? 0,
     readReplicas: findShard(topology, id)?.readReplicas ?? 0,
   }
@@ -80,7 +81,7 @@ export class ShardAdmin {
     this.requireTopology()
     const load = await this.collectLoad()
     const [topology, owners] = [this.requireTopology(), routes.owners()]
-    const pendingMoves = slotMovesOf(topology.plan, owners)
+    const pendingMoves = [...routes.pendingMoves()]
     const outgoing = load.replicas.flatMap(({ report }) => (report?.isLeader && report.outgoing) || [])
     return {
       shards: topology.shards.map((shard) => shardMessageOf(shard, owners, load)),

@@ -2,10 +2,22 @@
 
 import { CONFIG_SHARD } from '../ring/ring.ts'
 import type { ShardRoutes } from '../ring/routes.ts'
-import { findShard, type Migration, type ShardState, type SlotMove } from '../ring/topology.ts'
-import type { RoutingReport } from '../state/commands.ts'
+import { findShard, type Migration, type ShardState, type SlotMove, type Topology } from '../ring/topology.ts'
 import type { ConfigProgress } from '../state/config.ts'
 import { type Registration, ShardRequestError, type ShardSize } from './plan.ts'
+
+/**
+ * The committed state of one shard, as it reports it to another. Its parts are read at the same log index.
+ */
+export type RoutingReport = {
+  readonly topology: Topology
+  /** The owner and epoch of each slot. */
+  readonly slotWords: readonly number[]
+  /** The shard has released the slots of this and all earlier attempts, or never will. */
+  readonly finishedAttempt: number
+  /** The clock from which connection IDs take their window. */
+  readonly sharedTimeMs: number
+}
 
 /** What the leaders of two shards tell each other. */
 export type Gossip = Registration & {

@@ -79,6 +79,8 @@ export class Coordinator {
   async advance(): Promise<void> {
     const { node } = this
     await this.register(node.ownGossip())
+    const isChanging = node.routes.shards().some(({ phase }) => phase === 'draining' || phase === 'retiring')
+    if (!isChanging && node.routes.topology()?.plan.length === 0) return
     await this.changeTopology((topology) => {
       const owners = node.routes.owners()
       const draining = plan.shardsInPhase(topology, 'draining')
@@ -95,7 +97,7 @@ export class Coordinator {
       const next = plan.withShards(plan.withShards(topology, drained, { phase: 'retiring' }), retired, {
         phase: 'removed',
       })
-      if (pendingMoves(next.plan, owners).length > 0) return next
+      if (node.routes.pendingMoves().length > 0) return next
       // A migration from an earlier plan may have given slots to a draining shard.
       return draining.some((id) => owners.includes(id))
         ? plan.withEvenPlacement(next, owners)
@@ -146,28 +148,24 @@ export class Coordinator {
   private async removeByForce(ids: readonly number[]): Promise<SlotMove[]> {
     const { node } = this
     const lost = plan.removableShards(node.routes.topology(), ids)
-    for (const id of lost)
-      if (
-        await node.gossipWith(id).then(
-          () => true,
-          () => false,
-        )
+    const running = (await collectLoad(node)).replicas.find(
+      ({ shard, report }) => report && lost.includes(shard),
+    )
+    if (running !== undefined)
+      throw new ShardRequestError(
+        'precondition',
+        `shard ${running.shard} is running at ${running.address}, so remove it without --force to keep its data`,
       )
-        throw new ShardRequestError(
-          'precondition',
-          `shard ${id} is running, so remove it without --force to keep its data`,
-        )
     let moves: SlotMove[] = []
     const slotWords: number[] = []
     await this.changeTopology((topology) => {
       const owners = node.routes.owners()
       const next = plan.withEvenPlacement(plan.withShards(topology, lost, { phase: 'removed' }), owners)
       moves = slotMovesOf(next.plan, owners).filter(({ from }) => lost.includes(from))
-      slotWords.push(...node.routes.slotWords())
       // The new epoch skips one, which the lost shard may have started without telling anyone.
       for (const { to, slots } of moves)
         for (const slot of slots)
-          slotWords[slot] = (((slotWords[slot]! >> EPOCH_SHIFT) + 2) << EPOCH_SHIFT) | to
+          slotWords.push(slot, (((node.routes.slotWords()[slot]! >> EPOCH_SHIFT) + 2) << EPOCH_SHIFT) | to)
       return lost.length === 0 ? topology : next
     }, slotWords)
     return moves
@@ -175,11 +173,25 @@ export class Coordinator {
 
   private async assertPlanFits(topology: Topology, owners: readonly number[]): Promise<void> {
     const involved = new Set(slotMovesOf(topology.plan, owners).flatMap(({ from, to }) => [from, to]))
-    const measure = async (id: number) => [id, await this.node.callLeader(id, 'measure', null)] as const
+    const measure = async (id: number): Promise<[number, plan.ShardSize]> => {
+      try {
+        // Gossip finds the leader with a shorter timeout than that of a measurement.
+        if (id !== CONFIG_SHARD) await this.node.gossipWith(id)
+        return [id, await this.node.callLeader(id, 'measure', null)]
+      } catch (error) {
+        throw new ShardRequestError(
+          'unavailable',
+          `cannot check that the slots fit: ${(error as Error).message}`,
+        )
+      }
+    }
     plan.assertPlanFits(topology.plan, owners, new Map(await Promise.all(Array.from(involved, measure))))
   }
 
-  /** Commits the topology that `change` returns, if it differs. Changes run one at a time. */
+  /**
+   * Commits the topology that `change` returns, if it differs. Changes run one at a time. `change` may fill
+   * `slotWords` with the payload of the entry.
+   */
   private changeTopology(
     change: (topology: Topology) => Topology | Promise<Topology>,
     slotWords: readonly number[] = [],
@@ -196,10 +208,7 @@ export class Coordinator {
           'full',
           `the routing table would exceed ${MAX_TOPOLOGY_BYTES} bytes; use fewer replicas or shorter addresses`,
         )
-      await node.commit({
-        do: 'merge',
-        report: { shard: CONFIG_SHARD, topology, slotWords, finishedAttempt: 0, sharedTimeMs: 0 },
-      })
+      await node.commit({ do: 'merge', topology }, Int32Array.from(slotWords))
       if (JSON.stringify(node.routes.topology()) !== json)
         throw new Error('the routing table changed meanwhile; try again')
     }

@@ -2,7 +2,7 @@
 // its accounting when it retires. tracker/shard/state/applier.ts describes the entries of a migration.
 
 import { CONFIG_SHARD } from '../ring/ring.ts'
-import { findShard, type Migration, type SlotMove, slotMovesOf } from '../ring/topology.ts'
+import { findShard, type Migration, type SlotMove } from '../ring/topology.ts'
 import { isSameAttempt } from '../state/applier.ts'
 import { NO_PAYLOAD, shardEntry } from '../state/commands.ts'
 import { HAND_OVER_DONE, readHandOverChunk } from '../state/hand-over.ts'
@@ -11,7 +11,7 @@ import type { ShardNode } from './node.ts'
 
 /** Above this many requests per second on the leader, migrations are small and leave pauses. */
 const BUSY_REQUEST_RATE = 100
-const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 128 }
+const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
 /** A busy shard pauses after a migration for this multiple of the time for which its slots were frozen. */
 const PAUSE_FACTOR = 4
@@ -25,9 +25,7 @@ export function nextOwnMove(node: ShardNode): SlotMove | null {
   const { routes } = node
   const isReachable = (shard: number): boolean =>
     shard === routes.localShard || node.recentGossipOf(shard) !== null
-  const next = slotMovesOf(routes.topology()?.plan ?? [], routes.owners()).find(
-    ({ from, to }) => isReachable(from) && isReachable(to),
-  )
+  const next = routes.pendingMoves().find(({ from, to }) => isReachable(from) && isReachable(to))
   return next?.from === routes.localShard ? next : null
 }
 

@@ -3,12 +3,13 @@
 // simulator runs the same code as a real replica.
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
+import { SLOT_COUNT } from '../ring/ring.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../ring/routes.ts'
 import { findShard } from '../ring/topology.ts'
-import { hasFinished, importBlocker, MAX_SHARED_CLOCK_LAG_MS } from '../state/applier.ts'
-import { type RoutingReport, type ShardCommand, shardEntry } from '../state/commands.ts'
+import { importBlocker } from '../state/applier.ts'
+import { type ShardCommand, shardEntry } from '../state/commands.ts'
 import { configProgressOf } from '../state/config.ts'
-import { type Gossip, type SendCall, ShardCaller } from './calls.ts'
+import { type Gossip, type RoutingReport, type SendCall, ShardCaller } from './calls.ts'
 import { ShardRequestError } from './plan.ts'
 
 export type ShardHost = {
@@ -35,6 +36,8 @@ export type ShardHost = {
 
 /** A shard counts as reachable for this long after it has gossiped. */
 const REACHABLE_FOR_MS = 3000
+/** A shard sets its clock for connection IDs forward once another shard's is this far ahead. */
+const MAX_SHARED_CLOCK_LAG_MS = 5000
 
 export class ShardNode extends ShardCaller {
   readonly host: ShardHost
@@ -46,8 +49,8 @@ export class ShardNode extends ShardCaller {
   }
 
   /** Commits a command to this shard's log. Rejects if that fails or the outcome is unknown. */
-  commit(command: ShardCommand): Promise<void> {
-    return this.commitEntry(shardEntry(command))
+  commit(command: ShardCommand, payload?: Int32Array): Promise<void> {
+    return this.commitEntry(shardEntry(command, payload))
   }
 
   async commitEntry(entry: Uint8Array): Promise<void> {
@@ -67,7 +70,6 @@ export class ShardNode extends ShardCaller {
     const finishedAttempt = outgoing === null ? lastAttempt : outgoing.attempt - 1
     const { sharedTimeMs } = this.host.table.store
     return {
-      shard: routes.localShard,
       topology,
       slotWords: routes.slotWords(),
       finishedAttempt,
@@ -108,12 +110,25 @@ export class ShardNode extends ShardCaller {
         `shard ${gossip.id} belongs to another deployment; check --shard-join`,
       )
     const known = this.routes.slotWords()
-    const isNews =
-      report.topology.version > (topology?.version ?? 0) ||
-      report.slotWords.some((word, slot) => word >> EPOCH_SHIFT > known[slot]! >> EPOCH_SHIFT) ||
-      (incoming !== null && hasFinished(report, incoming)) ||
-      report.sharedTimeMs > this.host.table.store.sharedTimeMs + MAX_SHARED_CLOCK_LAG_MS
-    if (isNews) await this.commit({ do: 'merge', report })
+    const slots: number[] = []
+    for (let slot = 0; slot < SLOT_COUNT; slot++)
+      if (report.slotWords[slot]! >> EPOCH_SHIFT > known[slot]! >> EPOCH_SHIFT)
+        slots.push(slot, report.slotWords[slot]!)
+    const isFromSource =
+      findShard(report.topology, gossip.id)?.clusterId === gossip.clusterId &&
+      findShard(report.topology, gossip.id)?.serial === incoming?.fromSerial
+    const { sharedTimeMs } = report
+    const news = {
+      ...(report.topology.version > (topology?.version ?? 0) && { topology: report.topology }),
+      ...(isFromSource &&
+        incoming &&
+        report.finishedAttempt >= incoming.attempt && {
+          finishedImport: { fromSerial: incoming.fromSerial, attempt: incoming.attempt },
+        }),
+      ...(sharedTimeMs > this.host.table.store.sharedTimeMs + MAX_SHARED_CLOCK_LAG_MS && { sharedTimeMs }),
+    }
+    if (slots.length + Object.keys(news).length > 0)
+      await this.commit({ do: 'merge', ...news }, Int32Array.from(slots))
     if (findShard(this.routes.topology(), gossip.id)?.clusterId === gossip.clusterId)
       this.lastGossipByShard.set(gossip.id, { gossip, atMs: this.host.nowMs() })
   }

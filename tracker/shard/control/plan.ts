@@ -22,9 +22,9 @@ const MAX_COLD_SLOT_SHARE = 0.1
 const MIN_SLOT_SHARE = 0.25
 const MAX_READ_REPLICAS = 8
 
-/** A request that the coordinator rejects. The kinds are those of other administrative changes. */
+/** A request that the coordinator rejects. Only one that failed as `unavailable` may succeed unchanged. */
 export class ShardRequestError extends Error {
-  readonly kind: 'invalid' | 'precondition' | 'full'
+  readonly kind: 'invalid' | 'precondition' | 'full' | 'unavailable'
   constructor(kind: ShardRequestError['kind'], message: string) {
     super(message)
     this.kind = kind

@@ -10,12 +10,20 @@ import { Hashing, KEYED_HASH_MIN_VERSION } from '../../swarm/table/hashing.ts'
 import * as layout from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { ALL_SLOTS, SLOT_COUNT, slotAtPosition } from './ring.ts'
-import { INITIAL_SHARD_STATE, type ShardInfo, type ShardState, type Topology } from './topology.ts'
+import {
+  INITIAL_SHARD_STATE,
+  type ShardInfo,
+  type ShardState,
+  type SlotMove,
+  slotMovesOf,
+  type Topology,
+} from './topology.ts'
 
 const { CTRL_IS_SHARDED_OFFSET, CTRL_LOCAL_SHARD_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET, CTRL_SLOTS_OFFSET } =
   layout
 const { CTRL_SHARD_STATE_OFFSET, REQUEST_SAMPLES } = layout
 
+const STATE_JSON_BYTE_OFFSET = (CTRL_SHARD_STATE_OFFSET + 1) * 4
 export const OWNER_MASK = 0xff
 /** Flag in a slot's word: this shard owns the slot but is copying it to another. It is never sent. */
 export const FROZEN_FLAG = 0x100
@@ -26,18 +34,34 @@ const SAMPLE_PERIOD = 13
 const SAMPLE_COUNT_OFFSET = SLOT_COUNT
 const SAMPLES_OFFSET = SLOT_COUNT + 1
 
+/** The decoded state at one version. All views of one `Store` share it. */
+type DecodedState = {
+  version: number
+  state: ShardState
+  slots: {
+    readonly version: number
+    readonly words: readonly number[]
+    readonly owners: readonly number[]
+    moves?: readonly SlotMove[]
+  } | null
+}
+const decodedStates = new WeakMap<Store, DecodedState>()
+
 export class ShardRoutes {
   private readonly controlWords: Int32Array
   private readonly hybridPairs: HybridPairs
   private readonly slotRequests: Int32Array
   private ringHashing: Hashing | null = null
   private requestsUntilSample = SAMPLE_PERIOD
-  private cachedState = INITIAL_SHARD_STATE
-  private cachedVersion = 0
-  private cachedSlots = { version: -1, words: ALL_SLOTS, owners: ALL_SLOTS }
+  private readonly cache: DecodedState
 
   constructor(store: Store) {
     this.controlWords = store.controlWords
+    this.cache = decodedStates.getOrInsertComputed(store, () => ({
+      version: 0,
+      state: INITIAL_SHARD_STATE,
+      slots: null,
+    }))
     this.hybridPairs = new HybridPairs(store)
     this.slotRequests = new Int32Array(store.buffers.slotRequests)
   }
@@ -100,6 +124,13 @@ export class ShardRoutes {
     return this.readSlots().owners
   }
 
+  /** Returns the part of the plan that is not done yet. */
+  pendingMoves(): readonly SlotMove[] {
+    const slots = this.readSlots()
+    slots.moves ??= slotMovesOf(this.topology()?.plan ?? [], slots.owners)
+    return slots.moves
+  }
+
   /** Returns the owner and epoch of each slot, in the form in which shards exchange them. */
   slotWords(): readonly number[] {
     return this.readSlots().words
@@ -107,20 +138,28 @@ export class ShardRoutes {
 
   /** Returns the shard's replicated state. The object is shared until the state changes. */
   state(): ShardState {
-    const c = this.controlWords
-    for (let version = this.version; version !== this.cachedVersion; version = this.version) {
+    const { controlWords: c, cache } = this
+    for (let version = this.version; version !== cache.version; version = this.version) {
       if ((version & 1) === 1) continue
-      const json = new Uint8Array(
-        c.buffer,
-        (CTRL_SHARD_STATE_OFFSET + 1) * 4,
-        c[CTRL_SHARD_STATE_OFFSET],
-      ).slice()
+      const json = Buffer.from(new Uint8Array(c.buffer, STATE_JSON_BYTE_OFFSET, c[CTRL_SHARD_STATE_OFFSET]))
       if (this.version !== version) continue
-      this.cachedState =
-        json.length === 0 ? INITIAL_SHARD_STATE : JSON.parse(Buffer.from(json.buffer).toString())
-      this.cachedVersion = version
+      cache.state = json.length === 0 ? INITIAL_SHARD_STATE : JSON.parse(json.toString())
+      cache.version = version
     }
-    return this.cachedState
+    return cache.state
+  }
+
+  /**
+   * Runs a change of the slots under the seqlock, and stores the state that it returns. State machine only.
+   */
+  update(change: () => ShardState): void {
+    const { controlWords: c, cache } = this
+    Atomics.add(c, CTRL_SHARD_SEQLOCK_OFFSET, 1)
+    cache.state = change()
+    c[CTRL_SHARD_STATE_OFFSET] = Buffer.from(c.buffer, STATE_JSON_BYTE_OFFSET).write(
+      JSON.stringify(cache.state),
+    )
+    cache.version = Atomics.add(c, CTRL_SHARD_SEQLOCK_OFFSET, 1) + 1
   }
 
   /** Returns null if the cluster is not sharded, or is a new shard that has not reached shard 0 yet. */
@@ -165,13 +204,13 @@ export class ShardRoutes {
     })
   }
 
-  private readSlots(): ShardRoutes['cachedSlots'] {
-    const { version } = this
-    if (version !== this.cachedSlots.version) {
+  private readSlots(): NonNullable<DecodedState['slots']> {
+    const { version, cache } = this
+    if (version !== cache.slots?.version) {
       const words = ALL_SLOTS.map((slot) => this.controlWords[CTRL_SLOTS_OFFSET + slot]! & ~FROZEN_FLAG)
-      this.cachedSlots = { version, words, owners: words.map((word) => word & OWNER_MASK) }
+      cache.slots = { version, words, owners: words.map((word) => word & OWNER_MASK) }
     }
-    return this.cachedSlots
+    return cache.slots
   }
 
   /** Creates the ring's hash function. `Hashing` reads its key from a control block, so it gets its own. */

@@ -11,9 +11,10 @@
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import { SHARDING_MIN_VERSION } from '../../swarm/table/cluster-version.ts'
 import * as layout from '../../swarm/table/layout.ts'
-import { EPOCH_SHIFT, FROZEN_FLAG, OWNER_MASK, type ShardRoutes } from '../ring/routes.ts'
-import { findShard, isCurrentShard, type Migration, type ShardState } from '../ring/topology.ts'
-import type { HandOverCommand, ImportCommand, RoutingReport, ShardCommand } from './commands.ts'
+import { ALL_SLOTS } from '../ring/ring.ts'
+import { EPOCH_SHIFT, FROZEN_FLAG, type ShardRoutes } from '../ring/routes.ts'
+import { findShard, isCurrentShard, type Migration } from '../ring/topology.ts'
+import type { HandOverCommand, ImportCommand, MergeCommand, ShardCommand } from './commands.ts'
 import { applyConfigCommand } from './config.ts'
 import { applyHandOver } from './hand-over.ts'
 import { importChunk, purgeRecords } from './slot-data.ts'
@@ -22,8 +23,6 @@ const { CTRL_SLOTS_OFFSET, CTRL_SHARD_STATE_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET } 
 
 /** Maximum size of a topology as JSON. The rest of the space is for the other parts of a shard's state. */
 export const MAX_TOPOLOGY_BYTES = (CTRL_SHARD_SEQLOCK_OFFSET - CTRL_SHARD_STATE_OFFSET) * 4 - 8192
-/** A shard sets its shared clock forward once another shard's is this far ahead. */
-export const MAX_SHARED_CLOCK_LAG_MS = 5000
 
 export class ShardApplier {
   private readonly table: TableWriter
@@ -44,7 +43,7 @@ export class ShardApplier {
 
   apply(command: ShardCommand, payload: Int32Array): void {
     if (this.table.store.clusterVersion < SHARDING_MIN_VERSION) return
-    if (command.do === 'merge') this.merge(command.report)
+    if (command.do === 'merge') this.merge(command, payload)
     else if (this.routes.topology() === null) return
     else if (command.do === 'freeze') this.freeze(command.migration)
     else if (command.do === 'release') this.finishOutgoing(command.attempt, true)
@@ -55,31 +54,32 @@ export class ShardApplier {
     else applyConfigCommand(this.table, command, payload)
   }
 
-  private merge(report: RoutingReport): void {
+  private merge(news: MergeCommand, slots: Int32Array): void {
     const { routes, controlWords: c } = this
     const { store } = this.table
     const state = routes.state()
-    if (state.topology !== null && state.topology.deploymentId !== report.topology.deploymentId) return
-    const isNewer = report.topology.version > (state.topology?.version ?? 0)
-    const topology = isNewer ? report.topology : state.topology!
+    const topology =
+      (news.topology?.version ?? 0) > (state.topology?.version ?? 0) ? news.topology! : state.topology
     const self = findShard(topology, routes.localShard)
     const isMember = self?.clusterId === store.clusterId && self.phase !== 'removed'
     if (!isMember && state.topology === null) return
-    if (report.sharedTimeMs > store.sharedTimeMs + MAX_SHARED_CLOCK_LAG_MS)
-      store.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2] = report.sharedTimeMs - store.timeMs
-    this.update(() => {
+    if ((news.sharedTimeMs ?? 0) > store.sharedTimeMs)
+      store.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2] = news.sharedTimeMs! - store.timeMs
+    routes.update(() => {
       let hasLostSlots = false
-      report.slotWords.forEach((word, slot) => {
-        const known = c[CTRL_SLOTS_OFFSET + slot]!
-        if (!isMember) Atomics.store(c, CTRL_SLOTS_OFFSET + slot, known | FROZEN_FLAG)
-        if (!isMember || word >> EPOCH_SHIFT <= known >> EPOCH_SHIFT) return
-        hasLostSlots ||= (known & OWNER_MASK) === routes.localShard
+      // The slots of a later shard with the same number are not this shard's.
+      if (!isMember) for (const slot of ALL_SLOTS) Atomics.or(c, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
+      for (let i = 0; isMember && i < slots.length; i += 2) {
+        const [slot, word] = [slots[i]!, slots[i + 1]!]
+        if (word >> EPOCH_SHIFT <= c[CTRL_SLOTS_OFFSET + slot]! >> EPOCH_SHIFT) continue
+        hasLostSlots ||= routes.ownerOf(slot) === routes.localShard
         Atomics.store(c, CTRL_SLOTS_OFFSET + slot, word)
-      })
+      }
       const { incoming } = state
       const isImportOver =
         incoming !== null &&
-        (!isCurrentShard(topology, incoming.from, incoming.fromSerial) || hasFinished(report, incoming))
+        (isSameAttempt(incoming, news.finishedImport) ||
+          !isCurrentShard(topology, incoming.from, incoming.fromSerial))
       const hasLeftovers = isImportOver && !incoming.slots.every((slot) => routes.serves(slot))
       return {
         ...state,
@@ -99,7 +99,7 @@ export class ShardApplier {
     const state = this.routes.state()
     if (state.outgoing !== null || migration.attempt !== state.lastAttempt + 1) return
     if (!migration.slots.every((slot) => this.routes.serves(slot))) return
-    this.update(() => {
+    this.routes.update(() => {
       for (const slot of migration.slots) Atomics.or(this.controlWords, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
       return { ...state, outgoing: migration, lastAttempt: migration.attempt }
     })
@@ -112,7 +112,7 @@ export class ShardApplier {
     if (outgoing?.attempt !== attempt) return
     // A target that was removed by force in the meantime must not get the slots.
     const movesSlots = isReleased && isCurrentShard(state.topology, outgoing.to, outgoing.toSerial)
-    this.update(() => {
+    this.routes.update(() => {
       for (const slot of outgoing.slots) {
         const word = c[CTRL_SLOTS_OFFSET + slot]!
         const released = (((word >> EPOCH_SHIFT) + 1) << EPOCH_SHIFT) | outgoing.to
@@ -129,7 +129,7 @@ export class ShardApplier {
     if (incoming === null || !isSameAttempt(incoming, migration)) return
     if (incoming.chunks !== index || incoming.isOverCapacity) return
     const isOverCapacity = !importChunk(this.table, kind, payload)
-    this.update(() => ({ ...state, incoming: { ...incoming, chunks: index + 1, isOverCapacity } }))
+    this.routes.update(() => ({ ...state, incoming: { ...incoming, chunks: index + 1, isOverCapacity } }))
   }
 
   private purge(): void {
@@ -142,7 +142,7 @@ export class ShardApplier {
     const purgeCursor = purgeRecords(this.table, state.purgeCursor, (words, at) =>
       isForeign(routes.slotOf(words, at)),
     )
-    this.update(() => ({ ...state, purgeCursor }))
+    this.routes.update(() => ({ ...state, purgeCursor }))
   }
 
   private handOver(command: HandOverCommand, payload: Int32Array): void {
@@ -151,27 +151,12 @@ export class ShardApplier {
     const positions = Object.fromEntries(retiring.map(({ serial }) => [serial, state.handOvers[serial] ?? 0]))
     if (positions[command.serial] !== command.from) return
     applyHandOver(this.table.store, command, payload)
-    this.update(() => ({ ...state, handOvers: { ...positions, [command.serial]: command.to } }))
-  }
-
-  /** Runs a change of the slots under the seqlock, and stores the state that it returns. */
-  private update(change: () => ShardState): void {
-    const { controlWords: c } = this
-    Atomics.add(c, CTRL_SHARD_SEQLOCK_OFFSET, 1)
-    const json = Buffer.from(JSON.stringify(change()))
-    new Uint8Array(c.buffer, (CTRL_SHARD_STATE_OFFSET + 1) * 4).set(json)
-    c[CTRL_SHARD_STATE_OFFSET] = json.length
-    Atomics.add(c, CTRL_SHARD_SEQLOCK_OFFSET, 1)
+    this.routes.update(() => ({ ...state, handOvers: { ...positions, [command.serial]: command.to } }))
   }
 }
 
-export const isSameAttempt = (a: Migration, b: Migration): boolean =>
-  a.fromSerial === b.fromSerial && a.attempt === b.attempt
-
-/** True if a report comes from a migration's source and says that the attempt is over. */
-export const hasFinished = (report: RoutingReport, migration: Migration): boolean =>
-  findShard(report.topology, report.shard)?.serial === migration.fromSerial &&
-  report.finishedAttempt >= migration.attempt
+export const isSameAttempt = (a: Migration, b: MergeCommand['finishedImport']): boolean =>
+  a.fromSerial === b?.fromSerial && a.attempt === b.attempt
 
 /** Returns why this shard cannot begin to import slots now, or '' if it can. */
 export function importBlocker(routes: ShardRoutes, configVersion: number, slots: readonly number[]): string {

@@ -11,18 +11,14 @@ import type { Migration, Topology } from '../ring/topology.ts'
 
 export const NO_PAYLOAD = new Int32Array(0)
 
-/**
- * The committed state of one shard, as it reports it to another. Its parts are read at the same log index.
- */
-export type RoutingReport = {
-  readonly shard: number
-  readonly topology: Topology
-  /** The owner and epoch of each slot. */
-  readonly slotWords: readonly number[]
-  /** The shard has released the slots of this and all earlier attempts, or never will. */
-  readonly finishedAttempt: number
-  /** The clock from which connection IDs take their window. */
-  readonly sharedTimeMs: number
+/** What a shard has learned from another, or what the coordinator has decided. Stale parts are ignored. */
+export type MergeCommand = {
+  readonly do: 'merge'
+  readonly topology?: Topology
+  /** A migration to this shard whose slots the source has released by now, or never will. */
+  readonly finishedImport?: Pick<Migration, 'fromSerial' | 'attempt'>
+  /** Another shard's clock for connection IDs. */
+  readonly sharedTimeMs?: number
 }
 
 /** What the payload of an imported chunk holds (slot-data.ts). */
@@ -56,8 +52,8 @@ export type HandOverCommand = {
 }
 
 export type ShardCommand =
-  /** Merges a report. The coordinator also commits its own changes of the topology this way. */
-  | { readonly do: 'merge'; readonly report: RoutingReport }
+  /** Its payload is pairs of a slot and the slot's word (tracker/shard/ring/routes.ts). */
+  | MergeCommand
   | { readonly do: 'freeze'; readonly migration: Migration }
   /** Gives the frozen slots to the target. This is the point from which a migration cannot be undone. */
   | { readonly do: 'release'; readonly attempt: number }

@@ -345,8 +345,9 @@ export class Store {
   get clusterId(): string {
     const at = layout.CTRL_BOOTSTRAP_OFFSET
     if (this.controlWords[at + 6] === 0) return ''
-    const toHex = (word: number): string => (word >>> 0).toString(16).padStart(8, '0')
-    return Array.from(this.controlWords.subarray(at, at + 4), toHex).join('')
+    const id = Buffer.allocUnsafe(16)
+    for (let i = 0; i < 4; i++) id.writeInt32BE(this.controlWords[at + i]!, i * 4)
+    return id.toString('hex')
   }
 
   /** Counts a change of the configuration, if this is shard 0 of several. Replica thread only. */

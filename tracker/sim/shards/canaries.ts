@@ -1,0 +1,97 @@
+// Planted bugs that the shard simulator must find. Each replaces one production method for the length of a
+// run.
+
+import type { Gossip } from '../../shard/control/calls.ts'
+import { ShardNode } from '../../shard/control/node.ts'
+import { EPOCH_SHIFT, ShardRoutes } from '../../shard/ring/routes.ts'
+import { ShardApplier } from '../../shard/state/applier.ts'
+import type { ShardCommand } from '../../shard/state/commands.ts'
+import { Accounting } from '../../swarm/accounting/accounting.ts'
+import { TransferFeed } from '../../swarm/accounting/feed.ts'
+import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
+import { SessionLedger } from '../../swarm/accounting/ledger.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
+
+/** Plants a bug and returns the function that removes it. */
+type Canary = () => () => void
+
+const replace =
+  <T extends object>(
+    prototype: T,
+    method: string,
+    wrap: (original: (...args: never[]) => unknown) => (this: T, ...args: never[]) => unknown,
+  ): Canary =>
+  () => {
+    const original = Reflect.get(prototype, method)
+    if (typeof original !== 'function') throw new Error(`cannot plant a bug in the missing method ${method}`)
+    Reflect.set(prototype, method, wrap(original as () => unknown))
+    return () => Reflect.set(prototype, method, original)
+  }
+
+/** Rewrites each command before the state machine applies it. */
+const rewriteCommands = (rewrite: (command: ShardCommand, routes: ShardRoutes) => ShardCommand): Canary =>
+  replace(
+    ShardApplier.prototype,
+    'apply',
+    (apply) =>
+      function (this: ShardApplier, command: ShardCommand, payload: Int32Array) {
+        Reflect.apply(apply, this, [rewrite(command, Reflect.get(this, 'routes')), payload])
+      },
+  )
+
+export const CANARIES: Readonly<Record<string, Canary>> = {
+  'apply-ignores-ownership': replace(EntryApplier.prototype, 'countServedRecords', () => () => 1),
+  'frozen-slot-is-served': replace(
+    ShardRoutes.prototype,
+    'serves',
+    () =>
+      function (this: ShardRoutes, slot: number) {
+        return this.ownerOf(slot) === this.localShard
+      },
+  ),
+  'stale-epoch-wins': replace(
+    ShardNode.prototype,
+    'mergeGossip',
+    (merge) =>
+      function (this: ShardNode, gossip: Gossip) {
+        const known = this.routes.slotWords()
+        const slotWords = gossip.report?.slotWords.map((word, slot) =>
+          word < known[slot]! ? word + (4 << EPOCH_SHIFT) : word,
+        )
+        return Reflect.apply(merge, this, [
+          { ...gossip, report: gossip.report && { ...gossip.report, slotWords } },
+        ])
+      },
+  ),
+  'abort-releases': rewriteCommands((command) =>
+    command.do === 'abort' ? { ...command, do: 'release' } : command,
+  ),
+  'repeated-chunk-is-imported': rewriteCommands((command, routes) =>
+    command.do === 'import' ? { ...command, index: routes.state().incoming?.chunks ?? 0 } : command,
+  ),
+  'repeated-hand-over-is-added': rewriteCommands((command, routes) =>
+    command.do === 'hand over' && command.from === 0
+      ? { ...command, from: Math.min(0, routes.state().handOvers[command.serial] ?? 0) }
+      : command,
+  ),
+  'running-attempt-reported-as-finished': replace(
+    ShardNode.prototype,
+    'routingReport',
+    (read) =>
+      function (this: ShardNode) {
+        const report = Reflect.apply(read, this, [])
+        return report && { ...report, finishedAttempt: this.routes.state().lastAttempt }
+      },
+  ),
+  'sessions-stay-behind': replace(SessionLedger.prototype, 'exportSessions', () => () => null),
+  'accounts-are-not-purged': replace(Accounting.prototype, 'deleteAccounts', () => () => {}),
+  'hybrids-are-not-copied': replace(HybridPairs.prototype, 'replacePage', () => () => {}),
+  'handed-over-transfers-lose-their-position': replace(
+    TransferFeed.prototype,
+    'appendHandedOver',
+    (append) =>
+      function (this: TransferFeed, words: Int32Array, origin: { serial: number; sequence: number }) {
+        Reflect.apply(append, this, [words, { ...origin, serial: origin.serial + 100 }])
+      },
+  ),
+}

@@ -1,0 +1,308 @@
+// A simulated deployment. Its replicas run the production shard controller and state machine. Raft is
+// replaced by its contract: each shard has one log, a proposal may commit although its leader fails, replicas
+// apply the log late, and a deposed leader does not know it for a while. Calls can be lost, delayed and
+// repeated.
+
+import { setImmediate } from 'node:timers/promises'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import type { ShardCall, ShardResponse } from '../../shard/control/calls.ts'
+import { ShardController } from '../../shard/control/controller.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
+import { toWords } from '../../shard/state/commands.ts'
+import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
+import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts'
+import { batchEntry, bootstrapEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
+import { SnapshotRestorer, takeSnapshot, usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { allocateTableBuffers, type StoreBuffers } from '../../swarm/table/layout.ts'
+import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
+import { BUFFER_NAMES, Store } from '../../swarm/table/store.ts'
+
+const LIMITS = { ...SMALL_LIMITS, details: true }
+const TIMEOUT_MS = 3000
+const TICK_MS = 250
+
+/** Tables of finished runs. Reusing them is much faster than reserving their memory again. */
+const spareTables: StoreBuffers[] = []
+
+function copySnapshot(from: Store, to: Store): void {
+  const restorer = new SnapshotRestorer(to)
+  for (const chunk of takeSnapshot(from).chunks()) restorer.addChunk(chunk)
+  restorer.finish()
+}
+
+/** The point of a migration at which a fault may strike, such as `before freeze` or `after release`. */
+export type StepListener = (step: string, shard: SimShard) => void
+
+export class SimReplica {
+  readonly shard: SimShard
+  readonly address: string
+  readonly store: Store
+  readonly routes: ShardRoutes
+  readonly applier: EntryApplier
+  /** Null while the process is down. */
+  controller: ShardController | null = null
+  appliedCount = 0
+  /** The term in which the replica believes that it leads, or 0. */
+  believedTerm = 0
+  isCutFromOwnShard = false
+  isCutFromOtherShards = false
+  /** True if the last applied change was ignored because its slot was not served. */
+  wasLastChangeMoved = false
+
+  constructor(shard: SimShard, index: number) {
+    this.shard = shard
+    this.address = `${shard.clusterId.slice(0, 8)}-${index}:5560`
+    this.store = new Store(spareTables.pop() ?? allocateTableBuffers(LIMITS, true))
+    this.routes = new ShardRoutes(this.store)
+    this.applier = new EntryApplier(this.store, {
+      onChangesApplied: (_member, _incarnation, _producer, _first, _count, wasMoved) => {
+        this.wasLastChangeMoved = wasMoved
+      },
+      onBatch() {},
+    })
+  }
+
+  get isConnected(): boolean {
+    return this.controller !== null && !this.isCutFromOwnShard
+  }
+
+  catchUp(): void {
+    while (this.appliedCount < this.shard.log.length) this.applier.apply(this.shard.log[this.appliedCount++]!)
+  }
+
+  start(): void {
+    const { shard } = this
+    const { deployment } = shard
+    const { clock, random } = deployment
+    /** Settles a promise only while this run of the process lasts. */
+    const whileRunning = <T>(result: Promise<T>): Promise<T> =>
+      new Promise((resolve, reject) =>
+        result.then(
+          (value) => this.controller === controller && resolve(value),
+          (error) => this.controller === controller && reject(error),
+        ),
+      )
+    const controller: ShardController = new ShardController({
+      table: this.applier.tableWriter,
+      name: this.address,
+      controlAddress: '',
+      joinAddresses: deployment.shards[0]?.replicas.map(({ address }) => address) ?? [],
+      hotTorrentRate: 1000,
+      leaderTerm: () => this.believedTerm,
+      leaderAddress: () => shard.leader?.address ?? '',
+      memberAddresses: () => shard.replicas.map(({ address }) => address),
+      propose: (entry) => whileRunning(shard.propose(this, entry)),
+      call: (address, call, payload) => whileRunning(deployment.call(this, address, call, payload)),
+      nowMs: () => clock.now(),
+      pause: (ms) => whileRunning(deployment.sleep(ms)),
+      randomKey: () => [...toWords(random.bytes(16))],
+      log: (_level, message) => deployment.trace(`${this.address}: ${message}`),
+    })
+    this.controller = controller
+  }
+}
+
+export class SimShard {
+  readonly deployment: SimDeployment
+  readonly id: number
+  readonly clusterId: string
+  readonly log: Uint8Array[] = []
+  readonly replicas: SimReplica[]
+  /** A learner that never fails or lags, so its table is the committed state. */
+  readonly learner: SimReplica
+  leader: SimReplica | null = null
+  private term = 0
+
+  constructor(deployment: SimDeployment, id: number) {
+    const { random } = deployment
+    this.deployment = deployment
+    this.id = id
+    this.clusterId = random.bytes(16).toHex()
+    this.replicas = [0, 1, 2].map((index) => new SimReplica(this, index))
+    this.learner = this.replicas[2]!
+    const [a, b, c, d, e, f] = toWords(random.bytes(24))
+    const keys = {
+      clusterId: this.clusterId,
+      hashSeed: 1,
+      hashKey: [a!, b!, c!, d!],
+      idKey: [e!, f!],
+    } as const
+    const settings = { ...DEFAULT_SETTINGS, passkeys: id === 0 ? 'required' : 'off' } as const
+    this.commit(
+      bootstrapEntry({
+        ...keys,
+        limits: LIMITS,
+        settings,
+        level: MAX_CLUSTER_VERSION,
+        ...(id === 0 ? {} : { shard: id }),
+      }),
+    )
+    // Each shard has its own cluster time.
+    for (let i = random.below(4); i > 0; i--) this.advanceTime(2000)
+  }
+
+  commit(entry: Uint8Array): void {
+    this.log.push(entry)
+    this.learner.catchUp()
+    if (entry[0] === SHARD_ENTRY_KIND) this.deployment.onRoutingChange(this)
+  }
+
+  advanceTime(ms: number): void {
+    this.commit(batchEntry(this.learner.store.timeMs + ms, []))
+  }
+
+  async propose(replica: SimReplica, entry: Uint8Array): Promise<boolean> {
+    const { deployment, term } = this
+    const command =
+      /\{"do":"([a-z ]+)"/.exec(Buffer.from(entry.subarray(0, 48)).toString('latin1'))?.[1] ?? 'access list'
+    const wasLeader = this.leader === replica
+    deployment.onStep(`before ${command}`, this)
+    await deployment.sleep(deployment.random.between(1, 10))
+    const isLeader = (): boolean => wasLeader && this.leader === replica && this.term === term
+    // The entry of a leader that has just failed may have reached a majority.
+    if (isLeader() || (wasLeader && this.term === term && deployment.random.chance(0.5))) {
+      deployment.trace(`shard ${this.id} commits ${command}`)
+      this.commit(entry)
+      deployment.onStep(`after ${command}`, this)
+    }
+    if (isLeader()) replica.catchUp()
+    else return await deployment.sleep(TIMEOUT_MS).then(() => false)
+    return true
+  }
+
+  /** Elects a leader if there is none, and lets some replicas catch up. A new leader may still lag. */
+  tick(): void {
+    const { random } = this.deployment
+    for (const replica of this.replicas) if (replica.isConnected && random.chance(0.4)) replica.catchUp()
+    const candidate = this.replicas[random.below(2)]!
+    if (this.leader !== null || !candidate.isConnected || !random.chance(0.6)) return
+    this.leader = candidate
+    candidate.believedTerm = ++this.term
+  }
+
+  killLeader(): void {
+    const { leader, deployment } = this
+    if (leader === null) return
+    this.leader = leader.controller = null
+    leader.believedTerm = 0
+    deployment.clock.after(deployment.random.between(100, 4000), () => {
+      if (deployment.random.chance(0.3)) {
+        copySnapshot(this.learner.store, leader.store)
+        leader.appliedCount = this.log.length
+      }
+      leader.start()
+    })
+  }
+
+  /** Cuts the leader off from its own shard, from the other shards, or from both. */
+  partitionLeader(): void {
+    const { leader, deployment } = this
+    if (leader === null) return
+    const { random, clock } = deployment
+    leader.isCutFromOwnShard = random.chance(0.7)
+    leader.isCutFromOtherShards = !leader.isCutFromOwnShard || random.chance(0.5)
+    if (leader.isCutFromOwnShard) this.leader = null
+    clock.after(random.between(100, 5000), () => {
+      if (this.leader !== leader) leader.believedTerm = 0
+      leader.isCutFromOwnShard = leader.isCutFromOtherShards = false
+    })
+  }
+}
+
+export class SimDeployment {
+  readonly clock = new VirtualClock()
+  readonly random: Random
+  /** Every shard that was ever started, including removed ones, which keep running. */
+  readonly shards: SimShard[] = []
+  private readonly replicasByAddress = new Map<string, SimReplica>()
+  isNetworkFaulty = true
+  onStep: StepListener = () => {}
+  onRoutingChange: (shard: SimShard) => void = () => {}
+  readonly trace: (line: string) => void
+
+  constructor(random: Random, trace: (line: string) => void) {
+    this.random = random
+    this.trace = (line) => trace(`${(this.clock.now() / 1000).toFixed(3)} ${line}`)
+    this.clock.every(TICK_MS, () => {
+      for (const shard of this.shards) {
+        shard.tick()
+        if (shard.leader !== null && random.chance(TICK_MS / 4000)) shard.advanceTime(2000)
+        for (const { controller, believedTerm } of shard.replicas) if (believedTerm !== 0) controller?.tick()
+      }
+    })
+  }
+
+  startShard(id: number): SimShard {
+    const shard = new SimShard(this, id)
+    this.shards.push(shard)
+    for (const replica of shard.replicas) {
+      this.replicasByAddress.set(replica.address, replica)
+      replica.start()
+    }
+    return shard
+  }
+
+  /** Runs the simulation until `isDone` returns true or the clock reaches `deadlineMs`. */
+  async runUntil(isDone: () => boolean, deadlineMs: number): Promise<void> {
+    const { clock } = this
+    while (!isDone() && clock.now() < deadlineMs) {
+      clock.advance(clock.nextDueMs() - clock.now())
+      // Let the promise chains that the events have resolved run to their next wait.
+      await setImmediate()
+    }
+  }
+
+  sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.clock.after(ms, resolve))
+  }
+
+  replicaAt(address: string): SimReplica | undefined {
+    return this.replicasByAddress.get(address)
+  }
+
+  /** Calls a replica. `from` is null for an administrator. */
+  call(
+    from: SimReplica | null,
+    address: string,
+    call: ShardCall,
+    payload: Uint8Array = new Uint8Array(0),
+  ): Promise<ShardResponse> {
+    const { clock, random } = this
+    const to = this.replicaAt(address)!
+    const { promise, resolve, reject } = Promise.withResolvers<ShardResponse>()
+    const isLate = (): boolean => this.isNetworkFaulty && random.chance(0.01)
+    const transmit = (arrive: () => void): void => {
+      if (from === to || !(from?.isCutFromOtherShards || to.isCutFromOtherShards))
+        clock.after(isLate() ? random.between(100, 2 * TIMEOUT_MS) : 1, arrive)
+    }
+    const timeout = clock.after(call.method === 'admin' ? 4 * TIMEOUT_MS : TIMEOUT_MS, () =>
+      reject(new Error(`no response from ${address}`)),
+    )
+    const respond = (settle: () => void): void =>
+      transmit(() => {
+        clock.cancel(timeout)
+        settle()
+      })
+    const deliver = (): void =>
+      void (to.controller?.handleCall(call, payload) ?? Promise.reject(new Error(`${address} is down`))).then(
+        (response) => respond(() => resolve(response)),
+        (error) => respond(() => reject(error)),
+      )
+    transmit(deliver)
+    if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.05))
+      clock.after(random.between(1, 2000), () => to.controller?.handleCall(call, payload).catch(() => {}))
+    return promise
+  }
+
+  releaseTables(): void {
+    for (const { store } of this.shards.flatMap(({ replicas }) => replicas)) {
+      clearCredentialIndexes(store)
+      for (const [i, bytes] of usedBytesPerBuffer(store).entries())
+        new Uint8Array(store.buffers[BUFFER_NAMES[i]!]).fill(0, 0, bytes)
+      spareTables.push(store.buffers)
+    }
+  }
+}

@@ -1,0 +1,283 @@
+// Tests single behaviors of shards, with the production controllers in a simulated deployment without faults.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { type AdminRequest, ShardCaller } from '../../shard/control/calls.ts'
+import { ShardRoutes } from '../../shard/ring/routes.ts'
+import { findShard } from '../../shard/ring/topology.ts'
+import { toWords } from '../../shard/state/commands.ts'
+import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
+import * as credentialEntries from '../../swarm/credentials/credential-entry.ts'
+import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
+import * as entries from '../../swarm/entries/entry.ts'
+import { chunkWithoutSecrets, loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
+import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import { takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
+import { ALLOW_LIST, isTorrentAllowed } from '../../swarm/table/access.ts'
+import * as change from '../../swarm/table/change.ts'
+import { CTRL_CLUSTER_VERSION_OFFSET } from '../../swarm/table/layout.ts'
+import { encodePublicationRecord } from '../../swarm/table/publications.ts'
+import { hasSettled } from './checkers.ts'
+import { SimDeployment, type SimShard } from './deployment.ts'
+
+class Scenario extends SimDeployment {
+  readonly first = this.startShard(0)
+  readonly logLines: string[]
+
+  constructor(logLines: string[] = []) {
+    super(new Random(1), (line) => logLines.push(line))
+    this.logLines = logLines
+    this.isNetworkFaulty = false
+    this.first.commit(entries.settingsEntry({ passkeys: 'optional' }))
+  }
+
+  get routes(): ShardRoutes {
+    return this.first.learner.routes
+  }
+
+  async until(isDone: () => boolean): Promise<void> {
+    await this.runUntil(isDone, this.clock.now() + 600_000)
+    assert.ok(isDone(), this.logLines.slice(-20).join('\n'))
+  }
+
+  async request(request: AdminRequest) {
+    const caller = new ShardCaller(this.routes, (address, call) => this.call(null, address, call))
+    let isSettled = false
+    const response = caller.callLeader(0, 'admin', request)
+    Promise.allSettled([response]).then(() => (isSettled = true))
+    await this.until(() => isSettled)
+    return (await response).moves
+  }
+
+  async register(id: number): Promise<SimShard> {
+    const shard = this.startShard(id)
+    await this.until(() => shard.learner.routes.unavailableReason === '' && hasSettled(this))
+    return shard
+  }
+
+  async change(request: AdminRequest): Promise<void> {
+    await this.request(request)
+    await this.until(() => hasSettled(this))
+  }
+
+  async add(id: number): Promise<SimShard> {
+    const shard = await this.register(id)
+    await this.change({ action: 'add', shards: [id] })
+    return shard
+  }
+
+  /** Commits a batch to a shard. */
+  commitBatch(shard: SimShard, fill: (writer: entries.BatchWriter) => void): void {
+    const writer = new entries.BatchWriter(1 << 20)
+    writer.beginBatch(1, 1, shard.learner.applier.lastBatch(1).number + 1)
+    fill(writer)
+    shard.commit(entries.batchEntry(0, [writer.bytes()]))
+  }
+
+  /** Adds peers with details to a torrent. Every third is a seeder, and every tenth is also on IPv6. */
+  addPeers(shard: SimShard, infoHash: Int32Array, count: number): void {
+    this.commitBatch(shard, (writer) => {
+      for (let peer = 1; peer <= count; peer++)
+        for (const family of peer % 10 === 0 ? [0, change.IPV6_FLAG] : [0]) {
+          const seeder = peer % 3 === 0 ? change.SEEDER_FLAG | change.COMPLETED_EVENT_FLAG : 0
+          const flags = change.KIND_PUT_PEER | change.HAS_PEER_DETAILS_FLAG | family | seeder
+          const words = Int32Array.of(
+            flags | (6881 << 16),
+            0x20 | (peer << 8),
+            0,
+            0,
+            0,
+            ...infoHash,
+            peer,
+            ...new Array(13).fill(peer),
+          )
+          writer.addChanges(0, { words, at: () => 0 }, 0, 1)
+        }
+    })
+  }
+
+  infoHashIn(shard: number): Int32Array {
+    for (;;) {
+      const infoHash = toWords(this.random.bytes(20))
+      if (this.routes.ownerOf(this.routes.slotOf(infoHash, 0)) === shard) return infoHash
+    }
+  }
+}
+
+test('a swarm that spans chunks moves with its peers, ages, downloads and publication', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  const infoHash = scenario.infoHashIn(1)
+  scenario.addPeers(second, infoHash, 2400)
+  const metadata = {
+    name: 'a',
+    sizeBytes: 1n,
+    pieceLengthBytes: 1,
+    filesCount: 1,
+    private: false,
+    hadWriteToken: true,
+  }
+  scenario.commitBatch(second, (writer) =>
+    writer.addPublications(0, [encodePublicationRecord(new Uint8Array(infoHash.buffer), metadata)], 0),
+  )
+  for (let i = 0; i < 80; i++) second.advanceTime(2000)
+  const before = [...restoreChunksOf(second.learner.store)]
+  assert.ok(before.length > 1)
+  await scenario.change({ action: 'remove', shards: [1], force: false })
+  const { store } = scenario.first.learner
+  const after = [...restoreChunksOf(store)]
+  const firstPeerState = 12 + before[0]![10]! + 1
+  const ageOf = (chunks: Int32Array[]): number => chunks[0]![firstPeerState]! & 0x7fff
+  assert.ok(ageOf(before) >= 10 && Math.abs(ageOf(after) - ageOf(before)) <= 2)
+  assert.deepEqual(after[0]!.subarray(0, 11), before[0]!.subarray(0, 11))
+  assert.deepEqual(after.at(-1)!.subarray(-13), before.at(-1)!.subarray(-13))
+  const k = store.findTorrentOffset(infoHash, 0)
+  assert.deepEqual(
+    [store.seederCountOf(k), store.leecherCountOf(k), store.peerCount, store.readCounter('joins')],
+    [800, 1600, 2640, 0],
+  )
+  assert.equal(second.learner.store.torrentCount, 0)
+})
+
+test('a removal that does not fit is rejected, and a target that fills up later cancels the plan', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  const fill = (shard: SimShard): void => {
+    for (let i = 0; i < 500; i++) scenario.addPeers(shard, scenario.infoHashIn(shard.id), 1)
+  }
+  fill(second)
+  scenario.onStep = (step) => {
+    if (step === 'before freeze' && scenario.first.learner.store.torrentCount === 0) fill(scenario.first)
+  }
+  await scenario.change({ action: 'remove', shards: [1], force: false })
+  assert.match(scenario.routes.topology()!.pauseReason, /shard 0 has no room/)
+  assert.equal(findShard(scenario.routes.topology(), 1)!.phase, 'active')
+  assert.equal(scenario.first.learner.store.peerCount + second.learner.store.peerCount, 1000)
+  await assert.rejects(
+    scenario.request({ action: 'remove', shards: [1], force: false }),
+    /would hold 1000 torrents/,
+  )
+})
+
+test('a dry run changes nothing, and a canceled plan stays canceled until a rebalance', async () => {
+  const scenario = new Scenario()
+  await scenario.register(1)
+  await scenario.request({ action: 'add', shards: [1] })
+  await scenario.change({ action: 'cancel', reason: 'canceled' })
+  const owners = scenario.routes.owners()
+  const moves = await scenario.request({ action: 'rebalance', isDryRun: true })
+  assert.ok(moves.length > 0)
+  await scenario.runUntil(() => false, scenario.clock.now() + 10_000)
+  assert.deepEqual(scenario.routes.owners(), owners)
+  await scenario.change({ action: 'rebalance', isDryRun: false })
+  assert.equal(scenario.routes.owners().filter((owner) => owner === 1).length, 512)
+})
+
+test('other shards follow imports, revocations, keys, lists and the clock of connection IDs', async () => {
+  const scenario = new Scenario()
+  const { first } = scenario
+  for (let i = 0; i < 300; i++) first.advanceTime(2000)
+  const { store } = (await scenario.register(1)).learner
+  const hashes = Buffer.alloc(64, 'two different passkey hashes').toString('base64')
+  const commitAndSettle = async (...changes: Uint8Array[]): Promise<void> => {
+    for (const entry of changes) first.commit(entry)
+    await scenario.until(() => hasSettled(scenario))
+  }
+  await commitAndSettle(
+    credentialEntries.passkeyImportEntry({
+      do: 'stage',
+      id: 5,
+      isFirst: true,
+      names: ['a', 'b'],
+      hashes,
+      createdAtSeconds: 0,
+    }),
+  )
+  assert.equal(findCredentialByName(store, 'passkey', 'a'), null)
+  await commitAndSettle(
+    credentialEntries.passkeyImportEntry({ do: 'commit', id: 5 }),
+    credentialEntries.revokeCredentialEntry({ kind: 'passkey', name: 'b' }),
+    credentialEntries.rotateSigningKeyEntry({ key: new Uint8Array(32).fill(9) }),
+    entries.accessListChangeEntry(ALLOW_LIST, 'add', 0, new Uint8Array(20)),
+    entries.connectionIdKeyEntry([7, 8]),
+  )
+  assert.deepEqual(
+    ['a', 'b'].map((name) => findCredentialByName(store, 'passkey', name)?.isImported),
+    [true, undefined],
+  )
+  assert.deepEqual(readSigningKeys(store), readSigningKeys(first.learner.store))
+  assert.deepEqual(
+    [0, 1].map((word) => isTorrentAllowed(store, new Int32Array(5).fill(word), 0)),
+    [true, false],
+  )
+  const ids = new ConnectionIds(first.learner.store)
+  ids.generateForAddress(1, 0, 0, 0)
+  assert.ok(new ConnectionIds(store).isValidForAddress(ids.idLowWord, ids.idHighWord, 1, 0, 0, 0))
+})
+
+test('a shard with a hot torrent gains read replicas and sheds cold slots once', async () => {
+  const scenario = new Scenario()
+  await scenario.add(1)
+  const { routes } = scenario
+  const hot = scenario.infoHashIn(1)
+  const cold = Array.from({ length: 2000 }, () => toWords(scenario.random.bytes(20)))
+  scenario.clock.every(1000, () => {
+    for (const [i, each] of cold.entries())
+      for (const infoHash of i % 4 === 0 ? [each] : [each, hot]) {
+        const slot = routes.slotOf(infoHash, 0)
+        scenario.shards[routes.ownerOf(slot)]!.leader!.routes.countRequest(slot, infoHash, 0)
+      }
+  })
+  await scenario.runUntil(() => false, scenario.clock.now() + 100_000)
+  const { version } = routes.topology()!
+  assert.deepEqual(
+    routes.shards().map(({ readReplicas }) => readReplicas),
+    [0, 1],
+  )
+  const coldShare = cold.filter((infoHash) => routes.ownerOf(routes.slotOf(infoHash, 0)) === 1).length
+  assert.ok(Math.abs((1500 + coldShare) / 1750 - 1) < 0.05, `shard 1 has ${coldShare} cold torrents`)
+  await scenario.runUntil(() => false, scenario.clock.now() + 100_000)
+  assert.equal(routes.topology()!.version, version)
+})
+
+test('a lost shard is removed only by force, and a fresh cluster can then take its number', async () => {
+  const scenario = new Scenario()
+  const lost = await scenario.add(1)
+  await assert.rejects(scenario.request({ action: 'remove', shards: [1], force: true }), /shard 1 is running/)
+  for (const replica of lost.replicas) replica.isCutFromOtherShards = true
+  await assert.rejects(
+    scenario.request({ action: 'remove', shards: [1], force: false }),
+    /cannot reach the leader/,
+  )
+  await scenario.change({ action: 'remove', shards: [1], force: true })
+  assert.ok(scenario.routes.owners().every((owner) => owner === 0))
+  await scenario.add(1)
+  for (const replica of lost.replicas) replica.isCutFromOtherShards = false
+  await scenario.until(() => /was removed/.test(lost.learner.routes.unavailableReason))
+  assert.ok(scenario.routes.owners().every((_, slot) => !lost.learner.routes.serves(slot)))
+})
+
+test('a cluster below version 6 accepts no shard', async () => {
+  const scenario = new Scenario()
+  for (const replica of scenario.first.replicas) {
+    replica.catchUp()
+    replica.store.controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 5
+  }
+  const { routes } = scenario.startShard(1).learner
+  await scenario.until(() =>
+    scenario.logLines.some((line) => line.includes('shard 0 is at cluster version 5')),
+  )
+  assert.equal(scenario.routes.isSharded, false)
+  assert.match(routes.unavailableReason, /waiting for the configuration/)
+})
+
+test('a backup of a shard contains neither the ring key nor the routing table', async () => {
+  const scenario = new Scenario()
+  const { store } = (await scenario.add(1)).learner
+  async function* backup() {
+    for (const chunk of takeSnapshot(store).chunks()) yield chunkWithoutSecrets(chunk)
+  }
+  const routes = new ShardRoutes(await loadTableFromChunks(backup()))
+  assert.deepEqual([routes.isSharded, routes.topology()], [false, null])
+})

@@ -1,0 +1,221 @@
+// The simulated users of a sharded deployment: clients that announce with passkeys, a site that reads the
+// transfer feed, and changes of the configuration. The workload records what was acknowledged.
+
+import { readOwnTransfers } from '../../admin/control/accounting.ts'
+import { ShardAccounting } from '../../shard/api/accounting.ts'
+import { toWords } from '../../shard/state/commands.ts'
+import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
+import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
+import {
+  accessListChangeEntry,
+  BatchWriter,
+  batchEntry,
+  hybridPairsEntry,
+  settingsEntry,
+} from '../../swarm/entries/entry.ts'
+import { DENY_LIST } from '../../swarm/table/access.ts'
+import * as change from '../../swarm/table/change.ts'
+import type { SimDeployment, SimReplica } from './deployment.ts'
+
+const TORRENT_COUNT = 8
+const CLIENT_COUNT = 10
+export const USERS = ['ada', 'bob'] as const
+const MEMBER_ID = 7
+
+export type Client = {
+  readonly number: number
+  readonly user: string
+  /** The first client of each hybrid torrent announces both info_hashes with the same totals. */
+  readonly infoHashes: readonly Int32Array[]
+  isInSwarm: boolean
+  isSeeder: boolean
+  uploadedBytes: number
+}
+
+const addPasskeyEntry = (name: string): Uint8Array =>
+  addCredentialEntry({
+    kind: 'passkey',
+    name,
+    createdAtSeconds: 0,
+    proposalId: 0,
+    initialSigningKeyBytes: new Uint8Array(64).fill(1),
+  })
+
+export class Workload {
+  readonly clients: Client[]
+  /** The uploaded bytes that the feed has delivered, by user. */
+  readonly bytesInFeed = new Map<string, number>()
+  acknowledgedAnnounces = 0
+  isStopping = false
+  private readonly deployment: SimDeployment
+  private readonly accountingByReplica = new Map<SimReplica, ShardAccounting>()
+  private readonly servicesByReplica = new Map<SimReplica, Map<string, (request: never) => unknown>>()
+  private readonly batchWriter = new BatchWriter(4096)
+  private feedCursor = ''
+
+  constructor(deployment: SimDeployment) {
+    const { random } = deployment
+    this.deployment = deployment
+    const torrents = Array.from({ length: TORRENT_COUNT }, () => random.bytes(20))
+    const v2Hashes = [random.bytes(20), random.bytes(20)]
+    for (const user of USERS) deployment.shards[0]!.commit(addPasskeyEntry(user))
+    for (const [i, v2] of v2Hashes.entries())
+      deployment.shards[0]!.commit(hybridPairsEntry(false, Buffer.concat([torrents[i]!, v2])))
+    this.clients = Array.from({ length: CLIENT_COUNT }, (_, number) => ({
+      number,
+      user: random.pick(USERS),
+      infoHashes: [torrents[number % TORRENT_COUNT]!, ...v2Hashes.slice(number, number + 1)].map(toWords),
+      isInSwarm: false,
+      isSeeder: false,
+      uploadedBytes: 0,
+    }))
+  }
+
+  /** Runs until `isStopping` is set and every announce in progress is acknowledged. */
+  async run(): Promise<void> {
+    await Promise.all([...this.clients.map((client) => this.runClient(client)), this.runSite()])
+  }
+
+  /** Returns the accounting of a replica, which reaches the other shards without delay. */
+  accountingOf(replica: SimReplica): ShardAccounting {
+    const services = new Map<string, (request: never) => unknown>()
+    const channels = {
+      handleJsonCalls: (service: string, handle: (request: never) => unknown) =>
+        void services.set(service, handle),
+      callJson: async <T>(shard: number | string, service: string, request: unknown): Promise<T> => {
+        const target = this.replicaOfShard(replica, shard as number)
+        if (!target?.isConnected) throw new Error(`shard ${shard} is unavailable`)
+        this.accountingOf(target)
+        return this.servicesByReplica.get(target)!.get(service)!(request as never) as T
+      },
+    }
+    if (!this.accountingByReplica.has(replica)) {
+      this.accountingByReplica.set(replica, new ShardAccounting(replica.store, channels, readOwnTransfers))
+      this.servicesByReplica.set(replica, services)
+    }
+    return this.accountingByReplica.get(replica)!
+  }
+
+  /** Reads one page of the feed at a replica. Resolves with the number of transfers. */
+  async readFeed(replica: SimReplica): Promise<number> {
+    const pageSize = this.deployment.random.pick([3, 1000])
+    const { transfers, nextCursor } = await this.accountingOf(replica).readTransfers(
+      this.feedCursor,
+      pageSize,
+    )
+    for (const { name, uploadedBytes } of transfers)
+      this.bytesInFeed.set(name, (this.bytesInFeed.get(name) ?? 0) + uploadedBytes)
+    this.feedCursor = nextCursor
+    return transfers.length
+  }
+
+  private async runSite(): Promise<void> {
+    const { deployment } = this
+    const { random } = deployment
+    for (let round = 0; !this.isStopping; round++) {
+      await deployment.sleep(random.between(500, 3000))
+      const replica = this.pickServingReplica()
+      if (replica !== null) await this.readFeed(replica).catch(() => {})
+      const entries = [
+        () => addPasskeyEntry(`guest${round % 3}`),
+        () => revokeCredentialEntry({ kind: 'passkey', name: `guest${round % 3}` }),
+        () => settingsEntry({ numwantDefault: random.below(100) }),
+        () => accessListChangeEntry(DENY_LIST, 'add', 0, random.bytes(20)),
+        () => hybridPairsEntry(random.chance(0.4), new Uint8Array(40).fill(1 + random.below(3))),
+      ]
+      if (deployment.shards[0]!.leader !== null) deployment.shards[0]!.commit(random.pick(entries)())
+    }
+  }
+
+  private async runClient(client: Client): Promise<void> {
+    const { deployment } = this
+    const { random } = deployment
+    await deployment.sleep(random.below(500))
+    for (let event = change.KIND_PUT_PEER | change.STARTED_EVENT_FLAG; !this.isStopping; ) {
+      for (const infoHash of client.infoHashes)
+        while (!(await this.announce(client, infoHash, event))) await deployment.sleep(700)
+      client.isInSwarm = event !== change.KIND_REMOVE_PEER
+      if (!client.isInSwarm) return
+      await deployment.sleep(random.below(4000))
+      if (this.isStopping) return
+      client.uploadedBytes += random.between(1, 1000) * 1000
+      event = random.chance(0.05) ? change.KIND_REMOVE_PEER : change.KIND_PUT_PEER
+      client.isSeeder ||= event === change.KIND_PUT_PEER && random.chance(0.1)
+    }
+  }
+
+  /**
+   * Routes an announce as the front ends do, by possibly stale tables. Resolves with true if it is
+   * acknowledged.
+   */
+  private async announce(client: Client, infoHash: Int32Array, event: number): Promise<boolean> {
+    const { deployment, batchWriter } = this
+    const origin = this.pickServingReplica()
+    const owner =
+      origin && this.replicaOfShard(origin, origin.routes.ownerOf(origin.routes.slotOf(infoHash, 0)))
+    if (
+      !owner?.isConnected ||
+      owner.routes.unavailableReason !== '' ||
+      !owner.routes.servesInfoHash(infoHash, 0)
+    )
+      return false
+    const passkey = findCredentialByName(owner.store, 'passkey', client.user)
+    await deployment.sleep(deployment.random.between(1, 30))
+    const { shard } = owner
+    if (shard.leader === null || passkey === null) return false
+    batchWriter.beginBatch(MEMBER_ID, 1, shard.learner.applier.lastBatch(MEMBER_ID).number + 1)
+    batchWriter.addChanges(
+      0,
+      { words: changeRecordOf(client, infoHash, event, passkey.number), at: () => 0 },
+      0,
+      1,
+    )
+    shard.commit(batchEntry(0, [batchWriter.bytes()]))
+    if (shard.learner.wasLastChangeMoved || !owner.isConnected) return false
+    this.acknowledgedAnnounces++
+    return true
+  }
+
+  private pickServingReplica(): SimReplica | null {
+    const { random, shards } = this.deployment
+    const replica = random.pick(random.pick(shards).replicas)
+    return replica.isConnected && replica.appliedCount > 0 && replica.routes.unavailableReason === ''
+      ? replica
+      : null
+  }
+
+  /** Returns a random replica of a shard, according to the routing table of `origin`. */
+  private replicaOfShard(origin: SimReplica, shard: number): SimReplica | undefined {
+    const { deployment } = this
+    const addresses = origin.routes.shards().find(({ id }) => id === shard)?.addresses
+    if (addresses === undefined) return origin.routes.isSharded ? undefined : origin
+    const replica = deployment.replicaAt(deployment.random.pick(addresses))!
+    return replica.appliedCount === 0 || replica.routes.unavailableReason !== '' ? undefined : replica
+  }
+}
+
+/** Returns a client's announce in the format of the front ends. Every third client uses IPv6. */
+export function changeRecordOf(
+  client: Client,
+  infoHash: Int32Array,
+  event: number,
+  passkey: number,
+): Int32Array {
+  const words = new Int32Array(24)
+  const bytes = Buffer.from(words.buffer)
+  const family = client.number % 3 === 0 ? change.IPV6_FLAG : 0
+  words[0] =
+    event |
+    family |
+    (client.isSeeder ? change.SEEDER_FLAG : 0) |
+    change.HAS_PASSKEY_FLAG |
+    change.HAS_PEER_DETAILS_FLAG |
+    (6881 << 16)
+  bytes.set([0x20, 1, 0, client.number + 1], change.CHANGE_ADDRESS_OFFSET * 4)
+  words.set(infoHash, change.CHANGE_INFO_HASH_OFFSET)
+  words.set([client.number + 1, 0, 0, 0, 0, client.number + 1], change.CHANGE_PEER_DETAILS_OFFSET)
+  bytes.writeBigUInt64BE(client.isSeeder ? 0n : 1000n, (change.CHANGE_PEER_DETAILS_OFFSET + 8) * 4)
+  bytes.writeBigUInt64BE(BigInt(client.uploadedBytes), (change.CHANGE_PEER_DETAILS_OFFSET + 10) * 4)
+  words[change.CHANGE_PASSKEY_OFFSET] = passkey
+  return words
+}
