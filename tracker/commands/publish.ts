@@ -41,6 +41,7 @@ export const PUBLISH_SHELL_COMPLETIONS = [
   '--json',
   '--token-file',
   '--data-dir',
+  '--control-port',
 ]
 
 type PublishFlags = {
@@ -59,6 +60,7 @@ type PublishFileResult = {
 export async function publishCommand(args: string[]): Promise<number> {
   const command = addConnectionFlags(
     newCommand('skep publish', 'Register the names, sizes and seeders of torrents with a tracker.'),
+    ['controlPort'],
   )
     .argument('<file.torrent...>', 'v1, v2 or hybrid torrents')
     .option(

@@ -40,8 +40,11 @@ function localClusterDataDirs(dataDir: string): string[] {
 
 const isLoopbackHost = (hostname: string): boolean => /^(127\.|localhost$|\[::1\]$)/.test(hostname)
 
-/** Returns the control API URL of the local replica that has the HTTP port `httpUrl`, or null. */
-export function localControlUrlOf(dataDir: string, httpUrl: string): string | null {
+/**
+ * Returns the control API URL of the local replica that has the HTTP port `httpUrl`, or null if that is on
+ * another machine. A single replica lists no members, so it is expected at `controlPort`.
+ */
+export function localControlUrlOf(dataDir: string, httpUrl: string, controlPort: number): string | null {
   const { protocol, hostname, host, port } = new URL(httpUrl)
   const replica = [dataDir, ...localClusterDataDirs(dataDir)]
     .flatMap(readKnownReplicas)
@@ -49,7 +52,8 @@ export function localControlUrlOf(dataDir: string, httpUrl: string): string | nu
       ({ isLocal, http }) =>
         isLocal && (http === host || (isLoopbackHost(hostname) && http.endsWith(`:${port}`))),
     )
-  return replica?.control ? `${protocol}//${replica.control}` : null
+  if (replica?.control) return `${protocol}//${replica.control}`
+  return isLoopbackHost(hostname) ? `${protocol}//${hostname}:${controlPort}` : null
 }
 
 /**

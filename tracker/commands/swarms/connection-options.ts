@@ -23,8 +23,8 @@ import { parseEndpoints } from './base-urls.ts'
 type TokenPermission = 'read' | 'control'
 
 /** Adds `--http` and the flags that select the token and CA. */
-export const addConnectionFlags = (command: Command): Command =>
-  addConfigFlags(command, ['dataDir', 'networkKeyFile'])
+export const addConnectionFlags = (command: Command, moreKeys: readonly 'controlPort'[] = []): Command =>
+  addConfigFlags(command, ['dataDir', 'networkKeyFile', ...moreKeys])
     .option(
       '--http <host:port,...>',
       'HTTP address of the tracker, or of several replicas to try in order. Default: the tracker on this machine. If one address is given, the other members known in --data-dir are tried after it.',
@@ -71,7 +71,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
   return {
     baseUrls: urls,
     fallbackUrls,
-    controlUrl: localControlUrlOf(config.dataDir, urls[0]!) ?? urls[0]!,
+    controlUrl: localControlUrlOf(config.dataDir, urls[0]!, config.controlPort) ?? urls[0]!,
     tlsOptions,
     tokenSourceDescription: `${path}; ${hint}`,
     loadTokens: async (permission) => {
