@@ -4,8 +4,8 @@
 // is full. Each key may use only a share of the cache, so it cannot lock out the others.
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
-import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
 import { SIGNED_WINDOW_SECONDS } from '@skep/wire/crypto/signing.ts'
+import { shrinkingShareOf } from '../../swarm/accounting/shrinking-share.ts'
 import {
   type CredentialLookup,
   credentialsRevision,

@@ -20,7 +20,6 @@
 // The next word counts the clients that were added to the Bloom filters, modulo the capacity of both. The
 // last one is 1 if any client was added.
 
-import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
 import { credentialOffsetOf } from '../credentials/credentials.ts'
 import { hashPeerIdentity } from '../table/change.ts'
 import {
@@ -33,6 +32,7 @@ import {
 import type { Store } from '../table/store.ts'
 import { RecordTable } from './record-table.ts'
 import { applyReport, type Credit, MAX_DELAY_SECONDS, type Report, type Session } from './sessions.ts'
+import { shrinkingShareOf } from './shrinking-share.ts'
 
 /** Words in the key of a session: the passkey number, the info_hash and the hash of the peer_id. */
 export const SESSION_KEY_WORDS = 7

@@ -2,7 +2,7 @@
 // address, and the connections per address. This keeps probes, the control API and other clients responsive
 // whatever one client sends. Work is measured in units rather than time: one small request is one unit.
 
-import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
+import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
 import type { ClientAddress } from './address.ts'
 
 /** An address can open this many connections until the port is full. */

@@ -2,7 +2,7 @@
 // knows the others' peer IDs, so it must resist impersonation. The first connection of a peer is never
 // evicted, the one that announced last receives offers, and all of them receive answers.
 
-import { shrinkingShareOf } from '@skep/cli/limits/shrinking-share.ts'
+import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import { addressKeyOf } from '../../http/common/scheduling.ts'
 
