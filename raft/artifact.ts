@@ -4,9 +4,14 @@ import { readFileSync } from 'node:fs'
 import { brotliDecompressSync } from 'node:zlib'
 import { type WasmModule, webAssembly } from './webassembly.ts'
 
+/** More than the size of the module, so that it is decompressed into one buffer instead of many. */
+const OUTPUT_BUFFER_BYTES = 12 * 1024 * 1024
+
 /** Returns the decompressed WebAssembly module. */
 export const readWasmBytes = (): Uint8Array =>
-  brotliDecompressSync(readFileSync(new URL('./raft.wasm.br', import.meta.url)))
+  brotliDecompressSync(readFileSync(new URL('./raft.wasm.br', import.meta.url)), {
+    chunkSize: OUTPUT_BUFFER_BYTES,
+  })
 
 let compiledModule: Promise<WasmModule> | null = null
 

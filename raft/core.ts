@@ -35,15 +35,16 @@ const OK: Result = { ok: true }
 
 /** Creates an instance. The first call in a thread takes about 50 ms. */
 export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
-  const instance = startInstance(options.module ?? (await compileCore()), {
+  const limit = options.memoryLimitBytes ?? DEFAULT_MEMORY_LIMIT_BYTES
+  const environment = {
     random: options.random ?? createSecureRandom(),
     now: options.now ?? ((): number => performance.now()),
-  })
-  const limit = options.memoryLimitBytes ?? DEFAULT_MEMORY_LIMIT_BYTES
+  }
+  const module = options.module ?? (await compileCore())
+  const instance = startInstance(module, environment, options.reserveBytes ?? limit)
   // Collect only at the memory limit, with GOGC off (-1). GOGC would let the memory double, and growing the
   // memory is expensive for the host.
   instance.call('collect_by', -1, limit)
-  instance.call('reserve', options.reserveBytes ?? limit)
   const binding = bindInstance(instance)
   const core: Core = {
     ...createGroupMethods(binding),

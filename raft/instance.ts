@@ -15,11 +15,15 @@ export type Instance = {
   readonly readers: Map<number, ReadEntries>
 }
 
+const WASM_PAGE_BYTES = 64 * 1024
+/** Room for the Go runtime's own structures, beside the heap. */
+const GO_RUNTIME_BYTES = 4 * 1024 * 1024
 const WASI_MODULE_NAME = 'wasi_snapshot_preview1'
 /** Error message for a reentrant call from `readEntries`, which would corrupt the Go stack. */
 const REENTRY_MESSAGE = 'readEntries must not call the core'
 
-export const startInstance = (module: WasmModule, world: WasiEnvironment): Instance => {
+/** Starts the Go runtime, with room for a heap of `reserveBytes` in the linear memory. */
+export const startInstance = (module: WasmModule, world: WasiEnvironment, reserveBytes = 0): Instance => {
   const needed = webAssembly.Module.imports(module).filter((i) => i.module === WASI_MODULE_NAME)
   const wasi = makeWasi(
     world,
@@ -31,6 +35,8 @@ export const startInstance = (module: WasmModule, world: WasiEnvironment): Insta
   const exports = wasm.exports as Record<string, WasmFunction>
   const linearMemory = (wasm.exports as { memory: WasmMemory }).memory
   wasi.attach(linearMemory)
+  // Go uses the memory that exists when it starts before it asks for more. The pages are not touched yet.
+  if (reserveBytes > 0) linearMemory.grow(Math.ceil((reserveBytes + GO_RUNTIME_BYTES) / WASM_PAGE_BYTES))
 
   let views: MemoryViews = createMemoryViews(linearMemory.buffer)
   const linear = (): MemoryViews => {

@@ -3,7 +3,7 @@
 
 /** An opaque compiled module. It can be posted to other threads. */
 export type WasmModule = object
-export type WasmMemory = { readonly buffer: ArrayBuffer }
+export type WasmMemory = { readonly buffer: ArrayBuffer; grow(pages: number): number }
 export type WasmFunction = (...values: number[]) => number
 export type WasmImports = Record<string, WasmFunction>
 

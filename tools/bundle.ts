@@ -1,11 +1,12 @@
 // Bundles main.ts and everything that it imports into a few JavaScript files, for
-// cli/startup/bundle-cache.ts. Names are kept, so that stack traces stay readable. Worker threads are not
-// bundled: in the bundle, `import.meta.url` and `import.meta.dirname` still refer to the source file.
+// cli/startup/bundle-cache.ts. Names are kept, so that stack traces stay readable. The script in `new
+// Worker(new URL(...))` is bundled too. Elsewhere, `import.meta.url` and `import.meta.dirname` still refer to
+// the source file.
 //
 // Usage: node bundle.ts ROOT OUTPUT_FOLDER. Prints the stamps of the inputs as JSON.
 
 import { closeSync, fsyncSync, openSync, statSync } from 'node:fs'
-import { isAbsolute, join, relative, sep } from 'node:path'
+import { dirname, isAbsolute, join, relative, sep } from 'node:path'
 import { type Plugin, rolldown } from 'rolldown'
 import { fileStamp } from '../cli/startup/bundle-cache.ts'
 
@@ -28,17 +29,24 @@ const inputs = new Set(OTHER_INPUTS)
 const urlExpression = (path: string): string =>
   `new URL(${JSON.stringify(relative(output, path).split(sep).map(encodeURIComponent).join('/'))}, import.meta.url)`
 
+const WORKER_URL_PATTERN = /(?<=new Worker\()new URL\('([^']+\.ts)', import\.meta\.url\)/g
+
 const sourceLocations: Plugin = {
   name: 'source-locations',
   transform: {
     filter: { code: 'import.meta.' },
-    handler: (code, path) =>
-      code.replace(/import\.meta\.(url|dirname|filename|main)\b/g, (_, property) => {
+    handler(code, path) {
+      const withWorkers = code.replace(WORKER_URL_PATTERN, (_, script: string) => {
+        const id = join(dirname(path), script)
+        return `new URL(import.meta.ROLLUP_FILE_URL_${this.emitFile({ type: 'chunk', id })})`
+      })
+      return withWorkers.replace(/import\.meta\.(url|dirname|filename|main)\b/g, (_, property) => {
         if (property === 'main') return 'false'
         if (property === 'url') return `(${urlExpression(path)}.href)`
         const file = `process.getBuiltinModule('node:url').fileURLToPath(${urlExpression(path)})`
         return property === 'filename' ? file : `process.getBuiltinModule('node:path').dirname(${file})`
-      }),
+      })
+    },
   },
   buildEnd() {
     for (const path of [...this.getModuleIds()].filter(isAbsolute).map((id) => relative(root, id)))

@@ -40,6 +40,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     engines: ['AF_XDP compared with sockets', 'load/bench/engines/main.ts'],
     failure: ['Client latency during cluster faults', 'load/bench/failure/main.ts'],
     flood: ['Client latency during a flood', 'load/bench/flood/main.ts'],
+    footprint: ['Startup time, idle CPU and memory', 'load/bench/footprint/main.ts'],
     growth: ['Memory and throughput by table size', 'load/bench/growth/main.ts'],
     http: ['HTTP announce throughput', 'load/bench/http/main.ts'],
     k6: ['CPU time per announce in k6 and the bridge', 'load/bench/k6/main.ts'],

@@ -14,7 +14,9 @@ export const formatCount = (n: number | bigint, singular: string, plural = `${si
 
 /** Rounds to an integer from 100 upward, and to one decimal below that. */
 export const formatRounded = (n: number): string =>
-  n.toLocaleString('en', { maximumFractionDigits: Math.abs(n) >= 100 ? 0 : 1 })
+  Number.isInteger(n)
+    ? formatNumber(n)
+    : n.toLocaleString('en', { maximumFractionDigits: Math.abs(n) >= 100 ? 0 : 1 })
 
 /** Formats a size in binary units with one decimal, such as `1.5 MiB`. */
 export function formatSize(bytes: number | bigint): string {

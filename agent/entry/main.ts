@@ -11,6 +11,7 @@ import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { originalUmask } from '@skep/cli/process-setup.ts'
 import { catchSignals, ForcedExitError } from '@skep/cli/signals.ts'
+import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
 import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { CertificateError } from '@skep/cli/tls/certificates.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
@@ -64,6 +65,7 @@ export async function runAgent(args: string[]): Promise<number> {
       colocatedCluster: colocatedClusterFromEnv(process.env),
     })
     log.info({ ...endpoints, pid: process.pid }, 'ready')
+    collectGarbageAfterStartup()
     // Build the pairing instructions for the IPC message that tells `skep start` that the agent is ready.
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
     const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]

@@ -122,12 +122,11 @@ export class SettledFile {
   }
 
   private async withTimeout<T>(reading: Promise<T>, signal: AbortSignal): Promise<T> {
-    const ended = new AbortController()
-    const timeout = wait(READ_TIMEOUT_MS, undefined, {
-      signal: AbortSignal.any([signal, ended.signal]),
-    }).then(() => {
-      throw new ReadTimeoutError()
-    })
+    const { promise: timeout, reject } = Promise.withResolvers<never>()
+    const timer = setTimeout(() => reject(new ReadTimeoutError()), READ_TIMEOUT_MS)
+    const onAbort = (): void => reject(signal.reason)
+    signal.addEventListener('abort', onAbort)
+    if (signal.aborted) onAbort()
     // A read cannot be cancelled. After an abort or timeout it is counted as hung until it returns.
     let settled = false
     reading.then(
@@ -148,8 +147,8 @@ export class SettledFile {
       }
       throw error
     } finally {
-      ended.abort()
-      timeout.catch(() => {})
+      clearTimeout(timer)
+      signal.removeEventListener('abort', onAbort)
     }
   }
 }

@@ -4,7 +4,7 @@
 import { SettledFile, type TextReadResult } from './settled-file.ts'
 
 /** Default polling interval in milliseconds. */
-const POLL_INTERVAL_MS = 250
+const POLL_INTERVAL_MS = 1000
 
 export type WatchedFileOptions<T> = {
   /** Describes the file at the start of error messages, such as `network key`. */

@@ -56,3 +56,13 @@ test('the bundle is used only while it matches the sources', (t) => {
   rmSync(join(root, 'node_modules/rolldown'))
   assert.equal(run(), `3 sources ${root}`)
 })
+
+test('loading the tracker, the agent or skep ctl does not load undici', () => {
+  const report = 'data:text/javascript,process.on("exit",()=>console.error(process.moduleLoadList.join()))'
+  for (const command of ['tracker', 'agent', 'ctl']) {
+    const args = ['--import', report, join(ROOT, 'skep.ts'), command, '--help']
+    const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
+    assert.match(stderr, /NativeModule http,/)
+    assert.doesNotMatch(stderr, /undici/, command)
+  }
+})

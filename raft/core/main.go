@@ -143,16 +143,6 @@ func collectBy(percent int32, limitBytes float64) {
 	}
 }
 
-// reserve grows the linear memory at startup, because each later growth triggers a full collection in the host.
-//
-//go:wasmexport reserve
-func reserve(bytes uint32) {
-	b := make([]byte, bytes)
-	runtime.KeepAlive(b)
-	b = nil
-	runtime.GC()
-}
-
 //go:wasmexport memory_stats
 func memoryStats() {
 	var m runtime.MemStats

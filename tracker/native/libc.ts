@@ -47,6 +47,8 @@ const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])
 /** malloc_trim(3), which returns free heap memory to the OS. Null if the C library is not glibc. */
 export const mallocTrim = libcFunctionOrNull('int malloc_trim(size_t)')
+/** mallopt(3), which sets a parameter of the allocator. Null if the C library lacks it. */
+export const mallopt = libcFunctionOrNull('int mallopt(int, int)')
 
 function libcFunctionOrNull(declaration: string): ReturnType<typeof libc.func> | null {
   try {

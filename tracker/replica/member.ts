@@ -191,11 +191,14 @@ export class Member<T> {
     this.options.transport.flush()
   }
 
-  /** Returns the time at which `runOnce` next has work, unless input arrives first. */
-  nextDueMs(nowMs: number): number {
+  /**
+   * Returns the time at which `runOnce` next has work, unless input arrives first. If `needsLeaderTicks` is
+   * false, a Raft tick of the leader does not count as work.
+   */
+  nextDueMs(nowMs: number, needsLeaderTicks = true): number {
     const campaignMs = this.raftStatus.role === 'leader' ? Number.POSITIVE_INFINITY : this.nextCampaignAtMs()
     return Math.min(
-      this.replica.nextDueMs(nowMs),
+      this.replica.nextDueMs(nowMs, needsLeaderTicks),
       this.outgoingMessages.nextDueMs,
       this.forwarder.nextDueMs(nowMs),
       campaignMs,

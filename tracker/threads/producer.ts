@@ -22,14 +22,8 @@ export const allocateFrontEndRings = (
   maxRefreshes: number,
   wakeupEventFd = -1,
 ): FrontEndRingBuffers => ({
-  changeRingBuffer: prefaultMemoryPages(allocateChangeRingBuffer(maxPending)),
-  peerRefreshRingBuffer: prefaultMemoryPages(allocateWordRingBuffer(maxRefreshes)),
-  commitResultRingBuffer: prefaultMemoryPages(allocateWordRingBuffer(Math.max(4096, maxPending * 4))),
+  changeRingBuffer: allocateChangeRingBuffer(maxPending),
+  peerRefreshRingBuffer: allocateWordRingBuffer(maxRefreshes),
+  commitResultRingBuffer: allocateWordRingBuffer(Math.max(4096, maxPending * 4)),
   wakeupEventFd,
 })
-
-/** Pre-faults a buffer. A ring soon touches all its pages anyway, so the memory shows up at startup. */
-const prefaultMemoryPages = (buffer: SharedArrayBuffer): SharedArrayBuffer => {
-  new Uint8Array(buffer).fill(0)
-  return buffer
-}

@@ -187,10 +187,16 @@ export class Replica {
     this.options.core.reportSnapshot(this.raftNodeHandle, to, ok)
   }
 
-  /** Returns the time at which `runOnce` next has work, unless input arrives first. */
-  nextDueMs(nowMs: number): number {
+  /**
+   * Returns the time at which `runOnce` next has work, unless input arrives first. If `needsLeaderTicks` is
+   * false, a Raft tick of the leader does not count as work.
+   */
+  nextDueMs(nowMs: number, needsLeaderTicks = true): number {
     const tick = this.lastTickAtMs + this.options.tickMs
-    return this.isLeader ? Math.min(tick, this.options.entrySource.nextDueMs(nowMs)) : tick
+    if (!this.isLeader) return tick
+    const entry = this.options.entrySource.nextDueMs(nowMs)
+    // Ticks continue while proposals are paused, so that the end of the pause is noticed.
+    return needsLeaderTicks || entry === Number.POSITIVE_INFINITY ? Math.min(tick, entry) : entry
   }
 
   /**

@@ -64,6 +64,7 @@ class MainLoop {
   /** The cluster version stored in the data directory's identity record. */
   private storedClusterVersion: number
   private releasedIndexMemoryBytes = MIN_MEMORY_RELEASE_BYTES - 1
+  private commitTimeoutCheck: NodeJS.Timeout | undefined
   private nextMembershipUpkeepAtMs = Number.NEGATIVE_INFINITY
 
   constructor(parts: ReplicaComponents, sleeper: Sleeper) {
@@ -90,10 +91,6 @@ class MainLoop {
     })
     emitToMainThread({ kind: 'open', store: swarmTable.buffers })
     const flushing = setInterval(() => this.flushLogAndReleaseMemory(), LOG_FLUSH_INTERVAL_MS)
-    const housekeeping = setInterval(
-      () => member.timeOutWaitingChanges(monotonicMs()),
-      COMMIT_TIMEOUT_CHECK_INTERVAL_MS,
-    )
     await runEventLoop(
       {
         member,
@@ -117,7 +114,7 @@ class MainLoop {
       this.loopStats,
     ).catch((error: unknown) => this.onLoopError(error))
     clearInterval(flushing)
-    clearInterval(housekeeping)
+    clearTimeout(this.commitTimeoutCheck)
     // Persist the records of the other members' latest process starts, so that an old copy of a data
     // directory is still detected after a full cluster restart.
     await incarnations.save(log)
@@ -162,6 +159,7 @@ class MainLoop {
   private beforeIteration(nowMs: number): void {
     const { snapshotTransfers, membershipController, statusReports, member, incarnations, log } =
       this.components
+    this.scheduleCommitTimeoutCheck()
     if (snapshotTransfers === null) return
     this.components.network?.reportAddressChanges()
     if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
@@ -181,10 +179,23 @@ class MainLoop {
       void membershipController.reconcileIfDue(nowMs).catch(() => {})
   }
 
+  /**
+   * Schedules the check for changes that were not committed in time. It repeats, because it must also run
+   * while the loop waits for the disk, and pauses only while a standalone replica sleeps.
+   */
+  private scheduleCommitTimeoutCheck(): void {
+    this.commitTimeoutCheck ??= setTimeout(() => {
+      this.commitTimeoutCheck = undefined
+      this.components.member.timeOutWaitingChanges(monotonicMs())
+      if (this.components.network !== null || !this.sleeper.isSleeping) this.scheduleCommitTimeoutCheck()
+    }, COMMIT_TIMEOUT_CHECK_INTERVAL_MS)
+  }
+
   private nextWakeupAtMs(nowMs: number): number {
     const { member, snapshotTransfers } = this.components
     return Math.min(
-      member.nextDueMs(nowMs),
+      // A standalone leader sends no heartbeats, so it needs no Raft ticks.
+      member.nextDueMs(nowMs, this.components.network !== null || this.shutdown.isShuttingDown),
       snapshotTransfers?.nextDueMs() ?? Number.POSITIVE_INFINITY,
       this.shutdown.deadlineMs,
     )

@@ -7,6 +7,8 @@ import type { MainLoopCallbacks } from './components.ts'
 const MAX_SLEEP_MS = 1000
 
 export class Sleeper {
+  /** True during a sleep in which no change is waiting. */
+  isSleeping = false
   private endCurrentSleep: (() => void) | null = null
 
   readonly runAndWakeLoop: MainLoopCallbacks['runAndWakeLoop'] = (what) => {
@@ -44,7 +46,9 @@ export class Sleeper {
     }
     const slept = control.sleepReplicaThread(ms)
     // Check for changes again: a front end that submitted one before the sleep flag was set sent no wakeup.
+    this.isSleeping = true
     if (slept.async && !feed.hasWaitingChanges()) await Promise.race([slept.value, woken])
+    this.isSleeping = false
     control.clearReplicaSleepFlag()
   }
 }

@@ -7,6 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parentPort, workerData } from 'node:worker_threads'
 import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
+import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
 import { loadCore, RaftPanic } from '@skep/raft'
 import { type DataDirError, toDataDirError } from '../../admin/keys/data-dir.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
@@ -60,6 +61,7 @@ const main = async (): Promise<void> => {
   const { identity, network } = await establishIdentity(log)
   const raftCore = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES })
   raftCore.warmUp()
+  collectGarbageAfterStartup()
   throwIfStopped()
   const swarmTableBuffers = allocateTableBuffers(
     (identity.birth as BootstrapRecord).limits,

@@ -3,6 +3,7 @@
 // the front ends are started separately.
 
 import type { Logger } from '@skep/cli/log.ts'
+import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import { listenHostsOf } from '../components.ts'
 import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
@@ -69,6 +70,7 @@ export async function openBaseServices(options: ReplicaRunOptions): Promise<Base
     )
     stops.push(healthListener.close)
 
+    collectGarbageAfterStartup()
     const native = await import('../../native/release-memory.ts').catch(() => null)
     if (native !== null) stops.push(native.startMemoryTrimming())
     return { networkKey, tls, controlListener, healthListener, close }

@@ -395,7 +395,7 @@ export const METRICS: readonly Metric[] = [
   ),
   defineGauge(
     'skep_event_loop_delay_seconds',
-    'Event loop delay of the main thread since the last scrape',
+    'Event loop delay of the main thread since the last scrape; 0 at the first scrape',
     (f) => ({
       '0.5': f.eventLoopDelaySeconds.p50,
       '0.99': f.eventLoopDelaySeconds.p99,
@@ -415,7 +415,7 @@ export const METRICS: readonly Metric[] = [
 export function createMetrics(sources: MetricSources): { text(): Promise<string>; stop(): void } {
   const registry = new Registry()
   const delay = monitorEventLoopDelay({ resolution: 20 })
-  delay.enable()
+  let isStopped = false
   const instruments = METRICS.map((metric) => {
     const configuration = {
       name: metric.name,
@@ -454,10 +454,13 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
         },
       }
       delay.reset()
+      // Sampling wakes the thread 50 times per second, so it starts only once somebody reads the metrics.
+      if (!isStopped) delay.enable()
       for (const { metric, instrument } of instruments) updateInstrument(metric, instrument, values)
       return registry.metrics()
     },
     stop() {
+      isStopped = true
       delay.disable()
     },
   }

@@ -7,6 +7,7 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { limitUnauthenticatedConnections } from '@skep/cli/limits/server-connections.ts'
+import { collectGarbageAfterStartup } from '@skep/cli/startup/collect-garbage.ts'
 import { monotonicMs } from '../../../threads/state.ts'
 import type {
   HealthOptions,
@@ -150,7 +151,7 @@ async function listen(): Promise<void> {
       {
         headersTimeout: CONNECTION_TIMEOUT_MS,
         requestTimeout: CONNECTION_TIMEOUT_MS,
-        connectionsCheckingInterval: 500,
+        connectionsCheckingInterval: 1000,
       },
       (request, response) => void handleRequest(request, response),
     )
@@ -178,3 +179,4 @@ async function listen(): Promise<void> {
 }
 
 await listen()
+collectGarbageAfterStartup()
