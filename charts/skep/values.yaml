@@ -191,7 +191,7 @@ agents:
   resources:
     requests:
       cpu: 100m
-      memory: 256Mi
+      memory: 160Mi
     limits:
       memory: 1Gi
   # -- Additional flags for `skep agent`.

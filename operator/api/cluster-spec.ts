@@ -652,7 +652,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
       'Resource limits of the tracker container. The memory limit must be at least spec.memory plus 256Mi.',
     ),
     'Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory ' +
-      'plus 256Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.',
+      'plus 192Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.',
   ),
   topologySpread: fieldWithCrdDefault(
     TOPOLOGY_SPREAD_SCHEMA,

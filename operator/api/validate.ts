@@ -18,8 +18,8 @@ import { formatMebibytes, multicastGroupPort, parseByteQuantity } from './units.
 
 export type FieldError = { readonly fieldPath: string; readonly message: string }
 
-/** Approximate memory that a replica needs in addition to the swarm table. */
-export const REPLICA_MEMORY_OVERHEAD_BYTES = 256 * 2 ** 20
+/** Memory that a replica's limit must allow beside the swarm table, including headroom for bursts. */
+const REPLICA_MEMORY_OVERHEAD_BYTES = 256 * 2 ** 20
 const DNS_LABEL_PATTERN = /^[a-z]([a-z0-9-]*[a-z0-9])?$/
 
 export const validateCluster = (resource: TrackerCluster): readonly FieldError[] => {

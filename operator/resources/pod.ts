@@ -22,7 +22,6 @@ import {
 } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
-import { REPLICA_MEMORY_OVERHEAD_BYTES } from '../api/validate.ts'
 import { imageLacksFeature } from '../api/versions.ts'
 import { certificateMounts, certificateVolumes, trackerTlsFlags } from './certificates.ts'
 import {
@@ -204,13 +203,16 @@ const httpProbe = (s: SpecWithDefaults, path: string, times: object): object => 
   ...times,
 })
 
+/** Memory requested for the process, beside the swarm table (docs/performance/sizing.md). */
+const PROCESS_MEMORY_REQUEST_BYTES = 192 * 2 ** 20
+
 /**
  * Returns the container's resources. The swarm table's memory is paged in lazily, so the request covers its
  * maximum size. CPU is requested too, because a container without a request is starved on a busy node and
  * misses heartbeats.
  */
 const containerResources = (s: SpecWithDefaults): object => {
-  const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + REPLICA_MEMORY_OVERHEAD_BYTES)
+  const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + PROCESS_MEMORY_REQUEST_BYTES)
   return {
     requests: { cpu: DEFAULT_CPU_REQUEST, memory, ...s.resources?.requests },
     ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),

@@ -678,7 +678,7 @@ spec:
                       fieldPath: .min
                 resources:
                   description: Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory plus
-                    256Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.
+                    192Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.
                   type: object
                   properties:
                     requests:
