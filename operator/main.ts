@@ -12,7 +12,7 @@ import { reportError } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { startProbeServer } from '@skep/cli/probe-server.ts'
-import { ApiError, HTTP_CONFLICT } from './api/clients.ts'
+import { ApiError, HTTP_CONFLICT, type WatchedKind } from './api/clients.ts'
 import { type OperatorConfig, parseOperatorOptions } from './config.ts'
 import { type AccessListClient, createAccessListClient } from './controller/access-lists.ts'
 import { reconcileBackup } from './controller/backup.ts'
@@ -23,6 +23,7 @@ import { reconcilePolicy } from './controller/policy.ts'
 import { errorMessageOf, type ReconcileResult, reconcileCluster } from './controller/reconcile.ts'
 import { syncClusterSettingsWithSpec } from './controller/settings.ts'
 import { keysToReconcile, parseQueueKey, queueKeyOf, startReconcileWorkers } from './controller/workers.ts'
+import { RECHECK_INTERVAL_MS, ReconcileGuard } from './guard/guard.ts'
 import { type CachingKubernetesApi, createCachingKubernetesApi } from './kube/api.ts'
 import { createKubeClient, type KubeClient } from './kube/client.ts'
 import { REAL_CLOCK } from './kube/clock.ts'
@@ -35,6 +36,9 @@ import { createOperatorMetrics, type OperatorMetrics } from './metrics.ts'
 const SHUTDOWN_TIMEOUT_MS = 10_000
 /** Liveness fails if a watch has neither received data nor retried for this long. */
 const LIVENESS_WATCH_TIMEOUT_MS = 2 * CACHE_STALE_AFTER_MS
+
+/** Interval of the CRD check until it succeeds. The operator is not ready before that. */
+const CRD_RETRY_INTERVAL_MS = 2000
 
 export async function operatorCommand(args: string[]): Promise<number> {
   const job = args[0] === undefined ? undefined : JOB_SUBCOMMAND_LOADERS[args[0]]
@@ -87,7 +91,8 @@ async function runOperator(config: OperatorConfig): Promise<number> {
     onWatchError: (message) => log.warn({ reason: message }, 'watch failed, restarting'),
   })
   const metrics = createOperatorMetrics(() => api.watchCaches, queue.queuedKeyCount)
-  const server = await serveMetricsAndProbes(config, api, metrics, log)
+  const guard = startGuard(kube, api, config, metrics, log, stop.signal)
+  const server = await serveMetricsAndProbes(config, api, guard, metrics, log)
   if (server === 'taken') return UNAVAILABLE
   const namespaces = config.namespaces.length === 0 ? 'all' : config.namespaces
   log.info({ version: readOperatorVersion(), server: kube.serverUrl, namespaces }, 'started')
@@ -102,7 +107,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
       config.workers,
       REAL_CLOCK,
       stop.signal,
-      createQueueKeyReconciler(context, lists, metrics, log),
+      guarded(guard, metrics, createQueueKeyReconciler(context, lists, metrics, log)),
       (key, error, ms) =>
         log[isWriteConflict(error) ? 'debug' : 'warn'](
           { resource: key, reason: errorMessageOf(error), retry_ms: Math.round(ms) },
@@ -141,7 +146,7 @@ const runWhileLeader = async (
   log: Logger,
   startReconciling: () => Promise<void>,
 ): Promise<number> => {
-  const namespace = config.leaseNamespace === '' ? kube.ownNamespace : config.leaseNamespace
+  const namespace = leaseNamespaceOf(config, kube)
   const holderIdentity = `${hostname()}_${randomBytes(4).toString('hex')}`
   const released = new AbortController()
   let working: Promise<void> | null = null
@@ -161,6 +166,56 @@ const runWhileLeader = async (
   log.error({ lease: config.lease }, 'lost the leader lease, exiting')
   return FAILURE
 }
+
+const leaseNamespaceOf = (config: OperatorConfig, kube: KubeClient): string =>
+  config.leaseNamespace === '' ? kube.ownNamespace : config.leaseNamespace
+
+/**
+ * Creates the guard, and checks the CRDs periodically so that a standby or idle operator reports them too.
+ */
+const startGuard = (
+  kube: KubeClient,
+  api: CachingKubernetesApi,
+  config: OperatorConfig,
+  metrics: OperatorMetrics,
+  log: Logger,
+  signal: AbortSignal,
+): ReconcileGuard => {
+  const guard = new ReconcileGuard({
+    kube,
+    api,
+    identity: `${leaseNamespaceOf(config, kube)}/${config.lease}`,
+    takesOver: config.leaderElect,
+    onCrdErrorChange(error) {
+      metrics.setCrdsOutdatedGauge(error !== '')
+      if (error === '') log.info('the CRDs are up to date')
+      else log.error(error)
+    },
+  })
+  const checkUntilStopped = async (): Promise<void> => {
+    while (!signal.aborted) {
+      await guard
+        .checkCrds()
+        .catch((error) => log.warn({ reason: errorMessageOf(error) }, 'cannot check the CRDs'))
+      await REAL_CLOCK.sleep(guard.crdError === '' ? RECHECK_INTERVAL_MS : CRD_RETRY_INTERVAL_MS, signal)
+    }
+  }
+  checkUntilStopped()
+  return guard
+}
+
+/** Wraps a reconciler so that it runs only if the guard allows it. */
+const guarded =
+  (guard: ReconcileGuard, metrics: OperatorMetrics, reconcile: (key: string) => Promise<number | null>) =>
+  async (key: string): Promise<number | null> => {
+    const { kind, namespace, name } = parseQueueKey(key)
+    const delayMs = await guard.delayBeforeReconcile(kind as WatchedKind, namespace, name)
+    if (delayMs === null) return await reconcile(key)
+    // Stop exporting the conditions of a cluster that this operator no longer observes.
+    if (kind === 'TrackerCluster' && delayMs === RECHECK_INTERVAL_MS)
+      metrics.removeClusterGauges(`${namespace}/${name}`)
+    return delayMs
+  }
 
 const createReconcileContext = (
   api: CachingKubernetesApi,
@@ -246,6 +301,7 @@ const requeueAllPeriodically = async (
 const serveMetricsAndProbes = async (
   config: OperatorConfig,
   api: CachingKubernetesApi,
+  guard: ReconcileGuard,
   metrics: OperatorMetrics,
   log: Logger,
 ): Promise<Server | null | 'taken'> => {
@@ -259,7 +315,10 @@ const serveMetricsAndProbes = async (
           ? ''
           : `the watch of ${stuck.watchTarget.kind} has been stalled for ${Math.round(stuck.msSinceContactOrAttempt() / 1000)} s`
       },
-      ready: () => (api.hasSynced() ? '' : `waiting for caches to sync: ${api.unsyncedKinds().join(', ')}`),
+      ready: () => {
+        if (guard.crdError !== '') return guard.crdError ?? 'waiting for the check of the CRDs'
+        return api.hasSynced() ? '' : `waiting for caches to sync: ${api.unsyncedKinds().join(', ')}`
+      },
       metrics: metrics.renderPrometheusText,
       metricsType: metrics.contentType,
     })

@@ -21,6 +21,7 @@ export type OperatorMetrics = {
   ): void
   recordStep(cluster: string, step: string, result: 'done' | 'failed'): void
   setLeaderGauge(isLeader: boolean): void
+  setCrdsOutdatedGauge(areOutdated: boolean): void
   removeClusterGauges(cluster: string): void
   renderPrometheusText(): Promise<string>
   readonly contentType: string
@@ -71,11 +72,6 @@ export const createOperatorMetrics = (
     labelNames: ['cluster', 'state'],
     registers,
   })
-  const leader = new Gauge({
-    name: 'skep_operator_leader',
-    help: '1 if this operator holds the leader lease.',
-    registers,
-  })
   registerQueueAndWatchMetrics(registers, caches, queued)
   return {
     contentType: registry.contentType,
@@ -90,7 +86,7 @@ export const createOperatorMetrics = (
       for (const [state, n] of Object.entries(counts)) size.set({ cluster, state }, n ?? 0)
     },
     recordStep: (cluster, step, result) => steps.inc({ cluster, step, result }),
-    setLeaderGauge: (isLeader) => leader.set(isLeader ? 1 : 0),
+    ...registerProcessGauges(registers),
     removeClusterGauges(cluster) {
       for (const type of CONDITION_TYPES) condition.remove({ cluster, type })
       for (const state of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, state })
@@ -112,6 +108,25 @@ const setConditionGauges = (
     const status = conditions.find((c) => c.type === type)?.status
     if (status === undefined) gauge.remove({ cluster, type })
     else gauge.set({ cluster, type }, status === 'True' ? 1 : status === 'False' ? 0 : -1)
+  }
+}
+
+const registerProcessGauges = (
+  registers: Registry[],
+): Pick<OperatorMetrics, 'setLeaderGauge' | 'setCrdsOutdatedGauge'> => {
+  const leader = new Gauge({
+    name: 'skep_operator_leader',
+    help: '1 if this operator holds the leader lease.',
+    registers,
+  })
+  const outdated = new Gauge({
+    name: 'skep_operator_crds_outdated',
+    help: '1 if the CRDs are older than the operator, which then reconciles nothing.',
+    registers,
+  })
+  return {
+    setLeaderGauge: (isLeader) => leader.set(isLeader ? 1 : 0),
+    setCrdsOutdatedGauge: (areOutdated) => outdated.set(areOutdated ? 1 : 0),
   }
 }
 

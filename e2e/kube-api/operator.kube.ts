@@ -3,7 +3,7 @@
 // differently would cause endless re-applies.
 
 import assert from 'node:assert/strict'
-import { copyFileSync } from 'node:fs'
+import { copyFileSync, readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import type { KubeObject } from '@skep/operator/api/clients.ts'
@@ -14,6 +14,7 @@ import { issueCertificate } from '@skep/operator/controller/issuer.ts'
 import { observeCluster } from '@skep/operator/controller/observe.ts'
 import { reconcileCluster } from '@skep/operator/controller/reconcile.ts'
 import { keysToReconcile } from '@skep/operator/controller/workers.ts'
+import { RECHECK_INTERVAL_MS, ReconcileGuard } from '@skep/operator/guard/guard.ts'
 import { type CachingKubernetesApi, createCachingKubernetesApi } from '@skep/operator/kube/api.ts'
 import { createKubeClient } from '@skep/operator/kube/client.ts'
 import { REAL_CLOCK } from '@skep/operator/kube/clock.ts'
@@ -22,6 +23,9 @@ import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from '@skep/operator/
 import { firstDriftedFieldPath } from '@skep/operator/resources/drift.ts'
 import { buildReplicaVolumeJob } from '@skep/operator/resources/jobs.ts'
 import { withHashAnnotation } from '@skep/operator/resources/objects.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import { parse } from 'yaml'
 import { CHART_DIR } from '../../tools/chart/generate.ts'
 import { renderChart } from '../../tools/chart/manifests.ts'
 import { parseYamlDocuments } from '../../tools/chart/yaml.ts'
@@ -252,6 +256,98 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       errors.filter((error) => !error.includes('storage is (re)initializing')),
       [],
     )
+  })
+
+  const kubectl = async (...args: string[]): Promise<string> => {
+    const done = await server.kubectl(args)
+    assert.equal(done.code, 0, done.err)
+    return done.out
+  }
+  const guardOf = (identity: string): ReconcileGuard =>
+    new ReconcileGuard({
+      kube: createKubeClient(),
+      api,
+      identity,
+      takesOver: true,
+      onCrdErrorChange: () => {},
+    })
+  /** Returns whether the guard allows a reconcile, once it no longer waits for the cache. */
+  const isAllowed = async (guard: ReconcileGuard, name: string): Promise<boolean> => {
+    for (;;) {
+      const delayMs = await guard.delayBeforeReconcile('TrackerCluster', 'default', name)
+      if (delayMs === null || delayMs === RECHECK_INTERVAL_MS) return delayMs === null
+    }
+  }
+
+  test('one of two operators manages a cluster, until its Lease expires or an annotation names the other', async () => {
+    const { status } = await create('owned', {})
+    assert.deepEqual(status, { observedGeneration: -1 })
+    const renewLeaseOfA = (agoMs: number) =>
+      server.request(
+        'PATCH',
+        '/apis/coordination.k8s.io/v1/namespaces/kube-public/leases/a?fieldManager=test',
+        JSON.stringify({
+          apiVersion: 'coordination.k8s.io/v1',
+          kind: 'Lease',
+          spec: { renewTime: new Date(Date.now() - agoMs).toISOString().replace('Z', '000Z') },
+        }),
+        'application/apply-patch+yaml',
+      )
+    const [a, b] = [guardOf('kube-public/a'), guardOf('kube-public/b')]
+    await renewLeaseOfA(-TIMEOUT_MS)
+    assert.deepEqual([await isAllowed(a, 'owned'), await isAllowed(b, 'owned')], [true, false])
+    await renewLeaseOfA(120_000)
+    assert.equal(await isAllowed(b, 'owned'), true)
+    await kubectl('annotate', 'tc/owned', 'skep.dev/operator=kube-public/a')
+    assert.deepEqual([await isAllowed(b, 'owned'), await isAllowed(a, 'owned')], [false, true])
+  })
+
+  for (const helm of ['helm3', 'helm4'] as const)
+    test(`${helm}: cluster.replicas=external or null keeps the number from kubectl scale`, async () => {
+      const run = async (command: string, ...args: string[]): Promise<string> => {
+        const flags = [
+          '--kubeconfig',
+          server.kubeconfig,
+          '--skip-crds',
+          '--set',
+          'image.repository=x,operator.enabled=false',
+        ]
+        const done = await runProgram([server.tools[helm], command, helm, CHART_DIR, ...flags, ...args])
+        assert.equal(done.code, 0, done.err)
+        return await kubectl('get', `tc/${helm}-skep`, '-o', 'jsonpath={.spec.replicas}')
+      }
+      assert.equal(await run('install', '--set', 'cluster.replicas=5'), '5')
+      assert.equal(await run('upgrade', '--reuse-values', '--set', 'cluster.replicas=external'), '5')
+      await kubectl('scale', `tc/${helm}-skep`, '--replicas=7')
+      assert.equal(await run('upgrade', '--set', 'cluster.replicas=null'), '7')
+    })
+
+  test('an older CRD stops all reconciles, and the hidden field is back after the CRD is restored', async () => {
+    await create('pruned', { services: { udp: { labels: { team: 'a' } } } })
+    const guard = guardOf('default/skep-operator')
+    assert.equal(await isAllowed(guard, 'pruned'), true)
+    const cachedLabels = () =>
+      (api.getCached('TrackerCluster', 'default', 'pruned') as unknown as TrackerCluster).spec.services?.udp
+        ?.labels
+    const applyCrd = async (crd: object): Promise<void> => {
+      const done = await server.kubectl(['apply', '--server-side', '-f', '-'], JSON.stringify(crd))
+      assert.equal(done.code, 0, done.err)
+    }
+    const current = parse(readFileSync(resolve(CHART_DIR, 'crds/trackerclusters.yaml'), 'utf8'))
+    const older = structuredClone(current)
+    delete older.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties.services.properties.udp
+      .properties.labels
+    await applyCrd(older)
+    await until('the guard detects the CRD', TIMEOUT_MS, async () => !(await isAllowed(guard, 'pruned')))
+    assert.match(guard.crdError!, /they lack TrackerCluster.spec.services.udp.labels\./)
+    assert.match(await kubectl('get', 'events', '--field-selector', 'reason=OutdatedCRDs'), /pruned/)
+    // An operator that starts now caches the resource without the field.
+    const hidden = (await api.getFromServer('TrackerCluster', 'default', 'pruned'))!
+    api.watchCaches.find((cache) => cache.watchTarget.kind === 'TrackerCluster')!.replace(hidden)
+    assert.equal(cachedLabels(), undefined)
+    await applyCrd(current)
+    await until('the guard accepts the CRD', TIMEOUT_MS, () => isAllowed(guard, 'pruned'))
+    assert.deepEqual(cachedLabels(), { team: 'a' })
   })
 })
 

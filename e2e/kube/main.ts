@@ -50,8 +50,10 @@ import {
   twoCrashesScenario,
   volumeLossScenario,
 } from './scenarios/faults.ts'
+import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
 import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
+import { platformScenario } from './scenarios/platform.ts'
 import { rollbackScenario, rolloutScenario, upgradeScenario } from './scenarios/upgrade.ts'
 import { webUiScenario } from './scenarios/web-ui.ts'
 import { xdpScenario } from './scenarios/xdp.ts'
@@ -63,6 +65,9 @@ import { xdpScenario } from './scenarios/xdp.ts'
 const SCENARIOS: readonly Scenario[] = [
   upgradeScenario,
   rollbackScenario,
+  helm3Scenario,
+  helm4Scenario,
+  platformScenario,
   createScenario,
   webUiScenario,
   deniedScenario,

@@ -75,6 +75,11 @@ export class WatchCache {
     return this.#objectsByNamespacedName.get(`${namespace}/${name}`) ?? null
   }
 
+  /** Replaces a cached object without a notification. */
+  replace(object: KubeObject): void {
+    this.#objectsByNamespacedName.set(namespacedNameOf(object), object)
+  }
+
   allObjects(): Iterable<KubeObject> {
     return this.#objectsByNamespacedName.values()
   }

@@ -205,6 +205,15 @@ groups:
           summary: The operator keeps repeating a step on {{ $labels.cluster }} without effect
           description: Another controller or tool that manages the same objects may be reverting the operator's changes.
           runbook_url: RUNBOOKS#skepoperatornoprogress
+      - alert: SkepCrdsOutdated
+        expr: max(skep_operator_crds_outdated) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The Skep CRDs are older than the operator
+          description: The operator reconciles nothing until the CRDs are updated. Running clusters keep serving.
+          runbook_url: RUNBOOKS#skepcrdsoutdated
       - alert: SkepWatchStalled
         expr: max by (kind) (skep_operator_watch_age_seconds) > 600
         for: 5m
