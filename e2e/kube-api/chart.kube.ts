@@ -199,6 +199,7 @@ describe('Helm chart', () => {
       ['ingress.enabled', true, /trustedProxies/],
       ['gateway.enabled', true, /trustedProxies/],
       ['operator.scope=namespace,operator.namespaces[0]', 'other', /does not watch the namespace/],
+      ['image.tag', '0.3.9', /image.tag is 0.3.9, but this chart needs version.*cluster.image.tag=0.3.9/],
       ['serviceAccount.create', false, /serviceAccount.name/],
       ['certManager.issuerRef.name', 'a', /certManager.dnsNames/],
       ['cluster.tls.secretName=a,certManager.dnsNames[0]=b,certManager.issuerRef.name', 'c', /one of them/],
@@ -384,6 +385,35 @@ describe('Helm chart', () => {
     assert.deepEqual(
       roles.map((o) => o.metadata.namespace),
       ['a', 'b'],
+    )
+  })
+
+  test('the operator chart and a release without an operator add up to the default release', async () => {
+    const flags = [...IMAGE_FLAGS, '--namespace', 'ns']
+    const operator = parseYamlDocuments(await renderChart(helm4, OPERATOR_CHART_DIR, flags))
+    const cluster = await renderManifests('--set', 'operator.enabled=false')
+    const names = (all: readonly Manifest[]): string[] =>
+      all.map((o) => `${o.kind} ${o.metadata.name.replace(/operator-(edit|view)/, '$1')}`).sort()
+    assert.deepEqual(names([...operator, ...cluster]), names(standard))
+    assert.equal(findOnlyManifest(cluster, 'TrackerCluster').metadata.annotations, undefined)
+    assert.deepEqual(findOnlyManifest(standard, 'TrackerCluster').metadata.annotations, {
+      'skep.dev/operator': 'ns/skep-operator',
+    })
+  })
+
+  test('on OpenShift no pod sets a user ID, and purgeOnDelete keeps the operator on uninstall', async () => {
+    const all = await renderManifests(
+      ...['--api-versions', 'security.openshift.io/v1', '--is-upgrade'],
+      ...toSetFlags({ 'agents.replicas': 1, 'cluster.purgeOnDelete': true }),
+    )
+    assert.doesNotMatch(JSON.stringify(all.filter((o) => o.kind !== 'ConfigMap')), /runAsUser|fsGroup/)
+    assert.equal(
+      valueAtPath(findOnlyManifest(all, 'TrackerCluster'), 'spec.pod.securityContext.runAsNonRoot'),
+      true,
+    )
+    assert.deepEqual(
+      all.filter((o) => o.metadata.annotations?.['helm.sh/resource-policy'] === 'keep').map((o) => o.kind),
+      ['ServiceAccount', 'ClusterRole', 'ClusterRoleBinding', 'Role', 'RoleBinding', 'Deployment'],
     )
   })
 

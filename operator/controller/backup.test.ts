@@ -156,3 +156,13 @@ test('the purge Job deletes everything on a volume except lost+found', async () 
   assert.equal(await runPurgeJob(['--data-dir', folder]), 0, 'purging an already purged volume succeeds')
   rmSync(folder, { recursive: true })
 })
+
+test('a backup Job includes credentials on request, and a rejected pod shows in the status', async () => {
+  const w = createTestContext()
+  createDemoCluster(w, {}, { clusterID: 'c1', replicas: 1 })
+  createTrackerBackup(w, { withCredentials: true })
+  w.creationError = 'exceeded quota'
+  await reconcileBackup(w, 'ns', 'b')
+  assert.match(JSON.stringify(w.apiServer.get('Job', 'ns', 'b-backup')), /"--with-credentials"/)
+  assert.equal(formatReadyCondition(w), 'False PodCreationFailed: exceeded quota')
+})

@@ -323,3 +323,15 @@ test('usage errors exit with 64, and help exits with 0', async () => {
   for (const args of [['--help'], []])
     assert.equal((await runPluginWithFakeKubectl(args)).code, 0, args.join(' '))
 })
+
+test('status prints the public URLs from the status, or from the option public-url', async () => {
+  const cluster = fakeTrackerCluster({ announceURLs: ['udp://192.0.2.1:30069/announce'] })
+  const statusOf = async (cluster: TrackerCluster): Promise<string> =>
+    (await runPluginWithFakeKubectl(['status'], { clusterObjects: { ...HEALTHY_OBJECTS, cluster } })).stdout
+  assert.match(await statusOf(cluster), /public announce URLs.*\n +udp:\/\/192.0.2.1:30069\/announce/)
+  const spec = { options: { 'public-url': 't.example' } }
+  assert.match(
+    await statusOf({ ...cluster, spec }),
+    /public announce URLs.*\n +udp:\/\/t.example:6969\/announce/,
+  )
+})

@@ -2,6 +2,8 @@
 // system.
 
 import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import { getOrCreateCachedFolder } from './cache.ts'
 
 /** Generous, because unpacking can take minutes on a busy machine. */
 const FETCH_TIMEOUT_MS = 15 * 60_000
@@ -28,4 +30,13 @@ export function fetchPrograms(folder: string, packages: readonly string[]): stri
     return `micromamba did not fetch ${packages.join(', ')} within ${FETCH_TIMEOUT_MS / 60_000} minutes`
   if (error !== undefined) return `cannot run micromamba: ${error.message}`
   return status === 0 ? undefined : `micromamba exited with ${status}: ${stderr.trim().slice(-500)}`
+}
+
+/** Installs a package into its own cache entry, and returns the path of `program`. */
+export async function installCondaProgram(spec: string, program: string): Promise<string> {
+  const folder = await getOrCreateCachedFolder(spec.replace('=', '-'), async (into) => {
+    const error = fetchPrograms(into, [spec])
+    if (error !== undefined) throw new Error(`cannot install ${spec}: ${error}`)
+  })
+  return join(folder, 'bin', program)
 }

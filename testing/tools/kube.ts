@@ -1,8 +1,6 @@
 // Installs Helm 4, Helm 3 and kubectl from conda-forge into the tool cache. Nothing is installed system-wide.
 
-import { join } from 'node:path'
-import { getOrCreateCachedFolder } from './cache.ts'
-import { fetchPrograms } from './conda.ts'
+import { installCondaProgram } from './conda.ts'
 
 /** Paths of the programs. */
 export type KubeTools = { helm4: string; helm3: string; kubectl: string }
@@ -14,21 +12,12 @@ export const KUBE_PACKAGES = {
   kubectl: 'kubernetes-client=1.34.3',
 } as const
 
-/** Installs a package into its own cache entry, and returns the path of `program`. */
-async function install(spec: string, program: string): Promise<string> {
-  const folder = await getOrCreateCachedFolder(spec.replace('=', '-'), async (into) => {
-    const error = fetchPrograms(into, [spec])
-    if (error !== undefined) throw new Error(`cannot install ${spec}: ${error}`)
-  })
-  return join(folder, 'bin', program)
-}
-
 /** Returns the programs, installing them if needed, or the reason why they are unavailable. */
 export async function findKubeTools(): Promise<ToolsOrReason> {
   try {
-    const helm4 = await install(KUBE_PACKAGES.helm4, 'helm')
-    const helm3 = await install(KUBE_PACKAGES.helm3, 'helm')
-    const kubectl = await install(KUBE_PACKAGES.kubectl, 'kubectl')
+    const helm4 = await installCondaProgram(KUBE_PACKAGES.helm4, 'helm')
+    const helm3 = await installCondaProgram(KUBE_PACKAGES.helm3, 'helm')
+    const kubectl = await installCondaProgram(KUBE_PACKAGES.kubectl, 'kubectl')
     return { kind: 'tools', tools: { helm4, helm3, kubectl } }
   } catch (error) {
     return { kind: 'missing', reason: (error as Error).message }

@@ -280,9 +280,23 @@ export const quorumScenario: Scenario = {
   },
 }
 
+/** Writes `token` to /tmp/token in the pod, runs `skep ctl` there, and returns its output. */
+async function runCtlInPod(
+  { target }: ScenarioContext,
+  pod: string,
+  args: readonly string[],
+  token = '',
+): Promise<string> {
+  const node = ['-n', NAMESPACE, 'exec', pod, '--', 'node']
+  await target.kubectl([...node, '-e', 'fs.writeFileSync("/tmp/token", process.argv[1])', '--', token])
+  const { code, out, err } = await target.kubectl([...node, 'skep.ts', 'ctl', ...args])
+  if (code !== 0) throw new Error(`skep ctl ${args[0]}: ${err.trim()}`)
+  return out
+}
+
 export const backupScenario: Scenario = {
   name: 'backup',
-  what: 'a cluster that is restored from a backup taken over TLS has the same peers as the deleted one',
+  what: 'a cluster that is restored from a backup taken over TLS has the same peers and tokens as the deleted one',
   inDefaultTier: false,
   minutes: 8,
   async run(context) {
@@ -296,11 +310,23 @@ export const backupScenario: Scenario = {
         await sleep(5000)
         outside.stop()
         await sleep(1000)
+        const key = ['--network-key-file', '/etc/skep-key/network.key']
+        const { token } = JSON.parse(
+          await runCtlInPod(context, 'saved-0', [
+            'token',
+            'add',
+            'test',
+            '--role',
+            'reader',
+            '--json',
+            ...key,
+          ]),
+        )
         await context.target.api.create('trackerbackups', NAMESPACE, {
           apiVersion: 'skep.dev/v1alpha1',
           kind: 'TrackerBackup',
           metadata: { name: 'saved' },
-          spec: { clusterName: 'saved', storage: { size: '256Mi' } },
+          spec: { clusterName: 'saved', withCredentials: true, storage: { size: '256Mi' } },
         })
         await waitFor('the backup completes', 120, async () => {
           const found = await context.target.api.get('trackerbackups', NAMESPACE, 'saved')
@@ -329,7 +355,8 @@ export const backupScenario: Scenario = {
           if (status.peers === peers && status.torrents === torrents) return undefined
           return `${status.peers} peers in ${status.torrents} torrents instead of ${peers} in ${torrents}`
         })
-        context.print(`  ${peers} peers in ${torrents} torrents restored`)
+        await runCtlInPod(context, 'restored-0', ['status', '--token-file', '/tmp/token'], token)
+        context.print(`  ${peers} peers in ${torrents} torrents restored, and a token is still valid`)
       })
     } finally {
       await context.target.api.remove('trackerclusters', NAMESPACE, 'restored')

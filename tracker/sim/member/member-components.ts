@@ -36,7 +36,7 @@ export const createSimulatedChangeFeed = (
 /**
  * The `--id` that a simulated member requests, by member name. The values are chosen to conflict.
  */
-const REQUESTED_SHORT_ID_BY_NAME: Readonly<Record<string, number>> = { m2: 18, m4: 18, m5: 2 }
+const REQUESTED_SHORT_ID_BY_NAME: Readonly<Record<string, number>> = { r2: 18, r4: 18, r5: 2 }
 
 export const createMemberReports = (
   identity: Identity,
