@@ -1,8 +1,8 @@
 // Detects CRDs that are older than the operator. The API server hides the fields that a CRD lacks, so the
 // operator would reconfigure a cluster without them, and any write would remove them from storage.
 
-import { type OpenApiSchema, openApiFieldPaths, valibotFieldPaths } from '../api/field-paths.ts'
 import { API_GROUP, API_VERSION, SCHEMAS_BY_RESOURCE_KIND } from '../api/types.ts'
+import { type OpenApiSchema, openApiFieldPaths, valibotFieldPaths } from './field-paths.ts'
 
 /** The API server's OpenAPI document for Skep's resources. Reading it needs no RBAC rule. */
 export const OPENAPI_PATH = `/openapi/v3/apis/${API_GROUP}/${API_VERSION}`
