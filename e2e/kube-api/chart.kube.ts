@@ -390,7 +390,7 @@ describe('Helm chart', () => {
 
   test('the operator chart and a release without an operator add up to the default release', async () => {
     const flags = [...IMAGE_FLAGS, '--namespace', 'ns']
-    const operator = parseYamlDocuments(await renderChart(helm4, OPERATOR_CHART_DIR, flags))
+    const operator = parseYamlDocuments(await renderChart(helm4, OPERATOR_CHART_DIR, flags, 'skep-operator'))
     const cluster = await renderManifests('--set', 'operator.enabled=false')
     const names = (all: readonly Manifest[]): string[] =>
       all.map((o) => `${o.kind} ${o.metadata.name.replace(/operator-(edit|view)/, '$1')}`).sort()

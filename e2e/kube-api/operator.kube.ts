@@ -289,12 +289,13 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
         JSON.stringify({
           apiVersion: 'coordination.k8s.io/v1',
           kind: 'Lease',
+          metadata: { name: 'a' },
           spec: { renewTime: new Date(Date.now() - agoMs).toISOString().replace('Z', '000Z') },
         }),
         'application/apply-patch+yaml',
       )
     const [a, b] = [guardOf('kube-public/a'), guardOf('kube-public/b')]
-    await renewLeaseOfA(-TIMEOUT_MS)
+    assert.equal((await renewLeaseOfA(-TIMEOUT_MS)).code, 201)
     assert.deepEqual([await isAllowed(a, 'owned'), await isAllowed(b, 'owned')], [true, false])
     await renewLeaseOfA(120_000)
     assert.equal(await isAllowed(b, 'owned'), true)
