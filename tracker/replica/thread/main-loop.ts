@@ -58,6 +58,7 @@ class MainLoop {
   private readonly backups: BackupStreams
   private readonly shutdown: ReplicaShutdown
   private readonly shardRoutes: ShardRoutes
+  private shardController: ReturnType<typeof createShardController> = null
   private diskErrorMessage = ''
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   private removalReason = ''
@@ -67,6 +68,7 @@ class MainLoop {
   /** The cluster version stored in the data directory's identity record. */
   private storedClusterVersion: number
   private releasedIndexMemoryBytes = MIN_MEMORY_RELEASE_BYTES - 1
+  private commitTimeoutCheck: NodeJS.Timeout | undefined
   private nextMembershipUpkeepAtMs = Number.NEGATIVE_INFINITY
 
   constructor(parts: ReplicaComponents, sleeper: Sleeper) {
@@ -94,11 +96,7 @@ class MainLoop {
     })
     emitToMainThread({ kind: 'open', store: swarmTable.buffers })
     const flushing = setInterval(() => this.flushLogAndReleaseMemory(), LOG_FLUSH_INTERVAL_MS)
-    const shardController = createShardController(components, shutdown)
-    const housekeeping = setInterval(() => {
-      member.timeOutWaitingChanges(monotonicMs())
-      shardController?.tick()
-    }, COMMIT_TIMEOUT_CHECK_INTERVAL_MS)
+    this.shardController = createShardController(components, shutdown)
     await runEventLoop(
       {
         member,
@@ -122,7 +120,7 @@ class MainLoop {
       this.loopStats,
     ).catch((error: unknown) => this.onLoopError(error))
     clearInterval(flushing)
-    clearInterval(housekeeping)
+    clearTimeout(this.commitTimeoutCheck)
     // Persist the records of the other members' latest process starts, so that an old copy of a data
     // directory is still detected after a full cluster restart.
     await incarnations.save(log)
@@ -167,6 +165,7 @@ class MainLoop {
   private beforeIteration(nowMs: number): void {
     const { snapshotTransfers, membershipController, statusReports, member, incarnations, log } =
       this.components
+    this.scheduleCommitTimeoutCheck()
     if (snapshotTransfers === null) return
     this.components.network?.reportAddressChanges()
     if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
@@ -186,10 +185,25 @@ class MainLoop {
       void membershipController.reconcileIfDue(nowMs).catch(() => {})
   }
 
+  /**
+   * Schedules the check for changes that were not committed in time, and the shard controller's tick. It
+   * repeats, because it must also run while the loop waits for the disk, and pauses only while a standalone
+   * replica sleeps.
+   */
+  private scheduleCommitTimeoutCheck(): void {
+    this.commitTimeoutCheck ??= setTimeout(() => {
+      this.commitTimeoutCheck = undefined
+      this.components.member.timeOutWaitingChanges(monotonicMs())
+      this.shardController?.tick()
+      if (this.components.network !== null || !this.sleeper.isSleeping) this.scheduleCommitTimeoutCheck()
+    }, COMMIT_TIMEOUT_CHECK_INTERVAL_MS)
+  }
+
   private nextWakeupAtMs(nowMs: number): number {
     const { member, snapshotTransfers } = this.components
     return Math.min(
-      member.nextDueMs(nowMs),
+      // A standalone leader sends no heartbeats, so it needs no Raft ticks.
+      member.nextDueMs(nowMs, this.components.network !== null || this.shutdown.isShuttingDown),
       snapshotTransfers?.nextDueMs() ?? Number.POSITIVE_INFINITY,
       this.shutdown.deadlineMs,
     )
