@@ -65,6 +65,7 @@ const fakeMetricSources = (replicaStats: () => Promise<ReplicaStats>): MetricSou
   webSocketCounters: () => ({ ...createWebCounts(), offers: 13, socketsNow: 14 }),
   controlApiCounters: () => ({ ...createControlCounters(), wrongTokens: 2 }),
   certificates: () => ({ public: { expiresAt: 1_800_000_000_000, error: 'truncated file' } }),
+  shardStats: () => ({ id: 1, slots: 512, pendingSlots: 16, frozenSlots: 8, readReplicas: 0 }),
   droppedLogLineCount: () => 11,
   accessListErrors: () => ({ allow: '', deny: 'no such file' }),
   backupStats: () => ({ ageSeconds: 90, sizeBytes: 4096, failureCount: 2 }),
@@ -108,6 +109,7 @@ test('every metric is exported under its name, also on a second scrape', async (
       'skep_peers{family="webrtc"}': 3,
       'skep_websocket_events_total{event="offers"}': 13,
       skep_websockets: 14,
+      skep_shard_frozen_slots: 8,
     }
     for (const [name, value] of Object.entries(expected)) assert.equal(found.get(name), value, name)
     const names = new Set([...found.keys()].map((name) => name.replace(/\{.*/, '')))

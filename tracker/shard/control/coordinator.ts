@@ -119,7 +119,10 @@ export class Coordinator {
     if (
       !routes
         .shards()
-        .every(({ id }) => replicas.some(({ shard, report }) => shard === id && report?.isLeader))
+        .every(
+          ({ id, phase }) =>
+            phase === 'standby' || replicas.some(({ shard, report }) => shard === id && report?.isLeader),
+        )
     )
       return
     await this.changeTopology(async (topology) => {

@@ -10,8 +10,6 @@ import { checkSettledState, checkSingleOwner, hasSettled } from './checkers.ts'
 import { SimDeployment, type SimShard } from './deployment.ts'
 import { Workload } from './workload.ts'
 
-const ADMIN_ROUNDS = 3
-const MAX_SHARD_ID = 2
 const MAX_FAULTS_PER_RUN = 4
 const MAX_SIMULATED_MS = 300_000
 const MIGRATION_STEPS = ['freeze', 'import', 'release', 'abort', 'merge', 'purge', 'hand over'].flatMap(
@@ -38,6 +36,8 @@ class Run {
   readonly workload: Workload
   readonly faults: string[] = []
   migrations = 0
+  /** True if a plan was canceled or replaced, which may leave the slot counts uneven. */
+  private hasCanceled = false
   /** The source and the target of the latest migration. */
   private lastEnds: SimShard[]
 
@@ -57,9 +57,9 @@ class Run {
     const load = workload.run()
     await deployment.sleep(500)
     await this.addShard(1)
-    for (let round = 1; round < ADMIN_ROUNDS; round++) {
+    for (let rounds = random.pick([1, 1, 1, 3]); rounds > 0; rounds--) {
       await deployment.sleep(random.pick([50, 500, 2000]))
-      const id = random.between(1, MAX_SHARD_ID)
+      const id = random.pick([1, 1, 2])
       if (random.chance(0.15)) await this.request({ action: 'cancel', reason: 'canceled' })
       else if (this.phaseOf(id) === 'active')
         await this.request({ action: 'remove', shards: [id], force: false })
@@ -70,8 +70,10 @@ class Run {
     workload.isStopping = true
     await load
     await this.settle()
-    await this.request({ action: 'rebalance', isDryRun: false })
-    await this.settle()
+    if (this.hasCanceled) {
+      await this.request({ action: 'rebalance', isDryRun: false })
+      await this.settle()
+    }
     const active = deployment.shards[0]!.learner.routes.shards().filter(({ phase }) => phase === 'active')
     await checkSettledState(
       deployment,
@@ -106,6 +108,8 @@ class Run {
     const caller = new ShardCaller(deployment.shards[0]!.learner.routes, (address, call) =>
       deployment.call(null, address, call),
     )
+    this.hasCanceled ||=
+      request.action === 'cancel' || deployment.shards[0]!.learner.routes.pendingMoves().length > 0
     deployment.trace(`request ${JSON.stringify(request)}`)
     while (
       !(await caller.callLeader(0, 'admin', request).then(

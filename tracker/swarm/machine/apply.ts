@@ -121,7 +121,7 @@ export class EntryApplier {
   private readonly prefetcher: Prefetcher
   private readonly routes: ShardRoutes
   private readonly shardApplier: ShardApplier
-  private currentEntryWords = new Int32Array(1 << 18)
+  private currentEntryWords = new Int32Array(1 << 12)
   /** A byte view of the log entry that is being applied. */
   private currentEntryBytes = new Uint8Array(this.currentEntryWords.buffer)
 
