@@ -22,10 +22,19 @@ const ELECTION_WAIT_MS = 60_000
 export type LocalReplica = { -readonly [K in keyof Tracker]: Tracker[K] } & {
   readonly name: string
   readonly controlPort: number
+  /** `host:port` for other replicas. */
+  readonly replicaAddress: string
+  /** The UDP port for proxies, or 0 outside a shard. */
+  readonly proxiedUdpPort: number
   /** Starts a new process with the same flags and data. The previous one must have ended. */
   restart(): void
   /** Calls a control API method. Throws with the response body if the call fails. */
   control<T>(method: string, request: object): Promise<T>
+}
+
+export type LocalClusterOptions = Pick<TrackerOptions, 'extraFlags' | 'tree' | 'detached'> & {
+  /** Makes the cluster a shard (sharded.ts). Its key file must exist in the folder. */
+  readonly shard?: { readonly namePrefix: string; readonly token: string }
 }
 
 export class LocalCluster {
@@ -42,26 +51,28 @@ export class LocalCluster {
   static async start(
     folder: string,
     count: number,
-    options: Pick<TrackerOptions, 'extraFlags' | 'tree' | 'detached'> = {},
+    { shard, ...options }: LocalClusterOptions = {},
   ): Promise<LocalCluster> {
     mkdirSync(folder, { recursive: true })
     const keyFile = join(folder, 'network.key')
-    const token = writeNetworkKey(keyFile)
-    const ports = await freePorts(4 * count)
+    const token = shard?.token ?? writeNetworkKey(keyFile)
+    const prefix = shard?.namePrefix ?? ''
+    const ports = await freePorts((shard === undefined ? 4 : 5) * count)
     const replicaPorts = ports.splice(0, count)
-    const members = replicaPorts.map((port, i) => `r${i}=${HOST}:${port}`).join(',')
+    const members = replicaPorts.map((port, i) => `${prefix}r${i}=${HOST}:${port}`).join(',')
     const replicas = replicaPorts.map((replicaPort, i): LocalReplica => {
-      const name = `r${i}`
+      const name = `${prefix}r${i}`
       const [udpPort, httpPort, controlPort] = ports.splice(0, 3) as [number, number, number]
+      const proxiedUdpPort = shard === undefined ? 0 : ports.shift()!
       const flags = toFlags({
         name,
         'network-key-file': keyFile,
-        'initial-members': count > 1 ? members : undefined,
+        'initial-members': count > 1 || shard !== undefined ? members : undefined,
         'replica-host': HOST,
         'replica-port': replicaPort,
         'control-port': controlPort,
         'health-port': 0,
-        'proxied-udp-port': 0,
+        'proxied-udp-port': proxiedUdpPort,
         'udp-workers': 1,
         memory: '16MiB',
       })
@@ -73,6 +84,8 @@ export class LocalCluster {
         ...start(),
         name,
         controlPort,
+        replicaAddress: `${HOST}:${replicaPort}`,
+        proxiedUdpPort,
         restart: () => void Object.assign(replica, start()),
         control: (method, request) => callControl(`${HOST}:${controlPort}`, token, method, request),
       }

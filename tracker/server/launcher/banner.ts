@@ -137,6 +137,7 @@ export function addressRejectionNote(host: string, allowPrivate: Settings['allow
 /** A running replica of `skep start --replicas`. */
 export type ReplicaBannerRow = {
   readonly name: string
+  readonly shard?: number
   readonly shortId: number
   readonly pid: number
   readonly udpPort: number
@@ -170,8 +171,11 @@ export function clusterBanner(
     `    ${row.map((cell, i) => cell.padEnd(widths[i]!)).join('')}`.trimEnd()
   const names = rows[0]!.hosts.flatMap(addressesForHost)
   const tlsSuffix = config.tls === 'required' ? 's' : ''
+  const shardCount = (rows.at(-1)!.shard ?? 0) + 1
+  // Every replica serves every torrent, so the URLs of a sharded cluster are limited to those of shard 0.
+  const listedRows = rows.slice(0, rows.length / shardCount)
   const urls = (['udp', 'http'] as const).flatMap((kind) =>
-    rows.map((row) =>
+    listedRows.map((row) =>
       announceUrlLine(
         kind === 'http' ? `http${tlsSuffix}` : kind,
         names[0]!,
@@ -180,18 +184,22 @@ export function clusterBanner(
       ),
     ),
   )
-  urls.push(...rows.map((row) => webSocketUrlLine(tlsSuffix, names[0]!, row.httpPort)))
+  urls.push(...listedRows.map((row) => webSocketUrlLine(tlsSuffix, names[0]!, row.httpPort)))
+  const shardsLine =
+    shardCount === 1
+      ? ''
+      : `  Shards       ${ctlCommandLine('shards', rows[0]!.controlPort, config, keyFile)}   (shows each shard's slots, size and load)\n`
   return `
-  Skep ${skepVersion()} is running: a cluster of ${rows.length} replicas, one process each.
+  Skep ${skepVersion()} is running: ${shardCount === 1 ? 'a cluster of' : `${shardCount} shards with`} ${rows.length} replicas, one process each.
 
 ${[REPLICA_COLUMN_TITLES, ...cells].map(line).join('\n')}
 
   Announce URLs, one per tier (paste them with a blank line between tiers):
-${publicUrlLines(config, rows) ?? urls.join('\n')}
-  Every replica knows all peers, and a client that gets no response tries the next tier${extraListenAddressesNote(names, rows[0]!.allowPrivate)}.
+${publicUrlLines(config, listedRows) ?? urls.join('\n')}
+  Every replica ${shardCount === 1 ? 'knows all peers' : 'serves all torrents'}, and a client that gets no response tries the next tier${extraListenAddressesNote(names, rows[0]!.allowPrivate)}.
 
   Members      ${ctlCommandLine('members', rows[0]!.controlPort, config, keyFile)}   (shows the leader; any control port works)
-  Network key  ${keyFile}
+${shardsLine}  Network key  ${keyFile}
 ${multicastSidecarLines(rows, config, keyFile)}
   Press Ctrl-C to stop all replicas. The data is kept. To try a failover, kill -9 one of the processes.
 

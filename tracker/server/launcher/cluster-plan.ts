@@ -1,4 +1,4 @@
-// Plans `skep start --replicas n`: the name, data directory, ports and command line of each replica. Rejects
+// Plans `skep start --replicas n --shards m`: the name, data directory, ports and command line of each replica. Rejects
 // single-replica options and port collisions.
 
 import { join } from 'node:path'
@@ -13,6 +13,7 @@ const PORT_OFFSET_PER_REPLICA = 10
 
 export type ReplicaLaunchPlan = {
   readonly name: string
+  readonly shard: number
   readonly dataDir: string
   readonly replicaPort: number
   readonly proxiedUdpPort: number
@@ -45,51 +46,50 @@ const SINGLE_REPLICA_ONLY_OPTIONS = [
   'replicaAddress',
   'learner',
   'udpInterface',
+  'shard',
+  'shardJoin',
 ] as const
 
-/** Returns the plan for each replica. `keyFile` is the shared network key. Throws `UsageError`. */
+/**
+ * Returns the plan for each replica, shard by shard. `keyFile` is the shared network key. Shard 0 has the same
+ * names and ports for any number of shards, so an existing cluster can be given more. Throws `UsageError`.
+ */
 export function replicaLaunchPlans(
   configured: ResolvedTrackerConfig,
   replicas: number,
   keyFile: string,
+  shards = 1,
 ): ReplicaLaunchPlan[] {
   const { config, sources, file } = configured
-  for (const key of SINGLE_REPLICA_ONLY_OPTIONS)
-    if (sources.get(key) !== 'default')
-      throw new UsageError(
-        `--${OPTIONS[key].flag} cannot be combined with --replicas, which configures each replica automatically`,
-      )
-  if (config.replicaPort === 0) throw new UsageError('--replicas needs a --replica-port that is not 0')
+  assertOptionsFitLocalCluster(configured, shards)
   const host = sources.get('replicaHost') === 'default' ? '127.0.0.1' : config.replicaHost
-  const numbers = Array.from({ length: replicas }, (_, i) => i)
+  const numbers = Array.from({ length: replicas * shards }, (_, i) => i)
   assertNoPortCollisions(config, numbers)
-  const name = (i: number): string => `r${(config.id ?? 1) - 1 + i}`
+  const shardOf = (i: number): number => Math.floor(i / replicas)
+  const name = (i: number): string => `${i < replicas ? '' : `s${shardOf(i)}-`}r${(config.id ?? 1) - 1 + (i % replicas)}`
   const address = (i: number): string =>
     `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_OFFSET_PER_REPLICA * i}`
-  const members = numbers.map((i) => `${name(i)}=${address(i)}`).join(',')
+  const membersOf = (shard: number): string =>
+    numbers.filter((i) => shardOf(i) === shard).map((i) => `${name(i)}=${address(i)}`).join(',')
   const passedThrough = [...sources.keys()].filter(
     (key) => sources.get(key) === 'flag' && !PER_REPLICA_CONFIG_KEYS.includes(key),
   )
   const workers =
     sources.get('udpWorkerCount') === 'default'
-      ? Math.max(1, Math.floor(config.udpWorkerCount / replicas))
+      ? Math.max(1, Math.floor(config.udpWorkerCount / numbers.length))
       : config.udpWorkerCount
   return numbers.map((i) => {
+    const shard = shardOf(i)
     const dataDir = join(config.dataDir, name(i))
     const own: Partial<Record<ConfigKey, string | number | boolean | null>> = {
       name: name(i),
-      id: config.id === null ? null : config.id + i,
+      id: config.id === null ? null : config.id + (i % replicas),
       dataDir,
       networkKeyFile: keyFile,
       // With `--peers-file` the replicas join an existing cluster and never bootstrap one.
-      initialMembers: config.peersFile === null ? members : null,
-      udpPort: portOfReplica(config.udpPort, i),
-      proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
-      httpPort: portOfReplica(config.httpPort, i),
-      healthPort: portOfReplica(config.healthPort, i),
-      controlPort: portOfReplica(config.controlPort, i),
-      replicaPort: portOfReplica(config.replicaPort, i),
-      replicaTlsPort: config.replicaTlsCertFile === null ? null : portOfReplica(config.replicaTlsPort, i),
+      initialMembers: config.peersFile === null ? membersOf(shard) : null,
+      ...(shard === 0 ? {} : { shard, shardJoin: numbers.slice(0, replicas).map(address).join(',') }),
+      ...portsOfReplica(config, i),
       replicaHost: host,
       udpWorkerCount: workers,
       // A loopback-only cluster is for experiments, so allow fault injection by default.
@@ -98,13 +98,14 @@ export function replicaLaunchPlans(
     }
     return {
       name: name(i),
+      shard,
       dataDir,
       replicaPort: portOfReplica(config.replicaPort, i),
       proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
       commandLineArgs: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
-        ...passedThrough.flatMap((key) =>
+        ...passedThrough.filter((key) => shard === 0 || key !== 'restoreFrom').flatMap((key) =>
           commandLineArgsForOption(key, formatOptionValue(OPTION_TABLE, config, key)),
         ),
         ...Object.entries(own).flatMap(([key, value]) => commandLineArgsForOption(key as ConfigKey, value)),
@@ -112,6 +113,26 @@ export function replicaLaunchPlans(
     }
   })
 }
+
+function assertOptionsFitLocalCluster({ config, sources }: ResolvedTrackerConfig, shards: number): void {
+  const flag = shards > 1 ? '--shards' : '--replicas'
+  for (const key of [...SINGLE_REPLICA_ONLY_OPTIONS, ...(shards > 1 ? (['peersFile'] as const) : [])])
+    if (sources.get(key) !== 'default')
+      throw new UsageError(
+        `--${OPTIONS[key].flag} cannot be combined with ${flag}, which configures each replica automatically`,
+      )
+  if (config.replicaPort === 0) throw new UsageError(`${flag} needs a --replica-port that is not 0`)
+}
+
+const portsOfReplica = (config: TrackerConfig, i: number) => ({
+  udpPort: portOfReplica(config.udpPort, i),
+  proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
+  httpPort: portOfReplica(config.httpPort, i),
+  healthPort: portOfReplica(config.healthPort, i),
+  controlPort: portOfReplica(config.controlPort, i),
+  replicaPort: portOfReplica(config.replicaPort, i),
+  replicaTlsPort: config.replicaTlsCertFile === null ? null : portOfReplica(config.replicaTlsPort, i),
+})
 
 const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
 

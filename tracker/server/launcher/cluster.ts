@@ -1,4 +1,4 @@
-// Implements `skep start --replicas n`, which runs a whole cluster in one terminal with one `skep tracker`
+// Implements `skep start --replicas n --shards m`, which runs a whole cluster in one terminal with one `skep tracker`
 // process per replica. A replica that exits is not restarted, since the user may have killed it to try a
 // failover. The replicas stop by themselves if this process dies.
 
@@ -21,9 +21,11 @@ import { forceExitIfFileReadHangs } from '../startup/exit.ts'
 import { agentAnnounceUrls, startAgent } from './agent.ts'
 import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
 import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
+import { addStartedShards } from './shards.ts'
 
 const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
-const MAX_REPLICAS = 9
+/** The maximum of both `--replicas` and `--shards`. */
+const MAX_COUNT = 9
 
 /** The IPC message that a replica sends to its parent once it is serving. */
 export type ReplicaReadyMessage = {
@@ -49,17 +51,27 @@ export const addReplicasFlag = (command: Command): Command =>
   command.addOption(
     new Flag(
       '--replicas <number>',
-      `Run a local cluster with this many replicas, one process each. Replica N adds 10 times N to each port and uses the subdirectory rN of --data-dir. From 1 to ${MAX_REPLICAS}; 3 replicas tolerate one failure, and 5 tolerate two. Default: 1.`,
+      `Run a local cluster with this many replicas, one process each. Replica N adds 10 times N to each port and uses the subdirectory rN of --data-dir. From 1 to ${MAX_COUNT}; 3 replicas tolerate one failure, and 5 tolerate two. Default: 1.`,
+    ).helpGroup('Names and addresses:'),
+  ).addOption(
+    new Flag(
+      '--shards <number>',
+      `Partition the torrents over this many local clusters of --replicas replicas each. From 1 to ${MAX_COUNT}. Default: 1.`,
     ).helpGroup('Names and addresses:'),
   )
 
 /** Returns the value of `--replicas`. Throws `UsageError`. */
-export function replicaCountOf(command: Command): number {
-  const raw = (command.getOptionValue('replicas') as string | undefined) ?? '1'
-  const replicas = /^\d$/.test(raw) ? Number(raw) : 0
-  if (replicas < 1 || replicas > MAX_REPLICAS)
-    throw new UsageError(`--replicas is "${raw}": it must be a whole number from 1 to ${MAX_REPLICAS}`)
-  return replicas
+export const replicaCountOf = (command: Command): number => countOf(command, 'replicas')
+
+/** Returns the value of `--shards`. Throws `UsageError`. */
+export const shardCountOf = (command: Command): number => countOf(command, 'shards')
+
+function countOf(command: Command, option: string): number {
+  const raw = (command.getOptionValue(option) as string | undefined) ?? '1'
+  const count = /^\d$/.test(raw) ? Number(raw) : 0
+  if (count < 1 || count > MAX_COUNT)
+    throw new UsageError(`--${option} is "${raw}": it must be a whole number from 1 to ${MAX_COUNT}`)
+  return count
 }
 
 const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
@@ -70,7 +82,7 @@ const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
  */
 export async function runCluster(
   configured: ResolvedTrackerConfig,
-  replicas: number,
+  { replicas, shards }: { readonly replicas: number; readonly shards: number },
   agent: readonly string[] | null,
 ): Promise<number> {
   const { config } = configured
@@ -83,7 +95,7 @@ export async function runCluster(
     printErrorLines(error.message)
     return await forceExitIfFileReadHangs(error.exitCode)
   }
-  const plans = replicaLaunchPlans(configured, replicas, keyFile)
+  const plans = replicaLaunchPlans(configured, replicas, keyFile, shards)
   if (existsSync(join(config.dataDir, 'replica')))
     print(
       `${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`,
@@ -92,7 +104,7 @@ export async function runCluster(
   STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
   const signals = catchSignals()
   if (signals.startupSignal.aborted) return printStoppedAndReturnOk()
-  print(`starting ${replicas} replicas; they serve requests once they have elected a leader`)
+  print(`starting ${shards > 1 ? `${shards} shards with ` : ''}${plans.length} replicas; they serve requests once they have elected a leader`)
   const children = plans.map(spawnReplica)
   const failed = await waitForServingOrFirstExit(children, signals)
   if (signals.startupSignal.aborted) {
@@ -106,23 +118,10 @@ export async function runCluster(
     return exitStatus.code ?? FAILURE
   }
   const rows = await Promise.all(children.map(bannerRowOf))
+  const { controlPort } = rows[0]!
+  for (const note of await addStartedShards(shards, controlPort, keyFile, signals.startupSignal)) print(note)
   STANDARD_OUTPUT.write(clusterBanner(rows, config, keyFile))
-  const urls = rows.flatMap((row) => agentAnnounceUrls(row.hosts[0]!, row.udpPort, row.allowPrivate))
-  const firstReplica = {
-    ...rows[0]!,
-    replicaName: rows[0]!.name,
-    dataDir: config.dataDir,
-    networkKeyFile: keyFile,
-  }
-  const localAgent =
-    agent === null
-      ? null
-      : await startAgent(
-          agent,
-          urls,
-          firstReplica,
-          rows.map(({ httpPort }) => httpPort),
-        )
+  const localAgent = agent === null ? null : await startClusterAgent(agent, rows, config.dataDir, keyFile)
   let stopping = false
   for (const child of children)
     void child.exited.then((end) => stopping || print(describeUnexpectedExit(child, end)))
@@ -142,6 +141,17 @@ export async function runCluster(
   for (const child of bad) print(`${child.plan.name} exited with ${formatExit(await child.exited)}`)
   print('stopped')
   return bad.length === 0 ? OK : FAILURE
+}
+
+function startClusterAgent(
+  args: readonly string[],
+  rows: readonly (ReplicaBannerRow & ReplicaReadyMessage)[],
+  dataDir: string,
+  networkKeyFile: string,
+): ReturnType<typeof startAgent> {
+  const urls = rows.flatMap((row) => agentAnnounceUrls(row.hosts[0]!, row.udpPort, row.allowPrivate))
+  const firstReplica = { ...rows[0]!, replicaName: rows[0]!.name, dataDir, networkKeyFile }
+  return startAgent(args, urls, firstReplica, rows.map(({ httpPort }) => httpPort))
 }
 
 function printStoppedAndReturnOk(): number {

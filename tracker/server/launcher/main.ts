@@ -24,7 +24,7 @@ import type { StandbyReplica } from '../startup/standby.ts'
 import { setUpXdp } from '../startup/xdp-engine.ts'
 import { type AgentSupervisor, addAgentFlags, agentAnnounceUrls, agentArgs, startAgent } from './agent.ts'
 import { singleReplicaBanner, skepVersion, startingMessage } from './banner.ts'
-import { addReplicasFlag, type ReplicaReadyMessage, replicaCountOf, runCluster } from './cluster.ts'
+import { addReplicasFlag, type ReplicaReadyMessage, replicaCountOf, runCluster, shardCountOf } from './cluster.ts'
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
 export const trackerCommand = (args: string[]): Promise<number> =>
@@ -84,10 +84,11 @@ async function runServerCommand(
     return OK
   }
   const replicas = format === 'pretty' ? replicaCountOf(parsed) : 1
+  const shards = format === 'pretty' ? shardCountOf(parsed) : 1
   const agent = format === 'pretty' ? agentArgs(parsed, configured, process.env) : null
-  if (replicas > 1) {
+  if (replicas * shards > 1) {
     for (const warning of warnings) printErrorLines(warning)
-    return await runCluster(configured, replicas, agent)
+    return await runCluster(configured, { replicas, shards }, agent)
   }
   process.title = `skep ${config.name}`
   const logFormat = config.logFormat === 'auto' ? format : config.logFormat
