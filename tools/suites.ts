@@ -25,7 +25,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'The tracker API from Node.js, Python and a browser',
       '--disable-warning=ExperimentalWarning e2e/services/main.ts',
     ],
-    shards: ['Adding and removing shards under load, and every front end across shards', 'e2e/shards/main.ts'],
+    shards: [
+      'Adding and removing shards under load, and every front end across shards',
+      'e2e/shards/main.ts',
+    ],
     upgrade: ['Rolling upgrade and rollback from a release', 'e2e/upgrade/main.ts'],
     webtorrent: ['WebTorrent clients across a failover', 'e2e/webtorrent/main.ts'],
   },

@@ -16,6 +16,7 @@ import {
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { Random } from '@skep/testing/sim/random.ts'
+import { shardLinkTarget } from './shard-links.ts'
 import { fuzzSocket } from './socket.ts'
 import { credentialTargets } from './targets/credentials.ts'
 import { dhtTargets } from './targets/dht.ts'
@@ -132,6 +133,7 @@ const PARSER_TARGETS: FuzzTarget[] = [
   proxyHeaderTarget(),
   metainfoTarget(),
   restoreChunkTarget(),
+  shardLinkTarget(),
   webTorrentTarget(),
   ...rpcTargets(),
   ...credentialTargets(),

@@ -31,7 +31,10 @@ export async function newTorrentIn(cluster: ShardedCluster, shard: number): Prom
 }
 
 /** Runs `use` with a connected UDP client. */
-export async function withUdpClient<T>(replica: LocalReplica, use: (client: UdpClient) => Promise<T>): Promise<T> {
+export async function withUdpClient<T>(
+  replica: LocalReplica,
+  use: (client: UdpClient) => Promise<T>,
+): Promise<T> {
   const client = await UdpClient.open(HOST, replica.udpPort)
   try {
     return await use(client)
@@ -50,7 +53,14 @@ export async function httpAnnounce(
   fields: Partial<http.AnnounceRequest> & { readonly infoHash: Uint8Array },
   passkey = '',
 ) {
-  const defaults = { peerId: randomId(), port: 6881, uploaded: 0, downloaded: 0, left: 1, event: 'started' } as const
+  const defaults = {
+    peerId: randomId(),
+    port: 6881,
+    uploaded: 0,
+    downloaded: 0,
+    left: 1,
+    event: 'started',
+  } as const
   const path = `${passkey && `/${passkey}`}/announce?${http.announceQuery({ ...defaults, ...fields })}`
   const { status, body } = await get(replica, path)
   return { status, ...http.strictAnnounceReply(body) }
@@ -69,7 +79,10 @@ export function rpcClient(replica: LocalReplica, token: string) {
     return next(request)
   }
   const baseUrl = `http://${HOST}:${replica.httpPort}`
-  return createClient(Tracker, createConnectTransport({ baseUrl, httpVersion: '1.1', interceptors: [authorize] }))
+  return createClient(
+    Tracker,
+    createConnectTransport({ baseUrl, httpVersion: '1.1', interceptors: [authorize] }),
+  )
 }
 
 type WebMessage = Record<string, unknown>
@@ -105,7 +118,8 @@ export class Browser {
 
   /** Resolves with the response or the failure. */
   announce(infoHash: Uint8Array, fields: WebMessage = {}): Promise<WebMessage> {
-    const isResponse = (message: WebMessage): boolean => message.info_hash === asText(infoHash) && !message.peer_id
+    const isResponse = (message: WebMessage): boolean =>
+      message.info_hash === asText(infoHash) && !message.peer_id
     this.received = this.received.filter((message) => !isResponse(message))
     this.send(infoHash, { event: 'started', left: 1, ...fields })
     return this.take('the response to a WebSocket announce', isResponse)
@@ -114,14 +128,19 @@ export class Browser {
   /** Resolves with the counts by info_hash. */
   async scrape(infoHashes: readonly Uint8Array[]): Promise<Record<string, { incomplete: number }>> {
     this.socket.send(JSON.stringify({ action: 'scrape', info_hash: infoHashes.map(asText) }))
-    const { files = {} } = await this.take('the response to a WebSocket scrape', ({ action }) => action === 'scrape')
+    const { files = {} } = await this.take(
+      'the response to a WebSocket scrape',
+      ({ action }) => action === 'scrape',
+    )
     return files as Record<string, { incomplete: number }>
   }
 
   /** Joins a swarm whose only other peer is `other`, and checks that an offer and its answer arrive. */
   async exchangeSignals(other: Browser, infoHash: Uint8Array): Promise<void> {
     const id = asText(randomId())
-    const response = await this.announce(infoHash, { offers: [{ offer_id: id, offer: { type: 'offer', sdp: 'o' } }] })
+    const response = await this.announce(infoHash, {
+      offers: [{ offer_id: id, offer: { type: 'offer', sdp: 'o' } }],
+    })
     assert.equal(response.incomplete, 2, JSON.stringify(response))
     const offer = await other.take('an offer', ({ offer_id }) => offer_id === id)
     other.send(infoHash, { to_peer_id: offer.peer_id, offer_id: id, answer: { type: 'answer', sdp: 'a' } })
@@ -157,7 +176,8 @@ export class MulticastGroup {
     const [client, group] = [mappedAddress('192.168.1.7')!, mappedAddress('239.192.152.143')!]
     const length = writeProxyV2(header, 0, client, 7000, group, 6969, Number(process.hrtime.bigint()) / 1e6)
     const datagram = Buffer.concat([header.subarray(0, length), encodeRequest(request)])
-    for (const { proxiedUdpPort } of this.cluster.runningReplicas) this.socket.send(datagram, proxiedUdpPort, HOST)
+    for (const { proxiedUdpPort } of this.cluster.runningReplicas)
+      this.socket.send(datagram, proxiedUdpPort, HOST)
     const poll = () => this.responses.get(request.transactionId)
     return until('a multicast response', timeoutMs, poll, 10).catch(() => undefined)
   }

@@ -1,5 +1,5 @@
-// Checks that every front end of every replica serves the torrents of all shards, and what clients see while a
-// shard has no quorum.
+// Checks that every front end of every replica serves the torrents of all shards, and what clients see while
+// a shard has no quorum.
 
 import assert from 'node:assert/strict'
 import { Code } from '@connectrpc/connect'
@@ -33,11 +33,18 @@ export async function checkAnnouncesAndScrapes(cluster: ShardedCluster): Promise
   const [first, last] = [replicas[0]!, replicas.at(-1)!]
   for (const infoHash of torrents) {
     const peerId = randomId()
-    const udp = await withUdpClient(first, (client) => client.tryAnnounce({ infoHash, peerId, port: 1 }, TIMEOUT_MS))
+    const udp = await withUdpClient(first, (client) =>
+      client.tryAnnounce({ infoHash, peerId, port: 1 }, TIMEOUT_MS),
+    )
     assert.ok(udp?.kind === 'announce' && udp.leechers === 1, JSON.stringify(udp))
     const listed = await httpAnnounce(last, { infoHash, port: 2, compact: false })
     assert.deepEqual(listed.kind === 'announce' && listed.peers, [{ address: HOST, port: 1, peerId }])
-    const rpc = await rpcClient(first, token).announce({ infoHash, peerId: randomId(), port: 3, leftBytes: 1n })
+    const rpc = await rpcClient(first, token).announce({
+      infoHash,
+      peerId: randomId(),
+      port: 3,
+      leftBytes: 1n,
+    })
     assert.deepEqual([rpc.leechers, rpc.peers.length], [3, 2])
   }
   const asked = [...torrents, randomId()]
@@ -48,7 +55,10 @@ export async function checkAnnouncesAndScrapes(cluster: ShardedCluster): Promise
     assert.deepEqual(udp?.kind === 'scrape' && udp.counts.map(({ leechers }) => leechers), expected)
   }
   const { swarms } = await rpcClient(last, token).scrape({ infoHashes: asked })
-  assert.deepEqual(swarms.map(({ leechers }) => leechers), expected)
+  assert.deepEqual(
+    swarms.map(({ leechers }) => leechers),
+    expected,
+  )
   const { files } = await httpScrape(last, [])
   for (const hash of torrents) assert.equal(files.get(hash.toHex())?.incomplete, 3, 'the full scrape')
 }
@@ -62,10 +72,17 @@ export async function checkWebSockets(cluster: ShardedCluster): Promise<void> {
     await bob.exchangeSignals(ann, infoHash)
   }
   const files = await ann.scrape(torrents)
-  assert.deepEqual(torrents.map((hash) => files[asText(hash)]?.incomplete), torrents.map(() => 2))
+  assert.deepEqual(
+    torrents.map((hash) => files[asText(hash)]?.incomplete),
+    torrents.map(() => 2),
+  )
   await ann.announce(torrents.at(-1)!, { event: 'stopped' })
   bob.close()
-  await waitForLeechers(replicas[1]!, torrents, torrents.map((_, i) => (i === torrents.length - 1 ? 0 : 1)))
+  await waitForLeechers(
+    replicas[1]!,
+    torrents,
+    torrents.map((_, i) => (i === torrents.length - 1 ? 0 : 1)),
+  )
   ann.close()
 }
 
@@ -75,12 +92,21 @@ export async function checkListings(cluster: ShardedCluster): Promise<void> {
   const torrents = [...(await newTorrentPerShard(cluster)), ...(await newTorrentPerShard(cluster))]
   const names = torrents.map((_, i) => `listed ${i}`)
   for (const [i, infoHash] of torrents.entries()) {
-    const published = await first.publish({ infoHash, peerId: randomId(), port: 1, name: names[i]!, sizeBytes: 1n })
+    const published = await first.publish({
+      infoHash,
+      peerId: randomId(),
+      port: 1,
+      name: names[i]!,
+      sizeBytes: 1n,
+    })
     assert.deepEqual([published.publication?.name, published.seeders], [names[i], 1])
   }
   const stop = new AbortController()
   const watched = new Set<string>()
-  for await (const { swarms, reset } of last.watchSwarms({ filter: 'listed', periodMs: 100 }, { signal: stop.signal })) {
+  for await (const { swarms, reset } of last.watchSwarms(
+    { filter: 'listed', periodMs: 100 },
+    { signal: stop.signal },
+  )) {
     if (reset) watched.clear()
     for (const { publication } of swarms) watched.add(publication!.name)
     if (watched.size === names.length) break
@@ -136,7 +162,9 @@ export async function checkPasskeys(cluster: ShardedCluster): Promise<void> {
   await waitForAll('announce', text, {})
   await waitForAll('announce', text, { event: '', uploaded: 1000 })
   await until('the totals are the sum over all shards', TIMEOUT_MS, async () => {
-    const { passkey } = await edge.control<{ passkey: { uploadedBytes?: string } }>('GetPasskey', { name: 'ann' })
+    const { passkey } = await edge.control<{ passkey: { uploadedBytes?: string } }>('GetPasskey', {
+      name: 'ann',
+    })
     return passkey.uploadedBytes === String(1000 * torrents.length)
   })
   type Feed = { transfers?: { uploadedBytes?: string }[]; nextCursor: string }
@@ -147,7 +175,11 @@ export async function checkPasskeys(cluster: ShardedCluster): Promise<void> {
   await waitForAll('failure', text, { event: '' })
   await cluster.control('ChangeSettings', { passkeys: 'PASSKEY_MODE_OFF' })
   for (const replica of cluster.replicas)
-    await until('passkeys are off', TIMEOUT_MS, async () => (await httpAnnounce(replica, { infoHash: randomId() })).kind === 'announce')
+    await until(
+      'passkeys are off',
+      TIMEOUT_MS,
+      async () => (await httpAnnounce(replica, { infoHash: randomId() })).kind === 'announce',
+    )
 }
 
 /** Kills all but one replica of a shard. Only its own torrents may be affected, at any replica. */
@@ -165,7 +197,9 @@ export async function checkShardWithoutQuorum(cluster: ShardedCluster, shard: nu
   let transactionId = 0
   await Promise.all([
     ...[survivor, other].map((replica) => checkDuringOutage(replica, cluster.token, lost, healthy)),
-    until('multicast is served', TIMEOUT_MS, () => group.request({ kind: 'connect', transactionId: ++transactionId }, 500)),
+    until('multicast is served', TIMEOUT_MS, () =>
+      group.request({ kind: 'connect', transactionId: ++transactionId }, 500),
+    ),
   ])
   for (const replica of killed) replica.restart()
   await until('the shard is ready', TIMEOUT_MS, () => httpGet(`http://${HOST}:${survivor.httpPort}/readyz`))
@@ -190,7 +224,10 @@ async function checkDuringOutage(
       client.tryScrape([lost, healthy], SILENCE_MS),
       client.tryScrape([healthy, lost], TIMEOUT_MS),
     ])
-    assert.deepEqual([announced, scraped, partial?.kind === 'scrape' && partial.counts.length], [undefined, undefined, 1])
+    assert.deepEqual(
+      [announced, scraped, partial?.kind === 'scrape' && partial.counts.length],
+      [undefined, undefined, 1],
+    )
   })
   const [served, failed, mixed, alone, full, webFiles] = await Promise.all([
     httpAnnounce(replica, { infoHash: healthy }),

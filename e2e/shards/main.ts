@@ -47,17 +47,28 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     run: ({ cluster }) => frontEnds.checkShardWithoutQuorum(cluster, 1),
   },
   k6: { title: 'k6', isFull: true, run: ({ cluster, folder }) => runK6(cluster, folder) },
-  shrink: { title: '4 to 2 shards under load with kill -9', run: ({ resharding }) => resharding.remove([2, 3]) },
+  shrink: {
+    title: '4 to 2 shards under load with kill -9',
+    run: ({ resharding }) => resharding.remove([2, 3]),
+  },
   downloads: {
     title: 'aria2 and libtorrent download during a migration',
     isFull: true,
-    run: ({ cluster, resharding, folder }) => resharding.withLoad(() => downloadDuringMigration(cluster, folder, 4)),
+    run: ({ cluster, resharding, folder }) =>
+      resharding.withLoad(() => downloadDuringMigration(cluster, folder, 4)),
   },
 }
 
-const command = suiteCommand('shards', 'Test adding and removing shards under load, and every front end across shards.')
+const command = suiteCommand(
+  'shards',
+  'Test adding and removing shards under load, and every front end across shards.',
+)
   .option('--full', 'Give every shard three replicas, and also run real clients and k6.')
-  .option('--only <names>', `After growing, run only these scenarios: ${Object.keys(SCENARIOS)}.`, nameListParser(Object.keys(SCENARIOS)))
+  .option(
+    '--only <names>',
+    `After growing, run only these scenarios: ${Object.keys(SCENARIOS)}.`,
+    nameListParser(Object.keys(SCENARIOS)),
+  )
   .option('--rate <n>', 'Requests per second to the whole deployment.', integerArgumentParser(20, 5000), 300)
   .addOption(seedOption())
 
@@ -70,17 +81,30 @@ await runSuite<Options>(command, {
   },
   async run(suite, options) {
     const { folder } = suite
-    const flags = ['--allow-private-ips=on', '--full-scrape=on', '--udp-max-response-size=1472B', '--memory=64MiB']
+    const flags = [
+      '--allow-private-ips=on',
+      '--full-scrape=on',
+      '--udp-max-response-size=1472B',
+      '--memory=64MiB',
+    ]
     const cluster = new ShardedCluster(folder, { extraFlags: flags })
     const resharding = new Resharding(cluster, options.seed, options.rate)
     const small = options.full ? 3 : 1
     try {
       await Promise.all([cluster.startShard(0, 3), resharding.open()])
-      const grow = () => resharding.add(new Map([[1, 3], [2, small], [3, small]]))
+      const grow = () =>
+        resharding.add(
+          new Map([
+            [1, 3],
+            [2, small],
+            [3, small],
+          ]),
+        )
       if (!(await suite.scenario('1 to 4 shards under load with kill -9', grow))) return
       for (const name of selectedScenarios(options)) {
         const { title, run } = SCENARIOS[name]!
-        if (name === 'downloads' && !DOWNLOAD_CLIENTS.every((client) => availableClients().includes(client))) continue
+        if (name === 'downloads' && !DOWNLOAD_CLIENTS.every((client) => availableClients().includes(client)))
+          continue
         await suite.scenario(title, () => run({ cluster, resharding, folder }))
       }
     } finally {

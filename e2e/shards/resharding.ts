@@ -142,7 +142,10 @@ function watchSeeders(replica: LocalReplica, token: string, infoHashes: Uint8Arr
   const seedersByHash = new Map<string, number>()
   const stop = new AbortController()
   const watch = async (): Promise<void> => {
-    const updates = rpcClient(replica, token).watchSwarms({ infoHashes, periodMs: 100 }, { signal: stop.signal })
+    const updates = rpcClient(replica, token).watchSwarms(
+      { infoHashes, periodMs: 100 },
+      { signal: stop.signal },
+    )
     for await (const { reset, swarms, gone } of updates) {
       if (reset) seedersByHash.clear()
       for (const hash of gone) seedersByHash.delete(hash.toHex())
@@ -155,6 +158,7 @@ function watchSeeders(replica: LocalReplica, token: string, infoHashes: Uint8Arr
   keepWatching()
   const hasAllSeeders = (): boolean => infoHashes.every((hash) => seedersByHash.get(hash.toHex()) === 1)
   return {
-    waitForOneSeederEach: () => until('the watch shows the new seeders', TIMEOUT_MS, hasAllSeeders).finally(() => stop.abort()),
+    waitForOneSeederEach: () =>
+      until('the watch shows the new seeders', TIMEOUT_MS, hasAllSeeders).finally(() => stop.abort()),
   }
 }

@@ -5,12 +5,12 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ShardedCluster, ShardList, SlotMove } from '@skep/testing/harness/cluster/sharded.ts'
 import { loopback } from '@skep/testing/harness/network.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
 import { type Program, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { hasContent } from '../clients/drivers/pairs.ts'
-import { type Client, CLIENTS } from '../clients/drivers/programs.ts'
-import { freePorts } from '@skep/testing/harness/ports.ts'
+import { CLIENTS, type Client } from '../clients/drivers/programs.ts'
 import { HOST, httpScrape, TIMEOUT_MS } from './clients.ts'
 
 const CONTENT_BYTES = 4 << 20
@@ -24,12 +24,21 @@ export const DOWNLOAD_CLIENTS = CLIENTS.filter(({ name }) => name === 'aria2' ||
  * Starts a seeder per client, and a downloader of the other client once the torrent's slot has moved. The
  * seeders announced to the old owner, so the downloaders find them only if their peers were migrated.
  */
-export async function downloadDuringMigration(cluster: ShardedCluster, folder: string, shard: number): Promise<string> {
+export async function downloadDuringMigration(
+  cluster: ShardedCluster,
+  folder: string,
+  shard: number,
+): Promise<string> {
   await cluster.startShard(shard, 1)
   const programs: Program[] = []
   const start = async (client: Client, name: string, seeding: boolean): Promise<void> => {
     const side = join(folder, `${name}-${seeding ? 'seeder' : 'downloader'}`)
-    const task = { host: loopback, torrent: join(folder, `${name}.torrent`), content: side, home: `${side}-home` }
+    const task = {
+      host: loopback,
+      torrent: join(folder, `${name}.torrent`),
+      content: side,
+      home: `${side}-home`,
+    }
     const [port] = await freePorts(1)
     mkdirSync(side, { recursive: true })
     programs.push(startProgram(client.command({ ...task, port: port!, seeding }), { log: `${side}.log` }))
@@ -54,9 +63,15 @@ export async function downloadDuringMigration(cluster: ShardedCluster, folder: s
     })
     await cluster.control('RebalanceShards')
     const download = async (content: Content, i: number): Promise<number> => {
-      await until('the torrent has moved', 4 * TIMEOUT_MS, async () => (await cluster.locate(content.infoHash)).shard === shard)
+      await until(
+        'the torrent has moved',
+        4 * TIMEOUT_MS,
+        async () => (await cluster.locate(content.infoHash)).shard === shard,
+      )
       await start(DOWNLOAD_CLIENTS[1 - i]!, content.name, false)
-      await until(`${content.name} is downloaded`, TIMEOUT_MS, () => hasContent(join(folder, `${content.name}-downloader`, content.name), content))
+      await until(`${content.name} is downloaded`, TIMEOUT_MS, () =>
+        hasContent(join(folder, `${content.name}-downloader`, content.name), content),
+      )
       return (await cluster.control<ShardList>('ListShards')).pendingSlots ?? 0
     }
     const pendingSlots = await Promise.all(contents.map(download))
@@ -68,7 +83,12 @@ export async function downloadDuringMigration(cluster: ShardedCluster, folder: s
 }
 
 /** Writes a seeder's file whose torrent is in one of the first slots that are still to move. */
-async function makeMovingContent(cluster: ShardedCluster, folder: string, name: string, moves: readonly SlotMove[]): Promise<Content> {
+async function makeMovingContent(
+  cluster: ShardedCluster,
+  folder: string,
+  name: string,
+  moves: readonly SlotMove[],
+): Promise<Content> {
   const early = moves.flatMap(({ slots }) => slots.slice(0, slots.length / 2))
   mkdirSync(join(folder, `${name}-seeder`), { recursive: true })
   for (let seed = 1; ; seed++) {
@@ -82,10 +102,24 @@ async function makeMovingContent(cluster: ShardedCluster, folder: string, name: 
 export async function runK6(cluster: ShardedCluster, folder: string): Promise<string> {
   const { udpPort, httpPort } = cluster.replicas.at(-1)!
   for (const scenario of K6_SCENARIOS) {
-    const urls: Record<string, string> = { http: `http://${HOST}:${httpPort}`, websocket: `ws://${HOST}:${httpPort}` }
+    const urls: Record<string, string> = {
+      http: `http://${HOST}:${httpPort}`,
+      websocket: `ws://${HOST}:${httpPort}`,
+    }
     const target = `${urls[scenario] ?? `udp://${HOST}:${udpPort}`}/announce`
-    const flags = ['--get', '--target', target, '--duration', String(K6_SECONDS), '--report', join(folder, 'k6')]
-    const { code, all } = await runProgram([process.execPath, K6_RUNNER, scenario, ...flags, '--p99', '3500'], { timeoutMs: 600_000 })
+    const flags = [
+      '--get',
+      '--target',
+      target,
+      '--duration',
+      String(K6_SECONDS),
+      '--report',
+      join(folder, 'k6'),
+    ]
+    const { code, all } = await runProgram(
+      [process.execPath, K6_RUNNER, scenario, ...flags, '--p99', '3500'],
+      { timeoutMs: 600_000 },
+    )
     assert.equal(code, 0, `k6 ${scenario}: ${all.slice(-3000)}`)
   }
   return `${K6_SCENARIOS.join(', ')} met their thresholds`

@@ -1,5 +1,5 @@
-// Sends UDP announces to several replicas in turn, at a fixed rate or with a fixed number in flight. It sleeps
-// between bursts of one millisecond, so that it leaves the cores to the replicas.
+// Sends UDP announces to several replicas in turn, at a fixed rate or with a fixed number in flight. It
+// sleeps between bursts of one millisecond, so that it leaves the cores to the replicas.
 
 import { setTimeout as sleep, setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { ANNOUNCE, CONNECT } from '@skep/wire/tracker/udp-tracker.ts'
@@ -40,7 +40,11 @@ class Target {
   queuedCount = 0
 
   constructor(port: number) {
-    const options = { target: { address: HOST, port, family: 4 }, sourceAddresses: [HOST], maxResponseBytes: 512 } as const
+    const options = {
+      target: { address: HOST, port, family: 4 },
+      sourceAddresses: [HOST],
+      maxResponseBytes: 512,
+    } as const
     const sockets = openMmsg(options)
     if (sockets === undefined) throw new Error('this benchmark needs Linux and the koffi package')
     this.sockets = sockets
@@ -74,10 +78,15 @@ export async function runLoad(population: PeerPopulation, load: Load): Promise<L
   const result = { sent: 0, answered: 0, seconds: 0 }
   const onResponse = (id: number): void => {
     result.answered++
-    load.onResponse?.(sentTorrents[id % TRACKED_REQUESTS]!, performance.now() - sentAtMs[id % TRACKED_REQUESTS]!)
+    load.onResponse?.(
+      sentTorrents[id % TRACKED_REQUESTS]!,
+      performance.now() - sentAtMs[id % TRACKED_REQUESTS]!,
+    )
   }
   const pauseAndReceive = async (): Promise<void> => {
-    await (maxInFlight > result.sent - result.answered && rate === Number.POSITIVE_INFINITY ? yieldToEventLoop() : sleep(1))
+    await (maxInFlight > result.sent - result.answered && rate === Number.POSITIVE_INFINITY
+      ? yieldToEventLoop()
+      : sleep(1))
     for (const target of targets) target.receive(onResponse)
   }
   const connect = (): void => {
@@ -89,7 +98,11 @@ export async function runLoad(population: PeerPopulation, load: Load): Promise<L
   for (let dueMs = startMs, isDone = false; !isDone; await pauseAndReceive()) {
     const nowMs = performance.now()
     for (dueMs = Math.max(dueMs, nowMs - MAX_BACKLOG_MS); dueMs <= nowMs; dueMs += 1000 / rate) {
-      if (result.sent - result.answered >= maxInFlight && nowMs - sentAtMs[(result.sent - 1) % TRACKED_REQUESTS]! < DRAIN_TIMEOUT_MS) break
+      if (
+        result.sent - result.answered >= maxInFlight &&
+        nowMs - sentAtMs[(result.sent - 1) % TRACKED_REQUESTS]! < DRAIN_TIMEOUT_MS
+      )
+        break
       const announce = load.next(result.sent, nowMs - startMs)
       isDone = announce === null
       if (announce === null) break
@@ -100,13 +113,19 @@ export async function runLoad(population: PeerPopulation, load: Load): Promise<L
     for (const target of targets) target.flush()
   }
   const endMs = performance.now()
-  while (result.answered < result.sent && performance.now() < endMs + DRAIN_TIMEOUT_MS) await pauseAndReceive()
+  while (result.answered < result.sent && performance.now() < endMs + DRAIN_TIMEOUT_MS)
+    await pauseAndReceive()
   clearInterval(renewal)
   for (const { sockets } of targets) sockets.close()
   return { ...result, seconds: (endMs - startMs) / 1000 }
 }
 
-function queueAnnounce(target: Target, population: PeerPopulation, announce: Announce, transactionId: number): void {
+function queueAnnounce(
+  target: Target,
+  population: PeerPopulation,
+  announce: Announce,
+  transactionId: number,
+): void {
   const { sockets, connectionId } = target
   writeAnnounce(sockets.segmentSendBuffer, target.queuedCount * SEGMENT_BYTES, population, SOURCE_LAYOUT, {
     transactionId,

@@ -15,14 +15,25 @@ import * as measurements from './measurements.ts'
 /** A row counts only if this fraction of its requests got a response. */
 const MIN_ANSWERED = 0.999
 
-type Options = { rows: string[]; rounds: number; joinRate: number; refreshRate: number; beside?: string; save?: true }
+type Options = {
+  rows: string[]
+  rounds: number
+  joinRate: number
+  refreshRate: number
+  beside?: string
+  save?: true
+}
 type Measure = (settings: measurements.Settings, options: Options) => Promise<measurements.Row[]>
 
 const MEASUREMENTS: Readonly<Record<string, Measure>> = {
   one: async (settings, { beside }) =>
     beside === undefined
       ? []
-      : await measurements.measureOneShard(settings, { root: resolve(beside), node: nodeExecutableForCheckout(beside) }),
+      : await measurements.measureOneShard(settings, {
+          root: resolve(beside),
+          node: nodeExecutableForCheckout(beside),
+          version: '',
+        }),
   joins: measurements.measureJoinsAndMemory,
   forwarding: measurements.measureForwarding,
   fifth: measurements.measureFifthShard,
@@ -30,7 +41,10 @@ const MEASUREMENTS: Readonly<Record<string, Measure>> = {
 }
 const NAMES = Object.keys(MEASUREMENTS)
 
-const command = newCommand('npm run bench -- shards', 'Measure the cost of forwarding, and capacity by number of shards.')
+const command = newCommand(
+  'npm run bench -- shards',
+  'Measure the cost of forwarding, and capacity by number of shards.',
+)
   .option('--rows <names>', `Measure only these rows: ${NAMES}.`, nameListParser(NAMES), NAMES)
   .option('--rounds <n>', 'Number of alternating rounds per comparison.', integerArgumentParser(1), 5)
   .option('--join-rate <n>', 'Joins per second and shard.', integerArgumentParser(100), 5000)
@@ -46,7 +60,14 @@ function verdictOf({ value, goal: [direction, limit], answered }: measurements.R
 const formatRows = (rows: readonly measurements.Row[]): string =>
   formatTable(
     ['', 'measured', 'goal', '', 'answered', ''],
-    rows.map((row) => [row.name, row.value.toFixed(2), row.goal.join(' '), verdictOf(row), `${(row.answered * 100).toFixed(2)} %`, row.detail]),
+    rows.map((row) => [
+      row.name,
+      row.value.toFixed(2),
+      row.goal.join(' '),
+      verdictOf(row),
+      `${(row.answered * 100).toFixed(2)} %`,
+      row.detail,
+    ]),
     ['left', 'right', 'left', 'left', 'right', 'left'],
   )
 
@@ -63,4 +84,12 @@ for (const name of options.rows) {
 }
 const reportText = formatRows(rows)
 print(`\n${reportText}`)
-if (options.save) print(saveResult('shards', { title: 'Sharding', commandLine: formatCommandLine('shards'), reportText, rawData: rows }))
+if (options.save)
+  print(
+    saveResult('shards', {
+      title: 'Sharding',
+      commandLine: formatCommandLine('shards'),
+      reportText,
+      rawData: rows,
+    }),
+  )

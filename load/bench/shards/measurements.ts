@@ -47,7 +47,8 @@ export type Row = {
   readonly answered: number
 }
 
-const infoHashOf = (torrent: number): Uint8Array => POPULATION.infoHashes.subarray(torrent * 20, torrent * 20 + 20)
+const infoHashOf = (torrent: number): Uint8Array =>
+  POPULATION.infoHashes.subarray(torrent * 20, torrent * 20 + 20)
 const portsOf = (replicas: readonly LocalReplica[]): number[] => replicas.map(({ udpPort }) => udpPort)
 
 /** Announces of peers that are new to one cluster. */
@@ -73,7 +74,8 @@ const addKnownPeers = (replica: LocalReplica, torrents: readonly number[]) =>
   runLoad(POPULATION, {
     ...CLOSED_LOOP,
     ports: [replica.udpPort],
-    next: (n) => (n < REFRESHED_TORRENTS * REFRESHED_SWARM_SIZE ? knownPeerOf(torrents, n, EVENT_STARTED) : null),
+    next: (n) =>
+      n < REFRESHED_TORRENTS * REFRESHED_SWARM_SIZE ? knownPeerOf(torrents, n, EVENT_STARTED) : null,
   })
 
 /** Runs `use` with a balanced cluster for each number of shards, and stops them afterwards. */
@@ -83,7 +85,9 @@ async function withClusters<T>(
   use: (...clusters: ShardedCluster[]) => Promise<T>,
 ): Promise<T> {
   const extraFlags = ['--memory=1GiB', '--flood-threshold=0', '--allow-private-ips=on']
-  const clusters = specs.map(({ name, tree }) => new ShardedCluster(join(folder, name), { extraFlags, ...(tree && { tree }) }))
+  const clusters = specs.map(
+    ({ name, tree }) => new ShardedCluster(join(folder, name), { extraFlags, ...(tree && { tree }) }),
+  )
   try {
     for (const [i, cluster] of clusters.entries()) {
       const others = Array.from({ length: specs[i]!.shards - 1 }, (_, id) => id + 1)
@@ -117,7 +121,11 @@ async function compareCost({ rounds, roundMs }: Settings, sides: readonly [Side,
       const pids = charged.map(({ program }) => program.pid)
       const before = cpuMicroseconds(pids)
       const durationMs = round < 0 ? 2 * roundMs : roundMs
-      const load: Load = { ports: portsOf(targets), rate, next: (n, ms) => (ms < durationMs ? next(n) : null) }
+      const load: Load = {
+        ports: portsOf(targets),
+        rate,
+        next: (n, ms) => (ms < durationMs ? next(n) : null),
+      }
       const result = await runLoad(POPULATION, load)
       if (round < 0) continue
       costs[i]!.push((cpuMicroseconds(pids) - before) / result.answered)
@@ -128,54 +136,82 @@ async function compareCost({ rounds, roundMs }: Settings, sides: readonly [Side,
 }
 
 export const measureOneShard = (settings: Settings, tree: Tree): Promise<Row[]> =>
-  withClusters(settings, [{ name: 'one', shards: 1 }, { name: 'beside', shards: 1, tree }], async (...clusters) => {
-    for (const { replicas } of clusters) await addKnownPeers(replicas[0]!, ALL_TORRENTS)
-    const [own, beside] = clusters.map(({ replicas }): Side => ({
-      targets: replicas,
-      charged: replicas,
-      rate: settings.refreshRate,
-      next: (n) => knownPeerOf(ALL_TORRENTS, n, EVENT_NONE),
-    }))
-    const { ratio, answered, costs } = await compareCost({ ...settings, rounds: 4 * settings.rounds, roundMs: settings.roundMs / 4 }, [own!, beside!])
-    const name = 'one shard: UDP responses per CPU second, relative to the other checkout'
-    return [{ name, value: ratio, goal: ['at least', 0.98], detail: `there and here: ${costs}`, answered }]
-  })
+  withClusters(
+    settings,
+    [
+      { name: 'one', shards: 1 },
+      { name: 'beside', shards: 1, tree },
+    ],
+    async (...clusters) => {
+      for (const { replicas } of clusters) await addKnownPeers(replicas[0]!, ALL_TORRENTS)
+      const [own, beside] = clusters.map(
+        ({ replicas }): Side => ({
+          targets: replicas,
+          charged: replicas,
+          rate: settings.refreshRate,
+          next: (n) => knownPeerOf(ALL_TORRENTS, n, EVENT_NONE),
+        }),
+      )
+      const { ratio, answered, costs } = await compareCost(
+        { ...settings, rounds: 4 * settings.rounds, roundMs: settings.roundMs / 4 },
+        [own!, beside!],
+      )
+      const name = 'one shard: UDP responses per CPU second, relative to the other checkout'
+      return [{ name, value: ratio, goal: ['at least', 0.98], detail: `there and here: ${costs}`, answered }]
+    },
+  )
 
 export const measureJoinsAndMemory = (settings: Settings): Promise<Row[]> =>
-  withClusters(settings, [{ name: 'single', shards: 1 }, { name: 'four', shards: 4 }], async (single, four) => {
-    const [singleJoins, fourJoins] = [new Joins(), new Joins()]
-    const sideOf = ({ replicas }: ShardedCluster, joins: Joins): Side => ({
-      targets: replicas,
-      charged: replicas,
-      rate: settings.joinRate * replicas.length,
-      next: () => joins.next(),
-    })
-    // Both clusters first get a warm-up that is long enough to compile their code.
-    const fill = (cluster: ShardedCluster, joins: Joins, total: number) =>
-      runLoad(POPULATION, { ...CLOSED_LOOP, ports: portsOf(cluster.replicas), next: () => (joins.total < total ? joins.next() : null) })
-    await fill(single, singleJoins, 50_000)
-    await fill(four, fourJoins, 200_000)
-    const { ratio, answered, costs } = await compareCost(settings, [sideOf(single, singleJoins), sideOf(four, fourJoins)])
-    await fill(single, singleJoins, fourJoins.total)
-    const [singleBytes, ...bytes] = await Promise.all([...single.replicas, ...four.replicas].map(tableBytesOf))
-    const mebibytes = (value: number): string => (value / 2 ** 20).toFixed(1)
-    return [
-      {
-        name: '4 shards with 4 times the joins: CPU per replica, relative to one shard',
-        value: ratio,
-        goal: ['at most', 1.5],
-        detail: `${costs} per join at ${settings.joinRate}/s per shard`,
-        answered,
-      },
-      {
-        name: '4 shards with the same peers: table memory of the fullest, relative to one shard',
-        value: Math.max(...bytes) / singleBytes!,
-        goal: ['at most', 0.3],
-        detail: `${mebibytes(Math.max(...bytes))} and ${mebibytes(singleBytes!)} MiB for ${fourJoins.total} peers`,
-        answered,
-      },
-    ]
-  })
+  withClusters(
+    settings,
+    [
+      { name: 'single', shards: 1 },
+      { name: 'four', shards: 4 },
+    ],
+    async (single, four) => {
+      const [singleJoins, fourJoins] = [new Joins(), new Joins()]
+      const sideOf = ({ replicas }: ShardedCluster, joins: Joins): Side => ({
+        targets: replicas,
+        charged: replicas,
+        rate: settings.joinRate * replicas.length,
+        next: () => joins.next(),
+      })
+      // Both clusters first get a warm-up that is long enough to compile their code.
+      const fill = (cluster: ShardedCluster, joins: Joins, total: number) =>
+        runLoad(POPULATION, {
+          ...CLOSED_LOOP,
+          ports: portsOf(cluster.replicas),
+          next: () => (joins.total < total ? joins.next() : null),
+        })
+      await fill(single, singleJoins, 50_000)
+      await fill(four, fourJoins, 200_000)
+      const { ratio, answered, costs } = await compareCost(settings, [
+        sideOf(single, singleJoins),
+        sideOf(four, fourJoins),
+      ])
+      await fill(single, singleJoins, fourJoins.total)
+      const [singleBytes, ...bytes] = await Promise.all(
+        [...single.replicas, ...four.replicas].map(tableBytesOf),
+      )
+      const mebibytes = (value: number): string => (value / 2 ** 20).toFixed(1)
+      return [
+        {
+          name: '4 shards with 4 times the joins: CPU per replica, relative to one shard',
+          value: ratio,
+          goal: ['at most', 1.5],
+          detail: `${costs} per join at ${settings.joinRate}/s per shard`,
+          answered,
+        },
+        {
+          name: '4 shards with the same peers: table memory of the fullest, relative to one shard',
+          value: Math.max(...bytes) / singleBytes!,
+          goal: ['at most', 0.3],
+          detail: `${mebibytes(Math.max(...bytes))} and ${mebibytes(singleBytes!)} MiB for ${fourJoins.total} peers`,
+          answered,
+        },
+      ]
+    },
+  )
 
 const tableBytesOf = async ({ httpPort }: LocalReplica): Promise<number> =>
   JSON.parse((await httpGet(`http://127.0.0.1:${httpPort}/stats`))!).bytesInUse
@@ -193,16 +229,24 @@ export const measureForwarding = (settings: Settings): Promise<Row[]> =>
   withClusters(settings, [{ name: 'two', shards: 2 }], async (cluster) => {
     const { replicas } = cluster
     const locations = await locateTorrents(cluster, 4 * REFRESHED_TORRENTS)
-    const torrentsByShard = [0, 1].map((shard) => ALL_TORRENTS.filter((torrent) => locations[torrent]?.shard === shard))
+    const torrentsByShard = [0, 1].map((shard) =>
+      ALL_TORRENTS.filter((torrent) => locations[torrent]?.shard === shard),
+    )
     for (const torrents of torrentsByShard) await addKnownPeers(replicas[0]!, torrents)
     const joins = new Joins()
-    const measure = async (kind: string, rate: number, next: (torrents: number[], n: number) => Announce): Promise<Row> => {
-      const [local, forwarded] = torrentsByShard.map((torrents, shard): Side => ({
-        targets: [replicas[0]!],
-        charged: replicas.slice(0, shard + 1),
-        rate,
-        next: (n) => next(torrents, n),
-      }))
+    const measure = async (
+      kind: string,
+      rate: number,
+      next: (torrents: number[], n: number) => Announce,
+    ): Promise<Row> => {
+      const [local, forwarded] = torrentsByShard.map(
+        (torrents, shard): Side => ({
+          targets: [replicas[0]!],
+          charged: replicas.slice(0, shard + 1),
+          rate,
+          next: (n) => next(torrents, n),
+        }),
+      )
       const { ratio, answered, costs } = await compareCost(settings, [local!, forwarded!])
       const name = `a forwarded ${kind}: CPU on both replicas, relative to a local one`
       return { name, value: ratio, goal: ['at most', 1.8], detail: `${costs} at ${rate}/s`, answered }
@@ -247,11 +291,27 @@ export const measureFifthShard = (settings: Settings): Promise<Row[]> =>
     const lost = await countLostPeers(ports[0]!, acknowledged)
     const [movingMs, stayingMs] = [moving.quantile(0.99), staying.quantile(0.99)]
     const rows: [string, number, number, string][] = [
-      ['share of the slots that move', movingSlots.size / SLOT_COUNT, 0.22, `${movingSlots.size} in ${seconds.toFixed(0)} s at ${rate} joins/s`],
+      [
+        'share of the slots that move',
+        movingSlots.size / SLOT_COUNT,
+        0.22,
+        `${movingSlots.size} in ${seconds.toFixed(0)} s at ${rate} joins/s`,
+      ],
       ['acknowledged peers lost', lost, 0, `of ${acknowledged.reduce((sum, count) => sum + count)}`],
-      ['p99 of moving slots, relative to the others', movingMs / stayingMs, 3, `${movingMs.toFixed(0)} and ${stayingMs.toFixed(0)} ms`],
+      [
+        'p99 of moving slots, relative to the others',
+        movingMs / stayingMs,
+        3,
+        `${movingMs.toFixed(0)} and ${stayingMs.toFixed(0)} ms`,
+      ],
     ]
-    return rows.map(([name, value, max, detail]) => ({ name: `adding a fifth shard: ${name}`, value, goal: ['at most', max], detail, answered: answered / sent }))
+    return rows.map(([name, value, max, detail]) => ({
+      name: `adding a fifth shard: ${name}`,
+      value,
+      goal: ['at most', max],
+      detail,
+      answered: answered / sent,
+    }))
   })
 
 async function countLostPeers(port: number, acknowledged: Int32Array): Promise<number> {
@@ -263,7 +323,8 @@ async function countLostPeers(port: number, acknowledged: Int32Array): Promise<n
       const response = await client.tryScrape(hashes, 5000)
       return response?.kind === 'scrape' && response.counts.length === hashes.length && response.counts
     })
-    for (const [i, { seeders, leechers }] of counts.entries()) lost += Math.max(0, acknowledged[first + i]! - seeders - leechers)
+    for (const [i, { seeders, leechers }] of counts.entries())
+      lost += Math.max(0, acknowledged[first + i]! - seeders - leechers)
   }
   client.close()
   return lost
@@ -294,5 +355,13 @@ export const measureZipf = (settings: Settings): Promise<Row[]> =>
     await cluster.control('RebalanceShards')
     const { busiest, answered } = await run(ZIPF_WARM_UP_MS / 4)
     const name = 'Zipf load over 4 shards after rebalancing: the busiest, relative to the mean'
-    return [{ name, value: busiest, goal: ['at most', 1.15], detail: `${before.busiest.toFixed(2)} before`, answered }]
+    return [
+      {
+        name,
+        value: busiest,
+        goal: ['at most', 1.15],
+        detail: `${before.busiest.toFixed(2)} before`,
+        answered,
+      },
+    ]
   })

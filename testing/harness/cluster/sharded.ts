@@ -48,7 +48,10 @@ export class ShardedCluster {
     const shardFlags = id === 0 ? [] : ['--shard', String(id), '--shard-join', seeds!.join()]
     const extraFlags = [...shardFlags, ...(this.options.extraFlags ?? [])]
     const shard = { namePrefix: `s${id}-`, token: this.token }
-    this.shards.set(id, await LocalCluster.start(this.folder, replicaCount, { ...this.options, extraFlags, shard }))
+    this.shards.set(
+      id,
+      await LocalCluster.start(this.folder, replicaCount, { ...this.options, extraFlags, shard }),
+    )
   }
 
   /** Makes an idempotent control API call at shard 0, and repeats it until it succeeds. */

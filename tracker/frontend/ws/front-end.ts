@@ -123,6 +123,7 @@ class FrontEnd implements WebFrontEnd {
     this.agentSockets = new AgentSockets({
       counts,
       now: monotonicMs,
+      shards: options.shards && { routes: options.shards.queue.routes, channels: options.shards.channels },
       agentRejectionReason: (request) => this.agentAdmission.rejectionReason(request),
       admittedCredentialNumber: () => this.agentAdmission.lastCredentialNumber,
       createNotRevokedCheck: () => this.agentAdmission.createNotRevokedCheck(),

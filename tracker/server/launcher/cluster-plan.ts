@@ -1,5 +1,5 @@
-// Plans `skep start --replicas n --shards m`: the name, data directory, ports and command line of each replica. Rejects
-// single-replica options and port collisions.
+// Plans `skep start --replicas n --shards m`: the name, data directory, ports and command line of each
+// replica. Rejects single-replica options and port collisions.
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
@@ -51,8 +51,9 @@ const SINGLE_REPLICA_ONLY_OPTIONS = [
 ] as const
 
 /**
- * Returns the plan for each replica, shard by shard. `keyFile` is the shared network key. Shard 0 has the same
- * names and ports for any number of shards, so an existing cluster can be given more. Throws `UsageError`.
+ * Returns the plan for each replica, shard by shard. `keyFile` is the shared network key. Shard 0 has the
+ * same names and ports for any number of shards, so an existing cluster can be given more. Throws
+ * `UsageError`.
  */
 export function replicaLaunchPlans(
   configured: ResolvedTrackerConfig,
@@ -66,11 +67,15 @@ export function replicaLaunchPlans(
   const numbers = Array.from({ length: replicas * shards }, (_, i) => i)
   assertNoPortCollisions(config, numbers)
   const shardOf = (i: number): number => Math.floor(i / replicas)
-  const name = (i: number): string => `${i < replicas ? '' : `s${shardOf(i)}-`}r${(config.id ?? 1) - 1 + (i % replicas)}`
+  const name = (i: number): string =>
+    `${i < replicas ? '' : `s${shardOf(i)}-`}r${(config.id ?? 1) - 1 + (i % replicas)}`
   const address = (i: number): string =>
     `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_OFFSET_PER_REPLICA * i}`
   const membersOf = (shard: number): string =>
-    numbers.filter((i) => shardOf(i) === shard).map((i) => `${name(i)}=${address(i)}`).join(',')
+    numbers
+      .filter((i) => shardOf(i) === shard)
+      .map((i) => `${name(i)}=${address(i)}`)
+      .join(',')
   const passedThrough = [...sources.keys()].filter(
     (key) => sources.get(key) === 'flag' && !PER_REPLICA_CONFIG_KEYS.includes(key),
   )
@@ -105,9 +110,9 @@ export function replicaLaunchPlans(
       commandLineArgs: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
-        ...passedThrough.filter((key) => shard === 0 || key !== 'restoreFrom').flatMap((key) =>
-          commandLineArgsForOption(key, formatOptionValue(OPTION_TABLE, config, key)),
-        ),
+        ...passedThrough
+          .filter((key) => shard === 0 || key !== 'restoreFrom')
+          .flatMap((key) => commandLineArgsForOption(key, formatOptionValue(OPTION_TABLE, config, key))),
         ...Object.entries(own).flatMap(([key, value]) => commandLineArgsForOption(key as ConfigKey, value)),
       ],
     }

@@ -14,7 +14,7 @@ import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { addConfigFlags, resolveTrackerConfig } from '../../config/table.ts'
-import { addReplicasFlag, replicaCountOf } from './cluster.ts'
+import { addReplicasFlag, replicaCountOf, shardCountOf } from './cluster.ts'
 import { replicaLaunchPlans } from './cluster-plan.ts'
 import { createTempDir, ctl as ctlHere, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
 
@@ -175,7 +175,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   const plans = (...args: string[]) => {
     const command = addReplicasFlag(addConfigFlags(newCommand('skep start', '')))
     command.parse(args, { from: 'user' })
-    return replicaLaunchPlans(resolveTrackerConfig(command, {}), replicaCountOf(command), 'the.key')
+    return replicaLaunchPlans(resolveTrackerConfig(command, {}), replicaCountOf(command), 'the.key', shardCountOf(command))
   }
   const [, , third] = plans('--replicas', '3', '--interval', '20m', '--udp-workers', '2', '--deny-list', 'd')
   assert.deepEqual([third!.name, third!.dataDir, third!.replicaPort], ['r2', 'skep-data/r2', 5580])
@@ -193,7 +193,20 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   ]
   for (const arg of words)
     assert.ok(third!.commandLineArgs.includes(arg), `${arg} in ${third!.commandLineArgs.join(' ')}`)
+  const sharded = plans('--shards', '2', '--replicas', '2', '--restore-from', 'backup')
+  assert.deepEqual(sharded.map(({ name }) => name), ['r0', 'r1', 's1-r0', 's1-r1'])
+  assert.deepEqual(
+    sharded[3]!.commandLineArgs.filter((word) => /^--(shard|initial|restore|udp-port)/.test(word)),
+    [
+      '--initial-members=s1-r0=127.0.0.1:5580,s1-r1=127.0.0.1:5590',
+      '--shard=1',
+      '--shard-join=127.0.0.1:5560,127.0.0.1:5570',
+      '--udp-port=6999',
+    ],
+  )
   for (const [args, expected] of [
+    [['--shards', '10'], /--shards is "10"/],
+    [['--shards', '2', '--shard', '1'], /--shard cannot be combined with --shards/],
     [['--replicas', '0'], /--replicas is "0"/],
     [['--replicas', '3', '--name', 'x'], /--name cannot be combined with --replicas/],
     [['--replicas', '3', '--http-port', '65530'], /would be 65540/],

@@ -1,6 +1,6 @@
-// Implements `skep start --replicas n --shards m`, which runs a whole cluster in one terminal with one `skep tracker`
-// process per replica. A replica that exits is not restarted, since the user may have killed it to try a
-// failover. The replicas stop by themselves if this process dies.
+// Implements `skep start --replicas n --shards m`, which runs a whole cluster in one terminal with one `skep
+// tracker` process per replica. A replica that exits is not restarted, since the user may have killed it to
+// try a failover. The replicas stop by themselves if this process dies.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -48,17 +48,19 @@ type ReplicaProcess = {
 }
 
 export const addReplicasFlag = (command: Command): Command =>
-  command.addOption(
-    new Flag(
-      '--replicas <number>',
-      `Run a local cluster with this many replicas, one process each. Replica N adds 10 times N to each port and uses the subdirectory rN of --data-dir. From 1 to ${MAX_COUNT}; 3 replicas tolerate one failure, and 5 tolerate two. Default: 1.`,
-    ).helpGroup('Names and addresses:'),
-  ).addOption(
-    new Flag(
-      '--shards <number>',
-      `Partition the torrents over this many local clusters of --replicas replicas each. From 1 to ${MAX_COUNT}. Default: 1.`,
-    ).helpGroup('Names and addresses:'),
-  )
+  command
+    .addOption(
+      new Flag(
+        '--replicas <number>',
+        `Run a local cluster with this many replicas, one process each. Replica N adds 10 times N to each port and uses the subdirectory rN of --data-dir. From 1 to ${MAX_COUNT}; 3 replicas tolerate one failure, and 5 tolerate two. Default: 1.`,
+      ).helpGroup('Names and addresses:'),
+    )
+    .addOption(
+      new Flag(
+        '--shards <number>',
+        `Partition the torrents over this many local clusters of --replicas replicas each. From 1 to ${MAX_COUNT}. Default: 1.`,
+      ).helpGroup('Names and addresses:'),
+    )
 
 /** Returns the value of `--replicas`. Throws `UsageError`. */
 export const replicaCountOf = (command: Command): number => countOf(command, 'replicas')
@@ -104,7 +106,9 @@ export async function runCluster(
   STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
   const signals = catchSignals()
   if (signals.startupSignal.aborted) return printStoppedAndReturnOk()
-  print(`starting ${shards > 1 ? `${shards} shards with ` : ''}${plans.length} replicas; they serve requests once they have elected a leader`)
+  print(
+    `starting ${shards > 1 ? `${shards} shards with ` : ''}${plans.length} replicas; they serve requests once they have elected a leader`,
+  )
   const children = plans.map(spawnReplica)
   const failed = await waitForServingOrFirstExit(children, signals)
   if (signals.startupSignal.aborted) {
@@ -151,7 +155,12 @@ function startClusterAgent(
 ): ReturnType<typeof startAgent> {
   const urls = rows.flatMap((row) => agentAnnounceUrls(row.hosts[0]!, row.udpPort, row.allowPrivate))
   const firstReplica = { ...rows[0]!, replicaName: rows[0]!.name, dataDir, networkKeyFile }
-  return startAgent(args, urls, firstReplica, rows.map(({ httpPort }) => httpPort))
+  return startAgent(
+    args,
+    urls,
+    firstReplica,
+    rows.map(({ httpPort }) => httpPort),
+  )
 }
 
 function printStoppedAndReturnOk(): number {

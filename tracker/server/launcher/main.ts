@@ -24,7 +24,13 @@ import type { StandbyReplica } from '../startup/standby.ts'
 import { setUpXdp } from '../startup/xdp-engine.ts'
 import { type AgentSupervisor, addAgentFlags, agentAnnounceUrls, agentArgs, startAgent } from './agent.ts'
 import { singleReplicaBanner, skepVersion, startingMessage } from './banner.ts'
-import { addReplicasFlag, type ReplicaReadyMessage, replicaCountOf, runCluster, shardCountOf } from './cluster.ts'
+import {
+  addReplicasFlag,
+  type ReplicaReadyMessage,
+  replicaCountOf,
+  runCluster,
+  shardCountOf,
+} from './cluster.ts'
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
 export const trackerCommand = (args: string[]): Promise<number> =>

@@ -35,7 +35,8 @@ export async function addStartedShards(
 
 async function tryAddShards(client: ClusterClient, count: number): Promise<string[]> {
   const { shards } = await client.listShards({})
-  const phaseOf = (id: number): ShardPhase => shards.find((shard) => shard.id === id)?.phase ?? ShardPhase.STANDBY
+  const phaseOf = (id: number): ShardPhase =>
+    shards.find((shard) => shard.id === id)?.phase ?? ShardPhase.STANDBY
   const started = Array.from({ length: count - 1 }, (_, i) => i + 1)
   const added = started.filter((id) => phaseOf(id) === ShardPhase.STANDBY)
   if (added.length > 0) await client.addShards({ shards: added })

@@ -20,7 +20,10 @@ import {
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { newSecret, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { WebSocket } from 'ws'
+import type { ShardInfo } from '../../../shard/ring/topology.ts'
+import { ShardChannels } from '../../../shard/transport/channels.ts'
 import { createWebCounts } from '../connection/counters.ts'
+import type { AgentRelayShards } from './shards.ts'
 import { AgentSockets } from './sockets.ts'
 
 class Replica {
@@ -31,8 +34,9 @@ class Replica {
   nowMs = 0
   private readonly server = createServer()
 
-  constructor(id: number, all: Map<number, Replica>) {
+  constructor(id: number, all: Map<number, Replica>, shards?: AgentRelayShards) {
     this.sockets = new AgentSockets({
+      shards,
       counts: this.counts,
       now: () => this.nowMs,
       agentRejectionReason: () => this.agentRejectionReason,
@@ -133,6 +137,31 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
     assert.deepEqual(await waitForClose(webUi), [RELAY_CLOSE.code, 'expired'])
   }
   assert.equal(first.sockets.agentCount, 1)
+})
+
+test('the web UI reaches an agent in another shard, past a shard without it and an unavailable one', async (t) => {
+  const shards = () => [0, 1, 2, 3].map((id) => ({ id }) as ShardInfo)
+  const channelsByShard = new Map<unknown, ShardChannels>()
+  const [first, , last] = [0, 2, 3].map((localShard) => {
+    const channels = new ShardChannels((address, channel) =>
+      setImmediate(() =>
+        (channelsByShard.get(address.target)?.accept ?? (() => channel.close()))(address, channel),
+      ),
+    )
+    channelsByShard.set(localShard, channels)
+    return new Replica(1, new Map(), { routes: { localShard, shards }, channels })
+  })
+  for (const replica of [first!, last!]) await replica.listen(t)
+  const secret = newSecret()
+  await last!.connectEchoAgent(secret)
+  const webUi = await first!.connectWebUi(Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret)))
+  await nextMessage(webUi)
+  webUi.send(Buffer.from('hello'))
+  assert.equal(await nextMessage(webUi), 'hello')
+  webUi.send(Buffer.from('end'))
+  assert.deepEqual(await waitForClose(webUi), [RELAY_CLOSE.code, 'expired'])
+  const unknown = await first!.connectWebUi(Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(newSecret())))
+  assert.deepEqual(await waitForClose(unknown), [RELAY_CLOSE.agentNotFound, 'this agent is not connected'])
 })
 
 test("sanitizes an agent's close code and truncates its reason for the web UI", async (t) => {

@@ -24,6 +24,7 @@ import type { WebCounts } from '../connection/counters.ts'
 import type { AddressWorkBudget, Handshake } from '../connection/server.ts'
 import { type AgentEndpoint, type ConnectedAgent, ConnectedAgents, parseTargetAgent } from './connections.ts'
 import { CrossReplicaAgentRelay } from './forwarding.ts'
+import { type AgentRelayShards, type ConnectToAgent, searchingAllShards } from './shards.ts'
 
 /** Maximum numbers of agents and of web UI clients per replica. */
 const MAX_AGENTS = 1000
@@ -54,6 +55,8 @@ export type AgentSocketsOptions = {
   readonly createNotRevokedCheck: () => () => boolean
   /** Sends a message to another replica. */
   readonly sendToReplica: (to: number, body: Uint8Array) => void
+  /** If absent, agents are looked for only in this cluster. */
+  readonly shards?: AgentRelayShards | undefined
 }
 
 type RelayClient = {
@@ -81,11 +84,18 @@ export class AgentSockets {
   /** Each slot is held by the function that disconnects its client. */
   private readonly agentSlots = new FairSlots<() => void>(MAX_AGENTS, (disconnect) => disconnect())
   private readonly webUiSlots = new FairSlots<() => void>(MAX_UI_CLIENTS, (disconnect) => disconnect())
+  private readonly connectToAgent: ConnectToAgent
   private lastHeartbeatMs = 0
 
   constructor(options: AgentSocketsOptions) {
     this.options = options
     this.crossReplicaRelay = new CrossReplicaAgentRelay(this.agents, options.sendToReplica)
+    const connectHere: ConnectToAgent = (message, webUi) => {
+      const target = parseTargetAgent(message)
+      const local = target && this.agents.connectWebUi(target.agentIdentifier, target.firstPayload, webUi)
+      return local ?? this.crossReplicaRelay.connectToRemoteAgent(message, webUi, options.now())
+    }
+    this.connectToAgent = options.shards ? searchingAllShards(options.shards, connectHere) : connectHere
   }
 
   get agentCount(): number {
@@ -176,7 +186,7 @@ export class AgentSockets {
 
   private acceptWebUi(client: RelayClient, headers: Record<string, string>, share: AddressWorkBudget): void {
     const { webSocket } = client
-    const { counts, now } = this.options
+    const { counts } = this.options
     const { origin, host } = headers
     if (origin !== undefined && URL.parse(origin)?.host !== host) {
       webSocket.close(CLOSE.unauthorized, 'cross-origin connections are not allowed')
@@ -202,13 +212,11 @@ export class AgentSockets {
     }
     this.receiveWithinBudget(webSocket, share, (bytes) => {
       if (callee !== null) return callee.deliver(bytes)
-      const target = parseTargetAgent(bytes)
-      if (target === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
+      if (parseTargetAgent(bytes) === null)
+        return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
       client.isAgentIdentifierKnown = true
       counts.webUiConnections++
-      callee =
-        this.agents.connectWebUi(target.agentIdentifier, target.firstPayload, caller) ??
-        this.crossReplicaRelay.connectToRemoteAgent(bytes, caller, now())
+      callee = this.connectToAgent(bytes, caller)
     })
     webSocket.once('close', () => {
       this.webUiSlots.release(disconnectAsBusy)

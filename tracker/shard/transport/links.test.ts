@@ -1,0 +1,95 @@
+// Tests calls and channels between replica ports, over real TLS connections.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { type TestContext, test } from 'node:test'
+import { derivePsk } from '../../replica/transport/auth/psk.ts'
+import type { TransportCallbacks } from '../../replica/transport/frames/types.ts'
+import { TcpTransport } from '../../replica/transport/tcp.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import { MAX_MESSAGE_BYTES, ShardChannels } from './channels.ts'
+import { ShardLinks } from './links.ts'
+
+const CALL_TIMEOUT_MS = 60_000
+
+type Shards = { id: number; addresses: string[] }[]
+
+async function startReplica(
+  t: TestContext,
+  shards: Shards,
+  localShard: number,
+  deploymentId = 'd',
+  key = 'key',
+) {
+  const keys = [derivePsk(key)]
+  const security = { keys: () => keys }
+  const callbacks = { onQuery: async () => new Uint8Array(0), onIncomingRejected: () => {} }
+  const transport = new TcpTransport({
+    localIdentity: { clusterId: '', id: 0, name: 'r', maxClusterVersion: 6, incarnation: 0 },
+    listen: { host: '127.0.0.1', port: 0 },
+    security,
+    callbacks: callbacks as Partial<TransportCallbacks> as TransportCallbacks,
+    now: monotonicMs,
+    random: Math.random,
+    keepaliveMs: 1000,
+    maxMissedKeepalives: 2,
+  })
+  const state = { isServing: true }
+  const links = new ShardLinks({
+    security,
+    routes: { isSharded: true, localShard, deploymentId, version: 1, shards: () => shards },
+    isServing: () => state.isServing,
+    onChannel: (address, channel) => channels.accept(address, channel),
+    ...{ onRequests: () => {}, onResponses: () => {}, onLinkLost: () => {}, onLinksChecked: () => {} },
+  })
+  const channels: ShardChannels = new ShardChannels(links.route)
+  transport.tryTakeOver = links.tryAccept
+  const address = `127.0.0.1:${(await transport.listen()).port}`
+  const stop = (): Promise<void> => {
+    links.close()
+    return transport.close()
+  }
+  t.after(stop)
+  channels.handleCalls('echo', (request) => request)
+  channels.handleJsonCalls('address', () => address)
+  return { channels, address, state, stop }
+}
+
+test('a call carries messages of any size up to the limit, and reports failures', async (t) => {
+  const [caller, { address, channels }] = [await startReplica(t, [], 0), await startReplica(t, [], 1)]
+  const call = (service: string, request: Uint8Array) =>
+    caller.channels.call(address, service, request, CALL_TIMEOUT_MS)
+  const requests = [0, 1, 5, 70_001, 3_000_002].map((length) => new Uint8Array(randomBytes(length)))
+  assert.deepEqual(await Promise.all(requests.map((request) => call('echo', request))), requests)
+  channels.handleCalls('fail', () => Promise.reject(new Error('no such thing')))
+  await assert.rejects(call('fail', requests[0]!), /is unavailable: no such thing/)
+  await assert.rejects(call('other', requests[0]!), /does not offer the service other/)
+  await assert.rejects(call('echo', new Uint8Array(MAX_MESSAGE_BYTES + 1)), /exceeds the maximum/)
+})
+
+test('a call to a shard goes to a replica that serves requests, and a channel closes with its replica', async (t) => {
+  const [idle, serving] = [await startReplica(t, [], 1), await startReplica(t, [], 1)]
+  idle.state.isServing = false
+  const caller = await startReplica(t, [{ id: 1, addresses: [idle.address, serving.address] }], 0)
+  await caller.channels.call(serving.address, 'echo', new Uint8Array(0), CALL_TIMEOUT_MS)
+  assert.equal(await caller.channels.callJson(1, 'address', null), serving.address)
+  assert.equal(await caller.channels.callJson(0, 'address', null), caller.address)
+  serving.channels.listen('stream', () => void serving.stop())
+  const reason = await new Promise((onClose) =>
+    caller.channels.open(1, 'stream').receive({ onMessage: () => {}, onClose }),
+  )
+  assert.equal(reason, 'the connection to its replica was lost')
+})
+
+test('a replica with another network key or of another deployment gets no link', async (t) => {
+  const { address } = await startReplica(t, [], 1)
+  const callFrom = async (deploymentId: string, key: string) =>
+    (await startReplica(t, [], 0, deploymentId, key)).channels.call(
+      address,
+      'echo',
+      new Uint8Array(0),
+      CALL_TIMEOUT_MS,
+    )
+  await assert.rejects(callFrom('d', 'another key'), /wrong network key/)
+  await assert.rejects(callFrom('another deployment', 'key'), /does not accept connections from this shard/)
+})
