@@ -116,11 +116,11 @@ export async function runK6(cluster: ShardedCluster, folder: string): Promise<st
       '--report',
       join(folder, 'k6'),
     ]
-    const { code, all } = await runProgram(
+    const { code, out, err } = await runProgram(
       [process.execPath, K6_RUNNER, scenario, ...flags, '--p99', '3500'],
       { timeoutMs: 600_000 },
     )
-    assert.equal(code, 0, `k6 ${scenario}: ${all.slice(-3000)}`)
+    assert.equal(code, 0, `k6 ${scenario}: ${(out + err).slice(-3000)}`)
   }
   return `${K6_SCENARIOS.join(', ')} met their thresholds`
 }

@@ -30,7 +30,8 @@ export class ShardedCluster {
   constructor(folder: string, options: LocalClusterOptions = {}) {
     mkdirSync(folder, { recursive: true })
     this.folder = folder
-    this.options = options
+    // The replicas stay in this process group, so that they get its CPU priority.
+    this.options = { detached: false, ...options }
     this.token = writeNetworkKey(join(folder, 'network.key'))
   }
 
