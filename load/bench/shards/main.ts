@@ -74,14 +74,17 @@ const formatRows = (rows: readonly measurements.Row[]): string =>
 const usageExitCode = parseArgsOrExitCode(command, process.argv.slice(2))
 if (usageExitCode !== null) process.exit(usageExitCode)
 const options = command.opts<Options>()
-const folder = mkdtempSync(join(tmpdir(), 'skep-shards-'))
+const folder = mkdtempSync(join(tmpdir(), 'skep-bench-shards-'))
 process.on('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 3 }))
 print(`${describeMachine()}; one replica per shard`)
 const rows: measurements.Row[] = []
-for (const name of options.rows) {
-  print(`measuring: ${name}`)
-  rows.push(...(await MEASUREMENTS[name]!({ ...options, folder, roundMs: 1500 }, options)))
-}
+const clusters = new measurements.Clusters(folder)
+for (const name of NAMES.filter((each) => options.rows.includes(each)))
+  for (const row of await MEASUREMENTS[name]!({ ...options, clusters, roundMs: 1500 }, options)) {
+    print(`${row.name}: ${row.value.toFixed(2)}, ${verdictOf(row)} (${row.detail})`)
+    rows.push(row)
+  }
+await clusters.stop()
 const reportText = formatRows(rows)
 print(`\n${reportText}`)
 if (options.save)

@@ -17,6 +17,7 @@ export type SlotMove = { readonly from?: number; readonly to?: number; readonly 
 export type ShardList = {
   readonly shards: readonly { id?: number; phase: string; slots?: number; peers?: string }[]
   readonly slotOwners: readonly number[]
+  readonly slotRequestsPerSecond: readonly number[]
   readonly pendingSlots?: number
 }
 
