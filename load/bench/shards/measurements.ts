@@ -97,7 +97,8 @@ export class Clusters {
     const existing = this.running.get(name)
     if (existing !== undefined) return existing
     const extraFlags = ['--memory=1GiB', '--flood-threshold=0', '--allow-private-ips=on']
-    const cluster = new ShardedCluster(join(this.folder, name), { extraFlags, ...(tree && { tree }) })
+    // The replicas stay in this process group, so that they get its CPU priority.
+    const cluster = new ShardedCluster(join(this.folder, name), { extraFlags, detached: false, ...(tree && { tree }) })
     const others = Array.from({ length: shards - 1 }, (_, id) => id + 1)
     this.running.set(name, cluster)
     await cluster.startShard(0, 1)

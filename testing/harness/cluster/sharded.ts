@@ -31,8 +31,7 @@ export class ShardedCluster {
   constructor(folder: string, options: LocalClusterOptions = {}) {
     mkdirSync(folder, { recursive: true })
     this.folder = folder
-    // The replicas stay in this process group, so that they get its CPU priority.
-    this.options = { detached: false, ...options }
+    this.options = options
     this.token = writeNetworkKey(join(folder, 'network.key'))
   }
 
