@@ -98,7 +98,11 @@ export class Clusters {
     if (existing !== undefined) return existing
     const extraFlags = ['--memory=1GiB', '--flood-threshold=0', '--allow-private-ips=on']
     // The replicas stay in this process group, so that they get its CPU priority.
-    const cluster = new ShardedCluster(join(this.folder, name), { extraFlags, detached: false, ...(tree && { tree }) })
+    const cluster = new ShardedCluster(join(this.folder, name), {
+      extraFlags,
+      detached: false,
+      ...(tree && { tree }),
+    })
     const others = Array.from({ length: shards - 1 }, (_, id) => id + 1)
     this.running.set(name, cluster)
     await cluster.startShard(0, 1)
@@ -124,7 +128,10 @@ type Side = {
 }
 
 /** Runs two loads in alternating rounds, after one for warm-up. Returns medians in CPU microseconds. */
-async function compareCost({ rounds, roundMs }: Pick<Settings, 'rounds' | 'roundMs'>, sides: readonly [Side, Side]) {
+async function compareCost(
+  { rounds, roundMs }: Pick<Settings, 'rounds' | 'roundMs'>,
+  sides: readonly [Side, Side],
+) {
   const costs: [number[], number[]] = [[], []]
   let answered = 1
   for (let round = -1; round < rounds; round++)
@@ -151,20 +158,39 @@ export async function measureOneShard(settings: Settings, tree: Tree): Promise<R
   const { clusters, rounds, roundMs, refreshRate: rate } = settings
   const sideOf = async ({ replicas }: ShardedCluster): Promise<Side> => {
     await addKnownPeers(replicas[0]!, ALL_TORRENTS)
-    return { targets: replicas, charged: replicas, rate, next: (n) => knownPeerOf(ALL_TORRENTS, n, EVENT_NONE) }
+    return {
+      targets: replicas,
+      charged: replicas,
+      rate,
+      next: (n) => knownPeerOf(ALL_TORRENTS, n, EVENT_NONE),
+    }
   }
-  const sides = await Promise.all([clusters.get('one', 1).then(sideOf), clusters.get('beside', 1, tree).then(sideOf)])
+  const sides = await Promise.all([
+    clusters.get('one', 1).then(sideOf),
+    clusters.get('beside', 1, tree).then(sideOf),
+  ])
   const { ratio, answered, costs } = await compareCost({ rounds: 4 * rounds, roundMs: roundMs / 3 }, sides)
   await clusters.stop(['one', 'beside'])
   const name = 'one shard: UDP responses per CPU second, relative to the other checkout'
-  return [{ name, value: ratio, goal: ['at least', 0.98], detail: `there and here: ${costs} at ${rate}/s`, answered }]
+  return [
+    {
+      name,
+      value: ratio,
+      goal: ['at least', 0.98],
+      detail: `there and here: ${costs} at ${rate}/s`,
+      answered,
+    },
+  ]
 }
 
 /** The joins of the cluster with four shards, over all measurements. */
 const fourJoins = new Joins()
 
 export async function measureJoinsAndMemory(settings: Settings): Promise<Row[]> {
-  const [single, four] = await Promise.all([settings.clusters.get('single', 1), settings.clusters.get('four', 4)])
+  const [single, four] = await Promise.all([
+    settings.clusters.get('single', 1),
+    settings.clusters.get('four', 4),
+  ])
   const singleJoins = new Joins()
   const sideOf = ({ replicas }: ShardedCluster, joins: Joins): Side => ({
     targets: replicas,
@@ -173,10 +199,17 @@ export async function measureJoinsAndMemory(settings: Settings): Promise<Row[]> 
     next: () => joins.next(),
   })
   const fill = ({ replicas }: ShardedCluster, joins: Joins, total: number) =>
-    runLoad(POPULATION, { ...CLOSED_LOOP, ports: portsOf(replicas), next: () => (joins.total < total ? joins.next() : null) })
+    runLoad(POPULATION, {
+      ...CLOSED_LOOP,
+      ports: portsOf(replicas),
+      next: () => (joins.total < total ? joins.next() : null),
+    })
   await fill(single, singleJoins, WARM_UP_JOINS)
   await fill(four, fourJoins, 4 * WARM_UP_JOINS)
-  const { ratio, answered, costs } = await compareCost(settings, [sideOf(single, singleJoins), sideOf(four, fourJoins)])
+  const { ratio, answered, costs } = await compareCost(settings, [
+    sideOf(single, singleJoins),
+    sideOf(four, fourJoins),
+  ])
   await fill(single, singleJoins, fourJoins.total)
   const [singleBytes, ...bytes] = await Promise.all([...single.replicas, ...four.replicas].map(tableBytesOf))
   await settings.clusters.stop(['single'])
@@ -215,15 +248,23 @@ export async function measureForwarding(settings: Settings): Promise<Row[]> {
   const cluster = await settings.clusters.get('four', 4)
   const { replicas } = cluster
   await locateTorrents(cluster)
-  const torrentsByShard = [0, 1].map((shard) => LOCATED_TORRENTS.filter((torrent) => locations[torrent]!.shard === shard))
+  const torrentsByShard = [0, 1].map((shard) =>
+    LOCATED_TORRENTS.filter((torrent) => locations[torrent]!.shard === shard),
+  )
   for (const torrents of torrentsByShard) await addKnownPeers(replicas[0]!, torrents)
-  const measure = async (kind: string, rate: number, next: (torrents: number[], n: number) => Announce): Promise<Row> => {
-    const [local, forwarded] = torrentsByShard.map((torrents, shard): Side => ({
-      targets: [replicas[0]!],
-      charged: replicas.slice(0, shard + 1),
-      rate,
-      next: (n) => next(torrents, n),
-    }))
+  const measure = async (
+    kind: string,
+    rate: number,
+    next: (torrents: number[], n: number) => Announce,
+  ): Promise<Row> => {
+    const [local, forwarded] = torrentsByShard.map(
+      (torrents, shard): Side => ({
+        targets: [replicas[0]!],
+        charged: replicas.slice(0, shard + 1),
+        rate,
+        next: (n) => next(torrents, n),
+      }),
+    )
     const { ratio, answered, costs } = await compareCost(settings, [local!, forwarded!])
     const name = `a forwarded ${kind}: CPU on both replicas, relative to a local one`
     return { name, value: ratio, goal: ['at most', 1.8], detail: `${costs} at ${rate}/s`, answered }
@@ -239,7 +280,11 @@ export async function measureFifthShard({ clusters }: Settings): Promise<Row[]> 
   const ports = portsOf(cluster.replicas)
   await Promise.all([locateTorrents(cluster), cluster.startShard(4, 1)])
   const next = (): Announce => fourJoins.next(LOCATED_TORRENTS)
-  const saturated = await runLoad(POPULATION, { ...CLOSED_LOOP, ports, next: (_, ms) => (ms < SATURATION_MS ? next() : null) })
+  const saturated = await runLoad(POPULATION, {
+    ...CLOSED_LOOP,
+    ports,
+    next: (_, ms) => (ms < SATURATION_MS ? next() : null),
+  })
   const rate = Math.round(saturated.answered / saturated.seconds / 2)
   const expectedPeers = await countPeers(ports[0]!)
   const [moving, staying] = [new LatencyHistogram(), new LatencyHistogram()]
@@ -257,15 +302,34 @@ export async function measureFifthShard({ clusters }: Settings): Promise<Row[]> 
     },
   })
   await migration
-  const lost = (await countPeers(ports[0]!)).reduce((sum, count, i) => sum + Math.max(0, expectedPeers[i]! - count), 0)
+  const lost = (await countPeers(ports[0]!)).reduce(
+    (sum, count, i) => sum + Math.max(0, expectedPeers[i]! - count),
+    0,
+  )
   await clusters.stop(['four'])
   const [movingMs, stayingMs] = [moving.quantile(0.99), staying.quantile(0.99)]
   const rows: [string, number, number, string][] = [
-    ['share of the slots that move', movingSlots.size / SLOT_COUNT, 0.22, `${movingSlots.size} in ${seconds.toFixed(0)} s at ${rate} joins/s`],
+    [
+      'share of the slots that move',
+      movingSlots.size / SLOT_COUNT,
+      0.22,
+      `${movingSlots.size} in ${seconds.toFixed(0)} s at ${rate} joins/s`,
+    ],
     ['acknowledged peers lost', lost, 0, `of ${expectedPeers.reduce((sum, count) => sum + count)}`],
-    ['p99 of moving slots, relative to the others', movingMs / stayingMs, 3, `${movingMs.toFixed(0)} and ${stayingMs.toFixed(0)} ms`],
+    [
+      'p99 of moving slots, relative to the others',
+      movingMs / stayingMs,
+      3,
+      `${movingMs.toFixed(0)} and ${stayingMs.toFixed(0)} ms`,
+    ],
   ]
-  return rows.map(([name, value, max, detail]) => ({ name: `adding a fifth shard: ${name}`, value, goal: ['at most', max], detail, answered: answered / sent }))
+  return rows.map(([name, value, max, detail]) => ({
+    name: `adding a fifth shard: ${name}`,
+    value,
+    goal: ['at most', max],
+    detail,
+    answered: answered / sent,
+  }))
 }
 
 /** Returns the size of each of LOCATED_TORRENTS. */
@@ -302,12 +366,23 @@ export async function measureZipf({ clusters }: Settings): Promise<Row[]> {
     const { slotOwners, slotRequestsPerSecond } = await cluster.waitUntilBalanced()
     const rates = [0, 0, 0, 0]
     for (const [slot, owner] of slotOwners.entries()) rates[owner]! += slotRequestsPerSecond[slot]!
-    return { busiest: (4 * Math.max(...rates)) / rates.reduce((sum, rate) => sum + rate), answered: answered / sent }
+    return {
+      busiest: (4 * Math.max(...rates)) / rates.reduce((sum, rate) => sum + rate),
+      answered: answered / sent,
+    }
   }
   const before = await run()
   await cluster.control('RebalanceShards')
   const { busiest, answered } = await run()
   await clusters.stop(['zipf'])
   const name = 'Zipf load over 4 shards after rebalancing: the busiest, relative to the mean'
-  return [{ name, value: busiest, goal: ['at most', 1.15], detail: `${before.busiest.toFixed(2)} before`, answered }]
+  return [
+    {
+      name,
+      value: busiest,
+      goal: ['at most', 1.15],
+      detail: `${before.busiest.toFixed(2)} before`,
+      answered,
+    },
+  ]
 }
