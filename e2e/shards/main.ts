@@ -46,7 +46,6 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     isFull: true,
     run: ({ cluster }) => frontEnds.checkShardWithoutQuorum(cluster, 1),
   },
-  k6: { title: 'k6', isFull: true, run: ({ cluster, folder }) => runK6(cluster, folder) },
   shrink: {
     title: '4 to 2 shards under load with kill -9',
     run: ({ resharding }) => resharding.remove([2, 3]),
@@ -57,6 +56,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     run: ({ cluster, resharding, folder }) =>
       resharding.withLoad(() => downloadDuringMigration(cluster, folder, 4)),
   },
+  k6: { title: 'k6', isFull: true, run: ({ cluster, folder }) => runK6(cluster, folder) },
 }
 
 const command = suiteCommand(

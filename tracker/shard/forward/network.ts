@@ -21,7 +21,7 @@ const MAX_QUEUED_REFRESHES = 65_536
  * A batch has a fixed cost on both replicas, so the forwarder pauses for this long per batch that it has
  * sent. A request that finds it idle is sent at once.
  */
-const PAUSE_PER_BATCH_MS = 3
+const PAUSE_PER_BATCH_MS = 6
 const MAX_PAUSE_MS = 12
 const DEADLINE_CHECK_INTERVAL_MS = 100
 /** A replica that has just started assumes for this long that the shards with lower numbers are live. */

@@ -13,10 +13,10 @@ import * as records from './records.ts'
 const { MAX_RESPONSE_WORDS, REQUEST_DEADLINE, REQUEST_OPTIONS, RESPONSE_ID, SCRAPE_FLAG } = records
 
 /** Maximum number of requests that one front end has in the forwarder. */
-export const QUEUE_ENTRIES = 1 << 14
+export const QUEUE_ENTRIES = 1 << 15
 /** An entry is a request (records.ts) followed by the forwarder's state for it. */
 export const ENTRY_WORDS = 36
-const RESPONSE_RING_WORDS = 1 << 19
+const RESPONSE_RING_WORDS = 1 << 20
 
 /** Index of the common word that is 1 while the forwarder sleeps. */
 export const FORWARDER_SLEEPING_WORD = 0
