@@ -190,7 +190,7 @@ export function clusterBanner(
       ? ''
       : `  Shards       ${ctlCommandLine('shards', rows[0]!.controlPort, config, keyFile)}   (shows each shard's slots, size and load)\n`
   return `
-  Skep ${skepVersion()} is running: ${shardCount === 1 ? 'a cluster of' : `${shardCount} shards with`} ${rows.length} replicas, one process each.
+  Skep ${skepVersion()} is running: a cluster of ${rows.length} replicas${shardCount === 1 ? '' : ` in ${shardCount} shards`}, one process each.
 
 ${[REPLICA_COLUMN_TITLES, ...cells].map(line).join('\n')}
 

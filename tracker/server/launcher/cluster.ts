@@ -107,7 +107,7 @@ export async function runCluster(
   const signals = catchSignals()
   if (signals.startupSignal.aborted) return printStoppedAndReturnOk()
   print(
-    `starting ${shards > 1 ? `${shards} shards with ` : ''}${plans.length} replicas; they serve requests once they have elected a leader`,
+    `starting ${plans.length} replicas${shards > 1 ? ` in ${shards} shards` : ''}; they serve requests once they have elected a leader`,
   )
   const children = plans.map(spawnReplica)
   const failed = await waitForServingOrFirstExit(children, signals)
