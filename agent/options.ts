@@ -13,6 +13,7 @@ import {
   HOST,
   HOST_NAMES,
   HOST_PORTS,
+  listOption,
   OPTIONAL_ADDRESSES,
   OPTIONAL_FILE,
   OPTIONAL_FOLDER,
@@ -29,6 +30,7 @@ import {
   TRACKERS,
 } from '@skep/cli/options/values.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
+import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { EncryptionPolicy } from './peer/connection-manager.ts'
 
 export type AgentConfig = {
@@ -42,6 +44,9 @@ export type AgentConfig = {
   readonly onError: string | null
   readonly watchDir: string | null
   readonly publishDir: string | null
+  readonly datasetDir: string | null
+  /** Hosts and networks with internal addresses from which datasets may be fetched. */
+  readonly internalOrigins: readonly string[]
   readonly shareDirs: readonly string[]
   readonly recheck: 'changed' | 'all'
   readonly allocation: 'sparse' | 'full'
@@ -59,6 +64,7 @@ export type AgentConfig = {
   readonly controlHost: string
   readonly controlPort: number
   readonly controlNames: readonly string[]
+  readonly controlTokenFile: string | null
   /** Path of the control port's TLS certificate (PEM). It must be set together with `tlsKey`. */
   readonly tlsCert: string | null
   readonly tlsKey: string | null
@@ -154,6 +160,27 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     type: OPTIONAL_FOLDER,
     default: null,
     description: 'Directory whose entries are published and seeded once they stop changing.',
+  },
+  datasetDir: {
+    flag: 'dataset-dir',
+    group: 'agent',
+    type: OPTIONAL_FOLDER,
+    default: null,
+    description: 'Directory for the files of Kubernetes Torrent resources, which the operator manages.',
+  },
+  internalOrigins: {
+    flag: 'internal-origins',
+    group: 'agent',
+    type: listOption(
+      'origin,...',
+      'origins such as minio.storage.svc, 10.0.0.7:9000 or 10.0.0.0/24',
+      0,
+      (text) =>
+        text.includes('/') ? parseNetwork(text) !== null : /^([\w.-]+|\[[\da-f:]+\])(:\d{1,5})?$/i.test(text),
+    ),
+    default: [],
+    description:
+      'Hosts and networks from which Torrent resources may fetch although their addresses are not public.',
   },
   shareDirs: {
     flag: 'share-dir',
@@ -360,6 +387,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     default: [],
     description:
       'Additional host names that the control port accepts, such as that of a Service or proxy. Its IP addresses, --control-host and localhost are always accepted.',
+  },
+  controlTokenFile: {
+    flag: 'control-token-file',
+    group: 'control',
+    type: OPTIONAL_FILE,
+    default: null,
+    defaultText: 'a generated token',
+    description: 'File with the token of the control port. Agents that exchange datasets must share it.',
   },
   tlsCert: {
     flag: 'tls-cert',

@@ -16,6 +16,7 @@ import * as v from 'valibot'
 
 export type OperatorConfig = {
   readonly namespaces: readonly string[]
+  readonly agentsNamespace: string
   readonly imageRepository: string
   readonly workers: number
   readonly resyncSeconds: number
@@ -53,6 +54,15 @@ const OPTION_TABLE: OptionTable<OperatorConfig> = {
       default: [],
       defaultText: 'all namespaces',
       description: 'Namespaces to watch.',
+    },
+    agentsNamespace: {
+      flag: 'agents-namespace',
+      group: 'reconcile',
+      type: OBJECT_NAME_OPTION_TYPE,
+      default: '',
+      defaultText: "the service account's namespace",
+      description:
+        'Namespace whose agents distribute the Torrents of namespaces without agents of their own.',
     },
     imageRepository: {
       flag: 'image-repository',
@@ -131,7 +141,7 @@ export function parseOperatorOptions(
 ): ResolvedConfig<OperatorConfig> {
   const command = newCommand(
     'skep operator',
-    'Runs the Kubernetes operator, which reconciles TrackerCluster, TorrentPolicy and TrackerBackup resources.',
+    'Runs the Kubernetes operator, which reconciles TrackerCluster, Torrent, TorrentPolicy and TrackerBackup resources.',
   )
   return resolveConfig(
     addFlags(command, OPTION_TABLE).parse([...args], { from: 'user' }),

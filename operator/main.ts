@@ -28,9 +28,11 @@ import { type CachingKubernetesApi, createCachingKubernetesApi } from './kube/ap
 import { createKubeClient, type KubeClient } from './kube/client.ts'
 import { REAL_CLOCK } from './kube/clock.ts'
 import { runLeaderElection } from './kube/leader-elector.ts'
+import { createNodeLabelLister } from './kube/node-labels.ts'
 import { createWorkQueue, type WorkQueue } from './kube/queue.ts'
 import { CACHE_STALE_AFTER_MS } from './kube/watch.ts'
 import { createOperatorMetrics, type OperatorMetrics } from './metrics.ts'
+import { reconcileTorrents, type TorrentsContext } from './torrents/reconcile.ts'
 
 /** Grace period for running reconciles after a stop signal. */
 const SHUTDOWN_TIMEOUT_MS = 10_000
@@ -100,6 +102,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
   const watching = api.runWatches(stop.signal)
   await Promise.race([api.whenSynced, once(stop.signal, 'abort')])
   const { context, lists } = createReconcileContext(api, config.imageRepository)
+  const torrents = createTorrentsContext(api, kube, config, log)
   const startReconciling = (): Promise<void> => {
     metrics.setLeaderGauge(true)
     const working = startReconcileWorkers(
@@ -107,7 +110,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
       config.workers,
       REAL_CLOCK,
       stop.signal,
-      guarded(guard, metrics, createQueueKeyReconciler(context, lists, metrics, log)),
+      guarded(guard, metrics, createQueueKeyReconciler(context, lists, torrents, metrics, log)),
       (key, error, ms) =>
         log[isWriteConflict(error) ? 'debug' : 'warn'](
           { resource: key, reason: errorMessageOf(error), retry_ms: Math.round(ms) },
@@ -209,6 +212,8 @@ const guarded =
   (guard: ReconcileGuard, metrics: OperatorMetrics, reconcile: (key: string) => Promise<number | null>) =>
   async (key: string): Promise<number | null> => {
     const { kind, namespace, name } = parseQueueKey(key)
+    // Torrents share one key, and their reconciler itself skips the clusters of other operators.
+    if (kind === 'Torrent') return guard.crdError === '' ? await reconcile(key) : CRD_RETRY_INTERVAL_MS
     const delayMs = await guard.delayBeforeReconcile(kind as WatchedKind, namespace, name)
     if (delayMs === null) return await reconcile(key)
     // Stop exporting the conditions of a cluster that this operator no longer observes.
@@ -239,8 +244,33 @@ const createReconcileContext = (
   return { context, lists: createAccessListClient(clients) }
 }
 
+const createTorrentsContext = (
+  api: CachingKubernetesApi,
+  kube: KubeClient,
+  config: OperatorConfig,
+  log: Logger,
+): TorrentsContext => ({
+  api: { ...api, listNodeLabels: createNodeLabelLister(kube, REAL_CLOCK) },
+  identity: `${leaseNamespaceOf(config, kube)}/${config.lease}`,
+  sharedAgentsNamespace: config.agentsNamespace || kube.ownNamespace,
+  watchedNamespaces: config.namespaces,
+  clientsByPodUid: new Map(),
+  nowMs: () => Date.now(),
+  onError: (torrent, error) =>
+    log[isWriteConflict(error) ? 'debug' : 'warn'](
+      { resource: `Torrent/${torrent}`, reason: errorMessageOf(error) },
+      'reconcile failed',
+    ),
+})
+
 const createQueueKeyReconciler =
-  (context: ReconcileContext, lists: AccessListClient, metrics: OperatorMetrics, log: Logger) =>
+  (
+    context: ReconcileContext,
+    lists: AccessListClient,
+    torrents: TorrentsContext,
+    metrics: OperatorMetrics,
+    log: Logger,
+  ) =>
   async (key: string): Promise<number | null> => {
     const { kind, namespace, name } = parseQueueKey(key)
     const cluster = `${namespace}/${name}`
@@ -257,9 +287,11 @@ const createQueueKeyReconciler =
     try {
       if (kind !== 'TrackerCluster') {
         const requeueAfterMs =
-          kind === 'TorrentPolicy'
-            ? await reconcilePolicy(context, lists, namespace, name)
-            : await reconcileBackup(context, namespace, name)
+          kind === 'Torrent'
+            ? await reconcileTorrents(torrents)
+            : kind === 'TorrentPolicy'
+              ? await reconcilePolicy(context, lists, namespace, name)
+              : await reconcileBackup(context, namespace, name)
         record('done', null)
         return requeueAfterMs
       }

@@ -61,9 +61,12 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly Subcommand[] = [
   },
   {
     name: 'publish',
-    summary: 'Create a torrent from a file or directory, and seed it.',
+    summary: 'Create a torrent from a file, directory or URL, and seed it.',
     positionalArguments: [
-      ['<path>', "file or directory on the agent's machine, in --download-dir or a --share-dir"],
+      [
+        '<path|url>',
+        "file or directory on the agent's machine, in --download-dir or a --share-dir; or an HTTP(S) URL",
+      ],
     ],
     options: [
       ['--name <name>', 'Torrent name. Default: the name of the file or directory.'],
@@ -72,8 +75,16 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly Subcommand[] = [
       ['--version <version>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
       ['--comment <text>', 'Comment to store in the .torrent file.'],
       ['--piece-length <size>', 'Piece size, such as 1MiB. Default: automatic.'],
+      ['--sha256 <digest>', 'Expected SHA-256 digest of the URL.'],
+      [
+        '--authorization-file <file>',
+        'File with the Authorization header for the URL, such as "Bearer TOKEN".',
+      ],
       WITH_PASSKEYS_OPTION,
     ],
+    extraHelpText:
+      'The agent downloads a URL to its --download-dir. The URL becomes a web seed of the torrent, unless it\n' +
+      'has a query or needs credentials.',
     run: runPublishCommand,
   },
   {
@@ -220,7 +231,14 @@ async function sendAddRequest(
 
 async function runPublishCommand(context: CommandContext, path = ''): Promise<number> {
   const { client, json, print, printToStderr, options } = context
-  const { name, tracker, version, comment, pieceLength } = options
+  const { name, tracker, version, comment, pieceLength, sha256, authorizationFile } = options
+  const isUrl = /^https?:\/\//i.test(path)
+  const authorization =
+    authorizationFile === undefined
+      ? undefined
+      : await readFile(String(authorizationFile), 'utf8').catch((error) => {
+          throw new UsageError(`--authorization-file ${authorizationFile}: ${describeFileError(error)}`)
+        })
   const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
   if (pieceLengthBytes === null)
     throw new UsageError(`--piece-length ${pieceLength}: expected a size such as 1MiB`)
@@ -231,7 +249,9 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<nu
   const published = await client.request(
     {
       command: 'publish',
-      path: resolvePathForAgent(context, path),
+      path: isUrl ? path : resolvePathForAgent(context, path),
+      ...(sha256 === undefined ? {} : { sha256: String(sha256).toLowerCase() }),
+      ...(authorization === undefined ? {} : { authorization: authorization.trim() }),
       private: options.private === true,
       ...(name === undefined ? {} : { name: String(name) }),
       ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
@@ -245,7 +265,7 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<nu
       if (json || fraction < lastReported + 0.1 || performance.now() - startedAt < FIRST_PROGRESS_DELAY_MS)
         return
       lastReported = fraction
-      printToStderr(`hashed ${Math.floor(fraction * 100)} %`)
+      printToStderr(`${isUrl ? 'progress' : 'hashed'} ${Math.floor(fraction * 100)} %`)
     },
   )
   reportOmittedPasskeyFields(context, published)

@@ -44,7 +44,11 @@ export async function connectToAgent(command: Command, environment: NodeJS.Proce
   const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DEFAULT_DATA_DIR)
   const address =
     agent ??
-    (await readTrimmedFile(join(folder, CONTROL_ADDRESS_FILE_NAME)).catch(() => `127.0.0.1:${CONTROL_PORT}`))
+    (await readTrimmedFile(join(folder, CONTROL_ADDRESS_FILE_NAME)).then(
+      // `::` also accepts IPv4, and a container may have no IPv6 loopback address.
+      (saved) => saved.replace(/^\[::\]:/, '127.0.0.1:'),
+      () => `127.0.0.1:${CONTROL_PORT}`,
+    ))
   return await AgentClient.open(
     normalizeAgentAddress(address),
     await loadControlToken(folder, tokenFile, environment.SKEP_AGENT_TOKEN),

@@ -131,13 +131,14 @@ const MAX_ADDRESSES_PER_NAME = 16
 
 /**
  * Creates the SSRF address policy. `allowedUrls` is passed to `addToAllowlist`. `names` resolves host
- * names, and `networks` lists this machine's networks.
+ * names, and `networks` lists this machine's networks. `customRule` replaces the rules for address scopes.
  */
 export function newAddressPolicy(
   allowedUrls: readonly string[],
   network: Network = DIRECT_NETWORK,
   names: ResolveHostName = createDnsCache({ lookup: network.lookup }),
   networks: () => readonly IpNetwork[] = listInterfaceNetworks,
+  customRule?: AddressPolicy['rejectionReason'],
 ): AddressPolicy {
   const allowedHostPorts = new Set<string>()
   const addToAllowlist = (urls: readonly string[]): void => {
@@ -151,6 +152,7 @@ export function newAddressPolicy(
     const bytes = parseIpAddress(address)
     const scope = scopeOf(address)
     if (!isAllowlisted(hostPort) && network.isBlocked(address)) return 'is on the blocklist'
+    if (customRule !== undefined) return customRule(address, hostPort)
     if (scope === 'global') return null
     if (bytes === null || scope === 'never') return 'is not a valid unicast address'
     if (isAllowlisted(hostPort)) return null

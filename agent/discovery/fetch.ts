@@ -111,6 +111,9 @@ export async function openFollowingRedirects(
   limits: HttpRequestOptions,
 ): Promise<OpenedResponse> {
   let url = URL.parse(first)
+  // Credentials are meant for the first origin, not for one that it redirects to.
+  const firstOrigin = url?.origin
+  const { authorization: _, ...publicHeaders } = limits.headers ?? {}
   for (let redirects = 0; ; redirects++) {
     if (url === null || !/^https?:$/.test(url.protocol))
       throw new FetchError('not an http:// or https:// URL')
@@ -124,10 +127,11 @@ export async function openFollowingRedirects(
     )
     if (addresses.length === 0) throw new FetchError(`${hostPort.host} has no IPv${family} address`)
     const from = url
+    const hopLimits = from.origin === firstOrigin ? limits : { ...limits, headers: publicHeaders }
     const { response, serverAddress } = await requestFirstRespondingAddress(
       addresses,
       limits.signal,
-      (one, signal) => sendRequest(from, hostPort, one, { ...limits, signal }),
+      (one, signal) => sendRequest(from, hostPort, one, { ...hopLimits, signal }),
     )
     const { statusCode = 0, headers } = response
     if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined)

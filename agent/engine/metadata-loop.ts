@@ -24,6 +24,8 @@ export type MetadataDownloadOptions = {
   readonly infoHashV1: Uint8Array | null
   /** The 32-byte v2 info-hash, or null if it is not known. */
   readonly infoHashV2: Uint8Array | null
+  /** Returns false for an IP address that must not be a peer. By default, every address may be one. */
+  readonly admitsPeer?: (address: string) => boolean
   readonly events: {
     /**
      * Called with the downloaded metadata. The caller should open the torrent and pass this download as
@@ -67,7 +69,11 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
   }
 
   admitsAddress(address: string): boolean {
-    return !this.isStopped && !this.metadataState.candidates.isBanned(address)
+    return (
+      !this.isStopped &&
+      this.options.admitsPeer?.(address) !== false &&
+      !this.metadataState.candidates.isBanned(address)
+    )
   }
 
   protected createRateLimitersFor(): PeerRateLimiters {

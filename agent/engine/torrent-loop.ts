@@ -49,6 +49,8 @@ export type TorrentRunOptions = StoreOptions & {
   readonly pieceLayers?: ReadonlyMap<string, Uint8Array> | undefined
   /** Web seed URLs (BEP 19) and the policy for which addresses they may reach. */
   readonly webSeeds?: Pick<WebSeedsOptions, 'urls' | 'addressPolicy' | 'userAgent'>
+  /** Returns false for an IP address that must not be a peer. By default, every address may be one. */
+  readonly admitsPeer?: (address: string) => boolean
   readonly events: TorrentRunCallbacks
 }
 
@@ -72,6 +74,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   readonly contents: Contents
   protected readonly peerOwner = this
   private readonly events: TorrentRunCallbacks
+  private readonly admitsPeer: (address: string) => boolean
   private readonly downloadBucket = new TokenBucket()
   private readonly uploadBucket = new TokenBucket()
   private readonly stateMachineEffects: TorrentEffects
@@ -115,6 +118,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       })
     this.contents = options.contents
     this.events = options.events
+    this.admitsPeer = options.admitsPeer ?? (() => true)
     this.store = store
     this.stateMachineEffects = this.createEffects()
     this.torrent = newTorrent(options.contents, store.have, Math.random, {
@@ -306,7 +310,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   // The following methods are called by the connection manager.
 
   admitsAddress(address: string): boolean {
-    return !this.isStopped && admitsAddress(this.torrent, address)
+    return !this.isStopped && this.admitsPeer(address) && admitsAddress(this.torrent, address)
   }
 
   protected get piecesCount(): number {

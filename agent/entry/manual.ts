@@ -35,6 +35,7 @@ const STUB_METRIC_SOURCES = {
   }),
   getPortMappingRejections: () => 0,
   getDhtStatus: () => null,
+  listDatasetRows: () => [],
   utp: null,
   network: DIRECT_NETWORK,
 }

@@ -297,7 +297,7 @@ export class ConnectionManager {
       if (retry === null) attempt.onFailure(true)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
-      findTorrentByInfoHash: (infoHash) => this.findTorrent(infoHash),
+      findTorrentByInfoHash: (infoHash) => this.findTorrent(infoHash, opened.address),
       onHandshake: (transport, remoteHandshake, torrent) => {
         clearTimeout(timeout)
         this.halfOpenCount--
@@ -359,7 +359,7 @@ export class ConnectionManager {
       this.releaseConnectionSlot(transport)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
-      findTorrentByInfoHash: (infoHash) => this.findTorrent(infoHash),
+      findTorrentByInfoHash: (infoHash) => this.findTorrent(infoHash, transport.address),
       onHandshake: (established, remoteHandshake, torrent) => {
         cleanUp()
         this.replaceTransport(transport, established)
@@ -404,11 +404,13 @@ export class ConnectionManager {
     this.openTransports.add(after)
   }
 
+  /** A torrent does not respond to the handshake of an address that it does not admit. */
   private findTorrent(
     infoHash: Uint8Array,
+    address: string,
   ): { localHandshake: Handshake; torrent: ConnectableTorrent } | null {
     const torrent = this.torrentsByInfoHash.get(infoHashKey(infoHash))
-    return torrent === undefined ? null : { localHandshake: torrent.localHandshake, torrent }
+    return torrent?.admitsAddress(address) ? { localHandshake: torrent.localHandshake, torrent } : null
   }
 }
 

@@ -4,6 +4,7 @@ import type { Logger } from '@skep/cli/log.ts'
 import type { Settings } from '@skep/wire/agent/control.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
+import type { DatasetAccess } from '../discovery/dataset-access.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
 import type { LanTrackerDiscovery } from '../discovery/local/clusters.ts'
 import type { LocalServiceDiscovery } from '../discovery/local/local.ts'
@@ -29,6 +30,7 @@ export type SessionContext = {
   readonly signer: TrackerRequestSigner | null
   /** Policy for which addresses the URLs in torrents may reach. */
   readonly addressPolicy: AddressPolicy
+  readonly datasetAccess: DatasetAccess
   /** The `User-Agent` header of HTTP requests. */
   readonly userAgent: string
   /** Limits the concurrent downloads from the `xs` URLs of all magnet links. */

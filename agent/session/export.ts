@@ -81,6 +81,7 @@ export function exportForSharing(
       name,
       sizeBytes: sizeOf(contents).sizeBytes,
       trackers: urls,
+      webSeeds: isCreatedByThisAgent ? collectStrings(decoded.value.get('url-list')?.value) : [],
     }),
     omittedTrackersCount,
     omittedFields: leftOut

@@ -20,6 +20,7 @@ import { makeFolder } from '../storage/fs/state-files.ts'
 import type { SessionContext } from './context.ts'
 import { exportForSharing } from './export.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
+import { downloadForPublishing } from './publish-url.ts'
 import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
 import { readTorrent, resolveTorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
@@ -33,10 +34,13 @@ type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { 
 type OrganizingCommandName =
   | ('queue' | 'set-goal' | 'save-category' | 'remove-category' | 'set-category')
   | ('trackers' | 'reannounce' | 'replace-passkey')
+type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
 type CommandResult = Results[keyof Results] | null
 
 export type CommandHandlerOptions = {
   readonly session: Session
+  /** Runs the dataset commands. Null without --dataset-dir. */
+  readonly datasets: { runCommand(command: DatasetCommand): CommandResult } | null
   readonly allowedPaths: AllowedPaths
   /** Free space monitor for the disk of the default download directory. */
   readonly freeSpaceMonitor: FreeSpaceMonitor
@@ -152,7 +156,11 @@ export class CommandHandler implements ControlledAgent {
       case 'export':
         return await this.exportTorrent(command)
       case 'publish':
-        return await this.createAndSeedTorrent(command, progress)
+        return await this.publish(command, progress)
+      case 'datasets':
+      case 'dataset-set':
+      case 'dataset-remove':
+        return this.runDatasetCommand(command)
       case 'browse':
         return await allowedPaths.listDirectory(command.path)
       case 'verify':
@@ -179,6 +187,41 @@ export class CommandHandler implements ControlledAgent {
       default:
         return await this.dispatchOrganizingCommand(command)
     }
+  }
+
+  private runDatasetCommand(command: DatasetCommand): CommandResult {
+    const { datasets } = this.options
+    if (datasets === null) throw new CommandError('impossible', 'datasets need an agent with --dataset-dir')
+    return datasets.runCommand(command)
+  }
+
+  /** Publishes a path, or downloads a URL and publishes that. */
+  private async publish(
+    command: CommandOf<'publish'>,
+    progress: (share: number) => void,
+  ): Promise<CommandResult> {
+    const { session, allowedPaths, addressPolicyForUrl, sessionContext, shutdownSignal } = this.options
+    const { path: url, name, sha256, authorization } = command
+    if (!/^https?:\/\//i.test(url)) {
+      if (sha256 !== undefined || authorization !== undefined)
+        throw new CommandError('malformed', 'a digest and credentials apply only to a URL, not to a path')
+      return await this.createAndSeedTorrent(command, progress)
+    }
+    const downloadDir = await allowedPaths.resolveAllowedPath(session.settingsStore.settings.downloadDir)
+    let reported = 0
+    const downloaded = await downloadForPublishing(url, downloadDir, name, {
+      addressPolicy: addressPolicyForUrl(url),
+      userAgent: sessionContext.userAgent,
+      sha256,
+      authorization,
+      signal: shutdownSignal,
+      onBytes(_, fraction) {
+        if (fraction >= reported + 0.01) progress((reported = fraction) * DOWNLOAD_SHARE_OF_PROGRESS)
+      },
+    })
+    return await this.createAndSeedTorrent({ ...command, ...downloaded }, (share) =>
+      progress(DOWNLOAD_SHARE_OF_PROGRESS + share * (1 - DOWNLOAD_SHARE_OF_PROGRESS)),
+    )
   }
 
   private async dispatchOrganizingCommand(command: CommandOf<OrganizingCommandName>): Promise<CommandResult> {
@@ -290,7 +333,7 @@ export class CommandHandler implements ControlledAgent {
   }
 
   private async createAndSeedTorrent(
-    command: Omit<CommandOf<'publish'>, 'command' | 'id'>,
+    command: Omit<CommandOf<'publish'>, 'command' | 'id'> & { readonly webSeeds?: readonly string[] },
     onProgress: (share: number) => void,
     publishDirOrigin: PublishDirOrigin | null = null,
   ): Promise<Results['publish']> {
@@ -323,6 +366,7 @@ export class CommandHandler implements ControlledAgent {
       path,
       version: command.version,
       private: command.private,
+      webSeeds: command.webSeeds,
       name,
       comment,
       pieceLengthBytes,
@@ -394,6 +438,8 @@ export class CommandHandler implements ControlledAgent {
   }
 }
 
+/** The part of the progress of `publish URL` that the download accounts for. The rest is hashing. */
+const DOWNLOAD_SHARE_OF_PROGRESS = 0.9
 const HIDDEN_URL_PATH_PLACEHOLDER = '/…'
 
 /** Returns an announce URL for display: only its scheme and host if the rest can contain a passkey. */

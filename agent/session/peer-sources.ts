@@ -61,7 +61,7 @@ export const peersToSaveForNextStart = ({ torrent }: TorrentRun): Candidate[] =>
 export type PeerDiscoveryOptions = {
   /** The 20-byte info-hashes. A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
-  readonly record: Pick<TorrentRecord, 'tiers' | 'trackers'>
+  readonly record: Pick<TorrentRecord, 'tiers' | 'trackers'> & Partial<Pick<TorrentRecord, 'datasetRole'>>
   readonly isPrivate: boolean
   /** True if the download finished earlier and no tracker has acknowledged the `completed` event yet. */
   readonly completed: boolean
@@ -133,6 +133,15 @@ export function addDhtNodes(
     })
 }
 
+/** Returns the trackers of `--tracker` that a torrent uses. A dataset is private, but has no others. */
+const extraTrackersOf = (
+  shared: SessionContext,
+  { isPrivate, record }: PeerDiscoveryOptions,
+): readonly string[] =>
+  isSourceAllowed('other-trackers', isPrivate) || record.datasetRole === 'version'
+    ? shared.extraTrackerUrls
+    : []
+
 export function startPeerDiscovery(shared: SessionContext, options: PeerDiscoveryOptions): PeerDiscovery {
   const { trackerClient, dht, localServiceDiscovery, lanTrackerDiscovery, peerManager, extraTrackerUrls } =
     shared
@@ -145,7 +154,7 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
   let localTiers: readonly (readonly string[])[] = []
   const lists = () => {
     trackerClient.addToAllowlist(record.trackers)
-    const extraTiers = [...record.trackers, ...(others ? extraTrackerUrls : [])].map((url) => [url])
+    const extraTiers = [...record.trackers, ...extraTrackersOf(shared, options)].map((url) => [url])
     const tiers = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls])
     // Skep trackers discovered on the LAN are used only for a torrent without trackers of its own. They are
     // listed after the user's trackers.

@@ -42,7 +42,7 @@ export class TorrentScheduler {
       entry.tick(nowMs)
       const row = entry.toStatusRow()
       context.hooks.reportProblem(entry, row.problem, nowMs)
-      this.applySeedingRules(entry, row, nowMs)
+      if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, nowMs)
     }
     this.applyQueue()
   }
@@ -130,11 +130,13 @@ export class TorrentScheduler {
 function queueEntryOf(entry: TorrentHandle): QueueEntry {
   const row = entry.toStatusRow()
   const isSeed = hasAllWantedData(row)
-  const { paused, forced, completedAt, whole: isPublished } = entry.record
+  const { paused, forced, completedAt, datasetRole, whole: isPublished } = entry.record
   // A download runs until its final check has ended and it has left the incomplete directory.
   const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && row.state === 'checking'))
   const isProtected =
-    isPublished || (row.state === 'seeding' && isOnlySeedAtLastResponse(entry.trackerStatuses()))
+    isPublished ||
+    datasetRole !== null ||
+    (row.state === 'seeding' && isOnlySeedAtLastResponse(entry.trackerStatuses()))
   return {
     isSeed,
     needsSlot: !paused && !forced && row.state !== 'failed' && !isFinishing && !isProtected,

@@ -218,7 +218,7 @@ export class Session {
   }
 
   /** Returns the existing torrents that match either info-hash of the source, those with metadata first. */
-  private findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
+  findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
     const matches = ({ record, contents }: TorrentHandle): boolean =>
@@ -237,6 +237,9 @@ export class Session {
     options: AddOptions,
   ): Promise<AddResult> {
     const { folder, isCreatedFromLocalFiles, customPathsByFileIndex = {}, publishDirOrigin = null } = options
+    // More trackers or web seeds would disclose a dataset.
+    if (entry.record.datasetRole !== null)
+      throw new CommandError('forbidden', `cannot add ${entry.record.name}: it belongs to a Torrent resource`)
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
     const waiting = duplicates.filter(({ contents }) => contents === null)
     await this.remove(waiting, false)

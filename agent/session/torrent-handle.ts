@@ -146,8 +146,10 @@ export class TorrentHandle {
       contents === null ? null : new TorrentFiles(this, shared.peerManager.disk, shared.recordStore)
   }
 
-  /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two. */
+  /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two, and a dataset a secret one. */
   get infoHashes(): Uint8Array[] {
+    if (this.record.datasetRole === 'version')
+      return [this.sessionContext.datasetAccess.swarmIdOf(this.record.infoHash)]
     return this.contents === null ? handshakeInfoHashes(this.record) : swarmHashes(this.contents)
   }
 
@@ -446,6 +448,11 @@ export class TorrentHandle {
     }
   }
 
+  /** Restricts the peers of a torrent that belongs to a dataset. */
+  private readonly admitsPeer = (address: string): boolean =>
+    this.record.datasetRole === null ||
+    this.sessionContext.datasetAccess.admitsPeer(this.record.datasetRole, address)
+
   private get shouldRun(): boolean {
     return !this.isStoppedPermanently && !this.record.paused && !this.queueStatus.isQueued
   }
@@ -457,6 +464,7 @@ export class TorrentHandle {
     const isV2 = infoHashV2?.startsWith(infoHash) === true
     this.errorMessage = null
     this.metadataDownload = this.sessionContext.peerManager.startMetadataDownload({
+      admitsPeer: this.admitsPeer,
       infoHashV1: isV2 ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
@@ -653,6 +661,7 @@ export class TorrentHandle {
       ...operation,
       infoHashes,
       contents,
+      admitsPeer: this.admitsPeer,
       magnet: metadataDownload,
       hashingStartedAtMs,
       folder: this.record.folder,
@@ -662,7 +671,10 @@ export class TorrentHandle {
       pieceLayers: contents.pieceLayers,
       webSeeds: {
         urls: this.record.webSeeds,
-        addressPolicy: sessionContext.addressPolicy,
+        addressPolicy:
+          this.record.datasetRole === null
+            ? sessionContext.addressPolicy
+            : sessionContext.datasetAccess.originPolicy,
         userAgent: sessionContext.userAgent,
       },
       events: this.createRunCallbacks(contents),

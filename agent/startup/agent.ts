@@ -1,9 +1,11 @@
 // Starts and stops a complete agent, from its directories to its control port. Only one agent can use a data
 // directory at a time.
 
+import { realpath } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { Datasets } from '../datasets/datasets.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import type { AgentConfig } from '../options.ts'
 import type { SessionContext } from '../session/context.ts'
@@ -99,9 +101,11 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
       )
 
     await startWatchDir(context, session, allowedPaths)
-    const commands = await openCommandHandler(context, shared, session, allowedPaths)
+    const datasets = await openDatasets(context, shared, session)
+    const commands = await openCommandHandler(context, shared, session, allowedPaths, datasets)
     const control = await openControlApi(context, {
       agent: commands,
+      listDatasetRows: () => datasets?.listRows() ?? [],
       network: shared.network,
       getTransferTotals: () => shared.peerManager.transferTotals(),
       utp: shared.peerManager.connectionManager.utp,
@@ -138,12 +142,27 @@ async function startWatchDir(
   shutdownCleanups.push(await startWatchDirPolling({ folder: config.watchDir, addTorrent, log }))
 }
 
+/** Starts the datasets in `--dataset-dir`. Returns null if that option is not set. */
+async function openDatasets(
+  { config, shutdownCleanups }: StartupContext,
+  services: SessionContext,
+  session: Session,
+): Promise<Datasets | null> {
+  if (config.datasetDir === null) return null
+  await makeFolder(config.datasetDir)
+  const datasets = new Datasets({ datasetDir: await realpath(config.datasetDir), session, services })
+  shutdownCleanups.push(() => datasets.stop())
+  await datasets.start()
+  return datasets
+}
+
 /** Creates the handler of control commands, and starts publishing `--publish-dir` through it. */
 async function openCommandHandler(
   context: StartupContext,
   shared: SessionContext,
   session: Session,
   allowedPaths: AllowedPaths,
+  datasets: Datasets | null,
 ): Promise<CommandHandler> {
   const { config, shutdownCleanups } = context
   const folder = config.publishDir === null ? null : await createAndCheckPublishDir(config.publishDir, config)
@@ -156,6 +175,7 @@ async function openCommandHandler(
     return publishing
   })
   const commands = new CommandHandler({
+    datasets,
     freeSpaceMonitor,
     shutdownSignal: stopping.signal,
     sessionContext: shared,
@@ -184,8 +204,14 @@ async function openCommandHandler(
   return commands
 }
 
-const allowedDirectories = ({ downloadDir, shareDirs, publishDir, incompleteDir }: AgentConfig): string[] => [
+const allowedDirectories = ({
+  downloadDir,
+  shareDirs,
+  publishDir,
+  incompleteDir,
+  datasetDir,
+}: AgentConfig): string[] => [
   downloadDir,
   ...shareDirs,
-  ...[publishDir, incompleteDir].filter((path) => path !== null),
+  ...[publishDir, incompleteDir, datasetDir].filter((path) => path !== null),
 ]

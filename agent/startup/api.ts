@@ -74,7 +74,7 @@ export async function openControlApi(
       colocatedCluster === null
         ? null
         : new ClusterProxy(colocatedCluster.origins, await readClusterToken(colocatedCluster.tokenFile)),
-    accessControl: new AccessControl(await loadOrCreateControlToken(dataDir), names, devices),
+    accessControl: new AccessControl(await loadOrCreateControlToken(config), names, devices),
     webUiAddresses: () => ({
       ...webUiOrigins({
         host,
@@ -100,7 +100,12 @@ export async function openControlApi(
   const port: number = await listenWithPortFallback(
     { flagName: '--control-port', port: config.controlPort, isDefaultPort: isOptionAtDefault('controlPort') },
     log,
-    (port) => control.listen(host, port),
+    (port) =>
+      control.listen(host, port).catch((error: NodeJS.ErrnoException) => {
+        // `::` means all addresses, also on a machine without IPv6.
+        if (host !== '::' || error.code !== 'EAFNOSUPPORT') throw error
+        return control.listen('0.0.0.0', port)
+      }),
   )
   shutdownCleanups.push(() => control.stop())
   if (healthPort !== null) {

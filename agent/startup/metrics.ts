@@ -4,6 +4,7 @@
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from '@skep/cli/prometheus.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
+import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
 import type { ControlledAgent } from '../api/agent.ts'
 import type { DhtStatus } from '../discovery/dht/dht.ts'
@@ -19,6 +20,7 @@ const TORRENT_STATES: readonly TorrentState[] = [
 export type MetricSources = {
   readonly agent: Pick<ControlledAgent, 'listTorrentRows' | 'getAgentRow'>
   readonly network: Pick<Network, 'isUp' | 'dropCounts'>
+  readonly listDatasetRows: () => readonly DatasetRow[]
   readonly getTransferTotals: () => TransferTotals
   readonly getPortMappingRejections: () => number
   /** Returns the DHT's status, or null if the DHT is disabled. */
@@ -104,9 +106,26 @@ export function createAgentMetrics(sources: MetricSources): Registry {
   })
   addNetworkMetrics(registry, network)
   addUtpMetrics(registry, utp)
+  addDatasetMetrics(registry, sources)
   addReachabilityMetrics(registry, sources)
   addProcessMetrics(registry)
   return registry
+}
+
+function addDatasetMetrics(registry: Registry, { listDatasetRows }: MetricSources): void {
+  new Gauge({
+    name: 'skep_agent_datasets',
+    help: 'Kubernetes Torrent resources on this agent, by state',
+    labelNames: ['state'],
+    registers: [registry],
+    collect() {
+      const states = listDatasetRows().map((row) =>
+        (row.failure ?? row.fetch?.failure) ? 'failed' : row.state,
+      )
+      for (const state of ['waiting', 'downloading', 'ready', 'removing', 'failed'])
+        this.set({ state }, states.filter((other) => other === state).length)
+    },
+  })
 }
 
 function addNetworkMetrics(registry: Registry, network: MetricSources['network']): void {

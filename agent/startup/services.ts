@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
+import { DatasetAccess } from '../discovery/dataset-access.ts'
 import { DEFAULT_BOOTSTRAP_NODES, openDht } from '../discovery/dht/dht.ts'
 import { openLanTrackerDiscovery } from '../discovery/local/clusters.ts'
 import { openLocalDiscovery } from '../discovery/local/local.ts'
@@ -28,6 +29,7 @@ import { loadAnnounceSigner } from './client-key.ts'
 import { manageListenPort, openNetwork } from './network.ts'
 import { startPortMapper } from './port-mapping.ts'
 import { listenWithPortFallback } from './ports.ts'
+import { loadOrCreateControlToken } from './token.ts'
 import { openTrackerCache } from './tracker-cache.ts'
 
 /** Interval between saves of the DHT routing table, in milliseconds. */
@@ -105,6 +107,7 @@ export async function openSharedServices(
     lanTrackerDiscovery,
     now: Date.now,
     addressPolicy: newAddressPolicy(config.trackers, network),
+    datasetAccess: new DatasetAccess(await loadOrCreateControlToken(config), config.internalOrigins, network),
     userAgent,
     magnetXsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
     ...(await startDht(context, network, udpPort, peerManager)),

@@ -2,26 +2,29 @@
 // only the agent's user can read.
 
 import { randomBytes } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { AgentConfig } from '../options.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 
 const MIN_TOKEN_LENGTH = 32
 
 /**
- * Returns the token, generating it at the first start. Rejects if the stored token is too short or has
- * invalid characters.
+ * Returns the token. It comes from --control-token-file, or is generated at the first start. Either way the
+ * CLI finds it in the data directory. Rejects if the token is too short or has invalid characters.
  */
-export async function loadOrCreateControlToken(dataDir: string): Promise<string> {
+export async function loadOrCreateControlToken({ dataDir, controlTokenFile }: AgentConfig): Promise<string> {
   const path = join(dataDir, 'control-token')
-  const found = (await readFileIfExists(path))?.toString().trim()
-  if (found === undefined) {
-    const token = randomBytes(32).toString('base64url')
-    await writeFileAtomic(path, `${token}\n`)
-    return token
-  }
-  // Accept a stored token only if it is long enough and its characters are valid in an HTTP header.
-  if (found.length >= MIN_TOKEN_LENGTH && /^[\w-]+$/.test(found)) return found
-  throw new Error(
-    `${path} contains no valid token: expected at least ${MIN_TOKEN_LENGTH} letters, digits, _ or -; delete the file to generate one`,
-  )
+  const stored = (await readFileIfExists(path))?.toString().trim()
+  const token =
+    controlTokenFile === null
+      ? (stored ?? randomBytes(32).toString('base64url'))
+      : (await readFile(controlTokenFile, 'utf8')).trim()
+  // Accept a token only if it is long enough and its characters are valid in an HTTP header.
+  if (token.length < MIN_TOKEN_LENGTH || !/^[\w-]+$/.test(token))
+    throw new Error(
+      `${controlTokenFile ?? path} contains no valid token: expected at least ${MIN_TOKEN_LENGTH} letters, digits, _ or -${controlTokenFile === null ? '; delete the file to generate one' : ''}`,
+    )
+  if (token !== stored) await writeFileAtomic(path, `${token}\n`)
+  return token
 }

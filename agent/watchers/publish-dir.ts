@@ -67,6 +67,7 @@ export async function createAndCheckPublishDir(path: string, config: AgentConfig
     'data-dir': config.dataDir,
     'download-dir': config.downloadDir,
     'watch-dir': config.watchDir,
+    'dataset-dir': config.datasetDir,
   }
   for (const [flag, other] of Object.entries(reservedDirs))
     if (other !== null && isWithin(await realpath(other), folder))

@@ -30,6 +30,11 @@ annotations:
       name: trackerbackups.skep.dev
       displayName: Tracker backup
       description: A one-time or scheduled backup of a cluster to a volume
+    - kind: Torrent
+      version: v1alpha1
+      name: torrents.skep.dev
+      displayName: Torrent
+      description: A dataset that is fetched once and distributed to all selected nodes
   artifacthub.io/crdsExamples: |
     - apiVersion: skep.dev/v1alpha1
       kind: TrackerCluster

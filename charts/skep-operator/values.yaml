@@ -32,6 +32,8 @@ operator:
   scope: cluster
   # -- Namespaces to watch if scope is namespace. Defaults to the release namespace.
   namespaces: []
+  # -- Namespace whose agents distribute the Torrents of namespaces without agents of their own. Defaults to the release namespace.
+  agentsNamespace: ""
   # -- Minimum log level: debug, info, warn or error.
   logLevel: info
   # -- Port for /metrics, /livez and /readyz.
@@ -71,7 +73,7 @@ serviceAccount:
 rbac:
   # -- Create the operator's roles and role bindings.
   create: true
-  # -- Names of the Secrets that the operator may read and update, such as skep-network-key and skep-tls. If empty, it may access any Secret by name.
+  # -- Names of the Secrets that the operator may read and update, such as skep-network-key, skep-tls and skep-agents-token. If empty, it may access any Secret by name.
   secretNames: []
   # -- Extend the built-in edit and view roles to Skep's custom resources.
   aggregate: true

@@ -35,6 +35,8 @@ operator:
   scope: cluster
   # -- Namespaces to watch if scope is namespace. Defaults to the release namespace.
   namespaces: []
+  # -- Namespace whose agents distribute the Torrents of namespaces without agents of their own. Defaults to the release namespace.
+  agentsNamespace: ""
   # -- Minimum log level: debug, info, warn or error.
   logLevel: info
   # -- Port for /metrics, /livez and /readyz.
@@ -74,7 +76,7 @@ serviceAccount:
 rbac:
   # -- Create the operator's roles and role bindings.
   create: true
-  # -- Names of the Secrets that the operator may read and update, such as skep-network-key and skep-tls. If empty, it may access any Secret by name.
+  # -- Names of the Secrets that the operator may read and update, such as skep-network-key, skep-tls and skep-agents-token. If empty, it may access any Secret by name.
   secretNames: []
   # -- Extend the built-in edit and view roles to Skep's custom resources.
   aggregate: true
@@ -169,8 +171,14 @@ certManager:
   replicaIssuerRef: {}
 
 agents:
-  # -- Number of agent pods (BitTorrent clients) that use this cluster as their tracker.
+  # -- StatefulSet runs agents.replicas agents (BitTorrent clients) with a volume each. DaemonSet runs one on each node over agents.hostPath, which needs the privileged Pod Security level.
+  mode: StatefulSet
+  # -- Number of agent pods in StatefulSet mode. They use this cluster as their tracker.
   replicas: 0
+  # -- Directory on each node in DaemonSet mode. The files of Torrent resources appear below its subdirectory datasets.
+  hostPath: /var/lib/skep
+  # -- Origins with internal addresses from which Torrent resources may fetch, as HOST, HOST:PORT or a CIDR network, such as minio.storage.svc:9000.
+  internalOrigins: []
   storage:
     # -- Size of each agent's volume, which holds its files and state. It can be increased if the StorageClass allows volume expansion.
     size: 20Gi

@@ -92,7 +92,7 @@ describe('Helm chart', () => {
       maxBuffer: 1 << 24,
     })
     const kinds = parseYamlDocuments(built.stdout).map((o) => o.kind)
-    assert.equal(kinds.filter((k) => k === 'CustomResourceDefinition').length, 3)
+    assert.equal(kinds.filter((k) => k === 'CustomResourceDefinition').length, 4)
     assert.ok(kinds.includes('Deployment') && kinds.includes('Namespace'))
     for (const sample of ['one', 'three', 'autoscaled']) {
       const { stdout } = await execFileAsync(kubectl, ['kustomize', join(ROOT, 'manifests/samples', sample)])
@@ -208,6 +208,7 @@ describe('Helm chart', () => {
         'a',
         /must differ from issuerRef/,
       ],
+      ['agents.replicas=1,agents.mode', 'DaemonSet', /set agents.replicas to 0/],
       ['agents.replicas=1,cluster.create', false, /agents require this release's cluster/],
     ] as const)
       for (const helm of [helm4, helm3])
@@ -320,6 +321,7 @@ describe('Helm chart', () => {
         valueAtPath(v, 'secret.items.0.key'),
       ]),
       [
+        ['skep-agents-token', undefined],
         ['skep-tls', 'ca.crt'],
         ['key', 'client.key'],
       ],
@@ -337,6 +339,30 @@ describe('Helm chart', () => {
     assert.deepEqual(valueAtPath(findOnlyManifest(all, 'NetworkPolicy', 'hive-agents'), 'spec.ingress.0'), {
       ports: [{ protocol: 'TCP', port: 'peers' }],
     })
+  })
+
+  test('agents in a DaemonSet have a host directory, no API token and a control port for the operator only', async () => {
+    const values = { 'agents.mode': 'DaemonSet', 'agents.internalOrigins[0]': 'minio.storage.svc:9000' }
+    const all = await renderManifests(...toSetFlags({ ...values, 'serviceMonitor.enabled': true }))
+    assert.deepEqual(
+      all.filter((o) => o.metadata.name === 'skep-agents').map((o) => o.kind),
+      ['NetworkPolicy', 'DaemonSet', 'PodMonitor'],
+    )
+    assert.partialDeepStrictEqual(valueAtPath(findOnlyManifest(all, 'DaemonSet'), 'spec.template.spec'), {
+      automountServiceAccountToken: false,
+      containers: [
+        { args: ['--internal-origins=minio.storage.svc:9000'], securityContext: { runAsNonRoot: true } },
+      ],
+      volumes: [{ hostPath: { path: '/var/lib/skep' } }],
+    })
+    assert.partialDeepStrictEqual(
+      valueAtPath(findOnlyManifest(all, 'NetworkPolicy', 'skep-agents'), 'spec.ingress.1'),
+      {
+        ports: [{ port: 'control' }],
+        from: [{ podSelector: { matchLabels: { 'app.kubernetes.io/name': 'skep-operator' } } }],
+      },
+    )
+    assert.doesNotMatch(JSON.stringify(findOnlyManifest(all, 'ClusterRole', 'ns-skep-edit')), /"torrents"/)
   })
 
   test('every RBAC rule is documented in docs/kubernetes/rbac.md', () => {

@@ -13,6 +13,7 @@ const CUSTOM_RESOURCE_KINDS: Readonly<Record<string, { kind: string; plural: str
   cluster: { kind: 'TrackerCluster', plural: 'trackerclusters' },
   policy: { kind: 'TorrentPolicy', plural: 'torrentpolicies' },
   backup: { kind: 'TrackerBackup', plural: 'trackerbackups' },
+  torrent: { kind: 'Torrent', plural: 'torrents' },
 }
 
 /** Returns `taken` if the request was accepted, or else one validation error per line. */

@@ -40,6 +40,7 @@ import {
   waitUntilHealthy,
 } from './scenarios/context.ts'
 import { backupScenario, deletionScenario, invalidSpecScenario, quorumScenario } from './scenarios/data.ts'
+import { datasetFaultsScenario, datasetScenario } from './scenarios/datasets.ts'
 import {
   crashScenario,
   keyRotationScenario,
@@ -74,6 +75,8 @@ const SCENARIOS: readonly Scenario[] = [
   lintScenario,
   helmTestScenario,
   k6Scenario,
+  datasetScenario,
+  datasetFaultsScenario,
   agentsScenario,
   invalidSpecScenario,
   podDeletionScenario,

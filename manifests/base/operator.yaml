@@ -59,6 +59,7 @@ rules:
       - trackerclusters
       - torrentpolicies
       - trackerbackups
+      - torrents
     verbs:
       - get
       - list
@@ -70,6 +71,7 @@ rules:
       - trackerclusters/status
       - torrentpolicies/status
       - trackerbackups/status
+      - torrents/status
     verbs:
       - update
   - apiGroups:
@@ -243,6 +245,7 @@ rules:
       - trackerclusters
       - torrentpolicies
       - trackerbackups
+      - torrents
     verbs:
       - get
       - list

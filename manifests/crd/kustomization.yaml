@@ -5,3 +5,4 @@ resources:
   - trackerclusters.yaml
   - torrentpolicies.yaml
   - trackerbackups.yaml
+  - torrents.yaml

@@ -32,6 +32,7 @@ export type WatchedKind =
   | 'TrackerCluster'
   | 'TorrentPolicy'
   | 'TrackerBackup'
+  | 'Torrent'
   | 'ConfigMap'
   | 'Secret'
   | 'ServiceAccount'

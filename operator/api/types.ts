@@ -1,5 +1,6 @@
 // The skep.dev/v1alpha1 custom resources: their schemas, from which the CRDs are generated, and their types.
 
+import { MAX_FILES_PER_DATASET_SOURCE, MAX_KEPT_VERSIONS } from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
 import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import {
@@ -20,6 +21,7 @@ import {
   objectNameSchema,
   optionalField,
   requiredField,
+  STRING_MAP_SCHEMA,
   STRING_SCHEMA,
   type StoredValueOf,
   withCelRules,
@@ -166,6 +168,147 @@ const BACKUP_SCHEMA = v.object({
   status: optionalField(BACKUP_STATUS_SCHEMA, 'Results of the most recent backups.'),
 })
 
+const TORRENT_SOURCE_SCHEMA = withCelRules(
+  v.object({
+    urls: optionalField(
+      v.pipe(
+        listWithMaxItems(
+          v.pipe(STRING_SCHEMA, v.regex(/^https?:\/\/\S+$/), v.maxLength(4096)),
+          MAX_FILES_PER_DATASET_SOURCE,
+        ),
+        v.minLength(1),
+      ),
+      "HTTP(S) URLs, one per file. A file is named after the last segment of its URL's path. To choose " +
+        'another path, append it as a fragment, such as #onnx/model.onnx.',
+    ),
+    sha256: optionalField(
+      v.record(STRING_SCHEMA, v.pipe(STRING_SCHEMA, v.regex(/^[0-9a-fA-F]{64}$/))),
+      'Expected SHA-256 digests in hexadecimal, by file path. Files without an entry are not checked.',
+    ),
+    credentialsSecretName: optionalField(
+      objectNameSchema('Secret'),
+      'A Secret in the same namespace with the entry token (a bearer token), or username and password. ' +
+        'Only the publishing agent receives it, and sends it with the request for each of urls.',
+    ),
+    magnet: optionalField(
+      v.pipe(STRING_SCHEMA, v.regex(/^magnet:/), v.maxLength(65_536)),
+      'Magnet link of an external torrent.',
+    ),
+    torrentSecret: optionalField(
+      v.object({
+        name: requiredField(objectNameSchema('Secret'), 'Name of a Secret in the same namespace.'),
+        key: requiredField(DATA_ENTRY_NAME_SCHEMA, 'Entry of the Secret that holds the file.'),
+      }),
+      'The .torrent file of an external torrent.',
+    ),
+  }),
+  {
+    rule: '[has(self.urls), has(self.magnet), has(self.torrentSecret)].exists_one(isSet, isSet)',
+    message: 'spec.source requires exactly one of urls, magnet and torrentSecret',
+  },
+  {
+    rule: 'has(self.urls) || !(has(self.sha256) || has(self.credentialsSecretName))',
+    message: 'spec.source.sha256 and spec.source.credentialsSecretName apply only to urls',
+  },
+)
+
+const TORRENT_SPEC_SCHEMA = v.object({
+  source: requiredField(
+    TORRENT_SOURCE_SCHEMA,
+    'Where one agent fetches the files. A change creates a new version.',
+  ),
+  version: optionalField(
+    v.pipe(STRING_SCHEMA, v.maxLength(253)),
+    'Any text. Change it to fetch the source again, after the content behind a URL or in torrentSecret has changed.',
+  ),
+  nodeSelector: optionalField(
+    STRING_MAP_SCHEMA,
+    'Labels of the nodes that get the files. Defaults to all nodes with an agent.',
+  ),
+  retention: fieldWithCrdDefault(
+    v.object({
+      versions: fieldWithCrdDefault(
+        integerInRange(1, MAX_KEPT_VERSIONS),
+        2,
+        `Number of versions that each node keeps, including the current one, from 1 to ${MAX_KEPT_VERSIONS}.`,
+      ),
+      onDelete: fieldWithCrdDefault(
+        v.picklist(['Delete', 'Retain']),
+        'Delete',
+        'Whether to Delete or Retain the files when the Torrent is deleted or a node is no longer selected.',
+      ),
+    }),
+    {},
+    'When files are deleted from the nodes.',
+  ),
+  clusterName: optionalField(
+    objectNameSchema('TrackerCluster'),
+    'The TrackerCluster whose agents distribute the files. Needed only if several clusters in one namespace have agents.',
+  ),
+})
+
+const NODE_FAILURE_SCHEMA = v.object({
+  node: requiredField(
+    STRING_SCHEMA,
+    "Name of the node, or of the agent's pod if the agents are a StatefulSet.",
+  ),
+  reason: requiredField(STRING_SCHEMA, 'Machine-readable reason, such as DiskFull.'),
+  message: requiredField(STRING_SCHEMA, 'Human-readable details.'),
+})
+
+const TORRENT_PUBLISHER_SCHEMA = v.object({
+  name: requiredField(
+    STRING_SCHEMA,
+    "Name of the node, or of the agent's pod if the agents are a StatefulSet.",
+  ),
+  revision: requiredField(STRING_SCHEMA, 'Digest of the source that is being fetched.'),
+  attempt: requiredField(INT64_SCHEMA, 'Number of this attempt, from 1.'),
+  startTime: requiredField(STRING_SCHEMA, 'Start of this attempt (RFC 3339).'),
+  originBytes: requiredField(INT64_SCHEMA, 'Bytes that the origin has sent in this attempt.'),
+  lastFailure: optionalField(NODE_FAILURE_SCHEMA, 'Error of the last attempt that failed.'),
+  retryTime: optionalField(STRING_SCHEMA, 'Time of the next attempt (RFC 3339). Set if this one has failed.'),
+})
+
+const TORRENT_STATUS_SCHEMA = v.object({
+  observedGeneration: OBSERVED_GENERATION_FIELD,
+  infoHash: optionalField(
+    STRING_SCHEMA,
+    'The v1 info-hash of the last published version, which names its directory.',
+  ),
+  revision: optionalField(STRING_SCHEMA, 'Digest of the source that infoHash was published from.'),
+  sizeBytes: optionalField(INT64_SCHEMA, 'Size of the files.'),
+  desiredNodes: optionalField(INT64_SCHEMA, 'Number of agents on selected nodes.'),
+  readyNodes: optionalField(
+    INT64_SCHEMA,
+    'Number of those agents that have the version that the spec describes.',
+  ),
+  failedNodes: optionalField(INT64_SCHEMA, 'Number of those agents that report an error or do not respond.'),
+  progress: optionalField(STRING_SCHEMA, 'Mean progress of those agents, such as "42%".'),
+  originBytes: optionalField(
+    INT64_SCHEMA,
+    'Bytes that the origin has sent for this version, in all attempts.',
+  ),
+  failures: optionalField(v.array(NODE_FAILURE_SCHEMA), 'The errors of the first 10 failed nodes.'),
+  publisher: optionalField(
+    TORRENT_PUBLISHER_SCHEMA,
+    'The agent that fetches from the origin. Absent once it has finished.',
+  ),
+  unavailableSince: optionalField(
+    STRING_SCHEMA,
+    'Time since which the publisher, or every complete copy, has been unavailable (RFC 3339).',
+  ),
+  agentsNamespace: optionalField(STRING_SCHEMA, 'Namespace of the agents that distribute the files.'),
+  conditions: CONDITIONS_FIELD,
+})
+
+const TORRENT_SCHEMA = withCelRules(
+  v.object({
+    spec: requiredField(TORRENT_SPEC_SCHEMA, 'The files, and the nodes that get them.'),
+    status: optionalField(TORRENT_STATUS_SCHEMA, 'Most recently observed state of the distribution.'),
+  }),
+  { rule: 'self.metadata.name.size() <= 128', message: 'metadata.name must have at most 128 characters' },
+)
+
 /** The schema of each kind, without `apiVersion`, `kind` and `metadata`. */
 export const SCHEMAS_BY_RESOURCE_KIND = {
   TrackerCluster: requiredField(
@@ -180,6 +323,10 @@ export const SCHEMAS_BY_RESOURCE_KIND = {
   TrackerBackup: requiredField(
     BACKUP_SCHEMA,
     'A one-time or scheduled backup of a TrackerCluster to a volume.',
+  ),
+  Torrent: requiredField(
+    TORRENT_SCHEMA,
+    'A dataset that one agent fetches from its origin and that all selected nodes then exchange.',
   ),
 }
 
@@ -218,6 +365,9 @@ export type TrackerBackup = CustomResource<
   StoredValueOf<typeof BACKUP_SPEC_SCHEMA>,
   StoredValueOf<typeof BACKUP_STATUS_SCHEMA>
 >
+
+export type TorrentStatus = StoredValueOf<typeof TORRENT_STATUS_SCHEMA>
+export type Torrent = CustomResource<'Torrent', StoredValueOf<typeof TORRENT_SPEC_SCHEMA>, TorrentStatus>
 
 export type TlsMode = NonNullable<NonNullable<TrackerClusterSpec['tls']>['mode']>
 export type Condition = StoredValueOf<typeof CONDITION_SCHEMA>

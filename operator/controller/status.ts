@@ -1,11 +1,10 @@
 // Writes a resource's status only if it changed, to avoid needless API requests and watch events.
 
-import type { KubeObject } from '../api/clients.ts'
-import type { ReconcileContext } from './context.ts'
+import type { KubeObject, KubernetesApi } from '../api/clients.ts'
 
 /** Writes the status if it changed. Returns the updated object, or null if nothing was written. */
 export const writeStatusIfChanged = async (
-  { api }: Pick<ReconcileContext, 'api'>,
+  { api }: { readonly api: Pick<KubernetesApi, 'putStatus'> },
   object: KubeObject,
   status: object,
 ): Promise<KubeObject | null> =>

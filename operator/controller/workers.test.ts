@@ -38,6 +38,7 @@ test('a change to an owned object triggers a reconcile of its owner', () => {
   const woken = (labels: Record<string, string>): string[] =>
     keysToReconcile('Pod', { type: 'put', object: fakePodWithLabels(labels) }, new Map())
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo' }), ['TrackerCluster/ns/demo'])
+  assert.deepEqual(woken({ 'skep.dev/cluster': 'demo', 'skep.dev/part': 'agent' }), ['Torrent/*/*'])
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo', 'skep.dev/backup': 'b' }), ['TrackerBackup/ns/b'])
   assert.deepEqual(woken({ app: 'other' }), [])
 })

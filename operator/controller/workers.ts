@@ -2,23 +2,32 @@
 // Reconciliation is level-triggered: an event only identifies the resource to reconcile.
 
 import type { KubeObject, WatchedKind } from '../api/clients.ts'
-import { BACKUP_NAME_LABEL, CLUSTER_NAME_LABEL } from '../api/labels.ts'
+import { BACKUP_NAME_LABEL, CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
 import type { Clock } from '../kube/clock.ts'
 import type { WorkQueue } from '../kube/queue.ts'
 import type { CacheChange } from '../kube/watch.ts'
 
 /** Queue key of a custom resource: `Kind/namespace/name`. */
-export type QueueKey = `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup'}/${string}/${string}`
+export type QueueKey =
+  `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup' | 'Torrent'}/${string}/${string}`
 
 export const queueKeyOf = (kind: string, namespace: string, name: string): QueueKey =>
   `${kind}/${namespace}/${name}` as QueueKey
+
+/** The one key under which all Torrents are reconciled together. */
+export const TORRENTS_QUEUE_KEY: QueueKey = 'Torrent/*/*'
 
 export const parseQueueKey = (key: string): { kind: string; namespace: string; name: string } => {
   const [kind = '', namespace = '', name = ''] = key.split('/')
   return { kind, namespace, name }
 }
 
-const CUSTOM_RESOURCE_KINDS: readonly string[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
+const CUSTOM_RESOURCE_KINDS: readonly string[] = [
+  'TrackerCluster',
+  'TorrentPolicy',
+  'TrackerBackup',
+  'Torrent',
+]
 
 /**
  * Returns the keys to reconcile after a change. Status-only changes to a custom resource are ignored, because
@@ -37,8 +46,9 @@ export const keysToReconcile = (
     if (fingerprints.get(key) === fingerprint) return []
     if (fingerprint === '') fingerprints.delete(key)
     else fingerprints.set(key, fingerprint)
-    return [key]
+    return [kind === 'Torrent' ? TORRENTS_QUEUE_KEY : key]
   }
+  if (kind === 'Pod' && labels[COMPONENT_LABEL] === 'agent') return [TORRENTS_QUEUE_KEY]
   const keys: QueueKey[] = []
   const cluster = labels[CLUSTER_NAME_LABEL]
   const backup = labels[BACKUP_NAME_LABEL]

@@ -26,7 +26,12 @@ const HTTP_UNPROCESSABLE_ENTITY = 422
 const FIELD_MANAGER = 'skep-operator'
 
 /** Skep's custom resource kinds. All their objects are watched, without a label selector. */
-const CUSTOM_RESOURCE_KINDS: readonly WatchedKind[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
+const CUSTOM_RESOURCE_KINDS: readonly WatchedKind[] = [
+  'TrackerCluster',
+  'TorrentPolicy',
+  'TrackerBackup',
+  'Torrent',
+]
 const KINDS_WATCHED_BY_LABEL: readonly WatchedKind[] = [
   'ConfigMap',
   'ServiceAccount',

@@ -27,6 +27,7 @@ export type KubeRequest = {
   readonly path: string
   readonly body?: unknown
   readonly contentType?: string
+  readonly accept?: string
   readonly timeoutMs?: number
 }
 
@@ -84,7 +85,7 @@ export const createKubeClient = (): KubeClient => {
   const send = async (request: KubeRequest, signal: AbortSignal): Promise<ResponseContext> => {
     const context = new RequestContext(serverUrl + request.path, HttpMethod[request.method])
     context.setSignal(signal)
-    context.setHeaderParam('Accept', 'application/json')
+    context.setHeaderParam('Accept', request.accept ?? 'application/json')
     context.setHeaderParam('User-Agent', 'skep-operator')
     if (request.body !== undefined) {
       context.setHeaderParam('Content-Type', request.contentType ?? 'application/json')

@@ -20,6 +20,7 @@ const API_PATHS_BY_KIND: Readonly<
   TrackerCluster: apiPathAndPlural(SKEP_API_PATH, 'trackerclusters'),
   TorrentPolicy: apiPathAndPlural(SKEP_API_PATH, 'torrentpolicies'),
   TrackerBackup: apiPathAndPlural(SKEP_API_PATH, 'trackerbackups'),
+  Torrent: apiPathAndPlural(SKEP_API_PATH, 'torrents'),
   ConfigMap: apiPathAndPlural('/api/v1', 'configmaps'),
   Secret: apiPathAndPlural('/api/v1', 'secrets'),
   ServiceAccount: apiPathAndPlural('/api/v1', 'serviceaccounts'),

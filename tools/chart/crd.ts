@@ -74,6 +74,33 @@ const RESOURCE_KINDS: readonly {
       AGE_COLUMN,
     ],
   },
+  {
+    kind: 'Torrent',
+    plural: 'torrents',
+    short: 'tor',
+    columns: [
+      printerColumn(
+        'Ready',
+        'string',
+        conditionJsonPath('Ready'),
+        'Whether all selected nodes have the files',
+      ),
+      printerColumn(
+        'Reason',
+        'string',
+        conditionJsonPath('Ready', 'reason'),
+        'Reason of the Ready condition',
+      ),
+      printerColumn('Desired', 'integer', '.status.desiredNodes', 'Number of selected nodes'),
+      printerColumn('Complete', 'integer', '.status.readyNodes', 'Nodes that have the files'),
+      printerColumn('Failed', 'integer', '.status.failedNodes', 'Nodes with an error'),
+      printerColumn('Progress', 'string', '.status.progress', 'Mean progress of the selected nodes'),
+      printerColumn('Origin-Bytes', 'integer', '.status.originBytes', 'Bytes that the origin has sent'),
+      printerColumn('Info-Hash', 'string', '.status.infoHash', 'The last published version'),
+      AGE_COLUMN,
+      printerColumn('Message', 'string', conditionJsonPath('Ready', 'message'), 'Details of the reason', 1),
+    ],
+  },
 ]
 
 function printerColumn(

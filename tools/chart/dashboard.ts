@@ -1,5 +1,5 @@
-// Builds the Grafana dashboard, with rows for clients, the swarm table, Raft and machines. values.test.ts
-// checks that every queried metric is exported.
+// Builds the Grafana dashboard, with rows for clients, the swarm table, Raft, machines and agents.
+// values.test.ts checks that every queried metric is exported.
 
 type Query = readonly [expr: string, legend: string]
 type Panel = {
@@ -144,6 +144,43 @@ const DASHBOARD_ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
       ),
       timeSeriesPanel('Uptime', 's', 'Resets to zero on restart.', [
         `skep_uptime_seconds{${LABEL_SELECTOR}}`,
+        '{{pod}}',
+      ]),
+    ],
+  },
+  {
+    title: 'Agents',
+    panels: [
+      timeSeriesPanel('Datasets', 'none', 'Copies of Torrent resources on all agents, by state.', [
+        `sum by (state) (skep_agent_datasets{${LABEL_SELECTOR}})`,
+        '{{state}}',
+      ]),
+      timeSeriesPanel('Agent torrents', 'none', 'Torrents on all agents, by state.', [
+        `sum by (state) (skep_agent_torrents{${LABEL_SELECTOR}})`,
+        '{{state}}',
+      ]),
+      timeSeriesPanel('Download rate', 'Bps', 'Payload that each agent receives from peers and web seeds.', [
+        rateQuery('skep_agent_downloaded_bytes_total'),
+        '{{pod}}',
+      ]),
+      timeSeriesPanel('Upload rate', 'Bps', 'Payload that each agent sends to peers.', [
+        rateQuery('skep_agent_uploaded_bytes_total'),
+        '{{pod}}',
+      ]),
+      timeSeriesPanel('Connected peers', 'none', 'Peer connections of each agent, across all its torrents.', [
+        `skep_agent_peers{${LABEL_SELECTOR}}`,
+        '{{pod}}',
+      ]),
+      timeSeriesPanel('Wasted data', 'Bps', 'Downloaded data that was corrupt or arrived twice.', [
+        rateQuery('skep_agent_wasted_bytes_total'),
+        '{{pod}}',
+      ]),
+      timeSeriesPanel('Free disk space', 'bytes', "Free space on each agent's volume or host directory.", [
+        `skep_agent_free_bytes{${LABEL_SELECTOR}}`,
+        '{{pod}}',
+      ]),
+      timeSeriesPanel('Agent memory', 'bytes', 'Resident memory of each agent.', [
+        `process_resident_memory_bytes{${LABEL_SELECTOR}} and on (instance) skep_agent_peers{${LABEL_SELECTOR}}`,
         '{{pod}}',
       ]),
     ],

@@ -62,7 +62,7 @@ export async function renderManifests(helm: string, chart: string): Promise<Map<
     ['manifests/base/kustomization.yaml', kustomization(['namespace.yaml', '../crd', 'operator.yaml'])],
     [
       'manifests/crd/kustomization.yaml',
-      kustomization(['trackerclusters.yaml', 'torrentpolicies.yaml', 'trackerbackups.yaml']),
+      kustomization(['trackerclusters.yaml', 'torrentpolicies.yaml', 'trackerbackups.yaml', 'torrents.yaml']),
     ],
   ])
   for (const [name, spec] of Object.entries(SAMPLE_RESOURCES)) {

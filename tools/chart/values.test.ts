@@ -55,9 +55,11 @@ test('a metric name ends in _total exactly if it is a counter, in the code and i
 
 test('alerts and the dashboard query only exported metrics', () => {
   const exported = new Set(
-    [read(ROOT, 'docs/reference/metrics.md'), read(ROOT, 'operator/metrics.ts')].flatMap((text) =>
-      [...text.matchAll(/[`'](skep_[a-z_]+)[`']/g)].map((m) => m[1]!),
-    ),
+    [
+      read(ROOT, 'docs/reference/metrics.md'),
+      read(ROOT, 'docs/agent-options.md'),
+      read(ROOT, 'operator/metrics.ts'),
+    ].flatMap((text) => [...text.matchAll(/[`'](skep_[a-z_]+)[`']/g)].map((m) => m[1]!)),
   )
   const { groups } = parse(read(CHART_DIR, 'files/alerts.yaml')) as {
     groups: { rules: { expr: string }[] }[]

@@ -19,6 +19,8 @@ const CONSTRAINTS: Readonly<Record<string, Schema>> = {
   'operator.logLevel': { enum: ['debug', 'info', 'warn', 'error'] },
   'operator.metricsPort': { minimum: 1, maximum: 65_535 },
   'cluster.name': { maxLength: 50 },
+  'agents.mode': { enum: ['StatefulSet', 'DaemonSet'] },
+  'agents.hostPath': { pattern: '^/.' },
   'agents.replicas': { minimum: 0, maximum: 1000 },
   'agents.storage.retention': { enum: ['Retain', 'Delete'] },
   'agents.service.type': { enum: ['ClusterIP', 'NodePort', 'LoadBalancer'] },

@@ -18,6 +18,15 @@ export const infoHashListSchema = v.pipe(
   v.minLength(1),
   v.maxLength(MAX_TORRENTS_PER_COMMAND),
 )
+export const sha256Schema = v.pipe(
+  v.string(),
+  v.regex(/^[0-9a-f]{64}$/, 'a SHA-256 digest must be 64 lowercase hex digits'),
+)
+/** The value of an HTTP `Authorization` header. The error does not quote it. */
+export const authorizationSchema = v.pipe(
+  v.string(),
+  v.regex(/^[ -~]{1,16384}$/, 'credentials must be one line of at most 16384 printable ASCII characters'),
+)
 export const nonNegativeIntegerSchema = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
 /** A rate limit in bytes per second, or null for no limit. */
 export const rateLimitSchema = v.nullable(
@@ -84,7 +93,7 @@ export const torrentVersionSchema = v.picklist(['v1', 'v2', 'hybrid'])
  * Padded base64 (RFC 4648, section 4). `v.base64()` repeats a regex group, which overflows the stack on a few
  * megabytes.
  */
-const base64Schema = v.pipe(
+export const base64Schema = v.pipe(
   v.string(),
   v.check(
     (value) => value.length % 4 === 0 && !/[^A-Za-z0-9+/=]|=[^=]|===/.test(value),

@@ -7,6 +7,7 @@
 
 import * as v from 'valibot'
 import {
+  authorizationSchema,
   categoryNameSchema,
   type GoalOverrides,
   goalOverridesSchema,
@@ -21,11 +22,19 @@ import {
   pushSubscriptionSchema,
   rateLimitSchema,
   settingsFields,
+  sha256Schema,
   textSchema,
   torrentSourceSchema,
   torrentVersionSchema,
   trackerUrlSchema,
 } from './control-fields.ts'
+import {
+  clusterPeersSchema,
+  type DatasetList,
+  datasetNameSchema,
+  datasetPayloadFields,
+  datasetSpecFields,
+} from './datasets.ts'
 import type { Reachability } from './reachability.ts'
 
 /**
@@ -220,8 +229,9 @@ export const Command = v.variant('command', [
     sequential: v.optional(v.boolean()),
   }),
   /**
-   * Creates a torrent from a file or folder on the agent's machine and seeds it in place. Sends `progress`
-   * messages while hashing. Result: `PublishResult`.
+   * Creates a torrent from a file or folder on the agent's machine and seeds it in place. If `path` is an
+   * HTTP(S) URL, the agent first downloads it to its download folder. Sends `progress` messages while
+   * downloading and hashing. Result: `PublishResult`.
    */
   v.strictObject({
     ...commonFields,
@@ -234,6 +244,9 @@ export const Command = v.variant('command', [
     /** Replaces the agent's default trackers. */
     trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
     pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
+    /** For a URL: the expected digest of the file, and the `Authorization` header for the origin. */
+    sha256: v.optional(sha256Schema),
+    authorization: v.optional(authorizationSchema),
     passkeys: includePasskeysSchema,
   }),
   /** Result: `ExportResult`. */
@@ -340,6 +353,22 @@ export const Command = v.variant('command', [
    * `Folder`.
    */
   v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(textSchema) }),
+  /** Lists the datasets. `peers` replaces the addresses of the cluster's agents. Result: `DatasetList`. */
+  v.strictObject({ ...commonFields, command: v.literal('datasets'), peers: v.optional(clusterPeersSchema) }),
+  /** Sets the desired state of a dataset, which the agent then reaches in the background. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('dataset-set'),
+    ...datasetSpecFields,
+    ...datasetPayloadFields,
+  }),
+  /** Starts to remove a dataset. With `retainFiles`, its complete versions stay on disk. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('dataset-remove'),
+    name: datasetNameSchema,
+    retainFiles: v.boolean(),
+  }),
 ])
 export type Command = v.InferOutput<typeof Command>
 /** A command as a client writes it, with defaults optional. */
@@ -758,6 +787,7 @@ export type Results = {
   pair: PairingOffer
   devices: Devices
   revoke: RevokeResult
+  datasets: DatasetList
 }
 
 export type ErrorCode =

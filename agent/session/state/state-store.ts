@@ -8,6 +8,7 @@ import type { FilePriority } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
+import type { DatasetRole } from '../../discovery/dataset-access.ts'
 import {
   makePrivateFolder,
   readFileIfExists,
@@ -80,6 +81,8 @@ export type TorrentRecord = {
   readonly verifying: boolean
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
   readonly origin: PublishDirOrigin | null
+  /** Set for a torrent that belongs to a dataset (agent/datasets). Otherwise null. */
+  readonly datasetRole: DatasetRole | null
   /**
    * Custom paths below `folder`, by file index, which replace the torrent's own file names when it first
    * starts. After that, the ownership ledger stores all paths.
@@ -122,6 +125,7 @@ export const RECORD_DEFAULTS = {
   sequential: false,
   whole: false,
   origin: null,
+  datasetRole: null,
   downLimit: null,
   upLimit: null,
   completedAt: null,

@@ -46,3 +46,13 @@ export class FreeSpaceMonitor {
     this.isRefreshing = false
   }
 }
+
+/** Rejects with `ENOSPC` if the file system of `directory` has less than `neededBytes` of free space. */
+export async function requireFreeSpace(directory: string, neededBytes: number): Promise<void> {
+  const { bavail, bsize } = await statfs(directory)
+  if (bavail * bsize < neededBytes)
+    throw Object.assign(
+      new Error(`the disk is full: ${neededBytes} bytes are needed, but only ${bavail * bsize} are free`),
+      { code: 'ENOSPC', syscall: 'statfs' },
+    )
+}

@@ -1,5 +1,5 @@
 {{- with .Values.serviceMonitor }}
-{{- if and .enabled (gt (int $.Values.agents.replicas) 0) }}
+{{- if and .enabled (include "skep.hasAgents" $) }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -15,5 +15,8 @@ spec:
     - port: health
       path: /metrics
       interval: {{ .interval }}
+      relabelings:
+        - sourceLabels: [__meta_kubernetes_pod_label_skep_dev_cluster]
+          targetLabel: skep_cluster
 {{- end }}
 {{- end }}

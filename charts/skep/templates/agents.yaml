@@ -10,16 +10,30 @@ labels:
   {{- include "skep.agentSelector" . | nindent 2 }}
   {{- include "skep.commonLabels" . | nindent 2 }}
 {{- end -}}
+{{- define "skep.agentsPerNode" -}}{{ if eq (toString .Values.agents.mode) "DaemonSet" }}true{{ end }}{{- end -}}
+{{- define "skep.hasAgents" -}}{{ if or (include "skep.agentsPerNode" .) (gt (int .Values.agents.replicas) 0) }}true{{ end }}{{- end -}}
 {{- with .Values.agents }}
-{{- if gt (int .replicas) 0 }}
+{{- if include "skep.hasAgents" $ }}
+{{- $perNode := include "skep.agentsPerNode" $ }}
+{{- $security := include "skep.podSecurity" $ | fromYaml }}
+{{- if and $perNode (gt (int .replicas) 0) }}
+{{- fail "agents.replicas does not apply to agents.mode=DaemonSet, which runs one agent per node: set agents.replicas to 0" }}
+{{- end }}
+{{- if and $perNode (.service).enabled }}
+{{- fail "agents.service needs agents.mode=StatefulSet, because it creates one Service per numbered agent" }}
+{{- end }}
+{{- if and $perNode (not (hasKey $security "runAsUser")) }}
+{{- fail "agents.mode=DaemonSet needs podSecurityContext.runAsUser, because that user must own agents.hostPath" }}
+{{- end }}
 {{- if not $.Values.cluster.create }}
-{{- fail "agents require this release's cluster: set cluster.create, or set agents.replicas to 0" }}
+{{- fail "agents require this release's cluster: set cluster.create, or set agents.replicas to 0 and agents.mode to StatefulSet" }}
 {{- end }}
 {{- if and (include "skep.passkeysRequired" $) (not .clientKeySecret) }}
 {{- fail "cluster.passkeys is required, so agents need agents.clientKeySecret: a Secret whose client.key entry holds the key from `skep ctl keys add agents --json` (docs/kubernetes/agents.md)" }}
 {{- end }}
 {{- /* A user-provided or cert-manager certificate may not cover the Service name, so agents use UDP unless agents.tracker is set. */ -}}
 {{- $https := and (include "skep.httpsOnly" $) (include "skep.caSecret" $) (not .tracker) }}
+{{- if not $perNode }}
 # Headless Service that gives each agent a stable DNS name.
 apiVersion: v1
 kind: Service
@@ -34,19 +48,26 @@ spec:
     - name: peers
       port: 6881
 ---
-# Agents reach the trackers through their Service and find each other only through the trackers. The control port listens on
-# loopback, so run agent commands inside the pod, where they find the agent and its token automatically.
+{{- end }}
+# Agents reach the trackers through their Service and find each other only through the trackers. The control port is for the
+# operator. Run agent commands inside the pod, where they find the agent and its token automatically.
 apiVersion: apps/v1
-kind: StatefulSet
+kind: {{ if $perNode }}DaemonSet{{ else }}StatefulSet{{ end }}
 metadata:
   {{- include "skep.agentMeta" $ | nindent 2 }}
 spec:
+  {{- if $perNode }}
+  updateStrategy:
+    rollingUpdate:
+      maxUnavailable: 10%
+  {{- else }}
   replicas: {{ .replicas }}
   serviceName: {{ include "skep.agents" $ }}
   podManagementPolicy: Parallel
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ .storage.retention }}
     whenScaled: Retain
+  {{- end }}
   selector:
     matchLabels:
       {{- include "skep.agentSelector" $ | nindent 6 }}
@@ -54,6 +75,9 @@ spec:
     metadata:
       labels:
         {{- include "skep.agentSelector" $ | nindent 8 }}
+        # The operator finds the agents by these labels.
+        skep.dev/cluster: {{ include "skep.cluster" $ }}
+        skep.dev/part: agent
     spec:
       automountServiceAccountToken: false
       # Service link variables could be mistaken for SKEP_* options.
@@ -73,6 +97,30 @@ spec:
       {{ $field }}:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- end }}
+      {{- if $perNode }}
+      # The kubelet creates a host directory for root, and does not apply fsGroup to it.
+      initContainers:
+        - name: own-host-directory
+          image: {{ include "skep.image" $ | quote }}
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          command: [node, -e, "fs.chownSync('/data', {{ int $security.runAsUser }}, -1)"]
+          {{- with .resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          securityContext:
+            runAsUser: 0
+            runAsNonRoot: false
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              add: [CHOWN]
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - name: data
+              mountPath: /data
       {{- end }}
       containers:
         - name: agent
@@ -107,6 +155,13 @@ spec:
             {{- with .limits.up }}
             - --max-up={{ . }}
             {{- end }}
+            - --dataset-dir=/data/datasets
+            {{- with .internalOrigins }}
+            - {{ printf "--internal-origins=%s" (join "," .) | quote }}
+            {{- end }}
+            - "--control-host=::"
+            - --control-port=5550
+            - --control-token-file=/etc/skep-token/token
             - --health-port=8170
             - --log-format=json
             {{- range .extraArgs }}
@@ -116,7 +171,7 @@ spec:
             - name: SKEP_AGENT_NAME
               valueFrom:
                 fieldRef:
-                  fieldPath: metadata.name
+                  fieldPath: {{ if $perNode }}spec.nodeName{{ else }}metadata.name{{ end }}
             - name: SKEP_AGENT_HEALTH_HOST
               valueFrom:
                 fieldRef:
@@ -133,6 +188,9 @@ spec:
           ports:
             - name: peers
               containerPort: 6881
+              protocol: TCP
+            - name: control
+              containerPort: 5550
               protocol: TCP
             - name: health
               containerPort: 8170
@@ -167,6 +225,9 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            - name: token
+              mountPath: /etc/skep-token
+              readOnly: true
             {{- if $https }}
             - name: ca
               mountPath: /etc/skep-ca
@@ -177,8 +238,17 @@ spec:
               mountPath: /etc/skep-client-key
               readOnly: true
             {{- end }}
-      {{- if or $https .clientKeySecret }}
       volumes:
+        {{- if $perNode }}
+        - name: data
+          hostPath:
+            path: {{ .hostPath | default "/var/lib/skep" | quote }}
+            type: DirectoryOrCreate
+        {{- end }}
+        # The operator creates this Secret when it sees the first agent pod.
+        - name: token
+          secret:
+            secretName: {{ include "skep.agents" $ }}-token
         {{- if $https }}
         - name: ca
           secret:
@@ -196,7 +266,7 @@ spec:
               - key: client.key
                 path: client.key
         {{- end }}
-      {{- end }}
+  {{- if not $perNode }}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -210,9 +280,11 @@ spec:
         resources:
           requests:
             storage: {{ include "skep.agentClaimTemplateSize" $ }}
+  {{- end }}
 {{- if $.Values.networkPolicy.enabled }}
 ---
-# Peers may connect from anywhere. /metrics is restricted like the operator's metrics.
+# Peers may connect from anywhere; an agent itself restricts the peers of datasets. Only the operator reaches the control port.
+# /metrics is restricted like the operator's metrics.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -226,6 +298,19 @@ spec:
     - ports:
         - protocol: TCP
           port: peers
+    - ports:
+        - protocol: TCP
+          port: control
+      from:
+        - namespaceSelector:
+            {{- if include "skep.hasOperator" $ }}
+            matchLabels:
+              kubernetes.io/metadata.name: {{ $.Release.Namespace }}
+            {{- else }} {}
+            {{- end }}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: skep-operator
     - ports:
         - protocol: TCP
           port: health

@@ -35,7 +35,7 @@ spec:
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}
-        {{- if gt (int $.Values.agents.replicas) 0 }}
+        {{- if include "skep.hasAgents" $ }}
         - podSelector:
             matchLabels:
               {{- include "skep.agentSelector" $ | nindent 14 }}
@@ -69,6 +69,8 @@ spec:
         - podSelector:
             matchLabels:
               skep.dev/cluster: {{ $cluster }}
+            matchExpressions:
+              - {key: skep.dev/part, operator: NotIn, values: [agent]}
         {{- /* Releases in one namespace share a Lease, so any of their operators may be the active one. */}}
         - namespaceSelector:
             {{- if include "skep.hasOperator" . }}

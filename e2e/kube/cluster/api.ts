@@ -46,6 +46,8 @@ const API_PATH_BY_RESOURCE: Readonly<Record<string, string>> = {
   trackerclusters: '/apis/skep.dev/v1alpha1',
   trackerbackups: '/apis/skep.dev/v1alpha1',
   torrentpolicies: '/apis/skep.dev/v1alpha1',
+  torrents: '/apis/skep.dev/v1alpha1',
+  daemonsets: '/apis/apps/v1',
   statefulsets: '/apis/apps/v1',
   deployments: '/apis/apps/v1',
   jobs: '/apis/batch/v1',

@@ -84,6 +84,8 @@ export class Replicas {
   joinedCount = 0
   /** Source tree for replicas that are bootstrapped or joined from now on. */
   tree = THIS_TREE
+  /** If false, replicas stay in this process's session, and so have its CPU priority. */
+  detached = true
   /** Extra flags for every replica that is started from now on. */
   extraFlags: readonly string[]
   /** Adapts the flags of a replica that is about to start on the version in `tree`. */
@@ -161,6 +163,7 @@ export class Replicas {
       httpPort: HTTP_PORT,
       hosts: [slot.address],
       commandPrefix: slot.host.enter,
+      detached: this.detached,
       extraFlags: this.flagsOf(tree, [...flags, ...this.extraFlags, ...args]),
     }).program
   }

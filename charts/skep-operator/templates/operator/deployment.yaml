@@ -44,6 +44,9 @@ spec:
             {{- with include "skep.namespaces" . }}
             - --namespaces={{ . }}
             {{- end }}
+            {{- with .Values.operator.agentsNamespace }}
+            - --agents-namespace={{ . }}
+            {{- end }}
             - --leader-elect=on
             - --lease={{ .Values.operator.leaseName }}
             - --metrics-port={{ .Values.operator.metricsPort }}

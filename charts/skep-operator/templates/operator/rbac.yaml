@@ -5,11 +5,11 @@ Roles in the watched namespaces only.
 {{- define "skep.rules" -}}
 # Read Skep's custom resources, and update their finalizers and annotations.
 - apiGroups: [skep.dev]
-  resources: [trackerclusters, torrentpolicies, trackerbackups]
+  resources: [trackerclusters, torrentpolicies, trackerbackups, torrents]
   verbs: [get, list, watch, patch]
 # Write the status. This grants no access to the spec.
 - apiGroups: [skep.dev]
-  resources: [trackerclusters/status, torrentpolicies/status, trackerbackups/status]
+  resources: [trackerclusters/status, torrentpolicies/status, trackerbackups/status, torrents/status]
   verbs: [update]
 # The operator never deletes the StatefulSet. It is garbage-collected with its owner.
 - apiGroups: [apps]
@@ -31,6 +31,9 @@ Roles in the watched namespaces only.
   {{- with .Values.rbac.secretNames }}
   resourceNames:
     {{- toYaml . | nindent 4 }}
+    {{- if ($.Values.cluster).create }}
+    - {{ include "skep.cluster" $ }}-agents-token
+    {{- end }}
   {{- end }}
   verbs: [get, patch]
 # Replace pods one at a time, in an order that preserves quorum.
@@ -82,7 +85,7 @@ metadata:
   {{- $metadata | nindent 2 }}
 rules:
   {{- $rules | nindent 2 }}
-  # Check that there is one node per replica, which multicast requires.
+  # Check that there is one node per replica, which multicast requires, and match the node selectors of Torrents.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list]
@@ -163,7 +166,8 @@ subjects:
 {{- end }}
 {{- if and (include "skep.hasOperator" .) .Values.rbac.aggregate }}
 ---
-# Extend the built-in edit and view roles to Skep's custom resources. These grant nothing to the operator.
+# Extend the built-in edit and view roles to Skep's custom resources. These grant nothing to the operator. Torrents write to
+# the disks of nodes, so the edit role does not include them.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -186,6 +190,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [skep.dev]
-    resources: [trackerclusters, torrentpolicies, trackerbackups]
+    resources: [trackerclusters, torrentpolicies, trackerbackups, torrents]
     verbs: [get, list, watch]
 {{- end }}

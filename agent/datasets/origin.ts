@@ -1,0 +1,173 @@
+// Fetches the files of a dataset from its source, on the one agent that publishes it. The source is a list of
+// URLs or an external torrent.
+
+import { hash } from 'node:crypto'
+import { link, rename, rm } from 'node:fs/promises'
+import { dirname, join, sep } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
+import { decode } from '@skep/wire/bittorrent/bencode.ts'
+import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
+import * as v from 'valibot'
+import { downloadFile, OriginError } from '../create/download.ts'
+import { hostPortOf } from '../discovery/address-policy.ts'
+import type { SessionContext } from '../session/context.ts'
+import { DEFAULT_ADD_OPTIONS, type Session } from '../session/session.ts'
+import {
+  parseMagnetLink,
+  readTorrent,
+  STORED_TORRENT_PARSE_LIMITS,
+  type TorrentSource,
+} from '../session/sources.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
+import { makeFolder } from '../storage/fs/state-files.ts'
+import { storedFilesOf } from './files.ts'
+
+/** The download of an external torrent fails if it makes no progress for this long. */
+const SWARM_IDLE_TIMEOUT_MS = 120_000
+const SWARM_POLL_INTERVAL_MS = 250
+
+/**
+ * Records where the files of a version came from. It is stored as JSON in the comment of the .torrent file,
+ * so that any agent can publish the next version without fetching unchanged files. It has only digests of the
+ * URLs, because a URL can contain credentials.
+ */
+const manifestSchema = v.array(
+  v.object({ path: v.string(), sha256: v.string(), urlDigest: v.string(), etag: v.optional(v.string()) }),
+)
+type Manifest = v.InferOutput<typeof manifestSchema>
+type KnownFile = Manifest[number] & { readonly storedAt: string }
+
+export type FetchContext = {
+  readonly session: Session
+  readonly services: Pick<SessionContext, 'datasetAccess' | 'userAgent'>
+  /** The complete versions of the dataset on this agent. */
+  readonly versions: readonly TorrentHandle[]
+  readonly signal: AbortSignal
+  readonly onOriginBytes: (count: number) => void
+}
+
+/**
+ * Fetches the source into the new directory `target`, and uses its parent for temporary files. Returns the
+ * comment for the .torrent file. Rejects with an `OriginError`, a `CommandError` or a file system error.
+ */
+export async function fetchSource(
+  source: DatasetSource,
+  target: string,
+  context: FetchContext,
+): Promise<string> {
+  await makeFolder(dirname(target))
+  if (source.kind === 'urls') return JSON.stringify(await fetchUrls(source, target, context))
+  const found =
+    source.kind === 'magnet'
+      ? parseMagnetLink(source.magnet)
+      : readTorrent(Uint8Array.fromBase64(source.torrent))
+  await fetchTorrent(found, target, context)
+  return ''
+}
+
+async function fetchUrls(
+  { files, authorization }: Extract<DatasetSource, { kind: 'urls' }>,
+  target: string,
+  { services, versions, signal, onOriginBytes }: FetchContext,
+): Promise<Manifest> {
+  const known = (await Promise.all(versions.map(knownFilesOf))).flat()
+  const manifest: Manifest = []
+  for (const { url, path, sha256 } of files) {
+    const [file, urlDigest] = [join(target, path), hash('sha256', url)]
+    const previous = known.find((one) =>
+      sha256 === undefined ? one.urlDigest === urlDigest : one.sha256 === sha256,
+    )
+    await makeFolder(dirname(file))
+    const downloaded =
+      sha256 !== undefined && previous !== undefined
+        ? null
+        : await downloadFile(url, file, {
+            addressPolicy: services.datasetAccess.originPolicy,
+            userAgent: services.userAgent,
+            authorization,
+            sha256,
+            knownEtag: previous?.etag,
+            signal,
+            onBytes: onOriginBytes,
+          }).catch((error: Error) => {
+            throw error instanceof OriginError
+              ? new OriginError(error.reason, `${path}: ${error.message}`)
+              : error
+          })
+    if (downloaded === null) {
+      await rm(file, { force: true })
+      await link(previous!.storedAt, file)
+    }
+    const etag = downloaded === null && previous!.urlDigest === urlDigest ? previous!.etag : downloaded?.etag
+    manifest.push({ path, urlDigest, sha256: (downloaded ?? previous!).sha256, etag })
+  }
+  return manifest
+}
+
+async function knownFilesOf(version: TorrentHandle): Promise<KnownFile[]> {
+  const decoded = decode((await version.torrentFile()).bytes, STORED_TORRENT_PARSE_LIMITS)
+  const comment = decoded.ok && decoded.value instanceof Map ? decoded.value.get('comment') : undefined
+  const text = comment instanceof Uint8Array ? Buffer.from(comment).toString() : ''
+  const manifest = v.safeParse(v.pipe(v.string(), v.parseJson(), manifestSchema), text)
+  if (!manifest.success) return []
+  const storedByPath = new Map((await storedFilesOf(version)).map(({ path, storedAt }) => [path, storedAt]))
+  return manifest.output.flatMap((file) => {
+    const storedAt = storedByPath.get(file.path)
+    return storedAt === undefined ? [] : { ...file, storedAt }
+  })
+}
+
+/** Downloads an external torrent, moves its files to `target` and leaves its swarm. */
+async function fetchTorrent(found: TorrentSource, target: string, context: FetchContext): Promise<void> {
+  const { session, services, signal, onOriginBytes } = context
+  if (session.findByInfoHashes(found).length > 0)
+    throw new OriginError('InvalidSource', 'this agent already has the source torrent for another purpose')
+  const { source, internalTrackers } = await restrictToAllowedOrigins(found, services)
+  const folder = join(dirname(target), 'source')
+  const options = { folder, trackers: internalTrackers, initialFields: { datasetRole: 'source' } } as const
+  const { infoHash } = await session.add(source, { ...DEFAULT_ADD_OPTIONS, ...options })
+  const torrent = session.requireTorrents([infoHash])[0]!
+  try {
+    for (let [countedBytes, lastProgressMs] = [0, performance.now()]; ; ) {
+      const { state, problem, downloadedBytes } = torrent.toStatusRow()
+      if (problem !== null) throw new Error(problem)
+      if (downloadedBytes > countedBytes || state === 'checking') lastProgressMs = performance.now()
+      onOriginBytes(downloadedBytes - countedBytes)
+      countedBytes = downloadedBytes
+      if (state === 'seeding') break
+      if (performance.now() - lastProgressMs > SWARM_IDLE_TIMEOUT_MS)
+        throw new OriginError(
+          'OriginUnreachable',
+          `no allowed peer or web seed sent data for the source torrent within ${SWARM_IDLE_TIMEOUT_MS / 1000} s`,
+        )
+      await sleep(SWARM_POLL_INTERVAL_MS, null, { signal })
+    }
+  } finally {
+    await session.remove([torrent], false)
+  }
+  const top = torrent.fileManager!.relativePaths[0]!.split(sep)[0]!
+  if (!torrent.contents!.folder) await makeFolder(target)
+  await rename(join(folder, top), torrent.contents!.folder ? target : join(target, top))
+}
+
+/**
+ * Removes the trackers that a source may not reach, and the `xs` URLs, which could name more of them. Peers
+ * and web seeds are checked when they are dialed.
+ */
+async function restrictToAllowedOrigins(
+  found: TorrentSource,
+  { datasetAccess }: FetchContext['services'],
+): Promise<{ source: TorrentSource; internalTrackers: string[] }> {
+  const [tiers, internalTrackers]: [string[][], string[]] = [[], []]
+  for (const url of found.tiers.flat()) {
+    const hostPort = hostPortOf(url)
+    const resolved = hostPort && (await datasetAccess.originPolicy.resolveAllowedAddresses(hostPort))
+    if (!resolved?.ok) continue
+    if (datasetAccess.isInternalOrigin(resolved.addresses[0]!, hostPort!)) internalTrackers.push(url)
+    else tiers.push([url])
+  }
+  const read = found.link === null ? null : readMagnet(found.link)
+  const magnet = read?.ok ? magnetLink({ ...read.magnet, exactSources: [] }) : null
+  return { source: { ...found, tiers, link: magnet }, internalTrackers }
+}

@@ -1,0 +1,195 @@
+// Tests the decisions about a Torrent that need a clock, many nodes or a rare order of events. The usual
+// paths run with real agents in torrents/reconcile.slow.test.ts.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { DatasetFetchRow, DatasetRow } from '@skep/wire/agent/datasets.ts'
+import type { Torrent } from '../../api/types.ts'
+import { planDeletion, planTorrent, type TorrentPlan } from './plan.ts'
+import { type AgentView, fetchIdOf, TAKEOVER_DELAY_MS } from './publisher.ts'
+import { findSourceError, originFilesOf, revisionOf } from './source.ts'
+
+const INFO_HASH = 'a'.repeat(40)
+const SPEC = { source: { urls: ['https://origin.example/model'] } }
+const NEW_TORRENT: Torrent = {
+  apiVersion: 'skep.dev/v1alpha1',
+  kind: 'Torrent',
+  metadata: { name: 'model', namespace: 'ml', uid: 'u', generation: 1, resourceVersion: '1' },
+  spec: SPEC,
+}
+const PUBLISHED: Torrent = {
+  ...NEW_TORRENT,
+  status: { infoHash: INFO_HASH, revision: revisionOf(SPEC), observedGeneration: 1 },
+}
+
+const agent = (
+  name: string,
+  row: Partial<DatasetRow> | null = null,
+  more: Partial<AgentView> = {},
+): AgentView => ({
+  name,
+  isSelected: true,
+  unavailableReason: null,
+  isStarting: false,
+  commandError: null,
+  row: row && {
+    ...{ name: 'ml/model', infoHash: INFO_HASH, keepVersions: 2, retainFiles: false, fetchId: null },
+    ...{ state: 'downloading', progress: 0.5, isReceiving: false, sizeBytes: 10, failure: null, fetch: null },
+    ...row,
+  },
+  ...more,
+})
+const READY = { state: 'ready', progress: 1 } as const
+const unavailable = (name: string): AgentView => agent(name, null, { unavailableReason: 'no response' })
+
+/** Plans one reconcile after another, and stores each status as the operator does. */
+class Reconciles {
+  torrent: Torrent
+  nowMs = 0
+  constructor(torrent: Torrent) {
+    this.torrent = torrent
+  }
+
+  plan(afterMs: number, ...agents: AgentView[]): TorrentPlan {
+    this.nowMs += afterMs
+    const plan = planTorrent({ torrent: this.torrent, agents, blocker: null, nowMs: this.nowMs })
+    this.torrent = { ...this.torrent, status: plan.status }
+    return plan
+  }
+
+  /** Returns the current publisher with this report of its fetch. */
+  publisher(fetch: Partial<DatasetFetchRow>): AgentView {
+    const publisher = this.torrent.status!.publisher!
+    const row = { infoHash: null, state: 'waiting', fetchId: fetchIdOf(this.torrent, publisher) } as const
+    return agent(publisher.name, {
+      ...row,
+      fetch: { originBytes: 0, infoHash: null, failure: null, ...fetch },
+    })
+  }
+}
+
+const fetchersOf = ({ commands }: TorrentPlan): string[] =>
+  commands.flatMap((command) => (command.kind === 'set' && command.needsSource ? command.agent : []))
+
+test('only one agent gets the source, and only once', () => {
+  const run = new Reconciles(NEW_TORRENT)
+  assert.deepEqual(
+    fetchersOf(
+      run.plan(0, agent('a', null, { isSelected: false }), unavailable('b'), agent('c'), agent('d')),
+    ),
+    ['c'],
+  )
+  assert.deepEqual(
+    fetchersOf(run.plan(3_600_000, agent('b'), run.publisher({ originBytes: 4 }), agent('d'))),
+    [],
+  )
+})
+
+test('an unavailable publisher is replaced after the delay, and is told to stop when it returns', () => {
+  const run = new Reconciles(NEW_TORRENT)
+  run.plan(0, agent('a'), agent('b'))
+  const first = run.publisher({ originBytes: 4 })
+  run.plan(1000, first, agent('b'))
+  run.plan(1000, unavailable('a'), agent('b'))
+  assert.deepEqual(fetchersOf(run.plan(TAKEOVER_DELAY_MS - 1000, unavailable('a'), agent('b'))), [])
+  assert.deepEqual(fetchersOf(run.plan(1000, unavailable('a'), agent('b'))), ['b'])
+  const { status, commands } = run.plan(1000, first, run.publisher({ originBytes: 10 }))
+  assert.equal(status.originBytes, 14)
+  assert.partialDeepStrictEqual(commands, [{ agent: 'a', spec: { fetchId: null } }])
+})
+
+test('the origin is asked again only if no complete copy is available and the swarm has stalled', () => {
+  const run = new Reconciles(PUBLISHED)
+  for (const agents of [
+    [unavailable('a'), agent('b', { isReceiving: true })],
+    [unavailable('a'), unavailable('b')],
+  ])
+    for (const afterMs of [0, 3_600_000]) assert.deepEqual(fetchersOf(run.plan(afterMs, ...agents)), [])
+  assert.deepEqual(fetchersOf(run.plan(0, unavailable('a'), agent('b', {}))), [])
+  assert.deepEqual(fetchersOf(run.plan(TAKEOVER_DELAY_MS, unavailable('a'), agent('b', {}))), ['b'])
+  assert.equal(run.plan(1000, agent('a', READY), run.publisher({})).status.publisher, undefined)
+})
+
+test('a failed fetch is retried on the next agent with backoff, and is one event per attempt', () => {
+  const run = new Reconciles(NEW_TORRENT)
+  const failure = { reason: 'OriginUnreachable', message: 'refused' } as const
+  run.plan(0, agent('a'), agent('b'))
+  for (const [other, delayMs] of [
+    ['b', 5000],
+    ['a', 10_000],
+  ] as const) {
+    const agents = [run.publisher({ failure }), agent(other)]
+    assert.partialDeepStrictEqual(run.plan(0, ...agents).events, [
+      { type: 'Warning', reason: 'OriginUnreachable' },
+    ])
+    const waiting = run.plan(delayMs - 1000, ...agents)
+    assert.deepEqual([fetchersOf(waiting), waiting.events], [[], []])
+    const retry = run.plan(1000, ...agents)
+    assert.deepEqual([fetchersOf(retry), retry.status.conditions![0]!.reason], [[other], 'OriginUnreachable'])
+  }
+})
+
+test('while a new version is fetched, the Torrent is not ready and new nodes get the old version', () => {
+  const run = new Reconciles({ ...PUBLISHED, spec: { ...SPEC, version: '2' } })
+  const plan = run.plan(0, agent('a'), agent('b', READY))
+  assert.deepEqual(fetchersOf(plan), ['b'])
+  assert.partialDeepStrictEqual(plan.status, {
+    readyNodes: 0,
+    conditions: [{ status: 'False', reason: 'Fetching' }],
+  })
+  assert.partialDeepStrictEqual(plan.commands[0], {
+    agent: 'a',
+    needsTorrent: true,
+    spec: { infoHash: INFO_HASH },
+  })
+})
+
+test('a node that is no longer selected keeps its copy until a selected node has one', () => {
+  const run = new Reconciles(PUBLISHED)
+  const old = agent('a', READY, { isSelected: false })
+  assert.partialDeepStrictEqual(run.plan(0, old), { status: { conditions: [{ reason: 'NoNodes' }] } })
+  assert.deepEqual(run.plan(0, old, agent('b', {})).commands, [])
+  assert.deepEqual(run.plan(0, old, agent('b', READY)).commands, [
+    { agent: 'a', kind: 'remove', retainFiles: false },
+  ])
+})
+
+test('the status and the events are bounded when many nodes fail', () => {
+  const failure = { reason: 'DiskFull', message: 'x'.repeat(10_000) } as const
+  const agents = Array.from({ length: 5000 }, (_, i) => agent(`node-${i}`, { failure }))
+  const { status, events } = new Reconciles(PUBLISHED).plan(0, ...agents)
+  assert.deepEqual([status.failedNodes, status.failures!.length, events.length], [5000, 10, 10])
+  assert.ok(JSON.stringify(status).length < 8000)
+})
+
+test('a deletion waits for the agents that respond and can delete', () => {
+  const stuck = agent('b', { state: 'removing', failure: { reason: 'StorageError', message: 'read-only' } })
+  assert.equal(planDeletion(PUBLISHED, [unavailable('a'), stuck]).isDone, true)
+  assert.equal(planDeletion(PUBLISHED, [agent('a', { state: 'removing' })]).isDone, false)
+})
+
+test('file paths come from the URLs, and unsafe or conflicting ones are rejected', () => {
+  const urls = ['http://o/a/b%20c.bin?signature=secret', 'http://o/x#dir/y', 'http://o/constructor']
+  assert.deepEqual(originFilesOf({ urls, sha256: { 'dir/y': 'AB' } }), [
+    { url: urls[0], path: 'b c.bin' },
+    { url: 'http://o/x', path: 'dir/y', sha256: 'ab' },
+    { url: urls[2], path: 'constructor' },
+  ])
+  assert.equal(findSourceError({ urls }), null)
+  for (const bad of [
+    'http://o/',
+    'http://o/x#../y',
+    'http://o/x#/etc/y',
+    'http://o/%2e%2e%2fy',
+    'http://o/a%00',
+    'http://o/dir',
+    'http://[',
+    urls[0]!,
+  ])
+    assert.match(findSourceError({ urls: [...urls, bad] })!, /^(?!.*secret).*spec\.source\.urls\[/, bad)
+  assert.match(findSourceError({ urls, sha256: { typo: '' } })!, /"typo"/)
+  assert.equal(
+    revisionOf({ source: { urls } }),
+    revisionOf({ source: { urls: urls.toReversed(), credentialsSecretName: 's' } }),
+  )
+})

@@ -1,0 +1,138 @@
+// Decides when a Torrent is fetched from its origin, and by which agent. At most one agent fetches at a time.
+// All state is in the Torrent's status, so a new operator continues where the last one stopped.
+
+import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
+import type { Torrent, TorrentStatus } from '../../api/types.ts'
+import { formatRfc3339 } from '../../api/units.ts'
+import { revisionOf } from './source.ts'
+
+/** Another agent fetches if the publisher, or every complete copy, has been unavailable for this long. */
+export const TAKEOVER_DELAY_MS = 20_000
+const FIRST_RETRY_DELAY_MS = 5000
+const MAX_RETRY_DELAY_MS = 300_000
+/** A wrong digest rarely corrects itself, and each attempt costs a whole download. */
+const DIGEST_RETRY_DELAY_MS = 3_600_000
+
+/** One agent, as it concerns one Torrent. */
+export type AgentView = {
+  /** The name of the node for the pod of a DaemonSet, otherwise the name of the pod. */
+  readonly name: string
+  /** True if the agent's node matches the Torrent's node selector. */
+  readonly isSelected: boolean
+  /** Why the agent did not respond, or null if it did. */
+  readonly unavailableReason: string | null
+  /** True if the pod is so new that it is not expected to respond yet. */
+  readonly isStarting: boolean
+  /** The error of the last command about this Torrent, or null. */
+  readonly commandError: string | null
+  readonly row: DatasetRow | null
+}
+
+type Publisher = NonNullable<TorrentStatus['publisher']>
+
+/** The status fields that describe the published version and the running fetch. */
+export type Publication = {
+  readonly [K in 'infoHash' | 'revision' | 'publisher' | 'unavailableSince']: TorrentStatus[K] | undefined
+} & { readonly originBytes: number }
+
+export const fetchIdOf = ({ metadata }: Torrent, { revision, attempt, startTime }: Publisher): string =>
+  `${metadata.uid}/${revision}/${attempt}/${startTime}`
+
+const hasCompleteCopy = ({ row }: AgentView, infoHash: string | undefined): boolean =>
+  row !== null && row.infoHash === infoHash && row.progress === 1 && row.state !== 'removing'
+
+/** Returns the next publication state. If `mayStartFetch` is false, no new fetch is assigned. */
+export function planPublication(
+  torrent: Torrent,
+  agents: readonly AgentView[],
+  nowMs: number,
+  mayStartFetch: boolean,
+): Publication {
+  const { infoHash, revision, publisher, originBytes = 0, unavailableSince } = torrent.status ?? {}
+  const desiredRevision = revisionOf(torrent.spec)
+  const candidates = agents.filter(
+    ({ isSelected, unavailableReason, row }) =>
+      isSelected && unavailableReason === null && row?.state !== 'removing',
+  )
+  const idle = { infoHash, revision, originBytes, publisher: undefined, unavailableSince: undefined }
+  const isPublished = revision === desiredRevision
+  if (isPublished && agents.some((agent) => hasCompleteCopy(agent, infoHash))) return idle
+  let next: Publication = idle
+  if (publisher?.revision === desiredRevision) {
+    next = followFetch(torrent, { ...idle, unavailableSince }, publisher, agents, nowMs)
+    if (next.publisher === undefined || !isReplacementDue(torrent, next, agents, nowMs)) return next
+  } else if (isPublished) {
+    // While data still flows, the agents may have all pieces between them, or the seeder may only be slow.
+    if (candidates.length === 0 || agents.some(({ row }) => row?.infoHash === infoHash && row?.isReceiving))
+      return idle
+    next = { ...idle, unavailableSince: unavailableSince ?? formatRfc3339(nowMs) }
+    if (nowMs - Date.parse(next.unavailableSince!) < TAKEOVER_DELAY_MS) return next
+  } else next = { ...idle, originBytes: 0 }
+  if (!mayStartFetch || candidates.length === 0) return next
+  // An agent with the previous version can reuse its files. After a failure, the next agent takes its turn.
+  const ordered = candidates.toSorted(
+    (a, b) =>
+      Number(hasCompleteCopy(b, infoHash)) - Number(hasCompleteCopy(a, infoHash)) ||
+      (a.name < b.name ? -1 : 1),
+  )
+  const last = next.publisher
+  const { name } = ordered[(ordered.findIndex(({ name }) => name === last?.name) + 1) % ordered.length]!
+  return {
+    ...next,
+    unavailableSince: undefined,
+    publisher: {
+      name,
+      revision: desiredRevision,
+      attempt: (last?.attempt ?? 0) + 1,
+      startTime: formatRfc3339(nowMs),
+      originBytes: 0,
+      ...(last?.lastFailure !== undefined && { lastFailure: last.lastFailure }),
+    },
+  }
+}
+
+/** Applies the publisher's report of its fetch. */
+function followFetch(
+  torrent: Torrent,
+  before: Publication,
+  publisher: Publisher,
+  agents: readonly AgentView[],
+  nowMs: number,
+): Publication {
+  const agent = agents.find(({ name }) => name === publisher.name)
+  if (publisher.retryTime !== undefined || agent === undefined) return { ...before, publisher }
+  if (agent.unavailableReason !== null)
+    return { ...before, publisher, unavailableSince: before.unavailableSince ?? formatRfc3339(nowMs) }
+  // An agent that has restarted has no fetch. It gets the same one again, and counts its bytes from 0.
+  const fetch = agent.row?.fetchId === fetchIdOf(torrent, publisher) ? agent.row.fetch : null
+  const { originBytes = 0, infoHash = null, failure = null } = fetch ?? {}
+  const next = {
+    ...before,
+    unavailableSince: undefined,
+    originBytes: before.originBytes + Math.max(0, originBytes - publisher.originBytes),
+  }
+  if (infoHash !== null) return { ...next, infoHash, revision: publisher.revision, publisher: undefined }
+  if (failure === null) return { ...next, publisher: { ...publisher, originBytes } }
+  const delayMs =
+    failure.reason === 'DigestMismatch'
+      ? DIGEST_RETRY_DELAY_MS
+      : Math.min(MAX_RETRY_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (publisher.attempt - 1))
+  const lastFailure = { node: agent.name, ...failure }
+  return {
+    ...next,
+    publisher: { ...publisher, originBytes, lastFailure, retryTime: formatRfc3339(nowMs + delayMs) },
+  }
+}
+
+function isReplacementDue(
+  { metadata, status }: Torrent,
+  { publisher, unavailableSince }: Publication,
+  agents: readonly AgentView[],
+  nowMs: number,
+): boolean {
+  // An edit of the spec, such as other credentials, ends the wait after a failure.
+  if (publisher!.retryTime !== undefined)
+    return nowMs >= Date.parse(publisher!.retryTime) || metadata.generation !== status?.observedGeneration
+  if (!agents.some(({ name, isSelected }) => name === publisher!.name && isSelected)) return true
+  return unavailableSince !== undefined && nowMs - Date.parse(unavailableSince) >= TAKEOVER_DELAY_MS
+}

@@ -1,0 +1,56 @@
+// Interprets the source of a Torrent: the path of each URL's file, and the revision that identifies it.
+
+import { fileNameOfUrl, isValidDatasetPath, percentDecode } from '@skep/wire/agent/datasets.ts'
+import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
+import type { Torrent } from '../../api/types.ts'
+import { nonCryptoHashHex } from '../../api/units.ts'
+
+type OriginFile = { readonly url: string; readonly path: string; readonly sha256?: string }
+
+/** Returns a digest of the fields that determine the content. A new revision is fetched from the origin. */
+export function revisionOf({ source, version = '' }: Torrent['spec']): string {
+  const { urls = [], sha256 = {}, magnet, torrentSecret } = source
+  const fields = [
+    urls.toSorted(),
+    Object.entries(sha256).sort(),
+    magnet,
+    torrentSecret?.name,
+    torrentSecret?.key,
+  ]
+  return nonCryptoHashHex(JSON.stringify([...fields, version]))
+}
+
+/** Returns the files of `urls`. A file's path is its URL's fragment, or else the last segment of its path. */
+export const originFilesOf = ({ urls = [], sha256 = {} }: Torrent['spec']['source']): OriginFile[] =>
+  urls.map((text) => {
+    const url = new URL(text)
+    const path = url.hash === '' ? fileNameOfUrl(url) : percentDecode(url.hash.slice(1))
+    url.hash = ''
+    return {
+      url: url.href,
+      path,
+      ...(Object.hasOwn(sha256, path) && { sha256: sha256[path]!.toLowerCase() }),
+    }
+  })
+
+/** Returns what is wrong with a source, or null. The message quotes no URL, which could hold credentials. */
+export function findSourceError(source: Torrent['spec']['source']): string | null {
+  const magnet = source.magnet === undefined ? null : readMagnet(source.magnet)
+  if (magnet?.ok === false) return `spec.source.magnet is not valid: ${magnet.reason}`
+  const invalid = (source.urls ?? []).findIndex((url) => !URL.canParse(url))
+  if (invalid >= 0) return `spec.source.urls[${invalid}] is not a valid URL`
+  const paths = originFilesOf(source).map(({ path }) => path)
+  for (const [i, path] of paths.entries()) {
+    const problem = !isValidDatasetPath(path)
+      ? 'is not a valid relative path'
+      : paths.some((other, j) => j !== i && (other === path || other.startsWith(`${path}/`)))
+        ? 'conflicts with the path of another URL'
+        : null
+    if (problem !== null)
+      return `the file path ${JSON.stringify(path)} of spec.source.urls[${i}] ${problem}; append #PATH to the URL to choose another`
+  }
+  const unknown = Object.keys(source.sha256 ?? {}).find((path) => !paths.includes(path))
+  return unknown === undefined
+    ? null
+    : `spec.source.sha256 has a digest for ${JSON.stringify(unknown)}, but no URL has that file path`
+}

@@ -1,0 +1,167 @@
+// The operator's connection to one agent's control port. It connects when it is first used, and again after a
+// failure. Responses are validated, because whoever can create a pod can pose as an agent in that namespace.
+
+import { once } from 'node:events'
+import { isIPv6 } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { CommandInput } from '@skep/wire/agent/control.ts'
+import { infoHashSchema, nonNegativeIntegerSchema } from '@skep/wire/agent/control-fields.ts'
+import {
+  CLOSE,
+  CONTROL_PATH,
+  MAX_CONTROL_MESSAGE_BYTES,
+  PROTOCOL,
+  tokenSubprotocol,
+} from '@skep/wire/agent/control-socket.ts'
+import { DATASET_FAILURE_REASONS, type DatasetRow, datasetSpecFields } from '@skep/wire/agent/datasets.ts'
+import * as v from 'valibot'
+import { WebSocket } from 'ws'
+
+/** How long a reconcile waits for the response to a poll. */
+const POLL_WAIT_MS = 1000
+const CONNECT_TIMEOUT_MS = 5000
+/** An agent that does not respond to a command within this time is unavailable. */
+const TIMEOUT_MS = 15_000
+
+const failureSchema = v.nullable(
+  v.object({ reason: v.fallback(v.picklist(DATASET_FAILURE_REASONS), 'StorageError'), message: v.string() }),
+)
+const datasetListSchema = v.object({
+  datasets: v.array(
+    v.object({
+      ...datasetSpecFields,
+      state: v.picklist(['waiting', 'downloading', 'ready', 'removing']),
+      progress: v.number(),
+      isReceiving: v.boolean(),
+      sizeBytes: nonNegativeIntegerSchema,
+      failure: failureSchema,
+      fetch: v.nullable(
+        v.object({
+          originBytes: nonNegativeIntegerSchema,
+          infoHash: v.nullable(infoHashSchema),
+          failure: failureSchema,
+        }),
+      ),
+    }),
+  ),
+})
+const replySchema = v.pipe(
+  v.string(),
+  v.parseJson(),
+  v.object({
+    kind: v.literal('reply'),
+    id: v.number(),
+    result: v.optional(v.unknown()),
+    error: v.optional(v.object({ message: v.string() })),
+  }),
+)
+
+type WithoutId<C> = C extends unknown ? Omit<C, 'id'> : never
+
+export class AgentClient {
+  /** The error of the last command about a dataset, by the dataset's name. */
+  readonly commandErrors = new Map<string, string>()
+  private socket: WebSocket | null = null
+  private readonly pendingById = new Map<number, PromiseWithResolvers<unknown>>()
+  private lastId = 0
+  private runningPoll: Promise<void> | null = null
+  private lastResult: DatasetRow[] | Error = new Error('the agent has not responded yet')
+  /** The peers that the agent got on this connection. */
+  private sentPeers = ''
+
+  /** True if the last poll has not been answered yet. Such an agent gets no commands. */
+  get isSlow(): boolean {
+    return this.runningPoll !== null
+  }
+
+  /**
+   * Connects if necessary, updates the agent's list of cluster peers and returns its datasets. If the agent
+   * is slow, the poll continues in the background, and the result is that of the previous one.
+   */
+  async poll(address: string, port: number, token: string, peers: readonly string[]): Promise<DatasetRow[]> {
+    if (this.runningPoll === null) {
+      this.runningPoll = this.listDatasets(address, port, token, peers)
+        .catch((error: Error) => error)
+        .then((result) => {
+          this.lastResult = result
+          this.runningPoll = null
+        })
+      await Promise.race([this.runningPoll, sleep(POLL_WAIT_MS, null, { ref: false })])
+    }
+    if (this.lastResult instanceof Error) throw this.lastResult
+    return this.lastResult
+  }
+
+  private async listDatasets(
+    address: string,
+    port: number,
+    token: string,
+    peers: readonly string[],
+  ): Promise<DatasetRow[]> {
+    if (this.socket === null) await this.connect(isIPv6(address) ? `[${address}]` : address, port, token)
+    const isNew = peers.join() !== this.sentPeers
+    const result = await this.request({ command: 'datasets', ...(isNew && { peers: [...peers] }) })
+    this.sentPeers = peers.join()
+    return v.parse(datasetListSchema, result).datasets
+  }
+
+  /** Returns the .torrent file of a version in base64, with the comment that lists its origins. */
+  async exportTorrent(infoHash: string): Promise<string> {
+    const result = await this.request({ command: 'export', torrent: infoHash, passkeys: true })
+    return v.parse(v.object({ torrent: v.string() }), result).torrent
+  }
+
+  /** Sends a command and returns its result. A timeout closes the connection. */
+  async request(command: WithoutId<CommandInput>): Promise<unknown> {
+    if (this.socket === null) throw new Error('the connection to the agent was lost')
+    const [id, pending] = [++this.lastId, Promise.withResolvers<unknown>()]
+    const timer = setTimeout(
+      () => this.close(`the agent did not respond within ${TIMEOUT_MS / 1000} s`),
+      TIMEOUT_MS,
+    )
+    this.pendingById.set(id, pending)
+    this.socket.send(JSON.stringify({ ...command, id }))
+    return await pending.promise.finally(() => {
+      clearTimeout(timer)
+      this.pendingById.delete(id)
+    })
+  }
+
+  close(reason = 'the connection was closed'): void {
+    this.socket?.terminate()
+    this.socket = null
+    for (const { reject } of this.pendingById.values()) reject(new Error(reason))
+  }
+
+  private async connect(host: string, port: number, token: string): Promise<void> {
+    const socket = new WebSocket(`ws://${host}:${port}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)], {
+      maxPayload: MAX_CONTROL_MESSAGE_BYTES,
+      perMessageDeflate: false,
+    })
+    // Every error is followed by `close`, which reports it.
+    socket.on('error', () => {})
+    socket.on('close', (code) => {
+      if (this.socket !== socket) return
+      this.close(
+        code === CLOSE.unauthorized
+          ? 'the agent rejected the token; restart its pod, so that it reads the current one'
+          : 'the connection to the agent was lost',
+      )
+    })
+    socket.on('message', (data) => {
+      const reply = v.safeParse(replySchema, String(data))
+      if (!reply.success) return
+      const { id, result, error } = reply.output
+      if (error === undefined) this.pendingById.get(id)?.resolve(result)
+      else this.pendingById.get(id)?.reject(new Error(error.message))
+    })
+    await once(socket, 'open', { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) }).catch((error: Error) => {
+      socket.terminate()
+      const reason =
+        error.name === 'AbortError' ? `no response within ${CONNECT_TIMEOUT_MS / 1000} s` : error.message
+      throw new Error(`cannot connect to the agent: ${reason}`)
+    })
+    this.socket = socket
+    this.sentPeers = ''
+  }
+}

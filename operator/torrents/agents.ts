@@ -1,0 +1,169 @@
+// Finds the agents of each TrackerCluster by the labels of their pods, creates the token that they share, and
+// polls them for their datasets.
+
+import { randomBytes } from 'node:crypto'
+import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
+import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
+import type { KubeObject, KubernetesApi } from '../api/clients.ts'
+import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
+import type { LabelsByNode } from '../kube/node-labels.ts'
+import { AgentClient } from './agent-client.ts'
+
+/** A pod that is younger than this does not count as failed if it does not respond. */
+const POD_STARTUP_GRACE_MS = 60_000
+
+export type TorrentsApi = Pick<
+  KubernetesApi,
+  | 'listCached'
+  | 'getCached'
+  | 'getFromServer'
+  | 'serverSideApply'
+  | 'patchMetadata'
+  | 'putStatus'
+  | 'recordEvent'
+> & {
+  /** Returns the labels of all nodes by name, or null if the operator may not list nodes. */
+  listNodeLabels(): Promise<LabelsByNode | null>
+}
+
+export type Agent = {
+  /** The name of the node for the pod of a DaemonSet, otherwise the name of the pod. */
+  readonly name: string
+  readonly nodeName: string
+  readonly isStarting: boolean
+  readonly client: AgentClient
+  /** Why the agent did not respond, or null if it did. */
+  readonly unavailableReason: string | null
+  readonly datasets: readonly DatasetRow[]
+}
+
+/** The agents of one TrackerCluster. */
+export type AgentGroup = {
+  readonly namespace: string
+  readonly cluster: string
+  /** True if another operator manages the cluster. `agents` is then empty. */
+  readonly isForeign: boolean
+  readonly agents: readonly Agent[]
+}
+
+type AgentPod = KubeObject & {
+  readonly spec?: {
+    readonly nodeName?: string
+    readonly containers?: readonly { readonly ports?: readonly { name?: string; containerPort: number }[] }[]
+    readonly affinity?: {
+      readonly nodeAffinity?: {
+        readonly requiredDuringSchedulingIgnoredDuringExecution?: {
+          readonly nodeSelectorTerms: readonly { readonly matchFields?: readonly { values?: string[] }[] }[]
+        }
+      }
+    }
+  }
+  readonly status?: { readonly phase?: string; readonly podIPs?: readonly { readonly ip: string }[] }
+}
+
+/**
+ * Polls the agents of the clusters that `operator` manages. `clientsByPodUid` holds the connections between
+ * calls.
+ */
+export async function observeAgents(
+  api: TorrentsApi,
+  clientsByPodUid: Map<string, AgentClient>,
+  operator: string,
+  nowMs: number,
+): Promise<AgentGroup[]> {
+  const pods = api.listCached('Pod', null, { [COMPONENT_LABEL]: 'agent' }) as readonly AgentPod[]
+  const uids = new Set(pods.map(({ metadata }) => metadata.uid))
+  for (const [uid, client] of clientsByPodUid)
+    if (!uids.has(uid) && clientsByPodUid.delete(uid)) client.close()
+  const podsByCluster = Map.groupBy(
+    pods,
+    ({ metadata }) => `${metadata.namespace}/${metadata.labels![CLUSTER_NAME_LABEL]}`,
+  )
+  return await Promise.all(
+    [...podsByCluster].map(async ([key, members]) => {
+      const [namespace, cluster] = key.split('/') as [string, string]
+      const manager = api.getCached('TrackerCluster', namespace, cluster)?.status?.operator ?? operator
+      if (manager !== operator) return { namespace, cluster, isForeign: true, agents: [] }
+      const token = await readOrCreateToken(api, namespace, cluster).catch((error: Error) => error)
+      const peers = members.flatMap(addressesOf).sort()
+      // While a pod is being replaced, two can have the same name. The later entry, the newer pod, wins.
+      const byAge = members.toSorted((a, b) => createdAtMsOf(a) - createdAtMsOf(b))
+      const podsByName = new Map(byAge.map((pod) => [agentNameOf(pod), pod]))
+      const agents = [...podsByName.keys()].sort().map(async (name): Promise<Agent> => {
+        const pod = podsByName.get(name)!
+        const client = clientsByPodUid.get(pod.metadata.uid!) ?? new AgentClient()
+        clientsByPodUid.set(pod.metadata.uid!, client)
+        const isStarting = nowMs - createdAtMsOf(pod) < POD_STARTUP_GRACE_MS
+        return {
+          name,
+          nodeName: nodeNameOf(pod),
+          isStarting,
+          client,
+          ...(await pollPod(pod, client, token, peers)),
+        }
+      })
+      return { namespace, cluster, isForeign: false, agents: await Promise.all(agents) }
+    }),
+  )
+}
+
+async function pollPod(
+  pod: AgentPod,
+  client: AgentClient,
+  token: string | Error,
+  peers: readonly string[],
+): Promise<Pick<Agent, 'unavailableReason' | 'datasets'>> {
+  const [address] = addressesOf(pod)
+  const port = pod.spec?.containers?.[0]?.ports?.find(({ name }) => name === 'control')?.containerPort
+  try {
+    if (token instanceof Error) throw token
+    if (address === undefined)
+      throw new Error(`the pod ${pod.metadata.name} is ${pod.status?.phase ?? 'Pending'}`)
+    return {
+      unavailableReason: null,
+      datasets: await client.poll(address, port ?? CONTROL_PORT, token, peers),
+    }
+  } catch (error) {
+    return { unavailableReason: (error as Error).message, datasets: [] }
+  }
+}
+
+const createdAtMsOf = ({ metadata }: AgentPod): number => Date.parse(metadata.creationTimestamp ?? '') || 0
+
+/** A pod that has ended still lists its addresses, which another pod may have by now. */
+const addressesOf = ({ status }: AgentPod): string[] =>
+  status?.phase === 'Running' ? (status.podIPs ?? []).map(({ ip }) => ip) : []
+
+/** Until it is scheduled, the pod of a DaemonSet names its node only in its affinity. */
+const nodeNameOf = ({ spec }: AgentPod): string =>
+  spec?.nodeName ??
+  spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms[0]
+    ?.matchFields?.[0]?.values?.[0] ??
+  ''
+
+const agentNameOf = (pod: AgentPod): string =>
+  (pod.metadata.ownerReferences?.[0]?.kind === 'DaemonSet' && nodeNameOf(pod)) || pod.metadata.name
+
+/** Returns the agents' token. Their pods wait for its Secret, which is deleted with the TrackerCluster. */
+async function readOrCreateToken(api: TorrentsApi, namespace: string, cluster: string): Promise<string> {
+  const name = `${cluster}-agents-token`
+  const existing = await api.getFromServer('Secret', namespace, name)
+  if (existing !== null)
+    return Buffer.from(existing.data?.token ?? '', 'base64')
+      .toString()
+      .trim()
+  const owner = api.getCached('TrackerCluster', namespace, cluster)
+  if (owner === null || owner.metadata.deletionTimestamp !== undefined)
+    throw new Error(`the Secret ${name} and the TrackerCluster ${cluster} do not exist`)
+  const token = randomBytes(32).toString('base64url')
+  const ownerReferences = [
+    { apiVersion: owner.apiVersion, kind: owner.kind, name: cluster, uid: owner.metadata.uid },
+  ]
+  await api.serverSideApply({
+    apiVersion: 'v1',
+    kind: 'Secret',
+    metadata: { name, namespace, labels: { [CLUSTER_NAME_LABEL]: cluster }, ownerReferences },
+    data: { token: Buffer.from(token).toString('base64') },
+  })
+  return token
+}

@@ -1,0 +1,339 @@
+// Tests the Torrent reconciler with real agents, a real tracker and an HTTP origin. The tests share three
+// agents and run in order.
+
+import assert from 'node:assert/strict'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { createHmac, hash, randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import {
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { connect } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
+import { httpGet, startTracker, type Tracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import { Origin } from '@skep/testing/origin.ts'
+import type { Torrent, TorrentStatus } from '../api/types.ts'
+import { TAKEOVER_DELAY_MS } from '../plan/torrents/publisher.ts'
+import { AGENTS_TOKEN, InMemoryCluster } from './in-memory-api.case.ts'
+
+const TIMEOUT_MS = 90_000
+const folder = mkdtempSync(join(tmpdir(), 'skep-torrents-'))
+const cluster = new InMemoryCluster()
+const agents = new Map<string, RunningAgent>()
+let origin: Origin
+let tracker: Tracker
+
+const pathOn = (node: string, ...below: string[]): string => join(folder, node, 'datasets/ml', ...below)
+
+async function startNode(node: string, labels: Record<string, string> = {}): Promise<void> {
+  const flags = {
+    'dataset-dir': join(folder, node, 'datasets'),
+    'control-token-file': join(folder, 'token'),
+    'internal-origins': '127.0.0.1/32',
+    tracker: `udp://127.0.0.1:${tracker.udpPort}/announce`,
+    utp: 'off',
+  }
+  const agent = await startAgent({ home: join(folder, node), flags })
+  agents.set(node, agent)
+  cluster.putAgent(node, '127.0.0.1', agent.controlPort, labels)
+}
+
+async function killNode(node: string): Promise<void> {
+  agents.get(node)!.program.kill('SIGKILL')
+  await agents.get(node)!.program.exited
+}
+
+const reconcileUntil = <T>(what: string, poll: () => T | undefined | false): Promise<T> =>
+  until(what, TIMEOUT_MS, () => cluster.reconcile().then(poll))
+
+const waitForReason = (name: string, reason: string): Promise<TorrentStatus> =>
+  reconcileUntil(`${name} is ${reason}`, () => {
+    const { status } = cluster.getTorrent(name)!
+    return status?.conditions?.[0]?.reason === reason && status
+  }).catch((error: Error) =>
+    assert.fail(`${error.message}: ${JSON.stringify(cluster.getTorrent(name)!.status)}`),
+  )
+
+function distribute(name: string, spec: Torrent['spec']): Promise<TorrentStatus> {
+  cluster.putTorrent(name, spec)
+  return waitForReason(name, 'Distributed')
+}
+
+async function deleteTorrent(name: string): Promise<void> {
+  cluster.deleteTorrent(name)
+  await reconcileUntil(`${name} is deleted`, () => cluster.getTorrent(name) === undefined)
+}
+
+function assertFiles(nodes: Iterable<string>, directory: string, files: Record<string, Buffer>): void {
+  for (const node of nodes) {
+    const root = pathOn(node, directory)
+    const found = globSync('**', { cwd: root }).filter((path) => statSync(join(root, path)).isFile())
+    assert.deepEqual(found.sort(), Object.keys(files).sort())
+    for (const [path, bytes] of Object.entries(files))
+      assert.ok(bytes.equals(readFileSync(join(root, path))), `${node} ${path}`)
+  }
+}
+
+const downloadedBytesOn = async (node: string, infoHash: string): Promise<number> =>
+  (await agents.get(node)!.client.list()).torrents.find((row) => row.infoHash === infoHash)!.downloadedBytes
+
+before(async () => {
+  writeFileSync(join(folder, 'token'), AGENTS_TOKEN)
+  origin = await Origin.start()
+  tracker = startTracker({
+    dataDir: join(folder, 'tracker'),
+    log: join(folder, 'tracker.log'),
+    hosts: ['127.0.0.1'],
+    udpPort: await freePort(),
+    httpPort: await freePort(),
+    extraFlags: ['--memory=16MiB', '--udp-workers=1', '--health-port=0'],
+  })
+  await waitForTrackerReady(tracker)
+  await Promise.all([startNode('a', { pool: 'gpu' }), startNode('b', { pool: 'gpu' }), startNode('c')])
+  // Datasets must ignore a queue without slots.
+  const queue = { maxDownloads: 0, maxSeeds: 0, stalledAfterSeconds: 60 }
+  await agents.get('b')!.client.request({ command: 'settings', queue })
+})
+
+after(async () => {
+  cluster.close()
+  origin.close()
+  await Promise.all([tracker, ...agents.values()].map(({ program }) => program.stop()))
+  rmSync(folder, { recursive: true })
+})
+
+test('a Torrent reaches the selected nodes, reuses data in new versions and follows its retention policy', async () => {
+  const [weights, index, config] = [randomBytes(3 << 20), randomBytes(1 << 20), Buffer.from('{}')]
+  const urls = [
+    origin.serve('/weights.bin', weights),
+    `${origin.serve('/index', index)}#data/index%201.bin`,
+    origin.serve('/config.json', config),
+    origin.serve('/empty', Buffer.alloc(0)),
+  ]
+  const files = {
+    'weights.bin': weights,
+    'data/index 1.bin': index,
+    'config.json': config,
+    empty: Buffer.alloc(0),
+  }
+  const source = { urls, sha256: { 'weights.bin': hash('sha256', weights) } }
+  const first = await distribute('model', { source, nodeSelector: { pool: 'gpu' } })
+  const sizeBytes = (4 << 20) + 2
+  assert.partialDeepStrictEqual(first, {
+    desiredNodes: 2,
+    readyNodes: 2,
+    failedNodes: 0,
+    progress: '100%',
+    sizeBytes,
+    originBytes: sizeBytes,
+  })
+  assertFiles(['a', 'b'], `model/${first.infoHash}`, files)
+  assert.equal(existsSync(pathOn('c', 'model')), false)
+
+  cluster.labelsByNode.set('c', { pool: 'gpu' })
+  await reconcileUntil(
+    'the new node has the files',
+    () => cluster.getTorrent('model')!.status!.readyNodes === 3,
+  )
+  assert.equal(origin.sentBytes, sizeBytes)
+
+  const edited = Buffer.from(index).fill(7, 500_000, 501_000)
+  origin.serve('/index', edited)
+  const second = await distribute('model', { source, version: '2' })
+  assert.equal(second.originBytes, edited.length)
+  assert.ok(
+    (await downloadedBytesOn('b', second.infoHash!)) <= 64 << 10,
+    'only the changed piece is downloaded',
+  )
+  assertFiles(agents.keys(), `model/${first.infoHash}`, files)
+  assertFiles(agents.keys(), 'model/current', { ...files, 'data/index 1.bin': edited })
+  const inodeOf = ({ infoHash }: TorrentStatus): number =>
+    statSync(pathOn('b', 'model', infoHash!, 'weights.bin')).ino
+  assert.equal(inodeOf(first), inodeOf(second))
+
+  const third = await distribute('model', { source: { urls: urls.slice(0, 1) } })
+  assert.equal(third.originBytes, 0)
+  assert.deepEqual(
+    readdirSync(pathOn('c', 'model')).sort(),
+    [second.infoHash, third.infoHash, 'current'].sort(),
+  )
+
+  await distribute('model', { source: { urls: urls.slice(0, 1) }, retention: { onDelete: 'Retain' } })
+  await deleteTorrent('model')
+  assertFiles(agents.keys(), 'model/current', { 'weights.bin': weights })
+  await distribute('model', { source: { urls: urls.slice(0, 1) } })
+  assert.equal(await downloadedBytesOn('b', third.infoHash!), 0)
+  await deleteTorrent('model')
+  for (const node of agents.keys())
+    assert.deepEqual([readdirSync(pathOn(node)), readdirSync(pathOn(node, '../.store'))], [[], []])
+})
+
+test('neither the tracker nor an agent serves a dataset to someone who knows its info-hash', async () => {
+  const { infoHash } = await distribute('secret', {
+    source: { urls: [origin.serve('/secret', randomBytes(1000))] },
+  })
+  const query = `info_hash=${infoHash!.replaceAll(/../g, '%$&')}&peer_id=${'p'.repeat(20)}&port=1&left=1&uploaded=0&downloaded=0`
+  assert.match(
+    (await httpGet(`http://127.0.0.1:${tracker.httpPort}/announce?${query}`))!,
+    /8:completei0e.*5:peers0:/s,
+  )
+  const { agent, torrents } = await agents.get('a')!.client.list()
+  assert.equal(torrents[0]!.private, true)
+  const swarmId = createHmac('sha256', AGENTS_TOKEN)
+    .update(`dataset swarm ${infoHash}`)
+    .digest()
+    .subarray(0, 20)
+  const isServed = async (localAddress: string, id: Buffer): Promise<boolean> => {
+    const socket = connect({ host: '127.0.0.1', port: agent.listenPort, localAddress })
+    socket.write(
+      Buffer.concat([Buffer.from('\x13BitTorrent protocol'), Buffer.alloc(8), id, randomBytes(20)]),
+    )
+    const served = await Promise.race([
+      once(socket, 'data').then(() => true),
+      once(socket, 'close').then(() => false),
+    ]).catch(() => false)
+    socket.destroy()
+    return served
+  }
+  assert.equal(await isServed('127.0.0.1', swarmId), true)
+  assert.equal(await isServed('127.0.0.1', Buffer.from(infoHash!, 'hex')), false)
+  assert.equal(await isServed('127.0.0.2', swarmId), false)
+  await deleteTorrent('secret')
+})
+
+test('a failed fetch is a condition and an event, and leaves nothing in view', async () => {
+  const url = origin.serve('/file', randomBytes(1000))
+  origin.intercept = ({ url: path }, response) =>
+    path === '/redirect' && Boolean(response.writeHead(302, { location: 'http://169.254.169.254/' }).end())
+  const cases: Record<string, [reason: string, Torrent['spec']['source']]> = {
+    digest: ['DigestMismatch', { urls: [url], sha256: { file: '0'.repeat(64) } }],
+    missing: ['OriginUnreachable', { urls: [url, `${url}-missing`] }],
+    refused: ['OriginUnreachable', { urls: [`http://127.0.0.1:${await freePort()}/file`] }],
+    internal: ['OriginForbidden', { urls: ['http://10.96.0.1/file'] }],
+    redirect: ['OriginForbidden', { urls: [`http://${origin.hostPort}/redirect`] }],
+    secret: ['InvalidSecret', { urls: [url], credentialsSecretName: 'absent' }],
+    escape: ['InvalidSpec', { urls: [`${url}#../escape`] }],
+  }
+  for (const [name, [, source]] of Object.entries(cases)) cluster.putTorrent(name, { source })
+  for (const [name, [reason]] of Object.entries(cases)) {
+    await waitForReason(name, reason)
+    const events = cluster.events.filter(({ regardingObject }) => regardingObject.metadata.name === name)
+    assert.ok(
+      events.some((event) => event.reason === reason && event.type === 'Warning'),
+      name,
+    )
+    for (const node of agents.keys()) assert.deepEqual(globSync(pathOn(node, name, '*')), [])
+  }
+  assert.equal((await distribute('digest', { source: { urls: [url] } })).failures, undefined)
+  await Promise.all(Object.keys(cases).map(deleteTorrent))
+})
+
+test('a full disk is reported for its node, which completes when there is space again', async (t) => {
+  const disk = join(folder, 'small/datasets')
+  mkdirSync(disk, { recursive: true })
+  if (spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=1m', 'tmpfs', disk]).status !== 0)
+    return t.skip('root: needed to mount a small file system')
+  try {
+    await startNode('small')
+    const bytes = randomBytes(2 << 20)
+    cluster.putTorrent('large', { source: { urls: [origin.serve('/large', bytes)] } })
+    const { failures } = await waitForReason('large', 'DiskFull')
+    assert.partialDeepStrictEqual(failures, [{ node: 'small', reason: 'DiskFull' }])
+    assert.deepEqual(readdirSync(pathOn('small', 'large')), [])
+    execFileSync('mount', ['-o', 'remount,size=8m', disk])
+    await waitForReason('large', 'Distributed')
+    assertFiles(['small'], 'large/current', { large: bytes })
+    await deleteTorrent('large')
+  } finally {
+    await killNode('small')
+    agents.delete('small')
+    cluster.remove('Pod', 'small')
+    execFileSync('umount', [disk])
+  }
+})
+
+test('another agent takes over from a dead publisher, and credentials are stored on no node', async () => {
+  const bytes = randomBytes(1 << 20)
+  cluster.putSecret('origin', { token: 'origin-password\n' })
+  const stalled = Promise.withResolvers<void>()
+  let requests = 0
+  origin.intercept = ({ headers }, response) => {
+    if (headers.authorization !== 'Bearer origin-password') return Boolean(response.writeHead(401).end())
+    if (++requests > 1) return false
+    response
+      .writeHead(200, { 'content-length': bytes.length })
+      .write(bytes.subarray(0, 1000), () => stalled.resolve())
+    return true
+  }
+  cluster.putTorrent('private', {
+    source: { urls: [origin.serve('/private', bytes)], credentialsSecretName: 'origin' },
+  })
+  const { publisher } = await waitForReason('private', 'Fetching')
+  await stalled.promise
+  await killNode(publisher!.name)
+  await cluster.reconcile()
+  cluster.clockOffsetMs += TAKEOVER_DELAY_MS
+  const status = await reconcileUntil('the others have the files', () => {
+    const now = cluster.getTorrent('private')!.status!
+    return now.readyNodes === 2 && now
+  })
+  assert.partialDeepStrictEqual(status.failures, [{ node: publisher!.name, reason: 'AgentUnavailable' }])
+  await startNode(publisher!.name)
+  await waitForReason('private', 'Distributed')
+  assertFiles(agents.keys(), 'private/current', { private: bytes })
+  assert.equal(requests, 2)
+  for (const entry of readdirSync(folder, { recursive: true, withFileTypes: true }))
+    if (entry.isFile())
+      assert.ok(!readFileSync(join(entry.parentPath, entry.name)).includes('origin-password'), entry.name)
+  origin.intercept = () => false
+})
+
+test('a node repairs damaged files, and one that missed a deletion catches up', async () => {
+  const bytes = origin.files.get('/private')!
+  const isIntact = (node: string): boolean => {
+    const path = pathOn(node, 'private/current/private')
+    return existsSync(path) && bytes.equals(readFileSync(path))
+  }
+  // One of these nodes has published the file, and the other has downloaded it.
+  for (const node of ['a', 'b'])
+    writeFileSync(pathOn(node, 'private/current/private'), 'damaged', { flag: 'r+' })
+  await reconcileUntil('the files are repaired', () => isIntact('a') && isIntact('b'))
+  await killNode('c')
+  await deleteTorrent('private')
+  assert.ok(isIntact('c'))
+  await startNode('c')
+  await reconcileUntil('the orphan is removed', () => !existsSync(pathOn('c', 'private')))
+})
+
+test('one agent fetches an external torrent from a magnet link or a Secret, and the others get it from that agent', async (t) => {
+  const seeder = await startAgent({
+    home: join(folder, 'seeder'),
+    flags: { tracker: `http://127.0.0.1:${tracker.httpPort}/announce` },
+  })
+  t.after(() => seeder.program.stop())
+  const files = { 'one.bin': randomBytes(300_000), 'sub/two.bin': randomBytes(200_000) }
+  mkdirSync(join(seeder.downloads, 'set/sub'), { recursive: true })
+  for (const [path, bytes] of Object.entries(files)) writeFileSync(join(seeder.downloads, 'set', path), bytes)
+  const { magnet } = await seeder.client.request({ command: 'publish', path: 'set' })
+  assert.equal((await distribute('magnet', { source: { magnet } })).originBytes, 500_000)
+  assertFiles(agents.keys(), 'magnet/current', files)
+  assert.equal((await seeder.client.list()).torrents[0]!.uploadedBytes, 500_000)
+
+  const { torrent } = await seeder.client.request({ command: 'publish', path: 'set/one.bin' })
+  cluster.putSecret('file', { 'one.torrent': readFileSync(torrent) })
+  await distribute('file', { source: { torrentSecret: { name: 'file', key: 'one.torrent' } } })
+  assertFiles(agents.keys(), 'file/current', { 'one.bin': files['one.bin'] })
+})

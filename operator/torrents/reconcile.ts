@@ -1,0 +1,283 @@
+// Reconciles all Torrents together, so that each agent is polled once: observe, plan, store the status, then
+// send the commands. The decisions are in plan/torrents (docs/decisions/0041-datasets.md).
+
+import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
+import type { KubeObject } from '../api/clients.ts'
+import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
+import type { Torrent } from '../api/types.ts'
+import { writeStatusIfChanged } from '../controller/status.ts'
+import {
+  type AgentCommand,
+  datasetNameOf,
+  type Problem,
+  planDeletion,
+  planTorrent,
+} from '../plan/torrents/plan.ts'
+import type { AgentView } from '../plan/torrents/publisher.ts'
+import { originFilesOf } from '../plan/torrents/source.ts'
+import type { AgentClient } from './agent-client.ts'
+import { type Agent, type AgentGroup, observeAgents, type TorrentsApi } from './agents.ts'
+
+const FINALIZER = 'skep.dev/torrent'
+const BUSY_POLL_INTERVAL_MS = 1000
+const IDLE_POLL_INTERVAL_MS = 5000
+/** Limits the copies of a .torrent file that are in flight at once. */
+const MAX_CONCURRENT_COMMANDS = 32
+
+export type TorrentsContext = {
+  readonly api: TorrentsApi
+  /** This operator's Lease, as `NAMESPACE/NAME`. A TrackerCluster's status names the one that manages it. */
+  readonly identity: string
+  /** The namespace whose agents serve the Torrents of namespaces without agents, or '' for none. */
+  readonly sharedAgentsNamespace: string
+  /** The namespaces that the operator watches. Empty means all. */
+  readonly watchedNamespaces: readonly string[]
+  readonly clientsByPodUid: Map<string, AgentClient>
+  nowMs(): number
+  /** Reports an error that concerns one Torrent. The others are still reconciled. */
+  onError(torrent: string, error: unknown): void
+}
+
+/** Returns the delay until the next reconcile, or null if there are no agents and no Torrents. */
+export async function reconcileTorrents(context: TorrentsContext): Promise<number | null> {
+  const { api } = context
+  const groups = await observeAgents(api, context.clientsByPodUid, context.identity, context.nowMs())
+  const torrents = api.listCached('Torrent', null) as unknown as readonly Torrent[]
+  let isBusy = groups.some(({ agents }) =>
+    agents.some((one) => one.isStarting && one.unavailableReason !== null),
+  )
+  for (const torrent of torrents)
+    try {
+      if (await reconcileTorrent(context, torrent, groups)) isBusy = true
+    } catch (error) {
+      context.onError(datasetNameOf(torrent), error)
+      isBusy = true
+    }
+  await removeOrphans(context, groups, new Set(torrents.map(datasetNameOf)))
+  if (groups.length === 0 && torrents.length === 0) return null
+  return isBusy ? BUSY_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS
+}
+
+/** Returns true if the Torrent should be reconciled again soon. */
+async function reconcileTorrent(
+  context: TorrentsContext,
+  cached: Torrent,
+  groups: readonly AgentGroup[],
+): Promise<boolean> {
+  const { api } = context
+  const { namespace, name, resourceVersion, finalizers = [], deletionTimestamp } = cached.metadata
+  const setFinalizers = async (list: readonly string[]): Promise<Torrent> =>
+    (await api.patchMetadata('Torrent', namespace, name, {
+      finalizers: list,
+      resourceVersion,
+    })) as unknown as Torrent
+  const group = findAgentGroup(context, cached, groups)
+  if ('agents' in group && group.isForeign) return false
+  const agents = 'agents' in group ? group.agents : []
+  if (deletionTimestamp !== undefined) {
+    if (!finalizers.includes(FINALIZER)) return false
+    const { commands, isDone } = planDeletion(
+      cached,
+      agents.map((agent) => viewOf(agent, cached, false)),
+    )
+    await sendCommands(cached, agents, commands, undefined)
+    if (isDone) await setFinalizers(finalizers.filter((other) => other !== FINALIZER))
+    return !isDone
+  }
+  const torrent = finalizers.includes(FINALIZER) ? cached : await setFinalizers([...finalizers, FINALIZER])
+  const selector = Object.entries(torrent.spec.nodeSelector ?? {})
+  const labels = selector.length === 0 ? new Map() : await api.listNodeLabels()
+  const isSelected = ({ nodeName }: Agent): boolean =>
+    selector.every(([key, value]) => labels?.get(nodeName)?.[key] === value)
+  // An agent on a node that is not listed yet is left alone, because its labels are unknown.
+  const known = agents.filter(({ nodeName }) => selector.length === 0 || labels?.has(nodeName))
+  const view = {
+    torrent,
+    agents: known.map((agent) => viewOf(agent, torrent, isSelected(agent))),
+    blocker: 'reason' in group ? group : labels === null ? NODES_FORBIDDEN : null,
+    nowMs: context.nowMs(),
+  }
+  let plan = planTorrent(view)
+  const needsSource = plan.commands.some((command) => command.kind === 'set' && command.needsSource)
+  const source = needsSource ? await loadSource(api, torrent) : undefined
+  if (source !== undefined && 'reason' in source) plan = planTorrent({ ...view, blocker: source })
+  const regardingObject = torrent as unknown as KubeObject
+  const status = { ...plan.status, ...('agents' in group && { agentsNamespace: group.namespace }) }
+  // If the cached Torrent is outdated, this write fails, so no second agent is told to fetch.
+  await writeStatusIfChanged(context, regardingObject, status)
+  await sendCommands(
+    torrent,
+    agents,
+    plan.commands,
+    source !== undefined && 'kind' in source ? source : undefined,
+  )
+  for (const event of plan.events) await api.recordEvent({ regardingObject, ...event })
+  return plan.isBusy
+}
+
+const NODES_FORBIDDEN: Problem = {
+  reason: 'NodesForbidden',
+  message: 'spec.nodeSelector needs an operator that may list nodes; install it with operator.scope=cluster',
+}
+
+/**
+ * Returns the agents for a Torrent: those in its own namespace, or else the shared ones. Agents in any other
+ * namespace are never used, because they would receive the Torrent's credentials.
+ */
+function findAgentGroup(
+  { sharedAgentsNamespace }: TorrentsContext,
+  { metadata, spec, status }: Torrent,
+  groups: readonly AgentGroup[],
+): AgentGroup | Problem {
+  const allowed = [...new Set([metadata.namespace, sharedAgentsNamespace])].filter(
+    (namespace) => namespace !== '',
+  )
+  const previous = status?.agentsNamespace ?? ''
+  // Another operator can have other shared agents. A Torrent stays with the one that got to it first.
+  const foreign = groups.find(({ namespace, isForeign }) => isForeign && namespace === previous)
+  if (foreign !== undefined && !allowed.includes(previous)) return foreign
+  const searched = allowed.includes(previous) ? [previous] : allowed
+  for (const namespace of searched) {
+    const found = groups.filter(
+      (group) => group.namespace === namespace && group.cluster === (spec.clusterName ?? group.cluster),
+    )
+    if (found.length === 1) return found[0]!
+    if (found.length > 1)
+      return {
+        reason: 'AmbiguousAgents',
+        message: `several clusters in the namespace ${namespace} have agents; set spec.clusterName to one of: ${found
+          .map(({ cluster }) => cluster)
+          .sort()
+          .join(', ')}`,
+      }
+  }
+  const cluster = spec.clusterName === undefined ? '' : ` of the cluster ${spec.clusterName}`
+  return {
+    reason: 'NoAgents',
+    message: `no agents${cluster} run in this namespace or in operator.agentsNamespace; set the chart value agents.mode=DaemonSet, or agents.replicas`,
+  }
+}
+
+function viewOf(
+  { client, datasets, name, unavailableReason, isStarting }: Agent,
+  torrent: Torrent,
+  isSelected: boolean,
+): AgentView {
+  const dataset = datasetNameOf(torrent)
+  const row = datasets.find((other) => other.name === dataset) ?? null
+  return {
+    name,
+    isSelected,
+    unavailableReason,
+    isStarting,
+    row,
+    commandError: client.commandErrors.get(dataset) ?? null,
+  }
+}
+
+/** Returns the source for the publisher, with the contents of the Secret that it names. */
+async function loadSource(
+  api: TorrentsApi,
+  { metadata, spec: { source } }: Torrent,
+): Promise<DatasetSource | Problem> {
+  if (source.magnet !== undefined) return { kind: 'magnet', magnet: source.magnet }
+  const name = source.torrentSecret?.name ?? source.credentialsSecretName
+  if (name === undefined) return { kind: 'urls', files: originFilesOf(source) }
+  const invalid = (text: string): Problem => ({
+    reason: 'InvalidSecret',
+    message: `the Secret ${name} ${text}`,
+  })
+  const secret = await api.getFromServer('Secret', metadata.namespace, name).catch((error: Error) => error)
+  if (secret === null) return invalid('does not exist')
+  if (secret instanceof Error) return invalid(`cannot be read: ${secret.message}`)
+  const { data = {} } = secret
+  if (source.torrentSecret !== undefined) {
+    const torrent = data[source.torrentSecret.key]
+    return torrent === undefined
+      ? invalid(`has no entry ${source.torrentSecret.key}`)
+      : { kind: 'torrent', torrent }
+  }
+  // Otherwise the author of a Torrent could have these tokens sent to a server of their choice.
+  if (
+    secret.type === 'kubernetes.io/service-account-token' ||
+    secret.metadata.labels?.[CLUSTER_NAME_LABEL] !== undefined
+  )
+    return invalid('belongs to a service account or to Skep, so it is not sent to an origin')
+  const read = (key: string): string =>
+    Buffer.from(data[key] ?? '', 'base64')
+      .toString()
+      .trim()
+  if (read('token') === '' && read('username') === '')
+    return invalid('needs the entry token, or username and password')
+  const basic = Buffer.from(`${read('username')}:${read('password')}`).toString('base64')
+  const authorization = read('token') === '' ? `Basic ${basic}` : `Bearer ${read('token')}`
+  return { kind: 'urls', files: originFilesOf(source), authorization }
+}
+
+async function sendCommands(
+  resource: Torrent,
+  agents: readonly Agent[],
+  commands: readonly AgentCommand[],
+  source: DatasetSource | undefined,
+): Promise<void> {
+  const name = datasetNameOf(resource)
+  const clientsByName = new Map(agents.map((agent) => [agent.name, agent.client]))
+  for (const { client } of agents) client.commandErrors.delete(name)
+  let exported: Promise<string | undefined> | undefined
+  const send = async (command: AgentCommand, client: AgentClient): Promise<unknown> => {
+    if (command.kind === 'remove')
+      return await client.request({ command: 'dataset-remove', name, retainFiles: command.retainFiles })
+    const torrent = command.needsTorrent
+      ? await (exported ??= exportTorrent(agents, command.spec.infoHash!))
+      : undefined
+    return await client.request({
+      command: 'dataset-set',
+      ...command.spec,
+      torrent,
+      source: command.needsSource ? source : undefined,
+    })
+  }
+  const queue = commands.values()
+  const work = async (): Promise<void> => {
+    for (const command of queue) {
+      const client = clientsByName.get(command.agent)!
+      if (client.isSlow) continue
+      await send(command, client).catch(({ message }: Error) => client.commandErrors.set(name, message))
+    }
+  }
+  await Promise.all(Array.from({ length: MAX_CONCURRENT_COMMANDS }, work))
+}
+
+/** Returns the .torrent file of a version from an agent that has it, or undefined if none does. */
+async function exportTorrent(agents: readonly Agent[], infoHash: string): Promise<string | undefined> {
+  for (const { client, datasets } of agents) {
+    const hasIt = datasets.some(
+      (row) => row.fetch?.infoHash === infoHash || (row.infoHash === infoHash && row.sizeBytes > 0),
+    )
+    const torrent = hasIt ? await client.exportTorrent(infoHash).catch(() => undefined) : undefined
+    if (torrent !== undefined) return torrent
+  }
+  return undefined
+}
+
+/** Removes the datasets whose Torrent was deleted while their agent was unavailable. */
+async function removeOrphans(
+  context: TorrentsContext,
+  groups: readonly AgentGroup[],
+  existing: ReadonlySet<string>,
+): Promise<void> {
+  const { api, watchedNamespaces } = context
+  for (const { client, datasets } of groups.flatMap(({ agents }) => agents))
+    for (const { name, state, retainFiles } of datasets) {
+      const [namespace, torrent] = name.split('/') as [string, string]
+      const isWatched = watchedNamespaces.length === 0 || watchedNamespaces.includes(namespace)
+      if (existing.has(name) || state === 'removing' || !isWatched || client.isSlow) continue
+      try {
+        // The cache could be outdated, so only the API server's word counts.
+        if ((await api.getFromServer('Torrent', namespace, torrent)) === null)
+          await client.request({ command: 'dataset-remove', name, retainFiles })
+      } catch (error) {
+        context.onError(name, error)
+      }
+    }
+}

@@ -1,0 +1,130 @@
+// The control commands through which the Kubernetes operator manages datasets on an agent, and their results.
+// A dataset is the content of a Torrent resource. Each of its versions is a private hybrid torrent
+// (docs/decisions/0041-datasets.md).
+
+import * as v from 'valibot'
+import {
+  authorizationSchema,
+  base64Schema,
+  infoHashSchema,
+  sha256Schema,
+  textSchema,
+} from './control-fields.ts'
+
+export const MAX_FILES_PER_DATASET_SOURCE = 1000
+export const MAX_KEPT_VERSIONS = 10
+const MAX_CLUSTER_PEERS = 20_000
+
+/** `NAMESPACE/NAME` of a Torrent resource. */
+export const datasetNameSchema = v.pipe(
+  v.string(),
+  v.regex(/^[a-z0-9][a-z0-9-]{0,62}\/[a-z0-9][a-z0-9.-]{0,127}$/, 'a dataset name must be NAMESPACE/NAME'),
+)
+
+/** True if `path` is a relative path, separated by `/`, that every agent stores under exactly that name. */
+export const isValidDatasetPath = (path: string): boolean =>
+  path.length <= 1024 &&
+  path
+    .split('/')
+    .every(
+      (name) =>
+        !/^\.{0,2}$|^\.skep-|^\.pad$|[\p{C}\\]/u.test(name) && new TextEncoder().encode(name).length <= 255,
+    )
+
+/** Returns the last segment of a URL's path, percent-decoded. */
+export const fileNameOfUrl = ({ pathname }: URL): string => percentDecode(pathname.split('/').at(-1)!)
+
+/** Decodes percent-encoded UTF-8. Returns the text unchanged if it is not valid. */
+export function percentDecode(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    return text
+  }
+}
+
+const originFileSchema = v.strictObject({
+  url: v.pipe(textSchema, v.url()),
+  path: v.pipe(v.string(), v.check(isValidDatasetPath, 'is not a valid relative path')),
+  sha256: v.optional(sha256Schema),
+})
+
+const datasetSourceSchema = v.variant('kind', [
+  v.strictObject({
+    kind: v.literal('urls'),
+    files: v.pipe(v.array(originFileSchema), v.minLength(1), v.maxLength(MAX_FILES_PER_DATASET_SOURCE)),
+    /** Value of the `Authorization` header. The agent keeps it in memory only. */
+    authorization: v.optional(authorizationSchema),
+  }),
+  v.strictObject({ kind: v.literal('magnet'), magnet: v.pipe(v.string(), v.maxLength(64 * 1024)) }),
+  v.strictObject({ kind: v.literal('torrent'), torrent: base64Schema }),
+])
+/** Where the publishing agent gets the files of a dataset. */
+export type DatasetSource = v.InferOutput<typeof datasetSourceSchema>
+
+/** The addresses of the cluster's agents. Datasets are exchanged with no other peer. */
+export const clusterPeersSchema = v.pipe(v.array(v.pipe(v.string(), v.ip())), v.maxLength(MAX_CLUSTER_PEERS))
+
+/** The desired state of one dataset on one agent. */
+export const datasetSpecFields = {
+  name: datasetNameSchema,
+  /** The version to download and make current, or null if none has been published yet. */
+  infoHash: v.nullable(infoHashSchema),
+  /** Number of complete versions to keep, including the current one. */
+  keepVersions: v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(MAX_KEPT_VERSIONS)),
+  /** Whether the files should outlive the dataset. It is stored for the case that the resource is gone. */
+  retainFiles: v.boolean(),
+  /** Identifies the fetch from the origin that this agent runs. Null cancels a running fetch. */
+  fetchId: v.nullable(textSchema),
+}
+export type DatasetSpec = v.InferOutput<v.StrictObjectSchema<typeof datasetSpecFields, undefined>>
+
+/** Data that `dataset-set` carries only when the agent lacks it. */
+export const datasetPayloadFields = {
+  /** The .torrent file of `infoHash`, in base64. */
+  torrent: v.optional(base64Schema),
+  /** The source for a new `fetchId`. */
+  source: v.optional(datasetSourceSchema),
+}
+
+export const DATASET_FAILURE_REASONS = [
+  'DigestMismatch',
+  'OriginUnreachable',
+  'OriginForbidden',
+  'InvalidSource',
+  'DiskFull',
+  'StorageError',
+] as const
+
+export type DatasetFailure = {
+  readonly reason: (typeof DATASET_FAILURE_REASONS)[number]
+  /** Contains no credentials, and no part of a URL except the host. */
+  readonly message: string
+}
+
+/** The state of a fetch from the origin. It has ended if `infoHash` or `failure` is set. */
+export type DatasetFetchRow = {
+  /** Payload bytes received from the origin. */
+  readonly originBytes: number
+  /** The version that the fetch published. */
+  readonly infoHash: string | null
+  readonly failure: DatasetFailure | null
+}
+
+export type DatasetRow = DatasetSpec & {
+  /**
+   * The state of the version `infoHash`. `waiting`: the agent lacks its .torrent file. `ready`: its files are
+   * complete and visible. `removing` applies to the whole dataset.
+   */
+  readonly state: 'waiting' | 'downloading' | 'ready' | 'removing'
+  /** From 0 to 1. */
+  readonly progress: number
+  /** True if peers are sending data of the version. */
+  readonly isReceiving: boolean
+  /** Size of the version's files, or 0 if it is not known. */
+  readonly sizeBytes: number
+  readonly failure: DatasetFailure | null
+  readonly fetch: DatasetFetchRow | null
+}
+
+export type DatasetList = { readonly datasets: readonly DatasetRow[] }
