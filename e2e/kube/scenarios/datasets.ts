@@ -150,7 +150,8 @@ async function cleanUp(context: ScenarioContext): Promise<void> {
   await kubectl(context, 'delete torrents --all -A')
   await kubectl(context, 'delete pods,services -l app=origin')
   await kubectl(context, 'delete pods -l app=reader')
-  await setChartValues(context, 'agents.mode=StatefulSet', 'agents.replicas=0', 'agents.nodeSelector=null')
+  // Each scenario upgrades the release once, to add the agents.
+  await runHelm(context, 'rollback', RELEASE_NAME)
   await kubectl(context, 'label nodes --all pool-')
   await waitFor('the agents have stopped', 90, async () =>
     (await context.target.api.list('pods', NAMESPACE, 'skep.dev/part=agent')).length > 0
