@@ -63,6 +63,7 @@ export type AgentConfig = {
   readonly blocklist: string | null
   readonly controlHost: string
   readonly controlPort: number
+  readonly qbittorrentApi: boolean
   readonly controlNames: readonly string[]
   readonly controlTokenFile: string | null
   /** Path of the control port's TLS certificate (PEM). It must be set together with `tlsKey`. */
@@ -396,6 +397,14 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
     defaultText: 'a generated token',
     description: 'File with the token of the control port. Agents that exchange datasets must share it.',
   },
+  qbittorrentApi: {
+    flag: 'qbittorrent-api',
+    group: 'control',
+    type: SWITCH,
+    default: false,
+    description:
+      "Serve qBittorrent's Web API on the control port, for tools such as Sonarr and autobrr. The password is the agent's token or a device's token.",
+  },
   tlsCert: {
     flag: 'tls-cert',
     group: 'control',
@@ -483,6 +492,7 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
     'controlPort',
     'tlsCert',
     'tlsKey',
+    'qbittorrentApi',
   ],
   prefix: 'SKEP_AGENT',
   otherVariables: [

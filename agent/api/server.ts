@@ -47,6 +47,8 @@ const CLOSE_HANDSHAKE_TIMEOUT_MS = 1000
 const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
 const TLS_REQUIRED_MESSAGE = 'remote clients must use https:// or wss:// on this port'
 
+export const QBITTORRENT_API_PREFIX = '/api/v2/'
+
 export type ControlHttpResponse = { readonly code: number; readonly text: string; readonly type?: string }
 
 export type ControlServerOptions = {
@@ -60,6 +62,19 @@ export type ControlServerOptions = {
   readonly onPairingCodeIssued: (code: string) => void
   /** Handles a GET request for a health probe or the metrics. Resolves to null if the path is unknown. */
   readonly handleProbeOrMetrics: (path: string) => Promise<ControlHttpResponse | null>
+  /**
+   * Handles the requests below `QBITTORRENT_API_PREFIX`, if that API is on. It must not reject. `admit`
+   * charges the connection to a user or device, or closes it and returns false.
+   */
+  readonly qbittorrentApi?:
+    | {
+        handleRequest(
+          request: IncomingMessage,
+          response: ServerResponse,
+          admit: (principal: Principal) => boolean,
+        ): Promise<void>
+      }
+    | undefined
   readonly now: () => number
   /** Proxy to the local tracker cluster, or null if there is none. */
   readonly clusterProxy: ClusterProxy | null
@@ -181,13 +196,19 @@ export class ControlServer {
       return respond({ code: 308, text: `${TLS_REQUIRED_MESSAGE}\n` })
     }
     if (isClusterApiPath(url)) return await this.authenticateAndProxyCall(request, response)
+    const admit = (principal: Principal): boolean => this.admitOrClose(request.socket, principal)
+    if (url.startsWith(QBITTORRENT_API_PREFIX))
+      return await (this.options.qbittorrentApi?.handleRequest(request, response, admit) ??
+        respond({
+          code: 404,
+          text: 'the qBittorrent API is off; start the agent with --qbittorrent-api on\n',
+        }))
     const isPairingRequest = method === 'POST' && url === PAIRING_PATH
     if (!isPairingRequest && method !== 'GET' && method !== 'HEAD')
       return respond({ code: 405, text: 'method not allowed: use GET or HEAD\n' })
     try {
       if (isPairingRequest)
         return respond(await handlePairingRequest(request, this.options.devices, this.options.now()))
-      const admit = (principal: Principal): boolean => this.admitOrClose(request.socket, principal)
       if (await this.mediaServer.handleRequest(request, response, admit)) return
       if (this.tryServeWebUiFile(request, response)) return
       respond(

@@ -8,6 +8,7 @@ import type {
   Details,
   DetailsPart,
   Results,
+  Settings,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
@@ -15,11 +16,13 @@ import type { ControlledAgent, ControlPortCommandName, MediaFile } from '../api/
 import { CommandError } from '../api/auth/command-error.ts'
 import { createTorrent } from '../create/create.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
+import type { TransferTotals } from '../engine/peer-manager.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import type { SessionContext } from './context.ts'
 import { exportForSharing } from './export.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
+import { tiersByAnnounceUrl } from './policy/tracker-edits.ts'
 import { downloadForPublishing } from './publish-url.ts'
 import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
 import { readTorrent, resolveTorrentSource } from './sources.ts'
@@ -101,6 +104,26 @@ export class CommandHandler implements ControlledAgent {
 
   listTorrentRows(): Iterable<TorrentRow> {
     return this.options.session.torrentRows()
+  }
+
+  findTorrentRow(infoHash: string): TorrentRow | undefined {
+    return this.options.session.torrentsByInfoHash.get(infoHash)?.toStatusRow()
+  }
+
+  /** Returns the whole announce URLs of a torrent's own trackers. They can contain a passkey. */
+  listAnnounceUrls(infoHash: string): string[] {
+    const { session, sessionContext } = this.options
+    const record = session.torrentsByInfoHash.get(infoHash)?.record
+    return record === undefined ? [] : [...tiersByAnnounceUrl(record, sessionContext.extraTrackerUrls).keys()]
+  }
+
+  getSettings(): Settings {
+    const { session, sessionContext } = this.options
+    return { ...session.settingsStore.settings, listenPort: sessionContext.peerManager.listenPort }
+  }
+
+  getTransferTotals(): TransferTotals {
+    return this.options.sessionContext.peerManager.transferTotals()
   }
 
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null {
@@ -268,9 +291,9 @@ export class CommandHandler implements ControlledAgent {
       changed[name] = await allowedPaths.resolveAllowedPath(path)
       await makeFolder(changed[name])
     }
-    const settings = await session.updateSettings(changed)
+    await session.updateSettings(changed)
     if (changed.downloadDir !== undefined) await freeSpaceMonitor.setFolder(changed.downloadDir)
-    return settings
+    return this.getSettings()
   }
 
   private async addTorrent(command: CommandOf<'add'>): Promise<CommandResult> {

@@ -1,14 +1,7 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
-import type {
-  AddResult,
-  AgentRow,
-  KeptFile,
-  Removed,
-  Settings,
-  TorrentRow,
-} from '@skep/wire/agent/control.ts'
+import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { exists } from '../storage/fs/file-state.ts'
@@ -334,7 +327,7 @@ export class Session {
    * Applies and saves settings. Rejects and changes nothing if the port cannot be bound or the DHT cannot
    * run. The caller checks the directories.
    */
-  async updateSettings(changed: SettingsUpdate): Promise<Settings> {
+  async updateSettings(changed: SettingsUpdate): Promise<void> {
     const { dht, peerManager, setListenPort, setDhtMode } = this.context
     if (dht === null && (changed.dht ?? 'off') !== 'off' && changed.dht !== this.settingsStore.settings.dht)
       throw new CommandError(
@@ -343,12 +336,10 @@ export class Session {
       )
     if (changed.listenPort !== undefined) await setListenPort(changed.listenPort)
     const saved = this.settingsStore.update(changed)
-    const { settings } = this.settingsStore
     if (changed.dht !== undefined) setDhtMode(changed.dht)
-    peerManager.connectionManager.encryption = settings.encryption
+    peerManager.connectionManager.encryption = this.settingsStore.settings.encryption
     this.tick()
     await saved
-    return { ...settings, listenPort: peerManager.listenPort }
   }
 
   private tick(): void {

@@ -213,7 +213,8 @@ export class TorrentHandle {
       return false
     this.queueStatus = status
     this.cachedStatusRow = null
-    return status.isQueued !== isQueued
+    // A failed torrent leaves the queue. Starting it for that reason would repeat its failing check forever.
+    return status.isQueued !== isQueued && this.errorMessage === null
   }
 
   /** Updates the activity times, and continues the work that follows a download. */

@@ -10,7 +10,6 @@ import { type ProbeHandlers, startProbeServer } from '@skep/cli/probe-server.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import { enableTls } from '@skep/cli/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
-import type { ControlledAgent } from '../api/agent.ts'
 import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
 import { ClusterProxy } from '../api/cluster-proxy.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
@@ -18,6 +17,8 @@ import { type ControlHttpResponse, ControlServer } from '../api/server.ts'
 import type { Network } from '../network/network.ts'
 import type { AgentConfig } from '../options.ts'
 import { openPushNotifier } from '../push/open.ts'
+import type { QbittorrentAgent } from '../qbittorrent/backend.ts'
+import { QbittorrentApi } from '../qbittorrent/server.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
 import { loadPairedDevices } from './devices.ts'
@@ -40,19 +41,13 @@ export type RunningControlApi = {
 /** Opens the control port and, if configured, the health port. Rejects if a port cannot be bound. */
 export async function openControlApi(
   { config, isOptionAtDefault, log, shutdownCleanups, colocatedCluster = null }: StartupContext,
-  sources: MetricSources & { readonly agent: ControlledAgent; readonly network: Network },
+  sources: MetricSources & { readonly agent: QbittorrentAgent; readonly network: Network },
 ): Promise<RunningControlApi> {
   const { agent, network } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
   const certificate = await loadTlsCertificate(config, log)
   shutdownCleanups.push(() => certificate?.stop())
-  const metrics = createAgentMetrics(sources)
-  const handlers: ProbeHandlers = {
-    live: () => '',
-    ready: () => '',
-    metricsType: metrics.contentType,
-    metrics: () => metrics.metrics(),
-  }
+  const handlers = probeHandlersOf(sources)
   const push = await openPushNotifier({
     network,
     dataDir,
@@ -65,6 +60,7 @@ export async function openControlApi(
   })
   const devices = await loadPairedDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
+  const accessControl = new AccessControl(await loadOrCreateControlToken(config), names, devices)
   const control = new ControlServer({
     agent,
     devices,
@@ -74,7 +70,10 @@ export async function openControlApi(
       colocatedCluster === null
         ? null
         : new ClusterProxy(colocatedCluster.origins, await readClusterToken(colocatedCluster.tokenFile)),
-    accessControl: new AccessControl(await loadOrCreateControlToken(config), names, devices),
+    accessControl,
+    qbittorrentApi: config.qbittorrentApi
+      ? new QbittorrentApi({ agent, accessControl, log, usesLsd: config.lsd && !network.isProxied })
+      : undefined,
     webUiAddresses: () => ({
       ...webUiOrigins({
         host,
@@ -119,6 +118,16 @@ export async function openControlApi(
   // Write the control address to the data directory, where the CLI looks it up.
   await writeFileAtomic(join(dataDir, 'control-place'), `${address}\n`)
   return { address, issuePairingOffer: () => control.issuePairingOffer(LOCAL_USER_PRINCIPAL) }
+}
+
+function probeHandlersOf(sources: MetricSources): ProbeHandlers {
+  const metrics = createAgentMetrics(sources)
+  return {
+    live: () => '',
+    ready: () => '',
+    metricsType: metrics.contentType,
+    metrics: () => metrics.metrics(),
+  }
 }
 
 /** Reads the cluster token that was issued for this agent. */

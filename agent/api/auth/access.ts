@@ -76,7 +76,8 @@ export class AccessControl {
     return this.findPrincipalByToken(/^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? '')
   }
 
-  private findPrincipalByToken(token: string): Principal | null {
+  /** Returns the user or device that has this token, or null if there is none. */
+  findPrincipalByToken(token: string): Principal | null {
     return secretsEqual(token, this.localUserToken)
       ? LOCAL_USER_PRINCIPAL
       : this.pairedDevices.findPrincipal(token)

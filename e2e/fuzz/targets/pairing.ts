@@ -2,6 +2,7 @@
 // device list. Pairing must succeed only with the correct code.
 
 import { PairingCodeState } from '@skep/agent/api/auth/pairing.ts'
+import { ApiError, Form } from '@skep/agent/qbittorrent/form.ts'
 import { parseDevicesFile } from '@skep/agent/startup/devices.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readCommand } from '@skep/wire/agent/control.ts'
@@ -16,6 +17,10 @@ import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_TEXT_LENGTH = 3000
 const SAMPLE_DEVICE = { name: 'Phone', tokenHash: 'a'.repeat(43), pairedBy: null, pairedAt: 1, seenAt: 2 }
+const SAMPLE_MULTIPART_BODY = ['name="upLimit"', 'name="torrents"; filename="a"']
+  .map((disposition) => `--b\r\nContent-Disposition: form-data; ${disposition}\r\n\r\n1\r\n`)
+  .join('')
+  .concat('--b--')
 const SAMPLE_COMMANDS = [
   { id: 1, command: 'revoke', device: 'Phone' },
   { id: 2, command: 'pair', key: 'a-random-key' },
@@ -53,6 +58,16 @@ export function pairingTargets(): FuzzTarget[] {
       )
       keep(text)
       readCommand(text)
+    }),
+    defineTarget('qBittorrent API forms', (random, keep) => {
+      const text = mutateText(random, SAMPLE_MULTIPART_BODY, MAX_TEXT_LENGTH)
+      keep(text)
+      try {
+        const type = random.below(4) === 0 ? '' : 'multipart/form-data; boundary=b'
+        new Form(text, type, Buffer.from(text)).number('upLimit')
+      } catch (error) {
+        if (!(error instanceof ApiError)) throw error
+      }
     }),
     defineTarget('device lists', (random, keep) => {
       const text = mutateText(random, JSON.stringify([SAMPLE_DEVICE, SAMPLE_DEVICE]), MAX_TEXT_LENGTH)

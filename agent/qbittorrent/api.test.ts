@@ -1,0 +1,136 @@
+// Tests the qBittorrent Web API of a running agent: access control, partial updates, and the requests that
+// must fail instead of reporting success. e2e/qbittorrent/ compares it with qBittorrent.
+
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
+import { singleFileTorrent } from '../ownership.case.ts'
+import { makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
+import { Form } from './form.ts'
+import { LoginSessions } from './sessions.ts'
+
+async function startApi(t: TestContext, qbittorrentApi = true) {
+  const folder = await makeTempDir(t)
+  const agent = await startTestAgent(folder, { qbittorrentApi })
+  const token = readFileSync(join(folder, 'data/control-token'), 'utf8').trim()
+  const bearer: Record<string, string> = { authorization: `Bearer ${token}` }
+  const send = (path: string, fields?: Record<string, string>, headers = bearer) =>
+    fetch(`http://${agent.control}/api/v2/${path}`, {
+      headers,
+      ...(fields && { method: 'POST', body: new URLSearchParams(fields) }),
+    })
+  const status = async (...args: Parameters<typeof send>) => (await send(...args)).status
+  const json = async (path: string) => JSON.parse(await (await send(path)).text())
+  return { ...agent, token, bearer, send, status, json }
+}
+
+const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}&dn=${digit}`
+
+test('is off by default', async (t) => {
+  assert.equal(await (await startApi(t, false)).status('app/version'), 404)
+})
+
+test('needs a session or a token, keeps the Origin check, and rate-limits failed logins', async (t) => {
+  const { send, status, token, bearer } = await startApi(t)
+  assert.equal(await status('app/version', undefined, {}), 403)
+  assert.equal(await status('app/version', undefined, { ...bearer, origin: 'http://evil.example' }), 403)
+  for (let i = 0; i < 5; i++)
+    assert.equal(await (await send('auth/login', { password: '' }, {})).text(), 'Fails.')
+  assert.equal(await status('auth/login', { password: 'wrong' }, {}), 403)
+  const login = await send('auth/login', { username: 'anyone', password: token }, {})
+  const [cookie = '', ...attributes] = login.headers.getSetCookie()[0]!.split('; ')
+  assert.deepEqual(attributes, ['HttpOnly', 'SameSite=Strict', 'Path=/'])
+  assert.equal(await status('app/version', undefined, { cookie }), 200)
+  assert.equal(await status('torrents/stop?hashes=all', undefined, { cookie }), 405)
+  assert.equal(await status('auth/logout', {}, { cookie }), 200)
+  assert.equal(await status('app/version', undefined, { cookie }), 403)
+})
+
+test('sync/maindata sends only what has changed, and everything for an unknown rid', async (t) => {
+  const { send, json, client } = await startApi(t)
+  await send('torrents/add', { urls: `${magnet('a')}\r\n${magnet('b')}\n${'c'.repeat(40)}`, stopped: 'True' })
+  await client.request({ command: 'pause', torrents: [...'abc'].map((digit) => digit.repeat(40)) })
+  const full = await json('sync/maindata')
+  assert.deepEqual([full.full_update, Object.keys(full.torrents).length], [true, 3])
+  await send('torrents/setUploadLimit', { hashes: 'A'.repeat(40), limit: '2048' })
+  await send('torrents/delete', { hashes: `${'b'.repeat(40)}|${'f'.repeat(40)}` })
+  // Another client's call must not hide changes.
+  await json('sync/maindata')
+  const partial = await json(`sync/maindata?rid=${full.rid}`)
+  assert.deepEqual(
+    [partial.full_update, Object.keys(partial.torrents), partial.torrents_removed],
+    [undefined, ['a'.repeat(40)], ['b'.repeat(40)]],
+  )
+  assert.deepEqual((await json(`sync/maindata?rid=${partial.rid}`)).torrents, {})
+  assert.equal((await json(`sync/maindata?rid=${partial.rid + 9}`)).full_update, true)
+  assert.equal((await json('torrents/info?sort=up_limit&reverse=true&limit=1&filter=paused'))[0].name, 'a')
+})
+
+test('rejects what Skep cannot do, and changes nothing', async (t) => {
+  const { send, status, json } = await startApi(t)
+  const urls = magnet('a')
+  assert.equal(await status('torrents/add', { urls, savepath: '/etc' }), 409)
+  assert.equal(await status('torrents/add', { urls, contentLayout: 'NoSubfolder' }), 409)
+  assert.equal(await status('torrents/add', { urls, ratioLimit: 'two' }), 400)
+  assert.equal(await (await send('torrents/add', { urls: 'http://127.0.0.1:9/a.torrent' })).text(), 'Fails.')
+  assert.equal(await status('torrents/setSuperSeeding', { hashes: 'all', value: 'true' }), 409)
+  assert.equal(await status('torrents/delete', { deleteFiles: 'true' }), 400)
+  assert.equal(await status('app/setPreferences', { json: '{"dl_limit":4096,"save_path":"/etc"}' }), 409)
+  assert.deepEqual([await json('torrents/info'), (await json('app/preferences')).dl_limit], [[], 0])
+})
+
+test('preferences change the settings, but never set a hook', async (t) => {
+  const { status, client, json } = await startApi(t)
+  const preferences = {
+    max_ratio_enabled: true,
+    max_ratio: '1.5',
+    max_active_downloads: 2,
+    autorun_program: 'x',
+  }
+  assert.equal(await status('app/setPreferences', { json: JSON.stringify(preferences) }), 200)
+  const { seedingGoal, queue } = await client.request({ command: 'settings' })
+  assert.deepEqual([seedingGoal.ratio, queue.maxDownloads], [1.5, 2])
+  assert.equal((await json('app/preferences')).autorun_program, undefined)
+})
+
+test("a known torrent keeps its trackers, and a category's directory applies", async (t) => {
+  const { send, json, client, downloadDir } = await startApi(t)
+  const { infoHash } = singleFileTorrent()
+  await send('torrents/createCategory', { category: '__proto__', savePath: 'shows' })
+  const urls = `magnet:?xt=urn:btih:${infoHash}`
+  await send('torrents/add', { urls, category: '__proto__' })
+  assert.equal(await (await send('torrents/add', { urls: `${urls}&tr=udp://127.0.0.1:9` })).text(), 'Fails.')
+  await waitForTorrent(client, ({ state }) => state === 'metadata')
+  const [{ save_path, tracker, state, content_path, total_size }] = await json('torrents/info')
+  assert.deepEqual(
+    [save_path, tracker, state, content_path, total_size],
+    [join(downloadDir, 'shows'), '', 'metaDL', '', -1],
+  )
+  assert.deepEqual(Object.keys(await json('torrents/categories')), ['__proto__'])
+})
+
+test("a session ends when its device is revoked, and one device cannot end another's sessions", () => {
+  const [sessions, revocation] = [new LoginSessions(), new AbortController()]
+  const device = { deviceName: 'tool', revokedSignal: revocation.signal }
+  const own = sessions.open(LOCAL_USER_PRINCIPAL, 0)
+  const ids = Array.from({ length: 101 }, () => sessions.open(device, 0))
+  assert.deepEqual(
+    [own, ids[0]!, ids[1]!].map((id) => sessions.use(id, 0)),
+    [LOCAL_USER_PRINCIPAL, null, device],
+  )
+  revocation.abort()
+  assert.deepEqual([sessions.use(ids[1]!, 0), sessions.use(own, 3_600_001)], [null, null])
+})
+
+test('parses multipart bodies with unquoted names and binary content, and rejects a truncated one', () => {
+  const part = (disposition: string, content: string) =>
+    `--b\r\nContent-Disposition: form-data; ${disposition}\r\n\r\n${content}\r\n`
+  const body = Buffer.from(
+    `${part('name=category', 'é')}${part('filename="a"; name="x"', '\0\r\n--')}${part('name="e"', '')}--b--`,
+  )
+  const form = new Form('', 'multipart/form-data; boundary="b"', body)
+  assert.deepEqual([form.text('category'), form.text('e'), form.files.map(String)], ['é', '', ['\0\r\n--']])
+  assert.throws(() => new Form('', 'multipart/form-data; boundary=b', body.subarray(0, -6)), /incomplete/)
+})

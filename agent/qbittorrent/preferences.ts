@@ -1,0 +1,138 @@
+// Converts between the agent's settings and the preferences of qBittorrent's Web API.
+
+import type { Settings } from '@skep/wire/agent/control.ts'
+import * as v from 'valibot'
+import { ApiError } from './form.ts'
+import { NO_LIMIT, toShareLimit } from './views.ts'
+
+/** The limit that stands for "the queue is on, but has no limit". The agent cannot have more torrents. */
+const UNREACHABLE_QUEUE_LIMIT = 100_000
+const MIN_RATE_LIMIT = 1024
+/**
+ * The actions by `max_ratio_act`. In qBittorrent, 2 means super seeding, which also keeps the torrent
+ * running.
+ */
+const GOAL_ACTIONS = ['stop', 'remove', 'slow', 'remove-data'] as const
+/** The policies by `encryption`. In qBittorrent, 2 disables encryption; Skep then still accepts it. */
+const ENCRYPTION_POLICIES = ['prefer', 'require', 'allow'] as const
+
+/** Converts a rate limit in bytes per second, where 0 or less means none. */
+export const toRateLimit = (limit: number): number | null =>
+  limit <= 0 ? null : Math.max(MIN_RATE_LIMIT, Math.round(limit))
+
+export function preferencesOf(settings: Settings): object {
+  const { queue, seedingGoal: goal, alternative } = settings
+  return {
+    listen_port: settings.listenPort,
+    save_path: settings.downloadDir,
+    temp_path_enabled: settings.incompleteDir !== null,
+    temp_path: settings.incompleteDir ?? '',
+    dht: settings.dht !== 'off',
+    encryption: ENCRYPTION_POLICIES.indexOf(settings.encryption),
+    dl_limit: settings.down ?? 0,
+    up_limit: settings.up ?? 0,
+    alt_dl_limit: alternative.down ?? 0,
+    alt_up_limit: alternative.up ?? 0,
+    queueing_enabled: queue.maxDownloads !== null || queue.maxSeeds !== null,
+    max_active_downloads: queue.maxDownloads ?? NO_LIMIT,
+    max_active_uploads: queue.maxSeeds ?? NO_LIMIT,
+    max_ratio_enabled: goal.ratio !== null,
+    max_ratio: toShareLimit(goal.ratio),
+    max_seeding_time_enabled: goal.seedingSeconds !== null,
+    max_seeding_time: toShareLimit(goal.seedingSeconds, 60),
+    max_inactive_seeding_time_enabled: goal.idleSeconds !== null,
+    max_inactive_seeding_time: toShareLimit(goal.idleSeconds, 60),
+    max_ratio_act: GOAL_ACTIONS.indexOf(goal.action),
+    // These preferences describe fixed behavior.
+    ...{ pex: true, random_port: false, max_active_torrents: NO_LIMIT, dont_count_slow_torrents: true },
+    ...{
+      auto_tmm_enabled: false,
+      use_category_paths_in_manual_mode: true,
+      torrent_content_layout: 'Original',
+    },
+  }
+}
+
+/** Scripts often quote numbers. */
+const number = v.union([v.number(), v.pipe(v.string(), v.decimal(), v.transform(Number))])
+const WritablePreferences = v.partial(
+  v.object({
+    ...v.entriesFromList(['save_path', 'temp_path'], v.string()),
+    ...v.entriesFromList(['temp_path_enabled', 'dht', 'queueing_enabled', 'max_ratio_enabled'], v.boolean()),
+    ...v.entriesFromList(['max_seeding_time_enabled', 'max_inactive_seeding_time_enabled'], v.boolean()),
+    ...v.entriesFromList(['listen_port', 'dl_limit', 'up_limit', 'alt_dl_limit', 'alt_up_limit'], number),
+    ...v.entriesFromList(['max_active_downloads', 'max_active_uploads', 'max_ratio'], number),
+    ...v.entriesFromList(['max_seeding_time', 'max_inactive_seeding_time'], number),
+    encryption: v.picklist([0, 1, 2]),
+    max_ratio_act: v.picklist([0, 1, 2, 3]),
+  }),
+)
+
+/**
+ * Returns the settings that the JSON of `app/setPreferences` changes, and the names of the preferences that
+ * Skep cannot change. Throws an `ApiError` if the JSON is invalid.
+ */
+export function parsePreferences(
+  json: string,
+  now: Settings,
+): { changed: Partial<Settings>; ignored: string[] } {
+  const parsed = v.safeParse(
+    v.pipe(v.string(), v.parseJson(), v.looseObject(WritablePreferences.entries)),
+    json,
+  )
+  if (!parsed.success)
+    throw new ApiError(
+      400,
+      `${v.getDotPath(parsed.issues[0]) ?? 'json'}: ${parsed.issues[0].message}`.slice(0, 200),
+    )
+  const p = parsed.output
+  const limit = (isOn: boolean | undefined, value: number | undefined, current: number | null, unit = 1) =>
+    isOn === false ? null : value === undefined ? current : value < 0 ? null : value * unit
+  const rate = (value: number | undefined, current: number | null) =>
+    value === undefined ? current : toRateLimit(value)
+  const maxSeeds = limit(p.queueing_enabled, p.max_active_uploads, now.queue.maxSeeds)
+  const maxDownloads =
+    limit(p.queueing_enabled, p.max_active_downloads, now.queue.maxDownloads) ??
+    (p.queueing_enabled ? UNREACHABLE_QUEUE_LIMIT : null)
+  const { seedingGoal: goal, alternative } = now
+  const incompleteDir = p.temp_path_enabled === false ? null : p.temp_path || now.incompleteDir
+  if (p.temp_path_enabled && incompleteDir === null)
+    throw new ApiError(400, 'temp_path_enabled needs temp_path')
+  const next: Settings = {
+    ...now,
+    listenPort: p.listen_port ?? now.listenPort,
+    downloadDir: p.save_path ?? now.downloadDir,
+    incompleteDir,
+    dht: p.dht === false ? 'off' : p.dht && now.dht === 'off' ? 'on' : now.dht,
+    encryption: p.encryption === undefined ? now.encryption : ENCRYPTION_POLICIES[p.encryption],
+    down: rate(p.dl_limit, now.down),
+    up: rate(p.up_limit, now.up),
+    alternative: {
+      ...alternative,
+      down: rate(p.alt_dl_limit, alternative.down),
+      up: rate(p.alt_up_limit, alternative.up),
+    },
+    queue: { ...now.queue, maxDownloads, maxSeeds },
+    seedingGoal: {
+      ...goal,
+      ratio: limit(p.max_ratio_enabled, p.max_ratio, goal.ratio),
+      seedingSeconds: limit(p.max_seeding_time_enabled, p.max_seeding_time, goal.seedingSeconds, 60),
+      idleSeconds: limit(
+        p.max_inactive_seeding_time_enabled,
+        p.max_inactive_seeding_time,
+        goal.idleSeconds,
+        60,
+      ),
+      action: p.max_ratio_act === undefined ? goal.action : GOAL_ACTIONS[p.max_ratio_act],
+    },
+  }
+  const differs = ([key, value]: [string, unknown]) =>
+    JSON.stringify(value) !== JSON.stringify(now[key as keyof Settings])
+  const fixed: Record<string, unknown> = { ...preferencesOf(now) }
+  return {
+    changed: Object.fromEntries(Object.entries(next).filter(differs)),
+    ignored: Object.keys(p).filter(
+      (key) => !Object.hasOwn(WritablePreferences.entries, key) && p[key] !== fixed[key],
+    ),
+  }
+}

@@ -1,0 +1,225 @@
+// Runs real tools against the agent's qBittorrent Web API. Each gets its own torrent, whose data is on disk.
+
+import assert from 'node:assert/strict'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { freePort } from '@skep/testing/harness/ports.ts'
+import { startProgram } from '@skep/testing/harness/processes.ts'
+import {
+  buildGoConsumer,
+  installNodeForFlood,
+  installNpmPackages,
+  installPython,
+  PYPI_PACKAGES,
+  runOrThrow,
+} from './install.ts'
+import { type ApiServer, type Json, TIMEOUT_MS, USER_NAME } from './servers.ts'
+
+export type ConsumerContext = {
+  readonly server: ApiServer
+  /** An empty directory for the tool. */
+  readonly home: string
+  readonly torrentPath: string
+  readonly hash: string
+}
+
+const scriptArguments = ({ server, torrentPath, hash }: ConsumerContext): string[] => [
+  server.url,
+  server.password,
+  torrentPath,
+  hash,
+]
+const isSeeding = ({ state }: Json): boolean => state === 'stalledUP'
+
+export const CONSUMERS: Readonly<Record<string, (context: ConsumerContext) => Promise<unknown>>> = {
+  async 'qbittorrent-api'(context) {
+    const python = await installPython(PYPI_PACKAGES.flexget)
+    await runOrThrow([python, join(import.meta.dirname, 'consumer.py'), ...scriptArguments(context)])
+  },
+  flexget: runFlexGet,
+  'qbit-manage': runQbitManage,
+  '@ctrl/qbittorrent': runCtrlLibrary,
+  flood: runFlood,
+  async 'go-qbittorrent'(context) {
+    await runOrThrow([
+      await buildGoConsumer(join(import.meta.dirname, 'consumer.go')),
+      ...scriptArguments(context),
+    ])
+  },
+}
+
+async function runFlexGet({ server, home, torrentPath, hash }: ConsumerContext): Promise<void> {
+  const { hostname: host, port } = new URL(server.url)
+  const task = {
+    mock: [{ title: 'episode', url: `file://${torrentPath}` }],
+    accept_all: true,
+    qbittorrent: {
+      host,
+      port: Number(port),
+      username: USER_NAME,
+      password: server.password,
+      label: 'flexget',
+      tags: ['rss'],
+      maxupspeed: 50,
+    },
+  }
+  writeFileSync(join(home, 'config.yml'), JSON.stringify({ tasks: { task } }))
+  const python = await installPython(PYPI_PACKAGES.flexget)
+  const output = await runOrThrow(
+    [python, '-c', 'import flexget; flexget.main()', '-c', join(home, 'config.yml'), 'execute'],
+    { cwd: home },
+  )
+  assert.doesNotMatch(output, /ERROR|CRITICAL/)
+  const { category, tags, up_limit } = await server.waitForRow(hash, 'the torrent seeds', isSeeding)
+  assert.deepEqual([category, tags, up_limit], ['flexget', 'rss', 50 * 1024])
+}
+
+async function runQbitManage({ server, home, torrentPath, hash }: ConsumerContext): Promise<void> {
+  await server.add([readFileSync(torrentPath)])
+  await server.waitForRow(hash, 'the torrent seeds', isSeeding)
+  const config = {
+    commands: {
+      tag_update: true,
+      cat_update: true,
+      share_limits: true,
+      recheck: true,
+      tag_tracker_error: true,
+      skip_cleanup: true,
+    },
+    qbt: { host: server.url, user: USER_NAME, pass: server.password },
+    directory: { root_dir: server.downloads },
+    cat: { managed: server.downloads },
+    tracker: { '127.0.0.1': { tag: 'local' } },
+    share_limits: {
+      group: { priority: 1, include_all_tags: ['local'], max_ratio: 4, max_seeding_time: '2d' },
+    },
+  }
+  writeFileSync(join(home, 'config.yml'), JSON.stringify(config))
+  const python = await installPython(PYPI_PACKAGES.qbitManage)
+  const command = [
+    python,
+    '-c',
+    'import qbit_manage; qbit_manage.main()',
+    '--run',
+    '--web-server=False',
+    '--config-dir',
+    home,
+  ]
+  const output = await runOrThrow(command, { cwd: home, env: { ...process.env, HOME: home } })
+  assert.doesNotMatch(output, /Traceback/)
+  const { category, tags, ratio_limit, seeding_time_limit } = await server.waitForRow(
+    hash,
+    'the torrent seeds',
+    isSeeding,
+  )
+  assert.deepEqual(
+    [category, String(tags).includes('local'), ratio_limit, seeding_time_limit],
+    ['managed', true, 4, 2880],
+    output,
+  )
+}
+
+async function runCtrlLibrary({ server, torrentPath, hash }: ConsumerContext): Promise<void> {
+  const { QBittorrent } = createRequire(join(await installNpmPackages(), 'index.js'))('@ctrl/qbittorrent')
+  const client = new QBittorrent({ baseUrl: server.url, username: USER_NAME, password: server.password })
+  const waitForState = (state: string) =>
+    server.program.until(state, TIMEOUT_MS, async () => (await client.getTorrent(hash)).state === state)
+  assert.equal((await client.normalizedAddTorrent(readFileSync(torrentPath), { label: 'ctrl' })).id, hash)
+  await waitForState('seeding')
+  await client.pauseTorrent(hash)
+  await server.waitForRow(hash, 'the torrent stops', ({ state }) => state === 'stoppedUP')
+  await client.resumeTorrent(hash)
+  await waitForState('seeding')
+  assert.ok((await client.getAllData()).labels.some(({ name }: Json) => name === 'ctrl'))
+  assert.equal((await client.torrentFiles(hash)).length, 1)
+  await client.removeTorrent(hash, false)
+  assert.deepEqual(await client.listTorrents({ hashes: hash }), [])
+}
+
+/** Returns a function that calls Flood's own API, and rejects if the call fails. */
+function createFloodCaller(port: number) {
+  let cookie = ''
+  return async (path: string, body?: object, method = body ? 'POST' : 'GET'): Promise<Json> => {
+    const headers = { cookie, ...(body && { 'content-type': 'application/json' }) }
+    const response = await fetch(`http://127.0.0.1:${port}/api/${path}`, {
+      method,
+      headers,
+      ...(body && { body: JSON.stringify(body) }),
+    })
+    cookie = response.headers.getSetCookie()[0]?.split(';')[0] ?? cookie
+    const text = await response.text()
+    assert.ok(response.ok, `${method} ${path}: ${response.status} ${text}`)
+    return JSON.parse(text || '{}')
+  }
+}
+
+async function runFlood({ server, home, torrentPath, hash }: ConsumerContext): Promise<void> {
+  const [node, modules, port] = [await installNodeForFlood(), await installNpmPackages(), await freePort()]
+  const connection = ['--qburl', server.url, '--qbuser', USER_NAME, `--qbpass=${server.password}`]
+  const flood = startProgram(
+    [
+      node,
+      join(modules, 'flood/dist/index.js'),
+      '--auth',
+      'none',
+      '--port',
+      String(port),
+      '--rundir',
+      home,
+      ...connection,
+    ],
+    { log: join(home, 'log') },
+  )
+  const call = createFloodCaller(port)
+  const id = hash.toUpperCase()
+  const hashes = [id]
+  const waitFor = (
+    what: string,
+    isReached: (torrent: { status: string[]; tags: string[]; directory: string } | undefined) => unknown,
+  ) =>
+    flood.until(what, TIMEOUT_MS, async () =>
+      Boolean(isReached(((await call('torrents')).torrents as Record<string, never>)[id])),
+    )
+  try {
+    await flood.until('Flood responds', TIMEOUT_MS, () => call('auth/verify').catch(() => undefined))
+    assert.equal((await call('client/connection-test')).isConnected, true)
+    await call('client/settings')
+    await call('torrents/add-files', {
+      files: [readFileSync(torrentPath, 'base64')],
+      destination: server.downloads,
+      tags: ['flood'],
+      start: true,
+    })
+    await waitFor('it seeds', (torrent) => torrent?.status.includes('seeding'))
+    await call(`torrents/${id}/details`)
+    await call(`torrents/${id}/contents`, { indices: [0], priority: 2 }, 'PATCH')
+    await call('torrents/tags', { hashes, tags: ['changed'] }, 'PATCH')
+    await call('torrents/sequential', { hashes, isSequential: true }, 'PATCH')
+    await call('torrents/trackers', { hashes, trackers: ['http://127.0.0.1:9/announce'] }, 'PATCH')
+    await call('client/settings', { throttleGlobalUpSpeed: 500_000 }, 'PATCH')
+    await call('torrents/stop', { hashes })
+    await waitFor(
+      'it stops',
+      (torrent) => torrent?.status.includes('stopped') && torrent.tags.join() === 'changed',
+    )
+    const destination = join(server.downloads, 'moved')
+    mkdirSync(destination)
+    await call('torrents/move', {
+      hashes,
+      destination,
+      moveFiles: true,
+      isBasePath: false,
+      isCheckHash: false,
+    })
+    for (const command of ['check-hash', 'start']) await call(`torrents/${command}`, { hashes })
+    await waitFor(
+      'it seeds after the move',
+      (torrent) => torrent?.status.includes('seeding') && torrent.directory === destination,
+    )
+    await call('torrents/delete', { hashes, deleteData: false })
+    await waitFor('it is removed', (torrent) => torrent === undefined)
+  } finally {
+    await flood.stop()
+  }
+}
