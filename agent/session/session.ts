@@ -1,14 +1,7 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
-import type {
-  AddResult,
-  AgentRow,
-  KeptFile,
-  Removed,
-  Settings,
-  TorrentRow,
-} from '@skep/wire/agent/control.ts'
+import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { exists } from '../storage/fs/file-state.ts'
@@ -218,7 +211,7 @@ export class Session {
   }
 
   /** Returns the existing torrents that match either info-hash of the source, those with metadata first. */
-  private findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
+  findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
     const matches = ({ record, contents }: TorrentHandle): boolean =>
@@ -237,6 +230,9 @@ export class Session {
     options: AddOptions,
   ): Promise<AddResult> {
     const { folder, isCreatedFromLocalFiles, customPathsByFileIndex = {}, publishDirOrigin = null } = options
+    // More trackers or web seeds would disclose a dataset.
+    if (entry.record.datasetRole !== null)
+      throw new CommandError('forbidden', `cannot add ${entry.record.name}: it belongs to a Torrent resource`)
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
     const waiting = duplicates.filter(({ contents }) => contents === null)
     await this.remove(waiting, false)
@@ -331,7 +327,7 @@ export class Session {
    * Applies and saves settings. Rejects and changes nothing if the port cannot be bound or the DHT cannot
    * run. The caller checks the directories.
    */
-  async updateSettings(changed: SettingsUpdate): Promise<Settings> {
+  async updateSettings(changed: SettingsUpdate): Promise<void> {
     const { dht, peerManager, setListenPort, setDhtMode } = this.context
     if (dht === null && (changed.dht ?? 'off') !== 'off' && changed.dht !== this.settingsStore.settings.dht)
       throw new CommandError(
@@ -340,12 +336,10 @@ export class Session {
       )
     if (changed.listenPort !== undefined) await setListenPort(changed.listenPort)
     const saved = this.settingsStore.update(changed)
-    const { settings } = this.settingsStore
     if (changed.dht !== undefined) setDhtMode(changed.dht)
-    peerManager.connectionManager.encryption = settings.encryption
+    peerManager.connectionManager.encryption = this.settingsStore.settings.encryption
     this.tick()
     await saved
-    return { ...settings, listenPort: peerManager.listenPort }
   }
 
   private tick(): void {
