@@ -219,14 +219,14 @@ async function checkDuringOutage(
   const browser = await Browser.open(replica)
   const udp = withUdpClient(replica, async (client) => {
     assert.equal((await client.tryAnnounce({ infoHash: healthy }, TIMEOUT_MS))?.kind, 'announce')
-    const [announced, scraped, partial] = await Promise.all([
+    const responses = await Promise.all([
       client.tryAnnounce({ infoHash: lost }, SILENCE_MS),
-      client.tryScrape([lost, healthy], SILENCE_MS),
-      client.tryScrape([healthy, lost], TIMEOUT_MS),
+      client.tryScrape([healthy, lost], SILENCE_MS),
+      client.tryScrape([healthy], TIMEOUT_MS),
     ])
     assert.deepEqual(
-      [announced, scraped, partial?.kind === 'scrape' && partial.counts.length],
-      [undefined, undefined, 1],
+      responses.map((response) => response?.kind),
+      [undefined, undefined, 'scrape'],
     )
   })
   const [served, failed, mixed, alone, full, webFiles] = await Promise.all([

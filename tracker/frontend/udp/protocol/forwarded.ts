@@ -16,8 +16,7 @@ type PendingScrape = {
   /** Seeders, completed downloads and leechers of each torrent, in network byte order. */
   readonly counts: Int32Array
   missingParts: number
-  /** Number of torrents before the first one that is unavailable. */
-  availableCount: number
+  hasFailedPart: boolean
 }
 
 export class ForwardedRequests {
@@ -67,7 +66,7 @@ export class ForwardedRequests {
       recipient,
       counts: new Int32Array(count * 3),
       missingParts: count,
-      availableCount: count,
+      hasFailedPart: false,
     }
     for (let index = 0; index < count; index++)
       this.scrapePartsByEntry.set(this.queue.queueScrape(inbox.words, w + 4 + 5 * index, nowMs), {
@@ -100,15 +99,15 @@ export class ForwardedRequests {
 
   /**
    * Writes the response to `completedScrape` and returns its length, or 0 for no response. BEP 15 cannot mark
-   * a torrent as unavailable, so the response ends before the first such torrent.
+   * a torrent as unavailable, so a scrape with such a torrent gets none.
    */
   writeScrapeResponse(outbox: Outbox): number {
-    const { counts, availableCount } = this.completedScrape!
+    const { counts, hasFailedPart } = this.completedScrape!
     const o = outbox.queuedCount * outbox.strideWords
     outbox.words[o] = ACTION_SCRAPE
     outbox.words[o + 1] = this.transactionId
     outbox.words.set(counts, o + 2)
-    return availableCount === 0 ? 0 : 8 + 12 * availableCount
+    return hasFailedPart ? 0 : 8 + counts.byteLength
   }
 
   /** Addresses the response of `length` bytes in the outbox's next slot to the current recipient. */
@@ -119,8 +118,7 @@ export class ForwardedRequests {
 
 function addScrapePart(scrape: PendingScrape, index: number, response: Int32Array): void {
   scrape.missingParts--
-  if (response[records.RESPONSE_STATUS] !== records.STATUS_OK)
-    scrape.availableCount = Math.min(scrape.availableCount, index)
+  if (response[records.RESPONSE_STATUS] !== records.STATUS_OK) scrape.hasFailedPart = true
   scrape.counts[index * 3] = swapBytes32(response[records.RESPONSE_SEEDERS]!)
   scrape.counts[index * 3 + 1] = swapBytes32(response[records.RESPONSE_COMPLETED]!)
   scrape.counts[index * 3 + 2] = swapBytes32(response[records.RESPONSE_LEECHERS]!)
