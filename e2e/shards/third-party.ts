@@ -61,7 +61,7 @@ export async function downloadDuringMigration(
       const { files } = await httpScrape(replica, hashes)
       return hashes.every((hash) => files.get(hash.toHex())?.complete === 1)
     })
-    await cluster.control('RebalanceShards')
+    await cluster.addShards([shard])
     const download = async (content: Content, i: number): Promise<number> => {
       await until(
         'the torrent has moved',
