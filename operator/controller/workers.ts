@@ -15,7 +15,7 @@ export const queueKeyOf = (kind: string, namespace: string, name: string): Queue
   `${kind}/${namespace}/${name}` as QueueKey
 
 /** The one key under which all Torrents are reconciled together. */
-export const TORRENTS_QUEUE_KEY: QueueKey = 'Torrent/*/*'
+const TORRENTS_QUEUE_KEY: QueueKey = 'Torrent/*/*'
 
 export const parseQueueKey = (key: string): { kind: string; namespace: string; name: string } => {
   const [kind = '', namespace = '', name = ''] = key.split('/')

@@ -13,7 +13,7 @@ import { MAX_FILL_AFTER_MIGRATION, type TableUsage, USAGE_NAMES } from '../state
 
 /** A shard is overloaded above this multiple of the mean load, and then sheds slots down to the next one. */
 export const OVERLOAD_RATIO = 1.12
-export const BALANCED_RATIO = 1.03
+const BALANCED_RATIO = 1.03
 /** Below this mean rate per shard, in requests per second, differences are noise and do no harm. */
 const MIN_RATE_FOR_BALANCING = 100
 /** A slot is cold if it carries at most this fraction of a shard's mean load. */

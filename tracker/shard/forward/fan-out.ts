@@ -13,7 +13,7 @@ export const servedSlotsOf = (routes: ShardRoutes): number[] =>
   ALL_SLOTS.filter((slot) => routes.serves(slot))
 
 /** Returns the shards that own slots, in ascending order. */
-export const owningShardsOf = (routes: ShardRoutes): number[] =>
+const owningShardsOf = (routes: ShardRoutes): number[] =>
   [...new Set(routes.owners())].sort((a, b) => a - b)
 
 /**

@@ -24,7 +24,7 @@ const { CTRL_IS_SHARDED_OFFSET, CTRL_LOCAL_SHARD_OFFSET, CTRL_SHARD_SEQLOCK_OFFS
 const { CTRL_SHARD_STATE_OFFSET, REQUEST_SAMPLES } = layout
 
 const STATE_JSON_BYTE_OFFSET = (CTRL_SHARD_STATE_OFFSET + 1) * 4
-export const OWNER_MASK = 0xff
+const OWNER_MASK = 0xff
 /** Flag in a slot's word: this shard owns the slot but is copying it to another. It is never sent. */
 export const FROZEN_FLAG = 0x100
 export const EPOCH_SHIFT = 9

@@ -76,7 +76,7 @@ export type ChannelRouter = (address: ChannelAddress, channel: Channel) => void
 
 /** The kinds of a multiplexer's frames. Their bodies are a JSON address, a message and a reason. */
 export const OPEN_CHANNEL = 1
-export const CHANNEL_MESSAGE = 2
+const CHANNEL_MESSAGE = 2
 export const CLOSE_CHANNEL = 3
 
 type SendFrame = (kind: number, channelId: number, body: Uint8Array) => void
