@@ -53,8 +53,8 @@ export type ForwarderOptions = {
     ownerOf(slot: number): number
   }
   readonly shardCount: () => number
-  /** Returns a replica of the shard that serves requests, or null. `turn` selects among several. */
-  readonly recipientOf: (shard: number, turn: number, nowMs: number) => Recipient | null
+  /** Returns a replica of the shard that serves requests, or null. */
+  readonly recipientOf: (shard: number, nowMs: number) => Recipient | null
 }
 
 class FrontEndQueue {
@@ -80,7 +80,6 @@ class Destination {
   /** The IDs of the requests to send with the next batch. */
   unsentIds: number[] = []
   pendingCount = 0
-  batchCount = 0
 }
 
 const entryOffsetOf = (id: number): number => (id & (QUEUE_ENTRIES - 1)) * ENTRY_WORDS
@@ -165,7 +164,7 @@ export class Forwarder {
       const ids = destination.unsentIds
       if (ids.length === 0) continue
       destination.unsentIds = []
-      const recipient = this.options.recipientOf(shard, destination.batchCount++ & 0xffffff, nowMs)
+      const recipient = this.options.recipientOf(shard, nowMs)
       if (recipient !== null) batchCount++
       this.sendTo(recipient, shard, ids, nowMs)
     }

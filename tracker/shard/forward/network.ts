@@ -94,7 +94,7 @@ export class ShardNetwork {
       queues,
       routes,
       shardCount: () => this.links.otherShards.length + 1,
-      recipientOf: (shard, turn, nowMs) => this.recipientOf(shard, turn, nowMs),
+      recipientOf: (shard, nowMs) => this.recipientOf(shard, nowMs),
     })
     this.runForwarder()
   }
@@ -130,10 +130,10 @@ export class ShardNetwork {
     if (this.forwarder.receiveResponses(words, at, end, monotonicMs())) this.wakeForwarder()
   }
 
-  private recipientOf(shard: number, turn: number, nowMs: number): Recipient | null {
+  private recipientOf(shard: number, nowMs: number): Recipient | null {
     if (shard === this.routes.localShard)
       return this.options.replicaStatus.canServeReads(nowMs) ? this.localRecipient : null
-    const replica = this.links.servingReplicaOf(shard, turn, nowMs)
+    const replica = this.links.servingReplicaOf(shard, nowMs)
     if (replica === null) return null
     const { link, linkNumber, clockOffsetMs } = replica
     return { linkNumber, clockOffsetMs, send: (words, count) => link!.sendWords(REQUESTS, words, count) }
@@ -172,7 +172,7 @@ export class ShardNetwork {
     const { links, routes } = this
     const isLowest =
       nowMs - this.startedMs > STARTUP_GRACE_MS &&
-      links.otherShards.every((id) => id > routes.localShard || links.servingReplicaOf(id, 0, nowMs) === null)
+      links.otherShards.every((id) => id > routes.localShard || links.servingReplicaOf(id, nowMs) === null)
     Atomics.store(this.commonWords, IS_LOWEST_LIVE_SHARD_WORD, isLowest ? 1 : 0)
   }
 

@@ -82,8 +82,11 @@ export class ShardLinks {
   private readonly timer = setInterval(() => this.maintainLinks(), PING_INTERVAL_MS).unref()
   private lastMaintenanceMs = monotonicMs()
   private lastLinkNumber = 0
-  /** Channels prefer one replica per shard, so that its caches help. Each process picks its own. */
-  private readonly channelTurn = Math.floor(Math.random() * 2520)
+  /**
+   * Each process keeps to one replica per shard, so that its clients read their own writes. Processes choose
+   * independently, which spreads the load.
+   */
+  private readonly replicaChoice = Math.floor(Math.random() * 2520)
   private isClosed = false
 
   constructor(options: LinksOptions) {
@@ -95,12 +98,12 @@ export class ShardLinks {
     return [...this.replicasByShard.keys()]
   }
 
-  /** Returns a replica of another shard that serves requests, or null. `turn` selects among several. */
-  servingReplicaOf(shard: number, turn: number, nowMs: number): RemoteReplica | null {
+  /** Returns a replica of another shard that serves requests, or null. */
+  servingReplicaOf(shard: number, nowMs: number): RemoteReplica | null {
     this.followRoutingTable()
     const replicas = this.replicasByShard.get(shard) ?? []
     for (let i = 0; i < replicas.length; i++) {
-      const replica = replicas[(turn + i) % replicas.length]!
+      const replica = replicas[(this.replicaChoice + i) % replicas.length]!
       const isAlive = replica.link !== null && nowMs - replica.lastHeardMs < SUSPECT_AFTER_MS
       if (isAlive && replica.isServing && replica.shard === shard) return replica
     }
@@ -124,10 +127,7 @@ export class ShardLinks {
       onChannel(address, channel)
       return true
     }
-    const replica =
-      typeof target === 'number'
-        ? this.servingReplicaOf(target, this.channelTurn, nowMs)
-        : this.replicaAt(target)
+    const replica = typeof target === 'number' ? this.servingReplicaOf(target, nowMs) : this.replicaAt(target)
     if (replica !== null) replica.lastUsedMs = nowMs
     replica?.link?.multiplexer.route(address, channel)
     return replica?.link != null
