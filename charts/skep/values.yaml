@@ -98,6 +98,8 @@ cluster:
 
   # -- Number of tracker pods, or external to keep the current number and leave it to `kubectl scale` or an autoscaler.
   replicas: 3
+  # -- Number of shards, each with cluster.replicas pods and a share of the torrents. If unset, there is one.
+  shards: null
   # -- How to treat peers with private IP addresses: auto (return them only to clients with private addresses), on (allow) or off (reject).
   allowPrivate: auto
   services:

@@ -23,6 +23,7 @@ import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from '@skep/operator/
 import { firstDriftedFieldPath } from '@skep/operator/resources/drift.ts'
 import { buildReplicaVolumeJob } from '@skep/operator/resources/jobs.ts'
 import { withHashAnnotation } from '@skep/operator/resources/objects.ts'
+import { buildShardCluster, shardSpecOf } from '@skep/operator/resources/shard.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { parse } from 'yaml'
@@ -134,6 +135,15 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       assert.deepEqual(seen.bootstrapConfig, { bootstrapMode: 'create', clusterID: null })
       assert.equal(resource.metadata.name, name)
     })
+
+  test("the operator may create a shard's TrackerCluster, which is stored without drift", async () => {
+    const root = await create('ring', { ...FULL_SPEC, shards: 2, tls: { mode: 'optional' } })
+    const spec = shardSpecOf(root)
+    for (const retention of ['Retain', 'Delete'] as const) {
+      const shard = buildShardCluster(root, 1, { ...spec, storage: { ...spec.storage, retention } })
+      assert.equal(firstDriftedFieldPath(shard, await api.serverSideApply(shard)), null)
+    }
+  })
 
   test('Jobs and CronJobs are stored without drift', async () => {
     const cluster = await create('jobs', FULL_SPEC)

@@ -55,6 +55,7 @@ import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
 import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
 import { platformScenario } from './scenarios/platform.ts'
+import { shardsScenario } from './scenarios/shards.ts'
 import { rollbackScenario, rolloutScenario, upgradeScenario } from './scenarios/upgrade.ts'
 import { webUiScenario } from './scenarios/web-ui.ts'
 import { xdpScenario } from './scenarios/xdp.ts'
@@ -82,6 +83,7 @@ const SCENARIOS: readonly Scenario[] = [
   podDeletionScenario,
   crashScenario,
   scaleScenario,
+  shardsScenario,
   rolloutScenario,
   multicastScenario,
   xdpScenario,

@@ -68,6 +68,12 @@ rules:
   - apiGroups:
       - skep.dev
     resources:
+      - trackerclusters
+    verbs:
+      - create
+  - apiGroups:
+      - skep.dev
+    resources:
       - trackerclusters/status
       - torrentpolicies/status
       - trackerbackups/status

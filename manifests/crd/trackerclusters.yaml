@@ -106,6 +106,13 @@ spec:
                   maximum: 32
                   format: int32
                   default: 3
+                shards:
+                  description: Number of shards, from 1 to 64. Defaults to 1. Each shard stores a share of the torrents and has
+                    the given number of replicas. A surplus shard is drained, and then stopped.
+                  type: integer
+                  minimum: 1
+                  maximum: 64
+                  format: int32
                 maxVoters:
                   description: "Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase
                     write latency. Defaults to 5."
@@ -610,12 +617,13 @@ spec:
                       message: spec.options keys must be option names from skep tracker --help-all, without the leading dashes
                     - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'udp-interface', 'http-port',
                         'health-port', 'control-host', 'control-port', 'initial-members', 'join',
-                        'peers-file', 'replica-port', 'replica-host', 'replica-address', 'learner',
-                        'max-voters', 'prefer-highest', 'keepalive', 'missed', 'consistency', 'data-dir',
-                        'network-key-file', 'purge-on-stop', 'memory', 'allow-private', 'allow-private-ips',
-                        'tickets', 'passkeys', 'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts',
-                        'replica-tls', 'replica-tls-port', 'replica-tls-cert', 'replica-tls-key',
-                        'replica-tls-ca', 'allow-list', 'deny-list', 'trusted-proxies', 'config'])"
+                        'peers-file', 'shard', 'shard-join', 'replica-port', 'replica-host',
+                        'replica-address', 'learner', 'max-voters', 'prefer-highest', 'keepalive', 'missed',
+                        'consistency', 'data-dir', 'network-key-file', 'purge-on-stop', 'memory',
+                        'allow-private', 'allow-private-ips', 'tickets', 'passkeys', 'deny-networks', 'tls',
+                        'tls-cert', 'tls-key', 'hsts', 'replica-tls', 'replica-tls-port', 'replica-tls-cert',
+                        'replica-tls-key', 'replica-tls-ca', 'allow-list', 'deny-list', 'trusted-proxies',
+                        'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:
@@ -1072,6 +1080,69 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - name
+                shards:
+                  description: State of each shard. Absent with one shard. The other counts in this status describe only shard
+                    0.
+                  type: array
+                  items:
+                    type: object
+                    required:
+                      - id
+                      - name
+                      - phase
+                      - slots
+                      - readyReplicas
+                      - desiredReplicas
+                      - torrents
+                      - peers
+                    properties:
+                      id:
+                        description: Number of the shard.
+                        type: integer
+                        format: int64
+                      name:
+                        description: Name of the TrackerCluster that has the shard's full status.
+                        type: string
+                      phase:
+                        description: Current phase.
+                        type: string
+                        enum:
+                          - Starting
+                          - Standby
+                          - Active
+                          - Draining
+                          - Retiring
+                          - Removed
+                      slots:
+                        description: Number of slots that the shard owns, of 1,024.
+                        type: integer
+                        format: int64
+                      leader:
+                        description: Name of the pod that is the shard's Raft leader.
+                        type: string
+                      readyReplicas:
+                        description: Number of the shard's pods that are ready.
+                        type: integer
+                        format: int64
+                      desiredReplicas:
+                        description: Desired number of pods, including read replicas.
+                        type: integer
+                        format: int64
+                      torrents:
+                        description: Number of torrents on the shard.
+                        type: integer
+                        format: int64
+                      peers:
+                        description: Number of peers on the shard.
+                        type: integer
+                        format: int64
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - name
+                readReplicas:
+                  description: Number of replicas that were added for a hot torrent. Absent if there are none.
+                  type: integer
+                  format: int64
                 lastStep:
                   description: The operator's most recent step and its reason.
                   type: object

@@ -2,7 +2,8 @@
 // kube/api.ts and controller/members.ts implement them over the network, and the simulator implements them in
 // memory. Implementations do not retry: a failed reconcile is requeued with backoff.
 
-import type { ReplicaStatusReport } from './observed.ts'
+import type { ReplicaStatusReport, ShardList } from './observed.ts'
+import type { ShardChange } from './steps.ts'
 
 /** Any Kubernetes object as JSON. */
 export type KubeObject = {
@@ -169,4 +170,7 @@ export interface ReplicaControlApi {
   transferLeadership(at: ControlApiAddress, to: string): Promise<MembershipRequestOutcome>
   /** Drains the replica: it fails its readiness probe but keeps serving. `undo` cancels the drain. */
   setDraining(at: ControlApiAddress, undo: boolean): Promise<MembershipRequestOutcome>
+  /** Returns the routing table. Rejects if the replica does not respond. */
+  listShards(at: ControlApiAddress): Promise<ShardList>
+  changeShards(at: ControlApiAddress, change: ShardChange): Promise<MembershipRequestOutcome>
 }

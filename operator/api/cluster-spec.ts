@@ -521,6 +521,11 @@ const SPEC_FIELDS_SCHEMA = v.object({
     'Number of tracker pods, from 1 to 32. All replicas serve clients. The largest odd number of them ' +
       'that does not exceed maxVoters are Raft voters, and the rest are learners.',
   ),
+  shards: optionalField(
+    integerInRange(1, 64),
+    'Number of shards, from 1 to 64. Defaults to 1. Each shard stores a share of the torrents and has the ' +
+      'given number of replicas. A surplus shard is drained, and then stopped.',
+  ),
   maxVoters: fieldWithCrdDefault(
     VOTER_COUNT_SCHEMA,
     5,

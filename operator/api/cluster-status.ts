@@ -60,6 +60,21 @@ const MEMBER_STATUS_SCHEMA = v.object({
   detail: optionalField(STRING_SCHEMA, 'Explanation of why the member is not healthy.'),
 })
 
+const SHARD_STATUS_SCHEMA = v.object({
+  id: requiredField(INT64_SCHEMA, 'Number of the shard.'),
+  name: requiredField(STRING_SCHEMA, "Name of the TrackerCluster that has the shard's full status."),
+  phase: requiredField(
+    v.picklist(['Starting', 'Standby', 'Active', 'Draining', 'Retiring', 'Removed']),
+    PHASE_DESCRIPTION,
+  ),
+  slots: requiredField(INT64_SCHEMA, 'Number of slots that the shard owns, of 1,024.'),
+  leader: optionalField(STRING_SCHEMA, "Name of the pod that is the shard's Raft leader."),
+  readyReplicas: requiredField(INT64_SCHEMA, "Number of the shard's pods that are ready."),
+  desiredReplicas: requiredField(INT64_SCHEMA, 'Desired number of pods, including read replicas.'),
+  torrents: requiredField(INT64_SCHEMA, 'Number of torrents on the shard.'),
+  peers: requiredField(INT64_SCHEMA, 'Number of peers on the shard.'),
+})
+
 const LAST_OPERATOR_STEP_SCHEMA = v.object({
   kind: requiredField(STRING_SCHEMA, 'Kind of the step.'),
   reason: REASON_FIELD,
@@ -156,6 +171,14 @@ export const CLUSTER_STATUS_SCHEMA = v.object({
   members: optionalField(
     listKeyedByField(MEMBER_STATUS_SCHEMA, 'name'),
     'State of each replica and its Raft membership.',
+  ),
+  shards: optionalField(
+    listKeyedByField(SHARD_STATUS_SCHEMA, 'name'),
+    'State of each shard. Absent with one shard. The other counts in this status describe only shard 0.',
+  ),
+  readReplicas: optionalField(
+    INT64_SCHEMA,
+    'Number of replicas that were added for a hot torrent. Absent if there are none.',
   ),
   lastStep: optionalField(LAST_OPERATOR_STEP_SCHEMA, "The operator's most recent step and its reason."),
   autoscaling: optionalField(AUTOSCALING_STATUS_SCHEMA, 'State of the autoscaler.'),

@@ -129,3 +129,30 @@ export const replicaPodLabelSelector = (cluster: string): string =>
   Object.entries(selectorLabels(cluster, 'replica'))
     .map(([key, value]) => `${key}=${value}`)
     .join(',')
+
+/**
+ * Labels of the TrackerCluster of a shard other than 0: the name of the TrackerCluster that is shard 0 and
+ * owns it, and the shard's number. See docs/kubernetes/sharding.md.
+ */
+export const SHARD_OF_LABEL = 'skep.dev/shard-of'
+export const SHARD_NUMBER_LABEL = 'skep.dev/shard'
+/** Label of a shard's TrackerCluster that holds no data any more, and that the user can delete. */
+export const SHARD_REMOVED_LABEL = 'skep.dev/shard-removed'
+/** Pod label with the name of shard 0's TrackerCluster. The pods of earlier releases have it too. */
+export const INSTANCE_LABEL = 'app.kubernetes.io/instance'
+
+type Labeled = { readonly metadata: Pick<KubeObject['metadata'], 'name' | 'labels'> }
+
+/** Returns the shard number of a TrackerCluster, which is 0 for one that a user created. */
+export const shardNumberOf = ({ metadata }: Labeled): number =>
+  metadata.labels?.[SHARD_OF_LABEL] === undefined ? 0 : Number(metadata.labels[SHARD_NUMBER_LABEL])
+
+/** Returns the name of shard 0's TrackerCluster, which owns the objects that all shards share. */
+export const rootClusterNameOf = ({ metadata }: Labeled): string =>
+  metadata.labels?.[SHARD_OF_LABEL] ?? metadata.name
+
+/** Returns the selector of a cluster's shared Services. */
+export const serviceSelectorOf = (cluster: string, shardCount: number): Record<string, string> =>
+  shardCount === 1
+    ? selectorLabels(cluster, 'replica')
+    : { [INSTANCE_LABEL]: cluster, 'app.kubernetes.io/name': 'skep', [COMPONENT_LABEL]: 'replica' }

@@ -23,6 +23,8 @@ export const certificateSecretName = (cluster: string, purpose: 'tls' | 'replica
   `${cluster}-${purpose}`
 /** Name of the operator-generated network key Secret. */
 export const networkKeySecretName = (cluster: string): string => `${cluster}-network-key`
+/** Name of the TrackerCluster of a shard other than 0. */
+export const shardClusterName = (cluster: string, shard: number): string => `${cluster}-s${shard}`
 export const jobName = (cluster: string, purpose: string, ordinal: number): string =>
   `${cluster}-${purpose}-${ordinal}`
 
@@ -37,9 +39,17 @@ export const SIDECAR_TO_REPLICA_UDP_PORT = 5557
 /** The multicast sidecar's port for /livez, /readyz and /metrics. */
 export const SIDECAR_HEALTH_PORT = 8170
 
-/** Returns the address at which other replicas reach the replica with this ordinal. */
-export const replicaDnsNameAndPort = (cluster: string, namespace: string, ordinal: number): string =>
-  `${replicaPodName(cluster, ordinal)}.${headlessServiceName(cluster)}.${namespace}.svc:${REPLICA_TO_REPLICA_PORT}`
+/**
+ * Returns the address at which other replicas reach the replica with this ordinal. All shards use the
+ * headless Service of shard 0, which is named `root`.
+ */
+export const replicaDnsNameAndPort = (
+  cluster: string,
+  namespace: string,
+  ordinal: number,
+  root = cluster,
+): string =>
+  `${replicaPodName(cluster, ordinal)}.${headlessServiceName(root)}.${namespace}.svc:${REPLICA_TO_REPLICA_PORT}`
 
 /** Returns the ordinal at the end of a pod or claim name, or null if the name is not `<prefix>-<ordinal>`. */
 export const parseOrdinalSuffix = (prefix: string, name: string): number | null => {

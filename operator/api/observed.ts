@@ -39,6 +39,28 @@ export type ObservedCluster = {
   readonly readyUdpEndpointCount: number
   /** The operator's version, which is the default image tag. */
   readonly operatorVersion: string
+  /** The other shards. Absent with one shard, and for the other shards themselves. */
+  readonly sharding?: ObservedSharding
+}
+
+export type ObservedShard = {
+  readonly id: number
+  readonly cluster: TrackerCluster
+  /** True if the resource does not match the current spec of shard 0. */
+  readonly isOutdated: boolean
+}
+
+export type ObservedSharding = {
+  /** The value of `spec.shards` as the user set it. */
+  readonly desiredCount: number
+  readonly shards: readonly ObservedShard[]
+  /** The removed shards whose TrackerCluster still exists. They are not in `shards`. */
+  readonly stoppedShardIds: readonly number[]
+  /** The IDs of the network keys of each replica of the other shards. Empty if it has not reported. */
+  readonly replicaKeyIds: readonly (readonly string[])[]
+  /** The routing table, or null if it could not be read. `listError` then has the reason. */
+  readonly list: ShardList | null
+  readonly listError: string
 }
 
 export type OwnedObjectKind =
@@ -265,6 +287,8 @@ export type ReplicaStatusReport = {
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */
   readonly swarmTableUsedFraction: number
   readonly isDiskFull: boolean
+  /** The number of shards, and of the read replicas that this one should have. Absent without sharding. */
+  readonly shard?: { readonly shardCount: number; readonly readReplicas: number }
   /** Why AF_XDP is inactive. Empty if it is active, and null if the replica does not report on it. */
   readonly xdpInactiveReason: string | null
   readonly certificates: readonly LoadedCertificateStatus[]
@@ -295,4 +319,21 @@ export type RaftMember = {
   readonly replacedMemberID: string
   readonly isDiskFailing: boolean
   readonly isDraining: boolean
+}
+
+/** A shard as the routing table describes it. */
+export type ListedShard = {
+  readonly id: number
+  readonly clusterID: string
+  readonly phase: 'Standby' | 'Active' | 'Draining' | 'Retiring' | 'Removed'
+  readonly slots: number
+  /** Why the shard's last migration step failed, or ''. */
+  readonly lastError: string
+}
+
+export type ShardList = {
+  readonly shards: readonly ListedShard[]
+  readonly pendingSlots: number
+  /** Why slots do not move, or ''. */
+  readonly pauseReason: string
 }

@@ -16,6 +16,8 @@ export const SPEC_FIELD_BY_RESERVED_OPTION: Readonly<Record<string, string>> = {
   'initial-members': '',
   join: '',
   'peers-file': '',
+  shard: 'spec.shards',
+  'shard-join': 'spec.shards',
   'replica-port': '',
   'replica-host': '',
   'replica-address': '',

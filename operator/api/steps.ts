@@ -3,7 +3,7 @@
 // size), and controller/act.ts does not execute it if they no longer hold.
 
 import type { BootstrapMode, JobPurpose, OwnedObjectKind } from './observed.ts'
-import type { Condition, TlsMode, TrackerClusterStatus } from './types.ts'
+import type { Condition, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from './types.ts'
 
 /** The planner's decisions about owned objects. resources/ builds the objects from these and the resource. */
 export type OwnedObjectDecisions = {
@@ -39,6 +39,11 @@ export type ReconcileStep =
   | { readonly kind: 'none' }
   | { readonly kind: 'add-finalizer' }
   | { readonly kind: 'remove-finalizer' }
+  /** Applies the TrackerCluster of another shard. Without a `spec`, it gets the current one of shard 0. */
+  | { readonly kind: 'apply-shard'; readonly shard: number; readonly spec: TrackerClusterSpec | null }
+  /** Applies the TrackerCluster of a shard without data, and labels it as removed. */
+  | { readonly kind: 'stop-shard'; readonly shard: number; readonly spec: TrackerClusterSpec }
+  | ({ readonly kind: 'change-shards'; readonly requestPodName: string } & ShardChange)
   /** Applies these owned objects with server-side apply, ConfigMap first and StatefulSet last. */
   | {
       readonly kind: 'apply'
@@ -164,4 +169,10 @@ export type ReconcilePlan = {
   readonly requeueAfterMs: number
   /** The complete new status of the TrackerCluster. It is written only if it changed. */
   readonly status: TrackerClusterStatus
+}
+
+/** `discard` removes shards whose replicas no longer exist. */
+export type ShardChange = {
+  readonly action: 'add' | 'remove' | 'discard'
+  readonly shards: readonly number[]
 }

@@ -11,6 +11,7 @@ import {
   REPLICA_TO_REPLICA_PORT,
   SIDECAR_HEALTH_PORT,
   SIDECAR_TO_REPLICA_UDP_PORT,
+  shardClusterName,
 } from './names.ts'
 import { SPEC_FIELD_BY_RESERVED_OPTION } from './reserved-options.ts'
 import { MAX_CLUSTER_NAME_LENGTH, type TrackerCluster } from './types.ts'
@@ -50,7 +51,13 @@ export const formatFieldErrors = (errors: readonly FieldError[]): string =>
 
 type ReportFieldError = (path: string, message: string) => void
 
-const checkClusterName = ({ metadata }: TrackerCluster, report: ReportFieldError): void => {
+const checkClusterName = ({ metadata, spec }: TrackerCluster, report: ReportFieldError): void => {
+  const lastShardName = shardClusterName(metadata.name, (spec.shards ?? 1) - 1)
+  if ((spec.shards ?? 1) > 1 && lastShardName.length > MAX_CLUSTER_NAME_LENGTH)
+    report(
+      'spec.shards',
+      `needs a shorter metadata.name: ${lastShardName} exceeds ${MAX_CLUSTER_NAME_LENGTH} characters`,
+    )
   if (metadata.name.length > MAX_CLUSTER_NAME_LENGTH || !DNS_LABEL_PATTERN.test(metadata.name))
     report(
       'metadata.name',

@@ -7,6 +7,7 @@ export const MIN_VERSION_BY_FEATURE = {
   tls: [0, 4, 0],
   xdp: [0, 5, 0],
   statsPort: [0, 5, 0],
+  shards: [0, 5, 0],
 } as const
 
 type MajorMinorPatch = readonly number[]

@@ -13,7 +13,7 @@ import {
   type WatchedKind,
 } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
-import { CLUSTER_FINALIZER, ownerReferencesTo, standardLabels } from '../api/labels.ts'
+import { CLUSTER_FINALIZER, ownerReferencesTo, shardNumberOf, standardLabels } from '../api/labels.ts'
 import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
@@ -22,6 +22,7 @@ import { backupClaimName } from '../resources/backup.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
 import { buildDesiredObjects, withHashAnnotation } from '../resources/objects.ts'
 import { buildNetworkKeySecret, readNetworkKeys } from '../resources/secret.ts'
+import { buildShardCluster, shardSpecOf } from '../resources/shard.ts'
 import { buildVolumeClaimSpec } from '../resources/statefulset.ts'
 import { getOrCreateClusterState, type ReconcileContext } from './context.ts'
 import { controlApiAddressOf, existingStateToPreserve } from './observe.ts'
@@ -77,6 +78,11 @@ export const executeStep = async (
     case 'transfer':
     case 'drain':
       await sendControlApiRequest(writer, step)
+      return observed.trackerCluster
+    case 'apply-shard':
+    case 'stop-shard':
+    case 'change-shards':
+      await executeShardStep(writer, step)
       return observed.trackerCluster
     case 'rotate-key':
       await executeKeyRotationPhase(writer, step)
@@ -334,6 +340,33 @@ const sendControlApiRequest = async (
           ? replicaControl.setDraining(at, step.cancelsDrain)
           : replicaControl.transferLeadership(at, step.newLeaderID))
   throwUnlessRequestSucceeded(step.requestPodName, response)
+}
+
+const executeShardStep = async (
+  writer: ClusterObjectWriter,
+  step: StepOfKind<'apply-shard' | 'stop-shard' | 'change-shards'>,
+): Promise<void> => {
+  const { context, trackerCluster: root } = writer
+  if (step.kind === 'change-shards') {
+    const at = controlApiAddressOfPod(writer, step.requestPodName)
+    return throwUnlessRequestSucceeded(
+      step.requestPodName,
+      await context.replicaControl.changeShards(at, step),
+    )
+  }
+  const desired = buildShardCluster(
+    root,
+    step.shard,
+    step.spec ?? shardSpecOf(root),
+    step.kind === 'stop-shard',
+  )
+  const { name } = desired.metadata
+  const existing = await context.api.getFromServer('TrackerCluster', root.metadata.namespace, name)
+  if (existing !== null && shardNumberOf(existing) === 0)
+    throw new StepFailedError(
+      `cannot create shard ${step.shard}: another TrackerCluster is already named ${name}`,
+    )
+  await writer.apply(desired)
 }
 
 const throwUnlessRequestSucceeded = (pod: string, response: MembershipRequestOutcome): void => {

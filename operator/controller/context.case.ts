@@ -73,6 +73,8 @@ export const createTestContext = (): TestContext => {
       removeMember: succeed,
       transferLeadership: succeed,
       setDraining: succeed,
+      listShards: () => Promise.reject(new Error('connection refused')),
+      changeShards: succeed,
     },
     nowMs: () => context.currentTimeMs,
     generateNetworkKey: () => `key-${++keys}-`.padEnd(40, 'k'),

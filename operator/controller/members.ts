@@ -9,7 +9,12 @@ import { type Client, Code, ConnectError, createClient, type Interceptor } from 
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { controlToken } from '@skep/wire/crypto/network-key.ts'
-import { Cluster, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import {
+  Cluster,
+  Role,
+  ShardPhase,
+  type StatusResponse,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { ControlApiAddress, MembershipRequestOutcome, ReplicaControlApi } from '../api/clients.ts'
 import { CONTROL_API_PORT, SIDECAR_HEALTH_PORT } from '../api/names.ts'
 import type { RaftMember, ReplicaStatusReport } from '../api/observed.ts'
@@ -20,6 +25,10 @@ import type { RaftMember, ReplicaStatusReport } from '../api/observed.ts'
 const STATUS_REQUEST_TIMEOUT_MS = 1500
 /** Timeout for membership changes, which return once they are committed and applied. */
 const MEMBERSHIP_CHANGE_TIMEOUT_MS = 10_000
+/** Timeout for listing the shards, which waits for every replica of every shard. */
+const LIST_SHARDS_TIMEOUT_MS = 5000
+/** The names of the values of `ShardPhase`, in order. */
+const SHARD_PHASES = ['Standby', 'Active', 'Draining', 'Retiring', 'Removed'] as const
 /** Maximum number of cached per-pod clients. The oldest client is evicted first. */
 const MAX_CACHED_CONTROL_CLIENTS = 1000
 
@@ -118,6 +127,24 @@ export const createReplicaControlApi = (clients: ControlClientFactory): ReplicaC
     removeMember: (at, member) => change(at, (c) => c.removeMember({ member }, { timeoutMs })),
     transferLeadership: (at, member) => change(at, (c) => c.transferLeadership({ member }, { timeoutMs })),
     setDraining: (at, undo) => change(at, (c) => c.drain({ forMs: 0, undo }, { timeoutMs })),
+    async listShards(at) {
+      const list = await clients(at).listShards({}, { timeoutMs: LIST_SHARDS_TIMEOUT_MS })
+      const shards = list.shards.map(({ id, clusterId, phase, slots, lastError }) => ({
+        id,
+        clusterID: clusterId,
+        // A phase of a newer release counts as one with data.
+        phase: SHARD_PHASES[phase - ShardPhase.STANDBY] ?? 'Active',
+        slots,
+        lastError: lastError.slice(0, MAX_REPORTED_ERROR_LENGTH),
+      }))
+      return { shards, pendingSlots: list.pendingSlots, pauseReason: list.pauseReason }
+    },
+    changeShards: (at, { action, shards }) =>
+      change(at, async (c) => {
+        if (action === 'add') await c.addShards({ shards: [...shards] }, { timeoutMs })
+        else await c.removeShards({ shards: [...shards], force: action === 'discard' }, { timeoutMs })
+        return { message: '' }
+      }),
   }
 }
 
@@ -228,6 +255,7 @@ const toStatusReport = (s: StatusResponse): ReplicaStatusReport => {
     peerCount: bigintToNumber(table?.peers),
     swarmTableUsedFraction: swarmTableUtilizationOf(table),
     isDiskFull: disk?.full ?? false,
+    ...(s.shard === undefined ? {} : { shard: s.shard }),
     xdpInactiveReason: parseXdpInactiveReason(s.warnings),
     certificates: s.certificates.map(({ use, expiresAt, error }) => ({
       purpose: use === 'replica' ? 'replica-tls' : 'tls',

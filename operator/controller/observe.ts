@@ -37,6 +37,7 @@ import {
   toObservedStatefulSet,
   toObservedVolumeClaim,
 } from './observe-objects.ts'
+import { observeShardClusters, observeSharding, withDrainingShards } from './shards/observe.ts'
 
 const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
 
@@ -45,7 +46,9 @@ export const observeCluster = async (
   cluster: TrackerCluster,
 ): Promise<ObservedCluster> => {
   const { api, operatorVersion, defaultImageRepository } = context
-  const trackerCluster = withDefaultImageRepository(cluster, defaultImageRepository)
+  const requested = withDefaultImageRepository(cluster, defaultImageRepository)
+  const shards = observeShardClusters(api, requested)
+  const trackerCluster = withDrainingShards(requested, shards)
   const { name, namespace } = trackerCluster.metadata
   const state = getOrCreateClusterState(context, trackerCluster)
   const replicas = selectorLabels(name, 'replica')
@@ -98,6 +101,7 @@ export const observeCluster = async (
     ...read,
     members,
     multicast,
+    ...(await observeSharding(shardObserversOf(context), requested, shards, members, placed)),
     podCreationError,
     readyUdpEndpointCount: countReadyEndpoints(udpEndpointSlicesOf(api, trackerCluster)),
     operatorVersion,
@@ -121,6 +125,15 @@ const readPodCreationError = async (
   const controller = jobs.find(isJobWithoutPod) ?? incompleteSet
   return controller === null ? '' : await api.readCreationError(controller)
 }
+
+const shardObserversOf = (context: ReconcileContext) => ({
+  api: context.api,
+  replicaControl: context.replicaControl,
+  keyIdsOf: (shard: TrackerCluster) =>
+    [...getOrCreateClusterState(context, shard).lastReportsByPodName.values()].map(
+      (last) => last.statusReport?.networkKeyIds,
+    ),
+})
 
 const staleCacheReason = (context: ReconcileContext, state: ClusterReconcileState): string | null => {
   const stalled = context.api.kindWithStalledWatch()

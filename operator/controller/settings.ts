@@ -6,6 +6,7 @@ import { formatCount } from '@skep/wire/format.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
+import { shardNumberOf } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import type { AccessListClient } from './access-lists.ts'
 import { getOrCreateClusterState, type ReconcileContext, replicaPodsOf } from './context.ts'
@@ -21,7 +22,8 @@ export const syncClusterSettingsWithSpec = async (
   name: string,
 ): Promise<void> => {
   const found = context.api.getCached('TrackerCluster', namespace, name)
-  if (found === null || found.metadata.deletionTimestamp !== undefined) return
+  // The other shards take their settings from shard 0.
+  if (found === null || found.metadata.deletionTimestamp !== undefined || shardNumberOf(found) !== 0) return
   const resource = found as unknown as TrackerCluster
   const { spec, status, metadata } = resource
   if (status?.leader === undefined || spec.paused === true || spec.hibernated === true) return

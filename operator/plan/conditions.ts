@@ -10,6 +10,7 @@ import { certificatesReadyCondition } from './certificates.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters, countReachableVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
+import { orProblemOfOtherShard } from './shards/status.ts'
 import {
   countReadyPods,
   formatCountWithNoun,
@@ -74,8 +75,8 @@ export const computeClusterConditions = (
       decision.reason,
       decision.message,
     ),
-    Degraded: degradedCondition(v, decision),
-    QuorumAtRisk: quorumAtRiskCondition(v),
+    Degraded: orProblemOfOtherShard(v, 'Degraded', degradedCondition(v, decision)),
+    QuorumAtRisk: orProblemOfOtherShard(v, 'QuorumAtRisk', quorumAtRiskCondition(v)),
     Stalled: stalledCondition(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreservedCondition(v),
     MulticastReady: multicastReadyCondition(v),
@@ -300,6 +301,10 @@ const stalledCondition = (
 const waitStartTimeMs = (v: PlannerView, decision: PlannerDecision, settled: boolean): number | null => {
   if (settled || decision.step.kind !== 'none') return null
   const { waiting } = v.status
+  // A long migration is not stalled as long as slots move.
+  const { shards = [] } = v.observed.sharding?.list ?? {}
+  if (v.status.shards?.some(({ id, slots }) => slots < (shards.find((s) => s.id === id)?.slots ?? 0)))
+    return v.nowMs
   return waiting?.reason === decision.reason ? parseTimestampToEpochMs(waiting.since) : v.nowMs
 }
 
@@ -369,6 +374,7 @@ export const computeClusterStatus = (
     desiredReplicas: v.desiredScale.replicas,
     // `wishedReplicas` is deprecated, but a version 0.4.0 operator reads it for autoscaling after a rollback.
     wishedReplicas: v.desiredScale.replicas,
+    ...(v.readReplicas === 0 ? {} : { readReplicas: v.readReplicas }),
     selector: replicaPodLabelSelector(v.clusterName),
     announcesPerSecond: roundOrKeepPreviousValue(
       before.announcesPerSecond,

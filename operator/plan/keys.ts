@@ -76,5 +76,5 @@ const keysMatchOnAllReplicas = (v: PlannerView, fits: (known: readonly string[])
     const report = v.statusReportsByOrdinal.get(i)
     if (report === undefined || !fits(report.networkKeyIds)) return false
   }
-  return true
+  return v.observed.sharding?.replicaKeyIds.every(fits) ?? true
 }

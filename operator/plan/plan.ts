@@ -20,6 +20,8 @@ import {
   planServiceFailover,
   planUnusedServiceDeletion,
 } from './service-failover.ts'
+import { planShardLifecycle, planShards } from './shards/plan.ts'
+import { shardsStatusOf } from './shards/status.ts'
 import {
   buildPlannerView,
   desiredPodCount,
@@ -43,6 +45,7 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   { name: 'cache', findDecision: lifecycle.waitForFreshCache },
   // This precedes `paused` and `deletion`, so that volumes that the spec retains are never deleted.
   { name: 'claim release', findDecision: lifecycle.planClaimRelease },
+  { name: 'shard lifecycle', findDecision: planShardLifecycle },
   { name: 'deletion', findDecision: lifecycle.planClusterDeletion },
   { name: 'paused', findDecision: lifecycle.waitWhilePaused },
   { name: 'specification', findDecision: lifecycle.waitIfSpecInvalid },
@@ -78,6 +81,7 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
     findDecision: (v) => lifecycle.planUnusedClaimDeletion(v) ?? lifecycle.planVolumeExpansion(v),
   },
   { name: 'progress', findDecision: (v) => waitForPodsOrKeyRotation(v) },
+  { name: 'shards', findDecision: planShards },
 ]
 
 /** Base delay before retrying a step that had no effect. It doubles with each repetition. */
@@ -102,7 +106,8 @@ export const planReconcile = (observed: ObservedCluster, nowMs: number): Reconci
     settled,
     decision.step.kind === 'none' ? 0 : (backoff.lastStep?.count ?? 0),
   )
-  const status = computeClusterStatus(v, decision, settled, conditions)
+  const ownStatus = computeClusterStatus(v, decision, settled, conditions)
+  const status = { ...ownStatus, ...shardsStatusOf(v, ownStatus) }
   const watched =
     v.objectDecisions.serviceTargetPodOrdinals.length > 0
       ? FAILOVER_POLL_INTERVAL_MS
@@ -217,6 +222,8 @@ const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
   v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating, c.isOwnedByCluster]),
   v.leader?.memberID,
   v.raftMembers.map((m) => [m.id, m.isVoter, m.isReachableFromLeader, m.isCaughtUp]),
+  ...(v.observed.sharding?.shards.map(({ cluster }) => [cluster.metadata.uid, cluster.metadata.generation]) ??
+    []),
 ]
 
 const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/

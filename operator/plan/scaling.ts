@@ -22,6 +22,18 @@ export type DesiredScale = {
   readonly msUntilNextScalingDecision: number
 }
 
+/** The highest value of `spec.replicas`. */
+const MAX_REPLICAS = 32
+
+/** Returns the spec with more replicas. With autoscaling, its minimum rises and its maximum still applies. */
+export const withReadReplicas = (spec: SpecWithDefaults, count: number): SpecWithDefaults => {
+  const a = spec.autoscaling
+  if (count === 0) return spec
+  return a === undefined
+    ? { ...spec, replicas: Math.min(MAX_REPLICAS, spec.replicas + count) }
+    : { ...spec, autoscaling: { ...a, min: Math.min(a.max, a.min + count) } }
+}
+
 export const computeDesiredScale = (
   spec: SpecWithDefaults,
   status: TrackerClusterStatus,

@@ -17,7 +17,7 @@ import type { QuorumRecoveryStatus, TrackerClusterStatus } from '../api/types.ts
 import { largestOddAtMost, majorityOf, parseDurationToMs, parseTimestampToEpochMs } from '../api/units.ts'
 import { decideOwnedObjects, recordedClusterId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
-import { computeDesiredScale, type DesiredScale } from './scaling.ts'
+import { computeDesiredScale, type DesiredScale, withReadReplicas } from './scaling.ts'
 
 /** The planner ignores a replica's status report that is older than this. */
 const MAX_STATUS_REPORT_AGE_MS = 10_000
@@ -68,6 +68,8 @@ export type PlannerView = {
   readonly clusterID: string | null
   readonly desiredScale: DesiredScale
   readonly desiredVoterCount: number
+  /** The number of replicas that this shard gets in addition, because it carries a hot torrent. */
+  readonly readReplicas: number
   /** Recent status reports of the current pods, by ordinal. */
   readonly statusReportsByOrdinal: ReadonlyMap<number, ReplicaStatusReport>
   readonly podsByOrdinal: ReadonlyMap<number, ObservedPod>
@@ -92,9 +94,12 @@ export const buildPlannerView = (observed: ObservedCluster, nowMs: number): Plan
   const clusterID = recordedClusterId(observed)
   const leader = findRaftLeader(observed, statusReportsByOrdinal, clusterID)
   const raftMembers = leader === null ? [] : membersSeenByLeader(metadata.name, spec, leader)
+  // The tracker applies hysteresis to this number. It is kept through elections.
+  const readReplicas =
+    leader === null ? (status.readReplicas ?? 0) : (leader.statusReport.shard?.readReplicas ?? 0)
   const desired = capDesiredReplicas(
     computeDesiredScale(
-      spec,
+      withReadReplicas(spec, readReplicas),
       status,
       [...statusReportsByOrdinal.values()],
       observed.statefulSet?.replicasWhenNotHibernated ?? null,
@@ -112,7 +117,10 @@ export const buildPlannerView = (observed: ObservedCluster, nowMs: number): Plan
     objectDecisions: decideOwnedObjects(observed),
     clusterID,
     desiredScale: desired,
-    desiredVoterCount: largestOddAtMost(Math.min(desired.replicas, spec.maxVoters)),
+    desiredVoterCount: largestOddAtMost(
+      Math.min(desired.replicas, spec.autoscaling?.max ?? spec.replicas, spec.maxVoters),
+    ),
+    readReplicas,
     statusReportsByOrdinal,
     podsByOrdinal,
     volumeClaimsByOrdinal: new Map(observed.volumeClaims.map((c) => [c.ordinal, c])),

@@ -9,7 +9,7 @@ import { parseArgs } from 'node:util'
 import { formatUsageError, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { KubeObject } from '../api/clients.ts'
-import { selectorLabels } from '../api/labels.ts'
+import { selectorLabels, shardNumberOf } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { DATA_MOUNT_PATH, NETWORK_KEY_MOUNT_PATH } from '../resources/config.ts'
 import { SKEP_COMMAND } from '../resources/pod.ts'
@@ -270,7 +270,8 @@ async function fetchNamedOrOnlyCluster({ runKubectl, args }: CommandContext): Pr
   const all = JSON.parse(await runKubectl(['get', 'trackerclusters.skep.dev', '-o', 'json'])) as {
     items: TrackerCluster[]
   }
-  if (all.items.length === 1) return all.items[0]!
+  const own = all.items.filter((cluster) => shardNumberOf(cluster) === 0)
+  if (own.length === 1) return own[0]!
   throw new Error(
     all.items.length === 0
       ? 'no TrackerCluster found in this namespace; select another with -n'

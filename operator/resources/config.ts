@@ -6,7 +6,7 @@
 import { ALIASES, type Aliases, deprecatedName } from '@skep/cli/options/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
-import { ownedObjectMetadata } from '../api/labels.ts'
+import { ownedObjectMetadata, rootClusterNameOf, shardNumberOf } from '../api/labels.ts'
 import {
   CONTROL_API_PORT,
   configMapName,
@@ -46,13 +46,13 @@ export const buildReplicaConfigMap = (
   s: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
 ): KubeObject => {
-  const { name, namespace } = resource.metadata
+  const { name } = resource.metadata
   const data: Record<string, string> = { [BOOTSTRAP_MODE_CONFIG_MAP_KEY]: decisions.bootstrapMode }
   if (decisions.clusterID !== null) data[CLUSTER_ID_CONFIG_MAP_KEY] = decisions.clusterID
   for (let i = 0; i < Math.max(1, decisions.replicasWhenNotHibernated); i++)
     data[`${replicaPodName(name, i)}.json`] = formatConfigJson({
       ...sharedTrackerOptions(s),
-      ...identityAndJoinOptions(name, namespace, i, decisions),
+      ...identityAndJoinOptions(resource, i, decisions),
     })
   return {
     apiVersion: 'v1',
@@ -145,28 +145,25 @@ const sharedTrackerOptions = (s: SpecWithDefaults): Record<string, unknown> => (
 })
 
 const identityAndJoinOptions = (
-  cluster: string,
-  namespace: string,
+  resource: TrackerCluster,
   ordinal: number,
   decisions: OwnedObjectDecisions,
-): object => ({
-  name: replicaPodName(cluster, ordinal),
-  'replica-address': replicaDnsNameAndPort(cluster, namespace, ordinal),
-  ...(decisions.bootstrapMode === 'create' && ordinal === 0
-    ? { 'initial-members': [`${replicaPodName(cluster, 0)}=${replicaDnsNameAndPort(cluster, namespace, 0)}`] }
-    : { join: otherReplicaAddresses(cluster, namespace, ordinal, decisions) }),
-})
-
-/**
- * Returns the join addresses. The list is never empty, because a replica without join addresses would
- * bootstrap its own cluster.
- */
-const otherReplicaAddresses = (
-  cluster: string,
-  namespace: string,
-  ordinal: number,
-  { replicasWhenNotHibernated }: { replicasWhenNotHibernated: number },
-): string[] =>
-  Array.from({ length: Math.max(2, replicasWhenNotHibernated) }, (_, i) => i)
-    .filter((i) => i !== ordinal)
-    .map((i) => replicaDnsNameAndPort(cluster, namespace, i))
+): object => {
+  const { name, namespace } = resource.metadata
+  const [root, shard] = [rootClusterNameOf(resource), shardNumberOf(resource)]
+  const addressOf = (i: number): string => replicaDnsNameAndPort(name, namespace, i, root)
+  // The join list is never empty, because a replica without join addresses would bootstrap its own cluster.
+  const others = [...Array(Math.max(2, decisions.replicasWhenNotHibernated)).keys()].filter(
+    (i) => i !== ordinal,
+  )
+  // The seeds are needed only until the shard has the routing table, which lists all replicas.
+  const seeds = [0, 1, 2].map((i) => replicaDnsNameAndPort(root, namespace, i))
+  return {
+    name: replicaPodName(name, ordinal),
+    'replica-address': addressOf(ordinal),
+    ...(decisions.bootstrapMode === 'create' && ordinal === 0
+      ? { 'initial-members': [`${replicaPodName(name, 0)}=${addressOf(0)}`] }
+      : { join: others.map(addressOf) }),
+    ...(shard === 0 ? {} : { shard, 'shard-join': seeds }),
+  }
+}

@@ -4,7 +4,7 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import { type SpecWithDefaults, specWithDecisionsApplied } from '../api/defaults.ts'
-import { DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
+import { DESIRED_STATE_HASH_ANNOTATION, shardNumberOf } from '../api/labels.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { nonCryptoHashHex } from '../api/units.ts'
@@ -72,9 +72,9 @@ export const buildDesiredObjects = (
       generate.issueCertificate,
     ),
     ...(s.pod.serviceAccountName === undefined ? [buildServiceAccount(resource)] : []),
-    buildHeadlessService(resource),
-    buildUdpService(resource, s),
-    buildHttpService(resource, s),
+    ...(shardNumberOf(resource) === 0
+      ? [buildHeadlessService(resource), buildUdpService(resource, s), buildHttpService(resource, s)]
+      : []),
     ...decisions.serviceTargetPodOrdinals.flatMap((target, ordinal) =>
       buildPerReplicaServices(resource, s, ordinal, target),
     ),

@@ -6,7 +6,9 @@
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import {
   CONFIG_HASH_ANNOTATION,
+  INSTANCE_LABEL,
   METRICS_PORT_ANNOTATION,
+  rootClusterNameOf,
   selectorLabels,
   standardLabels,
   USER_ACTION_ANNOTATIONS,
@@ -85,7 +87,11 @@ export const buildPodTemplate = (
   return {
     metadata: {
       // The operator's labels come last so that user labels cannot remove a pod from its Services.
-      labels: { ...s.pod.labels, ...standardLabels(name, 'replica') },
+      labels: {
+        ...s.pod.labels,
+        ...standardLabels(name, 'replica'),
+        [INSTANCE_LABEL]: rootClusterNameOf(resource),
+      },
       annotations: {
         // This annotation keeps the cluster autoscaler from evicting a replica just to remove its node.
         'cluster-autoscaler.kubernetes.io/safe-to-evict': 'false',

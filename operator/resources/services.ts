@@ -14,6 +14,7 @@ import {
   POD_NAME_LABEL,
   REPLICA_ORDINAL_LABEL,
   selectorLabels,
+  serviceSelectorOf,
   URL_SCHEME_LABEL,
 } from '../api/labels.ts'
 import {
@@ -41,7 +42,7 @@ export const buildHeadlessService = (resource: TrackerCluster): KubeObject => {
     spec: {
       clusterIP: 'None',
       publishNotReadyAddresses: true,
-      selector: selectorLabels(name, 'replica'),
+      selector: serviceSelectorOf(name, resource.spec.shards ?? 1),
       ports: [
         { name: 'replica', protocol: 'TCP', port: REPLICA_TO_REPLICA_PORT, targetPort: 'replica' },
         { name: 'control', protocol: 'TCP', port: CONTROL_API_PORT, targetPort: 'control' },
@@ -141,7 +142,7 @@ const buildClientFacingService = (
   spec: {
     type: service.type,
     ...(service.ipFamilyPolicy === undefined ? {} : { ipFamilyPolicy: service.ipFamilyPolicy }),
-    selector: selectorLabels(resource.metadata.name, 'replica'),
+    selector: serviceSelectorOf(resource.metadata.name, resource.spec.shards ?? 1),
     ports: [
       {
         name: part,

@@ -8,6 +8,7 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import {
   ownedObjectMetadata,
   REPLICA_COUNT_ANNOTATION,
+  rootClusterNameOf,
   selectorLabels,
   standardLabels,
 } from '../api/labels.ts'
@@ -36,7 +37,7 @@ export const buildStatefulSet = (
     }),
     spec: {
       replicas: decisions.statefulSetReplicas,
-      serviceName: headlessServiceName(name),
+      serviceName: headlessServiceName(rootClusterNameOf(resource)),
       podManagementPolicy: 'Parallel',
       updateStrategy: { type: 'OnDelete' },
       revisionHistoryLimit: 5,

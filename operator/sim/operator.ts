@@ -202,5 +202,7 @@ const faultInjectingControlApi = (s: SimEnvironment): ReplicaControlApi => {
     removeMember: change('remove'),
     transferLeadership: change('transfer'),
     setDraining: (at, undo) => change(undo ? 'undrain' : 'drain')(at, []),
+    listShards: () => Promise.reject(new Error('the simulator has one shard')),
+    changeShards: async () => ({ kind: 'rejected', message: 'the simulator has one shard' }),
   }
 }

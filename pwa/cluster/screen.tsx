@@ -81,12 +81,15 @@ function Replicas() {
           </li>
         ))}
       </ul>
+      {instances.value.some(({ status }) => (status?.shard?.shardCount ?? 1) > 1) && <Lazy load={loadRing} />}
       <Invariants />
       <Elections />
       <Lazy load={loadPlots} />
     </>
   )
 }
+
+const loadRing = () => import('./ring.tsx').then(({ Ring }) => Ring)
 
 function ReplicaCard({ one }: { one: Instance }) {
   const t = clusterMessages.value

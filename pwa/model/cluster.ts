@@ -6,6 +6,8 @@
  * are omitted.
  */
 export type Status = {
+  /** Absent unless another shard has joined. */
+  readonly shard?: { readonly id?: number; readonly shardCount?: number }
   readonly name?: string
   readonly version?: string
   readonly uptimeSeconds?: number

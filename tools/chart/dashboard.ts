@@ -102,6 +102,22 @@ const DASHBOARD_ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     ],
   },
   {
+    title: 'Shards',
+    panels: [
+      timeSeriesPanel(
+        'Slots',
+        'none',
+        'Slots that each shard owns, of 1,024, and slots that still have to move. Empty with one shard.',
+        [`max by (skep_cluster) (skep_shard_slots{${LABEL_SELECTOR}})`, '{{skep_cluster}}'],
+        [`max(skep_shard_pending_slots{${LABEL_SELECTOR}})`, 'to move'],
+      ),
+      timeSeriesPanel('Read replicas', 'none', 'Additional replicas that a shard needs for a hot torrent.', [
+        `max by (skep_cluster) (skep_shard_read_replicas{${LABEL_SELECTOR}})`,
+        '{{skep_cluster}}',
+      ]),
+    ],
+  },
+  {
     title: 'Raft',
     panels: [
       timeSeriesPanel('Leader', 'none', '1 for the current leader.', [

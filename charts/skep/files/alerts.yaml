@@ -20,6 +20,15 @@ groups:
           summary: Replica {{ $labels.pod }} has not served announces for 5 minutes
           description: The other replicas handle its traffic. One more failure may lose quorum.
           runbook_url: RUNBOOKS#skepreplicanotserving
+      - alert: SkepMigrationStuck
+        expr: min by (namespace, skep_cluster) (min_over_time(skep_shard_pending_slots[15m])) > 0 and max by (namespace, skep_cluster) (changes(skep_shard_pending_slots[15m])) == 0 and max by (namespace, skep_cluster) (skep_shard_id) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} slots of {{ $labels.namespace }}/{{ $labels.skep_cluster }} have not moved for 15 minutes"
+          description: Their current shards keep serving them. The source or the target may have no leader. skep ctl shards shows the reason.
+          runbook_url: RUNBOOKS#skepmigrationstuck
       - alert: SkepDiskFull
         expr: skep_disk_full == 1
         for: 1m

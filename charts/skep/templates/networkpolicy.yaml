@@ -10,7 +10,7 @@ anywhere. Replica traffic is still encrypted, and the control API still requires
 ---
 # Replicas: the UDP and HTTP ports are open to clients. The replica port is open only to this cluster's replicas. The control API
 # is open to the replicas, the operator and this cluster's Jobs. Egress is limited to other replicas and DNS; responses to
-# clients are allowed as part of inbound connections.
+# clients are allowed as part of inbound connections. The instance label selects the replicas of all shards.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -23,7 +23,7 @@ metadata:
 spec:
   podSelector:
     matchLabels:
-      skep.dev/cluster: {{ $cluster }}
+      app.kubernetes.io/instance: {{ $cluster }}
       skep.dev/part: replica
   policyTypes: [Ingress, Egress]
   ingress:
@@ -54,7 +54,7 @@ spec:
         {{- end }}
         - podSelector:
             matchLabels:
-              skep.dev/cluster: {{ $cluster }}
+              app.kubernetes.io/instance: {{ $cluster }}
               skep.dev/part: replica
       {{- end }}
     - ports:
@@ -68,9 +68,9 @@ spec:
         {{- end }}
         - podSelector:
             matchLabels:
-              skep.dev/cluster: {{ $cluster }}
+              app.kubernetes.io/instance: {{ $cluster }}
             matchExpressions:
-              - {key: skep.dev/part, operator: NotIn, values: [agent]}
+              - {key: skep.dev/part, operator: In, values: [replica, job, backup]}
         {{- /* Releases in one namespace share a Lease, so any of their operators may be the active one. */}}
         - namespaceSelector:
             {{- if include "skep.hasOperator" . }}
@@ -106,7 +106,7 @@ spec:
         {{- end }}
         - podSelector:
             matchLabels:
-              skep.dev/cluster: {{ $cluster }}
+              app.kubernetes.io/instance: {{ $cluster }}
               skep.dev/part: replica
       {{- end }}
     - ports:

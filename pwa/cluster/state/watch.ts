@@ -44,9 +44,22 @@ export function startPollingCluster(): () => void {
   }
 }
 
+/**
+ * Returns the status of any replica. Behind a load balancer, that may be one of another shard, so the screen
+ * then asks a replica that it already shows.
+ */
+async function fetchStatusOfShownShard(): Promise<Status> {
+  const status = await callClusterApi<Status>('Status')
+  const shown = instances.value.filter((one) => one.status !== null)
+  if (shown.every((one) => (one.status?.shard?.id ?? 0) === (status.shard?.id ?? 0))) return status
+  return await Promise.any(
+    instances.value.map(({ name }) => callClusterApi<Status>('Status', {}, name)),
+  ).catch((error: AggregateError) => Promise.reject(error.errors[0]))
+}
+
 async function pollReplicas(): Promise<void> {
   try {
-    const first = normalizeLegacyStatus(await callClusterApi<Status>('Status'))
+    const first = normalizeLegacyStatus(await fetchStatusOfShownShard())
     const ownName = first.name ?? ''
     const known = [
       ...(first.raft?.members ?? []),

@@ -75,6 +75,8 @@ export function createClusterStateEditor(
   store: Store,
   propose: ProposeEntry,
   leaderHint: () => Promise<string> = async () => '',
+  /** Like `leaderHint`, but for a restore, which the leader of any shard accepts. */
+  restoreLeaderHint = leaderHint,
 ): ClusterStateEditor {
   const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
     const outcome = await propose(entry)
@@ -89,7 +91,7 @@ export function createClusterStateEditor(
   }
   return {
     credentials: new CredentialManager({ store, runExclusively, commitEntry }),
-    restoreBackup: createRestoreFunction(store, propose, leaderHint),
+    restoreBackup: createRestoreFunction(store, propose, restoreLeaderHint),
     accounting: { store, runExclusively, commitEntry },
     torrentAndPeerCounts: () => ({ torrents: store.torrentCount, peers: store.peerCount }),
     settings: () => store.settings,

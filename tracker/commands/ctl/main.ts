@@ -25,6 +25,7 @@ const SUBCOMMAND_LOADERS: readonly (() => Promise<readonly CtlSubcommand[]>)[] =
   async () => (await import('./keys.ts')).KEYS_COMMANDS,
   async () => (await import('./token.ts')).TOKEN_COMMANDS,
   async () => (await import('./members.ts')).MEMBERS_COMMANDS,
+  async () => (await import('./shards/shards.ts')).SHARDS_COMMANDS,
   async () => (await import('./announce-list.ts')).ANNOUNCE_LIST_COMMANDS,
   async () => (await import('./recover.ts')).RECOVER_COMMANDS,
   async () => (await import('./snapshot.ts')).SNAPSHOT_COMMANDS,

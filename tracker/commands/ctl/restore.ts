@@ -8,11 +8,7 @@ import { join } from 'node:path'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
-import {
-  Role,
-  type SaveSnapshotResponse,
-  type StatusResponse,
-} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { TrackerConfig } from '../../config/types.ts'
 import { advertisedReplicaAddressOf } from '../../config/validation.ts'
 import { openLog } from '../../replica/log/store.ts'
@@ -27,6 +23,7 @@ import {
   snapshotChunksInBackup,
   verifyBackupFile,
 } from '../../replica/snapshot/backup-file.ts'
+import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import {
   loadTableFromChunks,
   newRestoredClusterIdentity,
@@ -36,7 +33,9 @@ import { computeRestoreDifference, type RestoreDifference } from '../../swarm/sn
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { backupChunksOf, type ClusterClient } from './common/client.ts'
 import type { CtlContext } from './common/subcommand.ts'
+import { atShard, findShardLeaders, hasOtherShards } from './shards/leaders.ts'
 
 /**
  * Required free disk space for a restore, as a multiple of the backup's size: one copy in the log and two
@@ -62,16 +61,17 @@ export async function verifyBackupOrGetExitCode(
   }
 }
 
-export async function* backupChunksOf(
-  messages: AsyncIterable<SaveSnapshotResponse>,
-): AsyncGenerator<Uint8Array> {
-  for await (const { chunk } of messages) yield chunk
-}
+/** Returns the shard that wrote a backup. A backup of all shards counts as one of shard 0. */
+export const shardOfBackup = ({ birth }: BackupHeader): number => (birth as BootstrapRecord).shard ?? 0
 
 export async function runRestore(context: CtlContext, file: string): Promise<number | undefined> {
   const { options, resolvedConfig, printToStderr, client } = context
   const header = await verifyBackupOrGetExitCode(file, printToStderr)
   if (typeof header === 'number') return header
+  if (shardOfBackup(header) !== 0)
+    printToStderr(
+      `warning: ${file} has only the torrents of shard ${shardOfBackup(header)}; skep ctl snapshot merge combines the backups of all shards`,
+    )
   const running = options.dryRun === true || options.yesReplace !== undefined
   if (running) return await restoreIntoRunningCluster(context, file, header, await client.status({}))
   if (isEmptyOrMissing(resolvedConfig.config.dataDir)) return await restoreAsNewCluster(context, file, header)
@@ -85,6 +85,9 @@ export async function runRestore(context: CtlContext, file: string): Promise<num
 
 const isEmptyOrMissing = (folder: string): boolean => !existsSync(folder) || readdirSync(folder).length === 0
 
+/** A cluster whose swarms are replaced. A sharded deployment has one for each shard. */
+type RestoreTarget = { readonly id: number; readonly client: ClusterClient; readonly status: StatusResponse }
+
 async function restoreIntoRunningCluster(
   context: CtlContext,
   file: string,
@@ -92,23 +95,28 @@ async function restoreIntoRunningCluster(
   status: StatusResponse,
 ): Promise<number | undefined> {
   const { client, options, wantsJson, print, printToStderr } = context
-  const { raft, table } = status
+  const clusterId = status.raft?.clusterId
   const id = options.yesReplace
-  if (id !== undefined && id !== raft?.clusterId) {
+  if (id !== undefined && id !== clusterId) {
     printToStderr(`${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`)
     return USAGE
   }
-  if (header.hasCredentials || header.clusterId !== raft?.clusterId)
+  const shards = hasOtherShards(status) ? await findShardLeaders(context) : null
+  const targets: RestoreTarget[] = shards === null ? [{ id: 0, client, status }] : []
+  for (const leader of shards?.leaders ?? [])
+    targets.push({ ...leader, status: await atShard(leader.id, leader.client.status({})) })
+  if (header.hasCredentials || header.clusterId !== targets[0]!.status.raft?.clusterId)
     printToStderr(CREDENTIALS_NOT_RESTORED_WARNING)
   const next = await loadBackupTable(file)
-  const difference = computeRestoreDifference(
-    await loadTableFromChunks(snapshotChunksInBackup(backupChunksOf(client.saveSnapshot({})))),
-    next,
-    MAX_TORRENTS_IN_PREVIEW,
+  const current = await Promise.all(
+    targets.map((target) =>
+      loadTableFromChunks(snapshotChunksInBackup(backupChunksOf(target.client.saveSnapshot({})))),
+    ),
   )
-  const dry = options.dryRun === true || (id === undefined && (table?.torrents ?? 0n) > 0n)
-  if (dry && wantsJson)
-    print(JSON.stringify({ file, clusterId: raft?.clusterId, replaced: false, ...difference }))
+  const difference = computeRestoreDifference(current, next, MAX_TORRENTS_IN_PREVIEW)
+  const isEmpty = targets.every((target) => (target.status.table?.torrents ?? 0n) === 0n)
+  const dry = options.dryRun === true || (id === undefined && !isEmpty)
+  if (dry && wantsJson) print(JSON.stringify({ file, clusterId, replaced: false, ...difference }))
   else if (!wantsJson) print(describeRestoreDifference(difference))
   if (options.dryRun === true) return
   if (dry) {
@@ -117,31 +125,42 @@ async function restoreIntoRunningCluster(
     )
     return FAILURE
   }
-  if (raft?.role !== Role.LEADER) {
-    printToStderr(
-      `nothing was changed: ${notLeaderMessage(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')}`,
-    )
+  const [obstacle] = targets.flatMap((target) => whyRestoreMustWait(target.status, file) ?? [])
+  if (obstacle !== undefined) {
+    printToStderr(`nothing was changed: ${obstacle}`)
     return TEMPORARY
   }
-  const requiredBytes = BigInt(FREE_DISK_TO_BACKUP_SIZE_RATIO * statSync(file).size)
-  const free = status.disk?.freeBytes ?? requiredBytes
-  if (free < requiredBytes) {
-    printToStderr(
-      `nothing was changed: the leader's disk has ${formatSize(free)} free, but the restore temporarily needs ${formatSize(requiredBytes)}`,
-    )
-    return TEMPORARY
-  }
-  const { torrents, peers } = await client.restoreSwarms(
-    restoreRequestsOf(next, id === undefined ? '' : String(id)),
-  )
-  const now = { torrents: Number(torrents), peers: Number(peers) }
-  if (wantsJson)
-    print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
+  const now = await replaceSwarmsOf(targets, next, id !== undefined)
+  await shards?.assertNoSlotMoved('their torrents may not be restored, so repeat the restore')
+  if (wantsJson) print(JSON.stringify({ file, clusterId, replaced: true, ...difference, ...now }))
   else
     print(
-      `restore complete: the cluster now has ${formatCount(torrents, 'torrent')} and ${formatCount(peers, 'peer')}`,
+      `restore complete: the cluster now has ${formatCount(now.torrents, 'torrent')} and ${formatCount(now.peers, 'peer')}`,
     )
   return
+}
+
+function whyRestoreMustWait({ raft, disk }: StatusResponse, file: string): string | null {
+  if (raft?.role !== Role.LEADER)
+    return notLeaderMessage(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')
+  const requiredBytes = BigInt(FREE_DISK_TO_BACKUP_SIZE_RATIO * statSync(file).size)
+  const free = disk?.freeBytes ?? requiredBytes
+  return free >= requiredBytes
+    ? null
+    : `the leader's disk has ${formatSize(free)} free, but the restore temporarily needs ${formatSize(requiredBytes)}`
+}
+
+/** Sends the whole table to each shard in turn, which keeps the torrents of its own slots. */
+async function replaceSwarmsOf(targets: readonly RestoreTarget[], next: Store, isConfirmed: boolean) {
+  const total = { torrents: 0, peers: 0 }
+  for (const [i, { id, client, status }] of targets.entries()) {
+    const call = client.restoreSwarms(restoreRequestsOf(next, isConfirmed ? status.raft!.clusterId : ''))
+    const note = `; ${i} of ${targets.length} shards were restored before, so repeat the restore`
+    const { torrents, peers } = await (targets.length === 1 ? call : atShard(id, call, note))
+    total.torrents += Number(torrents)
+    total.peers += Number(peers)
+  }
+  return total
 }
 
 /** Loads a backup's table. A backup omits the hash key, so lookups need a table rehashed with a known one. */

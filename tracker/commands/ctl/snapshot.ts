@@ -2,7 +2,7 @@
 // restore.ts.
 
 import { randomBytes } from 'node:crypto'
-import { statSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE, IO } from '@skep/cli/exit-codes.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
@@ -17,20 +17,28 @@ import {
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { rehashSnapshotWithoutKey } from '../../swarm/machine/backup-conversion.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
+import { backupChunksOf } from './common/client.ts'
 import { formatProtoJson } from './common/format.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
-import { backupChunksOf, runRestore, verifyBackupOrGetExitCode } from './restore.ts'
+import { runRestore, shardOfBackup, verifyBackupOrGetExitCode } from './restore.ts'
+import { backupOfAllShards, loadBackup, mergeBackups } from './shards/backup.ts'
+import { hasOtherShards } from './shards/leaders.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'snapshot',
     helpSummary: 'Take a snapshot, or save, check or restore a backup.',
     positionalArgs: [
-      ['[action]', 'take (snapshot now and compact the log), save FILE, check FILE or restore FILE', 'take'],
+      [
+        '[action]',
+        'take (snapshot now and compact the log), save FILE, check FILE, restore FILE or merge FILE PARTS',
+        'take',
+      ],
       [
         '[file]',
         'backup file; restore loads it into the running cluster, or creates a new cluster if --data-dir is empty',
       ],
+      ['[parts...]', 'for merge: one scheduled backup of each shard, starting with shard 0'],
     ],
     options: [
       [
@@ -44,19 +52,27 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
       ],
     ],
     configKeys: [...CONNECTION_CONFIG_KEYS, 'name', 'replicaAddress'],
-    runsWithoutNetworkKey: ([action]) => action === 'check' || action === 'restore',
+    runsWithoutNetworkKey: ([action]) => action === 'check' || action === 'restore' || action === 'merge',
     targetsOneReplica: ([action]) => action !== 'save',
     run: runSnapshot,
   },
 ]
 
-const SNAPSHOT_SUBCOMMAND_ACTIONS = ['take', 'save', 'check', 'restore']
+const SNAPSHOT_SUBCOMMAND_ACTIONS = ['take', 'save', 'check', 'restore', 'merge']
 
-/** Runs `skep ctl snapshot take`, `save`, `check` or `restore`. All actions except `take` need a file. */
-async function runSnapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
+/**
+ * Runs `skep ctl snapshot take`, `save`, `check`, `restore` or `merge`. All actions except `take` need a
+ * file.
+ */
+async function runSnapshot(
+  context: CtlContext,
+  action = 'take',
+  file?: string,
+  ...parts: string[]
+): Promise<number | undefined> {
   if (!SNAPSHOT_SUBCOMMAND_ACTIONS.includes(action))
     throw new UsageError(
-      `snapshot ${action}: expected take, save, check or restore${formatSuggestion(action, SNAPSHOT_SUBCOMMAND_ACTIONS)}`,
+      `snapshot ${action}: expected take, save, check, restore or merge${formatSuggestion(action, SNAPSHOT_SUBCOMMAND_ACTIONS)}`,
     )
   if (action === 'take' && file !== undefined)
     throw new UsageError(
@@ -64,7 +80,9 @@ async function runSnapshot(context: CtlContext, action = 'take', file?: string):
     )
   if (action === 'take') return await takeSnapshot(context)
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
-  if (action === 'save') return await saveBackup(context, file)
+  if (action === 'merge') return await mergeBackupFiles(context, file, parts)
+  if (parts.length > 0) throw new UsageError(`snapshot ${action} takes one file`)
+  if (action === 'save') return await saveBackup(context, file, backupOfRunningCluster(context))
   return action === 'check'
     ? await verifyAndDescribeBackupFile(context, file)
     : await runRestore(context, file)
@@ -79,15 +97,43 @@ async function takeSnapshot({ client, wantsJson, print }: CtlContext): Promise<u
   )
 }
 
-async function saveBackup(
-  { client, options, wantsJson, print, printToStderr }: CtlContext,
+async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint8Array> {
+  const { client, options } = context
+  const includeCredentials = options.withCredentials === true
+  if (hasOtherShards(await client.status({}))) yield* backupOfAllShards(context, includeCredentials)
+  else yield* rehashBackupWithRandomSeed(backupChunksOf(client.saveSnapshot({ includeCredentials })))
+}
+
+async function mergeBackupFiles(
+  context: CtlContext,
   file: string,
+  parts: string[],
+): Promise<number | undefined> {
+  if (parts.length < 2)
+    throw new UsageError('snapshot merge needs a new file and the backups of at least two shards')
+  if (existsSync(file))
+    throw new UsageError(`snapshot merge writes to its first file, but ${file} already exists`)
+  const shards: number[] = []
+  for (const part of parts) {
+    const header = await verifyBackupOrGetExitCode(part, context.printToStderr)
+    if (typeof header === 'number') return header
+    shards.push(shardOfBackup(header))
+  }
+  if (shards[0] !== 0 || new Set(shards).size < shards.length)
+    throw new UsageError(
+      `snapshot merge needs one backup of each shard, starting with shard 0, but these are of shards ${shards.join(', ')}`,
+    )
+  const backups = await Promise.all(parts.map((part) => loadBackup(readFileAsStream(part))))
+  return await saveBackup(context, file, mergeBackups(backups))
+}
+
+async function saveBackup(
+  { options, wantsJson, print, printToStderr }: CtlContext,
+  file: string,
+  pieces: AsyncIterable<Uint8Array>,
 ): Promise<number | undefined> {
   const includeCredentials = options.withCredentials === true
-  const bytes = await writeBackup(
-    file,
-    rehashBackupWithRandomSeed(backupChunksOf(client.saveSnapshot({ includeCredentials }))),
-  ).catch((error: unknown) => {
+  const bytes = await writeBackup(file, pieces).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
     printToStderr(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
     return null

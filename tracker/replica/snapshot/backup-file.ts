@@ -79,7 +79,8 @@ async function* snapshotChunksWithoutSecrets(
   }
 }
 
-async function* encodeBackupWithChecksum(
+/** Yields a backup file with this header and these snapshot chunks. */
+export async function* encodeBackupWithChecksum(
   head: BackupHeader,
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
@@ -303,13 +304,19 @@ export async function* rewriteBackup(
   convertBootstrapRecord: (bootstrapRecord: unknown) => unknown,
   convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
+  const { header, chunks } = await openBackup(pieces)
+  yield* encodeBackupWithChecksum(
+    { ...header, birth: convertBootstrapRecord(header.birth) },
+    convertChunks(chunks),
+  )
+}
+
+/** Reads a backup file's header. The checksum is verified only after the last of the chunks. */
+export async function openBackup(pieces: AsyncIterable<Uint8Array>) {
   const items = decodeBackup(pieces)
   const first = await items.next()
   if (first.done === true || first.value instanceof Uint8Array) throw new BackupDamaged('the file is empty')
-  yield* encodeBackupWithChecksum(
-    { ...first.value, birth: convertBootstrapRecord(first.value.birth) },
-    convertChunks(chunksWithoutHeader(items)),
-  )
+  return { header: first.value, chunks: chunksWithoutHeader(items) }
 }
 
 const isRestoreUnfinished = (identity: Uint8Array): boolean =>

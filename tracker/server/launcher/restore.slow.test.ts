@@ -214,7 +214,7 @@ async function diffReplicaTableAgainst({ client }: Replica, expected: Store): Pr
   const chunks = async function* () {
     for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
-  return computeRestoreDifference(await loadTableFromChunks(snapshotChunksInBackup(chunks())), expected, 1)
+  return computeRestoreDifference([await loadTableFromChunks(snapshotChunksInBackup(chunks()))], expected, 1)
 }
 
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {

@@ -41,7 +41,8 @@ export type ControlRelayOptions = {
   readonly permissionOf: (authorization: string, address: string) => RpcPermission
   /** host:port of this replica's control API. */
   readonly localControlEndpoint: string
-  readonly listMembers: () => Promise<readonly Member[]>
+  /** Returns the replicas among which to look for the one with this name. */
+  readonly listMembers: (name: string) => Promise<readonly Member[]>
   /** If set, members on other machines are called over TLS and must present this same certificate. */
   readonly pinnedCertificate: Pick<WatchedCertificate, 'pem'> | null
 }
@@ -115,7 +116,7 @@ export class ControlRelay {
   }
 
   private async memberEndpointOrError(name: string): Promise<string | CallResponse> {
-    const members = await this.options.listMembers().catch(() => [])
+    const members = await this.options.listMembers(name).catch(() => [])
     const member = members.find((each) => each.name === name)
     if (member === undefined)
       return connectErrorResponse(404, 'not_found', `there is no member named ${name}`)

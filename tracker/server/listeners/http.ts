@@ -15,6 +15,7 @@ import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { trackerRpcHandlerFactory } from '../../frontend/rpc/tracker-service.ts'
 import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ShardAdmin } from '../../shard/api/admin.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
@@ -25,6 +26,7 @@ import { webUiFile } from './web-ui.ts'
 type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets' | 'tls'> & {
   readonly namedPeers: NamedPeers
   readonly shards: ShardClient
+  readonly shardAdmin: Pick<ShardAdmin, 'list'>
   readonly tls: PublicTlsSettings | null
   readonly controlHost: string
   readonly log: Logger
@@ -53,7 +55,7 @@ export type Member = Awaited<ReturnType<ControlRelayOptions['listMembers']>>[num
 export function createControlRelay(
   { tls, controlHost }: Pick<HttpPortOptions, 'tls' | 'controlHost'>,
   { watchedNetworkKeys, tokens, port }: ControlApiAccess,
-  listMembers: () => Promise<readonly Member[]>,
+  listMembers: ControlRelayOptions['listMembers'],
 ) {
   const authenticator = new ApiAuthenticator(watchedNetworkKeys, tokens)
   const permissionOf = (authorization: string, address: string): RpcPermission =>
@@ -74,11 +76,15 @@ export async function openHttp(
   controlAccess: ControlApiAccess,
   replica: ReplicaHandle,
 ): Promise<HttpAndWebSocketFrontEnds> {
-  const { relay, permissionOf, authenticator } = createControlRelay(
-    options,
-    controlAccess,
-    async () => (await replica.status()).members,
-  )
+  const { relay, permissionOf, authenticator } = createControlRelay(options, controlAccess, async (name) => {
+    const { members } = await replica.status()
+    if (members.some((member) => member.name === name)) return members
+    // A load balancer may send the calls of one web UI to replicas of different shards.
+    const { shards = [] } = await options.shardAdmin.list(false)
+    return shards
+      .flatMap(({ replicas = [] }) => replicas)
+      .map(({ name = '', controlAddress = '' }) => ({ name, controlAddress, isLocalReplica: false }))
+  })
   const listing = startListing(
     replica.swarmTableBuffers,
     (error) =>

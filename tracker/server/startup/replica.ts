@@ -228,10 +228,11 @@ async function openHttpAndEnableControlApi(
   stops: ComponentStopCallbacks,
 ) {
   const namedPeers = new NamedPeers()
+  const shardOperations = createShardOperations(store, shared.shards.channels, report.status)
   // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
   const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
   const http = await openHttp(
-    { ...config, ...shared, ...report.httpStatusHandlers, ...limits, namedPeers },
+    { ...config, ...shared, ...report.httpStatusHandlers, ...limits, ...shardOperations, namedPeers },
     controlListener,
     replica,
   )
@@ -239,10 +240,11 @@ async function openHttpAndEnableControlApi(
   stops.push(() => http.stop())
 
   // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
-  const shardOperations = createShardOperations(store, shared.shards.channels, report.status)
   const redirect = async () =>
     (await shardOperations.shardAdmin.configRedirectMessage()) || leaderRedirectMessage(replica)
-  const stateEditor = createClusterStateEditor(store, replica.propose, redirect)
+  const stateEditor = createClusterStateEditor(store, replica.propose, redirect, () =>
+    leaderRedirectMessage(replica),
+  )
   const top = () => topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
   const { takeSnapshot, startBackup } = replica
   const reporting = {

@@ -59,6 +59,16 @@ export function applyHandOver(store: Store, { serial, from }: HandOverCommand, p
     })
 }
 
+/** Adds the totals of each credential in another shard's table to those in `store`. */
+export function addCredentialTotals(store: Store, other: Store): void {
+  for (let from = 0; from < MAX_CREDENTIALS; ) {
+    const { to, payload } = readHandOverChunk(other, from, 0)
+    for (let at = 0; at < payload.length; at += CREDENTIAL_WORDS)
+      addTotals(store, payload.slice(at, at + CREDENTIAL_WORDS))
+    from = to
+  }
+}
+
 function addTotals(store: Store, record: Int32Array): void {
   const { credentialRecords: C, cow } = store
   const k = credentials.credentialOffsetOf(store, record[credentials.CREDENTIAL_NUMBER_OFFSET]!)

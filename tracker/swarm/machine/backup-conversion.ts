@@ -125,9 +125,12 @@ export async function* rehashSnapshot(
   yield* takeSnapshot(rehashTable(await loadTableFromChunks(chunks), parameters)).chunks()
 }
 
-/** Returns a copy of the table, rebuilt with other hash parameters. */
-export function rehashTable(from: Store, parameters: HashParameters): Store {
-  const to = new Store(allocateTableBuffers(from.buffers.limits, true))
+/**
+ * Returns a copy of the table, rebuilt with other hash parameters. Only a table that never had swarms may get
+ * larger `limits`.
+ */
+export function rehashTable(from: Store, parameters: HashParameters, limits = from.buffers.limits): Store {
+  const to = new Store(allocateTableBuffers(limits, true))
   initializeTable(to)
   copyTable(from, to, parameters)
   return to

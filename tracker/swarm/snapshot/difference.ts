@@ -33,29 +33,34 @@ type LostPeers = {
 const MAX_LOST_PEERS_SHOWN_PER_TORRENT = 10
 
 /**
- * Returns the peers that would be lost and gained if the current table `now` were replaced by `next`. Only
- * `next` needs its hash key. `maxTorrents` limits the torrents that are listed as examples.
+ * Returns the peers that would be lost and gained if the current tables, one per shard, were replaced by
+ * `next`. Only `next` needs its hash key. `maxTorrents` limits the torrents that are listed as examples.
  */
-export function computeRestoreDifference(now: Store, next: Store, maxTorrents: number): RestoreDifference {
+export function computeRestoreDifference(
+  current: readonly Store[],
+  next: Store,
+  maxTorrents: number,
+): RestoreDifference {
   const examples: LostPeers[] = []
   let removed = 0
   let kept = 0
   let torrents = 0
-  const lifetimeBuckets = Math.ceil((2 * now.settings.intervalMaxSeconds * 1000) / TIME_BUCKET_MS)
-  for (const k of sortedTorrentOffsets(now)) {
-    const k2 = next.findTorrentOffset(now.torrentRecords, k)
-    let gone = 0
-    const addresses: string[] = []
-    forEachPeer(now, k, (family, unit) => {
-      if (k2 >= 0 && hasPeer(next, k2, family, unit)) kept++
-      else if (gone++ < MAX_LOST_PEERS_SHOWN_PER_TORRENT && torrents < maxTorrents)
-        addresses.push(formatEndpoint(family, unit))
-    })
-    if (gone === 0) continue
-    removed += gone
-    if (torrents++ < maxTorrents)
-      examples.push({ infoHash: hexOf(now.torrentRecords.subarray(k, k + 5)), peers: gone, addresses })
-  }
+  const lifetimeBuckets = Math.ceil((2 * current[0]!.settings.intervalMaxSeconds * 1000) / TIME_BUCKET_MS)
+  for (const now of current)
+    for (const k of sortedTorrentOffsets(now)) {
+      const k2 = next.findTorrentOffset(now.torrentRecords, k)
+      let gone = 0
+      const addresses: string[] = []
+      forEachPeer(now, k, (family, unit) => {
+        if (k2 >= 0 && hasPeer(next, k2, family, unit)) kept++
+        else if (gone++ < MAX_LOST_PEERS_SHOWN_PER_TORRENT && torrents < maxTorrents)
+          addresses.push(formatEndpoint(family, unit))
+      })
+      if (gone === 0) continue
+      removed += gone
+      if (torrents++ < maxTorrents)
+        examples.push({ infoHash: hexOf(now.torrentRecords.subarray(k, k + 5)), peers: gone, addresses })
+    }
   let alive = 0
   for (const k of sortedTorrentOffsets(next))
     forEachPeer(next, k, (family, unit) => {

@@ -62,7 +62,8 @@ spec:
           regex: .+
           replacement: http
           targetLabel: __scheme__
-        - sourceLabels: [__meta_kubernetes_service_label_skep_dev_cluster]
+        # The pod's label tells the shards apart, so every alert and panel applies to each shard.
+        - sourceLabels: [__meta_kubernetes_pod_label_skep_dev_cluster]
           targetLabel: skep_cluster
 ---
 # Scrapes the multicast sidecars, which have no Service.

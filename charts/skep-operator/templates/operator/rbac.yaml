@@ -7,6 +7,10 @@ Roles in the watched namespaces only.
 - apiGroups: [skep.dev]
   resources: [trackerclusters, torrentpolicies, trackerbackups, torrents]
   verbs: [get, list, watch, patch]
+# Each shard other than 0 is a TrackerCluster that the operator creates.
+- apiGroups: [skep.dev]
+  resources: [trackerclusters]
+  verbs: [create]
 # Write the status. This grants no access to the spec.
 - apiGroups: [skep.dev]
   resources: [trackerclusters/status, torrentpolicies/status, trackerbackups/status, torrents/status]

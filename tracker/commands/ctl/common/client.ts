@@ -6,7 +6,7 @@ import type { AgentOptions } from 'node:https'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { DEPRECATED_METHODS } from '@skep/wire/proto/aliases.ts'
-import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Cluster, type SaveSnapshotResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type FailoverOptions, failoverInterceptor } from './failover.ts'
 import { leaderForwardingInterceptor } from './leader.ts'
 
@@ -26,7 +26,7 @@ export function clusterClient(
     clusterClient(at, tokens, secure).status({}, { timeoutMs })
   const interceptors: Interceptor[] = [
     ...(failover === null ? [] : [failoverInterceptor(url, failover, getStatus)]),
-    leaderForwardingInterceptor(() => client.status({})),
+    leaderForwardingInterceptor(() => client),
     retryWithDeprecatedRpcName,
     bearerInterceptor(tokens),
   ]
@@ -69,6 +69,12 @@ export function bearerInterceptor(tokens: readonly string[]): Interceptor {
       }
     }
   }
+}
+
+export async function* backupChunksOf(
+  messages: AsyncIterable<SaveSnapshotResponse>,
+): AsyncGenerator<Uint8Array> {
+  for await (const { chunk } of messages) yield chunk
 }
 
 async function* toAsyncGenerator<T>(messages: readonly T[]): AsyncGenerator<T> {

@@ -69,6 +69,7 @@ export function formatStatusTable({
   httpsOnly,
   publicUrls,
   passkeys,
+  shard,
 }: StatusResponse): string {
   const share = (used = 0n, capacity = 0n): string => `${formatNumber(used)} of ${formatNumber(capacity)}`
   const rows: [string, string][] = [
@@ -87,6 +88,7 @@ export function formatStatusTable({
       'raft',
       `${Role[raft?.role ?? 0].toLowerCase().replace('_', '-')} in term ${raft?.term}, cluster ${raft?.clusterId}`,
     ],
+    ...shardRows(shard),
     [
       'log',
       `applied ${raft?.appliedIndex}, committed ${raft?.commitIndex}, last ${raft?.lastIndex}; ${formatSize(disk?.logBytes ?? 0n)}, snapshot at ${disk?.snapshotIndex}`,
@@ -118,6 +120,17 @@ export function formatStatusTable({
     ...announceTierRows({ raft, publicUrls }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
   )
   return formatKeyValueTable(rows)
+}
+
+function shardRows(shard: StatusResponse['shard']): [string, string][] {
+  if (shard === undefined) return []
+  const moving = shard.pendingSlots === 0 ? '' : `, ${formatCount(shard.pendingSlots, 'slot')} still to move`
+  return [
+    [
+      'shard',
+      `${shard.id}, with ${formatCount(shard.slots, 'slot')}; ${formatCount(shard.shardCount, 'shard')} in all${moving}`,
+    ],
+  ]
 }
 
 const PASSKEY_MODE_DESCRIPTIONS: Readonly<Record<number, string>> = {

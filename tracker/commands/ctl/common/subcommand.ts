@@ -25,6 +25,8 @@ export const CONNECTION_CONFIG_KEYS = ['controlHost', 'controlPort', 'dataDir', 
 /** What a `skep ctl` subcommand receives: the control API client, its options and the output functions. */
 export type CtlContext = {
   readonly client: ClusterClient
+  /** Returns a client for the control API at another `host:port`, with the same credentials. */
+  readonly clientAt: (address: string) => ClusterClient
   readonly resolvedConfig: ResolvedTrackerConfig
   readonly wantsJson: boolean
   readonly options: Readonly<Record<string, unknown>>
@@ -90,8 +92,10 @@ export async function runSubcommand(
         url = other
       },
     })
+    const clientAt = (address: string) =>
+      clusterClient(`${new URL(url).protocol}//${address}`, tokens, secure)
     return await subcommand.run(
-      { client, resolvedConfig, wantsJson: options.json === true, options, print, printToStderr },
+      { client, clientAt, resolvedConfig, wantsJson: options.json === true, options, print, printToStderr },
       ...args,
     )
   } catch (error) {

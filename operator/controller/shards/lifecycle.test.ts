@@ -1,0 +1,109 @@
+// Reconciles a cluster of one replica from one shard to two and back. The test creates the pods and stands in
+// for their control API. The `shards` scenario of e2e/kube runs real replicas.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { ReplicaControlApi } from '../../api/clients.ts'
+import type { ListedShard } from '../../api/observed.ts'
+import type { TrackerCluster } from '../../api/types.ts'
+import { observedClusterFromCase, parseCaseLinesByKeyword } from '../../plan/case-format.case.ts'
+import { createDemoCluster, createTestContext, type TestContext } from '../context.case.ts'
+import { reconcileCluster } from '../reconcile.ts'
+
+const clusterIdOf = (shard: number): string => String(shard + 1).repeat(32)
+
+/** Returns a control API whose routing table completes every change at once. */
+function createControlApi(root: string): ReplicaControlApi {
+  const lines = parseCaseLinesByKeyword('pods 0:ready\nraft 0:voter,leader')
+  const report = observedClusterFromCase(lines, Date.now(), null).members[0]!.report!
+  const phases: ListedShard['phase'][] = ['Active']
+  const api: Partial<ReplicaControlApi> = {
+    async status({ podName: name, clusterName }) {
+      const shard = clusterName === root ? 0 : 1
+      phases[shard] ??= 'Standby'
+      const members = report.members.map((member) => ({ ...member, name }))
+      return { ...report, name, members, clusterID: clusterIdOf(shard) }
+    },
+    listShards: async () => ({
+      shards: phases.map((phase, id) => ({ id, phase, clusterID: clusterIdOf(id), slots: 0, lastError: '' })),
+      pendingSlots: 0,
+      pauseReason: '',
+    }),
+    async changeShards(_, { action }) {
+      phases[1] = action === 'add' ? 'Active' : 'Removed'
+      return { kind: 'done', message: '' }
+    },
+  }
+  return api as ReplicaControlApi
+}
+
+/** Creates or deletes a StatefulSet's only pod, and marks it as ready and up to date. */
+function syncPod({ apiServer }: TestContext, name: string): void {
+  const set = apiServer.get('StatefulSet', 'ns', name)
+  if (set === null) return
+  apiServer.putStatus(set, { observedGeneration: set.metadata.generation, updateRevision: 'r' })
+  const pod = apiServer.get('Pod', 'ns', `${name}-0`)
+  if (pod !== null && set.spec?.replicas === 0) apiServer.removeImmediately(pod)
+  if (pod !== null || set.spec?.replicas === 0) return
+  const { labels } = (set.spec!.template as { metadata: { labels: object } }).metadata
+  apiServer.create({
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name: `${name}-0`, namespace: 'ns', labels: { ...labels, 'controller-revision-hash': 'r' } },
+    spec: {},
+    status: { phase: 'Running', podIP: '10.0.0.1', conditions: [{ type: 'Ready', status: 'True' }] },
+  })
+}
+
+/** Sets spec.shards, and reconciles both resources until the first one matches its spec. */
+async function settleWith(context: TestContext, shards: number): Promise<TrackerCluster> {
+  const { apiServer } = context
+  const { apiVersion, kind, spec } = apiServer.get('TrackerCluster', 'ns', 'demo')!
+  apiServer.serverSideApply({
+    apiVersion,
+    kind,
+    metadata: { name: 'demo', namespace: 'ns' },
+    spec: { ...spec, shards },
+  })
+  for (let round = 0; round < 50; round++) {
+    context.currentTimeMs += 1000
+    for (const name of ['demo-s1', 'demo']) syncPod(context, name)
+    await reconcileCluster(context, 'ns', 'demo-s1')
+    if ((await reconcileCluster(context, 'ns', 'demo'))?.plan.reason === 'Reconciled')
+      return apiServer.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster
+  }
+  assert.fail(context.writeAndEventLog.slice(-10).join('\n'))
+}
+
+test('spec.shards 1 -> 2 -> 1 adds and stops a shard behind the same Services', async () => {
+  const context = {
+    ...createTestContext(),
+    replicaControl: createControlApi('demo'),
+    nowMs: (): number => context.currentTimeMs,
+  }
+  const { api } = context
+  createDemoCluster(context, { replicas: 1, tls: { mode: 'optional' } })
+  const specOf = (kind: 'Service' | 'StatefulSet', name: string) =>
+    structuredClone(api.getCached(kind, 'ns', name)!.spec!)
+  await settleWith(context, 1)
+  const [set, service] = [specOf('StatefulSet', 'demo'), specOf('Service', 'demo-udp')]
+
+  const { status } = await settleWith(context, 2)
+  assert.deepEqual(
+    status?.shards?.map(({ phase, leader }) => `${phase} ${leader}`),
+    ['Active demo-0', 'Active demo-s1-0'],
+  )
+  assert.deepEqual(specOf('StatefulSet', 'demo'), set)
+  assert.notEqual(api.getCached('PodDisruptionBudget', 'ns', 'demo-s1'), null)
+  for (const { spec } of api.listCached('Service', 'ns'))
+    assert.equal(api.listCached('Pod', 'ns', spec!.selector as Record<string, string>).length, 2)
+  const options = JSON.parse(api.getCached('ConfigMap', 'ns', 'demo-s1-config')!.data!['demo-s1-0.json']!)
+  assert.deepEqual(
+    [options.shard, options['shard-join'][0], options['replica-address']],
+    [1, 'demo-0.demo-replicas.ns.svc:5560', 'demo-s1-0.demo-replicas.ns.svc:5560'],
+  )
+
+  assert.equal((await settleWith(context, 1)).status?.shards, undefined)
+  assert.equal(specOf('StatefulSet', 'demo-s1').replicas, 0)
+  assert.deepEqual([specOf('StatefulSet', 'demo'), specOf('Service', 'demo-udp')], [set, service])
+})

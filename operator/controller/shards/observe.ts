@@ -1,0 +1,70 @@
+// Observes the other shards of a TrackerCluster (docs/kubernetes/sharding.md): their resources and the
+// routing table.
+
+import type { ControlApiAddress, KubernetesApi, ReplicaControlApi } from '../../api/clients.ts'
+import { SHARD_OF_LABEL, SHARD_REMOVED_LABEL, shardNumberOf } from '../../api/labels.ts'
+import type { ObservedReplicaStatus, ObservedShard, ObservedSharding } from '../../api/observed.ts'
+import type { TrackerCluster } from '../../api/types.ts'
+import { firstDriftedFieldPath } from '../../resources/drift.ts'
+import { buildShardCluster, shardSpecOf } from '../../resources/shard.ts'
+
+/** Returns the TrackerClusters of the other shards, in order. */
+export const observeShardClusters = (api: KubernetesApi, root: TrackerCluster): ObservedShard[] =>
+  api
+    .listCached('TrackerCluster', root.metadata.namespace, { [SHARD_OF_LABEL]: root.metadata.name })
+    .filter(({ metadata }) => metadata.labels?.[SHARD_REMOVED_LABEL] === undefined)
+    .map((object) => {
+      const id = shardNumberOf(object)
+      const isOutdated =
+        firstDriftedFieldPath(buildShardCluster(root, id, shardSpecOf(root)), object) !== null
+      return { id, cluster: object as unknown as TrackerCluster, isOutdated }
+    })
+    .sort((a, b) => a.id - b.id)
+
+/**
+ * Returns the resource with a `spec.shards` that includes draining shards, which the Services must select.
+ */
+export const withDrainingShards = (
+  root: TrackerCluster,
+  shards: readonly ObservedShard[],
+): TrackerCluster => {
+  const count = (shards.at(-1)?.id ?? 0) + 1
+  return count > (root.spec.shards ?? 1) ? { ...root, spec: { ...root.spec, shards: count } } : root
+}
+
+type ShardObservers = {
+  readonly api: KubernetesApi
+  readonly replicaControl: ReplicaControlApi
+  /** Returns the IDs of the network keys that each replica of a shard last reported. */
+  keyIdsOf(shard: TrackerCluster): (readonly string[] | undefined)[]
+}
+
+/** Returns nothing for a cluster that has one shard and needs no more, or that is not shard 0. */
+export const observeSharding = async (
+  { api, replicaControl, keyIdsOf }: ShardObservers,
+  root: TrackerCluster,
+  shards: readonly ObservedShard[],
+  members: readonly ObservedReplicaStatus[],
+  pods: readonly { readonly controlApiAddress: ControlApiAddress | null }[],
+): Promise<{ sharding?: ObservedSharding }> => {
+  const desiredCount = root.spec.shards ?? 1
+  const leader = members.find(({ report, error }) => report?.isLeader === true && error === '')
+  const isSharded = desiredCount > 1 || shards.length > 0 || (leader?.report?.shard?.shardCount ?? 1) > 1
+  if (!isSharded || shardNumberOf(root) !== 0) return {}
+  const replicaKeyIds = shards.flatMap(({ cluster }) => {
+    const reports = keyIdsOf(cluster)
+    const length = Math.max(reports.length, cluster.status?.desiredReplicas ?? 1)
+    return Array.from({ length }, (_, i) => reports[i] ?? [])
+  })
+  const labels = { [SHARD_OF_LABEL]: root.metadata.name, [SHARD_REMOVED_LABEL]: 'true' }
+  const stoppedShardIds = api.listCached('TrackerCluster', root.metadata.namespace, labels).map(shardNumberOf)
+  const known = { desiredCount, shards, stoppedShardIds, replicaKeyIds }
+  const at =
+    pods.map((pod) => pod.controlApiAddress).find((address) => address?.podName === leader?.podName) ?? null
+  try {
+    if (at === null) throw new Error('shard 0 has no leader')
+    return { sharding: { ...known, list: await replicaControl.listShards(at), listError: '' } }
+  } catch (error) {
+    return { sharding: { ...known, list: null, listError: (error as Error).message } }
+  }
+}

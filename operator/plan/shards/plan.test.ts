@@ -1,0 +1,171 @@
+// Tests the planner of shard 0 with other shards, and the objects of those shards.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { ListedShard, ObservedCluster, ObservedShard, ObservedSharding } from '../../api/observed.ts'
+import type { TrackerCluster, TrackerClusterSpec } from '../../api/types.ts'
+import { validateCluster } from '../../api/validate.ts'
+import { buildShardCluster, shardSpecOf } from '../../resources/shard.ts'
+import { CASE_START_EPOCH_MS, observedClusterFromCase, parseCaseLinesByKeyword } from '../case-format.case.ts'
+import { planReconcile } from '../plan.ts'
+
+const HEALTHY = 'spec replicas=3\npods 0:ready 1:ready 2:ready\nraft 0:voter,leader 1:voter 2:voter'
+const observe = (lines = ''): ObservedCluster =>
+  observedClusterFromCase(parseCaseLinesByKeyword(`${HEALTHY}\n${lines}`.trim()), CASE_START_EPOCH_MS, null)
+
+type ShardOptions = {
+  reason?: string
+  isOutdated?: boolean
+  spec?: TrackerClusterSpec
+  degraded?: true
+}
+
+function shard(
+  id: number,
+  { reason = 'Reconciled', isOutdated = false, spec = {}, degraded }: ShardOptions = {},
+): ObservedShard {
+  const object = buildShardCluster(observe().trackerCluster, id, spec)
+  const conditions = [
+    { type: 'Progressing', reason, message: reason },
+    { type: 'Degraded', status: degraded ? 'True' : 'False', reason: 'QuorumLost', message: 'no quorum' },
+  ]
+  const metadata = { ...object.metadata, uid: `uid${id}`, generation: 1 }
+  const status = { observedGeneration: 1, clusterID: `c${id}`, conditions }
+  return {
+    id,
+    isOutdated,
+    cluster: { ...object, metadata, status } as unknown as TrackerCluster,
+  }
+}
+
+/** Plans with the other shards in these phases, starting with shard 1. */
+function plan(
+  desiredCount: number,
+  shards: ObservedShard[],
+  phases: ListedShard['phase'][],
+  more: Partial<ObservedSharding> = {},
+  lines = '',
+) {
+  const listed = ['Active' as const, ...phases].map((phase, id) => ({
+    id,
+    clusterID: `c${id}`,
+    phase,
+    slots: phase === 'Active' ? 512 : 0,
+    lastError: '',
+  }))
+  const list = { shards: listed, pendingSlots: 0, pauseReason: '' }
+  const sharding = {
+    desiredCount,
+    shards,
+    stoppedShardIds: [],
+    replicaKeyIds: [],
+    list,
+    listError: '',
+    ...more,
+  }
+  return planReconcile({ ...observe(lines), sharding }, CASE_START_EPOCH_MS)
+}
+
+const assertPlan = ({ step, message }: ReturnType<typeof plan>, expected: RegExp) =>
+  assert.match(`${step.kind}: ${message}`, expected)
+
+test('a new shard gets slots only after it matches its spec and has registered', () => {
+  assertPlan(plan(2, [], []), /^apply-shard: creating shard 1 as TrackerCluster t-s1/)
+  assertPlan(
+    plan(2, [shard(1, { reason: 'ScalingUp' })], ['Standby']),
+    /^none: waiting for shard 1: ScalingUp/,
+  )
+  assertPlan(plan(2, [shard(1)], []), /^none: .*has not registered/)
+  assertPlan(plan(2, [shard(1)], ['Standby']), /^change-shards: moving slots to shard 1/)
+  assert.equal(plan(2, [shard(1)], ['Active']).reason, 'Reconciled')
+})
+
+test('a surplus shard is drained before it is stopped', () => {
+  assertPlan(plan(1, [shard(1)], ['Active']), /^change-shards: draining shard 1/)
+  for (const phase of ['Draining', 'Retiring'] as const) assertPlan(plan(1, [shard(1)], [phase]), /^none/)
+  assertPlan(plan(1, [shard(1)], [], { list: null }), /^none: cannot read the list/)
+  assertPlan(plan(1, [shard(1)], ['Removed']), /^stop-shard/)
+  assertPlan(plan(2, [], ['Removed'], { stoppedShardIds: [1] }), /^none: delete TrackerCluster t-s1/)
+  assertPlan(plan(1, [], ['Active']), /^apply-shard: creating shard 1/)
+  assertPlan(plan(1, [], ['Standby']), /^change-shards: discarding/)
+  assertPlan(plan(2, [shard(1)], ['Draining']), /^change-shards: moving slots to shard 1/)
+})
+
+test('a new shard is not stopped because an earlier one with its number was removed', () => {
+  const { cluster, ...rest } = shard(1)
+  const successor = { ...rest, cluster: { ...cluster, status: { ...cluster.status, clusterID: 'new' } } }
+  assertPlan(plan(2, [successor], ['Removed']), /^none: .*has not registered/)
+})
+
+test('a change of the spec reaches one shard at a time, but a pause reaches all at once', () => {
+  const phases: ListedShard['phase'][] = ['Active', 'Active']
+  const [first, second] = [shard(1, { isOutdated: true }), shard(2, { isOutdated: true })]
+  assert.notEqual(plan(3, [first, second], phases, {}, 'pods 0:ready 1:ready').step.kind, 'apply-shard')
+  assertPlan(plan(3, [first, second], phases), /^apply-shard: updating shard 1/)
+  const rolling = shard(1, { reason: 'RollingOut' })
+  assertPlan(plan(3, [rolling, second], phases), /^none: waiting for shard 1: RollingOut/)
+  assertPlan(plan(3, [shard(1), second], phases), /^apply-shard: updating shard 2/)
+  assertPlan(plan(3, [rolling, second], phases, {}, 'spec paused=true'), /^apply-shard: passing spec.paused/)
+  assertPlan(
+    plan(2, [shard(1, { spec: { replicaTls: { mode: 'required' } } })], ['Active']),
+    /^none: .*set the mode to optional/,
+  )
+})
+
+test('a new network key is activated only when the replicas of all shards have it', () => {
+  const lines =
+    'meta rotate-key=june\nkey names=(a b) phase=Adding rotation=june\nreports 0:keys=a/b 1:keys=a/b 2:keys=a/b'
+  assertPlan(plan(2, [shard(1)], ['Active'], { replicaKeyIds: [['a']] }, lines), /^none: rotating/)
+  assertPlan(plan(2, [shard(1)], ['Active'], { replicaKeyIds: [['a', 'b']] }, lines), /^rotate-key/)
+})
+
+test('shard 0 reports the problems of a shard with slots', () => {
+  const degradedOf = (phase: ListedShard['phase']) =>
+    plan(2, [shard(1, { degraded: true })], [phase]).conditions.find(({ type }) => type === 'Degraded')!
+      .message
+  assert.equal(degradedOf('Active'), 'shard 1: no quorum')
+  assert.equal(degradedOf('Standby'), 'no problems detected')
+})
+
+test('read replicas join as learners, and are kept while there is no leader', () => {
+  const observed = observe()
+  const members = observed.members.map((m) => ({
+    ...m,
+    report: { ...m.report!, shard: { shardCount: 2, readReplicas: 2 } },
+  }))
+  const { step, status } = planReconcile({ ...observed, members }, CASE_START_EPOCH_MS)
+  assert.deepEqual([step.kind, status.desiredReplicas], ['set-size', 5])
+  const electing = { ...observed, members: [], trackerCluster: { ...observed.trackerCluster, status } }
+  assert.equal(planReconcile(electing, CASE_START_EPOCH_MS).status.desiredReplicas, 5)
+  const grown = observe(
+    'pods 0:ready 1:ready 2:ready 3:ready 4:ready\nraft 0:voter,leader 1:voter 2:voter 3:learner 4:learner',
+  )
+  const hot = grown.members.map((m) => ({
+    ...m,
+    report: { ...m.report!, shard: { shardCount: 2, readReplicas: 2 } },
+  }))
+  assert.equal(planReconcile({ ...grown, members: hot }, CASE_START_EPOCH_MS).reason, 'Reconciled')
+})
+
+test("another shard has a valid spec with shard 0's Secrets", () => {
+  const { trackerCluster } = observe()
+  const own = {
+    shards: 2,
+    tls: { mode: 'required', dnsNames: ['a.example'] },
+    replicaTls: { mode: 'required' },
+    restoreFrom: { backup: 'b' },
+  } as const
+  const root = { ...trackerCluster, spec: { ...trackerCluster.spec, ...own } } as TrackerCluster
+  const spec = shardSpecOf(root)
+  assert.deepEqual(validateCluster(buildShardCluster(root, 1, spec) as unknown as TrackerCluster), [])
+  assert.deepEqual(
+    [
+      spec.networkKey?.secretName,
+      spec.tls?.secretName,
+      spec.replicaTls?.secretName,
+      spec.shards,
+      spec.restoreFrom,
+    ],
+    ['t-network-key', 't-tls', 't-replica-tls', undefined, undefined],
+  )
+})

@@ -1,0 +1,58 @@
+// Reports the other shards in the status of shard 0.
+
+import { shardNumberOf } from '../../api/labels.ts'
+import type { Condition, TrackerClusterStatus } from '../../api/types.ts'
+import { listedShardOf, type PlannerView } from './plan.ts'
+
+type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
+type ShardStatus = NonNullable<TrackerClusterStatus['shards']>[number]
+
+/** Returns shard 0's `own` condition, unless only another shard has this problem. */
+export const orProblemOfOtherShard = (
+  v: PlannerView,
+  type: 'Degraded' | 'QuorumAtRisk',
+  own: ConditionState,
+): ConditionState => {
+  if (own.status === 'True') return own
+  const { shards = [], list = null } = v.observed.sharding ?? {}
+  for (const shard of shards) {
+    const found = shard.cluster.status?.conditions?.find((c) => c.type === type && c.status === 'True')
+    // A shard without slots affects no client, and looks unhealthy while it starts and stops.
+    if (found !== undefined && (list === null || (listedShardOf(list, shard)?.slots ?? 0) > 0))
+      return { status: 'True', reason: found.reason, message: `shard ${shard.id}: ${found.message}` }
+  }
+  return own
+}
+
+/** Returns `status.shards`, which is absent with one shard. `own` is the rest of shard 0's new status. */
+export const shardsStatusOf = (
+  v: PlannerView,
+  own: TrackerClusterStatus,
+): Pick<TrackerClusterStatus, 'shards'> => {
+  const { sharding, trackerCluster } = v.observed
+  if (sharding === undefined) return {}
+  const clusters = [{ ...trackerCluster, status: own }, ...sharding.shards.map(({ cluster }) => cluster)]
+  const shards = clusters.map((cluster): ShardStatus => {
+    const id = shardNumberOf(cluster)
+    const { leader, readyReplicas = 0, desiredReplicas = 0, torrents = 0, peers = 0 } = cluster.status ?? {}
+    // Keep the last known phase while the routing table cannot be read.
+    const known =
+      sharding.list === null
+        ? v.status.shards?.find((each) => each.id === id)
+        : listedShardOf(sharding.list, { id, cluster })
+    const [phase, slots] = [known?.phase ?? 'Starting', known?.slots ?? 0] as const
+    const name = cluster.metadata.name
+    return {
+      id,
+      name,
+      phase,
+      slots,
+      ...(leader === undefined ? {} : { leader }),
+      readyReplicas,
+      desiredReplicas,
+      torrents,
+      peers,
+    }
+  })
+  return { shards }
+}
