@@ -36,3 +36,20 @@ export async function freePortSeries(): Promise<number> {
   const port = 20_000 + Math.floor(Math.random() * 10_000)
   return (await tryPorts([port, port + 10, port + 20]))?.[0] ?? freePortSeries()
 }
+
+const returnedPorts = new Set<number>()
+
+/**
+ * Returns `count` ports that this process has not returned before. They are below the ephemeral range, so no
+ * outgoing connection takes one before a slow process binds it, or while that process restarts.
+ */
+export async function freeFixedPorts(count: number): Promise<number[]> {
+  const ports: number[] = []
+  while (ports.length < count) {
+    const port = 10_000 + Math.floor(Math.random() * 10_000)
+    if (returnedPorts.has(port)) continue
+    returnedPorts.add(port)
+    if ((await tryPorts([port])) !== undefined) ports.push(port)
+  }
+  return ports
+}

@@ -3,7 +3,7 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { freePorts } from '../ports.ts'
+import { freeFixedPorts, freePorts } from '../ports.ts'
 import { toFlags } from '../processes.ts'
 import {
   callControl,
@@ -57,7 +57,7 @@ export class LocalCluster {
     const keyFile = join(folder, 'network.key')
     const token = shard?.token ?? writeNetworkKey(keyFile)
     const prefix = shard?.namePrefix ?? ''
-    const ports = await freePorts((shard === undefined ? 4 : 5) * count)
+    const ports = await (shard === undefined ? freePorts(4 * count) : freeFixedPorts(5 * count))
     const replicaPorts = ports.splice(0, count)
     const members = replicaPorts.map((port, i) => `${prefix}r${i}=${HOST}:${port}`).join(',')
     const replicas = replicaPorts.map((replicaPort, i): LocalReplica => {
