@@ -1,5 +1,5 @@
 // The app shell: a header with transfer rates and connection state, the current screen, and navigation. Wide
-// windows show a torrent next to the list.
+// windows show the torrents as a table, with a sidebar of filters and one torrent's details beside it.
 
 import { signal } from '@preact/signals'
 import type { Settings } from '@skep/wire/agent/control.ts'
@@ -10,7 +10,7 @@ import { formatRate } from './model/format.ts'
 import type { Route } from './model/route.ts'
 import { send } from './state/outbox.ts'
 import { language, messages } from './state/preferences.ts'
-import { selectedTorrents } from './state/selected.ts'
+import { openedDialog, selectedTorrents } from './state/selected.ts'
 import {
   agent,
   agentDisplayName,
@@ -32,7 +32,11 @@ const loadPublishView = async () => (await import('./views/publish.tsx')).Publis
 const loadSettings = async () => (await import('./views/settings.tsx')).Settings
 const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
-const loadKeptFiles = async () => (await import('./components/kept-files.tsx')).KeptFilesDialog
+const loadKeptFiles = async () => (await import('./components/dialogs/kept-files.tsx')).KeptFilesDialog
+const loadDesktop = () => import('./views/desktop/table.tsx')
+const loadTable = async () => (await loadDesktop()).TransferTable
+const loadSidebar = async () => (await loadDesktop()).Sidebar
+const loadDialogs = async () => (await import('./components/dialogs/torrent-dialogs.tsx')).TorrentDialogs
 const loadAlternativeLimitsDialog = async () =>
   (await import('./components/forms/alternative-limits.tsx')).AlternativeLimitsDialog
 
@@ -42,7 +46,7 @@ const closeLimitsDialog = (): void => {
   unsetLimits.value = null
 }
 
-const wideScreenQuery = matchMedia('(min-width: 75rem)')
+const wideScreenQuery = matchMedia('(min-width: 60rem)')
 const isWideScreen = signal(wideScreenQuery.matches)
 wideScreenQuery.addEventListener('change', () => {
   isWideScreen.value = wideScreenQuery.matches
@@ -54,8 +58,14 @@ addEventListener('keydown', (event) => {
   search.focus()
 })
 
-/** Preloads the screen that users most often open next. */
-export const preloadNextScreen = (): Promise<void> => fetchScreen(loadTorrentView)
+/** Loads the table if the window is wide, so that the first render is complete. */
+export async function loadFirstScreen(): Promise<void> {
+  if (isWideScreen.value) await Promise.all([fetchScreen(loadTable), fetchScreen(loadSidebar)])
+}
+
+/** Preloads what users most often open next. */
+export const preloadNextScreen = (): Promise<unknown> =>
+  Promise.all([fetchScreen(loadTorrentView), fetchScreen(loadDialogs)])
 
 export function App() {
   const current = route.value
@@ -67,27 +77,28 @@ export function App() {
       <Header />
       {isSplitView ? (
         <main class="split-view">
-          <div class="scroll-area">
-            <Transfers isSplitView={current.screen === 'torrent'} />
-          </div>
-          <div class="scroll-area" key={current.screen === 'torrent' ? current.infoHash : ''}>
-            {current.screen === 'torrent' ? (
+          <Lazy load={loadTable} />
+          {current.screen === 'torrent' && (
+            <div class="scroll-area" key={current.infoHash}>
               <Screen route={current} />
-            ) : (
-              <p class="placeholder">{messages.value.selectTorrentHint}</p>
-            )}
-          </div>
+            </div>
+          )}
         </main>
       ) : (
         <main
           class="scroll-area"
-          key={current.screen === 'cluster' ? `${current.part} ${current.selected}` : current.screen}
+          key={
+            current.screen === 'cluster'
+              ? `${current.part} ${current.part === 'swarms' && current.selected}`
+              : current.screen
+          }
         >
           <Main route={current} />
         </main>
       )}
       <ToastBar />
       {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
+      {openedDialog.value && <Lazy load={loadDialogs} {...openedDialog.value} />}
       <nav class="main-nav">
         {!isPaired ? null : (
           <a
@@ -105,6 +116,7 @@ export function App() {
             <Icon name={item} /> {messages.value[item]}
           </a>
         ))}
+        {isSplitView && <Lazy load={loadSidebar} />}
       </nav>
     </>
   )

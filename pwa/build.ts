@@ -14,6 +14,9 @@ import { manifest } from './manifest.ts'
 
 /** Budget for the gzipped JavaScript and CSS of the first screen, in bytes. */
 const MAX_FIRST_LOAD_BYTES = 30 * 1024
+const TABLE_FILES = /^assets\/table\d*\./
+/** The modules that the desktop's table needs for its first paint. */
+const TABLE_MODULES = /desktop[\\/](table|columns|cursor|sidebar)\.|command-button/
 const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
 
 /**
@@ -21,7 +24,7 @@ const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
  * both pages.
  */
 const isSharedModule = (path: string): boolean =>
-  !/^(main|app|tracker|launch|views|cluster)\b|cluster|\.(css|html)$/.test(
+  !/^(main|app|tracker|launch|views|cluster)\b|cluster|peer-id|elections|history|invariants|\.(css|html)$/.test(
     relative(import.meta.dirname, path),
   )
 
@@ -40,7 +43,12 @@ const viteConfig = (outDir: string): InlineConfig => ({
         chunkFileNames: 'assets/[name].js',
         assetFileNames: 'assets/[name][extname]',
         // Bundle the shared startup code into one chunk, because many small files compress badly.
-        codeSplitting: { groups: [{ name: 'page', tags: ['$initial'], test: isSharedModule }] },
+        codeSplitting: {
+          groups: [
+            { name: 'page', tags: ['$initial'], test: isSharedModule },
+            { name: 'table', test: TABLE_MODULES },
+          ],
+        },
       },
     },
     outDir,
@@ -85,8 +93,8 @@ const readFilesRecursively = (folder: string): Map<string, Buffer> =>
   )
 
 /**
- * Prints the gzipped sizes and returns the total of the files that index.html references. The rest load
- * lazily.
+ * Prints the gzipped sizes and returns the total of the first load on a desktop, which is the larger one: the
+ * files that index.html references, and the table. The rest load lazily.
  */
 function reportSizes(built: ReadonlyMap<string, Buffer>): number {
   const first = String(built.get('index.html'))
@@ -94,7 +102,7 @@ function reportSizes(built: ReadonlyMap<string, Buffer>): number {
   for (const [path, content] of built) {
     if (!/\.(js|css)$/.test(path)) continue
     const bytes = gzipSync(content, { level: 9 }).length
-    const isFirst = first.includes(path)
+    const isFirst = first.includes(path) || TABLE_FILES.test(path)
     if (isFirst) totalBytes += bytes
     console.log(`${String(bytes).padStart(7)} B  ${path}${isFirst ? '  (first load)' : ''}`)
   }

@@ -36,6 +36,8 @@ type StaticFile = {
   gzip?: Buffer
 }
 
+export const BUILT_DIR = join(import.meta.dirname, 'built')
+const MANIFEST_LINK = /<link rel="manifest"[^>]*>/
 const EMPTY_BODY = Buffer.alloc(0)
 /** The asset directory as the build names it. */
 const ASSETS_DIR = 'assets/'
@@ -47,8 +49,12 @@ const NOT_BUILT_MESSAGE =
 export class WebUiFiles {
   private readonly files = new Map<string, StaticFile>()
 
-  constructor(folder = join(import.meta.dirname, 'built')) {
+  /** With `isInstallable` false, the pages do not link the web app manifest. */
+  constructor(folder = BUILT_DIR, isInstallable = true) {
     const found = readBuiltFiles(folder)
+    if (!isInstallable)
+      for (const [name, content] of found)
+        if (name.endsWith('.html')) found.set(name, Buffer.from(String(content).replace(MANIFEST_LINK, '')))
     const all = createHash('sha256')
     for (const content of found.values()) all.update(content)
     const version = all.digest('hex').slice(0, 12)

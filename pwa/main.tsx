@@ -1,7 +1,7 @@
 // Entry point of the web UI. It renders the cached state first and then connects to the agent.
 
 import { render } from 'preact'
-import { App, preloadNextScreen } from './app.tsx'
+import { App, loadFirstScreen, preloadNextScreen } from './app.tsx'
 import { handleLaunches } from './state/launch.ts'
 import { openPreferences } from './state/preferences.ts'
 import { isServedByTracker, startStore } from './state/store.ts'
@@ -12,9 +12,12 @@ import './styles/transfers.css'
 /** Delay before preloading, so that the first screen has the network to itself, in milliseconds. */
 const PRELOAD_DELAY_MS = 500
 
+// If this fails, the screen shows the error and tries again.
+const firstScreen = loadFirstScreen().catch(() => {})
 await openPreferences()
 await startStore()
 handleLaunches()
+await firstScreen
 render(<App />, document.getElementById('app')!)
 void import('./state/drop-target.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
 setTimeout(() => void preloadNextScreen().catch(() => {}), PRELOAD_DELAY_MS)

@@ -13,6 +13,7 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { displayName } from '@skep/wire/bittorrent/magnet.ts'
+import { clientNameOf } from '@skep/wire/bittorrent/peer-id.ts'
 import { type TrackerStatus, trackerOrigin } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
@@ -239,7 +240,7 @@ function peerRow(
   return {
     peer: name,
     name: connection?.extendedHandshake?.name || null,
-    client: connection?.extendedHandshake?.client || clientNameFromPeerId(peer.peerId),
+    client: connection?.extendedHandshake?.client || clientNameOf(peer.peerId),
     source: peer.isIncoming ? 'incoming' : 'dialled',
     incoming: peer.isIncoming,
     encrypted: connection?.transport.isEncrypted ?? false,
@@ -256,16 +257,6 @@ function peerRow(
     downLimit: record.peers[endpoint.address]?.down ?? null,
     upLimit: record.peers[endpoint.address]?.up ?? null,
   }
-}
-
-/**
- * Derives a client name from a peer ID (BEP 20): `-SK0300-` becomes `SK 0.3.0.0`. Other formats yield their
- * printable prefix.
- */
-function clientNameFromPeerId(peerId: string): string {
-  const [, letters, digits] = /^-([A-Za-z~]{2})([0-9A-Za-z]{4})-/.exec(peerId) ?? []
-  if (letters === undefined) return peerId.slice(0, 8).replaceAll(/[^\x21-\x7e]/g, '') || 'unknown'
-  return `${letters} ${[...digits!].join('.')}`
 }
 
 export function pieceMap(

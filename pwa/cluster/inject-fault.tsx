@@ -4,6 +4,7 @@
 import { useState } from 'preact/hooks'
 import { formatDuration } from '../model/format.ts'
 import { ConfirmButton } from './confirm-button.tsx'
+import { OutageWarning } from './health.tsx'
 import { callClusterApi, reportOutcome } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 import { instances } from './state/watch.ts'
@@ -24,12 +25,15 @@ const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
 const FAULT_DURATIONS_SECONDS = [10, 30, 60, 300] as const
 
 export function InjectFault({ name }: { name: string }) {
-  const [kind, setKind] = useState<Fault>('partition')
+  const others = instances.value.filter((instance) => instance.name !== name)
+  // A single replica has no links that a network fault could affect.
+  const kinds = FAULT_KINDS.filter((each) => others.length > 0 || 'own' in FAULTS[each])
+  const [chosen, setKind] = useState<Fault>('partition')
+  const kind = kinds.includes(chosen) ? chosen : 'pause'
   const [seconds, setSeconds] = useState(30)
   const t = clusterMessages.value
   const inject = (): void => {
     const fault = { ...FAULTS[kind], durationMs: seconds * 1000 }
-    const others = instances.value.filter((instance) => instance.name !== name)
     const all =
       'own' in fault
         ? [callClusterApi('InjectFault', fault, name)]
@@ -44,7 +48,7 @@ export function InjectFault({ name }: { name: string }) {
       text={t.injectFaultText}
       onConfirm={inject}
     >
-      {FAULT_KINDS.map((faultKind) => (
+      {kinds.map((faultKind) => (
         <label key={faultKind} class="switch">
           <input type="radio" name="fault" checked={faultKind === kind} onChange={() => setKind(faultKind)} />
           {t.faults[faultKind]}
@@ -60,6 +64,7 @@ export function InjectFault({ name }: { name: string }) {
           ))}
         </select>
       </label>
+      {(kind === 'pause' || kind === 'partition') && <OutageWarning name={name} />}
     </ConfirmButton>
   )
 }

@@ -1,4 +1,4 @@
-// The screen for one replica: its configuration and actions, including fault injection.
+// One replica's configuration and actions, including fault injection.
 
 import { useRef, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
@@ -6,6 +6,7 @@ import type { Instance } from '../model/cluster.ts'
 import { formatBytes, formatDuration } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
 import { ConfirmButton } from './confirm-button.tsx'
+import { OutageWarning } from './health.tsx'
 import { InjectFault } from './inject-fault.tsx'
 import { ReplicaConfigForm } from './setup.tsx'
 import { callClusterApi, reportOutcome } from './state/api.ts'
@@ -21,17 +22,12 @@ export function Replica({ name }: { name: string }) {
   const instance = lastKnown.current
   const status = instance?.status ?? null
   return (
-    <article class="cluster replica" aria-labelledby="title">
-      <div class="title-bar">
-        <a class="icon-button back" href="#/cluster" aria-label={messages.value.back}>
-          <Icon name="back" />
-        </a>
-        <h1 id="title">
-          <bdi>{name}</bdi>
-        </h1>
-      </div>
-      <p class="details" role="status" aria-busy={current === undefined}>
-        {current === undefined ? messages.value.connecting : t.roles[current.role]}
+    <article class="replica" aria-labelledby="replica">
+      <h2 id="replica">
+        <bdi>{name}</bdi>
+      </h2>
+      <p class="details" role="status">
+        {t.roles[current?.role ?? 'lost']}
       </p>
       {[instance?.role === 'stopped' ? '' : (status?.notReady ?? ''), ...(status?.warnings ?? [])]
         .filter((text) => text !== '')
@@ -51,7 +47,6 @@ export function Replica({ name }: { name: string }) {
               <Icon name="resume" /> {t.start}
             </button>
           </div>
-          <h2>{t.configuration}</h2>
           <ReplicaConfigForm name={name} number={instance.number} />
         </>
       ) : status === null || instance?.role === 'starting' ? null : (
@@ -70,7 +65,6 @@ export function Replica({ name }: { name: string }) {
             <InjectFault name={name} />
             <StopReplicaButton name={name} />
           </div>
-          <h2>{t.configuration}</h2>
           <Configuration name={name} />
         </>
       )}
@@ -89,6 +83,7 @@ function StopReplicaButton({ name }: { name: string }) {
       text={t.stopText}
       onConfirm={() => reportOutcome(callClusterApi('Stop', { keepControl }, name), t.stopped(name))}
     >
+      <OutageWarning name={name} />
       {[true, false].map((each) => (
         <label key={String(each)} class="switch">
           <input

@@ -5,14 +5,15 @@ import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { formatBytes } from '../model/format.ts'
-import { routeToFragment } from '../model/route.ts'
+import { CLUSTER_TABS, routeToFragment } from '../model/route.ts'
 import { language, messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Elections } from './elections.tsx'
+import { HealthSummary } from './health.tsx'
 import { Invariants } from './invariants.tsx'
 import { Replica } from './replica.tsx'
 import { clusterMessages, formatNumber } from './state/language.ts'
-import { instances, pollError, startPollingCluster } from './state/watch.ts'
+import { instances, startPollingCluster } from './state/watch.ts'
 import { Swarm } from './swarm.tsx'
 import { Swarms } from './swarms.tsx'
 import '../styles/screens.css'
@@ -23,18 +24,13 @@ export function Cluster() {
   const t = clusterMessages.value
   const at = route.value
   if (at.screen !== 'cluster') return null
-  if (at.selected !== '')
-    return at.part === 'swarms' ? (
-      <Swarm infoHash={at.selected} />
-    ) : (
-      <Replica key={at.selected} name={at.selected} />
-    )
+  if (at.part === 'swarms' && at.selected !== '') return <Swarm infoHash={at.selected} />
   return (
     <section class="cluster" aria-labelledby="title">
       <h1 id="title">{messages.value.cluster}</h1>
-      <Summary />
+      <HealthSummary />
       <nav class="tabs" aria-label={messages.value.cluster}>
-        {(['replicas', 'swarms'] as const).map((part) => (
+        {CLUSTER_TABS.map((part) => (
           <a
             key={part}
             href={routeToFragment({ screen: 'cluster', part, selected: '' })}
@@ -44,29 +40,43 @@ export function Cluster() {
           </a>
         ))}
       </nav>
-      {at.part === 'swarms' ? <Swarms /> : <Replicas />}
+      {at.part === 'swarms' ? (
+        <Swarms />
+      ) : at.part === 'replicas' ? (
+        <Replicas />
+      ) : (
+        <Configuration selected={at.selected} />
+      )}
     </section>
   )
 }
 
-function Summary() {
+/** The configuration and actions of one replica, by default the first, and the cluster's passkeys. */
+function Configuration({ selected }: { selected: string }) {
   const t = clusterMessages.value
-  const all = instances.value
-  const leader = all.find(({ role }) => role === 'leader')
-  const isHealthy = pollError.value === '' && (leader !== undefined || all.length === 0)
+  const name = selected || instances.value[0]?.name
+  if (name === undefined || instances.value.length === 0) return <div aria-busy="true" />
   return (
-    <p class={isHealthy ? 'note' : 'note problem'} role="status">
-      {pollError.value !== ''
-        ? pollError.value
-        : all.length === 0
-          ? messages.value.connecting
-          : leader
-            ? t.leaderSummary(leader.name, all.length)
-            : t.noLeader}
-    </p>
+    <>
+      <nav class="replica-picker" aria-label={t.replicas}>
+        {instances.value.map((one) => (
+          <a
+            key={one.name}
+            class={one.role}
+            href={routeToFragment({ screen: 'cluster', part: 'configuration', selected: one.name })}
+            aria-current={one.name === name ? 'true' : undefined}
+          >
+            <bdi>{one.name}</bdi> <span class="role">{t.roles[one.role]}</span>
+          </a>
+        ))}
+      </nav>
+      <Replica key={name} name={name} />
+      <Lazy load={loadPasskeys} />
+    </>
   )
 }
 
+const loadPasskeys = () => import('./passkeys.tsx').then(({ Passkeys }) => Passkeys)
 const loadPlots = () => import('./plots.tsx').then(({ Plots }) => Plots)
 
 function Replicas() {
@@ -95,7 +105,7 @@ function ReplicaCard({ one }: { one: Instance }) {
     <>
       <h2>
         <span class="replica-badge">{one.number === 0 ? <Icon name="cluster" /> : one.number}</span>
-        <a href={routeToFragment({ screen: 'cluster', part: 'replicas', selected: name })}>
+        <a href={routeToFragment({ screen: 'cluster', part: 'configuration', selected: name })}>
           <bdi>{name}</bdi>
         </a>
         <span class="role">{t.roles[role]}</span>

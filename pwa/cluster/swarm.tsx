@@ -1,12 +1,13 @@
 // The screen for one swarm: a live, paginated list of its peers and their progress.
 
+import { clientNameOf, formatPeerId } from '@skep/wire/bittorrent/peer-id.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { formatBytes } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
 import { type SwarmPeer, type WatchedSwarm, watchSwarm } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
-import { Pager } from './swarms.tsx'
+import { Pager, SwarmHash } from './swarms.tsx'
 
 const PAGE_SIZE = 50
 /** Delay before reopening an ended stream, in milliseconds. */
@@ -42,9 +43,13 @@ export function Swarm({ infoHash }: { infoHash: string }) {
           t.noSwarm
         ) : (
           <>
+            {swarm.publication && (
+              <span>{formatBytes(Number(swarm.publication.sizeBytes), language.value)}</span>
+            )}
             <span>{t.seeders(formatNumber(swarm.seeders))}</span>
             <span>{t.leechers(formatNumber(swarm.leechers))}</span>
             <span>{t.completed(formatNumber(swarm.completed))}</span>
+            <SwarmHash infoHash={infoHash} swarms={[swarm]} />
           </>
         )}
       </p>
@@ -73,19 +78,14 @@ function Peer({ peer }: { peer: SwarmPeer }) {
     <li class="peer">
       <span class="name">{endpoint}</span>
       <span class="details">
+        {peerId === '' ? null : <b>{clientNameOf(atob(peerId))}</b>}
         <span>{seeder ? t.seeding : t.left(formatBytes(Number(leftBytes), locale))}</span>
         <span>{t.downloaded(formatBytes(Number(downloadedBytes), locale))}</span>
-        {peerId === '' ? null : <code>{formatPeerId(peerId)}</code>}
+        {peerId === '' ? null : <code>{formatPeerId(atob(peerId))}</code>}
       </span>
     </li>
   )
 }
-
-/** Formats a peer ID as in announce URLs: unreserved characters as is, other bytes as %xx. */
-const formatPeerId = (base64: string): string =>
-  Array.from(atob(base64), (one) =>
-    /[\w.~-]/.test(one) ? one : `%${one.charCodeAt(0).toString(16).padStart(2, '0')}`,
-  ).join('')
 
 function useSwarm(infoHash: string, from: number) {
   const [seen, setSeen] = useState<SwarmPage | null>(null)

@@ -5,6 +5,7 @@ import { Icon } from '../components/icon.tsx'
 import { formatBytes } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
 import { language, messages } from '../state/preferences.ts'
+import { hybridHashPairs } from '../state/store.ts'
 import { type ListedSwarms, listSwarms } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
 
@@ -141,11 +142,31 @@ function SwarmListPage({ found, filtered }: { found: ListedSwarms; filtered: boo
               <span>{t.seeders(formatNumber(seeders))}</span>
               <span>{t.leechers(formatNumber(leechers))}</span>
               <span>{t.completed(formatNumber(completed))}</span>
+              <SwarmHash infoHash={base64ToHex(infoHash)} swarms={found.swarms} />
             </span>
           </li>
         ))}
       </ul>
     </>
+  )
+}
+
+/**
+ * Shows a swarm's info-hash, and which of a hybrid torrent's two it is. The pairs come from the tracker's
+ * registry, for the given swarms, and from the torrents of the agent that serves the web UI.
+ */
+export function SwarmHash({ infoHash, swarms }: { infoHash: string; swarms: ListedSwarms['swarms'] }) {
+  const pairs = [
+    ...swarms.flatMap((swarm) =>
+      swarm.hybridInfoHashV1 ? [[base64ToHex(swarm.hybridInfoHashV1), base64ToHex(swarm.infoHash)]] : [],
+    ),
+    ...hybridHashPairs.value,
+  ]
+  const version = (pairs.find((pair) => pair.includes(infoHash))?.indexOf(infoHash) ?? -1) + 1
+  return (
+    <span class="swarm-hash">
+      {version > 0 && <b>{clusterMessages.value.hybrid(version)}</b>} <code>{infoHash}</code>
+    </span>
   )
 }
 

@@ -1,20 +1,27 @@
-// A button that runs a command on torrents.
+// Buttons that run a command on torrents, or open a dialog for them.
 
-import { send, showCommandError } from '../state/outbox.ts'
+import { messages } from '../state/preferences.ts'
+import { openDialog, runAction } from '../state/selected.ts'
 import { Icon } from './icon.tsx'
 
-type Props = {
-  readonly name: string
-  readonly command: 'resume' | 'pause' | 'verify'
-  readonly torrents: readonly string[]
-}
+type Props = { readonly torrents: readonly string[] }
 
-export const ActionButton = ({ name, command, torrents }: Props) => (
-  <button
-    type="button"
-    disabled={torrents.length === 0}
-    onClick={() => void send({ command, torrents: [...torrents] }).catch(showCommandError)}
-  >
-    <Icon name={command} /> {name}
+export const ActionButton = ({ action, torrents }: Props & { readonly action: 'resume' | 'pause' }) => (
+  <button type="button" disabled={torrents.length === 0} onClick={() => runAction(action, torrents)}>
+    <Icon name={action} /> {messages.value[action]}
   </button>
 )
+
+export function DialogButton({ kind, torrents }: Props & { readonly kind: 'share' | 'remove' | 'menu' }) {
+  const name = kind === 'menu' ? 'more' : kind
+  return (
+    <button
+      type="button"
+      aria-haspopup={kind === 'menu' ? 'menu' : 'dialog'}
+      disabled={torrents.length === 0}
+      onClick={({ currentTarget }) => openDialog(kind, torrents, currentTarget)}
+    >
+      <Icon name={name} /> {messages.value[name]}
+    </button>
+  )
+}

@@ -7,7 +7,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { formatPercent } from '../model/format.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
-import { language, messages } from '../state/preferences.ts'
+import { language } from '../state/preferences.ts'
 import { currentPairedAgent } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
@@ -21,7 +21,7 @@ const AUDIO_EXTENSIONS = /\.(mp3|m4a|ogg|oga|opus|flac|wav)$/i
 type Props = { readonly infoHash: string; readonly file: number; readonly path: string }
 
 export function Play({ infoHash, file, path }: Props) {
-  const t = messages.value
+  const t = lazyMessages.value
   const canPlay = PLAYABLE_EXTENSIONS.test(path)
   const dialog = useRef<HTMLDialogElement>(null)
   const abortRef = useRef<AbortController>(null)

@@ -1,10 +1,11 @@
 // A row of the torrent list: name, progress and a pause/resume button.
 
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatBytes, formatDuration, formatPercent, formatRate } from '../model/format.ts'
-import { hasProblem, isSizeUnknown } from '../model/selection.ts'
-import { pendingInfoHashes, send, showCommandError } from '../state/outbox.ts'
+import { hasProblem, isSizeUnknown, isStopped } from '../model/selection.ts'
+import { pendingInfoHashes } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
-import { selectedTorrents, toggleSelected } from '../state/selected.ts'
+import { runAction, selectedTorrents, toggleSelected } from '../state/selected.ts'
 import { route, rowOf } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
@@ -12,7 +13,6 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)?.value
   if (row === undefined) return null
   const t = messages.value
-  const isStopped = row.state === 'paused' || row.state === 'failed'
   const isPending = pendingInfoHashes.value.has(infoHash)
   const name = row.name || infoHash
   const marks = selectedTorrents.value
@@ -29,17 +29,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
           />
         </label>
       )}
-      <button
-        type="button"
-        class="icon-button"
-        hidden={marks !== null}
-        aria-label={`${isStopped ? t.resume : t.pause}: ${name}`}
-        onClick={() =>
-          void send({ command: isStopped ? 'resume' : 'pause', torrents: [infoHash] }).catch(showCommandError)
-        }
-      >
-        <Icon name={isStopped ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
-      </button>
+      {marks === null && <StateButton row={row} />}
       <a
         href={`#/torrent/${infoHash}`}
         aria-current={at.screen === 'torrent' && at.infoHash === infoHash ? 'true' : undefined}
@@ -59,6 +49,42 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
   )
 }
 
+/** A running torrent shows what it does, because a pause symbol would make it look paused. */
+export const STATE_ICONS = {
+  metadata: 'down',
+  downloading: 'down',
+  stalled: 'down',
+  checking: 'verify',
+  seeding: 'up',
+  queued: 'queued',
+  paused: 'resume',
+  failed: 'trouble',
+} as const
+
+/** A button that shows a torrent's state, and pauses or resumes it. */
+export const StateButton = ({ row, tabIndex }: { row: TorrentRow; tabIndex?: number }) => {
+  const action = isStopped(row) ? 'resume' : 'pause'
+  return (
+    <button
+      type="button"
+      class="icon-button"
+      tabIndex={tabIndex}
+      title={messages.value[action]}
+      aria-label={`${messages.value[action]}: ${row.name || row.infoHash}`}
+      onClick={() => runAction(action, [row.infoHash])}
+    >
+      <Icon name={STATE_ICONS[row.state]} />
+    </button>
+  )
+}
+
+/** Returns a torrent's state in words, including a force start or a reached seeding goal. */
+export function describeState(row: TorrentRow): string {
+  const t = messages.value
+  if (row.goalReached && row.state === 'paused') return t.goalReached
+  return row.forced && !isStopped(row) ? t.forced(t.state[row.state]) : t.state[row.state]
+}
+
 function Details({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
   const t = messages.value
@@ -68,12 +94,14 @@ function Details({ infoHash }: { infoHash: string }) {
   if (row.state === 'metadata') return <span>{t.state.metadata}</span>
   if (isSizeUnknown(row))
     return [t.state[row.state], t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
+  const state =
+    describeState(row) + (row.state === 'queued' && row.queuePosition ? ` #${row.queuePosition}` : '')
   const size = formatBytes(row.sizeBytes, locale)
   const details =
     row.progress >= 1
-      ? [t.state[row.state], size, t.peers(row.peers)]
+      ? [state, size, t.peers(row.peers)]
       : [
-          row.state === 'downloading' ? '' : t.state[row.state],
+          row.state === 'downloading' && row.downBytesPerSecond > 0 ? '' : state,
           t.partOfTotal(formatPercent(row.progress, locale), size),
         ]
   if (row.downBytesPerSecond > 0) details.push(`↓ ${formatRate(row.downBytesPerSecond, locale)}`)

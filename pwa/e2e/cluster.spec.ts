@@ -2,7 +2,7 @@
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
@@ -23,7 +23,7 @@ const fetchHttpStatus = async (http: number, path: string): Promise<number> =>
 const announce = (http: number, port: number): Promise<unknown> =>
   fetch(
     `http://127.0.0.1:${http}/announce?info_hash=${INFO_HASH.replace(/../g, '%$&')}&event=started&left=5000000` +
-      `&peer_id=-TS0000-${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
+      `&peer_id=-qB5140-${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
   ).then((response) => response.text())
 
 /** Sends a BEP 15 connect request and returns the length of the response. */
@@ -43,7 +43,12 @@ async function confirmAction(page: Page, action: string, choice: string): Promis
   await dialog.getByRole('button', { name: action }).click()
 }
 
-test('shows the new leader and the failover time after the leader is killed', async ({ testbed }) => {
+const degradedWithout = (name: string): string =>
+  `Degraded: 2 of 3 replicas are available. Unavailable: ${name}.`
+
+test('shows the failover after the leader is killed, and warns before the quorum is lost', async ({
+  testbed,
+}) => {
   test.slow()
   const { agent, pids } = await startCluster(testbed)
   const page = await testbed.openPage(agent.url, PHONE)
@@ -53,12 +58,7 @@ test('shows the new leader and the failover time after the leader is killed', as
   await expect(page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').nth(2)).toBeVisible()
   const oldLeader = /^r\d/.exec((await status.textContent()) ?? '')![0]
   process.kill(pids.get(oldLeader)!, 'SIGKILL')
-  await expect(
-    page
-      .getByRole('status')
-      .filter({ hasNotText: new RegExp(`^${oldLeader} `) })
-      .filter({ hasText: /leads 3 replicas/ }),
-  ).toBeVisible()
+  await expect(page.getByText(degradedWithout(oldLeader))).toBeVisible()
   await expect(page.getByText('Unreachable')).toBeVisible()
   await expect(page.getByText(/after .* without a leader/).first()).toBeVisible()
   await checkAccessibility(
@@ -72,6 +72,11 @@ test('shows the new leader and the failover time after the leader is killed', as
     },
     true,
   )
+  await page.getByRole('listitem').filter({ hasText: 'Follower' }).getByRole('link').click()
+  await page.getByRole('button', { name: 'Stop' }).click()
+  await expect(page.getByRole('dialog')).toContainText('the cluster has no quorum')
+  await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
+  await expect(page.getByText('No quorum: 1 of 3')).toBeVisible()
 })
 
 test('a tracker without an agent shows its cluster only with a valid token, and enforces the role', async ({
@@ -115,7 +120,7 @@ test('a tracker without an agent shows its cluster only with a valid token, and 
     await fresh.getByLabel('Token').fill(token)
     await fresh.getByRole('button', { name: 'Connect' }).click()
     await expect(fresh.getByText(/is the only replica/)).toBeVisible()
-    return ['#/cluster', '#/cluster/swarms', '#/cluster/replicas/r0']
+    return ['#/cluster', '#/cluster/swarms', '#/cluster/configuration']
   })
 })
 
@@ -147,7 +152,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   await checkAccessibility(testbed, agent.url, async (fresh) => {
     await fresh.getByRole('link', { name: 'Cluster' }).click()
     await expect(fresh.getByRole('link', { name })).toBeVisible()
-    return [`#/cluster/replicas/${name}`]
+    return [`#/cluster/configuration/${name}`]
   })
   await page.getByRole('button', { name: 'Start' }).click()
   await expect(role('Follower')).toBeVisible()
@@ -155,13 +160,13 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
 
   // Announce to another replica, so that the peer arrives here by replication.
   await announce([...httpPorts.values()].find((each) => each !== port)!, 7001)
-  await page.getByRole('link', { name: 'Back' }).click()
   await page.getByRole('link', { name: 'Swarms' }).click()
   await page.getByRole('link', { name: INFO_HASH }).click()
   await expect(page.getByText('127.0.0.1:7001')).toBeVisible()
+  await expect(page.getByText('qBittorrent 5.1.4')).toBeVisible()
   await announce(port, 7002)
   await expect(page.getByText('127.0.0.1:7002')).toBeVisible()
-  await expect(page.getByText('5.00 MB left').first()).toBeVisible()
+  await expect(page.getByText('4.8 MiB left').first()).toBeVisible()
   await page.getByRole('link', { name: 'Back' }).click()
 
   await page.getByRole('link', { name: 'Replicas' }).click()
@@ -169,11 +174,32 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   const oldLeader = (await leader.textContent())!
   await leader.click()
   await confirmAction(page, 'Inject a fault', 'Freeze the replica')
-  await page.getByRole('link', { name: 'Back' }).click()
-  await expect(
-    page
-      .getByRole('status')
-      .filter({ hasNotText: new RegExp(`^${oldLeader} `) })
-      .filter({ hasText: /leads 3 replicas/ }),
-  ).toBeVisible()
+  await expect(page.getByText(degradedWithout(oldLeader))).toBeVisible()
+})
+
+test('after a plain skep start, manages passkeys, labels a hybrid torrent and freezes the replica', async ({
+  testbed,
+}) => {
+  const { agent } = await startCluster(testbed, {}, 1)
+  writeFileSync(join(agent.downloads, 'both.txt'), 'Dear bees')
+  await agent.run('publish', '--version', 'hybrid', join(agent.downloads, 'both.txt'))
+  const page = await testbed.openPage(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  await page.getByRole('link', { name: 'Swarms' }).click()
+  for (const version of [1, 2]) await expect(page.getByText(`Hybrid, v${version} hash`)).toBeVisible()
+  await page.getByRole('link', { name: 'Configuration' }).click()
+  await page.getByLabel('User name for a new passkey').fill('ada')
+  await page.keyboard.press('Enter')
+  await expect(page.getByText(/\/t\/[\w-]+\/announce/)).toBeVisible()
+  await page.getByRole('button', { name: 'Revoke' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click()
+  await expect(page.getByText('Passkey of ada revoked')).toBeVisible()
+  await expect(page.getByRole('list', { name: 'Passkeys' }).getByRole('listitem')).toHaveCount(0)
+  await page.getByRole('button', { name: 'Inject a fault' }).click()
+  const dialog = page.getByRole('dialog')
+  await expect(dialog.getByLabel('Network partition')).toHaveCount(0)
+  await dialog.getByLabel('Duration').selectOption('10')
+  await dialog.getByRole('button', { name: 'Inject a fault' }).click()
+  await expect(page.getByText(/^Fault injected into/)).toBeVisible()
+  await expect(page.getByText(/is the only replica/)).toBeHidden()
 })

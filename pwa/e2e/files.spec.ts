@@ -49,15 +49,18 @@ test('moves and verifies files, and logs the move', async ({ testbed }) => {
   await page.getByRole('link', { name: /song.bin/ }).click()
   await page.getByRole('link', { name: 'Options' }).click()
   await page.getByRole('button', { name: 'Move', exact: true }).click()
+  await page.getByRole('button', { name: 'Browse' }).click()
   await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
-  await page.getByRole('button', { name: 'Move here: music' }).click()
+  await page.getByRole('button', { name: 'Choose: music' }).click()
+  await page.getByRole('button', { name: 'Move here' }).click()
   await page.getByRole('link', { name: 'Log' }).click()
   await expect(page.getByText(/^Moved to .*music$/)).toBeVisible()
   const path = join(agent.downloads, 'music/song.bin')
   // Corrupt the second half of the file.
   writeFileSync(path, Buffer.concat([readFileSync(path).subarray(0, 1 << 17), Buffer.alloc(1 << 17)]))
-  await page.getByRole('button', { name: 'Verify' }).click()
-  await expect(page.getByText('50 % of 262 kB')).toBeVisible()
+  await page.getByRole('button', { name: 'More' }).click()
+  await page.getByRole('menuitem', { name: 'Verify' }).click()
+  await expect(page.getByText('50 % of 256.0 KiB')).toBeVisible()
 })
 
 test("does not overwrite a user's file, and lists the files that a removal leaves in place", async ({

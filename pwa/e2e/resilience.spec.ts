@@ -136,7 +136,7 @@ test('a second tab does not run a removal that the first tab has undone', async 
   const first = await context.newPage()
   await first.goto(agent.url)
   await first.getByRole('link', { name: /kept.bin/ }).click()
-  await first.getByRole('button', { name: 'Remove' }).click()
+  await first.getByRole('article').getByRole('button', { name: 'Remove' }).click()
   await first.getByLabel('Also delete downloaded files').check()
   await first.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
   const second = await context.newPage()

@@ -8,6 +8,7 @@ import { parseArgs } from 'node:util'
 import { chromium, type Page } from '@playwright/test'
 import { waitForScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
+import { addLibrary, connectTo } from './support/library.ts'
 import { DESKTOP, launchOptions, PHONE, Testbed } from './support/testbed.ts'
 
 /** Budget for all screenshots together, in bytes. */
@@ -17,6 +18,8 @@ const IMAGE_QUALITY = 82
 const TIMEOUT_MS = 120_000
 /** Time to collect data for the charts, in milliseconds. */
 const PLOT_WARM_UP_MS = 15_000
+/** Number of torrents besides the nine samples. */
+const LIBRARY_SIZE = 191
 const MB = 1_000_000
 
 const { out, only } = parseArgs({
@@ -93,6 +96,7 @@ const SCREENS = {
   files: 'torrent/files',
   peers: 'torrent/peers',
   trackers: 'torrent/trackers',
+  info: 'torrent/info',
   log: 'torrent/log',
   options: 'torrent/options',
   add: '#/add/',
@@ -100,7 +104,7 @@ const SCREENS = {
   settings: '#/settings',
   cluster: '#/cluster',
   plots: '#/cluster/',
-  replica: '#/cluster/replicas/r0',
+  replica: '#/cluster/configuration',
   swarms: '#/cluster/swarms',
   swarm: '#/cluster/swarms/',
 } as const
@@ -114,7 +118,9 @@ async function openScreen(page: Page, screen: Screen): Promise<void> {
   const address = `${SCREENS[screen].replace('torrent', torrent)}${screen === 'swarm' ? hash : ''}`
   await page.evaluate(`location.hash = ${JSON.stringify(address)}`)
   await waitForScreen(page)
-  if (screen === 'select') {
+  if (screen === 'select' && page.viewportSize()!.width === DESKTOP.viewport.width)
+    await page.getByRole('row').nth(3).click({ button: 'right' })
+  else if (screen === 'select') {
     await page.getByRole('button', { name: 'Select torrents' }).click()
     for (const nth of [1, 2, 4]) await page.getByRole('checkbox').nth(nth).click()
     await page.evaluate("document.querySelector('.scroll-area').scrollTop = 0")
@@ -139,7 +145,7 @@ async function forceElection(pids: ReadonlyMap<string, number>, page: Page): Pro
   await status.waitFor()
   const oldLeader = (await status.textContent())!.split(' ')[0]!
   process.kill(pids.get(oldLeader)!, 'SIGSTOP')
-  await status.filter({ hasNotText: oldLeader }).waitFor()
+  await page.getByText(`Unavailable: ${oldLeader}.`).waitFor()
   process.kill(pids.get(oldLeader)!, 'SIGCONT')
 }
 
@@ -150,8 +156,12 @@ try {
   mkdirSync(out, { recursive: true })
   const [cluster, seeder] = await Promise.all([startCluster(testbed), testbed.startAgent('seeder')])
   const { agent } = cluster
+  const client = await connectTo(agent)
+  await addLibrary(client, agent, LIBRARY_SIZE)
+  client.close()
   await addSampleTorrents(agent, seeder)
-  const rows = JSON.parse(await agent.run('list', '--json')) as { infoHash: string; name: string }[]
+  const all = JSON.parse(await agent.run('list', '--json')) as { infoHash: string; addedAt: number }[]
+  const rows = all.sort((a, b) => a.addedAt - b.addedAt).slice(LIBRARY_SIZE)
   const stopAnnounces = generateAnnounces(
     [...cluster.httpPorts.values()],
     rows.map(({ infoHash }) => infoHash),
@@ -180,7 +190,10 @@ try {
       for (const screen of (Object.keys(SCREENS) as Screen[]).filter((each) => each.includes(only))) {
         await openScreen(page, screen)
         totalBytes += await screenshot(page, `${screen}-${kind}-${colorScheme}`)
-        if (screen === 'select') await page.getByRole('button', { name: 'Close' }).click()
+        if (screen === 'select')
+          await (kind === 'phone'
+            ? page.getByRole('button', { name: 'Close' }).click()
+            : page.keyboard.press('Escape'))
       }
       await page.context().close()
     }

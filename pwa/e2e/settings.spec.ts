@@ -15,7 +15,7 @@ test('the alternative speed button asks for limits when none are set, and never 
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('button', { name: 'Use alternative limits' }).click()
   const dialog = page.getByRole('dialog')
-  await dialog.getByLabel('Download speed').selectOption('500000')
+  await dialog.getByLabel('Download speed').fill('500')
   await assertNoOverflow(page)
   await dialog.getByRole('button', { name: 'Use alternative limits' }).click()
   await expect(page.getByRole('button', { name: 'Use alternative limits', pressed: true })).toBeVisible()

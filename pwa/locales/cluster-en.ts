@@ -49,7 +49,7 @@ export const clusterEn = {
   leadershipTransferred: (name: string) => `Leadership transferred from ${name}`,
   stop: 'Stop',
   stopQuestion: (name: string) => `Stop ${name}?`,
-  stopText: 'The replica stops serving clients, and the other replicas take over.',
+  stopText: 'The replica stops serving clients.',
   stopToStandby: 'Standby: you can start it again here',
   stopAndExit: 'Exit the process: it must be restarted on its host',
   start: 'Start',
@@ -112,6 +112,27 @@ export const clusterEn = {
   noSwarms: 'No swarms yet. A swarm appears after its first announce.',
   next: 'Next',
   previous: 'Previous',
+  degraded: (n: number, all: number, names: string, leader: string) =>
+    `Degraded: ${n} of ${all} replicas are available. Unavailable: ${names}. The leader is ${leader}.`,
+  noSpare: 'One more failure would lose the quorum.',
+  noQuorum: (n: number, voters: number, quorum: number) =>
+    `No quorum: ${n} of ${voters} voting replicas available, ${quorum} needed. The cluster cannot record changes.`,
+  stopsTracker: 'This is the only voting replica, so the tracker cannot work without it.',
+  losesQuorum: (name: string, n: number, voters: number, quorum: number) =>
+    `Without ${name}, the cluster has no quorum and cannot record changes: ${n} of ${voters} voting replicas available, ${quorum} needed.`,
+  othersTakeOver: (name: string, n: number, voters: number) =>
+    `Without ${name}, the cluster is degraded but keeps working with ${n} of ${voters} voting replicas.`,
+  hybrid: (version: number) => `Hybrid, v${version} hash`,
+  passkeys: 'Passkeys',
+  passkeysOff: 'The tracker ignores passkeys, because its passkeys setting is off.',
+  newPasskey: 'User name for a new passkey',
+  passkeyCreated: (name: string) => `Announce URL of ${name}. Keep it secret.`,
+  passkeyRevoked: (name: string) => `Passkey of ${name} revoked`,
+  revokeQuestion: (name: string) => `Revoke the passkey of ${name}?`,
+  revokeText: 'Clients can no longer announce with it. This cannot be undone.',
+  neverUsed: 'never used',
+  expires: (date: string) => `expires ${date}`,
+  revoke: 'Revoke',
 }
 
 export type ClusterMessages = typeof clusterEn

@@ -51,7 +51,7 @@ export const clusterEs: ClusterMessages = {
   leadershipTransferred: (name) => `Liderazgo transferido desde ${name}`,
   stop: 'Detener',
   stopQuestion: (name) => `¿Detener ${name}?`,
-  stopText: 'La réplica deja de atender a los clientes y las demás la sustituyen.',
+  stopText: 'La réplica deja de atender a los clientes.',
   stopToStandby: 'En espera: puedes iniciarla de nuevo aquí',
   stopAndExit: 'Terminar el proceso: habrá que reiniciarlo en su equipo',
   start: 'Iniciar',
@@ -113,4 +113,25 @@ export const clusterEs: ClusterMessages = {
   noSwarms: 'Aún no hay enjambres. Aparecen con su primer anuncio.',
   next: 'Siguiente',
   previous: 'Anterior',
+  degraded: (n, all, names, leader) =>
+    `Degradado: réplicas disponibles: ${n} de ${all}. No disponibles: ${names}. La líder es ${leader}.`,
+  noSpare: 'Con un fallo más se perdería el quórum.',
+  noQuorum: (n, voters, quorum) =>
+    `Sin quórum: réplicas con voto disponibles: ${n} de ${voters}; necesarias: ${quorum}. El clúster no puede registrar cambios.`,
+  stopsTracker: 'Es la única réplica con voto, así que el tracker no funciona sin ella.',
+  losesQuorum: (name, n, voters, quorum) =>
+    `Sin ${name}, el clúster no tiene quórum y no puede registrar cambios: réplicas con voto disponibles: ${n} de ${voters}; necesarias: ${quorum}.`,
+  othersTakeOver: (name, n, voters) =>
+    `Sin ${name}, el clúster queda degradado, pero sigue funcionando con ${n} de ${voters} réplicas con voto.`,
+  hybrid: (version) => `Híbrido, hash v${version}`,
+  passkeys: 'Passkeys',
+  passkeysOff: 'El tracker ignora las passkeys porque su ajuste passkeys está en off.',
+  newPasskey: 'Nombre de usuario de una passkey nueva',
+  passkeyCreated: (name) => `URL de anuncio de ${name}. Mantenla en secreto.`,
+  passkeyRevoked: (name) => `Passkey de ${name} revocada`,
+  revokeQuestion: (name) => `¿Revocar la passkey de ${name}?`,
+  revokeText: 'Los clientes ya no podrán anunciarse con ella. No se puede deshacer.',
+  neverUsed: 'sin usar',
+  expires: (date) => `caduca el ${date}`,
+  revoke: 'Revocar',
 }

@@ -2,7 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { instancesFromStatuses, memberNameAtEndpoint, type Status } from './cluster.ts'
+import {
+  healthOf,
+  healthWithout,
+  instancesFromStatuses,
+  memberNameAtEndpoint,
+  type Status,
+} from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
 const makeMember = (i: number, more: object = {}) => ({
@@ -127,4 +133,34 @@ test("a partitioned former leader's late view does not lengthen the gap", () => 
       ['r2', 92_000, null, null],
     ],
   )
+})
+
+/** Returns three replicas as r0 sees them. `connections` are those to r1 and r2, and null means dead. */
+function threeReplicas(role: string, ...connections: (string | null)[]) {
+  const others = connections.map((connection, i) =>
+    makeMember(i + 1, { connection: connection ?? 'dialing' }),
+  )
+  const r0: Status = { raft: { role, members: [makeMember(0, { self: true }), ...others] } }
+  return instancesFromStatuses(
+    new Map([
+      ['r0', r0],
+      ...connections.map((connection, i) => [`r${i + 1}`, connection === null ? null : {}] as const),
+    ]),
+  )
+}
+
+test('reports dead and partitioned replicas as degraded, and a lost majority as no quorum', () => {
+  const stateOf = (...args: Parameters<typeof threeReplicas>) => healthOf(threeReplicas(...args)).state
+  assert.equal(stateOf('ROLE_LEADER', 'connected', 'connected'), 'healthy')
+  assert.equal(stateOf('ROLE_LEADER', 'connected', null), 'degraded')
+  assert.equal(stateOf('ROLE_LEADER', 'connected', 'cut'), 'degraded')
+  assert.equal(stateOf('ROLE_CANDIDATE', 'connected', null), 'electing')
+  assert.equal(stateOf('ROLE_CANDIDATE', null, null), 'no-quorum')
+  assert.equal(stateOf('ROLE_LEADER', 'cut', 'cut'), 'no-quorum')
+})
+
+test('predicts that stopping a second replica loses the quorum', () => {
+  const degraded = threeReplicas('ROLE_LEADER', 'connected', null)
+  assert.equal(healthWithout(degraded, 'r1').state, 'no-quorum')
+  assert.equal(healthWithout(degraded, 'r2').state, 'degraded')
 })

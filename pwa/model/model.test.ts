@@ -11,10 +11,10 @@ import { parseTorrentLinks } from './source.ts'
 
 test('formats sizes and durations with sensible precision', () => {
   assert.deepEqual(
-    [0, 999, 1000, 12_345, 999_999, 1.5e9].map((n) => formatBytes(n, 'en')),
-    [...['0 B', '999 B', '1.00 kB', '12.3 kB', '999 kB', '1.50 GB']],
+    [0, 1023, 1024, 12_345, 1_040_000, 1.5e9].map((n) => formatBytes(n, 'en')),
+    ['0 B', '1023 B', '1.0 KiB', '12.1 KiB', '1015.6 KiB', '1.4 GiB'],
   )
-  assert.equal(formatBytes(1.5e9, 'es'), '1,50 GB')
+  assert.equal(formatBytes(1.5e9, 'es'), '1,4 GiB')
   assert.deepEqual([0, 59, 60, 3700, 90_000].map(formatDuration), [
     '0 s',
     '59 s',
@@ -95,7 +95,16 @@ test('filters, searches and sorts rows, with a stable order for ties', () => {
     filterAndSortTorrents(rows, { filter: 'troubled', order: 'name', search: '', label: null }),
     ['c'],
   )
-  assert.deepEqual(countByFilter(rows), { all: 3, downloading: 0, seeding: 2, paused: 1, troubled: 1 })
+  assert.deepEqual(countByFilter(rows), {
+    all: 3,
+    downloading: 0,
+    seeding: 2,
+    active: 0,
+    queued: 0,
+    stalled: 0,
+    paused: 1,
+    troubled: 1,
+  })
 })
 
 test('re-sorts the list only if a change can affect the order', () => {

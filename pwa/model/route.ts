@@ -1,13 +1,15 @@
 // Hash-based routing. Every screen has a URL and the back button works, without server support. An unknown
 // fragment leads to the transfers screen.
 
-export const TABS = ['files', 'peers', 'trackers', 'log', 'options'] as const
+export const TABS = ['files', 'peers', 'trackers', 'info', 'log', 'options'] as const
 export type Tab = (typeof TABS)[number]
+
+export const CLUSTER_TABS = ['configuration', 'replicas', 'swarms'] as const
 
 export type Route =
   | { readonly screen: 'transfers' | 'settings' | 'publish' | 'agents' }
   /** `selected` is the selected replica's name or swarm's infohash, or empty for the list. */
-  | { readonly screen: 'cluster'; readonly part: 'replicas' | 'swarms'; readonly selected: string }
+  | { readonly screen: 'cluster'; readonly part: (typeof CLUSTER_TABS)[number]; readonly selected: string }
   /** `prefill` is a magnet link or URL to prefill. */
   | { readonly screen: 'add'; readonly prefill: string }
   | { readonly screen: 'torrent'; readonly infoHash: string; readonly tab: Tab }
@@ -15,7 +17,11 @@ export type Route =
 export function parseRoute(fragment: string): Route {
   const [, screen = '', param = '', part = ''] = fragment.replace(/^#/, '').split('/')
   if (screen === 'cluster')
-    return { screen, part: param === 'swarms' ? param : 'replicas', selected: decodeUriComponentSafely(part) }
+    return {
+      screen,
+      part: CLUSTER_TABS.find((tab) => tab === param) ?? 'replicas',
+      selected: decodeUriComponentSafely(part),
+    }
   if (screen === 'settings' || screen === 'publish' || screen === 'agents') return { screen }
   if (screen === 'add') return { screen, prefill: decodeUriComponentSafely(param) }
   if (screen === 'torrent' && /^[0-9a-f]{40}$/.test(param))

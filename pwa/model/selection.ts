@@ -2,20 +2,50 @@
 // the user sorts by a changing value.
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { shareRatioOf } from '@skep/wire/agent/seeding.ts'
+import { hasAllWantedData, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 
-export const FILTERS = ['all', 'downloading', 'seeding', 'paused', 'troubled'] as const
+export const FILTERS = [
+  'all',
+  'downloading',
+  'seeding',
+  'active',
+  'queued',
+  'stalled',
+  'paused',
+  'troubled',
+] as const
 export type Filter = (typeof FILTERS)[number]
-export const SORT_ORDERS = ['added', 'name', 'progress', 'size', 'rate', 'ratio'] as const
-export type Order = (typeof SORT_ORDERS)[number]
+/** The orders that the list offers. The table can be sorted by every `Order`. */
+export const SORT_ORDERS = ['added', 'name', 'progress', 'size', 'rate', 'ratio', 'queue'] as const
+export type Order = keyof typeof SORT_KEYS
 
+/** The properties by which torrents are grouped, apart from their state. */
+export const GROUPINGS = ['category', 'label', 'tracker'] as const
+export type Grouping = (typeof GROUPINGS)[number]
+
+/**
+ * A grouping that is set shows only that group. The empty string is the group of torrents without a value.
+ */
 export type Selection = {
   readonly filter: Filter
   readonly order: Order
+  readonly isReversed?: boolean
   readonly search: string
-  /** Shows only torrents with this label. Null shows all. */
-  readonly label?: string | null
-}
+} & { readonly [grouping in Grouping]?: string | null }
+
+export const isStopped = ({ state }: TorrentRow): boolean => state === 'paused' || state === 'failed'
+
+const isActive = (row: TorrentRow): boolean => row.downBytesPerSecond + row.upBytesPerSecond > 0
+
+/** Returns the host name of a torrent's first tracker, or the empty string. */
+export const trackerHostOf = ({ tracker }: TorrentRow): string =>
+  tracker?.replace(/^\w+:\/\/|:\d+$/g, '') ?? ''
+
+/** Rows of older agents, and those that older versions cached, lack some of these fields. */
+const groupsOf = (row: TorrentRow, grouping: Grouping): readonly string[] =>
+  grouping === 'label'
+    ? (row.labels ?? [])
+    : [grouping === 'tracker' ? trackerHostOf(row) : (row.category ?? '')]
 
 export const hasProblem = (row: TorrentRow): boolean => row.state === 'failed' || row.problem !== null
 
@@ -28,7 +58,9 @@ function matchesFilter(row: TorrentRow, filter: Filter): boolean {
     case 'all':
       return true
     case 'downloading':
-      return row.state === 'downloading' || row.state === 'metadata' || row.state === 'checking'
+      return ['downloading', 'metadata', 'checking', 'stalled'].includes(row.state)
+    case 'active':
+      return isActive(row)
     case 'troubled':
       return hasProblem(row)
     default:
@@ -37,61 +69,94 @@ function matchesFilter(row: TorrentRow, filter: Filter): boolean {
 }
 
 const nameCollator = new Intl.Collator(undefined, { numeric: true, sensitivity: 'base' })
-const SORT_KEYS: { readonly [order in Exclude<Order, 'name'>]: (row: TorrentRow) => number } = {
+/** The sort key of a missing value, and the offset of the seeds' queue positions. */
+const LAST = 1e15
+/** Rows are sorted by ascending key, so a key is negated if the largest value is the most interesting. */
+const SORT_KEYS = {
   added: (row) => -row.addedAt,
+  name: (row) => row.name,
   progress: (row) => row.progress,
   size: (row) => -row.sizeBytes,
   rate: (row) => -(row.downBytesPerSecond + row.upBytesPerSecond),
   ratio: (row) => -shareRatioOf(row),
-}
+  queue: (row) => (row.queuePosition ?? 2 * LAST) + (hasAllWantedData(row) ? LAST : 0),
+  state: (row) => row.state,
+  peers: (row) => -row.peers,
+  seeders: (row) => -(row.seeders ?? -1),
+  down: (row) => -row.downBytesPerSecond,
+  up: (row) => -row.upBytesPerSecond,
+  timeLeft: (row) => row.secondsLeft ?? LAST,
+  downloaded: (row) => -row.downloadedBytes,
+  uploaded: (row) => -row.uploadedBytes,
+  category: (row) => row.category ?? '',
+  label: (row) => String(row.labels),
+  tracker: trackerHostOf,
+  completed: (row) => -(row.completedAt ?? 0),
+  path: (row) => row.path ?? row.folder,
+} satisfies Record<string, (row: TorrentRow) => number | string>
 
 /** True if a change may affect the torrent's position in the list or the filters that it passes. */
 export const affectsOrder = (before: TorrentRow, after: TorrentRow, order: Order): boolean =>
   before.name !== after.name ||
   before.state !== after.state ||
+  before.category !== after.category ||
+  before.tracker !== after.tracker ||
+  before.queuePosition !== after.queuePosition ||
   String(before.labels) !== String(after.labels) ||
   hasProblem(before) !== hasProblem(after) ||
-  (order !== 'name' && SORT_KEYS[order](before) !== SORT_KEYS[order](after))
+  isActive(before) !== isActive(after) ||
+  SORT_KEYS[order](before) !== SORT_KEYS[order](after)
 
 /** Returns the infohashes of the visible torrents, in order. */
-export function filterAndSortTorrents(
-  torrents: Iterable<TorrentRow>,
-  { filter, order, search, label = null }: Selection,
-): string[] {
-  const query = search.trim().toLocaleLowerCase()
-  const found: TorrentRow[] = []
+export function filterAndSortTorrents(torrents: Iterable<TorrentRow>, selection: Selection): string[] {
+  const query = selection.search.trim().toLocaleLowerCase()
+  const groupings = GROUPINGS.filter((grouping) => typeof selection[grouping] === 'string')
+  const found: { infoHash: string; key: number | string }[] = []
   for (const row of torrents)
     if (
-      matchesFilter(row, filter) &&
-      (label === null || row.labels?.includes(label)) &&
+      matchesFilter(row, selection.filter) &&
+      groupings.every((grouping) => groupsOf(row, grouping).includes(selection[grouping]!)) &&
       (query === '' || matchesQuery(row, query))
     )
-      found.push(row)
-  const byHash = (a: TorrentRow, b: TorrentRow): number => (a.infoHash < b.infoHash ? -1 : 1)
-  if (order === 'name')
-    return found
-      .sort((a, b) => nameCollator.compare(a.name, b.name) || byHash(a, b))
-      .map(({ infoHash }) => infoHash)
+      found.push({ infoHash: row.infoHash, key: SORT_KEYS[selection.order](row) })
+  const direction = selection.isReversed ? -1 : 1
   return found
-    .map((row) => ({ row, key: SORT_KEYS[order](row) }))
-    .sort((a, b) => a.key - b.key || byHash(a.row, b.row))
-    .map(({ row }) => row.infoHash)
+    .sort((a, b) => direction * compareKeys(a.key, b.key) || (a.infoHash < b.infoHash ? -1 : 1))
+    .map(({ infoHash }) => infoHash)
 }
+
+const compareKeys = (a: number | string, b: number | string): number =>
+  typeof a === 'string' ? nameCollator.compare(a, b as string) : a - (b as number)
 
 const matchesQuery = (row: TorrentRow, query: string): boolean =>
   row.name.toLocaleLowerCase().includes(query) || row.infoHash.startsWith(query)
 
 /** Returns the number of torrents that pass each filter. */
 export function countByFilter(torrents: Iterable<TorrentRow>): Record<Filter, number> {
-  const found = { all: 0, downloading: 0, seeding: 0, paused: 0, troubled: 0 }
+  const found = {
+    all: 0,
+    downloading: 0,
+    seeding: 0,
+    active: 0,
+    queued: 0,
+    stalled: 0,
+    paused: 0,
+    troubled: 0,
+  }
   for (const row of torrents) for (const filter of FILTERS) if (matchesFilter(row, filter)) found[filter]++
   return found
 }
 
-/** Returns all labels in use, sorted alphabetically. */
-export function labelsOf(torrents: Iterable<TorrentRow>): string[] {
-  const found = new Set<string>()
-  // Rows cached by an older version have no `labels`.
-  for (const { labels } of torrents) for (const label of labels ?? []) found.add(label)
-  return [...found].sort(nameCollator.compare)
+/**
+ * Returns the number of torrents in each group, sorted by name. The `known` groups are listed even if empty.
+ */
+export function countByGroup(
+  torrents: Iterable<TorrentRow>,
+  grouping: Grouping,
+  known: readonly string[] = [],
+): Map<string, number> {
+  const counts = new Map(known.map((name) => [name, 0]))
+  for (const row of torrents)
+    for (const name of groupsOf(row, grouping)) counts.set(name, (counts.get(name) ?? 0) + 1)
+  return new Map([...counts].sort(([a], [b]) => nameCollator.compare(a, b)))
 }

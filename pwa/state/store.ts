@@ -7,8 +7,9 @@ import { pairingCodeIn, parseRoute, type Route } from '../model/route.ts'
 import {
   affectsOrder,
   countByFilter,
+  countByGroup,
   filterAndSortTorrents,
-  labelsOf,
+  GROUPINGS,
   type Selection,
 } from '../model/selection.ts'
 import { type TransferChanges, Transfers } from '../model/transfers.ts'
@@ -55,17 +56,45 @@ const rowSignals = new Map<string, Signal<TorrentRow>>()
 /** Incremented when the order or membership of the list may have changed. */
 const torrentListVersion = signal(0)
 
-export const allLabels = computed(() => {
+export const categories = computed(() => agent.value?.categories)
+/** The number of torrents per category, label and tracker. */
+export const groupCounts = computed(() => {
   torrentListVersion.value
-  return labelsOf(transfers.torrents.values())
+  const rows = [...transfers.torrents.values()]
+  return {
+    category: countByGroup(
+      rows,
+      'category',
+      categories.value?.map(({ name }) => name),
+    ),
+    label: countByGroup(rows, 'label'),
+    tracker: countByGroup(rows, 'tracker'),
+  }
 })
 export const visibleTorrents = computed(() => {
-  torrentListVersion.value
-  const chosen = selection.value
-  // Ignore a label filter that no torrent matches any more.
-  const label = allLabels.value.find((candidate) => candidate === chosen.label) ?? null
-  return filterAndSortTorrents(transfers.torrents.values(), { ...chosen, label })
+  const chosen = { ...selection.value }
+  const counts = groupCounts.value
+  // Ignore the filter of a group that no longer exists.
+  for (const grouping of GROUPINGS) if (!counts[grouping].has(chosen[grouping]!)) chosen[grouping] = null
+  return filterAndSortTorrents(transfers.torrents.values(), chosen)
 })
+/** True if a queue limit applies to any torrent. */
+export const hasQueue = computed(() => {
+  torrentListVersion.value
+  return [...transfers.torrents.values()].some((row) => row.queuePosition)
+})
+
+/** The v1 and the truncated v2 info-hash of each hybrid torrent, as a tracker sees them. */
+export const hybridHashPairs = computed(() => {
+  torrentListVersion.value
+  return [...transfers.torrents.values()].flatMap(({ infoHash, infoHashV2 }) =>
+    infoHashV2 && !infoHashV2.startsWith(infoHash) ? [[infoHash, infoHashV2.slice(0, 40)]] : [],
+  )
+})
+
+export function changeSelection(change: Partial<Selection>): void {
+  selection.value = { ...selection.value, ...change }
+}
 
 export const filterCounts = computed(() => {
   torrentListVersion.value

@@ -1,60 +1,59 @@
 // The screen for adding torrents from links, files or another app's share. Nothing starts until the user
 // confirms.
 
-import type { AddResult } from '@skep/wire/agent/control.ts'
+import type { AddResult, Settings } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
-import { useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
+import { CategoryInput, FolderInput } from '../components/forms/fields.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
 import { routeToFragment } from '../model/route.ts'
 import { type LinkSource, parseTorrentLinks, type Source } from '../model/source.ts'
 import { pendingFiles as files } from '../state/launch.ts'
-import { send } from '../state/outbox.ts'
-import { messages } from '../state/preferences.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
+import { type CommandRequest, send, showCommandError } from '../state/outbox.ts'
+import { categories, linkState } from '../state/store.ts'
+import { showToast } from '../state/toast.ts'
 import '../styles/screens.css'
 
 /** The agent's limit for a .torrent file. */
 const MAX_TORRENT_MIB = 32
+const MAX_LISTED_FILES = 5
+
+type AddOptions = Pick<Extract<CommandRequest, { command: 'add' }>, 'start' | 'folder' | 'category'>
+type TorrentInput = LinkSource | File
+type Failure = { readonly input: TorrentInput; readonly reason: string }
 
 export function Add({ prefill }: { prefill: string }) {
-  const waiting = files.value
-  const t = messages.value
+  const t = lazyMessages.value
   const [text, setText] = useState(prefill)
   const [problem, setProblem] = useState('')
-  const [choose, setChoose] = useState(false)
-  const add = async (inputs: readonly TorrentInput[]): Promise<void> => {
-    setProblem('')
-    const { added, failed } = await addTorrents(inputs, choose ? 'metadata' : 'now')
-    if (failed.length === 0) {
-      location.hash = fragmentForAddedTorrents(added)
-      return
-    }
-    // The links that failed stay in the field, to be corrected.
-    const links = failed.flatMap(({ input }) => (input instanceof File ? [] : [linkOf(input)]))
-    if (added.length > 0 && links.length > 0) setText(links.join('\n'))
-    const lines = failed.map(
-      ({ input, reason }) => `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`,
-    )
-    setProblem(
-      [...(added.length > 0 ? [t.addedCount(added.length, inputs.length)] : []), ...lines].join('\n'),
-    )
-  }
-  const submit = (event: Event): void => {
+  const [options, setOptions] = useState<AddOptions>({ start: 'now' })
+  const [isBusy, setBusy] = useState(false)
+  const links = parseTorrentLinks(text)
+  const submit = async (event: Event): Promise<void> => {
     event.preventDefault()
-    if (waiting.length > 0) return void addFiles(waiting)
-    const sources = parseTorrentLinks(text)
-    if (sources.length === 0) setProblem(t.magnetOrUrl)
-    else void add(sources)
-  }
-  const addFiles = async (chosen: Iterable<File>): Promise<void> => {
+    const inputs = [...files.value, ...links]
+    if (inputs.length === 0) return setProblem(t.noLinks)
+    setProblem('')
+    setBusy(true)
+    const failed = await addTorrents(inputs, options)
+    setBusy(false)
     files.value = []
-    await add([...chosen])
+    if (failed.length === 0) return
+    // The links that failed stay in the field, to be corrected.
+    setText(failed.flatMap(({ input }) => (input instanceof File ? [] : [linkOf(input)])).join('\n'))
+    const summary =
+      failed.length < inputs.length ? [t.addedCount(inputs.length - failed.length, inputs.length)] : []
+    setProblem([...summary, ...failed.map(describeFailure)].join('\n'))
   }
+  const ignoredLines = text
+    .split('\n')
+    .filter((line) => line.trim() !== '' && parseTorrentLinks(line).length === 0)
   return (
-    <form class="add" aria-labelledby="title" onSubmit={submit}>
+    <form class="add" aria-labelledby="title" onSubmit={(event) => void submit(event)}>
       <h1 id="title">{t.addTorrent}</h1>
-      {waiting.length === 0 ? null : <p class="note">{t.torrentFiles(waiting.length)}</p>}
-      <label hidden={waiting.length > 0}>
+      <label>
         {t.magnetOrUrl}
         <textarea
           rows={4}
@@ -62,18 +61,21 @@ export function Add({ prefill }: { prefill: string }) {
           spellcheck={false}
           autocomplete="off"
           aria-invalid={problem !== ''}
-          aria-describedby="problem"
+          aria-describedby="links-hint problem"
           onInput={({ currentTarget }) => setText(currentTarget.value)}
         />
       </label>
+      <p id="links-hint" class="hint">
+        {links.length === 0 ? t.linksHint : t.linksFound(links.length, ignoredLines.length)}
+      </p>
+      <FilePicker />
+      <AddOptionFields options={options} onChange={setOptions} />
       <p id="problem" class="problem" role="alert">
         {problem}
       </p>
-      <Switch name={t.chooseFiles} on={choose} onChange={setChoose} />
-      <button type="submit" class="primary">
-        <Icon name="down" /> {t.download}
+      <button type="submit" class="primary" disabled={isBusy}>
+        <Icon name="down" /> {isBusy ? t.waiting : t.download}
       </button>
-      <FilePicker onFiles={addFiles} />
       <a class="button-like" href="#/publish">
         <Icon name="up" /> {t.publish}
       </a>
@@ -81,22 +83,99 @@ export function Add({ prefill }: { prefill: string }) {
   )
 }
 
-type TorrentInput = LinkSource | File
+function AddOptionFields({
+  options,
+  onChange,
+}: {
+  options: AddOptions
+  onChange: (options: AddOptions) => void
+}) {
+  const t = lazyMessages.value
+  const [downloadDir, setDownloadDir] = useState('')
+  useEffect(() => {
+    // The default folder is only a hint, so the form works without it.
+    if (linkState.value === 'open')
+      send({ command: 'settings' }).then(
+        (settings) => setDownloadDir((settings as Settings).downloadDir),
+        () => {},
+      )
+  }, [linkState.value])
+  const { start, folder = '', category = '' } = options
+  return (
+    <>
+      {categories.value && (
+        <CategoryInput value={category} onChange={(name) => onChange({ ...options, category: name })} />
+      )}
+      <FolderInput
+        name={t.saveIn}
+        value={folder}
+        placeholder={categories.value?.find(({ name }) => name === category)?.folder ?? downloadDir}
+        onChange={(path) => onChange({ ...options, folder: path })}
+      />
+      <div>
+        <Switch
+          name={t.startPaused}
+          on={start === 'paused'}
+          onChange={(on) => onChange({ ...options, start: on ? 'paused' : 'now' })}
+        />
+        <Switch
+          name={t.chooseFiles}
+          on={start === 'metadata'}
+          onChange={(on) => onChange({ ...options, start: on ? 'metadata' : 'now' })}
+        />
+      </div>
+    </>
+  )
+}
 
 const linkOf = (source: LinkSource): string => (source.kind === 'url' ? source.url : source.magnet)
 
-/** Adds every input, also after a failure. Never rejects. */
-async function addTorrents(inputs: readonly TorrentInput[], start: 'now' | 'metadata') {
+const describeFailure = ({ input, reason }: Failure): string =>
+  `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`
+
+/**
+ * Adds every input, also after a failure, and returns the failures. Without failures, it leaves the screen.
+ * While the agent is unreachable, the commands go to the outbox. Never rejects.
+ */
+async function addTorrents(inputs: readonly TorrentInput[], options: AddOptions): Promise<Failure[]> {
+  const t = lazyMessages.value
+  const [folder, category] = [options.folder?.trim(), options.category?.trim()]
+  const fields = { start: options.start, ...(folder && { folder }), ...(category && { category }) }
   const added: AddResult[] = []
-  const failed: { input: TorrentInput; reason: string }[] = []
+  const failed: Failure[] = []
+  let queuedCount = 0
   for (const input of inputs)
     try {
       const source = input instanceof File ? await readTorrentSource(input) : input
-      added.push((await send({ command: 'add', source, start })) as AddResult)
+      const reply = send({ command: 'add', source, ...fields }) as Promise<AddResult>
+      const result = await resultUnlessOffline(reply)
+      if (result !== null) added.push(result)
+      else {
+        queuedCount++
+        reply.catch((error: Error) =>
+          showCommandError(new Error(describeFailure({ input, reason: error.message }))),
+        )
+      }
     } catch (error) {
       failed.push({ input, reason: (error as Error).message })
     }
-  return { added, failed }
+  const knownCount = added.filter(({ known }) => known).length
+  if (queuedCount > 0) showToast({ text: t.addQueued(queuedCount) })
+  else if (failed.length === 0 && (added.length > 1 || knownCount > 0))
+    showToast({ text: t.addSummary(added.length - knownCount, knownCount) })
+  if (failed.length === 0) location.hash = fragmentForAddedTorrents(queuedCount > 0 ? [] : added)
+  return failed
+}
+
+/** Resolves to the result of a command, or to null as soon as there is no connection to the agent. */
+function resultUnlessOffline<T>(reply: Promise<T>): Promise<T | null> {
+  let unsubscribe = (): void => {}
+  const offline = new Promise<null>((resolve) => {
+    unsubscribe = linkState.subscribe((state) => {
+      if (state !== 'open') resolve(null)
+    })
+  })
+  return Promise.race([reply, offline]).finally(unsubscribe)
 }
 
 /** Returns the URL fragment of the screen that shows the added torrents. */
@@ -106,23 +185,48 @@ function fragmentForAddedTorrents([first, second]: readonly AddResult[]): string
     : routeToFragment({ screen: 'torrent', infoHash: first.infoHash, tab: 'files' })
 }
 
-function FilePicker({ onFiles }: { onFiles: (files: Iterable<File>) => unknown }) {
+function FilePicker() {
+  const t = lazyMessages.value
+  const choose = (input: HTMLInputElement): void => {
+    files.value = [...files.value, ...(input.files ?? [])]
+    input.value = ''
+  }
   return (
-    <label class="button-like">
-      <Icon name="file" /> {messages.value.chooseFile}
-      <input
-        type="file"
-        multiple
-        accept=".torrent,application/x-bittorrent"
-        onChange={({ currentTarget }) => void onFiles(currentTarget.files ?? [])}
-      />
-    </label>
+    <>
+      <label class="button-like">
+        <Icon name="file" /> {t.chooseFile}
+        <input
+          type="file"
+          multiple
+          accept=".torrent,application/x-bittorrent"
+          onChange={({ currentTarget }) => choose(currentTarget)}
+        />
+      </label>
+      {files.value.length > 0 && (
+        <div class="field note">
+          <span>
+            {t.torrentFiles(files.value.length)}
+            <br />
+            <small>
+              {files.value
+                .slice(0, MAX_LISTED_FILES)
+                .map(({ name }) => name)
+                .join(', ')}
+            </small>
+          </span>
+          <button type="button" class="icon-button" aria-label={t.remove} onClick={() => (files.value = [])}>
+            <Icon name="close" />
+          </button>
+        </div>
+      )}
+    </>
   )
 }
 
 async function readTorrentSource(file: File): Promise<Source> {
   // The agent would close the connection, and the outbox would send the command again forever.
-  if (file.size > MAX_TORRENT_MIB * 2 ** 20) throw new Error(messages.value.torrentTooLarge(MAX_TORRENT_MIB))
+  if (file.size > MAX_TORRENT_MIB * 2 ** 20)
+    throw new Error(lazyMessages.value.torrentTooLarge(MAX_TORRENT_MIB))
   const bytes = new Uint8Array(await file.arrayBuffer())
   let text = ''
   for (let at = 0; at < bytes.length; at += 8192)

@@ -6,7 +6,7 @@ import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { pairingCodeIn } from '../model/route.ts'
-import { messages } from '../state/preferences.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import {
   agent,
   agentDisplayName,
@@ -19,7 +19,7 @@ import {
 import { type PairedAgent, read, remove, write } from '../storage/indexed-db.ts'
 
 export function Agents() {
-  const t = messages.value
+  const t = lazyMessages.value
   const [known, setKnown] = useState<readonly PairedAgent[]>([])
   const [origins, setOrigins] = useState<readonly string[]>([])
   const [entered, setEntered] = useState('')
@@ -90,7 +90,7 @@ export function Agents() {
 
 /** An agent that is paired on this origin. */
 function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; onRemoved: () => void }) {
-  const t = messages.value
+  const t = lazyMessages.value
   const name = agentDisplayName(pairedAgent)
   const isShown = pairedAgent.id === currentPairedAgent.value?.id
   return (
@@ -129,7 +129,7 @@ const OtherOriginRow = ({ origin, onRemove }: { origin: string; onRemove: () => 
     <button
       type="button"
       class="icon-button"
-      aria-label={`${messages.value.remove}: ${origin}`}
+      aria-label={`${lazyMessages.value.remove}: ${origin}`}
       onClick={onRemove}
     >
       <Icon name="remove" />

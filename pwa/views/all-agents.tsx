@@ -6,12 +6,14 @@ import type { MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
+import { STATE_ICONS } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { formatBytes, formatPercent, formatRate } from '../model/format.ts'
 import { hasProblem } from '../model/selection.ts'
 import { Transfers } from '../model/transfers.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
-import { language, messages } from '../state/preferences.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
+import { language } from '../state/preferences.ts'
 import { agentDisplayName, createSocketFactory, listPairedAgents, switchAgent } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import { type PairedAgent, read } from '../storage/indexed-db.ts'
@@ -51,7 +53,7 @@ async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
 }
 
 export function AllAgents() {
-  const t = messages.value
+  const t = lazyMessages.value
   const [all, setAll] = useState<readonly AgentConnection[]>([])
   const [only, setOnly] = useState('')
   const [search, setSearch] = useState('')
@@ -125,7 +127,7 @@ export function AllAgents() {
 }
 
 function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow }) {
-  const t = messages.value
+  const t = lazyMessages.value
   const locale = language.value
   const { paired, link, state } = connection
   const isStopped = row.state === 'paused' || row.state === 'failed'
@@ -153,7 +155,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
           })
         }
       >
-        <Icon name={isStopped ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
+        <Icon name={STATE_ICONS[row.state]} />
       </button>
       <a
         href={`#/torrent/${row.infoHash}`}

@@ -5,12 +5,13 @@ import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { QrCode } from '../components/qr-code.tsx'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
-import { language, messages } from '../state/preferences.ts'
-import { currentPairedAgent, isServedByTracker } from '../state/store.ts'
+import { language } from '../state/preferences.ts'
+import { agent, currentPairedAgent, isServedByTracker } from '../state/store.ts'
 
 export function Devices() {
-  const t = messages.value
+  const t = lazyMessages.value
   const [devices, know] = useState<readonly DeviceRow[]>([])
   const refresh = (): void =>
     void send({ command: 'devices' })
@@ -41,7 +42,7 @@ const formatDate = (at: number): string =>
   new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
 
 function RevokeDeviceButton({ name, onDone }: { name: string; onDone: () => void }) {
-  const t = messages.value
+  const t = lazyMessages.value
   const dialog = useRef<HTMLDialogElement>(null)
   const revoke = (): void =>
     void send({ command: 'revoke', device: name }).then(onDone).catch(showCommandError)
@@ -92,7 +93,7 @@ function pairingUrlOf(offer: PairingOffer): typeof NO_PAIRING_URL {
 }
 
 function PairDevice({ onDone }: { onDone: () => void }) {
-  const t = messages.value
+  const t = lazyMessages.value
   const dialog = useRef<HTMLDialogElement>(null)
   const [offer, know] = useState<PairingOffer | null>(null)
   const open = async (): Promise<void> => {
@@ -109,7 +110,7 @@ function PairDevice({ onDone }: { onDone: () => void }) {
         <form method="dialog">
           <h2>{t.pairAnother}</h2>
           {offer === null ? null : !isThere ? (
-            <p>{t.pairLocal}</p>
+            <p>{t.pairLocal(agent.value?.cluster ? '--agent-control-host' : '--control-host')}</p>
           ) : (
             <>
               <p>{t.pairScan}</p>

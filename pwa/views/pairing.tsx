@@ -2,7 +2,7 @@
 
 import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useState } from 'preact/hooks'
-import { messages } from '../state/preferences.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { lastTriedPairingCode, pair, pairWithCode, rejectionReason } from '../state/store.ts'
 import '../styles/screens.css'
 
@@ -10,7 +10,7 @@ import '../styles/screens.css'
 const TOKEN_PATTERN = /^[\w-]{32,}$/
 
 export function Pairing() {
-  const t = messages.value
+  const t = lazyMessages.value
   const [entered, setEntered] = useState(
     rejectionReason.value === 'unreachable' ? lastTriedPairingCode.value : '',
   )

@@ -9,13 +9,12 @@ import { Switch } from '../components/switch.tsx'
 import { formatPercent } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
 import { commandProgress, send } from '../state/outbox.ts'
-import { messages } from '../state/preferences.ts'
 import { agent } from '../state/store.ts'
 import '../styles/screens.css'
 import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Publish() {
-  const t = messages.value
+  const t = lazyMessages.value
   const [chosen, choose] = useState<string | null>(null)
   const [problem, setError] = useState('')
   return (
@@ -57,7 +56,7 @@ type Version = (typeof TORRENT_VERSIONS)[number]
 const splitOnWhitespace = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
 
 function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
-  const t = messages.value
+  const t = lazyMessages.value
   const [isPrivate, setPrivate] = useState(false)
   const [isCreating, setCreating] = useState(false)
   const [pieceLengthBytes, setPieceLength] = useState<number | null>(null)
@@ -121,26 +120,26 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
 }
 
 function TorrentVersionSelect({ value, onChange }: { value: Version; onChange: (version: Version) => void }) {
-  const lazy = lazyMessages.value
+  const t = lazyMessages.value
   return (
     <>
       <label class="field">
-        {lazy.format}
+        {t.format}
         <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Version)}>
           {TORRENT_VERSIONS.map((version) => (
             <option key={version} value={version}>
-              {lazy.formats[version]}
+              {t.formats[version]}
             </option>
           ))}
         </select>
       </label>
-      <p class="hint">{lazy.formatText}</p>
+      <p class="hint">{t.formatText}</p>
     </>
   )
 }
 
 function PieceSize({ value, onChange }: { value: number | null; onChange: (bytes: number | null) => void }) {
-  const t = messages.value
+  const t = lazyMessages.value
   return (
     <label class="field">
       {t.pieceSize}

@@ -1,8 +1,18 @@
-// The settings screen: rate limits, seeding, reachability, notifications, appearance, devices and agents.
+// The settings screen: rate limits, queue, seeding, folders, network, reachability, notifications,
+// appearance, devices and agents.
 
 import type { Settings as AgentSettings } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { RateLimitSelect } from '../components/forms/rate.tsx'
+import {
+  Categories,
+  Folders,
+  Network,
+  Queue,
+  ReplacePasskey,
+  type SettingsProps,
+} from '../components/forms/agent-settings.tsx'
+import { ValueField } from '../components/forms/fields.tsx'
+import { GoalForm } from '../components/forms/goal.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
 import { SlowSeeding } from '../components/forms/slow-seeding.tsx'
 import { Lazy } from '../components/lazy.tsx'
@@ -14,7 +24,6 @@ import {
   type Language,
   language,
   languages,
-  messages,
   setDataSaver,
   setLanguage,
   setTheme,
@@ -30,19 +39,18 @@ const loadAgents = async () => (await import('./agents.tsx')).Agents
 const loadDevices = async () => (await import('./devices.tsx')).Devices
 
 export function Settings() {
-  const t = messages.value
-  const lazy = lazyMessages.value
+  const t = lazyMessages.value
   /** Undefined until the agent replies, and null if it returned an error. */
   const [settings, setSettings] = useState<AgentSettings | null>()
-  const set = (change: Partial<AgentSettings>): void =>
-    void send({ command: 'settings', ...change })
-      .then((now) => setSettings(now as AgentSettings))
-      .catch((error: Error) => {
-        showCommandError(error)
-        setSettings((before) => before ?? null)
-      })
+  const set = async (change: Partial<AgentSettings>): Promise<void> =>
+    setSettings((await send({ command: 'settings', ...change })) as AgentSettings)
   // The switch in the header changes the settings too.
-  useEffect(() => set({}), [agent.value?.alternative])
+  useEffect(() => {
+    set({}).catch((error: Error) => {
+      showCommandError(error)
+      setSettings((before) => before ?? null)
+    })
+  }, [agent.value?.alternative])
   // Wait for the agent's quick reply, because its sections come first and would shift the layout.
   if (settings === undefined && linkState.value === 'open')
     return (
@@ -53,44 +61,13 @@ export function Settings() {
   return (
     <section class="settings" aria-labelledby="title">
       <h1 id="title">{t.settings}</h1>
-      {!settings ? null : (
-        <fieldset>
-          <legend>{t.limits}</legend>
-          <RateLimitSelect name={t.down} value={settings.down} onChange={(down) => set({ down })} />
-          <RateLimitSelect name={t.up} value={settings.up} onChange={(up) => set({ up })} />
-          <h2>{t.alternativeLimits}</h2>
-          <p class="hint">
-            {(settings.alternative.down ?? settings.alternative.up) === null && lazy.chooseLimit}{' '}
-            {lazy.lowerLimit}
-          </p>
-          <RateLimitSelect
-            name={t.down}
-            value={settings.alternative.down}
-            onChange={(down) => set({ alternative: { ...settings.alternative, down } })}
-          />
-          <RateLimitSelect
-            name={t.up}
-            value={settings.alternative.up}
-            onChange={(up) => set({ alternative: { ...settings.alternative, up } })}
-          />
-          <Schedule
-            times={settings.alternative.schedule}
-            onChange={(schedule) => set({ alternative: { ...settings.alternative, schedule } })}
-          />
-        </fieldset>
-      )}
-      {!settings ? null : (
-        <fieldset>
-          <legend>{lazy.seeding}</legend>
-          <SlowSeeding rule={settings.slowSeeding ?? null} onChange={(slowSeeding) => set({ slowSeeding })} />
-        </fieldset>
-      )}
+      {settings && <AgentSections settings={settings} set={set} />}
       <IncomingConnections />
       <Notifications />
       <fieldset>
-        <legend>{lazy.dataUsage}</legend>
-        <Switch name={lazy.dataSaver} on={dataSaverEnabled.value} onChange={(on) => void setDataSaver(on)} />
-        <p class="hint">{lazy.dataSaverText}</p>
+        <legend>{t.dataUsage}</legend>
+        <Switch name={t.dataSaver} on={dataSaverEnabled.value} onChange={(on) => void setDataSaver(on)} />
+        <p class="hint">{t.dataSaverText}</p>
       </fieldset>
       <Appearance />
       <Lazy load={loadDevices} />
@@ -100,23 +77,85 @@ export function Settings() {
   )
 }
 
+function AgentSections({ settings, set }: SettingsProps) {
+  const t = lazyMessages.value
+  const { alternative } = settings
+  // Agents up to 0.4.0 have only the limits and slow seeding.
+  const hasLibrarySettings = settings.queue !== undefined
+  return (
+    <>
+      <fieldset>
+        <legend>{t.limits}</legend>
+        <ValueField kind="rate" name={t.down} value={settings.down} onChange={(down) => set({ down })} />
+        <ValueField kind="rate" name={t.up} value={settings.up} onChange={(up) => set({ up })} />
+        <h2>{t.alternativeLimits}</h2>
+        <p class="hint">
+          {(alternative.down ?? alternative.up) === null && t.chooseLimit} {t.lowerLimit}
+        </p>
+        <ValueField
+          kind="rate"
+          name={t.down}
+          value={alternative.down}
+          onChange={(down) => set({ alternative: { ...alternative, down } })}
+        />
+        <ValueField
+          kind="rate"
+          name={t.up}
+          value={alternative.up}
+          onChange={(up) => set({ alternative: { ...alternative, up } })}
+        />
+        <Schedule
+          times={alternative.schedule}
+          onChange={(schedule) =>
+            void set({ alternative: { ...alternative, schedule } }).catch(showCommandError)
+          }
+        />
+      </fieldset>
+      {hasLibrarySettings && (
+        <>
+          <Queue settings={settings} set={set} />
+          <fieldset>
+            <legend>{t.seedingGoal}</legend>
+            <GoalForm goal={settings.seedingGoal} onSave={(seedingGoal) => set({ seedingGoal })} />
+          </fieldset>
+        </>
+      )}
+      <fieldset>
+        <legend>{t.seeding}</legend>
+        <SlowSeeding
+          rule={settings.slowSeeding ?? null}
+          onChange={(slowSeeding) => set({ slowSeeding }).catch(showCommandError)}
+        />
+      </fieldset>
+      {hasLibrarySettings && (
+        <>
+          <Folders settings={settings} set={set} />
+          <Categories />
+          <ReplacePasskey />
+          <Network settings={settings} set={set} />
+        </>
+      )}
+    </>
+  )
+}
+
 function IncomingConnections() {
-  const lazy = lazyMessages.value
+  const t = lazyMessages.value
   const row = agent.value
   if (!row?.reachability) return null
   const { state, mapping } = row.reachability
   return (
     <fieldset>
-      <legend>{lazy.incomingConnections}</legend>
-      <p>{lazy.reachability[state]}</p>
-      {state === 'proxied' ? null : <p class="hint">{lazy.listenPort(row.listenPort)}</p>}
-      {mapping && <p class="hint">{lazy.forwardedPort(mapping.tcpPort, mapping.protocol)}</p>}
+      <legend>{t.incomingConnections}</legend>
+      <p>{t.reachability[state]}</p>
+      {state === 'proxied' ? null : <p class="hint">{t.listenPort(row.listenPort)}</p>}
+      {mapping && <p class="hint">{t.forwardedPort(mapping.tcpPort, mapping.protocol)}</p>}
     </fieldset>
   )
 }
 
 function About() {
-  const t = messages.value
+  const t = lazyMessages.value
   const row = agent.value
   if (row === null) return null
   return (
@@ -136,7 +175,7 @@ function About() {
 }
 
 function Appearance() {
-  const t = messages.value
+  const t = lazyMessages.value
   return (
     <fieldset>
       <legend>{t.theme}</legend>

@@ -1,34 +1,33 @@
 // The torrent screen: pieces, files, peers, trackers and actions.
 
-import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
+import type { PeerPriority } from '@skep/wire/agent/control.ts'
 import { isOnlySeed, shareRatioOf } from '@skep/wire/agent/seeding.ts'
-import { ActionButton } from '../components/command-button.tsx'
+import { ActionButton, DialogButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { Pieces } from '../components/pieces.tsx'
-import { isPlayable, Play } from '../components/play.tsx'
-import { Remove } from '../components/remove.tsx'
-import { Share } from '../components/share.tsx'
-import { formatBytes, formatDuration, formatPercent, formatRate } from '../model/format.ts'
+import { describeState } from '../components/transfer-row.tsx'
+import { formatBytes, formatDuration, formatPercent, formatRate, formatRatio } from '../model/format.ts'
 import { parseRoute, routeToFragment, TABS, type Tab } from '../model/route.ts'
-import { isSizeUnknown } from '../model/selection.ts'
+import { isSizeUnknown, isStopped } from '../model/selection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
-import { language, messages } from '../state/preferences.ts'
+import { language } from '../state/preferences.ts'
 import { rowOf, torrentDetails, visibleTorrents } from '../state/store.ts'
+import { Files } from './details/files.tsx'
 import '../styles/screens.css'
 
-const loadTrackers = async () => (await import('./trackers.tsx')).Trackers
-const loadLog = async () => (await import('./log.tsx')).Log
-const loadOptions = async () => (await import('./options.tsx')).Options
+const loadTrackers = async () => (await import('./details/trackers.tsx')).Trackers
+const loadLog = async () => (await import('./details/log.tsx')).Log
+const loadInfo = async () => (await import('./details/info.tsx')).Info
+const loadOptions = async () => (await import('./details/options.tsx')).Options
 
 export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   visibleTorrents.value
   const row = rowOf(infoHash)?.value
-  const t = messages.value
+  const t = lazyMessages.value
   const locale = language.value
   if (row === undefined) return <p class="placeholder">{t.noResults}</p>
-  const isStopped = row.state === 'paused' || row.state === 'failed'
   const currentDetails = torrentDetails.value?.infoHash === infoHash ? torrentDetails.value : null
   return (
     <article class="torrent" aria-labelledby="title">
@@ -40,13 +39,19 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           onClick={goBack}
         >
           <Icon name="back" />
+          <Icon name="close" />
         </a>
         <h1 id="title">
           <bdi>{row.name || infoHash}</bdi>
         </h1>
       </div>
       <p class="details">
-        <span>{t.state[row.state]}</span>
+        <span>{describeState(row)}</span>
+        {row.queuePosition ? (
+          <span>
+            {t.queue} #{row.queuePosition}
+          </span>
+        ) : null}
         <span>
           {isSizeUnknown(row)
             ? t.sizeUnknown
@@ -54,8 +59,7 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
         </span>
         <Rates rates={row} />
         <span>
-          {t.orders.ratio}{' '}
-          {shareRatioOf(row).toLocaleString(locale, { minimumFractionDigits: 2, maximumFractionDigits: 2 })}
+          {t.orders.ratio} {formatRatio(shareRatioOf(row), locale)}
         </span>
         {row.secondsLeft === null ? null : <span>{t.timeLeft(formatDuration(row.secondsLeft))}</span>}
       </p>
@@ -67,20 +71,10 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
       {isOnlySeed(row) ? <p class="note">{t.onlySeed}</p> : null}
       <Pieces map={currentDetails?.pieces} progress={row.progress} label={t.orders.progress} />
       <div class="actions">
-        <ActionButton
-          command={isStopped ? 'resume' : 'pause'}
-          name={isStopped ? t.resume : t.pause}
-          torrents={[infoHash]}
-        />
-        <ActionButton command="verify" name={t.verify} torrents={[infoHash]} />
-        <Share infoHash={infoHash} name={row.name} />
-        <Remove
-          torrents={[infoHash]}
-          name={row.name || infoHash}
-          onDone={() => {
-            location.hash = routeToFragment({ screen: 'transfers' })
-          }}
-        />
+        <ActionButton action={isStopped(row) ? 'resume' : 'pause'} torrents={[infoHash]} />
+        <DialogButton kind="share" torrents={[infoHash]} />
+        <DialogButton kind="remove" torrents={[infoHash]} />
+        <DialogButton kind="menu" torrents={[infoHash]} />
       </div>
       <nav class="tabs" aria-label={row.name}>
         {TABS.map((option) => (
@@ -94,7 +88,7 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           </a>
         ))}
       </nav>
-      <TabContent infoHash={infoHash} tab={tab} isStopped={isStopped} />
+      <TabContent infoHash={infoHash} tab={tab} />
     </article>
   )
 }
@@ -125,14 +119,16 @@ const Rates = ({ rates: { downBytesPerSecond: down, upBytesPerSecond: up } }: { 
   </>
 )
 
-function TabContent({ infoHash, tab, isStopped }: { infoHash: string; tab: Tab; isStopped: boolean }) {
+function TabContent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   switch (tab) {
     case 'files':
-      return <Files infoHash={infoHash} isStopped={isStopped} />
+      return <Files infoHash={infoHash} />
     case 'peers':
       return <Peers infoHash={infoHash} />
     case 'trackers':
-      return <Lazy load={loadTrackers} />
+      return <Lazy load={loadTrackers} infoHash={infoHash} />
+    case 'info':
+      return <Lazy load={loadInfo} infoHash={infoHash} />
     case 'log':
       return <Lazy load={loadLog} />
     case 'options':
@@ -140,58 +136,10 @@ function TabContent({ infoHash, tab, isStopped }: { infoHash: string; tab: Tab; 
   }
 }
 
-const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
 const PEER_PRIORITIES: readonly PeerPriority[] = ['ban', 'normal', 'boost', 'pin']
 
-/** The files tab. Files of a stopped torrent cannot be played or saved. */
-function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }) {
-  const t = messages.value
-  const files = torrentDetails.value?.files ?? []
-  if (files.length === 0 && isSizeUnknown(rowOf(infoHash)!.value))
-    return <p class="placeholder">{t.noFiles}</p>
-  return (
-    <ul class="rows">
-      {files.map(({ file, path, savedAs, sizeBytes, progress, priority }) => (
-        <li key={file}>
-          <bdi class="name">{path}</bdi>
-          {!isStopped && (progress === 1 || isPlayable(path)) ? (
-            <Play infoHash={infoHash} file={file} path={path} />
-          ) : null}
-          <span class="details">
-            <span>
-              {t.partOfTotal(formatPercent(progress, language.value), formatBytes(sizeBytes, language.value))}
-            </span>
-            {savedAs !== undefined && (
-              <span class="saved-as">
-                {lazyMessages.value.savedAs} <bdi>{savedAs}</bdi>
-              </span>
-            )}
-          </span>
-          <select
-            aria-label={path}
-            value={priority}
-            onChange={({ currentTarget }) =>
-              void send({
-                command: 'prioritize',
-                torrent: infoHash,
-                files: [{ file, priority: currentTarget.value as FilePriority }],
-              }).catch(showCommandError)
-            }
-          >
-            {FILE_PRIORITIES.map((priority) => (
-              <option key={priority} value={priority}>
-                {t.priority[priority]}
-              </option>
-            ))}
-          </select>
-        </li>
-      ))}
-    </ul>
-  )
-}
-
 function Peers({ infoHash }: { infoHash: string }) {
-  const t = messages.value
+  const t = lazyMessages.value
   const locale = language.value
   const peers = torrentDetails.value?.peers ?? []
   if (peers.length === 0) return <p class="placeholder">{t.noPeers}</p>

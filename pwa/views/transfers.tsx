@@ -3,24 +3,31 @@
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { VirtualList } from '../components/list.tsx'
+import { SearchField } from '../components/search-field.tsx'
 import { TransferRow } from '../components/transfer-row.tsx'
-import { FILTERS, type Order, SORT_ORDERS } from '../model/selection.ts'
+import { FILTERS, GROUPINGS, type Order, SORT_ORDERS } from '../model/selection.ts'
 import { messages } from '../state/preferences.ts'
 import { selectedTorrents } from '../state/selected.ts'
-import { agent, allLabels, filterCounts, selection, visibleTorrents } from '../state/store.ts'
+import {
+  agent,
+  changeSelection,
+  filterCounts,
+  groupCounts,
+  selection,
+  visibleTorrents,
+} from '../state/store.ts'
 
 /** Must match `--row-height` in the styles. */
 const ROW_HEIGHT_REM = 5.25
 const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
 
-/** `isSplitView` is true when a torrent is shown next to the list and provides the main heading. */
-export function Transfers({ isSplitView = false }: { isSplitView?: boolean }) {
+export function Transfers() {
   const t = messages.value
   const keys = visibleTorrents.value
   const empty = filterCounts.value.all === 0
   return (
     <section aria-label={t.transfers}>
-      {isSplitView ? null : <h1 class="visually-hidden">{t.transfers}</h1>}
+      <h1 class="visually-hidden">{t.transfers}</h1>
       {empty ? null : <Toolbar />}
       {agent.value === null ? (
         <LoadingSkeleton />
@@ -43,29 +50,16 @@ export function Transfers({ isSplitView = false }: { isSplitView?: boolean }) {
 
 function Toolbar() {
   const t = messages.value
-  const { order, search } = selection.value
+  const { order } = selection.value
   return (
     <div class="toolbar">
-      <label class="search">
-        <Icon name="search" />
-        <input
-          type="search"
-          value={search}
-          placeholder={t.search}
-          aria-label={t.search}
-          aria-keyshortcuts="Control+K"
-          title="Ctrl K"
-          onInput={({ currentTarget }) => {
-            selection.value = { ...selection.value, search: currentTarget.value }
-          }}
-        />
-      </label>
+      <SearchField />
       <select
         aria-label={t.sortBy}
         value={order}
-        onChange={({ currentTarget }) => {
-          selection.value = { ...selection.value, order: currentTarget.value as Order }
-        }}
+        onChange={({ currentTarget }) =>
+          changeSelection({ order: currentTarget.value as Order, isReversed: false })
+        }
       >
         {SORT_ORDERS.map((order) => (
           <option key={order} value={order}>
@@ -90,10 +84,10 @@ function Toolbar() {
   )
 }
 
-/** Filter buttons for states and labels. */
+/** Filter buttons for states, categories and labels. A tracker appears only while it is selected. */
 function FilterChips() {
   const t = messages.value
-  const { filter, label } = selection.value
+  const { filter } = selection.value
   return (
     <fieldset class="chips">
       {FILTERS.filter((other) => other === 'all' || other === filter || filterCounts.value[other] > 0).map(
@@ -102,27 +96,28 @@ function FilterChips() {
             key={option}
             type="button"
             aria-pressed={option === filter}
-            onClick={() => {
-              selection.value = { ...selection.value, filter: option }
-            }}
+            onClick={() => changeSelection({ filter: option })}
           >
             {t.filter[option]} <small>{filterCounts.value[option]}</small>
           </button>
         ),
       )}
-      {allLabels.value.map((candidate) => (
-        <button
-          key={candidate}
-          type="button"
-          class="label"
-          aria-pressed={candidate === label}
-          onClick={() => {
-            selection.value = { ...selection.value, label: candidate === label ? null : candidate }
-          }}
-        >
-          <bdi>{candidate}</bdi>
-        </button>
-      ))}
+      {GROUPINGS.flatMap((grouping) => {
+        const chosen = selection.value[grouping]
+        return [...groupCounts.value[grouping].keys()]
+          .filter((name) => name === chosen || (name !== '' && grouping !== 'tracker'))
+          .map((name) => (
+            <button
+              key={`${grouping} ${name}`}
+              type="button"
+              class={grouping}
+              aria-pressed={name === chosen}
+              onClick={() => changeSelection({ [grouping]: name === chosen ? null : name })}
+            >
+              <bdi>{name || t.none}</bdi>
+            </button>
+          ))
+      })}
     </fieldset>
   )
 }

@@ -199,7 +199,8 @@ export const REPLICA_OPTIONS: OptionDefinitions<
     group: 'replicas',
     type: SWITCH,
     default: false,
-    description: 'Allow fault injection with skep ctl fault. For testing only.',
+    description:
+      'Allow fault injection with skep ctl fault. For testing only. With skep start on loopback, the default is on.',
   },
   dataDir: {
     flag: 'data-dir',

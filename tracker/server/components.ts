@@ -200,7 +200,7 @@ export const controlApiHostNamesOf = (config: TrackerConfig): string[] => {
   return [config.name, ...config.controlNames, ...(address === null ? [] : [address.host])]
 }
 
-const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
+export const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
 
 /**
  * Returns the control API's advertised host:port. Returns '' if the host is unknown, or if the API listens on

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { peerIdPrefix } from './peer-id.ts'
+import { clientNameOf, formatPeerId, peerIdPrefix } from './peer-id.ts'
 
 test('the peer ID prefix has 8 bytes for every version', () => {
   assert.deepEqual(['0.4.0', '1.12.3', '2.0.1-rc.1', '0.99.0', ''].map(peerIdPrefix), [
@@ -12,4 +12,24 @@ test('the peer ID prefix has 8 bytes for every version', () => {
     '-SK0Z00-',
     '-SK0000-',
   ])
+})
+
+test('names clients by their peer IDs', () => {
+  assert.deepEqual(
+    ['-qB5140-', '-TR3000-', '-TR4060-', '-LT20B0-', 'A2-1-37-0-', '-ZZ1230-', '\0\xff'].map(clientNameOf),
+    [
+      'qBittorrent 5.1.4',
+      'Transmission 3.00',
+      'Transmission 4.0.6',
+      'libtorrent 2.0.11',
+      'aria2 1.37.0',
+      'ZZ 1.2.3',
+      'unknown',
+    ],
+  )
+})
+
+test('shows the binary part of a peer ID in hex', () => {
+  assert.equal(formatPeerId('-qB5140-abc'), '-qB5140-abc')
+  assert.equal(formatPeerId('-SK0400-a\0\xff'), '-SK0400-6100ff')
 })

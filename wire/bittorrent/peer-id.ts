@@ -1,4 +1,4 @@
-// The client prefix of Skep's peer IDs.
+// Peer IDs (BEP 20): the client prefix of Skep's own, and the client names in those of others.
 
 /**
  * Returns the first 8 bytes of a peer ID in Azureus style (BEP 20): `-SK0400-` for version 0.4.0. Major,
@@ -9,4 +9,61 @@ export function peerIdPrefix(version: string): string {
   const digit = (position: number): string =>
     Math.min(35, Number.parseInt(numbers[position] ?? '', 10) || 0).toString(36)
   return `-SK${digit(0)}${digit(1)}${digit(2)}0-`.toUpperCase()
+}
+
+/** Client names by the two letters of an Azureus-style peer ID. */
+const CLIENT_NAMES: Readonly<Record<string, string>> = {
+  AZ: 'Vuze',
+  BC: 'BitComet',
+  BI: 'BiglyBT',
+  BT: 'BitTorrent',
+  DE: 'Deluge',
+  FD: 'Free Download Manager',
+  FW: 'FrostWire',
+  GT: 'anacrolix/torrent',
+  KT: 'KTorrent',
+  LT: 'libtorrent',
+  lt: 'rTorrent (libTorrent)',
+  PI: 'PicoTorrent',
+  qB: 'qBittorrent',
+  rQ: 'rqbit',
+  SK: 'Skep',
+  TR: 'Transmission',
+  UM: 'µTorrent Mac',
+  UT: 'µTorrent',
+  UW: 'µTorrent Web',
+  WD: 'WebTorrent Desktop',
+  WW: 'WebTorrent',
+  XL: 'Xunlei',
+}
+
+/**
+ * Returns the client name and version in a peer ID: `-qB5140-` becomes `qBittorrent 5.1.4`. An unknown format
+ * yields its printable prefix. `peerId` has one character per byte.
+ */
+export function clientNameOf(peerId: string): string {
+  const aria2 = /^A2-(\d+)-(\d+)-(\d+)-/.exec(peerId)
+  if (aria2 !== null) return `aria2 ${aria2.slice(1).join('.')}`
+  const [, code, digits = ''] = /^-([A-Za-z~]{2})([0-9A-Za-z]{4})-/.exec(peerId) ?? []
+  if (code === undefined) return peerId.slice(0, 8).replaceAll(/[^\x21-\x7e]/g, '') || 'unknown'
+  return `${CLIENT_NAMES[code] ?? code} ${versionOf(code, digits)}`
+}
+
+function versionOf(code: string, digits: string): string {
+  // Transmission before 4.0 has two digits for the minor version, and WebTorrent has two for each part.
+  if (code === 'TR' && digits < '4') return `${digits[0]}.${digits.slice(1, 3)}`
+  if (code === 'WW' || code === 'WD')
+    return [digits.slice(0, 2), digits.slice(2)].map((part) => part.replace(/^0/, '')).join('.')
+  return [...digits.slice(0, 3)].map((digit) => Number.parseInt(digit, 36)).join('.')
+}
+
+/** Returns a printable peer ID unchanged. Otherwise returns its client prefix, and the other bytes in hex. */
+export function formatPeerId(peerId: string): string {
+  const [prefix = ''] = /^[\x21-\x7e]*$|^-[\w~]{6}-|^A2(-\d+){3}-/.exec(peerId) ?? []
+  return (
+    prefix +
+    Array.from(peerId.slice(prefix.length), (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0')).join(
+      '',
+    )
+  )
 }

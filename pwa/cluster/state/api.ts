@@ -83,6 +83,8 @@ export type ListedSwarms = {
     readonly seeders: number
     readonly leechers: number
     readonly completed: number
+    /** Base64. Set if `infoHash` is the v2 info-hash of a registered hybrid torrent. */
+    readonly hybridInfoHashV1?: string
     /** Metadata that a publisher registered with the tracker. Absent if the torrent is unpublished. */
     readonly publication?: { readonly name: string; readonly sizeBytes: string }
   }[]

@@ -3,7 +3,7 @@
 import { useId, useState } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send } from '../../state/outbox.ts'
-import { allLabels } from '../../state/store.ts'
+import { groupCounts } from '../../state/store.ts'
 import { Icon } from '../icon.tsx'
 
 type Props = { readonly torrents: readonly string[]; readonly labels: readonly string[] }
@@ -52,7 +52,7 @@ export function Labels({ torrents, labels }: Props) {
         <button type="submit">{t.addLabel}</button>
       </span>
       <datalist id={datalistId}>
-        {allLabels.value
+        {[...groupCounts.value.label.keys()]
           .filter((label) => !labels.includes(label))
           .map((label) => (
             <option key={label} value={label} />

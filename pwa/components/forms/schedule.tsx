@@ -1,7 +1,8 @@
 // An editor for the schedule of the alternative rate limits: a time range and weekdays.
 
 import type { Settings } from '@skep/wire/agent/control.ts'
-import { language, messages } from '../../state/preferences.ts'
+import { lazyMessages } from '../../state/lazy-messages.ts'
+import { language } from '../../state/preferences.ts'
 import { Switch } from '../switch.tsx'
 
 type WeeklySchedule = NonNullable<Settings['alternative']['schedule']>
@@ -20,7 +21,7 @@ const formatTimeOfDay = (minute: number): string =>
   [Math.floor(minute / 60), minute % 60].map((part) => String(part).padStart(2, '0')).join(':')
 
 export function Schedule({ times, onChange }: Props) {
-  const t = messages.value
+  const t = lazyMessages.value
   const day = (style: 'short' | 'long', day: number): string =>
     new Date(REFERENCE_SUNDAY_MS + day * 86_400_000).toLocaleDateString(language.value, {
       weekday: style,

@@ -3,15 +3,13 @@
 
 import type { Settings } from '@skep/wire/agent/control.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { language } from '../../state/preferences.ts'
 import { Switch } from '../switch.tsx'
-import { RateLimitSelect } from './rate.tsx'
+import { ValueField } from './fields.tsx'
 
 type Rule = Settings['slowSeeding']
-type Props = { readonly rule: Rule; readonly onChange: (rule: Rule) => void }
+type Props = { readonly rule: Rule; readonly onChange: (rule: Rule) => unknown }
 
-const SHARE_RATIO_CHOICES = [1, 1.5, 2, 3, 5, 10]
-const DEFAULT_RULE = { ratio: 2, up: 50_000 }
+const DEFAULT_RULE = { ratio: 2, up: 50 * 1024 }
 
 export function SlowSeeding({ rule, onChange }: Props) {
   const t = lazyMessages.value
@@ -21,20 +19,15 @@ export function SlowSeeding({ rule, onChange }: Props) {
       <p class="hint">{t.slowSeedingText}</p>
       {rule === null ? null : (
         <>
-          <label class="field">
-            {t.shareRatio}
-            <select
-              value={rule.ratio}
-              onChange={({ currentTarget }) => onChange({ ...rule, ratio: Number(currentTarget.value) })}
-            >
-              {[...new Set([...SHARE_RATIO_CHOICES, rule.ratio])].map((ratio) => (
-                <option key={ratio} value={ratio}>
-                  {ratio.toLocaleString(language.value)}
-                </option>
-              ))}
-            </select>
-          </label>
-          <RateLimitSelect
+          <ValueField
+            kind="ratio"
+            isRequired
+            name={t.shareRatio}
+            value={rule.ratio}
+            onChange={(ratio) => onChange({ ...rule, ratio: ratio! })}
+          />
+          <ValueField
+            kind="rate"
             name={t.slowSeedingLimit}
             value={rule.up}
             onChange={(up) => onChange(up === null ? null : { ...rule, up })}

@@ -58,14 +58,20 @@ export type Cluster = {
   readonly httpPorts: ReadonlyMap<string, number>
 }
 
-/** Runs `skep start --replicas 3`, and waits until its agent is ready. */
-export async function startCluster(testbed: Testbed, env: Record<string, string> = {}): Promise<Cluster> {
+/**
+ * Runs `skep start`, and waits until its agent is ready. With one replica, `pids` and `httpPorts` are empty.
+ */
+export async function startCluster(
+  testbed: Testbed,
+  env: Record<string, string> = {},
+  replicas = 3,
+): Promise<Cluster> {
   const dataDir = join(testbed.folder, 'cluster')
   mkdirSync(dataDir)
   const [controlPort, peerPort] = await freePorts(2)
   const agent = new Agent(join(dataDir, 'agent'), join(dataDir, 'downloads'), controlPort!, peerPort!)
   const flags = toFlags({
-    replicas: 3,
+    replicas,
     'data-dir': dataDir,
     'replica-port': await freePortSeries(),
     'prefer-highest': 'off',
@@ -89,7 +95,11 @@ export async function startCluster(testbed: Testbed, env: Record<string, string>
     CLUSTER_START_TIMEOUT_MS,
     async () => {
       const found = [...readFileSync(program.log, 'utf8').matchAll(REPLICA_ROW)]
-      return found.length === 3 && (await httpGet(`${agent.origin}/readyz`)) !== undefined && found
+      return (
+        (replicas === 1 || found.length === replicas) &&
+        (await httpGet(`${agent.origin}/readyz`)) !== undefined &&
+        found
+      )
     },
   )
   return {

@@ -8,6 +8,7 @@ import {
   type ListSwarmsRequest,
   type ListSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import type { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { decodePublication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -40,7 +41,7 @@ export function listSwarms(
       query,
       pageSize || DEFAULT_PAGE_SIZE,
       pageToken,
-      (row) => listedSwarmOf(row, store.timeMs),
+      (row) => listedSwarmOf(row, store),
     )
     return { swarms: [...rows], nextPageToken, totalCount: totalRows }
   } catch (error) {
@@ -50,16 +51,18 @@ export function listSwarms(
   }
 }
 
-/** Converts a row of the swarm table to a ListedSwarm protobuf message. `nowMs` is the cluster time. */
-export const listedSwarmOf = (
-  row: SwarmRowReader,
-  nowMs: number,
-): MessageInitShape<typeof ListedSwarmSchema> => ({
-  infoHash: new Uint8Array(row.infoHash.buffer.slice(0)),
-  seeders: row.seeders,
-  leechers: row.leechers,
-  completed: row.completed,
-  ...(row.isPublished
-    ? { publication: torrentMetadataToProto(decodePublication(row.publishedMetadataWords), nowMs) }
-    : {}),
-})
+/** Converts a row of the swarm table to a ListedSwarm protobuf message. */
+export function listedSwarmOf(row: SwarmRowReader, store: Store): MessageInitShape<typeof ListedSwarmSchema> {
+  const infoHash = new Uint8Array(row.infoHash.buffer.slice(0))
+  const v1Hash = new HybridPairs(store).v1HashOf(new Int32Array(infoHash.buffer), 0)
+  return {
+    infoHash,
+    seeders: row.seeders,
+    leechers: row.leechers,
+    completed: row.completed,
+    ...(row.isPublished && {
+      publication: torrentMetadataToProto(decodePublication(row.publishedMetadataWords), store.timeMs),
+    }),
+    ...(v1Hash !== null && { hybridInfoHashV1: new Uint8Array(v1Hash.slice().buffer) }),
+  }
+}

@@ -95,7 +95,7 @@ export class SwarmWatchStreams {
     const peers = request.peers ? { firstPeerIndex, maxPeers } : null
     const { store } = this
     const convertRow = (row: Parameters<typeof listedSwarmOf>[0]): ListedSwarmMessage =>
-      listedSwarmOf(row, store.timeMs)
+      listedSwarmOf(row, store)
     if (infoHashes.length > 0)
       return new SelectedSwarmsWatch(store, infoHashes as Uint8Array<ArrayBuffer>[], peers, convertRow)
     if (this.changeScanner === null) {

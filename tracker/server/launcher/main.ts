@@ -106,6 +106,7 @@ async function runServerCommand(
     const running = await Promise.race([
       runReplica({
         overridableConfig: new OverridableConfig(configured),
+        allowFaultsOnLoopback: format === 'pretty',
         version: skepVersion(),
         log,
         signal,

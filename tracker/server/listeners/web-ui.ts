@@ -2,7 +2,7 @@
 // service worker and manifest are not served here, because they belong to the agent's own origin.
 
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { WebUiFiles } from '../../../pwa/files.ts'
+import { BUILT_DIR, WebUiFiles } from '../../../pwa/files.ts'
 import type { Page } from '../../frontend/http/pages/pages.ts'
 
 const HTML_FILE_BY_URL_PATH: Readonly<Record<string, string>> = {
@@ -18,7 +18,7 @@ let cachedWebUiFiles: WebUiFiles | null = null
 export function webUiFile(path: string, encodings: string): Page | null {
   const file = HTML_FILE_BY_URL_PATH[path] ?? (ASSET_PATH_PATTERN.test(path) ? path : null)
   if (file === null) return null
-  cachedWebUiFiles ??= new WebUiFiles()
+  cachedWebUiFiles ??= new WebUiFiles(BUILT_DIR, false)
   const requestHeaders = { encoding: encodings, etag: '' }
   const response = cachedWebUiFiles.answer(file, requestHeaders)
   if (response === null) return null

@@ -20,6 +20,11 @@ export type ReplicaRunOptions = {
   readonly signal: AbortSignal
   /** AF_XDP setup for `--udp-engine xdp`. */
   readonly xdp: XdpSetup | null
+  /**
+   * Set by `skep start`: `--allow-faults` defaults to on for a standalone replica whose control API is on
+   * loopback.
+   */
+  readonly allowFaultsOnLoopback?: boolean
 }
 
 export type BaseServices = {

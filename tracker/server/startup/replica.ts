@@ -18,6 +18,7 @@ import {
   allocateSharedMemory,
   clusterSettingWarnings,
   httpLimitsOf,
+  isLoopback,
   listenHostsOf,
   udpOptionsOf,
   udpWarnings,
@@ -139,7 +140,7 @@ async function startReplicaThreadAndUdp(
   // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
   const producers = [...workers, main.changeRingBuffers, main.webSocketRingBuffers]
   const opening = {
-    config,
+    config: { ...config, allowFaults: allowsFaults(options) },
     hosts,
     version,
     log,
@@ -208,6 +209,14 @@ function startBackupsAndStatusReporting(
   })
   stops.push(report.stop)
   return { report, warnings }
+}
+
+function allowsFaults({
+  overridableConfig: { config, sources },
+  allowFaultsOnLoopback = false,
+}: ReplicaRunOptions): boolean {
+  const isLocal = !isMultiReplica(config) && isLoopback(config.controlHost)
+  return config.allowFaults || (allowFaultsOnLoopback && isLocal && sources.get('allowFaults') === 'default')
 }
 
 /** Opens the HTTP port and enables the full control API. Returns the HTTP front end. */

@@ -47,6 +47,8 @@ export type ReplicaOptions = {
   readonly requestTimeoutMs?: number
   /** With `relaxed`, a change is acknowledged before it is committed. */
   readonly consistency?: 'committed' | 'relaxed'
+  /** If true, a standalone replica accepts injected faults. In a cluster, `allowFaultInjection` decides. */
+  readonly allowFaults?: boolean
   /** Null or absent for a standalone replica, which others cannot join. */
   readonly cluster?: ClusterOptions | null
   /**

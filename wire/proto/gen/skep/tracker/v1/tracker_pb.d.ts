@@ -623,6 +623,13 @@ export declare type ListedSwarm = Message<"skep.tracker.v1.ListedSwarm"> & {
    * @generated from field: skep.tracker.v1.Publication publication = 5;
    */
   publication?: Publication | undefined;
+
+  /**
+   * If info_hash is the v2 info-hash of a registered hybrid torrent (BEP 52): its v1 info-hash.
+   *
+   * @generated from field: optional bytes hybrid_info_hash_v1 = 6;
+   */
+  hybridInfoHashV1?: Uint8Array | undefined;
 };
 
 /**

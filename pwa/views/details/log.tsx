@@ -1,8 +1,8 @@
 // A torrent's event log since the agent started, newest first.
 
-import { lazyMessages } from '../state/lazy-messages.ts'
-import { language } from '../state/preferences.ts'
-import { torrentDetails } from '../state/store.ts'
+import { lazyMessages } from '../../state/lazy-messages.ts'
+import { language } from '../../state/preferences.ts'
+import { torrentDetails } from '../../state/store.ts'
 
 const DAY_MS = 86_400_000
 

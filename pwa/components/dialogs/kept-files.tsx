@@ -2,10 +2,9 @@
 
 import type { KeptFiles } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef } from 'preact/hooks'
-import { messages } from '../state/preferences.ts'
-import { keptFiles } from '../state/toast.ts'
-import '../styles/screens.css'
-import { lazyMessages } from '../state/lazy-messages.ts'
+import { keptFiles } from '../../state/toast.ts'
+import '../../styles/screens.css'
+import { lazyMessages } from '../../state/lazy-messages.ts'
 
 export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
   const t = lazyMessages.value
@@ -38,7 +37,7 @@ export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
         </div>
         <div class="actions">
           <button type="submit" class="primary" autofocus>
-            {messages.value.close}
+            {lazyMessages.value.close}
           </button>
         </div>
       </form>

@@ -1,0 +1,1 @@
+import{t as e}from"./switch.js";import{Rt as t,Yt as n}from"./page.js";import{c as r,l as i,s as a}from"./table.js";/* empty css       */function o(){let o=t.value;return n(`fieldset`,{id:`columns`,popover:`auto`,"aria-label":o.chooseColumns,children:a.filter(e=>e!==`name`).map(t=>n(e,{name:o.columns[t],on:r.value.includes(t),onChange:e=>i(t,e)},t))})}export{o as ColumnPicker};

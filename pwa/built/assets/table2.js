@@ -1,0 +1,1 @@
+export{n as Sidebar,t as TransferTable}from"./table.js";

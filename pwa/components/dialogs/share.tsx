@@ -1,0 +1,84 @@
+// Shares a torrent as a magnet link (to copy, to scan or for the system's share dialog) or as a .torrent
+// file.
+
+import type { ExportResult } from '@skep/wire/agent/control.ts'
+import { useEffect, useState } from 'preact/hooks'
+import { lazyMessages } from '../../state/lazy-messages.ts'
+import { send } from '../../state/outbox.ts'
+import { closeDialog } from '../../state/selected.ts'
+import { CopyButton } from '../copy-button.tsx'
+import { QrCode } from '../qr-code.tsx'
+import { Switch } from '../switch.tsx'
+import { Dialog, type TorrentDialogProps } from './dialog.tsx'
+
+/** A longer link makes a QR code that is too dense to scan. */
+const MAX_QR_CODE_LENGTH = 1500
+/** Time that the browser has to start a download, in milliseconds. */
+const DOWNLOAD_URL_LIFETIME_MS = 60_000
+
+export function ShareDialog({ torrents, name }: TorrentDialogProps) {
+  const t = lazyMessages.value
+  const [shared, setShared] = useState<(ExportResult & { passkeys: boolean }) | null>(null)
+  const [problem, setProblem] = useState('')
+  const load = (passkeys: boolean): void =>
+    void send({ command: 'export', torrent: torrents[0]!, passkeys }).then(
+      (result) => setShared({ ...(result as ExportResult), passkeys }),
+      (error: Error) => setProblem(error.message),
+    )
+  useEffect(() => load(false), [])
+  return (
+    <Dialog title={name}>
+      {shared === null ? (
+        problem === '' && <p aria-busy="true">{t.waiting}</p>
+      ) : (
+        <>
+          {shared.magnet.length <= MAX_QR_CODE_LENGTH && <QrCode text={shared.magnet} name={t.qrCode} />}
+          <input
+            class="magnet"
+            readOnly
+            value={shared.magnet}
+            aria-label={t.magnet}
+            onFocus={(e) => e.currentTarget.select()}
+          />
+          {(shared.passkeys || shared.omittedTrackersCount > 0) && (
+            <>
+              <Switch name={t.withPasskeys} on={shared.passkeys} onChange={load} />
+              <p class="hint">
+                {shared.passkeys ? t.passkeysIncluded : t.trackersOmitted(shared.omittedTrackersCount)}
+              </p>
+            </>
+          )}
+        </>
+      )}
+      <p class="problem" role="alert">
+        {problem}
+      </p>
+      <div class="actions">
+        {shared && <CopyButton text={shared.magnet} name={t.copyLink} />}
+        {shared && (
+          <button type="button" onClick={() => saveTorrentFile(shared)}>
+            {t.saveTorrent}
+          </button>
+        )}
+        {shared && navigator.share !== undefined && (
+          <button
+            type="button"
+            onClick={() => void navigator.share({ title: name, url: shared.magnet }).catch(() => {})}
+          >
+            {t.share}
+          </button>
+        )}
+        <button type="button" onClick={closeDialog}>
+          {t.close}
+        </button>
+      </div>
+    </Dialog>
+  )
+}
+
+function saveTorrentFile({ name, torrent }: ExportResult): void {
+  const bytes = Uint8Array.from(atob(torrent), (character) => character.charCodeAt(0))
+  const href = URL.createObjectURL(new Blob([bytes], { type: 'application/x-bittorrent' }))
+  Object.assign(document.createElement('a'), { href, download: `${name}.torrent` }).click()
+  setTimeout(() => URL.revokeObjectURL(href), DOWNLOAD_URL_LIFETIME_MS)
+}

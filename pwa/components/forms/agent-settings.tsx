@@ -1,0 +1,194 @@
+// Sections of the settings screen: queue, folders, categories, passkey replacement and network.
+
+import type { PasskeyReplaced, Settings } from '@skep/wire/agent/control.ts'
+import type { ComponentChildren } from 'preact'
+import { useState } from 'preact/hooks'
+import { lazyMessages } from '../../state/lazy-messages.ts'
+import { send, showCommandError } from '../../state/outbox.ts'
+import { categories } from '../../state/store.ts'
+import { Icon } from '../icon.tsx'
+import { AddField, ChoiceField, useFolderPicker, ValueField } from './fields.tsx'
+
+/** `set` rejects with the agent's error. */
+export type SettingsProps = {
+  readonly settings: Settings
+  readonly set: (change: Partial<Settings>) => Promise<void>
+}
+
+export function Queue({ settings: { queue }, set }: SettingsProps) {
+  const t = lazyMessages.value
+  const change = (limits: Partial<Settings['queue']>) => set({ queue: { ...queue, ...limits } })
+  return (
+    <fieldset>
+      <legend>{t.queue}</legend>
+      <p class="hint">{t.queueText}</p>
+      <ValueField
+        kind="count"
+        name={t.maxDownloads}
+        value={queue.maxDownloads}
+        onChange={(maxDownloads) => change({ maxDownloads })}
+      />
+      <ValueField
+        kind="count"
+        name={t.maxSeeds}
+        value={queue.maxSeeds}
+        onChange={(maxSeeds) => change({ maxSeeds })}
+      />
+      <ValueField
+        kind="duration"
+        isRequired
+        name={t.stalledAfter}
+        value={queue.stalledAfterSeconds}
+        onChange={(seconds) => change({ stalledAfterSeconds: seconds! })}
+      />
+    </fieldset>
+  )
+}
+
+type FolderFieldProps = {
+  readonly name: string
+  readonly value: string | null
+  readonly isRequired?: boolean
+  readonly onChange: (path: string | null) => Promise<unknown>
+  readonly children?: ComponentChildren
+}
+
+function FolderField({ children, ...field }: FolderFieldProps) {
+  const { button, picker } = useFolderPicker(
+    field.name,
+    (path) => void field.onChange(path).catch(showCommandError),
+  )
+  return (
+    <>
+      <ValueField
+        kind="text"
+        key={field.value}
+        {...field}
+        placeholder={field.isRequired ? '' : lazyMessages.value.sameAsDownloads}
+      >
+        {button}
+        {children}
+      </ValueField>
+      {picker}
+    </>
+  )
+}
+
+export function Folders({ settings, set }: SettingsProps) {
+  const t = lazyMessages.value
+  return (
+    <fieldset>
+      <legend>{t.folders}</legend>
+      <FolderField
+        isRequired
+        name={t.downloadFolder}
+        value={settings.downloadDir}
+        onChange={(path) => set({ downloadDir: path! })}
+      />
+      <FolderField
+        name={t.incompleteFolder}
+        value={settings.incompleteDir}
+        onChange={(incompleteDir) => set({ incompleteDir })}
+      />
+    </fieldset>
+  )
+}
+
+export function Categories() {
+  const t = lazyMessages.value
+  const save = (name: string, folder: string | null) => send({ command: 'save-category', name, folder })
+  const folderOf = (category: string) =>
+    categories.value?.find(({ name }) => name === category)?.folder ?? null
+  return (
+    <fieldset>
+      <legend>{t.groupings.category}</legend>
+      <p class="hint">{t.categoriesText}</p>
+      {categories.value?.map(({ name, folder }) => (
+        <FolderField key={name} name={name} value={folder} onChange={(path) => save(name, path)}>
+          <button
+            type="button"
+            class="icon-button"
+            aria-label={t.removeCategory(name)}
+            onClick={() => void send({ command: 'remove-category', name }).catch(showCommandError)}
+          >
+            <Icon name="remove" />
+          </button>
+        </FolderField>
+      ))}
+      <AddField name={t.newCategory} onAdd={(name) => save(name, folderOf(name))} />
+    </fieldset>
+  )
+}
+
+export function ReplacePasskey() {
+  const t = lazyMessages.value
+  const [outcome, setOutcome] = useState<PasskeyReplaced | Error | null>(null)
+  const submit = (event: Event): void => {
+    event.preventDefault()
+    const form = event.currentTarget as HTMLFormElement
+    const [from = '', to = ''] = [...new FormData(form).values()].map((value) => String(value).trim())
+    send({ command: 'replace-passkey', from, to }).then((result) => {
+      form.reset()
+      setOutcome(result as PasskeyReplaced)
+    }, setOutcome)
+  }
+  return (
+    <fieldset>
+      <legend>{t.replacePasskey}</legend>
+      <form onSubmit={submit}>
+        {(['oldPasskey', 'newPasskey'] as const).map((name) => (
+          <div key={name} class="value-field wide">
+            <label for={name}>{t[name]}</label>
+            <input
+              id={name}
+              name={name}
+              required
+              autocomplete="off"
+              autocapitalize="off"
+              spellcheck={false}
+            />
+          </div>
+        ))}
+        <div class="field">
+          <span role="status" class={outcome instanceof Error ? 'problem' : ''}>
+            {outcome instanceof Error
+              ? outcome.message
+              : outcome &&
+                `${t.passkeyReplaced(outcome.torrents.length)} ${outcome.inOptions ? t.passkeyInOptions : ''}`}
+          </span>
+          <button type="submit">{t.replaceEverywhere}</button>
+        </div>
+      </form>
+    </fieldset>
+  )
+}
+
+export function Network({ settings, set }: SettingsProps) {
+  const t = lazyMessages.value
+  /** Counts the rejected changes. As a key, it resets the choices to the agent's values. */
+  const [failureCount, setFailureCount] = useState(0)
+  const choose = (change: Partial<Settings>): void =>
+    void set(change).catch((error: Error) => {
+      showCommandError(error)
+      setFailureCount(failureCount + 1)
+    })
+  return (
+    <fieldset key={failureCount}>
+      <legend>{t.network}</legend>
+      <ValueField
+        kind="port"
+        isRequired
+        name={t.port}
+        value={settings.listenPort}
+        onChange={(port) => set({ listenPort: port! })}
+      />
+      <ChoiceField name="DHT" value={settings.dht} choices={t.dhtModes} onChange={(dht) => choose({ dht })} />
+      <ChoiceField
+        name={t.encryption}
+        value={settings.encryption}
+        choices={t.encryptionModes}
+        onChange={(encryption) => choose({ encryption })}
+      />
+    </fieldset>
+  )
+}

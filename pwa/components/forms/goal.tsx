@@ -1,0 +1,63 @@
+// An editor for a seeding goal. A goal can remove torrents, so it applies only when the user saves it.
+
+import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
+import { useState } from 'preact/hooks'
+import { lazyMessages } from '../../state/lazy-messages.ts'
+import { ChoiceField, ValueField } from './fields.tsx'
+
+type Props = { readonly goal: SeedingGoal; readonly onSave: (goal: SeedingGoal) => Promise<unknown> }
+
+export function GoalForm({ goal, onSave }: Props) {
+  const t = lazyMessages.value
+  const [edits, setEdits] = useState<Partial<SeedingGoal>>({})
+  const [outcome, setOutcome] = useState<Error | 'saved' | null>(null)
+  const draft = { ...goal, ...edits }
+  const edit = (change: Partial<SeedingGoal>): void => {
+    setEdits((before) => ({ ...before, ...change }))
+    setOutcome(null)
+  }
+  const submit = (event: Event): void => {
+    event.preventDefault()
+    onSave(draft).then(() => setOutcome('saved'), setOutcome)
+  }
+  return (
+    <form onSubmit={submit}>
+      <p class="hint">{t.goalText}</p>
+      <ValueField kind="ratio" name={t.goalRatio} value={draft.ratio} onChange={(ratio) => edit({ ratio })} />
+      <ValueField
+        kind="duration"
+        name={t.info.seedingTime}
+        value={draft.seedingSeconds}
+        onChange={(seedingSeconds) => edit({ seedingSeconds })}
+      />
+      <ValueField
+        kind="duration"
+        name={t.idleTime}
+        value={draft.idleSeconds}
+        onChange={(idleSeconds) => edit({ idleSeconds })}
+      />
+      <ChoiceField
+        name={t.goalAction}
+        value={draft.action}
+        choices={t.goalActions}
+        onChange={(action) => edit({ action })}
+      />
+      {draft.action === 'slow' && (
+        <ValueField
+          kind="rate"
+          isRequired
+          name={t.slowSeedingLimit}
+          value={draft.up}
+          onChange={(up) => edit({ up: up! })}
+        />
+      )}
+      {draft.action.startsWith('remove') && <p class="note problem">{t.goalRemoves}</p>}
+      <div class="field">
+        <span role="status" class={outcome instanceof Error ? 'problem' : ''}>
+          {outcome instanceof Error ? outcome.message : outcome && t.saved}
+        </span>
+        <button type="submit">{t.saveGoal}</button>
+      </div>
+    </form>
+  )
+}

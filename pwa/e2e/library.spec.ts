@@ -1,0 +1,133 @@
+// Tests managing many torrents: the desktop table, the file tree, add options, trackers and agent settings.
+
+import { mkdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect } from '@playwright/test'
+import type { Settings } from '@skep/wire/agent/control.ts'
+import { addLibrary, addSeries, connectTo } from './support/library.ts'
+import { test } from './support/test.ts'
+import { DESKTOP, PHONE } from './support/testbed.ts'
+
+test('the table shows 20 rows, sorts, filters, and acts on a selection by menu and keyboard', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const client = await connectTo(agent)
+  testbed.defer(() => client.close())
+  await addLibrary(client, agent, 25)
+  await client.request({
+    command: 'settings',
+    queue: { maxDownloads: 0, maxSeeds: null, stalledAfterSeconds: 120 },
+  })
+  const page = await testbed.openPage(agent.url, DESKTOP)
+  const rows = page.getByRole('row').filter({ has: page.getByRole('link') })
+  await expect(rows.nth(19)).toBeInViewport({ ratio: 1 })
+  await page.getByRole('button', { name: /^linux 5/ }).click()
+  await page.getByRole('columnheader', { name: 'Name' }).click()
+  await page.getByRole('columnheader', { name: 'Name' }).click()
+  await expect(rows.getByRole('link')).toHaveText([22, 17, 12, 7, 2].map((n) => `debian-13-amd64-DVD ${n}`))
+  await page.getByRole('button', { name: 'Columns' }).click()
+  await page.getByRole('checkbox', { name: 'Tracker' }).check()
+  await page.keyboard.press('Escape')
+  await expect(page.getByRole('columnheader', { name: 'Tracker' })).toBeAttached()
+
+  await rows.nth(2).getByText('Paused').click()
+  await page.keyboard.press('Shift+ArrowDown')
+  await page.keyboard.press('Space')
+  await expect(rows.filter({ hasText: 'Queued' })).toHaveCount(2)
+  await rows.nth(4).getByText('Paused').click({ button: 'right' })
+  await page.getByRole('menuitem', { name: 'Force start' }).click()
+  await expect(rows.nth(4)).toContainText('(forced)')
+  await page.keyboard.press('ArrowUp')
+  await page.keyboard.press('Alt+Shift+ArrowUp')
+  await expect(rows.nth(3).getByRole('gridcell').first()).toHaveText('1')
+  await page.keyboard.press('Control+a')
+  await page.keyboard.press('c')
+  await page.getByRole('dialog').getByLabel('Category', { exact: true }).fill('iso')
+  await page.keyboard.press('Enter')
+  await expect(page.getByRole('button', { name: /^iso 5/ })).toBeVisible()
+  // The selected torrents have left the filter, so no action may apply to them.
+  await expect(page.getByRole('button', { name: 'Remove' })).toBeDisabled()
+})
+
+test('selects one season of 120 files, edits trackers, and shares the torrent', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  const client = await connectTo(agent)
+  testbed.defer(() => client.close())
+  const torrent = await addSeries(client)
+  const page = await testbed.openPage(agent.url, PHONE, {
+    permissions: ['clipboard-read', 'clipboard-write'],
+  })
+  await page.getByRole('link', { name: /The Apiary/ }).click()
+  await page.getByRole('checkbox', { name: 'All files' }).uncheck()
+  await page.getByRole('checkbox', { name: 'Season 2' }).check()
+  await page.getByLabel('Priority of Season 2').selectOption('high')
+  await expect(page.getByRole('checkbox', { name: 'All files' })).toBeChecked({ indeterminate: true })
+  await expect
+    .poll(async () =>
+      (await client.request({ command: 'show', torrent, parts: ['files'] })).files?.map(
+        ({ priority }) => priority,
+      ),
+    )
+    .toEqual(Array.from({ length: 120 }, (_, i) => (i >= 20 && i < 40 ? 'high' : 'skip')))
+  await page.getByRole('link', { name: 'Info' }).click()
+  for (const text of [torrent, 'Filmed in spring']) await expect(page.getByText(text)).toBeVisible()
+  await page.getByRole('link', { name: 'Trackers' }).click()
+  await page.getByRole('button', { name: 'Edit trackers' }).click()
+  await page.getByLabel('New tracker URL').fill('http://127.0.0.1:1/old')
+  await page.keyboard.press('Enter')
+  await page.getByRole('textbox', { name: 'Tracker 1' }).fill('http://127.0.0.1:1/new')
+  await page.keyboard.press('Enter')
+  await expect
+    .poll(async () => (await client.request({ command: 'trackers', torrent })).trackers.map(({ url }) => url))
+    .toEqual(['http://127.0.0.1:1/new'])
+  await page.getByRole('link', { name: 'Options' }).click()
+  await page.getByLabel('Use a separate seeding goal').check()
+  await page.getByLabel('Seeding time').fill('14 d')
+  await page.getByRole('button', { name: 'Save goal' }).click()
+  await expect
+    .poll(async () => (await client.request({ command: 'list' })).torrents[0]!.goal.seedingSeconds)
+    .toBe(14 * 86_400)
+  await page.getByRole('button', { name: 'Share' }).click()
+  await page.getByRole('button', { name: 'Copy link' }).click()
+  await expect.poll(() => page.evaluate('navigator.clipboard.readText()')).toContain(torrent)
+  const saved = page.waitForEvent('download')
+  await page.getByRole('button', { name: 'Save .torrent' }).click()
+  expect(readFileSync(await (await saved).path(), 'latin1')).toContain('10:The Apiary')
+})
+
+test('changes agent settings, and adds links with options while offline', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  const client = await connectTo(agent)
+  testbed.defer(() => client.close())
+  const folder = join(agent.downloads, 'films')
+  mkdirSync(folder)
+  const page = await testbed.openPage(agent.url, PHONE)
+  await page.getByRole('link', { name: 'Settings' }).click()
+  const enter = async (label: string, text: string): Promise<void> => {
+    await page.getByLabel(label, { exact: true }).first().fill(text)
+    await page.keyboard.press('Enter')
+  }
+  await enter('Downloads', '/not/allowed')
+  await expect(page.getByRole('alert').filter({ hasText: '/not/allowed' })).toBeVisible()
+  await enter('Upload speed', '1.25 MiB')
+  await enter('Active downloads', '3')
+  await page.getByLabel('Encryption').selectOption('require')
+  await expect
+    .poll(() => client.request({ command: 'settings' }) as Promise<Settings>)
+    .toMatchObject({ up: 1.25 * 2 ** 20, queue: { maxDownloads: 3 }, encryption: 'require' })
+
+  await page.evaluate("location.hash = '#/add/'")
+  await page.getByLabel(/Magnet link/).fill(`${'1'.repeat(40)}\n${'2'.repeat(40)}`)
+  await page.getByLabel('Category').fill('films')
+  await page.getByLabel('Save in', { exact: true }).fill(folder)
+  await page.getByLabel('Start paused').check()
+  agent.kill()
+  await expect(page.getByText('No connection to the agent')).toBeVisible()
+  await page.getByRole('button', { name: 'Download' }).click()
+  await expect(page.getByText('2 torrents will be added')).toBeVisible()
+  await agent.start()
+  await expect(page.getByRole('button', { name: /^Resume: / })).toHaveCount(2)
+  const added = { state: 'paused', category: 'films', folder }
+  expect(JSON.parse(await agent.run('list', '--json'))).toMatchObject([added, added])
+})
