@@ -16,6 +16,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     'crash-agent': ['Agent recovery after kill -9, and file ownership', 'e2e/crash-agent/main.ts'],
     fuzz: ['All parsers and a real socket, with malformed input', 'e2e/fuzz/main.ts'],
     hostile: ['The agent against malicious peers', 'e2e/hostile/main.ts'],
+    import: ["The agent's import from qBittorrent and Transmission", 'e2e/import/main.ts'],
     kube: ['The operator, chart and image on a real Kubernetes cluster', 'e2e/kube/main.ts'],
     'kube-api': ['The chart, CRDs and operator against a real API server', 'e2e/kube-api/main.ts'],
     lan: ['Multicast discovery and failover', 'e2e/lan/main.ts'],

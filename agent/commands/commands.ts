@@ -23,6 +23,25 @@ export const SUBCOMMANDS: readonly Subcommand[] = [
   ...LIMIT_COMMANDS,
   ...MANAGE_COMMANDS,
   ...PAIRING_COMMANDS,
+  {
+    name: 'import',
+    summary: 'Take over the torrents and files of qBittorrent or Transmission.',
+    positionalArguments: [
+      ['<profile>', "the other client's data directory, or the home directory of its user"],
+    ],
+    options: [
+      ['--dry-run', 'Print what would be imported, and change nothing.'],
+      ['--paused', 'Import all torrents paused.'],
+      [
+        '--map-path <from=to...>',
+        'Replace the start of the saved paths, for a client that ran in a container.',
+      ],
+    ],
+    extraHelpText:
+      'Stop the other client first. Its profile is only read, and its files stay where they are.\n' +
+      'The agent becomes their owner, so remove --data deletes them.',
+    run: async (context, path) => (await import('./import.ts')).runImportCommand(context, path),
+  },
 ]
 
 /** Names of the `skep agent` subcommands. Used for shell completion and to distinguish them from options. */

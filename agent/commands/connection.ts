@@ -49,6 +49,8 @@ export class AgentClient {
   readonly agentHostPort: string
   /** Origin of the agent's HTTP URLs for browsers and media players. */
   readonly httpOrigin: string
+  /** True if the agent is on this machine, by any of its addresses, so that it shares the CLI's paths. */
+  isAgentLocal = false
   /** Called for each message that is not a reply or progress report, such as states, patches and details. */
   onMessage: (message: MessageFromAgent) => void = () => {}
   /** Called once when the agent or the network closes the connection. */
@@ -60,11 +62,9 @@ export class AgentClient {
     this.socket = socket
     // An error is always followed by a `close` event, which reports it.
     socket.on('error', () => {})
-  }
-
-  /** True if the agent is on a loopback address, so that it shares the CLI's file system paths. */
-  get isAgentOnLoopback(): boolean {
-    return /^(localhost|127\.[0-9.]+|\[::1\]):/.test(this.agentHostPort)
+    socket.once('upgrade', ({ socket: { localAddress, remoteAddress = '' } }) => {
+      this.isAgentLocal = remoteAddress === localAddress || remoteAddress.startsWith('127.')
+    })
   }
 
   /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `AgentError`. */

@@ -10,10 +10,15 @@ import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
-import { renderQrCodeLines } from './qr.ts'
+import { encode } from 'uqr'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 
 const MINUTE_MS = 60_000
+/** Black on white from the 256-color palette, which terminal themes do not change. */
+const BLACK_ON_WHITE = '\x1b[38;5;16;48;5;231m'
+const ANSI_RESET = '\x1b[0m'
+/** Width of a QR code's quiet zone, in modules. The standard requires four, but scanners also accept two. */
+const QUIET_ZONE_MODULES = 2
 
 export const PAIRING_COMMANDS: readonly Subcommand[] = [
   {
@@ -39,11 +44,7 @@ async function runPairCommand(context: CommandContext): Promise<number> {
   const offered = await client.request({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingUrl(offer.origins[0]!, offer.code)
-  const display = {
-    showQrCode: process.stdout.isTTY,
-    listenHostFlagName: '--control-host',
-    newCodeHint: 'run this command again',
-  }
+  const display = { hasColors: process.stdout.isTTY, newCodeHint: 'run this command again' }
   const relayUrl =
     offer.relay === null ? null : relayedPairingUrl(offer.relay.origin, offer.code, offer.relay.key)
   if (json) printJson(context, { ...offer, address, relayed: relayUrl })
@@ -58,28 +59,26 @@ function parseOrigin(text: string): string {
 }
 
 export type PairingInstructionOptions = {
-  /** Whether to draw a QR code. Set for terminals. */
-  readonly showQrCode: boolean
-  /** Name of the flag that sets the listen address in the program that runs the agent. */
-  readonly listenHostFlagName: string
+  /** Whether the text may contain terminal colors. */
+  readonly hasColors: boolean
   /** Instruction that tells the user how to get a new code. */
   readonly newCodeHint: string
 }
 
 /** Returns the text that tells the user how to open the web UI and pair a device. */
 export function formatPairingInstructions(
-  { code, origins, local, relay }: PairingOffer,
+  { code, origins, local, relay, controlHostFlag = '--control-host' }: PairingOffer,
   display: PairingInstructionOptions,
 ): string {
   const [origin = ''] = origins
   const address = pairingUrl(origin, code)
   const relayUrl = relay === null ? null : relayedPairingUrl(relay.origin, code, relay.key)
   const qrCodeLines =
-    display.showQrCode && (relayUrl !== null || !local)
-      ? ['', ...renderQrCodeLines(relayUrl ?? address).map((line) => `    ${line}`), '']
+    relayUrl !== null || !local
+      ? ['', ...renderQrCodeLines(relayUrl ?? address, display.hasColors).map((line) => `    ${line}`), '']
       : []
   const more = local
-    ? `To connect from other devices, set ${display.listenHostFlagName} 0.0.0.0 and a TLS certificate`
+    ? `Only this machine can open it. To get a QR code for a phone, restart with ${controlHostFlag} 0.0.0.0, preferably with TLS`
     : origin.startsWith('https:')
       ? null
       : 'Without TLS, others on this network can read the traffic'
@@ -96,6 +95,23 @@ export function formatPairingInstructions(
     ...qrCodeLines,
   ].join('\n')
 }
+
+/**
+ * Renders a QR code with two rows of modules per line. Some phones cannot read inverted codes, so it is black
+ * on white. Without colors, it draws the light modules, which suits a dark background.
+ */
+function renderQrCodeLines(text: string, hasColors: boolean): string[] {
+  const { data, size } = encode(text, { border: QUIET_ZONE_MODULES, invert: !hasColors })
+  const lines: string[] = []
+  for (let y = 0; y < size; y += 2) {
+    const line = data[y]!.map((top, x) => halfBlockCharacter(top, data[y + 1]?.[x] ?? false)).join('')
+    lines.push(hasColors ? `${BLACK_ON_WHITE}${line}${ANSI_RESET}` : line)
+  }
+  return lines
+}
+
+const halfBlockCharacter = (top: boolean, bottom: boolean): string =>
+  top ? (bottom ? '█' : '▀') : bottom ? '▄' : ' '
 
 async function runDevicesCommand(context: CommandContext, action?: string, name?: string): Promise<number> {
   const { client, json, print } = context

@@ -32,7 +32,7 @@ export type Subcommand = {
  * unchanged.
  */
 export const resolvePathForAgent = ({ client }: CommandContext, path: string): string =>
-  client.isAgentOnLoopback ? resolve(path) : path
+  client.isAgentLocal ? resolve(path) : path
 
 export const printJson = ({ print }: CommandContext, value: unknown): void =>
   print(JSON.stringify(value, null, 2))

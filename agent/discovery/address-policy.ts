@@ -7,6 +7,7 @@
 // unresolved, so its addresses cannot be checked. Only names that are local by their form are rejected.
 
 import { networkInterfaces } from 'node:os'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
@@ -157,7 +158,7 @@ export function newAddressPolicy(
     if (bytes === null || scope === 'never') return 'is not a valid unicast address'
     if (isAllowlisted(hostPort)) return null
     if (scope === 'private' && isOnOwnNetwork(address, networks())) return null
-    return `is a ${scope} address; allow it with --tracker`
+    return `is a ${scope} address; allow it with ${agentOptionName('tracker')}`
   }
   return {
     network,
@@ -172,7 +173,10 @@ export function newAddressPolicy(
         return { ok: false, reason: `the interface ${network.interfaceName} is down` }
       if (network.isProxied && HOST_NAME_PATTERN.test(host))
         return LOCAL_NAME_PATTERN.test(host) && !isAllowlisted(hostPort)
-          ? { ok: false, reason: `${host} is a name in the proxy's local network; allow it with --tracker` }
+          ? {
+              ok: false,
+              reason: `${host} is a name in the proxy's local network; allow it with ${agentOptionName('tracker')}`,
+            }
           : { ok: true, addresses: [host] }
       const found = parseIpAddress(host) === null ? await names(host) : [host]
       const addresses = new Set(found.filter((address) => rejectionReason(address, hostPort) === null))

@@ -9,6 +9,7 @@ import { request as requestHttps } from 'node:https'
 import { isIP } from 'node:net'
 import { promisify } from 'node:util'
 import { unzip } from 'node:zlib'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
 import { type AddressPolicy, type HostPort, hostPortOf } from './address-policy.ts'
@@ -258,7 +259,7 @@ async function readBody(response: IncomingMessage, maxBytes: number): Promise<Ui
   })
 }
 
-const UNTRUSTED_CERTIFICATE_MESSAGE = 'the certificate is not signed by a trusted CA; add the CA with --ca'
+const UNTRUSTED_CERTIFICATE_MESSAGE = `the certificate is not signed by a trusted CA; add the CA with ${agentOptionName('ca')}`
 
 const MESSAGE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'the connection was refused',

@@ -70,7 +70,7 @@ export async function runAgent(args: string[]): Promise<number> {
     const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
     const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]
     const newCodeHint = `${skepCommand()} ${quoteShellWords(['agent', 'pair', ...dataDirFlags])}`
-    const display = { showQrCode: true, listenHostFlagName: '--agent-control-host', newCodeHint }
+    const display = { hasColors: true, newCodeHint }
     process.send?.({ ...endpoints, invitation: formatPairingInstructions(issuePairingOffer(), display) })
     log.info({ reason: await signals.first }, 'shutting down; notifying trackers')
     const timeout = setTimeout(SHUTDOWN_TIMEOUT_MS, true, { ref: false })

@@ -58,8 +58,8 @@ export async function renderOptionsDocument(): Promise<string> {
     '4. its default',
     '',
     '`skep agent --print-config` prints each value and its source. The agent of `skep start` also reads the',
-    'variables and the file. `skep start` has five flags for it: `--agent on|off`,',
-    '`--agent-control-host`, `--agent-control-port`, `--agent-listen-port` and `--agent-download-dir`.',
+    'variables and the file. `skep start` has six flags for it: `--agent on|off`,',
+    '`--agent-control-host`, `--agent-control-port`, `--agent-listen-port`, `--agent-download-dir` and `--agent-share-dir`.',
   ]
   const metricLines = [
     ...['', '## Metrics', '', '| metric | kind | meaning |', '| --- | --- | --- |'],

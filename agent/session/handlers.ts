@@ -21,6 +21,7 @@ import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import type { SessionContext } from './context.ts'
 import { exportForSharing } from './export.ts'
+import { importTorrent } from './import.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
 import { tiersByAnnounceUrl } from './policy/tracker-edits.ts'
 import { downloadForPublishing } from './publish-url.ts'
@@ -36,7 +37,7 @@ type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
 type OrganizingCommandName =
   | ('queue' | 'set-goal' | 'save-category' | 'remove-category' | 'set-category')
-  | ('trackers' | 'reannounce' | 'replace-passkey')
+  | ('trackers' | 'reannounce' | 'replace-passkey' | 'import')
 type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
 type CommandResult = Results[keyof Results] | null
 
@@ -251,6 +252,8 @@ export class CommandHandler implements ControlledAgent {
     const { session, allowedPaths, sessionContext } = this.options
     const entries = session.requireTorrents('torrents' in command ? command.torrents : [])
     switch (command.command) {
+      case 'import':
+        return await importTorrent(session, allowedPaths, sessionContext, command)
       case 'queue':
         await session.scheduler.moveInQueue(entries, command.to)
         return null

@@ -1,10 +1,13 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
+import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { exists } from '../storage/fs/file-state.ts'
+import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
 import { TorrentScheduler } from './scheduler.ts'
@@ -32,7 +35,6 @@ const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
 const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
 const MAX_TORRENTS = 100_000
-const MAX_LABELS_PER_TORRENT = 20
 
 export type AddOptions = {
   readonly folder: string
@@ -54,6 +56,8 @@ export type AddOptions = {
   readonly incompleteDir?: string | null
   /** If true, a torrent that already exists gets only missing metadata. */
   readonly keepsExisting?: boolean
+  /** The files that a new torrent takes over from another client. */
+  readonly importedFiles?: ImportedFiles | undefined
   /** Further fields of a new torrent's record. They do not change a torrent that already exists. */
   readonly initialFields?: Partial<TorrentRecord>
 }
@@ -194,11 +198,13 @@ export class Session {
     }
     const entry = new TorrentHandle(record, file?.contents ?? null, this.context)
     entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
+    if (options.importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, options.importedFiles)
     // Register the torrent before the first await, so that concurrent `add` commands create it only once.
     this.torrentsByInfoHash.set(infoHash, entry)
     try {
       if (file !== null) await this.context.recordStore.saveTorrentFile(infoHash, file.bytes)
-      await this.context.recordStore.save(record)
+      if (options.importedFiles) await entry.fileManager!.ledger.writeSnapshotIfChanged()
+      await this.context.recordStore.save(entry.record)
     } catch (error) {
       this.torrentsByInfoHash.delete(infoHash)
       await entry.stopPermanently()
@@ -332,7 +338,7 @@ export class Session {
     if (dht === null && (changed.dht ?? 'off') !== 'off' && changed.dht !== this.settingsStore.settings.dht)
       throw new CommandError(
         'impossible',
-        'cannot turn on the DHT: the agent has no UDP port; restart it with --dht on or --utp on',
+        `cannot turn on the DHT: the agent has no UDP port; set ${agentOptionName('dht')} or ${agentOptionName('utp')} to on and restart it`,
       )
     if (changed.listenPort !== undefined) await setListenPort(changed.listenPort)
     const saved = this.settingsStore.update(changed)

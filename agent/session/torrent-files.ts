@@ -1,7 +1,7 @@
 // Connects a torrent of the session to its files. It loads the ownership ledger, and moves, renames and
 // deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
-import { join, sep } from 'node:path'
+import { basename, join, sep } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
@@ -179,6 +179,28 @@ export class TorrentFiles {
       ),
     )
     return []
+  }
+
+  /**
+   * Gives the imported files of a complete torrent their final names, and returns the skipped ones, which
+   * keep their suffix. `onConflict` is called for a file that cannot be renamed.
+   */
+  async removeSuffixes(
+    operation: FileOperationControls,
+    onConflict: (message: string) => void,
+  ): Promise<number[]> {
+    const { filesWithSuffix, files: priorities } = this.owningTorrent.record
+    for (const file of filesWithSuffix) {
+      const name = /^(.+)\.(part|!qB)$/.exec(basename(this.ledger.files[file]!.path))?.[1]
+      if (name === undefined || priorities[file] === 'skip') continue
+      try {
+        await renameTorrentFile(await this.loadTorrentData(operation), file, name)
+      } catch (error) {
+        operation.signal?.throwIfAborted()
+        onConflict(`${this.ledger.pathOf(file)} keeps its name: ${(error as Error).message}`)
+      }
+    }
+    return filesWithSuffix.filter((file) => priorities[file] === 'skip')
   }
 
   /**

@@ -227,18 +227,23 @@ export class TorrentHandle {
       uploadedBytes: this.record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
     })
     if (hasChanged) this.cachedStatusRow = null
-    const { finalFolder, completionHookDue } = this.record
-    if (finalFolder === null ? completionHookDue : run?.isComplete) void this.finishDownload()
+    if (this.hasTemporaryPaths ? run?.isComplete : this.record.completionHookDue) void this.finishDownload()
+  }
+
+  /** True if wanted files are in the incomplete directory, or have another client's suffix. */
+  private get hasTemporaryPaths(): boolean {
+    const { finalFolder, filesWithSuffix, files } = this.record
+    return finalFolder !== null || filesWithSuffix.some((file) => files[file] !== 'skip')
   }
 
   /** True while the torrent still has to leave the incomplete directory or to run the completion hook. */
   get hasWorkAfterDownload(): boolean {
-    return this.record.finalFolder !== null || this.record.completionHookDue
+    return this.hasTemporaryPaths || this.record.completionHookDue
   }
 
   /** True while a move out of the incomplete directory is to come, and has not failed. */
   get awaitsFinalMove(): boolean {
-    return this.record.finalFolder !== null && this.finalMoveError === null
+    return this.hasTemporaryPaths && this.finalMoveError === null
   }
 
   /** Moves a complete torrent out of the incomplete directory, and then runs the completion hook. */
@@ -246,8 +251,10 @@ export class TorrentHandle {
     if (this.isFinishingDownload || this.finalMoveError !== null) return
     this.isFinishingDownload = true
     try {
-      if (this.record.finalFolder !== null)
+      if (this.hasTemporaryPaths)
         await this.runWithTorrentClosed(async (files, operation) => {
+          const onConflict = (message: string): void => this.eventLog.add('conflict', message)
+          await this.updateRecord({ filesWithSuffix: await files.removeSuffixes(operation, onConflict) })
           // A `move` command may have come first.
           if (this.record.finalFolder !== null)
             await this.moveFiles(files, this.record.finalFolder, operation, true)
@@ -256,7 +263,7 @@ export class TorrentHandle {
       if (this.record.completionHookDue && (await hooks.run('complete', this)))
         await this.updateRecordOrLogError({ completionHookDue: false })
     } catch (error) {
-      if (!this.shouldRun || this.record.finalFolder === null) return
+      if (!this.shouldRun || !this.hasTemporaryPaths) return
       this.finalMoveError = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
       this.cachedStatusRow = null
       this.eventLog.add('failed', this.finalMoveError)

@@ -5,6 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { formatEndpoint } from '@skep/cli/options/values.ts'
 import { type ProbeHandlers, startProbeServer } from '@skep/cli/probe-server.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
@@ -82,6 +83,7 @@ export async function openControlApi(
         certificateNames: certificate?.value.names ?? null,
       }),
       relay: relay?.pairingInfo ?? null,
+      controlHostFlag: agentOptionName('control-host'),
     }),
     onPairingCodeIssued: (code) => relay?.client.registerPairingCode(code),
     handleProbeOrMetrics: (path) => respondToProbeOrMetrics(path, handlers),
@@ -97,7 +99,11 @@ export async function openControlApi(
   const relay: RunningRelay | null = await connectToRelayIfConfigured(config, sessionOptions, network, log)
   shutdownCleanups.push(() => relay?.client.stop())
   const port: number = await listenWithPortFallback(
-    { flagName: '--control-port', port: config.controlPort, isDefaultPort: isOptionAtDefault('controlPort') },
+    {
+      flagName: agentOptionName('control-port'),
+      port: config.controlPort,
+      isDefaultPort: isOptionAtDefault('controlPort'),
+    },
     log,
     (port) =>
       control.listen(host, port).catch((error: NodeJS.ErrnoException) => {
@@ -108,7 +114,7 @@ export async function openControlApi(
   )
   shutdownCleanups.push(() => control.stop())
   if (healthPort !== null) {
-    const wanted = { flagName: '--health-port', port: healthPort, isDefaultPort: false }
+    const wanted = { flagName: agentOptionName('health-port'), port: healthPort, isDefaultPort: false }
     const health = await listenWithPortFallback(wanted, log, (port) =>
       startProbeServer(healthHost, port, handlers),
     )

@@ -5,6 +5,7 @@ import { readFile } from 'node:fs/promises'
 import { gunzipSync } from 'node:zlib'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { CommandError } from '../api/auth/command-error.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
@@ -45,7 +46,7 @@ export async function openNetwork({ config, log, shutdownCleanups }: StartupCont
   const localResolver = (dnsServers.length > 0 ? [] : systemDnsServers()).find(isLoopback)
   if (localResolver !== undefined && proxyUrl === null)
     log.warn(
-      `DNS queries go to the local resolver ${localResolver}, which may send them around ${bindInterface}; set --dns-server`,
+      `DNS queries go to the local resolver ${localResolver}, which may send them around ${bindInterface}; set ${agentOptionName('dns-server')}`,
     )
   const timer = setInterval(() => {
     if (!boundInterface.refresh()) return

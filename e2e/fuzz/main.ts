@@ -16,6 +16,7 @@ import {
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { Random } from '@skep/testing/sim/random.ts'
+import { profileTargets } from '../import/fuzz-targets.ts'
 import { fuzzSocket } from './socket.ts'
 import { credentialTargets } from './targets/credentials.ts'
 import { dhtTargets } from './targets/dht.ts'
@@ -136,6 +137,7 @@ const PARSER_TARGETS: FuzzTarget[] = [
   ...rpcTargets(),
   ...credentialTargets(),
   ...pairingTargets(),
+  ...profileTargets(),
   ...lanTargets(),
   ...localDiscoveryTargets(),
   ...networkTargets(),

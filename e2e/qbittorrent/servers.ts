@@ -81,7 +81,8 @@ export async function startSkep(home: string, moreFlags: Flags = {}): Promise<Ap
   return new ApiServer(program, controlPort, peerPort, token, downloads)
 }
 
-export async function startQbittorrent(home: string): Promise<ApiServer> {
+/** `moreSettings` are lines for the section `[BitTorrent]` of qBittorrent.conf. */
+export async function startQbittorrent(home: string, moreSettings = ''): Promise<ApiServer> {
   const [apiPort, peerPort] = [await freePort(), await freePort()]
   const [config, downloads] = [join(home, 'qBittorrent/config'), join(home, 'downloads')]
   for (const path of [config, downloads]) mkdirSync(path, { recursive: true })
@@ -100,6 +101,7 @@ Session\BTProtocol=TCP
 Session\InterfaceAddress=127.0.0.1
 Session\Port=${peerPort}
 Session\DefaultSavePath=${downloads}
+${moreSettings}
 [Preferences]
 Connection\ResolvePeerCountries=false
 WebUI\Address=127.0.0.1

@@ -12,7 +12,7 @@ import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import type { LoadSettings } from './load.ts'
 import { infoHashText } from './peers.ts'
-import { openBridge } from './server.ts'
+import { openBridge, removeSimulatedPeers } from './server.ts'
 
 /** Upper limit of `--max-rate`, in requests per second. */
 const MAX_RATE = 1_000_000
@@ -170,6 +170,7 @@ export async function benchBridge(args: string[]): Promise<number> {
     process.stdout.write(`export BRIDGE='${address}'\n`)
     process.stderr.write('Run k6 with this variable in its environment. Press Ctrl-C to stop the bridge.\n')
     await stopped
+    await removeSimulatedPeers(bridge, printErrorLines)
     await bridge.close()
     return OK
   } catch (error) {

@@ -73,7 +73,7 @@ const PLACEHOLDER_JOB = new Job(
 export class Exchange {
   private readonly sockets: LoadSockets
   private readonly sourceLayout: SourceLayout
-  private readonly announcedPeers: AnnouncedPeers
+  readonly announcedPeers: AnnouncedPeers
   private readonly stats: LoadStats
   private readonly settings: ExchangeSettings
   private readonly inFlight: InFlight

@@ -2,7 +2,7 @@
 // Between iterations the process sleeps until a socket is readable. Remote trackers are rejected unless the
 // user has declared them their own.
 
-import { encodeUrlData } from '@skep/wire/tracker/udp-tracker.ts'
+import { ANNOUNCE, encodeUrlData } from '@skep/wire/tracker/udp-tracker.ts'
 import type { LoadSockets } from '../generator/sockets.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../generator/target.ts'
 import { Exchange, type ExchangeSettings } from './exchange.ts'
@@ -25,6 +25,23 @@ const MAX_SLEEP_MS = 1
 const MAX_PATH_LENGTH = 200
 /** Paths that carry no information, and so are not sent as URL data. */
 const PLAIN_PATHS = ['', '/', '/announce']
+/** The number of `stopped` announces that are sent at once. It fits a default socket buffer. */
+const STOPS_PER_BATCH = 192
+const MAX_STOP_ATTEMPTS = 3
+/** A single announce with the event `stopped` (3 in BEP 15). */
+const STOP_REQUEST = {
+  action: ANNOUNCE,
+  event: 3,
+  numwant: 0,
+  id: 0,
+  bytesLeft: 0,
+  torrentCount: 1,
+  requestCount: 1,
+  sendDurationMs: 0,
+  seeders: 0,
+  latencyReportMode: 0,
+  infoHashesPerScrape: 1,
+}
 
 export class Load {
   readonly url: string
@@ -84,6 +101,40 @@ export class Load {
     // Requests from one event loop iteration are sent together.
     this.isIterationScheduled = true
     setImmediate(this.runScheduled)
+  }
+
+  /**
+   * Announces `stopped` for every simulated peer, and resolves to the number of peers for which the tracker
+   * has not confirmed it. It gives up if a whole batch fails.
+   */
+  async removePeers(): Promise<number> {
+    const pending = this.exchange.announcedPeers
+      .list()
+      .map(({ torrent, peer }) => ({ ...STOP_REQUEST, firstTorrentNumber: torrent, firstPeerNumber: peer }))
+    let unconfirmed = 0
+    while (pending.length > 0 && !this.closed) {
+      let batch: readonly JobRequest[] = pending.splice(-STOPS_PER_BATCH)
+      const { length } = batch
+      for (let attempt = 0; attempt < MAX_STOP_ATTEMPTS && batch.length > 0; attempt++)
+        batch = await this.sendAndListFailed(batch)
+      unconfirmed += batch.length
+      if (batch.length === length) break
+    }
+    return unconfirmed + pending.length
+  }
+
+  private sendAndListFailed(requests: readonly JobRequest[]): Promise<JobRequest[]> {
+    return new Promise((resolve) => {
+      const jobs: Job[] = []
+      this.submitRequests(requests, (job) => {
+        if (jobs.push(job) === requests.length)
+          resolve(
+            jobs
+              .filter(({ answeredRequestCount }) => answeredRequestCount === 0)
+              .map(({ request }) => request),
+          )
+      })
+    })
   }
 
   /** Resets the statistics. */

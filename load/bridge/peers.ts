@@ -73,6 +73,8 @@ export class AnnouncedPeers {
   private readonly peerBytes: number
   /** Open-addressing hash set of peer keys. 0 marks a free slot. */
   private peerKeys = new Float64Array(INITIAL_TABLE_SIZE)
+  /** The peer number that was last announced with the key in the same slot of `peerKeys`. */
+  private peerNumbers = new Uint32Array(INITIAL_TABLE_SIZE)
   private peerCount = 0
   /** Number of distinct peers per torrent. */
   private peerCountByTorrent = new Uint32Array(1024)
@@ -92,6 +94,7 @@ export class AnnouncedPeers {
     if (this.peerCount >= MAX_KNOWN_PEERS) return
     const key = packPeerKey(torrent, peer % this.sourceLayout.addressCount, portOf(this.sourceLayout, peer))
     const at = this.findSlot(key)
+    this.peerNumbers[at] = peer
     if (this.peerKeys[at] === key) return
     this.peerKeys[at] = key
     this.peerCount++
@@ -102,6 +105,14 @@ export class AnnouncedPeers {
     }
     this.peerCountByTorrent[torrent]!++
     if (this.peerCount * 2 > this.peerKeys.length) this.grow()
+  }
+
+  /** Returns every remembered peer, including those that have stopped. */
+  list(): { readonly torrent: number; readonly peer: number }[] {
+    const peers: { torrent: number; peer: number }[] = []
+    for (const [at, key] of this.peerKeys.entries())
+      if (key !== 0) peers.push({ torrent: torrentOfPeerKey(key), peer: this.peerNumbers[at]! })
+    return peers
   }
 
   /** Validates an announce response and adds any violations to `tally`. Returns its number of peers. */
@@ -161,9 +172,15 @@ export class AnnouncedPeers {
   }
 
   private grow(): void {
-    const old = this.peerKeys
-    this.peerKeys = new Float64Array(old.length * 2)
-    for (const key of old) if (key !== 0) this.peerKeys[this.findSlot(key)] = key
+    const { peerKeys, peerNumbers } = this
+    this.peerKeys = new Float64Array(peerKeys.length * 2)
+    this.peerNumbers = new Uint32Array(peerKeys.length * 2)
+    for (let from = 0; from < peerKeys.length; from++) {
+      if (peerKeys[from] === 0) continue
+      const to = this.findSlot(peerKeys[from]!)
+      this.peerKeys[to] = peerKeys[from]!
+      this.peerNumbers[to] = peerNumbers[from]!
+    }
   }
 }
 
@@ -172,5 +189,7 @@ export class AnnouncedPeers {
  */
 const packPeerKey = (torrent: number, address: number, port: number): number =>
   ((torrent + 1) * 1024 + address) * 65_536 + port
+
+const torrentOfPeerKey = (key: number): number => Math.floor(key / (1024 * 65_536)) - 1
 
 const hashPeerKey = (key: number): number => hashWordPair((key % 4294967296) | 0, (key / 4294967296) | 0)

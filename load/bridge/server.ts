@@ -27,6 +27,17 @@ const [CLOSE_GOING_AWAY, CLOSE_POLICY_VIOLATION] = [1001, 1008]
 
 export type Bridge = { readonly port: number; readonly loads: () => readonly Load[]; close(): Promise<void> }
 
+/** Removes the bridge's simulated peers from their trackers, and reports the outcome for each load. */
+export async function removeSimulatedPeers(bridge: Bridge, report: (text: string) => void): Promise<void> {
+  for (const load of bridge.loads()) {
+    const { host } = new URL(load.url)
+    report(`removing the simulated peers from ${host}`)
+    const count = await load.removePeers()
+    if (count > 0)
+      report(`${host} did not confirm the removal of ${count} peers; they stay until they expire`)
+  }
+}
+
 export async function openBridge(port: number, token: string, settings: LoadSettings): Promise<Bridge> {
   const loads = new Map<string, Promise<Load>>()
   const open: Load[] = []

@@ -1,18 +1,20 @@
 // Settings that every scenario reads from k6's environment, and the shared thresholds.
 
 import type { Threshold } from 'k6/options'
+import { DEFAULT_TARGETS, defaultRates, type ScenarioName } from './defaults.ts'
 
 type Thresholds = Record<string, Threshold[]>
 
 /** Returns the tracker URL from `TARGET`, or the scenario's default. */
 export const targetOr = (fallback: string): string => __ENV.TARGET ?? fallback
-export const TARGET = targetOr('udp://127.0.0.1:6969/announce')
+export const TARGET = targetOr(DEFAULT_TARGETS.udp)
 /** Test duration in seconds. */
 export const SECONDS = Number(__ENV.SECONDS ?? 30)
 /**
  * Returns the per-second rate from `RATE`, or the scenario's default. Each scenario documents what it counts.
  */
-export const rateOr = (fallback: number): number => Number(__ENV.RATE ?? fallback)
+export const rateOf = (scenario: ScenarioName): number =>
+  Number(__ENV.RATE ?? defaultRates(SECONDS)[scenario].rate)
 /** Threshold for the 99th percentile of announce latency, in milliseconds. */
 export const P99 = Number(__ENV.P99 ?? 250)
 

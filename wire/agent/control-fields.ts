@@ -57,7 +57,8 @@ const labelSchema = v.pipe(
     'a label must have 1 to 50 characters, no comma, and no leading or trailing space',
   ),
 )
-export const labelListSchema = v.pipe(v.array(labelSchema), v.maxLength(20))
+export const MAX_LABELS_PER_TORRENT = 20
+export const labelListSchema = v.pipe(v.array(labelSchema), v.maxLength(MAX_LABELS_PER_TORRENT))
 export const categoryNameSchema = v.pipe(
   v.string(),
   v.regex(

@@ -35,6 +35,7 @@ import {
   datasetPayloadFields,
   datasetSpecFields,
 } from './datasets.ts'
+import { type ImportResult, importedTorrentSchema } from './import.ts'
 import type { Reachability } from './reachability.ts'
 
 /**
@@ -96,6 +97,16 @@ export const Command = v.variant('command', [
     overwrite: overwriteSchema,
     /** With false, an existing torrent gets no trackers, web seeds or labels from this command. */
     merge: v.optional(v.boolean()),
+  }),
+  /**
+   * Adds a torrent that another client has saved, and takes ownership of its files. `dryRun` changes nothing.
+   * Result: `ImportResult`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('import'),
+    torrent: importedTorrentSchema,
+    dryRun: v.optional(v.boolean(), false),
   }),
   v.strictObject({ ...commonFields, command: v.literal('pause'), torrents: infoHashListSchema }),
   /**
@@ -753,12 +764,14 @@ export type RevokeResult = { readonly revoked: readonly string[] }
  *   first.
  * - `local`: true if they are reachable only from the agent's machine.
  * - `relay`: the relay's origin and the agent's public key, or null without a relay.
+ * - `controlHostFlag`: the flag that sets the listen address in the command that started the agent.
  */
 export type PairingOffer = {
   readonly code: string
   readonly expiresAt: number
   readonly origins: readonly string[]
   readonly local: boolean
+  readonly controlHostFlag?: string
   readonly relay: { readonly origin: string; readonly key: string } | null
 }
 
@@ -769,6 +782,7 @@ export type PushKey = { readonly publicKey: string }
 export type Results = {
   'push-key': PushKey
   add: AddResult
+  import: ImportResult
   remove: Removed
   move: KeptFiles
   rename: KeptFiles

@@ -4,6 +4,7 @@
 
 import { createHmac, randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import type { DeviceRegistry, Principal } from './devices.ts'
 import { secretsEqual } from './secrets.ts'
@@ -46,7 +47,7 @@ export class AccessControl {
   findOriginViolation(host: string | undefined, origin: string | undefined): string | null {
     const hostUrl = URL.parse(`http://${host ?? ''}`)
     if (hostUrl === null || !this.isAllowedHost(hostUrl.hostname))
-      return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to --control-names`
+      return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to ${agentOptionName('control-names')}`
     if (origin !== undefined && URL.parse(origin)?.host !== hostUrl.host)
       return `cross-origin requests from ${origin} are not allowed`
     return null

@@ -4,6 +4,7 @@
 import type { Stats } from 'node:fs'
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, relative, resolve, sep } from 'node:path'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import type { Folder } from '@skep/wire/agent/control.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
 import { WriteBoundary } from '../../storage/guard/boundary.ts'
@@ -39,7 +40,7 @@ export class AllowedPaths {
     }
     throw new CommandError(
       'forbidden',
-      `${path} is outside of ${this.allowedDirs.join(', ')}; allow more directories with --share-dir`,
+      `${path} is outside of ${this.allowedDirs.join(', ')}; allow more directories with ${agentOptionName('share-dir')}`,
     )
   }
 

@@ -94,6 +94,10 @@ export type TorrentRecord = {
    * until that move has finished.
    */
   readonly finalFolder: string | null
+  /**
+   * Imported files whose names end in the other client's suffix, such as `.part`, until they are complete.
+   */
+  readonly filesWithSuffix: readonly number[]
   /** The sort key in the queue, lowest first. If null, `addedAt` is used. */
   readonly queueOrder: number | null
   /** True if the torrent ignores the queue and its seeding goal. */
@@ -142,6 +146,7 @@ export const RECORD_DEFAULTS = {
   verifying: false,
   category: null,
   finalFolder: null,
+  filesWithSuffix: [],
   queueOrder: null,
   forced: false,
   goal: {},

@@ -15,7 +15,7 @@ import type { FileStatSnapshot } from '../fs/file-state.ts'
 /**
  * | role      | the file                                                    | written | `remove --data` |
  * | none      | does not exist yet; only its path is reserved               | created | -               |
- * | created   | was created by the agent                                    | yes     | deleted         |
+ * | created   | was created by the agent, or imported from another client   | yes     | deleted         |
  * | resumed   | existed, and lacked only pieces that were zeros or holes    | yes     | kept            |
  * | overwrite | existed, and the user allowed the agent to overwrite it     | yes     | kept            |
  * | adopted   | existed, and no piece is known to differ                    | no      | kept            |
@@ -66,7 +66,10 @@ const StoredFileRecord = v.object({
   id: v.optional(v.string()),
   /** True if the agent has written to the file since the torrent was last closed cleanly. */
   dirty: v.optional(v.boolean()),
-  /** True if another torrent downloaded the file, so its unverified pieces may differ from this torrent's. */
+  /**
+   * True if another torrent or client downloaded the file, so its unverified pieces may differ from this
+   * torrent's.
+   */
   inherited: v.optional(v.boolean()),
   transfer: v.optional(PendingFileTransfer),
 })

@@ -163,3 +163,48 @@ export function filesDownloadedByOldVersion(
     newer.filter(({ evidence }) => evidence.hasFailingPiece || downloaded).map(({ file }) => file),
   )
 }
+
+/** What another client has recorded about a torrent. Times are Unix time in milliseconds. */
+export type OtherClientHistory = OldVersionTorrentHistory & {
+  /** The latest modification time of a file that the client can have written or checked. */
+  readonly trustedUntil: number
+}
+
+export type ImportedFileFacts = {
+  readonly currentStat: FileState
+  readonly lengthBytes: number
+  /** The offset in the file at which the other client's last piece ends, or 0 if it has none. */
+  readonly savedBytes: number
+  /** True if the other client has all pieces of the file. */
+  readonly isComplete: boolean
+  readonly torrentHasPieces: boolean
+  /** True if the file is in an allowed directory after symbolic links are resolved. */
+  readonly isInAllowedDirectory: boolean
+  readonly isUsedByOtherTorrent: boolean
+}
+
+/**
+ * Decides the first role of a file that the user imports, and whether its pieces are trusted without hashing.
+ * An untrusted `created` file keeps that role only if its hashes show no edit. With the role `none`, the file
+ * is treated like any file that a new torrent finds.
+ */
+export function decideImportedFile(
+  facts: ImportedFileFacts,
+  history: OtherClientHistory,
+): { readonly role: 'created' | 'adopted' | 'none'; readonly isTrusted: boolean } {
+  const { currentStat, lengthBytes, savedBytes, isComplete } = facts
+  const size = Number(currentStat.sizeBytes)
+  // Without a piece in the file, only its creation time can show that the client downloaded into it.
+  const belongsToClient =
+    savedBytes > 0 ||
+    (lengthBytes === 0 && facts.torrentHasPieces) ||
+    (history.downloadedBytes > 0 && currentStat.birthTimeNs >= earliestFileTimestampNs(history.addedAt))
+  const isWritable = !currentStat.isSymlink && (currentStat.mode & 0o222) !== 0 && !facts.isUsedByOtherTorrent
+  if (!belongsToClient || !facts.isInAllowedDirectory || size > lengthBytes || !(isComplete || isWritable))
+    return { role: 'none', isTrusted: false }
+  const isUnmodified = currentStat.mtimeNs <= BigInt(history.trustedUntil) * 1_000_000n
+  return {
+    role: currentStat.isSymlink ? 'adopted' : 'created',
+    isTrusted: isUnmodified && size >= savedBytes && savedBytes > 0,
+  }
+}

@@ -10,6 +10,11 @@ type Metric = Readonly<Record<string, number | Record<string, boolean>>>
 export type Summary = {
   readonly scenario: string
   readonly target: string
+  /** The requested rate, and what it counts, such as `announces`. */
+  readonly ratePerSecond: number
+  readonly rateUnit: string
+  /** The requested duration. An interrupted run is shorter. */
+  readonly durationSeconds: number
   /** k6's exit code: 0 for success, or 99 if a threshold failed. */
   readonly exitCode: number
   readonly at: string
@@ -25,7 +30,7 @@ const ABORTED_EXIT_CODE = 108
 
 export function formatSummary(summary: Summary): string {
   const { scenario, target, exitCode, udp } = summary
-  const lines = [`${scenario} against ${target}: ${formatVerdict(summary)}`]
+  const lines = [`${scenario} against ${target}: ${formatVerdict(summary)}`, formatRequestedLoad(summary)]
   // Thresholds are meaningless for a test that never started.
   if (exitCode !== ABORTED_EXIT_CODE)
     lines.push('', formatTable(THRESHOLD_HEADINGS, thresholdRows(summary), ['left', 'right', 'left']))
@@ -33,6 +38,9 @@ export function formatSummary(summary: Summary): string {
     lines.push('', formatTable(LATENCY_HEADINGS, latencyRows(udp), ['left']))
   return `${lines.join('\n')}\n`
 }
+
+const formatRequestedLoad = ({ ratePerSecond, rateUnit, durationSeconds }: Summary): string =>
+  `Requested rate: ${Math.round(ratePerSecond)} ${rateUnit} per second. Duration: ${durationSeconds} s.`
 
 const VERDICT_BY_EXIT_CODE: Record<number, string> = {
   0: 'all thresholds passed',
@@ -49,7 +57,7 @@ function thresholdRows({ metrics }: Summary): string[][] {
     for (const [threshold, failed] of Object.entries((metric.thresholds as Record<string, boolean>) ?? {}))
       rows.push([
         `${name} ${threshold}`,
-        metricValueForThreshold(metric, threshold),
+        metricValueForThreshold(name, metric, threshold),
         failed ? 'FAILED' : 'passed',
       ])
   const order = ([name, , how]: string[]): string => `${how === 'FAILED' ? 0 : 1} ${name}`
@@ -57,13 +65,27 @@ function thresholdRows({ metrics }: Summary): string[][] {
 }
 
 /** Returns the metric value that a threshold such as `p(99)<100` or `count==0` refers to. */
-function metricValueForThreshold(metric: Metric, threshold: string): string {
-  const value = metric[/^[^<>=!]+/.exec(threshold)?.[0].trim() ?? ''] ?? metric.value
-  return typeof value === 'number' ? formatMetricValue(value) : ''
+function metricValueForThreshold(name: string, metric: Metric, threshold: string): string {
+  const named = /^[^<>=!]+/.exec(threshold)?.[0].trim() ?? ''
+  const statistic = named in metric ? named : 'value'
+  const value = metric[statistic]
+  return typeof value === 'number' ? formatMetricValue(name, statistic, value) : ''
 }
 
-const formatMetricValue = (value: number): string =>
-  Number.isInteger(value) ? String(value) : formatFixed(value, 3)
+/** k6's summary has no units, so they are derived from the names of the metrics. */
+const TIME_METRIC_PATTERN =
+  /_(duration|p50|p99|longest|blocked|connecting|handshaking|sending|waiting|receiving|ping)\b/
+const FRACTION_METRIC_PATTERN = /^(checks|http_req_failed|tracker_loss)\b/
+
+/** Formats one statistic of a metric, such as `avg` or `count`, with its unit. */
+function formatMetricValue(name: string, statistic: string, value: number): string {
+  const format = (number: number): string =>
+    Number.isInteger(number) ? String(number) : formatFixed(number, 3)
+  if (statistic === 'passes' || statistic === 'fails') return format(value)
+  if (FRACTION_METRIC_PATTERN.test(name)) return `${Number(value.toFixed(6))} (${format(100 * value)} %)`
+  const unit = TIME_METRIC_PATTERN.test(name) ? ' ms' : name.startsWith('data_') ? ' B' : ''
+  return `${format(value)}${unit}${statistic === 'rate' ? '/s' : ''}`
+}
 
 const latencyRows = ({ waits: all }: Report): string[][] =>
   Object.entries(all)
@@ -79,7 +101,9 @@ export function renderPage(summary: Summary): string {
   const all = Object.entries(metrics).map(([name, metric]) => [
     name,
     Object.entries(metric)
-      .flatMap(([what, value]) => (typeof value === 'number' ? [`${what} ${formatMetricValue(value)}`] : []))
+      .flatMap(([what, value]) =>
+        typeof value === 'number' ? [`${what} ${formatMetricValue(name, what, value)}`] : [],
+      )
       .join(', '),
   ])
   return `<!doctype html>
@@ -97,7 +121,7 @@ svg { width: 100%; height: auto }
 .FAILED { color: #d55e00; font-weight: bold }
 </style>
 <h1>${escapeXml(scenario)}: ${escapeXml(formatVerdict(summary))}</h1>
-<p>${escapeXml(target)}, ${at.slice(0, 16).replace('T', ' ')} UTC</p>
+<p>Target: ${escapeXml(target)}<br>${escapeXml(formatRequestedLoad(summary))}<br>Ended ${at.slice(0, 16).replace('T', ' ')} UTC</p>
 ${renderHtmlTable(THRESHOLD_HEADINGS, thresholdRows(summary))}
 <div class="plots">${plots.join('\n')}</div>
 ${udp === undefined ? '' : renderHtmlTable(LATENCY_HEADINGS, latencyRows(udp))}

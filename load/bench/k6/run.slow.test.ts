@@ -58,7 +58,18 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
     )
     const [code] = await once(child, 'exit')
     assert.equal(code, 0, readFileSync(join(folder, `${scenario}.txt`), 'utf8'))
-    assert.match(readFileSync(join(folder, `${scenario}.html`), 'utf8'), /all thresholds passed/)
+    const page = readFileSync(join(folder, `${scenario}.html`), 'utf8')
+    assert.match(page, /all thresholds passed/)
+    for (const text of [
+      `Target: ${target}`,
+      `Requested rate: ${rate} `,
+      'Duration: 5 s',
+      ' ms</td>',
+      ' %)</td>',
+    ])
+      assert.ok(page.includes(text), `the report of ${scenario} has "${text}"`)
+    const stats = (await (await fetch(`http://127.0.0.1:${httpPort}/stats`)).json()) as { peers: number }
+    assert.equal(stats.peers, 0, `${scenario} leaves no peer behind`)
   }
 })
 

@@ -10,7 +10,8 @@ import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress, newToken } from '../../bridge/command.ts'
-import { openBridge } from '../../bridge/server.ts'
+import { openBridge, removeSimulatedPeers } from '../../bridge/server.ts'
+import { DEFAULT_TARGETS, defaultRates, type ScenarioName } from '../../k6/defaults.ts'
 import { formatSummary, renderPage, type Summary } from './report.ts'
 
 const SCENARIOS_FOLDER = join(import.meta.dirname, '../../k6/scenarios')
@@ -56,7 +57,7 @@ function command(): Command {
     .option('--duration <time>', 'Duration, such as 60s or 5m.', readDuration, 30)
     .option(
       '--rate <n>',
-      'Announces per second. Each scenario has its own default.',
+      'Rate per second. Each scenario has its own unit and default.',
       integerArgumentParser(1, 1_000_000),
     )
     .option(
@@ -96,7 +97,7 @@ async function main(args: string[]): Promise<number> {
   if (scenario === undefined && get) return exitWith(`k6 is installed at ${k6}`, 0)
   if (scenario === undefined || !listScenarioNames().includes(scenario))
     return exitWith(`specify a scenario: ${listScenarioNames().join(', ')}`, USAGE)
-  return await runScenario(k6, scenario, options)
+  return await runScenario(k6, scenario as ScenarioName, options)
 }
 
 function exitWith(text: string, code: number): number {
@@ -104,8 +105,10 @@ function exitWith(text: string, code: number): number {
   return code
 }
 
-async function runScenario(k6: string, scenario: string, options: Options): Promise<number> {
-  const { target } = options
+async function runScenario(k6: string, scenario: ScenarioName, options: Options): Promise<number> {
+  const target =
+    options.target ?? DEFAULT_TARGETS[scenario === 'http' || scenario === 'websocket' ? scenario : 'udp']
+  const { rate, unit } = defaultRates(options.duration)[scenario]
   const token = newToken()
   const bridge = await openBridge(0, token, {
     seed: options.seed || Math.floor(Math.random() * 2 ** 31),
@@ -122,15 +125,18 @@ async function runScenario(k6: string, scenario: string, options: Options): Prom
     const exported = join(folder, 'summary.json')
     const exitCode = await runK6(k6, [exported, join(SCENARIOS_FOLDER, `${scenario}.ts`)], options.duration, {
       BRIDGE: bridgeAddress(bridge.port, token),
-      ...(target === undefined ? {} : { TARGET: target }),
+      TARGET: target,
       SECONDS: String(options.duration),
-      ...(options.rate === undefined ? {} : { RATE: String(options.rate) }),
+      RATE: String(options.rate ?? rate),
       ...(options.p99 === undefined ? {} : { P99: String(options.p99) }),
     })
     const udp = bridge.loads()[0]?.report()
     const summary: Summary = {
       scenario,
-      target: target ?? 'the local tracker',
+      target,
+      ratePerSecond: options.rate ?? rate,
+      rateUnit: unit,
+      durationSeconds: options.duration,
       exitCode,
       at: new Date().toISOString(),
       metrics: readMetrics(exported),
@@ -144,6 +150,7 @@ async function runScenario(k6: string, scenario: string, options: Options): Prom
     process.stdout.write(`\n${formatSummary(summary)}\nHTML report: ${file}.html\n`)
     return exitCode
   } finally {
+    await removeSimulatedPeers(bridge, printErrorLines)
     await bridge.close()
     rmSync(folder, { recursive: true, force: true })
   }

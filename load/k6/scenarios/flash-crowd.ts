@@ -8,7 +8,7 @@ import execution from 'k6/execution'
 import {
   arrivals,
   BATCHES_PER_SECOND,
-  rateOr,
+  rateOf,
   SECONDS,
   SPREAD_MILLISECONDS,
   TARGET,
@@ -16,10 +16,9 @@ import {
 } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
-const CROWD_PEERS = 100_000
 /** Maximum number of distinct peers on one address, because each needs its own port. */
 const MAX_PEERS_PER_ADDRESS = 64_000
-const batchSize = Math.max(1, Math.round(rateOr(CROWD_PEERS / SECONDS) / BATCHES_PER_SECOND))
+const batchSize = Math.max(1, Math.round(rateOf('flash-crowd') / BATCHES_PER_SECOND))
 
 export const options = {
   scenarios: { 'flash-crowd': arrivals(BATCHES_PER_SECOND) },

@@ -5,7 +5,7 @@
 
 import { check } from 'k6'
 import execution from 'k6/execution'
-import { arrivals, rateOr, TARGET, thresholds } from '../settings.ts'
+import { arrivals, rateOf, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 import { openWebSocketClient } from '../websocket-client.ts'
 
@@ -21,7 +21,7 @@ const REANNOUNCES = 3
 const PAUSE_MILLISECONDS = 1000
 
 export const options = {
-  scenarios: { sessions: arrivals(Math.max(1, Math.round(rateOr(200) / PEERS_PER_TORRENT))) },
+  scenarios: { sessions: arrivals(Math.max(1, Math.round(rateOf('sessions') / PEERS_PER_TORRENT))) },
   thresholds: thresholds({ checks: ['rate==1'] }),
 }
 

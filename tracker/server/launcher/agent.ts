@@ -8,13 +8,19 @@ import { fileURLToPath } from 'node:url'
 import { addressesForHost } from '@skep/cli/addresses.ts'
 import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
 import { NO_PERMISSION, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { FLAGS_FORWARDED_TO_AGENT } from '@skep/cli/options/agent-flags.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { originalUmask } from '@skep/cli/process-setup.ts'
 import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { ResolvedTrackerConfig } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
-import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
+import {
+  type AgentCredentialOptions,
+  discardCredentialsOfOtherCluster,
+  ensureAgentKeyFile,
+  ensureAgentTokenFile,
+} from './agent-key.ts'
 import { addressRejectionNote } from './banner.ts'
 
 const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
@@ -31,25 +37,6 @@ const MAX_RESTART_DELAY_MS = 60_000
  */
 const NO_RESTART_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
-/** Flags of `skep start` that are forwarded to the agent, with the agent's names for them. */
-const FLAGS_FORWARDED_TO_AGENT = [
-  [
-    'agent-control-host',
-    'control-host',
-    'address',
-    "Address of the agent's web UI; 0.0.0.0 allows other devices.",
-  ],
-  ['agent-control-port', 'control-port', 'port', "Port for the agent's control API, media and /metrics."],
-  ['agent-listen-port', 'listen-port', 'port', 'Port on which the agent accepts peers.'],
-  ['agent-download-dir', 'download-dir', 'folder', 'Directory for downloads.'],
-] as const
-const FORWARDED_FLAG_DEFAULT_TEXTS = [
-  '127.0.0.1',
-  '5550, or a free port',
-  '6881, or a free port',
-  './downloads',
-]
-
 export function addAgentFlags(command: Command): Command {
   const add = (flag: string, text: string): void => {
     command.addOption(new Flag(flag, text).helpGroup('Built-in BitTorrent client (agent):'))
@@ -58,8 +45,8 @@ export function addAgentFlags(command: Command): Command {
     '--agent <on|off>',
     'Also run a BitTorrent client; add torrents with skep agent add. Configure it with SKEP_AGENT_* variables or the "agent:" section of the file. Default: on. [SKEP_AGENT]',
   )
-  for (const [i, [flag, , value, text]] of FLAGS_FORWARDED_TO_AGENT.entries())
-    add(`--${flag} <${value}>`, `${text} Default: ${FORWARDED_FLAG_DEFAULT_TEXTS[i]}.`)
+  for (const [flag, [value, text]] of Object.entries(FLAGS_FORWARDED_TO_AGENT))
+    add(`--agent-${flag} <${value}>`, text)
   return command
 }
 
@@ -73,10 +60,10 @@ export function agentArgs(
   if (setting !== 'on' && setting !== 'off')
     throw new UsageError(`--agent is "${setting}": it must be on or off`)
   if (setting === 'off') return null
-  const forwarded = FLAGS_FORWARDED_TO_AGENT.flatMap(([flag, own]) => {
-    const attribute = flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
+  const forwarded = Object.keys(FLAGS_FORWARDED_TO_AGENT).flatMap((flag) => {
+    const attribute = `agent-${flag}`.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
     const value = command.getOptionValue(attribute) as string | undefined
-    return value === undefined ? [] : [`--${own}=${value}`]
+    return value === undefined ? [] : [`--${flag}=${value}`]
   })
   return [
     'agent',
@@ -105,14 +92,16 @@ const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
 
 /**
  * Starts the agent. `trackers` are the local tracker's announce URLs, `replica` describes the local replica,
- * and `httpPorts` are the HTTP ports of all replicas.
+ * `dataDir` is the `--data-dir` of `skep start`, and `httpPorts` are the HTTP ports of all replicas.
  */
 export async function startAgent(
   args: readonly string[],
   trackers: readonly string[],
   replica: AgentCredentialOptions & { readonly httpPort: number },
+  dataDir = replica.dataDir,
   httpPorts: readonly number[] = [replica.httpPort],
 ): Promise<AgentSupervisor> {
+  await discardCredentialsOfOtherCluster(replica)
   const keyFile = await ensureAgentKeyFile(replica, print)
   const tokenFile = await ensureAgentTokenFile(replica, print)
   const variables = {
@@ -120,7 +109,7 @@ export async function startAgent(
     SKEP_AGENT_CLUSTER: httpPorts.map((port) => `http://127.0.0.1:${port}`).join(','),
     SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile ?? '',
   }
-  return new AgentSupervisor(args, variables, replica.dataDir)
+  return new AgentSupervisor(args, variables, dataDir)
 }
 
 export class AgentSupervisor {

@@ -111,7 +111,6 @@ export async function runCluster(
   const firstReplica = {
     ...rows[0]!,
     replicaName: rows[0]!.name,
-    dataDir: config.dataDir,
     networkKeyFile: keyFile,
   }
   const localAgent =
@@ -121,6 +120,7 @@ export async function runCluster(
           agent,
           urls,
           firstReplica,
+          config.dataDir,
           rows.map(({ httpPort }) => httpPort),
         )
   let stopping = false

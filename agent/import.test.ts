@@ -1,0 +1,118 @@
+// Tests which files the `import` command trusts and takes over. e2e/import tests the profiles of real
+// clients.
+
+import assert from 'node:assert/strict'
+import { createHash } from 'node:crypto'
+import {
+  existsSync,
+  linkSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import type { ImportedTorrent } from '@skep/wire/agent/import.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+
+const PIECE_BYTES = 16_384
+const DATA = Buffer.alloc(2 * PIECE_BYTES, 'data')
+const HALF_WRITTEN = Buffer.from(DATA).fill('x', PIECE_BYTES + 100)
+const PIECE_HASH = createHash('sha1').update(DATA.subarray(0, PIECE_BYTES)).digest()
+const INFO = {
+  name: 'a',
+  length: DATA.length,
+  'piece length': PIECE_BYTES,
+  pieces: Buffer.concat([PIECE_HASH, PIECE_HASH]),
+}
+const SOURCE = { kind: 'torrent', torrent: encode({ info: INFO }).toBase64() } as const
+const FIRST_PIECE_ONLY = { pieces: Uint8Array.of(0x80).toBase64(), completedAt: null }
+
+async function setUp(t: TestContext, dataDirName = 'data') {
+  const base = await makeTempDir(t)
+  const folder = join(base, 'files')
+  const agent = await startTestAgent(base, { dataDir: join(base, dataDirName) })
+  const importTorrent = (changed: Partial<ImportedTorrent> = {}) =>
+    agent.client.request({
+      command: 'import',
+      torrent: {
+        ...{ source: SOURCE, name: 'a', folder, searchFolders: [folder], incompleteSuffix: '.part' },
+        ...{ files: [{ path: null, priority: 'normal' }], pieces: Uint8Array.of(0xc0).toBase64() },
+        ...{ tiers: [], webSeeds: [], category: null, labels: [], goal: {}, downLimit: null, upLimit: null },
+        ...{ paused: false, forced: false, sequential: false, downloadedBytes: 0, uploadedBytes: 0 },
+        ...{ seedingSeconds: 0, addedAt: 1, completedAt: 1, trustedUntil: Date.now() + 1000 },
+        ...changed,
+      },
+    })
+  const removeData = (infoHash: string) =>
+    agent.client.request({ command: 'remove', torrents: [infoHash], data: true })
+  const connectSeeder = async (torrent: string): Promise<void> => {
+    const seeder = await startTestAgent(join(base, 'seeder'))
+    writeFileSync(join(base, 'seeder/files/a'), DATA)
+    await seeder.client.request({ command: 'add', source: SOURCE })
+    await waitForTorrent(seeder.client, isSeeding)
+    await agent.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
+    await waitForTorrent(agent.client, isSeeding)
+  }
+  return { ...agent, base, folder, importTorrent, removeData, connectSeeder }
+}
+
+test('an unmodified file is not hashed', async (t) => {
+  const { client, folder, importTorrent } = await setUp(t)
+  // Only a hash check could reveal that these are the wrong bytes.
+  writeFileSync(join(folder, 'a'), HALF_WRITTEN)
+  assert.equal((await importTorrent()).bytesToHash, 0)
+  await waitForTorrent(client, isSeeding)
+})
+
+for (const [what, bytes, deleted] of [
+  ['intact', DATA, 1],
+  ['edited', HALF_WRITTEN, 0],
+] as const)
+  test(`remove --data ${deleted ? 'deletes' : 'keeps'} a newer file that is ${what}, even before the first start`, async (t) => {
+    const { folder, importTorrent, removeData } = await setUp(t)
+    writeFileSync(join(folder, 'a'), bytes)
+    const { infoHash, bytesToHash } = await importTorrent({ trustedUntil: 1, paused: true })
+    assert.deepEqual([bytesToHash, (await removeData(infoHash)).deleted], [DATA.length, deleted])
+  })
+
+test('a download finishes in the incomplete directory, and then gets its final path', async (t) => {
+  const { folder, importTorrent, connectSeeder } = await setUp(t)
+  const incomplete = join(folder, 'incomplete')
+  mkdirSync(incomplete)
+  writeFileSync(join(incomplete, 'a.part'), HALF_WRITTEN)
+  await connectSeeder(
+    (await importTorrent({ ...FIRST_PIECE_ONLY, searchFolders: [folder, incomplete] })).infoHash,
+  )
+  assert.deepEqual([readFileSync(join(folder, 'a')), readdirSync(incomplete)], [DATA, []])
+})
+
+test('a download never writes to a file with a second hard link', async (t) => {
+  const { base, folder, importTorrent, connectSeeder } = await setUp(t)
+  writeFileSync(join(base, 'mine'), HALF_WRITTEN)
+  linkSync(join(base, 'mine'), join(folder, 'a'))
+  await connectSeeder((await importTorrent(FIRST_PIECE_ONLY)).infoHash)
+  assert.deepEqual(readFileSync(join(base, 'mine')), HALF_WRITTEN)
+})
+
+test('a file outside the allowed directories is hashed and not deleted', async (t) => {
+  const { base, folder, importTorrent, removeData } = await setUp(t)
+  writeFileSync(join(base, 'a'), DATA)
+  symlinkSync(base, join(folder, 'link'))
+  const { infoHash, bytesToHash } = await importTorrent({ files: [{ path: 'link/a', priority: 'normal' }] })
+  await removeData(infoHash)
+  assert.deepEqual([bytesToHash, existsSync(join(base, 'a'))], [DATA.length, true])
+})
+
+test("paths that lead out of the torrent's directory or to the agent's secrets are rejected", async (t) => {
+  const { client, importTorrent } = await setUp(t, 'files/state')
+  const withPath = (path: string) => importTorrent({ files: [{ path, priority: 'normal' }] })
+  for (const path of ['../a', '/etc/passwd', 'b//a', '.skep-parts/a'])
+    await assert.rejects(withPath(path), /must stay below/)
+  await assert.rejects(withPath('state/control-token'), /data directory/)
+  await assert.rejects(importTorrent({ pieces: '' }), /do not match/)
+  assert.deepEqual((await client.request({ command: 'list' })).torrents, [])
+})

@@ -1,0 +1,140 @@
+// Builds the ledger and the resume data of a torrent that the user imports from another client. The agent
+// takes over that client's files as if it had downloaded them itself. It reads only file metadata.
+
+import { join } from 'node:path'
+import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
+import { errnoError, type FileState, statRegularFiles } from '../fs/file-state.ts'
+import { FileLayout } from '../fs/layout.ts'
+import { type FileRecord, OwnershipLedger } from '../guard/ledger.ts'
+import { type LedgerRegistry, parentDirectoriesOf } from '../guard/registry.ts'
+import type { ResumeData } from '../io/resume.ts'
+import { decideImportedFile, type OtherClientHistory } from './decide.ts'
+
+/** What another client has saved about a torrent's files. */
+export type OtherClientFiles = OtherClientHistory & {
+  readonly root: string
+  /** The path of each file below `root`, without `incompleteSuffix`. */
+  readonly paths: readonly string[]
+  readonly incompleteSuffix: string
+  /** The pieces that the client has, high bit first. */
+  readonly have: Uint8Array
+  readonly isFileWanted: (file: number) => boolean
+}
+
+export type ImportedFiles = {
+  readonly root: string
+  /** The ledger's records, with the parts file last. */
+  readonly records: readonly FileRecord[]
+  readonly resumeData: ResumeData
+  /** The files that exist under a name with the incomplete suffix. */
+  readonly filesWithSuffix: readonly number[]
+  /** The paths of the wanted files that held data and do not exist. */
+  readonly missingPaths: readonly string[]
+  readonly existingFileCount: number
+  readonly bytesToHash: number
+}
+
+/**
+ * Finds the files and decides their roles. It writes nothing. Throws EACCES for a file of the agent's own.
+ */
+export async function inspectImportedFiles(
+  contents: Contents,
+  saved: OtherClientFiles,
+  registry: LedgerRegistry,
+): Promise<ImportedFiles> {
+  const { root } = saved
+  const layout = new FileLayout(contents)
+  const { paths, states, filesWithSuffix } = await locateFiles(contents, saved)
+  const ledger = new OwnershipLedger(contents, null)
+  ledger.setTentativePaths(root, paths, 'none')
+  const isComplete = (file: number): boolean => layout.hasAllPiecesOfFile(file, saved.have)
+  const incomplete = states.flatMap((state, file) =>
+    state === null || isComplete(file) ? [] : [[file, state] as const],
+  )
+  const otherUsers = await registry.otherTorrentsUsingFiles(ledger, new Map(incomplete))
+  const have = Uint8Array.from(saved.have)
+  const torrentHasPieces = have.some(Boolean)
+  const fileStats: (FileState | null)[] = ledger.files.map(() => null)
+  const missingPaths: string[] = []
+  let bytesToHash = 0
+  for (const [file, { lengthBytes, offsetBytes, padding }] of contents.files.entries()) {
+    if (padding) continue
+    const [currentStat, path] = [states[file]!, ledger.pathOf(file)]
+    const zone = await registry.boundary.accessZoneOf(path)
+    if (zone === 'reserved')
+      throw Object.assign(errnoError('EACCES', `${path} is in Skep's data directory`), { syscall: 'open' })
+    const { first, last } = layout.pieceRangeOfFile(file) ?? { first: 0, last: -1 }
+    let lastSavedPiece = last
+    while (lastSavedPiece >= first && !hasBit(saved.have, lastSavedPiece)) lastSavedPiece--
+    const savedBytes =
+      lastSavedPiece < first
+        ? 0
+        : Math.min(lengthBytes, (lastSavedPiece + 1) * contents.pieceLengthBytes - offsetBytes)
+    if (currentStat === null) {
+      if (savedBytes > 0 && saved.isFileWanted(file)) missingPaths.push(path)
+      for (let piece = first; piece <= last; piece++) clearBit(have, piece)
+      continue
+    }
+    const facts = { currentStat, lengthBytes, savedBytes, torrentHasPieces, isComplete: isComplete(file) }
+    const { role, isTrusted } = decideImportedFile(
+      { ...facts, isInAllowedDirectory: zone === 'allowed', isUsedByOtherTorrent: otherUsers.has(file) },
+      saved,
+    )
+    if (role !== 'none') ledger.updateFileRecord(file, { role, id: currentStat.inodeAndBirthTime })
+    // The client may have left half-written pieces, like an agent that crashed.
+    if (role === 'created')
+      ledger.updateFileRecord(file, { inherited: true, ...(!facts.isComplete && { dirty: true }) })
+    if (isTrusted) fileStats[file] = currentStat
+    else bytesToHash += Number(currentStat.sizeBytes)
+  }
+  const resumeData: ResumeData = {
+    have,
+    fileStats,
+    partial: new Map(),
+    skippedFileIndexes: new Set(),
+    names: new Map(),
+    unverifiedCompleteFiles: new Set(),
+    extra: null,
+  }
+  const existingFileCount = states.filter((state) => state !== null).length
+  return {
+    root,
+    records: ledger.files,
+    resumeData,
+    filesWithSuffix,
+    missingPaths,
+    existingFileCount,
+    bytesToHash,
+  }
+}
+
+/** Looks for each file under its own name, and else under the name with the incomplete suffix. */
+async function locateFiles({ files }: Contents, { root, paths, incompleteSuffix }: OtherClientFiles) {
+  const plain = await statRegularFiles(
+    paths.map((path, file) => (files[file]!.padding ? null : join(root, path))),
+  )
+  const taken = new Set(paths)
+  const suffixed = await statRegularFiles(
+    paths.map((path, file) =>
+      files[file]!.padding || plain[file] !== null || taken.has(path + incompleteSuffix)
+        ? null
+        : join(root, path + incompleteSuffix),
+    ),
+  )
+  return {
+    paths: paths.map((path, file) => (suffixed[file] === null ? path : path + incompleteSuffix)),
+    states: plain.map((state, file) => state ?? suffixed[file]!),
+    filesWithSuffix: [...paths.keys()].filter((file) => suffixed[file] !== null),
+  }
+}
+
+/** Fills the empty ledger of a new torrent, in memory. */
+export function fillLedgerWithImportedFiles(ledger: OwnershipLedger, { root, records }: ImportedFiles): void {
+  ledger.setDownloadDir(root)
+  ledger.files = [...records]
+  for (const { role, path } of records)
+    if (role === 'created')
+      for (const parent of parentDirectoriesOf(path)) ledger.directories.add(join(root, parent))
+  ledger.hasFinalPaths = true
+}

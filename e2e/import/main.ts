@@ -1,0 +1,252 @@
+// Tests `skep agent import` with profiles that the real qBittorrent and Transmission have written.
+
+import assert from 'node:assert/strict'
+import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync } from 'node:fs'
+import { join } from 'node:path'
+import { limitConcurrency } from '@skep/agent/discovery/concurrency.ts'
+import { startFakeTracker } from '@skep/agent/discovery/trackers/sim/tracker.ts'
+import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
+import { nameListParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
+import { installPackages } from '@skep/testing/tools/packages.ts'
+import { type OtherClient, openQbittorrent, openTransmission, waitForFileList } from './clients.ts'
+import {
+  FILE_BYTES,
+  importAsJson,
+  makeTorrent,
+  PIECE_BYTES,
+  runImport,
+  snapshotOf,
+  TIMEOUT_MS,
+  type Torrent,
+  waitForRow,
+  writeFile,
+} from './library.ts'
+
+const PROGRAMS = ['qbittorrent-nox', 'transmission-daemon']
+const ADDED_TRACKER = 'http://127.0.0.1:9/0123456789abcdef/announce'
+const MAGNET = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&dn=magnet&tr=${encodeURIComponent(ADDED_TRACKER)}`
+const LARGE_LIBRARY_TORRENTS = 200
+const CONCURRENT_DOWNLOADS = 20
+
+type Scene = { readonly home: string; readonly files: string; readonly announce: string }
+
+/** Downloads a torrent with `peer` from the client at `port`. */
+async function download(peer: RunningAgent, { name, bytes }: Torrent, port: number): Promise<void> {
+  const { infoHash } = await peer.client.request({
+    command: 'add',
+    source: { kind: 'torrent', torrent: bytes.toBase64() },
+  })
+  await peer.client.request({ command: 'add-peers', torrent: infoHash, peers: [`127.0.0.1:${port}`] })
+  await waitForRow(peer, name, 'seeding')
+}
+
+/** Fills the client's library, and stops the client. `peer` seeds the whole of the torrent `partial`. */
+async function fillLibrary({ files, announce }: Scene, client: OtherClient, peer: RunningAgent) {
+  const [renamed, edited, skipping, unrelated, lost] = (await Promise.all(
+    ['renamed', 'edited', 'skipping', 'unrelated', 'lost'].map((name) => makeTorrent(files, name, announce)),
+  )) as [Torrent, Torrent, Torrent, Torrent, Torrent]
+  // Without a working tracker, the client cannot find the peer and finish this download.
+  const partial = await makeTorrent(peer.downloads, 'partial', ADDED_TRACKER)
+  await peer.client.request({
+    command: 'add',
+    source: { kind: 'torrent', torrent: partial.bytes.toBase64() },
+  })
+  cpSync(join(peer.downloads, 'partial'), join(files, 'partial'), { recursive: true })
+  // Leave half of a piece, as an interrupted download does.
+  truncateSync(join(files, 'partial/b.bin'), 2.5 * PIECE_BYTES)
+  renameSync(join(files, 'partial/b.bin'), join(files, `partial/b.bin${client.suffix}`))
+  rmSync(join(files, 'unrelated'), { recursive: true })
+  writeFile(join(files, 'unrelated/a.bin'), 'a letter')
+  await Promise.all([renamed, edited, skipping, partial, lost].map((torrent) => client.add(torrent, files)))
+  await client.addPaused(unrelated, files)
+  await client.addPaused(MAGNET, files)
+  await client.skipSecondFile(skipping)
+  await download(peer, renamed, client.peerPort)
+  const uploadedBytes = await client.uploadedBytes(renamed)
+  await client.customize(renamed, ADDED_TRACKER)
+  await client.program.stop()
+  writeFile(join(files, 'edited/a.bin'), readFileSync(join(files, 'edited/a.bin')).fill('edit', 0, 4))
+  rmSync(join(files, 'lost'), { recursive: true })
+  return { renamed, uploadedBytes }
+}
+
+async function importMixedLibrary(scene: Scene, client: OtherClient): Promise<void> {
+  const { home, files } = scene
+  const [peer, first] = await Promise.all([
+    startAgent({ home: join(home, 'peer') }),
+    startAgent({ home: join(home, 'agent'), flags: { 'share-dir': files } }),
+  ])
+  const { uploadedBytes } = await fillLibrary(scene, client, peer)
+  const before = [client.profile, files].map(snapshotOf)
+  const planned = await runImport(first, client.profile, '--dry-run')
+  assert.match(
+    planned.out,
+    /would import 6 torrents from \w+: .* 0 already in the agent, 1 failed/,
+    planned.err,
+  )
+  assert.match(planned.err, /cannot import lost: files are missing/)
+  assert.deepEqual((await first.client.list()).torrents, [])
+  assert.deepEqual([client.profile, files].map(snapshotOf), before, 'a dry run changes nothing')
+
+  const { code, torrents } = await importAsJson(first, client.profile, '--paused')
+  assert.equal(code, 1)
+  const toHash = Object.fromEntries(
+    torrents.filter(({ bytesToHash }) => bytesToHash > 0).map(({ name, bytesToHash }) => [name, bytesToHash]),
+  )
+  assert.deepEqual(toHash, { edited: FILE_BYTES, unrelated: 'a letter'.length })
+  // An import must survive a crash that follows it at once.
+  first.program.kill('SIGKILL')
+  await first.program.exited
+  const agent = await startAgent({ home: join(home, 'agent'), flags: { 'share-dir': files } })
+  const hashOf = (name: string): string => torrents.find((torrent) => torrent.name === name)!.infoHash
+  await agent.client.request({
+    command: 'resume',
+    torrents: ['renamed', 'edited', 'skipping', 'partial'].map(hashOf),
+  })
+  const row = await waitForRow(agent, 'renamed', 'seeding')
+  assert.deepEqual(
+    [row.labels, row.goal.ratio, row.upLimit, row.category],
+    [['keep'], 2.5, 2_048_000, client.suffix === '.part' ? null : 'tv'],
+  )
+  assert.ok(row.uploadedBytes >= uploadedBytes)
+  for (const [name, urls] of [
+    ['renamed', [scene.announce, ADDED_TRACKER]],
+    ['magnet', [ADDED_TRACKER]],
+  ] as const) {
+    const { trackers } = await agent.client.request({ command: 'trackers', torrent: hashOf(name) })
+    assert.deepEqual(trackers.map(({ url }) => url).sort(), urls.toSorted())
+  }
+  await waitForRow(agent, 'skipping', 'seeding')
+  await waitForRow(agent, 'edited', 'downloading')
+  const peers = [`127.0.0.1:${(await peer.client.list()).agent.listenPort}`]
+  await agent.client.request({ command: 'add-peers', torrent: hashOf('partial'), peers })
+  assert.equal(
+    (await waitForRow(agent, 'partial', 'seeding')).downloadedBytes,
+    2 * FILE_BYTES - 7 * PIECE_BYTES,
+  )
+  assert.deepEqual(readdirSync(join(files, 'partial')), ['a.bin', 'b.bin'])
+  assert.deepEqual(
+    readFileSync(join(files, 'partial/b.bin')),
+    readFileSync(join(peer.downloads, 'partial/b.bin')),
+  )
+  assert.ok((await importAsJson(agent, client.profile)).torrents.every(({ known }) => known))
+
+  await agent.client.request({
+    command: 'remove',
+    torrents: torrents.map(({ infoHash }) => infoHash),
+    data: true,
+  })
+  assert.deepEqual(readdirSync(files, { recursive: true }).sort(), [
+    'edited',
+    'edited/a.bin',
+    'unrelated',
+    'unrelated/a.bin',
+  ])
+  assert.deepEqual(snapshotOf(client.profile), before[0], 'the profile is unchanged')
+  await Promise.all([agent.program.stop(), peer.program.stop()])
+}
+
+/** Imports torrents of all three versions from a client that saw its files under another path. */
+async function importSeedingLibrary(
+  { home, files, announce }: Scene,
+  count: number,
+  settings = '',
+): Promise<string> {
+  const client = await openQbittorrent(join(home, 'client'), settings)
+  const inContainer = join(home, 'container')
+  const torrents: Torrent[] = []
+  for (let i = 0; i < count; i++)
+    torrents.push(
+      await makeTorrent(inContainer, `show-${i}`, announce, (['v1', 'v2', 'hybrid'] as const)[i % 3]),
+    )
+  await client.api.add(
+    torrents.map(({ bytes }) => bytes),
+    { savepath: inContainer },
+  )
+  await client.program.until('qBittorrent seeds all torrents', 5 * TIMEOUT_MS, async () => {
+    const rows = await client.api.getJson<{ state: string }[]>('torrents/info?filter=completed')
+    return rows.filter(({ state }) => state === 'stalledUP').length === count || undefined
+  })
+  for (const { hash, name } of torrents.slice(0, 3)) {
+    await client.api.send('torrents/renameFile', {
+      hash,
+      oldPath: `${name}/b.bin`,
+      newPath: `${name}/new.bin`,
+    })
+    await waitForFileList(client.api, hash, 'new.bin')
+  }
+  const [peer, agent] = await Promise.all([
+    startAgent({ home: join(home, 'peer') }),
+    startAgent({ home: join(home, 'agent'), flags: { 'share-dir': files } }),
+  ])
+  const outside = await runImport(agent, client.profile, '--dry-run')
+  assert.match(outside.err, /qBittorrent seems to be running.*is outside of .* --share-dir/s)
+  await client.program.stop()
+  assert.equal(existsSync(join(client.profile, 'data/torrents.db')), settings !== '')
+  renameSync(inContainer, files)
+  const before = snapshotOf(client.profile)
+  const startMs = performance.now()
+  const imported = await importAsJson(agent, client.profile, '--map-path', `${inContainer}=${files}`)
+  assert.deepEqual([imported.code, imported.failed, imported.torrents.length], [0, [], count])
+  assert.deepEqual(
+    imported.torrents.filter(({ bytesToHash }) => bytesToHash > 0),
+    [],
+  )
+  await agent.program.until(
+    'all torrents seed',
+    TIMEOUT_MS,
+    async () => (await agent.client.list()).torrents.every(({ state }) => state === 'seeding') || undefined,
+  )
+  const seconds = (performance.now() - startMs) / 1000
+  const { listenPort } = (await agent.client.list()).agent
+  const limit = limitConcurrency(CONCURRENT_DOWNLOADS)
+  await Promise.all(torrents.map((torrent) => limit(() => download(peer, torrent, listenPort))))
+  const all = imported.torrents.map(({ infoHash }) => infoHash)
+  assert.equal(
+    (await agent.client.request({ command: 'remove', torrents: all, data: true })).deleted,
+    2 * count,
+  )
+  assert.deepEqual([readdirSync(files), snapshotOf(client.profile)], [[], before])
+  await Promise.all([agent.program.stop(), peer.program.stop()])
+  return `${count} torrents seed ${seconds.toFixed(1)} s after the import began, with 0 bytes to hash; a peer downloaded all`
+}
+
+const SCENARIOS: Record<string, (scene: Scene) => Promise<unknown>> = {
+  qbittorrent: async (scene) => importMixedLibrary(scene, await openQbittorrent(join(scene.home, 'client'))),
+  transmission: async (scene) =>
+    importMixedLibrary(scene, await openTransmission(join(scene.home, 'client'))),
+  sqlite: (scene) => importSeedingLibrary(scene, 3, 'Session\\ResumeDataStorageType=SQLite'),
+  large: (scene) => importSeedingLibrary(scene, LARGE_LIBRARY_TORRENTS),
+}
+const NAMES = Object.keys(SCENARIOS)
+
+const command = suiteCommand('import', 'Imports the libraries of qBittorrent and Transmission.')
+  .option('--full', `Also import a library of ${LARGE_LIBRARY_TORRENTS} torrents.`)
+  .option('--only <names>', `Scenarios to run: ${NAMES.join(', ')}.`, nameListParser(NAMES))
+
+await runSuite<{ full?: true; only?: string[] }>(command, {
+  async prepare() {
+    if (!PROGRAMS.every(hasProgram)) installPackages(PROGRAMS, print)
+  },
+  async run(suite, { full, only = NAMES.filter((name) => full || name !== 'large') }) {
+    if (!PROGRAMS.every(hasProgram)) {
+      reportMissingPrerequisite(
+        PROGRAMS.find((program) => !hasProgram(program))!,
+        'install the Debian package',
+      )
+      return 'skipped'
+    }
+    const tracker = await startFakeTracker()
+    // The scenarios mostly wait for the other clients, so they run concurrently.
+    const run = (name: string): Promise<boolean> => {
+      const home = join(suite.folder, name)
+      return suite.scenario(name, () =>
+        SCENARIOS[name]!({ home, files: join(home, 'files'), announce: tracker.httpUrl }),
+      )
+    }
+    await Promise.all(only.map(run))
+    return await tracker.close()
+  },
+})
