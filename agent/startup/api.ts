@@ -99,11 +99,7 @@ export async function openControlApi(
   const relay: RunningRelay | null = await connectToRelayIfConfigured(config, sessionOptions, network, log)
   shutdownCleanups.push(() => relay?.client.stop())
   const port: number = await listenWithPortFallback(
-    {
-      flagName: agentOptionName('control-port'),
-      port: config.controlPort,
-      isDefaultPort: isOptionAtDefault('controlPort'),
-    },
+    { flagName: 'control-port', port: config.controlPort, isDefaultPort: isOptionAtDefault('controlPort') },
     log,
     (port) =>
       control.listen(host, port).catch((error: NodeJS.ErrnoException) => {
@@ -114,7 +110,7 @@ export async function openControlApi(
   )
   shutdownCleanups.push(() => control.stop())
   if (healthPort !== null) {
-    const wanted = { flagName: agentOptionName('health-port'), port: healthPort, isDefaultPort: false }
+    const wanted = { flagName: 'health-port', port: healthPort, isDefaultPort: false }
     const health = await listenWithPortFallback(wanted, log, (port) =>
       startProbeServer(healthHost, port, handlers),
     )

@@ -2,12 +2,13 @@
 // one is used with a warning, so that several agents can run on one machine.
 
 import type { Logger } from '@skep/cli/log.ts'
+import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 
 /** Thrown if a port cannot be bound. The message names the option to change. */
 export class PortInUseError extends Error {}
 
 export type ListenPortOption = {
-  /** The flag that sets the port, such as `--control-port`. */
+  /** The flag that sets the port, without dashes, such as `control-port`. */
   readonly flagName: string
   readonly port: number
   /** True if the user did not specify the port. */
@@ -23,6 +24,7 @@ export async function listenWithPortFallback<T>(
   log: Logger,
   open: (port: number) => Promise<T>,
 ): Promise<T> {
+  const option = agentOptionName(flagName)
   try {
     return await open(port)
   } catch (error) {
@@ -30,11 +32,11 @@ export async function listenWithPortFallback<T>(
     if (code !== 'EADDRINUSE' || !isDefaultPort || port === 0)
       throw new PortInUseError(
         code === 'EADDRINUSE'
-          ? `port ${port} is already in use; choose another with ${flagName}`
-          : `cannot listen on port ${port}: ${message}; choose another with ${flagName}`,
+          ? `port ${port} is already in use; choose another with ${option}`
+          : `cannot listen on port ${port}: ${message}; choose another with ${option}`,
         { cause: error },
       )
-    log.warn(`port ${port} is already in use; using a free port instead (set one with ${flagName})`)
+    log.warn(`port ${port} is already in use; using a free port instead (set one with ${option})`)
     return await open(0)
   }
 }

@@ -3,7 +3,6 @@
 
 import { randomInt } from 'node:crypto'
 import { join } from 'node:path'
-import { agentOptionName } from '@skep/cli/options/agent-flags.ts'
 import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
@@ -124,11 +123,7 @@ function startPeerManager(
   disk: SharedDiskResources,
 ): Promise<PeerManager> {
   return listenWithPortFallback(
-    {
-      flagName: agentOptionName('listen-port'),
-      port: config.listenPort,
-      isDefaultPort: isOptionAtDefault('listenPort'),
-    },
+    { flagName: 'listen-port', port: config.listenPort, isDefaultPort: isOptionAtDefault('listenPort') },
     log,
     (listenPort) =>
       openPeerListener(
