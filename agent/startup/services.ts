@@ -123,7 +123,7 @@ function startPeerManager(
   disk: SharedDiskResources,
 ): Promise<PeerManager> {
   return listenWithPortFallback(
-    { flagName: '--listen-port', port: config.listenPort, isDefaultPort: isOptionAtDefault('listenPort') },
+    { flagName: 'listen-port', port: config.listenPort, isDefaultPort: isOptionAtDefault('listenPort') },
     log,
     (listenPort) =>
       openPeerListener(

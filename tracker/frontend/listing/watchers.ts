@@ -124,7 +124,7 @@ export class SwarmWatchStreams {
     const isServed = (hash: Uint8Array): boolean =>
       routes.servesInfoHash(new Int32Array(Uint8Array.from(hash).buffer), 0)
     const convertRow = (row: Parameters<typeof listedSwarmOf>[0]): ListedSwarmMessage =>
-      listedSwarmOf(row, store.timeMs)
+      listedSwarmOf(row, store)
     if (infoHashes.length > 0)
       return new SelectedSwarmsWatch(
         store,

@@ -154,11 +154,12 @@ function startClusterAgent(
   networkKeyFile: string,
 ): ReturnType<typeof startAgent> {
   const urls = rows.flatMap((row) => agentAnnounceUrls(row.hosts[0]!, row.udpPort, row.allowPrivate))
-  const firstReplica = { ...rows[0]!, replicaName: rows[0]!.name, dataDir, networkKeyFile }
+  const firstReplica = { ...rows[0]!, replicaName: rows[0]!.name, networkKeyFile }
   return startAgent(
     args,
     urls,
     firstReplica,
+    dataDir,
     rows.map(({ httpPort }) => httpPort),
   )
 }
