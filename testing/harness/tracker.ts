@@ -6,8 +6,7 @@ import { type Program, type ProgramOptions, startProgram, toFlags } from './proc
 import { deprecatedFlags, THIS_TREE } from './release.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
 
-/** Generous, because a dozen replicas start slowly on a busy machine. */
-const READY_TIMEOUT_MS = 180_000
+const READY_TIMEOUT_MS = 60_000
 const REQUEST_TIMEOUT_MS = 10_000
 
 /** Flags for a small tracker on loopback that picks its own free ports. */
