@@ -42,8 +42,7 @@ async function openWebhook(t: TestContext) {
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => server.close().closeAllConnections())
-  const next = async (): Promise<Record<string, unknown>> =>
-    bodies.shift() ?? once(events, 'body').then(next)
+  const next = async (): Promise<Record<string, unknown>> => bodies.shift() ?? once(events, 'body').then(next)
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/`, next }
 }
 

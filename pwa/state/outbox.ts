@@ -158,7 +158,7 @@ function updatePending(): void {
     const { command } = waiting
     if (QUERY_COMMANDS.includes(command.command)) continue
     if ('torrents' in command) for (const infoHash of command.torrents ?? []) found.add(infoHash)
-    if ('torrent' in command && command.torrent) found.add(command.torrent)
+    if ('torrent' in command && typeof command.torrent === 'string') found.add(command.torrent)
   }
   pendingInfoHashes.value = found
 }

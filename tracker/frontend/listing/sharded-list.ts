@@ -98,7 +98,7 @@ export class ShardedList {
       if (!row.tryReadTorrent(position[2] * TORRENT_RECORD_WORDS) || !filter.matches(row)) continue
       rows.push({
         position,
-        swarm: toJson(ListedSwarmSchema, create(ListedSwarmSchema, listedSwarmOf(row, store.timeMs))),
+        swarm: toJson(ListedSwarmSchema, create(ListedSwarmSchema, listedSwarmOf(row, store))),
       })
     }
     this.cacheList(listId, list)
