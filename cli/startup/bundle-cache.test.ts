@@ -7,6 +7,7 @@ import {
   mkdirSync,
   mkdtempSync,
   realpathSync,
+  renameSync,
   rmSync,
   symlinkSync,
   utimesSync,
@@ -49,6 +50,19 @@ test('the bundle is used only while it matches the sources', (t) => {
   assert.equal(run(), `2 sources ${root}`)
   utimesSync(lock, 0, 0)
   assert.equal(run(), `2 bundle ${root}`)
+
+  // After the switch to XDP_USER, the process might be unable to read the rest of the bundle.
+  assert.equal(run({ XDP_USER: '10001' }), `2 sources ${root}`)
+
+  const cache = join(root, 'node_modules/.cache')
+  for (const folder of ['0', '1']) rmSync(join(cache, 'skep-bundle', folder), { recursive: true })
+  assert.equal(run(), `2 bundle ${root}`)
+
+  // The relative paths in a bundle would be wrong behind a symbolic link.
+  renameSync(cache, join(root, 'moved'))
+  symlinkSync(join(root, 'moved'), cache, 'junction')
+  assert.equal(run(), `2 sources ${root}`)
+  rmSync(cache)
 
   setValue('(')
   assert.match(run(), /value\.ts.*SyntaxError/s)

@@ -36,14 +36,23 @@ export function fileStamp(path: string): string {
  */
 export function cachedBundleUrl(root: string): string | null {
   if (process.env.NODE_DISABLE_COMPILE_CACHE || process.env.NODE_V8_COVERAGE) return null
+  // This process is about to switch to another user, who may be unable to read the cache.
+  if (process.env.XDP_USER) return null
   try {
-    const manifest = readManifest(root)
-    const folder = manifest !== null && isUpToDate(root, manifest) ? manifest.folder : rebuild(root)
-    return folder === null ? null : pathToFileURL(join(root, CACHE_DIR, String(folder), 'main.mjs')).href
+    if (![BUNDLER_SCRIPT, BUNDLER_PACKAGE].every((path) => fs.existsSync(join(root, path)))) return null
+    // A bundle refers to the checkout by relative paths, which a symbolic link would redirect.
+    const cache = join(root, CACHE_DIR)
+    fs.mkdirSync(cache, { recursive: true })
+    if (fs.realpathSync(cache) !== cache) return null
+    const folder = upToDateFolderOf(root) ?? rebuild(root)
+    return pathToFileURL(entryPathOf(root, folder)).href
   } catch {
     return null
   }
 }
+
+const entryPathOf = (root: string, folder: number): string =>
+  join(root, CACHE_DIR, String(folder), 'main.mjs')
 
 function readManifest(root: string): Manifest | null {
   try {
@@ -53,20 +62,26 @@ function readManifest(root: string): Manifest | null {
   }
 }
 
-const isUpToDate = (root: string, { stamps }: Manifest): boolean =>
-  Object.keys(stamps).every((path) => fileStamp(`${root}/${path}`) === stamps[path])
+/** Returns the folder of the newest bundle, or null if that bundle is outdated or missing. */
+function upToDateFolderOf(root: string): number | null {
+  const manifest = readManifest(root)
+  if (manifest === null || !fs.existsSync(entryPathOf(root, manifest.folder))) return null
+  const { folder, stamps } = manifest
+  return Object.keys(stamps).every((path) => fileStamp(`${root}/${path}`) === stamps[path]) ? folder : null
+}
 
 /** Builds a bundle in a child process, so that this one does not keep its memory. Returns its folder. */
-function rebuild(root: string): number | null {
-  if (![BUNDLER_SCRIPT, BUNDLER_PACKAGE].every((path) => fs.existsSync(join(root, path)))) return null
+function rebuild(root: string): number {
   const cache = join(root, CACHE_DIR)
   const lock = join(cache, 'lock')
-  fs.mkdirSync(cache, { recursive: true })
   // A lock that is older than any build was left by a process that was killed.
   const lockedAtMs = fs.statSync(lock, { throwIfNoEntry: false })?.mtimeMs ?? Date.now()
   if (Math.abs(Date.now() - lockedAtMs) > 2 * BUILD_TIMEOUT_MS) fs.rmdirSync(lock)
   fs.mkdirSync(lock)
   try {
+    // Another process may have finished a build since the first check.
+    const finishedFolder = upToDateFolderOf(root)
+    if (finishedFolder !== null) return finishedFolder
     const folder = ((readManifest(root)?.folder ?? -1) + 1) % FOLDER_COUNT
     const output = join(cache, String(folder))
     fs.rmSync(output, { recursive: true, force: true })
