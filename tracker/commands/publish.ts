@@ -88,13 +88,16 @@ export async function publishCommand(args: string[]): Promise<number> {
     const publisher = await createTorrentPublisher(connection, options)
     for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
     const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
-    // Without a sign that the tracker is private or the user's own, do not send it a token.
+    // Send a token only to the user's own tracker. A passkey may be for somebody else's.
+    const isLocalReplica = connection.controlUrl !== connection.baseUrls[0]
     const mayUseToken =
-      options.passkey !== '' ||
+      isLocalReplica ||
       options.replace ||
       command.opts().tokenFile !== undefined ||
       connection.baseUrls.every(isLoopbackUrl)
     if (pairs.length > 0 && mayUseToken) await registerHybridPairs(connection, pairs)
+    else if (pairs.length > 0 && options.passkey !== '')
+      warnOfUnregisteredPairs('a tracker on another machine needs --token-file')
     if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
   } catch (error) {
     if (!(error instanceof CallError)) throw error
@@ -147,11 +150,15 @@ async function registerHybridPairs(
       )
   } catch (error) {
     if (!(error instanceof CallError || error instanceof ConnectError)) throw error
-    printErrorLines(
-      `cannot register the two info-hashes of a hybrid torrent as a pair (${error.message}). If the tracker uses passkeys, ` +
-        'it counts their bytes twice until an operator runs skep ctl hybrids add',
-    )
+    warnOfUnregisteredPairs(error.message)
   }
+}
+
+function warnOfUnregisteredPairs(reason: string): void {
+  printErrorLines(
+    `cannot register the two info-hashes of a hybrid torrent as a pair (${reason}). If the tracker uses passkeys, ` +
+      'it counts their bytes twice until an operator runs skep ctl hybrids add',
+  )
 }
 
 async function createTorrentPublisher(

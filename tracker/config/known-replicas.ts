@@ -38,7 +38,7 @@ function localClusterDataDirs(dataDir: string): string[] {
   }
 }
 
-const isLoopbackHost = (hostname: string): boolean => /^(127\.|localhost$|\[::1\]$)/.test(hostname)
+const isLoopbackHost = (hostname: string): boolean => /^(127(\.\d+){3}|localhost|\[::1\])$/.test(hostname)
 
 /**
  * Returns the control API URL of the local replica that has the HTTP port `httpUrl`, or null if that is on
