@@ -205,8 +205,9 @@ const helmScenario = (major: 3 | 4): Scenario => {
         context.print(`  ${what}`)
       }
       await step('a release with a mistyped image is uninstalled', uninstallWithMistypedImage(first))
-      // The quota has room for the operator, one replica and the chart's small pods.
-      await first.kubectl(['create', 'quota', 'test', '--hard=requests.cpu=4,requests.memory=800Mi'])
+      // The quota has room for the operator (160Mi), one replica (320Mi) and small pods, but not for two
+      // replicas.
+      await first.kubectl(['create', 'quota', 'test', '--hard=requests.cpu=4,requests.memory=768Mi'])
       await step(
         'install --wait returns when the cluster is ready',
         first.install({ 'cluster.services.udp.labels.team': 'a' }),
