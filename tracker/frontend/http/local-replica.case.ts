@@ -2,6 +2,7 @@
 // front end's changes from its rings and applies them to a real swarm table on the same thread, or reports a
 // configured failure instead.
 
+import type { PublishOutcome } from '../../replica/thread/common/publication-queue.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -37,6 +38,8 @@ export class LocalReplica {
   readonly changeRingBuffers: FrontEndRingBuffers
   /** The commit result that this fake replica reports for swarm changes. With null, they stay pending. */
   commitResultToReport: ChangeCommitResult | null = APPLIED
+  /** Number of the next publications that are ignored as if their slot were frozen. */
+  publicationsToReportAsMoved = 0
   private readonly swarmChangeRing: ChangeRing
   private readonly peerRefreshRing: WordRing
   private readonly commitResultRing: OutcomeRing
@@ -82,7 +85,8 @@ export class LocalReplica {
    * Fake of the replica thread's command that registers a torrent's name and size
    * (replica/thread/commands.ts).
    */
-  readonly publish = async (record: Int32Array): Promise<'applied' | 'refused' | 'unknown' | 'early'> => {
+  readonly publish = async (record: Int32Array): Promise<PublishOutcome | 'early'> => {
+    if (this.publicationsToReportAsMoved-- > 0) return 'moved'
     if (this.store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
     if (this.commitResultToReport === REFUSED) return 'refused'
     if (this.commitResultToReport !== APPLIED) return 'unknown'

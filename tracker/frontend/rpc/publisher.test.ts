@@ -76,3 +76,10 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
       assert.equal((await publish(1, name, WRITE_TOKEN_HEADERS)).publication?.name, name)
   })
 }
+
+test('a publication is proposed again if its slot was frozen before it was applied', async (t) => {
+  const { replica, publish } = await setUpService(t, Object.keys(RPC_TRANSPORTS)[0]!)
+  replica.publicationsToReportAsMoved = 1
+  const { known, publication } = await publish(1, 'A film')
+  assert.deepEqual([known, publication?.name], [false, 'A film'])
+})

@@ -203,7 +203,7 @@ export class Publisher {
     ])
     clearTimeout(timer)
     if (outcome === 'early') throw clusterVersionError(store.clusterVersion)
-    if (outcome === 'refused' || outcome === 'moved')
+    if (outcome === 'refused')
       throw new ConnectError('tracker cannot store this now, try again', Code.Unavailable)
     if (outcome === 'unknown')
       throw new ConnectError('tracker could not store this in time', Code.DeadlineExceeded)

@@ -175,7 +175,12 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   const plans = (...args: string[]) => {
     const command = addReplicasFlag(addConfigFlags(newCommand('skep start', '')))
     command.parse(args, { from: 'user' })
-    return replicaLaunchPlans(resolveTrackerConfig(command, {}), replicaCountOf(command), 'the.key', shardCountOf(command))
+    return replicaLaunchPlans(
+      resolveTrackerConfig(command, {}),
+      replicaCountOf(command),
+      'the.key',
+      shardCountOf(command),
+    )
   }
   const [, , third] = plans('--replicas', '3', '--interval', '20m', '--udp-workers', '2', '--deny-list', 'd')
   assert.deepEqual([third!.name, third!.dataDir, third!.replicaPort], ['r2', 'skep-data/r2', 5580])
@@ -194,7 +199,10 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   for (const arg of words)
     assert.ok(third!.commandLineArgs.includes(arg), `${arg} in ${third!.commandLineArgs.join(' ')}`)
   const sharded = plans('--shards', '2', '--replicas', '2', '--restore-from', 'backup')
-  assert.deepEqual(sharded.map(({ name }) => name), ['r0', 'r1', 's1-r0', 's1-r1'])
+  assert.deepEqual(
+    sharded.map(({ name }) => name),
+    ['r0', 'r1', 's1-r0', 's1-r1'],
+  )
   assert.deepEqual(
     sharded[3]!.commandLineArgs.filter((word) => /^--(shard|initial|restore|udp-port)/.test(word)),
     [

@@ -13,8 +13,7 @@ export const servedSlotsOf = (routes: ShardRoutes): number[] =>
   ALL_SLOTS.filter((slot) => routes.serves(slot))
 
 /** Returns the shards that own slots, in ascending order. */
-const owningShardsOf = (routes: ShardRoutes): number[] =>
-  [...new Set(routes.owners())].sort((a, b) => a - b)
+const owningShardsOf = (routes: ShardRoutes): number[] => [...new Set(routes.owners())].sort((a, b) => a - b)
 
 /**
  * Makes the same JSON call to every shard that owns slots, including this one. Each response lists the slots
