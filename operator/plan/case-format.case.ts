@@ -413,7 +413,8 @@ const parseVolumeClaimsLine = (
   pods: readonly ObservedPod[],
 ): ObservedVolumeClaim[] => {
   const line = lines.get('claims')
-  const deletesVolumes = (lines.get('spec') ?? '').includes('storage.retention=Delete')
+  const spec = lines.get('spec') ?? ''
+  const ownsClaims = spec.includes('storage.retention=Delete') && !spec.includes('purgeOnDelete=true')
   const all =
     line === undefined ? pods.map((p) => [p.ordinal, []] as const) : [...parseTokensByPodOrdinal(line)]
   return all.map(([ordinal, flags]) => ({
@@ -425,7 +426,7 @@ const parseVolumeClaimsLine = (
     requestedStorageBytes: 2 ** 31,
     isOwnedByCluster:
       flags.some((w: KeyValueToken) => w.key === 'owned') ||
-      (deletesVolumes && !flags.some((w: KeyValueToken) => w.key === 'unowned')),
+      (ownsClaims && !flags.some((w: KeyValueToken) => w.key === 'unowned')),
   }))
 }
 

@@ -101,25 +101,32 @@ export const waitForFreshCache = (v: PlannerView): PlannerDecision | null =>
     : waitDecision('StaleCache', `waiting for the cache to catch up: ${v.observed.staleCacheReason}`, 200)
 
 /**
- * Makes the cluster own its claims if spec.storage.retention is Delete. Kubernetes then deletes them with the
- * cluster, even if no operator is running.
+ * True if Kubernetes should delete the claims with the cluster, even if no operator is running. Claims that
+ * must be purged have no owner, because a foreground deletion would remove them before the purge.
  */
-export const planClaimAdoption = (v: PlannerView): PlannerDecision | null =>
-  v.spec.storage.retention === 'Delete' ? planClaimOwnerChange(v, true) : null
+const shouldOwnClaims = ({ spec }: PlannerView): boolean =>
+  spec.storage.retention === 'Delete' && !spec.purgeOnDelete
 
-/** Removes the cluster's ownership of its claims if spec.storage.retention is Retain. */
+/** Makes the cluster own its claims, if it should. */
+export const planClaimAdoption = (v: PlannerView): PlannerDecision | null =>
+  shouldOwnClaims(v) ? planClaimOwnerChange(v, true) : null
+
+/** Removes the cluster's ownership of its claims, if it should not own them. */
 export const planClaimRelease = (v: PlannerView): PlannerDecision | null =>
-  v.spec.storage.retention === 'Retain' ? planClaimOwnerChange(v, false) : null
+  shouldOwnClaims(v) ? null : planClaimOwnerChange(v, false)
 
 const planClaimOwnerChange = (v: PlannerView, isOwned: boolean): PlannerDecision | null => {
   const claimNames = v.observed.volumeClaims
     .filter((claim) => !claim.isTerminating && claim.isOwnedByCluster !== isOwned)
     .map((claim) => claim.name)
   if (claimNames.length === 0) return null
+  const unownedFate = v.spec.purgeOnDelete
+    ? 'purged before the deletion of'
+    : 'retained after the deletion of'
   return {
     step: { kind: 'set-claim-owner', claimNames, isOwned },
     reason: 'ApplyingRetention',
-    message: `marking ${claimNames.join(', ')} to be ${isOwned ? 'deleted with' : 'retained after the deletion of'} the cluster`,
+    message: `marking ${claimNames.join(', ')} to be ${isOwned ? 'deleted with' : unownedFate} the cluster`,
   }
 }
 

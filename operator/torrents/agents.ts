@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
 import type { KubeObject, KubernetesApi } from '../api/clients.ts'
-import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
+import { CLUSTER_NAME_LABEL, COMPONENT_LABEL, OPERATOR_ANNOTATION } from '../api/labels.ts'
 import type { LabelsByNode } from '../kube/node-labels.ts'
 import { AgentClient } from './agent-client.ts'
 
@@ -82,7 +82,10 @@ export async function observeAgents(
   return await Promise.all(
     [...podsByCluster].map(async ([key, members]) => {
       const [namespace, cluster] = key.split('/') as [string, string]
-      const manager = api.getCached('TrackerCluster', namespace, cluster)?.status?.operator ?? operator
+      const owner = api.getCached('TrackerCluster', namespace, cluster)
+      // A new cluster has no status yet. Two operators would both create the token of its agents.
+      const manager =
+        owner?.metadata.annotations?.[OPERATOR_ANNOTATION] ?? owner?.status?.operator ?? operator
       if (manager !== operator) return { namespace, cluster, isForeign: true, agents: [] }
       const token = await readOrCreateToken(api, namespace, cluster).catch((error: Error) => error)
       const peers = members.flatMap(addressesOf).sort()

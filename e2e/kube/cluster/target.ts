@@ -81,7 +81,8 @@ function withTempHelmHome(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const folder = mkdtempSync(join(tmpdir(), 'skep-helm-'))
   process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
   const own = { HELM_CACHE_HOME: folder, HELM_CONFIG_HOME: folder, HELM_DATA_HOME: folder }
-  return { ...env, ...own }
+  // The `release` scenario rolls back to revision 1, but by default Helm keeps only the last 10 revisions.
+  return { ...env, ...own, HELM_MAX_HISTORY: '0' }
 }
 
 async function openLab(options: TargetOptions): Promise<Target | { missing: string }> {

@@ -25,7 +25,9 @@ import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
 const HELM_TIMEOUT_MS = 180_000
 /** Delay before the replicas raise the cluster version, once rollback is no longer wanted. */
 const RAISE_VERSION_AFTER = '5s'
-const CRD_NAMES = ['trackerclusters', 'torrentpolicies', 'trackerbackups'].map((one) => `${one}.skep.dev`)
+const CRD_NAMES = ['trackerclusters', 'torrentpolicies', 'trackerbackups', 'torrents'].map(
+  (one) => `${one}.skep.dev`,
+)
 const CTL_STATUS_ARGS = ['ctl', 'status', '--json', '--network-key-file', '/etc/skep-key/network.key']
 
 type Pod = {
@@ -226,7 +228,7 @@ async function uninstallRelease(context: ScenarioContext): Promise<void> {
   await runHelm(context, 'uninstall', RELEASE_NAME, '--wait', '--timeout', '150s')
   // Delete the CRDs only on the test cluster. On another cluster, other releases may use them.
   if (context.target.lab === undefined) return
-  const done = await context.target.kubectl(['delete', 'crd', ...CRD_NAMES])
+  const done = await context.target.kubectl(['delete', 'crd', '--ignore-not-found', ...CRD_NAMES])
   if (done.code !== 0) throw new Error(done.err.trim())
 }
 
