@@ -11,6 +11,7 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { describe, type TestContext, test } from 'node:test'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import type { AgentRequest } from './commands/connection.ts'
 import { watchAgentState } from './commands/watch.ts'
 import { startFakeTracker } from './discovery/trackers/sim/tracker.ts'
 import {
@@ -76,6 +77,24 @@ describe('the queue', CONCURRENT_TEST_OPTIONS, () => {
     await f.waitForState(dead, 'stalled')
     await f.waitForState(next, ({ state }) => state === 'downloading' || state === 'stalled')
     await f.fetchFromSeeder(next)
+  })
+
+  test('does not start a torrent again whose first check failed while it was queued', async (t) => {
+    const [running, broken, later] = [singleFileTorrent('running'), twoFileTorrent(), singleFileTorrent()]
+    const f = await Fixture.startWithFiles(t)
+    await f.client.request({ command: 'settings', queue: QUEUE })
+    await f.addAndCheck(running)
+    await f.addAndCheck(broken, { start: 'paused', folder: 'blocked' })
+    f.writeFiles({ blocked: Buffer.from('not a directory') })
+    await f.stopAgent()
+    f.editStoredRecord(broken, { paused: false })
+    await f.restartAgent()
+    await f.waitForState(broken, 'failed')
+    // Adding a torrent plans the queue again.
+    await f.addAndCheck(later)
+    await f.waitForState(broken, 'failed')
+    const { log } = await f.client.request({ command: 'show', torrent: broken.infoHash, parts: ['log'] })
+    assert.equal(log!.filter(({ kind }) => kind === 'failed').length, 1)
   })
 })
 
@@ -194,6 +213,18 @@ describe('directories and hooks', CONCURRENT_TEST_OPTIONS, () => {
     f.assertExactFiles(fileContentsByPath(foreign), f.shareDir)
   })
 
+  test('`overwrite` for a known magnet link does not apply in the incomplete directory', async (t) => {
+    const [f, torrent] = [await Fixture.createWithoutAgent(t), singleFileTorrent()]
+    const edited = copyWithUserEdit(torrent.data)
+    f.writeFiles({ [join(f.shareDir, torrent.name)]: edited })
+    await f.restartAgent({ incompleteDir: f.shareDir })
+    const magnet = `magnet:?xt=urn:btih:${torrent.infoHash}`
+    await f.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+    await f.addAndDownload(torrent, { overwrite: true })
+    f.assertExactFiles({ [torrent.name]: edited }, f.shareDir)
+    f.assertExactFiles(fileContentsByPath(torrent))
+  })
+
   test('the status has the real path, and a completion hook that a crash prevented runs at the next start', async (t) => {
     const [webhook, torrent] = [await openWebhook(t), singleFileTorrent()]
     const f = await Fixture.startWithFiles(t, { 'film.mkv': Buffer.from('other') })
@@ -202,6 +233,30 @@ describe('directories and hooks', CONCURRENT_TEST_OPTIONS, () => {
     f.editStoredRecord(torrent, { completionHookDue: true })
     await f.restartAgent({ onComplete: webhook.url })
     assert.equal((await webhook.next()).path, f.downloadPath('film (2).mkv'))
+  })
+})
+
+describe("a dataset's torrent", CONCURRENT_TEST_OPTIONS, () => {
+  test('keeps its files and trackers, and runs no completion hook', async (t) => {
+    const [webhook, torrent, other] = [await openWebhook(t), twoFileTorrent(), singleFileTorrent()]
+    const f = await Fixture.startWithFiles(t)
+    await f.addAndCheck(torrent)
+    await f.stopAgent()
+    f.editStoredRecord(torrent, { datasetRole: 'source' })
+    await f.restartAgent({ onComplete: webhook.url, internalOrigins: ['127.0.0.0/8'] })
+    const { infoHash } = torrent
+    const requests: AgentRequest[] = [
+      { command: 'move', torrent: infoHash, folder: 'elsewhere' },
+      { command: 'set-category', torrents: [infoHash], category: null, move: true },
+      { command: 'rename', torrent: infoHash, file: 0, name: 'other' },
+      { command: 'prioritize', torrent: infoHash, files: [{ file: 0, priority: 'skip' }] },
+      { command: 'trackers', torrent: infoHash, add: ['udp://127.0.0.1:9'] },
+    ]
+    for (const request of requests)
+      await assert.rejects(f.client.request(request), /belongs to a Torrent resource/)
+    await f.fetchFromSeeder(torrent)
+    await f.addAndDownload(other)
+    assert.equal((await webhook.next()).infoHash, other.infoHash)
   })
 })
 

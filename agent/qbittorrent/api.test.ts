@@ -81,6 +81,12 @@ test('rejects what Skep cannot do, and changes nothing', async (t) => {
   assert.deepEqual([await json('torrents/info'), (await json('app/preferences')).dl_limit], [[], 0])
 })
 
+test('an empty hash matches no torrent', async (t) => {
+  const { send, status } = await startApi(t)
+  await send('torrents/add', { urls: magnet('a') })
+  assert.equal(await status('torrents/addTrackers', { hash: '', urls: 'udp://127.0.0.1:9' }), 404)
+})
+
 test('preferences change the settings, but never set a hook', async (t) => {
   const { status, client, json } = await startApi(t)
   const preferences = {

@@ -54,7 +54,7 @@ export class Backend {
     const found = [...wanted].flatMap((hash) => this.agent.findTorrentRow(hash) ?? [])
     if (found.length === wanted.size) return found
     return [...this.agent.listTorrentRows()].filter(
-      ({ infoHash, infoHashV2 }) => wanted.has(infoHash) || wanted.has(infoHashV2?.slice(0, 40) ?? ''),
+      ({ infoHash, infoHashV2 }) => wanted.has(infoHash) || wanted.has(infoHashV2?.slice(0, 40) ?? infoHash),
     )
   }
 

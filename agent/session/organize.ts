@@ -55,6 +55,8 @@ export async function editTrackers(
   edit: TrackerEdit,
   { extraTrackerUrls, now }: Pick<SessionContext, 'extraTrackerUrls' | 'now'>,
 ): Promise<TrackerList> {
+  if (edit.replace !== undefined || edit.remove?.length || edit.add?.length)
+    entry.throwIfInDataset('edit the trackers of')
   const lists = applyTrackerEdit(entry.record, extraTrackerUrls, edit)
   if (edit.replace !== undefined || edit.remove?.length) await entry.replaceUrls(lists)
   else if (edit.add?.length) await entry.updateRecord(lists)

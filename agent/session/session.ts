@@ -237,8 +237,7 @@ export class Session {
   ): Promise<AddResult> {
     const { folder, isCreatedFromLocalFiles, customPathsByFileIndex = {}, publishDirOrigin = null } = options
     // More trackers or web seeds would disclose a dataset.
-    if (entry.record.datasetRole !== null)
-      throw new CommandError('forbidden', `cannot add ${entry.record.name}: it belongs to a Torrent resource`)
+    entry.throwIfInDataset('add')
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
     const waiting = duplicates.filter(({ contents }) => contents === null)
     await this.remove(waiting, false)
@@ -255,7 +254,12 @@ export class Session {
           origin: publishDirOrigin,
           files: {},
         }),
-        ...(options.overwrite && { overwrite: true }),
+        // `overwrite` refers to the files at the destination, not to those in the incomplete directory.
+        ...(options.overwrite && {
+          overwrite: true,
+          folder: entry.record.finalFolder ?? entry.record.folder,
+          finalFolder: null,
+        }),
       }))
     const { infoHash, name } = entry.record
     const result = { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }

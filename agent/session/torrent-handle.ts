@@ -347,6 +347,7 @@ export class TorrentHandle {
    */
   async move(folder: string): Promise<KeptFile[]> {
     this.throwIfInPublishDir('move')
+    this.throwIfInDataset('move')
     if (this.fileManager === null) {
       await this.updateRecord({ folder, finalFolder: null })
       return []
@@ -373,12 +374,20 @@ export class TorrentHandle {
    */
   async rename(file: number, name: string): Promise<KeptFile[]> {
     this.throwIfInPublishDir('rename a file of')
+    this.throwIfInDataset('rename a file of')
     if (this.contents === null) throw metadataUnknownError()
     const at = nonPadFileIndexes(this.contents)[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
       this.updateRecord({ names: { ...this.record.names, [at]: path } })
     return await this.runWithTorrentClosed((files, operation) => files.rename(at, name, operation, onPlanned))
+  }
+
+  /** Throws a `forbidden` error for a torrent of a dataset, which controls its files and trackers. */
+  throwIfInDataset(operation: string): void {
+    const { datasetRole, name } = this.record
+    if (datasetRole !== null)
+      throw new CommandError('forbidden', `cannot ${operation} ${name}: it belongs to a Torrent resource`)
   }
 
   /** Throws a `forbidden` error for a torrent from --publish-dir, whose files the agent never changes. */
@@ -750,9 +759,10 @@ export class TorrentHandle {
       return
     this.lastSavedTransferBytes = transferBytes
     this.lastSavedSeedingSeconds = times.seedingSeconds
+    // Keep the times in the record, or its next update would save the older ones again.
+    this.record = { ...this.record, ...times }
     const counted = {
       ...transferTotalsOf(this.record, runningTorrent),
-      ...times,
       met: peersToSaveForNextStart(runningTorrent),
     }
     await this.sessionContext.recordStore.save({ ...this.record, ...counted }).catch(() => {})
@@ -820,6 +830,7 @@ export class TorrentHandle {
   async setPriorities({ files = [], peers = [], sequential }: PriorityChanges): Promise<void> {
     const { contents, runningTorrent } = this
     if (files.length > 0) {
+      this.throwIfInDataset('select files of')
       if (contents === null) throw metadataUnknownError()
       const updated = withFilePriorityChanges(contents, this.record.files, files)
       await this.updateRecord({ files: updated })
@@ -937,7 +948,7 @@ export class TorrentHandle {
     const wasDownloaded = transferTotalsOf(this.record, this.runningTorrent).downloadedBytes > 0
     await this.updateRecordOrLogError({
       completedAt: now(),
-      completionHookDue: wasDownloaded && hooks.has('complete'),
+      completionHookDue: wasDownloaded && hooks.has('complete') && this.record.datasetRole === null,
     })
   }
 

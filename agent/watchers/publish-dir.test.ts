@@ -123,6 +123,10 @@ test('rejects a publish directory that contains the data or download directory',
   const baseDir = await makeTempDir(t)
   await assert.rejects(startTestAgent(baseDir, { publishDir: baseDir }), /--data-dir is inside --publish-dir/)
   await assert.rejects(
+    startTestAgent(baseDir, { publishDir: join(baseDir, 'p'), incompleteDir: join(baseDir, 'p/partial') }),
+    /--incomplete-dir is inside --publish-dir/,
+  )
+  await assert.rejects(
     startTestAgent(baseDir, { publishDir: join(baseDir, 'files') }),
     /--download-dir is inside/,
   )

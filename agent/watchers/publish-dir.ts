@@ -58,14 +58,16 @@ type ScannedEntry = {
 
 /**
  * Creates the directory and returns its resolved path. Rejects with a `UsageError` if it contains the data,
- * download or watch directory.
+ * download, incomplete, watch or dataset directory.
  */
 export async function createAndCheckPublishDir(path: string, config: AgentConfig): Promise<string> {
   await makeFolder(path)
+  if (config.incompleteDir !== null) await makeFolder(config.incompleteDir)
   const folder = await realpath(path)
   const reservedDirs = {
     'data-dir': config.dataDir,
     'download-dir': config.downloadDir,
+    'incomplete-dir': config.incompleteDir,
     'watch-dir': config.watchDir,
     'dataset-dir': config.datasetDir,
   }
