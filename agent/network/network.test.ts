@@ -43,6 +43,8 @@ test('only agent/network opens sockets to other machines', () => {
   assert.deepEqual(files.filter((file) => opensSockets.test(readFileSync(join(root, file), 'utf8'))).sort(), [
     // The CLI's connection to the control port.
     'commands/connection.ts',
+    // Probes a loopback port, to find out whether the other client is still running.
+    'commands/import.ts',
     // Reads the default route's source address, and sends nothing.
     'discovery/network-changes.ts',
     // BEP 34 lookups, which are off with an interface or a proxy.
