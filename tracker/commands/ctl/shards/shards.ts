@@ -182,7 +182,7 @@ function formatShardRow(shard: proto.Shard): string[] {
   ]
 }
 
-export function formatShardList(list: proto.ListShardsResponse): string {
+function formatShardList(list: proto.ListShardsResponse): string {
   const head = ['shard', 'phase', 'slots', 'torrents', 'peers', 'full', 'announces/s', 'leader', 'replicas']
   const notes = [
     ...formatMoves('moving', list.pendingMoves),
