@@ -150,13 +150,18 @@ export class ShardLinks {
   readonly tryAccept = (query: Uint8Array, connection: FramedConnection): boolean => {
     const text = new TextDecoder().decode(query)
     if (!text.startsWith(LINK_QUERY_PREFIX)) return false
-    const { routes, onChannel, onRequests } = this.options
+    const { routes, isServing, onRequests } = this.options
     // A replica of a new shard learns the deployment ID only from its first call.
     const ids = [text.slice(LINK_QUERY_PREFIX.length), routes.deploymentId]
     if (ids[0] !== ids[1] && !ids.includes('')) return false
     const onFrame: LinkHandlers['onFrame'] = (link, kind, words, at, end) => {
       if (kind === PING) this.sendPong(link)
       else if (kind === REQUESTS) onRequests(link, words, at, end)
+    }
+    // The caller chose this replica by its last PONG, and the lease may have ended since.
+    const onChannel: ChannelRouter = (address, channel) => {
+      if (typeof address.target === 'number' && !isServing()) channel.close('its replica has no leader')
+      else this.options.onChannel(address, channel)
     }
     this.sendPong(new Link(connection, { onFrame, onChannel }))
     return true
