@@ -36,7 +36,22 @@ async function openAsInstalledApp(testbed: Testbed, url: string, script: string)
   return page
 }
 
-/** Returns a function that delivers a push message to the service worker. */
+/**
+ * Sets `self.shown` in the service worker to a promise that settles like its next `showNotification` call.
+ */
+const WATCH_NEXT_NOTIFICATION = `void (self.shown = new Promise((resolve) => {
+  registration.showNotification = (...args) => {
+    delete registration.showNotification
+    const result = registration.showNotification(...args)
+    resolve(result)
+    return result
+  }
+}))`
+
+/**
+ * Returns a function that delivers a push message to the service worker, and waits until the worker has shown
+ * a notification. Calling `getNotifications` earlier would race with `showNotification`.
+ */
 async function createPushSender(
   context: BrowserContext,
   page: Page,
@@ -51,8 +66,12 @@ async function createPushSender(
   )
   await session.send('ServiceWorker.enable')
   const registrationId = await known
-  return async (data) =>
-    void (await session.send('ServiceWorker.deliverPushMessage', { origin, registrationId, data }))
+  const [worker] = context.serviceWorkers()
+  return async (data) => {
+    await worker!.evaluate(WATCH_NEXT_NOTIFICATION)
+    await session.send('ServiceWorker.deliverPushMessage', { origin, registrationId, data })
+    await worker!.evaluate('self.shown')
+  }
 }
 
 /** Waits for a notification with this title, and returns its body. */

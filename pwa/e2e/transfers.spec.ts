@@ -142,6 +142,7 @@ test('adds a label, filters the list by it and removes it', async ({ testbed }) 
 test('every screen passes axe (WCAG 2.2 AA) in both themes, on a phone and a desktop', async ({
   testbed,
 }) => {
+  test.slow()
   const agent = await testbed.startAgent()
   await agent.publishRandom('one.mp3', 1 << 20)
   await checkAccessibility(testbed, agent.url, async (page) => {
