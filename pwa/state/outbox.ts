@@ -46,6 +46,7 @@ export const pendingInfoHashes = signal<ReadonlySet<string>>(new Set())
 export const commandProgress = signal<number | null>(null)
 let currentAgentId = ''
 let lastCommandId = 0
+let lastDelayedCommandId = 0
 let transmit: (command: CommandInput) => boolean = () => false
 
 /**
@@ -88,16 +89,18 @@ export function send(request: CommandRequest, afterMs = 0): Promise<Result> {
       'error' in reply ? reject(toError(reply.error)) : resolve(reply.result)
     pendingCommandsById.set(id, { waiting, settle })
     updatePending()
-    if (afterMs > 0) sendWhenDue(id, async () => true)
-    else transmit(command)
+    if (afterMs > 0) {
+      lastDelayedCommandId = id
+      sendWhenDue(id, async () => true)
+    } else transmit(command)
   })
 }
 
-/** Undoes the last command if it has not been sent yet. */
+/** Undoes the last delayed command if it has not been sent yet. Other commands may have followed it. */
 export function undoLastCommand(): void {
-  const last = pendingCommandsById.get(lastCommandId)
+  const last = pendingCommandsById.get(lastDelayedCommandId)
   if (last === undefined || last.waiting.at <= Date.now()) return
-  pendingCommandsById.delete(lastCommandId)
+  pendingCommandsById.delete(lastDelayedCommandId)
   void remove('outbox', last.waiting.command.key!)
   updatePending()
 }
