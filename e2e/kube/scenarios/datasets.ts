@@ -163,7 +163,7 @@ async function cleanUp(context: ScenarioContext): Promise<void> {
 export const datasetScenario: Scenario = {
   name: 'dataset',
   what: 'the documented Torrent reaches every node, a new node and a new version, and is deleted',
-  inDefaultTier: true,
+  inDefaultTier: false,
   needsTestCluster: true,
   minutes: 6,
   async run(context) {
