@@ -214,10 +214,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   )
   for (const [args, expected] of [
     [['--shards', '10'], /--shards is "10"/],
-    [
-      ['--shards', '2', '--shard', '1', '--shard-join', '127.0.0.1:5560'],
-      /--shard(-join)? cannot be combined with --shards/,
-    ],
+    [['--shards', '2', '--shard', '0'], /--shard cannot be combined with --shards/],
     [['--replicas', '0'], /--replicas is "0"/],
     [['--replicas', '3', '--name', 'x'], /--name cannot be combined with --replicas/],
     [['--replicas', '3', '--http-port', '65530'], /would be 65540/],
