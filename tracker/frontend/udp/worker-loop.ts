@@ -109,10 +109,10 @@ class SocketState {
   /** True if the requests that wait for a leader may include BEP 15 connect requests. */
   mayHaveQueuedConnectRequests = false
 
-  constructor(number: number, socket: UdpSocket, maxWaiting: number, isOnlySocket: boolean) {
+  constructor(number: number, socket: UdpSocket, maxWaiting: number, isOnlySocket: boolean, nowMs: number) {
     this.socketIndex = number
     this.socket = socket
-    this.arrivalTimes = new ArrivalTimeEstimator(socket)
+    this.arrivalTimes = new ArrivalTimeEstimator(socket, nowMs)
     this.awaitingLease = new RequestQueue(socket.family, maxWaiting, socket.inbox.proxyRouteWords)
     this.swarmBusyRetries = new RequestQueue(
       socket.family,
@@ -148,7 +148,8 @@ export class WorkerLoop {
   constructor(options: WorkerLoopOptions) {
     this.options = options
     this.socketStates = options.sockets.map(
-      (socket, i) => new SocketState(i, socket, options.maxAwaitingLeader, options.sockets.length === 1),
+      (socket, i) =>
+        new SocketState(i, socket, options.maxAwaitingLeader, options.sockets.length === 1, options.now()),
     )
     this.publishedChangeRingTail = options.changeRing.tail
   }

@@ -12,14 +12,19 @@ const MIN_BATCHES_PER_BUFFER = 64
 export class ArrivalTimeEstimator {
   /** The time at which the datagrams of the last batch count as having arrived, in milliseconds. */
   batchArrivedMs = Number.NEGATIVE_INFINITY
-  /** Every unread datagram arrived after this time. It is Infinity before the first batch. */
-  private unreadSinceMs = Number.POSITIVE_INFINITY
+  /** Every unread datagram arrived after this time. */
+  private unreadSinceMs: number
   private readonly batchesPerBuffer: number
   /** Number of batches read since `countingSinceMs`, during which the socket was never empty. */
   private batchCount = 0
   private countingSinceMs = 0
 
-  constructor({ receiveBufferBytes, inbox }: Pick<UdpSocket, 'receiveBufferBytes' | 'inbox'>) {
+  /** `openedAtMs` is the time at which the socket was opened. A freeze may precede its first read. */
+  constructor(
+    { receiveBufferBytes, inbox }: Pick<UdpSocket, 'receiveBufferBytes' | 'inbox'>,
+    openedAtMs: number,
+  ) {
+    this.unreadSinceMs = openedAtMs
     this.batchesPerBuffer = Math.max(
       MIN_BATCHES_PER_BUFFER,
       Math.ceil(receiveBufferBytes / MIN_BUFFER_BYTES_PER_DATAGRAM / inbox.slotCount),
