@@ -1,10 +1,10 @@
 # One image for the tracker, the agent, the operator and the command line.
 #   docker build -t localhost/skep:dev .
-#   docker buildx build --platform linux/amd64,linux/arm64 -t registry.example/skep:0.4.0 .
+#   docker buildx build --platform linux/amd64,linux/arm64 -t registry.example/skep:VERSION .
 # The image supports a read-only root file system with all capabilities dropped. It writes only to /data and /tmp.
 # Tags can move, so pin the base image by digest for a reproducible build:
 #   docker buildx imagetools inspect node:26-slim       # prints the digest
-#   docker build --build-arg NODE=node:26-slim@sha256:... --sbom=true --provenance=mode=max -t registry.example/skep:0.4.0 .
+#   docker build --build-arg NODE=node:26-slim@sha256:... --sbom=true --provenance=mode=max -t registry.example/skep:VERSION .
 ARG NODE=node:26-slim
 
 # npm selects the native binaries for the target platform. No package needs an install script.
@@ -24,7 +24,7 @@ RUN npm ci --omit=dev --omit=peer --ignore-scripts --no-audit --no-fund \
       node_modules/*/prebuilds/android-* node_modules/*/prebuilds/darwin-* node_modules/*/prebuilds/win32-*
 
 FROM ${NODE}
-ARG VERSION=0.4.0
+ARG VERSION=0.5.0
 # Set the Git commit with --build-arg REVISION=$(git rev-parse HEAD).
 ARG REVISION=
 LABEL org.opencontainers.image.title="skep" \

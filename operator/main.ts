@@ -377,5 +377,5 @@ const stopOnSignals = (stop: AbortController, log: Logger): (() => string) => {
 }
 
 const readOperatorVersion = (): string =>
-  (JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8')) as { version: string })
+  (JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8')) as { version: string })
     .version

@@ -42,7 +42,8 @@ const compileToFolder = (folder: string): void => {
 
 const buildPackageJson = (): object => {
   const source = JSON.parse(readFileSync(join(packageDir, 'package.json'), 'utf8'))
-  const { name, version, description, license, type } = source
+  const { name, description, license, type } = source
+  const { version } = JSON.parse(readFileSync(join(packageDir, '../package.json'), 'utf8'))
   return {
     name,
     version,

@@ -18,6 +18,7 @@ import {
 } from '../../tools/chart/generate.ts'
 import { renderChart } from '../../tools/chart/manifests.ts'
 import { type Manifest, parseYamlDocuments } from '../../tools/chart/yaml.ts'
+import { VERSION } from '../../tools/release/version.ts'
 
 const execFileAsync = promisify(execFile)
 const { helm3, helm4, kubectl } = await requireKubeTools()
@@ -103,7 +104,7 @@ describe('Helm chart', () => {
   test('a default install has three replicas and omits unset fields', () => {
     assert.deepEqual(findOnlyManifest(standard, 'TrackerCluster', 'skep').spec, {
       allowPrivate: 'auto',
-      image: { pullPolicy: 'IfNotPresent', repository: 'registry.example/skep', tag: '0.4.0' },
+      image: { pullPolicy: 'IfNotPresent', repository: 'registry.example/skep', tag: VERSION },
       multicast: { enabled: false },
       replicas: 3,
       services: {

@@ -1,0 +1,36 @@
+// Copies the version in the root package.json into the files that repeat it. `npm version` runs this script.
+
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+
+const ROOT = join(import.meta.dirname, '../..')
+/** The version of this tree. */
+export const VERSION: string = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).version
+
+/** Each file that repeats the version, with a pattern for the text that precedes the version. */
+const PREFIX_BY_FILE: Readonly<Record<string, RegExp>> = {
+  Dockerfile: /^ARG VERSION=/,
+  'README.md': /\*\*Status:\*\* version |^ {2}Skep /,
+  'charts/skep/Chart.yaml': /^version: |^appVersion: /,
+  'docs/getting-started/quickstart.md': /^ {2}Skep /,
+  'docs/kubernetes/install.md': /registry\.example\/skep:/,
+  'manifests/k6/testrun.yaml': /registry\.example\/skep:/,
+}
+
+/**
+ * Returns the new text of each file that names another version than `version`, by relative path. Throws if a
+ * file no longer contains a version.
+ */
+export function filesToUpdate(version: string): Map<string, string> {
+  const updated = new Map<string, string>()
+  for (const [path, prefix] of Object.entries(PREFIX_BY_FILE)) {
+    const text = readFileSync(join(ROOT, path), 'utf8')
+    const pattern = new RegExp(`(?<=${prefix.source})\\d+\\.\\d+\\.\\d+(-[\\w.]*\\w)?`, 'gm')
+    if (text.search(pattern) < 0) throw new Error(`${path} has no version after ${prefix}`)
+    const next = text.replace(pattern, version)
+    if (next !== text) updated.set(path, next)
+  }
+  return updated
+}
+
+if (import.meta.main) for (const [path, text] of filesToUpdate(VERSION)) writeFileSync(join(ROOT, path), text)
