@@ -81,7 +81,7 @@ export class VirtualDisk {
     if (this.fault === 'fails') throw diskError('EIO', 'i/o error')
     this.writes++
     const file = this.getFile(name)
-    const write = { offset, bytes: Uint8Array.from(bytes) }
+    const write = { offset, bytes: new Uint8Array(bytes) }
     applyWrite(file.cached, write)
     file.unsynced.push(write)
   }

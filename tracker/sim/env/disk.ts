@@ -163,7 +163,7 @@ class JournalKeyValueStore implements KeyValueStore {
       const keyEnd = at + 6 + record[at + 1]!
       const valueEnd = keyEnd + record.readUInt32LE(at + 2)
       const key = record.toString('latin1', at + 6, keyEnd)
-      if (record[at] === 1) this.valuesByKey.set(key, Uint8Array.from(record.subarray(keyEnd, valueEnd)))
+      if (record[at] === 1) this.valuesByKey.set(key, new Uint8Array(record.subarray(keyEnd, valueEnd)))
       else this.valuesByKey.delete(key)
       at = valueEnd
     }

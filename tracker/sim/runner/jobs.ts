@@ -13,6 +13,11 @@ export type SimulationRunQueue = {
 
 /** V8 semi-space size of a worker. Most of a run's allocations are short-lived. */
 const V8_SEMI_SPACE_MB = 32
+/**
+ * Makes glibc map large allocations instead of reusing and zeroing freed memory (mallopt(3)). Every simulated
+ * start allocates a table whose pages are mostly never touched.
+ */
+const WORKER_ENVIRONMENT = { ...process.env, MALLOC_MMAP_THRESHOLD_: String(1 << 20) }
 
 /** Executes all simulation runs in the queue on `jobs` worker processes, or in this process if that is 1. */
 export const runSimulationsInParallel = async (jobs: number, job: SimulationRunQueue): Promise<void> => {
@@ -30,6 +35,7 @@ const runQueueInChildProcess = async (job: SimulationRunQueue): Promise<void> =>
   for (let run = job.nextRunOptions(); run !== null; run = job.nextRunOptions()) {
     child ??= fork(import.meta.filename, [], {
       serialization: 'advanced',
+      env: WORKER_ENVIRONMENT,
       execArgv: [`--max-semi-space-size=${V8_SEMI_SPACE_MB}`],
     })
     const outcome = await runOneSeedInChild(child, run)
