@@ -82,6 +82,10 @@ const testKeyRequired: TestStep = async (served) => {
   await settings('token')
   const own = await spawnSkep('publish', TORRENT_PATH, ...connectionFlags(served)).ended
   ensure(own.code === 0, own)
+  // 0.0.0.0 reaches this tracker, but the command must take it for one on another machine.
+  const elsewhere = ['--http', `0.0.0.0:${new URL(url).port}`, '--data-dir', dataDir]
+  const foreign = await spawnSkep('publish', TORRENT_PATH, ...elsewhere).ended
+  ensure(foreign.code !== 0 && foreign.err.includes('--token-file'), foreign)
   const response = await fetch(`${url}/skep.tracker.v1.Tracker/Publish`, {
     method: 'POST',
     headers: { 'content-type': 'application/json', authorization: `Bearer ${token}` },
@@ -106,7 +110,10 @@ const STEPS: readonly (readonly [string, TestStep])[] = [
   ['skep swarms list --json lists both swarms', testListSwarms],
   ['skep swarms show accepts an info-hash prefix and lists the peers', testShowSwarm],
   ['skep swarms list --watch prints changes and exits cleanly on Ctrl-C', testWatchSwarms],
-  ['when publishing needs a token, the network key works and a reader token does not', testKeyRequired],
+  [
+    'when publishing needs a token, the network key is sent only to a local tracker, and a reader token fails',
+    testKeyRequired,
+  ],
 ]
 
 export async function testCommands(served: RunningTracker): Promise<StepResult[]> {

@@ -31,6 +31,7 @@ import { buildPublishRequest, formatPublishResult, matchesRegisteredMetadata } f
 const DEFAULT_PEER_PORT = 6881
 const MAX_TORRENT_FILE_ARGS = 10_000
 const REGISTER_TIMEOUT_MS = 30_000
+const REMOTE_TOKEN_HINT = 'a tracker on another machine gets a token only with --token-file'
 
 /** The flags of `skep publish`, for shell completion. */
 export const PUBLISH_SHELL_COMPLETIONS = [
@@ -85,19 +86,18 @@ export async function publishCommand(args: string[]): Promise<number> {
   const outcomes: PublishFileResult[] = []
   try {
     const connection = connectionOptionsOf(command, process.env)
-    const publisher = await createTorrentPublisher(connection, options)
-    for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
-    const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
-    // Send a token only to the user's own tracker. A passkey may be for somebody else's.
+    // Send a token only to the user's own tracker. Any tracker can ask for one.
     const isLocalReplica = connection.controlUrl !== connection.baseUrls[0]
     const mayUseToken =
       isLocalReplica ||
-      options.replace ||
+      options.replace === true ||
       command.opts().tokenFile !== undefined ||
       connection.baseUrls.every(isLoopbackUrl)
+    const publisher = await createTorrentPublisher(connection, options, mayUseToken)
+    for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
+    const pairs = outcomes.flatMap(({ hybridPair }) => hybridPair ?? [])
     if (pairs.length > 0 && mayUseToken) await registerHybridPairs(connection, pairs)
-    else if (pairs.length > 0 && options.passkey !== '')
-      warnOfUnregisteredPairs('a tracker on another machine needs --token-file')
+    else if (pairs.length > 0 && options.passkey !== '') warnOfUnregisteredPairs(REMOTE_TOKEN_HINT)
     if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfOnlyLoopbackTrackers(publisher.announceUrls)
   } catch (error) {
     if (!(error instanceof CallError)) throw error
@@ -164,6 +164,7 @@ function warnOfUnregisteredPairs(reason: string): void {
 async function createTorrentPublisher(
   connection: ConnectionOptions,
   { replace }: PublishFlags,
+  mayUseToken: boolean,
 ): Promise<TorrentPublisher> {
   const urls = await fetchAnnounceUrls(connection.baseUrls)
   if (replace === true) {
@@ -179,7 +180,8 @@ async function createTorrentPublisher(
         .catch((error: unknown) => {
           if (!(error instanceof CallError) || !CODES_TO_RETRY_WITH_TOKEN.includes(error.connectCode))
             throw error
-          return retryPublishWithToken(connection, request, error)
+          if (mayUseToken) return retryPublishWithToken(connection, request, error)
+          throw new CallError(`${error.message}; ${REMOTE_TOKEN_HINT}`, error.exitCode, error.connectCode)
         }),
   }
 }
