@@ -31,6 +31,15 @@ const CHECKOUT_ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 /** Offset of the last word of the peer ID in an announce. The generator makes it a hash of the peer. */
 const PEER_HASH_OFFSET = 52
 
+const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+
+/** Copies at least four bytes, a word at a time, so that the generator does not become the bottleneck. */
+function copyBytes(from: DataView, fromAt: number, to: DataView, toAt: number, length: number): void {
+  const last = length - 4
+  for (let i = 0; i < last; i += 4) to.setInt32(toAt + i, from.getInt32(fromAt + i, true), true)
+  to.setInt32(toAt + last, from.getInt32(fromAt + last, true), true)
+}
+
 /** Returns sockets that append the BEP 41 URL data `/PASSKEY/announce` to each announce. */
 function withPasskeys(sockets: LoadSockets, passkeys: Uint8Array): LoadSockets {
   const url = `/${'x'.repeat(PASSKEY_CHARS)}/announce`
@@ -39,13 +48,13 @@ function withPasskeys(sockets: LoadSockets, passkeys: Uint8Array): LoadSockets {
   const out = sockets.segmentSendBuffer
   const announces = new Uint8Array(out.length)
   const maxSegments = Math.floor(out.length / size)
-  /** Appends the option with the peer's passkey to the announce at bytes[at]. */
-  const appendOption = (bytes: Uint8Array, at: number): void => {
-    const h = at + PEER_HASH_OFFSET
-    const peerHash = ((bytes[h]! << 24) | (bytes[h + 1]! << 16) | (bytes[h + 2]! << 8) | bytes[h + 3]!) >>> 0
-    const from = (peerHash % PASSKEY_COUNT) * PASSKEY_CHARS
-    bytes.set(option, at + SEGMENT_BYTES)
-    for (let j = 0; j < PASSKEY_CHARS; j++) bytes[at + SEGMENT_BYTES + 3 + j] = passkeys[from + j]!
+  const [outView, announceView, slotView] = [viewOf(out), viewOf(announces), viewOf(sockets.slotSendBuffer)]
+  const [optionView, passkeyView] = [viewOf(option), viewOf(passkeys)]
+  /** Appends the option with the peer's passkey to the announce at offset `at`. */
+  const appendOption = (to: DataView, at: number): void => {
+    const from = (to.getUint32(at + PEER_HASH_OFFSET) % PASSKEY_COUNT) * PASSKEY_CHARS
+    copyBytes(optionView, 0, to, at + SEGMENT_BYTES, option.length)
+    copyBytes(passkeyView, from, to, at + SEGMENT_BYTES + 3, PASSKEY_CHARS)
   }
   return {
     ...sockets,
@@ -53,15 +62,15 @@ function withPasskeys(sockets: LoadSockets, passkeys: Uint8Array): LoadSockets {
     maxSegments,
     sendSegments(k, count) {
       for (let i = 0; i < count; i++) {
-        for (let j = 0; j < SEGMENT_BYTES; j++) out[i * size + j] = announces[i * SEGMENT_BYTES + j]!
-        appendOption(out, i * size)
+        copyBytes(announceView, i * SEGMENT_BYTES, outView, i * size, SEGMENT_BYTES)
+        appendOption(outView, i * size)
       }
       return sockets.sendSegments(k, count, size)
     },
     sendSlots(k, count, lengths) {
       for (let i = 0; i < count; i++) {
         if (lengths[i] !== SEGMENT_BYTES) continue
-        appendOption(sockets.slotSendBuffer, i * sockets.slotBytes)
+        appendOption(slotView, i * sockets.slotBytes)
         lengths[i] = size
       }
       return sockets.sendSlots(k, count, lengths)
