@@ -40,14 +40,15 @@ session.resume()
 
 
 def upload_seeds():
-    """Uploads each torrent with data to a session that knows no tracker. Returns the number of bytes."""
+    """Uploads each torrent with data to a session that knows no tracker. Returns libtorrent's count of the bytes."""
     leecher = open_session("127.0.0.1:0", 0, connection_speed=200, connections_limit=1000)
     downloads = [add(leecher, f"{folder}/{n}.leech", f"{folder}/downloads") for n, _ in seeds]
     while unfinished := [handle for handle in downloads if not handle.status().is_seeding]:
         for handle in unfinished:
             handle.connect_peer(("127.0.0.1", session.listen_port()))
         time.sleep(1)
-    while any(handle.status().total_payload_upload < 1000 + n for n, handle in seeds):
+    # The counters are final once the connections have closed. They can be below the bytes that were sent.
+    while any(handle.status().num_connections > 0 for _, handle in seeds):
         time.sleep(0.1)
     return sum(handle.status().total_payload_upload for _, handle in seeds)
 

@@ -66,6 +66,7 @@ async function runSeedbox(folder: string, seedboxCase: SeedboxCase): Promise<str
     const uploaded = Number(
       /^uploaded (\d+)$/m.exec(readFileSync(join(folder, 'libtorrent.log'), 'utf8'))![1],
     )
+    assert.ok(uploaded > 0, 'libtorrent reports no uploaded bytes')
     const feed = new FeedConsumer()
     await feed.tryRead(replica)
     assert.deepEqual([feed.sumOf('uploaded'), feed.sumOf('downloaded')], [uploaded, 0])
