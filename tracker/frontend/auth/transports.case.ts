@@ -205,7 +205,7 @@ const udpTransport =
     t.after(() => replica.stop())
     const bench = createPacketFixture(replica.storeBuffers, { changeRingBuffers: replica.changeRingBuffers })
     const send = (request: Request, n: number): string => {
-      bench.packetHandler.reloadSettings()
+      bench.beginBatch(0, 1800)
       const address = Uint8Array.of(8, 8, 8, n)
       let response = bench.handle(encodeRequest(request), address, 7000 + n)
       if (response === null) {

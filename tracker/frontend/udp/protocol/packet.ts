@@ -197,8 +197,9 @@ export class PacketHandler {
     this.announceIntervalSeconds = intervalSeconds
     this.isDiskFull = storeFull
     // Workers start before the cluster is bootstrapped. Until then all settings are zero and no client would
-    // get peers.
-    if (this.maxNumwantIpv4 === 0) this.reloadSettings()
+    // get peers. A new passkey mode applies at once, so that no announce is served unchecked or uncounted.
+    if (this.maxNumwantIpv4 === 0 || this.currentPasskeyMode !== this.authenticator.passkeyMode)
+      this.reloadSettings()
     this.connectionIds.reloadKeysAndTime(graceWindows, nowMs)
     this.admission?.beginBatch(nowMs, this.pendingCommits.slotsInUse)
   }
