@@ -2,6 +2,7 @@
 // e2e/agent/vpn.ts test `--bind-interface` and a real proxy with packet captures.
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { globSync, readFileSync } from 'node:fs'
@@ -17,6 +18,7 @@ import fc from 'fast-check'
 import * as v from 'valibot'
 import { maySourceAdvertisePeer, newAddressPolicy } from '../discovery/address-policy.ts'
 import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
+import { UtpEndpoint } from '../peer/transport/utp.ts'
 import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
 import { Blocklist } from './blocklist.ts'
 import { Network } from './network.ts'
@@ -72,6 +74,41 @@ test('the listen port moves at run time and is announced, and stays if the new p
   await tracker.waitForAnnounce(({ port }) => port === newPort)
   await assertListensOn(newPort)
   await assert.rejects(once(connect(listenPort, HOST), 'connect'), { code: 'ECONNREFUSED' })
+})
+
+test('uTP peers are told that their connections close when the listen port moves', async (t) => {
+  const { client, listenPort } = await startTestAgent(await makeTempDir(t), { ...DHT_CONFIG, utp: true })
+  const udp = new UdpPort(new Network(), HOST, 0)
+  const peer = new UtpEndpoint({ send: udp.send.bind(udp), shouldRefuse: () => true, accept: () => {} })
+  udp.onMessage((bytes, address, port) => peer.receiveDatagram(bytes, address, port))
+  t.after(() => {
+    peer.stop()
+    udp.close()
+  })
+  const [opened, closed] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()]
+  const listener = { onData: () => {}, onClose: closed.resolve }
+  const transport = peer.dial(HOST, listenPort, 30_000, listener, opened.resolve)
+  await opened.promise
+  transport.write(Uint8Array.of(19))
+  // The response to the DHT ping shows that the agent has read the earlier packet.
+  await assertListensOn(listenPort)
+  await client.request({ command: 'set-listen-port', port: await freePort() })
+  // Without an ST_FIN from the old port, this write ends in a timeout.
+  transport.write(Uint8Array.of(66))
+  assert.equal(await closed.promise, 'the peer closed the connection')
+})
+
+test('a UDP port drops datagrams once 4,096 wait for the send buffer', () => {
+  const script = `
+    import { Network } from '${import.meta.resolve('./network.ts')}'
+    import { UdpPort } from '${import.meta.resolve('./udp-port.ts')}'
+    const port = new UdpPort(new Network(), '${HOST}', 0)
+    for (let i = 0; i < 5000; i++) port.send(Uint8Array.of(0), port.port, '${HOST}')
+    process.stdout.write(String(port.sockets[0].getSendQueueCount()))
+    port.close()`
+  // The send buffer never fills on loopback. With this flag, Node queues every datagram as if it had.
+  const args = ['--test-udp-no-try-send', '--input-type=module', '--eval', script]
+  assert.equal(execFileSync(process.execPath, args, { encoding: 'utf8' }), '4096')
 })
 
 test('the agent opens no UDP port if the DHT and uTP are off', async (t) => {

@@ -9,6 +9,8 @@ import type { UdpSocket } from './socks.ts'
 
 /** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
 const MAX_BIND_ATTEMPTS = 8
+/** Maximum number of datagrams that wait for space in a socket's send buffer. Further ones are dropped. */
+const MAX_QUEUED_DATAGRAMS = 4096
 
 /**
  * Receives a datagram. Returns false to pass it to the next handler. `bytes` is valid only during the call.
@@ -73,9 +75,10 @@ export class UdpPort {
     const socket = this.socketsByFamily.get(address.includes(':') ? 6 : 4)
     if (this.network.isBlocked(address) || socket === undefined) return
     const fd = this.descriptors.get(socket)
-    // Node queues the datagram if the send buffer is full.
-    if (fd === undefined || !this.native?.trySend(fd, bytes, port, address))
-      socket.send(Buffer.from(bytes), port, address)
+    if (fd !== undefined && this.native?.trySend(fd, bytes, port, address)) return
+    // Node queues the datagram if the send buffer is full, and its queue has no limit.
+    if (socket instanceof Socket && socket.getSendQueueCount() >= MAX_QUEUED_DATAGRAMS) return
+    socket.send(Buffer.from(bytes), port, address)
   }
 
   /** Switches to direct system calls, and requests this size for the sockets' send and receive buffers. */

@@ -142,7 +142,7 @@ export class ConnectionManager {
       this.onIncomingConnection(transport)
     })
     previous?.close()
-    // The UDP port has moved too, which ends uTP connections. Close them now instead of at their timeout.
+    // The UDP port moves too, which ends uTP connections. Close them now instead of at their timeout.
     for (const slot of [...this.openTransports]) if ('isUtp' in slot && slot.isUtp) slot.close()
     return (this.server.address() as AddressInfo).port
   }

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import type { Logger } from '@skep/cli/log.ts'
 import { PCP_NONCE_BYTES, PCP_SERVER_PORT } from '@skep/wire/net/pcp.ts'
+import type { BoundInterface } from '../network/bound-interface.ts'
 import { Network } from '../network/network.ts'
 import { PortMapper } from './port-mapper.ts'
 
@@ -54,4 +55,18 @@ test('does not repeat a request at once when the router grants another port each
   await mapper.stop()
   assert.equal(network.announcedPort(6881, '11.0.0.1'), 50_001)
   assert.equal(grantedCount, 1)
+})
+
+test('reports that the bound interface is down', async () => {
+  const mapper = new PortMapper({
+    isEnabled: false,
+    network: new LoopbackNetwork({ boundInterface: { name: 'wg0', isUp: false } as BoundInterface }),
+    listenHost: '0.0.0.0',
+    pcpNonce: new Uint8Array(),
+    log: {} as Logger,
+    getPorts: () => ({ tcp: 6881, udp: null }),
+    onMappingChange: () => {},
+  })
+  await mapper.stop()
+  assert.equal(mapper.getReachability().problem, 'the interface wg0 is down')
 })

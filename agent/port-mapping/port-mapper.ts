@@ -74,7 +74,8 @@ export class PortMapper {
   /** Returns the same object until something changes, so that state patches do not resend it. */
   getReachability(): Reachability {
     const { network, listenHost, isEnabled: isMappingEnabled } = this.options
-    const { mapping, problem } = this
+    const { mapping } = this
+    const problem = network.isUp ? this.problem : `the interface ${network.interfaceName} is down`
     const details = { localAddress: this.target?.route?.localAddress ?? null, mapping, problem }
     const msSinceIncoming = performance.now() - this.lastIncomingAtMs
     const facts = { ...details, isProxied: network.isProxied, listenHost, isMappingEnabled, msSinceIncoming }

@@ -82,8 +82,8 @@ async function loadBlocklist(path: string, log: Logger): Promise<Blocklist> {
 
 /**
  * Reopens the peer listener whenever the bound interface changes. Returns a function that moves the listener
- * and the UDP port to another port. That function rejects with a `CommandError` and changes nothing if the
- * port cannot be bound.
+ * and the UDP port to another port. That function rejects with a `CommandError` and keeps the old port if the
+ * new one cannot be bound.
  */
 export function manageListenPort(
   network: Network,
@@ -105,14 +105,15 @@ export function manageListenPort(
           'impossible',
           'cannot set the listen port: with --proxy the agent does not listen',
         )
-      const [oldTcpPort, oldUdpPort = port] = [peerManager.listenPort, udpPort?.port]
+      const oldTcpPort = peerManager.listenPort
       // VPN scripts repeat the current port, which must not cause announces.
       if (port === oldTcpPort) return
       try {
-        udpPort?.moveTo(port)
+        // This closes the uTP connections. Peers accept their ST_FIN packets only from the old UDP port.
         await peerManager.moveListener(port)
+        udpPort?.moveTo(port)
       } catch (error) {
-        if (udpPort?.port !== oldUdpPort) udpPort?.moveTo(oldUdpPort)
+        if (peerManager.listenPort !== oldTcpPort) await peerManager.moveListener(oldTcpPort)
         const { code, message } = error as NodeJS.ErrnoException
         const reason = code === 'EADDRINUSE' ? 'it is already in use' : message
         throw new CommandError(

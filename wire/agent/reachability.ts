@@ -37,6 +37,6 @@ export type Reachability = {
   /** This machine's IPv4 address on the route to the Internet, or null if there is none. */
   readonly localAddress: string | null
   readonly mapping: PortMapping | null
-  /** Why the port is not mapped, in English. Null unless the last attempt has failed. */
+  /** Why the last mapping attempt failed, or that the bound interface is down, in English. Otherwise null. */
   readonly problem: string | null
 }

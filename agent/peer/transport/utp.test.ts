@@ -167,6 +167,19 @@ for (const [kind, addressOf] of [
     assert.ok(text === `first${filler.repeat(20)}`, `${text.length} bytes arrived`)
   })
 
+test('connections that wait for the ACK of their ST_FIN cannot hold the receive budget', (t) => {
+  const { endpoint, sent, accepted, receive } = scriptedEndpoint(t)
+  const filler = 'x'.repeat(60_000)
+  for (let i = 0; i < 20; i++) {
+    receive({ connectionId: 2 * i })
+    const data = { type: UTP_TYPE.data, connectionId: 2 * i + 1, ackNr: sent.at(-1)!.seqNr - 1 }
+    receive({ ...data, seqNr: 101 })
+    accepted[i]!.close()
+    for (let seqNr = 103; seqNr < 180; seqNr++) receive({ ...data, seqNr }, filler)
+    assert.ok(endpoint.receiveBudget.freeBytes > 0, `connection ${i} has used up the budget`)
+  }
+})
+
 test('limits the half-open connections of one IPv6 network', (t) => {
   const { sent, receive } = scriptedEndpoint(t)
   for (let i = 1; i <= 20; i++) receive({}, '', `2a00::${i}`)

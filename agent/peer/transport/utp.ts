@@ -181,6 +181,8 @@ export class UtpEndpoint {
     const largestClient = maxBy([...clients], (all) => all.reduce((sum, one) => sum + bytesOf(one), 0))
     const transport = maxBy(largestClient, bytesOf)
     transport.connection.close(performance.now(), 'its buffered packets use too much memory')
+    // A connection that waits for the ACK of its ST_FIN would keep buffering packets.
+    transport.connection.abort('closed')
     this.flushAfterReads(transport)
   }
 
