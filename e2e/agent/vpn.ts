@@ -294,7 +294,9 @@ const proxyInTunnelScenario: Scenario = {
   async run(fixture) {
     await using services = await startServicesFor(fixture)
     const proxy = fixture.hosts[PROXY_HOST]!
-    createTunnel(fixture.hosts[AGENT_HOST]!, '10.88.0.2')
+    // Use a new address. The hub may still retransmit to the earlier ones, and the kernel would respond with
+    // resets through eth0.
+    createTunnel(fixture.hosts[AGENT_HOST]!, '10.88.0.4')
     const sentPackets = await captureSentPackets(fixture)
     const [seeded] = await startSeeder(fixture, services, 'seeded')
     fixture.trackProgram(await startDante(proxy, fixture.folder, HUB_IPV4_ADDRESS, 'connect udpassociate'))
