@@ -8,20 +8,11 @@
 ARG NODE=node:26-slim
 
 # npm selects the native binaries for the target platform. No package needs an install script.
-FROM ${NODE} AS packages
-WORKDIR /app
-COPY package.json package-lock.json ./
-COPY cli/package.json cli/
-COPY wire/package.json wire/
-COPY raft/package.json raft/
-COPY tracker/package.json tracker/
-COPY operator/package.json operator/
-COPY load/package.json load/
-COPY agent/package.json agent/
-RUN npm ci --omit=dev --omit=peer --ignore-scripts --no-audit --no-fund \
-      -w cli -w wire -w raft -w tracker -w operator -w load -w agent \
- && rm -rf node_modules/node-* node_modules/typescript node_modules/@typescript \
-      node_modules/*/prebuilds/android-* node_modules/*/prebuilds/darwin-* node_modules/*/prebuilds/win32-*
+FROM ${NODE} AS build
+WORKDIR /source
+COPY . .
+RUN npm ci --ignore-scripts --no-audit --no-fund \
+ && npm run release -- folder --output /build
 
 FROM ${NODE}
 ARG VERSION=0.5.0
@@ -35,17 +26,7 @@ LABEL org.opencontainers.image.title="skep" \
 ENV NODE_ENV=production SKEP_DATA_DIR=/data
 RUN mkdir /data && chown 10001:10001 /data
 WORKDIR /app
-COPY --from=packages /app/node_modules node_modules
-COPY LICENSE package.json skep.ts main.ts ./
-COPY pwa/files.ts pwa/
-COPY pwa/built pwa/built
-COPY cli cli
-COPY wire wire
-COPY raft raft
-COPY tracker tracker
-COPY operator operator
-COPY load load
-COPY agent agent
+COPY --from=build /build/skep .
 # A numeric user ID lets Kubernetes verify runAsNonRoot.
 USER 10001:10001
 VOLUME /data

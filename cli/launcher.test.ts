@@ -47,7 +47,7 @@ test('suggests `npm ci` when the dependencies are not installed', { skip: skipRe
   cpSync(join(ROOT, 'bin/skep'), join(at, 'bin/skep'))
   const done = spawnSync(join(at, 'bin/skep'), ['--version'], { encoding: 'utf8' })
   assert.equal(done.status, 70)
-  assert.match(done.stderr, /^skep: .*\/node_modules\/\.bin\/node is missing; run npm ci --omit=dev in /)
+  assert.match(done.stderr, /^skep: .*\/node_modules\/\.bin\/node is missing; run npm ci in /)
 })
 
 const hasSystemdAnalyze = spawnSync('systemd-analyze', ['--version']).status === 0

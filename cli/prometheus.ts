@@ -4,11 +4,11 @@
 import { createRequire } from 'node:module'
 import type * as prometheus from 'prom-client'
 
-const require = createRequire(import.meta.url)
-
-export const Counter: typeof prometheus.Counter = require('prom-client/lib/counter.js')
+export const Counter: typeof prometheus.Counter = createRequire(import.meta.url)('prom-client/lib/counter.js')
 export type Counter = prometheus.Counter
-export const Gauge: typeof prometheus.Gauge = require('prom-client/lib/gauge.js')
+export const Gauge: typeof prometheus.Gauge = createRequire(import.meta.url)('prom-client/lib/gauge.js')
 export type Gauge = prometheus.Gauge
-export const Registry: typeof prometheus.Registry = require('prom-client/lib/registry.js')
+export const Registry: typeof prometheus.Registry = createRequire(import.meta.url)(
+  'prom-client/lib/registry.js',
+)
 export type Registry = prometheus.Registry

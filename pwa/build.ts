@@ -53,6 +53,7 @@ const viteConfig = (outDir: string): InlineConfig => ({
     },
     outDir,
     emptyOutDir: true,
+    license: { fileName: 'licenses.txt' },
     target: 'es2023',
     modulePreload: { polyfill: false },
   },
@@ -65,6 +66,11 @@ const viteConfig = (outDir: string): InlineConfig => ({
       injectRegister: false,
       manifest,
       injectManifest: {
+        buildPlugins: {
+          vite: [
+            { name: 'licenses', config: () => ({ build: { license: { fileName: 'licenses-worker.txt' } } }) },
+          ],
+        },
         globPatterns: ['**/*.{js,css,html,svg}'],
         // files.ts rewrites `assets/` to a versioned path, so that string also serves as the revision of the
         // other files.

@@ -23,6 +23,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     'port-mapping': ['The agent behind a router with miniupnpd', 'e2e/port-mapping/main.ts'],
     pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],
     qbittorrent: ["The agent's qBittorrent Web API, beside qBittorrent", 'e2e/qbittorrent/main.ts'],
+    release: ['The artifacts of a release, installed and started without privileges', 'e2e/release/main.ts'],
     services: [
       'The tracker API from Node.js, Python and a browser',
       '--disable-warning=ExperimentalWarning e2e/services/main.ts',

@@ -2,7 +2,6 @@
 // docs`.
 
 import { writeFileSync } from 'node:fs'
-import { fileURLToPath } from 'node:url'
 import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { DIRECT_NETWORK } from '../network/network.ts'
 import { AGENT_OPTION_TABLE } from '../options.ts'
@@ -68,5 +67,5 @@ export async function renderOptionsDocument(): Promise<string> {
   return `${[...lines, ...renderOptionTables(AGENT_OPTION_TABLE), ...metricLines].join('\n')}\n`
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url))
+if (import.meta.main)
   writeFileSync(new URL('../../docs/agent-options.md', import.meta.url), await renderOptionsDocument())

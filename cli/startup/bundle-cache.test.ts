@@ -34,7 +34,9 @@ test('the bundle is used only while it matches the sources', (t) => {
   )
   const setValue = (code: string): void =>
     writeFileSync(join(root, 'value.ts'), `export const value = ${code}`)
-  const run = (env = {}): string => {
+  const run = (variables = {}): string => {
+    // Node.js passes NODE_V8_COVERAGE to every child that does not set it, which would turn the cache off.
+    const env = { NODE_V8_COVERAGE: '', ...variables }
     const { stdout, stderr } = spawnSync(process.execPath, [join(root, 'skep.ts')], { env, encoding: 'utf8' })
     return (stdout + stderr).trim()
   }

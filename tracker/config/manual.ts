@@ -1,7 +1,6 @@
 // Generates docs/reference/configuration.md from the option table. `npm run generate -- docs` runs this file.
 
 import { writeFileSync } from 'node:fs'
-import { fileURLToPath } from 'node:url'
 import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { OPTION_TABLE } from './table.ts'
 
@@ -49,7 +48,7 @@ export function renderConfigReferenceMarkdown(): string {
   return `${[...lines, ...renderOptionTables(OPTION_TABLE), ...deprecated].join('\n')}\n`
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url))
+if (import.meta.main)
   writeFileSync(
     new URL('../../docs/reference/configuration.md', import.meta.url),
     renderConfigReferenceMarkdown(),

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { runProgram } from '@skep/testing/harness/processes.ts'
-import { buildImage } from '../../../tools/image/image.ts'
+import { buildImage } from '../../../tools/release/image.ts'
 import { buildServers } from './servers.ts'
 
 const LAB_SCRIPT = join(import.meta.dirname, 'lab.sh')

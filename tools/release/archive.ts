@@ -1,11 +1,12 @@
-// Writes a container image in docker-archive format, which container engines and containerd can load. The
-// output is deterministic.
+// Writes tar files, and container images in docker-archive format, which container engines and containerd can
+// load. The output is deterministic.
 
 import { createHash } from 'node:crypto'
-import { createWriteStream, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { createWriteStream, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { createGzip } from 'node:zlib'
 import { pack } from 'tar-stream'
 
 /** One entry of a layer. `path` has no leading slash, and the owner defaults to root. */
@@ -33,7 +34,10 @@ export type ImageConfig = {
 
 const TAR_ENTRY_TYPES = { file: 'file', bytes: 'file', link: 'symlink', folder: 'directory' } as const
 
-/** Writes a tar file, or to standard output if `to` is `-`. Returns the SHA-256 of the archive in hex. */
+/**
+ * Writes a tar file, or to standard output if `to` is `-`. A name that ends in `gz` selects gzip compression.
+ * Returns the SHA-256 of the uncompressed archive in hex.
+ */
 export async function writeTar(to: string, entries: Iterable<Entry>): Promise<string> {
   const archive = pack()
   for (const entry of entries) {
@@ -57,7 +61,8 @@ export async function writeTar(to: string, entries: Iterable<Entry>): Promise<st
       yield chunk
     }
   }
-  await pipeline(hashed, to === '-' ? process.stdout : createWriteStream(to))
+  const output = to === '-' ? process.stdout : createWriteStream(to)
+  await (to.endsWith('gz') ? pipeline(hashed, createGzip(), output) : pipeline(hashed, output))
   return hash.digest('hex')
 }
 
@@ -113,3 +118,38 @@ export const fileEntry = (path: string, from: string): Entry => ({
   from,
   mode: (statSync(from).mode & 0o111) === 0 ? 0o644 : 0o755,
 })
+
+export const textEntry = (path: string, text: string, mode = 0o644): Entry => ({
+  kind: 'bytes',
+  path,
+  mode,
+  bytes: Buffer.from(text),
+})
+
+/** Returns entries for the file or all files at `root`/`path`, sorted, with paths relative to `root`. */
+export const fileEntriesAt = (root: string, path: string): Entry[] =>
+  statSync(join(root, path)).isDirectory()
+    ? readdirSync(join(root, path))
+        .filter((name) => name !== 'node_modules' && !name.startsWith('.'))
+        .sort()
+        .flatMap((name) => fileEntriesAt(root, join(path, name)))
+    : [fileEntry(path, join(root, path))]
+
+export const inFolder = (folder: string, entries: readonly Entry[]): Entry[] =>
+  entries.map((entry) => ({ ...entry, path: join(folder, entry.path) }))
+
+/** Returns the entries without duplicates, each preceded by the entries of its parent folders. */
+export function withParentFolders(entries: readonly Entry[]): Entry[] {
+  const all = new Map<string, Entry>()
+  const addParents = (path: string): void => {
+    const folder = dirname(path)
+    if (folder === '.' || all.has(folder)) return
+    addParents(folder)
+    all.set(folder, { kind: 'folder', path: folder, mode: 0o755 })
+  }
+  for (const entry of entries) {
+    addParents(entry.path)
+    all.set(entry.path, entry)
+  }
+  return [...all.values()]
+}
