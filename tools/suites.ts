@@ -54,7 +54,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     flood: ['Client latency during a flood', 'load/bench/flood/main.ts'],
     footprint: ['Startup time, idle CPU and memory', 'load/bench/footprint/main.ts'],
     growth: ['Memory and throughput by table size', 'load/bench/growth/main.ts'],
-    http: ['HTTP announce throughput', 'load/bench/http/main.ts'],
+    http: ['HTTP and WebSocket announces, compared with other trackers', 'load/bench/http/main.ts'],
     k6: ['CPU time per announce in k6 and the bridge', 'load/bench/k6/main.ts'],
     log: ['Synced appends per second to the Raft log', 'load/bench/log.ts'],
     passkeys: [

@@ -17,11 +17,9 @@ export type Target = {
   readonly port: number
   readonly pid: number
   readonly server: Program | null
-  /** Connection mode. The default is keep-alive without TLS. */
-  readonly connectionMode?: ConnectionMode
 }
-/** `tls, fresh` opens a new connection for each request. */
-export type ConnectionMode = 'tls' | 'tls, fresh'
+/** A `fresh` mode opens a new connection for each request. */
+export type ConnectionMode = 'keep-alive' | 'fresh' | 'tls' | 'tls, fresh'
 
 /** Returns a small seeded random generator (mulberry32), so that every run sends the same requests. */
 export function createSeededRandom(seed: number): () => number {
@@ -43,12 +41,8 @@ export type ResponseTotals = {
 export type ResponseCheck = (head: string, body: Uint8Array, tally: ResponseTotals) => void
 
 /** Opens a connection. The certificate is not verified, because only the server's cost is measured. */
-const openConnection = (
-  port: number,
-  connectionMode: ConnectionMode | undefined,
-  opened: () => void,
-): Socket =>
-  connectionMode === undefined
+const openConnection = (port: number, connectionMode: ConnectionMode, opened: () => void): Socket =>
+  !connectionMode.startsWith('tls')
     ? connect(port, '127.0.0.1', opened)
     : connectTls({ port, host: '127.0.0.1', rejectUnauthorized: false }, opened)
 
@@ -60,7 +54,7 @@ export function sendRequests(
   port: number,
   next: () => string | null,
   check: ResponseCheck | null,
-  connectionMode?: ConnectionMode,
+  connectionMode: ConnectionMode = 'keep-alive',
 ): Promise<ResponseTotals> {
   const tally: ResponseTotals = {
     completedRequestCount: 0,
@@ -68,7 +62,7 @@ export function sendRequests(
     responseBytes: 0,
     errorMessages: [],
   }
-  const fresh = connectionMode === 'tls, fresh'
+  const fresh = connectionMode.endsWith('fresh')
   const client = () =>
     new Promise<boolean>((done) => {
       const socket = openConnection(port, connectionMode, send)
@@ -77,7 +71,7 @@ export function sendRequests(
       function send(): void {
         const request = next()
         if (request === null) socket.end()
-        else socket.write(request, 'latin1')
+        else socket.write(fresh ? `${request.slice(0, -2)}Connection: close\r\n\r\n` : request, 'latin1')
       }
       socket.setNoDelay(true)
       socket.on('error', (error) => tally.errorMessages.push(error.message))
@@ -124,7 +118,7 @@ require('node:http${pem === undefined ? '' : 's'}').createServer(${JSON.stringif
 export async function waitUntilReachable(
   port: number,
   server: Program,
-  connectionMode?: ConnectionMode,
+  connectionMode: ConnectionMode = 'keep-alive',
 ): Promise<void> {
   const isReady = () =>
     new Promise<boolean>((done) => {

@@ -134,47 +134,65 @@ function findEcho(): BenchServer | string {
   }
 }
 
+/** Writes the configuration of opentracker into `dataDir`. Returns the command to run in that directory. */
+export function opentrackerCommand(
+  dataDir: string,
+  port: number,
+  infoHashes: readonly Uint8Array[],
+): string[] {
+  // Debian's build returns no peers unless the torrent is on its whitelist.
+  writeFileSync(join(dataDir, 'white.txt'), infoHashes.map((hash) => `${hash.toHex()}\n`).join(''))
+  const lines = [
+    `listen.udp 127.0.0.1:${port}`,
+    `listen.tcp 127.0.0.1:${port}`,
+    'access.whitelist white.txt',
+    ...(process.getuid?.() === 0 ? [`tracker.rootdir ${dataDir}`, 'tracker.user nobody'] : []),
+  ]
+  writeFileSync(join(dataDir, 'opentracker.conf'), `${lines.join('\n')}\n`)
+  return ['opentracker', '-f', join(dataDir, 'opentracker.conf')]
+}
+
 function findOpentracker(): BenchServer | string {
   if (!hasProgram('opentracker')) return 'opentracker is not installed (Debian: apt-get install opentracker)'
   return {
     name: 'opentracker',
     start: (folder, options) =>
       startServerProcess('opentracker', folder, options, (port, _http, dataDir) => {
-        const hashes: string[] = []
-        for (let at = 0; at < options.model.infoHashes.length; at += 20)
-          hashes.push(Buffer.from(options.model.infoHashes.subarray(at, at + 20)).toString('hex'))
-        // Debian's build returns no peers unless the torrent is on its whitelist.
-        writeFileSync(join(dataDir, 'white.txt'), `${hashes.join('\n')}\n`)
-        const lines = [
-          `listen.udp 127.0.0.1:${port}`,
-          `listen.tcp 127.0.0.1:${port}`,
-          'access.whitelist white.txt',
-          ...(process.getuid?.() === 0 ? [`tracker.rootdir ${dataDir}`, 'tracker.user nobody'] : []),
-        ]
-        writeFileSync(join(dataDir, 'opentracker.conf'), `${lines.join('\n')}\n`)
-        return ['opentracker', '-f', join(dataDir, 'opentracker.conf')]
+        const all = options.model.infoHashes
+        const hashes = Array.from({ length: all.length / 20 }, (_, i) => all.subarray(i * 20, i * 20 + 20))
+        return opentrackerCommand(dataDir, port, hashes)
       }),
   }
+}
+
+/**
+ * Returns the path of an aquatic program, and builds it first if it is not in the cache under `cacheName`.
+ * The message of a returned error continues a sentence that starts with the server's name.
+ */
+export function buildAquatic(
+  crate: string,
+  cacheName: string,
+  cargoFlags: readonly string[],
+  mayBuild = true,
+): string | Error {
+  const root = join(cacheFolder(), cacheName)
+  const program = join(root, 'bin', crate)
+  if (existsSync(program)) return program
+  if (!hasProgram('cargo')) return new Error('is not built, and Cargo is not installed')
+  if (!mayBuild) return new Error('is not built yet (a run without --quick builds it, about two minutes)')
+  process.stderr.write(`building ${crate} ${AQUATIC_VERSION} with cargo, once, into ${root}\n`)
+  const args = ['install', crate, '--version', AQUATIC_VERSION, '--locked', '--root', root, ...cargoFlags]
+  const built = spawnSync('cargo', args, { encoding: 'utf8', timeout: BUILD_TIMEOUT_MS })
+  if (built.status === 0) return program
+  return new Error(`does not build: ${built.stderr?.trim().split('\n').at(-1) ?? 'time ran out'}`)
 }
 
 /** `uring` selects io_uring instead of one system call per datagram. One build supports both. */
 function findAquatic(mayBuild: boolean, uring = false): BenchServer | string {
   const name = uring ? AQUATIC_URING : 'aquatic'
-  const root = join(cacheFolder(), AQUATIC_URING)
-  const program = join(root, 'bin', 'aquatic_udp')
-  if (!existsSync(program)) {
-    if (!hasProgram('cargo')) return `${name} is not built, and Cargo is not installed`
-    if (!mayBuild) return `${name} is not built yet (a run without --quick builds it, about two minutes)`
-    process.stderr.write(`building aquatic_udp ${AQUATIC_VERSION} with cargo, once, into ${root}\n`)
-    const args = ['install', 'aquatic_udp', '--version', AQUATIC_VERSION, '--locked', '--root', root]
-    const features = 'mimalloc,io-uring'
-    const built = spawnSync('cargo', [...args, '--no-default-features', '--features', features], {
-      encoding: 'utf8',
-      timeout: BUILD_TIMEOUT_MS,
-    })
-    if (built.status !== 0)
-      return `${name} does not build: ${built.stderr?.trim().split('\n').at(-1) ?? 'time ran out'}`
-  }
+  const features = ['--no-default-features', '--features', 'mimalloc,io-uring']
+  const program = buildAquatic('aquatic_udp', AQUATIC_URING, features, mayBuild)
+  if (program instanceof Error) return `${name} ${program.message}`
   return {
     name,
     start: (folder, options) =>
@@ -196,10 +214,16 @@ function findAquatic(mayBuild: boolean, uring = false): BenchServer | string {
   }
 }
 
+/** Returns the path of the bittorrent-tracker script, and installs the package first if necessary. */
+export const bittorrentTrackerProgram = (): Promise<string | Error> =>
+  webTorrentPackages().then(
+    (folder) => join(folder, 'node_modules/bittorrent-tracker/bin/cmd.js'),
+    (error: Error) => new Error(`cannot install bittorrent-tracker from npm: ${error.message}`),
+  )
+
 async function findBittorrentTracker(): Promise<BenchServer | string> {
-  const folder = await webTorrentPackages().catch((error: Error) => error)
-  if (folder instanceof Error) return `cannot install bittorrent-tracker from npm: ${folder.message}`
-  const program = join(folder, 'node_modules/bittorrent-tracker/bin/cmd.js')
+  const program = await bittorrentTrackerProgram()
+  if (program instanceof Error) return program.message
   return {
     name: NPM_TRACKER,
     isSlowToPreload: true,
